@@ -1,0 +1,15 @@
+//! Refuses input that would take too much memory. `docs/limits.md` lists all limits.
+//!
+//! ```
+//! use warpline_limits::{FileLimit, JsonLimit};
+//!
+//! let error = FileLimit::KEY.read_from(std::io::repeat(b'a')).unwrap_err();
+//! assert_eq!(error.to_string(), "larger than 1 MiB, the limit for a key file");
+//! assert!(JsonLimit::REQUEST.check(br#"{"method": "eth_chainId"}"#).is_ok());
+//! ```
+
+mod file;
+mod json;
+
+pub use file::{FileLimit, without_bom};
+pub use json::{JsonLimit, JsonLimitError};
