@@ -155,7 +155,8 @@ impl ChainNode {
                 // The contract reports the payment to the sub-address just before.
                 Some(_) => {
                     let payments = transfers(None, Some(from), block..=block)?;
-                    let payment = payments.iter().find(|it| it.log_index.to::<u64>() + 1 == event);
+                    let before = event.checked_sub(1);
+                    let payment = payments.iter().find(|it| Some(it.log_index.to()) == before);
                     payment.ok_or(ChainNodeError::Format(LOGS))?.transfer()?.from
                 }
                 None if is_received => from,

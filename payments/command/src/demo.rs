@@ -29,7 +29,7 @@ const LOOK: Duration = Duration::from_millis(50);
 #[derive(Args, Debug)]
 pub struct DemoArgs {
     /// Port of the pages. The API has the next one.
-    #[arg(long, default_value_t = 9740)]
+    #[arg(long, default_value_t = 9740, value_parser = clap::value_parser!(u16).range(..65_535))]
     port: u16,
     /// After this many seconds, the customer pays an invoice.
     #[arg(long, value_name = "SECONDS", default_value_t = 10)]

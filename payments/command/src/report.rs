@@ -109,7 +109,8 @@ impl Money {
         self.events(|number, transaction, event| {
             if time.0 != number {
                 let block = self.node.block(number)?.context("the node has lost a block")?;
-                time = (number, Timestamp::from_second(block.timestamp.to())?.to_string());
+                time =
+                    (number, Timestamp::from_second(block.timestamp.saturating_to())?.to_string());
             }
             let (name, account, other, amount) = describe(event);
             let amount = amount.map(|amount| self.amount(amount)).transpose()?;

@@ -281,7 +281,8 @@ impl Hub {
         }
         let node = self.node.clone();
         let asked_at = blocking(move || Ok(node.newest()?.timestamp.to::<u64>())).await?;
-        let deadlines = asked_at + MIN_LOCK_S + 600..=asked_at + LOCK_S + 600;
+        let after = |lock_s: u64| asked_at.saturating_add(lock_s + 600);
+        let deadlines = after(MIN_LOCK_S)..=after(LOCK_S);
         let hash = terms.hash;
         let send = Send { terms, bolt11, amount, max_fee, asked_at, state: SendState::Asked };
         let is_known = {

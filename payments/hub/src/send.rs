@@ -111,7 +111,9 @@ impl Send {
     /// Whether the payment has ended for the hub.
     pub fn is_over(&self, facts: &Facts) -> bool {
         match (self.state, facts.lock) {
-            (SendState::Asked, Lock::Unknown) => facts.time > self.asked_at + PATIENCE_S,
+            (SendState::Asked, Lock::Unknown) => {
+                facts.time > self.asked_at.saturating_add(PATIENCE_S)
+            }
             (_, lock) => matches!(lock, Lock::Refunded | Lock::Claimed(_)),
         }
     }

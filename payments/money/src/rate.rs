@@ -9,6 +9,8 @@ use crate::{Msat, Unit};
 const SAT_PER_BITCOIN: u64 = 100_000_000;
 /// The age in seconds at which a price no longer counts.
 const MAX_AGE_S: u64 = 60;
+/// The highest price that counts, 2^64. With it, the value of all bitcoin still fits a `Decimal`.
+const MAX_PRICE: Decimal = Decimal::from_parts(0, 0, 1, false, 0);
 /// The number of sources that a rate needs.
 const MIN_SOURCES: usize = 3;
 /// The largest difference between two sources, as a part of the median.
@@ -83,7 +85,8 @@ pub enum RateError {
 /// after the lowest and highest of at least five are left out.
 pub fn median(answers: &[SourcePrice], now: u64) -> Result<Decimal, RateError> {
     let is_recent = |answer: &&SourcePrice| {
-        answer.per_bitcoin > Decimal::ZERO && now.abs_diff(answer.quoted_at) <= MAX_AGE_S
+        let is_possible = answer.per_bitcoin > Decimal::ZERO && answer.per_bitcoin <= MAX_PRICE;
+        is_possible && now.abs_diff(answer.quoted_at) <= MAX_AGE_S
     };
     let mut prices: Vec<_> = answers.iter().filter(is_recent).map(|it| it.per_bitcoin).collect();
     prices.sort_unstable();
@@ -139,5 +142,12 @@ mod tests {
         assert_eq!(rate(0).to_bitcoin(cent), None);
         assert_eq!(rate(1).to_bitcoin(Decimal::from(21_000_001)), None);
         assert_eq!(rate(1).to_bitcoin(Decimal::MAX), None);
+    }
+
+    #[test]
+    fn prices_that_would_overflow_do_not_count() {
+        let huge = [SourcePrice { per_bitcoin: Decimal::MAX, quoted_at: 1_000 }; 4];
+        assert_eq!(median(&huge, 1_000), Err(RateError::TooFewSources { found: 0 }));
+        assert_eq!(median(&answers(&[u64::MAX; 4]), 1_000), Ok(u64::MAX.into()));
     }
 }

@@ -167,6 +167,9 @@ impl Unsigned {
     ///
     /// # Errors
     /// Fails if too few keys have signed.
+    ///
+    /// # Panics
+    /// If the fee was computed for another weight. No input causes this: signatures have one size.
     pub fn complete(&self) -> Result<Transaction, SignatureError> {
         let (expected, found) = (self.signers.threshold(), self.signatures.len());
         if found < expected {
@@ -185,7 +188,7 @@ impl Unsigned {
             input.witness.push(&leaf.script);
             input.witness.push(&leaf.control);
         }
-        debug_assert_eq!(transaction.weight(), self.weight, "the prediction is exact");
+        assert_eq!(transaction.weight(), self.weight, "the prediction is exact");
         Ok(transaction)
     }
 }

@@ -132,7 +132,7 @@ impl Watcher {
                 tracing::info!(height = common, "bitcoin reorganisation");
                 self.shop.follow_bitcoin(common, move |tx, now| revert(tx, common, now)).await?;
             }
-            for next in common + 1..=height {
+            for next in (common..=height).skip(1) {
                 let block = self.ask(move |node| node.block_at(next)).await?;
                 // The chain of the node has changed since the last question.
                 if !self.is_next(next, &block)? {
@@ -253,7 +253,7 @@ fn add_block(
 ) -> Result<Vec<InvoiceId>, StoreError> {
     let mut blocks = transaction.open_table(BLOCKS)?;
     blocks.insert(height, hash.to_byte_array())?;
-    blocks.retain(|known, _| known + MAX_DEPTH > height)?;
+    blocks.retain(|known, _| height.saturating_sub(known) < MAX_DEPTH)?;
     Ok(Vec::new())
 }
 
@@ -272,7 +272,7 @@ fn scan(
         changed.extend(record_payments(transaction, payment, PaymentState::InBlock(height), seen)?);
     }
     let is_recent = |deposit: &Deposit| match deposit.state {
-        PaymentState::InBlock(in_block) => in_block + MAX_DEPTH > height,
+        PaymentState::InBlock(in_block) => height.saturating_sub(in_block) < MAX_DEPTH,
         _ => true,
     };
     let mut deposits = transaction.open_table(DEPOSITS)?;

@@ -13,6 +13,8 @@ use serde::{Deserialize, Serialize};
 
 use crate::{abi::ChannelConfig, chain::OnChain};
 
+const CROSSED: &str = "expected claimed <= charged <= signed";
+
 /// A channel. Amounts are in thousandths of a satoshi.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Channel {
@@ -109,9 +111,22 @@ impl Channel {
         self.charged.saturating_sub(self.on_chain.claimed)
     }
 
+    /// Reads a stored channel. Crossed totals are damage, and must not reach [`Self::check`].
+    pub(crate) fn decode(entry: &[u8]) -> serde_json::Result<Self> {
+        let channel: Self = serde_json::from_slice(entry)?;
+        if !channel.is_ordered() {
+            return Err(serde::de::Error::custom(format!("{CROSSED}: {channel:?}")));
+        }
+        Ok(channel)
+    }
+
+    fn is_ordered(&self) -> bool {
+        (self.on_chain.claimed..=self.signed).contains(&self.charged)
+    }
+
+    /// Each change keeps the order for all arguments, so only a bug fails here.
     fn check(&self) {
-        debug_assert!(self.on_chain.claimed <= self.charged, "{self:?}");
-        debug_assert!(self.charged <= self.signed, "{self:?}");
+        assert!(self.is_ordered(), "{CROSSED}: {self:?}");
     }
 }
 
@@ -179,5 +194,31 @@ mod tests {
         assert_eq!(channel.charge(31, signature(1), 31, 0), Err(Refusal::NotCovered));
         channel.charge(30, signature(1), 30, 0).unwrap();
         assert_eq!(channel.charge(u64::MAX, signature(1), u64::MAX, 0), Err(Refusal::WrongTotal));
+    }
+
+    #[test]
+    fn no_voucher_and_no_answer_of_the_chain_crosses_the_totals() {
+        fn explore(channel: &Channel, steps: u8) {
+            assert!(channel.is_ordered(), "{channel:?}");
+            let Some(steps) = steps.checked_sub(1) else { return };
+            for amount in [0, 1, 7, u64::MAX - 1, u64::MAX] {
+                let mut next = [(); 4].map(|()| channel.clone());
+                let _ =
+                    next[0].charge(channel.charged.wrapping_add(amount), Bytes::new(), amount, 0);
+                next[1].give_back(amount);
+                next[2].update(OnChain { claimed: amount, ..channel.on_chain }, 0);
+                next[3].update(OnChain { balance: amount, ..channel.on_chain }, 0);
+                next.iter().for_each(|channel| explore(channel, steps));
+            }
+        }
+        explore(&channel(u64::MAX, 0), 4);
+    }
+
+    #[test]
+    fn stored_totals_that_cross_are_damage() {
+        for (charged, is_valid) in [(4, false), (5, true), (6, false)] {
+            let entry = serde_json::to_vec(&Channel { charged, ..channel(100, 5) }).unwrap();
+            assert_eq!(Channel::decode(&entry).is_ok(), is_valid, "{charged}");
+        }
     }
 }

@@ -130,7 +130,7 @@ impl Vouchers {
             let table = transaction.open_table(CHANNELS)?;
             let entries = table.iter()?.map(|entry| {
                 let (id, channel) = entry?;
-                let channel = serde_json::from_slice(channel.value());
+                let channel = Channel::decode(channel.value());
                 Ok((B256::from(id.value()), channel.map_err(damaged)?))
             });
             entries.collect::<Result<HashMap<_, _>, StoreError>>()
@@ -195,7 +195,8 @@ impl Vouchers {
         self.look(ids.clone()).await?;
         let chain = self.inner.chain.clone();
         let price = spawn_blocking(move || chain.gas_price()).await.expect("it does not panic")?;
-        let (fee, now) = (price * GAS_PER_CHANNEL / WEI_PER_UNIT, self.inner.clock.now());
+        let fee = price.saturating_mul(GAS_PER_CHANNEL) / WEI_PER_UNIT;
+        let now = self.inner.clock.now();
         let claims = self.sign(|channel| {
             let is_leaving = channel.on_chain.leaving > 0;
             let is_old = now >= channel.owed_since.saturating_add(CLAIM_AFTER_S);

@@ -169,7 +169,7 @@ impl HubClient {
         if fee > max_fee {
             return failed(format!("The hub asks for a fee of {fee}."));
         }
-        let deadline = node.newest()?.timestamp.to::<u64>() + LOCK_S;
+        let deadline = node.newest()?.timestamp.to::<u64>().saturating_add(LOCK_S);
         let terms = Terms {
             hash: order.id.to_byte_array().into(),
             payer: key.address,

@@ -183,6 +183,28 @@ fn signatures_are_checked_one_by_one() {
 }
 
 #[test]
+fn the_predicted_weight_is_exact_for_every_size_of_group() {
+    // From 253 inputs or outputs on, their number takes three bytes.
+    for (keys, payments) in (1..=32).map(|keys| (keys, 1)).chain([(1, 251), (1, 252)]) {
+        let (value, terms) = (Amount::from_sat(50_000), terms(1));
+        let output = |vout| OutPoint { vout, ..OutPoint::null() };
+        let peg_in = |vout| PegIn { outpoint: output(vout), value, terms };
+        let peg_out = PegOut { script: wallet(1), amount: value, max_fee: Amount::ZERO };
+        let sweep = Sweep {
+            treasury: Treasury::first(output(0), Amount::ONE_BTC),
+            peg_ins: (1..=payments).map(peg_in).collect(),
+            peg_outs: (1..=payments).map(|_| peg_out.clone()).collect(),
+            anchor: anchor(1),
+            fee_rate: sat_per_vb(1),
+        };
+        let threshold: u8 = keys / 2 + 1;
+        let unsigned = sweep.build(&peg(threshold.into(), keys)).unwrap();
+        let predicted = unsigned.weight();
+        assert_eq!(sign(unsigned, 1..=threshold).weight(), predicted);
+    }
+}
+
+#[test]
 fn impossible_groups_are_refused() {
     let keys = vec![public(1), public(2)];
     let refusal = GroupError::Threshold { threshold: 3, keys: 2 };

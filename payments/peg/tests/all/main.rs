@@ -1,7 +1,7 @@
 //! Tests of sweeps: on a simulated ledger with random events, against hostile plans, and with Bitcoin
 //! Core.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test may panic and print")]
+#![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod bitcoin_core;
 mod hostile;

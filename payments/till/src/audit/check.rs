@@ -72,11 +72,11 @@ pub fn check<'l>(
             let (first, last) = *seals.get_or_insert((seal, seal));
             if last != seal {
                 let last = last.entries.max(seal.entries);
-                return Err(AuditError::Changed { first: first.entries + 1, last });
+                return Err(AuditError::Changed { first: first.entries.saturating_add(1), last });
             }
         } else {
             let (_, last) = seals.as_mut().ok_or_else(damaged)?;
-            let next = last.entries + 1;
+            let next = last.entries.checked_add(1).ok_or_else(damaged)?;
             *last = last.after(match &content {
                 Value::String(hash) => hash.parse().map_err(|_| damaged())?,
                 Value::Object(entry) if entry.get("entry") == Some(&next.into()) => {
@@ -195,5 +195,13 @@ mod tests {
         assert_eq!(checked(&late, &seals[2..4]), Ok(seals[3]));
         let too_old = AuditError::TooOld { noted: seals[1], first: 2 };
         assert_eq!(checked(&late, &seals[1..2]), Err(too_old));
+    }
+
+    #[test]
+    fn a_seal_with_the_highest_number_is_no_overflow() {
+        let hash = "0".repeat(64);
+        let [highest, other] = [u64::MAX, 1].map(|it| format!(r#"{{"seal":"{it}-{hash}"}}"#));
+        assert!(matches!(check([&*highest, "{}"], &[]), Err(AuditError::Damaged { line: 2 })));
+        assert!(matches!(check([&*highest, &*other], &[]), Err(AuditError::Changed { .. })));
     }
 }

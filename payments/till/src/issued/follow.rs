@@ -250,18 +250,18 @@ fn news(node: &ChainNode, money: IssuedMoney, account: &Account) -> Result<News,
     if node.block(read)?.is_none_or(|block| block.hash != hash) {
         return Ok(News::Replaced);
     }
-    let last = newest.number.to::<u64>().min(read + MAX_BLOCKS);
+    let last = newest.number.to::<u64>().min(read.saturating_add(MAX_BLOCKS));
     let Some(block) = node.block(last)? else { return Ok(News::Nothing) };
     let (mut found, mut expected) = (Vec::new(), account.balance);
     let mut at = (read, 0);
-    for transfer in node.token_transfers(token, receiver, read + 1..=last)? {
+    for transfer in node.token_transfers(token, receiver, read.saturating_add(1)..=last)? {
         if transfer.block != at.0 {
             let block = node.block(transfer.block)?.ok_or(FollowError::OtherChain)?;
             at = (transfer.block, block.timestamp.to());
         }
         let amount = decimal(transfer.units, account.decimals, token)?;
         let amount = if transfer.is_received { amount } else { -amount };
-        expected += amount;
+        expected = expected.checked_add(amount).ok_or(FollowError::TooMuch(token))?;
         let TokenTransfer { other, transaction, block_hash, .. } = transfer;
         let movement =
             Movement { at: at.1, amount, other, transaction, invoice: None, block: block_hash };
@@ -359,9 +359,10 @@ fn revert(
 ) -> Result<Vec<InvoiceId>, StoreError> {
     let mut table = transaction.open_table(MOVEMENTS)?;
     let mut removed = Vec::new();
-    for entry in
-        table.extract_from_if((key, common.0 + 1, 0)..=(key, u64::MAX, u64::MAX), |_, _| true)?
-    {
+    for entry in table.extract_from_if(
+        (key, common.0.saturating_add(1), 0)..=(key, u64::MAX, u64::MAX),
+        |_, _| true,
+    )? {
         removed.push(store::decode::<Movement>(entry?.1.value(), MOVEMENTS_NAME)?);
     }
     drop(table);
