@@ -5,7 +5,7 @@ mod operate;
 mod setup;
 mod user;
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use alloy_primitives::hex;
 use anyhow::{Context as _, bail};
@@ -17,6 +17,7 @@ use bitcoin::{
 use clap::{Args, Subcommand};
 use warpline_bitcoind::BitcoinNode;
 use warpline_federation::PegConfig;
+use warpline_limits::FileLimit;
 
 use crate::SUCCESS;
 
@@ -84,11 +85,11 @@ impl BitcoinArgs {
 
 /// Connects to a bitcoin node. The password is in the URL or in a cookie file.
 pub(crate) fn bitcoin_node(url: &str, cookie: Option<&Path>) -> anyhow::Result<BitcoinNode> {
-    let rest = url.strip_prefix("http://");
-    let rest =
-        rest.context("--bitcoin: expected a URL such as http://user:password@127.0.0.1:8332")?;
+    let parts = url.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"));
+    let (scheme, rest) =
+        parts.context("--bitcoin: expected a URL such as http://user:password@127.0.0.1:8332")?;
     let (login, host) = rest.rsplit_once('@').unwrap_or(("", rest));
-    let url = format!("http://{host}");
+    let url = format!("{scheme}://{host}");
     Ok(match (cookie, login.split_once(':')) {
         (Some(cookie), _) => BitcoinNode::with_cookie(&url, cookie.to_owned()),
         (None, Some((user, password))) => BitcoinNode::new(&url, user, password),
@@ -100,13 +101,18 @@ pub(crate) fn bitcoin_node(url: &str, cookie: Option<&Path>) -> anyhow::Result<B
 
 /// Reads the description of a peg.
 pub(crate) fn read(path: &Path) -> anyhow::Result<PegConfig> {
-    let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
-    toml::from_str(&text).with_context(|| path.display().to_string())
+    Ok(PegConfig::read(path)?)
+}
+
+/// Refuses a description or a history from a newer program. It writes nothing.
+pub(crate) fn check_versions(config: &Path, history: &Path) -> anyhow::Result<()> {
+    read(config)?;
+    Ok(warpline_federation::check_version(history)?)
 }
 
 /// Reads a key file of `peg key`.
 fn read_key(path: &Path) -> anyhow::Result<Keypair> {
-    let text = fs::read_to_string(path).with_context(|| path.display().to_string())?;
+    let text = FileLimit::KEY.read_text(path).with_context(|| path.display().to_string())?;
     let secret = hex::decode(text.trim()).ok();
     let key = secret.and_then(|it| Keypair::from_seckey_slice(&Secp256k1::new(), &it).ok());
     key.with_context(|| format!("{}: expected a key from `warpline peg key`", path.display()))

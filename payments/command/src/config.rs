@@ -11,8 +11,9 @@
 use std::{
     collections::HashSet,
     fs::{self, OpenOptions},
-    io::Write as _,
+    io::{ErrorKind, Write as _},
     net::{SocketAddr, ToSocketAddrs as _},
+    num::NonZeroU32,
     path::{Path, PathBuf},
 };
 
@@ -25,20 +26,20 @@ use serde::{Deserialize, Serialize};
 use warpline_bank::BankAccount;
 use warpline_coin::ChainNode;
 use warpline_lightning::Backend;
+use warpline_limits::FileLimit;
 use warpline_money::{Currency, Margin, Price, Unit};
 use warpline_till::{
     BitcoinNode, BitcoinSource, Esplora, IssuedMoney, Partner, RateSource, Rates, RemittanceConfig,
 };
 
-pub(crate) const SETTINGS: &str = "till.toml";
-pub(crate) const WORDS: &str = "words";
-pub(crate) const CLAIMS: &str = "claims.json";
-const API: &str = "api.json";
+use crate::folder::{API, API_VERSION, SETTINGS, WORDS, check_versions};
 
 /// The settings of a shop.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Settings {
+    /// The version of the format. A file without it has version 1.
+    pub(crate) version: Option<NonZeroU32>,
     pub(crate) name: String,
     /// The currency of the point of sale.
     pub(crate) currency: String,
@@ -190,6 +191,7 @@ impl ChainSettings {
     pub(crate) async fn check_id(&self, node: ChainNode) -> anyhow::Result<()> {
         if let Ok(id) = tokio::task::spawn_blocking(move || node.chain_id()).await? {
             let Self { id: expected, node, .. } = self;
+            let node = warpline_http::shown(node);
             ensure!(
                 id == *expected,
                 "{SETTINGS}: [chain] has `id = {expected}`, but {node} has the chain {id}"
@@ -228,7 +230,7 @@ impl NodeSettings {
     /// The user name and the password.
     pub(crate) fn login(&self) -> anyhow::Result<(String, String)> {
         if let Some(path) = &self.cookie {
-            let text = fs::read_to_string(path).with_context(|| {
+            let text = FileLimit::KEY.read_text(path).with_context(|| {
                 format!("cannot read {}: is the bitcoin node running?", path.display())
             })?;
             let (user, password) = text.trim().split_once(':').context("the cookie is damaged")?;
@@ -266,10 +268,14 @@ pub(crate) fn provider(text: &str) -> anyhow::Result<(PublicKey, SocketAddr)> {
 
 impl Settings {
     pub(crate) fn read(directory: &Path) -> anyhow::Result<Self> {
+        check_versions(directory)?;
         let path = directory.join(SETTINGS);
-        let text = fs::read_to_string(&path).with_context(|| {
-            format!("no shop in {}: set one up with `till init`", directory.display())
-        })?;
+        let text = match FileLimit::CONFIG.read_text(&path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => {
+                bail!("no shop in {}: set one up with `till init`", directory.display())
+            }
+            text => text.with_context(|| format!("cannot read {}", path.display()))?,
+        };
         toml::from_str(&text).with_context(|| format!("cannot read {}", path.display()))
     }
 
@@ -335,11 +341,14 @@ impl Access {
         let path = directory.join(API);
         // The file of the last run has another key.
         let _ = fs::remove_file(&path);
-        write_secret(&path, &serde_json::to_string(self)?)
+        let mut file = serde_json::to_value(self)?;
+        file["version"] = API_VERSION.into();
+        write_secret(&path, &file.to_string())
     }
 
     pub(crate) fn read(directory: &Path) -> anyhow::Result<Self> {
-        let text = fs::read_to_string(directory.join(API)).with_context(|| {
+        check_versions(directory)?;
+        let text = FileLimit::KEY.read_text(directory.join(API)).with_context(|| {
             format!("no shop runs in {}: start it with `till serve`", directory.display())
         })?;
         Ok(serde_json::from_str(&text)?)
@@ -354,8 +363,9 @@ impl Access {
 /// Reads the secret of a shop, from which its keys follow.
 pub(crate) fn seed(directory: &Path) -> anyhow::Result<[u8; 64]> {
     let path = directory.join(WORDS);
-    let words =
-        fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+    let words = FileLimit::KEY
+        .read_text(&path)
+        .with_context(|| format!("cannot read {}", path.display()))?;
     let words: Mnemonic = words.trim().parse().context("the words are damaged")?;
     Ok(words.to_seed(""))
 }

@@ -14,9 +14,9 @@ use warpline_coin::ChainNode;
 use warpline_money::Unit;
 use warpline_till::Payout;
 
-use crate::config::{
-    ChainSettings, LightningSettings, NodeSettings, SETTINGS, Settings, WORDS, provider,
-    write_secret,
+use crate::{
+    config::{ChainSettings, LightningSettings, NodeSettings, Settings, provider, write_secret},
+    folder::{SETTINGS, SETTINGS_VERSION, WORDS, check_versions},
 };
 
 const PAGES_PORT: u16 = 9740;
@@ -79,6 +79,7 @@ pub struct InitArgs {
 
 pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     let InitArgs { directory, network, .. } = args;
+    check_versions(directory)?;
     let payout = args.payout.as_deref().map(|payout| Payout::parse(payout, *network));
     let payout = payout.transpose().context("--payout")?;
     args.lightning_provider.as_deref().map(provider).transpose()?;
@@ -95,6 +96,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         None => None,
     };
     let settings = Settings {
+        version: Some(SETTINGS_VERSION.try_into()?),
         name: args.name.clone(),
         currency: args.currency.code().to_owned(),
         network: *network,
@@ -155,6 +157,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         );
     }
     if let Some(esplora) = &settings.esplora {
+        let esplora = warpline_http::shown(esplora);
         anstream::println!("{esplora} tells the shop about payments, and learns its addresses.");
     }
     if args.public_url.is_none() {

@@ -5,6 +5,7 @@ mod bank;
 mod client;
 mod config;
 mod demo;
+mod folder;
 mod hub;
 mod init;
 mod limited;
@@ -103,6 +104,8 @@ impl TillCommand {
         };
         let filter = EnvFilter::try_from_env("WARPLINE_LOG");
         let filter = filter.unwrap_or_else(|_| EnvFilter::new(default));
+        // ureq logs whole requests, with their keys.
+        let filter = filter.add_directive("ureq=off".parse()?);
         // A program that embeds this command may have its own log already.
         let _ = tracing_subscriber::fmt()
             .with_writer(std::io::stderr)

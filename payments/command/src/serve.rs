@@ -317,7 +317,8 @@ async fn open_gate(
     let listener = Limited::new(listen(args.listen).await?, MAX_VISITORS / 2);
     let public_url = args.public_url.unwrap_or_else(|| format!("http://{}", args.listen));
     let vouchers = args.vouchers.open(&args.directory, store.clone()).await?;
-    anstream::println!("gate   {public_url} sells {} for {}", args.upstream, args.price);
+    let upstream = warpline_http::shown(&args.upstream.to_string());
+    anstream::println!("gate   {public_url} sells {upstream} for {}", args.price);
     let config = GateConfig {
         price: args.price,
         open_for_s: args.open_for.saturating_mul(60),

@@ -20,7 +20,10 @@ use warpline_primitives::Key;
 use warpline_till::{Clock, store::Store};
 use warpline_voucher::{Chain, Claims, Vouchers, VouchersConfig};
 
-use crate::config::{CLAIMS, WORDS, seed, write_secret};
+use crate::{
+    config::{seed, write_secret},
+    folder::{CLAIMS, WORDS, check_versions},
+};
 
 /// How long payers wait until their deposit comes back without the seller's help, in seconds.
 const DELAY_S: u64 = 24 * 3_600;
@@ -94,6 +97,8 @@ pub struct ClaimArgs {
 
 pub(crate) async fn claim(args: ClaimArgs) -> anyhow::Result<()> {
     let directory = args.claims.parent().unwrap_or(Path::new(""));
+    Claims::check_version(&args.claims)?;
+    check_versions(directory)?;
     if !directory.join(WORDS).exists() {
         write_secret(&directory.join(WORDS), &Mnemonic::generate(12)?.to_string())?;
     }

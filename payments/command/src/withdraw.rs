@@ -16,12 +16,13 @@ use warpline_lightning::{
 use warpline_money::{Msat, TransferState};
 use warpline_till::{Payout, Shop, Wallet as _};
 
-use crate::serve::Opened;
+use crate::{folder::check_versions, serve::Opened};
 
 const LOOK: Duration = Duration::from_secs(1);
 const NO_MONEY: &str = "there is no money in the Lightning node";
 
 pub(crate) async fn run(directory: PathBuf) -> anyhow::Result<()> {
+    check_versions(&directory)?;
     let opened = Opened::new(&directory).await.context("stop the shop first")?;
     let node = opened.lightning.as_ref().context("this shop has no Lightning node")?;
     let payout = opened.shop.config().payout.as_ref();

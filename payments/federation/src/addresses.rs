@@ -46,8 +46,9 @@ impl AddressBook {
     /// Opens the file at `path`, or creates it.
     ///
     /// # Errors
-    /// Fails if the file cannot be read.
+    /// Fails if the file cannot be read, or has a newer format.
     pub fn open(path: &Path) -> io::Result<Self> {
+        crate::version::check_version(path)?;
         let file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let (order, known, paid) = Default::default();
         let mut book = Book { order, known, paid, file: file.try_clone()? };

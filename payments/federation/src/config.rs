@@ -1,6 +1,6 @@
 //! The description of a peg that all operators and nodes share.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, io, path::Path};
 
 use alloy_eips::{
     eip2935::{HISTORY_STORAGE_ADDRESS, HISTORY_STORAGE_CODE},
@@ -87,6 +87,14 @@ impl FirstTreasury {
 }
 
 impl PegConfig {
+    /// Reads the description in a file.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, is invalid, or has a newer format. The error names the file.
+    pub fn read(path: &Path) -> io::Result<Self> {
+        crate::version::read_toml(path)
+    }
+
     /// The rules for its outputs.
     pub fn peg(&self) -> Peg {
         Peg::new(self.operators.clone(), self.emergency.clone(), self.network)

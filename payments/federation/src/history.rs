@@ -90,8 +90,9 @@ impl History {
     /// Opens the file at `path`, or creates it.
     ///
     /// # Errors
-    /// Fails if the file cannot be read or written.
+    /// Fails if the file cannot be read or written, or has a newer format.
     pub(crate) fn open(path: &Path, config: &PegConfig, first: FirstTreasury) -> io::Result<Self> {
+        crate::version::check_version(path)?;
         let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
         let mut history = Self {
             first,
@@ -129,7 +130,7 @@ impl History {
 
     /// The newest known block; `None` before the first.
     pub(crate) fn newest(&self) -> Option<(u32, BlockHash)> {
-        Some((self.next_height() - 1, *self.hashes.last()?))
+        Some((self.next_height().checked_sub(1)?, *self.hashes.last()?))
     }
 
     /// Forgets the newest block, which is no longer part of the bitcoin chain.

@@ -23,6 +23,7 @@ mod peers;
 mod proposal;
 mod rounds;
 mod server;
+mod version;
 
 pub use addresses::{AddressBook, Notice};
 pub use chain::{ChainNode, ChainNodeError};
@@ -32,3 +33,4 @@ pub use operator::{Acceptance, Operator, OperatorError, account_key};
 pub use peers::Peers;
 pub use rounds::Rounds;
 pub use server::routes;
+pub use version::check_version;

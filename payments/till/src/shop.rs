@@ -90,7 +90,7 @@ impl fmt::Debug for Shop {
 /// # Errors
 /// Fails if the database is damaged, cannot be written, or is in use.
 pub fn open_store(directory: &Path) -> Result<Store, StoreError> {
-    Store::open(&directory.join("till.redb"))
+    Store::open(&directory.join(crate::store::FILE))
 }
 
 impl Shop {
@@ -145,7 +145,7 @@ impl Shop {
         let courier = Courier {
             store: store.clone(),
             clock: clock.clone(),
-            client: http::client(config.has_private_webhooks),
+            client: http::for_strangers(config.has_private_webhooks),
             new: Arc::clone(new_deliveries),
         };
         let expire = async {

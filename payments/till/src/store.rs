@@ -4,9 +4,9 @@
 //! share one wait for the disk, and changes cannot interfere.
 
 mod age;
+mod version;
 
 use std::{
-    fs::OpenOptions,
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
     thread,
@@ -15,6 +15,12 @@ use std::{
 use redb::{Key, ReadTransaction, ReadableDatabase, ReadableTable, Table, WriteTransaction};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::{oneshot, watch};
+use warpline_format::Newer;
+
+pub use self::version::check_version;
+
+/// The name of the database in the folder of a shop.
+pub const FILE: &str = "till.redb";
 
 /// The most changes in one transaction. Later ones wait for the next.
 const MAX_GROUP: usize = 1_024;
@@ -22,10 +28,8 @@ const MAX_GROUP: usize = 1_024;
 /// Why the database cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {
-    /// The file cannot be opened.
-    #[error(
-        "cannot open {}: {source}. If the file is damaged, read \"Backup\" in docs/payments.md", .path.display()
-    )]
+    /// The file cannot be opened. For a newer format, `source` is an I/O error with a [`Newer`].
+    #[error("{}", explain(.path, .source))]
     Open {
         /// Path of the file.
         path: PathBuf,
@@ -60,6 +64,19 @@ pub enum StoreError {
     Stopped,
 }
 
+fn explain(path: &Path, error: &redb::Error) -> String {
+    match error {
+        // A backup is the wrong remedy here: its Lightning channels are outdated.
+        redb::Error::Io(error) if error.get_ref().is_some_and(|it| it.is::<Newer>()) => {
+            error.to_string()
+        }
+        _ => format!(
+            "cannot open {}: {error}. If the file is damaged, read \"Backup\" in docs/payments.md",
+            path.display()
+        ),
+    }
+}
+
 macro_rules! from_redb {
     ($($error:ident),*) => {
         $(impl From<redb::$error> for StoreError {
@@ -90,23 +107,13 @@ pub struct Store {
 }
 
 impl Store {
-    /// Opens the database at `path`, and creates it if there is none.
+    /// Opens the database at `path`, and creates it if there is none. It migrates an older format.
     ///
-    /// # Errors Fails if the file is damaged, cannot be written, is in use by another process, or
-    /// is an old copy.
+    /// # Errors
+    /// Fails if the file is damaged, cannot be written, is in use by another process, is an old
+    /// copy, or has a newer format.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
-        let failure = |error: redb::Error| StoreError::Open {
-            path: path.to_owned(),
-            source: Arc::new(error),
-        };
-        // The file contains keys of webhooks and of Lightning channels.
-        let mut options = OpenOptions::new();
-        options.read(true).write(true).create(true).truncate(false);
-        #[cfg(unix)]
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-        options.open(path).map_err(|error| failure(error.into()))?;
-        let database = redb::Database::create(path).map_err(|error| failure(error.into()))?;
-        let database = Arc::new(database);
+        let database = Arc::new(version::open(path, version::STEPS)?);
         let (jobs, waiting) = mpsc::channel();
         let (running, ended) = watch::channel(());
         let writer = Arc::clone(&database);

@@ -4,13 +4,15 @@
 //! claims if a payer wants to withdraw while the seller does not run. It needs coins for the fee, but
 //! not the seller's key.
 
-use std::{fs, io, path::Path};
+use std::{fs, io, num::NonZeroU32, path::Path};
 
 use alloy_primitives::Bytes;
 use alloy_sol_types::{SolCall as _, SolStruct as _};
 use serde::{Deserialize, Serialize};
 use warpline_coin::Receipt;
 use warpline_contracts::SAT_ADDRESS;
+use warpline_format::Newer;
+use warpline_limits::FileLimit;
 use warpline_primitives::Key;
 
 use crate::{
@@ -22,6 +24,9 @@ use crate::{
     chain::MAX_CHANNELS,
     channel::Channel,
 };
+
+/// The format version of the file. A file without the member `version` has version 1.
+const VERSION: u32 = 1;
 
 /// The claims of a seller.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -35,7 +40,7 @@ pub struct Claims {
 /// A file with claims cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum ClaimsError {
-    /// The file cannot be read.
+    /// The file cannot be read. For a newer format, the error contains a [`Newer`].
     #[error(transparent)]
     Read(#[from] io::Error),
     /// The file has another format.
@@ -64,21 +69,36 @@ impl Claims {
         Self { chain_id, calls: batches.map(|batch| sign(batch, chain_id, key)).collect() }
     }
 
+    /// Checks the version of the file at `path`.
+    ///
+    /// # Errors
+    /// Fails only if a newer program has written the file. [`read`](Self::read) reports a file that
+    /// is missing or damaged.
+    pub fn check_version(path: &Path) -> Result<(), Newer> {
+        let found = FileLimit::LIST.read_text(path).ok().and_then(|file| version(&file).ok());
+        Newer::check(path, found.unwrap_or(1), VERSION)
+    }
+
     /// Reads the claims in a file.
     ///
     /// # Errors
-    /// Fails if the file cannot be read, or contains something else.
+    /// Fails if the file cannot be read, has a newer format, or contains something else.
     pub fn read(path: &Path) -> Result<Self, ClaimsError> {
-        Ok(serde_json::from_slice(&fs::read(path)?)?)
+        let file = FileLimit::LIST.read_text(path)?;
+        Newer::check(path, version(&file)?, VERSION).map_err(io::Error::other)?;
+        Ok(serde_json::from_str(&file)?)
     }
 
     /// Replaces the file at `path`.
     ///
     /// # Errors
-    /// Fails if the file cannot be written.
+    /// Fails if the file cannot be written, or has a newer format.
     pub fn write(&self, path: &Path) -> io::Result<()> {
+        Self::check_version(path).map_err(io::Error::other)?;
+        let mut file = serde_json::to_value(self)?;
+        file["version"] = VERSION.into();
         let new = path.with_extension("new");
-        fs::write(&new, serde_json::to_vec(self)?)?;
+        fs::write(&new, file.to_string())?;
         fs::rename(new, path)
     }
 
@@ -130,6 +150,14 @@ impl Claims {
         }
         Ok(receipts)
     }
+}
+
+fn version(file: &str) -> serde_json::Result<u32> {
+    #[derive(Deserialize)]
+    struct Versioned {
+        version: Option<NonZeroU32>,
+    }
+    Ok(serde_json::from_str::<Versioned>(file)?.version.map_or(1, NonZeroU32::get))
 }
 
 fn sign(channels: &[Channel], chain_id: u64, key: &Key) -> Bytes {

@@ -58,11 +58,16 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
     ensure!(is_operator, "{} is not the key of an operator", args.key.display());
     fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
     let history = args.datadir.join("history.jsonl");
+    let addresses = args.datadir.join("addresses.jsonl");
+    // Opening the history writes to it.
+    warpline_federation::check_version(&addresses)?;
     let bitcoin = Arc::new(Follower::open(&config, args.bitcoin.node()?, &history)?);
-    bitcoin.follow()?;
-    let addresses = AddressBook::open(&args.datadir.join("addresses.jsonl"))?;
+    let addresses = AddressBook::open(&addresses)?;
     let node = ChainNode::new(&args.rpc);
-    let operator = Arc::new(Operator::new(key, bitcoin, node, addresses, Limits::default()));
+    let operator = Operator::new(key, Arc::clone(&bitcoin), node, addresses, Limits::default());
+    let operator = Arc::new(operator);
+    // The follower must know the addresses first, or it misses deposits made during a restart.
+    bitcoin.follow()?;
     let peers = Peers::new(args.peers.clone());
     let rounds = Rounds { turn: args.turn, blocks: args.sweep_every };
 

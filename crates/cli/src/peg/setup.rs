@@ -123,7 +123,7 @@ pub(super) fn start(args: &StartArgs) -> anyhow::Result<()> {
     if output.value < min {
         bail!("{} has {}, but the reserve must be at least {min}", args.output, output.value);
     }
-    let height = (newest + 1).saturating_sub(confirmations);
+    let height = newest.saturating_add(1).saturating_sub(confirmations);
     config.treasury = Some(FirstTreasury { output: args.output, value: output.value, height });
     // A rename replaces the file in one step.
     let new = args.file.with_extension("new");

@@ -1,0 +1,45 @@
+//! The names of a shop's files, and their format versions.
+//!
+//! Each command checks the whole folder before it writes anything. The words follow BIP 39, and
+//! have no version of their own.
+
+use std::{num::NonZeroU32, path::Path};
+
+use serde::Deserialize;
+use warpline_format::Newer;
+use warpline_limits::FileLimit;
+use warpline_till::store;
+use warpline_voucher::Claims;
+
+pub(crate) const SETTINGS: &str = "till.toml";
+pub(crate) const WORDS: &str = "words";
+pub(crate) const CLAIMS: &str = "claims.json";
+pub(crate) const API: &str = "api.json";
+
+pub(crate) const SETTINGS_VERSION: u32 = 1;
+pub(crate) const API_VERSION: u32 = 1;
+
+/// The part of a text file that all versions share.
+#[derive(Deserialize)]
+struct Versioned {
+    version: NonZeroU32,
+}
+
+/// Refuses a folder with a file from a newer program. The readers of the files report all other
+/// problems.
+pub(crate) fn check_versions(directory: &Path) -> Result<(), Newer> {
+    let text = |path| FileLimit::CONFIG.read_text(path).unwrap_or_default();
+    let (settings, api) = (directory.join(SETTINGS), directory.join(API));
+    if let Ok(Versioned { version }) = toml::from_str(&text(&settings)) {
+        Newer::check(&settings, version.get(), SETTINGS_VERSION)?;
+    }
+    check_json(&api, &text(&api), API_VERSION)?;
+    Claims::check_version(&directory.join(CLAIMS))?;
+    store::check_version(&directory.join(store::FILE))
+}
+
+/// Refuses a JSON object from the file at `path` if its member `version` is above `supported`.
+pub(crate) fn check_json(path: &Path, text: &str, supported: u32) -> Result<(), Newer> {
+    let found = serde_json::from_str(text).map_or(1, |it: Versioned| it.version.get());
+    Newer::check(path, found, supported)
+}

@@ -1,0 +1,60 @@
+//! The format version of a peg's files: the description, the history and the addresses.
+//!
+//! The description names its version with the key `version`. In the other files, any line can have
+//! this member. Version 1 is never written: release 420feae refuses a description with the key, and
+//! operators upgrade one at a time.
+
+use std::{
+    fs::File,
+    io::{self, BufRead as _, BufReader},
+    num::NonZeroU32,
+    path::Path,
+};
+
+use serde::{Deserialize, de::DeserializeOwned};
+use warpline_format::Newer;
+use warpline_limits::FileLimit;
+
+const VERSION: u32 = 1;
+
+/// The part of a file or line that all versions share.
+#[derive(Deserialize)]
+struct Versioned {
+    version: Option<NonZeroU32>,
+}
+
+/// Checks the version of a history or an address book, without changing the file. A missing file
+/// passes.
+///
+/// # Errors
+/// Fails if the file cannot be read, or with a [`Newer`] if a newer program has written to it.
+pub fn check_version(path: &Path) -> io::Result<()> {
+    let file = match File::open(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+        file => file.map_err(|error| named(path, &error))?,
+    };
+    for line in BufReader::new(file).split(b'\n') {
+        let line = line.map_err(|error| named(path, &error))?;
+        // A killed process may have left an incomplete line.
+        if let Ok(Versioned { version: Some(found) }) = serde_json::from_slice(&line) {
+            Newer::check(path, found.get(), VERSION).map_err(io::Error::other)?;
+        }
+    }
+    Ok(())
+}
+
+/// Reads a TOML file. The version comes first, because a newer file may have unknown keys.
+pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+    let text = FileLimit::CONFIG.read_text(path).map_err(|error| named(path, &error))?;
+    let invalid = |error| named(path, &io::Error::new(io::ErrorKind::InvalidData, error));
+    let Versioned { version } = toml::from_str(&text).map_err(invalid)?;
+    let Some(found) = version else { return toml::from_str(&text).map_err(invalid) };
+    Newer::check(path, found.get(), VERSION).map_err(io::Error::other)?;
+    let mut table: toml::Table = toml::from_str(&text).map_err(invalid)?;
+    table.remove("version");
+    table.try_into().map_err(invalid)
+}
+
+fn named(path: &Path, error: &io::Error) -> io::Error {
+    io::Error::new(error.kind(), format!("{}: {error}", path.display()))
+}

@@ -1,0 +1,137 @@
+//! The format version of the database, and the steps that migrate older versions.
+//!
+//! One version covers all tables: those of the shop, of Lightning, of a hub and of vouchers. It
+//! also covers the file `till.age`.
+
+use std::{
+    fs::OpenOptions,
+    io,
+    path::Path,
+    sync::Arc,
+    thread,
+    time::{Duration, Instant},
+};
+
+use redb::{
+    Builder, Database, DatabaseError, ReadableDatabase as _, TableDefinition, TableError,
+    WriteTransaction,
+};
+use warpline_format::{Newer, Step, inspect, migrate};
+
+use super::{StoreError, age};
+
+/// The migrations. The first step leads from version 1 to 2. Never change a released step.
+///
+/// Append a step whenever an older program would misread or drop stored data. A new LDK that older
+/// ones cannot read needs a step too, which may be empty.
+///
+/// Release 420feae reads no version. The first step must lock it out, for example by changing the
+/// type of the table `age`, which that release opens first.
+pub(super) const STEPS: &[Step<StoreError>] = &[];
+
+const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
+
+/// How long a shop waits for other commands that are reading the version.
+const PATIENCE: Duration = Duration::from_secs(10);
+const LOOK: Duration = Duration::from_millis(5);
+
+/// Checks the version of the database at `path`, without changing the file.
+///
+/// # Errors
+/// Fails only if a newer program has written the file. [`Store::open`](super::Store::open) reports
+/// a file that is damaged or in use.
+pub fn check_version(path: &Path) -> Result<(), Newer> {
+    match inspect(&Builder::new(), path).map(|view| read(&view)) {
+        Ok(Ok(Some(found))) => Newer::check(path, found, newest(STEPS)),
+        _ => Ok(()),
+    }
+}
+
+/// Opens or creates the database, and runs the `steps` that it lacks. A newer file and an old copy
+/// stay unchanged.
+pub(super) fn open(path: &Path, steps: &[Step<StoreError>]) -> Result<Database, StoreError> {
+    // The file contains keys of webhooks and of Lightning channels.
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(false);
+    #[cfg(unix)]
+    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
+    options.open(path).map_err(|error| failure(path, error))?;
+    let view = inspect(&Builder::new(), path).map_err(|error| failure(path, error))?;
+    supported(&view, path, steps)?;
+    // The view keeps this change in memory.
+    if age::grow(&view.begin_write()?, path)?.is_none() {
+        return Err(StoreError::OldCopy { path: path.to_owned() });
+    }
+    drop(view);
+
+    let database = open_after_readers(path).map_err(|error| failure(path, error))?;
+    // Another program may have migrated the file while it had no lock.
+    let found = match supported(&database, path, steps)? {
+        Some(found) => found,
+        None => mark(&database, steps)?,
+    };
+    if found < newest(steps) {
+        tracing::info!(from = found, to = newest(steps), "migrating the database");
+    }
+    migrate(&database, found, steps, write)?;
+    Ok(database)
+}
+
+/// A script may start a shop and poll it with other commands. Their [`check_version`] locks the
+/// file for a moment.
+fn open_after_readers(path: &Path) -> Result<Database, DatabaseError> {
+    let start = Instant::now();
+    loop {
+        match Database::create(path) {
+            Err(DatabaseError::DatabaseAlreadyOpen) if start.elapsed() < PATIENCE => {
+                thread::sleep(LOOK);
+            }
+            result => return result,
+        }
+    }
+}
+
+/// Writes the version of a database that has none: 1, or the newest if the database is empty.
+fn mark(database: &Database, steps: &[Step<StoreError>]) -> Result<u32, StoreError> {
+    let transaction = database.begin_write()?;
+    let is_empty = transaction.list_tables()?.next().is_none();
+    let version = if is_empty { newest(steps) } else { 1 };
+    write(&transaction, version)?;
+    transaction.commit()?;
+    Ok(version)
+}
+
+/// The stored version, unless it is too new for `steps`.
+fn supported(
+    database: &Database,
+    path: &Path,
+    steps: &[Step<StoreError>],
+) -> Result<Option<u32>, StoreError> {
+    let found = read(database).map_err(|error| failure(path, error))?;
+    Newer::check(path, found.unwrap_or(1), newest(steps))
+        .map_err(|newer| failure(path, io::Error::other(newer)))?;
+    Ok(found)
+}
+
+fn newest(steps: &[Step<StoreError>]) -> u32 {
+    u32::try_from(steps.len() + 1).unwrap_or(u32::MAX)
+}
+
+fn read(database: &Database) -> Result<Option<u32>, redb::Error> {
+    match database.begin_read()?.open_table(VERSION) {
+        Err(TableError::TableDoesNotExist(_)) => Ok(None),
+        table => Ok(table?.get(())?.map(|version| version.value())),
+    }
+}
+
+fn write(transaction: &WriteTransaction, version: u32) -> Result<(), StoreError> {
+    transaction.open_table(VERSION)?.insert((), version)?;
+    Ok(())
+}
+
+fn failure(path: &Path, error: impl Into<redb::Error>) -> StoreError {
+    StoreError::Open { path: path.to_owned(), source: Arc::new(error.into()) }
+}
+
+#[cfg(test)]
+mod tests;
