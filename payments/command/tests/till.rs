@@ -6,6 +6,8 @@
 mod issued_money;
 #[path = "till/remittances.rs"]
 mod remittances;
+#[path = "till/upgrade/mod.rs"]
+mod upgrade;
 
 use std::{
     collections::BTreeSet,
@@ -36,6 +38,7 @@ const TPUB: &str = "tpubDC5FSnBiZDMmhiuCmWAYsLwgLYrrT9rAqvTySfuCCrgsWz8wxMXUS9Tb
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn till(directory: &Path, args: &[&str]) -> Output {
+    warpline_testkit::set_deadline();
     let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
     command.current_dir(directory).args(args).output().unwrap()
 }

@@ -117,7 +117,7 @@ impl Chain {
 
     pub(crate) fn mine(&mut self) {
         let height = self.blocks.len();
-        let (previous, work) = &self.blocks[height - 1];
+        let (previous, _) = &self.blocks[height - 1];
         let machine = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         // Each block is later than the one before, also if many are mined in a second.
         self.now = u32::try_from(machine).unwrap_or(u32::MAX).max(self.now + 1);
@@ -132,7 +132,6 @@ impl Chain {
             },
             txdata: vec![coinbase(height, self.now, [0; 32])],
         };
-        let work = *work + block.header.work();
         block.txdata.append(&mut self.pool);
         let root = block.witness_root().unwrap_or_else(WitnessMerkleNode::all_zeros);
         let commitment = Block::compute_witness_commitment(&root, &[0; 32]);
@@ -142,6 +141,25 @@ impl Chain {
         while block.header.validate_pow(block.header.target()).is_err() {
             block.header.nonce += 1;
         }
+        self.append(block);
+    }
+
+    /// Adds a block that another simulation has mined. `None` if it does not continue the chain.
+    pub(crate) fn restore(&mut self, block: Block) -> Option<()> {
+        self.blocks.last().filter(|(last, _)| last.block_hash() == block.header.prev_blockhash)?;
+        for transaction in block.txdata.get(1..)? {
+            self.send(transaction.clone()).ok()?;
+        }
+        self.pool.clear();
+        self.now = block.header.time;
+        self.append(block);
+        Some(())
+    }
+
+    /// Appends a block whose payments have changed the unspent outputs already.
+    fn append(&mut self, block: Block) {
+        let height = self.blocks.len();
+        let work = self.blocks[height - 1].1 + block.header.work();
         let reward = block.txdata[0].clone();
         self.coins.push(OutPoint::new(reward.compute_txid(), 0));
         self.add_outputs(reward);

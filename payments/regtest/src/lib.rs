@@ -19,9 +19,9 @@ mod chain;
 mod dev;
 mod rpc;
 
-use std::{io, net::SocketAddr, path::Path, sync::Arc};
+use std::{fs, io, net::SocketAddr, path::Path, sync::Arc};
 
-use bitcoin::{Address, Amount, Transaction, Txid};
+use bitcoin::{Address, Amount, Block, Transaction, Txid, consensus};
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, task::JoinHandle};
 
@@ -58,10 +58,45 @@ impl Regtest {
     /// # Errors
     /// Fails if there is no free port.
     pub async fn simulate() -> io::Result<Self> {
+        let mut chain = Chain::new();
+        (0..100).for_each(|_| chain.mine());
+        Self::serve(chain).await
+    }
+
+    /// Starts a simulated node with the blocks that [`save`](Self::save) has written.
+    ///
+    /// # Errors
+    /// Fails if the file is missing or damaged, or if there is no free port.
+    pub async fn restore(path: &Path) -> io::Result<Self> {
+        let (file, mut chain) = (fs::read(path)?, Chain::new());
+        let mut rest = file.as_slice();
+        while !rest.is_empty() {
+            let (block, length): (Block, _) =
+                consensus::deserialize_partial(rest).map_err(io::Error::other)?;
+            chain.restore(block).ok_or_else(|| io::Error::other("the blocks form no chain"))?;
+            rest = &rest[length..];
+        }
+        Self::serve(chain).await
+    }
+
+    /// Writes the blocks after the genesis block in Bitcoin's encoding, without the mempool.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written, or if the node is Bitcoin Core.
+    pub fn save(&self, path: &Path) -> io::Result<()> {
+        let Node::Simulated(chain, _) = &self.node else {
+            return Err(io::Error::other("only a simulated node can save its blocks"));
+        };
+        let chain = chain.lock();
+        let blocks = (1..).map_while(|height| chain.block(height));
+        let file: Vec<_> = blocks.flat_map(|(block, _)| consensus::serialize(block)).collect();
+        fs::write(path, file)
+    }
+
+    async fn serve(chain: Chain) -> io::Result<Self> {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await?;
         let address = listener.local_addr()?;
-        let chain = Arc::new(Mutex::new(Chain::new()));
-        (0..100).for_each(|_| chain.lock().mine());
+        let chain = Arc::new(Mutex::new(chain));
         let routes = rpc::routes(Arc::clone(&chain));
         let server = tokio::spawn(async move {
             // `axum::serve` returns only if the listener breaks.

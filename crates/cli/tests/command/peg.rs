@@ -1,0 +1,202 @@
+//! The `peg` commands with real processes, on a simulated bitcoin network.
+//!
+//! A round has two halves. The first leaves waiting withdrawals in a folder, and the second pays
+//! them. A sample is the first half by a release: see `dev/samples/payments.sh`.
+
+mod world;
+
+use std::{env, path::Path};
+
+use bitcoin::{Address, Amount, Network, ScriptBuf};
+use serde_json::{Value, json};
+use warpline_regtest::Regtest;
+use warpline_testkit::{files_in, sample};
+
+use self::world::{World, after};
+
+const DEPOSIT: Amount = Amount::from_sat(300_000);
+/// The requests in satoshis. After the first half, they are accepted, open and cancelled.
+const WITHDRAWALS: [u64; 3] = [50_000, 60_000, 70_000];
+/// The default of `--max-fee`.
+const MAX_FEE_SAT: u64 = 5_000;
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_deposits_withdraws_and_cancels() {
+    let folder = tempfile::tempdir().unwrap();
+    let writer = env::var_os("WARPLINE_RELEASE").map_or(crate::program().into(), Into::into);
+    let bitcoin = Regtest::simulate().await.unwrap();
+    let world = World { program: writer, folder: folder.path().into(), bitcoin };
+    leave_withdrawals(&world);
+    if let Some(to) = env::var_os("WARPLINE_SAMPLES") {
+        let mut copy = std::process::Command::new("cp");
+        copy.arg("-R").arg(folder.path()).arg(Path::new(&to).join("peg"));
+        assert!(copy.status().unwrap().success());
+    }
+    pay_withdrawals(&World::restore(folder.path()).await, &world.program);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_waiting_withdrawals_of_420feae_are_paid_once() {
+    let folder = sample("420feae/peg");
+    pay_withdrawals(&World::restore(folder.path()).await, crate::program());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operators_with_420feae_get_the_description_and_genesis_that_they_know() {
+    let folder = sample("420feae/peg");
+    let world = World::restore(folder.path()).await;
+    let (old, genesis) = (world.read("peg.toml"), world.read("genesis.json"));
+    create(&world, "new.toml");
+    assert_eq!(world.read("new.toml"), old.split("\n[treasury]").next().unwrap());
+    for version in ["", "version = 1\n"] {
+        world.write("peg.toml", &format!("{version}{old}"));
+        assert_eq!(world.peg("genesis peg.toml --chain-id 7001"), genesis);
+    }
+    for (start, key) in [("version = 0", "version"), ("version = 1\nfees = 2", "fees")] {
+        world.write("peg.toml", &format!("{start}\n{old}"));
+        let error = world.refusal("peg genesis peg.toml --chain-id 7001");
+        assert!(error.contains("peg.toml") && error.contains(key), "{error}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn newer_files_are_refused_before_anything_is_written() {
+    let folder = sample("420feae/peg");
+    let world = World::restore(folder.path()).await;
+    // No command gets as far as a request.
+    let (url, to) = (world.bitcoin_url(), wallet(0));
+    let (output, account) = (format!("{:064}:0", 1), world.account());
+    let exit = format!("peg.toml --key user.key --bitcoin {url} --to {to} --fee-rate 1");
+    let commands = [
+        world.operate_line("a", &url),
+        world.node_line(),
+        format!("peg emergency {exit} --payments payments.csv"),
+        format!("peg reclaim {exit} --payment {output} --account {account}"),
+        format!("peg start peg.toml {output} --bitcoin {url}"),
+        format!("peg address peg.toml {account} --key user.key --operator {url}"),
+        format!("peg withdraw peg.toml {to} 50000 --key user.key --rpc {url}"),
+        "peg genesis peg.toml --chain-id 7001".to_owned(),
+    ];
+    // Opening this history would remove its incomplete line.
+    world.write("a/history.jsonl", &(world.read("a/history.jsonl") + "{"));
+    world.write("peg.history", "");
+    for (file, commands) in [
+        ("peg.toml", &commands[..]),
+        ("a/history.jsonl", &commands[..1]),
+        ("a/addresses.jsonl", &commands[..1]),
+        ("node/treasury.jsonl", &commands[1..2]),
+        ("peg.history", &commands[2..3]),
+    ] {
+        let old = world.read(file);
+        let newer = match file {
+            "peg.toml" => format!("fees = 2\nversion = 99\n{old}"),
+            _ => format!("{old}\n{}\n", json!({ "fees": 2, "version": 99 })),
+        };
+        world.write(file, &newer);
+        let before = files_in(folder.path()).unwrap();
+        for command in commands {
+            let error = world.refusal(command);
+            assert!(error.contains(&format!("{file} has format version 99")), "{command}: {error}");
+            assert!(files_in(folder.path()).unwrap() == before, "{file}: {command} writes");
+        }
+        world.write(file, &old);
+    }
+}
+
+/// Describes a peg whose two operators must both sign. Returns the address of the treasury.
+fn create(world: &World, file: &str) -> Address {
+    let key = |name| after(&world.peg(&format!("key {name}.key")), "public key:");
+    let [a, b, emergency] = ["a", "b", "emergency"].map(key);
+    let keys = format!("--operators {a},{b} --threshold 2 --emergency {emergency}");
+    let printed = world.peg(&format!("create {file} --network regtest --confirmations 1 {keys}"));
+    address(&after(&printed, "treasury:"))
+}
+
+fn leave_withdrawals(world: &World) {
+    let World { bitcoin, program, .. } = world;
+    let reserve = bitcoin.pay(&create(world, "peg.toml"), Amount::from_sat(1_000_000));
+    bitcoin.mine(1);
+    world.peg(&format!("start peg.toml {reserve}:0 --bitcoin {}", world.bitcoin_url()));
+    world.write("genesis.json", &world.peg("genesis peg.toml --chain-id 7001"));
+    let (node, account) = (world.node(), world.account());
+    let [a, b] = world.operators(&node, program, 1);
+    let operators = format!("--operator {} --operator {}", a.url, b.url);
+    let deposits = world.peg(&format!("address peg.toml {account} --key user.key {operators}"));
+    world.write("address.txt", &deposits);
+    bitcoin.pay(&address(&deposits), DEPOSIT);
+    world.mine_until("the credit", || node.balance_sat(&account) > 0);
+    assert_less_fee(node.balance_sat(&account), DEPOSIT.to_sat());
+    drop((a, b));
+
+    let user = format!("--key user.key --rpc {}", node.url);
+    let withdraw = |id: u8| {
+        let (to, sat) = (wallet(id), WITHDRAWALS[usize::from(id)]);
+        let printed = world.peg(&format!("withdraw peg.toml {to} {sat} {user}"));
+        assert!(printed.starts_with(&format!("request {id}:")), "{printed}");
+    };
+    // No sweep is due for these operators.
+    let [a, b] = world.operators(&node, program, 1_000);
+    withdraw(0);
+    world.mine_until("the acceptance", || world.status(&a)["waiting_peg_outs"] == 1);
+    b.process.stop();
+    let error = world.refusal(&format!("peg cancel 0 {user}"));
+    assert!(error.contains("accepted or cancelled already"), "{error}");
+    withdraw(1);
+    let before = node.balance_sat(&account);
+    withdraw(2);
+    world.peg(&format!("cancel 2 {user}"));
+    assert_less_fee(node.balance_sat(&account), before);
+
+    let contents = json!({ "status": world.status(&a), "balance": node.balance_sat(&account) });
+    world.write("expected.json", &format!("{contents:#}"));
+    a.process.stop();
+    node.process.stop();
+    bitcoin.save(&world.folder.join("bitcoin.blocks")).unwrap();
+}
+
+/// One of the two operators runs the program `other`.
+fn pay_withdrawals(world: &World, other: &Path) {
+    let expected: Value = serde_json::from_str(&world.read("expected.json")).unwrap();
+    let (node, account) = (world.node(), world.account());
+    let balance = node.balance_sat(&account);
+    assert_eq!(balance, expected["balance"]);
+    let status = world.status(&world.operator(&world.program, "a", &node, ""));
+    for (name, value) in expected["status"].as_object().unwrap() {
+        assert!(name == "chain_block" || status[name] == *value, "{name}: {status}");
+    }
+    let paid = || [0, 1, 2].map(|id| world.bitcoin.coins_at(&wallet(id)).to_sat());
+    assert_eq!(paid(), [0; 3]);
+
+    let operators = world.operators(&node, other, 1);
+    world.mine_until("the withdrawals", || paid()[1] > 0);
+    drop(operators);
+    // The old address gets a deposit while no operator runs. Its sweep must repeat no withdrawal.
+    world.bitcoin.pay(&address(&world.read("address.txt")), DEPOSIT);
+    world.bitcoin.mine(1);
+    let [_a, b] = world.operators(&node, other, 1);
+    world.mine_until("the credit", || node.balance_sat(&account) > balance);
+    assert_less_fee(node.balance_sat(&account), balance + DEPOSIT.to_sat());
+    let [accepted, open, cancelled] = paid();
+    assert_less_fee(accepted, WITHDRAWALS[0]);
+    assert_less_fee(open, WITHDRAWALS[1]);
+    assert_eq!(cancelled, 0);
+    let status = world.status(&b);
+    assert!(status["treasury"]["paid"] == 2 && status["waiting_peg_outs"] == 0, "{status}");
+}
+
+#[track_caller]
+fn assert_less_fee(found_sat: u64, whole_sat: u64) {
+    assert!(
+        (whole_sat - MAX_FEE_SAT..=whole_sat).contains(&found_sat),
+        "{found_sat} of {whole_sat}"
+    );
+}
+
+/// The bitcoin address that receives the request `id`.
+fn wallet(id: u8) -> Address {
+    Address::p2wsh(&ScriptBuf::from_bytes(vec![id]), Network::Regtest)
+}
+
+fn address(text: &str) -> Address {
+    text.trim().parse::<Address<_>>().unwrap().assume_checked()
+}

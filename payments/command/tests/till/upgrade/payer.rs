@@ -1,0 +1,127 @@
+//! A program that pays with vouchers, and its chain.
+//!
+//! Each run starts a new chain with the sample's contracts, and repeats the same deposit.
+
+use std::{cell::OnceCell, path::Path};
+
+use alloy_primitives::{Address, B256, Bytes, U256, Uint, b256, keccak256};
+use alloy_sol_types::{SolCall as _, SolStruct as _, SolValue as _, eip712_domain, sol};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::json;
+use warpline_contracts::{CHANNELS_ADDRESS, COLLECTOR_ADDRESS, SAT_ADDRESS};
+use warpline_primitives::Key;
+use warpline_regtest::DevNode;
+use warpline_testkit::Service;
+use warpline_voucher::abi::{
+    ChannelConfig, Channels::depositCall, ReceiveWithAuthorization, Voucher, domain,
+};
+
+sol! {
+    function balanceOf(address account) external view returns (uint256);
+}
+
+pub(super) const SELLER: Address = Address::repeat_byte(0x5e);
+pub(super) const PRICE_MSAT: u64 = 5_000;
+const DEPOSIT_MSAT: u64 = 1_000_000;
+const WEI_PER_MSAT: u64 = 10_000_000;
+const DELAY_S: u64 = 24 * 3_600;
+const CHAIN_ID: u64 = 31_337;
+/// The first account of `warpline dev`.
+const SECRET: B256 = b256!("0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80");
+
+pub(super) struct Payer {
+    pub(super) chain: DevNode,
+    key: Key,
+    channel: OnceCell<ChannelConfig>,
+}
+
+impl Payer {
+    /// The fee of a claim exceeds the few vouchers. So the gate never claims by itself, however old
+    /// the sample is.
+    pub(super) fn start(folder: &Path) -> Self {
+        let state = folder.join("contracts.json");
+        let options = ["--base-fee", "1000000000", "--load-state", state.to_str().unwrap()];
+        let chain = DevNode::spawn(&options).unwrap();
+        Self { chain, key: Key::new(SECRET), channel: OnceCell::new() }
+    }
+
+    /// Opens the channel, and funds the gate's account for `fees`.
+    pub(super) fn deposit(&self, fees: &str) {
+        let (payer, fees) = (self.key.address, fees.parse().unwrap());
+        let config = self.channel.get_or_init(|| ChannelConfig {
+            payer,
+            payerAuthorizer: payer,
+            receiver: SELLER,
+            receiverAuthorizer: fees,
+            token: SAT_ADDRESS,
+            withdrawDelay: Uint::from(DELAY_S),
+            salt: B256::ZERO,
+        });
+        let token = eip712_domain! {
+            name: "Bitcoin",
+            version: "1",
+            chain_id: CHAIN_ID,
+            verifying_contract: SAT_ADDRESS,
+        };
+        let transfer = ReceiveWithAuthorization {
+            from: payer,
+            to: COLLECTOR_ADDRESS,
+            value: U256::from(DEPOSIT_MSAT),
+            validAfter: U256::ZERO,
+            validBefore: U256::MAX,
+            nonce: keccak256((config.id(CHAIN_ID), U256::ZERO).abi_encode()),
+        };
+        let signature = self.sign(transfer.eip712_signing_hash(&token));
+        let deposit = depositCall {
+            config: config.clone(),
+            amount: DEPOSIT_MSAT.into(),
+            collector: COLLECTOR_ADDRESS,
+            collectorData: (U256::ZERO, U256::MAX, U256::ZERO, signature)
+                .abi_encode_params()
+                .into(),
+        };
+        self.send(fees, 10_u64.pow(18), Vec::new());
+        self.send(SAT_ADDRESS, DEPOSIT_MSAT * WEI_PER_MSAT, Vec::new());
+        self.send(CHANNELS_ADDRESS, 0, deposit.abi_encode());
+    }
+
+    /// Pays for the channel's request with this `number`. The gate must know all earlier ones.
+    pub(super) fn buy(&self, gate: &mut Service, number: u64) {
+        let (config, total) = (self.channel.get().unwrap(), number * PRICE_MSAT);
+        let voucher = Voucher { channelId: config.id(CHAIN_ID), maxClaimableAmount: total.into() };
+        let voucher = json!({
+            "channelId": voucher.channelId,
+            "maxClaimableAmount": total.to_string(),
+            "signature": self.sign(voucher.eip712_signing_hash(&domain(CHAIN_ID))),
+        });
+        let mut config = json!(config);
+        config["withdrawDelay"] = DELAY_S.into();
+        let payment = json!({
+            "x402Version": 2,
+            "accepted": { "scheme": "batch-settlement", "amount": PRICE_MSAT.to_string() },
+            "payload": { "type": "voucher", "channelConfig": config, "voucher": voucher },
+        });
+        let request = ureq::get(format!("{}/blocks/tip/height", gate.announced("gate")));
+        let answer =
+            request.header("payment-signature", STANDARD.encode(payment.to_string())).call();
+        assert!(answer.unwrap().headers().contains_key("payment-response"));
+    }
+
+    /// The tokens that claims have sent to the seller.
+    pub(super) fn seller_msat(&self) -> u64 {
+        let data = Bytes::from(balanceOfCall { account: SELLER }.abi_encode());
+        let call = json!([{ "to": SAT_ADDRESS, "data": data }, "latest"]);
+        serde_json::from_value::<U256>(self.chain.ask("eth_call", &call)).unwrap().to()
+    }
+
+    fn sign(&self, hash: B256) -> Bytes {
+        self.key.sign_hash(hash).as_bytes().into()
+    }
+
+    fn send(&self, to: Address, wei: u64, data: Vec<u8>) {
+        let (from, value, data) = (self.key.address, U256::from(wei), Bytes::from(data));
+        let call = json!([{ "from": from, "to": to, "value": value, "data": data }]);
+        let hash = self.chain.ask("eth_sendTransaction", &call);
+        assert_eq!(self.chain.ask("eth_getTransactionReceipt", &json!([hash]))["status"], "0x1");
+    }
+}
