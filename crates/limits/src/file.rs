@@ -10,7 +10,7 @@ use std::{
 };
 
 /// The part of a stream that goes straight into memory.
-const IN_MEMORY_BYTES: u64 = 48 << 20;
+const IN_MEMORY_BYTES: u64 = 24 << 20;
 /// The first bytes of a file, which show whether the file is text.
 const HEAD_BYTES: u64 = 4 << 10;
 

@@ -51,11 +51,11 @@ pub enum JsonLimitError {
 
 impl JsonLimit {
     /// A request that becomes small structs, or that serde buffers for an untagged enum.
-    pub const REQUEST: Self = Self { base: 65_536, bytes_per_value: 16, container: 2 };
+    pub const REQUEST: Self = Self { base: 65_536, bytes_per_value: 32, container: 2 };
     /// JSON that becomes a `serde_json::Value`, or a list of structs with hundreds of bytes.
-    pub const COSTLY: Self = Self { base: 65_536, bytes_per_value: 64, container: 4 };
+    pub const COSTLY: Self = Self { base: 65_536, bytes_per_value: 64, container: 8 };
     /// A request about one invoice or payment.
-    pub const PAYMENT: Self = Self { base: 16_384, ..Self::COSTLY };
+    pub const PAYMENT: Self = Self { base: 32_768, ..Self::COSTLY };
 
     /// Checks a JSON text without allocating.
     ///
