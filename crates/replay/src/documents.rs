@@ -7,6 +7,8 @@
 //! Names matter only in directories and archives: files whose name does not look like JSON, a
 //! capture or an archive are skipped there, for example a README.
 
+mod archive;
+
 use std::{
     cmp::Ordering,
     collections::HashSet,
@@ -19,16 +21,18 @@ use std::{
 
 use flate2::read::MultiGzDecoder;
 use walkdir::WalkDir;
+use warpline_limits::{FileLimit, without_bom};
 
+use self::archive::TAR_BLOCK;
 use crate::{Capture, InputError, InputProblem, Origin, capture::CAPTURE_HEAD};
 
 /// Largest number of compression layers around one file or archive member.
 const MAX_LAYERS: usize = 4;
 /// Largest length of a document.
-const MAX_DOCUMENT_BYTES: u64 = 1 << 30;
+const MAX_DOCUMENT_BYTES: u64 = FileLimit::DOCUMENT.bytes();
+const TOO_LARGE: InputProblem = InputProblem::TooLarge { limit: MAX_DOCUMENT_BYTES };
 /// The published test fixtures use a window of 2^27 bytes, more than zstd accepts by default.
 const ZSTD_WINDOW_LOG: u32 = 27;
-const TAR_BLOCK: usize = 512;
 
 pub(crate) type Stream = Box<dyn Read + Send>;
 
@@ -81,6 +85,11 @@ impl Documents {
             Ok(Content::Tar(reader)) => {
                 self.archive = Some(Archive { origin, reader });
                 None
+            }
+            Ok(Content::Plain(_))
+                if path.metadata().is_ok_and(|it| it.len() > MAX_DOCUMENT_BYTES) =>
+            {
+                Some(Err(InputError::new(origin, TOO_LARGE)))
             }
             content => self.open_content(content, origin, named),
         }
@@ -257,10 +266,25 @@ pub(crate) fn compression(head: &[u8]) -> Option<Compression> {
     }
 }
 
-fn zstd_decoder(reader: Stream) -> io::Result<zstd::Decoder<'static, BufReader<Stream>>> {
+fn zstd_decoder(reader: Stream) -> io::Result<ZstdDecoder> {
     let mut decoder = zstd::Decoder::new(reader)?;
     decoder.window_log_max(ZSTD_WINDOW_LOG)?;
-    Ok(decoder)
+    Ok(ZstdDecoder(decoder))
+}
+
+/// Names the limit of the window in errors. The zstd crate reports its errors only as text.
+struct ZstdDecoder(zstd::Decoder<'static, BufReader<Stream>>);
+
+impl Read for ZstdDecoder {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.0.read(buffer).map_err(|error| match error.to_string().contains("too much memory") {
+            true => io::Error::other(format!(
+                "the limit for a zstd window is {} MiB: compress with `--long={ZSTD_WINDOW_LOG}`",
+                1 << (ZSTD_WINDOW_LOG - 20)
+            )),
+            false => error,
+        })
+    }
 }
 
 /// A tar archive read in one pass.
@@ -272,60 +296,18 @@ struct Archive {
 impl Archive {
     /// The next member that may contain an input.
     fn next_member(&mut self) -> Option<Result<Member, InputError>> {
-        loop {
-            match self.read_member() {
-                Ok(Some(Some(member))) => return Some(Ok(member)),
-                Ok(Some(None)) => {}
-                Ok(None) => return None,
-                Err(error) => {
-                    let problem = InputProblem::Unreadable(error);
-                    return Some(Err(InputError::new(self.origin.clone(), problem)));
-                }
+        let unreadable =
+            |error| InputError::new(self.origin.clone(), InputProblem::Unreadable(error));
+        let member = archive::Member::find(&mut self.reader, is_candidate).transpose()?;
+        Some(member.map_err(unreadable).and_then(|member| {
+            let origin = self.origin.with_member(member.path.display().to_string());
+            if member.bytes > MAX_DOCUMENT_BYTES {
+                return Err(InputError::new(origin, TOO_LARGE));
             }
-        }
+            let content = member.read(&mut self.reader).map_err(unreadable)?;
+            Ok((origin, Content::of(Box::new(Cursor::new(content)))))
+        }))
     }
-
-    /// Reads one member. Returns `Some(None)` if the member cannot contain an input.
-    ///
-    /// Each call makes a new `tar::Archive` for the rest of the stream, because a `tar::Archive` borrows the reader
-    /// while it iterates.
-    fn read_member(&mut self) -> io::Result<Option<Option<Member>>> {
-        let mut archive = tar::Archive::new(&mut self.reader);
-        let Some(entry) = archive.entries()?.next() else { return Ok(None) };
-        let mut entry = entry?;
-        let size = entry.size();
-        let path = entry.path()?.into_owned();
-        let origin = || self.origin.with_member(path.display().to_string());
-        let member = if !entry.header().entry_type().is_file() || !is_candidate(&path) {
-            skip(&mut entry, size)?;
-            None
-        } else if size > MAX_DOCUMENT_BYTES {
-            skip(&mut entry, size)?;
-            Some((origin(), Err(InputProblem::TooLarge { limit: MAX_DOCUMENT_BYTES })))
-        } else {
-            let mut raw = Vec::new();
-            // The tar reader does not report a stream that ends in the middle of a member.
-            if (entry.read_to_end(&mut raw)? as u64) < size {
-                return Err(io::ErrorKind::UnexpectedEof.into());
-            }
-            Some((origin(), Content::of(Box::new(Cursor::new(raw)))))
-        };
-        let block = TAR_BLOCK as u64;
-        let padding = (block - size % block) % block;
-        skip(&mut self.reader.by_ref().take(padding), padding)?;
-        Ok(Some(member))
-    }
-}
-
-/// Skips `count` bytes.
-///
-/// # Errors
-/// If there are fewer bytes.
-fn skip(reader: &mut impl Read, count: u64) -> io::Result<()> {
-    if io::copy(reader, &mut io::sink())? < count {
-        return Err(io::ErrorKind::UnexpectedEof.into());
-    }
-    Ok(())
 }
 
 /// A member of an archive.
@@ -355,7 +337,7 @@ impl CaptureFile {
     fn read(&mut self, mut capture: Vec<u8>) -> Result<Vec<u8>, InputProblem> {
         if let Some(length) = Capture::length_after_head(&capture) {
             if length > MAX_DOCUMENT_BYTES {
-                return Err(InputProblem::TooLarge { limit: MAX_DOCUMENT_BYTES });
+                return Err(TOO_LARGE);
             }
             capture.extend(read_up_to(&mut self.reader, length)?);
             self.head = read_up_to(&mut self.reader, CAPTURE_HEAD as u64);
@@ -390,19 +372,15 @@ impl Iterator for CaptureFile {
 }
 
 fn read_up_to(reader: &mut Stream, length: u64) -> Result<Vec<u8>, InputProblem> {
-    let mut bytes = Vec::new();
-    reader.take(length).read_to_end(&mut bytes).map_err(InputProblem::Unreadable)?;
-    Ok(bytes)
+    FileLimit::DOCUMENT.read_from(reader.take(length)).map_err(InputProblem::Unreadable)
 }
 
 fn read_document(reader: Stream, origin: Origin, named: bool) -> Result<Document, InputError> {
-    let mut bytes = Vec::new();
-    match reader.take(MAX_DOCUMENT_BYTES + 1).read_to_end(&mut bytes) {
-        Ok(read) if read as u64 > MAX_DOCUMENT_BYTES => {
-            let problem = InputProblem::TooLarge { limit: MAX_DOCUMENT_BYTES };
-            Err(InputError::new(origin, problem))
+    match FileLimit::DOCUMENT.read_from(reader) {
+        Ok(bytes) => Ok(Document { origin, bytes: without_bom(bytes), named }),
+        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+            Err(InputError::new(origin, TOO_LARGE))
         }
-        Ok(_) => Ok(Document { origin, bytes, named }),
         Err(error) => Err(InputError::new(origin, InputProblem::Unreadable(error))),
     }
 }

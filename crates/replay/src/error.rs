@@ -32,7 +32,7 @@ pub enum InputProblem {
         limit: usize,
     },
     /// The decompressed document is too large.
-    #[error("larger than {limit} bytes when decompressed")]
+    #[error("larger than {limit} bytes when decompressed, the limit for a document")]
     TooLarge {
         /// The limit in bytes.
         limit: u64,
