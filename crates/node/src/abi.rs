@@ -8,6 +8,7 @@ use alloy_primitives::{B256, Bytes, hex};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use warpline_analysis::bytecode::{Names, Signature};
+use warpline_limits::{FileLimit, without_bom};
 use warpline_primitives::signatures;
 
 /// Folders below this depth are not read.
@@ -75,7 +76,8 @@ impl Abis {
     /// Adds the artefacts of foundry or Hardhat in a folder, such as `out` or `artifacts`.
     ///
     /// # Errors
-    /// Fails if the folder cannot be read. Files without an ABI are ignored.
+    /// Fails if the folder cannot be read, or has a JSON file above 64 MiB.
+    /// Files without an ABI are ignored.
     pub fn read(&mut self, folder: &Path) -> io::Result<()> {
         let mut folders = vec![(folder.to_owned(), 0)];
         while let Some((folder, depth)) = folders.pop() {
@@ -87,10 +89,15 @@ impl Abis {
                     if depth < MAX_DEPTH && name != "build-info" {
                         folders.push((path, depth + 1));
                     }
-                } else if path.extension().is_some_and(|ending| ending == "json")
-                    && let Ok(json) = fs::read(&path)
-                {
-                    self.add_artefact(&name, &json);
+                } else if path.extension().is_some_and(|ending| ending == "json") {
+                    match FileLimit::CONTRACT.read(&path) {
+                        Ok(json) => self.add_artefact(&name, &without_bom(json)),
+                        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
+                            let message = format!("{}: {error}", path.display());
+                            return Err(io::Error::new(error.kind(), message));
+                        }
+                        Err(error) => tracing::warn!(path = %path.display(), %error, "skipped"),
+                    }
                 }
             }
         }

@@ -15,6 +15,8 @@
 //! - `token`: consensus clients authenticate each request.
 //! - `body`: jsonrpsee sets no time limit for a body, and never answers a call whose id is negative
 //!   or fractional.
+//! - `screen` and `messages`: jsonrpsee parses any number of values, and counts the calls of a batch
+//!   only afterwards.
 //! - `calls`: jsonrpsee sets no time limit for a batch, and answers a subscription in a batch
 //!   twice.
 //! - `flow_control` and `stream`: jsonrpsee starts every call that a WebSocket sends, and keeps all
@@ -26,7 +28,9 @@ mod calls;
 mod endpoint;
 mod flow_control;
 mod listener;
+mod messages;
 mod refusal;
+mod screen;
 mod stream;
 mod token;
 mod unsent;

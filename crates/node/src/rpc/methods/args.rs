@@ -6,7 +6,10 @@
 
 mod overrides;
 
-use std::fmt;
+use std::{
+    fmt,
+    io::{Cursor, Write as _},
+};
 
 use alloy_eips::{BlockId, BlockNumberOrTag, RpcBlockHash};
 use alloy_primitives::{Address, B64, B256, Bytes, U256};
@@ -16,6 +19,7 @@ use serde::{
 };
 use serde_json::value::RawValue;
 use warpline_chain::HeaderError;
+use warpline_limits::JsonLimit;
 use warpline_replay::BlockDecodeError;
 
 use super::RpcError;
@@ -23,6 +27,8 @@ pub(super) use overrides::Overrides;
 
 /// Stops the parser early if a client sends a huge list. No method takes so many arguments.
 const MAX_ARGUMENTS: usize = 16;
+/// The length at which the message of a JSON error is cut.
+const MAX_ERROR_BYTES: usize = 1 << 10;
 
 /// What is wrong with an argument.
 #[derive(Debug, thiserror::Error)]
@@ -79,7 +85,11 @@ pub enum ArgumentError {
 
 /// Returns the message of `error` without the names of Rust types, which mean nothing to clients.
 fn without_rust_terms(error: &serde_json::Error) -> String {
-    let text = error.to_string();
+    // serde quotes a wrong string whole, and the string can have megabytes.
+    let mut start = Cursor::new([0; MAX_ERROR_BYTES]);
+    let ellipsis = if write!(start, "{error}").is_ok() { "" } else { "…" };
+    let text =
+        String::from_utf8_lossy(start.get_ref()).trim_end_matches('\0').to_owned() + ellipsis;
     let mut words = text.split(' ').peekable();
     let mut plain = Vec::new();
     while let Some(word) = words.next() {
@@ -142,6 +152,23 @@ impl<T: DeserializeOwned> Argument for Json<T> {
     fn parse(json: &str) -> Result<Self, ArgumentError> {
         Ok(Self(serde_json::from_str(json)?))
     }
+}
+
+/// Like [`Json`], for a type that contains a `serde_json::Value` or many large structs. Such an
+/// argument may have fewer values than other parts of a request.
+#[derive(Clone, Debug)]
+pub(super) struct Costly<T>(pub(super) T);
+
+impl<T: DeserializeOwned> Argument for Costly<T> {
+    fn parse(json: &str) -> Result<Self, ArgumentError> {
+        check_costly(json)?;
+        Ok(Self(serde_json::from_str(json)?))
+    }
+}
+
+/// Fails if `json` has too many values for a [`Costly`] argument.
+pub(super) fn check_costly(json: &str) -> Result<(), ArgumentError> {
+    Ok(JsonLimit::COSTLY.check(json.as_bytes()).map_err(serde_json::Error::custom)?)
 }
 
 macro_rules! arguments_as_deserialized {

@@ -12,7 +12,7 @@ use warpline_storage::StorageError;
 
 use super::{
     Registry, RpcError,
-    args::{Json, Overrides},
+    args::{Costly, Json, Overrides},
     context::Call,
     execution::CallContext,
     pool::Deadline,
@@ -30,7 +30,7 @@ pub(super) fn register(methods: &mut Registry) {
 type Arguments = (
     Json<TransactionRequest>,
     Option<BlockId>,
-    Option<Json<StateOverride>>,
+    Option<Costly<StateOverride>>,
     Option<Json<Overrides>>,
 );
 
@@ -58,7 +58,7 @@ fn execute<T>(
 ) -> Result<T, RpcError> {
     let mut context = CallContext::after(call, block)?;
     let deadline = call.deadline.within(call.limits().evm_time());
-    let state_overrides = state_overrides.as_ref().map(|Json(overrides)| overrides);
+    let state_overrides = state_overrides.as_ref().map(|Costly(overrides)| overrides);
     context.state = context.state.expecting(|| Expected::call(&request, state_overrides));
     let mut block_overrides =
         block_overrides.map(|Json(overrides)| overrides.for_call()).transpose()?;

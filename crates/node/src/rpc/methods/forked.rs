@@ -3,7 +3,7 @@
 use alloy_primitives::U64;
 use serde_json::{Value, json, value::RawValue};
 
-use super::{RpcError, context::Call, to_json};
+use super::{RpcError, args::check_costly, context::Call, to_json};
 use crate::fork::{ForkError, RemoteState};
 
 /// The methods about the content of a block, whose first argument names the block.
@@ -67,10 +67,14 @@ pub(super) fn run(
 ) -> Result<Box<RawValue>, RpcError> {
     let view = call.view();
     let Some(state) = view.fork().map(|fork| fork.state()) else { return run(params) };
-    let arguments = || params.and_then(|it| serde_json::from_str(it).ok()).unwrap_or(json!([]));
+    let arguments = || -> Result<Value, RpcError> {
+        let params = params.unwrap_or("[]");
+        check_costly(params).map_err(|problem| RpcError::Argument { index: 0, problem })?;
+        Ok(serde_json::from_str(params).unwrap_or(json!([])))
+    };
     let head = view.head().header.number;
     if method == "eth_getLogs" {
-        return logs(call, state, head, arguments(), run);
+        return logs(call, state, head, arguments()?, run);
     }
     let is_state = STATES.iter().find(|(name, _)| *name == method);
     let index = match is_state {
@@ -78,7 +82,7 @@ pub(super) fn run(
         None if BY_NUMBER.contains(&method) || BY_HASH.contains(&method) => 0,
         None => return run(params),
     };
-    let mut arguments = arguments();
+    let mut arguments = arguments()?;
     let Some(number) = number(&arguments[index], head) else {
         // A hash can belong to either chain.
         return match run(params) {
@@ -92,6 +96,7 @@ pub(super) fn run(
     // The database has the state after the fork's block, but only the header of the block.
     let is_earlier = number < state.number() || number == state.number() && is_state.is_none();
     if !is_earlier {
+        drop(arguments);
         return run(params);
     }
     if number == state.number() && method == "eth_getBlockByNumber" {

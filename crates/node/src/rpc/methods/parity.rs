@@ -15,7 +15,7 @@ use warpline_primitives::RecoveredBlock;
 
 use super::{
     Registry, RpcError,
-    args::{Argument, ArgumentError, Json},
+    args::{Argument, ArgumentError, Costly, Json},
     blocks::{self, resolve},
     context::Call,
     execution::Parent,
@@ -61,7 +61,7 @@ fn if_known<T>(found: Result<T, RpcError>) -> Result<Option<T>, RpcError> {
 }
 
 fn transaction(call: &Call, (hash,): (B256,)) -> Result<Option<Box<RawValue>>, RpcError> {
-    if_known(trace_transaction(call, (hash, Some(Json(frames())))))
+    if_known(trace_transaction(call, (hash, Some(Costly(frames())))))
 }
 
 /// Returns the frame at a path, such as `[0, 2]` for the third call of the first call.
@@ -86,7 +86,7 @@ pub(super) fn frames_of(
     let mut frames = Vec::new();
     if !block.transactions.is_empty() {
         let parent = Parent::of(call, view, &block.header)?;
-        for traced in traces(call, &block, &parent, Some(Json(self::frames())))? {
+        for traced in traces(call, &block, &parent, Some(Costly(self::frames())))? {
             let traced: Traced = serde_json::from_str(traced.get()).map_err(RpcError::Serialize)?;
             frames.extend(traced.result);
         }
@@ -227,22 +227,22 @@ fn filter(call: &Call, (filter,): (Filter,)) -> Result<Vec<Value>, RpcError> {
 
 fn call_(
     call: &Call,
-    (request, Json(types), block): (Json<TransactionRequest>, Json<Value>, Option<BlockId>),
+    (request, Costly(types), block): (Json<TransactionRequest>, Costly<Value>, Option<BlockId>),
 ) -> Result<Box<RawValue>, RpcError> {
     let options = CallTraceOptions { options: parts(types), ..CallTraceOptions::default() };
-    trace_call(call, (request, block, Some(Json(options))))
+    trace_call(call, (request, block, Some(Costly(options))))
 }
 
 fn replay(
     call: &Call,
-    (hash, Json(types)): (B256, Json<Value>),
+    (hash, Costly(types)): (B256, Costly<Value>),
 ) -> Result<Option<Box<RawValue>>, RpcError> {
-    if_known(trace_transaction(call, (hash, Some(Json(parts(types))))))
+    if_known(trace_transaction(call, (hash, Some(Costly(parts(types))))))
 }
 
 fn replay_block(
     call: &Call,
-    (id, Json(types)): (BlockId, Json<Value>),
+    (id, Costly(types)): (BlockId, Costly<Value>),
 ) -> Result<Option<Vec<Value>>, RpcError> {
     #[derive(Deserialize)]
     #[serde(rename_all = "camelCase")]
@@ -257,7 +257,7 @@ fn replay_block(
         return Ok(Some(Vec::new()));
     }
     let parent = Parent::of(call, &view, &block.header)?;
-    let traces = traces(call, &block, &parent, Some(Json(parts(types))))?;
+    let traces = traces(call, &block, &parent, Some(Costly(parts(types))))?;
     let named = traces.into_iter().map(|traced| {
         let traced = serde_json::from_str(traced.get()).map_err(RpcError::Serialize)?;
         let Traced { tx_hash, mut result } = traced;

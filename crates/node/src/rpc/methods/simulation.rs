@@ -19,7 +19,7 @@ use warpline_trie::StateTrie;
 
 use super::{
     Registry, RpcError,
-    args::{Json, Overrides},
+    args::{Costly, Overrides},
     blocks::{self, RpcBlock},
     context::Call,
     execution::CallContext,
@@ -76,7 +76,7 @@ pub(super) fn register(methods: &mut Registry) {
 
 fn simulate(
     call: &Call,
-    (Json(simulation), block): (Json<SimulationJson>, Option<BlockId>),
+    (Costly(simulation), block): (Costly<SimulationJson>, Option<BlockId>),
 ) -> Result<Vec<RpcSimulatedBlock>, RpcError> {
     let (payload, withdrawals) = simulation.into_parts();
     // Only the database has tries.

@@ -21,7 +21,7 @@ use warpline_storage::StorageError;
 
 use super::{
     Registry, RpcError,
-    args::{ArgumentError, Json, Overrides},
+    args::{ArgumentError, Costly, Json, Overrides},
     blocks::{self, NumberOrTag},
     calls,
     context::Call,
@@ -42,7 +42,7 @@ pub(super) fn register(methods: &mut Registry) {
 }
 
 /// The argument with the options of a trace.
-type Options = Option<Json<GethDebugTracingOptions>>;
+type Options = Option<Costly<GethDebugTracingOptions>>;
 
 /// The options of `debug_traceCall`.
 #[derive(Debug, Default, Deserialize)]
@@ -60,7 +60,7 @@ pub(super) struct CallTraceOptions {
 }
 
 fn or_default(options: Options) -> GethDebugTracingOptions {
-    options.map_or_else(Default::default, |Json(options)| options)
+    options.map_or_else(Default::default, |Costly(options)| options)
 }
 
 /// Returns the deadline for the timeout in `options`, by default `default_timeout`. It is never
@@ -149,10 +149,10 @@ pub(super) fn trace_call(
     (Json(request), block, options): (
         Json<TransactionRequest>,
         Option<BlockId>,
-        Option<Json<CallTraceOptions>>,
+        Option<Costly<CallTraceOptions>>,
     ),
 ) -> Result<Box<RawValue>, RpcError> {
-    let options = options.map_or_else(Default::default, |Json(options)| options);
+    let options = options.map_or_else(Default::default, |Costly(options)| options);
     let CallTraceOptions { options, state_overrides, block_overrides, tx_index } = options;
     let block_overrides = block_overrides.map(Overrides::for_call).transpose()?;
     let deadline = deadline(call, &options, 2, call.limits().evm_time())?;

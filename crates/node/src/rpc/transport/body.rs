@@ -1,21 +1,21 @@
 //! Reads the body of an HTTP request before jsonrpsee sees it.
 //!
 //! jsonrpsee treats a call with an unsupported id as a notification, and never answers it. So this
-//! module refuses such requests.
+//! module detects such requests.
 
-use std::{borrow::Cow, fmt, time::Duration};
+use std::{borrow::Cow, fmt, pin::pin, time::Duration};
 
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use hyper::{
     Method,
     body::{Body, Bytes, Incoming},
 };
-use jsonrpsee::server::{HttpBody, HttpRequest};
+use jsonrpsee::server::HttpRequest;
 use serde::{
     Deserialize, Deserializer,
     de::{SeqAccess, Visitor},
 };
-use serde_json::value::RawValue;
+use serde_json::{Value, value::RawValue};
 use tower::BoxError;
 
 use super::refusal::Refusal;
@@ -27,17 +27,14 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 pub(super) async fn read(
     request: HttpRequest<Incoming>,
     limit: u32,
-) -> Result<HttpRequest, Refusal> {
+) -> Result<HttpRequest<Vec<u8>>, Refusal> {
     let (parts, body) = request.into_parts();
     if parts.method != Method::POST {
         // jsonrpsee refuses other methods without reading the body.
-        return Ok(HttpRequest::from_parts(parts, HttpBody::empty()));
+        return Ok(HttpRequest::from_parts(parts, Vec::new()));
     }
     let body = collect(body, limit, BODY_TIMEOUT).await?;
-    if !has_supported_ids(&body) {
-        return Err(Refusal::UnsupportedId);
-    }
-    Ok(HttpRequest::from_parts(parts, HttpBody::from(body)))
+    Ok(HttpRequest::from_parts(parts, body))
 }
 
 async fn collect<B>(body: B, limit: u32, timeout: Duration) -> Result<Vec<u8>, Refusal>
@@ -47,9 +44,17 @@ where
     if body.size_hint().lower() > u64::from(limit) {
         return Err(Refusal::BodyTooLarge { limit });
     }
-    let read = Limited::new(body, limit as usize).collect();
+    // One buffer, because a list of tiny chunks would take many times their size.
+    let mut bytes = Vec::with_capacity(usize::try_from(body.size_hint().lower()).unwrap_or(0));
+    let read = async move {
+        let mut body = pin!(Limited::new(body, limit as usize));
+        while let Some(frame) = body.frame().await {
+            bytes.extend_from_slice(&frame?.into_data().unwrap_or_default());
+        }
+        Ok::<_, BoxError>(bytes)
+    };
     match tokio::time::timeout(timeout, read).await {
-        Ok(Ok(body)) => Ok(body.to_bytes().into()),
+        Ok(Ok(body)) => Ok(body),
         Ok(Err(error)) if error.is::<LengthLimitError>() => Err(Refusal::BodyTooLarge { limit }),
         Ok(Err(_)) => Err(Refusal::BodyIncomplete),
         Err(_) => Err(Refusal::BodyTimeout),
@@ -58,7 +63,7 @@ where
 
 /// Whether jsonrpsee supports the ids of all calls in `body`. Returns true for malformed requests,
 /// which jsonrpsee answers with an error.
-fn has_supported_ids(body: &[u8]) -> bool {
+pub(super) fn has_supported_ids(body: &[u8]) -> bool {
     let is_batch = body.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'[');
     if is_batch {
         serde_json::from_slice(body).map_or(true, |BatchIds { are_supported }| are_supported)
@@ -75,6 +80,17 @@ fn has_supported_id(call: &str) -> bool {
     }
 }
 
+/// Returns the id of a single call, if the id is supported and short. Builds no other value.
+pub(super) fn short_id(call: &[u8]) -> Option<Value> {
+    const MAX_BYTES: usize = 1 << 10;
+    if !call.trim_ascii_start().starts_with(b"{") {
+        return None;
+    }
+    let call: CallId<'_> = serde_json::from_slice(call).ok()?;
+    let id = call.id.filter(|id| id.get().len() <= MAX_BYTES && call.is_supported())?;
+    serde_json::from_str(id.get()).ok()
+}
+
 #[derive(Deserialize)]
 struct CallId<'a> {
     #[serde(borrow)]
@@ -89,7 +105,7 @@ impl CallId<'_> {
     }
 }
 
-/// The ids of a batch, checked while parsing: a batch may have millions of calls.
+/// The ids of a batch, checked while parsing.
 struct BatchIds {
     are_supported: bool,
 }

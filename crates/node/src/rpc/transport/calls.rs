@@ -14,7 +14,7 @@ use jsonrpsee::{
 };
 use tower::Layer;
 
-use super::flow_control::FlowControl;
+use super::{flow_control::FlowControl, screen::Refused};
 use crate::{config::RpcLimits, metrics, rpc::codes::TIMED_OUT};
 
 /// Sends the transactions of a batch together. Takes the parameters of each call of [`SEND`], and
@@ -82,6 +82,8 @@ where
             // parameters.
             request.params = request.params.take().filter(|params| params.get().trim() != "null");
             self.jsonrpsee.call(request).await
+        } else if let Some(error) = Refused::error_in(&request) {
+            MethodResponse::error(request.id(), error)
         } else {
             MethodResponse::error(request.id(), unknown_method(request.method_name()))
         };
@@ -265,7 +267,7 @@ fn unknown_method(name: &str) -> ErrorObjectOwned {
     const MAX_CHARS: usize = 64;
     let name: String = name.chars().take(MAX_CHARS).collect();
     let message = format!(
-        "the method {name} does not exist, or its namespace is not in --http.api (--ws.api)"
+        "the method {name} does not exist, or its namespace is not in --http.api (--ws.api) of `warpline node`"
     );
     ErrorObjectOwned::owned(ErrorCode::MethodNotFound.code(), message, None::<()>)
 }

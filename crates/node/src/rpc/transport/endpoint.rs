@@ -6,9 +6,9 @@ use hyper::body::Incoming;
 use jsonrpsee::{
     RpcModule,
     server::{
-        BatchRequestConfig, HttpRequest, HttpResponse, MethodCallback, Methods, PingConfig,
-        RegisterMethodError, ServerBuilder, ServerConfig, ServerConfigBuilder, StopHandle,
-        TowerService, TowerServiceBuilder, middleware::rpc::RpcServiceBuilder, ws,
+        BatchRequestConfig, HttpBody, HttpRequest, HttpResponse, MethodCallback, Methods,
+        PingConfig, RegisterMethodError, ServerBuilder, ServerConfig, ServerConfigBuilder,
+        StopHandle, TowerService, TowerServiceBuilder, middleware::rpc::RpcServiceBuilder, ws,
     },
     types::ErrorObjectOwned,
 };
@@ -25,6 +25,7 @@ use super::{
     calls::{CallLayer, SendAll},
     flow_control::FlowControl,
     refusal::Refusal,
+    screen::Screen,
     token::Secret,
 };
 use crate::{
@@ -42,7 +43,7 @@ pub(super) struct Endpoint {
     cors: CorsLayer,
     http: Option<Offer>,
     ws: Option<Offer>,
-    max_request_bytes: u32,
+    pub(super) screen: Screen,
     /// Whether a browser gets a page.
     has_page: bool,
     /// The secret of the consensus client; `None` if all clients may send requests.
@@ -60,7 +61,7 @@ impl Endpoint {
             cors: CorsLayer::new().allow_origin(allows).allow_methods(Any).allow_headers(Any),
             http,
             ws,
-            max_request_bytes: config.rpc.request_bytes(),
+            screen: Screen::new(&config.rpc),
             has_page: config.http.page,
             secret: None,
         }
@@ -102,10 +103,17 @@ impl Endpoint {
         }
         let Some(http) = &self.http else { return Ok(Refusal::HttpNotServed.response()) };
         let respond = service_fn(|request| async {
-            match body::read(request, self.max_request_bytes).await {
-                Ok(request) => http.service().call(request).await,
-                Err(refusal) => Ok(refusal.response()),
+            let request = match body::read(request, self.screen.max_bytes).await {
+                Ok(request) => request,
+                Err(refusal) => return Ok(refusal.response()),
+            };
+            if let Some(refused) = self.screen.refuse(request.body()) {
+                return Ok(refused.http_response());
             }
+            if !body::has_supported_ids(request.body()) {
+                return Ok(Refusal::UnsupportedId.response());
+            }
+            http.service().call(request.map(HttpBody::from)).await
         });
         self.cors.layer(respond).oneshot(request).await
     }

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, io, net::SocketAddr, pin::pin, sync::Arc, time::Duration};
 
-use hyper::{server::conn::http1, service::service_fn};
+use hyper::{StatusCode, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use jsonrpsee::server::{Methods, RegisterMethodError, StopHandle};
 use tokio::{
@@ -201,13 +201,19 @@ async fn serve(
     idle_timeout: Duration,
     stopped: StopHandle,
 ) {
+    let upgrade = &stream.upgrade();
     let service = service_fn(|request| {
         let (endpoint, flow_control) = (endpoint.clone(), flow_control.clone());
         async move {
             match endpoint {
                 // With a boxed error, rustc cannot prove that the task may move between threads.
                 Some(endpoint) => {
-                    endpoint.respond(request, flow_control).await.map_err(io::Error::other)
+                    let response = endpoint.respond(request, flow_control).await;
+                    let response = response.map_err(io::Error::other)?;
+                    if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                        upgrade.get_or_init(|| endpoint.screen);
+                    }
+                    Ok::<_, io::Error>(response)
                 }
                 None => Ok(Refusal::TooManyConnections.response()),
             }

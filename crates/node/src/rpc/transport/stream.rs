@@ -3,7 +3,8 @@
 use std::{
     io,
     pin::Pin,
-    task::{Context, Poll},
+    sync::{Arc, OnceLock},
+    task::{Context, Poll, ready},
     time::Duration,
 };
 
@@ -14,7 +15,7 @@ use tokio::{
     time::{Sleep, sleep},
 };
 
-use super::flow_control::FlowControl;
+use super::{flow_control::FlowControl, messages::Messages, screen::Screen};
 
 /// Time after which a client that reads nothing is disconnected.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -27,6 +28,8 @@ pub(super) struct Stream {
     write_timeout: Duration,
     /// Runs while a write waits for the client to read.
     write_timer: Option<Pin<Box<Sleep>>>,
+    upgrade: Arc<OnceLock<Screen>>,
+    messages: Option<Messages>,
     _place: OwnedSemaphorePermit,
 }
 
@@ -37,7 +40,20 @@ impl Stream {
         place: OwnedSemaphorePermit,
     ) -> Self {
         let write_timeout = WRITE_TIMEOUT;
-        Self { tcp, flow_control, write_timeout, write_timer: None, _place: place }
+        Self {
+            tcp,
+            flow_control,
+            write_timeout,
+            write_timer: None,
+            upgrade: Arc::default(),
+            messages: None,
+            _place: place,
+        }
+    }
+
+    /// Returns the cell that takes the limits for messages when the connection becomes a WebSocket.
+    pub(super) fn upgrade(&self) -> Arc<OnceLock<Screen>> {
+        Arc::clone(&self.upgrade)
     }
 
     fn tcp(self: Pin<&mut Self>) -> Pin<&mut TcpStream> {
@@ -72,7 +88,24 @@ impl AsyncRead for Stream {
         if self.flow_control.must_wait(context) {
             return Poll::Pending;
         }
-        self.tcp().poll_read(context, buffer)
+        let Some(&screen) = self.upgrade.get() else {
+            return self.tcp().poll_read(context, buffer);
+        };
+        let Self { tcp, messages, .. } = self.get_mut();
+        let messages = messages.get_or_insert_with(|| Messages::new(screen));
+        loop {
+            let pulled = messages.pull(buffer.initialize_unfilled())?;
+            if pulled > 0 {
+                buffer.advance(pulled);
+                return Poll::Ready(Ok(()));
+            }
+            let mut received = ReadBuf::new(buffer.initialize_unfilled());
+            ready!(Pin::new(&mut *tcp).poll_read(context, &mut received))?;
+            if received.filled().is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            messages.push(received.filled_mut())?;
+        }
     }
 }
 
@@ -110,8 +143,6 @@ impl AsyncWrite for Stream {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use std::sync::Arc;
-
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
         net::TcpListener,

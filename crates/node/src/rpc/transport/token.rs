@@ -18,6 +18,7 @@ use hyper::header::AUTHORIZATION;
 use jsonrpsee::server::HttpRequest;
 use serde::Deserialize;
 use sha2::Sha256;
+use warpline_limits::FileLimit;
 
 /// Maximum difference between the time of a token and that of the node, in seconds.
 const MAX_AGE: u64 = 60;
@@ -75,7 +76,7 @@ impl Secret {
     /// Reads the secret from a file. If there is no such file, creates it with a random secret.
     pub(super) fn open(path: &Path) -> Result<Self, SecretError> {
         let failed = |source| SecretError::File { path: path.to_owned(), source };
-        match fs::read_to_string(path) {
+        match FileLimit::KEY.read_text(path) {
             Ok(text) => {
                 let malformed = |_| SecretError::Malformed { path: path.to_owned() };
                 hex::decode_to_array(text.trim())

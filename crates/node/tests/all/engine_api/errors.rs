@@ -141,3 +141,13 @@ fn the_consensus_client_says_which_blocks_are_final() {
     assert_eq!(old["payloadStatus"]["status"], "VALID");
     assert_eq!(json!(node.head()), head);
 }
+
+#[test]
+fn the_limit_on_values_leaves_room_for_full_payloads() {
+    let mut node = Driven::new(FORKS[1]);
+    assert_eq!(node.error("engine_newPayloadV2", &json!([vec![0; 100_000]])), -32007);
+    let mut built = node.build(&json!(node.head()), 12);
+    // 8 MiB of the shortest transactions. The node parses the request, and then judges the block.
+    built["executionPayload"]["transactions"] = json!(vec![format!("0x{:0200}", 0); 84_000]);
+    assert_eq!(node.new_payload(&built)["status"], "INVALID");
+}

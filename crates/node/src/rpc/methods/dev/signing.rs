@@ -3,7 +3,12 @@
 use alloy_dyn_abi::TypedData;
 use alloy_primitives::{Address, B256, Bytes, eip191_hash_message};
 
-use super::super::{Registry, RpcError, args::Json, context::Call, node};
+use super::super::{
+    Registry, RpcError,
+    args::{Argument, ArgumentError, Costly},
+    context::Call,
+    node,
+};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -29,10 +34,18 @@ fn personal_sign(call: &Call, (message, address): (Bytes, Address)) -> Result<By
     sign(call, (address, message))
 }
 
+impl Argument for TypedData {
+    fn parse(json: &str) -> Result<Self, ArgumentError> {
+        // Wallets also send the JSON inside a string, where its values are not yet counted.
+        let inner = serde_json::from_str::<String>(json);
+        if inner.as_ref().is_ok_and(|inner| inner.trim_start().starts_with('"')) {
+            return Err(ArgumentError::Json(serde::de::Error::custom("expected an object")));
+        }
+        Costly::parse(inner.as_deref().unwrap_or(json)).map(|Costly(data)| data)
+    }
+}
+
 /// Signs typed data (EIP-712).
-fn sign_typed_data(
-    call: &Call,
-    (address, Json(data)): (Address, Json<TypedData>),
-) -> Result<Bytes, RpcError> {
+fn sign_typed_data(call: &Call, (address, data): (Address, TypedData)) -> Result<Bytes, RpcError> {
     sign_hash(call, address, data.eip712_signing_hash().map_err(RpcError::TypedData)?)
 }

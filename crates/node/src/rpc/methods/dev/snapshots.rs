@@ -10,7 +10,7 @@ use serde_json::json;
 use super::{
     super::{
         Registry, RpcError,
-        args::{Argument, ArgumentError, Json},
+        args::{Argument, ArgumentError, Costly, Json},
         context::Node,
         pool::{Deadline, Weight},
     },
@@ -68,9 +68,9 @@ type Placed = Vec<(NewTransaction, U256)>;
 /// Replaces the newest blocks by as many new ones.
 async fn reorganise(
     node: Arc<Node>,
-    (depth, transactions): (Number, Option<Json<Placed>>),
+    (depth, transactions): (Number, Option<Costly<Placed>>),
 ) -> Result<(), RpcError> {
-    let transactions = transactions.map_or_else(Vec::new, |Json(transactions)| transactions);
+    let transactions = transactions.map_or_else(Vec::new, |Costly(transactions)| transactions);
     if let Some((_, found)) = transactions.iter().find(|(_, index)| *index >= depth.0) {
         let max = depth.0.saturating_to::<u64>().saturating_sub(1);
         return Err(RpcError::TooLarge { found: *found, max });

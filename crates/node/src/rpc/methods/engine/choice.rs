@@ -12,7 +12,11 @@ use super::{
 };
 use crate::{
     ChooseError, Chosen, ForkChoice, ImportError,
-    rpc::methods::{Registry, RpcError, args::Json, context::Node},
+    rpc::methods::{
+        Registry, RpcError,
+        args::{Costly, Json},
+        context::Node,
+    },
 };
 
 pub(super) fn register(methods: &mut Registry) {
@@ -47,7 +51,7 @@ impl From<PayloadStatus> for Updated {
 
 async fn without_columns<const VERSION: u8>(
     node: Arc<Node>,
-    (Json(state), attributes): (Json<ForkChoiceState>, Option<Json<serde_json::Value>>),
+    (Json(state), attributes): (Json<ForkChoiceState>, Option<Costly<serde_json::Value>>),
 ) -> Result<Updated, RpcError> {
     update(node, VERSION, state, attributes).await
 }
@@ -58,7 +62,7 @@ async fn with_columns(
     node: Arc<Node>,
     (Json(state), attributes, columns): (
         Json<ForkChoiceState>,
-        Option<Json<serde_json::Value>>,
+        Option<Costly<serde_json::Value>>,
         Option<Bytes>,
     ),
 ) -> Result<Updated, RpcError> {
@@ -72,7 +76,7 @@ async fn update(
     node: Arc<Node>,
     version: u8,
     state: ForkChoiceState,
-    attributes: Option<Json<serde_json::Value>>,
+    attributes: Option<Costly<serde_json::Value>>,
 ) -> Result<Updated, RpcError> {
     let head = state.head_block_hash;
     if let Some(status) = node.consensus.invalid.find(head) {
@@ -86,7 +90,7 @@ async fn update(
         Chosen::Final => return Ok(valid.into()),
         Chosen::Done => {}
     }
-    let Some(Json(attributes)) = attributes else { return Ok(valid.into()) };
+    let Some(Costly(attributes)) = attributes else { return Ok(valid.into()) };
     let attributes = Attributes::deserialize(attributes)
         .map_err(|_| EngineError::Attributes("a member is missing or malformed"))?;
     let rules = node.context.chain.rules_at_genesis();
