@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use encoding_rs::{Encoding, UTF_8};
 use jiff::civil::Date;
 use quick_xml::{
-    Reader,
+    DeError, Reader,
     de::{Deserializer, EntityResolver},
     escape::resolve_predefined_entity,
     events::{BytesText, Event},
@@ -256,8 +256,25 @@ struct Return {
 /// Reads the statements of a file in any encoding.
 pub(crate) fn parse(file: &[u8]) -> Result<Vec<Statement>, ReadError> {
     let text = decode(file)?;
+    check_details(&text)?;
     let mut parser = Deserializer::from_str_with_resolver(&text, NoEntities);
     Ok(Document::deserialize(&mut parser)?.message.statements)
+}
+
+/// Limits the elements that may be empty, but take hundreds of bytes in memory.
+fn check_details(text: &str) -> Result<(), DeError> {
+    let max = 16_384 + text.len() / 128;
+    // An end tag starts with a slash, so its name is empty here.
+    let names =
+        text.split('<').filter_map(|tag| tag.split(['>', '/', ' ', '\t', '\r', '\n']).next());
+    let mut details = names.filter(|name| name.ends_with("TxDtls") || name.ends_with("NtryDtls"));
+    match details.nth(max) {
+        None => Ok(()),
+        Some(_) => Err(DeError::Custom(format!(
+            "too many `NtryDtls` and `TxDtls`: the limit is {max} in {} bytes",
+            text.len()
+        ))),
+    }
 }
 
 fn decode(file: &[u8]) -> Result<Cow<'_, str>, ReadError> {

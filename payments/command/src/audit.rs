@@ -1,18 +1,23 @@
 //! `till audit`: the audit log for authorities.
 
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use jiff::civil::Date;
+use warpline_limits::FileLimit;
 use warpline_till::{Seal, check_audit_log};
 
 use crate::{
     block_on,
     client::{call, period, print_file, send},
     config::Access,
+    folder::check_json,
     serve::with_records,
 };
+
+/// The version of exported logs. Later versions are a member of the first line.
+const EXPORT_VERSION: u32 = 1;
 
 /// What to do with the audit log.
 #[derive(Debug, Subcommand)]
@@ -60,8 +65,9 @@ impl AuditCommand {
     pub(crate) fn run(self) -> anyhow::Result<()> {
         match self {
             Self::Check(CheckArgs { seal, file: Some(path), .. }) => {
-                let file = fs::read_to_string(&path);
+                let file = FileLimit::AUDIT_LOG.read_text(&path);
                 let file = file.with_context(|| format!("cannot read {}", path.display()))?;
+                check_json(&path, file.lines().next().unwrap_or_default(), EXPORT_VERSION)?;
                 let end = check_audit_log(file.lines(), seal.as_slice())?;
                 let hidden = file.lines().filter(|line| line.trim_start().starts_with('"')).count();
                 if hidden > 0 {

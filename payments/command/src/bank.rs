@@ -2,12 +2,13 @@
 //!
 //! The payments are the remittances of a running shop, or a list.
 
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, Subcommand};
 use jiff::{Timestamp, Zoned, civil::Date};
 use warpline_bank::{BankAccount, BankTransfers, Currency, Outcome, read_statements};
+use warpline_limits::FileLimit;
 
 use crate::{
     client::{post_file, print_file, send},
@@ -70,8 +71,8 @@ impl PaymentArgs {
         let currency = self.currency.as_deref().unwrap_or("EUR");
         let currency = Currency::from_code(&currency.to_uppercase());
         let currency = currency.context("the currency needs a code such as `EUR`")?;
-        let list = fs::read(path).with_context(|| path.display().to_string())?;
-        Ok(Some(BankTransfers::read(&list, currency)?))
+        let list = FileLimit::LIST.read_text(path).with_context(|| path.display().to_string())?;
+        Ok(Some(BankTransfers::read(list.as_bytes(), currency)?))
     }
 }
 
@@ -106,7 +107,7 @@ fn report(access: &Access, files: &[PathBuf]) -> anyhow::Result<()> {
     let mut has_problem = false;
     for path in files {
         let name = || path.display().to_string();
-        let file = fs::read(path).with_context(name)?;
+        let file = FileLimit::BANK.read(path).with_context(name)?;
         let news = post_file(access, "/stores/till/payouts/bank-statement", &file);
         let news = news.with_context(name)?;
         let news = news.as_array().map_or(&[][..], Vec::as_slice);
@@ -153,7 +154,8 @@ fn check(transfers: &BankTransfers, files: &[PathBuf]) -> anyhow::Result<()> {
     let mut statements = Vec::new();
     for file in files {
         let name = || file.display().to_string();
-        statements.extend(read_statements(&fs::read(file).with_context(name)?).with_context(name)?);
+        let file = FileLimit::BANK.read(file).with_context(name)?;
+        statements.extend(read_statements(&file).with_context(name)?);
     }
     let result = transfers.compare(&statements);
     for (movement, outcome) in &result.movements {

@@ -20,6 +20,7 @@ use axum::{
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tokio::task::{JoinError, spawn_blocking};
+use warpline_limits::{JsonLimit, JsonLimitError};
 
 use crate::{
     Notice, Operator, OperatorError,
@@ -35,6 +36,8 @@ enum Refused {
     #[error("the request is incomprehensible: {0}")]
     Format(#[from] serde_json::Error),
     #[error(transparent)]
+    Limit(#[from] JsonLimitError),
+    #[error(transparent)]
     Operator(#[from] OperatorError),
     #[error("the question has failed")]
     Task(#[from] JoinError),
@@ -44,6 +47,7 @@ impl IntoResponse for Refused {
     fn into_response(self) -> Response {
         let status = match &self {
             Self::NotOperator => StatusCode::FORBIDDEN,
+            Self::Limit(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Format(_) => StatusCode::BAD_REQUEST,
             Self::Operator(
                 OperatorError::Bitcoin(_) | OperatorError::Chain(_) | OperatorError::Follow(_),
@@ -72,6 +76,7 @@ async fn status(State(operator): Shared) -> Result<Json<Value>, Refused> {
 }
 
 async fn address(State(operator): Shared, body: Bytes) -> Result<Json<Value>, Refused> {
+    JsonLimit::PAYMENT.check(&body)?;
     let notice: Notice = serde_json::from_slice(&body)?;
     let address = spawn_blocking(move || operator.notice(&notice)).await??;
     Ok(Json(json!({ "address": address })))
@@ -119,6 +124,7 @@ where
     if !peers::is_signed(operator.bitcoin.peg().operators(), signed, uri.path(), &body) {
         return Err(Refused::NotOperator);
     }
+    JsonLimit::REQUEST.check(&body)?;
     let question = serde_json::from_slice(&body)?;
     Ok(Json(spawn_blocking(move || answer(&operator, question)).await??))
 }

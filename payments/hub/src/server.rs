@@ -3,11 +3,14 @@
 use alloy_primitives::Address;
 use axum::{
     Json, Router,
-    extract::{Path, State},
+    body::Bytes,
+    extract::{FromRequest as _, Path, Request, State},
     http::StatusCode,
+    middleware::{Next, from_fn},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
+use warpline_limits::JsonLimit;
 
 use crate::{
     Hub, HubError, Promise, Wish,
@@ -21,7 +24,22 @@ pub fn routes(hub: Hub) -> Router {
         .route("/v1/receive", post(receive))
         .route("/v1/receive/{account}", get(promises))
         .route("/v1/send", post(send))
+        .layer(from_fn(limit_values))
         .with_state(hub)
+}
+
+/// Refuses a body with too many JSON values before a route parses it.
+async fn limit_values(request: Request, next: Next) -> Response {
+    let (parts, body) = request.into_parts();
+    let body = match Bytes::from_request(Request::from_parts(parts.clone(), body), &()).await {
+        Ok(body) => body,
+        Err(rejection) => return rejection.into_response(),
+    };
+    if let Err(error) = JsonLimit::PAYMENT.check(&body) {
+        let refusal = Refusal { error: error.to_string() };
+        return (StatusCode::PAYLOAD_TOO_LARGE, Json(refusal)).into_response();
+    }
+    next.run(Request::from_parts(parts, body.into())).await
 }
 
 impl IntoResponse for HubError {
@@ -59,4 +77,22 @@ async fn promises(
 
 async fn send(State(hub): State<Hub>, Json(order): Json<Order>) -> Result<Json<()>, HubError> {
     hub.send(order).await.map(Json)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_request_with_too_many_values_is_refused() {
+        let routes = Router::new().fallback(|| async {}).layer(from_fn(limit_values));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/", listener.local_addr().unwrap());
+        tokio::spawn(axum::serve(listener, routes).into_future());
+        let request = warpline_http::Request::post(&url, format!("[{}0]", "0,".repeat(40_000)));
+        let settings = warpline_http::Settings::within(std::time::Duration::from_secs(120));
+        let send = move || warpline_http::Client::new(settings).send(&request);
+        let answer = tokio::task::spawn_blocking(send).await.unwrap().unwrap();
+        assert!(answer.text().contains("too many JSON values: the limit is"), "{}", answer.text());
+    }
 }

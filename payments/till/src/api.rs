@@ -25,6 +25,7 @@ use bitcoin::hashes::{Hash as _, sha256};
 use rust_decimal::Decimal;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
+use warpline_limits::JsonLimit;
 use warpline_money::{Msat, Price, Unit};
 
 use self::error::ApiError;
@@ -142,6 +143,7 @@ impl<T: DeserializeOwned> FromRequest<Cashier> for Document<T> {
 
 /// Reads the JSON body of a request.
 fn parse<T: DeserializeOwned>(body: &str) -> Result<T, ApiError> {
+    JsonLimit::PAYMENT.check(body.as_bytes()).map_err(|error| ApiError::invalid("body", error))?;
     serde_json::from_str(body).map_err(|error| ApiError::invalid("body", error))
 }
 

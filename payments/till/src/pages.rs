@@ -13,7 +13,7 @@ use std::{convert::Infallible, sync::Arc};
 
 use axum::{
     Router,
-    extract::{Path, State},
+    extract::{DefaultBodyLimit, Path, State},
     http::{HeaderName, StatusCode, header},
     response::{
         Html, IntoResponse, Response,
@@ -28,6 +28,9 @@ use crate::{InvoiceId, Shop, limit::Limit, lnurl, store::StoreError};
 
 /// The most pages that wait for changes at the same time. Others get no news.
 const MAX_WAITING: usize = 10_000;
+
+/// The longest form. Each field of a refund's form becomes a JSON value.
+const MAX_FORM_BYTES: usize = 64 << 10;
 
 /// The most invoices in a second that the staff makes, and as many by strangers.
 const MAX_SALES_PER_S: u32 = 10;
@@ -65,6 +68,7 @@ pub fn routes(shop: Shop) -> Router {
         .route("/style.css", get(move || async move { style }))
         .route("/script.js", get(move || async move { script }))
         .fallback(|| async { PageError::NotFound })
+        .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
         .layer(axum::middleware::map_response(protect))
         .with_state(Pages {
             shop,

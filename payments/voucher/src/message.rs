@@ -11,6 +11,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use serde::{Deserialize, Deserializer, de::Error as _};
 use serde_json::{Value, json};
 use warpline_contracts::SAT_ADDRESS;
+use warpline_limits::JsonLimit;
 use warpline_till::Cost;
 
 use crate::{
@@ -159,6 +160,7 @@ impl Payment {
     pub(crate) fn take(headers: &mut HeaderMap) -> Option<Result<Self, Problem>> {
         let header = headers.remove(PAYMENT)?;
         let json = STANDARD.decode(header.as_bytes()).ok();
+        let json = json.filter(|json| JsonLimit::PAYMENT.check(json).is_ok());
         let payment = json.and_then(|json| serde_json::from_slice(&json).ok());
         Some(payment.ok_or(Problem::Payload))
     }

@@ -161,3 +161,12 @@ fn damaged_statements_are_refused() {
     let currency = refusal(OLD.replace("<Ccy>EUR", "<Ccy>BTC"));
     assert_eq!(currency, "statement `7` has the unknown currency `BTC`");
 }
+
+#[test]
+fn the_number_of_empty_details_is_limited() {
+    for element in ["<TxDtls/>", "<a:TxDtls />", "</NtryDtls><NtryDtls>"] {
+        let file = OLD.replacen("<NtryDtls>", &format!("<NtryDtls>{}", element.repeat(30_000)), 1);
+        let error = read_statements(file.as_bytes()).unwrap_err().to_string();
+        assert!(error.contains("`TxDtls`: the limit is"), "{error}");
+    }
+}

@@ -121,12 +121,10 @@ async fn a_payment_to_an_unknown_address_can_be_reported() {
 
 /// The usual tip of wallets, 1 gwei for each unit of gas, would be 2,100 satoshis for a payment.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs ethers and viem"]
 async fn payments_by_wallets_cost_about_a_satoshi() {
     let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../dev/tools");
-    if !["ethers", "viem"].iter().all(|it| tools.join("node_modules").join(it).exists()) {
-        println!("not run: payments by wallets. Run dev/install-tools");
-        return;
-    }
+    assert!(tools.join("node_modules").exists(), "the clients are missing: run dev/install-tools");
     let world = World::new(1, 1).await;
     world.peg_in(account(61).address, sat(500_000)).await;
     world.bitcoin.mine(1);
@@ -143,5 +141,20 @@ async fn payments_by_wallets_cost_about_a_satoshi() {
         let satoshis: f64 = printed.trim().parse().unwrap_or_else(|_| panic!("{printed}{errors}"));
         assert!((1.0..2.0).contains(&satoshis), "{satoshis}");
     }
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_request_with_too_many_values_is_refused() {
+    let world = World::new(2, 2).await;
+    let routes = warpline_federation::routes(world.operators[0].clone());
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}/addresses", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, routes).into_future());
+    let request = warpline_http::Request::post(&url, format!("[{}0]", "0,".repeat(40_000)));
+    let settings = warpline_http::Settings::within(std::time::Duration::from_secs(120));
+    let send = move || warpline_http::Client::new(settings).send(&request);
+    let answer = tokio::task::spawn_blocking(send).await.unwrap().unwrap();
+    assert!(answer.text().contains("too many JSON values: the limit is"), "{}", answer.text());
     world.stop().await;
 }

@@ -341,3 +341,14 @@ async fn a_merchant_returns_coins_by_hand() {
     let books = world.call("GET", "/stores/till/books.csv", Value::Null).await.1;
     assert!(books.as_str().unwrap().contains(",chain,customers,200000,"), "{books}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_and_forms_with_too_many_values_are_refused() {
+    let world = World::new().await;
+    let body = json!({ "amount": "1", "currency": "EUR", "more": vec![0; 40_000] });
+    for path in ["/stores/till/invoices", "/stores/till/payouts", "/stores/till/webhooks"] {
+        let (_, answer) = world.call("POST", path, body.clone()).await;
+        assert!(answer.to_string().contains("too many JSON values"), "{path}: {answer}");
+    }
+    assert_eq!(world.post("/refund/a", &("a&".repeat(32 << 10) + "a")).await.0, 413);
+}

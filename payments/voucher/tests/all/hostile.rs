@@ -10,6 +10,7 @@ use std::{
 use alloy_primitives::{B256, U256, address, uint};
 use alloy_sol_types::{Eip712Domain, SolStruct as _};
 use axum::http::HeaderMap;
+use base64::{Engine as _, engine::general_purpose::STANDARD};
 use tokio::task::JoinSet;
 use warpline_primitives::Key;
 use warpline_till::{AttachedPayments as _, Clock, store::Store};
@@ -17,7 +18,7 @@ use warpline_voucher::abi::{ChannelConfig, Voucher, domain};
 
 use crate::{
     node::{KEYS, Node},
-    payer::{PAYMENT, Payer},
+    payer::{PAYMENT, Payer, read},
     world::{PRICE, RECEIVER, World, cost, open, open_with, pay},
 };
 
@@ -40,7 +41,7 @@ fn with_high_s(mut signature: [u8; 65]) -> [u8; 65] {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_vouchers_are_refused() {
-    let Some(world) = World::new().await else { return };
+    let world = World::new().await;
     let payer = world.payer(0, 3 * PRICE);
     assert_eq!(world.pay(payer.pay(PRICE, PRICE)).await, Ok(PRICE));
 
@@ -92,7 +93,7 @@ async fn invalid_vouchers_are_refused() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn of_two_requests_at_once_the_second_learns_the_total() {
-    let Some(world) = World::new().await else { return };
+    let world = World::new().await;
     let payer = world.payer(0, 100 * PRICE);
     for round in 0..20 {
         let (paid, next) = (2 * round * PRICE, (2 * round + 1) * PRICE);
@@ -114,7 +115,7 @@ async fn of_two_requests_at_once_the_second_learns_the_total() {
 /// Strangers could use up the coins for fees, and then take back what they owe.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_last_coins_for_fees_are_kept_for_claims() {
-    let Some(node) = Node::start() else { return };
+    let node = Node::start();
     let directory = tempfile::tempdir().unwrap();
     let store = Store::open(&directory.path().join("till.redb")).unwrap();
     let (poor, claims) = (Key::new(B256::with_last_byte(9)), directory.path().join("claims"));
@@ -165,7 +166,7 @@ async fn a_killed_seller_has_every_voucher_that_was_answered() {
     if let Ok(arguments) = std::env::var("KILLED_SELLER") {
         return sell(&arguments).await;
     }
-    let Some(node) = Node::start() else { return };
+    let node = Node::start();
     let directory = tempfile::tempdir().unwrap();
     let path = directory.path();
     let store = async || open_when_free(&path.join("till.redb")).await;
@@ -197,4 +198,17 @@ async fn a_killed_seller_has_every_voucher_that_was_answered() {
     let claims = vouchers.claims();
     claims.send(&node.chain(2)).unwrap();
     assert_eq!(node.tokens(RECEIVER), charged);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_payment_with_too_many_values_is_refused() {
+    let world = World::new().await;
+    let payment = read(&world.payer(0, PRICE).pay(PRICE, PRICE), PAYMENT);
+    let with_values = |count| {
+        let mut payment = payment.clone();
+        payment["payload"]["more"] = vec![0; count].into();
+        HeaderMap::from_iter([(PAYMENT, STANDARD.encode(payment.to_string()).parse().unwrap())])
+    };
+    assert_eq!(world.refused(with_values(40_000)).await, "voucher_payload");
+    assert_eq!(world.pay(with_values(10_000)).await, Ok(PRICE));
 }
