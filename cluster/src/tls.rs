@@ -17,6 +17,7 @@ use rustls::{
 };
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
+use warpline_limits::FileLimit;
 
 /// The name in all certificates. A machine may change its address, so the address is not part of it.
 const NAME: &str = "warpline-cluster";
@@ -75,8 +76,9 @@ impl Keys {
             pem::Error::NoItemsFound => KeysError::Missing { path: name() },
             source => KeysError::File { path: name(), source },
         };
-        let key = PrivateKeyDer::from_pem_file(path).map_err(file)?;
-        let certificates = CertificateDer::pem_file_iter(path).map_err(file)?;
+        let text = FileLimit::KEY.read_text(path).map_err(pem::Error::Io).map_err(file)?;
+        let key = PrivateKeyDer::from_pem_slice(text.as_bytes()).map_err(file)?;
+        let certificates = CertificateDer::pem_slice_iter(text.as_bytes());
         let certificates: Vec<_> = certificates.collect::<Result<_, _>>().map_err(file)?;
         let [own, authority] =
             <[_; 2]>::try_from(certificates).map_err(|_| file(pem::Error::NoItemsFound))?;

@@ -11,7 +11,7 @@ mod stop;
 use std::{
     env,
     ffi::OsString,
-    fmt, fs,
+    fmt,
     panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
 };
@@ -19,6 +19,7 @@ use std::{
 use anyhow::Context as _;
 use clap::Args;
 use warpline_engine::EngineConfig;
+use warpline_limits::FileLimit;
 use warpline_node::{Chain, ChainOptions, ChainSource, has_log};
 use warpline_storage::{Database, DatabaseOptions};
 
@@ -147,9 +148,10 @@ impl ChainArg {
         match self {
             Self::Mainnet => Ok(ChainSource::Mainnet),
             Self::Genesis(path) => {
-                let json = fs::read(path)
+                let json = FileLimit::GENESIS
+                    .read_text(path)
                     .with_context(|| format!("{self}: neither `mainnet` nor a genesis file"))?;
-                Ok(ChainSource::Json(json))
+                Ok(ChainSource::Json(json.into_bytes()))
             }
         }
     }

@@ -15,6 +15,7 @@ use warpline_cluster::{
     ClusterConfig, Failure, Keys, MemberReport, Operator, Order, Report, make_authority, make_keys,
 };
 use warpline_engine::EngineConfig;
+use warpline_limits::FileLimit;
 use warpline_node::{Chain, ChainOptions, service::Agreement};
 
 use crate::{
@@ -194,7 +195,7 @@ fn keys(args: &KeysArgs) -> anyhow::Result<()> {
     if !args.authority.exists() {
         write_secret(&args.authority, &make_authority()?)?;
     }
-    let authority = fs::read_to_string(&args.authority);
+    let authority = FileLimit::KEY.read_text(&args.authority);
     let authority = authority.with_context(|| args.authority.display().to_string())?;
     for machine in &args.machines {
         write_secret(machine, &make_keys(&authority)?)?;

@@ -15,6 +15,7 @@ use std::{sync::mpsc, thread, time::Instant};
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressStyle};
 use warpline_engine::{Engine, Ethereum};
+use warpline_limits::FileLimit;
 use warpline_replay::{ChainTest, Input, InputError, Inputs, Origin, Verdict, run_chain_test};
 
 use self::{order::Shuffled, report::Tally, skips::Skips};
@@ -79,7 +80,8 @@ fn skips(args: &ConformanceArgs) -> anyhow::Result<Skips> {
     let Some(path) = &args.skips else {
         return Skips::built_in().context("the built-in list of skips");
     };
-    let text = std::fs::read_to_string(path)
+    let text = FileLimit::LIST
+        .read_text(path)
         .with_context(|| format!("cannot read the skips in {}", path.display()))?;
     Skips::parse(&text).with_context(|| path.display().to_string())
 }

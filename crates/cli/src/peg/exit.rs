@@ -10,6 +10,7 @@ use bitcoin::{
 };
 use clap::Args;
 use warpline_federation::Follower;
+use warpline_limits::FileLimit;
 use warpline_peg::{PegIn, Terms, Unsigned};
 
 use super::{BitcoinArgs, checked, read, read_key};
@@ -138,7 +139,8 @@ pub(super) fn emergency(args: &EmergencyArgs) -> anyhow::Result<()> {
 
 fn payments(args: &EmergencyArgs, network: bitcoin::Network) -> anyhow::Result<Vec<TxOut>> {
     let path = args.payments.display();
-    let mut rows = csv::Reader::from_path(&args.payments).with_context(|| path.to_string())?;
+    let text = FileLimit::LIST.read_text(&args.payments).with_context(|| path.to_string())?;
+    let mut rows = csv::Reader::from_reader(text.as_bytes());
     let rows = rows.deserialize().map(|row: csv::Result<(String, u64)>| {
         let (address, satoshis) = row?;
         let address = checked(&address.parse()?, network)?;

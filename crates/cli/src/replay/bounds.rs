@@ -6,11 +6,12 @@
 
 use std::{
     collections::BTreeMap,
-    fs, io,
+    io,
     path::{Path, PathBuf},
 };
 
 use serde::Deserialize;
+use warpline_limits::FileLimit;
 
 use super::summary::is_long;
 use crate::{
@@ -104,8 +105,8 @@ impl Bounds {
             return Err(BoundsError::NotCompared);
         }
         let unreadable = |error| BoundsError::Unreadable { path: path.clone(), error };
-        let text = fs::read(path).map_err(unreadable)?;
-        Self::parse(path, &text, args.bounds.without.clone()).map(Some)
+        let text = FileLimit::LIST.read_text(path).map_err(unreadable)?;
+        Self::parse(path, text.as_bytes(), args.bounds.without.clone()).map(Some)
     }
 
     fn parse(path: &Path, text: &[u8], without: Vec<u64>) -> Result<Self, BoundsError> {

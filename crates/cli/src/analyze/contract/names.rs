@@ -1,6 +1,6 @@
 //! Names from a JSON ABI and a storage layout.
 
-use std::{collections::BTreeMap, fs, path::Path};
+use std::{collections::BTreeMap, path::Path};
 
 use alloy_json_abi::Function;
 use alloy_primitives::U256;
@@ -8,12 +8,14 @@ use anyhow::{Context as _, bail};
 use serde::Deserialize as _;
 use serde_json::Value;
 use warpline_analysis::bytecode::{Names, Signature, Variable};
+use warpline_limits::FileLimit;
 use warpline_primitives::signatures;
 
 /// Reads the names in a file.
 pub(super) fn read(path: &Path) -> anyhow::Result<Names> {
     let name = || path.display().to_string();
-    let text = fs::read_to_string(path).with_context(|| format!("cannot read {}", name()))?;
+    let text =
+        FileLimit::CONTRACT.read_text(path).with_context(|| format!("cannot read {}", name()))?;
     let json: Value =
         serde_json::from_str(&text).with_context(|| format!("{} is not valid JSON", name()))?;
     let names = of_artefact(&json).with_context(name)?;
