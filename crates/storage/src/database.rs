@@ -8,14 +8,12 @@ use std::{
 
 use redb::{Builder, DatabaseError, ReadableDatabase};
 
-use crate::{StorageError, View, Writer, genesis::GenesisBlock, tables::META};
-
-/// Version of the tables and their encodings.
-pub const SCHEMA_VERSION: u32 = 2;
-
-const FILE_NAME: &str = "warpline.redb";
-
-const SCHEMA: &str = "schema";
+use crate::{
+    StorageError, View, Writer,
+    genesis::GenesisBlock,
+    schema::{self, SCHEMA},
+    tables::{FILE_NAME, SCHEMA_VERSION},
+};
 
 /// How to open a database.
 #[derive(Clone, Copy, Debug)]
@@ -93,23 +91,30 @@ impl Database {
         directory.join(FILE_NAME).exists()
     }
 
-    /// Opens the database in `directory`.
+    /// Opens the database in `directory`, and migrates it if it has an older schema.
     ///
     /// # Errors
     /// [`StorageError::Absent`] if there is no database, [`StorageError::InUse`] if another process
-    /// has opened it, [`StorageError::Schema`] if its version does not fit, and
-    /// [`StorageError::Open`] if it is damaged or cannot be read.
+    /// has opened it, [`StorageError::Schema`] if its schema is newer, and
+    /// [`StorageError::Open`] if it is damaged or cannot be read. [`StorageError::Io`] if a
+    /// migration cannot write; the next call then repeats it.
     pub fn open(directory: &Path, options: DatabaseOptions) -> Result<Self, StorageError> {
         let path = directory.join(FILE_NAME);
-        match path.try_exists() {
-            Ok(true) => {}
-            Ok(false) => return Err(StorageError::Absent { path }),
+        let length = match fs::metadata(&path) {
+            Ok(metadata) => metadata.len(),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Err(StorageError::Absent { path });
+            }
             Err(source) => return Err(StorageError::Io { path, source }),
+        };
+        let (builder, failed) = (builder(options), |error| open_error(&path, error));
+        // redb writes to each file that it opens, so a newer one is refused first.
+        if length > 0 {
+            schema::check(&warpline_format::inspect(&builder, &path).map_err(failed)?)?;
         }
-        let redb = builder(options).open(&path).map_err(|error| open_error(&path, error))?;
-        let database = Self { inner: Arc::new(Inner { redb, path }) };
-        database.check_schema()?;
-        Ok(database)
+        let redb = builder.open(&path).map_err(failed)?;
+        schema::migrate(&redb, &path)?;
+        Ok(Self { inner: Arc::new(Inner { redb, path }) })
     }
 
     /// Opens a database on any storage, and creates it if the storage is empty. Tests use this to
@@ -131,7 +136,7 @@ impl Database {
         if is_new {
             database.create_tables(genesis)?;
         } else {
-            database.check_schema()?;
+            schema::migrate(&database.inner.redb, database.path())?;
         }
         Ok(database)
     }
@@ -149,18 +154,6 @@ impl Database {
         writer.put_meta(SCHEMA, &SCHEMA_VERSION.to_be_bytes())?;
         writer.put_genesis(genesis)?;
         writer.commit(Durability::Durable)
-    }
-
-    fn check_schema(&self) -> Result<(), StorageError> {
-        let transaction = self.inner.redb.begin_read()?;
-        let meta = transaction.open_table(META)?;
-        let stored = meta.get(SCHEMA)?.ok_or(StorageError::missing("meta", SCHEMA.as_bytes()))?;
-        let found = stored.value().try_into().map(u32::from_be_bytes);
-        let found = found.map_err(|_| {
-            let source = alloy_rlp::Error::UnexpectedLength;
-            StorageError::damaged("meta", SCHEMA.as_bytes(), source)
-        })?;
-        if found == SCHEMA_VERSION { Ok(()) } else { Err(StorageError::Schema { found }) }
     }
 
     /// The path of the file.

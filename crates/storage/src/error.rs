@@ -5,7 +5,7 @@ use std::{io, path::PathBuf, sync::Arc};
 use alloy_primitives::{B256, hex};
 use warpline_trie::TrieError;
 
-use crate::SCHEMA_VERSION;
+use crate::tables::{FILE_NAME, SCHEMA_VERSION};
 
 /// Why a database operation failed.
 #[derive(Debug, thiserror::Error)]
@@ -37,10 +37,11 @@ pub enum StorageError {
         /// The error of redb.
         source: Box<redb::Error>,
     },
-    /// Another version of the program created the database.
+    /// The database has a schema that this program does not know.
     #[error(
-        "the database has schema {found}, this program needs schema {SCHEMA_VERSION}: {}",
-        if *.found > SCHEMA_VERSION { "use a newer warpline" } else { "import the chain again" }
+        "the database {FILE_NAME} has schema version {found}, and this program reads versions 1 to \
+         {SCHEMA_VERSION}: {}. The file is unchanged",
+        if *.found > SCHEMA_VERSION { "use a newer warpline" } else { "restore it from a backup" }
     )]
     Schema {
         /// Schema version of the database.

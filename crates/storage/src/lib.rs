@@ -9,12 +9,14 @@
 mod check;
 mod codec;
 mod database;
+mod deprecated;
 mod dump;
 mod error;
 mod genesis;
 mod logs;
 mod nodes;
 mod past;
+mod schema;
 mod state;
 mod tables;
 mod view;
@@ -22,11 +24,12 @@ mod write;
 
 pub use check::{CheckError, CheckReport};
 pub use codec::{StoredAccount, StoredHeader};
-pub use database::{Database, DatabaseOptions, Durability, SCHEMA_VERSION};
+pub use database::{Database, DatabaseOptions, Durability};
 pub use dump::{EntryVisitor, TableSize};
 pub use error::StorageError;
 pub use genesis::GenesisBlock;
 pub use logs::LogQuery;
 pub use state::StateView;
+pub use tables::SCHEMA_VERSION;
 pub use view::{TransactionPlace, View};
 pub use write::{ExecutedBlock, Writer};

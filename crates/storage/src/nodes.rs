@@ -2,7 +2,8 @@
 //!
 //! The database stores branches and extensions with more than [`MAX_UNSTORED`] leaves below them. Others
 //! are made from their accounts or slots, which are adjacent in the tables. Most changed nodes of a
-//! large trie have few leaves, so this saves most of the writing.
+//! large trie have few leaves, so this saves most of the writing. A database from schema 1 also has
+//! nodes with few leaves. Each stays valid until a block changes it, and is then removed.
 //!
 //! The history of a node has one version per group of blocks that changed it:
 //!

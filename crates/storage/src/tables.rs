@@ -18,6 +18,12 @@ use alloy_primitives::{Address, B256};
 use redb::TableDefinition;
 use warpline_trie::{Nibbles, TrieKey};
 
+/// Version of the tables and their encodings. Opening an older database migrates it.
+pub const SCHEMA_VERSION: u32 = 2;
+
+/// Name of the file in the data directory.
+pub(crate) const FILE_NAME: &str = "warpline.redb";
+
 /// Single values by name.
 pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
 /// Block number to hash, total difficulty and RLP of the header.

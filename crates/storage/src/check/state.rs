@@ -11,7 +11,10 @@ use redb::{ReadableTable, ReadableTableMetadata};
 use warpline_trie::TrieKey;
 
 use super::{CheckError, CheckReport, check_count};
-use crate::{StateView, StorageError, StoredAccount, View, codec, tables::slot_key};
+use crate::{
+    StateView, StorageError, StoredAccount, View, codec,
+    tables::{node_key, slot_key},
+};
 
 impl View {
     pub(super) fn check_state(&self, report: &mut CheckReport) -> Result<(), CheckError> {
@@ -97,7 +100,7 @@ impl Walk<'_> {
         self.node(trie, Nibbles::default(), root)
     }
 
-    /// Checks the node at `path`. If it is stored, checks all nodes below it, too. Otherwise, its hash
+    /// Checks the node at `path`, and all stored nodes below it. The hash of a node that is not stored
     /// already proves the accounts or slots from which it was made.
     fn node(&mut self, trie: TrieKey, path: Nibbles, expected: B256) -> Result<(), CheckError> {
         let stored = self.state.stored_node(trie, &path)?;
@@ -112,11 +115,19 @@ impl Walk<'_> {
             let path = path.collect::<String>().into();
             return Err(CheckError::Node { path, expected, found });
         }
-        if !is_stored {
+        if !is_stored && !self.stores_nodes_below(trie, &path)? {
             return Ok(());
         }
-        self.nodes += 1;
+        self.nodes += u64::from(is_stored);
         self.children(trie, path, &rlp)
+    }
+
+    /// Nodes from schema 1 can outlast the node above them.
+    fn stores_nodes_below(&self, trie: TrieKey, path: &Nibbles) -> Result<bool, CheckError> {
+        let key = node_key(trie, path);
+        // The last byte of the key is larger than every nibble.
+        let below = &key[..key.len() - 1]..&key[..];
+        Ok(self.state.view().nodes.range::<&[u8]>(below)?.next().transpose()?.is_some())
     }
 
     /// Checks the children of a node. Small children are embedded in `rlp` instead of being stored.

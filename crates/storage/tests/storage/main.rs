@@ -4,5 +4,6 @@
 
 mod common;
 mod history;
+mod migration;
 mod opening;
 mod power_loss;

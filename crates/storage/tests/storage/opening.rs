@@ -38,12 +38,12 @@ fn creating_leaves_no_temporary_files() {
 }
 
 #[test]
-fn other_schemas_are_refused() {
+fn unknown_schemas_are_refused_without_a_change() {
     let folder = tempfile::tempdir().unwrap();
     let database = Database::create(folder.path(), &genesis().0, OPTIONS).unwrap();
     let path = database.path().to_owned();
     drop(database);
-    for (version, advice) in [(SCHEMA_VERSION + 1, "newer"), (SCHEMA_VERSION - 1, "again")] {
+    for (version, advice) in [(SCHEMA_VERSION + 1, "newer"), (0, "backup")] {
         let redb = redb::Database::open(&path).unwrap();
         let transaction = redb.begin_write().unwrap();
         let meta: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
@@ -51,9 +51,11 @@ fn other_schemas_are_refused() {
         transaction.open_table(meta).unwrap().insert("schema", &bytes[..]).unwrap();
         transaction.commit().unwrap();
         drop(redb);
+        let before = fs::read(&path).unwrap();
         let error = Database::open(folder.path(), OPTIONS).unwrap_err();
         assert!(matches!(error, StorageError::Schema { found } if found == version), "{error}");
         assert!(error.to_string().contains(advice), "{error}");
+        assert!(fs::read(&path).unwrap() == before);
     }
 }
 

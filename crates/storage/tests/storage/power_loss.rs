@@ -19,7 +19,7 @@ const SECTOR: usize = 512;
 
 /// An operation on the file.
 #[derive(Clone, Debug)]
-enum Event {
+pub(crate) enum Event {
     Write(usize, Vec<u8>),
     Length(usize),
     Sync,
@@ -33,14 +33,18 @@ struct Disk {
 
 /// A file in memory that records all operations.
 #[derive(Clone, Debug, Default)]
-struct Recording(Arc<Mutex<Disk>>);
+pub(crate) struct Recording(Arc<Mutex<Disk>>);
 
 impl Recording {
-    fn holding(bytes: Vec<u8>) -> Self {
+    pub(crate) fn holding(bytes: Vec<u8>) -> Self {
         Self(Arc::new(Mutex::new(Disk { bytes, events: Vec::new() })))
     }
 
-    fn events(&self) -> usize {
+    pub(crate) fn recorded(&self) -> Vec<Event> {
+        self.0.lock().unwrap().events.clone()
+    }
+
+    pub(crate) fn events(&self) -> usize {
         self.0.lock().unwrap().events.len()
     }
 }
@@ -81,7 +85,7 @@ impl StorageBackend for Recording {
 }
 
 /// Returns the contents of the file after a crash that follows the first `done` events.
-fn after_crash(events: &[Event], done: usize, dice: &mut StdRng) -> Vec<u8> {
+pub(crate) fn after_crash(events: &[Event], done: usize, dice: &mut StdRng) -> Vec<u8> {
     let events = &events[..done];
     let last_sync = events.iter().rposition(|event| matches!(event, Event::Sync));
     let synced = last_sync.map_or(0, |at| at + 1);
@@ -170,7 +174,7 @@ fn a_power_failure_loses_no_durable_commit() {
         let mut dice = StdRng::seed_from_u64(seed);
         let disk = Recording::default();
         let commits = run(&disk, &mut dice);
-        let events = disk.0.lock().unwrap().events.clone();
+        let events = disk.recorded();
         let start = commits[0].events;
         // Crashes directly before and after each sync, and at random operations.
         let syncs = (start..events.len()).filter(|at| matches!(events[*at], Event::Sync));

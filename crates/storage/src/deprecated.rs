@@ -1,0 +1,23 @@
+//! Names of earlier releases. `docs/upgrading.md` lists those that cannot have an alias.
+
+use crate::StorageError;
+
+impl StorageError {
+    /// Alias of [`Self::TimedOut`]. Patterns cannot use it.
+    #[deprecated(note = "use `StorageError::TimedOut`")]
+    #[expect(non_upper_case_globals, reason = "it stands for a variant")]
+    pub const Late: Self = Self::TimedOut;
+
+    /// Creates [`Self::Redb`]. Patterns cannot use it.
+    #[deprecated(note = "use `StorageError::Redb`")]
+    #[expect(non_snake_case, reason = "it stands for a variant")]
+    pub const fn Engine(error: Box<redb::Error>) -> Self {
+        Self::Redb(error)
+    }
+
+    /// Calls [`StorageError::is_timeout`].
+    #[deprecated(note = "use `StorageError::is_timeout`")]
+    pub fn is_late(&self) -> bool {
+        self.is_timeout()
+    }
+}
