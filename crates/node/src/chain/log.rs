@@ -10,15 +10,19 @@
 //! blocks-965.log   record 965, 966 ...        new blocks
 //!
 //! record   length of the payload (4 bytes) ++ CRC-32 of the payload (4 bytes) ++ payload
-//! payload  RLP of the list: block, senders of its transactions
+//! payload  RLP of the content ++ RLP of the version (absent: 1)
+//! content  in version 1, the list: block, senders of its transactions
 //! ```
+//!
+//! Later versions may change only the content. So every release can tell a newer record from a
+//! damaged one. The version comes last, where release 420feae ignores it.
 //!
 //! If the process is killed, the operating system still writes the file. A power failure can lose
 //! records that are not synced yet. A thread syncs the newest file as often as the disk allows.
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::Write as _,
+    io::{self, Write as _},
     path::{Path, PathBuf},
     sync::Arc,
     thread,
@@ -26,13 +30,16 @@ use std::{
 
 use alloy_consensus::{Block, transaction::Recovered};
 use alloy_primitives::Address;
-use alloy_rlp::{Decodable as _, RlpDecodable, RlpEncodable};
+use alloy_rlp::{Decodable as _, Encodable as _, RlpDecodable, RlpEncodable};
 use parking_lot::{Condvar, Mutex};
+use warpline_format::Newer;
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_storage::StorageError;
 
 use crate::import::plain_block;
 
+/// The version of a record's content.
+const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 8;
 /// A larger record is damaged. The largest valid block is much smaller.
 const MAX_RECORD_BYTES: usize = 1 << 30;
@@ -45,6 +52,19 @@ pub(super) struct DamagedLog {
     pub(super) path: PathBuf,
     /// The start of the record.
     pub(super) offset: usize,
+}
+
+/// Why an intact record cannot be read. Going on without it would lose blocks that clients have seen.
+#[derive(Debug, thiserror::Error)]
+enum UnknownRecord {
+    #[error(transparent)]
+    Newer(#[from] Newer),
+    #[error(
+        "{} has an intact record that does not fit format version {VERSION}: start and stop the \
+         warpline that wrote it. The file is unchanged",
+        .0.display()
+    )]
+    Layout(PathBuf),
 }
 
 #[derive(RlpEncodable, RlpDecodable)]
@@ -178,35 +198,52 @@ impl Syncer {
 
 fn encode(block: &RecoveredBlock) -> Vec<u8> {
     let senders = block.transactions.iter().map(|transaction| transaction.signer()).collect();
-    let payload = alloy_rlp::encode(Payload { block: plain_block(block), senders });
+    let mut payload = alloy_rlp::encode(Payload { block: plain_block(block), senders });
+    VERSION.encode(&mut payload);
+    frame(&payload)
+}
+
+fn frame(payload: &[u8]) -> Vec<u8> {
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
     let mut record = Vec::with_capacity(HEADER_BYTES + payload.len());
     record.extend_from_slice(&length.to_be_bytes());
-    record.extend_from_slice(&crc32fast::hash(&payload).to_be_bytes());
-    record.extend_from_slice(&payload);
+    record.extend_from_slice(&crc32fast::hash(payload).to_be_bytes());
+    record.extend_from_slice(payload);
     record
 }
 
-/// Decodes the first record. `None` if it is damaged or incomplete.
-fn decode(bytes: &[u8]) -> Option<(RecoveredBlock, usize)> {
+/// Returns the payload of the first record. `None` if it is damaged or incomplete.
+fn unframe(bytes: &[u8]) -> Option<&[u8]> {
     let (length, rest) = bytes.split_first_chunk()?;
     let (checksum, rest) = rest.split_first_chunk()?;
     let length = usize::try_from(u32::from_be_bytes(*length)).ok()?;
     let payload = rest.get(..length).filter(|_| length <= MAX_RECORD_BYTES)?;
-    if crc32fast::hash(payload) != u32::from_be_bytes(*checksum) {
-        return None;
+    // A power failure can leave zeros, which look like an empty payload with its checksum.
+    (length > 0 && crc32fast::hash(payload) == u32::from_be_bytes(*checksum)).then_some(payload)
+}
+
+fn version(mut payload: &[u8]) -> Option<u32> {
+    let content = alloy_rlp::Header::decode(&mut payload).ok()?;
+    match payload.get(content.payload_length..)? {
+        [] => Some(1),
+        mut version => u32::decode(&mut version).ok(),
     }
-    let Payload { block, senders } = Payload::decode(&mut &*payload).ok()?;
+}
+
+/// Decodes a payload from the file `name`.
+fn decode(name: &Path, payload: &[u8]) -> Result<RecoveredBlock, UnknownRecord> {
+    let layout = || UnknownRecord::Layout(name.to_owned());
+    Newer::check(name, version(payload).ok_or_else(layout)?, VERSION)?;
+    let Payload { block, senders } = Payload::decode(&mut &*payload).map_err(|_| layout())?;
     let transactions = block.body.transactions.into_iter().zip(senders);
     let transactions = transactions.map(|(tx, sender)| Recovered::new_unchecked(tx, sender));
-    let block = RecoveredBlock {
+    Ok(RecoveredBlock {
         hash: block.header.hash_slow(),
         header: block.header,
         transactions: transactions.collect(),
         ommers: block.body.ommers,
         withdrawals: block.body.withdrawals,
-    };
-    Some((block, HEADER_BYTES + length))
+    })
 }
 
 /// The files of the log, oldest first.
@@ -246,23 +283,37 @@ pub(super) fn remove(directory: &Path, damaged: &[DamagedLog]) -> Result<(), Sto
 /// Leaves out the rest of a file after a damaged record, or after a block that does not fit, and returns
 /// the places. A power failure can leave an incomplete record at the end of the newest file, and bring
 /// back deleted files.
+///
+/// Fails before the first block if any record has a newer or unknown format.
 pub(super) fn read<E: From<StorageError>>(
+    directory: &Path,
+    add: impl FnMut(RecoveredBlock) -> Result<bool, E>,
+) -> Result<Vec<DamagedLog>, E> {
+    visit::<E>(directory, |_| Ok(true))?;
+    visit(directory, add)
+}
+
+fn visit<E: From<StorageError>>(
     directory: &Path,
     mut add: impl FnMut(RecoveredBlock) -> Result<bool, E>,
 ) -> Result<Vec<DamagedLog>, E> {
+    let unknown = |error| {
+        let source = io::Error::new(io::ErrorKind::Unsupported, error);
+        StorageError::Io { path: directory.to_owned(), source }
+    };
     let mut damaged = Vec::new();
     for path in files(directory)? {
         let bytes =
             fs::read(&path).map_err(|source| StorageError::Io { path: path.clone(), source })?;
+        let name = path.strip_prefix(directory).unwrap_or(&path);
         let mut offset = 0;
-        while offset < bytes.len() {
-            let record = decode(&bytes[offset..]);
-            let added = record.map(|(block, length)| Ok::<_, E>(add(block)?.then_some(length)));
-            let Some(length) = added.transpose()?.flatten() else {
-                damaged.push(DamagedLog { path, offset });
-                break;
-            };
-            offset += length;
+        while let Some(payload) = unframe(&bytes[offset..])
+            && add(decode(name, payload).map_err(unknown)?)?
+        {
+            offset += HEADER_BYTES + payload.len();
+        }
+        if offset < bytes.len() {
+            damaged.push(DamagedLog { path, offset });
         }
     }
     Ok(damaged)
@@ -327,6 +378,32 @@ mod tests {
             let (found, damaged) = numbers(directory.path());
             assert_eq!(found.len(), 1 + usize::from(byte >= second), "bit in byte {byte}");
             assert_eq!(damaged.len(), 1, "bit in byte {byte}");
+        }
+    }
+
+    #[test]
+    fn zeros_after_a_power_failure_are_damage() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = write(directory.path(), 2);
+        fs::write(&path, [0; 64]).unwrap();
+        assert_eq!(numbers(directory.path()), (vec![1], vec![DamagedLog { path, offset: 0 }]));
+    }
+
+    #[test]
+    fn intact_records_of_other_formats_are_refused_before_any_block() {
+        let mut same_content = encode(&block(3)).split_off(HEADER_BYTES);
+        *same_content.last_mut().unwrap() = 2;
+        for (payload, expected) in [
+            (&same_content[..], "blocks-2.log has format version 2,"),
+            (b"\x83new\x07", "blocks-2.log has format version 7,"),
+            (b"\xc1\x01", "blocks-2.log has an intact record"),
+            (b"\xff", "blocks-2.log has an intact record"),
+        ] {
+            let directory = tempfile::tempdir().unwrap();
+            let file = write(directory.path(), 2);
+            fs::write(file, [encode(&block(2)), frame(payload)].concat()).unwrap();
+            let error = read::<StorageError>(directory.path(), |_| panic!("a block")).unwrap_err();
+            assert!(error.to_string().contains(expected) && !error.is_damage(), "{error}");
         }
     }
 

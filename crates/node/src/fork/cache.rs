@@ -1,4 +1,7 @@
 //! Files with the values that earlier forks have read, one for each block.
+//!
+//! The ending of a file's name is its version: `jsonl` is version 1. Another format needs another
+//! ending, because several releases may share the folder.
 
 use std::{
     fs::{self, File},

@@ -6,7 +6,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fs,
-    io::{self, Read as _, Write as _},
+    io::{self, Write as _},
     path::Path,
 };
 
@@ -14,11 +14,16 @@ use alloy_primitives::{Address, B256, Bytes, U256};
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::json;
+use warpline_format::Newer;
+use warpline_limits::FileLimit;
 use warpline_primitives::{Account, StateDiff, StateSource as _};
 use warpline_storage::StorageError;
 
 use super::{Builder, DevAccounts};
 use crate::Edit;
+
+/// The version of the format, in the member `warpline_version`. anvil ignores this member.
+const VERSION: u32 = 1;
 
 /// Maximum size of an unpacked dump in MiB, because a short file can unpack to any length.
 const MAX_MIB: u64 = 256;
@@ -90,18 +95,30 @@ impl StateDump {
     /// Reads a dump, which may be compressed with gzip.
     ///
     /// # Errors
-    /// Fails if the bytes have another format, or unpack to more than 256 MiB.
+    /// Fails if the bytes have another format or a newer version, or unpack to more than 256 MiB.
     pub fn parse(bytes: &[u8]) -> Result<Self, DumpError> {
         if !bytes.starts_with(&[0x1f, 0x8b]) {
-            return Ok(serde_json::from_slice(bytes)?);
+            return Self::from_json(bytes);
         }
-        let mut json = Vec::new();
-        let max = MAX_MIB << 20;
-        GzDecoder::new(bytes).take(max + 1).read_to_end(&mut json)?;
-        if json.len() as u64 > max {
-            return Err(DumpError::TooLong { max_mib: MAX_MIB });
+        let json = FileLimit::new("a compressed dump", MAX_MIB).read_from(GzDecoder::new(bytes));
+        let json = json.map_err(|error| match error.kind() {
+            io::ErrorKind::FileTooLarge => DumpError::TooLong { max_mib: MAX_MIB },
+            _ => error.into(),
+        })?;
+        Self::from_json(&json)
+    }
+
+    /// Reads the version first, because the accounts of a newer dump may have another form.
+    fn from_json(json: &[u8]) -> Result<Self, DumpError> {
+        #[derive(Deserialize)]
+        #[serde(expecting = "a state dump")]
+        struct Versioned {
+            warpline_version: Option<u32>,
         }
-        Ok(serde_json::from_slice(&json)?)
+        let found = serde_json::from_slice::<Versioned>(json)?.warpline_version.unwrap_or(1);
+        let known = Newer::check(Path::new("the dump"), found, VERSION);
+        known.map_err(<serde_json::Error as serde::de::Error>::custom)?;
+        Ok(serde_json::from_slice(json)?)
     }
 
     /// The dump as anvil reads it.
@@ -113,6 +130,7 @@ impl StateDump {
             "best_block_number": null,
             "blocks": [],
             "transactions": [],
+            "warpline_version": VERSION,
         })
         .to_string()
     }
