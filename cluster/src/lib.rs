@@ -34,6 +34,7 @@ mod relay;
 mod replica;
 mod start;
 mod tls;
+mod version;
 mod watch;
 mod wire;
 

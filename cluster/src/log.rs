@@ -25,8 +25,17 @@ use redb::{
     TableDefinition, TableError,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use warpline_format::{Newer, Step, inspect, migrate};
 
-use crate::raft::{LogEntry, LogId, MemberId, SnapshotMeta, StorageError, Types, Vote};
+use crate::{
+    Failure,
+    raft::{LogEntry, LogId, MemberId, SnapshotMeta, StorageError, Types, Vote},
+};
+
+/// The version of the tables and their values, including the [`Note`], which is Raft's snapshot.
+const FORMAT_VERSION: u32 = 1;
+/// The migrations. The first one leads from version 1 to 2.
+const STEPS: [Step<LogError>; FORMAT_VERSION as usize - 1] = [];
 
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
@@ -41,6 +50,7 @@ pub(crate) const FENCE: &str = "fence";
 pub(crate) const VOTE: &str = "vote";
 const COMMITTED: &str = "committed";
 const PURGED: &str = "purged";
+const VERSION: &str = "version";
 
 /// The identity of a machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -97,14 +107,34 @@ database_errors!(TransactionError, TableError, StorageError, CommitError, SetDur
 pub(crate) struct Log(Arc<Database>, Arc<AtomicBool>);
 
 impl Log {
-    pub(crate) fn open(path: &Path) -> Result<Self, LogError> {
-        Ok(Self(Arc::new(Database::create(path)?), Arc::default()))
+    /// Opens or creates the log. An older one is migrated, and a newer one is refused unchanged.
+    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
+        let mut stored = None;
+        if path.exists() {
+            let unchanged = inspect(&Database::builder(), path).map_err(LogError::Open)?;
+            stored = Self::new(unchanged).get(VERSION)?;
+        }
+        let found = stored.unwrap_or(1);
+        Newer::check(path, found, FORMAT_VERSION)?;
+        let log = Self::new(Database::create(path).map_err(LogError::Open)?);
+        if stored.is_none() {
+            log.put(VERSION, &found)?;
+        }
+        migrate(&log.0, found, &STEPS, |transaction, version| {
+            transaction.open_table(VALUES)?.insert(VERSION, &*postcard::to_stdvec(&version)?)?;
+            Ok(())
+        })?;
+        Ok(log)
+    }
+
+    fn new(database: Database) -> Self {
+        Self(Arc::new(database), Arc::default())
     }
 
     /// Opens a log in a simulated file.
     #[cfg(test)]
     pub(crate) fn in_backend(backend: impl redb::StorageBackend) -> Result<Self, LogError> {
-        Ok(Self(Arc::new(Database::builder().create_with_backend(backend)?), Arc::default()))
+        Ok(Self::new(Database::builder().create_with_backend(backend)?))
     }
 
     pub(crate) fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, LogError> {

@@ -14,7 +14,7 @@ use crate::{
     network::Network,
     peers::Peers,
     raft::{Member, MemberId, Raft, SnapshotMeta},
-    wire::{Client, Compared, Connect, Hello, Request, Response, receive, send},
+    wire::{Client, Compared, Connect, Hello, Request, Response, accept, receive, send},
 };
 
 /// The interval at which the leader tells the others that it is there.
@@ -145,12 +145,9 @@ impl<R: Replica, C: Connect> Seat<R, C> {
 
     /// Answers one connection until it ends.
     pub(crate) async fn serve(self: Arc<Self>, mut stream: C::Stream) -> io::Result<()> {
-        let hello: Hello = receive(&mut stream).await?;
-        let accepted = self.greet(&hello);
-        send(&mut stream, &accepted).await?;
-        if accepted.is_err() {
+        let Some(hello) = accept(&mut stream, |hello| self.greet(hello)).await? else {
             return Ok(());
-        }
+        };
         loop {
             let request = receive(&mut stream).await?;
             let response = self.answer(request, &hello).await;

@@ -20,7 +20,7 @@ use crate::{
     metrics,
     peers::Judgement,
     raft::{Member, MemberId},
-    wire::{Connect, Request, Response},
+    wire::{CallError, Connect, Request, Response},
 };
 
 /// The time between two looks at the other machines.
@@ -74,13 +74,20 @@ impl<R: Replica, C: Connect> Seat<R, C> {
 
     /// Compares this machine with another one, again and again.
     async fn compare(&self, id: MemberId, member: &Member) {
+        let mut logged = None;
         loop {
             if let Some(index) = self.peers.next_index() {
                 let started = Instant::now();
                 let sent = self.replica.time_ms();
                 let line = self.network.link(id, member).quick;
                 let answer = line.call(Request::Compare { index }, ANSWER).await;
+                if let Err(CallError::Refused { address, reason }) = &answer
+                    && logged.replace(reason.clone()).as_ref() != Some(reason)
+                {
+                    tracing::warn!(address, reason, "a machine refuses this one");
+                }
                 if let Ok(Response::Compared(answer)) = answer {
+                    logged = None;
                     let half = u64::try_from(started.elapsed().as_millis() / 2).unwrap_or_default();
                     let ahead = answer.time_ms.checked_signed_diff(sent + half).unwrap_or(i64::MAX);
                     self.peers.record(id, index, &answer, ahead);

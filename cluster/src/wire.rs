@@ -1,7 +1,11 @@
 //! The messages between machines.
 //!
 //! A connection begins with a [`Hello`]. Then it carries one request at a time, each with its response. A message
-//! is its length (4 bytes) and its content in `postcard`'s format.
+//! is its length (4 bytes) and its content in `postcard`'s format. A change of any message needs a new entry in
+//! [`Versions`].
+
+#[cfg(test)]
+mod compatibility;
 
 use std::{fmt::Debug, future::Future, io, time::Duration};
 
@@ -17,6 +21,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use crate::{
     operator::{Order, Report},
     raft::{MemberId, Types},
+    version::Versions,
 };
 
 /// The largest message. A block with 10 MB fits, and so do the smallest groups of blocks.
@@ -50,6 +55,9 @@ pub(crate) enum Hello {
     },
     Operator,
 }
+
+/// The answer to a [`Hello`], with the reason of a refusal.
+type Welcome = Result<(), String>;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Request {
@@ -170,9 +178,10 @@ impl<C: Connect> Client<C> {
         let address = || self.address.clone();
         let greet = async {
             let mut stream = self.connector.connect(&self.address).await?;
-            send(&mut stream, &self.hello).await?;
-            let accepted: Result<(), String> = receive(&mut stream).await?;
-            Ok((stream, accepted))
+            send(&mut stream, &(&self.hello, Versions::OURS)).await?;
+            let (welcome, server) = receive_greeting::<Welcome>(&mut stream).await?;
+            let common = Versions::check(server, Versions::OURS).map_err(|it| it.to_string());
+            Ok((stream, common.and(welcome)))
         };
         let greeted = tokio::time::timeout(CONNECT_TIME, greet).await;
         let greeted = greeted.map_err(|_| CallError::TimedOut { address: address() })?;
@@ -180,6 +189,30 @@ impl<C: Connect> Client<C> {
             greeted.map_err(|source| CallError::Io { address: address(), source })?;
         accepted.map_err(|reason| CallError::Refused { address: address(), reason })?;
         Ok(stream)
+    }
+}
+
+/// Answers the first message of a connection. Returns `None` if the caller has no common version,
+/// or if `greet` refuses it.
+pub(crate) async fn accept(
+    stream: &mut (impl AsyncRead + AsyncWrite + Unpin),
+    greet: impl FnOnce(&Hello) -> Welcome,
+) -> io::Result<Option<Hello>> {
+    let (hello, caller) = receive_greeting(stream).await?;
+    let common = Versions::check(Versions::OURS, caller).map_err(|it| it.to_string());
+    let welcome = common.and_then(|()| greet(&hello));
+    send(stream, &(&welcome, Versions::OURS)).await?;
+    Ok(welcome.is_ok().then_some(hello))
+}
+
+/// Reads the first message of the other side, and the versions after it.
+async fn receive_greeting<T: DeserializeOwned>(
+    stream: &mut (impl AsyncRead + Unpin),
+) -> io::Result<(T, Versions)> {
+    let bytes = receive_bytes(stream).await?;
+    match postcard::take_from_bytes(&bytes).map_err(io::Error::other)? {
+        (message, []) => Ok((message, Versions::UNNAMED)),
+        (message, rest) => Ok((message, postcard::from_bytes(rest).map_err(io::Error::other)?)),
     }
 }
 
@@ -198,6 +231,10 @@ pub(crate) async fn send<T: Serialize>(
 pub(crate) async fn receive<T: DeserializeOwned>(
     stream: &mut (impl AsyncRead + Unpin),
 ) -> io::Result<T> {
+    postcard::from_bytes(&receive_bytes(stream).await?).map_err(io::Error::other)
+}
+
+async fn receive_bytes(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Vec<u8>> {
     let length = stream.read_u32().await?;
     if length > MAX_BYTES {
         return Err(io::Error::other(
@@ -210,7 +247,7 @@ pub(crate) async fn receive<T: DeserializeOwned>(
     if bytes.len() < length as usize {
         return Err(io::ErrorKind::UnexpectedEof.into());
     }
-    postcard::from_bytes(&bytes).map_err(io::Error::other)
+    Ok(bytes)
 }
 
 #[cfg(test)]

@@ -1,0 +1,151 @@
+//! `warpline cluster` with real processes, and the cluster of an earlier release.
+
+use std::{
+    env,
+    fs::{self, File},
+    io,
+    path::Path,
+    thread,
+};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use warpline_testkit::sample;
+
+use crate::{
+    node::Node,
+    stderr, stdout,
+    upgrade_node::{
+        assert_answers, assert_refused, put_and_crash, read_json, result, run, send_next, until,
+    },
+};
+
+/// The addresses in the sample's log. Systems do not hand out these ports as free ones.
+const ADDRESSES: [&str; 3] = ["127.0.0.1:27541", "127.0.0.1:27542", "127.0.0.1:27543"];
+
+/// A folder in which machine N has the database `N` and the keys `N.pem`.
+struct Cluster {
+    folder: TempDir,
+    /// Other tests wait for the addresses, also those of other processes.
+    _lock: File,
+}
+
+impl Cluster {
+    fn new(folder: TempDir) -> Self {
+        warpline_testkit::set_deadline();
+        let path = env::temp_dir().join("warpline-cluster-test.lock");
+        let lock = File::open(&path).or_else(|_| File::create(&path)).unwrap();
+        lock.lock().unwrap();
+        Self { folder, _lock: lock }
+    }
+
+    fn path(&self) -> &Path {
+        self.folder.path()
+    }
+
+    fn start(&self, machine: usize) -> Node {
+        let path = |name: &str| self.path().join(name).display().to_string();
+        let (genesis, keys) = (path("genesis.json"), path(&format!("{machine}.pem")));
+        let chain = ["--chain", &genesis, "--mine", "auto"];
+        let member = ["--cluster.listen", ADDRESSES[machine], "--cluster.keys", &keys];
+        let mut node = Node::start(path(&machine.to_string()).as_ref(), &[chain, member].concat());
+        // A full pipe would stop the node.
+        let mut log = node.child.stderr.take().unwrap();
+        thread::spawn(move || io::copy(&mut log, &mut io::sink()));
+        node
+    }
+
+    fn try_order(&self, machine: usize, order: &str) -> Result<String, String> {
+        let line = format!("cluster {order} --at {} --keys 0.pem", ADDRESSES[machine]);
+        let done = run(self.path(), &line);
+        if done.get_output().status.success() { Ok(stdout(&done)) } else { Err(stderr(&done)) }
+    }
+
+    /// Repeats an order until it succeeds, because an election can interrupt it.
+    fn order(&self, machine: usize, order: &str) -> String {
+        until(|| self.try_order(machine, order))
+    }
+
+    fn status(&self, machine: usize) -> Value {
+        serde_json::from_str(&self.order(machine, "status --json -")).unwrap()
+    }
+
+    /// Waits until the status of a machine has a leader and fulfils `holds`.
+    fn wait_for(&self, machine: usize, holds: impl Fn(&Value) -> bool) -> Value {
+        until(|| match self.status(machine) {
+            status if !status["leader"].is_null() && holds(&status) => Ok(status),
+            status => Err(status.to_string()),
+        })
+    }
+}
+
+/// The numbers and addresses of the machines that vote.
+fn voters(status: &Value) -> Vec<(&Value, &Value)> {
+    let members = status["members"].as_array().unwrap().iter();
+    members.filter(|it| it["is_voter"] == true).map(|it| (&it["id"], &it["address"])).collect()
+}
+
+fn assert_has(node: &Node, receipt: &Value) {
+    let found = result(node, "eth_getTransactionReceipt", &json!([receipt["transactionHash"]]));
+    assert_eq!(&found, receipt);
+}
+
+#[test]
+fn an_operator_builds_changes_and_recovers_a_cluster() {
+    let cluster = Cluster::new(sample("420feae/node"));
+    let folder = cluster.path();
+    fs::rename(folder.join("data"), folder.join("0")).unwrap();
+    run(folder, "cluster keys authority.pem 0.pem 1.pem 2.pem").success();
+    let nodes = [0, 1, 2].map(|machine| cluster.start(machine));
+    assert!(cluster.order(0, "status").contains("belongs to no cluster"));
+    cluster.order(0, "init");
+    assert!(cluster.try_order(0, "init").unwrap_err().contains("already belongs"));
+    for address in &ADDRESSES[1..] {
+        cluster.order(0, &format!("add {address}"));
+    }
+    let before = cluster.wait_for(2, |status| voters(status).len() == 3);
+    let table = cluster.order(2, "status");
+    assert!(ADDRESSES.iter().all(|address| table.contains(address)), "{table}");
+    let receipt = send_next(&nodes[2], folder);
+    nodes.iter().for_each(|node| assert_has(node, &receipt));
+
+    // A leader cannot be removed, so this needs the handover.
+    until(|| {
+        cluster.try_order(2, &format!("handover {}", ADDRESSES[1]))?;
+        cluster.try_order(2, &format!("remove {}", ADDRESSES[0]))
+    });
+    let status = cluster.wait_for(1, |status| voters(status).len() == 2);
+    assert!(voters(&status).iter().all(|(_, address)| *address != ADDRESSES[0]), "{status}");
+
+    assert!(stderr(&run(folder, "cluster recover --datadir 2").failure()).contains("in use"));
+    drop(nodes);
+    run(folder, "cluster recover --datadir 2").success();
+    let survivor = cluster.start(2);
+    let alone = cluster.wait_for(2, |status| voters(status).len() == 1);
+    assert_ne!(alone["cluster"], before["cluster"]);
+    assert_has(&survivor, &receipt);
+}
+
+#[test]
+fn the_killed_cluster_of_an_earlier_release_continues() {
+    let cluster = Cluster::new(sample("420feae/cluster"));
+    let old = read_json(&cluster.path().join("status.json"));
+    let nodes = [0, 1, 2].map(|machine| cluster.start(machine));
+    for (machine, node) in nodes.iter().enumerate() {
+        let new = cluster.wait_for(machine, |new| new["finalized"] == old["head"]);
+        assert_eq!((&new["cluster"], voters(&new)), (&old["cluster"], voters(&old)));
+        assert_answers(node, &cluster.path().join("answers.json"));
+    }
+    let receipt = send_next(&nodes[1], cluster.path());
+    nodes.iter().for_each(|node| assert_has(node, &receipt));
+}
+
+#[test]
+fn a_newer_log_is_refused() {
+    let sample = sample("420feae/cluster");
+    let file = sample.path().join("0/cluster.redb");
+    put_and_crash(&file, "values", "version", &[2]);
+    for command in ["node --mine auto --cluster.listen 127.0.0.1:0", "cluster recover"] {
+        assert_refused(&file, 2, || run(sample.path(), &format!("{command} --datadir 0")));
+    }
+}
