@@ -7,12 +7,12 @@ use std::{
     ffi::OsString,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{Arc, LazyLock},
 };
 
 use alloy_primitives::Address;
 use anyhow::Context as _;
-use clap::{ArgGroup, Args, ValueEnum};
+use clap::{ArgGroup, Args, ValueEnum, builder::PossibleValue};
 use warpline_node::{
     Chain, Mining, SequencerConfig,
     config::{AuthRpcConfig, HttpConfig, Namespace, RpcConfig, RpcLimits, WsConfig},
@@ -53,6 +53,9 @@ pub(crate) struct NodeArgs {
     /// Import each new block of the node with this JSON-RPC URL, after executing and verifying it.
     #[arg(long, value_name = "URL", conflicts_with_all = ["mine", "consensus"])]
     follow: Option<String>,
+    /// A header for the requests of --follow, such as `X-Api-Key: VALUE`. Can be repeated.
+    #[arg(long = "follow-header", value_name = "HEADER", requires = "follow")]
+    follow_header: Vec<String>,
     #[command(flatten)]
     mining: MiningArgs,
     #[cfg(feature = "cluster")]
@@ -117,7 +120,10 @@ struct PegArgs {
 
 #[cfg(feature = "peg")]
 impl PegArgs {
-    /// Follows the bitcoin network. The history of the treasury is in the directory of the database.
+    /// The history of the treasury, in the directory of the database.
+    const HISTORY: &str = "treasury.jsonl";
+
+    /// Follows the bitcoin network.
     fn credits(
         &self,
         directory: &std::path::Path,
@@ -126,7 +132,7 @@ impl PegArgs {
             return Ok(None);
         };
         let node = crate::peg::bitcoin_node(bitcoin, self.peg_cookie.as_deref())?;
-        let history = directory.join("treasury.jsonl");
+        let history = directory.join(Self::HISTORY);
         let follower =
             warpline_federation::Follower::open(&crate::peg::read(config)?, node, &history)?;
         let follower = Arc::new(follower);
@@ -292,28 +298,33 @@ struct LimitArgs {
 }
 
 /// A value of `--http.api` and `--ws.api`.
-#[derive(Clone, Copy, Debug, ValueEnum)]
+#[derive(Clone, Copy, Debug)]
 enum Api {
     All,
-    Eth,
-    Net,
-    Web3,
-    Txpool,
-    Debug,
-    Testing,
+    One(Namespace),
 }
 
 impl Api {
-    const fn namespaces(self) -> &'static [Namespace] {
+    const fn namespaces(&self) -> &[Namespace] {
         match self {
             Self::All => &Namespace::ALL,
-            Self::Eth => &[Namespace::Eth],
-            Self::Net => &[Namespace::Net],
-            Self::Web3 => &[Namespace::Web3],
-            Self::Txpool => &[Namespace::Txpool],
-            Self::Debug => &[Namespace::Debug],
-            Self::Testing => &[Namespace::Testing],
+            Self::One(namespace) => std::slice::from_ref(namespace),
         }
+    }
+}
+
+impl ValueEnum for Api {
+    fn value_variants<'a>() -> &'a [Self] {
+        static VALUES: LazyLock<Vec<Api>> =
+            LazyLock::new(|| [&[Api::All][..], &Namespace::ALL.map(Api::One)].concat());
+        &VALUES
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(PossibleValue::new(match self {
+            Self::All => "all",
+            Self::One(namespace) => namespace.name(),
+        }))
     }
 }
 
@@ -404,6 +415,10 @@ pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
     if !is_in_cluster && args.adds_blocks() {
         ensure_independent(&args.datadir.directory()?)?;
     }
+    #[cfg(feature = "peg")]
+    if let Some(config) = &args.peg.peg_config {
+        crate::peg::check_versions(config, &args.datadir.directory()?.join(PegArgs::HISTORY))?;
+    }
     let engine = args.engine.config(ConditionArgs::default());
     let chain = Chain::in_database(args.database()?, engine, args.taking_in.options())?;
     let config = ServiceConfig {
@@ -415,7 +430,7 @@ pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
         credits: args.peg.credits(&args.datadir.directory()?)?,
         #[cfg(not(feature = "peg"))]
         credits: None,
-        follow: args.follow.as_deref().map(|url| remote::connect(url, 0)).transpose()?,
+        follow: remote::follow(args.follow.as_deref(), &args.follow_header)?,
         imports: args.import.clone(),
         journal: None,
         abis: Arc::default(),
@@ -521,9 +536,14 @@ mod tests {
     }
 
     #[test]
-    fn all_selects_every_namespace() {
-        let cli = Cli::try_parse_from(["warpline", "node", "--http.api", "all"]).unwrap();
-        let Command::Node(args) = cli.command else { panic!("{cli:?}") };
-        assert_eq!(args.rpc(Path::new("")).http.api, Namespace::ALL);
+    fn every_namespace_is_selected_by_its_name_and_by_all() {
+        for names in ["all", "eth,net,web3,txpool,debug,trace,ots,erigon,testing"] {
+            let cli =
+                Cli::try_parse_from(["warpline", "node", "--http.api", names, "--ws.api", names])
+                    .unwrap();
+            let Command::Node(args) = cli.command else { panic!("{cli:?}") };
+            let rpc = args.rpc(Path::new(""));
+            assert_eq!([rpc.http.api, rpc.ws.api], [Namespace::ALL; 2]);
+        }
     }
 }
