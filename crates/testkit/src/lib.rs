@@ -33,11 +33,16 @@ mod asm;
 mod builds;
 mod case;
 mod check;
+mod deadline;
+mod deprecated;
 mod engines;
 mod hints;
 mod integration;
+mod interface;
 mod lists;
 mod outcome;
+mod sample;
+mod service;
 mod shared;
 mod source;
 mod steps;
@@ -48,14 +53,20 @@ pub use asm::{Asm, create2_address, deployer, op};
 pub use builds::{BuildCheck, assert_same as assert_same_build, built_block};
 pub use case::{BASE_FEE, BENEFICIARY, BLOCK_NUMBER, Case, GAS_PRICE, TIP, account, ether};
 pub use check::{Plan, check_block, reference_invalid_index};
+pub use deadline::set_deadline;
+pub use deprecated::*;
 pub use engines::Engines;
 pub use hints::{Malice, random_hints, true_hints};
 pub use integration::{
     RevmState, assert_same_bundle, execute_with_alloy, execution_ctx, our_factory, revm_state,
     take_bundle,
 };
+pub use interface::Interface;
 pub use outcome::Outcome;
-pub use shared::shared;
+pub use sample::sample;
+pub use service::{Service, files_in, wait_for};
+#[expect(deprecated, reason = "programs written against a release use it")]
+pub use shared::{shared, shared_data};
 pub use source::{FailingSource, PanickingSource, ReadFailed, SlowSource};
 pub use steps::Observed;
 pub use tx::{Key, Tx};

@@ -165,6 +165,14 @@ pub(super) fn print_ratios(printer: &Printer, nodes: &[LoadNode]) -> io::Result<
 mod tests {
     use super::*;
 
+    /// Measured times decide whether a report has latencies, so no run of the command can guard them.
+    #[test]
+    fn a_latency_keeps_its_interface() {
+        let mut interface = warpline_testkit::Interface::default();
+        interface.add_json("latency", &serde_json::json!(Latency::of(vec![Duration::ZERO])));
+        interface.check("reports/load-timed");
+    }
+
     #[test]
     fn percentiles_are_samples() {
         let latency =

@@ -50,6 +50,8 @@ pub(crate) fn start(habits: Habits) -> String {
 
 /// Answers the requests of a connection.
 fn serve(stream: &TcpStream, habits: Habits, chain: &Mutex<Chain>) -> std::io::Result<()> {
+    // An answer takes several writes. Without this, each one waits for a delayed acknowledgement.
+    stream.set_nodelay(true)?;
     let (mut reader, mut writer) = (BufReader::new(stream), stream);
     loop {
         let mut length = 0;

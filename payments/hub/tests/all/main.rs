@@ -3,6 +3,7 @@
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a failure ends the test")]
 
 mod contract;
+mod interface;
 mod simulation;
 mod stories;
 mod world;

@@ -54,6 +54,7 @@ pub(crate) fn key(byte: u8) -> Key {
 pub(crate) struct World {
     pub(crate) shop: Shop,
     pub(crate) client: HubClient,
+    pub(crate) routes: axum::Router,
     pub(crate) node: ChainNode,
     pub(crate) network: LocalNetwork,
     /// The shop's own account on the chain.
@@ -68,6 +69,7 @@ pub(crate) struct World {
 
 impl World {
     pub(crate) async fn new() -> Self {
+        warpline_testkit::set_deadline();
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path();
         let network = LocalNetwork::start(path).await.unwrap();
@@ -80,6 +82,7 @@ impl World {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}", listener.local_addr().unwrap());
         let (worker, routes) = (hub.clone(), routes(hub));
+        let server = axum::serve(listener, routes.clone());
 
         let store = open_store(path).unwrap();
         let accounts = Accounts::new(&[6; 64]);
@@ -101,7 +104,7 @@ impl World {
         let cashier = Cashier::new(shop.clone(), Some(Arc::new(client.clone())));
         let tasks = vec![
             tokio::spawn(async move { worker.run().await }),
-            tokio::spawn(async move { axum::serve(listener, routes).await.unwrap() }),
+            tokio::spawn(async move { server.await.unwrap() }),
             tokio::spawn(async move { reporter.report_to(reported).await }),
             tokio::spawn(async move { cashier.run().await }),
             tokio::spawn(watch_coins(shop.clone(), node.clone(), accounts)),
@@ -109,6 +112,7 @@ impl World {
         Self {
             shop,
             client,
+            routes,
             node,
             network,
             account: own.address,
@@ -182,6 +186,7 @@ pub(crate) async fn until(what: &str, is_true: impl Fn() -> bool) {
 
 /// Starts a chain on which the hub and the customer have a bitcoin.
 pub(crate) async fn start_chain() -> (oneshot::Sender<()>, ChainNode) {
+    warpline_testkit::set_deadline();
     let operator = Keypair::from_seckey_slice(&Secp256k1::new(), &[1; 32]).unwrap();
     let group = Group::new(1, vec![operator.x_only_public_key().0]).unwrap();
     let peg = PegConfig {

@@ -7,7 +7,7 @@ use warpline_till::QuoteId;
 use crate::world::World;
 
 /// The statement of a partner's bank with some movements: the payment, the amount, and a reference.
-fn statement(movements: &[(&str, &str, &str)]) -> String {
+pub(crate) fn statement(movements: &[(&str, &str, &str)]) -> String {
     let entry = |(payment, amount, reference): &(&str, &str, &str)| {
         let (direction, amount) = match amount.strip_prefix('-') {
             Some(amount) => ("DBIT", amount),

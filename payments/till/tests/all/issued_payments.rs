@@ -1,5 +1,4 @@
-//! Payments with issued money on a real chain: `warpline dev`. Without that program, the tests print a line and do
-//! nothing.
+//! Payments with issued money on a real chain: `warpline dev`.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,8 +36,8 @@ struct Chain {
 }
 
 impl Chain {
-    fn start() -> Option<Self> {
-        let dev = DevNode::start(&[]).unwrap()?;
+    fn start() -> Self {
+        let dev = DevNode::spawn(&[]).unwrap();
         dev.ask("evm_setNextBlockTimestamp", &json!([START]));
         let token =
             dev.deploy(&issued_money("Test Euro", "TEUR", 6, false).to_string()).parse().unwrap();
@@ -48,7 +47,7 @@ impl Chain {
         let payer = Key::new(PAYER).address;
         chain.send(ISSUER, &Contract::allowCall { account: payer });
         chain.send(ISSUER, &Contract::issueCall { to: payer, amount: U256::from(1_000_000_000) });
-        Some(chain)
+        chain
     }
 
     fn allow_merchant(&self) {
@@ -85,13 +84,13 @@ async fn run<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> T {
     tokio::task::spawn_blocking(run).await.unwrap()
 }
 
-async fn start() -> Option<(World, Arc<Chain>)> {
-    let chain = run(Chain::start).await?;
+async fn start() -> (World, Arc<Chain>) {
+    let chain = run(Chain::start).await;
     let world = World::with_issued(chain.node.clone(), chain.money).await;
     let chain = Arc::new(chain);
     let allow = Arc::clone(&chain);
     run(move || allow.allow_merchant()).await;
-    Some((world, chain))
+    (world, chain)
 }
 
 /// Makes an invoice that issued money can pay.
@@ -121,7 +120,7 @@ async fn method(world: &World, id: InvoiceId) -> Value {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payer_pays_the_exact_price_with_issued_money() {
-    let Some((world, chain)) = start().await else { return };
+    let (world, chain) = start().await;
     let id = invoice(&world, "12.50", "EUR").await;
     let (_, page) = world.page(&format!("/i/{id}")).await;
     let address = world.record(id).offers[0].address.to_string();
@@ -141,7 +140,7 @@ async fn a_payer_pays_the_exact_price_with_issued_money() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn payers_can_pay_in_parts_too_much_and_too_late() {
-    let Some((world, chain)) = start().await else { return };
+    let (world, chain) = start().await;
     let id = invoice(&world, "12.50", "EUR").await;
     pay(&world, &chain, id, 40).await;
     world.until("a part", || world.record(id).invoice.payments.len() == 1).await;
@@ -175,7 +174,7 @@ async fn payers_can_pay_in_parts_too_much_and_too_late() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn issued_money_pays_prices_in_other_units_at_the_rate() {
-    let Some((world, chain)) = start().await else { return };
+    let (world, chain) = start().await;
     // A bitcoin costs 50,000 EUR in the tests.
     let id = invoice(&world, "10001", "sat").await;
     assert_eq!(world.record(id).offers[0].price.to_string(), "5.01 EUR");
@@ -187,7 +186,7 @@ async fn issued_money_pays_prices_in_other_units_at_the_rate() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_reader_buys_an_article_with_issued_money() {
-    let Some((mut world, chain)) = start().await else { return };
+    let (mut world, chain) = start().await;
     let gate = gate::start(&mut world, None).await;
     let html = vec![("accept", "text/html".to_owned())];
     let id = loop {
@@ -208,7 +207,7 @@ async fn a_reader_buys_an_article_with_issued_money() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_restarted_shop_finds_each_payment_once() {
-    let Some((mut world, chain)) = start().await else { return };
+    let (mut world, chain) = start().await;
     let first = invoice(&world, "1.00", "EUR").await;
     let second = invoice(&world, "2.00", "EUR").await;
     pay(&world, &chain, first, 100).await;
@@ -223,7 +222,7 @@ async fn a_restarted_shop_finds_each_payment_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payment_in_a_replaced_block_is_gone() {
-    let Some((world, chain)) = start().await else { return };
+    let (world, chain) = start().await;
     let first = invoice(&world, "1.00", "EUR").await;
     pay(&world, &chain, first, 100).await;
     world.until_status(first, "Settled").await;
@@ -242,7 +241,7 @@ async fn a_payment_in_a_replaced_block_is_gone() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_books_agree_with_the_chain() {
-    let Some((world, chain)) = start().await else { return };
+    let (world, chain) = start().await;
     let merchant = chain.money.receiver;
     let id = invoice(&world, "12.50", "EUR").await;
     pay(&world, &chain, id, 100).await;
@@ -316,7 +315,7 @@ async fn give_back(world: &World, chain: &Arc<Chain>, units: u64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_issued_refund_of_several_parts_is_recognised() {
-    let Some((world, chain)) = start().await else { return };
+    let (world, chain) = start().await;
     let id = invoice(&world, "4.00", "EUR").await;
     for (count, percent) in [(1, 25), (2, 100)] {
         pay(&world, &chain, id, percent).await;
@@ -330,7 +329,7 @@ async fn an_issued_refund_of_several_parts_is_recognised() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refund_of_a_mixed_payment_names_both_parts() {
-    let Some((world, chain)) = start().await else { return };
+    let (world, chain) = start().await;
     let id = invoice(&world, "10.00", "EUR").await;
     pay(&world, &chain, id, 40).await;
     world.until("a part", || world.record(id).invoice.payments.len() == 1).await;
@@ -347,7 +346,7 @@ async fn a_refund_of_a_mixed_payment_names_both_parts() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_issued_refund_belongs_to_the_invoice_that_the_merchant_named() {
-    let Some((world, chain)) = start().await else { return };
+    let (world, chain) = start().await;
     let mut invoices = Vec::new();
     for _ in 0..2 {
         let id = invoice(&world, "6.00", "EUR").await;
@@ -372,7 +371,8 @@ async fn an_issued_refund_belongs_to_the_invoice_that_the_merchant_named() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shop_with_issued_money_alone_needs_no_price_of_bitcoin_but_its_chain() {
-    let Some(chain) = run(Chain::start).await else { return };
+    warpline_testkit::set_deadline();
+    let chain = run(Chain::start).await;
     let directory = tempfile::tempdir().unwrap();
     let config = ShopConfig {
         issued: vec![chain.money],
@@ -415,7 +415,7 @@ async fn a_shop_with_issued_money_alone_needs_no_price_of_bitcoin_but_its_chain(
     following.abort();
 
     // Another chain, which is shorter at first, and other money at the same address.
-    let new = run(Chain::start).await.unwrap();
+    let new = run(Chain::start).await;
     assert_eq!(new.money.token, chain.money.token);
     let following = tokio::spawn(follow_issued(shop.clone(), new.node.clone(), new.money));
     let refused = async |expected: &str| loop {
@@ -430,4 +430,13 @@ async fn a_shop_with_issued_money_alone_needs_no_price_of_bitcoin_but_its_chain(
     let following = tokio::spawn(follow_issued(shop.clone(), chain.node.clone(), money));
     refused("Correct `id` in [chain]").await;
     following.abort();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_payment_method_keeps_its_interface() {
+    let (world, _chain) = start().await;
+    let id = invoice(&world, "12.50", "EUR").await;
+    let mut interface = warpline_testkit::Interface::default();
+    interface.add_json("payment method", &method(&world, id).await);
+    interface.check("issued-money");
 }

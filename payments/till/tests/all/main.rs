@@ -7,6 +7,7 @@ mod bitcoin_payments;
 mod books;
 mod clients;
 mod gate;
+mod interface;
 mod issued_payments;
 mod lightning_payments;
 mod node;

@@ -1,8 +1,9 @@
-//! Vouchers on a real chain: `warpline dev`. Without that program, the tests print a line and do nothing.
+//! Vouchers on a real chain: `warpline dev`.
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod hostile;
+mod interface;
 mod node;
 mod payer;
 mod sales;

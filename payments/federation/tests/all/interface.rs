@@ -1,0 +1,76 @@
+//! The routes of an operator, and the members of its requests and answers.
+
+use std::sync::{Arc, mpsc};
+
+use axum::{
+    body::to_bytes,
+    extract::Request,
+    middleware::{Next, from_fn},
+    response::Response,
+};
+use bitcoin::OutPoint;
+use warpline_federation::{Notice, Peers, routes};
+use warpline_testkit::Interface;
+
+use crate::world::{CONFIRMATIONS, World, account, sat};
+
+/// Brings bitcoin in and out. The first operator asks its peer at each step.
+async fn use_the_peg(world: &World) {
+    let owner = account(61).address;
+    let (terms, peers) = (world.terms(owner), world.peers[0].clone());
+    world.peg_in(owner, sat(500_000)).await;
+    world.bitcoin.mine(1);
+    assert!(world.sweep(0).await);
+    world.bitcoin.mine(CONFIRMATIONS);
+    for node in world.nodes.clone() {
+        world.until("a credit", move || node.balance(owner).unwrap() > sat(0)).await;
+    }
+    let wallet = world.peg.address(&world.terms(account(62).address));
+    world.withdraw(61, &wallet, sat(150_000), sat(20_000)).await;
+    assert!(world.accept(0).await);
+    assert!(world.sweep(0).await);
+    let ask = move || {
+        assert!(peers.status()[0].is_ok());
+        assert!(peers.notice(&Notice { terms, paid: None })[0].is_ok());
+        assert!(peers.notice(&Notice { terms, paid: Some(OutPoint::null()) })[0].is_err());
+    };
+    world.run(ask).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_keeps_its_interface() {
+    let mut world = World::new(2, 2).await;
+    let routes = routes(Arc::clone(&world.operators[1]));
+    let mut interface = Interface::default();
+    let mut unused = interface.add_routes("route", &routes);
+
+    let (sender, exchanges) = mpsc::channel();
+    let record = from_fn(move |request: Request, next: Next| {
+        let sender = sender.clone();
+        async move {
+            let route = format!("{} {}", request.method(), request.uri());
+            let (head, body) = request.into_parts();
+            let asked = to_bytes(body, usize::MAX).await.unwrap();
+            let response = next.run(Request::from_parts(head, asked.clone().into())).await;
+            let (head, body) = response.into_parts();
+            let answer = to_bytes(body, usize::MAX).await.unwrap();
+            sender.send((route, asked, head.status.is_success(), answer.clone())).unwrap();
+            Response::<axum::body::Body>::from_parts(head, answer.into())
+        }
+    });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    world.peers[0] = Peers::new(vec![format!("http://{}", listener.local_addr().unwrap())]);
+    tokio::spawn(axum::serve(listener, routes.layer(record)).into_future());
+    use_the_peg(&world).await;
+    world.stop().await;
+
+    for (route, asked, is_success, answer) in exchanges.try_iter() {
+        let asked = serde_json::from_slice(&asked).unwrap_or_default();
+        interface.add_json(&format!("{route} request"), &asked);
+        let subject = if is_success { &route } else { "refusal" };
+        interface.add_json(subject, &serde_json::from_slice(&answer).unwrap());
+        unused.remove(&route);
+    }
+    interface.check("operator");
+    assert!(unused.is_empty(), "this test must also ask for {unused:?}");
+}
