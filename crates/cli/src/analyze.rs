@@ -48,6 +48,9 @@ pub(crate) struct ContractArgs {
     /// JSON-RPC URL of the node that has the contract.
     #[arg(long, value_name = "URL")]
     rpc: Option<String>,
+    /// A header for the request to the node, such as `X-Api-Key: VALUE`. Can be repeated.
+    #[arg(long, value_name = "HEADER", requires = "rpc")]
+    rpc_header: Vec<String>,
     /// Read names of functions from this JSON ABI or artefact, and names of variables from its
     /// storage layout.
     #[arg(long, value_name = "FILE")]

@@ -47,7 +47,8 @@ enum Disagreement {
 pub(crate) struct Comparison {
     /// The common result, or the difference.
     pub(crate) result: Result<BlockOutput, CaseError>,
-    /// Whether both ways gave the same result; `None` if only one was executed.
+    /// Whether both ways gave the same result; `None` if only one was executed, or the input lacks
+    /// state that both need.
     pub(crate) identical: Option<bool>,
     /// Time of the sequential execution, if it succeeded.
     pub(crate) sequential: Option<Duration>,
@@ -90,8 +91,11 @@ pub(crate) fn both_ways(
     let (result, identical) = match (sequential, parallel) {
         (Some(sequential), Some(parallel)) => {
             let agreed = agree(sequential, parallel);
-            let identical = !matches!(agreed, Err(CaseError::Failed(_)));
-            (agreed, Some(identical))
+            let identical = match &agreed {
+                Err(CaseError::Failed(error)) if lacks_state(&**error) => None,
+                agreed => Some(!matches!(agreed, Err(CaseError::Failed(_)))),
+            };
+            (agreed, identical)
         }
         (Some(only), None) | (None, Some(only)) => {
             (only.map(|timed| timed.output).map_err(into_case_error), None)
@@ -192,6 +196,11 @@ fn in_parts(
 /// Whether a list is rejected only for its length. The correct list can be too long.
 fn is_too_large(error: &(dyn Error + Send + Sync + 'static)) -> bool {
     matches!(error.downcast_ref(), Some(InvalidBlock::AccessList(AccessListError::TooLarge(_))))
+}
+
+/// Whether the input is at fault, because it lacks a part of the parent state.
+fn lacks_state(error: &(dyn Error + Send + Sync + 'static)) -> bool {
+    matches!(error.downcast_ref(), Some(ExecutionError::<ParentStateError>::StateRead(_)))
 }
 
 type Attempt = Result<Timed, ExecutionError<ParentStateError>>;

@@ -19,6 +19,7 @@ use anyhow::{Context as _, ensure};
 use bip39::Mnemonic;
 use clap::{Args, ValueEnum};
 use warpline_engine::EngineConfig;
+use warpline_limits::FileLimit;
 use warpline_node::{
     Chain, ChainOptions, Clock, DevAccounts, Mining, SequencerConfig, StateDump,
     abi::Abis,
@@ -120,12 +121,6 @@ struct IgnoredArgs {
     no_rate_limit: bool,
     #[arg(long, hide = true)]
     no_request_size_limit: bool,
-    #[arg(long, hide = true)]
-    timeout: Option<u64>,
-    #[arg(long, hide = true)]
-    retries: Option<u32>,
-    #[arg(long, hide = true)]
-    fork_retry_backoff: Option<u64>,
     #[arg(long, hide = true)]
     compute_units_per_second: Option<u64>,
     #[arg(long, hide = true)]
@@ -236,6 +231,8 @@ impl DevArgs {
             ws: WsConfig { enabled: true, with_http: true, api, origins, ..WsConfig::default() },
             rpc: RpcLimits {
                 gascap: RpcLimits::default().gascap.max(self.chain.gas_limit),
+                evm_timeout: RpcLimits::default().evm_timeout + self.fork.patience_s(),
+                timeout: RpcLimits::default().timeout + self.fork.patience_s(),
                 ..RpcLimits::default()
             },
             ..RpcConfig::default()
@@ -264,6 +261,8 @@ impl DevArgs {
             hardfork: self.chain.hardfork,
             verify: self.fork.fork_verify,
             uses_cache: !self.fork.no_storage_caching,
+            link: self.fork.link(),
+            first_url: self.fork.target()?.map(|(url, _)| url.to_owned()),
         };
         let chain = match self.fork.target()? {
             Some((url, block)) => forks.start(url, block)?,
@@ -316,7 +315,11 @@ impl DevArgs {
     fn loaded(&self) -> anyhow::Result<Option<StateDump>> {
         let existing = self.state.as_ref().filter(|path| path.exists());
         let Some(path) = self.load_state.as_ref().or(existing) else { return Ok(None) };
-        let load = || StateDump::parse(&std::fs::read(path)?);
+        let load = || {
+            anyhow::Ok(StateDump::parse(&warpline_limits::without_bom(
+                FileLimit::STATE_DUMP.read(path)?,
+            ))?)
+        };
         load().map(Some).with_context(|| format!("cannot load the state in {}", path.display()))
     }
 

@@ -10,8 +10,7 @@ pub(crate) mod cache;
 pub(crate) mod http;
 pub(crate) mod range;
 pub(crate) mod sink;
-#[cfg(feature = "tls")]
-mod tls;
+mod state;
 
 use std::{
     ops::RangeInclusive,
@@ -28,6 +27,7 @@ use std::{
 use alloy_primitives::B256;
 use anyhow::{Context as _, bail};
 use warpline_chain::{ChainConfig, ChainSpec, Genesis};
+use warpline_limits::FileLimit;
 use warpline_replay::{
     BlockHead, BlockInput, Capture, CapturedState, FetchError, IndexRow, JsonRpc, Origin,
     RemoteNode, Sample, StateFrom, chain_id_of,
@@ -35,25 +35,37 @@ use warpline_replay::{
 use warpline_trie::StateTrie;
 
 use self::{
-    args::NodeArgs,
+    args::{Link, NodeArgs},
     cache::{Cache, Cached},
     range::BlockRange,
 };
 
-/// Connects to another node. A request that fails is repeated up to `retries` times.
+type Connection = Arc<dyn JsonRpc + Send + Sync>;
+
+/// Connects to another node.
 ///
 /// # Errors
-/// If the URL is unusable, or this build cannot connect to nodes.
+/// If the URL or a header is unusable, or this build cannot connect to nodes.
 #[cfg(feature = "rpc")]
-pub(crate) fn connect(url: &str, retries: u32) -> anyhow::Result<Arc<dyn JsonRpc + Send + Sync>> {
-    let timeout = Duration::from_secs(30);
-    let limits = args::Limits { timeout, retries, batch: 100, max_bytes: 64 << 20 };
-    Ok(Arc::new(http::Http::open(url, limits)?))
+pub(crate) fn connect(url: &str, link: &Link) -> anyhow::Result<Connection> {
+    Ok(Arc::new(http::Http::open(url, link)?))
 }
 
 #[cfg(not(feature = "rpc"))]
-pub(crate) fn connect(url: &str, _: u32) -> anyhow::Result<Arc<dyn JsonRpc + Send + Sync>> {
-    bail!("{url}: this build cannot connect to nodes: build it with the feature `rpc`")
+pub(crate) fn connect(_: &str, _: &Link) -> anyhow::Result<Connection> {
+    bail!("this build cannot connect to nodes: build it with the feature `rpc`")
+}
+
+/// Connects to the node of `--follow`, if there is one. The follower itself waits for a node that is down.
+pub(crate) fn follow(url: Option<&str>, headers: &[String]) -> anyhow::Result<Option<Connection>> {
+    let link = Link {
+        url_option: "--follow",
+        header_option: "--follow-header",
+        deadline: Duration::from_secs(30),
+        reconnects: 0,
+        ..Link::new(headers, 3)
+    };
+    url.map(|url| connect(url, &link)).transpose()
 }
 
 /// Maximum number of attempts to fetch a block if the node contradicts itself, for example during a
@@ -159,9 +171,7 @@ pub(crate) struct Fetching {
 /// If the node does not answer, the rules of its chain are unknown, or the range is empty.
 #[cfg(feature = "rpc")]
 pub(crate) fn fetch(url: &str, request: Request<'_>, args: &NodeArgs) -> anyhow::Result<Fetching> {
-    let http = http::Http::open(url, args.limits())?;
-    let shown = http.shown().to_owned();
-    Fetching::begin(http, shown, request, args)
+    Fetching::begin(http::Http::open(url, &args.link())?, http::shown(url), request, args)
 }
 
 #[cfg(not(feature = "rpc"))]
@@ -300,7 +310,7 @@ impl<R: JsonRpc> Source<R> {
 
     fn fetch_once(&self, number: u64) -> anyhow::Result<Fetched> {
         let head = self.node.head(number)?;
-        let (cached, note) = match self.cache.load(&head, &self.node.rules_for(&head)) {
+        let (cached, mut note) = match self.cache.load(&head, &self.node.rules_for(&head)) {
             Cached::Sound(capture, bytes, path) => (Some((*capture, bytes, path)), None),
             Cached::Absent => (None, None),
             Cached::Damaged(reason) => (None, Some(reason)),
@@ -316,7 +326,8 @@ impl<R: JsonRpc> Source<R> {
         let (capture, bytes, mut kept) = match cached {
             Some(cached) => cached,
             None => {
-                let capture = self.node.capture(&head)?;
+                let (capture, remark) = state::capture(&self.node, &head, self.state_from)?;
+                note = remark.or(note);
                 let bytes = capture.encode()?;
                 (capture, bytes, None)
             }
@@ -358,7 +369,7 @@ fn chain(id: u64, args: &NodeArgs) -> anyhow::Result<(ChainConfig, Option<B256>)
         );
     };
     let read = || -> anyhow::Result<(ChainConfig, B256)> {
-        let genesis = Genesis::from_json(&std::fs::read(path)?)?;
+        let genesis = Genesis::from_json(FileLimit::GENESIS.read_text(path)?.as_bytes())?;
         let mut trie = StateTrie::default();
         trie.apply(&genesis.changes())?;
         Ok((genesis.chain().clone(), genesis.header(trie.root()).hash_slow()))

@@ -68,7 +68,7 @@ pub enum ForkError {
 }
 
 /// Where a fork starts, and how it reads.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Default)]
 pub struct ForkOptions {
     /// The URL of the node. Later forks use it by default.
     pub url: String,
@@ -80,6 +80,18 @@ pub struct ForkOptions {
     pub cache: Option<ForkCache>,
     /// Whether the node must prove all values against the state root of the block.
     pub verify: bool,
+}
+
+/// Leaves out the URL, which may contain a key.
+impl fmt::Debug for ForkOptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ForkOptions")
+            .field("block", &self.block)
+            .field("accounts", &self.accounts)
+            .field("cache", &self.cache)
+            .field("verify", &self.verify)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Makes a chain that continues that of another node. Its arguments are the node's URL, and the last block of the

@@ -177,20 +177,28 @@ impl<R: JsonRpc> RemoteNode<R> {
     /// # Errors
     /// If the node does not return all parts of the block, or they do not belong together.
     pub fn capture(&self, head: &BlockHead) -> Result<Capture, FetchError> {
+        self.capture_from(head, self.state_from)
+    }
+
+    /// Fetches a block like [`capture`](Self::capture), with this source of the state.
+    ///
+    /// # Errors
+    /// Those of [`capture`](Self::capture).
+    pub fn capture_from(&self, head: &BlockHead, from: StateFrom) -> Result<Capture, FetchError> {
         let number = head.header.number;
         if number == 0 {
             return Err(FetchError::Genesis);
         }
         self.parents().insert(head.hash, head.header.parent_hash);
         let block = self.block(head)?;
-        let witness_fault = match self.state_from {
+        let witness_fault = match from {
             StateFrom::Traces => None,
             StateFrom::Any | StateFrom::Witness => match self.witness(head)? {
                 Ok(witness) => return self.with_witness(head, block, witness),
                 Err(fault) => Some(fault),
             },
         };
-        if self.state_from == StateFrom::Witness {
+        if from == StateFrom::Witness {
             let fault = witness_fault.unwrap_or_else(unsupported_method);
             return Err(FetchError::Refused { method: WITNESS, fault });
         }
@@ -343,7 +351,8 @@ impl FetchError {
     /// Any other error is returned unchanged.
     fn into_fault(self, supported: &AtomicBool) -> Result<RpcFault, Self> {
         let Self::Refused { fault, .. } = self else { return Err(self) };
-        if fault.is_method_missing() {
+        // Alchemy uses the code for invalid requests.
+        if fault.is_method_missing() || fault.message.starts_with("Unsupported method") {
             supported.store(false, Ordering::Relaxed);
         }
         Ok(fault)

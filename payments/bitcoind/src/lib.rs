@@ -2,14 +2,14 @@
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
-use base64::Engine as _;
 use bitcoin::{
     Amount, Block, BlockHash, FeeRate, OutPoint, ScriptBuf, Transaction, TxOut, Txid,
     consensus::encode::{deserialize_hex, serialize_hex},
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use ureq::Agent;
+use warpline_http::{Answer, Failure, Fault, Header, Rpc, Settings, compat};
+use warpline_limits::FileLimit;
 
 /// The most questions in one request.
 const MAX_BATCH: usize = 500;
@@ -31,14 +31,13 @@ enum Login {
 /// A connection to a bitcoin node. Cheap to clone.
 #[derive(Clone)]
 pub struct BitcoinNode {
-    client: Agent,
-    url: Arc<str>,
+    rpc: Rpc,
     login: Login,
 }
 
 impl fmt::Debug for BitcoinNode {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("BitcoinNode").field("url", &self.url).finish_non_exhaustive()
+        f.debug_struct("BitcoinNode").field("rpc", &self.rpc).finish_non_exhaustive()
     }
 }
 
@@ -46,17 +45,19 @@ impl fmt::Debug for BitcoinNode {
 #[derive(Debug, thiserror::Error)]
 pub enum BitcoinNodeError {
     /// There is no answer.
-    #[error("the bitcoin node at {url} does not answer: {source}")]
+    #[error("the bitcoin node at {url} does not answer: {}", compat::message(source))]
     Connection {
-        /// The address of the node.
+        /// The URL of the node, without its secrets.
         url: Arc<str>,
         /// The reason.
-        source: Box<ureq::Error>,
+        // With `r#`, thiserror does not report the reason a second time.
+        #[deprecated(note = "the type belongs to ureq: use the message of the error")]
+        r#source: Box<compat::Error>,
     },
     /// The node refuses the password.
     #[error("the bitcoin node at {url} refuses the user name or password")]
     Login {
-        /// The address of the node.
+        /// The URL of the node, without its secrets.
         url: Arc<str>,
     },
     /// The file with the password cannot be read.
@@ -86,19 +87,6 @@ pub enum BitcoinNodeError {
 }
 
 #[derive(Deserialize)]
-struct Answer {
-    id: usize,
-    result: Option<Value>,
-    error: Option<Refusal>,
-}
-
-#[derive(Deserialize)]
-struct Refusal {
-    code: i64,
-    message: String,
-}
-
-#[derive(Deserialize)]
 struct ChainInfo {
     blocks: u32,
     bestblockhash: BlockHash,
@@ -116,10 +104,9 @@ impl BitcoinNode {
     }
 
     fn with_login(url: &str, login: Login) -> Self {
-        let config = Agent::config_builder()
-            .timeout_global(Some(Duration::from_secs(60)))
-            .http_status_as_error(false);
-        Self { client: config.build().into(), url: url.into(), login }
+        let usual = Settings::within(Duration::from_secs(60));
+        let settings = Settings { max_bytes: MAX_ANSWER, batch: MAX_BATCH, ..usual };
+        Self { rpc: Rpc::new(url, settings).always_batch(), login }
     }
 
     /// The height and the hash of the newest block.
@@ -298,40 +285,16 @@ impl BitcoinNode {
         method: &'static str,
         params: impl Iterator<Item = Value>,
     ) -> Result<Vec<Answer>, BitcoinNodeError> {
-        let calls: Vec<_> = params
-            .enumerate()
-            .map(|(id, params)| json!({ "id": id, "method": method, "params": params }))
-            .collect();
-        let count = calls.len();
-        let connection = |source| BitcoinNodeError::Connection {
-            url: Arc::clone(&self.url),
-            source: Box::new(source),
-        };
-        let login = base64::engine::general_purpose::STANDARD.encode(self.login()?);
-        let mut answer = self
-            .client
-            .post(&*self.url)
-            .header("authorization", format!("Basic {login}"))
-            .header("content-type", "application/json")
-            .send(Value::Array(calls).to_string())
-            .map_err(connection)?;
-        if answer.status() == 401 || answer.status() == 403 {
-            return Err(BitcoinNodeError::Login { url: Arc::clone(&self.url) });
-        }
-        let body = answer.body_mut().with_config().limit(MAX_ANSWER).read_to_vec();
-        let mut answers: Vec<Answer> = serde_json::from_slice(&body.map_err(connection)?)
-            .map_err(|_| BitcoinNodeError::Format(method))?;
-        answers.sort_unstable_by_key(|answer| answer.id);
-        if answers.len() != count {
-            return Err(BitcoinNodeError::Format(method));
-        }
-        Ok(answers)
+        let params: Vec<_> = params.collect();
+        let calls: Vec<_> = params.iter().map(|params| (method, params)).collect();
+        self.rpc.clone().header(Header::basic(self.login()?)).send(&calls).map_err(unanswered)
     }
 
     fn login(&self) -> Result<String, BitcoinNodeError> {
         match &self.login {
             Login::Password(login) => Ok(login.clone()),
-            Login::Cookie(path) => std::fs::read_to_string(path)
+            Login::Cookie(path) => FileLimit::KEY
+                .read_text(path)
                 .map_err(|source| BitcoinNodeError::Cookie { path: path.clone(), source }),
         }
     }
@@ -345,10 +308,19 @@ fn output(json: &Value) -> Option<TxOut> {
     })
 }
 
-fn read<T: DeserializeOwned>(method: &'static str, answer: Answer) -> Result<T, BitcoinNodeError> {
-    if let Some(Refusal { code, message }) = answer.error {
-        return Err(BitcoinNodeError::Refused { method, code, message });
+fn unanswered(error: warpline_http::Error) -> BitcoinNodeError {
+    let url = error.url.into();
+    match error.failure {
+        // Bitcoin Core gives no reason. A reverse proxy or a provider may give one.
+        Failure::Status { status: 401 | 403, reason, .. } if reason.is_empty() => {
+            BitcoinNodeError::Login { url }
+        }
+        failure => BitcoinNodeError::Connection { url, source: compat::error(failure) },
     }
-    let result = answer.result.unwrap_or(Value::Null);
-    serde_json::from_value(result).map_err(|_| BitcoinNodeError::Format(method))
+}
+
+fn read<T: DeserializeOwned>(method: &'static str, answer: Answer) -> Result<T, BitcoinNodeError> {
+    let refused = |Fault { code, message, .. }| BitcoinNodeError::Refused { method, code, message };
+    serde_json::from_str(answer.map_err(refused)?.get())
+        .map_err(|_| BitcoinNodeError::Format(method))
 }

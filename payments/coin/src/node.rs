@@ -1,6 +1,7 @@
 //! A connection to a node of the chain.
 
 use std::{
+    fmt,
     sync::Arc,
     thread::sleep,
     time::{Duration, Instant},
@@ -14,7 +15,7 @@ use bitcoin::Amount;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use ureq::Agent;
+use warpline_http::{Answer, Rpc, Settings, compat, shown};
 use warpline_primitives::Key;
 
 use crate::{satoshis, wei};
@@ -25,24 +26,32 @@ const MAX_ANSWER: u64 = 64 << 20;
 const LOOKS: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)];
 
 /// A connection to a node of the chain. Cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ChainNode {
-    client: Agent,
+    rpc: Rpc,
     url: Arc<str>,
     /// Held while a transaction takes its number, so that two of them cannot get the same.
     turn: Arc<Mutex<()>>,
+}
+
+impl fmt::Debug for ChainNode {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ChainNode").field("rpc", &self.rpc).finish_non_exhaustive()
+    }
 }
 
 /// A node of the chain does not answer as expected.
 #[derive(Debug, thiserror::Error)]
 pub enum ChainNodeError {
     /// There is no answer.
-    #[error("the chain's node at {url} does not answer: {source}")]
+    #[error("the chain's node at {url} does not answer: {}", compat::message(source))]
     Connection {
-        /// The address of the node.
+        /// The URL of the node, without its secrets.
         url: Arc<str>,
         /// The reason.
-        source: Box<ureq::Error>,
+        // With `r#`, thiserror does not report the reason a second time.
+        #[deprecated(note = "the type belongs to ureq: use the message of the error")]
+        r#source: Box<compat::Error>,
     },
     /// The node reports an error, for example because a contract refuses a call.
     #[error("the chain's node refuses {method}: {message}")]
@@ -125,13 +134,12 @@ impl Receipt {
 impl ChainNode {
     /// A node with JSON-RPC over HTTP at `url`.
     pub fn new(url: &str) -> Self {
-        let config = Agent::config_builder()
-            .timeout_global(Some(Duration::from_secs(30)))
-            .http_status_as_error(false);
-        Self { client: config.build().into(), url: url.into(), turn: Arc::default() }
+        let settings =
+            Settings { max_bytes: MAX_ANSWER, ..Settings::within(Duration::from_secs(30)) };
+        Self { rpc: Rpc::new(url, settings), url: url.into(), turn: Arc::default() }
     }
 
-    /// The address of the node.
+    /// The URL of the node. It may contain a key.
     pub fn url(&self) -> &str {
         &self.url
     }
@@ -145,11 +153,10 @@ impl ChainNode {
         method: &'static str,
         params: Value,
     ) -> Result<T, ChainNodeError> {
-        let call = json!({ "jsonrpc": "2.0", "id": 1, "method": method, "params": params });
-        read(method, self.post(method, &call)?)
+        self.ask_all(method, [params])?.pop().ok_or(ChainNodeError::Format(method))
     }
 
-    /// Calls a method once for each of `params`, in one request.
+    /// Calls a method once for each of `params`, in batches.
     ///
     /// # Errors
     /// The errors of [`ask`](Self::ask).
@@ -158,31 +165,35 @@ impl ChainNode {
         method: &'static str,
         params: impl IntoIterator<Item = Value>,
     ) -> Result<Vec<T>, ChainNodeError> {
-        let call = |(id, params)| json!({ "jsonrpc": "2.0", "id": id, "method": method, "params": params });
-        let calls: Vec<Value> = params.into_iter().enumerate().map(call).collect();
-        if calls.is_empty() {
-            return Ok(Vec::new());
-        }
-        let Value::Array(mut answers) = self.post(method, &Value::from(calls.clone()))? else {
-            return Err(ChainNodeError::Format(method));
-        };
-        if answers.len() != calls.len() {
-            return Err(ChainNodeError::Format(method));
-        }
-        // The order of the answers can differ.
-        answers.sort_by_key(|answer| answer["id"].as_u64());
-        answers.into_iter().map(|answer| read(method, answer)).collect()
+        let params: Vec<_> = params.into_iter().collect();
+        let calls: Vec<_> = params.iter().map(|params| (method, params)).collect();
+        let answers =
+            self.rpc.send(&calls).map_err(|it| self.unanswered(compat::error(it.failure)))?;
+        answers.into_iter().map(|answer| self.read(method, answer)).collect()
     }
 
-    fn post(&self, method: &'static str, call: &Value) -> Result<Value, ChainNodeError> {
-        let failed = |source: ureq::Error| ChainNodeError::Connection {
-            url: Arc::clone(&self.url),
-            source: Box::new(source),
-        };
-        let request = self.client.post(&*self.url).header("content-type", "application/json");
-        let mut answer = request.send(call.to_string()).map_err(failed)?;
-        let text = answer.body_mut().with_config().limit(MAX_ANSWER).read_to_vec();
-        serde_json::from_slice(&text.map_err(failed)?).map_err(|_| ChainNodeError::Format(method))
+    fn read<T: DeserializeOwned>(
+        &self,
+        method: &'static str,
+        answer: Answer,
+    ) -> Result<T, ChainNodeError> {
+        match answer {
+            Ok(result) => {
+                serde_json::from_str(result.get()).map_err(|_| ChainNodeError::Format(method))
+            }
+            // Callers take `Refused` as the verdict of the chain, and give up a payment.
+            Err(fault) if fault.is_unavailable() => {
+                Err(self.unanswered(Box::new(compat::Error::Other(fault.into()))))
+            }
+            Err(fault) => {
+                let reason = fault.data.and_then(|data| data.parse().ok()).unwrap_or_default();
+                Err(ChainNodeError::Refused { method, message: fault.message, reason })
+            }
+        }
+    }
+
+    fn unanswered(&self, source: Box<compat::Error>) -> ChainNodeError {
+        ChainNodeError::Connection { url: shown(&self.url).into(), source }
     }
 
     /// The number of the chain.
@@ -268,14 +279,8 @@ impl ChainNode {
     /// # Errors
     /// Fails if the node does not answer.
     pub fn funds_of(&self, accounts: &[Address], at: B256) -> Result<Vec<U256>, ChainNodeError> {
-        /// Nodes limit the number of calls in one request.
-        const GROUP: usize = 100;
-        let mut funds = Vec::with_capacity(accounts.len());
-        for group in accounts.chunks(GROUP) {
-            let params = group.iter().map(|account| json!([account, { "blockHash": at }]));
-            funds.extend(self.ask_all::<U256>("eth_getBalance", params)?);
-        }
-        Ok(funds)
+        let params = accounts.iter().map(|account| json!([account, { "blockHash": at }]));
+        self.ask_all("eth_getBalance", params)
     }
 
     /// The price of gas now, with a tip, in wei.
@@ -333,7 +338,7 @@ impl ChainNode {
             chain_id,
             nonce,
             // The state can change before the transaction runs.
-            gas_limit: gas.to::<u64>() * 5 / 4,
+            gas_limit: gas.to::<u64>().saturating_mul(5) / 4,
             max_fee_per_gas: base_fee.saturating_mul(2).saturating_add(tip),
             max_priority_fee_per_gas: tip,
             to: TxKind::Call(to),
@@ -398,13 +403,4 @@ impl ChainNode {
     pub fn has_succeeded(&self, transaction: B256) -> Result<Option<bool>, ChainNodeError> {
         Ok(self.receipt(transaction)?.map(|receipt| receipt.has_succeeded()))
     }
-}
-
-fn read<T: DeserializeOwned>(method: &'static str, mut answer: Value) -> Result<T, ChainNodeError> {
-    if let Some(message) = answer["error"]["message"].as_str() {
-        let reason = answer["error"]["data"].as_str().and_then(|it| it.parse().ok());
-        let reason = reason.unwrap_or_default();
-        return Err(ChainNodeError::Refused { method, message: message.to_owned(), reason });
-    }
-    serde_json::from_value(answer["result"].take()).map_err(|_| ChainNodeError::Format(method))
 }

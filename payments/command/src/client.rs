@@ -8,12 +8,13 @@ use std::{
 };
 
 use alloy_primitives::Address;
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use clap::Args;
 use jiff::{civil::Date, tz::TimeZone};
 use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
 use rust_decimal::Decimal;
 use serde_json::{Value, json};
+use warpline_http::{Client, Failure, Header, Request, Settings};
 use warpline_money::Price;
 use warpline_till::{Links, Permission};
 
@@ -22,6 +23,8 @@ use crate::config::Access;
 const LOOK: Duration = Duration::from_millis(200);
 /// How long a command waits for the Lightning node.
 const PATIENCE: Duration = Duration::from_secs(10);
+/// How long a command waits for an answer of the shop, which can contain all its books.
+const DEADLINE: Duration = Duration::from_secs(600);
 
 /// The arguments of `till invoice`.
 #[derive(Args, Debug)]
@@ -264,22 +267,25 @@ fn send_bytes(
     body: Vec<u8>,
     once: Option<&str>,
 ) -> anyhow::Result<String> {
-    let config = ureq::Agent::config_builder().http_status_as_error(false).build();
-    let mut request = ureq::http::Request::builder()
-        .method(method)
-        .uri(format!("{}/api/v1{path}", access.url))
-        .header("authorization", format!("token {}", access.key));
+    let client = Client::new(Settings { max_bytes: u64::MAX, ..Settings::within(DEADLINE) });
+    let mut request = Request::new(method, &access.url)
+        .path(&format!("/api/v1{path}"))
+        .header(Header::new("authorization", &format!("token {}", access.key)))
+        .body(body);
     if let Some(once) = once {
-        request = request.header("idempotency-key", once);
+        request = request.header(Header::new("idempotency-key", once));
     }
-    let request = request.body(body)?;
-    let answer = ureq::Agent::from(config).run(request);
-    let mut answer = answer.context(NoAnswer)?;
-    let text = answer.body_mut().with_config().limit(u64::MAX).read_to_string()?;
-    if answer.status().is_success() {
-        return Ok(text);
+    let answer = client.send(&request).map_err(|error| match error.failure {
+        Failure::Url | Failure::Header => {
+            anyhow!("an argument has characters that HTTP does not allow")
+        }
+        _ => anyhow!(error).context(NoAnswer),
+    })?;
+    if answer.is_success() {
+        return Ok(String::from_utf8(answer.body)?);
     }
-    let answer: Value = serde_json::from_str(&text)?;
+    let answer: Value = serde_json::from_slice(&answer.body)
+        .map_err(|_| anyhow!("the shop answers with {}", answer.refusal(&request)))?;
     let message = answer["message"].as_str().or_else(|| answer[0]["message"].as_str());
     Err(Refusal {
         code: answer["code"].as_str().unwrap_or_default().to_owned(),

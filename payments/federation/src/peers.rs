@@ -1,6 +1,6 @@
 //! The other operators.
 
-use std::{thread, time::Duration};
+use std::{fmt, thread, time::Duration};
 
 use bitcoin::{
     hashes::{Hash as _, HashEngine as _, sha256},
@@ -9,7 +9,7 @@ use bitcoin::{
 };
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use ureq::Agent;
+use warpline_http::{Client, Header, Reach, Request, Settings, shown};
 use warpline_peg::Group;
 
 use crate::Notice;
@@ -20,17 +20,23 @@ pub(crate) const SIGNED: &str = "x-operator";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The other operators, at the addresses where they answer.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Peers {
     urls: Vec<String>,
-    client: Agent,
+    client: Client,
+}
+
+impl fmt::Debug for Peers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list().entries(self.urls.iter().map(|url| shown(url))).finish()
+    }
 }
 
 impl Peers {
     /// The operators at these URLs.
     pub fn new(urls: Vec<String>) -> Self {
-        let config = Agent::config_builder().timeout_global(Some(TIMEOUT));
-        Self { urls, client: config.http_status_as_error(false).build().into() }
+        let settings = Settings { reach: Reach::Redirected, ..Settings::within(TIMEOUT) };
+        Self { urls, client: Client::new(settings) }
     }
 
     /// Tells the operators about a peg-in. An error is what to tell the user.
@@ -63,29 +69,19 @@ impl Peers {
         body: Option<&str>,
     ) -> Vec<Result<T, String>> {
         let ask = |url: &str| {
-            let target = format!("{url}{path}");
-            let answer = match body {
-                None => self.client.get(target).call(),
+            let request = match body {
+                None => Request::get(url),
                 Some(body) => {
-                    let request = self.client.post(target).content_type("application/json");
-                    request.header(SIGNED, signed.unwrap_or_default()).send(body)
+                    Request::post(url, body).header(Header::new(SIGNED, signed.unwrap_or_default()))
                 }
             };
-            let mut answer = answer.map_err(|error| format!("{url}: {error}"))?;
-            let text = answer.body_mut().read_to_string();
-            let text = text.map_err(|error| format!("{url}: {error}"))?;
-            if answer.status().is_success() {
-                return serde_json::from_str(&text).map_err(|error| format!("{url}: {error}"));
-            }
-            let refusal: Value = serde_json::from_str(&text).unwrap_or_default();
-            Err(format!("{url}: {}", refusal["error"].as_str().unwrap_or(&text)))
+            let request = request.path(path);
+            let answer = self.client.fetch(&request).map_err(|error| error.to_string())?;
+            serde_json::from_slice(&answer.body)
+                .map_err(|error| format!("{}: {}", shown(url), request.quote(&error.to_string())))
         };
         thread::scope(|scope| {
-            let asked: Vec<_> = self
-                .urls
-                .iter()
-                .map(|url| scope.spawn(|| ask(url.trim_end_matches('/'))))
-                .collect();
+            let asked: Vec<_> = self.urls.iter().map(|url| scope.spawn(|| ask(url))).collect();
             let answer = |it: thread::ScopedJoinHandle<'_, _>| {
                 it.join().unwrap_or_else(|_| Err("the question has failed".to_owned()))
             };

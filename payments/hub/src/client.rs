@@ -16,8 +16,8 @@ use bitcoin::{
 use parking_lot::Mutex;
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{task::spawn_blocking, time::sleep};
-use ureq::Agent;
 use warpline_coin::{ChainNode, ChainNodeError};
+use warpline_http::{Client, Failure, Request, Settings, compat, shown};
 use warpline_lightning::ldk_node::lightning_invoice::Bolt11Invoice;
 use warpline_money::{Account, Msat};
 use warpline_primitives::Key;
@@ -44,12 +44,14 @@ const PAUSES: [Duration; 2] = [Duration::from_millis(100), Duration::from_secs(2
 #[derive(Debug, thiserror::Error)]
 pub enum HubClientError {
     /// The hub does not answer as expected.
-    #[error("the hub at {url} does not answer: {source}")]
+    #[error("the hub at {url} does not answer: {}", compat::message(source))]
     Connection {
-        /// The address of the hub.
+        /// The URL of the hub, without its secrets.
         url: String,
         /// The reason.
-        source: Box<ureq::Error>,
+        // With `r#`, thiserror does not report the reason a second time.
+        #[deprecated(note = "the type belongs to ureq: use the message of the error")]
+        r#source: Box<compat::Error>,
     },
     /// The answer has an unexpected form.
     #[error("there is no hub at {0}, or it has another version")]
@@ -90,7 +92,7 @@ pub struct HubClient {
 
 struct Inner {
     url: String,
-    client: Agent,
+    client: Client,
     network: Network,
     node: ChainNode,
     key: Key,
@@ -121,7 +123,7 @@ impl HubClient {
         let secret = Hmac::from_engine(engine).to_byte_array();
         let inner = Inner {
             url: url.trim_end_matches('/').to_owned(),
-            client: http::client(true),
+            client: Client::new(Settings { retries: 3, ..http::settings(true) }),
             network,
             claims: Claims::open(node.clone(), key, store.clone())?,
             orders: Orders::open(store)?,
@@ -233,8 +235,7 @@ impl HubClient {
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, HubClientError> {
-        let url = format!("{}{path}", self.inner.url);
-        self.read(self.inner.client.get(url).call())
+        self.ask(&Request::get(&self.inner.url).path(path))
     }
 
     fn post<T: DeserializeOwned>(
@@ -242,10 +243,9 @@ impl HubClient {
         path: &str,
         body: &impl Serialize,
     ) -> Result<T, HubClientError> {
-        let format = |_| HubClientError::Format(self.inner.url.clone());
+        let format = |_| HubClientError::Format(shown(&self.inner.url));
         let body = serde_json::to_vec(body).map_err(format)?;
-        let request = self.inner.client.post(format!("{}{path}", self.inner.url));
-        let answer = self.read(request.content_type("application/json").send(&body[..]));
+        let answer = self.ask(&Request::post(&self.inner.url, body).path(path));
         if answer.is_err() {
             // Perhaps the hub has new terms.
             *self.inner.info.lock() = None;
@@ -253,23 +253,21 @@ impl HubClient {
         answer
     }
 
-    fn read<T: DeserializeOwned>(
-        &self,
-        answer: Result<ureq::http::Response<ureq::Body>, ureq::Error>,
-    ) -> Result<T, HubClientError> {
-        let url = &self.inner.url;
-        let failed =
-            |source| HubClientError::Connection { url: url.clone(), source: Box::new(source) };
-        let mut answer = answer.map_err(failed)?;
-        let text = answer.body_mut().read_to_vec().map_err(failed)?;
-        if !answer.status().is_success() {
-            let refusal = serde_json::from_slice(&text);
-            return Err(refusal.map_or_else(
-                |_| HubClientError::Format(url.clone()),
-                |Refusal { error }| HubClientError::Refused(error),
-            ));
+    fn ask<T: DeserializeOwned>(&self, request: &Request) -> Result<T, HubClientError> {
+        let answer = self.inner.client.send(request).map_err(|it| self.unanswered(it.failure))?;
+        let format = || HubClientError::Format(shown(&self.inner.url));
+        if answer.is_success() {
+            return serde_json::from_slice(&answer.body).map_err(|_| format());
         }
-        serde_json::from_slice(&text).map_err(|_| HubClientError::Format(url.clone()))
+        Err(match serde_json::from_slice(&answer.body) {
+            Ok(Refusal { error }) => HubClientError::Refused(request.quote(&error)),
+            Err(_) if answer.status == 404 => format(),
+            Err(_) => self.unanswered(answer.refusal(request)),
+        })
+    }
+
+    fn unanswered(&self, failure: Failure) -> HubClientError {
+        HubClientError::Connection { url: shown(&self.inner.url), source: compat::error(failure) }
     }
 }
 

@@ -4,6 +4,7 @@
 //! payment without the channel that received it.
 
 mod hold;
+mod logs;
 mod names;
 mod network;
 mod node;

@@ -13,26 +13,29 @@ use bitcoin_payment_instructions::{
 };
 use ldk_node::lightning_invoice::Bolt11Invoice;
 use serde_json::Value;
-use ureq::Agent;
+use warpline_http::{Client, Request, Settings};
 use warpline_till::http;
 
 /// The longest answer of a server in bytes.
 const MAX_ANSWER: u64 = 64 << 10;
 
-pub(crate) struct Names(Agent);
+pub(crate) struct Names(Client);
 
 impl Names {
     /// On a local test network, the servers can have private addresses.
     pub(crate) fn new(network: Network) -> Self {
-        Self(http::client(network == Network::Regtest))
+        let settings = http::settings(network == Network::Regtest);
+        Self(Client::new(Settings { max_bytes: MAX_ANSWER, retries: 2, ..settings }))
     }
 
     async fn load(&self, url: String) -> Result<Value, &'static str> {
         let client = self.0.clone();
         let load = move || {
-            let mut answer = client.get(&url).call().ok()?;
-            let text = answer.body_mut().with_config().limit(MAX_ANSWER).read_to_string().ok()?;
-            serde_json::from_str::<Value>(&text).ok()
+            // A stranger sees the result, so only the log gets the cause.
+            let answer = client.send(&Request::get(&url));
+            let answer =
+                answer.inspect_err(|error| tracing::info!(%error, "cannot resolve an address"));
+            serde_json::from_slice::<Value>(&answer.ok()?.body).ok()
         };
         let answer = tokio::task::spawn_blocking(load).await.ok().flatten();
         let answer = answer.ok_or("The server of this address does not answer.")?;

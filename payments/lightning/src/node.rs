@@ -22,6 +22,7 @@ use ldk_node::{
     payment::PaymentKind,
 };
 use parking_lot::Mutex;
+use warpline_http::Secrets;
 use warpline_money::Msat;
 use warpline_till::{
     Description, Lightning, LightningError, LightningPayment, LightningRequest, LightningWish,
@@ -31,6 +32,7 @@ use warpline_till::{
 
 use crate::{
     hold::{self, HeldPayment},
+    logs::Logs,
     store::LdkStore,
     wallet,
 };
@@ -193,7 +195,10 @@ impl LightningNode {
             Backend::BitcoinCore { host, port, user, password } => {
                 builder.set_chain_source_bitcoind_rpc(host, port, user, password);
             }
-            Backend::Esplora(url) => drop(builder.set_chain_source_esplora(url, None)),
+            Backend::Esplora(url) => {
+                builder.set_custom_logger(Arc::new(Logs(Secrets::of(&url))));
+                builder.set_chain_source_esplora(url, None);
+            }
         }
         if let Some(provider) = &config.provider {
             builder.set_liquidity_source_lsps2(provider.node, address(provider.address), None);

@@ -3,7 +3,7 @@
 //! The policy is a command or a server of the merchant. It can hang, crash or print nonsense. Each of
 //! these holds the payment, and nothing else waits for the answer.
 
-use std::{io, path::PathBuf, process::Stdio, sync::Arc, time::Duration};
+use std::{fmt, io, path::PathBuf, process::Stdio, sync::Arc, time::Duration};
 
 use serde::Serialize;
 use tokio::{
@@ -12,9 +12,8 @@ use tokio::{
     sync::Semaphore,
     time::timeout,
 };
+use warpline_http::{Client, Request, Secrets, Settings, shown};
 use warpline_money::Verdict;
-
-use crate::http;
 
 /// The most questions at the same time. More commands could use up the memory of the machine.
 const MAX_QUESTIONS: usize = 4;
@@ -24,12 +23,18 @@ const MAX_ANSWER: u64 = 4_096;
 const MAX_REASON: usize = 500;
 
 /// A command or a server that decides about payments. Cheap to clone.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct Policy {
     ask: String,
     directory: PathBuf,
     time_limit: Duration,
     turns: Arc<Semaphore>,
+}
+
+impl fmt::Debug for Policy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Policy").field(&self.shown()).finish()
+    }
 }
 
 /// Why there is no verdict.
@@ -40,7 +45,7 @@ enum PolicyError {
     #[error("the policy cannot be asked: {0}")]
     Io(#[from] io::Error),
     #[error("the policy cannot be asked: {0}")]
-    Http(#[from] ureq::Error),
+    Http(#[from] warpline_http::Error),
     #[error("the policy has failed with {status}: {output}")]
     Failed { status: String, output: String },
     #[error("the policy has printed more than {MAX_ANSWER} bytes")]
@@ -62,6 +67,15 @@ impl Policy {
         &self.ask
     }
 
+    /// The command, or the address without its secrets.
+    pub(crate) fn shown(&self) -> String {
+        if self.is_server() { shown(&self.ask) } else { self.ask.clone() }
+    }
+
+    fn is_server(&self) -> bool {
+        self.ask.starts_with("http://") || self.ask.starts_with("https://")
+    }
+
     /// Asks for a verdict. Without a readable answer in time, the verdict is [`Verdict::Hold`].
     pub(crate) async fn judge(&self, question: &impl Serialize) -> Verdict {
         let answer = async {
@@ -69,7 +83,7 @@ impl Policy {
             // The time limit starts when it is the question's turn.
             let turn = Arc::clone(&self.turns).acquire_owned().await;
             let late = |_| PolicyError::TimeLimit(self.time_limit);
-            if !self.ask.starts_with("http://") && !self.ask.starts_with("https://") {
+            if !self.is_server() {
                 return verdict(
                     &timeout(self.time_limit, self.run(&question)).await.map_err(late)??,
                 );
@@ -142,13 +156,13 @@ async fn read(from: Option<impl AsyncRead + Unpin>) -> Result<String, PolicyErro
 
 fn post(url: &str, question: &str, limit: Duration) -> Result<String, PolicyError> {
     // The merchant has chosen this server, which may be on the same machine.
-    let request = http::client(true).post(url).config().timeout_global(Some(limit)).build();
-    let mut answer = request.content_type("application/json").send(question)?;
-    let text = answer.body_mut().with_config().limit(MAX_ANSWER).read_to_string()?;
-    match answer.status().is_success() {
-        true => Ok(text),
-        false => Err(PolicyError::Failed { status: answer.status().to_string(), output: text }),
-    }
+    let client = Client::new(Settings { max_bytes: MAX_ANSWER, ..Settings::within(limit) });
+    let answer = client.fetch(&Request::post(url, question))?;
+    let text = answer.text();
+    // The path of the URL may contain the word of the verdict.
+    let word = ["allow", "hold", "refuse"].into_iter().find(|it| text.trim().starts_with(it));
+    let (word, reason) = text.trim().split_at(word.map_or(0, str::len));
+    Ok(format!("{word}{}", Secrets::of(url).hide(reason)))
 }
 
 fn verdict(answer: &str) -> Result<Verdict, PolicyError> {

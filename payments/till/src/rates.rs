@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use rust_decimal::Decimal;
 use serde_json::Value;
 use tokio::task::JoinSet;
-use ureq::Agent;
+use warpline_http::{Client, Reach, Request, Settings, shown};
 use warpline_money::{Currency, Rate, RateError, SourcePrice, median};
 
 /// The age in seconds at which the sources are asked again, while the old rate is still used.
@@ -21,7 +21,7 @@ const MAX_ANSWER: u64 = 1 << 20;
 /// `{CODE}` and `{code}` in the address and the path stand for the currency, for example `EUR` and
 /// `eur`. The path leads to the price in a JSON document. `*` stands for the first field, whatever
 /// its name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 pub struct RateSource {
     /// The address.
     pub url: &'static str,
@@ -51,7 +51,18 @@ const PUBLIC_SOURCES: [RateSource; 8] = [
 impl RateSource {
     /// The name of the server.
     fn host(self) -> &'static str {
-        self.url.split('/').nth(2).unwrap_or(self.url)
+        let rest = self.url.split_once("://").map_or(self.url, |(_, rest)| rest);
+        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
+        authority.rsplit('@').next().unwrap_or_default()
+    }
+}
+
+impl fmt::Debug for RateSource {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RateSource")
+            .field("url", &shown(self.url))
+            .field("path", &self.path)
+            .finish()
     }
 }
 
@@ -82,11 +93,11 @@ pub struct Rates {
 
 enum Inner {
     Fixed(Decimal),
-    Public(Public),
+    Public(Box<Public>),
 }
 
 struct Public {
-    client: Agent,
+    client: Client,
     sources: Vec<RateSource>,
     /// The last rates, with their times in Unix seconds.
     cache: Mutex<HashMap<Currency, (u64, MarketRate)>>,
@@ -116,12 +127,15 @@ impl Rates {
 
     /// The median of `sources`, at least three of which must answer.
     pub fn from_sources(sources: Vec<RateSource>) -> Self {
-        let config = Agent::config_builder()
-            .timeout_global(Some(Duration::from_secs(5)))
-            .user_agent(concat!("warpline/", env!("CARGO_PKG_VERSION")));
-        let client = config.build().into();
+        // A customer waits for the slowest source.
+        let client = Client::new(Settings {
+            retries: 1,
+            max_bytes: MAX_ANSWER,
+            reach: Reach::Redirected,
+            ..Settings::within(Duration::from_secs(5))
+        });
         let (cache, turn) = (Mutex::default(), tokio::sync::Mutex::default());
-        Self { inner: Arc::new(Inner::Public(Public { client, sources, cache, turn })) }
+        Self { inner: Arc::new(Inner::Public(Box::new(Public { client, sources, cache, turn }))) }
     }
 
     /// The price of one bitcoin at the time `now`. It is at most a minute old, and usually there
@@ -189,26 +203,22 @@ impl Public {
     }
 }
 
-fn ask(client: &Agent, source: RateSource, currency: Currency) -> Option<Decimal> {
+fn ask(client: &Client, source: RateSource, currency: Currency) -> Option<Decimal> {
     let fill = |text: &str| {
         let code = currency.code();
         text.replace("{CODE}", code).replace("{code}", &code.to_lowercase())
     };
     let url = fill(source.url);
-    let answer = client
-        .get(&url)
-        .call()
-        .and_then(|mut answer| answer.body_mut().with_config().limit(MAX_ANSWER).read_to_string());
-    match answer {
-        Ok(text) => {
-            let price = price(&text, &fill(source.path));
+    match client.fetch(&Request::get(&url)) {
+        Ok(answer) => {
+            let price = price(&answer.text(), &fill(source.path));
             if price.is_none() {
-                tracing::warn!(url, "the source has no price in this currency");
+                tracing::warn!(url = shown(&url), "the source has no price in this currency");
             }
             price
         }
         Err(error) => {
-            tracing::warn!(url, %error, "a source of rates does not answer");
+            tracing::warn!(%error, "a source of rates does not answer");
             None
         }
     }

@@ -1,5 +1,7 @@
 //! `warpline dev --fork-url`: a development chain that continues another one.
 
+use std::time::Duration;
+
 use alloy_primitives::keccak256;
 use anyhow::{Context as _, ensure};
 use clap::Args;
@@ -12,10 +14,12 @@ use warpline_primitives::{Account, AccountDiff, StateDiff};
 use warpline_storage::GenesisBlock;
 
 use super::genesis::{Genesis, Hardfork, REQUEST_CONTRACTS};
-use crate::remote::{cache::users_cache, connect};
+use crate::remote::{args::Link, cache::users_cache, connect};
 
-/// Public nodes refuse requests when they are busy. The delays before these retries add up to three seconds.
-const RETRIES: u32 = 5;
+/// Public nodes refuse requests when they are busy. The delays before these retries add up to 13 seconds.
+const RETRIES: u32 = 7;
+/// A refused connection usually means a wrong URL. These retries take three seconds.
+const RECONNECTS: u32 = 5;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Continuing another chain")]
@@ -33,12 +37,44 @@ pub(super) struct ForkArgs {
     /// Do not cache values of the other chain on disk.
     #[arg(long, requires = "fork_url")]
     pub(super) no_storage_caching: bool,
+    /// A header for the requests to --fork-url, such as `X-Api-Key: VALUE`. Can be repeated.
+    #[arg(long, value_name = "HEADER", requires = "fork_url")]
+    fork_header: Vec<String>,
+    /// Maximum time for an answer of the other node, in milliseconds; 0 for no limit.
+    #[arg(long, value_name = "MS", default_value_t = 30_000)]
+    timeout: u64,
+    /// Number of retries if the other node is busy or fails [default: 7].
+    #[arg(long, value_name = "N")]
+    retries: Option<u32>,
+    /// Delay before the first retry, in milliseconds. It doubles up to 10 seconds.
+    #[arg(long, value_name = "MS", default_value_t = 100)]
+    fork_retry_backoff: u64,
 }
 
 impl ForkArgs {
     /// Whether the chain continues another one.
     pub(super) const fn is_used(&self) -> bool {
         self.fork_url.is_some()
+    }
+
+    /// The seconds that a call may take beyond its usual limit, so that it outlasts the retries.
+    pub(super) fn patience_s(&self) -> u64 {
+        const MAX_S: u64 = 24 * 3_600;
+        let retries = self.retries.unwrap_or(if self.is_used() { RETRIES } else { 0 });
+        let longest_delay_s = self.fork_retry_backoff.div_ceil(1_000).max(10);
+        longest_delay_s.saturating_mul(retries.into()).min(MAX_S)
+    }
+
+    /// How to connect to the other node.
+    pub(super) fn link(&self) -> Link {
+        Link {
+            url_option: "--fork-url",
+            header_option: "--fork-header",
+            timeout: Duration::from_millis(if self.timeout == 0 { u64::MAX } else { self.timeout }),
+            reconnects: self.retries.unwrap_or(RECONNECTS),
+            first_delay: Duration::from_millis(self.fork_retry_backoff),
+            ..Link::new(&self.fork_header, self.retries.unwrap_or(RETRIES))
+        }
     }
 
     /// The URL of the other node, and the last block of its chain.
@@ -59,7 +95,7 @@ impl ForkArgs {
 }
 
 /// Makes chains that continue others.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub(super) struct Forks {
     /// The accounts and the other values of a new chain.
     pub(super) genesis: Genesis,
@@ -69,6 +105,9 @@ pub(super) struct Forks {
     pub(super) hardfork: Option<Hardfork>,
     pub(super) verify: bool,
     pub(super) uses_cache: bool,
+    pub(super) link: Link,
+    /// The value of `--fork-url`.
+    pub(super) first_url: Option<String>,
 }
 
 impl Forks {
@@ -82,7 +121,12 @@ impl Forks {
             cache: cache.map(|folder| ForkCache::new(folder, url)),
             verify: self.verify,
         };
-        let (point, state) = RemoteState::open(connect(url, RETRIES)?, options)?;
+        let mut link = self.link.clone();
+        // A client can name any server in `anvil_reset`, which must not get the keys.
+        if self.first_url.as_deref() != Some(url) {
+            link.headers.clear();
+        }
+        let (point, state) = RemoteState::open(connect(url, &link)?, options)?;
         let hardfork = || Hardfork::of(point.chain_id, &point.header);
         self.genesis.chain_id = *self.chain_id.get_or_insert(point.chain_id);
         self.genesis.hardfork = *self.hardfork.get_or_insert_with(hardfork);

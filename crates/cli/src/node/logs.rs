@@ -43,6 +43,8 @@ pub(crate) fn init_with(filter: &str) -> anyhow::Result<()> {
 }
 
 fn begin(format: Format, filter: EnvFilter) -> anyhow::Result<()> {
+    // ureq logs whole requests, with their keys.
+    let filter = filter.add_directive("ureq=off".parse()?);
     let colours = anstream::AutoStream::choice(&std::io::stderr()) != anstream::ColorChoice::Never;
     let logs = tracing_subscriber::fmt().with_writer(std::io::stderr).with_env_filter(filter);
     let begun = match format {

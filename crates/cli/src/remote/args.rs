@@ -78,6 +78,9 @@ pub(crate) struct NodeArgs {
     /// Number of blocks to fetch at once.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
     fetch_ahead: u16,
+    /// A header for the requests to the node, such as `X-Api-Key: VALUE`. Can be repeated.
+    #[arg(long, value_name = "HEADER", requires = "rpc")]
+    rpc_header: Vec<String>,
     /// Maximum time for an answer, in seconds.
     #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u32).range(1..=3600))]
     rpc_timeout: u32,
@@ -103,23 +106,53 @@ enum Way {
     Traces,
 }
 
-/// Limits of a connection.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+/// How a command connects to a node. The limits are those of `warpline_http::Settings`.
+#[derive(Clone)]
+pub(crate) struct Link {
+    /// The option with the URL, for messages.
+    pub(crate) url_option: &'static str,
+    /// The option with the headers, for messages.
+    pub(crate) header_option: &'static str,
+    /// Whether errors may advise the options of [`NodeArgs`].
+    pub(crate) has_fetch_options: bool,
+    /// Lines such as `Name: value`. clap does not parse them, because its errors repeat the value.
+    pub(crate) headers: Vec<String>,
     pub(crate) timeout: Duration,
+    pub(crate) deadline: Duration,
     pub(crate) retries: u32,
-    /// Calls in a batch request.
+    pub(crate) reconnects: u32,
+    pub(crate) first_delay: Duration,
     pub(crate) batch: usize,
     pub(crate) max_bytes: u64,
 }
 
+impl Link {
+    /// The usual limits for `--rpc`.
+    pub(crate) fn new(headers: &[String], retries: u32) -> Self {
+        Self {
+            url_option: "--rpc",
+            header_option: "--rpc-header",
+            has_fetch_options: false,
+            headers: headers.to_vec(),
+            timeout: Duration::from_secs(30),
+            deadline: Duration::MAX,
+            retries,
+            reconnects: retries,
+            first_delay: Duration::from_millis(100),
+            batch: 100,
+            max_bytes: 64 << 20,
+        }
+    }
+}
+
 impl NodeArgs {
-    pub(crate) fn limits(&self) -> Limits {
-        Limits {
+    pub(crate) fn link(&self) -> Link {
+        Link {
+            has_fetch_options: true,
             timeout: Duration::from_secs(self.rpc_timeout.into()),
-            retries: self.rpc_retries,
             batch: self.rpc_batch.into(),
             max_bytes: u64::from(self.rpc_max_mib) << 20,
+            ..Link::new(&self.rpc_header, self.rpc_retries)
         }
     }
 

@@ -29,6 +29,8 @@ struct Wire {
     is_plain: bool,
     /// Every third request is refused, because there are too many.
     is_busy: bool,
+    /// The first request about the account `0xc0…c0` must wait for six seconds.
+    has_pause: bool,
     /// Slots, balances and proofs have other values.
     is_lying: bool,
 }
@@ -57,6 +59,7 @@ impl Wire {
     /// Forwards all requests of a connection.
     fn forward(self, client: TcpStream, target: &str, count: &AtomicUsize) -> io::Result<()> {
         let mut reader = BufReader::new(client.try_clone()?);
+        let mut has_pause = self.has_pause;
         loop {
             let (mut length, mut line) = (0, String::new());
             while line != "\r\n" {
@@ -74,6 +77,14 @@ impl Wire {
             let number = count.fetch_add(1, Ordering::Relaxed);
             if self.is_busy && number % 3 == 2 {
                 write!(&client, "HTTP/1.1 429 Too Many Requests\r\nContent-Length: 0\r\n\r\n")?;
+                continue;
+            }
+            if has_pause && String::from_utf8_lossy(&body).contains(&"c0".repeat(20)) {
+                has_pause = false;
+                write!(
+                    &client,
+                    "HTTP/1.1 429 Wait\r\nRetry-After: 6\r\nContent-Length: 0\r\n\r\n"
+                )?;
                 continue;
             }
             let requests: Value = serde_json::from_slice(&body)?;
@@ -139,7 +150,7 @@ impl Proxy {
 
 /// Starts a fork that keeps values in `cache`.
 fn fork(cache: &TempDir, arguments: &[&str]) -> Dev {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_warpline"));
+    let mut command = Command::new(crate::program());
     Dev::start_command(command.arg("dev").args(arguments).env("XDG_CACHE_HOME", cache.path()))
 }
 
@@ -445,4 +456,15 @@ fn a_fork_continues_on_its_own() {
     assert_eq!(fork.call("eth_getLogs", logs), json!([]));
     let fees = fork.call("eth_feeHistory", json!(["0xa", "latest", []]));
     assert_eq!(fees["oldestBlock"], json!(format!("{block:#x}")));
+}
+
+/// The usual limit for the execution of a call is five seconds.
+#[test]
+fn a_call_outlasts_a_rate_limit() {
+    let (node, contract) = (Dev::start(&[]), Address::repeat_byte(0xc0));
+    node.call("anvil_setCode", json!([contract, "0x60075f5260205ff3"]));
+    node.call("evm_mine", json!([]));
+    let proxy = Wire { has_pause: true, ..Wire::default() }.to(&node);
+    let fork = Dev::start(&["-f", &proxy.url, "--no-storage-caching"]);
+    assert_eq!(fork.number("eth_call", json!([{"to": contract}, "latest"])), 7);
 }

@@ -123,6 +123,14 @@ impl Served {
         self
     }
 
+    /// Replaces the trie nodes in witnesses.
+    pub(crate) fn with_witness_state(mut self, state: &Value) -> Self {
+        for served in self.blocks.values_mut() {
+            served.witness.as_mut().unwrap()["state"] = state.clone();
+        }
+        self
+    }
+
     /// Removes all balances from the traces.
     pub(crate) fn without_balances(mut self) -> Self {
         for served in self.blocks.values_mut() {

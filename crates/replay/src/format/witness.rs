@@ -12,7 +12,10 @@ use alloy_consensus::Header;
 use alloy_primitives::{B256, Bytes, keccak256};
 use serde::{
     Deserialize, Deserializer,
-    de::{self, value::MapAccessDeserializer},
+    de::{
+        self,
+        value::{MapAccessDeserializer, SeqAccessDeserializer},
+    },
 };
 use warpline_chain::ChainSpec;
 
@@ -28,7 +31,9 @@ use crate::{
 /// The answer of `debug_executionWitness`.
 #[derive(Deserialize)]
 pub(crate) struct WitnessJson {
+    #[serde(deserialize_with = "list_or_map")]
     state: Vec<Bytes>,
+    #[serde(deserialize_with = "list_or_map")]
     codes: Vec<Bytes>,
     pub(crate) headers: Vec<HeaderJson>,
 }
@@ -101,6 +106,30 @@ fn link_headers(
         Some((_, parent, _)) => Ok((parent, known)),
         None => Err(Problem::at("headers", InputProblem::NoParentHeader { parent: parent_hash })),
     }
+}
+
+/// Reads a list, or an object by hash as from op-geth. Its keys follow from its values.
+fn list_or_map<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Bytes>, D::Error> {
+    struct Visitor;
+
+    impl<'de> de::Visitor<'de> for Visitor {
+        type Value = Vec<Bytes>;
+
+        fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+            f.write_str("a sequence, or an object by hash")
+        }
+
+        fn visit_seq<A: de::SeqAccess<'de>>(self, list: A) -> Result<Self::Value, A::Error> {
+            Vec::deserialize(SeqAccessDeserializer::new(list))
+        }
+
+        fn visit_map<A: de::MapAccess<'de>>(self, map: A) -> Result<Self::Value, A::Error> {
+            let map = BTreeMap::<B256, Bytes>::deserialize(MapAccessDeserializer::new(map))?;
+            Ok(map.into_values().collect())
+        }
+    }
+
+    deserializer.deserialize_any(Visitor)
 }
 
 fn header_place(index: usize) -> String {

@@ -4,8 +4,8 @@
 use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
 use bitcoin::{Address, Amount, OutPoint, ScriptBuf, Txid};
-use serde::Deserialize;
-use ureq::Agent;
+use serde::{Deserialize, de::DeserializeOwned};
+use warpline_http::{Client, Reach, Request, Response, Settings, compat, shown};
 use warpline_money::{PaymentState, Status};
 
 use super::{Deposit, WatchError, deposits, report};
@@ -23,13 +23,13 @@ const PAUSE: Duration = Duration::from_millis(100);
 /// A server that speaks Esplora's protocol. Cheap to clone.
 #[derive(Clone)]
 pub struct Esplora {
-    client: Agent,
+    client: Client,
     url: Arc<str>,
 }
 
 impl fmt::Debug for Esplora {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Esplora").field("url", &self.url).finish_non_exhaustive()
+        f.debug_struct("Esplora").field("url", &shown(&self.url)).finish_non_exhaustive()
     }
 }
 
@@ -37,17 +37,19 @@ impl fmt::Debug for Esplora {
 #[derive(Debug, thiserror::Error)]
 pub enum EsploraError {
     /// There is no answer, or an error.
-    #[error("{url} does not answer: {source}")]
+    #[error("{url} does not answer: {}", compat::message(source))]
     Connection {
-        /// The address of the question.
+        /// The URL of the server, without its secrets.
         url: String,
         /// The reason.
-        source: Box<ureq::Error>,
+        // With `r#`, thiserror does not report the reason a second time.
+        #[deprecated(note = "the type belongs to ureq: use the message of the error")]
+        r#source: Box<compat::Error>,
     },
     /// The answer is not in Esplora's format.
     #[error("the answer of {url} is incomprehensible")]
     Format {
-        /// The address of the question.
+        /// The URL of the server, without its secrets.
         url: String,
     },
 }
@@ -74,46 +76,44 @@ struct Confirmation {
 impl Esplora {
     /// A server at `url`, for example `https://mempool.space/signet/api`.
     pub fn new(url: &str) -> Self {
-        let config = Agent::config_builder()
-            .timeout_global(Some(Duration::from_secs(20)))
-            .user_agent(concat!("warpline/", env!("CARGO_PKG_VERSION")));
-        Self { client: config.build().into(), url: url.trim_end_matches('/').into() }
+        let settings =
+            Settings { reach: Reach::Redirected, ..Settings::within(Duration::from_secs(20)) };
+        Self { client: Client::new(settings), url: url.into() }
     }
 
-    fn get(&self, path: &str) -> Result<String, EsploraError> {
-        let url = format!("{}{path}", self.url);
-        let answer = self.client.get(&url).call();
-        let text = answer.and_then(|mut answer| answer.body_mut().read_to_string());
-        text.map_err(|source| EsploraError::Connection { url, source: Box::new(source) })
+    fn get(&self, path: &str) -> Result<Response, warpline_http::Error> {
+        self.client.fetch(&Request::get(&self.url).path(path))
+    }
+
+    fn read<T: DeserializeOwned>(
+        &self,
+        answer: Result<Response, warpline_http::Error>,
+    ) -> Result<T, EsploraError> {
+        let answer = answer.map_err(|error| EsploraError::Connection {
+            url: error.url,
+            source: compat::error(error.failure),
+        })?;
+        serde_json::from_slice(&answer.body)
+            .map_err(|_| EsploraError::Format { url: shown(&self.url) })
     }
 
     fn height(&self) -> Result<u32, EsploraError> {
-        const PATH: &str = "/blocks/tip/height";
-        let height = self.get(PATH)?.trim().parse();
-        height.map_err(|_| EsploraError::Format { url: format!("{}{PATH}", self.url) })
+        self.read(self.get("/blocks/tip/height"))
     }
 
     /// The state of a transaction.
     fn state(&self, transaction: Txid) -> Result<PaymentState, EsploraError> {
-        let path = format!("/tx/{transaction}/status");
-        match self.get(&path) {
-            Err(EsploraError::Connection { source, .. })
-                if matches!(*source, ureq::Error::StatusCode(404)) =>
-            {
-                Ok(PaymentState::Gone)
-            }
-            text => {
-                let status: Confirmation = serde_json::from_str(&text?)
-                    .map_err(|_| EsploraError::Format { url: format!("{}{path}", self.url) })?;
+        match self.get(&format!("/tx/{transaction}/status")) {
+            Err(error) if error.failure.status() == Some(404) => Ok(PaymentState::Gone),
+            answer => {
+                let status: Confirmation = self.read(answer)?;
                 Ok(status.block_height.map_or(PaymentState::Unconfirmed, PaymentState::InBlock))
             }
         }
     }
 
     fn transactions(&self, address: &Address) -> Result<Vec<Transaction>, EsploraError> {
-        let path = format!("/address/{address}/txs");
-        serde_json::from_str(&self.get(&path)?)
-            .map_err(|_| EsploraError::Format { url: format!("{}{path}", self.url) })
+        self.read(self.get(&format!("/address/{address}/txs")))
     }
 }
 

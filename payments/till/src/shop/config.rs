@@ -79,7 +79,8 @@ impl ShopConfig {
 impl Shop {
     /// Records the settings in the audit log, if they have changed since the last start.
     pub(super) async fn note_settings(&self) -> Result<(), StoreError> {
-        let (settings, now) = (self.config().describe(), self.now().time);
+        let (mut settings, now) = (self.config().describe(), self.now().time);
+        let policy = self.config().policy.as_ref().map(Policy::shown);
         let note = move |transaction: &WriteTransaction| {
             let old: Option<Value> = setting(transaction, NOTED)?;
             if old.as_ref() == Some(&settings) {
@@ -94,6 +95,7 @@ impl Shop {
                 let cancel = TransferStep::Cancel { at: now };
                 transfers::step(transaction, planned.id, now, cancel)?;
             }
+            settings["policy"] = json!(policy);
             audit::append(transaction, now, "settings changed", settings)
         };
         self.inner.store.write(note).await

@@ -10,7 +10,7 @@ use base64::Engine as _;
 use bitcoin::hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha256};
 use redb::ReadableTable as _;
 use tokio::{sync::Notify, task::JoinSet, time::sleep};
-use ureq::Agent;
+use warpline_http::{Client, Header, Request, shown};
 
 use super::{
     DELIVERIES, DELIVERIES_NAME, Delivery, Outcome, PENDING, WEBHOOKS, WEBHOOKS_NAME, Webhook,
@@ -24,6 +24,8 @@ use crate::{
 const MAX_PER_WEBHOOK: usize = 8;
 /// The seconds before each retry. The last value repeats.
 const DELAYS_S: [u64; 4] = [10, 60, 600, 3_600];
+/// The longest delay in seconds that a server can ask for.
+const MAX_RETRY_AFTER_S: u64 = 3_600;
 /// After this time, a notification is given up.
 const MAX_AGE_S: u64 = 3 * 24 * 3_600;
 /// The longest time between two looks at the outbox. The clock of the machine may change meanwhile.
@@ -40,7 +42,7 @@ type Lane = (String, u128);
 pub(crate) struct Courier {
     pub(crate) store: Store,
     pub(crate) clock: Clock,
-    pub(crate) client: Agent,
+    pub(crate) client: Client,
     /// Signals new notifications.
     pub(crate) new: Arc<Notify>,
 }
@@ -133,7 +135,7 @@ impl Courier {
 }
 
 /// Sends one notification, and writes the outcome.
-fn deliver(store: &Store, clock: &Clock, client: &Agent, key: u128) -> Result<(), StoreError> {
+fn deliver(store: &Store, clock: &Clock, client: &Client, key: u128) -> Result<(), StoreError> {
     let read = store.read()?;
     let delivery: Option<Delivery> =
         store::get(&read.open_table(DELIVERIES)?, DELIVERIES_NAME, key)?;
@@ -150,7 +152,7 @@ fn deliver(store: &Store, clock: &Clock, client: &Agent, key: u128) -> Result<()
             Ok(())
         });
     };
-    let outcome = send(client, &webhook, &delivery, clock.now());
+    let (outcome, asked_s) = send(client, &webhook, &delivery, clock.now());
     let now = clock.now();
     delivery.attempts += 1;
     let created_at = u64::try_from(key >> 64).unwrap_or(u64::MAX);
@@ -158,7 +160,8 @@ fn deliver(store: &Store, clock: &Clock, client: &Agent, key: u128) -> Result<()
         outcome.is_accepted() || !webhook.is_retried || now.saturating_sub(created_at) > MAX_AGE_S;
     if !outcome.is_accepted() {
         let Outcome { http_status, error, .. } = &outcome;
-        tracing::warn!(url = webhook.url, ?http_status, ?error, "a notification was not accepted");
+        let url = shown(&webhook.url);
+        tracing::warn!(url, ?http_status, ?error, "a notification was not accepted");
     }
     delivery.outcome = Some(outcome);
     store.write_blocking(move |transaction| {
@@ -171,25 +174,29 @@ fn deliver(store: &Store, clock: &Clock, client: &Agent, key: u128) -> Result<()
         if let (Some((invoice, webhook)), false) = (entry, is_over) {
             let retry = DELAYS_S.len().min(delivery.attempts as usize) - 1;
             let attempts = delivery.attempts;
-            pending.insert(key, (now + DELAYS_S[retry], invoice, webhook.as_str(), attempts))?;
+            let at = now + DELAYS_S[retry].max(asked_s.min(MAX_RETRY_AFTER_S));
+            pending.insert(key, (at, invoice, webhook.as_str(), attempts))?;
         }
         Ok(())
     })
 }
 
-fn send(client: &Agent, webhook: &Webhook, delivery: &Delivery, now: u64) -> Outcome {
+/// Returns the outcome, and the seconds that the server asks for before a retry.
+fn send(client: &Client, webhook: &Webhook, delivery: &Delivery, now: u64) -> (Outcome, u64) {
     let Delivery { id, body, .. } = delivery;
-    let sent = client
-        .post(&webhook.url)
-        .header("content-type", "application/json")
-        .header("btcpay-sig", btcpay_signature(&webhook.secret, body))
-        .header("webhook-id", id)
-        .header("webhook-timestamp", now.to_string())
-        .header("webhook-signature", standard_signature(&webhook.secret, id, now, body))
-        .send(body);
-    match sent {
-        Ok(answer) => Outcome { at: now, http_status: Some(answer.status().as_u16()), error: None },
-        Err(error) => Outcome { at: now, http_status: None, error: Some(error.to_string()) },
+    let signature = standard_signature(&webhook.secret, id, now, body);
+    let request = Request::post(&webhook.url, body.as_str())
+        .header(Header::new("btcpay-sig", &btcpay_signature(&webhook.secret, body)))
+        .header(Header::new("webhook-id", id))
+        .header(Header::new("webhook-timestamp", &now.to_string()))
+        .header(Header::new("webhook-signature", &signature))
+        .status_only();
+    match client.send(&request) {
+        Ok(answer) => {
+            let asked_s = answer.retry_after.unwrap_or_default().as_secs();
+            (Outcome { at: now, http_status: Some(answer.status), error: None }, asked_s)
+        }
+        Err(error) => (Outcome { at: now, http_status: None, error: Some(error.to_string()) }, 0),
     }
 }
 

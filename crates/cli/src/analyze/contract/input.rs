@@ -1,14 +1,12 @@
 //! Reads the code from a file (hexadecimal digits, raw bytes or JSON) or a node.
 
-use std::{
-    fs,
-    io::{self, Read as _},
-};
+use std::io;
 
 use alloy_primitives::{Address, hex};
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use warpline_analysis::bytecode::Names;
+use warpline_limits::FileLimit;
 
 use super::{super::ContractArgs, names};
 use crate::file_arg::FileArg;
@@ -20,17 +18,11 @@ pub(super) struct Given {
     pub(super) names: Names,
 }
 
-/// Maximum size of the input. Artefacts have a few megabytes at most.
-const MAX_BYTES: u64 = 64 << 20;
-
 /// Reads the code that the arguments name.
 pub(super) fn read(args: &ContractArgs) -> anyhow::Result<Given> {
     let FileArg::File(path) = &args.input else {
-        let mut bytes = Vec::new();
-        io::stdin()
-            .take(MAX_BYTES)
-            .read_to_end(&mut bytes)
-            .context("cannot read standard input")?;
+        let bytes =
+            FileLimit::CONTRACT.read_from(io::stdin()).context("cannot read standard input")?;
         return decode("standard input".to_owned(), bytes);
     };
     // An existing file takes precedence over an address.
@@ -39,32 +31,32 @@ pub(super) fn read(args: &ContractArgs) -> anyhow::Result<Given> {
         let Some(url) = &args.rpc else {
             bail!("{address} is an address: set --rpc to the URL of a node");
         };
-        let code = deployed(address, url)?;
+        let code = deployed(address, url, &args.rpc_header)?;
         ensure!(!code.is_empty(), "no contract at {address}");
         return Ok(Given { source: address.to_string(), code, names: Names::default() });
     }
     ensure!(args.rpc.is_none(), "{} is not an address: --rpc needs one", path.display());
-    let file = fs::File::open(path).with_context(|| format!("cannot read {}", path.display()))?;
-    let mut bytes = Vec::new();
-    file.take(MAX_BYTES)
-        .read_to_end(&mut bytes)
+    let bytes = FileLimit::CONTRACT
+        .read(path)
         .with_context(|| format!("cannot read {}", path.display()))?;
     decode(path.display().to_string(), bytes)
 }
 
 #[cfg(feature = "rpc")]
-fn deployed(address: Address, url: &str) -> anyhow::Result<Vec<u8>> {
-    super::rpc::code(address, url)
+fn deployed(address: Address, url: &str, headers: &[String]) -> anyhow::Result<Vec<u8>> {
+    super::rpc::code(address, url, headers)
 }
 
 #[cfg(not(feature = "rpc"))]
-fn deployed(_: Address, _: &str) -> anyhow::Result<Vec<u8>> {
+fn deployed(_: Address, _: &str, _: &[String]) -> anyhow::Result<Vec<u8>> {
     bail!("this build cannot connect to nodes: build it with the feature `rpc`")
 }
 
 /// Decodes the code in `bytes`, in any of the formats.
 fn decode(source: String, bytes: Vec<u8>) -> anyhow::Result<Given> {
-    let (code, names) = match std::str::from_utf8(&bytes).map(str::trim) {
+    // Raw code may start like a byte order mark, so `bytes` stays as it is.
+    let text = warpline_limits::without_bom(bytes.clone());
+    let (code, names) = match std::str::from_utf8(&text).map(str::trim) {
         Ok(text) if text.starts_with('{') => {
             let artefact: Value = serde_json::from_str(text)
                 .with_context(|| format!("{source} is not valid JSON"))?;

@@ -53,10 +53,13 @@ impl Refusal {
     fn error(self) -> ErrorObjectOwned {
         let invalid_request = ErrorCode::InvalidRequest.code();
         let (code, message) = match self {
-            Self::Host => (SERVER_ERROR, "host not allowed, see --http.vhosts"),
-            Self::Origin => {
-                (SERVER_ERROR, "origin not allowed, see --http.corsdomain and --ws.origins")
+            Self::Host => {
+                (SERVER_ERROR, "host not allowed, see --http.vhosts (`node`) or --host (`dev`)")
             }
+            Self::Origin => (
+                SERVER_ERROR,
+                "origin not allowed, see --http.corsdomain and --ws.origins (`node`) or --allow-origin (`dev`)",
+            ),
             Self::HttpNotServed => (SERVER_ERROR, "this address serves WebSockets only"),
             Self::WsNotServed => (SERVER_ERROR, "this address does not serve WebSockets"),
             Self::TooManyConnections => (LIMIT_EXCEEDED, "too many connections, try again later"),

@@ -1,0 +1,82 @@
+//! The meaning of methods, and of the errors that nodes and providers send.
+
+/// The meaning of an error in an answer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    /// The node has refused the call itself.
+    Final,
+    /// The node has refused the batch, and executed none of its calls.
+    Batch,
+    /// The node cannot answer the whole batch, but may have executed its calls.
+    Unanswered,
+    /// The client sends too many calls. The node has not executed this one.
+    RateLimit,
+    /// A node behind a load balancer lacks a new block.
+    Behind,
+    /// The server has failed, before or after it executed the call.
+    Server,
+}
+
+/// Classifies an error that has arrived with the HTTP `status`.
+pub(super) fn kind(status: u16, code: i64, message: &str, is_batch: bool) -> Kind {
+    let message = message.to_ascii_lowercase();
+    let says = |phrases: &[&str]| phrases.iter().any(|phrase| message.contains(phrase));
+    let limits = [
+        "rate limit",
+        "rate exceeded",
+        "too many requests",
+        "request limit",
+        "credits limited",
+        "rps limit",
+    ];
+    let refusals = ["large", "many", "limit", "size", "allow", "support", "disabled"];
+    match code {
+        // A contract can revert with any of the phrases below.
+        _ if code == 3 || says(&["revert"]) => Kind::Final,
+        -32601 => Kind::Final,
+        _ if is_batch && says(&["batch response", "response too large"]) => Kind::Unanswered,
+        _ if is_batch && says(&["batch"]) => {
+            if says(&refusals) {
+                Kind::Batch
+            } else {
+                Kind::Unanswered
+            }
+        }
+        _ if status == 429 || says(&limits) => Kind::RateLimit,
+        // The same codes also refuse a call whose request or result is too large.
+        _ if says(&["results", "block range", "too large", "too big"]) => Kind::Final,
+        // Alchemy, EIP-1474, QuickNode, and Alchemy or proxyd.
+        429 | -32005 | -32007 | -32016 => Kind::RateLimit,
+        _ if says(&["header not found"]) => Kind::Behind,
+        _ if crate::retry::is_temporary(status) => Kind::Server,
+        _ => Kind::Final,
+    }
+}
+
+/// Whether `method` of Ethereum or Bitcoin Core is known to change nothing.
+pub(super) fn is_read(method: &str) -> bool {
+    const STARTS: [&str; 20] = [
+        "debug_executionWitness",
+        "debug_get",
+        "debug_trace",
+        "estimate",
+        "eth_blobBaseFee",
+        "eth_blockNumber",
+        "eth_call",
+        "eth_chainId",
+        "eth_createAccessList",
+        "eth_estimateGas",
+        "eth_feeHistory",
+        "eth_gasPrice",
+        "eth_get",
+        "eth_maxPriorityFeePerGas",
+        "eth_simulate",
+        "eth_syncing",
+        "get",
+        "net_",
+        "trace_",
+        "web3_",
+    ];
+    STARTS.iter().any(|start| method.starts_with(start))
+        && !matches!(method, "eth_getFilterChanges" | "getnewaddress" | "getrawchangeaddress")
+}
