@@ -14,7 +14,7 @@ use std::{
 use alloy_primitives::B256;
 use anyhow::Context as _;
 use warpline_chain::ChainSpec;
-use warpline_replay::{BlockHead, Capture, IndexRow, InputError, read_index};
+use warpline_replay::{BlockHead, Capture, CaptureError, CaptureFolder, IndexRow, read_index};
 
 use super::args::NodeArgs;
 use crate::output::write_whole;
@@ -69,8 +69,12 @@ impl Cache {
     /// Also looks for blocks in `path`, if this is a directory with captures.
     ///
     /// # Errors
-    /// If the index of the directory is damaged.
-    pub(crate) fn with_earlier(mut self, path: &Path) -> Result<Self, InputError> {
+    /// If the index of the directory is damaged or cannot be completed.
+    pub(crate) fn with_earlier(mut self, path: &Path) -> anyhow::Result<Self> {
+        if path.is_dir() {
+            // This adds the rows that the index lacks.
+            CaptureFolder::open(path)?;
+        }
         if let Some(rows) = read_index(path)? {
             let rows = rows.map(|row| row.map(|row| (row.block_hash, row)));
             self.earlier = Some((path.to_owned(), rows.collect::<Result<_, _>>()?));
@@ -107,6 +111,11 @@ impl Cache {
     /// Stores a block and returns its path; `None` if the cache is disabled.
     pub(crate) fn store(&self, head: &BlockHead, bytes: &[u8]) -> anyhow::Result<Option<PathBuf>> {
         let Some(path) = self.path(head) else { return Ok(None) };
+        if let Ok(found) = fs::read(&path)
+            && let Err(error @ CaptureError::Newer { .. }) = Capture::decode(&found)
+        {
+            anyhow::bail!("cannot replace {} in the cache: {error}", path.display());
+        }
         write_whole(&path, bytes).with_context(|| {
             format!("cannot write {} to the cache (--no-cache disables it)", path.display())
         })?;

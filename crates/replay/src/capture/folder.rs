@@ -3,9 +3,12 @@
 //! The index is a CSV file, so that other programs can find a capture without reading all files. Its rows
 //! follow the captures on disk. So a killed writer leaves at most captures without a row, and an
 //! incomplete capture at the end. The next writer adds the rows and removes the incomplete capture.
+//!
+//! Directories of an earlier release have a file for each block, and no index. These files stay as
+//! they are, and get rows in the same way.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     fs::{self, File, OpenOptions, TryLockError},
     io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _},
     path::{Path, PathBuf},
@@ -14,7 +17,7 @@ use std::{
 use alloy_primitives::B256;
 use serde::{Deserialize, Serialize};
 
-use super::{Capture, CaptureError, decode_exact};
+use super::{CAPTURE_HEAD, Capture, CaptureError, decode_exact};
 use crate::{BlockDecodeError, Document, Documents, InputError, InputProblem, Origin};
 
 /// The name of the index.
@@ -159,9 +162,31 @@ pub struct CaptureFolder {
     path: PathBuf,
     /// Locked until it is closed.
     index: File,
-    /// The number of the file and the offset of each capture, by block hash and length.
-    known: BTreeMap<(B256, u64), (u32, u64)>,
+    known: Known,
     last: LastFile,
+}
+
+/// The places of the indexed captures.
+#[derive(Debug, Default)]
+struct Known {
+    files: Vec<String>,
+    /// The block hash, the position in `files`, the offset and the length of each capture.
+    captures: BTreeSet<(B256, usize, u64, u64)>,
+}
+
+impl Known {
+    fn insert(&mut self, row: &IndexRow) {
+        if self.files.last() != Some(&row.file) {
+            self.files.push(row.file.clone());
+        }
+        self.captures.insert((row.block_hash, self.files.len() - 1, row.offset, row.bytes));
+    }
+
+    /// The file, the offset and the length of each capture of a block.
+    fn places(&self, hash: B256) -> impl Iterator<Item = (&str, u64, u64)> {
+        let captures = self.captures.range((hash, 0, 0, 0)..(hash, usize::MAX, 0, 0));
+        captures.map(|&(_, file, offset, bytes)| (&*self.files[file], offset, bytes))
+    }
 }
 
 /// The file to which captures are added.
@@ -183,9 +208,10 @@ impl CaptureFolder {
     ///
     /// # Errors
     /// If the directory cannot be read or written, is in use by another process, or has a damaged
-    /// index.
+    /// index. A directory of a newer version is refused, and stays as it is.
     pub fn open(path: &Path) -> Result<Self, CaptureFolderError> {
         fs::create_dir_all(path).map_err(cannot_write(path))?;
+        refuse_newer(path)?;
         let name = path.join(INDEX);
         let cannot = cannot_write(&name);
         let mut options = OpenOptions::new();
@@ -205,13 +231,13 @@ impl CaptureFolder {
         if length == 0 {
             index.write_all(HEADER.as_bytes()).map_err(&cannot)?;
         }
-        let mut known = BTreeMap::new();
+        let mut known = Known::default();
         let mut last = LastFile::new(1);
         for row in read_index(path)?.into_iter().flatten() {
             let row = row?;
-            // Other programs may have added other files.
+            known.insert(&row);
+            // New captures go only into numbered files.
             let Some(number) = number_of(&row.file) else { continue };
-            known.insert((row.block_hash, row.bytes), (number, row.offset));
             if number != last.number {
                 last = LastFile::new(number);
             }
@@ -219,14 +245,34 @@ impl CaptureFolder {
             last.captures += 1;
         }
         let mut folder = Self { path: path.to_owned(), index, known, last };
+        folder.index_single_blocks()?;
         folder.index_the_rest()?;
         Ok(folder)
     }
 
+    /// Adds the files with one block that the index lacks.
+    fn index_single_blocks(&mut self) -> Result<(), CaptureFolderError> {
+        let mut files = names_in(&self.path)?;
+        for indexed in &self.known.files {
+            files.remove(indexed);
+        }
+        for file in files.into_iter().filter(|file| is_single_block(file)) {
+            // A damaged file gets no row. Readers report it, and its block can be added again.
+            let path = self.path.join(&file);
+            if let Some(Ok(document)) = Documents::open([&path]).next()
+                && let Ok((capture, length)) = Capture::decode(&document.bytes)
+                && fs::metadata(&path).is_ok_and(|found| found.len() == length as u64)
+                && let Ok(row) = IndexRow::of(&capture)
+            {
+                self.write_row(&IndexRow { file, bytes: length as u64, ..row })?;
+            }
+        }
+        Ok(())
+    }
+
     /// Adds the captures that the index lacks, and removes an incomplete one at the end of a file.
     fn index_the_rest(&mut self) -> Result<(), CaptureFolderError> {
-        let entries = fs::read_dir(&self.path).map_err(cannot_write(&self.path))?;
-        let numbers = entries.flatten().filter_map(|entry| number_of(entry.file_name().to_str()?));
+        let numbers = names_in(&self.path)?.into_iter().filter_map(|name| number_of(&name));
         // Also the last indexed file, which may be missing.
         let numbers: BTreeSet<u32> = numbers.chain([self.last.number]).collect();
         for number in numbers.range(self.last.number..).copied() {
@@ -260,6 +306,10 @@ impl CaptureFolder {
                         }
                     }
                     Err(CaptureError::Truncated { .. } | CaptureError::NotACapture) => break,
+                    // The end of this capture is unknown, so the rest of the file would be cut off.
+                    Err(error @ (CaptureError::Newer { .. } | CaptureError::TooLarge { .. })) => {
+                        return Err(cannot_write(path)(io::Error::other(error)));
+                    }
                     Err(_) => {}
                 }
                 self.last.length = end;
@@ -272,7 +322,7 @@ impl CaptureFolder {
 
     /// Whether the directory has a capture of the block with this hash.
     pub fn has(&self, hash: B256) -> bool {
-        self.known.range((hash, 0)..=(hash, u64::MAX)).next().is_some()
+        self.known.places(hash).next().is_some()
     }
 
     /// Adds the encoded capture `bytes`. Returns false if the directory has it already.
@@ -281,10 +331,10 @@ impl CaptureFolder {
     /// If a file cannot be written.
     pub fn add(&mut self, row: IndexRow, bytes: &[u8]) -> Result<bool, CaptureFolderError> {
         let length = bytes.len() as u64;
-        if let Some((number, offset)) = self.known.get(&(row.block_hash, length)).copied() {
-            let known = IndexRow { file: file_name(number), offset, bytes: length, ..row.clone() };
+        for (file, offset, length) in self.known.places(row.block_hash) {
+            let known = IndexRow { file: file.to_owned(), offset, bytes: length, ..row };
             // The other capture may be damaged, or have other chain rules.
-            if known.read(&self.path).is_ok_and(|document| document.bytes == bytes) {
+            if known.read(&self.path).is_ok_and(|document| are_equal(&document.bytes, bytes)) {
                 return Ok(false);
             }
         }
@@ -313,15 +363,19 @@ impl CaptureFolder {
     /// Adds the row of the capture at the end of the last file.
     fn add_row(&mut self, row: IndexRow, bytes: u64) -> Result<(), CaptureFolderError> {
         let file = file_name(self.last.number);
-        let row = IndexRow { file, offset: self.last.length, bytes, ..row };
+        self.write_row(&IndexRow { file, offset: self.last.length, bytes, ..row })?;
+        self.last.captures += 1;
+        Ok(())
+    }
+
+    fn write_row(&mut self, row: &IndexRow) -> Result<(), CaptureFolderError> {
         let cannot = cannot_write(&self.path);
         // One write for the whole line: a killed process leaves no part of it.
         let mut line = csv::WriterBuilder::new().has_headers(false).from_writer(Vec::new());
-        line.serialize(&row).map_err(|error| cannot(error.into()))?;
+        line.serialize(row).map_err(|error| cannot(error.into()))?;
         let line = line.into_inner().map_err(|error| cannot(error.into_error()))?;
         self.index.write_all(&line).map_err(cannot)?;
-        self.known.insert((row.block_hash, bytes), (self.last.number, self.last.length));
-        self.last.captures += 1;
+        self.known.insert(row);
         Ok(())
     }
 
@@ -339,6 +393,73 @@ impl LastFile {
     const fn new(number: u32) -> Self {
         Self { number, length: 0, captures: 0, file: None }
     }
+}
+
+/// Whether two captures have the same content. Another version of zstd gives other bytes.
+fn are_equal(one: &[u8], other: &[u8]) -> bool {
+    let decode = |bytes| Capture::decode(bytes).ok().map(|(capture, _)| capture);
+    one == other || decode(one).is_some_and(|one| Some(one) == decode(other))
+}
+
+/// Fails if a newer version has written to `folder`. Changes nothing.
+fn refuse_newer(folder: &Path) -> Result<(), CaptureFolderError> {
+    let names = names_in(folder)?;
+    let last = names.iter().filter_map(|name| number_of(name)).max();
+    for name in names {
+        let path = folder.join(&name);
+        let checked = match number_of(&name) {
+            // Writers append only to the last file, so only this file is searched to its end.
+            Some(number) if Some(number) == last => check_versions(&path, MAX_CAPTURES),
+            Some(_) => check_versions(&path, 1),
+            None if is_single_block(&name) => check_versions(&path, 1),
+            None if name == INDEX => check_columns(&path),
+            None => Ok(()),
+        };
+        checked.map_err(cannot_write(&path))?;
+    }
+    Ok(())
+}
+
+/// Fails if one of the first `count` captures in a file has a newer version.
+fn check_versions(path: &Path, count: usize) -> io::Result<()> {
+    let mut file = File::open(path)?;
+    let size = file.metadata()?.len();
+    for _ in 0..count {
+        let mut head = Vec::new();
+        (&file).take(CAPTURE_HEAD as u64).read_to_end(&mut head)?;
+        if let Err(error @ CaptureError::Newer { .. }) = Capture::decode(&head) {
+            return Err(io::Error::other(error));
+        }
+        let Some(length) = Capture::length_after_head(&head) else { break };
+        file.seek_relative(length.min(size).cast_signed())?;
+    }
+    Ok(())
+}
+
+/// Fails if new rows would not fit the first line of the index. That line may be incomplete.
+fn check_columns(index: &Path) -> io::Result<()> {
+    let mut start = Vec::new();
+    File::open(index)?.take(HEADER.len() as u64).read_to_end(&mut start)?;
+    if HEADER.as_bytes().starts_with(start.trim_ascii_end()) {
+        return Ok(());
+    }
+    Err(io::Error::other(
+        "the index has unknown columns: use a newer warpline, or delete the index if it is damaged",
+    ))
+}
+
+fn names_in(folder: &Path) -> Result<BTreeSet<String>, CaptureFolderError> {
+    let entries = fs::read_dir(folder).map_err(cannot_write(folder))?;
+    Ok(entries.flatten().filter_map(|entry| entry.file_name().into_string().ok()).collect())
+}
+
+/// Whether `name` is `NUMBER-HASH.capture` or `NUMBER-HASH-COUNT.capture`, with 8 digits of the hash.
+fn is_single_block(name: &str) -> bool {
+    let mut parts = name.strip_suffix(".capture").unwrap_or_default().split('-');
+    let is_number = |part: &str| part.parse::<u64>().is_ok();
+    parts.next().is_some_and(is_number)
+        && parts.next().is_some_and(|hash| hash.len() == 8 && u32::from_str_radix(hash, 16).is_ok())
+        && parts.all(is_number)
 }
 
 fn cannot_write(path: &Path) -> impl Fn(io::Error) -> CaptureFolderError {
