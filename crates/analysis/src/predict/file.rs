@@ -3,7 +3,8 @@
 //! A file has two lines. The first is a JSON object with the fields `format` (always
 //! `warpline-predictor`), `version`, and the `length` and `keccak` hash of the second line. The
 //! second is a JSON object with the model: the number of learned `blocks`, and the `contexts` in
-//! ascending order, each with its `key`, counts and patterns.
+//! ascending order, each with its `key`, counts and patterns. The `offset` of a pattern may also have
+//! the name `further`.
 //!
 //! Files can come from untrusted sources. Loading reads at most [`MAX_BYTES`], checks the hash
 //! before it parses anything, and drops everything that exceeds the limits of the predictor.
@@ -41,7 +42,9 @@ pub enum LoadError {
     #[error("not a predictor file")]
     Foreign,
     /// The file was written by a newer version of Warpline.
-    #[error("the predictor file has version {found}, but only version {VERSION} is supported")]
+    #[error(
+        "the predictor file has version {found}, but only version {VERSION} is supported: use a newer warpline"
+    )]
     Version {
         /// The version of the file.
         found: u32,
@@ -78,6 +81,13 @@ pub enum SaveError {
     /// The model cannot be encoded.
     #[error("cannot encode the predictor")]
     Encode(#[from] serde_json::Error),
+}
+
+/// The part of the header that all versions have.
+#[derive(Debug, Deserialize)]
+struct Label {
+    format: String,
+    version: u32,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -144,13 +154,14 @@ impl Predictor {
         let mut reader = BufReader::new(reader);
         let mut line = Vec::new();
         reader.by_ref().take(MAX_HEADER_BYTES).read_until(b'\n', &mut line)?;
-        let header: Header = serde_json::from_slice(&line).map_err(|_| LoadError::Foreign)?;
-        if header.format != FORMAT {
+        let label: Label = serde_json::from_slice(&line).map_err(|_| LoadError::Foreign)?;
+        if label.format != FORMAT {
             return Err(LoadError::Foreign);
         }
-        if header.version != VERSION {
-            return Err(LoadError::Version { found: header.version });
+        if label.version != VERSION {
+            return Err(LoadError::Version { found: label.version });
         }
+        let header: Header = serde_json::from_slice(&line).map_err(|_| LoadError::Foreign)?;
         if header.length > MAX_BYTES {
             return Err(LoadError::TooLong { bytes: header.length });
         }

@@ -31,12 +31,25 @@ pub(super) enum Place {
     /// A constant slot.
     Slot(U256),
     /// The entry of `key` in the mapping at slot `base`, plus `offset` slots.
-    Entry { base: u8, order: Order, key: Word, offset: u8 },
+    Entry {
+        base: u8,
+        order: Order,
+        key: Word,
+        #[serde(alias = "further")]
+        offset: u8,
+    },
     /// An access or call of a function, by its index. This is not a location.
     Site(u32),
     /// The entry of `outer` and then `inner` in the nested mapping at slot `base`, plus `offset`
     /// slots.
-    Nested { base: u8, order: Order, outer: Word, inner: Word, offset: u8 },
+    Nested {
+        base: u8,
+        order: Order,
+        outer: Word,
+        inner: Word,
+        #[serde(alias = "further")]
+        offset: u8,
+    },
 }
 
 /// The order in which key and slot are hashed.
