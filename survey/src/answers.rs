@@ -7,13 +7,13 @@
 use std::{
     collections::{BTreeMap, HashMap, HashSet},
     fs::{self, File, OpenOptions, TryLockError},
-    io::{self, Seek as _, Write as _},
+    io::{self, Write as _},
     path::{Path, PathBuf},
 };
 
 use alloy_primitives::B256;
 use parquet::errors::ParquetError;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::Error as _};
 
 use crate::{
     Answer, Question, Status,
@@ -23,6 +23,9 @@ use crate::{
 
 /// The number of blocks that a file should have. Usually this is also the number of its block numbers.
 const FILE_BLOCKS: u64 = 1_000;
+
+/// The format of the description and of the tables.
+const SCHEMA: &str = "warpline.survey.v1";
 
 /// The answers cannot be read or written.
 #[derive(Debug, thiserror::Error)]
@@ -83,10 +86,13 @@ pub enum AnswersError {
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct Description {
-    schema: Schema,
+    schema: String,
     /// Absent if a user has accepted a new program.
     #[serde(default)]
     program: Option<String>,
+    /// Programs of earlier releases that gave some of the answers.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    earlier_programs: Vec<String>,
     question: Question,
     /// The number of block numbers that each file covers.
     file_range: u64,
@@ -94,13 +100,29 @@ pub(crate) struct Description {
 
 impl Description {
     pub(crate) const FILE: &str = "_survey.json";
+    const NEW_FILE: &str = "_survey.tmp";
 
     /// Reads the description in `folder` from the open `file`.
     pub(crate) fn read(folder: &Path, file: &File) -> Result<Self, AnswersError> {
+        let text = Self::text(folder, file)?;
+        serde_json::from_str(&text)
+            .map_err(|source| AnswersError::Description { path: folder.join(Self::FILE), source })
+    }
+
+    /// The text of the description, unless it names an unknown schema.
+    fn text(folder: &Path, file: &File) -> Result<String, AnswersError> {
         let path = folder.join(Self::FILE);
         let text = io::read_to_string(file)
             .map_err(|source| AnswersError::Io { path: path.clone(), source })?;
-        serde_json::from_str(&text).map_err(|source| AnswersError::Description { path, source })
+        match serde_json::from_str(&text) {
+            Ok(Label { schema }) if schema != SCHEMA => {
+                let source = serde_json::Error::custom(format_args!(
+                    "its schema {schema} needs a newer warpline, this program reads {SCHEMA}"
+                ));
+                Err(AnswersError::Description { path, source })
+            }
+            _ => Ok(text),
+        }
     }
 
     /// Checks that `folder` has the answers to `expected`.
@@ -113,10 +135,10 @@ impl Description {
     }
 }
 
-#[derive(Debug, Serialize, Deserialize)]
-enum Schema {
-    #[serde(rename = "warpline.survey.v1")]
-    V1,
+/// The part of the description that all versions have.
+#[derive(Debug, Deserialize)]
+struct Label {
+    schema: String,
 }
 
 /// A folder with answers. Only one process at a time can open it.
@@ -124,8 +146,9 @@ enum Schema {
 pub struct Answers {
     path: PathBuf,
     description: Description,
-    /// The file with the description. Locked until it is closed.
-    file: File,
+    /// The locked file with the description, and the files that it has replaced. Another process may
+    /// have opened one of those.
+    locks: Vec<File>,
 }
 
 impl Answers {
@@ -137,36 +160,57 @@ impl Answers {
     /// # Errors
     /// If the folder has the answers to another question or of another program, is in use, or is not writable.
     pub fn open(path: &Path, question: &Question, program: &str) -> Result<Self, AnswersError> {
-        let io = |source| AnswersError::Io { path: path.join(Description::FILE), source };
+        Self::open_after(path, question, program, |_| false)
+    }
+
+    /// As [`open`](Self::open), but also continues the answers of a program that `is_predecessor`
+    /// accepts. That program becomes one of the [earlier programs](Self::earlier_programs).
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub fn open_after(
+        path: &Path,
+        question: &Question,
+        program: &str,
+        is_predecessor: impl Fn(&str) -> bool,
+    ) -> Result<Self, AnswersError> {
         fs::create_dir_all(path)
             .map_err(|source| AnswersError::Io { path: path.to_owned(), source })?;
-        let mut open = OpenOptions::new();
-        let open = open.read(true).write(true).create(true);
-        let file = open.open(path.join(Description::FILE)).map_err(io)?;
-        match file.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => return Err(AnswersError::InUse(path.to_owned())),
-            // Some network file systems have no locks.
-            Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::Unsupported => {}
-            Err(TryLockError::Error(error)) => return Err(io(error)),
-        }
+        let file = open_locked(path, Description::FILE)?;
         let (program, question) = (Some(program.to_owned()), question.clone());
-        let description =
-            Description { schema: Schema::V1, program, question, file_range: FILE_BLOCKS };
-        let mut answers = Self { path: path.to_owned(), description, file };
+        let description = Description {
+            schema: SCHEMA.to_owned(),
+            program,
+            earlier_programs: Vec::new(),
+            question,
+            file_range: FILE_BLOCKS,
+        };
+        let mut answers = Self { path: path.to_owned(), description, locks: vec![file] };
         if answers.is_empty() {
+            // A newer version may have its answers in other tables.
+            Description::text(path, &answers.locks[0])?;
             answers.describe()?;
             return Ok(answers);
         }
-        let found = Description::read(path, &answers.file)?;
+        let found = Description::read(path, &answers.locks[0])?;
         found.check(path, &answers.description.question)?;
         answers.description.file_range = found.file_range;
+        answers.description.earlier_programs = found.earlier_programs;
         match found.program {
             None => answers.describe()?,
             known if known == answers.description.program => {}
+            Some(earlier) if is_predecessor(&earlier) => {
+                answers.description.earlier_programs.push(earlier);
+                answers.describe()?;
+            }
             Some(_) => return Err(AnswersError::OtherProgram(path.to_owned())),
         }
         Ok(answers)
+    }
+
+    /// The other programs whose answers the folder has, oldest first.
+    pub fn earlier_programs(&self) -> &[String] {
+        &self.description.earlier_programs
     }
 
     /// Whether there are no answers. A survey without any block leaves only a description.
@@ -174,13 +218,20 @@ impl Answers {
         !Table::ALL.iter().any(|table| self.path.join(table.name()).exists())
     }
 
-    /// Writes the description.
+    /// Replaces the description. A kill or a full disk leaves the old one whole.
     fn describe(&mut self) -> Result<(), AnswersError> {
         let io = |source| AnswersError::Io { path: self.path.join(Description::FILE), source };
         let text = serde_json::to_string_pretty(&self.description);
         let text = text.map_err(|error| io(error.into()))?;
-        self.file.set_len(0).and_then(|()| self.file.rewind()).map_err(io)?;
-        self.file.write_all(format!("{text}\n").as_bytes()).map_err(io)
+        let mut file = open_locked(&self.path, Description::NEW_FILE)?;
+        file.set_len(0).map_err(io)?;
+        file.write_all(format!("{text}\n").as_bytes())
+            .and_then(|()| file.sync_all())
+            .map_err(io)?;
+        fs::rename(self.path.join(Description::NEW_FILE), self.path.join(Description::FILE))
+            .map_err(io)?;
+        self.locks.push(file);
+        Ok(())
     }
 
     /// Chooses the range of each file for a sample of `size` blocks whose numbers are spread over `span`
@@ -263,6 +314,22 @@ impl Answers {
         let table = table.name();
         self.path.join(table).join(format!("{network}__{table}__{first:08}_to_{last:08}.parquet"))
     }
+}
+
+/// Opens or creates a file in `folder`, and locks it until it is closed.
+fn open_locked(folder: &Path, name: &str) -> Result<File, AnswersError> {
+    let io = |source| AnswersError::Io { path: folder.join(name), source };
+    let mut open = OpenOptions::new();
+    let open = open.read(true).write(true).create(true);
+    let file = open.open(folder.join(name)).map_err(io)?;
+    match file.try_lock() {
+        Ok(()) => {}
+        Err(TryLockError::WouldBlock) => return Err(AnswersError::InUse(folder.to_owned())),
+        // Some network file systems have no locks.
+        Err(TryLockError::Error(error)) if error.kind() == io::ErrorKind::Unsupported => {}
+        Err(TryLockError::Error(error)) => return Err(io(error)),
+    }
+    Ok(file)
 }
 
 /// The files of `table` in the order of their names. `folder` has all tables.

@@ -10,6 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use warpline_engine::{Engine, Ethereum};
+use warpline_limits::FileLimit;
 use warpline_survey::{
     Answers, Estimate, Event, GasSchedule, MIN_SAMPLE, Question, Sample, Speedups, Summary, Survey,
 };
@@ -19,6 +20,10 @@ use crate::{
     args::{ConditionArgs, EngineArgs, list},
     table::{BAD, FAINT, GOOD, Printer, STRONG, Styled, counted, is_broken_pipe},
 };
+
+/// Counts the releases that have surveys. A release continues the surveys of earlier ones. Within a
+/// release, another build may have a patched engine, whose answers must stay apart.
+const RELEASE: u32 = 2;
 
 /// The arguments of `survey`.
 #[derive(Args, Debug)]
@@ -77,7 +82,7 @@ pub(crate) fn run(args: &SurveyArgs) -> anyhow::Result<u8> {
             pipe.display()
         );
     }
-    let mut answers = Answers::open(&args.out, &question, &program()?)?;
+    let mut answers = Answers::open_after(&args.out, &question, &program()?, is_earlier_release)?;
     let engine = Engine::new(Ethereum::mainnet(), args.engine.config(ConditionArgs::default()))?;
     let survey = Survey {
         inputs,
@@ -86,6 +91,10 @@ pub(crate) fn run(args: &SurveyArgs) -> anyhow::Result<u8> {
         vm: Ethereum::new,
     };
     let mut progress = Progress::new()?;
+    for program in answers.earlier_programs() {
+        let note = format!("continuing the answers of an earlier release ({program})");
+        progress.say(Styled(FAINT, note));
+    }
     let summary = survey.run(&engine, &mut answers, |event| progress.take(&event))?;
     progress.bar.finish_and_clear();
     let Progress { unusable, examined, known, .. } = progress;
@@ -106,7 +115,16 @@ fn program() -> anyhow::Result<String> {
     let read = std::env::current_exe().and_then(std::fs::read);
     let checksum =
         crc32fast::hash(&read.context("cannot read this program to compute its checksum")?);
-    Ok(format!("{} {checksum:08x}", env!("CARGO_PKG_VERSION")))
+    Ok(format!("{} {checksum:08x} release {RELEASE}", env!("CARGO_PKG_VERSION")))
+}
+
+/// Whether an earlier release has this result of [`program`]. The first release wrote no number.
+fn is_earlier_release(program: &str) -> bool {
+    match program.split(' ').collect::<Vec<_>>()[..] {
+        ["0.1.0", _] => true,
+        [_, _, "release", number] => number.parse().is_ok_and(|number: u32| number < RELEASE),
+        _ => false,
+    }
 }
 
 /// The gas schedule of a fork or in a file.
@@ -114,7 +132,7 @@ fn schedule(path: &Path) -> anyhow::Result<GasSchedule> {
     if let Some(schedule) = path.to_str().and_then(GasSchedule::of_fork) {
         return Ok(schedule);
     }
-    let text = std::fs::read_to_string(path);
+    let text = FileLimit::CONFIG.read_text(path);
     let text = text.with_context(|| {
         format!("{} is neither a fork nor a file that can be read", path.display())
     })?;
