@@ -14,11 +14,13 @@
 
 mod block;
 mod bundle;
+mod deprecated;
 mod executor;
 mod factory;
 mod parent;
 
 pub use bundle::{bundle_state, commit_to};
+pub use deprecated::*;
 pub use executor::ParallelBlockExecutor;
 pub use factory::{ParallelBlockCtx, ParallelBlockExecutorFactory};
 pub use parent::{GivenParent, ParentSource, SourceDb, StateParent};

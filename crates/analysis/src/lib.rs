@@ -6,4 +6,5 @@
 //!   create hints for the next block.
 
 pub mod bytecode;
+mod deprecated;
 pub mod predict;

@@ -32,6 +32,7 @@
 //! ```
 
 mod call;
+mod deprecated;
 mod evm;
 mod inspect;
 mod rules;
@@ -42,6 +43,7 @@ pub use call::{
     ListedCall, call, create_access_list, estimate_gas, halt_message, revert_message,
     revert_reason,
 };
+pub use deprecated::*;
 pub use inspect::{
     BadTracer, FlatTrace, HeldTrace, InspectOptions, Inspected, InspectedBlock, StateBefore,
     TraceError, TraceMemory, TracedTransaction, TracerOutput, inspect_block, trace_block,

@@ -45,6 +45,7 @@ mod activity;
 mod balance_use;
 mod block;
 mod config;
+mod deprecated;
 mod engine;
 mod error;
 mod hooks;

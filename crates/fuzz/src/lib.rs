@@ -25,12 +25,14 @@
 mod assemble;
 mod block;
 mod check;
+mod deprecated;
 mod dice;
 #[cfg(feature = "testing")]
 mod perturb;
 mod program;
 mod reproduce;
 mod rules;
+pub mod search;
 mod shapes;
 mod shrink;
 mod source;

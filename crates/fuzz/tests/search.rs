@@ -1,19 +1,16 @@
-//! The example program `fuzz`.
+//! The search of `warpline fuzz`.
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
-#[path = "../examples/fuzz.rs"]
-#[expect(dead_code, reason = "the tests call `run`, not `main`")]
-pub mod fuzz;
-
 use clap::Parser as _;
+use warpline_fuzz::search::{Args, Finding, run};
 
 /// Runs the program with these arguments and returns the findings and the output.
-fn search(arguments: &[&str], folder: &std::path::Path) -> (Vec<fuzz::Finding>, String) {
+fn search(arguments: &[&str], folder: &std::path::Path) -> (Vec<Finding>, String) {
     let out = ["fuzz", "--seconds", "0", "--out", folder.to_str().unwrap()];
-    let args = fuzz::Args::try_parse_from([&out[..], arguments].concat()).unwrap();
+    let args = Args::try_parse_from([&out[..], arguments].concat()).unwrap();
     let mut output = Vec::new();
-    let findings = fuzz::run(&args, &mut output).unwrap();
+    let findings = run(&args, &mut output).unwrap().findings;
     (findings, String::from_utf8(output).unwrap())
 }
 

@@ -4,6 +4,7 @@
 //! skipped after hashing their headers, without recovering senders.
 
 use std::{
+    num::NonZeroU64,
     panic::resume_unwind,
     sync::{
         Arc,
@@ -120,6 +121,20 @@ enum Content {
 pub fn import_file(
     chain: &mut Chain,
     file: ChainFile,
+    progress: impl FnMut(&ImportProgress) -> bool,
+) -> Result<ImportProgress, ImportFileError> {
+    import_file_durably(chain, file, NonZeroU64::MAX, progress)
+}
+
+/// As [`import_file`], but also waits for the disk after each `durable_every` new blocks. A crash
+/// loses at most that many blocks.
+///
+/// # Errors
+/// As [`import_file`].
+pub fn import_file_durably(
+    chain: &mut Chain,
+    file: ChainFile,
+    durable_every: NonZeroU64,
     mut progress: impl FnMut(&ImportProgress) -> bool,
 ) -> Result<ImportProgress, ImportFileError> {
     let (sender, blocks) = sync_channel(MAX_DECODED_BLOCKS);
@@ -135,7 +150,7 @@ pub fn import_file(
         }
     };
     let result = match thread::Builder::new().name("decode".into()).spawn(decode) {
-        Ok(decoder) => match import_all(chain, &blocks, &mut progress) {
+        Ok(decoder) => match import_all(chain, &blocks, durable_every, &mut progress) {
             // The decoder has ended: after the last block, or with a panic.
             Ok((done, Ended::EndOfFile)) => match decoder.join() {
                 Ok(()) => Ok(done),
@@ -219,6 +234,7 @@ fn wait<T>(blocks: &Receiver<T>, mut continues: impl FnMut() -> bool) -> Result<
 fn import_all(
     chain: &mut Chain,
     blocks: &Receiver<Result<Decoded, ChainFileError>>,
+    durable_every: NonZeroU64,
     progress: &mut dyn FnMut(&ImportProgress) -> bool,
 ) -> Result<(ImportProgress, Ended), ImportFileError> {
     let mut done = ImportProgress::default();
@@ -233,7 +249,11 @@ fn import_all(
         };
         let decoded = decoded?;
         let (number, end) = (decoded.number, decoded.raw.end());
+        let before = done.imported;
         import_one(chain, decoded, &mut done)?;
+        if done.imported > before && done.imported % durable_every == 0 {
+            chain.finish()?;
+        }
         done.number = number.unwrap_or(done.number);
         done.offset = end;
         if !progress(&done) {

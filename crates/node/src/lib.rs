@@ -7,6 +7,7 @@
 pub mod abi;
 mod chain;
 pub mod config;
+mod deprecated;
 pub mod event;
 pub mod follow;
 pub mod fork;
@@ -25,7 +26,9 @@ pub use chain::{
     NewBlock, OpenError, Publish, Snapshot, has_log,
 };
 pub use health::{Condition, Health};
-pub use import::{ImportFileError, ImportProgress, encode_block, header_of, import_file};
+pub use import::{
+    ImportFileError, ImportProgress, encode_block, header_of, import_file, import_file_durably,
+};
 pub use sequencer::{
     Accepted, AddError, Builder, ChooseError, Chosen, Clock, DevAccounts, DumpError, ForkChoice,
     Mining, NextBlock, Outcome, Sequencer, SequencerConfig, SequencerThread, StateDump, Stopped,

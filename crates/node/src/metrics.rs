@@ -23,6 +23,8 @@ use tokio::{net::TcpListener, sync::Semaphore};
 use tower::service_fn;
 use warpline_storage::Database;
 
+#[expect(deprecated, reason = "an earlier release has this path")]
+pub use crate::deprecated::collect;
 use crate::{Condition, Health};
 
 const CALLS: &str = "warpline_rpc_calls_total";

@@ -1,6 +1,7 @@
 //! Runs a node: the servers, and the import of chain files, until it is told to stop.
 
 use std::{
+    fmt,
     future::{Future, pending},
     io,
     net::SocketAddr,
@@ -79,6 +80,17 @@ pub struct ServiceConfig {
     pub agreement: Option<Agreement>,
     /// The answer of `web3_clientVersion`.
     pub client_version: String,
+}
+
+impl fmt::Debug for ServiceConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ServiceConfig")
+            .field("rpc", &self.rpc)
+            .field("metrics", &self.metrics)
+            .field("imports", &self.imports)
+            .field("client_version", &self.client_version)
+            .finish_non_exhaustive()
+    }
 }
 
 /// Lets machines agree on new blocks while the node runs.

@@ -33,6 +33,7 @@
 mod block;
 mod capture;
 mod chain_file;
+mod deprecated;
 mod documents;
 mod error;
 mod format;
@@ -55,6 +56,7 @@ pub use capture::{
 pub use chain_file::{
     ChainFile, ChainFileError, ChainFileWriter, DEFAULT_MAX_BLOCK_BYTES, RawBlock,
 };
+pub use deprecated::*;
 pub use documents::{Document, Documents};
 pub use error::{InputError, InputProblem, JsonFault};
 pub use format::{ChainTest, Expectation, PostState, TestBlock};

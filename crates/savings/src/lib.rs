@@ -15,6 +15,7 @@ mod analysis;
 mod conflicts;
 mod cost;
 mod dependencies;
+mod deprecated;
 mod fees;
 mod gas;
 mod names;
@@ -28,6 +29,8 @@ pub use analysis::{BlockAnalysis, CONFLICT_CORES, CORES, CoresAnalysis};
 pub use conflicts::{Cause, Conflict, conflicts};
 pub use cost::{BadPrice, CorePrice, core_seconds_per_gigagas};
 pub use dependencies::{BalanceRule, Dependencies, Need, Place};
+#[expect(deprecated, reason = "an earlier release has this path")]
+pub use deprecated::{CORES_OF_CONFLICTS, Notion, speedup_at_worst, without};
 pub use fees::{FeePoint, Market, capacity, worst_case_speedup};
 pub use gas::timed_by_gas;
 pub use names::Names;

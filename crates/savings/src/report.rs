@@ -1,5 +1,6 @@
 //! The report over several blocks: as a data structure for JSON, as CSV tables and as a web page.
 
+mod aliases;
 mod blocks;
 mod causes;
 mod csv;
@@ -12,7 +13,9 @@ mod totals;
 
 use serde::Serialize;
 
-use crate::{BlockAnalysis, CorePrice, Market, Names};
+#[expect(deprecated, reason = "an earlier release has this path")]
+pub use crate::deprecated::{Names, Wasted};
+use crate::{BlockAnalysis, CorePrice, Market};
 
 pub use blocks::BlockRow;
 pub use causes::CauseRow;
@@ -40,7 +43,7 @@ pub struct Settings {
     /// Assumptions about the demand for gas.
     pub market: Market,
     /// Names of contracts, functions and slots.
-    pub names: Names,
+    pub names: crate::Names,
     /// Numbers of the blocks that the user left out. The page names them.
     pub left_out: Vec<u64>,
 }

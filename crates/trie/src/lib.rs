@@ -54,6 +54,7 @@
 
 mod children;
 mod commit;
+mod deprecated;
 mod error;
 mod leaf;
 mod memory_tables;
@@ -67,6 +68,7 @@ mod walk;
 
 pub use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
 pub use commit::{NodeUpdates, StorageUpdates, TrieUpdates};
+pub use deprecated::*;
 pub use error::{DamagedNode, TrieError, TrieId};
 pub use leaf::{account_leaf, change_leaves, node_above, storage_leaf};
 pub use memory_tables::MemoryTables;

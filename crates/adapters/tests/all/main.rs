@@ -1,4 +1,5 @@
 //! The tests of the adapters, as one program.
 
+mod deprecated;
 pub mod example;
 mod executor;

@@ -1,11 +1,9 @@
 //! Measures the workloads of `warpline bench`. Run it with `cargo bench -p warpline-bench`.
 
-mod cases;
-
 use std::sync::{Mutex, PoisonError};
 
-use cases::{Case, Work};
 use divan::Bencher;
+use warpline_bench::{Case, Work};
 use warpline_workloads::Size;
 
 /// The allocator of the `warpline` command, so that the times are comparable.
@@ -36,9 +34,9 @@ fn is_measured() -> bool {
 #[divan::bench(args = Case::all(), sample_count = 40, sample_size = 1)]
 fn execute(bencher: Bencher<'_, '_>, case: &Case) {
     let size = if is_measured() { MEASURED } else { TESTED };
-    let prepared = case.prepare(size);
+    let prepared = case.prepare(size).unwrap_or_else(|error| panic!("{case}: {error}"));
     bencher.bench_local(|| {
-        let output = prepared.execute();
+        let output = prepared.execute().expect("`prepare` has executed this block");
         WORK.lock().unwrap_or_else(PoisonError::into_inner).add(*case, &output.work);
         output
     });

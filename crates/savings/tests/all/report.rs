@@ -133,7 +133,7 @@ fn the_page_needs_no_external_resources() {
     assert!(!json.contains("null"), "NaN and infinity would become null");
     let blocks = String::from_utf8(report.blocks_csv().unwrap()).unwrap();
     assert_eq!(blocks.lines().count(), 2);
-    assert_eq!(blocks.lines().next().unwrap().split(',').count(), 16);
+    assert_eq!(blocks.lines().next().unwrap().split(',').count(), 17);
     let conflicts = String::from_utf8(report.conflicts_csv().unwrap()).unwrap();
     assert_eq!(conflicts.lines().count(), 1 + report.conflicts.len());
 }

@@ -2,32 +2,30 @@
 //! of plain revm, so that wrong results are never measured. The benchmark framework only records
 //! times, so [`Work`] collects the numbers of executions and validations.
 
-#![expect(clippy::unwrap_used, reason = "a benchmark may panic")]
-
 use std::{collections::BTreeMap, fmt};
 
-use warpline_engine::{Engine, EngineConfig, Ethereum, Strategy};
-use warpline_primitives::{BlockOutput, WorkCounts};
+use warpline_engine::{Engine, EngineConfig, Ethereum, ExecutionError, PoolError, Strategy};
+use warpline_primitives::{BlockOutput, MissingState, OutputMismatch, WorkCounts};
 use warpline_workloads::{GeneratedBlock, Size, Workload, generate};
 
 /// Maximum number of workers.
-const THREADS: usize = 2;
+pub const THREADS: usize = 2;
 
 /// Seed of the generated blocks.
 const SEED: u64 = 1;
 
 /// A workload and the strategy to execute it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Case {
+pub struct Case {
     /// The kind of block.
-    pub(crate) workload: Workload,
+    pub workload: Workload,
     /// The way to execute it.
-    pub(crate) strategy: Strategy,
+    pub strategy: Strategy,
 }
 
 impl Case {
     /// All shapes, each executed sequentially, in parallel on one worker and in parallel on two.
-    pub(crate) fn all() -> Vec<Self> {
+    pub fn all() -> Vec<Self> {
         let strategies = [Strategy::Sequential, Strategy::Parallel(1), Strategy::Parallel(THREADS)];
         let of = |workload| strategies.map(|strategy| Self { workload, strategy });
         Workload::SHAPES.into_iter().flat_map(of).collect()
@@ -35,18 +33,17 @@ impl Case {
 
     /// Generates the block and checks the output of one execution against plain revm.
     ///
-    /// # Panics
-    ///
+    /// # Errors
     /// If the engine cannot start or gives a wrong result.
-    pub(crate) fn prepare(self, size: Size) -> Prepared {
+    pub fn prepare(self, size: Size) -> Result<Prepared, CaseError> {
         let generated = generate(self.workload, size, SEED);
         let vm = Ethereum::new(generated.chain.clone());
-        let engine = Engine::new(vm, EngineConfig::with_threads(THREADS)).unwrap();
+        let engine = Engine::new(vm, EngineConfig::with_threads(THREADS))?;
         let prepared = Prepared { engine, generated, strategy: self.strategy };
         let GeneratedBlock { block, state, .. } = &prepared.generated;
-        let expected = prepared.engine.execute_reference(block, state).unwrap();
-        expected.compare(&prepared.execute()).unwrap_or_else(|error| panic!("{self}: {error}"));
-        prepared
+        let expected = prepared.engine.execute_reference(block, state)?;
+        expected.compare(&prepared.execute()?)?;
+        Ok(prepared)
     }
 }
 
@@ -61,9 +58,23 @@ impl fmt::Display for Case {
     }
 }
 
+/// Why a case cannot be measured.
+#[derive(Debug, thiserror::Error)]
+pub enum CaseError {
+    /// The engine's threads cannot start.
+    #[error("no engine: {0}")]
+    Engine(#[from] PoolError),
+    /// The block fails. This is a bug of the engine or of the generator.
+    #[error("a generated block failed: {0}")]
+    Execution(#[from] ExecutionError<MissingState>),
+    /// The output is wrong. This is a bug of the engine.
+    #[error("the output differs from that of plain revm: {0}")]
+    Output(#[from] OutputMismatch),
+}
+
 /// A case that is ready to be measured.
 #[derive(Debug)]
-pub(crate) struct Prepared {
+pub struct Prepared {
     engine: Engine<Ethereum>,
     generated: GeneratedBlock,
     strategy: Strategy,
@@ -71,15 +82,18 @@ pub(crate) struct Prepared {
 
 impl Prepared {
     /// Executes the block.
-    pub(crate) fn execute(&self) -> BlockOutput {
+    ///
+    /// # Errors
+    /// As [`Engine::execute_with`].
+    pub fn execute(&self) -> Result<BlockOutput, ExecutionError<MissingState>> {
         let GeneratedBlock { block, state, .. } = &self.generated;
-        self.engine.execute_with(block, state, self.strategy).unwrap()
+        self.engine.execute_with(block, state, self.strategy)
     }
 }
 
 /// Sums up the work of executions by case. The text output is a table of averages per block.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Work {
+pub struct Work {
     cases: BTreeMap<String, Sums>,
 }
 
@@ -92,12 +106,13 @@ struct Sums {
 }
 
 impl Work {
-    pub(crate) const fn new() -> Self {
+    /// An empty table.
+    pub const fn new() -> Self {
         Self { cases: BTreeMap::new() }
     }
 
     /// Adds one execution of `case`.
-    pub(crate) fn add(&mut self, case: Case, work: &WorkCounts) {
+    pub fn add(&mut self, case: Case, work: &WorkCounts) {
         let sums = self.cases.entry(case.to_string()).or_default();
         sums.blocks += 1;
         sums.executions += work.executions;
