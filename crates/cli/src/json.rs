@@ -56,6 +56,9 @@ pub(crate) struct BlockRow {
     pub(crate) parallel_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) again_ms: Option<f64>,
+    /// The parallel path on one worker.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) parallel_1_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cold_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]

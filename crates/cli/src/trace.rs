@@ -3,6 +3,7 @@
 use std::{
     io::Write as _,
     path::{Path, PathBuf},
+    sync::Arc,
 };
 
 use alloy_primitives::B256;
@@ -14,7 +15,11 @@ use clap::Args;
 use serde::Serialize;
 use warpline_calls::{InspectOptions, TraceError, TracedTransaction};
 use warpline_engine::{Engine, Ethereum};
-use warpline_replay::{BlockInput, Input, InputError, Inputs, Origin, ParentStateError};
+use warpline_replay::{
+    BlockInput, CompleteState, Input, InputError, Inputs, Ommers, Origin, ParentState,
+    ParentStateError,
+};
+use warpline_workloads::{SealedCase, default_chain};
 
 use crate::{
     FAILURE, SUCCESS, UNUSABLE,
@@ -26,8 +31,8 @@ use crate::{
 /// The arguments of `trace`.
 #[derive(Args, Debug)]
 pub(crate) struct TraceArgs {
-    /// Files, directories and archives with blocks.
-    #[arg(value_name = "INPUT", required = true)]
+    /// Files, directories and archives with blocks [default: six small generated blocks].
+    #[arg(value_name = "INPUT")]
     inputs: Vec<PathBuf>,
     #[command(flatten)]
     engine: EngineArgs,
@@ -80,6 +85,11 @@ pub(crate) fn run(args: &TraceArgs) -> anyhow::Result<u8> {
     let output = Output::open(args.out.as_deref(), &inputs)?;
     let mut session = Session { wanted: args.tx, tracing, engine, output, written: 0, failed: 0 };
     let mut unusable = 0;
+    if args.inputs.is_empty() {
+        for input in generated(&session.engine)? {
+            session.block(&input)?;
+        }
+    }
     for input in Inputs::open(&args.inputs) {
         if let (Some(out), Some(origin)) = (&args.out, origin(&input)) {
             ensure_other(out, &origin.path)?;
@@ -109,6 +119,30 @@ pub(crate) fn run(args: &TraceArgs) -> anyhow::Result<u8> {
         (0, _) => UNUSABLE,
         _ => FAILURE,
     })
+}
+
+/// The blocks for a run without inputs. The opcodes of real blocks would flood a terminal.
+fn generated(engine: &Engine<Ethereum>) -> anyhow::Result<Vec<BlockInput>> {
+    let chain = default_chain();
+    let spec = Arc::new(chain.chain.clone());
+    let engine = engine.with_vm(Ethereum::new(spec.clone()));
+    let mut trie = CompleteState::new(chain.state.clone()).trie().clone();
+    let sealed = chain.seal_with(|block, state| {
+        let output = engine.execute_reference(block, state)?;
+        trie.apply(&output.state)?;
+        anyhow::Ok((output, trie.root()))
+    })?;
+    let input = |case: SealedCase| BlockInput {
+        origin: Origin::file("generated").with_member(case.block.number().to_string()),
+        chain: spec.clone(),
+        encoded_len: None,
+        access_list: None,
+        ommers: Ommers::Known,
+        parent_header: Some(case.parent),
+        parent: ParentState::Snapshot(case.state),
+        block: case.block,
+    };
+    Ok(sealed.into_iter().map(input).collect())
 }
 
 /// The options in the form of a JSON-RPC request.

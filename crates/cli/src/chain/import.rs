@@ -1,10 +1,10 @@
 //! `warpline import`: imports chain files into the database.
 
-use std::{path::PathBuf, time::Duration};
+use std::{num::NonZeroU64, path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
 use clap::Args;
-use warpline_node::{Chain, ImportError, ImportFileError, ImportProgress, import_file};
+use warpline_node::{Chain, ImportError, ImportFileError, ImportProgress, import_file_durably};
 use warpline_replay::{ChainFile, ChainFileError, Rejection};
 use warpline_storage::StorageError;
 
@@ -33,6 +33,10 @@ pub(crate) struct ImportArgs {
     /// `warpline survey`.
     #[arg(long, value_name = "DIR")]
     captures: Option<PathBuf>,
+    /// Wait for the disk after each N new blocks, so that a crash loses at most N [default: write in
+    /// the background, and wait at the end].
+    #[arg(long, value_name = "N")]
+    durable_every: Option<NonZeroU64>,
     #[command(flatten)]
     datadir: DatadirArgs,
     #[command(flatten)]
@@ -99,7 +103,8 @@ fn import_files(
             captures.begin_file();
         }
         let mut done = ImportProgress::default();
-        let imported = import_file(chain, blocks, |progress| {
+        let every = args.durable_every.unwrap_or(NonZeroU64::MAX);
+        let imported = import_file_durably(chain, blocks, every, |progress| {
             done = *progress;
             display.show(progress);
             let goes_on = captures.as_mut().is_none_or(|captures| captures.follow(progress));

@@ -11,7 +11,7 @@ use warpline_replay::{
 };
 
 use crate::{
-    args::ReplayArgs,
+    args::{Mode, ReplayArgs},
     compare::{self, Comparison},
     json::BlockRow,
     measure::{Subject, ms},
@@ -117,7 +117,14 @@ pub(crate) fn test_row(
 
 /// Replaces the times of the first execution by medians.
 fn measure<S: StateSource>(subject: &Subject<'_, S>, args: &ReplayArgs, row: &mut BlockRow) {
-    match subject.repeatedly(args.repeat, args.mode) {
+    let medians = subject.repeatedly(args.repeat, args.mode).and_then(|medians| {
+        // The table has no column for this time.
+        if args.mode == Mode::Compare && args.json.is_some() {
+            row.parallel_1_ms = subject.on_one_worker(args.repeat)?.map(ms);
+        }
+        Ok(medians)
+    });
+    match medians {
         Ok(medians) => {
             row.sequential_ms = medians.sequential.map(ms);
             row.parallel_ms = medians.parallel.map(ms);

@@ -46,6 +46,8 @@ pub(super) struct Quality {
     recall: Option<f64>,
     hits: u64,
     wrong: u64,
+    /// The deprecated name of `wrong`.
+    vain: u64,
     missed: u64,
 }
 
@@ -93,7 +95,14 @@ impl Report {
 impl From<Tally> for Quality {
     fn from(tally: Tally) -> Self {
         let Tally { hits, wrong, missed } = tally;
-        Self { precision: tally.precision(), recall: tally.recall(), hits, wrong, missed }
+        Self {
+            precision: tally.precision(),
+            recall: tally.recall(),
+            hits,
+            wrong,
+            vain: wrong,
+            missed,
+        }
     }
 }
 
