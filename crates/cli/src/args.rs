@@ -23,7 +23,7 @@ use crate::{
 
 /// Execute Ethereum blocks on all cores, with the same results as one transaction after the other.
 #[derive(Debug, Parser)]
-#[command(name = "warpline", version, max_term_width = 100, after_help = EXAMPLES)]
+#[command(name = "warpline", version = VERSION, max_term_width = 100, after_help = EXAMPLES)]
 pub(crate) struct Cli {
     #[command(subcommand)]
     pub(crate) command: Command,
@@ -66,7 +66,7 @@ pub(crate) enum Command {
     #[command(after_help = NODE_EXAMPLES, args_override_self = true)]
     Node(Box<NodeArgs>),
     /// Start a node for development, with funded accounts. Its options are those of anvil.
-    #[command(after_help = DEV_EXAMPLES, version)]
+    #[command(after_help = DEV_EXAMPLES, version = VERSION)]
     Dev(Box<DevArgs>),
     /// Create a database from the genesis block of a chain.
     #[command(after_help = INIT_EXAMPLES)]
@@ -83,6 +83,8 @@ pub(crate) enum Command {
         #[command(subcommand)]
         command: DbCommand,
     },
+    /// Search for bugs: execute random blocks in several ways, and compare the results.
+    Fuzz(crate::fuzz::FuzzArgs),
     /// Predict the behaviour of transactions before they run.
     #[command(after_help = ANALYZE_EXAMPLES)]
     Analyze {
@@ -126,6 +128,9 @@ pub(crate) enum Command {
         shell: Shell,
     },
 }
+
+/// The version, the commit and the features, from `build.rs`.
+const VERSION: &str = env!("WARPLINE_VERSION");
 
 const EXAMPLES: &str = "Examples:
   warpline replay              run ten real blocks that come with the program

@@ -11,8 +11,10 @@ mod compare;
 mod conformance;
 mod convert;
 mod dev;
+mod features;
 mod fetch;
 mod file_arg;
+mod fuzz;
 mod json;
 #[cfg(feature = "rpc")]
 mod load;
@@ -22,6 +24,8 @@ mod node;
 mod output;
 #[cfg(feature = "peg")]
 mod peg;
+#[cfg(all(test, feature = "full"))]
+mod reference;
 #[cfg_attr(not(feature = "rpc"), expect(dead_code, reason = "only `rpc` connects to nodes"))]
 mod remote;
 mod replay;
@@ -53,14 +57,14 @@ const UNUSABLE: u8 = 2;
 
 fn main() -> ExitCode {
     warpline_crypto::install();
-    let arguments = match node::arguments() {
-        Ok(arguments) => arguments,
+    let command = match command() {
+        Ok(command) => command,
         Err(error) => {
             table::complain(&error);
             return UNUSABLE.into();
         }
     };
-    let result = match Cli::parse_from(dev::arguments(arguments)).command {
+    let result = match command {
         Command::Replay(args) => replay::run(&args),
         Command::Audit(args) => audit::run(&args),
         Command::AuditWorker { task } => audit::worker::run(&task),
@@ -76,6 +80,7 @@ fn main() -> ExitCode {
         Command::Import(args) => chain::guarded(|| chain::import::run(&args)),
         Command::Export(args) => chain::guarded(|| chain::export::run(&args)),
         Command::Db { command } => chain::guarded(|| chain::db::run(&command)),
+        Command::Fuzz(args) => fuzz::run(&args),
         Command::Analyze { command } => analyze::run(&command),
         #[cfg(feature = "rpc")]
         Command::Load(args) => load::run(&args),
@@ -97,6 +102,14 @@ fn main() -> ExitCode {
             table::complain(&error);
             UNUSABLE.into()
         }
+    }
+}
+
+/// Reads the command line. clap ends the process after help and after most mistakes.
+fn command() -> anyhow::Result<Command> {
+    match Cli::try_parse_from(dev::arguments(node::arguments()?)) {
+        Ok(cli) => Ok(cli.command),
+        Err(error) => Err(features::lacking(&error).unwrap_or_else(|| error.exit())),
     }
 }
 

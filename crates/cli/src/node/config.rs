@@ -6,7 +6,6 @@
 
 use std::{
     ffi::{OsStr, OsString},
-    fs,
     path::Path,
 };
 
@@ -16,6 +15,7 @@ use clap::{
     error::{ContextKind, ErrorKind},
 };
 use toml::{Table, Value};
+use warpline_limits::FileLimit;
 
 use crate::args::Cli;
 
@@ -28,7 +28,7 @@ pub(crate) fn with_file(arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString
     let is_node = arguments.get(1).is_some_and(|command| command == "node");
     let Some(path) = config_path(&arguments).filter(|_| is_node) else { return Ok(arguments) };
     let named = || format!("--config {}", path.display());
-    let file = fs::read_to_string(path).with_context(named)?;
+    let file = FileLimit::CONFIG.read_text(path).with_context(named)?;
     let table: Table = file.parse().with_context(named)?;
     let mut flags = flags("", &table).with_context(named)?;
     let (command, rest) = arguments.split_at(2);
@@ -98,11 +98,16 @@ fn tried(path: &str, flag: String) -> anyhow::Result<OsString> {
     let Err(error) = Cli::try_parse_from(["warpline", "node", &flag]) else {
         return Ok(flag.into());
     };
+    if let Some(advice) = crate::features::lacking(&error) {
+        return Err(advice);
+    }
     let said = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let value = said(ContextKind::InvalidValue);
     let valid = said(ContextKind::ValidValue);
     let cause = || std::error::Error::source(&error).map(ToString::to_string).unwrap_or_default();
     match error.kind() {
+        // Another key, or the command line, can give the flag that this one needs.
+        ErrorKind::MissingRequiredArgument => Ok(flag.into()),
         ErrorKind::UnknownArgument | ErrorKind::DisplayHelp => {
             match said(ContextKind::SuggestedArg).strip_prefix("--") {
                 Some(similar) => anyhow::bail!("unknown key `{path}`: did you mean `{similar}`?"),
@@ -135,10 +140,18 @@ fn scalar(value: &Value) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     fn read(file: &str) -> anyhow::Result<Vec<OsString>> {
         flags("", &file.parse().unwrap())
+    }
+
+    #[test]
+    fn a_key_can_depend_on_another_one() {
+        let found = read("follow = 'http://127.0.0.1:1'\nfollow-header = 'A: b'").unwrap();
+        assert_eq!(found, ["--follow=http://127.0.0.1:1", "--follow-header=A: b"]);
     }
 
     #[test]
@@ -212,7 +225,7 @@ mod tests {
             ("metrics = 5", "`metrics`: \"5\": invalid socket address syntax"),
             (
                 "[http]\napi = ['eth', 'foo']",
-                "`http.api`: expected one of all, eth, net, web3, txpool, debug, testing, found \"foo\"",
+                "`http.api`: expected one of all, eth, net, web3, txpool, debug, trace, ots, erigon, testing, found \"foo\"",
             ),
             (
                 "datadir = 1979-05-27",

@@ -6,9 +6,12 @@ mod analyze;
 mod audit;
 mod bench;
 mod bounds;
+mod build;
 #[cfg(feature = "rpc")]
 mod cache;
 mod chain;
+#[cfg(feature = "cluster")]
+mod cluster;
 mod conformance;
 mod convert;
 mod dev;
@@ -21,6 +24,7 @@ mod fork;
 mod import;
 mod inputs;
 mod lending;
+mod limits;
 #[cfg(feature = "rpc")]
 mod load;
 #[cfg(feature = "rpc")]
@@ -28,7 +32,13 @@ mod mock;
 mod node;
 mod output;
 mod page;
+#[cfg(feature = "peg")]
+mod peg;
 mod predict;
+#[cfg(feature = "rpc")]
+mod providers;
+#[cfg(feature = "full")]
+mod reference;
 #[cfg(feature = "rpc")]
 mod remote;
 mod replay;
@@ -43,6 +53,8 @@ mod survey;
 #[cfg(feature = "tls")]
 mod tls;
 mod tools;
+mod upgrade_files;
+mod upgrade_node;
 mod watched;
 
 use std::path::Path;
@@ -50,9 +62,15 @@ use std::path::Path;
 use assert_cmd::{Command, assert::Assert};
 use serde_json::Value;
 
+/// The path of the program. The calling test gets a deadline.
+fn program() -> &'static Path {
+    warpline_testkit::set_deadline();
+    assert_cmd::cargo::cargo_bin!("warpline")
+}
+
 /// The command, without environment variables that change its colours.
 fn warpline() -> Command {
-    let mut command = Command::new(assert_cmd::cargo::cargo_bin!("warpline"));
+    let mut command = Command::new(program());
     for variable in ["NO_COLOR", "CLICOLOR", "CLICOLOR_FORCE", "TERM"] {
         command.env_remove(variable);
     }
