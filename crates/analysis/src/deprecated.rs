@@ -7,10 +7,6 @@ use crate::{
     predict::WriteObserver,
 };
 
-/// Alias of [`WriteObserver`].
-#[deprecated(note = "use `WriteObserver`")]
-pub type Observed = WriteObserver;
-
 impl WriteObserver {
     /// Calls [`WriteObserver::into_hints`].
     #[deprecated(note = "use `WriteObserver::into_hints`")]

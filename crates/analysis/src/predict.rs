@@ -67,8 +67,6 @@ pub use score::{Kind, Score, Tally};
 use templates::{Guess, Lesson};
 
 use crate::bytecode::BlockInputs;
-#[expect(deprecated, reason = "an earlier release has this path")]
-pub use crate::deprecated::Observed;
 
 /// Minimum chance of an access that is included in the hints.
 const MIN_ACCESS: Chance = Chance::percent(10);
@@ -422,3 +420,7 @@ fn counted(accesses: &[AccessHint], patterns: &explain::Explained) -> Vec<(Patte
     }
     counted
 }
+
+/// Alias of [`WriteObserver`].
+#[deprecated(note = "use `WriteObserver`")]
+pub type Observed = WriteObserver;

@@ -2,24 +2,10 @@
 
 use std::sync::Arc;
 
-use metrics_exporter_prometheus::{BuildError, PrometheusHandle};
 use warpline_chain::ChainSpec;
 use warpline_storage::StorageError;
 
-use crate::{
-    Chain, ImportError, Imported, IncomingBlock,
-    rpc::{RpcError, RpcServer},
-};
-
-/// Alias of [`RpcServer`].
-#[deprecated(note = "use `RpcServer`")]
-pub type RpcHandle = RpcServer;
-
-/// Calls [`crate::metrics::install`], and returns its errors.
-#[deprecated(note = "use `metrics::install`")]
-pub fn collect() -> Result<PrometheusHandle, BuildError> {
-    crate::metrics::install()
-}
+use crate::{Chain, ImportError, Imported, IncomingBlock, rpc::RpcError};
 
 impl Chain {
     /// The rules of the genesis block.

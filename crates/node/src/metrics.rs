@@ -23,8 +23,6 @@ use tokio::{net::TcpListener, sync::Semaphore};
 use tower::service_fn;
 use warpline_storage::Database;
 
-#[expect(deprecated, reason = "an earlier release has this path")]
-pub use crate::deprecated::collect;
 use crate::{Condition, Health};
 
 const CALLS: &str = "warpline_rpc_calls_total";
@@ -223,4 +221,10 @@ impl Pages {
             _ => (StatusCode::NOT_FOUND, "available: /metrics, /health and /ready\n".to_owned()),
         }
     }
+}
+
+/// Calls [`install`], and returns its errors.
+#[deprecated(note = "use `metrics::install`")]
+pub fn collect() -> Result<PrometheusHandle, BuildError> {
+    install()
 }

@@ -22,8 +22,6 @@ use jsonrpsee::server::{ServerHandle, stop_channel};
 pub use methods::{ArgumentError, EngineError, EngineFork, Inconsistency, RpcContext, RpcError};
 pub use transport::{RpcServerError, SecretError};
 
-#[expect(deprecated, reason = "an earlier release has this path")]
-pub use crate::deprecated::RpcHandle;
 use crate::{Health, config::RpcConfig};
 
 /// The running JSON-RPC servers. Dropping them stops them.
@@ -94,3 +92,7 @@ impl RpcServer {
         }
     }
 }
+
+/// Alias of [`RpcServer`].
+#[deprecated(note = "use `RpcServer`")]
+pub type RpcHandle = RpcServer;

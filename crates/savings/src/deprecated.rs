@@ -14,16 +14,6 @@ pub const CORES_OF_CONFLICTS: usize = CONFLICT_CORES;
 #[deprecated(note = "use `BalanceRule`")]
 pub type Notion = BalanceRule;
 
-/// Alias of [`crate::Names`].
-#[cfg(feature = "report")]
-#[deprecated(note = "use `warpline_savings::Names`")]
-pub type Names = crate::Names;
-
-/// Alias of [`crate::report::WastedWork`].
-#[cfg(feature = "report")]
-#[deprecated(note = "use `WastedWork`, where `total_executions` counts all executions")]
-pub type Wasted = crate::report::WastedWork;
-
 /// Calls [`worst_case_speedup`].
 #[deprecated(note = "use `worst_case_speedup`")]
 pub fn speedup_at_worst(block_gas: u64, transaction_gas: u64, cores: usize) -> f64 {

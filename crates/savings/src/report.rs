@@ -13,8 +13,6 @@ mod totals;
 
 use serde::Serialize;
 
-#[expect(deprecated, reason = "an earlier release has this path")]
-pub use crate::deprecated::{Names, Wasted};
 use crate::{BlockAnalysis, CorePrice, Market};
 
 pub use blocks::BlockRow;
@@ -104,3 +102,11 @@ const fn gas_time(gas: u64) -> std::time::Duration {
 fn ratio(one: f64, other: f64) -> f64 {
     if other > 0.0 { one / other } else { 1.0 }
 }
+
+/// Alias of [`crate::Names`].
+#[deprecated(note = "use `warpline_savings::Names`")]
+pub type Names = crate::Names;
+
+/// Alias of [`WastedWork`].
+#[deprecated(note = "use `WastedWork`, where `total_executions` counts all executions")]
+pub type Wasted = WastedWork;
