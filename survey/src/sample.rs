@@ -142,8 +142,9 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs shared data"]
     fn the_true_speedup_lies_within_the_margin() {
-        let Some(blocks) = warpline_testkit::shared("blocks/mainnet") else { return };
+        let blocks = warpline_testkit::shared_data("blocks/mainnet");
         let folder = tempfile::tempdir().unwrap();
         let survey = Survey {
             inputs: vec![blocks],

@@ -125,6 +125,7 @@ pub(crate) async fn cluster(count: usize, faulty: Option<usize>) -> Vec<Machine>
 
 impl Machine {
     pub(crate) fn new(authority: &str, has_osaka: bool) -> Self {
+        warpline_testkit::set_deadline();
         let folder = tempfile::tempdir().unwrap();
         let keys = folder.path().join("keys.pem");
         fs::write(&keys, make_keys(authority).unwrap()).unwrap();

@@ -7,17 +7,25 @@ use std::{
 };
 
 /// The path of `name` in the folder for shared test data. This is `WARPLINE_SHARED`, or else
-/// `shared` next to the repository. If `name` does not exist, prints a message and returns `None`.
-#[expect(clippy::print_stdout, reason = "tests report what they skip")]
+/// `shared` next to the repository. Mark the test with `#[ignore = "needs shared data"]`.
+///
+/// # Panics
+/// If `name` does not exist.
+pub fn shared_data(name: &str) -> PathBuf {
+    let path = folder().join(name);
+    assert!(path.exists(), "{} is missing: see \"Test data\" in CONTRIBUTING.md", path.display());
+    path
+}
+
+/// As [`shared_data`], but returns `None` if `name` does not exist.
+#[deprecated(note = "use `shared_data`, so that a test cannot pass without its data")]
 pub fn shared(name: &str) -> Option<PathBuf> {
-    let folder = env::var_os("WARPLINE_SHARED").map_or_else(
+    Some(folder().join(name)).filter(|path| path.exists())
+}
+
+fn folder() -> PathBuf {
+    env::var_os("WARPLINE_SHARED").map_or_else(
         || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared"),
         PathBuf::from,
-    );
-    let path = folder.join(name);
-    if path.exists() {
-        return Some(path);
-    }
-    println!("skipped: {} does not exist", path.display());
-    None
+    )
 }

@@ -1,4 +1,4 @@
-//! The rules of `IssuedMoney.sol`, on a development node. Without that program, the tests print a line and do nothing.
+//! The rules of `IssuedMoney.sol`, on a development node.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test may panic")]
 
@@ -90,22 +90,23 @@ struct World {
 type Refusal = Vec<u8>;
 
 impl World {
-    fn new(is_open: bool) -> Option<Self> {
-        let dev = DevNode::start(&[]).unwrap()?;
+    fn new(is_open: bool) -> Self {
+        warpline_testkit::set_deadline();
+        let dev = DevNode::spawn(&[]).unwrap();
         let [issuer, ana, ben] = KEYS.map(Key::new);
         let token =
             dev.deploy(&issued_money("Test Euro", "TEUR", 2, is_open).to_string()).parse().unwrap();
-        Some(Self { node: ChainNode::new(dev.url()), dev, token, issuer, ana, ben })
+        Self { node: ChainNode::new(dev.url()), dev, token, issuer, ana, ben }
     }
 
     /// Money on a list with Ana and Ben, of which Ana has 100 units.
-    fn with_ana_and_ben() -> Option<Self> {
-        let world = Self::new(false)?;
+    fn with_ana_and_ben() -> Self {
+        let world = Self::new(false);
         for account in [world.ana.address, world.ben.address] {
             world.call(&world.issuer, Money::allowCall { account }).unwrap();
         }
         world.issue(world.ana.address, 100).unwrap();
-        Some(world)
+        world
     }
 
     fn call(&self, from: &Key, call: impl SolCall) -> Result<(), Refusal> {
@@ -152,7 +153,7 @@ fn not_issuer(sender: &Key) -> Result<(), Refusal> {
 
 #[test]
 fn only_the_issuer_creates_and_destroys_money() {
-    let Some(world) = World::with_ana_and_ben() else { return };
+    let world = World::with_ana_and_ben();
     let World { issuer, ana, .. } = &world;
     let amount = U256::from(60);
     assert_eq!(world.call(ana, Money::issueCall { to: ana.address, amount }), not_issuer(ana));
@@ -172,7 +173,7 @@ fn only_the_issuer_creates_and_destroys_money() {
 
 #[test]
 fn only_allowed_accounts_receive_money() {
-    let Some(world) = World::with_ana_and_ben() else { return };
+    let world = World::with_ana_and_ben();
     let World { issuer, ana, ben, token, .. } = &world;
     let stranger = Address::repeat_byte(0x55);
     assert_eq!(world.pay(ana, stranger, 1), not_allowed(stranger));
@@ -200,7 +201,7 @@ fn only_allowed_accounts_receive_money() {
 
 #[test]
 fn frozen_accounts_neither_send_nor_receive() {
-    let Some(world) = World::with_ana_and_ben() else { return };
+    let world = World::with_ana_and_ben();
     let World { issuer, ana, ben, .. } = &world;
     let amount = U256::from(50);
     world.call(ana, Money::approveCall { spender: ben.address, amount }).unwrap();
@@ -221,7 +222,7 @@ fn frozen_accounts_neither_send_nor_receive() {
 
 #[test]
 fn the_role_of_the_issuer_cannot_get_lost() {
-    let Some(world) = World::with_ana_and_ben() else { return };
+    let world = World::with_ana_and_ben();
     let World { issuer, ana, ben, .. } = &world;
     let is_issuer = |key: &Key| world.view(Money::issuerCall {}) == key.address;
     let offer = |next| Money::offerHandoverCall { next };
@@ -242,7 +243,7 @@ fn the_role_of_the_issuer_cannot_get_lost() {
 
 #[test]
 fn sub_addresses_belong_to_their_holder() {
-    let Some(world) = World::with_ana_and_ben() else { return };
+    let world = World::with_ana_and_ben();
     let World { ana, ben, node, token, .. } = &world;
     let address = sub_address(3, TAG);
     let tag = U48::from(7);
@@ -267,7 +268,7 @@ fn sub_addresses_belong_to_their_holder() {
 
 #[test]
 fn everybody_can_receive_open_money() {
-    let Some(world) = World::new(true) else { return };
+    let world = World::new(true);
     let World { issuer, ana, ben, token, .. } = &world;
     world.issue(ana.address, 100).unwrap();
     for to in [Address::ZERO, *token] {
@@ -284,7 +285,7 @@ fn everybody_can_receive_open_money() {
 
 #[test]
 fn transfers_between_different_people_write_no_common_slot() {
-    let Some(world) = World::new(true) else { return };
+    let world = World::new(true);
     let World { dev, node, issuer, ana, ben, token } = &world;
     world.issue(issuer.address, 2).unwrap();
     world.issue(ana.address, 2).unwrap();
@@ -367,7 +368,7 @@ impl Signed {
 
 #[test]
 fn a_signature_moves_money_once() {
-    let Some(world) = World::with_ana_and_ben() else { return };
+    let world = World::with_ana_and_ben();
     let World { issuer, ana, ben, .. } = &world;
     // Ben pays the fee for Ana.
     let send = |signed: Signed| world.call(ben, signed.call(&world, ana));
@@ -394,7 +395,7 @@ fn a_signature_moves_money_once() {
 
 #[test]
 fn the_holder_of_a_sub_address_fetches_a_signed_payment() {
-    let Some(world) = World::with_ana_and_ben() else { return };
+    let world = World::with_ana_and_ben();
     let World { issuer, ana, ben, .. } = &world;
     let (to, nonce) = (sub_address(3, TAG), B256::repeat_byte(1));
     let transfer = ReceiveWithAuthorization {

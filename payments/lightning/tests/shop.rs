@@ -42,6 +42,7 @@ struct World {
 
 impl World {
     async fn new() -> Self {
+        warpline_testkit::set_deadline();
         let directory = tempfile::tempdir().unwrap();
         let network = Arc::new(LocalNetwork::start(directory.path()).await.unwrap());
         let store = open_store(directory.path()).unwrap();
@@ -219,11 +220,9 @@ async fn people_pay_without_an_invoice() {
 
 /// The customer sees only the picture of the page.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs chromedriver and zbarimg"]
 async fn a_payer_scans_the_page_and_it_turns_green() {
-    let Some(browser) = Browser::start().await else {
-        println!("not run: chromedriver or zbarimg is not installed");
-        return;
-    };
+    let browser = Browser::start().await;
     let world = World::new().await;
     let record = world.invoice("12.50 EUR").await;
     browser.open(&world.shop.link(record.id)).await;
@@ -237,12 +236,10 @@ async fn a_payer_scans_the_page_and_it_turns_green() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a client for L402"]
 async fn a_program_buys_a_page_with_a_public_client() {
     let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../dev/tools");
-    if !tools.join("node_modules/@getalby/lightning-tools").exists() {
-        println!("not run: the client for L402 is not installed, see dev/install-tools");
-        return;
-    }
+    assert!(tools.join("node_modules").exists(), "the clients are missing: run dev/install-tools");
     let mut world = World::new().await;
     // A new node gets its channel with a larger payment.
     let first = world.invoice("20000 sat").await;

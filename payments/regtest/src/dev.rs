@@ -17,16 +17,14 @@ pub struct DevNode {
 
 impl DevNode {
     /// Starts the program `warpline` that is beside the test, or the program that `WARPLINE` names, with more
-    /// options of `warpline dev`. Without the program, this prints a line and returns `None`.
+    /// options of `warpline dev`.
     ///
     /// # Errors
-    /// Fails if the node does not start.
-    #[expect(clippy::print_stdout, reason = "a skipped test prints the reason")]
-    pub fn start(options: &[&str]) -> io::Result<Option<Self>> {
-        let Some(program) = program()? else {
-            println!("not run: build the node with `cargo build --release -p warpline`");
-            return Ok(None);
-        };
+    /// Fails if the program is missing, or if the node does not start.
+    pub fn spawn(options: &[&str]) -> io::Result<Self> {
+        let missing =
+            "the program `warpline` is missing: run `cargo build -p warpline`, or set WARPLINE";
+        let program = program()?.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, missing))?;
         let mut command = Command::new(program);
         let command = command.args(["dev", "--port", "0"]).args(options);
         let mut child = command.stdout(Stdio::piped()).spawn()?;
@@ -40,10 +38,19 @@ impl DevNode {
                 node.url = format!("http://{address}");
                 // The node prints its blocks, and a full pipe would stop it.
                 std::thread::spawn(move || lines.for_each(drop));
-                return Ok(Some(node));
+                return Ok(node);
             }
         }
         Err(io::ErrorKind::UnexpectedEof.into())
+    }
+
+    /// As [`Self::spawn`], but returns `None` without the program.
+    ///
+    /// # Errors
+    /// Fails if the node does not start.
+    #[deprecated(note = "use `spawn`, so that a test cannot pass without its node")]
+    pub fn start(options: &[&str]) -> io::Result<Option<Self>> {
+        program()?.map(|_| Self::spawn(options)).transpose()
     }
 
     /// The address of the JSON-RPC.

@@ -15,7 +15,7 @@ use warpline_chain::ChainSpec;
 use warpline_engine::{BlockVm, Engine, EngineConfig, Ethereum, ExecutorSpec, Receipts};
 use warpline_primitives::{RecoveredBlock, StateSource};
 use warpline_replay::{Input, Inputs};
-use warpline_testkit::{execution_ctx, shared};
+use warpline_testkit::{execution_ctx, shared_data};
 use warpline_workloads::{Size, Workload, generate};
 
 use watch::Watch;
@@ -70,8 +70,9 @@ fn the_analysis_holds_for_generated_blocks() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn the_analysis_holds_for_real_blocks() {
-    let Some(path) = shared("blocks/mainnet/prestate") else { return };
+    let path = shared_data("blocks/mainnet/prestate");
     let mut watch = Watch::default();
     let every = if env::var_os("WARPLINE_SOAK").is_some() { 1 } else { SAMPLED };
     for input in Inputs::open([path]).step_by(every) {

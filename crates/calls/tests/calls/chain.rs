@@ -11,7 +11,7 @@ use warpline_chain::{BlobCounts, ChainSpec};
 use warpline_engine::{Engine, EngineConfig, Ethereum, Strategy};
 use warpline_primitives::{Account, MemoryState, RecoveredBlock};
 use warpline_replay::decode_block;
-use warpline_testkit::shared;
+use warpline_testkit::shared_data;
 use warpline_trie::StateTrie;
 
 /// A chain with the state after each of its blocks, by number.
@@ -23,10 +23,10 @@ pub(crate) struct Chain {
     pub(crate) tests: PathBuf,
 }
 
-/// The chain; `None` if its files are missing.
-pub(crate) fn chain() -> Option<&'static Chain> {
-    static CHAIN: LazyLock<Option<Chain>> = LazyLock::new(load);
-    CHAIN.as_ref()
+/// The chain, which all tests share.
+pub(crate) fn chain() -> &'static Chain {
+    static CHAIN: LazyLock<Chain> = LazyLock::new(load);
+    &CHAIN
 }
 
 /// A request with the expected answer.
@@ -64,8 +64,8 @@ impl Chain {
     }
 }
 
-fn load() -> Option<Chain> {
-    let folder = shared("rpc-compat")?;
+fn load() -> Chain {
+    let folder = shared_data("rpc-compat");
     let genesis = fs::read_to_string(folder.join("genesis.json")).unwrap();
     let genesis: Value = serde_json::from_str(&genesis).unwrap();
     let spec = spec(&genesis["config"]);
@@ -97,7 +97,7 @@ fn load() -> Option<Chain> {
         states.push(state.clone());
         blocks.push(Some(block));
     }
-    Some(Chain { engine, headers, blocks, states, tests: folder.join("tests") })
+    Chain { engine, headers, blocks, states, tests: folder.join("tests") }
 }
 
 fn parse<T: serde::de::DeserializeOwned>(value: &Value) -> T {

@@ -21,8 +21,9 @@ fn compare(name: &str, found: Value, mut expected: Value) {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn calls() {
-    let Some(chain) = chain() else { return };
+    let chain = chain();
     for exchange in chain.exchanges("eth_call") {
         let request: TransactionRequest =
             serde_json::from_value(exchange.params[0].clone()).unwrap();
@@ -45,8 +46,9 @@ fn calls() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn estimates() {
-    let Some(chain) = chain() else { return };
+    let chain = chain();
     for exchange in chain.exchanges("eth_estimateGas") {
         let request: TransactionRequest =
             serde_json::from_value(exchange.params[0].clone()).unwrap();
@@ -69,8 +71,9 @@ fn estimates() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn access_lists() {
-    let Some(chain) = chain() else { return };
+    let chain = chain();
     for exchange in chain.exchanges("eth_createAccessList") {
         let request: TransactionRequest =
             serde_json::from_value(exchange.params[0].clone()).unwrap();

@@ -136,8 +136,9 @@ fn without_message(mut answer: Value) -> Value {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn simulations() {
-    let Some(chain) = chain() else { return };
+    let chain = chain();
     let mut different = Vec::new();
     for exchange in chain.exchanges("eth_simulateV1") {
         let found = without_message(simulate(chain, &exchange.params));

@@ -14,7 +14,7 @@ use warpline_engine::{BlockVm, Engine, EngineConfig, Ethereum, testing::Perturba
 use warpline_fuzz::{Block, Generated, block_seed};
 use warpline_primitives::{RecoveredBlock, StateSource};
 use warpline_replay::{Input, Inputs};
-use warpline_testkit::{Asm, Case, Fork, Tx, account, op, shared, within};
+use warpline_testkit::{Asm, Case, Fork, Tx, account, op, shared_data, within};
 use warpline_workloads::{Size, Workload, default_chain, generate};
 
 use crate::{chain::chain, differences, plain as expected};
@@ -235,8 +235,9 @@ fn the_embedded_chain_is_traced_as_in_sequence() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn mainnet_blocks_are_traced_as_in_sequence() {
-    let Some(folder) = shared("blocks/mainnet/prestate") else { return };
+    let folder = shared_data("blocks/mainnet/prestate");
     let mut files: Vec<_> = fs::read_dir(folder)
         .unwrap()
         .map(|file| file.unwrap())
@@ -337,8 +338,9 @@ fn tracers_that_are_programs_are_refused() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn expected_traces() {
-    let Some(chain) = chain() else { return };
+    let chain = chain();
     for method in ["debug_traceBlockByNumber", "debug_traceBlockByHash"] {
         for exchange in chain.exchanges(method) {
             // Requests without a block, or for the first block, concern the node.

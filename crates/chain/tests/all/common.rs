@@ -1,9 +1,6 @@
 //! Access to the chain of the published JSON-RPC conformance tests.
 
-use std::{
-    env, fs,
-    path::{Path, PathBuf},
-};
+use std::fs;
 
 use alloy_consensus::Block;
 use alloy_primitives::B256;
@@ -12,33 +9,22 @@ use warpline_chain::Genesis;
 use warpline_primitives::Transaction;
 use warpline_trie::StateTrie;
 
-/// Reads the file `name` of the conformance tests from the folder `WARPLINE_SHARED`, by default
-/// `../shared` beside the workspace. If the file does not exist, prints a message and returns
-/// `None`.
-pub(crate) fn rpc_compat(name: &str) -> Option<Vec<u8>> {
-    let folder = env::var_os("WARPLINE_SHARED").map_or_else(
-        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared"),
-        PathBuf::from,
-    );
-    let path = folder.join("rpc-compat").join(name);
-    if !path.exists() {
-        println!("skipped: {} does not exist", path.display());
-        return None;
-    }
-    Some(fs::read(path).unwrap())
+/// Reads the file `name` of the conformance tests.
+pub(crate) fn rpc_compat(name: &str) -> Vec<u8> {
+    fs::read(warpline_testkit::shared_data("rpc-compat").join(name)).unwrap()
 }
 
 /// The genesis and all later blocks.
-pub(crate) fn rpc_chain() -> Option<(Genesis, Vec<Block<Transaction>>)> {
-    let genesis = Genesis::from_json(&rpc_compat("genesis.json")?).unwrap();
-    let file = rpc_compat("chain.rlp")?;
+pub(crate) fn rpc_chain() -> (Genesis, Vec<Block<Transaction>>) {
+    let genesis = Genesis::from_json(&rpc_compat("genesis.json")).unwrap();
+    let file = rpc_compat("chain.rlp");
     let mut rest = file.as_slice();
     let mut blocks = Vec::new();
     while !rest.is_empty() {
         blocks.push(Block::decode(&mut rest).unwrap());
     }
     assert_eq!(blocks.len(), 54);
-    Some((genesis, blocks))
+    (genesis, blocks)
 }
 
 pub(crate) fn state_root(genesis: &Genesis) -> B256 {

@@ -41,9 +41,10 @@ fn fork_identifiers_of_mainnet() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn fork_configurations_of_the_rpc_compat_chain() {
-    let Some((genesis, blocks)) = common::rpc_chain() else { return };
-    let Some(exchange) = common::rpc_compat("tests/eth_config/get-config.io") else { return };
+    let (genesis, blocks) = common::rpc_chain();
+    let exchange = common::rpc_compat("tests/eth_config/get-config.io");
     let exchange = String::from_utf8(exchange).unwrap();
     let answer = exchange.lines().find_map(|line| line.strip_prefix("<< ")).unwrap();
     let answer: Value = serde_json::from_str(answer).unwrap();

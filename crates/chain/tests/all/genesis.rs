@@ -57,8 +57,9 @@ fn the_mainnet_genesis_has_the_known_hash() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn the_genesis_file_of_the_rpc_compat_chain_is_read() {
-    let Some((genesis, blocks)) = common::rpc_chain() else { return };
+    let (genesis, blocks) = common::rpc_chain();
     let header = genesis.header(common::state_root(&genesis));
     assert_eq!(blocks[0].header.parent_hash, header.hash_slow());
 

@@ -1,7 +1,6 @@
-//! Validates mainnet blocks from the folder `WARPLINE_SHARED`, by default `../shared` beside the
-//! workspace. The tests are skipped if the folder does not exist.
+//! Validates mainnet blocks.
 
-use std::{env, fs, io::Read, path::PathBuf};
+use std::{fs, io::Read, path::PathBuf};
 
 use alloy_consensus::{Block, Header, transaction::SignerRecoverable};
 use alloy_hardforks::EthereumHardforks;
@@ -12,20 +11,10 @@ use serde_json::Value;
 use warpline_chain::{BodyError, ChainSpec, Ethash, HeaderError, SealError};
 use warpline_primitives::{RecoveredBlock, Transaction};
 
-/// Reads the JSON files of a set of blocks, sorted by number. If the folder does not exist, prints
-/// a message and returns `None`.
-fn blocks(set: &str) -> Option<Vec<(u64, Value)>> {
-    let shared = env::var_os("WARPLINE_SHARED").map(PathBuf::from);
-    let shared = shared.or_else(|| {
-        let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).canonicalize().ok()?;
-        Some(root.parent()?.parent()?.parent()?.join("shared"))
-    });
+/// Reads the JSON files of a set of blocks, sorted by number.
+fn blocks(set: &str) -> Vec<(u64, Value)> {
     let directory =
-        shared.and_then(|shared| fs::read_dir(shared.join("blocks/mainnet").join(set)).ok());
-    let Some(directory) = directory else {
-        println!("skipped: no shared/blocks/mainnet/{set}, set WARPLINE_SHARED");
-        return None;
-    };
+        fs::read_dir(warpline_testkit::shared_data("blocks/mainnet").join(set)).unwrap();
     let read = |path: PathBuf| {
         let mut json = String::new();
         GzDecoder::new(fs::File::open(&path).unwrap()).read_to_string(&mut json).unwrap();
@@ -34,7 +23,7 @@ fn blocks(set: &str) -> Option<Vec<(u64, Value)>> {
     };
     let mut blocks: Vec<_> = directory.map(|entry| read(entry.unwrap().path())).collect();
     blocks.sort_by_key(|(number, _)| *number);
-    Some(blocks)
+    blocks
 }
 
 fn decode<T: Decodable>(json: &Value) -> T {
@@ -54,8 +43,9 @@ fn recover(block: Block<Transaction>) -> RecoveredBlock {
 
 /// Checks headers against their parents, and bodies against their headers, from Paris to BPO2.
 #[test]
+#[ignore = "needs shared data"]
 fn witness_blocks_are_valid() {
-    let Some(blocks) = blocks("witness") else { return };
+    let blocks = blocks("witness");
     let spec = ChainSpec::mainnet();
     for (number, json) in blocks {
         let encoded_len = hex::decode(json["block"].as_str().unwrap()).unwrap().len();
@@ -100,8 +90,9 @@ fn break_and_check(spec: &ChainSpec, block: RecoveredBlock, parent: &Header) {
 
 /// The set contains the first blocks of Byzantium, Paris and Cancun with their parents.
 #[test]
+#[ignore = "needs shared data"]
 fn first_blocks_of_forks_are_valid() {
-    let Some(blocks) = blocks("prestate") else { return };
+    let blocks = blocks("prestate");
     let spec = ChainSpec::mainnet();
     let header = |json: &Value| -> alloy_rpc_types_eth::Header {
         serde_json::from_value(json["block"].clone()).unwrap()
@@ -134,8 +125,9 @@ fn first_blocks_of_forks_are_valid() {
 
 /// Verifies blocks of several epochs, including the last block before the merge.
 #[test]
+#[ignore = "needs shared data"]
 fn proof_of_work_of_mainnet_blocks_is_valid() {
-    let Some(blocks) = blocks("prestate") else { return };
+    let blocks = blocks("prestate");
     let ethash = Ethash::default();
     let mut sealed = Vec::new();
     for (number, json) in &blocks {

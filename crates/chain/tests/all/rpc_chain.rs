@@ -26,8 +26,9 @@ fn rules(genesis: &Genesis, parent: &(Header, U256)) -> Arc<ChainSpec> {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn every_block_is_valid_on_its_parent() {
-    let Some((genesis, blocks)) = common::rpc_chain() else { return };
+    let (genesis, blocks) = common::rpc_chain();
     let headers = headers(&genesis, &blocks);
     let mut included: Vec<B256> = Vec::new();
     for (index, block) in blocks.iter().enumerate() {
@@ -44,8 +45,9 @@ fn every_block_is_valid_on_its_parent() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn blocks_on_the_wrong_side_of_the_merge_are_invalid() {
-    let Some((genesis, blocks)) = common::rpc_chain() else { return };
+    let (genesis, blocks) = common::rpc_chain();
     let headers = headers(&genesis, &blocks);
     let terminal = genesis.chain().terminal_difficulty();
     let [before, last] = [&headers[34], &headers[35]];
@@ -76,8 +78,9 @@ fn blocks_on_the_wrong_side_of_the_merge_are_invalid() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn the_first_block_of_each_fork_has_its_new_fields() {
-    let Some((genesis, blocks)) = common::rpc_chain() else { return };
+    let (genesis, blocks) = common::rpc_chain();
     let headers = headers(&genesis, &blocks);
     let check = |number: usize, header: &Header| {
         let parent = &headers[number - 1];

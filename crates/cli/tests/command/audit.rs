@@ -54,13 +54,14 @@ fn the_table_shows_each_process() {
 
 #[test]
 #[cfg(feature = "rpc")]
+#[ignore = "needs shared data"]
 fn blocks_of_a_node_are_verified_in_parts() {
     use crate::{
         chain::{initialised, rpc_compat, run},
         node::Node,
     };
 
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let data = initialised(&folder);
     run(data.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
     let node = Node::start(data.path(), &["--http.api", "eth,debug"]);
@@ -127,7 +128,7 @@ fn a_killed_process_is_reported() {
     let folder = TempDir::new().unwrap();
     let file = folder.path().join("witness.json");
     std::fs::write(&file, Sample::of_mainnet().witness().to_string()).unwrap();
-    let mut audit = Command::new(assert_cmd::cargo::cargo_bin!("warpline"))
+    let mut audit = Command::new(crate::program())
         .args(["audit", "--repeat", "1000000"])
         .arg(&file)
         .stdout(Stdio::piped())

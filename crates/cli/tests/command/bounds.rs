@@ -4,7 +4,7 @@ use assert_cmd::assert::Assert;
 use serde_json::{Value, json};
 use tempfile::TempDir;
 
-use warpline_testkit::shared;
+use warpline_testkit::shared_data;
 
 use crate::{inputs::folder, keys, replay_json, sample::Sample, stderr, stdout, warpline};
 
@@ -119,12 +119,10 @@ fn bounds_that_cannot_be_used_end_with_status_2_before_any_work() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn the_bounds_of_the_real_blocks_can_be_read() {
-    let (Some(file), Some(block)) =
-        (shared("blocks/bounds.json"), shared("blocks/mainnet/witness/21429020.json.gz"))
-    else {
-        return;
-    };
+    let file = shared_data("blocks/bounds.json");
+    let block = shared_data("blocks/mainnet/witness/21429020.json.gz");
     let file = file.display().to_string();
     let options = ["--repeat", "2", "--threads", "2", "--bounds", &file];
     let (assert, report) = replay_json(&options, &[block]);

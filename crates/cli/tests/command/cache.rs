@@ -166,7 +166,7 @@ fn an_interrupted_fetch_can_continue() {
         let is_late = is_trace && TRACED.fetch_add(1, Ordering::Relaxed) >= 2;
         if is_late { Fault::Silence } else { Fault::None }
     });
-    let mut child = std::process::Command::new(assert_cmd::cargo::cargo_bin!("warpline"))
+    let mut child = std::process::Command::new(crate::program())
         .args(["fetch", "--fetch-ahead", "1", "--blocks", "1..=6", "--rpc", &slow.url])
         .env("XDG_CACHE_HOME", &cache)
         .arg("--genesis")

@@ -17,10 +17,9 @@ use tempfile::TempDir;
 use crate::replay_json;
 use crate::{node::Node, stderr, stdout, warpline};
 
-/// The directory with a chain from Homestead to the second blob parameter fork, if the machine has
-/// it.
-pub(crate) fn rpc_compat() -> Option<PathBuf> {
-    warpline_testkit::shared("rpc-compat")
+/// The directory with a chain from Homestead to the second blob parameter fork.
+pub(crate) fn rpc_compat() -> PathBuf {
+    warpline_testkit::shared_data("rpc-compat")
 }
 
 /// A directory with a database that contains only the genesis block.
@@ -39,8 +38,9 @@ pub(crate) fn run(data: &Path, arguments: &[&str]) -> String {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn an_exported_chain_can_be_imported() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let file = folder.join("chain.rlp");
     let (one, two) = (initialised(&folder), initialised(&folder));
     let printed = run(one.path(), &["import", file.to_str().unwrap()]);
@@ -130,8 +130,9 @@ fn an_error_in_the_configuration_names_the_file_and_the_key() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn damage_is_reported() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let data = initialised(&folder);
     run(data.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
     let path = data.path().join("warpline.redb");
@@ -189,8 +190,9 @@ impl Dice {
 /// After each kill, `db check` finds no damage, and the import continues to the same final
 /// database. `WARPLINE_KILLS` sets the number of kills.
 #[test]
+#[ignore = "needs shared data"]
 fn an_import_survives_being_killed() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let file = folder.join("chain.rlp");
     let kills = std::env::var("WARPLINE_KILLS").ok().and_then(|kills| kills.parse().ok());
     let kills: u32 = kills.unwrap_or(8);
@@ -215,7 +217,7 @@ fn an_import_survives_being_killed() {
     let (mut interrupted, mut resumed) = (0, 0);
     for kill in 0..kills {
         let part = &parts[usize::try_from(dice.below(3)).unwrap()];
-        let mut child = Command::new(assert_cmd::cargo::cargo_bin!("warpline"))
+        let mut child = Command::new(crate::program())
             .args(["import", part.to_str().unwrap(), "--datadir"])
             .arg(data.path())
             .stdout(Stdio::null())
@@ -241,8 +243,9 @@ fn an_import_survives_being_killed() {
 
 #[test]
 #[cfg(unix)]
+#[ignore = "needs shared data"]
 fn a_node_imports_serves_and_stops_at_sigterm() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let data = tempfile::tempdir().unwrap();
     let (genesis, chain) = (folder.join("genesis.json"), folder.join("chain.rlp"));
     let config = data.path().join("node.toml");
@@ -287,8 +290,9 @@ fn a_node_imports_serves_and_stops_at_sigterm() {
 /// The node does not wait for the rest of an incomplete block.
 #[test]
 #[cfg(unix)]
+#[ignore = "needs shared data"]
 fn a_node_with_an_incomplete_block_stops_at_sigterm() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let data = initialised(&folder);
     let mut node = Node::start(data.path(), &["--import", "-"]);
     let begun = [0xfa, 0x10, 0, 0, 0];
@@ -301,8 +305,9 @@ fn a_node_with_an_incomplete_block_stops_at_sigterm() {
 
 #[test]
 #[cfg(unix)]
+#[ignore = "needs shared data"]
 fn a_second_signal_stops_a_node_at_once() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let data = initialised(&folder);
     let mut node = Node::start(data.path(), &[]);
     // After the first signal, the server waits for the rest of this incomplete request.
@@ -328,8 +333,9 @@ fn a_second_signal_stops_a_node_at_once() {
 /// `replay --rpc` executes the whole chain of a node, from witnesses and from traces.
 #[test]
 #[cfg(feature = "rpc")]
+#[ignore = "needs shared data"]
 fn all_blocks_of_a_node_can_be_replayed() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let data = initialised(&folder);
     run(data.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
     let node = Node::start(data.path(), &["--http.api", "eth,debug"]);

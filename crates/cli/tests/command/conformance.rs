@@ -275,7 +275,7 @@ fn a_closed_pipe_does_not_hide_failures() {
 fn unread(options: &[&str], input: &Path) -> Option<i32> {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let mut command = Command::new(assert_cmd::cargo::cargo_bin!("warpline"));
+    let mut command = Command::new(crate::program());
     command.arg("conformance").args(options).arg(input);
     command.stdout(writer).stderr(Stdio::null()).status().unwrap().code()
 }

@@ -4,7 +4,7 @@ use std::{fs, path::Path};
 
 use serde_json::Value;
 use tempfile::TempDir;
-use warpline_testkit::shared;
+use warpline_testkit::shared_data;
 
 use crate::{inputs::folder, replay_json, sample::Sample, stderr, stdout, warpline};
 
@@ -105,8 +105,9 @@ fn damaged_and_newer_captures_are_unusable_inputs() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn every_real_block_is_replayed_alike_from_a_capture() {
-    let Some(given) = shared("blocks/mainnet") else { return };
+    let given = shared_data("blocks/mainnet");
     let out = TempDir::new().unwrap();
     convert(&given, out.path()).code(0);
     let options = ["--mode", "sequential"];

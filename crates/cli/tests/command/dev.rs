@@ -29,10 +29,7 @@ pub(crate) struct Dev {
 
 impl Dev {
     pub(crate) fn start(arguments: &[&str]) -> Self {
-        Self::start_program(
-            Path::new(env!("CARGO_BIN_EXE_warpline")),
-            &[&["dev"], arguments].concat(),
-        )
+        Self::start_program(crate::program(), &[&["dev"], arguments].concat())
     }
 
     fn start_program(program: &Path, arguments: &[&str]) -> Self {
@@ -40,6 +37,7 @@ impl Dev {
     }
 
     pub(crate) fn start_command(command: &mut Command) -> Self {
+        warpline_testkit::set_deadline();
         let command = command.args(["-p", "0"]).stdout(Stdio::piped());
         let child = command.spawn().unwrap();
         let mut dev = Self { child, printed: String::new(), address: String::new() };
@@ -207,8 +205,7 @@ fn a_chain_in_a_directory_continues() {
     dev.stop();
 
     let other = [&arguments[..], &["--chain-id", "5"]].concat();
-    let program =
-        Command::new(env!("CARGO_BIN_EXE_warpline")).arg("dev").args(other).output().unwrap();
+    let program = Command::new(crate::program()).arg("dev").args(other).output().unwrap();
     assert!(!program.status.success());
     let said = String::from_utf8(program.stderr).unwrap();
     assert!(said.contains("has the id 31337"), "{said}");
@@ -242,7 +239,7 @@ fn no_receipt_is_lost_when_the_node_is_killed() {
         dev.stop();
     }
     assert!(!receipts.is_empty());
-    let mut check = Command::new(env!("CARGO_BIN_EXE_warpline"));
+    let mut check = Command::new(crate::program());
     let checked = check.args(["db", "check", "--datadir", data]).output().unwrap();
     let checked = String::from_utf8(checked.stdout).unwrap();
     assert!(checked.contains("no damage"), "{checked}");

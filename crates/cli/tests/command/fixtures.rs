@@ -9,7 +9,7 @@ use std::{
 
 use tempfile::TempDir;
 
-use warpline_testkit::shared;
+use warpline_testkit::shared_data;
 
 use crate::{conformance_json, replay_json};
 
@@ -88,19 +88,20 @@ const FORKS: [&str; 13] = [
     "Osaka",
 ];
 
-/// A directory with the sample, or `None` if the fixtures are missing.
-fn sample() -> Option<TempDir> {
+/// A directory with the sample.
+fn sample() -> TempDir {
     let folder = TempDir::new().unwrap();
     for (archive, prefix, names) in SAMPLE {
-        let path = shared(&format!("fixtures/{archive}.tar.zst"))?;
+        let path = shared_data(&format!("fixtures/{archive}.tar.zst"));
         unpack(&path, Path::new(prefix), names, &folder.path().join(archive));
     }
-    Some(folder)
+    folder
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn a_sample_of_the_blockchain_tests_passes() {
-    let Some(folder) = sample() else { return };
+    let folder = sample();
     let members: usize = SAMPLE.iter().map(|(_, _, names)| names.len()).sum();
     let (assert, report) = replay_json(&[], &[folder.path()]);
     let tests = &report["tests"];
@@ -121,8 +122,9 @@ fn a_sample_of_the_blockchain_tests_passes() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn the_sample_passes_in_any_order() {
-    let Some(folder) = sample() else { return };
+    let folder = sample();
     let (assert, in_order) = conformance_json(&["--threads", "2"], &[folder.path()]);
     assert.code(0);
     assert_eq!(in_order["passed"], in_order["cases"], "{in_order:#}");

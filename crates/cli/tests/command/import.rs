@@ -12,16 +12,17 @@ use crate::{
 /// blocks are on disk.
 #[test]
 #[cfg(unix)]
+#[ignore = "needs shared data"]
 fn an_import_stopped_by_a_signal_keeps_complete_blocks() {
     use std::process::{Command, Stdio};
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let chain = fs::read(folder.join("chain.rlp")).unwrap();
     // More than fits into a pipe: when the write returns, the import is running and handles
     // signals.
     let twice = [&chain[..], &chain].concat();
     for (signal, code, cut) in [("INT", 130, 1), ("TERM", 143, 0)] {
         let data = initialised(&folder);
-        let mut child = Command::new(assert_cmd::cargo::cargo_bin!("warpline"))
+        let mut child = Command::new(crate::program())
             .args(["import", "-", "--datadir"])
             .arg(data.path())
             .stdin(Stdio::piped())
@@ -48,8 +49,9 @@ fn an_import_stopped_by_a_signal_keeps_complete_blocks() {
 
 #[test]
 #[cfg(unix)]
+#[ignore = "needs shared data"]
 fn blocks_lost_to_a_full_disk_are_not_reported_as_imported() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let file = folder.join("chain.rlp");
     let data = initialised(&folder);
     let arguments = ["import", file.to_str().unwrap(), "--datadir", "."];
@@ -64,8 +66,9 @@ fn blocks_lost_to_a_full_disk_are_not_reported_as_imported() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn captures_of_imported_blocks_can_be_replayed() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let file = folder.join("chain.rlp");
     let data = initialised(&folder);
     let [during, after] = ["during", "after"].map(|name| data.path().join(name));
@@ -91,8 +94,9 @@ fn captures_of_imported_blocks_can_be_replayed() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn an_unknown_parent_is_explained() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let whole = initialised(&folder);
     run(whole.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
     let other = tempfile::tempdir().unwrap();

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use warpline_primitives::Transaction;
 
-use warpline_testkit::shared;
+use warpline_testkit::shared_data;
 
 use crate::{replay_json, sample::Sample, stderr, stdout, warpline};
 
@@ -279,8 +279,9 @@ pub(crate) fn pack(path: &Path, files: &[(&str, &Value)]) {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn a_real_block_is_verified_and_fails_with_another_gas_used() {
-    let Some(path) = shared("blocks/mainnet/witness/21287237.json.gz") else { return };
+    let path = shared_data("blocks/mainnet/witness/21287237.json.gz");
     let (assert, report) = replay_json(&["--repeat", "1"], &[&path]);
     assert.code(0);
     assert_eq!(report["blocks"][0]["proof"], "state-root", "{report}");

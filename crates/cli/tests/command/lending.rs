@@ -29,21 +29,20 @@ impl Drop for Example {
     }
 }
 
-/// Opens the page of a new market in a browser of this width in pixels. Fails with the name of a
-/// missing program.
-fn open(width: u32) -> Result<(Browser, Example), &'static str> {
-    let browser = Browser::start(width).ok_or("chromedriver")?;
+/// Opens the page of a new market in a browser of this width in pixels.
+fn open(width: u32) -> (Browser, Example) {
+    let browser = Browser::start(width);
     let dev = Dev::start(&[]);
     let rpc = format!("http://{}", dev.address);
     let mut command = Command::new("node");
     command.args([&format!("{FOLDER}/start.mjs"), "--port", "0", "--rpc", &rpc]);
-    let mut program = command.stdout(Stdio::piped()).spawn().map_err(|_| "Node.js")?;
+    let mut program = command.stdout(Stdio::piped()).spawn().expect("Node.js is installed");
     let mut lines = BufReader::new(program.stdout.take().unwrap()).lines();
     let example = Example { dev, program };
     let url = lines.find_map(|line| Some(line.unwrap().strip_prefix("Open ")?.to_owned()));
     browser.open(&url.expect("the market is there"));
     browser.wait_for("You have no loan.");
-    Ok((browser, example))
+    (browser, example)
 }
 
 /// Repeats a script until it returns true, because the page accepts one action at a time.
@@ -78,11 +77,9 @@ fn choose_account(browser: &Browser, index: usize) {
 }
 
 #[test]
+#[ignore = "needs chromedriver and Node.js"]
 fn a_loan_is_liquidated_after_the_price_has_fallen() {
-    let (browser, _example) = match open(400) {
-        Ok(opened) => opened,
-        Err(missing) => return println!("not run: {missing} is not installed"),
-    };
+    let (browser, _example) = open(400);
     submit(&browser, "borrow", "1");
     browser.wait_for("The loan would be more than 60 %");
     for unclear in ["1,5", "1.500"] {
@@ -124,11 +121,9 @@ fn a_loan_is_liquidated_after_the_price_has_fallen() {
 }
 
 #[test]
+#[ignore = "needs chromedriver and Node.js"]
 fn a_wallet_can_borrow_and_repay() {
-    let (browser, example) = match open(1_000) {
-        Ok(opened) => opened,
-        Err(missing) => return println!("not run: {missing} is not installed"),
-    };
+    let (browser, example) = open(1_000);
     // A wallet with one of the node's accounts.
     browser.run(&format!(
         "window.ethereum = {{

@@ -1,7 +1,5 @@
 //! `warpline load`.
 
-use std::process::{Command, Stdio};
-
 use serde_json::Value;
 
 use crate::{
@@ -68,13 +66,12 @@ fn unusable_nodes_are_explained() {
 }
 
 #[test]
+#[ignore = "needs anvil"]
 fn anvil_can_be_compared_with_itself() {
-    if Command::new("anvil").arg("--version").stdout(Stdio::null()).status().is_err() {
-        println!("not run: anvil is not installed");
-        return;
-    }
-    let node = "anvil --port {port} --gas-limit 4000000000";
+    let anvil = crate::tools::foundry("anvil");
+    let node = "./anvil --port {port} --gas-limit 4000000000";
     let mut command = warpline();
+    command.current_dir(anvil.parent().unwrap());
     command.args(["load", "--spawn", node, "--spawn", node]).args(SHORT);
     let text = stdout(&command.assert().code(0));
     assert!(text.contains("anvil (2) includes"), "{text}");

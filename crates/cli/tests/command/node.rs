@@ -21,7 +21,7 @@ pub(crate) struct Node {
 impl Node {
     /// Starts a node on the database in `data`. Its standard input is a pipe, for `--import -`.
     pub(crate) fn start(data: &Path, arguments: &[&str]) -> Self {
-        let mut child = Command::new(assert_cmd::cargo::cargo_bin!("warpline"))
+        let mut child = Command::new(crate::program())
             .args(["node", "--http", "--http.port", "0", "--datadir"])
             .arg(data)
             .args(arguments)

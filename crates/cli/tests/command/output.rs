@@ -48,8 +48,9 @@ fn names(folder: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn an_input_is_not_overwritten() {
-    let Some(chain) = rpc_compat() else { return };
+    let chain = rpc_compat();
     let folder = folder(&chain);
     let (database, block) = ("data/warpline.redb", "block.json");
     let mut table = Vec::new();
@@ -81,9 +82,10 @@ fn an_input_is_not_overwritten() {
 
 #[test]
 #[cfg(unix)]
+#[ignore = "needs shared data"]
 fn an_output_file_is_complete_and_has_the_usual_permissions() {
     use std::os::unix::fs::PermissionsExt as _;
-    let Some(chain) = rpc_compat() else { return };
+    let chain = rpc_compat();
     let folder = folder(&chain);
     let path = |name: &str| folder.path().join(name);
     let mode = |name: &str| fs::metadata(path(name)).unwrap().permissions().mode() & 0o777;
@@ -107,8 +109,9 @@ fn an_output_file_is_complete_and_has_the_usual_permissions() {
 
 #[test]
 #[cfg(unix)]
+#[ignore = "needs shared data"]
 fn an_older_file_survives_a_full_disk() {
-    let Some(chain) = rpc_compat() else { return };
+    let chain = rpc_compat();
     let folder = folder(&chain);
     fs::write(folder.path().join("older"), "older").unwrap();
     let before = names(folder.path());
@@ -127,7 +130,7 @@ fn an_older_file_survives_a_full_disk() {
 pub(crate) fn limited(blocks: u64, arguments: &[&str], folder: &Path) -> Assert {
     let mut command = assert_cmd::Command::new("sh");
     command.args(["-c", r#"trap "" XFSZ; ulimit -f "$0"; exec "$@""#, &blocks.to_string()]);
-    command.arg(assert_cmd::cargo::cargo_bin!("warpline")).args(arguments);
+    command.arg(crate::program()).args(arguments);
     command.current_dir(folder).assert()
 }
 
@@ -147,8 +150,9 @@ fn an_older_file_survives_if_nothing_is_traced() {
 
 #[test]
 #[cfg(unix)]
+#[ignore = "needs shared data"]
 fn pipes_and_devices_are_written_to_directly() {
-    let Some(chain) = rpc_compat() else { return };
+    let chain = rpc_compat();
     let folder = folder(&chain);
     let path = |name: &str| folder.path().join(name);
     for writer in WRITERS {
@@ -158,7 +162,7 @@ fn pipes_and_devices_are_written_to_directly() {
         assert!(printed.get_output().stdout == expected, "{writer:?}");
 
         let redirected = fs::File::create(path("redirected")).unwrap();
-        let mut command = std::process::Command::new(assert_cmd::cargo::cargo_bin!("warpline"));
+        let mut command = std::process::Command::new(crate::program());
         command.current_dir(folder.path()).args(writer).arg("/dev/stdout").stdout(redirected);
         assert!(command.status().unwrap().success(), "{writer:?}");
         assert!(fs::read(path("redirected")).unwrap() == expected, "{writer:?}");
@@ -178,8 +182,9 @@ fn pipes_and_devices_are_written_to_directly() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn a_closed_pipe_is_no_error_for_an_export() {
-    let Some(chain) = rpc_compat() else { return };
+    let chain = rpc_compat();
     let folder = folder(&chain);
     let data = folder.path().join("data");
     let data = ["--datadir", data.to_str().unwrap()];
@@ -216,7 +221,7 @@ fn an_interrupted_command_leaves_the_older_report() {
         fs::write(folder.path().join("older.html"), "older").unwrap();
         fs::write(folder.path().join("older.json"), "older").unwrap();
         let before = contents(folder.path());
-        let mut running = std::process::Command::new(assert_cmd::cargo::cargo_bin!("warpline"))
+        let mut running = std::process::Command::new(crate::program())
             .current_dir(folder.path())
             .args(command)
             .arg("older.html")
@@ -229,8 +234,9 @@ fn an_interrupted_command_leaves_the_older_report() {
         let mut heading = String::new();
         let mut lines = BufReader::new(running.stdout.take().unwrap());
         lines.read_line(&mut heading).unwrap();
+        // Not SIGINT: a process that a script has started in the background ignores it.
         let interrupted =
-            std::process::Command::new("kill").args(["-INT", &running.id().to_string()]).status();
+            std::process::Command::new("kill").args(["-TERM", &running.id().to_string()]).status();
         assert!(interrupted.unwrap().success(), "{command:?}");
         assert!(!running.wait().unwrap().success(), "{command:?}");
         assert_eq!(contents(folder.path()), before, "{command:?}: {heading}");

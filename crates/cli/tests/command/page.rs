@@ -24,11 +24,13 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Starts a browser of this width in pixels. `None` if chromedriver is missing.
-    pub(crate) fn start(width: u32) -> Option<Self> {
+    /// Starts a browser of this width in pixels.
+    pub(crate) fn start(width: u32) -> Self {
+        warpline_testkit::set_deadline();
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let mut driver = Command::new("chromedriver");
-        let driver = driver.arg(format!("--port={port}")).stdout(Stdio::null()).spawn().ok()?;
+        let driver = driver.arg(format!("--port={port}")).stdout(Stdio::null()).spawn();
+        let driver = driver.expect("chromedriver is installed");
         let size = format!("--window-size={width},900");
         // Chromium refuses to run as root with its sandbox.
         let options = ["--headless", "--disable-gpu", "--no-sandbox", &size];
@@ -45,7 +47,7 @@ impl Browser {
                 browser.session = format!("/session/{}", answer["sessionId"].as_str().unwrap());
             }
         }
-        Some(browser)
+        browser
     }
 
     fn send(&self, method: &str, path: &str, body: &Value) -> io::Result<Value> {
@@ -123,11 +125,9 @@ fn token() -> String {
 }
 
 #[test]
+#[ignore = "needs chromedriver"]
 fn the_page_says_why_a_block_was_not_faster() {
-    let Some(browser) = Browser::start(400) else {
-        println!("not run: chromedriver is not installed");
-        return;
-    };
+    let browser = Browser::start(400);
     let dev = Dev::start(&[]);
     let token_address = Address::repeat_byte(0xc0);
     dev.call("anvil_setCode", json!([token_address, token()]));

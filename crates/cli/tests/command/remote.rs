@@ -10,7 +10,7 @@ use tempfile::TempDir;
 use warpline_chain::Genesis;
 use warpline_primitives::{Account, StateSource as _};
 use warpline_replay::{Captured, CapturedState, Captures, Input, Inputs};
-use warpline_testkit::shared;
+use warpline_testkit::shared_data;
 use warpline_trie::EMPTY_ROOT_HASH;
 
 use crate::{
@@ -131,8 +131,9 @@ fn a_custom_chain_is_replayed_in_order() {
 /// Real blocks create and access accounts and slots in every order. `WARPLINE_SOAK=1` runs all
 /// blocks.
 #[test]
+#[ignore = "needs shared data"]
 fn real_blocks_give_the_same_result_from_a_file_and_a_node() {
-    let Some(folder) = shared("blocks/mainnet/witness") else { return };
+    let folder = shared_data("blocks/mainnet/witness");
     let is_soak = std::env::var_os("WARPLINE_SOAK").is_some();
     let sample = ["16424145", "21287237", "25134887"];
     for entry in fs::read_dir(folder).unwrap() {

@@ -130,15 +130,13 @@ fn json_and_report_need_different_files() {
     assert!(stderr(&assert.code(2)).contains("both write"));
 }
 
-/// Renders the page in light and dark mode, if a browser is installed.
+/// Renders the page in light and dark mode.
 #[test]
+#[ignore = "needs Chromium"]
 fn a_browser_renders_the_page() {
     let browsers = ["chromium", "chromium-browser", "google-chrome"];
     let is_installed = |name: &&&str| Command::new(name).arg("--version").output().is_ok();
-    let Some(browser) = browsers.iter().find(is_installed) else {
-        println!("not run: no browser (chromium) is installed");
-        return;
-    };
+    let browser = browsers.iter().find(is_installed).expect("Chromium is installed");
     let folder = TempDir::new().unwrap();
     let page = folder.path().join("page.html");
     let report =

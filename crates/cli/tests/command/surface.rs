@@ -117,7 +117,7 @@ const PRINTING: [&[&str]; 4] = [
 #[test]
 fn a_pipe_that_closes_early_is_no_error() {
     for args in PRINTING {
-        let mut child = Command::new(assert_cmd::cargo::cargo_bin!("warpline"))
+        let mut child = Command::new(crate::program())
             .args(args)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
@@ -146,7 +146,7 @@ fn completions_to_a_closed_pipe_are_no_error() {
 pub(crate) fn assert_unread(args: &[&str]) {
     let (reader, writer) = std::io::pipe().unwrap();
     drop(reader);
-    let mut command = Command::new(assert_cmd::cargo::cargo_bin!("warpline"));
+    let mut command = Command::new(crate::program());
     let output = command.args(args).stdout(writer).stderr(Stdio::piped()).output().unwrap();
     assert_quiet_success(args, &output);
 }
@@ -161,7 +161,7 @@ fn assert_quiet_success(args: &[&str], output: &Output) {
 #[cfg(target_os = "linux")]
 fn a_full_disk_is_an_error() {
     let full = || File::options().write(true).open("/dev/full").unwrap();
-    let status = Command::new(assert_cmd::cargo::cargo_bin!("warpline"))
+    let status = Command::new(crate::program())
         .arg("replay")
         .stdout(full())
         .stderr(Stdio::null())

@@ -10,7 +10,7 @@ use std::{
 
 use serde_json::Value;
 use tempfile::TempDir;
-use warpline_testkit::shared;
+use warpline_testkit::shared_data;
 
 use crate::{sample::Sample, stdout, warpline};
 
@@ -166,11 +166,12 @@ fn a_witness_replaces_a_snapshot_of_the_same_block() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn a_killed_survey_continues_and_ends_with_the_same_files() {
-    let Some(blocks) = shared("blocks/mainnet") else { return };
+    let blocks = shared_data("blocks/mainnet");
     let folder = TempDir::new().unwrap();
     let command = |out: &Path| {
-        let mut command = process::Command::new(assert_cmd::cargo::cargo_bin!("warpline"));
+        let mut command = process::Command::new(crate::program());
         command.arg("survey").arg(&blocks).args(["--ask", "parallel", "-o"]).arg(out);
         command.stdout(process::Stdio::null());
         command

@@ -1,5 +1,4 @@
-//! cast, ethers and viem with a Warpline node. `dev/install-tools` installs them. Without them, the
-//! tests print a line and do nothing.
+//! cast, ethers and viem with a Warpline node. `dev/install-tools` installs them.
 
 use std::{
     fs::{self, File},
@@ -42,17 +41,20 @@ const UNSENT: &str = "0xf86c808401a213988261a894aa000000000000000000000000000000
     18e5bb3abd109fa073fbe7ff7e74339e7cc61fb3cb3f7630cd3f1d5fef653d7297654b2d22894daea042a188d30f35\
     f19408c73c803bc1e9e17ce129c457e31fd2a368b54507af2f4c";
 
-/// The directory with the tools, if `package` is installed there.
-#[expect(clippy::print_stdout, reason = "a skipped test prints the reason")]
-fn installed(package: &str) -> Option<PathBuf> {
+/// The directory with the tools, where `package` must be installed.
+fn installed(package: &str) -> PathBuf {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../dev/tools");
-    let node = Command::new("node").arg("--version").stdout(Stdio::null()).status();
-    let has = folder.join("node_modules").join(package).exists();
-    if has && node.is_ok_and(|status| status.success()) {
-        return Some(folder);
-    }
-    println!("not run: {package} is not installed, see dev/install-tools");
-    None
+    let is_there = folder.join("node_modules").join(package).exists();
+    assert!(is_there, "{package} is missing: run dev/install-tools");
+    folder
+}
+
+/// The path of one of foundry's programs. The script that npm puts before it always exits with 0.
+pub(crate) fn foundry(program: &str) -> PathBuf {
+    let os = std::env::consts::OS.replace("macos", "darwin");
+    let arch = std::env::consts::ARCH.replace("x86_64", "amd64").replace("aarch64", "arm64");
+    let package = format!("@foundry-rs/{program}-{os}-{arch}");
+    installed(&package).join("node_modules").join(package).join("bin").join(program)
 }
 
 /// The chain's first 27 blocks and the remaining ones.
@@ -69,7 +71,7 @@ fn halves(folder: &Path) -> (Vec<u8>, Vec<u8>) {
 /// Starts a node with half of the chain and runs `script` against it. When the script has
 /// subscribed to new blocks, the node imports the other half.
 fn run_script(script: &str, package: &str) {
-    let Some((tools, folder)) = installed(package).zip(rpc_compat()) else { return };
+    let (tools, folder) = (installed(package), rpc_compat());
     let (first, rest) = halves(&folder);
     let data = initialised(&folder);
     let half = data.path().join("first.rlp");
@@ -115,11 +117,13 @@ fn run_script(script: &str, package: &str) {
 }
 
 #[test]
+#[ignore = "needs ethers and shared data"]
 fn ethers_works() {
     run_script("ethers.mjs", "ethers");
 }
 
 #[test]
+#[ignore = "needs viem and shared data"]
 fn viem_works() {
     run_script("viem.mjs", "viem");
 }
@@ -130,8 +134,8 @@ fn the_documentation_names_the_tested_versions() {
     let read = |path| fs::read_to_string(repository.join(path)).unwrap();
     let package: Value = serde_json::from_str(&read("dev/tools/package.json")).unwrap();
     let tools = package["dependencies"].as_object().unwrap();
-    assert_eq!(tools.len(), 8);
-    let pages = ["docs/node.md", "docs/payments.md", "docs/vouchers.md"];
+    assert_eq!(tools.len(), 9);
+    let pages = ["docs/load.md", "docs/node.md", "docs/payments.md", "docs/vouchers.md"];
     let documentation = pages.map(read).concat();
     for (name, version) in tools {
         let tool = name.rsplit('/').next().unwrap();
@@ -149,19 +153,14 @@ struct Cast {
 }
 
 impl Cast {
-    fn start() -> Option<Self> {
-        // The script from npm always exits with 0, so start the program directly.
-        let os = std::env::consts::OS.replace("macos", "darwin");
-        let arch = std::env::consts::ARCH.replace("x86_64", "amd64").replace("aarch64", "arm64");
-        let package = format!("@foundry-rs/cast-{os}-{arch}");
-        let program = installed(&package)?.join("node_modules").join(package).join("bin/cast");
-        let folder = rpc_compat()?;
+    fn start() -> Self {
+        let (program, folder) = (foundry("cast"), rpc_compat());
         let data = initialised(&folder);
         run(data.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
         let arguments = ["--ws", "--ws.port", "0", "--http.api", APIS, "--ws.api", APIS];
         let mut node = Node::start(data.path(), &arguments);
         let ws = node.announced("ws: ");
-        Some(Self { program, home: data, node, ws })
+        Self { program, home: data, node, ws }
     }
 
     /// Its standard output, or its standard error if it fails.
@@ -205,8 +204,9 @@ impl Cast {
 }
 
 #[test]
+#[ignore = "needs cast and shared data"]
 fn cast_reads_blocks_and_state() {
-    let Some(cast) = Cast::start() else { return };
+    let cast = Cast::start();
     let head = "0xd226371d0b1551adb03fb52b71f08e3e11247fe9b1af994768af8cdaa8e7dcd7";
     let slot = |value: &str| format!("0x{value:0>64}");
     cast.expect(&[
@@ -270,8 +270,9 @@ fn cast_reads_blocks_and_state() {
 }
 
 #[test]
+#[ignore = "needs cast and shared data"]
 fn cast_calls_and_traces() {
-    let Some(cast) = Cast::start() else { return };
+    let cast = Cast::start();
     let env = "env()(uint256,uint256,address,uint256,uint256,address,uint256)";
     for (block, fee) in [("54", "27399063 [2.739e7]"), ("30", "670476525 [6.704e8]")] {
         // A call without a gas price would see a base fee of zero.
@@ -308,8 +309,9 @@ fn cast_calls_and_traces() {
 }
 
 #[test]
+#[ignore = "needs cast and shared data"]
 fn cast_receives_errors() {
-    let Some(cast) = Cast::start() else { return };
+    let cast = Cast::start();
     let unknown = "0x00000000000000000000000000000000000000000000000000000000deadbeef";
     let cases: [(&[&str], &str); 8] = [
         (&["call", REVERTS, "0x01"], "error code 3: execution reverted: user error"),

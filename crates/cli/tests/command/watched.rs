@@ -75,8 +75,9 @@ fn check_dashboard(dashboard: &Value, defined: &BTreeSet<String>) {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn a_node_serves_its_metrics_and_health() {
-    let Some(folder) = rpc_compat() else { return };
+    let folder = rpc_compat();
     let data = initialised(&folder);
     run(data.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
     let mut node = Node::start(data.path(), &["--metrics", "127.0.0.1:0"]);

@@ -75,6 +75,7 @@ fn chain(gas_limit: u64, threads: usize) -> Chain {
 }
 
 fn start(gas_limit: u64, config: SequencerConfig) -> Sequencer {
+    warpline_testkit::set_deadline();
     // Without its handle, the thread ends when the test drops the sequencer.
     Sequencer::start(chain(gas_limit, 2), config).unwrap().0
 }

@@ -206,9 +206,10 @@ fn a_missing_or_wrong_parent_header_is_an_error() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn captures_of_mainnet_blocks_decode_to_the_same_input() {
     for folder in ["blocks/mainnet/prestate", "blocks/mainnet/witness"] {
-        let Some(path) = common::shared(folder) else { return };
+        let path = common::shared_data(folder);
         let (mut before, mut after) = (0, 0);
         for (origin, capture) in captures(&path) {
             let bytes = capture.encode().unwrap();

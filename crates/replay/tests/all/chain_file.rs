@@ -13,7 +13,7 @@ use warpline_replay::{
     ChainFile, ChainFileError, ChainFileWriter, DEFAULT_MAX_BLOCK_BYTES, RawBlock, decode_block,
 };
 
-use crate::common::{TempDir, shared};
+use crate::common::{TempDir, shared_data};
 
 /// An RLP list with `length` bytes in it.
 fn list(length: usize) -> Vec<u8> {
@@ -162,8 +162,9 @@ fn the_writer_accepts_only_complete_lists() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn all_blocks_of_the_rpc_compat_chain_are_read() {
-    let Some(path) = shared("rpc-compat/chain.rlp") else { return };
+    let path = shared_data("rpc-compat/chain.rlp");
     let whole = fs::read(&path).unwrap();
     let blocks: Vec<_> = ChainFile::open(&path).unwrap().map(Result::unwrap).collect();
     assert_eq!(blocks.len(), 54);

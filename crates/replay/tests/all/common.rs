@@ -12,21 +12,7 @@ use std::{
 
 use flate2::read::GzDecoder;
 use serde_json::Value;
-
-/// The path of `name` in the folder `WARPLINE_SHARED`, by default `../shared` beside the workspace.
-/// If it does not exist, prints a message and returns `None`.
-pub(crate) fn shared(name: &str) -> Option<PathBuf> {
-    let folder = env::var_os("WARPLINE_SHARED").map_or_else(
-        || Path::new(env!("CARGO_MANIFEST_DIR")).join("../../../shared"),
-        PathBuf::from,
-    );
-    let path = folder.join(name);
-    if path.exists() {
-        return Some(path);
-    }
-    println!("skipped: {} does not exist", path.display());
-    None
-}
+pub(crate) use warpline_testkit::shared_data;
 
 /// Reads JSON from a gzip file.
 pub(crate) fn read_json(path: &Path) -> Value {

@@ -33,8 +33,9 @@ fn needs_contracts(report: &CaseReport) -> bool {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn cases_of_plain_transfers_pass() {
-    let Some(archive) = common::shared("fixtures/legacy-constantinople.tar.zst") else { return };
+    let archive = common::shared_data("fixtures/legacy-constantinople.tar.zst");
     let mut passed: BTreeMap<&str, usize> = BTreeMap::new();
     for input in Inputs::open([archive]) {
         let Ok(Input::ChainTest(test)) = input else { panic!("{input:?}") };

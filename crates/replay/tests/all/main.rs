@@ -1,6 +1,6 @@
 //! Tests of reading, fetching and verifying blocks.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test may panic and print")]
+#![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod capture;
 mod chain_file;

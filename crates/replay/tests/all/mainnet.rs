@@ -9,8 +9,7 @@ use warpline_replay::{BlockInput, Input, Inputs, Ommers, ParentState};
 use crate::common;
 
 fn blocks(folder: &str) -> Vec<BlockInput> {
-    let Some(path) = common::shared(folder) else { return Vec::new() };
-    Inputs::open([path])
+    Inputs::open([common::shared_data(folder)])
         .map(|input| match input.unwrap() {
             Input::Block(input) => *input,
             other => panic!("not a block: {other:?}"),
@@ -19,6 +18,7 @@ fn blocks(folder: &str) -> Vec<BlockInput> {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn snapshots_are_valid_blocks() {
     let inputs = blocks("blocks/mainnet/prestate");
     let forks: BTreeSet<_> = inputs.iter().map(BlockInput::fork_name).collect();
@@ -32,17 +32,16 @@ fn snapshots_are_valid_blocks() {
         let recovered = input.block.transactions.iter().map(|transaction| transaction.signer());
         assert!(recovered.eq(listed), "{}", input.origin);
     }
-    if !inputs.is_empty() {
-        assert_eq!(inputs.len(), 54);
-        for fork in ["Frontier", "Homestead", "Byzantium", "London", "Paris", "Cancun"] {
-            assert!(forks.contains(fork), "{fork} is not among {forks:?}");
-        }
-        let with_ommers = inputs.iter().filter(|input| input.ommers != Ommers::Known);
-        assert!(with_ommers.count() > 0);
+    assert_eq!(inputs.len(), 54);
+    for fork in ["Frontier", "Homestead", "Byzantium", "London", "Paris", "Cancun"] {
+        assert!(forks.contains(fork), "{fork} is not among {forks:?}");
     }
+    let with_ommers = inputs.iter().filter(|input| input.ommers != Ommers::Known);
+    assert!(with_ommers.count() > 0);
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn witnesses_are_valid_blocks_and_prove_the_senders() {
     let inputs = blocks("blocks/mainnet/witness");
     for input in &inputs {
@@ -59,5 +58,5 @@ fn witnesses_are_valid_blocks_and_prove_the_senders() {
         }
         assert!(input.parent.code(B256::ZERO).is_err());
     }
-    assert!(inputs.is_empty() || inputs.len() == 20);
+    assert_eq!(inputs.len(), 20);
 }

@@ -76,18 +76,19 @@ fn engine(input: &BlockInput) -> Engine {
 }
 
 fn samples(folder: &str) -> impl Iterator<Item = Sample> {
-    Captures::open(common::shared(folder)).map(|captured| match captured.unwrap() {
+    Captures::open([common::shared_data(folder)]).map(|captured| match captured.unwrap() {
         Captured::Block(origin, capture) => Sample::new(*capture, origin),
         other => panic!("not a block: {other:?}"),
     })
 }
 
 /// A real block with witness and hundreds of transactions.
-fn one() -> Option<Sample> {
-    samples("blocks/mainnet/witness").find(|sample| sample.output.receipts.len() > 100)
+fn one() -> Sample {
+    samples("blocks/mainnet/witness").find(|sample| sample.output.receipts.len() > 100).unwrap()
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn up_to_16_parts_of_real_blocks_give_the_same_output_as_the_whole() {
     let (mut divided, mut undivided) = (0, Vec::new());
     for sample in samples("blocks/mainnet") {
@@ -106,6 +107,7 @@ fn up_to_16_parts_of_real_blocks_give_the_same_output_as_the_whole() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn each_part_needs_only_a_part_of_the_state() {
     for sample in samples("blocks/mainnet/witness") {
         let Sample { capture, input, list, output } = &sample;
@@ -137,8 +139,9 @@ fn each_part_needs_only_a_part_of_the_state() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn parts_that_do_not_belong_together_are_refused() {
-    let Some(sample) = one() else { return };
+    let sample = one();
     let parts = sample.parts(4);
     let [first, second, third, fourth] = &parts[..] else { panic!("{} parts", parts.len()) };
     let other =
@@ -163,8 +166,9 @@ fn parts_that_do_not_belong_together_are_refused() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn parts_of_another_access_list_are_refused() {
-    let Some(sample) = one() else { return };
+    let sample = one();
     let longer = {
         let mut list = sample.list.clone();
         list.push(AccountChanges::new(Address::repeat_byte(0xff)));

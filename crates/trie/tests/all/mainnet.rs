@@ -1,7 +1,6 @@
-//! Tests with witnesses of mainnet blocks from the folder `WARPLINE_SHARED`, by default `../shared`
-//! beside the workspace. They are skipped if the folder does not exist.
+//! Tests with witnesses of mainnet blocks.
 
-use std::{env, fs, io::Read, path::PathBuf};
+use std::{fs, io::Read, path::PathBuf};
 
 use alloy_consensus::{
     Block, EthereumTxEnvelope, Header, Transaction, TxEip4844, transaction::SignerRecoverable,
@@ -13,16 +12,11 @@ use serde_json::Value;
 use warpline_primitives::{AccountDiff, StateDiff};
 use warpline_trie::{StateTrie, TrieError};
 
-fn witness_files() -> Option<Vec<PathBuf>> {
-    let shared = env::var_os("WARPLINE_SHARED").map(PathBuf::from);
-    let shared = shared.or_else(|| {
-        let root = PathBuf::from(env!("CARGO_MANIFEST_DIR")).canonicalize().ok()?;
-        Some(root.parent()?.parent()?.parent()?.join("shared"))
-    });
-    let directory = fs::read_dir(shared?.join("blocks/mainnet/witness")).ok()?;
+fn witness_files() -> Vec<PathBuf> {
+    let directory = fs::read_dir(warpline_testkit::shared_data("blocks/mainnet/witness")).unwrap();
     let mut files: Vec<_> = directory.map(|entry| entry.unwrap().path()).collect();
     files.sort();
-    Some(files)
+    files
 }
 
 fn bytes(value: &Value) -> Bytes {
@@ -30,11 +24,9 @@ fn bytes(value: &Value) -> Bytes {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn witnesses_prove_the_senders() {
-    let Some(files) = witness_files() else {
-        println!("skipped: no shared/blocks/mainnet/witness, set WARPLINE_SHARED");
-        return;
-    };
+    let files = witness_files();
     assert!(!files.is_empty());
     for file in files {
         let mut json = String::new();

@@ -56,6 +56,8 @@ impl Chain {
             "[[chain.tokens]]\naddress = \"{}\"\ncurrency = \"EUR\"\nreceiver = \"{RECEIVER}\"\n",
             self.token
         );
+        // Without a source of its own, a shop may ask public servers.
+        text += "[[rates]]\nurl = \"http://127.0.0.1:1\"\npath = \"{CODE}\"\n";
         fs::write(settings, text).unwrap();
     }
 }
@@ -70,7 +72,7 @@ fn method(directory: &Path, invoice: &Value) -> Option<Value> {
 
 #[test]
 fn a_killed_shop_loses_and_repeats_no_issued_money() {
-    let Some(dev) = DevNode::start(&[]).unwrap() else { return };
+    let dev = DevNode::spawn(&[]).unwrap();
     let chain = Chain::new(&dev);
     let directory = tempfile::tempdir().unwrap();
     let directory = directory.path();

@@ -75,6 +75,7 @@ pub(crate) struct World {
 impl World {
     /// Starts three nodes and `count` operators. The first node makes the blocks, and `threshold` operators must sign.
     pub(crate) async fn new(threshold: usize, count: u8) -> Self {
+        warpline_testkit::set_deadline();
         let bitcoin = Regtest::start().await.unwrap();
         let mut config = PegConfig {
             network: Network::Regtest,

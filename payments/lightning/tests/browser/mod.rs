@@ -19,16 +19,16 @@ pub(crate) struct Browser {
 }
 
 impl Browser {
-    /// Starts a browser. `None` if a program is missing.
-    pub(crate) async fn start() -> Option<Self> {
+    /// Starts a browser.
+    pub(crate) async fn start() -> Self {
         let scanner = process::Command::new("zbarimg").arg("--version").output().await;
-        scanner.ok().filter(|output| output.status.success())?;
+        scanner.expect("zbarimg is installed");
         let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
         let driver = Command::new("chromedriver")
             .arg(format!("--port={port}"))
             .stdout(Stdio::null())
             .spawn()
-            .ok()?;
+            .expect("chromedriver is installed");
         let server = format!("http://127.0.0.1:{port}/session");
         let mut options = vec!["--headless", "--disable-gpu", "--window-size=420,900"];
         // Chromium refuses to run as root with its sandbox.
@@ -48,7 +48,7 @@ impl Browser {
             }
         };
         let id = tokio::time::timeout(PATIENCE, start).await.expect("chromedriver answers");
-        Some(Self { driver, session: format!("{server}/{id}") })
+        Self { driver, session: format!("{server}/{id}") }
     }
 
     pub(crate) async fn open(&self, url: &str) {

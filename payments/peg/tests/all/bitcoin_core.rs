@@ -15,17 +15,10 @@ use crate::members::{
 
 const BITCOIN: Amount = Amount::ONE_BTC;
 
-fn start() -> Option<Regtest> {
-    let shared = env::var_os("WARPLINE_SHARED").map(PathBuf::from);
-    let shared = shared
-        .unwrap_or_else(|| PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../../shared")));
-    let program = env::var_os("BITCOIND_EXE").map(PathBuf::from);
-    let program = program.unwrap_or_else(|| shared.join("bitcoin/bitcoind"));
-    if !program.exists() {
-        println!("not run: tests with Bitcoin Core. Set BITCOIND_EXE=$(dev/install-bitcoind)");
-        return None;
-    }
-    Some(Regtest::start_core(&program).unwrap())
+fn start() -> Regtest {
+    warpline_testkit::set_deadline();
+    let program = env::var_os("BITCOIND_EXE").expect("set BITCOIND_EXE=$(dev/install-bitcoind)");
+    Regtest::start_core(&PathBuf::from(program)).unwrap()
 }
 
 /// Pays to an address. The payment is the first output.
@@ -59,8 +52,9 @@ fn run(node: &Regtest, peg: &Peg, sweep: &Sweep, facts: &Facts, signers: &[u8]) 
 }
 
 #[test]
+#[ignore = "needs Bitcoin Core"]
 fn bitcoin_goes_in_and_out() {
-    let Some(node) = start() else { return };
+    let node = start();
     let peg = peg(3, 5);
     let value = BITCOIN / 1_000;
     let treasury = Treasury::first(pay(&node, &peg.treasury_address(), value), value);
@@ -100,8 +94,9 @@ fn bitcoin_goes_in_and_out() {
 }
 
 #[test]
+#[ignore = "needs Bitcoin Core"]
 fn groups_of_all_sizes_can_sign() {
-    let Some(node) = start() else { return };
+    let node = start();
     for (k, n) in [(1, 1), (2, 3), (8, 11), (32, 32)] {
         let peg = peg(k, n);
         let treasury = Treasury::first(pay(&node, &peg.treasury_address(), BITCOIN), BITCOIN);
@@ -128,8 +123,9 @@ fn groups_of_all_sizes_can_sign() {
 }
 
 #[test]
+#[ignore = "needs Bitcoin Core"]
 fn owners_and_emergency_keys_must_wait() {
-    let Some(node) = start() else { return };
+    let node = start();
     let peg = peg(2, 3);
     let treasury = Treasury::first(pay(&node, &peg.treasury_address(), BITCOIN), BITCOIN);
     let peg_in = peg_in(&node, &peg, terms(1), BITCOIN);

@@ -9,13 +9,9 @@ fn tools() -> PathBuf {
 }
 
 /// Runs a script in `dev/tools` with the address of the API and a key. `library` must be there.
-#[expect(clippy::print_stdout, reason = "the log of a test names what was not run")]
 async fn run(program: impl AsRef<OsStr>, script: &str, library: &str) {
     let tools = tools();
-    if !tools.join(library).exists() {
-        println!("not run: {script} needs {library}, see CONTRIBUTING.md");
-        return;
-    }
+    assert!(tools.join(library).exists(), "{library} is missing: run dev/install-tools");
     let world = World::new().await;
     let mut check = tokio::process::Command::new(program);
     let check = check.arg(tools.join(script)).args([&world.api, &world.key]).output();
@@ -25,11 +21,13 @@ async fn run(program: impl AsRef<OsStr>, script: &str, library: &str) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a client for BTCPay Server"]
 async fn software_in_javascript_works_unchanged() {
     run("node", "btcpay.mjs", "node_modules/btcpay-greenfield-node-client").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a client for BTCPay Server"]
 async fn software_in_python_works_unchanged() {
     run(tools().join("python/bin/python"), "btcpay.py", "python").await;
 }

@@ -29,6 +29,7 @@ async fn source(price: &Arc<AtomicU64>) -> RateSource {
 
 /// `count` sources with the same price, and the rates from them.
 async fn market(count: usize) -> (Vec<Arc<AtomicU64>>, Rates) {
+    warpline_testkit::set_deadline();
     let prices: Vec<_> = (0..count).map(|_| Arc::new(AtomicU64::new(100_000))).collect();
     let mut sources = Vec::new();
     for price in &prices {

@@ -317,22 +317,18 @@ async fn a_withdrawal_needs_a_decision() {
     assert_eq!(world.events(&larger.id.to_string()).await.last().unwrap(), "withdrawal sent");
 }
 
-/// The program with this number on the page of the documentation. `None` without Python.
-#[expect(clippy::print_stdout, reason = "the log of a test names what was not run")]
-fn program(number: usize) -> Option<String> {
-    if Command::new("python3").arg("--version").output().is_err() {
-        println!("not run: the programs in docs/screening.md need python3");
-        return None;
-    }
+/// The program with this number on the page of the documentation.
+fn program(number: usize) -> String {
     let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/screening.md");
     let page = fs::read_to_string(page).unwrap();
     let program = page.split("```python\n").nth(number).unwrap();
-    Some(program.split("```").next().unwrap().to_owned())
+    program.split("```").next().unwrap().to_owned()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python"]
 async fn the_policy_in_the_documentation_decides() {
-    let Some(policy) = program(1) else { return };
+    let policy = program(1);
     let world = World::with_policy("python3 policy.py", PATIENCE).await;
     fs::write(world.directory.path().join("policy.py"), policy).unwrap();
     fs::write(world.directory.path().join("sanctions.txt"), LISTED).unwrap();
@@ -367,8 +363,9 @@ async fn the_policy_in_the_documentation_decides() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs Python"]
 async fn the_program_in_the_documentation_checks_an_export() {
-    let Some(program) = program(2) else { return };
+    let program = program(2);
     let world = World::with_lightning().await;
     let (refund, _) = (world.take_refund("to=lncustomer").await, world.paid_invoice(1_000).await);
     world.until_page(refund, "The money was sent.").await;

@@ -91,6 +91,7 @@ impl World {
         node: Option<Arc<FakeNode>>,
         configure: impl FnOnce(&mut ShopConfig, &Path),
     ) -> Self {
+        warpline_testkit::set_deadline();
         let clock = Arc::new(AtomicU64::new(START));
         let directory = tempfile::tempdir().unwrap();
         let mut config = ShopConfig {

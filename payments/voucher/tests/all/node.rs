@@ -26,15 +26,16 @@ pub(crate) struct Node {
 }
 
 impl Node {
-    /// Starts a node, if the program is there.
-    pub(crate) fn start() -> Option<Self> {
+    /// Starts a node.
+    pub(crate) fn start() -> Self {
+        warpline_testkit::set_deadline();
         let directory = tempfile::tempdir().unwrap();
         let state = directory.path().join("state.json");
         std::fs::write(&state, format!("{{ \"accounts\": {} }}", payment_accounts_json())).unwrap();
         // The lowest fee of a chain whose coin is bitcoin.
         let options = ["--base-fee", "500000", "--load-state", state.to_str().unwrap()];
-        let dev = DevNode::start(&options).unwrap()?;
-        Some(Self { url: dev.url().to_owned(), dev })
+        let dev = DevNode::spawn(&options).unwrap();
+        Self { url: dev.url().to_owned(), dev }
     }
 
     /// Connects with the account `index`.

@@ -45,13 +45,11 @@ async fn gate(world: &World) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a client for x402"]
 async fn programs_buy_with_the_public_client() {
     let tools = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../dev/tools");
-    if !tools.join("node_modules/@x402/fetch").exists() {
-        println!("not run: the clients for x402 are not installed, see dev/install-tools");
-        return;
-    }
-    let Some(world) = World::new().await else { return };
+    assert!(tools.join("node_modules").exists(), "the clients are missing: run dev/install-tools");
+    let world = World::new().await;
     let gate = gate(&world).await;
     let mut client = tokio::process::Command::new("node");
     let client = client.arg(tools.join("x402.mjs"));
@@ -63,7 +61,7 @@ async fn programs_buy_with_the_public_client() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn an_error_of_the_service_costs_nothing() {
-    let Some(world) = World::new().await else { return };
+    let world = World::new().await;
     let (gate, payer) = (gate(&world).await, world.payer(0, 10 * PRICE));
     let payment = payer.pay(PRICE, PRICE)[PAYMENT].to_str().unwrap().to_owned();
     let request = async |path: &str| {
@@ -78,7 +76,7 @@ async fn an_error_of_the_service_costs_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_seller_claims_from_many_channels_at_once() {
-    let Some(world) = World::new().await else { return };
+    let world = World::new().await;
     for salt in 0..5 {
         let payer = world.payer(salt, 3_000 * PRICE);
         assert_eq!(world.pay(payer.pay(2_000 * PRICE, 2_000 * PRICE)).await, Ok(2_000 * PRICE));
@@ -93,7 +91,7 @@ async fn a_seller_claims_from_many_channels_at_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watcher_claims_while_the_seller_sleeps() {
-    let Some(world) = World::new().await else { return };
+    let world = World::new().await;
     let payer = world.payer(0, 10 * PRICE);
     for total in 1..=7 {
         world.pay(payer.pay(total * PRICE, PRICE)).await.unwrap();
@@ -118,7 +116,7 @@ async fn a_watcher_claims_while_the_seller_sleeps() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_payer_who_leaves_can_spend_only_the_rest() {
-    let Some(world) = World::new().await else { return };
+    let world = World::new().await;
     let payer = world.payer(0, 3_000 * PRICE);
     world.pay(payer.pay(2_000 * PRICE, 2_000 * PRICE)).await.unwrap();
     let amount = 2_500 * PRICE as u128;

@@ -45,15 +45,15 @@ pub(crate) fn cost() -> Cost {
 
 impl World {
     /// `None` if there is no program for the node.
-    pub(crate) async fn new() -> Option<Self> {
-        let node = Node::start()?;
+    pub(crate) async fn new() -> Self {
+        let node = Node::start();
         let directory = tempfile::tempdir().unwrap();
         let clock = Arc::new(AtomicU64::new(4_000_000_000));
         let store = Store::open(&directory.path().join("till.redb")).unwrap();
         let seconds = Arc::clone(&clock);
         let time = Clock::new(move || seconds.load(Ordering::Relaxed));
         let vouchers = open(&node.url, store.clone(), &directory.path().join(CLAIMS), time).await;
-        Some(Self { node, vouchers, store, directory, clock })
+        Self { node, vouchers, store, directory, clock }
     }
 
     /// Lets time pass for the seller, and on the chain.

@@ -38,6 +38,7 @@ pub(crate) struct Builder {
 impl Builder {
     /// The chain is merged from the genesis block, or never.
     pub(crate) fn new(merged: bool) -> Self {
+        warpline_testkit::set_deadline();
         let alloc: Vec<_> = (0..PAYERS)
             .map(|payer| {
                 format!(r#""{:x}": {{"balance": "0xde0b6b3a7640000"}}"#, payer_address(payer))

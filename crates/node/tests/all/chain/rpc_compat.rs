@@ -9,8 +9,9 @@ use warpline_replay::ChainFile;
 use warpline_storage::{Database, DatabaseOptions};
 
 #[test]
+#[ignore = "needs shared data"]
 fn an_exported_chain_equals_the_imported_file() {
-    let Some(folder) = warpline_testkit::shared("rpc-compat") else { return };
+    let folder = warpline_testkit::shared_data("rpc-compat");
     let genesis = ChainSource::Json(fs::read(folder.join("genesis.json")).unwrap());
     let directory = tempfile::tempdir().unwrap();
     let options = DatabaseOptions { cache_bytes: 64 << 20, check_integrity: false };

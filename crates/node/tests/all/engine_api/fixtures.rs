@@ -30,24 +30,25 @@ const MAX_SAMPLE: usize = 100;
 type Counts = BTreeMap<&'static str, usize>;
 
 #[test]
+#[ignore = "needs shared data"]
 fn payloads_of_the_execution_specifications() {
     run_archive("execution-spec-tests");
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn payloads_of_the_ethereum_tests() {
     run_archive("ethereum-tests");
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn payloads_of_older_tests() {
     run_archive("legacy-cancun");
 }
 
 fn run_archive(name: &str) {
-    let Some(archive) = warpline_testkit::shared(&format!("fixtures/{name}.tar.zst")) else {
-        return;
-    };
+    let archive = warpline_testkit::shared_data(&format!("fixtures/{name}.tar.zst"));
     let is_soak = std::env::var_os("WARPLINE_SOAK").is_some();
     let (every, max) = if is_soak { (1, usize::MAX) } else { (SAMPLED, MAX_SAMPLE) };
     let engine = Engine::new(Ethereum::mainnet(), EngineConfig::with_threads(1)).unwrap();

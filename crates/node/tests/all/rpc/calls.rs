@@ -120,8 +120,9 @@ fn simulated_blocks_have_withdrawals() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn simulated_blobs_need_no_fee_without_validation() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let blob = format!("0x01{}", "00".repeat(31));
     let call = json!({ "from": POOR, "to": CONTRACT, "blobVersionedHashes": [blob] });
@@ -136,8 +137,9 @@ fn simulated_blobs_need_no_fee_without_validation() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn calls_see_only_the_hashes_of_ancestors() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let hash = http.result("eth_getBlockByNumber", r#"["0x5"]"#)["hash"].take();
     let hash_of_5 = "0x60054060005260206000f3";
@@ -157,8 +159,9 @@ fn calls_see_only_the_hashes_of_ancestors() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn calls_accept_all_forms_of_block_ids() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let block = http.result("eth_getBlockByNumber", r#"["0x7"]"#);
     let code = "0x4360005260206000f3";
@@ -272,8 +275,9 @@ fn the_number_of_simulated_blocks_is_limited() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn a_failing_system_contract_is_not_an_internal_error() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let withdrawals = "0x00000961ef480eb55e80d19ad83579a64c007002";
     let invalid = json!([{ "blockStateCalls": [{

@@ -34,6 +34,7 @@ pub(crate) struct Executed {
 impl Served {
     /// Creates a chain from a genesis file.
     pub(crate) fn new(genesis: &[u8]) -> Self {
+        warpline_testkit::set_deadline();
         Self::on(Disk::default(), genesis)
     }
 

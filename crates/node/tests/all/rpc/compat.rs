@@ -126,8 +126,9 @@ fn check(conversations: &[Conversation], mut answer: impl FnMut(&str) -> Value) 
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn conversations_over_ws() {
-    let Some(folder) = warpline_testkit::shared("rpc-compat") else { return };
+    let folder = warpline_testkit::shared_data("rpc-compat");
     let node = Node::start(Served::conformance(&folder), &config());
     node.served.reader.written(None).unwrap();
     check(&conversations(&folder), |request| {
@@ -138,8 +139,9 @@ fn conversations_over_ws() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn conversations_over_http_before_any_block_is_written() {
-    let Some(folder) = warpline_testkit::shared("rpc-compat") else { return };
+    let folder = warpline_testkit::shared_data("rpc-compat");
     let disk = Disk::default();
     let served = Served::on(disk.clone(), &fs::read(folder.join("genesis.json")).unwrap());
     let hanging = disk.hang();

@@ -29,6 +29,8 @@ pub(crate) fn config() -> RpcConfig {
     (config.http.port, config.ws.port) = (0, 0);
     config.http.api = Namespace::ALL.to_vec();
     config.ws.api = Namespace::ALL.to_vec();
+    // The usual time limits would fail tests on a busy machine.
+    (config.rpc.evm_timeout, config.rpc.timeout) = (300, 300);
     config
 }
 
@@ -42,6 +44,7 @@ impl Node {
         config: &RpcConfig,
         block_maker: Option<BlockMaker>,
     ) -> Self {
+        warpline_testkit::set_deadline();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
             .enable_all()
@@ -73,15 +76,12 @@ impl Node {
     }
 }
 
-/// Returns the node with the chain of the conformance tests, which several tests share. `None` if
-/// the files of the chain are missing.
-pub(crate) fn conformance() -> Option<&'static Node> {
-    static NODE: OnceLock<Option<Node>> = OnceLock::new();
-    let node = NODE.get_or_init(|| {
-        let folder = warpline_testkit::shared("rpc-compat")?;
-        Some(Node::start(Served::conformance(&folder), &config()))
-    });
-    node.as_ref()
+/// Returns the node with the chain of the conformance tests, which several tests share.
+pub(crate) fn conformance() -> &'static Node {
+    static NODE: OnceLock<Node> = OnceLock::new();
+    warpline_testkit::set_deadline();
+    let folder = warpline_testkit::shared_data("rpc-compat");
+    NODE.get_or_init(|| Node::start(Served::conformance(&folder), &config()))
 }
 
 /// Creates a chain with all forks up to Shanghai, a rich account and some contracts, for tests that

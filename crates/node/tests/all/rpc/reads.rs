@@ -9,8 +9,9 @@ use super::node::{Node, config, conformance, fresh};
 const PAYEE: &str = "0x7dcd17433742f4c0ca53122ab541d0ba67fc27df";
 
 #[test]
+#[ignore = "needs shared data"]
 fn the_state_after_any_block_can_be_read() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let balance = |http: &mut super::client::Http, block: &str| {
         let balance = http.result("eth_getBalance", &format!(r#"["{PAYEE}",{block}]"#));
@@ -51,8 +52,9 @@ fn the_owner_of_the_chain_says_which_blocks_are_final() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn proofs_match_the_state_root_of_their_block() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     for number in [0, 1, 20, 53, 54] {
         let block = http.result("eth_getBlockByNumber", &format!(r#"["{number:#x}"]"#));
@@ -69,8 +71,9 @@ fn proofs_match_the_state_root_of_their_block() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn missing_objects_are_null_or_an_error() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let hash = format!("\"0x{}\"", "11".repeat(32));
     assert_eq!(http.error("eth_getBalance", &format!(r#"["{PAYEE}","0x37"]"#)), -32000);
@@ -95,8 +98,9 @@ fn missing_objects_are_null_or_an_error() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn a_header_equals_its_block_without_the_body() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let mut block = http.result("eth_getBlockByNumber", r#"["0x2d"]"#);
     let header = http.result("eth_getHeaderByNumber", r#"["0x2d"]"#);
@@ -108,8 +112,9 @@ fn a_header_equals_its_block_without_the_body() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn all_methods_return_the_same_transaction() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let block = http.result("eth_getBlockByNumber", r#"["0x1",true]"#);
     for (index, transaction) in block["transactions"].as_array().unwrap().iter().enumerate() {
@@ -131,8 +136,9 @@ fn all_methods_return_the_same_transaction() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn params_may_be_null_but_not_invalid_or_too_many() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let (mut http, mut ws) = (node.http(), node.ws());
     let without = r#"{"jsonrpc":"2.0","id":1,"method":"eth_chainId"}"#;
     let null = r#"{"jsonrpc":"2.0","id":1,"method":"eth_chainId","params": null }"#;
@@ -155,8 +161,9 @@ fn params_may_be_null_but_not_invalid_or_too_many() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn unknown_methods_are_not_found() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     for method in ["eth_nonsense", "personal_sign", "", "eth_subscribe", "debug_traceCallMany"] {
         assert_eq!(http.error(method, "[]"), -32601, "{method}");
@@ -178,8 +185,9 @@ fn only_configured_namespaces_are_offered() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn the_node_describes_itself() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     assert_eq!(http.result("web3_clientVersion", "[]"), "warpline/test");
     let empty = "0xc5d2460186f7233c927e7db2dcc703c0e500b653ca82273b7bfad8045d85a470";
@@ -192,8 +200,9 @@ fn the_node_describes_itself() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn the_fee_history_covers_the_chain() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let history = http.result("eth_feeHistory", r#"["0x400","latest",[0,50,100]]"#);
     assert_eq!(history["oldestBlock"], "0x0");
@@ -214,8 +223,9 @@ fn the_fee_history_covers_the_chain() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn log_queries_are_limited() {
-    let Some(folder) = warpline_testkit::shared("rpc-compat") else { return };
+    let folder = warpline_testkit::shared_data("rpc-compat");
     let mut config = config();
     (config.rpc.max_logs_per_response, config.rpc.max_blocks_per_filter) = (70, 20);
     let node = Node::start(super::chain::Served::conformance(&folder), &config);

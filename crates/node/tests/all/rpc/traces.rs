@@ -65,8 +65,9 @@ fn traces_share_limited_memory() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn all_methods_return_the_same_traces() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let head = node.served.reader.view().head().header.number;
     for number in 1..=head {
@@ -96,8 +97,9 @@ fn all_methods_return_the_same_traces() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn a_call_can_be_traced_before_any_transaction() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let number = (1..).find_map(|number| {
         let params = json!([format!("{number:#x}")]).to_string();
@@ -158,8 +160,9 @@ fn traced_calls_accept_overrides() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn flat_traces_contain_block_and_transaction() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let tracing = json!({ "tracer": "flatCallTracer" });
     let block = http.result("eth_getBlockByNumber", r#"["0x1"]"#);
@@ -177,8 +180,9 @@ fn flat_traces_contain_block_and_transaction() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn invalid_traces_are_refused() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let there_are = "there are callTracer, prestateTracer, 4byteTracer, flatCallTracer, muxTracer and noopTracer";
     let hash = http.result("eth_getBlockByNumber", r#"["0x1"]"#)["transactions"][0].take();
@@ -233,8 +237,9 @@ fn invalid_traces_are_refused() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn tracing_has_a_time_limit() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let hash = http.result("eth_getBlockByNumber", r#"["0x1"]"#)["transactions"][0].take();
     for (timeout, code) in [("0s", -32002), ("1ns", -32002), ("a while", -32602)] {

@@ -62,8 +62,9 @@ fn verify(node: &Node, input: &BlockInput, has_valid_header: bool) {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn a_witness_suffices_for_each_block() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let head = node.served.reader.view().head().header.number;
     for number in 1..=head {
@@ -74,8 +75,9 @@ fn a_witness_suffices_for_each_block() {
 }
 
 #[test]
+#[ignore = "needs shared data"]
 fn witnesses_are_available_by_number_and_hash() {
-    let Some(node) = conformance() else { return };
+    let node = conformance();
     let mut http = node.http();
     let hash = http.result("eth_getBlockByNumber", r#"["0x2"]"#)["hash"].take();
     let by_number = http.result("debug_executionWitness", r#"["0x2"]"#);

@@ -115,13 +115,11 @@ fn pick<'l, T>(list: &'l mut [T], random: &mut Random) -> &'l mut T {
 
 /// `WARPLINE_FALSIFIED=10000` tests that many lists.
 #[test]
+#[ignore = "needs shared data"]
 fn every_falsified_list_is_rejected() {
     let number = std::env::var("WARPLINE_FALSIFIED").map_or(200, |it| it.parse().unwrap());
     let samples: Vec<_> = samples("blocks/mainnet/witness").collect();
     let mut found: BTreeMap<(&str, &str), usize> = BTreeMap::new();
-    if samples.is_empty() {
-        return;
-    }
     let mut seed = 0;
     while found.values().sum::<usize>() < number {
         seed += 1;
