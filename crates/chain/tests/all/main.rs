@@ -1,6 +1,6 @@
 //! Tests of chain specifications and of the validation of blocks.
 
-#![expect(clippy::unwrap_used, clippy::print_stdout, reason = "a test may panic and print")]
+#![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod bodies;
 mod common;

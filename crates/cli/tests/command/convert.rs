@@ -110,7 +110,7 @@ fn every_real_block_is_replayed_alike_from_a_capture() {
     let given = shared_data("blocks/mainnet");
     let out = TempDir::new().unwrap();
     convert(&given, out.path()).code(0);
-    let options = ["--mode", "sequential"];
+    let options = ["--mode", "sequential", "--repeat", "1"];
     let (assert, expected) = replay_json(&options, &[&given]);
     assert.code(0);
     let (assert, found) = replay_json(&options, &[out.path()]);

@@ -6,12 +6,13 @@ mod panics;
 
 use std::{thread, time::Duration};
 
-use alloy_primitives::Address;
+use alloy_primitives::{Address, B256, Bytes, U256};
 use warpline_engine::{
     Engine, EngineConfig, Ethereum, ExecuteOptions, ExecutionError, InvalidBlock, Strategy,
 };
 use warpline_primitives::{
-    BlockOutput, CommitStep, MemoryState, RecoveredBlock, StateDiff, StateSource,
+    Account, BlockOutput, CommitStep, MemoryState, MissingState, RecoveredBlock, StateDiff,
+    StateSource,
 };
 use warpline_testkit::{
     Asm, Case, FailingSource, Fork, Key, ReadFailed, SlowSource, Tx, account, deployer, op, within,
@@ -186,7 +187,7 @@ fn a_failed_read_does_not_hide_an_invalid_block_before_it() {
             .txs([Tx::call(BOB, COUNTER), Tx::call(CAROL, COUNTER)]);
         let (block, state) = (case.block(), case.state());
         for at in 0..16 {
-            for strategy in [Strategy::Sequential, Strategy::Parallel(1), Strategy::Parallel(2)] {
+            for strategy in [Strategy::Sequential, Strategy::Parallel(1)] {
                 let engine = engine(&case, 2);
                 let source = FailingSource::from(state, at);
                 match run(&engine, &block, &source, strategy) {
@@ -199,7 +200,47 @@ fn a_failed_read_does_not_hide_an_invalid_block_before_it() {
                 }
             }
         }
+        // Two workers read in any order, so this source fails by address and not by count.
+        for seed in 0..16 {
+            let source = SlowSource::new(Unreadable(state, [CAROL, COUNTER]), seed);
+            match run(&engine(&case, 2), &block, &source, Strategy::Parallel(2)) {
+                Err(ExecutionError::InvalidBlock(InvalidBlock::Transaction {
+                    index: 1, ..
+                })) => {}
+                other => panic!("seed {seed}: {:?}", other.err()),
+            }
+        }
     });
+}
+
+/// A state in which two accounts cannot be read.
+struct Unreadable<'a>(&'a MemoryState, [Address; 2]);
+
+impl StateSource for Unreadable<'_> {
+    type Error = MissingState;
+
+    fn account(&self, address: Address) -> Result<Option<Account>, Self::Error> {
+        if self.1.contains(&address) {
+            return Err(MissingState::Code(B256::ZERO));
+        }
+        self.0.account(address)
+    }
+
+    fn storage(&self, address: Address, slot: U256) -> Result<U256, Self::Error> {
+        self.0.storage(address, slot)
+    }
+
+    fn has_storage(&self, address: Address) -> Result<bool, Self::Error> {
+        self.0.has_storage(address)
+    }
+
+    fn code(&self, code_hash: B256) -> Result<Bytes, Self::Error> {
+        self.0.code(code_hash)
+    }
+
+    fn block_hash(&self, number: u64) -> Result<B256, Self::Error> {
+        self.0.block_hash(number)
+    }
 }
 
 #[test]

@@ -217,6 +217,7 @@ const LOOP: &str = "0x5b600056";
 fn limited(gascap: u64, evm_timeout: u64) -> Node {
     let mut config = config();
     (config.rpc.gascap, config.rpc.evm_timeout) = (gascap, evm_timeout);
+    config.rpc.timeout = 10 * evm_timeout;
     Node::start(fresh(), &config)
 }
 
