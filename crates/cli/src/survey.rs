@@ -136,6 +136,9 @@ fn schedule(path: &Path) -> anyhow::Result<GasSchedule> {
     let text = text.with_context(|| {
         format!("{} is neither a fork nor a file that can be read", path.display())
     })?;
+    // The error of the schedule would quote the file, which may be a key.
+    warpline_limits::parse_toml::<toml::Table>(&text)
+        .with_context(|| path.display().to_string())?;
     text.parse().with_context(|| format!("cannot use the gas schedule {}", path.display()))
 }
 

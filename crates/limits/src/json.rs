@@ -28,7 +28,7 @@ pub struct JsonLimit {
 #[non_exhaustive]
 pub enum JsonLimitError {
     /// The text has too many values for its length.
-    #[error("too many JSON values: the limit is {max} in {bytes} bytes; split the request")]
+    #[error("too many JSON values: the limit is {max} in {bytes} bytes; send fewer in one request")]
     Values {
         /// The limit for this text.
         max: usize,

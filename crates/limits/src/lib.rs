@@ -10,6 +10,8 @@
 
 mod file;
 mod json;
+mod settings;
 
 pub use file::{FileLimit, without_bom};
 pub use json::{JsonLimit, JsonLimitError};
+pub use settings::parse_toml;

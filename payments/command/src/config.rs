@@ -276,7 +276,8 @@ impl Settings {
             }
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        toml::from_str(&text).with_context(|| format!("cannot read {}", path.display()))
+        warpline_limits::parse_toml(&text)
+            .with_context(|| format!("cannot read {}", path.display()))
     }
 
     /// The prices of bitcoin.

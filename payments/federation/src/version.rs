@@ -13,7 +13,7 @@ use std::{
 
 use serde::{Deserialize, de::DeserializeOwned};
 use warpline_format::Newer;
-use warpline_limits::FileLimit;
+use warpline_limits::{FileLimit, parse_toml};
 
 const VERSION: u32 = 1;
 
@@ -46,13 +46,13 @@ pub fn check_version(path: &Path) -> io::Result<()> {
 /// Reads a TOML file. The version comes first, because a newer file may have unknown keys.
 pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
     let text = FileLimit::CONFIG.read_text(path).map_err(|error| named(path, &error))?;
-    let invalid = |error| named(path, &io::Error::new(io::ErrorKind::InvalidData, error));
-    let Versioned { version } = toml::from_str(&text).map_err(invalid)?;
-    let Some(found) = version else { return toml::from_str(&text).map_err(invalid) };
+    let invalid = |error| named(path, &error);
+    let Versioned { version } = parse_toml(&text).map_err(invalid)?;
+    let Some(found) = version else { return parse_toml(&text).map_err(invalid) };
     Newer::check(path, found.get(), VERSION).map_err(io::Error::other)?;
-    let mut table: toml::Table = toml::from_str(&text).map_err(invalid)?;
+    let mut table: toml::Table = parse_toml(&text).map_err(invalid)?;
     table.remove("version");
-    table.try_into().map_err(invalid)
+    table.try_into().map_err(|error| invalid(io::Error::new(io::ErrorKind::InvalidData, error)))
 }
 
 fn named(path: &Path, error: &io::Error) -> io::Error {

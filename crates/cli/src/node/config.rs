@@ -29,7 +29,7 @@ pub(crate) fn with_file(arguments: Vec<OsString>) -> anyhow::Result<Vec<OsString
     let Some(path) = config_path(&arguments).filter(|_| is_node) else { return Ok(arguments) };
     let named = || format!("--config {}", path.display());
     let file = FileLimit::CONFIG.read_text(path).with_context(named)?;
-    let table: Table = file.parse().with_context(named)?;
+    let table: Table = warpline_limits::parse_toml(&file).with_context(named)?;
     let mut flags = flags("", &table).with_context(named)?;
     let (command, rest) = arguments.split_at(2);
     // clap would append the values of both lists: the typed flag replaces the list from the file.
