@@ -330,6 +330,7 @@ impl DevArgs {
             let exists = folder.is_none_or(|folder| folder.is_dir());
             ensure!(exists, "the folder of {} does not exist", path.display());
         }
+        self.dump_state.as_deref().map_or(Ok(()), StateDump::check_replaced)?;
         let accounts = DevAccounts::new(keys.to_vec());
         accounts.impersonate_all(self.accounts.auto_impersonate);
         let order = match self.mining.order {

@@ -13,7 +13,7 @@ use std::{
 };
 
 use anyhow::Context as _;
-use warpline_analysis::predict::{Config, Predictor, Score, Sources};
+use warpline_analysis::predict::{Config, LoadError, Predictor, Score, Sources};
 use warpline_engine::{Engine, Ethereum, Strategy};
 use warpline_primitives::{AccessHints, Chance};
 use warpline_replay::{BlockInput, Input, Inputs};
@@ -38,6 +38,7 @@ const SOURCES: [(Sources, &str); 3] =
 
 /// Runs the command and returns the exit status.
 pub(super) fn run(args: &PredictArgs) -> anyhow::Result<u8> {
+    check_replaced(args)?;
     let target = Target::open(args.json.as_deref())?;
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
     let blocks = in_order(args)?;
@@ -93,6 +94,17 @@ fn load(args: &PredictArgs) -> anyhow::Result<Predictor> {
     let cannot = || format!("cannot load {}", path.display());
     let file = File::open(path).with_context(cannot)?;
     Predictor::load(file, Config::default()).with_context(cannot)
+}
+
+/// Fails if `--save` would replace a model of a newer release.
+fn check_replaced(args: &PredictArgs) -> anyhow::Result<()> {
+    if let Some(path) = args.save.as_ref().filter(|path| path.is_file())
+        && let Ok(file) = File::open(path)
+        && let Err(newer @ LoadError::Version { .. }) = Predictor::load(file, Config::default())
+    {
+        anyhow::bail!("cannot save to {}: {newer}", path.display());
+    }
+    Ok(())
 }
 
 fn save(args: &PredictArgs, predictor: &Predictor) -> anyhow::Result<()> {

@@ -223,6 +223,7 @@ fn a_newer_state_dump_is_refused() {
     for accounts in [json!({}), json!("another form")] {
         fs::write(&file, json!({"accounts": accounts, "warpline_version": 2}).to_string()).unwrap();
         assert_refused(&file, 2, || run(folder.path(), "dev --port 0 --state state.json"));
+        assert_refused(&file, 2, || run(folder.path(), "dev --port 0 --dump-state state.json"));
     }
 }
 

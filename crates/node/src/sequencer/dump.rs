@@ -110,15 +110,28 @@ impl StateDump {
 
     /// Reads the version first, because the accounts of a newer dump may have another form.
     fn from_json(json: &[u8]) -> Result<Self, DumpError> {
+        let known = Newer::check(Path::new("the dump"), Self::version(json)?, VERSION);
+        known.map_err(<serde_json::Error as serde::de::Error>::custom)?;
+        Ok(serde_json::from_slice(json)?)
+    }
+
+    fn version(json: &[u8]) -> serde_json::Result<u32> {
         #[derive(Deserialize)]
         #[serde(expecting = "a state dump")]
         struct Versioned {
             warpline_version: Option<u32>,
         }
-        let found = serde_json::from_slice::<Versioned>(json)?.warpline_version.unwrap_or(1);
-        let known = Newer::check(Path::new("the dump"), found, VERSION);
-        known.map_err(<serde_json::Error as serde::de::Error>::custom)?;
-        Ok(serde_json::from_slice(json)?)
+        Ok(serde_json::from_slice::<Versioned>(json)?.warpline_version.unwrap_or(1))
+    }
+
+    /// Checks that a new dump may replace the file at `path`.
+    ///
+    /// # Errors
+    /// Fails only if the file is a dump of a newer release.
+    pub fn check_replaced(path: &Path) -> Result<(), Newer> {
+        let json = path.is_file().then(|| FileLimit::STATE_DUMP.read(path).ok()).flatten();
+        let found = json.and_then(|json| Self::version(&json).ok());
+        Newer::check(path, found.unwrap_or(1), VERSION)
     }
 
     /// The dump as anvil reads it.

@@ -41,6 +41,8 @@ fn a_newer_model_is_refused_and_unchanged() {
     let folder = sample(SAMPLES[0]);
     fs::write(folder.path().join("model"), r#"{"format":"warpline-predictor","version":2}"#)
         .unwrap();
-    let line = "analyze predict later.capture --load model --save model";
-    assert_refused(&folder, line, &["model", "version 2", "newer warpline"]);
+    for options in ["--load model", "--save model"] {
+        let line = format!("analyze predict later.capture {options}");
+        assert_refused(&folder, &line, &["model", "version 2", "newer warpline"]);
+    }
 }
