@@ -38,8 +38,8 @@ pub enum StoreError {
     },
     /// The file was replaced by an old copy.
     #[error(
-        "{} is an old copy. With it, others could take the money in the Lightning channels. Use the newest file, or \
-         read \"Backup\" in docs/payments.md", .path.display()
+        "{} is an old copy, or missing. Others could take the money in the Lightning channels. Use the newest \
+         file, or read \"Backup\" in docs/payments.md", .path.display()
     )]
     OldCopy {
         /// Path of the file.
@@ -65,8 +65,14 @@ pub enum StoreError {
 }
 
 fn explain(path: &Path, error: &redb::Error) -> String {
+    // A backup is a remedy only for damage, because its Lightning channels are outdated.
     match error {
-        // A backup is the wrong remedy here: its Lightning channels are outdated.
+        redb::Error::DatabaseAlreadyOpen => {
+            format!("another process has {} open: stop that shop first", path.display())
+        }
+        redb::Error::Io(error) if error.raw_os_error().is_some() => {
+            format!("cannot open {}: {error}. Check its permissions and the disk", path.display())
+        }
         redb::Error::Io(error) if error.get_ref().is_some_and(|it| it.is::<Newer>()) => {
             error.to_string()
         }
@@ -371,5 +377,16 @@ mod tests {
         let _store = Store::open(&path).unwrap();
         let error = Store::open(&path).unwrap_err().to_string();
         assert!(error.contains("already open"), "{error}");
+    }
+
+    #[test]
+    fn a_running_shop_and_a_missing_file_are_not_called_damaged() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE);
+        let _running = Store::open(&path).unwrap();
+        let refusal = || Store::open(&path).unwrap_err().to_string();
+        assert!(refusal().ends_with("stop that shop first"), "{}", refusal());
+        std::fs::remove_file(&path).unwrap();
+        assert!(refusal().contains("missing") && !path.exists(), "{}", refusal());
     }
 }

@@ -57,6 +57,8 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
     let is_operator = config.operators.keys().contains(&key.x_only_public_key().0);
     ensure!(is_operator, "{} is not the key of an operator", args.key.display());
     fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
+    #[cfg(unix)]
+    let _lock = lock(&args.datadir)?;
     let history = args.datadir.join("history.jsonl");
     let addresses = args.datadir.join("addresses.jsonl");
     // Opening the history writes to it.
@@ -90,4 +92,26 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
         work.await?;
         served
     })
+}
+
+/// Keeps a second operator out of the directory, because both would append to the same files.
+#[cfg(unix)]
+fn lock(directory: &std::path::Path) -> anyhow::Result<fs::File> {
+    let name = directory.display();
+    let file = fs::File::open(directory).with_context(|| name.to_string())?;
+    // Some network file systems cannot lock a directory. An operator may still use them.
+    let is_used = matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock));
+    ensure!(!is_used, "another operator uses {name}: stop it, or choose another --datadir");
+    Ok(file)
+}
+
+#[cfg(all(test, unix))]
+mod tests {
+    #[test]
+    fn two_operators_cannot_share_a_directory() {
+        let directory = tempfile::tempdir().unwrap();
+        let _first = super::lock(directory.path()).unwrap();
+        let error = super::lock(directory.path()).unwrap_err().to_string();
+        assert!(error.starts_with("another operator uses"), "{error}");
+    }
 }

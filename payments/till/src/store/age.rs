@@ -19,12 +19,16 @@ const EXTENSION: &str = "age";
 pub(super) fn grow(transaction: &WriteTransaction, path: &Path) -> Result<Option<u64>, StoreError> {
     let mut table = transaction.open_table(AGE)?;
     let age = table.get(())?.map_or(0, |age| age.value());
-    let noted = fs::read_to_string(path.with_extension(EXTENSION)).ok();
-    if noted.and_then(|it| it.trim().parse::<u64>().ok()).is_some_and(|noted| noted > age) {
+    if noted(path).is_some_and(|noted| noted > age) {
         return Ok(None);
     }
     table.insert((), age + 1)?;
     Ok(Some(age + 1))
+}
+
+/// The age that the database at `path` has reached once.
+pub(super) fn noted(path: &Path) -> Option<u64> {
+    fs::read_to_string(path.with_extension(EXTENSION)).ok()?.trim().parse().ok()
 }
 
 /// Writes the age of the database at `path`, when it is on the disk.

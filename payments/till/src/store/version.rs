@@ -50,6 +50,9 @@ pub fn check_version(path: &Path) -> Result<(), Newer> {
 /// Opens or creates the database, and runs the `steps` that it lacks. A newer file and an old copy
 /// stay unchanged.
 pub(super) fn open(path: &Path, steps: &[Step<StoreError>]) -> Result<Database, StoreError> {
+    if !path.exists() && age::noted(path).is_some() {
+        return Err(StoreError::OldCopy { path: path.to_owned() });
+    }
     // The file contains keys of webhooks and of Lightning channels.
     let mut options = OpenOptions::new();
     options.read(true).write(true).create(true).truncate(false);
