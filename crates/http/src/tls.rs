@@ -68,6 +68,12 @@ pub(crate) fn failure(error: &ureq::Error) -> Option<Failure> {
         rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer) => {
             ": install the certificate of its authority, or name the file in SSL_CERT_FILE"
         }
+        rustls::Error::InvalidCertificate(CertificateError::Other(cause))
+            if cause.to_string().contains("CaUsedAsEndEntity") =>
+        {
+            ": the server needs a certificate with `basicConstraints=CA:FALSE`"
+        }
+        rustls::Error::InvalidMessage(_) => ": the server may not speak TLS on this port",
         _ => "",
     };
     Some(Failure::Tls(format!("{fault}{advice}")))

@@ -88,7 +88,13 @@ fn answers(
     let members: Result<Vec<Member<'_>>, _> = match body.first() {
         Some(b'[') => serde_json::from_slice(body),
         Some(b'{') => serde_json::from_slice(body).map(|member| vec![member]),
-        _ => return Err(format!("found `{}`", response.reason(request))),
+        None => return Err("it is empty".to_owned()),
+        _ => {
+            return Err(match response.reason(request).as_str() {
+                "" => "found a web page; is this the URL of the node?".to_owned(),
+                reason => format!("found `{reason}`"),
+            });
+        }
     };
     let members = members.map_err(|error| error.to_string())?;
     let fault = |error| Fault::new(error, request, response, count > 1);
