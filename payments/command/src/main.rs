@@ -7,7 +7,7 @@ use warpline_payments::TillCommand;
 
 /// A shop that takes bitcoin and Lightning payments.
 #[derive(Debug, Parser)]
-#[command(name = "till", version, max_term_width = 100)]
+#[command(name = "till", version = env!("WARPLINE_VERSION"), max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
     command: TillCommand,
