@@ -68,7 +68,7 @@ fn explain(path: &Path, error: &redb::Error) -> String {
     // A backup is a remedy only for damage, because its Lightning channels are outdated.
     match error {
         redb::Error::DatabaseAlreadyOpen => {
-            format!("another process has {} open: stop that shop first", path.display())
+            format!("{} is already open in another process: stop that shop first", path.display())
         }
         redb::Error::Io(error) if error.raw_os_error().is_some() => {
             format!("cannot open {}: {error}. Check its permissions and the disk", path.display())
