@@ -37,7 +37,8 @@ use crate::{hooks::Site, parallel::scheduler::MAX_SPECULATIONS};
 /// The highest number of executions of a transaction, including the one on final values.
 pub const MAX_EXECUTIONS: u64 = MAX_SPECULATIONS as u64 + 1;
 
-/// The highest number of transactions beyond the committed ones that can have values in the memory.
+/// The highest number of transactions beyond the committed ones that can have values in the memory,
+/// apart from the few long transactions that start early.
 pub const WINDOW: usize = crate::parallel::scheduler::WINDOW as usize;
 
 /// The disturbances of each block; none by default.

@@ -59,7 +59,7 @@ use waiting::Waiters;
 
 /// Only this many transactions after the committed ones may have started. This bounds the memory that
 /// speculation uses, because a transaction has one record and one version of each location, however
-/// often it is executed.
+/// often it is executed. The plan's long transactions may also start, about five for each worker at most.
 pub(crate) const WINDOW: u32 = if cfg!(feature = "model") { 3 } else { 4096 };
 
 /// The maximum number of speculative executions of a transaction, interrupted ones included. After
@@ -312,10 +312,6 @@ impl Scheduler {
         if may {
             speculations.store(so_far + 1, Relaxed);
         }
-        debug_assert!(
-            tx.0 < self.next_commit().0.saturating_add(WINDOW),
-            "{tx:?} is too far ahead"
-        );
         may
     }
 

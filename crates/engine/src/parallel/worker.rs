@@ -209,6 +209,11 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
     /// Executes `tx`, which this worker owns, on the current values.
     fn speculate(&mut self, tx: TxIndex) -> Option<TxIndex> {
         let scheduler = &self.run.scheduler;
+        debug_assert!(
+            tx.0 < scheduler.next_commit().0.saturating_add(super::scheduler::WINDOW)
+                || self.run.plan.long().contains(&tx),
+            "{tx:?} is too far ahead"
+        );
         let writer = Writer { version: tx.version(), is_final: false };
         let mut rounds = scheduler.hooks.rounds(MAX_ROUNDS);
         while rounds > 0 {

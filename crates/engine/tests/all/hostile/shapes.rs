@@ -224,6 +224,20 @@ fn more_transactions_than_may_be_started_at_once() {
 }
 
 #[test]
+fn a_long_transaction_may_start_early_beyond_the_window() {
+    let code = Asm::new().arg(0).spin_top().then(&increment());
+    let outcome = Case::new(Fork::London)
+        .gas_limit(1_000_000_000)
+        .fund_all((0..=4_500).map(sender))
+        .contract(CONTRACT, code)
+        .txs((0..4_500).map(|index| Tx::pay(sender(index), sender(index + 10_000), 1)))
+        .tx(Tx::call(sender(4_500), CONTRACT).args(&[20_000]).gas(100_000_000))
+        .plan(Plan::quick())
+        .assert_all_equal();
+    assert_eq!(outcome.slot(CONTRACT, 0), U256::from(1));
+}
+
+#[test]
 fn a_long_transaction_before_many_short_ones() {
     let code = Asm::new().arg(0).spin_top().then(&increment());
     let outcome = Case::new(Fork::London)
