@@ -106,6 +106,8 @@ proptest! {
         });
         let opening = Decimal::new(opening, decimals);
         let statement = Statement { currency, opening, entries: entries.collect(), ..example() };
+        // The writer refuses a larger balance.
+        prop_assume!(statement.closing().abs() <= Decimal::from(10_i64.pow(15)));
         let read = read_statements(&written(&statement)).unwrap();
         prop_assert_eq!((read.len(), read[0].currency), (1, currency));
         // An amount of zero moves nothing.
