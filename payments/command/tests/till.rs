@@ -66,8 +66,14 @@ fn init(directory: &Path, bitcoin: &Regtest, more: &[&str]) {
     fs::write(settings, text).unwrap();
 }
 
+/// A port that no other test of this program gets. It lies below the system's ephemeral ports, because
+/// any connection could take one of those while a shop starts or is down.
 fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    use std::sync::atomic::{AtomicU16, Ordering};
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    let first = 20_000 + u16::try_from(std::process::id() % 50).unwrap() * 100;
+    let ports = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));
+    ports.take(1_000).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap()
 }
 
 /// Starts a Lightning network, and sets up a shop that receives through its provider.
