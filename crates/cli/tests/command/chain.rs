@@ -43,13 +43,14 @@ fn an_exported_chain_can_be_imported() {
     let folder = rpc_compat();
     let file = folder.join("chain.rlp");
     let (one, two) = (initialised(&folder), initialised(&folder));
-    let printed = run(one.path(), &["import", file.to_str().unwrap()]);
+    // Some tables record which blocks were written at once. The option keeps the clock out of that.
+    let printed = run(one.path(), &["import", file.to_str().unwrap(), "--durable-every", "1"]);
     assert!(printed.contains("54 blocks imported, 0 already known; 249 transactions"), "{printed}");
     assert!(printed.contains("head: block 54 0xd226371d0b15"), "{printed}");
 
     let exported = one.path().join("exported.rlp.gz");
     run(one.path(), &["export", exported.to_str().unwrap()]);
-    run(two.path(), &["import", exported.to_str().unwrap()]);
+    run(two.path(), &["import", exported.to_str().unwrap(), "--durable-every", "1"]);
     let all = ["db", "export"];
     assert!(run(one.path(), &all) == run(two.path(), &all), "the databases differ");
     let checked = run(two.path(), &["db", "check"]);
