@@ -6,6 +6,8 @@ use alloy_consensus::Header;
 use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::B256;
 
+use crate::peg::PegRules;
+
 /// What a block credits to accounts without a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Credits {
@@ -32,6 +34,11 @@ pub trait CreditSource: fmt::Debug + Send + Sync {
     /// # Errors
     /// Fails if the credits are wrong, or if the source cannot tell yet.
     fn check(&self, parent: &Header, credits: &Credits) -> Result<(), CreditError>;
+
+    /// The anchors and block makers of the peg; `None` if the source only knows credits.
+    fn peg_rules(&self) -> Option<&dyn PegRules> {
+        None
+    }
 }
 
 /// The credits of a block cannot be accepted.

@@ -50,6 +50,7 @@ mod genesis;
 mod header;
 mod network;
 mod ommers;
+mod peg;
 mod spec;
 mod transaction;
 
@@ -71,5 +72,6 @@ pub use genesis::{FieldPath, FieldProblem, Genesis, GenesisAccount, GenesisError
 pub use header::{HeaderError, HeaderField};
 pub use network::UnknownNetwork;
 pub use ommers::OmmerError;
+pub use peg::{ContractUpgrade, PEG_ADDRESS, PegError, PegRules, PeggedChain};
 pub use spec::ChainSpec;
 pub use transaction::TransactionError;

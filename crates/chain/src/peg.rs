@@ -1,0 +1,88 @@
+//! What a node must know about the peg of its chain, besides the credits.
+
+use std::fmt;
+
+use alloy_eips::BlockNumHash;
+use alloy_primitives::{Address, B256, B512, Bytes, U256, address};
+
+/// The address of the peg's contract. A chain has a peg if its genesis block has code there.
+pub const PEG_ADDRESS: Address = address!("0000000000000000000000000000000000504547");
+
+/// The description of a peg, and what Bitcoin says about its chain. No method waits for the network.
+pub trait PegRules: fmt::Debug + Send + Sync {
+    /// Checks that the description belongs to `chain`. Returns the record that the database keeps
+    /// for the next check.
+    ///
+    /// # Errors
+    /// Fails if the chain has another peg, or if the description changes a rule for existing blocks.
+    fn bind(&self, chain: &dyn PeggedChain) -> Result<String, PegError>;
+
+    /// Whether all bitcoin blocks were read at least once since the start. Until then, the anchors may
+    /// be those of an old disk.
+    fn has_caught_up(&self) -> bool;
+
+    /// Checks that new credits can arrive.
+    ///
+    /// # Errors
+    /// Fails while the bitcoin node is unreachable or behind.
+    fn check_connection(&self) -> Result<(), PegError>;
+
+    /// The hash that Bitcoin anchors for the block with this number, if any.
+    fn anchor_at(&self, number: u64) -> Option<B256>;
+
+    /// The block that the newest sweep anchors; `None` before the first sweep.
+    fn last_anchor(&self) -> Option<BlockNumHash>;
+
+    /// Whether a block maker must sign the block with this number.
+    fn needs_signature(&self, number: u64) -> bool;
+
+    /// Signs the digest of a new block.
+    ///
+    /// # Errors
+    /// Fails if this node has no key of a block maker for this number.
+    fn sign(&self, number: u64, digest: B256) -> Result<B512, PegError>;
+
+    /// Checks the signature of a block.
+    ///
+    /// # Errors
+    /// Fails if no block maker for this number has signed the digest.
+    fn verify(&self, number: u64, digest: B256, signature: &B512) -> Result<(), PegError>;
+
+    /// The hard fork of a chain that started with the first version of the contract, if it has one.
+    fn upgrade(&self) -> Option<&ContractUpgrade>;
+}
+
+/// A stored chain, as [`PegRules::bind`] sees it.
+pub trait PeggedChain {
+    /// The chain id (EIP-155).
+    fn chain_id(&self) -> u64;
+
+    /// The hash of the genesis block.
+    fn genesis_hash(&self) -> B256;
+
+    /// The number of the newest block.
+    fn head(&self) -> u64;
+
+    /// A storage slot of the peg's contract after the newest block.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    fn slot(&self, slot: U256) -> Result<U256, PegError>;
+
+    /// What the last call of [`PegRules::bind`] has returned; `None` before the first.
+    fn record(&self) -> Option<&str>;
+}
+
+/// New code for the peg's contract. Its balance and its other storage slots stay.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ContractUpgrade {
+    /// The number of the block at whose end the contract changes.
+    pub block: u64,
+    /// The deployed bytecode.
+    pub code: Bytes,
+    /// Storage slots, with their new values.
+    pub storage: Vec<(U256, U256)>,
+}
+
+/// An error of the peg's implementation. Its message names the cause and what to do.
+pub type PegError = Box<dyn std::error::Error + Send + Sync>;
