@@ -15,8 +15,12 @@ macro_rules! embedded {
     };
 }
 
-/// `Peg.sol`: requests for payments on the bitcoin network.
-pub static PEG: LazyLock<Artifact> = embedded!("Peg");
+/// Version 1 of `Peg.sol`. It never changes, because the genesis blocks of running chains contain it.
+pub static PEG: LazyLock<Artifact> = embedded!("PegV1");
+
+/// `Peg.sol`: requests for payments on the bitcoin network. It keeps the functions and the storage layout of
+/// [`PEG`]. Its acceptances also cover the content of the requests, the peg and the chain's history.
+pub static PEG_V2: LazyLock<Artifact> = embedded!("Peg");
 
 /// `Swap.sol`: exchanges with payments elsewhere.
 pub static SWAP: LazyLock<Artifact> = embedded!("Swap");
@@ -82,11 +86,32 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_second_peg_can_replace_the_first() {
+        for old in &PEG.storage_layout {
+            let new = PEG_V2.variable(&old.label);
+            assert_eq!((new.slot, new.offset, &new.kind), (old.slot, old.offset, &old.kind));
+        }
+        for old in PEG.signatures() {
+            assert!(PEG_V2.signatures().any(|new| new == old), "{old}");
+        }
+    }
+
+    /// Other code would change the genesis block or the upgrade of a running chain.
+    #[test]
+    fn the_code_of_both_pegs_is_fixed() {
+        let expected = [
+            "0x47ab6aad85a0d88ca5d71e07097f2f93e731377a3ec5e36ad52bb8b70aafcb51",
+            "0xfc45656cc943b605544168ffb9a627b6c003b5b59890cd27051d8160cb820145",
+        ];
+        assert_eq!([&PEG, &PEG_V2].map(|it| it.code_hash.to_string()), expected);
+    }
+
+    #[test]
     fn artifacts_match_the_source_files() {
         let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
         let read =
             |name: &str| std::fs::read_to_string(sources.join(format!("{name}.sol"))).unwrap();
-        for artifact in [&PEG, &SWAP, &CHANNELS, &COLLECTOR, &SAT, &ISSUED_MONEY] {
+        for artifact in [&PEG_V2, &SWAP, &CHANNELS, &COLLECTOR, &SAT, &ISSUED_MONEY] {
             let name = &artifact.contract;
             let mut source = read(name);
             if source.contains("import {SignedToken}") {
