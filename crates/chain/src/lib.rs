@@ -37,6 +37,7 @@
 //! ```
 
 mod blob;
+mod block_signature;
 mod body;
 mod chain_config;
 mod credits;
@@ -61,6 +62,7 @@ pub use alloy_eips::{
 };
 pub use alloy_hardforks::{EthereumHardfork, EthereumHardforks, ForkCondition};
 pub use blob::{BlobCounts, BlobSchedule};
+pub use block_signature::{BlockSignature, split_signature};
 pub use body::{BodyError, MAX_BLOCK_RLP_LEN};
 pub use chain_config::ChainConfig;
 pub use credits::{CreditError, CreditSource, Credits};
