@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     path::PathBuf,
     time::{Duration, Instant},
 };
@@ -135,7 +135,7 @@ impl Machine {
         let options = DatabaseOptions::default();
         drop(Database::create(&folder.path().join("chain"), &genesis, options).unwrap());
         // Another process could take the port before the machine does, which is unlikely.
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = SocketAddr::from(([127, 0, 0, 1], warpline_testkit::free_port()));
         Self { folder, address, keys, running: None }
     }
 

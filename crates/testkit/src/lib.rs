@@ -41,6 +41,7 @@ mod integration;
 mod interface;
 mod lists;
 mod outcome;
+mod port;
 mod sample;
 mod service;
 mod shared;
@@ -63,6 +64,7 @@ pub use integration::{
 };
 pub use interface::Interface;
 pub use outcome::Outcome;
+pub use port::free_port;
 pub use sample::sample;
 pub use service::{Service, files_in, wait_for};
 #[expect(deprecated, reason = "programs written against a release use it")]

@@ -13,7 +13,7 @@ use std::{
     collections::BTreeSet,
     fs,
     io::{BufRead as _, BufReader},
-    net::{SocketAddr, TcpListener},
+    net::SocketAddr,
     path::Path,
     process::{Child, Command, Output, Stdio},
     sync::Arc,
@@ -32,6 +32,7 @@ use warpline_lightning::{
     },
 };
 use warpline_regtest::Regtest;
+use warpline_testkit::free_port;
 use warpline_till::Payout;
 
 const TPUB: &str = "tpubDC5FSnBiZDMmhiuCmWAYsLwgLYrrT9rAqvTySfuCCrgsWz8wxMXUS9Tb9iVMvcRbvFcAHGkMD5Kx8koh4GquNGNTfohfk7pgjhaPCdXpoba";
@@ -64,16 +65,6 @@ fn init(directory: &Path, bitcoin: &Regtest, more: &[&str]) {
         text = text.replace(port, &free_port().to_string());
     }
     fs::write(settings, text).unwrap();
-}
-
-/// A port that no other test of this program gets. It lies below the system's ephemeral ports, because
-/// any connection could take one of those while a shop starts or is down.
-fn free_port() -> u16 {
-    use std::sync::atomic::{AtomicU16, Ordering};
-    static NEXT: AtomicU16 = AtomicU16::new(0);
-    let first = 20_000 + u16::try_from(std::process::id() % 50).unwrap() * 100;
-    let ports = std::iter::repeat_with(|| first + NEXT.fetch_add(1, Ordering::Relaxed));
-    ports.take(1_000).find(|port| TcpListener::bind(("127.0.0.1", *port)).is_ok()).unwrap()
 }
 
 /// Starts a Lightning network, and sets up a shop that receives through its provider.

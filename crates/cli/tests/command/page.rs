@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, BufRead as _, BufReader, Read as _, Write as _},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     process::{Child, Command, Stdio},
     thread,
     time::{Duration, Instant},
@@ -27,7 +27,7 @@ impl Browser {
     /// Starts a browser of this width in pixels.
     pub(crate) fn start(width: u32) -> Self {
         warpline_testkit::set_deadline();
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = warpline_testkit::free_port();
         let mut driver = Command::new("chromedriver");
         let driver = driver.arg(format!("--port={port}")).stdout(Stdio::null()).spawn();
         let driver = driver.expect("chromedriver is installed");

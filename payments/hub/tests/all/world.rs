@@ -237,7 +237,7 @@ pub(crate) async fn start_chain() -> (oneshot::Sender<()>, ChainNode) {
 
 /// Starts the hub's Lightning node, which has a channel with the customer's provider.
 async fn start_lightning(directory: &Path, network: &LocalNetwork, store: Store) -> LightningNode {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = std::net::SocketAddr::from(([127, 0, 0, 1], warpline_testkit::free_port()));
     let listen = SocketAddr::from((Ipv4Addr::LOCALHOST, free.port()));
     let config = LightningConfig {
         network: Network::Regtest,

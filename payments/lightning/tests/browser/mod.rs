@@ -2,7 +2,6 @@
 
 use std::{
     io::Write as _,
-    net::TcpListener,
     process::{Child, Command, Stdio},
     time::Duration,
 };
@@ -23,7 +22,7 @@ impl Browser {
     pub(crate) async fn start() -> Self {
         let scanner = process::Command::new("zbarimg").arg("--version").output().await;
         scanner.expect("zbarimg is installed");
-        let port = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port();
+        let port = warpline_testkit::free_port();
         let driver = Command::new("chromedriver")
             .arg(format!("--port={port}"))
             .stdout(Stdio::null())

@@ -4,7 +4,7 @@
 use std::{
     fs,
     io::{BufRead as _, BufReader, Read as _, Write as _},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     thread,
     time::{Duration, Instant, UNIX_EPOCH},
 };
@@ -176,7 +176,7 @@ fn all_metrics(address: &str) -> String {
 #[test]
 fn monitoring_keeps_its_interface() {
     let data = database();
-    let cluster = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
+    let cluster = format!("127.0.0.1:{}", warpline_testkit::free_port());
     let options =
         format!("--ws --ws.port 0 --metrics 127.0.0.1:0 --mine 100ms --cluster.listen {cluster}");
     let mut node = Node::start(data.path(), &options.split(' ').collect::<Vec<_>>());

@@ -397,7 +397,7 @@ fn unknown_hosts_and_origins_are_refused() {
 
 #[test]
 fn http_and_websockets_may_share_an_address() {
-    let free = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+    let free = std::net::SocketAddr::from(([127, 0, 0, 1], warpline_testkit::free_port()));
     let shared =
         |config: &mut RpcConfig| (config.http.port, config.ws.port) = (free.port(), free.port());
     let node = start(shared);
