@@ -248,6 +248,9 @@ async fn a_killed_business_sends_nothing_twice() {
             let order = call(&business.directory, &path, Some(&json!({}))).unwrap();
             business.pay_by_lightning(&order).await;
             let link = quote["checkoutLink"].as_str().unwrap().to_owned();
+            if sent.is_empty() {
+                until("the first remittance", || page(&link).contains("Arrived"));
+            }
             sent.push((link, PaymentId(invoice.payment_hash().to_byte_array())));
         }
         std::thread::sleep(std::time::Duration::from_millis(13 * (kill % 17)));
@@ -258,13 +261,16 @@ async fn a_killed_business_sends_nothing_twice() {
         let payment = business.network.customer().ldk().payment(id);
         payment.is_some_and(|it| it.status == PaymentStatus::Succeeded)
     };
+    // LDK closes a channel if it was killed between two writes. The shop then cannot learn from its peer
+    // whether a payment in that channel has arrived.
+    let is_closed = !reconnected(&business.network, node, true).await;
     let mut arrived = 0;
     for (link, id) in &sent {
         until("an end", || {
             let text = page(link);
             let is_refunded = text.contains("/refund/");
             assert!(!(is_refunded && has_arrived(id)), "{text}");
-            text.contains("Arrived") == has_arrived(id)
+            text.contains("Arrived") == has_arrived(id) || is_closed && text.contains("On its way")
         });
         arrived += u32::from(has_arrived(id));
     }
