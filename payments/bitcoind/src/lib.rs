@@ -1,15 +1,20 @@
 //! A bitcoin node that speaks the JSON-RPC of Bitcoin Core.
 
+mod fees;
+mod state;
+
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
 
 use bitcoin::{
-    Amount, Block, BlockHash, FeeRate, OutPoint, ScriptBuf, Transaction, TxOut, Txid,
+    Amount, Block, BlockHash, OutPoint, ScriptBuf, Transaction, TxOut, Txid,
     consensus::encode::{deserialize_hex, serialize_hex},
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use warpline_http::{Answer, Failure, Fault, Header, Rpc, Settings, compat};
 use warpline_limits::FileLimit;
+
+pub use self::{fees::MempoolEntry, state::NodeState};
 
 /// The most questions in one request.
 const MAX_BATCH: usize = 500;
@@ -178,51 +183,6 @@ impl BitcoinNode {
             }
         }
         Ok(outputs)
-    }
-
-    /// The transaction that spends this output and waits for a block, with its fee rate. `None` if there is none.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer.
-    pub fn waiting_spender(
-        &self,
-        output: OutPoint,
-    ) -> Result<Option<(Txid, FeeRate)>, BitcoinNodeError> {
-        const METHOD: &str = "getmempoolentry";
-        let outputs = json!([[{ "txid": output.txid, "vout": output.vout }]]);
-        let found: Value = self.call("gettxspendingprevout", outputs)?;
-        let Some(id) = found[0]["spendingtxid"].as_str().and_then(|id| id.parse().ok()) else {
-            return Ok(None);
-        };
-        let entry: Value = match self.call(METHOD, json!([id])) {
-            // A block contains the transaction since the first question.
-            Err(BitcoinNodeError::Refused { code: NOT_FOUND, .. }) => return Ok(None),
-            entry => entry?,
-        };
-        let fee = entry["fees"]["base"].as_f64().and_then(|fee| Amount::from_btc(fee).ok());
-        let fee_rate = fee.zip(entry["weight"].as_u64()).and_then(|(fee, weight)| {
-            let rate = fee.to_sat().checked_mul(1_000)?.checked_div(weight)?;
-            Some(FeeRate::from_sat_per_kwu(rate))
-        });
-        Ok(Some((id, fee_rate.ok_or(BitcoinNodeError::Format(METHOD))?)))
-    }
-
-    /// The lowest fee rate that the node forwards, and the one for a confirmation within `blocks`. The second
-    /// is the first if the node has seen too few transactions.
-    ///
-    /// # Errors
-    /// Fails if the node does not answer.
-    pub fn fee_rates(&self, blocks: u32) -> Result<(FeeRate, FeeRate), BitcoinNodeError> {
-        let pool: Value = self.call("getmempoolinfo", json!([]))?;
-        let usual: Value = self.call("estimatesmartfee", json!([blocks]))?;
-        let rate = |value: &Value| {
-            let amount = value.as_f64().and_then(|btc| Amount::from_btc(btc).ok())?;
-            // The node counts in bitcoin for 1,000 virtual bytes, which are 4,000 weight units.
-            Some(FeeRate::from_sat_per_kwu(amount.to_sat().div_ceil(4)))
-        };
-        let lowest = [&pool["mempoolminfee"], &pool["minrelaytxfee"]].into_iter().filter_map(rate);
-        let lowest = lowest.max().ok_or(BitcoinNodeError::Format("getmempoolinfo"))?;
-        Ok((lowest, rate(&usual["feerate"]).unwrap_or(lowest).max(lowest)))
     }
 
     /// Sends a transaction to the network.

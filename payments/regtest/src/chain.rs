@@ -6,7 +6,7 @@ use std::{
 };
 
 use bitcoin::{
-    Amount, Block, BlockHash, Network, OutPoint, ScriptBuf, Sequence, Transaction, TxIn,
+    Amount, Block, BlockHash, FeeRate, Network, OutPoint, ScriptBuf, Sequence, Transaction, TxIn,
     TxMerkleNode, TxOut, Txid, Witness, WitnessMerkleNode, Work,
     absolute::LockTime,
     block::{Header, Version},
@@ -30,6 +30,8 @@ pub(crate) enum Refusal {
     Value,
     #[error("Transaction outputs already in utxo set")]
     Known,
+    #[error("insufficient fee, rejecting replacement")]
+    Replacement,
 }
 
 #[derive(Debug)]
@@ -42,6 +44,12 @@ pub(crate) struct Chain {
     coins: Vec<OutPoint>,
     /// All transactions that were ever sent.
     transactions: HashMap<Txid, Transaction>,
+    /// The height of the newest block when each transaction entered the mempool.
+    entered: HashMap<Txid, u32>,
+    /// The height, the header and the total work of each removed block.
+    stale: HashMap<BlockHash, (usize, Header, Work)>,
+    /// The lowest fee rate and the estimate that the node reports.
+    pub(crate) fee_rates: (FeeRate, Option<FeeRate>),
     now: u32,
 }
 
@@ -55,6 +63,9 @@ impl Chain {
             unspent: HashMap::new(),
             coins: Vec::new(),
             transactions: HashMap::new(),
+            entered: HashMap::new(),
+            stale: HashMap::new(),
+            fee_rates: (FeeRate::from_sat_per_vb_u32(1), Some(FeeRate::from_sat_per_vb_u32(2))),
             now: 0,
         }
     }
@@ -73,6 +84,27 @@ impl Chain {
 
     pub(crate) fn height_of(&self, hash: &BlockHash) -> Option<usize> {
         self.heights.get(hash).copied()
+    }
+
+    /// The height, the header and the total work of a block, also of a removed one.
+    pub(crate) fn header(&self, hash: &BlockHash) -> Option<(usize, Header, Work)> {
+        let Some(height) = self.height_of(hash) else { return self.stale.get(hash).copied() };
+        self.block(height).map(|(block, work)| (height, block.header, *work))
+    }
+
+    pub(crate) fn entered(&self, id: &Txid) -> Option<u32> {
+        self.entered.get(id).copied()
+    }
+
+    /// The waiting transactions that `is_root` selects and their descendants, parents first.
+    pub(crate) fn family(&self, is_root: impl Fn(&Transaction) -> bool) -> Vec<Txid> {
+        let mut family = Vec::new();
+        for it in &self.pool {
+            if is_root(it) || it.input.iter().any(|it| family.contains(&it.previous_output.txid)) {
+                family.push(it.compute_txid());
+            }
+        }
+        family
     }
 
     pub(crate) fn transaction(&self, id: &Txid) -> Option<&Transaction> {
@@ -184,32 +216,37 @@ impl Chain {
         if self.transactions.contains_key(&id) {
             return Err(Refusal::Known);
         }
-        self.replace(&transaction);
         let inputs: HashSet<OutPoint> =
             transaction.input.iter().map(|input| input.previous_output).collect();
-        let values = inputs.iter().map(|input| self.unspent.get(input).map(|output| output.value));
-        let paid: Amount = values.sum::<Option<Amount>>().ok_or(Refusal::Spent)?;
-        if paid < transaction.output.iter().map(|output| output.value).sum() {
-            return Err(Refusal::Value);
-        }
+        self.make_room(&transaction, &inputs)?;
+        self.entered.insert(id, self.height());
         inputs.iter().for_each(|input| drop(self.unspent.remove(input)));
         self.add_outputs(transaction.clone());
         self.pool.push(transaction);
         Ok(id)
     }
 
-    /// Removes a waiting transaction with a common input if `new` pays a higher fee (BIP 125).
-    fn replace(&mut self, new: &Transaction) {
-        let spends =
-            |it: &Transaction, output| it.input.iter().any(|it| it.previous_output == output);
-        let conflicts =
-            |it: &&Transaction| new.input.iter().any(|input| spends(it, input.previous_output));
-        let Some(old) = self.pool.iter().find(conflicts).map(Transaction::compute_txid) else {
-            return;
+    /// Checks the inputs of `new`, and removes the waiting transactions that it replaces. It must pay their
+    /// fees, those of their descendants, and 0.1 sat/vB for itself (BIP 125, rules 3 and 4).
+    fn make_room(&mut self, new: &Transaction, inputs: &HashSet<OutPoint>) -> Result<(), Refusal> {
+        let replaced =
+            self.family(|it| it.input.iter().any(|it| inputs.contains(&it.previous_output)));
+        let freed = replaced.iter().filter_map(|id| self.transaction(id)).flat_map(|it| &it.input);
+        let freed: HashSet<_> = freed.map(|it| it.previous_output).collect();
+        let exists = |it: &OutPoint| {
+            (self.unspent.contains_key(it) || freed.contains(it)) && !replaced.contains(&it.txid)
         };
-        if self.fee_of(new) > self.fee(&old) {
-            self.take_back(old);
+        if inputs.len() < new.input.len() || !inputs.iter().all(exists) {
+            return Err(Refusal::Spent);
         }
+        let fee = self.fee_of(new).ok_or(Refusal::Value)?;
+        let before: Amount = replaced.iter().filter_map(|id| self.fee(id)).sum();
+        if !replaced.is_empty() && fee < before + Amount::from_sat(new.vsize().div_ceil(10) as u64)
+        {
+            return Err(Refusal::Replacement);
+        }
+        replaced.into_iter().rev().for_each(|id| drop(self.take_back(id)));
+        Ok(())
     }
 
     pub(crate) fn pay(&mut self, to: ScriptBuf, amount: Amount) -> Txid {
@@ -261,7 +298,8 @@ impl Chain {
 
     pub(crate) fn remove(&mut self, blocks: u32) {
         for _ in 0..blocks.min(self.height()) {
-            let Some((block, _)) = self.blocks.pop() else { return };
+            let Some((block, work)) = self.blocks.pop() else { return };
+            self.stale.insert(block.block_hash(), (self.blocks.len(), block.header, work));
             self.heights.remove(&block.block_hash());
             let mut transactions = block.txdata;
             transactions.remove(0);

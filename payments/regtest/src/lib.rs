@@ -21,7 +21,7 @@ mod rpc;
 
 use std::{fs, io, net::SocketAddr, path::Path, sync::Arc};
 
-use bitcoin::{Address, Amount, Block, Transaction, Txid, consensus};
+use bitcoin::{Address, Amount, Block, FeeRate, Transaction, Txid, consensus};
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, task::JoinHandle};
 
@@ -133,6 +133,18 @@ impl Regtest {
             Node::Simulated(chain, _) => chain.lock().pool().is_empty(),
             Node::Core(node) => node.is_pool_empty(),
         }
+    }
+
+    /// Sets the lowest fee rate and the estimate that the node reports. It still takes cheaper transactions.
+    ///
+    /// # Errors
+    /// Fails if the node is Bitcoin Core.
+    pub fn report_fee_rates(&self, lowest: FeeRate, estimate: Option<FeeRate>) -> io::Result<()> {
+        let Node::Simulated(chain, _) = &self.node else {
+            return Err(io::Error::other("only a simulated node reports given fee rates"));
+        };
+        chain.lock().fee_rates = (lowest, estimate);
+        Ok(())
     }
 
     /// Mines blocks with all waiting transactions.

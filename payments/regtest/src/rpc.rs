@@ -9,7 +9,7 @@ use axum::{
     routing::{get, post},
 };
 use bitcoin::{
-    Address, Block, BlockHash, OutPoint, Transaction, TxIn, TxOut, Txid,
+    Address, Amount, Block, BlockHash, FeeRate, OutPoint, Transaction, TxIn, TxOut, Txid,
     consensus::encode::{deserialize_hex, serialize_hex},
     hex::DisplayHex as _,
 };
@@ -122,7 +122,7 @@ fn run(chain: &mut Chain, method: &str, params: &Value) -> Result<Value, Failure
             let height = param.as_u64().and_then(|height| u32::try_from(height).ok());
             hash_at(chain, height.unwrap_or(u32::MAX))
         }
-        "getblockheader" => header(chain, parse(param)?),
+        "getblockheader" => header(chain, parse(param)?, params[1] != false),
         "getblock" => {
             let height = find(chain, parse(param)?)?;
             let (block, _) = chain.block(height).ok_or_else(|| not_found("Block not found"))?;
@@ -140,13 +140,7 @@ fn run(chain: &mut Chain, method: &str, params: &Value) -> Result<Value, Failure
         }
         "getrawmempool" => Ok(chain.pool().iter().map(|it| json!(it.compute_txid())).collect()),
         "getmempoolentry" => {
-            let id: Txid = parse(param)?;
-            let is_waiting = chain.pool().iter().any(|it| it.compute_txid() == id);
-            let time = chain.block(newest as usize).map(|(block, _)| block.header.time);
-            let fee = chain.fee(&id).unwrap_or_default().to_btc();
-            let weight = chain.transaction(&id).map(|it| it.weight().to_wu());
-            let entry = json!({ "time": time, "height": newest, "weight": weight, "fees": { "base": fee } });
-            is_waiting.then_some(entry).ok_or_else(|| not_found("Transaction not in mempool"))
+            entry(chain, parse(param)?).ok_or_else(|| not_found("Transaction not in mempool"))
         }
         "gettxspendingprevout" => {
             let index = param[0]["vout"].as_u64().and_then(|index| u32::try_from(index).ok());
@@ -169,15 +163,38 @@ fn run(chain: &mut Chain, method: &str, params: &Value) -> Result<Value, Failure
                 (code, refusal.to_string())
             })
         }
-        "estimatesmartfee" => Ok(json!({ "feerate": 0.00002, "blocks": 2 })),
-        "getmempoolinfo" => {
-            let size = chain.pool().len();
-            Ok(
-                json!({ "loaded": true, "size": size, "mempoolminfee": 0.00001, "minrelaytxfee": 0.00001 }),
-            )
-        }
+        "estimatesmartfee" => Ok(match chain.fee_rates.1 {
+            Some(rate) => json!({ "feerate": btc_per_kvb(rate), "blocks": 2 }),
+            None => json!({ "errors": ["Insufficient data or no feerate found"], "blocks": 0 }),
+        }),
+        "getmempoolinfo" => Ok(json!({
+            "loaded": true,
+            "size": chain.pool().len(),
+            "mempoolminfee": btc_per_kvb(chain.fee_rates.0),
+            "minrelaytxfee": btc_per_kvb(chain.fee_rates.0),
+            "incrementalrelayfee": 0.000_001,
+        })),
         _ => Err((NO_METHOD, "Method not found".to_owned())),
     }
+}
+
+fn btc_per_kvb(rate: FeeRate) -> f64 {
+    Amount::from_sat(rate.to_sat_per_kwu().saturating_mul(4)).to_btc()
+}
+
+/// The mempool's entry of a transaction.
+fn entry(chain: &Chain, id: Txid) -> Option<Value> {
+    let family = chain.family(|it| it.compute_txid() == id);
+    let transaction = chain.transaction(family.first()?)?;
+    let fees: Amount = family.iter().filter_map(|id| chain.fee(id)).sum();
+    let sizes = family.iter().filter_map(|id| chain.transaction(id)).map(Transaction::vsize);
+    Some(json!({
+        "time": chain.block(chain.height() as usize)?.0.header.time,
+        "height": chain.entered(&id)?.min(chain.height()),
+        "weight": transaction.weight().to_wu(),
+        "descendantsize": sizes.sum::<usize>(),
+        "fees": { "base": chain.fee(&id).unwrap_or_default().to_btc(), "descendant": fees.to_btc() },
+    }))
 }
 
 /// A block in which each input contains the output that it spends.
@@ -213,10 +230,11 @@ fn find(chain: &Chain, hash: BlockHash) -> Result<usize, Failure> {
     chain.height_of(&hash).ok_or_else(|| not_found("Block not found"))
 }
 
-fn header(chain: &Chain, hash: BlockHash) -> Result<Value, Failure> {
-    let height = find(chain, hash)?;
-    let (block, work) = chain.block(height).ok_or_else(|| not_found("Block not found"))?;
-    let header = &block.header;
+fn header(chain: &Chain, hash: BlockHash, is_verbose: bool) -> Result<Value, Failure> {
+    let (height, header, work) = chain.header(&hash).ok_or_else(|| not_found("Block not found"))?;
+    if !is_verbose {
+        return Ok(json!(serialize_hex(&header)));
+    }
     let mut answer = json!({
         "hash": hash,
         "height": height,

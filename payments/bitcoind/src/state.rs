@@ -1,0 +1,93 @@
+//! Which network a node follows, and which blocks it has.
+
+use std::ops::Range;
+
+use bitcoin::{BlockHash, Network, block::Header, consensus::encode::deserialize_hex};
+use serde::Deserialize;
+use serde_json::json;
+
+use crate::{BitcoinNode, BitcoinNodeError, MAX_BATCH, NOT_FOUND, OUT_OF_RANGE, read};
+
+/// The network of a node, and the blocks that the node has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+#[non_exhaustive]
+pub struct NodeState {
+    /// The network.
+    #[serde(rename = "chain", with = "bitcoin::network::as_core_arg")]
+    pub network: Network,
+    /// The height of the newest validated block.
+    #[serde(rename = "blocks")]
+    pub height: u32,
+    /// The hash of that block.
+    #[serde(rename = "bestblockhash")]
+    pub best: BlockHash,
+    /// The height of the newest header. It is above `height` while the node catches up.
+    pub headers: u32,
+    /// Whether the node is in its initial block download.
+    #[serde(rename = "initialblockdownload", default)]
+    pub is_initial_download: bool,
+    /// The height of the first block that is not pruned.
+    #[serde(rename = "pruneheight", default)]
+    pub first_block: u32,
+}
+
+impl NodeState {
+    /// The state of a node that has all blocks.
+    pub const fn new(network: Network, height: u32, best: BlockHash) -> Self {
+        Self { network, height, best, headers: height, is_initial_download: false, first_block: 0 }
+    }
+}
+
+#[derive(Deserialize)]
+struct Position {
+    height: u32,
+}
+
+impl BitcoinNode {
+    /// The node's network and blocks.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer.
+    pub fn state(&self) -> Result<NodeState, BitcoinNodeError> {
+        self.call("getblockchaininfo", json!([]))
+    }
+
+    /// The hashes of the blocks at these heights, up to the newest block.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer.
+    pub fn block_hashes(
+        &self,
+        mut heights: Range<u32>,
+    ) -> Result<Vec<BlockHash>, BitcoinNodeError> {
+        const METHOD: &str = "getblockhash";
+        let mut hashes = Vec::new();
+        while !heights.is_empty() {
+            for answer in
+                self.batch(METHOD, heights.by_ref().take(MAX_BATCH).map(|it| json!([it])))?
+            {
+                match read(METHOD, answer) {
+                    Err(BitcoinNodeError::Refused { code: OUT_OF_RANGE, .. }) => return Ok(hashes),
+                    hash => hashes.push(hash?),
+                }
+            }
+        }
+        Ok(hashes)
+    }
+
+    /// The height and the header of a block, also of a stale or pruned one. `None` if the node has
+    /// never seen the block.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer.
+    pub fn header(&self, hash: BlockHash) -> Result<Option<(u32, Header)>, BitcoinNodeError> {
+        const METHOD: &str = "getblockheader";
+        let Position { height } = match self.call(METHOD, json!([hash, true])) {
+            Err(BitcoinNodeError::Refused { code: NOT_FOUND, .. }) => return Ok(None),
+            position => position?,
+        };
+        let header: String = self.call(METHOD, json!([hash, false]))?;
+        let header = deserialize_hex(&header).map_err(|_| BitcoinNodeError::Format(METHOD))?;
+        Ok(Some((height, header)))
+    }
+}
