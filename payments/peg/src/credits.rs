@@ -114,7 +114,7 @@ impl Peg {
             sweep,
             outpoint: OutPoint::new(transaction.compute_txid(), 0),
             value: new.value,
-            paid: treasury.paid + peg_outs.len() as u64,
+            paid: treasury.paid.checked_add(peg_outs.len() as u64).ok_or(NotASweep::Invalid)?,
         };
         Ok(Settlement { treasury, anchor, credits: credits.collect() })
     }

@@ -3,22 +3,27 @@
 //! All outputs are taproot outputs with two leaves. Their internal key is a point without a known
 //! private key (BIP 341), so a leaf is the only way to spend them.
 
-use std::fmt;
+use std::{fmt, sync::LazyLock};
 
 use bitcoin::{
     Address, Network, ScriptBuf,
-    key::Secp256k1,
-    opcodes::all::OP_DROP,
+    key::{Secp256k1, TweakedPublicKey},
+    opcodes::all::{OP_CHECKSIGVERIFY, OP_CSV, OP_DROP},
     script::Builder,
     secp256k1::{All, XOnlyPublicKey},
     taproot::{ControlBlock, LeafVersion, TaprootBuilder, TaprootSpendInfo},
     transaction::InputWeightPrediction,
 };
-use miniscript::{Miniscript, Tap, descriptor::Tr};
+use miniscript::descriptor::Tr;
 use serde::{Deserialize, Serialize};
+
+pub(crate) static SECP: LazyLock<Secp256k1<All>> = LazyLock::new(Secp256k1::new);
 
 /// The point of BIP 341 without a known private key.
 const NO_KEY: &str = "50929b74c1a04954b78b4b6035e97a5e078a5a0f28ec96d547bfee9ace803ac0";
+/// The point with the x coordinate 1. Its private key is unknown, so no real peg-in has this owner.
+static NO_OWNER: LazyLock<XOnlyPublicKey> =
+    LazyLock::new(|| format!("{:064x}", 1).parse().expect("a point on the curve"));
 /// The proof that an output contains a leaf at depth 1: version, internal key, and the hash of the other
 /// leaf.
 const CONTROL_BYTES: usize = 65;
@@ -137,6 +142,12 @@ pub struct Terms {
 impl Terms {
     /// As a recipient: no account receives the bitcoin. It pays the fees of later sweeps.
     pub const RESERVE: [u8; 20] = [0; 20];
+
+    /// The terms of a direct payment to [`Peg::treasury_address`]. A sweep takes such a payment into
+    /// the reserve. It has no owner who could take it back.
+    pub fn treasury() -> Self {
+        Self { recipient: Self::RESERVE, owner: *NO_OWNER }
+    }
 }
 
 /// The operators of a chain, and the emergency keys.
@@ -148,7 +159,7 @@ pub struct Peg {
     treasury: Tr<XOnlyPublicKey>,
     treasury_leaf: Leaf,
     emergency_leaf: Leaf,
-    secp: Secp256k1<All>,
+    treasury_key: TweakedPublicKey,
 }
 
 impl Peg {
@@ -166,8 +177,16 @@ impl Peg {
         let mut next = || leaves.next().expect("the descriptor has two leaves");
         let (treasury_leaf, emergency_leaf) = (next(), next());
         drop(leaves);
-        let secp = Secp256k1::new();
-        Self { operators, emergency, network, treasury, treasury_leaf, emergency_leaf, secp }
+        let treasury_key = info.output_key();
+        Self {
+            operators,
+            emergency,
+            network,
+            treasury,
+            treasury_leaf,
+            emergency_leaf,
+            treasury_key,
+        }
     }
 
     /// The operators.
@@ -186,23 +205,23 @@ impl Peg {
         &self.treasury
     }
 
-    /// The address of the treasury. Only its first payment goes there directly; later payments are
-    /// peg-ins.
+    /// The address of the treasury. Payments after the first one are peg-ins with
+    /// [`Terms::treasury`].
     pub fn treasury_address(&self) -> Address {
         self.treasury.address(self.network)
     }
 
     /// The address of a peg-in.
     pub fn address(&self, terms: &Terms) -> Address {
-        Address::p2tr_tweaked(self.peg_in(terms).output_key(), self.network)
+        Address::p2tr_tweaked(self.output_key(terms), self.network)
     }
 
     pub(crate) fn treasury_script(&self) -> ScriptBuf {
-        self.treasury.script_pubkey()
+        ScriptBuf::new_p2tr_tweaked(self.treasury_key)
     }
 
     pub(crate) fn peg_in_script(&self, terms: &Terms) -> ScriptBuf {
-        ScriptBuf::new_p2tr_tweaked(self.peg_in(terms).output_key())
+        ScriptBuf::new_p2tr_tweaked(self.output_key(terms))
     }
 
     pub(crate) const fn treasury_leaf(&self) -> &Leaf {
@@ -215,6 +234,9 @@ impl Peg {
 
     /// The output of a peg-in, and the leaf by which the operators spend it.
     pub(crate) fn sweep_leaf(&self, terms: &Terms) -> (ScriptBuf, Leaf) {
+        if *terms == Terms::treasury() {
+            return (self.treasury_script(), self.treasury_leaf.clone());
+        }
         let info = self.peg_in(terms);
         let leaf = Leaf::new(self.sweep_script(terms.recipient), &info);
         (ScriptBuf::new_p2tr_tweaked(info.output_key()), leaf)
@@ -246,15 +268,23 @@ impl Peg {
         let is_ours = output.is_p2tr()
             && leaf.as_bytes() == script
             && control.leaf_version == LeafVersion::TapScript
-            && control.verify_taproot_commitment(&self.secp, key, &leaf);
+            && control.verify_taproot_commitment(&SECP, key, &leaf);
         is_ours.then_some(recipient)
+    }
+
+    fn output_key(&self, terms: &Terms) -> TweakedPublicKey {
+        if *terms == Terms::treasury() {
+            self.treasury_key
+        } else {
+            self.peg_in(terms).output_key()
+        }
     }
 
     fn peg_in(&self, terms: &Terms) -> TaprootSpendInfo {
         let builder = TaprootBuilder::new().add_leaf(1, self.sweep_script(terms.recipient));
         let builder = builder.and_then(|it| it.add_leaf(1, reclaim_script(terms.owner)));
         let internal = self.treasury.internal_key();
-        let info = builder.ok().and_then(|it| it.finalize(&self.secp, *internal).ok());
+        let info = builder.ok().and_then(|it| it.finalize(&SECP, *internal).ok());
         info.expect("two leaves at depth 1 are a tree")
     }
 
@@ -266,9 +296,8 @@ impl Peg {
 }
 
 fn reclaim_script(owner: XOnlyPublicKey) -> ScriptBuf {
-    let text = format!("and_v(v:pk({owner}),older({RECLAIM_BLOCKS}))");
-    let script: Miniscript<XOnlyPublicKey, Tap> = text.parse().expect("valid miniscript");
-    script.encode()
+    let signed = Builder::new().push_x_only_key(&owner).push_opcode(OP_CHECKSIGVERIFY);
+    signed.push_int(RECLAIM_BLOCKS.into()).push_opcode(OP_CSV).into_script()
 }
 
 /// One way to spend an output: a script, and the proof that the output contains it.
@@ -293,5 +322,19 @@ impl Group {
         let signature = |index| if index < self.threshold { 64 } else { 0 };
         let signatures = (0..self.keys.len()).map(signature);
         InputWeightPrediction::new(0, signatures.chain([script_bytes, CONTROL_BYTES]))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use miniscript::{Miniscript, Tap};
+
+    use super::*;
+
+    #[test]
+    fn the_leaf_of_the_owner_is_miniscript() {
+        let text = format!("and_v(v:pk({NO_KEY}),older({RECLAIM_BLOCKS}))");
+        let expected: Miniscript<XOnlyPublicKey, Tap> = text.parse().unwrap();
+        assert_eq!(reclaim_script(NO_KEY.parse().unwrap()), expected.encode());
     }
 }

@@ -10,7 +10,7 @@
 //! 4. The user gives the coin back on the chain, and a later sweep pays bitcoin to any address. This is
 //!    a *peg-out*.
 //!
-//! This crate has no network, clock or disk. It builds the transactions, and [`judge`] has the rules by
+//! This crate has no network, clock or disk. It builds the transactions, and [`Policy`] has the rules by
 //! which an operator decides whether to sign.
 //!
 //! # Who can take or freeze the money
@@ -92,16 +92,21 @@
 //! # }
 //! ```
 
+mod acceptance;
 mod credits;
 mod custody;
 mod exit;
+mod plan;
+mod policy;
 mod rules;
 mod signing;
 mod sweep;
 mod text;
 
+pub use acceptance::{MAX_ACCEPTED, Selection};
 pub use credits::{Credit, NotASweep, Settlement};
 pub use custody::{EMERGENCY_BLOCKS, Group, GroupError, Peg, RECLAIM_BLOCKS, Terms};
+pub use policy::{ANCHOR_BLOCKS, Objection, Policy, URGENT_BLOCKS, Unconfirmed};
 pub use rules::{Coin, Facts, Limits, MAX_PEG_OUTS, Refusal, judge};
 pub use signing::{SignatureError, Unsigned};
 pub use sweep::{Anchor, BuildError, PegIn, PegOut, Sweep, Treasury};

@@ -3,6 +3,8 @@
 //! Each operator collects the facts from its own nodes, and believes nothing that another operator says.
 //! So fewer operators than the threshold cannot take bitcoin, whatever they propose.
 
+#![deny(clippy::arithmetic_side_effects)]
+
 use std::collections::HashMap;
 
 use bitcoin::{Amount, FeeRate, OutPoint, ScriptBuf, TxOut};
@@ -10,7 +12,7 @@ use bitcoin::{Amount, FeeRate, OutPoint, ScriptBuf, TxOut};
 use crate::{
     custody::{Peg, RECLAIM_BLOCKS, Terms},
     signing::Unsigned,
-    sweep::{Anchor, BuildError, PegOut, Priced, Sweep, Treasury, sum},
+    sweep::{Anchor, BuildError, PegIn, PegOut, Priced, Sweep, Treasury, excess, fraction, sum},
 };
 
 /// The largest number of peg-outs in a sweep.
@@ -56,6 +58,33 @@ pub struct Facts {
     pub usual_fee_rate: FeeRate,
 }
 
+impl Facts {
+    pub(crate) fn reserve(&self) -> Amount {
+        excess(self.treasury.value, self.owed)
+    }
+
+    /// The accepted peg-outs that the next sweep pays.
+    pub(crate) fn due(&self) -> &[PegOut] {
+        &self.peg_outs[..self.peg_outs.len().min(MAX_PEG_OUTS)]
+    }
+
+    /// The rate must be above what nodes forward, or else the sweep blocks all later ones.
+    pub(crate) const fn min_fee_rate(&self) -> FeeRate {
+        raised(self.lowest_fee_rate, 5)
+    }
+
+    /// The highest rate that another operator's estimate can explain.
+    pub(crate) fn plausible_fee_rate(&self) -> FeeRate {
+        self.usual_fee_rate.checked_mul(3).unwrap_or(FeeRate::MAX).max(ALWAYS_ALLOWED)
+    }
+}
+
+/// `rate` and one `parts`th of it, rounded up.
+pub(crate) const fn raised(rate: FeeRate, parts: u64) -> FeeRate {
+    let rate = rate.to_sat_per_kwu();
+    FeeRate::from_sat_per_kwu(rate.saturating_add(rate.div_ceil(parts)))
+}
+
 /// Limits that the operators agree on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
@@ -69,8 +98,47 @@ pub struct Limits {
     pub outflow_percent: u64,
     /// The part of a peg-in that can become fee, in percent.
     pub fee_percent: u64,
-    /// The highest fee rate.
+    /// The highest fee rate. A [`Policy`](crate::Policy) exceeds it only if the operator's own node
+    /// sees such rates, and peg-ins and peg-outs pay the whole fee.
     pub max_fee_rate: FeeRate,
+}
+
+impl Limits {
+    /// The most that peg-outs can take from a treasury of this value in 144 blocks.
+    pub fn max_outflow(&self, treasury: Amount) -> Amount {
+        fraction(treasury, self.outflow_percent, 100).max(self.max_peg_in)
+    }
+
+    /// The highest fee of a peg-in. An exhausted reserve takes a refill at any fee that leaves more
+    /// than the reserve has.
+    pub(crate) fn max_fee(&self, peg_in: &PegIn, facts: &Facts) -> Amount {
+        let usual = fraction(peg_in.value, self.fee_percent, 100);
+        if !peg_in.is_refill() {
+            return usual;
+        }
+        usual.max(excess(peg_in.value, facts.reserve().max(Amount::ONE_SAT)))
+    }
+}
+
+impl PegIn {
+    /// Whether the peg-in adds to the reserve.
+    pub fn is_refill(&self) -> bool {
+        self.terms.recipient == Terms::RESERVE
+    }
+
+    /// Checks the value against the limits. A refill has no upper limit. A direct payment to the treasury
+    /// has no limits, because it cannot be taken back.
+    ///
+    /// # Errors
+    /// Fails with [`Refusal::Size`].
+    pub fn check_size(&self, limits: &Limits) -> Result<(), Refusal> {
+        let (min, max, found) = (limits.min_peg_in, limits.max_peg_in, self.value);
+        let fits = found >= min && (found <= max || self.is_refill());
+        if fits || self.terms == Terms::treasury() {
+            return Ok(());
+        }
+        Err(Refusal::Size { peg_in: self.outpoint, min, max, found })
+    }
 }
 
 impl Default for Limits {
@@ -236,10 +304,9 @@ pub enum Refusal {
     Build(#[from] BuildError),
 }
 
-/// Checks all rules for a sweep, and returns the transaction to sign.
+/// Checks a sweep without regard to the mempool or earlier sweeps, and returns the transaction to sign.
 ///
-/// The operators also use this function before they accept peg-outs: they judge a sweep that contains
-/// the new ones.
+/// Operators use [`Policy::judge`](crate::Policy::judge), which also limits the reserve's part of the fee.
 ///
 /// # Errors
 /// Fails with the first broken rule.
@@ -249,6 +316,19 @@ pub fn judge(
     facts: &Facts,
     limits: &Limits,
 ) -> Result<Unsigned, Refusal> {
+    check_position(sweep, facts)?;
+    check_peg_outs(&sweep.peg_outs, facts.due())?;
+    // This bounds the size of the sweep, and so the time of the other checks.
+    let priced = sweep.price(peg)?;
+    check_fee_rate(sweep.fee_rate, facts, facts.plausible_fee_rate().min(limits.max_fee_rate))?;
+    sweep.peg_ins.iter().try_for_each(|it| check_peg_in(it, peg, facts, limits))?;
+    check_inflow(sweep, &priced, facts, limits)?;
+    check_outflow(&sweep.peg_outs, facts, limits)?;
+    check_cover(sweep, &priced, facts)?;
+    Ok(sweep.build_priced(peg, priced)?)
+}
+
+pub(crate) fn check_position(sweep: &Sweep, facts: &Facts) -> Result<(), Refusal> {
     if sweep.treasury != facts.treasury {
         return Err(Refusal::Treasury { expected: facts.treasury, found: sweep.treasury });
     }
@@ -256,17 +336,10 @@ pub fn judge(
         let expected = facts.blocks.iter().max_by_key(|it| it.block).copied();
         return Err(Refusal::Anchor { expected, found: sweep.anchor });
     }
-    check_peg_outs(&sweep.peg_outs, &facts.peg_outs)?;
-    // This bounds the size of the sweep, and so the time of the other checks.
-    let priced = sweep.price(peg)?;
-    check_fee_rate(sweep.fee_rate, facts, limits)?;
-    check_peg_ins(sweep, peg, facts, limits)?;
-    check_sums(sweep, &priced, facts, limits)?;
-    Ok(sweep.build_priced(peg, priced)?)
+    Ok(())
 }
 
-fn check_peg_outs(found: &[PegOut], accepted: &[PegOut]) -> Result<(), Refusal> {
-    let accepted = &accepted[..accepted.len().min(MAX_PEG_OUTS)];
+pub(crate) fn check_peg_outs(found: &[PegOut], accepted: &[PegOut]) -> Result<(), Refusal> {
     for index in 0..found.len().max(accepted.len()) {
         match (accepted.get(index).cloned(), found.get(index).cloned()) {
             (Some(expected), Some(found)) if expected != found => {
@@ -280,70 +353,80 @@ fn check_peg_outs(found: &[PegOut], accepted: &[PegOut]) -> Result<(), Refusal> 
     Ok(())
 }
 
-/// The rate must be above what nodes forward, or else the sweep blocks all later ones.
-fn check_fee_rate(found: FeeRate, facts: &Facts, limits: &Limits) -> Result<(), Refusal> {
-    let (lowest, usual) = (facts.lowest_fee_rate.to_sat_per_kwu(), facts.usual_fee_rate);
-    let min = FeeRate::from_sat_per_kwu(lowest.saturating_add(lowest.div_ceil(5)));
-    let max = usual.checked_mul(3).unwrap_or(FeeRate::MAX).max(ALWAYS_ALLOWED);
-    let max = max.min(limits.max_fee_rate);
+pub(crate) fn check_fee_rate(found: FeeRate, facts: &Facts, max: FeeRate) -> Result<(), Refusal> {
+    let min = facts.min_fee_rate();
     if (min..=max).contains(&found) { Ok(()) } else { Err(Refusal::FeeRate { min, max, found }) }
 }
 
-fn check_peg_ins(sweep: &Sweep, peg: &Peg, facts: &Facts, limits: &Limits) -> Result<(), Refusal> {
-    for it in &sweep.peg_ins {
-        let peg_in = it.outpoint;
-        let coin = facts.coins.get(&peg_in).ok_or(Refusal::NoSuchPegIn(peg_in))?;
-        let (expected, found) = (coin.output.value, it.value);
-        if found != expected {
-            return Err(Refusal::Value { peg_in, expected, found });
-        }
-        let (min, max) = (limits.min_peg_in, limits.max_peg_in);
-        if !(min..=max).contains(&found) {
-            return Err(Refusal::Size { peg_in, min, max, found });
-        }
-        let (expected, found) = (peg.peg_in_script(&it.terms), &coin.output.script_pubkey);
-        if *found != expected {
-            return Err(Refusal::Terms { peg_in, expected, found: found.clone() });
-        }
-        let opens = coin.height.saturating_add(RECLAIM_BLOCKS.into());
-        let (min, found) = (SPARE_BLOCKS, opens.saturating_sub(facts.height));
-        if found < min {
-            return Err(Refusal::Late { peg_in, min, found });
-        }
+pub(crate) fn check_peg_in(
+    it: &PegIn,
+    peg: &Peg,
+    facts: &Facts,
+    limits: &Limits,
+) -> Result<(), Refusal> {
+    let peg_in = it.outpoint;
+    let coin = facts.coins.get(&peg_in).ok_or(Refusal::NoSuchPegIn(peg_in))?;
+    let (expected, found) = (coin.output.value, it.value);
+    if found != expected {
+        return Err(Refusal::Value { peg_in, expected, found });
+    }
+    it.check_size(limits)?;
+    let (expected, found) = (peg.peg_in_script(&it.terms), &coin.output.script_pubkey);
+    if *found != expected {
+        return Err(Refusal::Terms { peg_in, expected, found: found.clone() });
+    }
+    let opens = coin.height.saturating_add(RECLAIM_BLOCKS.into());
+    let (min, found) = (SPARE_BLOCKS, opens.saturating_sub(facts.height));
+    if found < min && it.terms != Terms::treasury() {
+        return Err(Refusal::Late { peg_in, min, found });
     }
     Ok(())
 }
 
-fn check_sums(
+/// Each peg-in can bear its fee, and the treasury has room. Refills always have room.
+pub(crate) fn check_inflow(
     sweep: &Sweep,
     priced: &Priced,
     facts: &Facts,
     limits: &Limits,
 ) -> Result<(), Refusal> {
-    let mut credits = Amount::ZERO;
     for it in &sweep.peg_ins {
-        let credit = priced.split.credit(it.value);
-        let (max, found) = (it.value * limits.fee_percent / 100, it.value - credit);
+        let (max, found) = (limits.max_fee(it, facts), priced.split.peg_in_part());
         if found > max {
             return Err(Refusal::Expensive { peg_in: it.outpoint, max, found });
         }
-        if it.terms.recipient != Terms::RESERVE {
-            credits += credit;
-        }
     }
     let (max, found) = (limits.max_treasury, priced.treasury);
-    if found > max && !sweep.peg_ins.is_empty() {
+    if found > max && !sweep.peg_ins.iter().all(PegIn::is_refill) {
         return Err(Refusal::Full { max, found });
     }
-    let paid = sum(sweep.peg_outs.iter().map(|it| it.amount))?;
-    let before = sum([facts.treasury.value, facts.paid_recently])?;
-    let max = (before * limits.outflow_percent / 100).max(limits.max_peg_in);
-    let outflow = sum([facts.paid_recently, paid])?;
-    if outflow > max && !sweep.peg_outs.is_empty() {
-        return Err(Refusal::Outflow { max, found: outflow });
+    Ok(())
+}
+
+pub(crate) fn check_outflow(
+    peg_outs: &[PegOut],
+    facts: &Facts,
+    limits: &Limits,
+) -> Result<(), Refusal> {
+    let max = limits.max_outflow(sum([facts.treasury.value, facts.paid_recently])?);
+    let found = sum(peg_outs.iter().map(|it| it.amount).chain([facts.paid_recently]))?;
+    if found > max && !peg_outs.is_empty() {
+        return Err(Refusal::Outflow { max, found });
     }
-    let owed = sum([facts.owed, credits])?.checked_sub(paid).unwrap_or(Amount::ZERO);
-    if found < owed {
+    Ok(())
+}
+
+/// The sweep pays only what the chain owes, and the new treasury covers the rest.
+pub(crate) fn check_cover(sweep: &Sweep, priced: &Priced, facts: &Facts) -> Result<(), Refusal> {
+    // The peg-ins of this sweep have no coins yet, so they cannot justify a peg-out.
+    let paid = sum(sweep.peg_outs.iter().map(|it| it.amount))?;
+    let rest =
+        facts.owed.checked_sub(paid).ok_or(Refusal::Outflow { max: facts.owed, found: paid })?;
+    let deposits = sweep.peg_ins.iter().filter(|it| !it.is_refill());
+    let owed = sum(deposits.map(|it| priced.split.credit(it.value)).chain([rest]))?;
+    let found = priced.treasury;
+    let only_refills = sweep.peg_outs.is_empty() && owed == rest && found > facts.treasury.value;
+    if found < owed && !only_refills {
         return Err(Refusal::Reserve { owed, found });
     }
     Ok(())

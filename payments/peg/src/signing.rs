@@ -6,7 +6,7 @@ use bitcoin::{
     ScriptBuf, Sequence, Transaction, TxIn, TxOut, Weight, Witness,
     absolute::LockTime,
     hashes::Hash as _,
-    key::{Keypair, Secp256k1},
+    key::Keypair,
     secp256k1::{Message, XOnlyPublicKey, schnorr::Signature},
     sighash::{Prevouts, SighashCache, TapSighashType},
     taproot::TapLeafHash,
@@ -14,7 +14,7 @@ use bitcoin::{
 };
 
 use crate::{
-    custody::{Group, Leaf},
+    custody::{Group, Leaf, SECP},
     sweep::BuildError,
 };
 
@@ -131,8 +131,7 @@ impl Unsigned {
 
     /// Signs all inputs. The same key always makes the same signatures.
     pub fn sign(&self, key: &Keypair) -> Vec<Signature> {
-        let secp = Secp256k1::signing_only();
-        self.messages.iter().map(|message| secp.sign_schnorr_no_aux_rand(message, key)).collect()
+        self.messages.iter().map(|message| SECP.sign_schnorr_no_aux_rand(message, key)).collect()
     }
 
     /// Adds the signatures by one key.
@@ -151,10 +150,9 @@ impl Unsigned {
         if found != expected {
             return Err(SignatureError::Count { signer, expected, found });
         }
-        let secp = Secp256k1::verification_only();
         let mut checks = signatures.iter().zip(&self.messages);
         let is_wrong = |(signature, message): (&Signature, &Message)| {
-            secp.verify_schnorr(signature, message, &signer).is_err()
+            SECP.verify_schnorr(signature, message, &signer).is_err()
         };
         if let Some(input) = checks.position(is_wrong) {
             return Err(SignatureError::Wrong { signer, input });

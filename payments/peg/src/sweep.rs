@@ -12,8 +12,8 @@
 use std::collections::HashSet;
 
 use bitcoin::{
-    Amount, FeeRate, OutPoint, ScriptBuf, Sequence, TxOut, Weight, amount::serde::as_sat,
-    opcodes::all::OP_RETURN, script::Builder, transaction::predict_weight,
+    Amount, FeeRate, OutPoint, ScriptBuf, Sequence, Transaction, TxOut, Weight,
+    amount::serde::as_sat, opcodes::all::OP_RETURN, script::Builder, transaction::predict_weight,
 };
 use serde::{Deserialize, Serialize};
 
@@ -82,6 +82,13 @@ pub struct Anchor {
 }
 
 impl Anchor {
+    /// The block that a sweep names; `None` if the second output of `transaction` is no anchor.
+    pub fn of(transaction: &Transaction) -> Option<Self> {
+        let script = &transaction.output.get(1)?.script_pubkey;
+        let data: &[u8; 48] = script.as_bytes().last_chunk()?;
+        Self::read(script, u32::from_be_bytes(*data[4..].first_chunk()?))
+    }
+
     /// `OP_RETURN` with 48 bytes: a mark, the number of the sweep, and the block. Numbers are
     /// big-endian.
     fn script(&self, sweep: u32) -> ScriptBuf {
@@ -178,7 +185,11 @@ impl FeeSplit {
 
     /// What remains of a peg-in.
     pub(crate) fn credit(&self, value: Amount) -> Amount {
-        value.checked_sub(self.part(self.peg_in)).unwrap_or(Amount::ZERO)
+        excess(value, self.peg_in_part())
+    }
+
+    pub(crate) fn peg_in_part(&self) -> Amount {
+        self.part(self.peg_in)
     }
 
     pub(crate) fn part(&self, weight: Weight) -> Amount {
@@ -194,6 +205,9 @@ pub(crate) struct Priced {
     pub(crate) split: FeeSplit,
     /// The value of the new treasury.
     pub(crate) treasury: Amount,
+    pub(crate) weight: Weight,
+    /// The part of the fee that no peg-in or peg-out pays.
+    pub(crate) by_reserve: Amount,
     payments: Vec<TxOut>,
 }
 
@@ -222,15 +236,12 @@ impl Sweep {
     /// The reserve's part of the fee. It is above zero if peg-outs limit their fees, or if the sweep
     /// only anchors a block.
     ///
-    /// Operators should accept a new peg-out only if it does not raise this amount.
+    /// [`Policy`](crate::Policy) limits this amount.
     ///
     /// # Errors
     /// Fails as [`build`](Self::build).
     pub fn paid_by_reserve(&self, peg: &Peg) -> Result<Amount, BuildError> {
-        let Priced { split, payments, .. } = self.price(peg)?;
-        let peg_ins = split.part(split.peg_in) * self.peg_ins.len() as u64;
-        let peg_outs = self.peg_outs.iter().zip(&payments).map(|(it, paid)| it.amount - paid.value);
-        Ok(split.fee.checked_sub(peg_ins + peg_outs.sum()).unwrap_or(Amount::ZERO))
+        Ok(self.price(peg)?.by_reserve)
     }
 
     fn anchor(&self) -> TxOut {
@@ -239,12 +250,28 @@ impl Sweep {
     }
 
     /// The weight of the signed transaction.
-    fn weight(&self, peg: &Peg, payments: &[TxOut]) -> Weight {
+    pub(crate) fn weight(&self, peg: &Peg, payments: &[TxOut]) -> Weight {
         let treasury = peg.operators().input(peg.treasury_leaf().script.len());
-        let inputs = [treasury].into_iter().chain(self.peg_ins.iter().map(|_| peg.peg_in_input()));
+        let (direct, usual) = (Terms::treasury(), peg.peg_in_input());
+        let input = |it: &PegIn| if it.terms == direct { treasury } else { usual };
+        let inputs = [treasury].into_iter().chain(self.peg_ins.iter().map(input));
         let own = [peg.treasury_script().len(), self.anchor().script_pubkey.len()];
         let payments = payments.iter().map(|it| it.script_pubkey.len());
         predict_weight(inputs, own.into_iter().chain(payments))
+    }
+
+    /// The weight and the fee of each peg-in, also if the inputs do not suffice.
+    pub(crate) fn peg_in_fee(&self, peg: &Peg) -> (Weight, Amount) {
+        let payments = self.payments();
+        let weight = self.weight(peg, &payments);
+        let fee = fee_at(self.fee_rate, weight);
+        (weight, FeeSplit::new(peg, fee, self.peg_ins.len(), &payments).peg_in_part())
+    }
+
+    /// The outputs of the peg-outs before fees.
+    fn payments(&self) -> Vec<TxOut> {
+        let output = |it: &PegOut| TxOut { value: it.amount, script_pubkey: it.script.clone() };
+        self.peg_outs.iter().map(output).collect()
     }
 
     /// Computes fee and amounts. The plan may be hostile, so no sum can overflow.
@@ -253,31 +280,32 @@ impl Sweep {
         if let Some(again) = self.peg_ins.iter().find(|it| !seen.insert(it.outpoint)) {
             return Err(BuildError::Repeated(again.outpoint));
         }
-        let mut payments = Vec::with_capacity(self.peg_outs.len());
-        for (index, peg_out) in self.peg_outs.iter().enumerate() {
-            peg_out.check(index)?;
-            payments.push(TxOut { value: peg_out.amount, script_pubkey: peg_out.script.clone() });
-        }
+        self.peg_outs.iter().enumerate().try_for_each(|(index, it)| it.check(index))?;
+        let mut payments = self.payments();
         let found = self.weight(peg, &payments);
         if found > MAX_WEIGHT {
             return Err(BuildError::Weight { max: MAX_WEIGHT, found });
         }
-        let fee = self.fee_rate.fee_wu(found);
-        let fee = fee.filter(|fee| *fee <= Amount::MAX_MONEY).ok_or(BuildError::Impossible)?;
+        let fee = sum([fee_at(self.fee_rate, found)])?;
         let split = FeeSplit::new(peg, fee, self.peg_ins.len(), &payments);
+        let mut by_users = sum(self.peg_ins.iter().map(|_| split.peg_in_part()))?;
         for (payment, peg_out) in payments.iter_mut().zip(&self.peg_outs) {
-            payment.value -= split.part(payment.weight()).min(peg_out.max_fee);
+            let part = split.part(payment.weight()).min(peg_out.max_fee);
+            payment.value = payment.value.checked_sub(part).ok_or(BuildError::Impossible)?;
+            by_users = sum([by_users, part])?;
         }
         let values = self.peg_ins.iter().map(|it| it.value);
         let available = sum([self.treasury.value].into_iter().chain(values))?;
         let used = sum(payments.iter().map(|it| it.value).chain([fee]))?;
         let treasury = remainder(available, used, &peg.treasury_script())?;
-        Ok(Priced { split, treasury, payments })
+        // Parts are rounded up, so users can pay a little more than the fee.
+        let by_reserve = excess(fee, by_users);
+        Ok(Priced { split, treasury, weight: found, by_reserve, payments })
     }
 }
 
 impl PegOut {
-    fn check(&self, index: usize) -> Result<(), BuildError> {
+    pub(crate) fn check(&self, index: usize) -> Result<(), BuildError> {
         let script = &self.script;
         let is_address = script.is_p2tr()
             || script.is_p2wpkh()
@@ -299,6 +327,18 @@ pub(crate) fn sum(amounts: impl IntoIterator<Item = Amount>) -> Result<Amount, B
     sum.filter(|sum| *sum <= Amount::MAX_MONEY).ok_or(BuildError::Impossible)
 }
 
+/// How much `amount` is above `other`; zero if it is not.
+pub(crate) fn excess(amount: Amount, other: Amount) -> Amount {
+    amount.checked_sub(other).unwrap_or(Amount::ZERO)
+}
+
+/// `amount` times a fraction, rounded down; at most `amount`.
+pub(crate) fn fraction(amount: Amount, numerator: u64, denominator: u64) -> Amount {
+    let product = u128::from(amount.to_sat()).saturating_mul(numerator.into());
+    let part = product.checked_div(denominator.into()).and_then(|it| u64::try_from(it).ok());
+    part.map_or(amount, Amount::from_sat).min(amount)
+}
+
 /// The value that remains for an output with `script`.
 pub(crate) fn remainder(
     available: Amount,
@@ -310,4 +350,14 @@ pub(crate) fn remainder(
         return Err(BuildError::Funds { available, needed });
     }
     Ok(available - used)
+}
+
+/// The fee for a weight, rounded up. An overflow gives a fee that no payer can afford.
+pub(crate) fn fee_at(rate: FeeRate, weight: Weight) -> Amount {
+    Amount::from_sat(rate.to_sat_per_kwu().saturating_mul(weight.to_wu()).div_ceil(1_000))
+}
+
+/// The rate of a fee, rounded up.
+pub(crate) fn rate_of(fee: Amount, weight: Weight) -> FeeRate {
+    FeeRate::from_sat_per_kwu(fee.to_sat().saturating_mul(1_000).div_ceil(weight.to_wu().max(1)))
 }

@@ -6,4 +6,5 @@
 mod bitcoin_core;
 mod hostile;
 mod members;
+mod policy;
 mod random;

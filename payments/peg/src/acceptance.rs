@@ -1,0 +1,132 @@
+//! Chooses the requests that the operators accept.
+//!
+//! An accepted request cannot be cancelled. So the requests of one acceptance must pay for a whole sweep
+//! by themselves: other payments may have left in an earlier sweep.
+
+#![deny(clippy::arithmetic_side_effects)]
+
+use std::cmp::Reverse;
+
+use bitcoin::{Amount, FeeRate, Script, Weight};
+
+use crate::{
+    policy::Policy,
+    rules::MAX_PEG_OUTS,
+    sweep::{PegOut, Sweep, excess, fee_at, rate_of, sum},
+};
+
+/// The most requests that operators accept at once.
+pub const MAX_ACCEPTED: usize = 100;
+/// A request must offer this many times the fee of its own output. Otherwise, a crowd of requests with the
+/// barest fee would hold the queue up after the slightest rise.
+const HEADROOM: u64 = 3;
+
+/// The result of [`Policy::select`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Selection {
+    /// The requests to accept, in the order of their payment.
+    pub ids: Vec<u64>,
+    /// The oldest request that waits only for the daily limit. Later requests leave room for it.
+    pub held: Option<u64>,
+}
+
+impl Policy<'_> {
+    /// The fee with which a request for this script pays for a sweep of its own now.
+    pub fn lone_fee(&self, script: &Script) -> Amount {
+        lone_fee(self.fee_rate(), self.empty_weight(), script)
+    }
+
+    /// The largest request that fits into the daily limit after a day without peg-outs.
+    pub fn max_peg_out(&self) -> Amount {
+        self.limits.max_outflow(self.facts.treasury.value)
+    }
+
+    /// The part of the daily limit that paid and accepted peg-outs have left.
+    pub fn available(&self) -> Amount {
+        let facts = self.facts;
+        let before = sum([facts.treasury.value, facts.paid_recently]);
+        let used = sum(facts.peg_outs.iter().map(|it| it.amount).chain([facts.paid_recently]));
+        match (before, used) {
+            (Ok(before), Ok(used)) => excess(self.limits.max_outflow(before), used),
+            _ => Amount::ZERO,
+        }
+    }
+
+    /// Whether the operator signs the acceptance of these requests. Half of its own estimate suffices.
+    pub fn accepts(&self, requests: &[PegOut]) -> bool {
+        requests.len() <= self.places()
+            && self.pay_together(requests, self.modest_fee_rate())
+            && self.can_follow_queue(requests)
+    }
+
+    /// Chooses among open requests, which come with their numbers in ascending order.
+    ///
+    /// Requests that pay for a sweep alone go first, by age. The others follow by their fee, as far as
+    /// each can pay its part. `overtaken` gives the sum that was accepted while a request was
+    /// [held](Selection::held).
+    pub fn select<'r>(
+        &self,
+        open: impl IntoIterator<Item = (u64, &'r PegOut)>,
+        overtaken: impl Fn(u64) -> Amount,
+    ) -> Selection {
+        let (rate, empty, max) = (self.fee_rate(), self.empty_weight(), self.max_peg_out());
+        let open = open.into_iter().filter(|(_, it)| has_headroom(it, rate) && it.check(0).is_ok());
+        let pays_alone = |it: &PegOut| it.max_fee >= lone_fee(rate, empty, &it.script);
+        let (alone, mut sharing): (Vec<_>, Vec<_>) = open.partition(|(_, it)| pays_alone(it));
+        sharing.sort_by_key(|(_, it)| Reverse(rate_of(it.max_fee, output_weight(&it.script))));
+
+        let (mut selection, mut chosen, mut room) =
+            (Selection::default(), Vec::new(), self.available());
+        for (id, request) in alone.into_iter().chain(sharing) {
+            if chosen.len() == self.places() {
+                break;
+            }
+            if let Some(rest) = room.checked_sub(request.amount) {
+                room = rest;
+                selection.ids.push(id);
+                chosen.push(request.clone());
+            } else if selection.held.is_none() && request.amount <= max && pays_alone(request) {
+                // A day later, only the requests that have overtaken this one count against the limit.
+                selection.held = Some(id);
+                room = room.min(excess(excess(max, request.amount), overtaken(id)));
+            }
+        }
+        while !chosen.is_empty() && !self.pay_together(&chosen, rate) {
+            chosen.pop();
+        }
+        selection.ids.truncate(if self.can_follow_queue(&chosen) { chosen.len() } else { 0 });
+        selection
+    }
+
+    fn places(&self) -> usize {
+        MAX_PEG_OUTS.saturating_sub(self.facts.peg_outs.len()).min(MAX_ACCEPTED)
+    }
+
+    fn pay_together(&self, requests: &[PegOut], rate: FeeRate) -> bool {
+        let sweep = Sweep { peg_outs: requests.to_vec(), ..self.empty(rate) };
+        requests.iter().all(|it| has_headroom(it, rate))
+            && sweep.paid_by_reserve(self.peg) == Ok(Amount::ZERO)
+    }
+
+    /// Whether a sweep can be sent with the accepted peg-outs and these. Behind a queue that cannot be
+    /// paid, a request stays open, so that its sender can cancel it.
+    fn can_follow_queue(&self, requests: &[PegOut]) -> bool {
+        let peg_outs = [&self.facts.peg_outs, requests].concat();
+        self.can_pay(&Sweep { peg_outs, ..self.empty(self.facts.min_fee_rate()) })
+    }
+}
+
+/// An output has eight bytes for its value, and one for the length of an address's script.
+fn output_weight(script: &Script) -> Weight {
+    Weight::from_wu((script.len() as u64).saturating_add(9).saturating_mul(4))
+}
+
+fn lone_fee(rate: FeeRate, empty: Weight, script: &Script) -> Amount {
+    fee_at(rate, empty.checked_add(output_weight(script)).unwrap_or(Weight::MAX))
+}
+
+fn has_headroom(request: &PegOut, rate: FeeRate) -> bool {
+    let needed = fee_at(rate, output_weight(&request.script)).checked_mul(HEADROOM);
+    needed.is_some_and(|needed| request.max_fee >= needed)
+}

@@ -1,0 +1,261 @@
+//! Who pays how much for a sweep.
+//!
+//! Each payer has a bound, whatever the proposer or a receiver does:
+//!
+//! | Payer | Bound |
+//! |---|---|
+//! | a peg-out | its highest fee |
+//! | a peg-in | [`Limits::fee_percent`] of its value |
+//! | the reserve, for peg-outs | 1 % for each day since the last paid peg-out; at most half |
+//! | the reserve, for an empty sweep | 1 % for each week since the last sweep |
+//! | the reserve, after [`URGENT_BLOCKS`] | the fee of an empty sweep |
+//!
+//! The bounds follow from the blocks of Bitcoin, so operators agree on them without a record.
+
+#![deny(clippy::arithmetic_side_effects)]
+
+use bitcoin::{Amount, FeeRate, Weight};
+
+use crate::{
+    custody::{EMERGENCY_BLOCKS, Peg},
+    rules::{
+        Facts, Limits, Refusal, check_cover, check_fee_rate, check_inflow, check_outflow,
+        check_peg_in, check_peg_outs, check_position, raised,
+    },
+    signing::Unsigned,
+    sweep::{Anchor, BuildError, Priced, Sweep, fee_at, fraction, rate_of},
+};
+
+/// The number of blocks after which a sweep is useful without any payment: a week. Such a sweep names a
+/// block of the chain, and restarts the 90 days of the emergency keys.
+pub const ANCHOR_BLOCKS: u32 = 1_008;
+/// The number of blocks without a sweep after which the reserve pays for one at any price: 60 days.
+pub const URGENT_BLOCKS: u32 = 8_640;
+const _: () = assert!(ANCHOR_BLOCKS < URGENT_BLOCKS && URGENT_BLOCKS < EMERGENCY_BLOCKS as u32);
+/// Peg-outs can use one such part of the reserve for each block: 1 % a day.
+const PEG_OUT_PARTS: u64 = 14_400;
+/// Empty sweeps can use one such part of the reserve for each block: 1 % a week.
+const ANCHOR_PARTS: u64 = 100_800;
+/// Descendants raise the highest rate for peg-ins and the reserve by at most this factor.
+const PINNING_FACTOR: u64 = 4;
+
+/// The sweep in the mempool of an operator's own node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Unconfirmed {
+    /// The number of blocks that have left the sweep out.
+    pub blocks: u32,
+    /// The sweep's fee.
+    pub fee: Amount,
+    /// The sweep's weight.
+    pub weight: Weight,
+    /// The fees of the sweep and all its descendants.
+    pub descendant_fee: Amount,
+    /// The weight of the sweep and all its descendants.
+    pub descendant_weight: Weight,
+    /// The node's incremental relay fee.
+    pub incremental_fee_rate: FeeRate,
+}
+
+impl Unconfirmed {
+    /// The lowest fee rate at which a transaction of this weight replaces the sweep.
+    ///
+    /// Bitcoin Core wants the fees of all replaced transactions, the incremental fee for the new one, and
+    /// a higher rate than before (BIP 125, and `doc/policy/mempool-replacements.md`).
+    pub fn replacement_rate(&self, weight: Weight) -> FeeRate {
+        // Nodes charge for whole virtual bytes.
+        let charged = Weight::from_wu(weight.to_vbytes_ceil().saturating_mul(4));
+        let before = rate_of(self.fee, self.weight)
+            .max(rate_of(self.descendant_fee, self.descendant_weight));
+        let replaced = self.descendant_fee.max(self.fee).max(fee_at(before, charged));
+        let increment = fee_at(self.incremental_fee_rate, charged).max(Amount::ONE_SAT);
+        rate_of(replaced.checked_add(increment).unwrap_or(Amount::MAX), weight)
+    }
+}
+
+/// Why a [`Policy`] forbids a sweep.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Objection {
+    /// The sweep breaks a rule.
+    #[error(transparent)]
+    Rule(#[from] Refusal),
+    /// The sweep has no payments, and no anchor is due.
+    #[error("the sweep does nothing, and the last one is less than {ANCHOR_BLOCKS} blocks old")]
+    Useless,
+    /// The reserve would pay too much of the fee.
+    #[error(
+        "the reserve would pay {} sat of the fee, at most {} sat now: wait for lower fees, or add \
+         bitcoin to the reserve",
+        found.to_sat(), max.to_sat()
+    )]
+    Subsidy {
+        /// The most that the reserve pays now.
+        max: Amount,
+        /// The reserve's part of the fee.
+        found: Amount,
+    },
+}
+
+impl From<BuildError> for Objection {
+    fn from(error: BuildError) -> Self {
+        Self::Rule(error.into())
+    }
+}
+
+/// Decides which sweeps and acceptances an operator proposes and signs, from what its own nodes say.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct Policy<'a> {
+    pub(crate) peg: &'a Peg,
+    pub(crate) facts: &'a Facts,
+    pub(crate) limits: &'a Limits,
+    /// The number of blocks after that of the last sweep.
+    pub blocks_since_sweep: u32,
+    /// The number of blocks after that of the last sweep with a peg-out.
+    pub blocks_since_peg_out: u32,
+    /// The sweep in the mempool.
+    pub unconfirmed: Option<Unconfirmed>,
+}
+
+impl<'a> Policy<'a> {
+    /// The policy right after a sweep with peg-outs. Set the public fields for any other time.
+    pub const fn new(peg: &'a Peg, facts: &'a Facts, limits: &'a Limits) -> Self {
+        Self {
+            peg,
+            facts,
+            limits,
+            blocks_since_sweep: 0,
+            blocks_since_peg_out: 0,
+            unconfirmed: None,
+        }
+    }
+
+    /// The rate that the operator proposes for a new sweep.
+    pub fn fee_rate(&self) -> FeeRate {
+        self.facts.usual_fee_rate.max(self.floor())
+    }
+
+    /// The part of the treasury that the chain does not owe; zero if the chain owes all or more.
+    pub fn reserve(&self) -> Amount {
+        self.facts.reserve()
+    }
+
+    /// A quarter above the node's lowest rate, because other operators may see a slightly higher one.
+    pub(crate) const fn floor(&self) -> FeeRate {
+        raised(self.facts.lowest_fee_rate, 4)
+    }
+
+    /// Half of the own estimate: another operator's estimate may be that low.
+    pub(crate) fn modest_fee_rate(&self) -> FeeRate {
+        let half = FeeRate::from_sat_per_kwu(self.fee_rate().to_sat_per_kwu() / 2);
+        half.max(self.facts.min_fee_rate())
+    }
+
+    /// Checks all rules for a sweep, and returns the transaction to sign.
+    ///
+    /// A sweep pays all accepted peg-outs. It may pay none while they cannot be paid, so that they stop
+    /// neither deposits, nor a refill of the reserve, nor the anchor. An urgent sweep may always pay none.
+    ///
+    /// # Errors
+    /// Fails with the first broken rule.
+    pub fn judge(&self, sweep: &Sweep) -> Result<Unsigned, Objection> {
+        let Self { peg, facts, limits, .. } = *self;
+        check_position(sweep, facts)?;
+        // This bounds the size of the sweep, and so the time of the other checks.
+        let priced = self.check_amounts(sweep)?;
+        sweep.peg_ins.iter().try_for_each(|it| check_peg_in(it, peg, facts, limits))?;
+        Ok(sweep.build_priced(peg, priced)?)
+    }
+
+    /// The rules that depend on the fee rate. They need no operation on keys.
+    pub(crate) fn check_amounts(&self, sweep: &Sweep) -> Result<Priced, Objection> {
+        if is_empty(sweep) && self.blocks_since_sweep < ANCHOR_BLOCKS {
+            return Err(Objection::Useless);
+        }
+        if !sweep.peg_outs.is_empty() || (!self.is_urgent() && self.can_pay_queue()) {
+            check_peg_outs(&sweep.peg_outs, self.facts.due())?;
+        }
+        let priced = sweep.price(self.peg)?;
+        check_fee_rate(sweep.fee_rate, self.facts, self.max_fee_rate(sweep, &priced))?;
+        check_inflow(sweep, &priced, self.facts, self.limits)?;
+        self.check_payment(sweep, &priced)?;
+        Ok(priced)
+    }
+
+    /// Whether a sweep of the accepted peg-outs alone is possible at the usual rate.
+    fn can_pay_queue(&self) -> bool {
+        self.can_pay(&Sweep { peg_outs: self.facts.due().to_vec(), ..self.empty(self.fee_rate()) })
+    }
+
+    pub(crate) fn can_pay(&self, sweep: &Sweep) -> bool {
+        sweep.price(self.peg).is_ok_and(|priced| self.check_payment(sweep, &priced).is_ok())
+    }
+
+    fn check_payment(&self, sweep: &Sweep, priced: &Priced) -> Result<(), Objection> {
+        check_outflow(&sweep.peg_outs, self.facts, self.limits)?;
+        check_cover(sweep, priced, self.facts)?;
+        let (max, found) = (self.allowance(sweep), priced.by_reserve);
+        if found > max { Err(Objection::Subsidy { max, found }) } else { Ok(()) }
+    }
+
+    /// The most that the reserve pays for this sweep.
+    fn allowance(&self, sweep: &Sweep) -> Amount {
+        let reserve = self.reserve();
+        let saved = if sweep.fee_rate > self.limits.max_fee_rate {
+            Amount::ZERO
+        } else if sweep.peg_outs.is_empty() {
+            fraction(reserve, self.blocks_since_sweep.into(), ANCHOR_PARTS)
+        } else {
+            fraction(reserve, self.blocks_since_peg_out.into(), PEG_OUT_PARTS)
+        };
+        let saved = saved.min(fraction(reserve, 1, 2));
+        if self.is_urgent() {
+            saved.max(fee_at(sweep.fee_rate, self.empty_weight()))
+        } else {
+            saved
+        }
+    }
+
+    pub(crate) const fn is_urgent(&self) -> bool {
+        self.blocks_since_sweep >= URGENT_BLOCKS
+    }
+
+    /// The highest rate without descendants to pay for.
+    pub(crate) fn ceiling(&self) -> FeeRate {
+        self.facts.plausible_fee_rate().min(self.hard_ceiling())
+    }
+
+    fn hard_ceiling(&self) -> FeeRate {
+        self.limits.max_fee_rate.max(raised(self.fee_rate(), 2))
+    }
+
+    fn max_fee_rate(&self, sweep: &Sweep, priced: &Priced) -> FeeRate {
+        let ceiling = self.ceiling();
+        // Without this condition, each replacement would justify a more expensive one.
+        let Some(pinned) = self.unconfirmed.filter(|it| it.descendant_fee > it.fee) else {
+            return ceiling;
+        };
+        // The proposer's node may have a higher incremental fee.
+        let needed = raised(pinned.replacement_rate(priced.weight), 4);
+        let is_agreed = sweep.peg_ins.is_empty() && priced.by_reserve == Amount::ZERO;
+        if is_agreed || (self.is_urgent() && sweep.peg_ins.is_empty()) {
+            return needed.max(ceiling);
+        }
+        let bound = ceiling.checked_mul(PINNING_FACTOR).unwrap_or(FeeRate::MAX);
+        needed.min(bound).min(self.hard_ceiling()).max(ceiling)
+    }
+
+    /// A sweep without payments, to compute fees. All anchors have the same weight.
+    pub(crate) const fn empty(&self, fee_rate: FeeRate) -> Sweep {
+        let (treasury, anchor) = (self.facts.treasury, Anchor { block: 0, hash: [0; 32] });
+        Sweep { treasury, peg_ins: Vec::new(), peg_outs: Vec::new(), anchor, fee_rate }
+    }
+
+    pub(crate) fn empty_weight(&self) -> Weight {
+        self.empty(FeeRate::ZERO).weight(self.peg, &[])
+    }
+}
+
+pub(crate) const fn is_empty(sweep: &Sweep) -> bool {
+    sweep.peg_ins.is_empty() && sweep.peg_outs.is_empty()
+}
