@@ -1,6 +1,6 @@
 //! The description of a peg that all operators and nodes share.
 
-use std::{collections::BTreeMap, io, path::Path};
+use std::collections::BTreeMap;
 
 use alloy_eips::{
     eip2935::{HISTORY_STORAGE_ADDRESS, HISTORY_STORAGE_CODE},
@@ -8,7 +8,7 @@ use alloy_eips::{
     eip7002::{WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, WITHDRAWAL_REQUEST_PREDEPLOY_CODE},
     eip7251::{CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS, CONSOLIDATION_REQUEST_PREDEPLOY_CODE},
 };
-use alloy_primitives::{Address, B256, U256, address, keccak256};
+use alloy_primitives::{Address, B256, U256, keccak256};
 use bitcoin::{
     Amount, BlockHash, Network, OutPoint,
     amount::serde::as_sat,
@@ -22,7 +22,7 @@ use warpline_contracts::{PEG, payment_accounts};
 use warpline_peg::{Group, Peg, Treasury};
 
 /// The address of the contract [`Peg.sol`](PEG) in the genesis block.
-pub const PEG_ADDRESS: Address = address!("0000000000000000000000000000000000504547");
+pub const PEG_ADDRESS: Address = warpline_chain::PEG_ADDRESS;
 
 /// The coins of each operator in the genesis block, in satoshis. They pay for the acceptance of withdrawals. The
 /// first treasury covers them.
@@ -30,15 +30,14 @@ const OPERATOR_COINS: u64 = 10_000;
 
 /// A peg: who holds the bitcoin, and where the first treasury is.
 ///
-/// All nodes of a chain need the same description. The file has the format TOML.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
+/// All nodes of a chain need the same description. The file has the format TOML. A
+/// [`Description`](crate::Description) adds block makers and the second version of the contract.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PegConfig {
     /// The bitcoin network.
     pub network: Network,
     /// The confirmations that a sweep needs before the chain credits its peg-ins. A block in the middle of
     /// the chain has one confirmation more than the next.
-    #[serde(default = "six")]
     pub confirmations: u32,
     /// The operators.
     pub operators: Group,
@@ -51,10 +50,6 @@ pub struct PegConfig {
     /// The first treasury; `None` until it is paid.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub treasury: Option<FirstTreasury>,
-}
-
-const fn six() -> u32 {
-    6
 }
 
 /// How the chain continues after a bitcoin block with credits was replaced.
@@ -87,14 +82,6 @@ impl FirstTreasury {
 }
 
 impl PegConfig {
-    /// Reads the description in a file.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read, is invalid, or has a newer format. The error names the file.
-    pub fn read(path: &Path) -> io::Result<Self> {
-        crate::version::read_toml(path)
-    }
-
     /// The rules for its outputs.
     pub fn peg(&self) -> Peg {
         Peg::new(self.operators.clone(), self.emergency.clone(), self.network)
@@ -108,7 +95,8 @@ impl PegConfig {
     /// A genesis file in geth's format for a chain whose coin is this bitcoin. Only the operators have a few
     /// coins before the first peg-in.
     ///
-    /// All forks up to Osaka are active from the start.
+    /// All forks up to Osaka are active from the start. The chain has the first version of the contract; for a
+    /// new chain, use [`Description::genesis`](crate::Description::genesis).
     pub fn genesis(&self, chain_id: u64) -> Value {
         let system = [
             (BEACON_ROOTS_ADDRESS, &BEACON_ROOTS_CODE),
@@ -168,7 +156,7 @@ impl PegConfig {
     }
 
     /// The storage of the contract. It knows the operators.
-    fn storage(&self) -> BTreeMap<B256, B256> {
+    pub(crate) fn storage(&self) -> BTreeMap<B256, B256> {
         let mut operators: Vec<_> = self.operators.keys().iter().map(account).collect();
         operators.sort_unstable();
         let list = PEG.slot("operators");

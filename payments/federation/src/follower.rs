@@ -1,81 +1,162 @@
-//! Follows the bitcoin network, and tells the chain's node which credits are due.
+//! Reads the bitcoin blocks into the history of the treasury.
 
 use std::{
     collections::HashMap,
     io,
+    mem::discriminant,
+    ops::Range,
     path::Path,
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::{Arc, Weak},
     thread,
     time::Duration,
 };
 
-use alloy_consensus::Header;
-use bitcoin::{Block, OutPoint, ScriptBuf, Transaction, TxOut};
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use warpline_bitcoind::{BitcoinNode, BitcoinNodeError};
-use warpline_chain::{CreditError, CreditSource, Credits};
+use alloy_primitives::B256;
+use bitcoin::{Block, OutPoint, ScriptBuf, Transaction, TxOut, key::Keypair};
+use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
+use warpline_bitcoind::BitcoinNode;
+use warpline_chain::ContractUpgrade;
 use warpline_peg::{Peg, PegIn, Terms, Treasury};
 
+pub use crate::history_check::FollowError;
 use crate::{
-    PegConfig,
-    history::{BlockChanges, History, Swept},
+    bitcoin_source::BitcoinSource,
+    config::PegConfig,
+    description::{Description, DescriptionError},
+    history::History,
+    history_check::{Comparison, Mismatch},
+    history_file::{BlockChanges, HistoryFile, Swept},
 };
 
 /// The time between two looks at the bitcoin node.
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The time between a failure and the next attempt.
 const RETRY: Duration = Duration::from_secs(5);
-
-/// Why the bitcoin network cannot be followed.
-#[derive(Debug, thiserror::Error)]
-pub enum FollowError {
-    /// The bitcoin node does not answer as expected.
-    #[error(transparent)]
-    Node(#[from] BitcoinNodeError),
-    /// The file with the history cannot be read or written.
-    #[error("the history of the treasury: {0}")]
-    File(#[from] io::Error),
-    /// The description has no first treasury.
-    #[error(
-        "the description of the peg has no treasury yet: pay the first one, and run `peg start`"
-    )]
-    NoTreasury,
-    /// The bitcoin node has another chain.
-    #[error("the block of the first treasury is not part of the bitcoin node's chain")]
-    OtherChain,
-}
+/// How often an update starts again because the node's chain changes meanwhile.
+const MAX_PASSES: usize = 16;
 
 /// The history of the treasury, as one's own bitcoin node tells it.
 #[derive(Debug)]
 pub struct Follower {
-    node: BitcoinNode,
+    node: Arc<dyn BitcoinSource>,
+    description: Description,
     peg: Peg,
+    pub(crate) upgrade: Option<ContractUpgrade>,
+    pub(crate) maker_keys: Vec<Keypair>,
     history: RwLock<History>,
     /// The terms behind the addresses that users may pay.
     addresses: RwLock<HashMap<ScriptBuf, Terms>>,
     /// Held while blocks are read.
     reading: Mutex<()>,
-    is_warned: AtomicBool,
+    progress: Mutex<Progress>,
+}
+
+/// What a follower has found out since its start.
+#[derive(Debug, Default)]
+pub(crate) struct Progress {
+    /// Whether the stored blocks agree with the node; `None` before the comparison.
+    is_sound: Option<bool>,
+    pub(crate) has_caught_up: bool,
+    /// Why the last update has failed.
+    pub(crate) failure: Option<String>,
+    /// The newest replaced block that the log names.
+    pub(crate) reported: Option<B256>,
 }
 
 impl Follower {
+    /// Does [`open_described`](Self::open_described) for a peg without block makers or an upgrade.
+    ///
+    /// # Errors
+    /// The errors of [`open_described`](Self::open_described).
+    pub fn open(config: &PegConfig, node: BitcoinNode, path: &Path) -> Result<Self, FollowError> {
+        Self::open_described(&config.clone().into(), node, path)
+    }
+
     /// Reads the history of the treasury from the file at `path`, which is created if necessary.
     ///
     /// # Errors
-    /// Fails if the file cannot be read, or if the peg has no treasury yet.
-    pub fn open(config: &PegConfig, node: BitcoinNode, path: &Path) -> Result<Self, FollowError> {
-        let first = config.treasury.ok_or(FollowError::NoTreasury)?;
-        Ok(Self {
+    /// Fails if the file cannot be read or belongs to another peg, or if the peg has no treasury yet.
+    pub fn open_described(
+        description: &Description,
+        node: BitcoinNode,
+        path: &Path,
+    ) -> Result<Self, FollowError> {
+        Self::new(description, Arc::new(node), || HistoryFile::open(path))
+    }
+
+    #[cfg(test)]
+    pub(crate) fn in_memory(
+        description: &Description,
+        node: Arc<dyn BitcoinSource>,
+        saved: Vec<BlockChanges>,
+    ) -> Result<Self, FollowError> {
+        Self::new(description, node, || Ok((HistoryFile::Memory(saved.clone()), saved)))
+    }
+
+    /// The lines from which a restart would continue.
+    #[cfg(test)]
+    pub(crate) fn saved(&self) -> Vec<BlockChanges> {
+        match self.history().file() {
+            HistoryFile::Memory(lines) => lines.clone(),
+            HistoryFile::Disk { path, .. } => HistoryFile::open(path).unwrap().1,
+        }
+    }
+
+    fn new(
+        description: &Description,
+        node: Arc<dyn BitcoinSource>,
+        open: impl FnOnce() -> io::Result<(HistoryFile, Vec<BlockChanges>)>,
+    ) -> Result<Self, FollowError> {
+        let first = description.treasury.ok_or(FollowError::NoTreasury)?;
+        let (file, lines) = open()?;
+        let mut history = History::new(description, first, file);
+        for line in lines {
+            let height = line.height;
+            if !history.restore(line) {
+                return Err(Mismatch::History { height, file: history.file().name() }.into());
+            }
+        }
+        let follower = Self {
             node,
-            peg: config.peg(),
-            history: RwLock::new(History::open(path, config, first)?),
+            description: description.clone(),
+            peg: description.peg(),
+            upgrade: description.contract_upgrade(),
+            maker_keys: Vec::new(),
+            history: RwLock::new(history),
             addresses: RwLock::default(),
             reading: Mutex::default(),
-            is_warned: AtomicBool::new(false),
-        })
+            progress: Mutex::default(),
+        };
+        follower.watch(&Terms::treasury());
+        Ok(follower)
+    }
+
+    /// Adds a key that signs blocks. With its old and its new key, a node passes a change of makers without a
+    /// restart.
+    ///
+    /// # Errors
+    /// Fails if the description names the key for no block.
+    pub fn with_maker_key(mut self, key: Keypair) -> Result<Self, DescriptionError> {
+        let public = key.x_only_public_key().0;
+        if !self.description.epochs().iter().any(|it| it.keys.contains(&public)) {
+            return Err(DescriptionError::NoMaker(public));
+        }
+        self.maker_keys.push(key);
+        Ok(self)
+    }
+
+    /// Checks that this bitcoin node can continue the history, without adding a block. A node that is
+    /// unreachable or behind passes, and [`update`](Self::update) checks it later.
+    ///
+    /// # Errors
+    /// Fails with a [`Mismatch`] that waiting does not end.
+    pub fn check_start(&self) -> Result<(), FollowError> {
+        let _reading = self.reading.lock();
+        let is_lasting = |it: &Mismatch| !matches!(it, Mismatch::Behind { .. });
+        match self.compare() {
+            Err(error) if error.mismatch().is_some_and(is_lasting) => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Reads new blocks on a thread of its own, until the last owner drops this value.
@@ -86,56 +167,109 @@ impl Follower {
         let follower: Weak<Self> = Arc::downgrade(self);
         let thread = thread::Builder::new().name("bitcoin".into());
         thread.spawn(move || {
-            while let Some(follower) = follower.upgrade() {
-                let updated = follower.update();
-                follower.report(updated.as_ref().err());
-                drop(follower);
-                thread::sleep(if updated.is_ok() { INTERVAL } else { RETRY });
+            let mut reported = None;
+            while let Some(updated) = follower.upgrade().map(|it| it.update()) {
+                // The log has each kind of failure once, because a failure may last for hours.
+                let failure = updated.err();
+                let kind =
+                    failure.as_ref().map(|it| (discriminant(it), it.mismatch().map(discriminant)));
+                match &failure {
+                    _ if kind == reported => {}
+                    Some(error) => tracing::error!(%error, "cannot follow the bitcoin network"),
+                    None => tracing::info!("following the bitcoin network again"),
+                }
+                reported = kind;
+                let is_behind =
+                    |it: FollowError| matches!(it.mismatch(), Some(Mismatch::Behind { .. }));
+                thread::sleep(if failure.is_none_or(is_behind) { INTERVAL } else { RETRY });
             }
         })?;
         Ok(())
     }
 
-    /// Reports a failure once, because the bitcoin node may be unreachable for hours.
-    fn report(&self, failure: Option<&FollowError>) {
-        let was_failing = self.is_warned.swap(failure.is_some(), Ordering::Relaxed);
-        match failure {
-            Some(error) if !was_failing => {
-                tracing::error!(%error, "cannot follow the bitcoin network")
-            }
-            None if was_failing => tracing::info!("following the bitcoin network again"),
-            _ => {}
-        }
-    }
-
     /// Reads all blocks that the bitcoin node has and the history lacks.
     ///
     /// # Errors
-    /// Fails if the node does not answer, or if the history cannot be written. Blocks read so far stay.
+    /// Fails if the node does not answer, if the history cannot be written, or with a [`Mismatch`]. Blocks
+    /// read so far stay.
     pub fn update(&self) -> Result<(), FollowError> {
         let _reading = self.reading.lock();
-        loop {
-            let (newest, next) = {
-                let history = self.history.read();
-                (history.newest(), history.next_height())
-            };
-            if let Some((height, hash)) = newest
-                && self.node.block_hash(height)? != Some(hash)
-            {
-                tracing::warn!(height, %hash, "the bitcoin network has replaced a block");
-                self.history.write().remove_newest();
-                continue;
+        let result = self.read_all();
+        let mut progress = self.progress();
+        progress.has_caught_up |= result.is_ok();
+        progress.failure = result.as_ref().err().map(ToString::to_string);
+        if let Err(Some(Mismatch::History { .. })) = result.as_ref().map_err(FollowError::mismatch)
+        {
+            progress.is_sound = Some(false);
+        } else if result.is_ok() {
+            progress.is_sound = Some(true);
+        }
+        result
+    }
+
+    fn read_all(&self) -> Result<(), FollowError> {
+        let has_caught_up = self.progress().has_caught_up;
+        for _ in 0..MAX_PASSES {
+            let (comparison, next) = self.compare()?;
+            let (tip, known) = (comparison.state.height, self.history().next_height());
+            if next < known {
+                tracing::warn!(
+                    from = next,
+                    count = known - next,
+                    "the bitcoin network has replaced blocks"
+                );
+                self.history.write().truncate(next);
             }
-            if self.node.block_hash(next)?.is_none() {
-                return if newest.is_some() { Ok(()) } else { Err(FollowError::OtherChain) };
+            let is_complete = self.read(next..tip + 1)?;
+            // Each header arrives shortly before its block.
+            if comparison.is_syncing(has_caught_up.into()) {
+                return Err(comparison.behind());
             }
-            let block = self.node.block_at(next)?;
-            // The chain may have changed between the two questions.
-            if newest.is_none_or(|(_, hash)| block.header.prev_blockhash == hash) {
-                let changes = self.changes(next, &block)?;
-                self.history.write().add(changes)?;
+            // The first update may take hours. It ends with a pass that finds nothing new.
+            if is_complete && (has_caught_up || (next == known && next > tip)) {
+                return Ok(());
             }
         }
+        Err(Mismatch::Behind { height: self.height() }.into())
+    }
+
+    /// Compares the history with the node, and returns the height of the first block to read.
+    fn compare(&self) -> Result<(Comparison<'_>, u32), FollowError> {
+        let state = self.node.state()?;
+        let (expected, found) = (self.description.network, state.network);
+        if expected != found {
+            return Err(Mismatch::Network { expected, found }.into());
+        }
+        let is_current = self.history().newest() == Some((state.height, state.best));
+        let comparison =
+            Comparison { node: self.node(), state, peg: &self.peg, history: &self.history };
+        let next = comparison.first_to_read()?;
+        let Progress { is_sound, has_caught_up, .. } = *self.progress();
+        if is_sound != Some(true) || next == self.history().first().height {
+            comparison.check_first_treasury()?;
+            comparison.check_stored(next)?;
+            self.progress().is_sound.get_or_insert(true);
+        }
+        if is_current && !has_caught_up {
+            comparison.check_treasury()?;
+        }
+        Ok((comparison, next))
+    }
+
+    /// Adds blocks. Returns false if the node's chain changes meanwhile.
+    fn read(&self, heights: Range<u32>) -> Result<bool, FollowError> {
+        for height in heights {
+            let block = match self.node.block_at(height) {
+                Err(_) if self.node.block_hash(height)?.is_none() => return Ok(false),
+                block => block?,
+            };
+            if self.history().newest().is_some_and(|(_, it)| it != block.header.prev_blockhash) {
+                return Ok(false);
+            }
+            let changes = self.changes(height, &block)?;
+            self.history.write().add(changes)?;
+        }
+        Ok(true)
     }
 
     fn changes(&self, height: u32, block: &Block) -> Result<BlockChanges, FollowError> {
@@ -143,7 +277,7 @@ impl Follower {
             let history = self.history.read();
             (history.treasury(), history.gone().is_some())
         };
-        let mut sweeps = Vec::new();
+        let (mut sweeps, mut treasuries) = (Vec::new(), vec![treasury.outpoint]);
         // A transaction can only spend the outputs of earlier ones in its block.
         for transaction in &block.txdata {
             let mut spent = transaction.input.iter().map(|input| input.previous_output);
@@ -155,19 +289,25 @@ impl Follower {
                 Swept::Sweep { settlement, .. } => treasury = settlement.treasury,
                 Swept::Gone(_) => gone = true,
             }
+            treasuries.push(treasury.outpoint);
             sweeps.push(sweep);
         }
-        let addresses = self.addresses.read();
+        let mut peg_ins = self.payments_in(block);
+        peg_ins.retain(|it| !treasuries.contains(&it.outpoint));
+        Ok(BlockChanges { height, hash: block.block_hash(), peg: None, sweeps, peg_ins })
+    }
+
+    /// The outputs of a block that pay watched addresses, including that of the treasury.
+    pub(crate) fn payments_in(&self, block: &Block) -> Vec<PegIn> {
+        let addresses = &*self.addresses.read();
         let outputs = block.txdata.iter().flat_map(|transaction| {
-            let id = transaction.compute_txid();
-            (0..).zip(&transaction.output).map(move |(index, it)| (OutPoint::new(id, index), it))
+            let id = std::cell::LazyCell::new(|| transaction.compute_txid());
+            (0..).zip(&transaction.output).filter_map(move |(index, output)| {
+                let terms = *addresses.get(&output.script_pubkey)?;
+                Some(PegIn { outpoint: OutPoint::new(*id, index), value: output.value, terms })
+            })
         });
-        let peg_ins = outputs.filter_map(|(outpoint, output)| {
-            let terms = *addresses.get(&output.script_pubkey)?;
-            Some(PegIn { outpoint, value: output.value, terms })
-        });
-        let hash = block.block_hash();
-        Ok(BlockChanges { height, hash, sweeps, peg_ins: peg_ins.collect() })
+        outputs.collect()
     }
 
     fn swept(
@@ -197,7 +337,9 @@ impl Follower {
     }
 
     pub(crate) fn forget(&self, terms: &Terms) {
-        self.addresses.write().remove(&self.peg.address(terms).script_pubkey());
+        if *terms != Terms::treasury() {
+            self.addresses.write().remove(&self.peg.address(terms).script_pubkey());
+        }
     }
 
     /// The treasury after the last sweep in a known block.
@@ -209,22 +351,38 @@ impl Follower {
         self.history.read()
     }
 
-    pub(crate) const fn node(&self) -> &BitcoinNode {
-        &self.node
+    /// The history, unless the bitcoin node has shown that its file is wrong.
+    pub(crate) fn unrefuted_history(&self) -> Option<RwLockReadGuard<'_, History>> {
+        let is_sound = self.progress().is_sound;
+        (is_sound != Some(false)).then(|| self.history())
+    }
+
+    pub(crate) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock()
+    }
+
+    pub(crate) fn node(&self) -> &dyn BitcoinSource {
+        &*self.node
+    }
+
+    /// Further payments to the treasury's address that no sweep has taken in, oldest first.
+    pub fn strays(&self) -> Vec<PegIn> {
+        let treasury = Terms::treasury();
+        self.history().waiting(0).into_iter().filter(|it| it.terms == treasury).collect()
+    }
+
+    /// The height of the newest bitcoin block that was read.
+    pub fn height(&self) -> u32 {
+        self.history().next_height().saturating_sub(1)
+    }
+
+    /// The description of the peg.
+    pub const fn description(&self) -> &Description {
+        &self.description
     }
 
     /// The rules for the outputs.
     pub const fn peg(&self) -> &Peg {
         &self.peg
-    }
-}
-
-impl CreditSource for Follower {
-    fn next(&self, parent: &Header) -> Credits {
-        self.history.read().next_credits(parent)
-    }
-
-    fn check(&self, parent: &Header, credits: &Credits) -> Result<(), CreditError> {
-        self.history.read().check(parent, credits)
     }
 }

@@ -2,60 +2,37 @@
 
 use std::{
     collections::{BTreeMap, HashMap},
-    fs::{File, OpenOptions},
-    io::{self, BufRead as _, BufReader, Seek as _, SeekFrom, Write as _},
-    path::Path,
+    io,
 };
 
 use alloy_consensus::Header;
 use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::B256;
 use bitcoin::{Amount, BlockHash, OutPoint, hashes::Hash as _};
-use serde::{Deserialize, Serialize};
 use warpline_chain::{CreditError, Credits};
-use warpline_peg::{Credit, PegIn, Settlement, Treasury};
+use warpline_peg::{Anchor, Credit, PegIn, Settlement, Treasury};
 
-use crate::config::{FirstTreasury, PegConfig, Replaced};
+pub(crate) use crate::history_file::BlockChanges;
+use crate::{
+    config::FirstTreasury,
+    description::{Description, Replacement},
+    history_file::{HistoryFile, Swept},
+};
 
 /// A satoshi in the unit of withdrawals (EIP-4895), 10^9 wei.
-const GWEI_PER_SAT: u64 = 10;
-
-/// What a bitcoin block changes.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct BlockChanges {
-    pub(crate) height: u32,
-    pub(crate) hash: BlockHash,
-    /// The sweeps in this block. After a reorganisation, a block can have several.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) sweeps: Vec<Swept>,
-    /// New peg-ins to known addresses.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) peg_ins: Vec<PegIn>,
-}
-
-/// How the treasury was spent.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Swept {
-    /// By the operators, in agreement with the rules.
-    Sweep {
-        settlement: Settlement,
-        /// All spent outputs but the treasury.
-        spent: Vec<OutPoint>,
-    },
-    /// Against the rules, for the given reason. The treasury no longer has the bitcoin of the chain.
-    Gone(String),
-}
+pub(crate) const GWEI_PER_SAT: u64 = 10;
 
 /// The bitcoin blocks since the first treasury, and all sweeps in them.
-///
-/// The file has a line for each block. A line replaces all earlier ones for its height and above, so a
-/// reorganisation needs no deletion.
 #[derive(Debug)]
 pub(crate) struct History {
     first: FirstTreasury,
     confirmations: u32,
     genesis_coins: Amount,
-    replaced: Vec<Replaced>,
+    custody: B256,
+    replaced: Vec<Replacement>,
+    /// Below this block of the chain, only the newest anchor counts: version 1 has let chains leave anchors.
+    final_from: u64,
+    anchors: BTreeMap<u64, B256>,
     /// The hashes from the block of the first treasury on.
     hashes: Vec<BlockHash>,
     heights: HashMap<BlockHash, u32>,
@@ -63,7 +40,7 @@ pub(crate) struct History {
     /// The height at which the treasury was spent against the rules, and how.
     gone: Option<(u32, String)>,
     peg_ins: BTreeMap<OutPoint, Waiting>,
-    file: File,
+    file: HistoryFile,
 }
 
 /// A sweep in a block.
@@ -77,6 +54,21 @@ struct Numbered {
     credited: Amount,
 }
 
+impl Numbered {
+    /// The number of credits up to this sweep.
+    const fn credits(&self) -> u64 {
+        self.first_credit + self.settlement.credits.len() as u64
+    }
+}
+
+/// How far a block of the chain has followed Bitcoin.
+#[derive(Clone, Copy)]
+struct Position {
+    height: u32,
+    /// The number of credits so far.
+    credits: u64,
+}
+
 /// A peg-in to a known address.
 #[derive(Debug)]
 struct Waiting {
@@ -87,39 +79,62 @@ struct Waiting {
 }
 
 impl History {
-    /// Opens the file at `path`, or creates it.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read or written, or has a newer format.
-    pub(crate) fn open(path: &Path, config: &PegConfig, first: FirstTreasury) -> io::Result<Self> {
-        crate::version::check_version(path)?;
-        let mut file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
-        let mut history = Self {
+    /// A history without blocks.
+    pub(crate) fn new(description: &Description, first: FirstTreasury, file: HistoryFile) -> Self {
+        let without_upgrade = if description.version() == 1 { u64::MAX } else { 0 };
+        Self {
             first,
-            confirmations: config.confirmations.max(1),
-            genesis_coins: config.genesis_coins(),
-            replaced: config.replaced.clone(),
+            confirmations: description.confirmations.max(1),
+            genesis_coins: description.genesis_coins(),
+            custody: description.custody_id(),
+            replaced: description.replacements().to_vec(),
+            final_from: description.upgrade_block().unwrap_or(without_upgrade),
+            anchors: BTreeMap::new(),
             hashes: Vec::new(),
             heights: HashMap::new(),
             sweeps: Vec::new(),
             gone: None,
             peg_ins: BTreeMap::new(),
-            file: file.try_clone()?,
-        };
-        file.seek(SeekFrom::Start(0))?;
-        let (mut reader, mut line, mut length) = (BufReader::new(&file), Vec::new(), 0);
-        loop {
-            line.clear();
-            let read = reader.read_until(b'\n', &mut line)?;
-            // A killed process leaves an incomplete line. The bitcoin node still has the block.
-            let Ok(changes) = serde_json::from_slice(&line) else { break };
-            if line.last() != Some(&b'\n') || !history.apply(changes) {
-                break;
-            }
-            length += read as u64;
+            file,
         }
-        file.set_len(length)?;
-        Ok(history)
+    }
+
+    /// Takes a line of the file. Returns false if it cannot follow the earlier lines in this peg's history.
+    pub(crate) fn restore(&mut self, line: BlockChanges) -> bool {
+        if !(self.first.height..=self.next_height()).contains(&line.height)
+            || line.peg.is_some_and(|it| it != self.custody)
+        {
+            return false;
+        }
+        self.truncate(line.height);
+        let (mut before, mut credited) = (self.treasury(), Some(self.credited()));
+        for sweep in &line.sweeps {
+            let Swept::Sweep { settlement, spent } = sweep else { continue };
+            let Settlement { treasury, credits, .. } = settlement;
+            credited = credits.iter().fold(credited, |sum, it| sum?.checked_add(it.amount));
+            let is_possible = before.sweep.checked_add(1) == Some(treasury.sweep)
+                && before.paid <= treasury.paid
+                && credited.is_some_and(|it| it.checked_mul(GWEI_PER_SAT).is_some())
+                && credits.iter().all(|it| spent.contains(&it.source));
+            if !is_possible {
+                return false;
+            }
+            before = *treasury;
+        }
+        self.apply(line);
+        true
+    }
+
+    pub(crate) const fn file(&self) -> &HistoryFile {
+        &self.file
+    }
+
+    pub(crate) const fn first(&self) -> FirstTreasury {
+        self.first
+    }
+
+    pub(crate) fn hash_at(&self, height: u32) -> Option<BlockHash> {
+        self.hashes.get(height.checked_sub(self.first.height)? as usize).copied()
     }
 
     /// The height of the next block to read.
@@ -133,32 +148,21 @@ impl History {
         Some((self.next_height().checked_sub(1)?, *self.hashes.last()?))
     }
 
-    /// Forgets the newest block, which is no longer part of the bitcoin chain.
-    pub(crate) fn remove_newest(&mut self) {
-        let next = self.next_height();
-        self.truncate(next.saturating_sub(1));
-    }
-
     /// Adds the next block.
     ///
     /// # Errors
     /// Fails if the file cannot be written. The block is not added then.
-    pub(crate) fn add(&mut self, changes: BlockChanges) -> io::Result<()> {
-        // One write for the whole line: other lines stay complete if this process is killed.
-        let mut line = serde_json::to_vec(&changes)?;
-        line.push(b'\n');
-        self.file.write_all(&line)?;
+    pub(crate) fn add(&mut self, mut changes: BlockChanges) -> io::Result<()> {
+        changes.peg =
+            (self.hashes.is_empty() || !changes.sweeps.is_empty()).then_some(self.custody);
+        self.file.append(&changes)?;
         self.apply(changes);
         Ok(())
     }
 
-    /// Returns false if the block does not follow the others.
-    fn apply(&mut self, changes: BlockChanges) -> bool {
-        let BlockChanges { height, hash, sweeps, peg_ins } = changes;
-        if !(self.first.height..=self.next_height()).contains(&height) {
-            return false;
-        }
-        self.truncate(height);
+    fn apply(&mut self, changes: BlockChanges) {
+        let BlockChanges { height, hash, sweeps, peg_ins, .. } = changes;
+        debug_assert_eq!(height, self.next_height());
         self.heights.insert(hash, height);
         self.hashes.push(hash);
         for peg_in in peg_ins {
@@ -168,7 +172,6 @@ impl History {
         for sweep in sweeps {
             self.apply_sweep(height, sweep);
         }
-        true
     }
 
     fn apply_sweep(&mut self, height: u32, sweep: Swept) {
@@ -180,9 +183,8 @@ impl History {
                         peg_in.swept_at = Some(height);
                     }
                 }
-                let before = self.sweeps.last();
-                let first_credit =
-                    before.map_or(0, |it| it.first_credit + it.settlement.credits.len() as u64);
+                self.add_anchor(settlement.anchor);
+                let first_credit = self.credits_at(height);
                 let new: Amount = settlement.credits.iter().map(|credit| credit.amount).sum();
                 let credited = self.credited() + new;
                 self.sweeps.push(Numbered { height, settlement, first_credit, credited });
@@ -190,8 +192,20 @@ impl History {
         }
     }
 
-    /// Removes the blocks from `height` on.
-    fn truncate(&mut self, height: u32) {
+    fn add_anchor(&mut self, Anchor { block, hash }: Anchor) {
+        // A chain of version 1 that went back may have left anchors above its later upgrade.
+        if block < self.final_from {
+            self.anchors.clear();
+        } else if let Some(old) =
+            self.anchors.first_entry().filter(|it| *it.key() < self.final_from)
+        {
+            old.remove();
+        }
+        self.anchors.insert(block, hash.into());
+    }
+
+    /// Removes the blocks from `height` on. The file keeps them until the next block is added.
+    pub(crate) fn truncate(&mut self, height: u32) {
         let keep = height.saturating_sub(self.first.height) as usize;
         if keep >= self.hashes.len() {
             return;
@@ -200,6 +214,10 @@ impl History {
             self.heights.remove(&hash);
         }
         self.sweeps.retain(|it| it.height < height);
+        self.anchors.clear();
+        for at in 0..self.sweeps.len() {
+            self.add_anchor(self.sweeps[at].settlement.anchor);
+        }
         self.gone.take_if(|(at, _)| *at >= height);
         self.peg_ins.retain(|_, it| it.height < height);
         for it in self.peg_ins.values_mut() {
@@ -210,6 +228,26 @@ impl History {
     /// Why the treasury no longer holds the bitcoin of the chain; `None` if it does.
     pub(crate) fn gone(&self) -> Option<&str> {
         self.gone.as_ref().map(|(_, reason)| reason.as_str())
+    }
+
+    /// All sweeps with the heights of their blocks, oldest first.
+    pub(crate) fn settlements(&self) -> impl DoubleEndedIterator<Item = (u32, &Settlement)> {
+        self.sweeps.iter().map(|it| (it.height, &it.settlement))
+    }
+
+    /// The anchor of the newest sweep, from its first confirmation on.
+    pub(crate) fn last_anchor(&self) -> Option<Anchor> {
+        self.sweeps.last().map(|it| it.settlement.anchor)
+    }
+
+    /// The hash that the chain's block with this number must have, if a sweep anchors it.
+    pub(crate) fn anchor_at(&self, number: u64) -> Option<B256> {
+        self.anchors.get(&number).copied()
+    }
+
+    /// All known peg-ins, including swept ones.
+    pub(crate) fn peg_ins(&self) -> impl Iterator<Item = &PegIn> {
+        self.peg_ins.values().map(|it| &it.peg_in)
     }
 
     /// The treasury after the last sweep in a block up to `height`.
@@ -228,6 +266,13 @@ impl History {
         self.sweeps.last().map_or(self.first.height, |it| it.height)
     }
 
+    /// The height of the last sweep that has paid a peg-out, or of the first treasury.
+    pub(crate) fn last_peg_out(&self) -> u32 {
+        let paid = self.treasury().paid;
+        let index = self.sweeps.partition_point(|it| it.settlement.treasury.paid < paid);
+        self.sweeps.get(index).filter(|_| paid > 0).map_or(self.first.height, |it| it.height)
+    }
+
     /// The sum of all credits, and of the coins in the genesis block.
     pub(crate) fn credited(&self) -> Amount {
         self.sweeps.last().map_or(self.genesis_coins, |it| it.credited)
@@ -243,12 +288,33 @@ impl History {
 
     /// The height of the bitcoin block that a block of the chain names.
     pub(crate) fn height_of(&self, up_to: B256) -> Option<u32> {
+        self.position(up_to).map(|it| it.height)
+    }
+
+    /// The same without the entries `[[replaced]]`.
+    pub(crate) fn height_on_bitcoin(&self, up_to: B256) -> Option<u32> {
         if up_to.is_zero() {
             return Some(self.first.height);
         }
-        let hash = BlockHash::from_byte_array(up_to.0);
-        let decided = || Some(self.replaced.iter().find(|it| it.block == hash)?.height);
-        self.heights.get(&hash).copied().or_else(decided)
+        self.heights.get(&BlockHash::from_byte_array(up_to.0)).copied()
+    }
+
+    fn position(&self, up_to: B256) -> Option<Position> {
+        let (height, credits) = match self.height_on_bitcoin(up_to) {
+            // After a reorganisation, the block of the first treasury can contain a sweep.
+            Some(height) => (height, up_to.is_zero().then_some(0)),
+            None => {
+                let entry = self.replaced.iter().find(|it| it.block.to_byte_array() == up_to.0)?;
+                (entry.height, entry.credits)
+            }
+        };
+        Some(Position { height, credits: credits.unwrap_or_else(|| self.credits_at(height)) })
+    }
+
+    /// The number of credits in the blocks up to `height`.
+    pub(crate) fn credits_at(&self, height: u32) -> u64 {
+        let end = self.sweeps.partition_point(|it| it.height <= height);
+        self.sweeps[..end].last().map_or(0, Numbered::credits)
     }
 
     /// The newest block with enough confirmations.
@@ -257,11 +323,15 @@ impl History {
         (height >= self.first.height).then_some(height)
     }
 
-    /// The credits of the bitcoin blocks above `from`, up to `to`.
-    fn between(&self, from: u32, to: u32) -> Vec<Withdrawal> {
-        let start = self.sweeps.partition_point(|it| it.height <= from);
-        let end = self.sweeps.partition_point(|it| it.height <= to);
-        let sweeps = self.sweeps[start..end.max(start)].iter();
+    /// The credits between two positions; `None` if these go back, or count credits that do not exist.
+    fn between(&self, from: Position, to: Position) -> Option<Vec<Withdrawal>> {
+        if to.height < from.height
+            || !(from.credits..=self.credits_at(to.height)).contains(&to.credits)
+        {
+            return None;
+        }
+        let start = self.sweeps.partition_point(|it| it.credits() <= from.credits);
+        let sweeps = self.sweeps[start..].iter().take_while(|it| it.first_credit < to.credits);
         let credits = sweeps.flat_map(|it| (it.first_credit..).zip(&it.settlement.credits));
         let withdrawal = |(index, credit): (u64, &Credit)| Withdrawal {
             index,
@@ -269,21 +339,17 @@ impl History {
             address: credit.recipient.into(),
             amount: credit.amount.to_sat() * GWEI_PER_SAT,
         };
-        credits.map(withdrawal).collect()
+        let credits = credits.filter(|(index, _)| (from.credits..to.credits).contains(index));
+        Some(credits.map(withdrawal).collect())
     }
 
-    /// The credits of the block after `parent`.
-    pub(crate) fn next_credits(&self, parent: &Header) -> Credits {
-        let before = parent.parent_beacon_block_root.unwrap_or_default();
-        let unchanged = Credits { withdrawals: Vec::new(), up_to: before };
-        let (Some(from), Some(to)) = (self.height_of(before), self.final_height()) else {
-            return unchanged;
-        };
-        if to <= from {
-            return unchanged;
-        }
-        let hash = self.hashes[(to - self.first.height) as usize];
-        Credits { withdrawals: self.between(from, to), up_to: B256::new(hash.to_byte_array()) }
+    /// The credits of a block whose parent names `before`; `None` if it cannot name a later bitcoin block.
+    pub(crate) fn credits_after(&self, before: B256) -> Option<Credits> {
+        let from = self.position(before)?;
+        let height = self.final_height().filter(|it| *it > from.height)?;
+        let withdrawals =
+            self.between(from, Position { height, credits: self.credits_at(height) })?;
+        Some(Credits { withdrawals, up_to: B256::new(self.hash_at(height)?.to_byte_array()) })
     }
 
     /// Checks the credits of the block after `parent`.
@@ -291,16 +357,22 @@ impl History {
     /// # Errors
     /// Fails if they are wrong, or if the bitcoin block is unknown or has too few confirmations.
     pub(crate) fn check(&self, parent: &Header, credits: &Credits) -> Result<(), CreditError> {
+        self.check_after(parent.parent_beacon_block_root.unwrap_or_default(), credits)
+    }
+
+    /// The same for a parent that names the bitcoin block `before`.
+    pub(crate) fn check_after(&self, before: B256, credits: &Credits) -> Result<(), CreditError> {
         let up_to = credits.up_to;
-        let before = parent.parent_beacon_block_root.unwrap_or_default();
         if up_to == before {
             let is_right = credits.withdrawals.is_empty();
             return is_right.then_some(()).ok_or(CreditError::Wrong { up_to });
         }
-        let from = self.height_of(before).ok_or(CreditError::Unknown { up_to: before })?;
-        let to = self.height_of(up_to).filter(|to| self.final_height().is_some_and(|it| *to <= it));
+        let from = self.position(before).ok_or(CreditError::Unknown { up_to: before })?;
+        let to = self.position(up_to).filter(|to| Some(to.height) <= self.final_height());
         let to = to.ok_or(CreditError::Unknown { up_to })?;
-        let is_right = to > from && credits.withdrawals == self.between(from, to);
+        // Several replaced blocks can stand for one new block.
+        let advances = to.height > from.height || self.height_on_bitcoin(up_to).is_none();
+        let is_right = advances && self.between(from, to).as_ref() == Some(&credits.withdrawals);
         is_right.then_some(()).ok_or(CreditError::Wrong { up_to })
     }
 }

@@ -15,6 +15,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use warpline_format::Newer;
 use warpline_limits::{FileLimit, parse_toml};
 
+/// The newest format of the history and the addresses.
 const VERSION: u32 = 1;
 
 /// The part of a file or line that all versions share.
@@ -44,17 +45,14 @@ pub fn check_version(path: &Path) -> io::Result<()> {
 }
 
 /// Reads a TOML file. The version comes first, because a newer file may have unknown keys.
-pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path) -> io::Result<T> {
+pub(crate) fn read_toml<T: DeserializeOwned>(path: &Path, newest: u32) -> io::Result<T> {
     let text = FileLimit::CONFIG.read_text(path).map_err(|error| named(path, &error))?;
     let invalid = |error| named(path, &error);
     let Versioned { version } = parse_toml(&text).map_err(invalid)?;
-    let Some(found) = version else { return parse_toml(&text).map_err(invalid) };
-    Newer::check(path, found.get(), VERSION).map_err(io::Error::other)?;
-    let mut table: toml::Table = parse_toml(&text).map_err(invalid)?;
-    table.remove("version");
-    table.try_into().map_err(|error| invalid(io::Error::new(io::ErrorKind::InvalidData, error)))
+    Newer::check(path, version.map_or(1, NonZeroU32::get), newest).map_err(io::Error::other)?;
+    parse_toml(&text).map_err(invalid)
 }
 
-fn named(path: &Path, error: &io::Error) -> io::Error {
+pub(crate) fn named(path: &Path, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{}: {error}", path.display()))
 }

@@ -1,0 +1,154 @@
+//! Checks that a chain belongs to a description.
+
+use alloy_primitives::{B256, U256};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+use warpline_chain::{PegError, PeggedChain};
+use warpline_coin::{Block, ChainNode, ChainNodeError};
+use warpline_contracts::PEG;
+
+use crate::{
+    config::PEG_ADDRESS,
+    description::{Description, DescriptionError, Epoch, Upgrade, id_slot, makers_at},
+};
+
+/// What a node's database remembers of the last description. The contract does not know all of it.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Record {
+    custody: B256,
+    upgrade: Option<Upgrade>,
+    makers: Vec<Epoch>,
+}
+
+impl Description {
+    /// Checks the chain id, the genesis hash and the storage of the contract, as far as the description
+    /// determines them. Returns the contract's `pegId`; `None` while the chain has the first contract.
+    ///
+    /// # Errors
+    /// Fails if the chain has no peg or another one, or with [`DescriptionError::Unreadable`].
+    pub fn check_chain(&self, chain: &dyn PeggedChain) -> Result<Option<B256>, DescriptionError> {
+        use DescriptionError::OtherPeg;
+        let slot = |slot| chain.slot(slot).map(B256::from).map_err(DescriptionError::Unreadable);
+        if slot(PEG.slot("threshold"))?.is_zero() {
+            return Err(DescriptionError::NoPeg);
+        }
+        let found = chain.chain_id();
+        if let Some(expected) = self.chain_id().filter(|it| *it != found) {
+            return Err(DescriptionError::ChainId { expected, found });
+        }
+        for (key, value) in self.storage() {
+            if slot(key.into())? != value {
+                return Err(OtherPeg("other operators or another threshold"));
+            }
+        }
+        if self.upgrade().is_some_and(|it| it.genesis != chain.genesis_hash()) {
+            return Err(OtherPeg("another genesis block"));
+        }
+        match (slot(id_slot())?, self.upgrade_block()) {
+            (B256::ZERO, Some(block)) if block <= chain.head() => {
+                Err(DescriptionError::MissedUpgrade(block))
+            }
+            (B256::ZERO, _) if self.starts_with_version_1() => Ok(None),
+            (B256::ZERO, _) => Err(OtherPeg("the contract of a description without `version = 2`")),
+            (id, _) if self.has_id(id) => Ok(Some(id)),
+            _ if self.version() == 1 => Err(OtherPeg("version 2, such as after `peg upgrade`")),
+            _ => Err(OtherPeg(
+                "another network, first treasury or upgrade, or other confirmations, emergency keys \
+                 or first block makers",
+            )),
+        }
+    }
+
+    /// Does [`check_chain`](Self::check_chain) at the latest block of a node.
+    ///
+    /// # Errors
+    /// The errors of [`check_chain`](Self::check_chain).
+    pub fn check_node(&self, node: &ChainNode) -> Result<Option<B256>, DescriptionError> {
+        self.check_chain(&Remote::new(node).map_err(|it| DescriptionError::Unreadable(it.into()))?)
+    }
+
+    /// Checks a stored chain and its record, and returns the next record.
+    pub(crate) fn bind(&self, chain: &dyn PeggedChain) -> Result<String, PegError> {
+        self.check_chain(chain)?;
+        if let Some(record) = chain.record() {
+            let record = serde_json::from_str(record).map_err(|error| {
+                format!(
+                    "the database's record of the peg is damaged, or from a newer program: {error}"
+                )
+            })?;
+            self.check_record(&record, chain.head())?;
+        }
+        let (custody, makers) = (self.custody_id(), self.epochs().to_vec());
+        Ok(serde_json::to_string(&Record { custody, upgrade: self.upgrade(), makers })?)
+    }
+
+    fn check_record(&self, record: &Record, head: u64) -> Result<(), DescriptionError> {
+        // No block depends on the former description.
+        if head == 0 {
+            return Ok(());
+        }
+        if record.custody != self.custody_id() {
+            let difference = "another network or first treasury, or other emergency keys";
+            return Err(DescriptionError::OtherPeg(difference));
+        }
+        if record.upgrade.is_some() && self.upgrade().is_none() {
+            return Err(DescriptionError::Stale("[upgrade]"));
+        }
+        let (old, new) = (record.makers.as_slice(), self.epochs());
+        if new.len() < old.len() && old.starts_with(new) {
+            return Err(DescriptionError::Stale("[[makers]]"));
+        }
+        // Further keys leave stored blocks valid, so a node may learn them late.
+        let stays_valid = |number: u64| {
+            let (old, new) = (makers_at(old, number), makers_at(new, number));
+            old.is_empty() == new.is_empty() && old.iter().all(|key| new.contains(key))
+        };
+        let starts = old.iter().chain(new).map(|it| it.from);
+        let changed = starts.filter(|it| *it <= head && !stays_valid(*it)).min();
+        changed.map_or(Ok(()), |number| Err(DescriptionError::ChangedMakers(number)))
+    }
+}
+
+/// A chain behind JSON-RPC, at one block.
+struct Remote<'a> {
+    node: &'a ChainNode,
+    chain_id: u64,
+    genesis: B256,
+    head: Block,
+}
+
+impl<'a> Remote<'a> {
+    fn new(node: &'a ChainNode) -> Result<Self, ChainNodeError> {
+        let block = |name| node.ask::<Block>("eth_getBlockByNumber", json!([name, false]));
+        Ok(Self {
+            node,
+            chain_id: node.chain_id()?,
+            genesis: block("0x0")?.hash,
+            head: block("latest")?,
+        })
+    }
+}
+
+impl PeggedChain for Remote<'_> {
+    fn chain_id(&self) -> u64 {
+        self.chain_id
+    }
+
+    fn genesis_hash(&self) -> B256 {
+        self.genesis
+    }
+
+    fn head(&self) -> u64 {
+        self.head.number.to()
+    }
+
+    fn slot(&self, slot: U256) -> Result<U256, PegError> {
+        let params = json!([PEG_ADDRESS, B256::from(slot), self.head.number]);
+        Ok(self.node.ask("eth_getStorageAt", params)?)
+    }
+
+    fn record(&self) -> Option<&str> {
+        None
+    }
+}

@@ -1,0 +1,503 @@
+//! The whole description of a peg: custody, block makers, and the version of the contract.
+
+use std::{io, ops::Deref, path::Path, sync::LazyLock};
+
+use alloy_primitives::{B256, B512, U256, keccak256};
+use alloy_sol_types::SolValue as _;
+use bitcoin::{
+    BlockHash, Network, XOnlyPublicKey,
+    consensus::serialize,
+    secp256k1::{All, Message, Secp256k1, schnorr::Signature},
+};
+use serde::{Deserialize, Serialize};
+use serde_json::{Value, json};
+use warpline_chain::{ContractUpgrade, PegError};
+use warpline_contracts::PEG_V2;
+use warpline_peg::Group;
+
+use crate::config::{FirstTreasury, PEG_ADDRESS, PegConfig, Replaced};
+
+/// The newest format of the file.
+const VERSION: u32 = 2;
+/// The largest integer of TOML.
+const MAX_BLOCK: u64 = u64::MAX >> 1;
+
+pub(crate) static SECP: LazyLock<Secp256k1<All>> = LazyLock::new(Secp256k1::new);
+
+/// The contents of `peg.toml`. All nodes and operators of a chain need the same description.
+///
+/// A chain of version 1 has the first contract and unsigned blocks. A chain of version 2 has the
+/// [`id`](Self::id) in its contract, from the genesis block or from an [upgrade](Self::with_upgrade) on.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "Written", into = "Written")]
+pub struct Description {
+    config: PegConfig,
+    version: u32,
+    chain_id: Option<u64>,
+    upgrade: Option<Upgrade>,
+    /// In ascending order of their first blocks.
+    makers: Vec<Epoch>,
+    replacements: Vec<Replacement>,
+}
+
+/// The hard fork of a chain that started with version 1.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Upgrade {
+    pub(crate) block: u64,
+    pub(crate) genesis: B256,
+}
+
+/// The keys that may sign the blocks from a number on, until the next epoch.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Epoch {
+    pub(crate) from: u64,
+    pub(crate) keys: Vec<XOnlyPublicKey>,
+}
+
+pub(crate) fn makers_at(epochs: &[Epoch], number: u64) -> &[XOnlyPublicKey] {
+    epochs.iter().rfind(|it| it.from <= number).map_or(&[], |it| &it.keys)
+}
+
+/// An entry `[[replaced]]`: the meaning of a bitcoin block that the chain names and Bitcoin has replaced.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct Replacement {
+    /// The block that no longer exists.
+    pub block: BlockHash,
+    /// The height in the new blocks up to which the chain had given the credits.
+    pub height: u32,
+    /// The number of all credits until then, if the new block at `height` also has later ones.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub credits: Option<u64>,
+}
+
+impl From<Replaced> for Replacement {
+    fn from(Replaced { block, height }: Replaced) -> Self {
+        Self { block, height, credits: None }
+    }
+}
+
+/// A description is invalid, or does not fit a chain, a block or a key.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum DescriptionError {
+    /// A key of the file has an impossible value.
+    #[error("`{key}` {rule}")]
+    Invalid {
+        /// The key.
+        key: &'static str,
+        /// The broken rule.
+        rule: &'static str,
+    },
+    /// The chain cannot be read. A later attempt may succeed.
+    #[error(transparent)]
+    Unreadable(PegError),
+    /// The chain lacks the contract.
+    #[error("the chain has no peg contract at {PEG_ADDRESS}: use a node of the peg's chain")]
+    NoPeg,
+    /// The chain has another id.
+    #[error(
+        "the description is for the chain id {expected}, but the chain has {found}: use a node of the \
+         peg's chain"
+    )]
+    ChainId {
+        /// The id in the description.
+        expected: u64,
+        /// The id of the chain.
+        found: u64,
+    },
+    /// The chain belongs to another description. The text names the difference.
+    #[error(
+        "the description of the peg does not belong to this chain, which has {0}: check the node, and \
+         get the current peg.toml from an operator"
+    )]
+    OtherPeg(&'static str),
+    /// The chain has passed this block without its upgrade.
+    #[error(
+        "the chain has passed block {0} without the upgrade in the description: run `warpline peg \
+         upgrade` again for a later block. For that command, a node can run without --mine, --follow and \
+         the --peg options"
+    )]
+    MissedUpgrade(u64),
+    /// The node has used a description with this section before.
+    #[error(
+        "the description of the peg is out of date: it lacks a section {0} that this node has used. Get \
+         the current peg.toml from an operator"
+    )]
+    Stale(&'static str),
+    /// The description changes the makers of this stored block.
+    #[error(
+        "the description names other block makers for block {0}, which this node has already. If the \
+         other nodes use this peg.toml, move the data directory aside and start with an empty one. \
+         Otherwise run `warpline peg makers` on their peg.toml, with a later --block"
+    )]
+    ChangedMakers(u64),
+    /// The description does not name this key.
+    #[error(
+        "the description of the peg names no block maker with the key {0}: use another key, or add it \
+         with `warpline peg makers`"
+    )]
+    NoMaker(XOnlyPublicKey),
+    /// This node cannot sign the block with this number.
+    #[error(
+        "this node has no key of a block maker for block {0}: add --peg.maker-key with a key that \
+         peg.toml names for this block"
+    )]
+    NoKey(u64),
+    /// The block with this number has a wrong signature.
+    #[error(
+        "block {0} has no signature of a block maker in the description of the peg: if the makers have \
+         changed, get the current peg.toml"
+    )]
+    Signature(u64),
+}
+
+fn require(holds: bool, key: &'static str, rule: &'static str) -> Result<(), DescriptionError> {
+    if holds { Ok(()) } else { Err(DescriptionError::Invalid { key, rule }) }
+}
+
+impl From<PegConfig> for Description {
+    /// A description of version 1.
+    fn from(config: PegConfig) -> Self {
+        let replacements = config.replaced.iter().copied().map(Into::into).collect();
+        Self { config, version: 1, chain_id: None, upgrade: None, makers: Vec::new(), replacements }
+    }
+}
+
+impl Deref for Description {
+    type Target = PegConfig;
+
+    fn deref(&self) -> &PegConfig {
+        &self.config
+    }
+}
+
+impl Description {
+    /// The description of a new chain, of version 2.
+    pub fn new(config: PegConfig) -> Self {
+        Self { version: VERSION, ..config.into() }
+    }
+
+    /// Reads a file of either version.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, is invalid, or has a newer format. The error names the file.
+    pub fn read(path: &Path) -> io::Result<Self> {
+        let written: Written = crate::version::read_toml(path, VERSION)?;
+        let named = |error| format!("{}: {error}", path.display());
+        written.try_into().map_err(|it| io::Error::new(io::ErrorKind::InvalidData, named(it)))
+    }
+
+    /// The text of the file.
+    ///
+    /// # Panics
+    /// Never: TOML can express all members.
+    pub fn to_toml(&self) -> String {
+        toml::to_string(self).expect("tables of numbers and strings")
+    }
+
+    /// Restricts the description to the chain with this id (EIP-155).
+    #[must_use]
+    pub fn with_chain_id(self, chain_id: u64) -> Self {
+        Self { chain_id: Some(chain_id), ..self }
+    }
+
+    /// Sets the first treasury.
+    #[must_use]
+    pub const fn with_treasury(mut self, first: FirstTreasury) -> Self {
+        self.config.treasury = Some(first);
+        self
+    }
+
+    /// Sets all entries `[[replaced]]`.
+    #[must_use]
+    pub fn with_replaced(mut self, entries: &[Replacement]) -> Self {
+        let plain = entries.iter().filter(|it| it.credits.is_none());
+        self.config.replaced =
+            plain.map(|it| Replaced { block: it.block, height: it.height }).collect();
+        self.replacements = entries.to_vec();
+        self
+    }
+
+    /// Names the keys that sign all blocks from the number `from` on. The first block of a new chain is 1.
+    ///
+    /// # Errors
+    /// Fails if there is no key, too many or one twice, or if the chain has version 1 at that block.
+    pub fn with_makers(
+        mut self,
+        from: u64,
+        mut keys: Vec<XOnlyPublicKey>,
+    ) -> Result<Self, DescriptionError> {
+        require(self.version > 1, "makers", "needs version 2: run `warpline peg upgrade`")?;
+        let is_possible = (self.first_block()..=MAX_BLOCK).contains(&from);
+        require(
+            is_possible,
+            "makers",
+            "must start at a block from 1 on, and not before the upgrade",
+        )?;
+        require((1..=Group::MAX_KEYS).contains(&keys.len()), "makers", "needs 1 to 32 keys")?;
+        keys.sort_unstable();
+        require(keys.is_sorted_by(|a, b| a < b), "makers", "has a key twice")?;
+        self.makers.retain(|it| it.from < from);
+        self.makers.push(Epoch { from, keys });
+        Ok(self)
+    }
+
+    /// Moves the chain with this genesis hash to version 2 at the end of `block`. This replaces a planned
+    /// upgrade and removes its makers.
+    ///
+    /// # Errors
+    /// Fails for block 0, without a first treasury, and if the chain has started with version 2.
+    pub fn with_upgrade(self, block: u64, genesis: B256) -> Result<Self, DescriptionError> {
+        require(self.starts_with_version_1(), "upgrade", "is only for chains of version 1")?;
+        require(self.treasury.is_some(), "upgrade", "needs a treasury: run `warpline peg start`")?;
+        require((1..=MAX_BLOCK).contains(&block), "upgrade", "needs a block from 1 to 2^63 - 1")?;
+        let upgrade = Some(Upgrade { block, genesis });
+        Ok(Self { version: VERSION, upgrade, makers: Vec::new(), ..self })
+    }
+
+    /// The part that both versions have.
+    pub const fn config(&self) -> &PegConfig {
+        &self.config
+    }
+
+    /// The version: 1 or 2.
+    pub const fn version(&self) -> u32 {
+        self.version
+    }
+
+    /// The id of the chain, if the description names it.
+    pub const fn chain_id(&self) -> Option<u64> {
+        self.chain_id
+    }
+
+    /// The block at whose end a chain of version 1 gets the second contract.
+    pub fn upgrade_block(&self) -> Option<u64> {
+        self.upgrade.map(|it| it.block)
+    }
+
+    /// All entries `[[replaced]]`.
+    pub fn replacements(&self) -> &[Replacement] {
+        &self.replacements
+    }
+
+    pub(crate) const fn upgrade(&self) -> Option<Upgrade> {
+        self.upgrade
+    }
+
+    pub(crate) fn epochs(&self) -> &[Epoch] {
+        &self.makers
+    }
+
+    pub(crate) const fn starts_with_version_1(&self) -> bool {
+        self.version == 1 || self.upgrade.is_some()
+    }
+
+    /// The first block that can have a signature.
+    fn first_block(&self) -> u64 {
+        self.upgrade_block().unwrap_or(1)
+    }
+
+    /// A hash of the network, the keys that hold the bitcoin, and the first treasury. An upgrade keeps it.
+    pub fn custody_id(&self) -> B256 {
+        self.custody_id_with(self.treasury)
+    }
+
+    fn custody_id_with(&self, first: Option<FirstTreasury>) -> B256 {
+        let group = |it: &Group| (U256::from(it.threshold()), words(it.keys()));
+        // A reorganisation can change the height of the first treasury.
+        let first = first.map(|it| serialize(&(it.output, it.value))).unwrap_or_default();
+        let network = B256::new(self.network.chain_hash().to_bytes());
+        let (operators, emergency) = (group(&self.operators), group(&self.emergency));
+        keccak256(
+            ("warpline custody", network, operators, emergency, keccak256(first)).abi_encode(),
+        )
+    }
+
+    /// A hash of all that never changes: [custody](Self::custody_id), confirmations, the upgrade and the
+    /// first makers. The second contract stores it as `pegId`.
+    pub fn id(&self) -> B256 {
+        self.id_with(self.treasury)
+    }
+
+    fn id_with(&self, first: Option<FirstTreasury>) -> B256 {
+        let upgrade = self.upgrade.map(|it| (it.block, it.genesis)).unwrap_or_default();
+        let (custody, makers) =
+            (self.custody_id_with(first), words(self.makers_at(self.first_block())));
+        keccak256(("warpline peg", custody, self.confirmations, upgrade, makers).abi_encode())
+    }
+
+    /// Whether a contract with this `pegId` belongs to the description. A genesis file that is older than the
+    /// first treasury has the id without it.
+    pub fn has_id(&self, id: B256) -> bool {
+        id == self.id() || id == self.id_with(None)
+    }
+
+    /// The genesis file in geth's format. An upgrade does not change it.
+    pub fn genesis(&self, chain_id: u64) -> Value {
+        let mut genesis = self.config.genesis(chain_id);
+        if !self.starts_with_version_1() {
+            let contract = &mut genesis["alloc"][PEG_ADDRESS.to_string()];
+            contract["code"] = json!(PEG_V2.deployed_bytecode);
+            contract["storage"][B256::from(id_slot()).to_string()] = json!(self.id());
+        }
+        genesis
+    }
+
+    /// What the upgrade changes in the state of the chain.
+    pub fn contract_upgrade(&self) -> Option<ContractUpgrade> {
+        Some(ContractUpgrade {
+            block: self.upgrade?.block,
+            code: PEG_V2.deployed_bytecode.clone(),
+            storage: vec![(id_slot(), self.id().into())],
+        })
+    }
+
+    /// Whether blocks need a signature from some number on.
+    pub const fn has_makers(&self) -> bool {
+        !self.makers.is_empty()
+    }
+
+    /// The keys that may sign the block with this number. The list is empty if it needs no signature.
+    pub fn makers_at(&self, number: u64) -> &[XOnlyPublicKey] {
+        makers_at(&self.makers, number)
+    }
+
+    /// Checks the signature (BIP 340) of the block with this number and digest.
+    ///
+    /// # Errors
+    /// Fails if no maker for this number has signed the digest.
+    pub fn verify_block(
+        &self,
+        number: u64,
+        digest: B256,
+        signature: &B512,
+    ) -> Result<(), DescriptionError> {
+        let message = Message::from_digest(digest.0);
+        let is_signed = Signature::from_slice(signature.as_slice()).is_ok_and(|signature| {
+            let mut makers = self.makers_at(number).iter();
+            makers.any(|key| SECP.verify_schnorr(&signature, &message, key).is_ok())
+        });
+        if is_signed { Ok(()) } else { Err(DescriptionError::Signature(number)) }
+    }
+}
+
+pub(crate) fn id_slot() -> U256 {
+    PEG_V2.slot("pegId")
+}
+
+/// Keys in the order of their bytes, which no library version can change.
+fn words(keys: &[XOnlyPublicKey]) -> Vec<B256> {
+    let mut words: Vec<_> = keys.iter().map(|key| B256::new(key.serialize())).collect();
+    words.sort_unstable();
+    words
+}
+
+/// The keys of the file, before they are checked.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u32>,
+    network: Network,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    chain_id: Option<u64>,
+    #[serde(default = "six")]
+    confirmations: u32,
+    operators: Group,
+    emergency: Group,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgrade: Option<Upgrade>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    makers: Vec<Epoch>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    replaced: Vec<Replacement>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    treasury: Option<FirstTreasury>,
+}
+
+const fn six() -> u32 {
+    6
+}
+
+impl From<Description> for Written {
+    fn from(description: Description) -> Self {
+        let Description { config, version, chain_id, upgrade, makers, replacements } = description;
+        Self {
+            // Release 420feae refuses the key.
+            version: (version > 1).then_some(version),
+            network: config.network,
+            chain_id,
+            confirmations: config.confirmations,
+            operators: config.operators,
+            emergency: config.emergency,
+            upgrade,
+            makers,
+            replaced: replacements,
+            treasury: config.treasury,
+        }
+    }
+}
+
+impl TryFrom<Written> for Description {
+    type Error = DescriptionError;
+
+    fn try_from(file: Written) -> Result<Self, DescriptionError> {
+        let Written { network, confirmations, operators, emergency, treasury, chain_id, .. } = file;
+        let version = file.version.unwrap_or(1);
+        require((1..=VERSION).contains(&version), "version", "must be 1 or 2")?;
+        require(version > 1 || file.upgrade.is_none(), "upgrade", "needs `version = 2`")?;
+        let is_ordered = file.makers.is_sorted_by(|a, b| a.from < b.from);
+        require(is_ordered, "makers", "must be in ascending order of `from`")?;
+        let mut entries = file.replaced.clone();
+        entries.sort_unstable_by_key(|it| it.block);
+        let is_clear = entries.is_sorted_by(|a, b| a.block != b.block || a == b);
+        require(is_clear, "replaced", "has two different entries for one block: remove one")?;
+
+        let replaced = Vec::new();
+        let config = PegConfig { network, confirmations, operators, emergency, replaced, treasury };
+        let plain = Self { chain_id, ..config.into() }.with_replaced(&file.replaced);
+        let description = match file.upgrade {
+            Some(Upgrade { block, genesis }) => plain.with_upgrade(block, genesis)?,
+            None => Self { version, ..plain },
+        };
+        let is_confirmed = confirmations > 0 || description.starts_with_version_1();
+        require(is_confirmed, "confirmations", "must be at least 1")?;
+        file.makers.into_iter().try_fold(description, |all, it| all.with_makers(it.from, it.keys))
+    }
+}
+
+impl PegConfig {
+    /// Reads the description in a file.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, is invalid, or has a newer format. It also fails if the file has rules
+    /// that only a [`Description`] can hold. The error names the file.
+    pub fn read(path: &Path) -> io::Result<Self> {
+        crate::version::read_toml(path, VERSION)
+    }
+}
+
+impl<'de> Deserialize<'de> for PegConfig {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let all = Description::deserialize(deserializer)?;
+        // A program that dropped these rules would take blocks that other nodes refuse.
+        for (key, is_absent) in [
+            ("makers", all.makers.is_empty()),
+            ("upgrade", all.upgrade.is_none()),
+            ("chain_id", all.chain_id.is_none()),
+            ("credits", all.replacements.iter().all(|it| it.credits.is_none())),
+        ] {
+            require(
+                is_absent,
+                key,
+                "is not part of a `PegConfig`: read the file as a `Description`",
+            )
+            .map_err(serde::de::Error::custom)?;
+        }
+        Ok(all.config)
+    }
+}

@@ -1,0 +1,361 @@
+//! A follower with a bitcoin node that reorganises, lags and prunes.
+
+use std::sync::Arc;
+
+use alloy_consensus::Header;
+use alloy_primitives::B256;
+use bitcoin::{
+    Amount, Block, BlockHash, FeeRate, Network, OutPoint, Transaction, TxOut, Txid, block,
+    constants::genesis_block,
+};
+use parking_lot::Mutex;
+use warpline_bitcoind::{BitcoinNodeError, MempoolEntry, NodeState};
+use warpline_chain::{CreditSource as _, Credits, PegRules as _};
+use warpline_peg::{Anchor, PegIn, Sweep, Terms, Treasury};
+
+use crate::{
+    Description, FirstTreasury, Follower, PegConfig, ReplacedError,
+    bitcoin_source::BitcoinSource,
+    description_tests::{config, key, keys},
+    history_file::{BlockChanges, Swept},
+};
+
+type Answer<T> = Result<T, BitcoinNodeError>;
+
+const VALUE: Amount = Amount::from_sat(100_000);
+
+#[derive(Debug, Default)]
+struct Node {
+    blocks: Vec<Block>,
+    stale: Vec<(u32, block::Header)>,
+    missing: u32,
+    pruned: u32,
+}
+
+impl Node {
+    fn transactions(&self) -> impl Iterator<Item = &Transaction> {
+        self.blocks.iter().flat_map(|it| &it.txdata)
+    }
+
+    fn output(&self, at: OutPoint) -> Option<TxOut> {
+        let transaction = self.transactions().find(|it| it.compute_txid() == at.txid)?;
+        transaction.output.get(at.vout as usize).cloned()
+    }
+}
+
+impl BitcoinSource for Mutex<Node> {
+    fn state(&self) -> Answer<NodeState> {
+        let node = self.lock();
+        let (height, best) = (0..).zip(&node.blocks).last().unwrap();
+        let mut state = NodeState::new(Network::Regtest, height, best.block_hash());
+        (state.headers, state.first_block) = (height + node.missing, node.pruned);
+        Ok(state)
+    }
+
+    fn block_hash(&self, height: u32) -> Answer<Option<BlockHash>> {
+        Ok(self.lock().blocks.get(height as usize).map(Block::block_hash))
+    }
+
+    fn header(&self, hash: BlockHash) -> Answer<Option<(u32, block::Header)>> {
+        let node = self.lock();
+        let best = (0..).zip(node.blocks.iter().map(|it| it.header));
+        Ok(best.chain(node.stale.clone()).find(|(_, it)| it.block_hash() == hash))
+    }
+
+    fn block_at(&self, height: u32) -> Answer<Block> {
+        assert!(height >= self.lock().pruned, "block {height} is pruned");
+        Ok(self.lock().blocks[height as usize].clone())
+    }
+
+    fn spent_outputs(&self, height: u32, id: Txid) -> Answer<Vec<TxOut>> {
+        let found = self.block_at(height)?.txdata.into_iter().find(|it| it.compute_txid() == id);
+        Ok(found
+            .unwrap()
+            .input
+            .iter()
+            .filter_map(|it| self.lock().output(it.previous_output))
+            .collect())
+    }
+
+    fn unspent(&self, outpoints: &[OutPoint]) -> Answer<Vec<Option<(TxOut, u32)>>> {
+        let node = self.lock();
+        let is_unspent =
+            |at| node.transactions().flat_map(|it| &it.input).all(|it| it.previous_output != at);
+        Ok(outpoints.iter().map(|at| node.output(*at).zip(is_unspent(*at).then_some(1))).collect())
+    }
+
+    fn mempool_spender(&self, _: OutPoint) -> Answer<Option<MempoolEntry>> {
+        unreachable!("a follower reads only blocks")
+    }
+
+    fn fee_rates(&self, _: u32) -> Answer<(FeeRate, FeeRate)> {
+        unreachable!("a follower reads only blocks")
+    }
+
+    fn send(&self, _: &Transaction) -> Answer<Txid> {
+        unreachable!("a follower reads only blocks")
+    }
+}
+
+/// Block 1 has the first treasury, three deposits, and a second payment to the treasury.
+struct World {
+    node: Arc<Mutex<Node>>,
+    config: PegConfig,
+    treasury: Treasury,
+}
+
+fn terms() -> Terms {
+    Terms { recipient: [9; 20], owner: keys(&[9])[0] }
+}
+
+impl World {
+    fn new() -> Self {
+        let (genesis, peg) = (genesis_block(Network::Regtest), config().peg());
+        let outputs = [Terms::treasury(), terms(), terms(), terms(), Terms::treasury()]
+            .map(|it| TxOut { value: VALUE, script_pubkey: peg.address(&it).script_pubkey() });
+        let paid = Transaction { output: outputs.into(), ..genesis.txdata[0].clone() };
+        let first = FirstTreasury {
+            output: OutPoint::new(paid.compute_txid(), 0),
+            value: VALUE,
+            height: 1,
+        };
+        let world = Self {
+            node: Arc::new(Mutex::new(Node { blocks: vec![genesis], ..Node::default() })),
+            config: PegConfig { treasury: Some(first), ..config() },
+            treasury: first.treasury(),
+        };
+        world.mine(&[paid]);
+        world
+    }
+
+    /// With sweeps in the blocks 2 to 4.
+    fn swept(anchors: [u8; 3]) -> Self {
+        let mut world = Self::new();
+        for anchor in anchors {
+            let sweep = world.sweep(anchor, 2);
+            world.mine(&[sweep]);
+        }
+        world
+    }
+
+    fn mine(&self, transactions: &[Transaction]) {
+        let mut node = self.node.lock();
+        let (last, nonce) =
+            (node.blocks.last().unwrap().header, node.stale.len().try_into().unwrap());
+        let header = block::Header { prev_blockhash: last.block_hash(), nonce, ..last };
+        node.blocks.push(Block { header, txdata: transactions.to_vec() });
+    }
+
+    fn invalidate(&self, from: u32) {
+        let Node { blocks, stale, .. } = &mut *self.node.lock();
+        stale.extend((from..).zip(blocks.drain(from as usize..).map(|it| it.header)));
+    }
+
+    /// Takes in the next deposit.
+    fn sweep(&mut self, anchor: u8, sat_per_vb: u32) -> Transaction {
+        let (peg, treasury) = (self.config.peg(), self.treasury);
+        let outpoint =
+            OutPoint { vout: treasury.sweep + 1, ..self.config.treasury.unwrap().output };
+        let sweep = Sweep {
+            treasury,
+            peg_ins: vec![PegIn { outpoint, value: VALUE, terms: terms() }],
+            peg_outs: Vec::new(),
+            anchor: Anchor { block: anchor.into(), hash: [anchor; 32] },
+            fee_rate: FeeRate::from_sat_per_vb_u32(sat_per_vb),
+        };
+        let mut unsigned = sweep.build(&peg).unwrap();
+        unsigned.add(keys(&[1])[0], unsigned.sign(&key(1))).unwrap();
+        let transaction = unsigned.complete().unwrap();
+        self.treasury = peg.settle(&treasury, &transaction, unsigned.spent()).unwrap().treasury;
+        transaction
+    }
+
+    fn description(&self) -> Description {
+        Description::new(self.config.clone())
+    }
+
+    fn open(
+        &self,
+        description: &Description,
+        saved: Vec<BlockChanges>,
+    ) -> Result<Follower, String> {
+        let node = Arc::clone(&self.node);
+        let follower = Follower::in_memory(description, node, saved);
+        follower.and_then(|it| it.check_start().map(|()| it)).map_err(|it| it.to_string())
+    }
+
+    fn follower(&self, description: &Description) -> Follower {
+        let follower = self.open(description, Vec::new()).unwrap();
+        follower.update().unwrap();
+        follower
+    }
+}
+
+fn naming(credits: &Credits) -> Header {
+    Header { parent_beacon_block_root: Some(credits.up_to), ..Header::default() }
+}
+
+#[test]
+fn before_version_2_only_the_newest_anchor_counts() {
+    for (upgrade, anchors, expected) in [
+        (None, [3, 5, 7], &[7][..]),
+        (Some(5), [3, 5, 7], &[5, 7]),
+        (Some(5), [9, 3, 7], &[7]),
+        (Some(9), [3, 7, 5], &[5]),
+    ] {
+        let world = World::swept(anchors);
+        let old = Description::from(world.config.clone());
+        let upgraded = upgrade.map(|it| old.clone().with_upgrade(it, B256::ZERO).unwrap());
+        let follower = world.follower(&upgraded.unwrap_or(old));
+        let found: Vec<_> = (0..10).filter(|it| follower.anchor_at(*it).is_some()).collect();
+        assert_eq!(found, expected, "{upgrade:?}");
+    }
+}
+
+#[test]
+fn a_node_that_is_behind_erases_nothing() {
+    let world = World::swept([3, 5, 7]);
+    let running = world.follower(&world.description());
+    let later = world.node.lock().blocks.split_off(3);
+    let restarted = world.open(&world.description(), running.saved()).unwrap();
+    for follower in [&running, &restarted] {
+        follower.update().unwrap_err();
+        assert!(follower.check_connection().unwrap_err().to_string().contains("behind"));
+        assert_eq!(follower.last_anchor().unwrap().number, 7);
+    }
+    world.node.lock().missing = 2;
+    let empty = world.open(&world.description(), Vec::new()).unwrap();
+    empty.update().unwrap_err();
+    assert!(running.has_caught_up() && !restarted.has_caught_up() && !empty.has_caught_up());
+
+    world.node.lock().blocks.extend(later);
+    world.node.lock().missing = 0;
+    world.invalidate(4);
+    for follower in [running, restarted, empty] {
+        follower.update().unwrap();
+        follower.check_connection().unwrap();
+        assert_eq!([3, 5, 7].map(|it| follower.anchor_at(it).is_some()), [true, true, false]);
+    }
+}
+
+#[test]
+fn the_network_and_the_first_treasury_are_checked() {
+    let world = World::swept([3, 5, 7]);
+    let first = world.config.treasury.unwrap();
+    let with = |first| world.description().with_treasury(first);
+    for (description, cause) in [
+        (PegConfig { network: Network::Signet, ..world.config.clone() }.into(), "`signet`"),
+        (with(FirstTreasury { value: VALUE * 2, ..first }), "has no output"),
+        (with(FirstTreasury { height: 2, ..first }), "has no output"),
+        (
+            with(FirstTreasury { output: OutPoint { vout: 1, ..first.output }, ..first }),
+            "has no output",
+        ),
+    ] {
+        let error = world.open(&description, Vec::new()).unwrap_err();
+        assert!(error.contains(cause), "{error}");
+    }
+    let moved = world.follower(&with(FirstTreasury { height: 0, ..first }));
+    assert_eq!(moved.treasury(), world.treasury);
+    assert_eq!(moved.strays().iter().map(|it| it.outpoint.vout).collect::<Vec<_>>(), [4]);
+
+    // The second payment starts another peg with the same keys, in the same block.
+    let other = with(FirstTreasury { output: OutPoint { vout: 4, ..first.output }, ..first });
+    let saved = world.follower(&world.description()).saved();
+    let unmarked = saved.iter().map(|it| BlockChanges { peg: None, ..it.clone() }).collect();
+    for saved in [saved, unmarked] {
+        assert!(world.open(&other, saved).unwrap_err().contains("another peg"));
+    }
+}
+
+#[test]
+fn a_pruned_node_continues_only_a_right_copy() {
+    let world = World::swept([3, 5, 7]);
+    let description = world.description();
+    let saved = world.follower(&description).saved();
+    world.mine(&[]);
+    world.node.lock().pruned = 5;
+    for length in 0..saved.len() {
+        assert!(world.open(&description, saved[..length].to_vec()).unwrap_err().contains("pruned"));
+    }
+    let damages: [fn(&mut [BlockChanges]); 5] = [
+        |it| it[1].hash = it[0].hash,
+        |it| it[2].sweeps.clear(),
+        |it| it[3].sweeps.clear(),
+        |it| it[3].sweeps.push(Swept::Gone(String::new())),
+        |it| {
+            if let Swept::Sweep { settlement, .. } = &mut it[3].sweeps[0] {
+                settlement.treasury.value += VALUE;
+            }
+        },
+    ];
+    for damage in damages {
+        let mut copy = saved.clone();
+        damage(&mut copy);
+        let error = world.open(&description, copy).map_or_else(
+            |it| it,
+            |follower| {
+                let error = follower.update().unwrap_err();
+                assert_eq!(follower.next(&Header::default()), Credits::default());
+                error.to_string()
+            },
+        );
+        assert!(error.contains("damaged"), "{error}");
+    }
+    let follower = world.open(&description, saved).unwrap();
+    follower.update().unwrap();
+    assert_eq!(follower.next(&Header::default()).withdrawals.len(), 3);
+}
+
+/// The chain has credited two of three sweeps. The new blocks contain the three in every possible way.
+#[test]
+fn entries_for_replaced_blocks_give_each_credit_once() {
+    let mut world = World::new();
+    let (sweeps, mut chain) = ([3, 5, 7].map(|it| world.sweep(it, 2)), vec![Credits::default()]);
+    for block in [&[][..], &sweeps[..1], &[], &sweeps[1..2], &sweeps[2..]] {
+        world.mine(block);
+        chain.push(world.follower(&world.description()).next(&naming(chain.last().unwrap())));
+    }
+    let compare = |world: &World| {
+        let credits_of = |it| Ok(chain[usize::try_from(it)?].clone());
+        world.follower(&world.description()).replacements(5, credits_of)
+    };
+    assert_eq!(compare(&world).unwrap(), []);
+    for (a, b) in (0..=3).flat_map(|a| (a..=3).map(move |b| (a, b))) {
+        world.invalidate(2);
+        for block in [&sweeps[..a], &sweeps[a..b], &sweeps[b..], &[], &[]] {
+            world.mine(block);
+        }
+        let entries = compare(&world).unwrap();
+        assert_eq!(entries.len(), 4);
+        let follower = world.follower(&world.description().with_replaced(&entries));
+        let longer = [&chain[..], &[follower.next(&naming(&chain[5]))]].concat();
+        for pair in longer.windows(2) {
+            follower.check(&naming(&pair[0]), &pair[1]).unwrap();
+        }
+        assert!(longer.iter().flat_map(|it| &it.withdrawals).map(|it| it.index).eq(0..3));
+        let back = Credits { withdrawals: Vec::new(), up_to: chain[3].up_to };
+        follower.check(&naming(&chain[5]), &back).unwrap_err();
+    }
+
+    world.invalidate(2);
+    world.mine(&[World::new().sweep(3, 9)]);
+    assert!(matches!(compare(&world), Err(ReplacedError::Missing { block: 3, .. })));
+    world.mine(&[]);
+    assert!(matches!(compare(&world), Err(ReplacedError::Different { block: 3, .. })));
+}
+
+#[test]
+fn a_maker_key_signs_only_in_its_epoch() {
+    let world = World::new();
+    let description = world.description().with_makers(2, keys(&[4])).unwrap();
+    let description = description.with_makers(5, keys(&[5])).unwrap();
+    world.follower(&description).with_maker_key(key(6)).unwrap_err();
+    let maker = world.follower(&description).with_maker_key(key(4)).unwrap();
+    let signature = maker.sign(4, B256::ZERO).unwrap();
+    maker.verify(4, B256::ZERO, &signature).unwrap();
+    maker.verify(4, B256::repeat_byte(1), &signature).unwrap_err();
+    maker.verify(5, B256::ZERO, &signature).unwrap_err();
+    maker.sign(5, B256::ZERO).unwrap_err();
+    assert_eq!([1, 2].map(|it| maker.needs_signature(it)), [false, true]);
+}

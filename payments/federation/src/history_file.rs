@@ -1,0 +1,157 @@
+//! The file with the history of the treasury.
+//!
+//! The file has a line for each bitcoin block. A line replaces all earlier ones for its height and above, so a
+//! reorganisation needs no deletion, and a copy of the file is usable at any moment.
+
+use std::{
+    fs::{File, OpenOptions},
+    io::{self, BufRead as _, BufReader, Write as _},
+    path::{Path, PathBuf},
+};
+
+use alloy_primitives::B256;
+use bitcoin::{BlockHash, OutPoint};
+use serde::{Deserialize, Serialize};
+use warpline_peg::{PegIn, Settlement};
+
+use crate::version::{check_version, named};
+
+/// What a bitcoin block changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct BlockChanges {
+    pub(crate) height: u32,
+    pub(crate) hash: BlockHash,
+    /// The custody id of the peg, in the first block and in those with sweeps. Release 420feae omits it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) peg: Option<B256>,
+    /// The sweeps in this block. After a reorganisation, a block can have several.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) sweeps: Vec<Swept>,
+    /// New peg-ins to known addresses.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) peg_ins: Vec<PegIn>,
+}
+
+/// How the treasury was spent.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Swept {
+    /// By the operators, in agreement with the rules.
+    Sweep {
+        settlement: Settlement,
+        /// All spent outputs but the treasury.
+        spent: Vec<OutPoint>,
+    },
+    /// Against the rules, for the given reason. The treasury no longer has the bitcoin of the chain.
+    Gone(String),
+}
+
+/// Where the lines are kept.
+#[derive(Debug)]
+pub(crate) enum HistoryFile {
+    Disk {
+        path: PathBuf,
+        file: File,
+        /// The length in bytes of the whole lines, if a crash or a full disk has left more than these.
+        whole: Option<u64>,
+    },
+    #[cfg(test)]
+    Memory(Vec<BlockChanges>),
+}
+
+impl HistoryFile {
+    /// Opens or creates the file, and returns its lines up to the first incomplete one. It changes no byte.
+    pub(crate) fn open(path: &Path) -> io::Result<(Self, Vec<BlockChanges>)> {
+        check_version(path)?;
+        Self::read(path).map_err(|error| named(path, &error))
+    }
+
+    fn read(path: &Path) -> io::Result<(Self, Vec<BlockChanges>)> {
+        let file = OpenOptions::new().read(true).append(true).create(true).open(path)?;
+        let (mut reader, mut line) = (BufReader::new(&file), Vec::new());
+        let (mut lines, mut length) = (Vec::new(), 0);
+        while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
+            let Ok(changes) = serde_json::from_slice(&line) else { break };
+            lines.push(changes);
+            length += line.len() as u64;
+            line.clear();
+        }
+        // The next write would destroy a file that was named by mistake. A power failure can leave zeros.
+        let is_history = line.iter().zip(b"{\"height\"").all(|(a, b)| a == b || *a == 0);
+        if lines.is_empty() && !is_history {
+            let message = "this is no history of a treasury: move the file aside";
+            return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+        }
+        let whole = (!line.is_empty()).then_some(length);
+        Ok((Self::Disk { path: path.to_owned(), file, whole }, lines))
+    }
+
+    /// Appends a line. After a failure, the next call removes the part that was written.
+    pub(crate) fn append(&mut self, changes: &BlockChanges) -> io::Result<()> {
+        match self {
+            #[cfg(test)]
+            Self::Memory(lines) => lines.push(changes.clone()),
+            Self::Disk { path, file, whole } => {
+                let mut line = serde_json::to_vec(changes)?;
+                line.push(b'\n');
+                let mut write = || {
+                    match *whole {
+                        Some(length) => file.set_len(length)?,
+                        None => *whole = Some(file.metadata()?.len()),
+                    }
+                    file.write_all(&line)
+                };
+                write().map_err(|error| named(path, &error))?;
+                *whole = None;
+            }
+        }
+        Ok(())
+    }
+
+    /// The name for messages.
+    pub(crate) fn name(&self) -> PathBuf {
+        match self {
+            Self::Disk { path, .. } => path.clone(),
+            #[cfg(test)]
+            Self::Memory(_) => "the history file".into(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bitcoin::hashes::Hash as _;
+
+    use super::*;
+
+    fn block(height: u32) -> BlockChanges {
+        let hash = BlockHash::all_zeros();
+        BlockChanges { height, hash, peg: None, sweeps: Vec::new(), peg_ins: Vec::new() }
+    }
+
+    #[test]
+    fn a_failed_write_damages_no_later_line() {
+        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+        let (mut history, _) = HistoryFile::open(&path).unwrap();
+        let swap = |history: &mut HistoryFile, other| match history {
+            HistoryFile::Disk { file, .. } => std::mem::replace(file, other),
+            HistoryFile::Memory(_) => unreachable!(),
+        };
+        history.append(&block(1)).unwrap();
+        let mut writable = swap(&mut history, File::open(&path).unwrap());
+        history.append(&block(2)).unwrap_err();
+        // A full disk takes a part of the line.
+        writable.write_all(b"{\"hei").unwrap();
+        swap(&mut history, writable);
+        history.append(&block(2)).unwrap();
+        history.append(&block(3)).unwrap();
+        assert_eq!(HistoryFile::open(&path).unwrap().1, [1, 2, 3].map(block));
+    }
+
+    #[test]
+    fn another_kind_of_file_is_refused() {
+        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+        std::fs::write(&path, "01".repeat(32)).unwrap();
+        let error = HistoryFile::open(&path).unwrap_err().to_string();
+        assert!(error.contains("no history"), "{error}");
+    }
+}

@@ -1,0 +1,79 @@
+//! What a follower tells the chain's node.
+
+use alloy_consensus::Header;
+use alloy_eips::BlockNumHash;
+use alloy_primitives::{B256, B512};
+use bitcoin::secp256k1::Message;
+use warpline_chain::{
+    ContractUpgrade, CreditError, CreditSource, Credits, PegError, PegRules, PeggedChain,
+};
+
+use crate::{
+    description::{DescriptionError, SECP},
+    follower::Follower,
+};
+
+impl CreditSource for Follower {
+    fn next(&self, parent: &Header) -> Credits {
+        let up_to = parent.parent_beacon_block_root.unwrap_or_default();
+        let credits = self.unrefuted_history().and_then(|it| it.credits_after(up_to));
+        credits.unwrap_or(Credits { withdrawals: Vec::new(), up_to })
+    }
+
+    fn check(&self, parent: &Header, credits: &Credits) -> Result<(), CreditError> {
+        let unknown = CreditError::Unknown { up_to: credits.up_to };
+        self.unrefuted_history().ok_or(unknown)?.check(parent, credits)
+    }
+
+    fn peg_rules(&self) -> Option<&dyn PegRules> {
+        Some(self)
+    }
+}
+
+impl PegRules for Follower {
+    fn bind(&self, chain: &dyn PeggedChain) -> Result<String, PegError> {
+        self.description().bind(chain)
+    }
+
+    fn has_caught_up(&self) -> bool {
+        self.progress().has_caught_up
+    }
+
+    fn check_connection(&self) -> Result<(), PegError> {
+        let progress = self.progress();
+        match &progress.failure {
+            Some(failure) => Err(failure.as_str().into()),
+            None if progress.has_caught_up => Ok(()),
+            None => Err("the node is still reading the bitcoin blocks".into()),
+        }
+    }
+
+    fn anchor_at(&self, number: u64) -> Option<B256> {
+        self.unrefuted_history()?.anchor_at(number)
+    }
+
+    fn last_anchor(&self) -> Option<BlockNumHash> {
+        let anchor = self.unrefuted_history()?.last_anchor()?;
+        Some(BlockNumHash::new(anchor.block, anchor.hash.into()))
+    }
+
+    fn needs_signature(&self, number: u64) -> bool {
+        !self.description().makers_at(number).is_empty()
+    }
+
+    fn sign(&self, number: u64, digest: B256) -> Result<B512, PegError> {
+        let makers = self.description().makers_at(number);
+        let key = self.maker_keys.iter().find(|it| makers.contains(&it.x_only_public_key().0));
+        let key = key.ok_or(DescriptionError::NoKey(number))?;
+        // Without randomness, a block that is signed twice keeps its hash.
+        Ok(SECP.sign_schnorr_no_aux_rand(&Message::from_digest(digest.0), key).serialize().into())
+    }
+
+    fn verify(&self, number: u64, digest: B256, signature: &B512) -> Result<(), PegError> {
+        Ok(self.description().verify_block(number, digest, signature)?)
+    }
+
+    fn upgrade(&self) -> Option<&ContractUpgrade> {
+        self.upgrade.as_ref()
+    }
+}

@@ -1,0 +1,169 @@
+//! Finds the bitcoin blocks that the chain names and that Bitcoin has replaced.
+
+use alloy_eips::eip4895::Withdrawal;
+use alloy_primitives::B256;
+use bitcoin::{BlockHash, hashes::Hash as _};
+use warpline_chain::{Credits, PegError, split_signature};
+
+use crate::{description::Replacement, follower::Follower, history::GWEI_PER_SAT};
+
+/// No entries `[[replaced]]` make the chain agree with Bitcoin.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ReplacedError {
+    /// The chain cannot be read.
+    #[error(transparent)]
+    Chain(PegError),
+    /// Bitcoin does not confirm a credit of the chain. It may do so later.
+    #[error(
+        "block {block} of the chain has {}, but Bitcoin has no such credit with enough confirmations. \
+         Wait until the same sweep is confirmed again, and repeat this command. If no mempool has the \
+         sweep, send it from the replaced block with `bitcoin-cli sendrawtransaction`",
+        shown(given)
+    )]
+    Missing {
+        /// The number of the chain's block.
+        block: u64,
+        /// The credit on the chain.
+        given: Withdrawal,
+    },
+    /// Bitcoin has another credit in the place of the chain's.
+    #[error(
+        "block {block} of the chain has {}, but Bitcoin has {}. No entry can correct a credit: \
+         `warpline peg audit` compares the treasury with the coins",
+        shown(given),
+        shown(due)
+    )]
+    Different {
+        /// The number of the chain's block.
+        block: u64,
+        /// The credit on the chain.
+        given: Withdrawal,
+        /// The credit on Bitcoin.
+        due: Withdrawal,
+    },
+}
+
+fn shown(credit: &Withdrawal) -> String {
+    let Withdrawal { index, address, amount, .. } = credit;
+    format!("credit {index} of {} satoshis for {address}", amount / GWEI_PER_SAT)
+}
+
+impl Follower {
+    /// Compares the credits of the chain up to block `head` with Bitcoin, and returns an entry for each
+    /// replaced block that the chain names. Entries in the description do not affect the result.
+    ///
+    /// `credits_of` returns the withdrawals and the parent beacon block root of a block. Call
+    /// [`update`](Self::update) first.
+    ///
+    /// # Errors
+    /// Fails if `credits_of` fails, or if the chain has a credit that Bitcoin does not confirm.
+    pub fn replacements(
+        &self,
+        head: u64,
+        mut credits_of: impl FnMut(u64) -> Result<Credits, PegError>,
+    ) -> Result<Vec<Replacement>, ReplacedError> {
+        let named = named_blocks(head, |it| credits_of(it).map(|it| it.up_to), |_| true);
+        let confirmed = self.history().credits_after(B256::ZERO).unwrap_or_default();
+        let mut due = confirmed.withdrawals.into_iter();
+        let (mut entries, mut count) = (Vec::<Replacement>::new(), 0);
+        let mut height = self.history().first().height;
+        for (block, up_to) in named.map_err(ReplacedError::Chain)? {
+            let credits = credits_of(block).map_err(ReplacedError::Chain)?;
+            for &given in split_signature(&credits.withdrawals).0 {
+                match due.next() {
+                    Some(due) if due == given => count += 1,
+                    Some(due) => return Err(ReplacedError::Different { block, given, due }),
+                    None => return Err(ReplacedError::Missing { block, given }),
+                }
+            }
+            let (history, block) = (self.history(), BlockHash::from_byte_array(up_to.0));
+            if let Some(known) = history.height_on_bitcoin(up_to) {
+                height = height.max(known);
+            } else if entries.iter().all(|it| it.block != block) {
+                // The lowest possible height leaves room for every block that the chain names later.
+                let mut heights = height..history.next_height();
+                height = heights.find(|it| history.credits_at(*it) >= count).unwrap_or(height);
+                let credits = (history.credits_at(height) != count).then_some(count);
+                entries.push(Replacement { block, height, credits });
+            }
+        }
+        Ok(entries)
+    }
+
+    /// Logs the unknown bitcoin blocks that the chain names last, once for each newest one. The list comes from
+    /// the chain, so it is complete after a restart and with a new disk.
+    pub(crate) fn report_replaced<E>(
+        &self,
+        head: u64,
+        mut up_to_of: impl FnMut(u64) -> Result<B256, E>,
+    ) -> Result<(), E> {
+        let newest = Some(up_to_of(head)?);
+        if self.progress().reported == newest {
+            return Ok(());
+        }
+        let named =
+            named_blocks(head, up_to_of, |it| self.history().height_on_bitcoin(it).is_none())?;
+        let unknown = named.into_iter().filter(|(_, it)| self.history().height_of(*it).is_none());
+        let blocks: Vec<_> =
+            unknown.map(|(_, it)| BlockHash::from_byte_array(it.0).to_string()).collect();
+        if !blocks.is_empty() {
+            tracing::error!(
+                "the chain names bitcoin blocks that are not in the bitcoin node's chain: {}. If that \
+                 node has synced, `warpline peg replaced` adds them to `replaced` in peg.toml",
+                blocks.join(", ")
+            );
+        }
+        self.progress().reported = newest;
+        Ok(())
+    }
+}
+
+/// The bitcoin blocks that the chain names, oldest first, each with the first number that names it. The search
+/// goes back from `head` while `is_wanted` holds. Hundreds of blocks in a row name the same one, so it gallops.
+fn named_blocks<E>(
+    head: u64,
+    mut up_to_of: impl FnMut(u64) -> Result<B256, E>,
+    is_wanted: impl Fn(B256) -> bool,
+) -> Result<Vec<(u64, B256)>, E> {
+    let (mut named, mut last) = (Vec::new(), head);
+    while last > 0 {
+        let up_to = up_to_of(last)?;
+        if !is_wanted(up_to) {
+            break;
+        }
+        // Block `first` names `up_to`. Block `before` names another one, or is the genesis block.
+        let (mut before, mut first, mut step) = (0, last, 1_u64);
+        while first - before > 1 {
+            // Only zero can come back after other hashes: a node of version 1 without its options names it.
+            let probe = first - if up_to.is_zero() { 1 } else { step.min((first - before) / 2) };
+            if up_to_of(probe)? == up_to {
+                (first, step) = (probe, step.saturating_mul(2));
+            } else {
+                before = probe;
+            }
+        }
+        named.push((first, up_to));
+        last = before;
+    }
+    named.reverse();
+    Ok(named)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_search_finds_each_change_with_few_questions() {
+        let (starts, mut questions) = ([1, 2, 3, 700, 701, 90_000, 100_000], 0);
+        let name = |number: u64| B256::left_padding_from(&number.to_be_bytes());
+        let up_to_of = |number| {
+            questions += 1;
+            starts.into_iter().rfind(|it| *it <= number).map(name).ok_or(())
+        };
+        let named = named_blocks(100_000, up_to_of, |_| true).unwrap();
+        assert_eq!(named, starts.map(|it| (it, name(it))));
+        assert!(questions < 120, "{questions}");
+    }
+}
