@@ -1,49 +1,32 @@
 //! What the chain says about peg-outs, through the JSON-RPC of one's own node.
 
-use std::ops::Deref;
+use std::{
+    ops::{Deref, RangeInclusive},
+    thread::sleep,
+    time::{Duration, Instant},
+};
 
-use alloy_primitives::{B256, Bytes, U256};
-use alloy_sol_types::{SolCall, SolInterface as _, sol};
-use bitcoin::{Amount, ScriptBuf};
+use alloy_primitives::{Address, B256, Bytes, U64, U256};
+use alloy_sol_types::{SolCall as _, SolEvent as _, SolInterface as _};
+use bitcoin::Amount;
+use serde::de::IgnoredAny;
 use serde_json::{Value, json};
-use warpline_coin::{Block, wei};
-use warpline_peg::{Anchor, PegOut};
+use warpline_chain::PEG_ADDRESS;
+use warpline_coin::wei;
+use warpline_peg::Anchor;
 use warpline_primitives::Key;
 
-use crate::PEG_ADDRESS;
+use crate::{
+    chain_source::{ChainBlock, ChainSource},
+    contract::{Accepted, Errors, cancelCall, withdrawCall},
+};
 
 pub use warpline_coin::ChainNodeError;
 
-sol! {
-    #[derive(Debug, PartialEq, Eq)]
-    enum State { None, Open, Accepted, Cancelled }
-
-    #[derive(Debug)]
-    struct Request {
-        address sender;
-        uint64 amount;
-        State state;
-        uint64 maxFee;
-        bytes script;
-    }
-
-    function withdraw(bytes script, uint64 maxFee) returns (uint256 id);
-    function cancel(uint256 id);
-    function accept(uint64[] ids, bytes[] signatures);
-    function accepted(uint256 position, uint256 count) returns (uint64 before, Request[] found);
-    function digest(uint256 position, uint64[] ids) returns (bytes32 message);
-    function lengths() returns (uint256 acceptedRequests, uint256 allRequests);
-    function requestsFrom(uint256 id, uint256 count) returns (Request[] found);
-
-    #[derive(Debug)]
-    interface Errors {
-        error NotWholeSatoshis();
-        error NoAddress();
-        error TooSmall(uint256 smallest);
-        error NotOpen();
-        error NotSender();
-    }
-}
+/// How long an operator waits for a block that the nodes of other operators have.
+const MAX_LAG: Duration = Duration::from_secs(5);
+/// The time between two looks for such a block.
+const POLL: Duration = Duration::from_millis(50);
 
 /// A connection to a node of the chain that also knows its peg. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -57,88 +40,10 @@ impl Deref for ChainNode {
     }
 }
 
-/// The accepted peg-outs from a position on.
-#[derive(Debug)]
-pub(crate) struct Accepted {
-    /// The sum of all earlier ones.
-    pub(crate) before: Amount,
-    pub(crate) peg_outs: Vec<PegOut>,
-}
-
 impl ChainNode {
     /// A node with JSON-RPC over HTTP at `url`.
     pub fn new(url: &str) -> Self {
         Self(warpline_coin::ChainNode::new(url))
-    }
-
-    /// The newest final block.
-    pub(crate) fn newest(&self) -> Result<Anchor, ChainNodeError> {
-        Ok(anchor(&self.0.newest()?))
-    }
-
-    /// The block with this number, and the bitcoin block up to which the chain has credits then. `None` if there
-    /// is no such block.
-    pub(crate) fn anchor(&self, number: u64) -> Result<Option<(Anchor, B256)>, ChainNodeError> {
-        let block = self.block(number)?;
-        Ok(block.map(|block| (anchor(&block), block.parent_beacon_block_root)))
-    }
-
-    /// Calls a function of the contract on the state after `at`.
-    fn view<C: SolCall>(&self, call: &C, at: &Anchor) -> Result<C::Return, ChainNodeError> {
-        self.0.view(PEG_ADDRESS, call, B256::new(at.hash))
-    }
-
-    /// Up to `count` accepted peg-outs from `position` on.
-    pub(crate) fn accepted(
-        &self,
-        position: u64,
-        count: usize,
-        at: &Anchor,
-    ) -> Result<Accepted, ChainNodeError> {
-        let call = acceptedCall { position: U256::from(position), count: U256::from(count) };
-        let accepted = self.view(&call, at)?;
-        let peg_outs = accepted.found.iter().map(peg_out).collect();
-        Ok(Accepted { before: Amount::from_sat(accepted.before), peg_outs })
-    }
-
-    /// The number of accepted requests, and the number of all.
-    pub(crate) fn lengths(&self, at: &Anchor) -> Result<(u64, u64), ChainNodeError> {
-        let lengths = self.view(&lengthsCall {}, at)?;
-        Ok((lengths.acceptedRequests.saturating_to(), lengths.allRequests.saturating_to()))
-    }
-
-    /// Up to `count` requests from `id` on. Those that are not open are `None`.
-    pub(crate) fn open_requests(
-        &self,
-        id: u64,
-        count: usize,
-        at: &Anchor,
-    ) -> Result<Vec<Option<PegOut>>, ChainNodeError> {
-        let call = requestsFromCall { id: U256::from(id), count: U256::from(count) };
-        let requests = self.view(&call, at)?;
-        let open = |it: &Request| (it.state == State::Open).then(|| peg_out(it));
-        Ok(requests.iter().map(open).collect())
-    }
-
-    /// What the operators sign to accept requests.
-    pub(crate) fn digest(
-        &self,
-        position: u64,
-        ids: &[u64],
-        at: &Anchor,
-    ) -> Result<B256, ChainNodeError> {
-        self.view(&digestCall { position: U256::from(position), ids: ids.to_vec() }, at)
-    }
-
-    /// Sends the acceptance of requests from the account of `key`.
-    pub(crate) fn accept(
-        &self,
-        key: &Key,
-        ids: Vec<u64>,
-        signatures: Vec<Bytes>,
-    ) -> Result<B256, ChainNodeError> {
-        let input = acceptCall { ids, signatures }.abi_encode();
-        self.send(key, PEG_ADDRESS, U256::ZERO, input.into())
     }
 
     /// Asks for a payment of `amount` to a bitcoin address, less a fee of at most `max_fee`. Returns the hash
@@ -178,6 +83,61 @@ impl ChainNode {
     }
 }
 
+/// Uses only the namespace `eth`, and only the states of recent blocks.
+impl ChainSource for ChainNode {
+    fn chain_id(&self) -> Result<u64, ChainNodeError> {
+        self.0.chain_id()
+    }
+
+    fn newest(&self) -> Result<Anchor, ChainNodeError> {
+        let block = self.0.newest()?;
+        Ok(Anchor { block: block.number.to(), hash: block.hash.0 })
+    }
+
+    fn await_block(&self, number: u64) -> Result<(), ChainNodeError> {
+        let start = Instant::now();
+        while self.newest()?.block < number && start.elapsed() < MAX_LAG {
+            sleep(POLL);
+        }
+        Ok(())
+    }
+
+    fn blocks(&self, numbers: RangeInclusive<u64>) -> Result<Vec<ChainBlock>, ChainNodeError> {
+        let params = numbers.map(|number| json!([U64::from(number), false]));
+        let blocks: Vec<Option<ChainBlock>> = self.ask_all("eth_getBlockByNumber", params)?;
+        Ok(blocks.into_iter().map_while(|block| block).collect())
+    }
+
+    fn have_acceptances(&self, blocks: &[B256]) -> Result<Vec<bool>, ChainNodeError> {
+        let topics = [Accepted::SIGNATURE_HASH];
+        let filter =
+            |hash| json!([{ "blockHash": hash, "address": PEG_ADDRESS, "topics": topics }]);
+        let logs: Vec<Vec<IgnoredAny>> = self.ask_all("eth_getLogs", blocks.iter().map(filter))?;
+        Ok(logs.iter().map(|logs| !logs.is_empty()).collect())
+    }
+
+    fn call(&self, input: Bytes, at: &Anchor) -> Result<Bytes, ChainNodeError> {
+        self.ask("eth_call", json!([{ "to": PEG_ADDRESS, "data": input }, by_hash(at)]))
+    }
+
+    fn slot(&self, slot: U256, at: &Anchor) -> Result<U256, ChainNodeError> {
+        self.ask("eth_getStorageAt", json!([PEG_ADDRESS, B256::from(slot), by_hash(at)]))
+    }
+
+    fn transact(&self, key: &Key, input: Bytes) -> Result<B256, ChainNodeError> {
+        self.send(key, PEG_ADDRESS, U256::ZERO, input)
+    }
+
+    fn balance(&self, account: Address) -> Result<Amount, ChainNodeError> {
+        self.0.balance(account)
+    }
+}
+
+/// A block as a parameter (EIP-1898).
+fn by_hash(block: &Anchor) -> Value {
+    json!({ "blockHash": B256::new(block.hash) })
+}
+
 /// Gives an error of the contract a message that tells the user what to do.
 fn explained(error: ChainNodeError) -> ChainNodeError {
     use Errors::ErrorsErrors as Reason;
@@ -187,22 +147,11 @@ fn explained(error: ChainNodeError) -> ChainNodeError {
         Ok(Reason::TooSmall(it)) => {
             format!("the amount must be at least {} satoshis with this highest fee", it.smallest)
         }
+        Ok(Reason::TooLarge(it)) => format!("the amount must be at most {} satoshis", it.largest),
         Ok(Reason::NotOpen(_)) => "the request is accepted or cancelled already".to_owned(),
         Ok(Reason::NotSender(_)) => "the request belongs to another account".to_owned(),
         Ok(Reason::NoAddress(_)) => "bitcoin nodes forward no payments to this script".to_owned(),
         Ok(Reason::NotWholeSatoshis(_)) => "the amount must be in whole satoshis".to_owned(),
     };
     ChainNodeError::Refused { method, message, reason: reason.clone() }
-}
-
-fn anchor(block: &Block) -> Anchor {
-    Anchor { block: block.number.to(), hash: block.hash.0 }
-}
-
-fn peg_out(request: &Request) -> PegOut {
-    PegOut {
-        script: ScriptBuf::from_bytes(request.script.to_vec()),
-        amount: Amount::from_sat(request.amount),
-        max_fee: Amount::from_sat(request.maxFee),
-    }
 }

@@ -76,7 +76,12 @@ impl World {
     /// Starts three nodes and `count` operators. The first node makes the blocks, and `threshold` operators must sign.
     pub(crate) async fn new(threshold: usize, count: u8) -> Self {
         warpline_testkit::set_deadline();
-        let bitcoin = Regtest::start().await.unwrap();
+        Self::on(Regtest::start().await.unwrap(), threshold, count).await
+    }
+
+    /// The same on a given bitcoin network.
+    pub(crate) async fn on(bitcoin: Regtest, threshold: usize, count: u8) -> Self {
+        warpline_testkit::set_deadline();
         let mut config = PegConfig {
             network: Network::Regtest,
             confirmations: CONFIRMATIONS,

@@ -1,0 +1,150 @@
+//! The totals of a chain up to a block, and the step from one block to the next.
+
+use alloy_consensus::proofs::calculate_withdrawals_root;
+use alloy_eips::eip4895::Withdrawal;
+use alloy_primitives::B256;
+use bitcoin::{Amount, BlockHash, amount::serde::as_sat, hashes::Hash as _};
+use serde::{Deserialize, Serialize};
+use warpline_chain::{BlockSignature, CreditError, Credits, split_signature};
+use warpline_peg::{Anchor, Credit};
+
+use crate::{
+    chain_source::ChainBlock,
+    cover::sum,
+    description::Description,
+    error::OperatorError,
+    fault::ChainFault,
+    history::{GWEI_PER_SAT, History},
+};
+
+/// A verified block, with the totals of all blocks up to it. The amounts leave out the genesis block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Checkpoint {
+    pub(crate) block: Anchor,
+    /// The bitcoin block up to which the chain has credits.
+    pub(crate) up_to: B256,
+    /// The index after that of the last backed credit.
+    next_credit: usize,
+    /// The credits that Bitcoin shows, each counted once.
+    #[serde(with = "as_sat")]
+    backed: Amount,
+    /// All other credits.
+    #[serde(with = "as_sat")]
+    unbacked: Amount,
+    /// The last block with wrong credits.
+    pub(crate) wrong_block: Option<u64>,
+    /// The last block with an acceptance.
+    pub(crate) acceptance: Option<Anchor>,
+}
+
+impl Checkpoint {
+    pub(crate) fn genesis(block: &ChainBlock) -> Self {
+        Self {
+            block: block.anchor(),
+            up_to: block.up_to(),
+            next_credit: 0,
+            backed: Amount::ZERO,
+            unbacked: Amount::ZERO,
+            wrong_block: None,
+            acceptance: None,
+        }
+    }
+
+    /// Verifies the next block. Wrong credits are counted and are no error here, so that people learn their sum.
+    pub(crate) fn child(
+        &self,
+        block: &ChainBlock,
+        description: &Description,
+        history: &History,
+    ) -> Result<Self, OperatorError> {
+        let (number, header) = (self.block.block + 1, &block.header);
+        if header.number != number
+            || header.parent_hash != self.block.hash
+            || header.withdrawals_root != Some(calculate_withdrawals_root(&block.withdrawals))
+        {
+            return Err(ChainFault::Broken(number).into());
+        }
+        let (credits, signature) = split_signature(&block.withdrawals);
+        if !description.makers_at(number).is_empty() {
+            let signature = signature.ok_or(ChainFault::Unsigned(number))?;
+            let digest = BlockSignature::digest(header, credits);
+            description.verify_block(number, digest, &signature.0).map_err(ChainFault::from)?;
+        }
+        // Release 420feae names the hash zero if it runs without the peg's options. That takes no credit back.
+        let is_unchanged = block.withdrawals.is_empty() && block.up_to().is_zero();
+        let up_to = if is_unchanged { self.up_to } else { block.up_to() };
+        let mut child = Self { block: block.anchor(), up_to, ..*self };
+        // An anchored block may name a bitcoin block that was replaced since. Only its coins still matter.
+        if history.last_anchor().is_none_or(|it| it.block < number) {
+            let credits = Credits { withdrawals: credits.to_vec(), up_to };
+            match history.check_after(self.up_to, &credits) {
+                Ok(()) => {}
+                Err(CreditError::Wrong { .. }) => child.wrong_block = Some(number),
+                Err(CreditError::Unknown { up_to }) => {
+                    check_known(history, up_to)?;
+                    return Err(ChainFault::Unconfirmed(number).into());
+                }
+            }
+        }
+        child.count(credits, history)?;
+        Ok(child)
+    }
+
+    /// Counts credits by their index. So no deposit counts twice, whichever bitcoin blocks the chain names.
+    fn count(&mut self, credits: &[Withdrawal], history: &History) -> Result<(), ChainFault> {
+        let mut due = deposits(history, u32::MAX).enumerate().skip(self.next_credit);
+        let mut position = self.next_credit;
+        for credit in credits {
+            let amount = Amount::from_sat(credit.amount.div_ceil(GWEI_PER_SAT));
+            let gap = usize::try_from(credit.index).ok().and_then(|it| it.checked_sub(position));
+            let deposit = gap.and_then(|gap| due.nth(gap));
+            position = deposit.map_or(position, |(index, _)| index + 1);
+            let is_backed = deposit
+                .is_some_and(|(_, it)| credit.address == it.recipient && amount == it.amount);
+            if is_backed {
+                (self.backed, self.next_credit) = (sum([self.backed, amount])?, position);
+            } else {
+                self.unbacked = sum([self.unbacked, amount])?;
+            }
+            if !is_backed || gap != Some(0) {
+                self.wrong_block = Some(self.block.block);
+            }
+        }
+        Ok(())
+    }
+
+    /// The checkpoint of a later block, if all blocks between have the credits up to the bitcoin height `height`.
+    pub(crate) fn skip_to(
+        &self,
+        block: &ChainBlock,
+        height: u32,
+        history: &History,
+    ) -> Result<Self, ChainFault> {
+        Ok(Self {
+            block: block.anchor(),
+            up_to: block.up_to(),
+            next_credit: deposits(history, height).count(),
+            backed: sum(deposits(history, height).map(|it| it.amount))?,
+            ..*self
+        })
+    }
+
+    /// The sums of the credits with and without a deposit. A reorganisation of Bitcoin may have taken away
+    /// deposits since they were counted.
+    pub(crate) fn credited(&self, history: &History) -> Result<(Amount, Amount), ChainFault> {
+        let shown = sum(deposits(history, u32::MAX).take(self.next_credit).map(|it| it.amount))?;
+        let backed = self.backed.min(shown);
+        Ok((backed, sum([self.unbacked, self.backed - backed])?))
+    }
+}
+
+/// Checks that the history has the bitcoin block that a block of the chain names.
+pub(crate) fn check_known(history: &History, up_to: B256) -> Result<(), OperatorError> {
+    let block = BlockHash::from_byte_array(up_to.0);
+    history.height_of(up_to).map(drop).ok_or(OperatorError::Replaced { block })
+}
+
+/// The credits of all sweeps up to a bitcoin height, in the order of their indexes.
+fn deposits(history: &History, height: u32) -> impl Iterator<Item = &Credit> {
+    history.settlements().take_while(move |(at, _)| *at <= height).flat_map(|(_, it)| &it.credits)
+}

@@ -1,0 +1,71 @@
+//! Checks that a node's chain belongs to the description of the peg.
+
+use alloy_primitives::{B256, U256};
+use warpline_chain::{PegError, PeggedChain};
+use warpline_contracts::PEG_V2;
+use warpline_peg::Anchor;
+
+use crate::{chain_source::ChainSource, error::OperatorError, fault::ChainFault, trail::Nodes};
+
+/// A chain that has passed the check.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Identity {
+    pub(crate) genesis: Anchor,
+    pub(crate) chain_id: u64,
+    /// `None` in version 1 of the contract.
+    pub(crate) peg_id: Option<B256>,
+    /// Whether the chain has reached the upgrade block of the description.
+    is_upgraded: bool,
+}
+
+impl Identity {
+    /// Checks the chain after the block `at`. Another node can take over a URL at any time, so `known` saves
+    /// only the comparison of the operators.
+    pub(crate) fn check(
+        nodes: Nodes<'_>,
+        at: &Anchor,
+        known: Option<Self>,
+    ) -> Result<Self, OperatorError> {
+        let (chain, description) = (nodes.chain, nodes.bitcoin.description());
+        let peg_id = B256::from(chain.slot(PEG_V2.slot("pegId"), at)?);
+        let identity = Self {
+            genesis: chain.block(0)?.ok_or(ChainFault::Broken(0))?.anchor(),
+            chain_id: chain.chain_id()?,
+            peg_id: (!peg_id.is_zero()).then_some(peg_id),
+            is_upgraded: description.upgrade_block().is_some_and(|block| block <= at.block),
+        };
+        if known == Some(identity) {
+            return Ok(identity);
+        }
+        let peg_id = description.check_chain(&Claimed { identity, chain, at });
+        Ok(Self { peg_id: peg_id.map_err(ChainFault::from)?, ..identity })
+    }
+}
+
+struct Claimed<'a> {
+    identity: Identity,
+    chain: &'a dyn ChainSource,
+    at: &'a Anchor,
+}
+
+impl PeggedChain for Claimed<'_> {
+    fn chain_id(&self) -> u64 {
+        self.identity.chain_id
+    }
+
+    fn genesis_hash(&self) -> B256 {
+        self.identity.genesis.hash.into()
+    }
+
+    fn head(&self) -> u64 {
+        self.at.block
+    }
+
+    fn slot(&self, slot: U256) -> Result<U256, PegError> {
+        Ok(self.chain.slot(slot, self.at)?)
+    }
+
+    fn record(&self) -> Option<&str> {
+        None
+    }
+}

@@ -1,0 +1,122 @@
+//! What an operator remembers about the chain across restarts.
+//!
+//! A lost record costs no bitcoin: each sweep must continue the chain that the sweep before it anchors. The record
+//! saves a long walk, and protects acceptances until Bitcoin anchors them.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+use alloy_primitives::B256;
+use serde::{Deserialize, Serialize};
+use warpline_format::Newer;
+use warpline_limits::FileLimit;
+use warpline_peg::Anchor;
+
+use crate::{checkpoint::Checkpoint, fault::ChainFault};
+
+const VERSION: u32 = 1;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    pub(crate) held: Held,
+    /// Newest first.
+    pub(crate) checkpoints: Vec<Checkpoint>,
+}
+
+/// The blocks that the operator does not leave.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Held {
+    /// The newest block that contains an acceptance, or that Bitcoin has anchored.
+    pub(crate) final_block: Option<Anchor>,
+    pub(crate) signed: Option<Signed>,
+}
+
+/// The newest block on which the operator has signed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Signed {
+    pub(crate) block: Anchor,
+    /// The bitcoin height from which the operator may leave the block.
+    pub(crate) until: u32,
+}
+
+#[derive(Deserialize)]
+struct Versioned {
+    version: u32,
+}
+
+#[derive(Serialize, Deserialize)]
+struct Stored {
+    version: u32,
+    peg: B256,
+    record: Record,
+}
+
+/// A record that equals its file, if it has one.
+#[derive(Debug, Default)]
+pub(crate) struct RecordStore {
+    record: Record,
+    /// The path, and the id of the peg.
+    file: Option<(PathBuf, B256)>,
+}
+
+impl RecordStore {
+    /// Reads the record for the peg with the id `peg`. A missing file is an empty record.
+    pub(crate) fn open(path: &Path, peg: B256) -> io::Result<Self> {
+        let (name, file) = (path.display(), Some((path.to_owned(), peg)));
+        let bytes = match FileLimit::CONFIG.read(path) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                return Ok(Self { record: Record::default(), file });
+            }
+            bytes => bytes.map_err(|it| io::Error::new(it.kind(), format!("{name}: {it}")))?,
+        };
+        let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
+        let damaged = |error| {
+            invalid(format!("{name} is damaged ({error}): move it aside to verify the chain again"))
+        };
+        let Versioned { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
+        Newer::check(path, version, VERSION).map_err(io::Error::other)?;
+        let stored: Stored = serde_json::from_slice(&bytes).map_err(damaged)?;
+        if stored.peg != peg {
+            return Err(invalid(format!("{name} belongs to another peg: choose another folder")));
+        }
+        Ok(Self { record: stored.record, file })
+    }
+
+    #[cfg(test)]
+    pub(crate) const fn in_memory(record: Record) -> Self {
+        Self { record, file: None }
+    }
+
+    pub(crate) const fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// Replaces the record, and waits until it is on disk. After a failure, the old record stays.
+    pub(crate) fn save(&mut self, record: Record) -> Result<(), ChainFault> {
+        if let Some((path, peg)) = self.file.as_ref().filter(|_| record != self.record) {
+            let stored = Stored { version: VERSION, peg: *peg, record: record.clone() };
+            replace(path, &stored)
+                .map_err(|error| ChainFault::Record { path: path.clone(), error })?;
+        }
+        self.record = record;
+        Ok(())
+    }
+}
+
+/// A crash leaves either the old file or the new one.
+fn replace(path: &Path, stored: &Stored) -> io::Result<()> {
+    let mut temporary = path.as_os_str().to_owned();
+    temporary.push(".new");
+    let mut file = File::create(&temporary)?;
+    file.write_all(&serde_json::to_vec(stored)?)?;
+    file.sync_all()?;
+    fs::rename(&temporary, path)?;
+    #[cfg(unix)]
+    if let Some(folder) = std::path::absolute(path)?.parent() {
+        File::open(folder)?.sync_all()?;
+    }
+    Ok(())
+}

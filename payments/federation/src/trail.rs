@@ -1,0 +1,205 @@
+//! The walk over the headers of a chain, and the checkpoints that it leaves behind.
+
+use std::collections::BTreeMap;
+
+use alloy_primitives::{B256, Bloom, BloomInput};
+use alloy_sol_types::SolEvent as _;
+use warpline_chain::PEG_ADDRESS;
+use warpline_peg::Anchor;
+
+use crate::{
+    chain_source::{ChainBlock, ChainSource},
+    checkpoint::Checkpoint,
+    contract::Accepted,
+    error::OperatorError,
+    fault::ChainFault,
+    follower::Follower,
+    history::History,
+};
+
+/// The number of blocks that are read at once, and between two lasting checkpoints.
+pub(crate) const BATCH: u64 = 1_000;
+/// The most blocks in one walk. Other questions to the operator wait for that long.
+pub(crate) const MAX_WALK: u64 = 12 * BATCH;
+/// The number of newest blocks that all have a checkpoint. Proposals usually name one of them.
+const RECENT: u64 = 256;
+/// The number of anchored blocks that keep their checkpoints, because Bitcoin can drop its last sweeps.
+const ANCHORS: usize = 8;
+
+/// An operator's two nodes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Nodes<'a> {
+    pub(crate) bitcoin: &'a Follower,
+    pub(crate) chain: &'a dyn ChainSource,
+}
+
+/// Checkpoints by block number. Each block descends from all earlier ones, so two blocks in the trail are on one
+/// chain, whatever the node says.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Trail(BTreeMap<u64, Checkpoint>);
+
+impl Trail {
+    pub(crate) fn new(checkpoints: &[Checkpoint]) -> Self {
+        Self(checkpoints.iter().map(|it| (it.block.block, *it)).collect())
+    }
+
+    pub(crate) fn get(&self, number: u64) -> Option<&Checkpoint> {
+        self.0.get(&number)
+    }
+
+    pub(crate) fn contains(&self, block: &Anchor) -> bool {
+        self.get(block.block).is_some_and(|it| it.block == *block)
+    }
+
+    pub(crate) fn last(&self) -> Option<&Checkpoint> {
+        self.0.values().next_back()
+    }
+
+    /// Follows the node's chain, and returns the checkpoint of `head`. The trail then also has the numbers in
+    /// `wanted`, which must be between the last anchor and `head`.
+    ///
+    /// From the block `proven_from` on, an anchor proves that the operators have verified the blocks before it.
+    pub(crate) fn walk(
+        &mut self,
+        nodes: Nodes<'_>,
+        head: &Anchor,
+        wanted: &[u64],
+        proven_from: Option<u64>,
+    ) -> Result<Checkpoint, OperatorError> {
+        let missing = wanted.iter().filter(|it| self.get(**it).is_none()).min();
+        let end = missing.map_or(head.block, |it| head.block.min(*it));
+        self.0.retain(|number, _| *number <= end);
+        let mut last = self.rewind(nodes.chain, head)?;
+        for _ in 0..MAX_WALK / BATCH {
+            if last.block.block >= head.block {
+                break;
+            }
+            if let Some(from) = proven_from {
+                last = self.skip(nodes, &last, from)?.unwrap_or(last);
+            }
+            last = self.extend(nodes, last, head.block)?;
+            *self = Self::new(&self.thinned(&nodes.bitcoin.history(), wanted, RECENT));
+        }
+        match last.block.block {
+            _ if last.block == *head => Ok(last),
+            verified if verified < head.block => {
+                Err(ChainFault::Verifying { verified, head: head.block }.into())
+            }
+            _ => Err(ChainFault::Broken(head.block).into()),
+        }
+    }
+
+    /// Drops the checkpoints that the node's chain has left, and returns the last of the others.
+    fn rewind(
+        &mut self,
+        chain: &dyn ChainSource,
+        head: &Anchor,
+    ) -> Result<Checkpoint, OperatorError> {
+        while let Some(last) = self.last() {
+            if last.block == *head || chain.contains(&last.block)? {
+                return Ok(*last);
+            }
+            self.0.pop_last();
+        }
+        let genesis = Checkpoint::genesis(&chain.block(0)?.ok_or(ChainFault::Broken(0))?);
+        self.0.insert(0, genesis);
+        Ok(genesis)
+    }
+
+    /// Jumps to the last anchor if it is far ahead. The jump starts at a block that is certainly its ancestor.
+    fn skip(
+        &mut self,
+        nodes: Nodes<'_>,
+        last: &Checkpoint,
+        proven_from: u64,
+    ) -> Result<Option<Checkpoint>, OperatorError> {
+        let (start, anchor) = {
+            let history = nodes.bitcoin.history();
+            let far = history.last_anchor().filter(|it| it.block > last.block.block + BATCH);
+            let Some(anchor) = far else { return Ok(None) };
+            let mut proven = self.0.range(proven_from..);
+            let start = proven.rfind(|(number, it)| **number == 0 || is_anchored(&history, it));
+            // Wrong credits that this operator has seen must not be forgotten.
+            let start = start.filter(|(_, it)| it.wrong_block == last.wrong_block);
+            let Some((_, start)) = start else { return Ok(None) };
+            (*start, anchor)
+        };
+        let block = nodes.chain.block(anchor.block)?.filter(|it| it.anchor() == anchor);
+        let block = block.ok_or(ChainFault::MissingAnchor(anchor))?;
+        // The hash zero, or a height that people have chosen for a replaced block, may miscount the credits.
+        let history = nodes.bitcoin.history();
+        let height = history.height_on_bitcoin(block.up_to()).filter(|_| !block.up_to().is_zero());
+        let Some(height) = height else { return Ok(None) };
+        let reached = start.skip_to(&block, height, &history)?;
+        self.0.retain(|number, _| *number <= start.block.block);
+        self.0.insert(anchor.block, reached);
+        Ok(Some(reached))
+    }
+
+    /// Verifies a batch of blocks after `last`, and returns the new last checkpoint.
+    fn extend(
+        &mut self,
+        nodes: Nodes<'_>,
+        mut last: Checkpoint,
+        head: u64,
+    ) -> Result<Checkpoint, OperatorError> {
+        let (first, end) = (last.block.block + 1, head.min(last.block.block + BATCH));
+        if first > end {
+            return Ok(last);
+        }
+        let blocks = nodes.chain.blocks(first..=end)?;
+        if blocks.is_empty() {
+            return Err(ChainFault::Broken(first).into());
+        }
+        let acceptances = acceptances(nodes.chain, &blocks)?;
+        let history = nodes.bitcoin.history();
+        for block in &blocks {
+            last = last.child(block, nodes.bitcoin.description(), &history)?;
+            if acceptances.contains(&B256::new(last.block.hash)) {
+                last.acceptance = Some(last.block);
+            }
+            self.0.insert(last.block.block, last);
+        }
+        Ok(last)
+    }
+
+    /// The checkpoints that later walks probably start from, with the `recent` newest ones. Newest first.
+    pub(crate) fn thinned(
+        &self,
+        history: &History,
+        wanted: &[u64],
+        recent: u64,
+    ) -> Vec<Checkpoint> {
+        let Some(last) = self.last() else { return Vec::new() };
+        let mut anchors = 0..ANCHORS;
+        let is_kept = |it: &&Checkpoint| {
+            let (number, age) = (it.block.block, last.block.block - it.block.block);
+            age < recent
+                || number == 0
+                || (number.is_multiple_of(BATCH) && age <= MAX_WALK)
+                || wanted.contains(&number)
+                || last.acceptance == Some(it.block)
+                || (is_anchored(history, it) && anchors.next().is_some())
+        };
+        self.0.values().rev().filter(is_kept).copied().collect()
+    }
+}
+
+fn is_anchored(history: &History, checkpoint: &Checkpoint) -> bool {
+    history.anchor_at(checkpoint.block.block).is_some_and(|hash| hash == checkpoint.block.hash)
+}
+
+/// The hashes of the blocks with an acceptance. The bloom filter is only a hint, because any contract can set
+/// its bits.
+fn acceptances(chain: &dyn ChainSource, blocks: &[ChainBlock]) -> Result<Vec<B256>, OperatorError> {
+    let mut bits = Bloom::from(BloomInput::Raw(PEG_ADDRESS.as_slice()));
+    bits.accrue(BloomInput::Raw(Accepted::SIGNATURE_HASH.as_slice()));
+    let hinted = blocks.iter().filter(|it| it.header.logs_bloom.contains(&bits));
+    let hinted: Vec<_> = hinted.map(|it| it.header.hash_slow()).collect();
+    let found = chain.have_acceptances(&hinted)?;
+    Ok(hinted
+        .into_iter()
+        .zip(found)
+        .filter_map(|(hash, is_found)| is_found.then_some(hash))
+        .collect())
+}

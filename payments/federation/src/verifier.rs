@@ -1,0 +1,351 @@
+//! Verifies a node's chain against Bitcoin before each signature (ADR 0052).
+//!
+//! | The chain must contain | For how long |
+//! |---|---|
+//! | the anchor of the last confirmed sweep | always |
+//! | the last block that was anchored or contains an acceptance | as long as the record exists |
+//! | the anchor of a sweep in the mempool | while the sweep is there |
+//! | the block of the last signature | [`HOLD_BLOCKS`] bitcoin blocks |
+//!
+//! The first row alone keeps a withdrawal from being paid twice, and it needs no file.
+
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use bitcoin::{Amount, OutPoint};
+use parking_lot::Mutex;
+use warpline_peg::{Anchor, Refusal, Treasury};
+
+use crate::{
+    chain::ChainNode,
+    checkpoint::{Checkpoint, check_known},
+    cover::{Cover, WriteOff, sum},
+    error::OperatorError,
+    fault::ChainFault,
+    follower::Follower,
+    identity::Identity,
+    record::{Held, Record, RecordStore, Signed},
+    trail::{BATCH, MAX_WALK, Nodes, Trail},
+};
+
+/// The oldest block of the chain that a sweep can name, counted from the newest final one.
+const MAX_ANCHOR_AGE: u64 = 10_000;
+const _: () = assert!(MAX_ANCHOR_AGE + BATCH <= MAX_WALK, "one walk must verify any proposal");
+/// The bitcoin blocks within which a signature should show up on Bitcoin or on the chain. Honest nodes may leave
+/// its block until then, so an operator that held the block for ever could never sign again.
+pub(crate) const HOLD_BLOCKS: u32 = 3;
+/// The longest line of unconfirmed sweeps that is followed. A reorganisation can put several into the mempool.
+const MAX_UNCONFIRMED: usize = 64;
+
+/// Verifies all blocks of a node's chain against Bitcoin, and returns the figures after the newest one.
+/// [`Cover::check`] tells whether they are sound. A long walk calls `progress` with the numbers of the last
+/// verified block and the newest block.
+///
+/// # Errors
+/// Fails if a node does not answer. Fails with a [fault](OperatorError::fault) if the chain has another peg, lacks
+/// the last anchor, or has a broken or unsigned block.
+pub fn verify_chain(
+    bitcoin: &Follower,
+    node: &ChainNode,
+    write_off: Option<WriteOff>,
+    mut progress: impl FnMut(u64, u64),
+) -> Result<Cover, OperatorError> {
+    let verifier = Verifier { write_off, reads_all_blocks: true, ..Verifier::default() };
+    loop {
+        let result = verifier.verify(Nodes { bitcoin, chain: node }, None);
+        match result.as_ref().err().and_then(OperatorError::fault) {
+            Some(ChainFault::Verifying { verified, head }) => progress(*verified, *head),
+            _ => return Ok(result?.cover),
+        }
+    }
+}
+
+/// An operator's own view of the chain.
+#[derive(Debug, Default)]
+pub(crate) struct Verifier {
+    pub(crate) write_off: Option<WriteOff>,
+    /// An audit does not rely on the operators, so no anchor shortens its walk.
+    reads_all_blocks: bool,
+    /// The last block number that the node got time for. A node that has gone back delays only one question.
+    awaited: AtomicU64,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    trail: Trail,
+    store: RecordStore,
+    identity: Option<Identity>,
+}
+
+/// A block of the verified chain. Its cover is not checked yet.
+#[derive(Debug)]
+pub(crate) struct Verified {
+    pub(crate) cover: Cover,
+    pub(crate) identity: Identity,
+    /// The height of the newest bitcoin block.
+    pub(crate) height: u32,
+    /// Why the treasury no longer holds the bitcoin of the chain.
+    pub(crate) gone: Option<String>,
+}
+
+/// What Bitcoin says at one moment. A treasury is only safe together with the anchor of the same sweep.
+struct Sweeps {
+    height: u32,
+    treasury: Treasury,
+    credited: Amount,
+    gone: Option<String>,
+    confirmed: Option<Anchor>,
+    unconfirmed: Vec<Anchor>,
+}
+
+impl Sweeps {
+    fn read(bitcoin: &Follower) -> Result<Self, OperatorError> {
+        bitcoin.update()?;
+        let history = bitcoin.history();
+        let mut sweeps = Self {
+            height: history.next_height().saturating_sub(1),
+            treasury: history.treasury(),
+            credited: history.credited(),
+            gone: history.gone().map(str::to_owned),
+            confirmed: history.last_anchor(),
+            unconfirmed: Vec::new(),
+        };
+        drop(history);
+        let mut output = sweeps.treasury.outpoint;
+        while sweeps.unconfirmed.len() < MAX_UNCONFIRMED
+            && let Some(spender) = bitcoin.node().mempool_spender(output)?
+            && let Some(anchor) = Anchor::of(&spender.transaction)
+        {
+            sweeps.unconfirmed.push(anchor);
+            output = OutPoint::new(spender.transaction.compute_txid(), 0);
+        }
+        Ok(sweeps)
+    }
+
+    fn anchors(&self) -> impl Iterator<Item = Anchor> {
+        self.confirmed.iter().chain(&self.unconfirmed).copied()
+    }
+
+    /// The lowest block number that the next sweep may name.
+    fn floor(&self) -> u64 {
+        self.anchors().map(|it| it.block).max().unwrap_or(0)
+    }
+
+    /// The number of the block that the last confirmed sweep names.
+    fn anchored(&self) -> u64 {
+        self.confirmed.map_or(0, |it| it.block)
+    }
+
+    /// Checks that the chain contains all blocks of the table above.
+    fn require(
+        &self,
+        held: &Held,
+        contains: impl Fn(&Anchor) -> Result<bool, OperatorError>,
+    ) -> Result<(), OperatorError> {
+        let anchors = self.anchors().map(|it| (it, ChainFault::MissingAnchor(it)));
+        let final_block = held.final_block.map(|it| (it, ChainFault::LeftFinalBlock(it)));
+        let signed = held
+            .signed
+            .map(|Signed { block, until }| (block, ChainFault::LeftSignedBlock { block, until }));
+        for (block, fault) in anchors.chain(final_block).chain(signed) {
+            if !contains(&block)? {
+                return Err(fault.into());
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Verifier {
+    /// Continues from a stored record.
+    pub(crate) fn resume(&mut self, store: RecordStore) {
+        let trail = Trail::new(&store.record().checkpoints);
+        *self.state.get_mut() = State { trail, store, identity: None };
+    }
+
+    #[cfg(test)]
+    pub(crate) fn saved(&self) -> Record {
+        self.state.lock().store.record().clone()
+    }
+
+    /// The node's newest block, after the node has had time to reach Bitcoin's anchors.
+    pub(crate) fn newest(&self, nodes: Nodes<'_>) -> Result<Anchor, OperatorError> {
+        self.await_block(nodes, Sweeps::read(nodes.bitcoin)?.floor())?;
+        Ok(nodes.chain.newest()?)
+    }
+
+    fn await_block(&self, nodes: Nodes<'_>, number: u64) -> Result<(), OperatorError> {
+        if self.awaited.load(Ordering::Acquire) != number {
+            nodes.chain.await_block(number)?;
+            self.awaited.store(number, Ordering::Release);
+        }
+        Ok(())
+    }
+
+    /// Verifies the node's chain up to its newest block. Returns the figures after that block, or after `at`.
+    pub(crate) fn verify(
+        &self,
+        nodes: Nodes<'_>,
+        at: Option<&Anchor>,
+    ) -> Result<Verified, OperatorError> {
+        // A proposal that names a future block must not hold the lock while it waits.
+        if let Some(at) = at {
+            nodes.chain.await_block(at.block)?;
+        }
+        let mut state = self.state.lock();
+        // Bitcoin is read last, so that it has the block that the head names.
+        let (mut head, mut sweeps) = (nodes.chain.newest()?, Sweeps::read(nodes.bitcoin)?);
+        if head.block < sweeps.floor() {
+            self.await_block(nodes, sweeps.floor())?;
+            (head, sweeps) = (nodes.chain.newest()?, Sweeps::read(nodes.bitcoin)?);
+        }
+        let identity = Identity::check(nodes, &head, state.identity)?;
+        state.identity = Some(identity);
+        let at = *at.unwrap_or(&head);
+        let allowed = sweeps.floor().max(head.block.saturating_sub(MAX_ANCHOR_AGE))..=head.block;
+        let number = if allowed.contains(&at.block) { at.block } else { head.block };
+        let followed = self.follow(&mut state, nodes, &sweeps, &head, number);
+        if let Err(OperatorError::Replaced { .. }) = followed {
+            nodes.bitcoin.report_replaced(head.block, |number| {
+                Ok::<_, OperatorError>(
+                    nodes.chain.block(number)?.ok_or(ChainFault::Broken(number))?.up_to(),
+                )
+            })?;
+        }
+        followed?;
+        if !state.trail.contains(&identity.genesis) {
+            return Err(ChainFault::Broken(0).into());
+        }
+        let checkpoint = *state.trail.get(number).ok_or(ChainFault::Broken(number))?;
+        if checkpoint.block != at {
+            return Err(Refusal::Anchor { expected: Some(checkpoint.block), found: at }.into());
+        }
+        drop(state);
+        let cover = self.cover(nodes, &sweeps, &checkpoint)?;
+        Ok(Verified { cover, identity, height: sweeps.height, gone: sweeps.gone })
+    }
+
+    /// Extends the trail to `head`, with a checkpoint for the block `number`, and records what is final.
+    fn follow(
+        &self,
+        state: &mut State,
+        nodes: Nodes<'_>,
+        sweeps: &Sweeps,
+        head: &Anchor,
+        number: u64,
+    ) -> Result<(), OperatorError> {
+        let (mut held, anchored) = (state.store.record().held, sweeps.anchored());
+        held.signed.take_if(|it| it.until <= sweeps.height || it.block.block <= anchored);
+        // The node's word comes first, so that a node with an empty disk does not cost the checkpoints.
+        sweeps.require(&held, |it| Ok(it.block <= head.block && nodes.chain.contains(it)?))?;
+        let newest = nodes.chain.block(head.block)?.ok_or(ChainFault::Broken(head.block))?;
+        check_known(&nodes.bitcoin.history(), newest.up_to())?;
+
+        let blocks = sweeps.anchors().chain(held.final_block).chain(held.signed.map(|it| it.block));
+        let numbers = blocks.map(|it| it.block).chain([number]);
+        let wanted: Vec<_> = numbers.filter(|it| *it >= anchored).collect();
+        let walked = state.trail.walk(nodes, head, &wanted, self.proven_from(nodes));
+        if let Ok(last) = &walked {
+            sweeps.require(&held, |it| Ok(it.block < anchored || state.trail.contains(it)))?;
+            // Honest nodes refuse a branch with wrong credits, so nothing in it is final.
+            let acceptance = last.acceptance.filter(|_| self.is_kept(last, anchored));
+            let blocks = [held.final_block, sweeps.confirmed, acceptance];
+            held.final_block = blocks.into_iter().flatten().max_by_key(|it| it.block);
+        }
+        let stored = state.store.record();
+        let batch = |last: Option<&Checkpoint>| last.map(|it| it.block.block / BATCH);
+        if held != stored.held || batch(state.trail.last()) != batch(stored.checkpoints.first()) {
+            self.save(state, nodes, held)?;
+        }
+        check_known(&nodes.bitcoin.history(), walked?.up_to)
+    }
+
+    /// The block from which on nodes and operators have checked all credits. Operators of release 420feae
+    /// anchor any block, so the anchors of a chain without the upgrade prove nothing.
+    fn proven_from(&self, nodes: Nodes<'_>) -> Option<u64> {
+        let description = nodes.bitcoin.description();
+        let first = description.upgrade_block().unwrap_or(0);
+        let written_off = self.write_off.map_or(0, |it| it.block);
+        (description.version() > 1 && !self.reads_all_blocks).then_some(first.max(written_off))
+    }
+
+    /// Whether Bitcoin or the operators have decided to keep all wrong blocks up to a checkpoint.
+    fn is_kept(&self, checkpoint: &Checkpoint, anchored: u64) -> bool {
+        let decided = anchored.max(self.write_off.map_or(0, |it| it.block));
+        checkpoint.wrong_block.is_none_or(|block| block <= decided)
+    }
+
+    fn cover(
+        &self,
+        nodes: Nodes<'_>,
+        sweeps: &Sweeps,
+        checkpoint: &Checkpoint,
+    ) -> Result<Cover, OperatorError> {
+        let (block, treasury) = (checkpoint.block, sweeps.treasury);
+        let (backed, unbacked) = checkpoint.credited(&nodes.bitcoin.history())?;
+        let backed = sum([nodes.bitcoin.description().genesis_coins(), backed])?;
+        let written_off = self.write_off.map_or(Amount::ZERO, |it| it.amount);
+        // Headers do not show extra coins in the genesis block, so the whole write-off is a debt.
+        let unbacked = unbacked.max(written_off);
+        let minted = sum([backed, unbacked])?;
+        let due =
+            sweeps.credited.checked_sub(backed).ok_or(ChainFault::Unconfirmed(block.block))?;
+        let (accepted_requests, requests) = nodes.chain.lengths(&block)?;
+        if accepted_requests < treasury.paid {
+            return Err(
+                ChainFault::Overpaid { paid: treasury.paid, accepted: accepted_requests }.into()
+            );
+        }
+        let accepted = nodes.chain.accepted(accepted_requests, 0, &block)?.before;
+        let paid = nodes.chain.accepted(treasury.paid, 0, &block)?.before;
+        if paid > accepted {
+            return Err(ChainFault::Inconsistent.into());
+        }
+        let owed = sum([minted, due])?.checked_sub(paid);
+        let is_sound = self.is_kept(checkpoint, sweeps.anchored()) && unbacked == written_off;
+        Ok(Cover {
+            block,
+            last_anchor: sweeps.confirmed,
+            treasury,
+            minted,
+            unbacked,
+            due,
+            accepted,
+            paid,
+            owed: owed.ok_or(ChainFault::Overdrawn { accepted, minted })?,
+            accepted_requests,
+            requests,
+            wrong_block: (!is_sound).then(|| checkpoint.wrong_block.unwrap_or(block.block)),
+        })
+    }
+
+    /// Records that the operator signs on a block. The signature may leave once this has succeeded.
+    pub(crate) fn commit(
+        &self,
+        nodes: Nodes<'_>,
+        verified: &Verified,
+    ) -> Result<(), OperatorError> {
+        let state = &mut *self.state.lock();
+        let (held, block) = (state.store.record().held, verified.cover.block);
+        let earlier = held.signed.map_or(block, |it| it.block);
+        // Another thread may have followed the node to another branch meanwhile.
+        if !state.trail.contains(&block) || !state.trail.contains(&earlier) {
+            return Err(ChainFault::Broken(block.block).into());
+        }
+        let block = if earlier.block > block.block { earlier } else { block };
+        let signed = Signed { block, until: verified.height.saturating_add(HOLD_BLOCKS) };
+        Ok(self.save(state, nodes, Held { signed: Some(signed), ..held })?)
+    }
+
+    fn save(&self, state: &mut State, nodes: Nodes<'_>, held: Held) -> Result<(), ChainFault> {
+        let blocks = held.final_block.into_iter().chain(held.signed.map(|it| it.block));
+        let wanted: Vec<_> = blocks.map(|it| it.block).collect();
+        let history = nodes.bitcoin.history();
+        let anchored = history.last_anchor().map_or(0, |it| it.block);
+        let mut checkpoints = state.trail.thinned(&history, &wanted, 1);
+        drop(history);
+        // A mistake in the description can make right credits look wrong. A restart must judge them again.
+        checkpoints.retain(|it| self.is_kept(it, anchored));
+        state.store.save(Record { held, checkpoints })
+    }
+}
