@@ -1,34 +1,114 @@
 //! The other operators.
+//!
+//! A question goes to all peers at once, each on a thread. The caller leaves when it has enough answers.
+//! The remaining threads end at their timeout, and a peer with several of them gets no new question.
 
-use std::{fmt, thread, time::Duration};
+use std::{
+    fmt,
+    sync::{Arc, mpsc},
+    thread::{self, JoinHandle},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
 
+use alloy_primitives::Bytes;
 use bitcoin::{
     hashes::{Hash as _, HashEngine as _, sha256},
     key::{Keypair, Secp256k1, XOnlyPublicKey},
     secp256k1::{Message, schnorr::Signature},
 };
-use serde::{Serialize, de::DeserializeOwned};
+use parking_lot::Mutex;
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
-use warpline_http::{Client, Header, Reach, Request, Settings, shown};
-use warpline_peg::Group;
+use warpline_http::{Client, Failure, Header, Reach, Request, Settings, shown};
+use warpline_peg::{Group, Sweep};
 
-use crate::Notice;
+use crate::{Acceptance, Notice};
 
 /// The header with the key of the asking operator, and its signature over path and body.
 pub(crate) const SIGNED: &str = "x-operator";
 /// An operator may have to ask its own nodes.
 const TIMEOUT: Duration = Duration::from_secs(60);
+/// The time that the other peers get after the first good answer, and the shortest time for a round.
+const GRACE: Duration = Duration::from_secs(5);
+/// A peer gets no new question while this many abandoned ones are open.
+const MAX_ABANDONED: usize = 4;
 
-/// The other operators, at the addresses where they answer.
+/// An operator's signatures for a sweep.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SignedSweep {
+    pub(crate) operator: XOnlyPublicKey,
+    pub(crate) signatures: Vec<Signature>,
+}
+
+/// An operator's signature for an acceptance.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct SignedAcceptance {
+    pub(crate) operator: XOnlyPublicKey,
+    pub(crate) signature: Bytes,
+}
+
+/// Takes an answer or a refusal, and returns whether the answers suffice.
+pub(crate) type Take<'a, T> = &'a mut dyn FnMut(Result<T, String>) -> bool;
+
+/// The operators that the owner of `key` asks for signatures. A call ends when `take` has enough.
+pub(crate) trait Signers {
+    fn sign(&self, key: &Keypair, sweep: &Sweep, take: Take<'_, SignedSweep>);
+    fn accept(&self, key: &Keypair, acceptance: &Acceptance, take: Take<'_, SignedAcceptance>);
+}
+
+/// How the last question to a peer has ended.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct PeerResult {
+    /// The peer's URL, without its secrets.
+    pub url: String,
+    /// Whether the peer has answered, even with a refusal; `None` before the first result.
+    pub is_reachable: Option<bool>,
+    /// The refusal or the failure.
+    pub error: Option<String>,
+    /// The time of the last answer, in seconds since 1970.
+    pub answered_at: Option<u64>,
+}
+
+/// The other operators, at the addresses where they answer. Clones share their results.
 #[derive(Clone)]
 pub struct Peers {
-    urls: Vec<String>,
+    peers: Vec<Arc<Peer>>,
     client: Client,
+    /// How long a question waits for peers that are not known to be slow.
+    patience: Duration,
+}
+
+struct Peer {
+    url: String,
+    state: Mutex<PeerState>,
+}
+
+#[derive(Default)]
+struct PeerState {
+    last: PeerResult,
+    /// The time that the last signatures have taken.
+    latency: Duration,
+    abandoned: Vec<JoinHandle<()>>,
+}
+
+struct Question {
+    path: String,
+    signed: Option<String>,
+    body: Option<String>,
+    is_for_signatures: bool,
+}
+
+impl Question {
+    fn new(key: Option<&Keypair>, path: &str, body: Option<String>) -> Self {
+        let signed = key.map(|key| sign(key, path, body.as_deref().unwrap_or_default().as_bytes()));
+        Self { path: path.to_owned(), signed, body, is_for_signatures: false }
+    }
 }
 
 impl fmt::Debug for Peers {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.urls.iter().map(|url| shown(url))).finish()
+        f.debug_list().entries(self.urls()).finish()
     }
 }
 
@@ -36,57 +116,166 @@ impl Peers {
     /// The operators at these URLs.
     pub fn new(urls: Vec<String>) -> Self {
         let settings = Settings { reach: Reach::Redirected, ..Settings::within(TIMEOUT) };
-        Self { urls, client: Client::new(settings) }
+        let peers = urls.into_iter().map(|url| Arc::new(Peer { url, state: Mutex::default() }));
+        Self { peers: peers.collect(), client: Client::new(settings), patience: TIMEOUT }
+    }
+
+    /// The URLs without their secrets, in the order of all answers.
+    pub fn urls(&self) -> Vec<String> {
+        self.peers.iter().map(|it| shown(&it.url)).collect()
+    }
+
+    /// How the last question to each peer has ended.
+    pub fn results(&self) -> Vec<PeerResult> {
+        let result =
+            |it: &Arc<Peer>| PeerResult { url: shown(&it.url), ..it.state.lock().last.clone() };
+        self.peers.iter().map(result).collect()
     }
 
     /// Tells the operators about a peg-in. An error is what to tell the user.
     pub fn notice(&self, notice: &Notice) -> Vec<Result<(), String>> {
-        let answers = self.send("/addresses", None, Some(&json(notice)));
+        let answers = self.ask_all(None, "/addresses", Some(json(notice)));
         answers.into_iter().map(|answer: Result<Value, _>| answer.map(drop)).collect()
     }
 
     /// What the operators know: their treasury, and what waits. An error is what to tell the user.
     pub fn status(&self) -> Vec<Result<Value, String>> {
-        self.send("/status", None, None)
+        self.ask_all(None, "/status", None)
     }
 
-    /// Sends the same question to all operators at once. An error is what to tell the user.
-    pub(crate) fn ask<T: DeserializeOwned + Send>(
-        &self,
-        key: &Keypair,
-        path: &str,
-        question: &impl Serialize,
-    ) -> Vec<Result<T, String>> {
-        let body = json(question);
-        let signed = sign(key, path, body.as_bytes());
-        self.send(path, Some(&signed), Some(&body))
+    /// The same peers, for rounds that should not outlast a turn.
+    pub(crate) fn within(&self, turn: Duration) -> Self {
+        Self { patience: turn.clamp(GRACE, TIMEOUT), ..self.clone() }
     }
 
-    fn send<T: DeserializeOwned + Send>(
+    /// Each peer by itself.
+    pub(crate) fn each(&self) -> Vec<Self> {
+        self.peers.iter().map(|it| Self { peers: vec![Arc::clone(it)], ..self.clone() }).collect()
+    }
+
+    /// Asks all peers, with GET if there is no body. The first good answer starts the others' [`GRACE`].
+    pub(crate) fn ask_all<T: DeserializeOwned + Send + 'static>(
         &self,
+        key: Option<&Keypair>,
         path: &str,
-        signed: Option<&str>,
-        body: Option<&str>,
+        body: Option<String>,
     ) -> Vec<Result<T, String>> {
-        let ask = |url: &str| {
-            let request = match body {
-                None => Request::get(url),
-                Some(body) => {
-                    Request::post(url, body).header(Header::new(SIGNED, signed.unwrap_or_default()))
-                }
-            };
-            let request = request.path(path);
-            let answer = self.client.fetch(&request).map_err(|error| error.to_string())?;
-            serde_json::from_slice(&answer.body)
-                .map_err(|error| format!("{}: {}", shown(url), request.quote(&error.to_string())))
+        let (start, mut answers) = (Instant::now(), Vec::new());
+        self.ask(Question::new(key, path, body), |index, answer| {
+            let rest = if answer.is_ok() { GRACE + start.elapsed() * 2 } else { TIMEOUT };
+            answers.push((index, answer));
+            Some(rest)
+        });
+        answers.sort_by_key(|(index, _)| *index);
+        answers.into_iter().map(|(_, answer)| answer).collect()
+    }
+
+    fn round<T: DeserializeOwned + Send + 'static>(&self, question: Question, take: Take<'_, T>) {
+        let question = Question { is_for_signatures: true, ..question };
+        self.ask(question, |_, answer| (!take(answer)).then_some(TIMEOUT));
+    }
+
+    /// Gives `take` each peer's index and answer. `take` returns the longest time to wait for the rest, or
+    /// `None` if it has enough.
+    fn ask<T: DeserializeOwned + Send + 'static>(
+        &self,
+        question: Question,
+        mut take: impl FnMut(usize, Result<T, String>) -> Option<Duration>,
+    ) {
+        let (question, (sender, answers)) = (Arc::new(question), mpsc::channel());
+        let start = |(index, peer): (usize, &Arc<Peer>)| {
+            let (client, question, reply) =
+                (self.client.clone(), Arc::clone(&question), sender.clone());
+            let started = peer.spawn(move |it| _ = reply.send((index, it.ask(&client, &question))));
+            started.map_err(|error| _ = sender.send((index, Err(error)))).ok()
         };
-        thread::scope(|scope| {
-            let asked: Vec<_> = self.urls.iter().map(|url| scope.spawn(|| ask(url))).collect();
-            let answer = |it: thread::ScopedJoinHandle<'_, _>| {
-                it.join().unwrap_or_else(|_| Err("the question has failed".to_owned()))
-            };
-            asked.into_iter().map(answer).collect()
-        })
+        let mut threads: Vec<_> = self.peers.iter().enumerate().map(start).collect();
+        drop(sender);
+        let latencies = self.peers.iter().map(|it| it.state.lock().latency * 2);
+        let mut deadline = Some(Instant::now() + latencies.fold(self.patience, Duration::max));
+        while let Some(end) = deadline
+            && let Ok((index, answer)) =
+                answers.recv_timeout(end.saturating_duration_since(Instant::now()))
+        {
+            threads[index] = None;
+            deadline = take(index, answer).map(|rest| end.min(Instant::now() + rest));
+        }
+        for (index, (peer, thread)) in self.peers.iter().zip(threads).enumerate() {
+            let Some(thread) = thread else { continue };
+            peer.state.lock().abandoned.push(thread);
+            if deadline.is_some() {
+                take(index, Err(peer.fail(Failure::Timeout)));
+            }
+        }
+    }
+}
+
+impl Signers for Peers {
+    fn sign(&self, key: &Keypair, sweep: &Sweep, take: Take<'_, SignedSweep>) {
+        self.round(Question::new(Some(key), "/sweeps", Some(json(sweep))), take);
+    }
+
+    fn accept(&self, key: &Keypair, acceptance: &Acceptance, take: Take<'_, SignedAcceptance>) {
+        self.round(Question::new(Some(key), "/acceptances", Some(json(acceptance))), take);
+    }
+}
+
+impl Peer {
+    fn spawn(
+        self: &Arc<Self>,
+        ask: impl FnOnce(&Self) + Send + 'static,
+    ) -> Result<JoinHandle<()>, String> {
+        let open = {
+            let mut state = self.state.lock();
+            state.abandoned.retain(|it| !it.is_finished());
+            state.abandoned.len()
+        };
+        if open >= MAX_ABANDONED {
+            return Err(self.fail(format_args!("no answer to the last {open} questions")));
+        }
+        let peer = Arc::clone(self);
+        let started = thread::Builder::new().name("peer".into()).spawn(move || ask(&peer));
+        started.map_err(|error| self.fail(error))
+    }
+
+    /// Notes that the peer does not answer, and returns the message.
+    fn fail(&self, reason: impl fmt::Display) -> String {
+        let error = format!("{}: {reason}", shown(&self.url));
+        let last = &mut self.state.lock().last;
+        (last.is_reachable, last.error) = (Some(false), Some(error.clone()));
+        error
+    }
+
+    fn ask<T: DeserializeOwned>(&self, client: &Client, question: &Question) -> Result<T, String> {
+        let mut request = match question.body.as_deref() {
+            None => Request::get(&self.url),
+            Some(body) => Request::post(&self.url, body),
+        };
+        if let Some(signed) = question.signed.as_deref() {
+            request = request.header(Header::new(SIGNED, signed));
+        }
+        let (request, start) = (request.path(question.path.as_str()), Instant::now());
+        let answer = client.fetch(&request);
+        // A reverse proxy answers with 502 or 504 for a peer that is down.
+        let is_reachable = answer.as_ref().err().is_none_or(
+            |it| matches!(it.failure, Failure::Status { status, .. } if !matches!(status, 502 | 504)),
+        );
+        let answer = answer.map_err(|error| error.to_string()).and_then(|answer| {
+            serde_json::from_slice(&answer.body).map_err(|error| {
+                format!("{}: {}", shown(&self.url), request.quote(&error.to_string()))
+            })
+        });
+        let mut state = self.state.lock();
+        state.last.is_reachable = Some(is_reachable);
+        state.last.error = answer.as_ref().err().cloned();
+        if is_reachable {
+            state.last.answered_at =
+                SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|it| it.as_secs());
+        }
+        if question.is_for_signatures && answer.is_ok() {
+            state.latency = start.elapsed();
+        }
+        answer
     }
 }
 
@@ -95,7 +284,7 @@ fn json(question: &impl Serialize) -> String {
     serde_json::to_string(question).unwrap_or_default()
 }
 
-fn sign(key: &Keypair, path: &str, body: &[u8]) -> String {
+pub(crate) fn sign(key: &Keypair, path: &str, body: &[u8]) -> String {
     let signature = Secp256k1::new().sign_schnorr_no_aux_rand(&message(path, body), key);
     format!("{} {signature}", key.x_only_public_key().0)
 }
@@ -122,7 +311,41 @@ fn message(path: &str, body: &[u8]) -> Message {
 
 #[cfg(test)]
 mod tests {
+    use std::net::TcpListener;
+
+    use axum::{Router, routing::get};
+
     use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_hanging_peer_holds_up_no_round_and_keeps_few_threads() {
+        // The kernel completes connections to this socket, but no program reads them.
+        let hanging = TcpListener::bind("127.0.0.1:0").unwrap();
+        let working = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let urls = [hanging.local_addr(), working.local_addr()]
+            .map(|it| format!("http://{}", it.unwrap()));
+        tokio::spawn(
+            axum::serve(working, Router::new().route("/status", get(async || "7"))).into_future(),
+        );
+        let peers = Peers::new(urls.to_vec());
+        for round in 1..=20 {
+            let mut last = None;
+            peers.round::<u8>(Question::new(None, "/status", None), &mut |answer| {
+                last = answer.ok();
+                last.is_some()
+            });
+            assert_eq!(last, Some(7));
+            assert_eq!(peers.peers[0].state.lock().abandoned.len(), round.min(MAX_ABANDONED));
+        }
+        let reachable: Vec<_> = peers.results().iter().map(|it| it.is_reachable).collect();
+        assert_eq!(reachable, [Some(false), Some(true)]);
+
+        let impatient = Peers { patience: Duration::ZERO, ..Peers::new(urls[..1].to_vec()) };
+        assert_eq!(
+            impatient.status(),
+            [Err(format!("{}: {}", impatient.urls()[0], Failure::Timeout))]
+        );
+    }
 
     #[test]
     fn only_operators_can_ask() {

@@ -1,85 +1,33 @@
 //! Proposes acceptances and sweeps, and collects the signatures of the operators.
 
-use std::collections::BTreeMap;
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+    ops::RangeInclusive,
+};
 
 use alloy_consensus::crypto::secp256k1::recover_signer;
-use alloy_primitives::{B256, Bytes, Signature};
-use bitcoin::{FeeRate, Txid, XOnlyPublicKey, secp256k1::schnorr};
-use serde::{Deserialize, Serialize};
-use warpline_peg::{BuildError, Facts, PegIn, RECLAIM_BLOCKS, Refusal, Sweep};
+use alloy_primitives::{B256, Signature};
+use bitcoin::{FeeRate, Txid, XOnlyPublicKey};
+use warpline_peg::{PegIn, RECLAIM_BLOCKS, Sweep, Terms};
 
-use crate::{Acceptance, Operator, OperatorError, peers::Peers};
+use crate::{
+    Acceptance, Operator, OperatorError,
+    peers::{Peers, SignedAcceptance, SignedSweep, Signers, Take},
+    requests::Sent,
+};
 
-/// The number of blocks after which a waiting sweep gets a higher fee.
-const PATIENCE: u32 = 3;
-/// The most requests that are read at once.
-const PAGE: usize = 200;
 /// The most peg-ins that are considered for a sweep. No transaction has room for more.
 const MAX_PEG_INS: usize = 1_000;
 
-/// An operator's signatures for a sweep.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SignedSweep {
-    pub(crate) operator: XOnlyPublicKey,
-    pub(crate) signatures: Vec<schnorr::Signature>,
-}
-
-/// An operator's signature for an acceptance.
-#[derive(Debug, Serialize, Deserialize)]
-pub(crate) struct SignedAcceptance {
-    pub(crate) operator: XOnlyPublicKey,
-    pub(crate) signature: Bytes,
-}
-
 impl Operator {
-    /// Lets the operators accept the open requests that a sweep can pay. Returns the hash of the transaction,
-    /// or `None` if there is no such request.
+    /// Lets the operators accept the open requests that pay for a sweep. Returns the hash of the transaction,
+    /// or `None` if there is no such request, or if the last acceptance still waits for a block.
     ///
     /// # Errors
     /// Fails if too few operators agree, or if a node does not answer.
     pub fn propose_acceptance(&self, peers: &Peers) -> Result<Option<B256>, OperatorError> {
-        let at = self.chain.newest()?;
-        let (position, all) = self.chain.lengths(&at)?;
-        let (mut open, mut first) = (Vec::new(), None);
-        let mut next = *self.first_open.lock();
-        while next < all && open.len() < PAGE {
-            let page = self.chain.open_requests(next, PAGE, &at)?;
-            if page.is_empty() {
-                break;
-            }
-            open.extend((next..).zip(&page).filter_map(|(id, it)| Some((id, it.clone()?))));
-            next += page.len() as u64;
-            first = first.or_else(|| open.first().map(|(id, _)| *id));
-        }
-        // Closed requests stay closed.
-        *self.first_open.lock() = first.unwrap_or(next);
-        if open.is_empty() {
-            return Ok(None);
-        }
-        let ids = self.payable(&at, open)?;
-        if ids.is_empty() {
-            return Ok(None);
-        }
-        let acceptance = Acceptance { position, ids };
-        let own =
-            SignedAcceptance { operator: self.public_key(), signature: self.accept(&acceptance)? };
-        let others = peers.ask(&self.key, "/acceptances", &acceptance);
-        let digest = self.chain.digest(position, &acceptance.ids, &at)?;
-        // The contract expects them in the order of the accounts.
-        let mut signatures = BTreeMap::new();
-        self.collect(own, others, |SignedAcceptance { operator, signature }| {
-            let account = crate::account(&operator);
-            // The contract knows no other last bytes.
-            let is_usual = matches!(signature.last(), Some(27 | 28));
-            let parsed = Signature::from_raw(&signature).ok().filter(|_| is_usual);
-            let signer = parsed.and_then(|it| recover_signer(&it, digest).ok());
-            let is_valid = signer == Some(account)
-                && self.bitcoin.peg().operators().keys().contains(&operator);
-            let is_new = is_valid && signatures.insert(account, signature).is_none();
-            is_new.then_some(()).ok_or_else(|| format!("the signature of {operator} is wrong"))
-        })?;
-        let signatures = signatures.into_values().collect();
-        Ok(Some(self.chain.accept(&self.account, acceptance.ids, signatures)?))
+        self.acceptance_round(peers)
     }
 
     /// Lets the operators sign the next sweep, and sends it. Returns the identifier of the transaction, or
@@ -88,133 +36,184 @@ impl Operator {
     /// # Errors
     /// Fails if too few operators agree, or if a node does not answer.
     pub fn propose_sweep(&self, peers: &Peers) -> Result<Option<Txid>, OperatorError> {
-        let Some(sweep) = self.plan()? else { return Ok(None) };
-        let mut unsigned = self.judge(&sweep)?;
-        let own = SignedSweep { operator: self.public_key(), signatures: unsigned.sign(&self.key) };
-        let others = peers.ask(&self.key, "/sweeps", &sweep);
-        self.collect(own, others, |signed| {
-            unsigned.add(signed.operator, signed.signatures).map_err(|error| error.to_string())
-        })?;
-        let transaction = unsigned.complete()?;
-        Ok(Some(self.bitcoin.node().send(&transaction)?))
+        self.sweep_round(peers)
     }
 
-    /// Gives the signatures to `add` until they suffice. A wrong one counts as a refusal, so one operator cannot stop
-    /// the others with it.
+    pub(crate) fn acceptance_round(
+        &self,
+        peers: &dyn Signers,
+    ) -> Result<Option<B256>, OperatorError> {
+        let at = self.newest()?;
+        let (position, ids) = {
+            let mut requests = self.memory.requests.lock();
+            requests.update(&*self.chain, &at)?;
+            if requests.open().len() == 0 {
+                return Ok(None);
+            }
+            let facts = self.facts(&at, &[])?;
+            (requests.position, requests.select(&*self.chain, &at, &self.policy(&facts))?.ids)
+        };
+        let mut sent = self.memory.sent.lock();
+        if ids.is_empty() || sent.as_mut().is_some_and(|it| it.is_pending(position, &ids, at.block))
+        {
+            return Ok(None);
+        }
+        let acceptance = Acceptance { position, ids };
+        let (digest, signature) = self.sign_acceptance(&acceptance)?;
+        let own = SignedAcceptance { operator: self.public_key(), signature };
+        // The contract expects them in the order of the accounts.
+        let mut signatures = BTreeMap::new();
+        let add = |SignedAcceptance { operator, signature }| {
+            let account = crate::account(&operator);
+            // The contract knows no other last bytes.
+            let is_usual = matches!(signature.last(), Some(27 | 28));
+            let parsed = Signature::from_raw(&signature).ok().filter(|_| is_usual);
+            let signer = parsed.and_then(|it| recover_signer(&it, digest).ok());
+            if signer != Some(account) || !self.bitcoin.peg().operators().keys().contains(&operator)
+            {
+                return Err(format!("the signature of {operator} is wrong"));
+            }
+            signatures.insert(account, signature);
+            Ok(operator)
+        };
+        self.collect(own, |take| peers.accept(&self.key, &acceptance, take), add)?;
+        let signatures = signatures.into_values().collect();
+        let transaction = self.chain.accept(&self.account, acceptance.ids.clone(), signatures)?;
+        *sent = Some(Sent::after(sent.take(), position, acceptance.ids, at.block));
+        Ok(Some(transaction))
+    }
+
+    pub(crate) fn sweep_round(&self, peers: &dyn Signers) -> Result<Option<Txid>, OperatorError> {
+        let anchor = self.newest()?;
+        self.bitcoin.update()?;
+        let mut waiting = self.waiting()?;
+        let outpoints: Vec<_> = waiting.iter().map(|it| it.outpoint).collect();
+        let facts = self.facts(&anchor, &outpoints)?;
+        let policy = self.sweep_policy(&facts)?;
+        let Some(rate) = policy.next_fee_rate() else { return Ok(None) };
+        let Some(sweep) = policy.plan(anchor, &waiting, rate)? else { return Ok(None) };
+        let sent = self.send_sweep(peers, &sweep);
+        let Err(OperatorError::Signatures { refusals, .. }) = &sent else { return sent.map(Some) };
+        // The others may estimate other fees, or run a release that refuses direct payments.
+        let rate = compromise(sweep.fee_rate, refusals);
+        waiting.retain(|it| it.terms != Terms::treasury());
+        match policy.plan(anchor, &waiting, rate) {
+            Ok(Some(second)) if second != sweep => self.send_sweep(peers, &second).map(Some),
+            _ => sent.map(Some),
+        }
+    }
+
+    fn send_sweep(&self, peers: &dyn Signers, sweep: &Sweep) -> Result<Txid, OperatorError> {
+        let mut unsigned = self.judge(sweep)?;
+        let own = SignedSweep { operator: self.public_key(), signatures: unsigned.sign(&self.key) };
+        let add = |SignedSweep { operator, signatures }| {
+            unsigned.add(operator, signatures).map(|()| operator).map_err(|error| error.to_string())
+        };
+        self.collect(own, |take| peers.sign(&self.key, sweep, take), add)?;
+        Ok(self.bitcoin.node().send(&unsigned.complete()?)?)
+    }
+
+    /// Gives signatures to `add`, which returns their signer, until they suffice. A wrong or repeated one
+    /// counts as a refusal, so one operator cannot stop the others with it.
     fn collect<T>(
         &self,
         own: T,
-        others: Vec<Result<T, String>>,
-        mut add: impl FnMut(T) -> Result<(), String>,
+        ask: impl FnOnce(Take<'_, T>),
+        mut add: impl FnMut(T) -> Result<XOnlyPublicKey, String>,
     ) -> Result<(), OperatorError> {
         let needed = self.bitcoin.peg().operators().threshold();
-        let (mut signed, mut refusals) = (0, Vec::new());
-        for answer in std::iter::once(Ok(own)).chain(others) {
+        let (mut signers, mut refusals) = (BTreeSet::new(), Vec::new());
+        let mut take = |answer: Result<T, String>| {
             match answer.and_then(&mut add) {
-                Ok(()) => signed += 1,
+                Ok(signer) if signers.insert(signer) => {}
+                Ok(signer) => refusals.push(format!("{signer} has signed already")),
                 Err(refusal) => refusals.push(refusal),
             }
-            if signed == needed {
-                return Ok(());
-            }
-        }
-        Err(OperatorError::Signatures { signed, needed, refusals: refusals.join("; ") })
-    }
-
-    /// The next sweep; `None` if there is nothing to do, or if the last one still waits for a block.
-    pub(crate) fn plan(&self) -> Result<Option<Sweep>, OperatorError> {
-        let anchor = self.chain.newest()?;
-        self.bitcoin.update()?;
-        let waiting = self.waiting()?;
-        let outpoints: Vec<_> = waiting.iter().map(|it| it.outpoint).collect();
-        let facts = self.facts(&anchor, &outpoints)?;
-        let Some(fee_rate) = self.next_fee_rate(&facts)? else { return Ok(None) };
-        let peg_ins = waiting.into_iter().filter(|it| facts.coins.contains_key(&it.outpoint));
-        let mut sweep = Sweep {
-            treasury: facts.treasury,
-            peg_ins: peg_ins.collect(),
-            peg_outs: facts.peg_outs.clone(),
-            anchor,
-            fee_rate,
+            signers.len() >= needed
         };
-        loop {
-            let refusal =
-                match warpline_peg::judge(&sweep, self.bitcoin.peg(), &facts, &self.limits) {
-                    Ok(_) => break,
-                    Err(refusal) => refusal,
-                };
-            if !leave_out(&mut sweep.peg_ins, &refusal) {
-                return Err(refusal.into());
-            }
+        if !take(Ok(own)) {
+            ask(&mut take);
         }
-        let is_useful = !sweep.peg_ins.is_empty() || !sweep.peg_outs.is_empty();
-        Ok((is_useful || self.is_anchor_due(&facts)).then_some(sweep))
+        if signers.len() >= needed {
+            return Ok(());
+        }
+        Err(OperatorError::Signatures {
+            signed: signers.len(),
+            needed,
+            refusals: refusals.join("; "),
+        })
     }
 
     /// The peg-ins that the next sweep may take in. Worthless ones must not keep others out.
     fn waiting(&self) -> Result<Vec<PegIn>, OperatorError> {
-        let sizes = self.limits.min_peg_in..=self.limits.max_peg_in;
         let mut waiting = {
             let history = self.bitcoin.history();
             history.waiting(history.next_height().saturating_sub(RECLAIM_BLOCKS.into()))
         };
+        waiting.retain(|it| it.terms != Terms::treasury());
         let reported = self.addresses.paid();
         let outpoints: Vec<_> = reported.iter().map(|(outpoint, _)| *outpoint).collect();
         let found = self.bitcoin.node().unspent(&outpoints)?;
         for ((outpoint, terms), found) in reported.into_iter().zip(found) {
             match found {
-                Some((output, _)) if waiting.iter().all(|it| it.outpoint != outpoint) => {
-                    waiting.push(PegIn { outpoint, value: output.value, terms });
-                }
-                Some(_) => {}
+                Some((output, _)) => waiting.push(PegIn { outpoint, value: output.value, terms }),
                 // A sweep or its owner has spent it.
                 None => self.addresses.remove_paid(&outpoint),
             }
         }
-        waiting.retain(|it| sizes.contains(&it.value));
-        waiting.truncate(MAX_PEG_INS);
-        Ok(waiting)
-    }
-
-    /// The fee rate of the next sweep. `None` if an earlier one still has time.
-    fn next_fee_rate(&self, facts: &Facts) -> Result<Option<FeeRate>, OperatorError> {
-        let usual = self.fee_rate(facts);
-        let treasury = facts.treasury;
-        let Some((id, paid)) = self.bitcoin.node().waiting_spender(treasury.outpoint)? else {
-            return Ok(Some(usual));
-        };
-        let mut noticed = self.noticed.lock();
-        let since = match *noticed {
-            Some((known, since)) if known == id => since,
-            _ => facts.height,
-        };
-        *noticed = Some((id, since));
-        if facts.height < since + PATIENCE {
-            return Ok(None);
+        waiting.extend(self.bitcoin.strays());
+        let mut seen = BTreeSet::new();
+        waiting.retain(|it| it.check_size(&self.limits).is_ok() && seen.insert(it.outpoint));
+        if waiting.len() > MAX_PEG_INS {
+            // The oldest ones may all be too small for the present fees.
+            waiting[MAX_PEG_INS / 2..].sort_by_key(|it| Reverse(it.value));
+            waiting.truncate(MAX_PEG_INS);
         }
-        // Nodes want a higher fee, and another satoshi for each byte (BIP 125).
-        let paid = paid.to_sat_per_kwu();
-        let higher = FeeRate::from_sat_per_kwu(paid.saturating_add(paid / 4).saturating_add(250));
-        Ok(Some(usual.max(higher)))
+        Ok(waiting)
     }
 }
 
-/// Leaves out the peg-ins that break a rule. Returns false if none is to blame.
-fn leave_out(peg_ins: &mut Vec<PegIn>, refusal: &Refusal) -> bool {
-    let count = peg_ins.len();
-    match refusal {
-        Refusal::NoSuchPegIn(outpoint)
-        | Refusal::Terms { peg_in: outpoint, .. }
-        | Refusal::Value { peg_in: outpoint, .. }
-        | Refusal::Late { peg_in: outpoint, .. }
-        | Refusal::Size { peg_in: outpoint, .. }
-        | Refusal::Expensive { peg_in: outpoint, .. } => {
-            peg_ins.retain(|it| it.outpoint != *outpoint);
+/// The rate that most of the refusing operators would sign, as close to `own` as possible. It is only a
+/// hint: the proposer's own policy bounds the plan.
+fn compromise(own: FeeRate, refusals: &str) -> FeeRate {
+    let ranges: Vec<_> = refusals.split("; ").filter_map(wanted_rates).collect();
+    let own = own.to_sat_per_kwu();
+    let ends = ranges.iter().flat_map(|it| [*it.start(), *it.end()]);
+    let support = |rate: &u64| ranges.iter().filter(|it| it.contains(rate)).count();
+    let best = ends.max_by_key(|rate| (support(rate), Reverse(rate.abs_diff(own))));
+    FeeRate::from_sat_per_kwu(best.unwrap_or(own))
+}
+
+/// The rates in the text of [`warpline_peg::Refusal::FeeRate`]. Operators send refusals only as text.
+fn wanted_rates(refusal: &str) -> Option<RangeInclusive<u64>> {
+    let (_, rest) = refusal.split_once("the fee rate must be between ")?;
+    let (min, max) = rest.split_once(" sat/kwu")?.0.split_once(" and ")?;
+    Some(min.parse().ok()?..=max.parse().ok()?).filter(|it| !it.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use warpline_peg::Refusal;
+
+    use super::*;
+
+    #[test]
+    fn a_second_plan_has_the_rate_that_most_operators_sign() {
+        let rate = FeeRate::from_sat_per_kwu;
+        let refusal = |&(min, max): &(u64, u64)| {
+            format!(
+                "a peer: {}",
+                Refusal::FeeRate { min: rate(min), max: rate(max), found: rate(5_000) }
+            )
+        };
+        for (ranges, expected) in [
+            (vec![], 5_000),
+            (vec![(9, 1)], 5_000),
+            (vec![(300, 1_500), (300, 4_000)], 1_500),
+            (vec![(6_000, 20_000), (7_000, 30_000), (0, 1)], 7_000),
+        ] {
+            let refusals: Vec<_> = ranges.iter().map(refusal).collect();
+            assert_eq!(compromise(rate(5_000), &refusals.join("; ")), rate(expected));
         }
-        // The newest wait longer.
-        Refusal::Full { .. } => drop(peg_ins.pop()),
-        Refusal::Build(BuildError::Weight { .. }) => peg_ins.truncate(count - count.div_ceil(8)),
-        _ => {}
     }
-    peg_ins.len() < count
 }

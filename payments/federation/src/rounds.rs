@@ -5,7 +5,14 @@ use std::{
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
-use crate::{Operator, peers::Peers};
+use alloy_primitives::B256;
+use bitcoin::Txid;
+use warpline_peg::URGENT_BLOCKS;
+
+use crate::{
+    Operator, OperatorError,
+    peers::{PeerResult, Peers, Signers},
+};
 
 /// The time between two looks at the clock.
 const TICK: Duration = Duration::from_millis(200);
@@ -15,7 +22,8 @@ const TICK: Duration = Duration::from_millis(200);
 pub struct Rounds {
     /// How long one operator proposes before it is the turn of the next.
     pub turn: Duration,
-    /// The number of bitcoin blocks between two sweeps. Fewer sweeps are cheaper for users.
+    /// The number of bitcoin blocks between two sweeps. Fewer sweeps are cheaper for users. After 60
+    /// days, a sweep is due whatever this number is.
     pub blocks: u32,
 }
 
@@ -26,38 +34,65 @@ impl Default for Rounds {
     }
 }
 
+/// What a turn has sent.
+#[derive(Debug)]
+pub(crate) struct Turn {
+    pub(crate) acceptance: Result<Option<B256>, OperatorError>,
+    pub(crate) sweep: Result<Option<Txid>, OperatorError>,
+}
+
 impl Operator {
     /// Proposes what is due whenever it is this operator's turn, until `is_stopped` returns true. The turns
     /// follow the clock, so an operator that has failed delays the others by its turn only.
     pub fn work(&self, peers: &Peers, rounds: Rounds, is_stopped: impl Fn() -> bool) {
         let keys = self.bitcoin.peg().operators().keys();
         let own = keys.iter().position(|key| *key == self.public_key()).unwrap_or(usize::MAX);
+        *self.memory.peers.lock() = Some(peers.clone());
+        let peers = peers.within(rounds.turn);
         let mut last = None;
         while !is_stopped() {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let turn = now.as_millis() / rounds.turn.as_millis().max(1);
-            if last != Some(turn) && turn % keys.len() as u128 == own as u128 {
-                last = Some(turn);
-                self.propose(peers, rounds);
+            if last.replace(turn) != Some(turn) {
+                if let Err(error) = self.follow_chain(&is_stopped) {
+                    tracing::error!(%error, "cannot verify the chain");
+                }
+                if turn % keys.len() as u128 == own as u128 && !is_stopped() {
+                    self.turn(&peers, rounds).log();
+                }
             }
             thread::sleep(TICK);
         }
     }
 
-    fn propose(&self, peers: &Peers, rounds: Rounds) {
-        match self.propose_acceptance(peers) {
+    /// The last results of the peers with which this operator [works](Self::work).
+    pub fn peer_results(&self) -> Vec<PeerResult> {
+        self.memory.peers.lock().as_ref().map(Peers::results).unwrap_or_default()
+    }
+
+    /// Proposes an acceptance, and a sweep if one is due. Reads no clock.
+    pub(crate) fn turn(&self, peers: &dyn Signers, rounds: Rounds) -> Turn {
+        let acceptance = self.acceptance_round(peers);
+        let sweep = self.bitcoin.update().map_err(OperatorError::from).and_then(|()| {
+            let confirmations = {
+                let history = self.bitcoin.history();
+                history.next_height().saturating_sub(history.last_sweep())
+            };
+            let is_due = confirmations >= rounds.blocks.min(URGENT_BLOCKS);
+            if is_due { self.sweep_round(peers) } else { Ok(None) }
+        });
+        Turn { acceptance, sweep }
+    }
+}
+
+impl Turn {
+    fn log(self) {
+        match self.acceptance {
             Ok(Some(transaction)) => tracing::info!(%transaction, "accepted withdrawals"),
             Ok(None) => {}
             Err(error) => tracing::error!(%error, "no withdrawals were accepted"),
         }
-        let confirmations = {
-            let history = self.bitcoin.history();
-            history.next_height().saturating_sub(history.last_sweep())
-        };
-        if confirmations < rounds.blocks {
-            return;
-        }
-        match self.propose_sweep(peers) {
+        match self.sweep {
             Ok(Some(transaction)) => tracing::info!(%transaction, "sent a sweep"),
             Ok(None) => {}
             Err(error) => tracing::error!(%error, "no sweep was sent"),
