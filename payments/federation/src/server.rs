@@ -4,29 +4,47 @@
 //! |---|---|---|
 //! | `POST /addresses` | anybody | the bitcoin address for an account |
 //! | `GET /status` | anybody | the treasury, and what waits |
+//! | `GET /requests/{id}` | anybody | why a request waits |
+//! | `GET /metrics` | anybody | the status for Prometheus |
+//! | `GET /health` | anybody | status 200 while the process runs |
+//! | `GET /ready` | anybody | status 503 and the reason while the operator signs nothing |
+//! | `POST /address-book` | operators | a page of deposit addresses and payments |
 //! | `POST /sweeps` | operators | signatures |
 //! | `POST /acceptances` | operators | a signature |
 
-use std::sync::Arc;
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use axum::{
     Json, Router,
     body::Bytes,
-    extract::State,
-    http::{HeaderMap, StatusCode, Uri},
+    extract::{FromRef, Path, State},
+    http::{HeaderMap, StatusCode, Uri, header::CONTENT_TYPE},
     response::{IntoResponse, Response},
     routing::{get, post},
 };
 use serde::{Serialize, de::DeserializeOwned};
-use serde_json::{Value, json};
-use tokio::task::{JoinError, spawn_blocking};
+use serde_json::json;
+use tokio::{
+    sync::{Mutex, Semaphore},
+    task::{JoinError, spawn_blocking},
+    time::timeout,
+};
 use warpline_limits::{JsonLimit, JsonLimitError};
 
 use crate::{
-    Notice, Operator, OperatorError,
-    peers::{self, SIGNED},
-    proposal::{SignedAcceptance, SignedSweep},
+    DepositAddress, Explanation, Notice, Operator, OperatorError,
+    peers::{self, SIGNED, SignedAcceptance, SignedSweep},
+    sharing::{self, SignedPage},
+    status::Status,
 };
+
+/// The most questions of users that run at once. The other threads stay free for signatures.
+const MAX_QUESTIONS: usize = 8;
+/// An operator whose checks take longer is not ready.
+const READY_WITHIN: Duration = Duration::from_secs(5);
 
 /// Why a request is refused.
 #[derive(Debug, thiserror::Error)]
@@ -61,25 +79,120 @@ impl IntoResponse for Refused {
 
 /// The HTTP interface of an operator.
 pub fn routes(operator: Arc<Operator>) -> Router {
+    let questions = Arc::new(Semaphore::new(MAX_QUESTIONS));
     Router::new()
         .route("/status", get(status))
+        .route("/requests/{id}", get(request))
+        .route("/metrics", get(metrics))
+        .route("/health", get(async || "ok\n"))
+        .route("/ready", get(ready))
         .route("/addresses", post(address))
+        .route(sharing::PATH, post(address_book))
         .route("/sweeps", post(sweep))
         .route("/acceptances", post(acceptance))
-        .with_state(operator)
+        .with_state(Public { operator, questions, last: Arc::default() })
 }
 
 type Shared = State<Arc<Operator>>;
+/// A status, and the time at which its reading began.
+type Reading = (Instant, Arc<Status>);
 
-async fn status(State(operator): Shared) -> Result<Json<Value>, Refused> {
-    Ok(Json(spawn_blocking(move || operator.status()).await??))
+/// Limits the work that strangers can cause. The threads hold the permits, because a client that hangs
+/// up does not stop its thread.
+#[derive(Clone)]
+struct Public {
+    operator: Arc<Operator>,
+    questions: Arc<Semaphore>,
+    last: Arc<Mutex<Option<Reading>>>,
 }
 
-async fn address(State(operator): Shared, body: Bytes) -> Result<Json<Value>, Refused> {
+impl FromRef<Public> for Arc<Operator> {
+    fn from_ref(public: &Public) -> Self {
+        Self::clone(&public.operator)
+    }
+}
+
+impl Public {
+    /// A status that is newer than this call. Callers that wait together share one.
+    async fn status(self) -> Result<Arc<Status>, JoinError> {
+        let asked = Instant::now();
+        let mut last = self.last.lock_owned().await;
+        if let Some((_, status)) = last.as_ref().filter(|(began, _)| *began > asked) {
+            return Ok(Arc::clone(status));
+        }
+        spawn_blocking(move || {
+            Arc::clone(&last.insert((Instant::now(), Arc::new(self.operator.status()))).1)
+        })
+        .await
+    }
+
+    async fn ask<A: Send + 'static>(
+        self,
+        answer: impl FnOnce(&Operator) -> Result<A, OperatorError> + Send + 'static,
+    ) -> Result<Json<A>, Refused> {
+        let permit = self.questions.acquire_owned().await;
+        let task = spawn_blocking(move || {
+            let _permit = permit;
+            answer(&self.operator)
+        });
+        Ok(Json(task.await??))
+    }
+}
+
+async fn status(State(public): State<Public>) -> Result<Response, Refused> {
+    Ok(Json(&*public.status().await?).into_response())
+}
+
+async fn metrics(State(public): State<Public>) -> Result<Response, Refused> {
+    let text = crate::metrics::render(&*public.status().await?);
+    Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())
+}
+
+async fn ready(State(public): State<Public>) -> Result<(StatusCode, String), Refused> {
+    let reason = match timeout(READY_WITHIN, public.status()).await {
+        Ok(status) => status?.not_signing.clone(),
+        Err(_) => Some("the operator still reads blocks, or one of its nodes hangs".to_owned()),
+    };
+    Ok(match reason {
+        None => (StatusCode::OK, "ready\n".to_owned()),
+        Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
+    })
+}
+
+async fn request(
+    State(public): State<Public>,
+    Path(id): Path<u64>,
+) -> Result<Json<Explanation>, Refused> {
+    let closed = move || Explanation {
+        reason: "closed".to_owned(),
+        message: format!("request {id} is accepted or cancelled already, or does not exist"),
+    };
+    public.ask(move |it| Ok(it.why_request_waits(id)?.map_or_else(closed, Into::into))).await
+}
+
+async fn address(
+    State(public): State<Public>,
+    body: Bytes,
+) -> Result<Json<DepositAddress>, Refused> {
     JsonLimit::PAYMENT.check(&body)?;
     let notice: Notice = serde_json::from_slice(&body)?;
-    let address = spawn_blocking(move || operator.notice(&notice)).await??;
-    Ok(Json(json!({ "address": address })))
+    let answer = move |operator: &Operator| {
+        let (address, peg_in) = operator.take_notice(&notice)?;
+        // The notice is on disk, even if the chain's node cannot explain the wait now.
+        let waits = peg_in.and_then(|it| operator.why_deposit_waits(&it).ok()).map(Into::into);
+        let custody = Some(operator.bitcoin.description().custody_id());
+        Ok(DepositAddress { address: address.to_string(), custody, waits })
+    };
+    public.ask(answer).await
+}
+
+async fn address_book(
+    State(operator): Shared,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Bytes,
+) -> Result<Json<SignedPage>, Refused> {
+    answer(operator, uri, headers, body, |operator, cursor| Ok(operator.signed_page(&cursor))).await
 }
 
 async fn sweep(

@@ -1,6 +1,9 @@
 //! The routes of an operator, and the members of its requests and answers.
 
-use std::sync::{Arc, mpsc};
+use std::{
+    sync::{Arc, mpsc},
+    time::Duration,
+};
 
 use axum::{
     body::to_bytes,
@@ -10,7 +13,7 @@ use axum::{
 };
 use bitcoin::OutPoint;
 use warpline_federation::{Notice, Peers, routes};
-use warpline_testkit::Interface;
+use warpline_testkit::{Interface, wait_for};
 
 use crate::world::{CONFIRMATIONS, World, account, sat};
 
@@ -27,9 +30,18 @@ async fn use_the_peg(world: &World) {
     }
     let wallet = world.peg.address(&world.terms(account(62).address));
     world.withdraw(61, &wallet, sat(150_000), sat(20_000)).await;
+    let asked = peers.clone();
+    let is_listed =
+        move || asked.status()[0].as_ref().is_ok_and(|it| it["open_requests"][0]["id"] == 0);
+    world.until("the request", is_listed).await;
     assert!(world.accept(0).await);
     assert!(world.sweep(0).await);
+    let paid = Some(OutPoint::new(world.bitcoin.pay(&world.peg.address(&terms), sat(50_000)), 0));
+    world.bitcoin.mine(1);
     let ask = move || {
+        let report = || peers.deposit_address(&Notice { terms, paid }).remove(0).unwrap().waits;
+        wait_for("an explanation", report);
+        assert_eq!(peers.request(0)[0].as_ref().unwrap().reason, "closed");
         assert!(peers.status()[0].is_ok());
         assert!(peers.notice(&Notice { terms, paid: None })[0].is_ok());
         assert!(peers.notice(&Notice { terms, paid: Some(OutPoint::null()) })[0].is_err());
@@ -48,7 +60,7 @@ async fn an_operator_keeps_its_interface() {
     let record = from_fn(move |request: Request, next: Next| {
         let sender = sender.clone();
         async move {
-            let route = format!("{} {}", request.method(), request.uri());
+            let route = format!("{} {}", request.method(), request.uri()).replace("/0", "/{id}");
             let (head, body) = request.into_parts();
             let asked = to_bytes(body, usize::MAX).await.unwrap();
             let response = next.run(Request::from_parts(head, asked.clone().into())).await;
@@ -59,16 +71,34 @@ async fn an_operator_keeps_its_interface() {
         }
     });
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-    world.peers[0] = Peers::new(vec![format!("http://{}", listener.local_addr().unwrap())]);
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    world.peers[0] = Peers::new(vec![url.clone()]);
     tokio::spawn(axum::serve(listener, routes.layer(record)).into_future());
     use_the_peg(&world).await;
+    world.operators[0].share_addresses(&world.peers[0], Duration::from_secs(1)).unwrap();
+    let exchanges = world.run(move || {
+        for page in ["health", "ready", "metrics"] {
+            wait_for(page, || ureq::get(format!("{url}/{page}")).call().ok());
+        }
+        let mut all = Vec::new();
+        wait_for("a page of addresses", || {
+            all.extend(exchanges.try_iter());
+            all.iter().any(|it| it.0 == "POST /address-book").then_some(())
+        });
+        all
+    });
+    let exchanges = exchanges.await;
     world.stop().await;
 
-    for (route, asked, is_success, answer) in exchanges.try_iter() {
+    for (route, asked, is_success, answer) in exchanges {
         let asked = serde_json::from_slice(&asked).unwrap_or_default();
         interface.add_json(&format!("{route} request"), &asked);
         let subject = if is_success { &route } else { "refusal" };
-        interface.add_json(subject, &serde_json::from_slice(&answer).unwrap());
+        interface.add_json(subject, &serde_json::from_slice(&answer).unwrap_or_default());
+        if route == "GET /metrics" {
+            let lines = str::from_utf8(&answer).unwrap().lines().filter(|it| !it.starts_with('#'));
+            interface.add(&route, lines.filter_map(|it| it.split(' ').next()));
+        }
         unused.remove(&route);
     }
     interface.check("operator");

@@ -1,0 +1,31 @@
+# promtool test rules docs/prometheus/alerts.test.yml
+rule_files: [alerts.yml]
+tests:
+  - name: only the broken operator raises alerts
+    interval: 1m
+    input_series:
+      - {series: 'warpline_operator_reserve_sat{instance="sound"}', values: 900000+0x200}
+      - {series: 'warpline_operator_is_stopped{instance="sound"}', values: 0+0x200}
+      - {series: 'warpline_operator_is_signing{instance="sound"}', values: 1+0x200}
+      - {series: 'warpline_operator_reachable_peers{instance="sound"}', values: 1+0x200}
+      - {series: 'warpline_operator_peers{instance="sound"}', values: 1+0x200}
+      - {series: 'warpline_operator_threshold{instance="sound"}', values: 2+0x200}
+      - {series: 'warpline_operator_waiting_withdrawals{instance="sound"}', values: 1+0x200}
+      - {series: 'warpline_operator_sweep_age_blocks{instance="sound"}', values: 5+0x200}
+      - {series: 'warpline_operator_reserve_sat{instance="broken"}', values: -1+0x200}
+      - {series: 'warpline_operator_is_stopped{instance="broken"}', values: 1+0x200}
+      - {series: 'warpline_operator_is_signing{instance="broken"}', values: 0+0x200}
+      - {series: 'warpline_operator_reachable_peers{instance="broken"}', values: 0+0x200}
+      - {series: 'warpline_operator_peers{instance="broken"}', values: 1+0x200}
+      - {series: 'warpline_operator_threshold{instance="broken"}', values: 2+0x200}
+      - {series: 'warpline_operator_waiting_withdrawals{instance="broken"}', values: 1+0x200}
+      - {series: 'warpline_operator_sweep_age_blocks{instance="broken"}', values: 19+0x200}
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 190m
+        exp_samples:
+          - {labels: '{alertname="PegUncovered", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegStopped", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegNoQuorum", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegPeerUnreachable", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegWithdrawalsStuck", instance="broken"}', value: 1}

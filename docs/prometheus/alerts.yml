@@ -1,0 +1,118 @@
+# Alert rules for Prometheus. Name the scrape jobs `warpline-operator` and `warpline-node`.
+# An operator serves /metrics at its `--listen` address, and a node at its `--metrics` address.
+groups:
+  - name: warpline-operators
+    rules:
+      - alert: PegOperatorDown
+        expr: up{job="warpline-operator"} == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The operator does not answer. Check its process and its two nodes.
+      - alert: PegUncovered
+        expr: warpline_operator_reserve_sat < 0
+        labels: {severity: critical}
+        annotations:
+          summary: The treasury holds less than the chain owes. Run `warpline peg audit`.
+      - alert: PegStopped
+        expr: warpline_operator_is_stopped == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The treasury or the chain is wrong. `warpline peg status` gives the reason.
+      - alert: PegOperatorNotSigning
+        expr: warpline_operator_is_signing == 0 and warpline_operator_is_stopped == 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: A node of the operator is away or behind. `warpline peg status` gives the reason.
+      - alert: PegNoQuorum
+        expr: warpline_operator_reachable_peers + 1 < warpline_operator_threshold
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Too few operators are reachable for a signature. Check the options `--peer`.
+      - alert: PegPeerUnreachable
+        expr: warpline_operator_reachable_peers < warpline_operator_peers
+        for: 30m
+        labels: {severity: warning}
+        annotations:
+          summary: A peer does not answer. `warpline peg status` names it.
+      - alert: PegReserveLow
+        expr: 0 <= warpline_operator_reserve_sat < 100000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The reserve is low. Pay to the address of `warpline peg address --reserve`.
+      - alert: PegOperatorCoinsLow
+        expr: warpline_operator_coins_sat < 1000
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: The operator needs coins for gas. Send some to the `account` in its status.
+      - alert: PegTreasuryNearlyFull
+        expr: warpline_operator_treasury_sat > 0.9 * warpline_operator_max_treasury_sat
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Large deposits no longer fit into the treasury.
+      - alert: PegWithdrawalsStuck
+        expr: warpline_operator_waiting_withdrawals > 0 and warpline_operator_sweep_age_blocks > 18
+        for: 3h
+        labels: {severity: critical}
+        annotations:
+          summary: No sweep pays the accepted withdrawals. Read the log of the operator.
+      - alert: PegDepositsStuck
+        expr: warpline_operator_waiting_deposits > 0 and warpline_operator_sweep_age_blocks > 18
+        for: 6h
+        labels: {severity: warning}
+        annotations:
+          summary: No sweep takes the deposits in. Fees may be high, or the treasury full.
+      - alert: PegNoSweep
+        expr: warpline_operator_sweep_age_blocks > 2016
+        for: 1h
+        labels: {severity: critical}
+        annotations:
+          summary: The weekly sweep is missing. After 12,960 blocks, the emergency keys can spend the treasury.
+      - alert: PegBitcoinStalled
+        expr: changes(warpline_operator_bitcoin_block[1h]) == 0
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: The bitcoin node has no new blocks. Check its peers.
+  - name: warpline-nodes
+    rules:
+      - alert: NodeDown
+        expr: up{job="warpline-node"} == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: The node does not answer.
+      - alert: NodeNotReady
+        expr: warpline_ready == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The node is not ready. Its page /ready gives the reason.
+      - alert: NodeLacksAnchor
+        expr: warpline_peg_has_anchor == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: The chain of the node lacks the block that Bitcoin anchors. Read its log.
+      - alert: NodeWithoutBitcoin
+        expr: warpline_peg_bitcoin_connected == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The node cannot check new credits. Check its bitcoin node.
+      - alert: NodeRefusesBlocks
+        expr: increase(warpline_peg_refused_blocks_total[10m]) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: The node has refused a block that breaks a rule of the peg. Check the block maker.
+      - alert: NodeRepeatedCredits
+        expr: warpline_peg_repeated_credits == 1
+        labels: {severity: critical}
+        annotations:
+          summary: Credits repeat. Read the log of the node, and run `warpline peg audit`.

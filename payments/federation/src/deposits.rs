@@ -1,0 +1,211 @@
+//! How an operator learns of deposits: from users, from its peers, and from earlier bitcoin blocks.
+//!
+//! Operators pull [`Page`]s from each other. An address is harmless, because its terms determine it.
+//! A payment counts only if the operator's own bitcoin node shows it. Nothing here needs a network,
+//! a thread or a clock.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    io,
+};
+
+use bitcoin::{Address, OutPoint};
+use serde::{Deserialize, Serialize};
+use warpline_peg::{PegIn, RECLAIM_BLOCKS, Refusal, Terms};
+
+use crate::{
+    Notice, Operator, OperatorError,
+    addresses::{Entry, Line, Position},
+};
+
+/// The most addresses in a page, and the most payments.
+const PAGE: usize = 500;
+/// The most bitcoin blocks that one review searches.
+const SEARCH_BLOCKS: u32 = 16;
+
+/// How far an operator has read the address book of one peer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Cursor {
+    addresses: Position,
+    /// The last payment that was read. After the end, the payments start again, because the reader's
+    /// bitcoin node may have lacked a block.
+    payment: Option<OutPoint>,
+}
+
+/// A part of an address book.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Page {
+    addresses: Vec<Entry>,
+    payments: Vec<(OutPoint, Terms)>,
+    next: Cursor,
+}
+
+impl Operator {
+    /// Takes a user's notice, and returns the address with its terms. The next sweeps take in what is paid to the
+    /// address from now on, and the payment in the notice.
+    ///
+    /// # Errors
+    /// Fails if the treasury is gone, if there is no such payment or its size is outside the limits, if the
+    /// bitcoin node does not answer, or if the disk fails.
+    pub fn notice(&self, notice: &Notice) -> Result<Address, OperatorError> {
+        Ok(self.take_notice(notice)?.0)
+    }
+
+    /// Like [`notice`](Self::notice), and also returns the reported payment.
+    pub(crate) fn take_notice(
+        &self,
+        notice: &Notice,
+    ) -> Result<(Address, Option<PegIn>), OperatorError> {
+        if let Some(reason) = self.bitcoin.history().gone() {
+            return Err(OperatorError::Gone(format!("the peg has stopped: {reason}")));
+        }
+        let Notice { terms, paid } = *notice;
+        let (address, mut peg_in) = (self.bitcoin.peg().address(&terms), None);
+        if let Some(payment) = paid {
+            let found = self.bitcoin.node().unspent(&[payment])?.pop().flatten();
+            let found = found.filter(|(it, _)| it.script_pubkey == address.script_pubkey());
+            let Some((output, _)) = found else {
+                return Err(OperatorError::NotPaid { payment, address });
+            };
+            self.check_size(peg_in.insert(PegIn {
+                outpoint: payment,
+                value: output.value,
+                terms,
+            }))?;
+        }
+        self.note(vec![Line::Address { entry: self.entry(terms, paid.is_some()), paid }])?;
+        if !self.addresses.contains(&terms) {
+            return Err(io::Error::other("it is full: ask again after the next block").into());
+        }
+        Ok((address, peg_in))
+    }
+
+    /// The part of this operator's address book after `cursor`.
+    pub(crate) fn page(&self, cursor: &Cursor) -> Page {
+        let (addresses, position) = self.addresses.changes_after(cursor.addresses, PAGE);
+        let payments = self.deposits().into_iter().filter(|(it, _)| Some(*it) > cursor.payment);
+        let payments: Vec<_> = payments.take(PAGE).collect();
+        let payment = payments.get(PAGE - 1).map(|(outpoint, _)| *outpoint);
+        Page { addresses, payments, next: Cursor { addresses: position, payment } }
+    }
+
+    /// Adds a page of a peer, and advances `cursor`. Returns whether the peer has more.
+    pub(crate) fn take_page(
+        &self,
+        page: &Page,
+        cursor: &mut Cursor,
+    ) -> Result<bool, OperatorError> {
+        if !page.addresses.is_empty() {
+            self.learn(&page.addresses[..page.addresses.len().min(PAGE)])?;
+        }
+        let known = self.deposits();
+        let new = page.payments.iter().take(PAGE).filter(|(it, _)| !known.contains_key(it));
+        self.add_payments(&new.copied().collect::<Vec<_>>())?;
+        *cursor = page.next;
+        Ok(page.addresses.len() >= PAGE || cursor.payment.is_some())
+    }
+
+    /// Searches earlier blocks for payments to addresses from peers. After each new bitcoin block, it also
+    /// checks the reported payments again. Returns whether more blocks must be searched.
+    pub(crate) fn review_deposits(&self) -> Result<bool, OperatorError> {
+        let mut reviewed = self.addresses.reviewed.lock();
+        let newest = self.bitcoin.history().newest().map(|(_, hash)| hash);
+        if *reviewed != newest {
+            let reported = self.addresses.reported();
+            let waiting = self.add_payments(&reported)?;
+            let spent = reported.iter().filter(|(it, _)| !waiting.contains(it));
+            spent.for_each(|(it, _)| self.addresses.remove_paid(it));
+            let seen: Vec<_> = self.bitcoin.history().peg_ins().copied().collect();
+            // Dust must not buy a permanent place.
+            let used = seen.iter().filter(|it| it.value >= self.limits.min_peg_in);
+            let line = |it: &PegIn| Line::Address { entry: self.entry(it.terms, true), paid: None };
+            self.note(used.map(line).collect())?;
+            *reviewed = newest;
+        }
+        self.addresses.search_from().map_or(Ok(false), |from| self.search(from))
+    }
+
+    /// The deposits that a sweep may still take in, whether seen in a block or reported.
+    pub(crate) fn deposits(&self) -> BTreeMap<OutPoint, Terms> {
+        let seen = {
+            let history = self.bitcoin.history();
+            history.waiting(history.next_height().saturating_sub(RECLAIM_BLOCKS.into()))
+        };
+        let seen = seen.iter().filter(|it| self.check_size(it).is_ok());
+        seen.map(|it| (it.outpoint, it.terms)).chain(self.addresses.paid()).collect()
+    }
+
+    fn learn(&self, entries: &[Entry]) -> Result<(), OperatorError> {
+        // A peer must not place its addresses ahead of all later ones.
+        let next = self.bitcoin.node().state()?.height.saturating_add(1);
+        let _searching = self.addresses.reviewed.lock();
+        let new = entries.iter().filter(|it| !self.addresses.contains(&it.terms));
+        let search_from = new.map(|it| it.since).chain(self.addresses.search_from()).min();
+        // The search comes first in the file, so that no crash keeps the addresses without it.
+        let mut lines = vec![Line::Search { search_from }];
+        let entries = entries.iter().map(|it| Entry { asked: it.asked.min(next), ..*it });
+        lines.extend(entries.map(|entry| Line::Address { entry, paid: None }));
+        Ok(self.note(lines)?)
+    }
+
+    /// Searches up to the node's newest block, because the follower may be in the middle of that one.
+    fn search(&self, from: u32) -> Result<bool, OperatorError> {
+        let node = self.bitcoin.node();
+        let state = node.state()?;
+        let oldest = state.height.saturating_sub(RECLAIM_BLOCKS.into()).max(state.first_block);
+        let from = from.max(oldest);
+        let end = from.saturating_add(SEARCH_BLOCKS).min(state.height.saturating_add(1));
+        let known = self.deposits();
+        for height in from..end {
+            let found = self.bitcoin.payments_in(&node.block_at(height)?).into_iter();
+            let is_new =
+                |it: &PegIn| it.terms != Terms::treasury() && !known.contains_key(&it.outpoint);
+            let new: Vec<_> = found.filter(is_new).map(|it| (it.outpoint, it.terms)).collect();
+            self.add_payments(&new)?;
+        }
+        let search_from = (end <= state.height).then_some(end);
+        self.note(vec![Line::Search { search_from }])?;
+        Ok(search_from.is_some())
+    }
+
+    /// Adds the payments that a sweep may take in according to the bitcoin node, and returns them.
+    fn add_payments(
+        &self,
+        payments: &[(OutPoint, Terms)],
+    ) -> Result<HashSet<OutPoint>, OperatorError> {
+        let outpoints: Vec<_> = payments.iter().map(|(outpoint, _)| *outpoint).collect();
+        let found = self.bitcoin.node().unspent(&outpoints)?;
+        let (mut lines, mut added) = (Vec::new(), HashSet::new());
+        for (&(outpoint, terms), found) in payments.iter().zip(found) {
+            let Some((output, confirmations)) = found else { continue };
+            if (confirmations < RECLAIM_BLOCKS.into() || terms == Terms::treasury())
+                && self.check_size(&PegIn { outpoint, value: output.value, terms }).is_ok()
+                && output.script_pubkey == self.bitcoin.peg().address(&terms).script_pubkey()
+            {
+                lines.push(Line::Address { entry: self.entry(terms, true), paid: Some(outpoint) });
+                added.insert(outpoint);
+            }
+        }
+        self.note(lines)?;
+        Ok(added)
+    }
+
+    fn check_size(&self, peg_in: &PegIn) -> Result<(), Refusal> {
+        let (min, max, found) = (self.limits.min_peg_in, self.limits.max_peg_in, peg_in.value);
+        // Nobody can reclaim a payment to the treasury's address.
+        let fits = found >= min && (found <= max || peg_in.terms == Terms::treasury());
+        fits.then_some(()).ok_or(Refusal::Size { peg_in: peg_in.outpoint, min, max, found })
+    }
+
+    fn entry(&self, terms: Terms, is_used: bool) -> Entry {
+        let next = self.bitcoin.history().next_height();
+        Entry { terms, since: next, asked: next, is_used }
+    }
+
+    fn note(&self, lines: Vec<Line>) -> io::Result<()> {
+        self.addresses.add(lines, |terms, is_new| match is_new {
+            true => self.bitcoin.watch(terms),
+            false => self.bitcoin.forget(terms),
+        })
+    }
+}

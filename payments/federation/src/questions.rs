@@ -1,0 +1,50 @@
+//! What users ask operators.
+
+use alloy_primitives::B256;
+use serde::{Deserialize, Serialize};
+
+use crate::{Notice, Peers, Wait};
+
+/// An operator's answer to a [`Notice`].
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct DepositAddress {
+    /// The address that the operator watches. Compare it with your own result before you pay.
+    pub address: String,
+    /// The [`custody_id`](crate::Description::custody_id) of its description. Release 420feae sends none.
+    pub custody: Option<B256>,
+    /// Why the reported payment waits, if the operator can tell.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub waits: Option<Explanation>,
+}
+
+/// Why a deposit or a request waits.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Explanation {
+    /// The name of the [`Wait`] in JSON, such as `fee` or `late`.
+    pub reason: String,
+    /// The cause and the way out, for people.
+    pub message: String,
+}
+
+impl From<Wait> for Explanation {
+    fn from(wait: Wait) -> Self {
+        let reason = serde_json::json!(wait)["reason"].as_str().unwrap_or("other").to_owned();
+        Self { reason, message: wait.to_string() }
+    }
+}
+
+impl Peers {
+    /// Tells the operators about a peg-in, and returns their answers in the order of their URLs. An error is
+    /// what to tell the user.
+    pub fn deposit_address(&self, notice: &Notice) -> Vec<Result<DepositAddress, String>> {
+        self.ask_all(None, "/addresses", Some(serde_json::json!(notice).to_string()))
+    }
+
+    /// Why a request for a withdrawal waits. The reason is `closed` if it is not open. An error is what to
+    /// tell the user.
+    pub fn request(&self, id: u64) -> Vec<Result<Explanation, String>> {
+        self.ask_all(None, &format!("/requests/{id}"), None)
+    }
+}

@@ -1,0 +1,181 @@
+//! What an operator knows. The status is also available while a node is away or the chain is wrong: a
+//! figure that the operator cannot read is `None`. Amounts are in satoshis.
+
+use alloy_primitives::{Address, B256};
+use bitcoin::{Amount, Network, XOnlyPublicKey};
+use serde::Serialize;
+use warpline_peg::{Anchor, Treasury};
+
+use crate::{Cover, Explanation, Operator, PeerResult, Quote};
+
+/// The most open requests that the status explains.
+const LISTED_REQUESTS: usize = 20;
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Status {
+    operator: XOnlyPublicKey,
+    account: Address,
+    /// The coins from which the operator pays the gas of acceptances.
+    pub(crate) coins: Option<u64>,
+    network: Network,
+    chain_id: Option<u64>,
+    custody: B256,
+    /// The id of the description, from version 2 on.
+    description: Option<B256>,
+    confirmations: u32,
+    pub(crate) threshold: usize,
+    pub(crate) bitcoin_block: u32,
+    pub(crate) chain_block: Option<u64>,
+    pub(crate) last_anchor: Option<Anchor>,
+    /// The height of the bitcoin block with the last sweep, or with the first treasury.
+    pub(crate) last_sweep: u32,
+    pub(crate) treasury: Treasury,
+    pub(crate) owed: Option<u64>,
+    /// The treasury less `owed`. It is negative if coins lack their bitcoin.
+    pub(crate) reserve: Option<i64>,
+    pub(crate) cover: Option<Sums>,
+    pub(crate) addresses: usize,
+    waiting_peg_ins: usize,
+    /// The waiting peg-ins within the limits for size and age, including reported ones.
+    pub(crate) sweepable_peg_ins: usize,
+    pub(crate) waiting_peg_outs: Option<u64>,
+    requests: Option<u64>,
+    /// The oldest open requests.
+    open_requests: Option<Vec<OpenRequest>>,
+    pub(crate) quote: Option<Quote>,
+    pub(crate) limits: Limits,
+    pub(crate) peers: Vec<PeerResult>,
+    gone: Option<String>,
+    /// Why the operator signs nothing now.
+    pub(crate) not_signing: Option<String>,
+    /// Whether the cause is the treasury or the chain, rather than a node that is away or behind.
+    pub(crate) is_stopped: bool,
+}
+
+/// The parts of a [`Cover`].
+#[derive(Debug, Serialize)]
+pub(crate) struct Sums {
+    minted: u64,
+    unbacked: u64,
+    pub(crate) due: u64,
+    accepted: u64,
+    paid: u64,
+}
+
+#[derive(Debug, Serialize)]
+struct OpenRequest {
+    id: u64,
+    amount: u64,
+    max_fee: u64,
+    #[serde(flatten)]
+    waits: Explanation,
+}
+
+#[derive(Debug, Serialize)]
+pub(crate) struct Limits {
+    min_peg_in: u64,
+    max_peg_in: u64,
+    pub(crate) max_treasury: u64,
+    outflow_percent: u64,
+}
+
+impl Operator {
+    pub(crate) fn status(&self) -> Status {
+        let cover = self.cover();
+        let mut status = self.stored_status();
+        let checked = cover.and_then(|cover| {
+            status.add(&cover);
+            cover.check()?;
+            status.quote = Some(self.quote()?);
+            let open = self.waiting_requests(LISTED_REQUESTS)?.into_iter().map(|(id, it, wait)| {
+                let (amount, max_fee) = (it.amount.to_sat(), it.max_fee.to_sat());
+                OpenRequest { id, amount, max_fee, waits: wait.into() }
+            });
+            status.open_requests = Some(open.collect());
+            Ok(())
+        });
+        if let Err(error) = checked {
+            status.is_stopped = status.gone.is_some() || error.is_lasting();
+            status.not_signing = Some(error.to_string());
+        }
+        if status.cover.is_none() {
+            self.add_unverified(&mut status);
+        }
+        if status.chain_block.is_some() {
+            status.coins = self.chain.balance(self.account.address).ok().map(Amount::to_sat);
+            status.chain_id = status.chain_id.or_else(|| self.chain.chain_id().ok());
+        }
+        status
+    }
+
+    /// Adds what the chain's node says, up to its first failure. The reserve stays unknown.
+    fn add_unverified(&self, status: &mut Status) -> Option<()> {
+        let at = self.chain.newest().ok()?;
+        status.chain_block = Some(at.block);
+        let (accepted, requests) = self.chain.lengths(&at).ok()?;
+        status.requests = Some(requests);
+        status.waiting_peg_outs = accepted.checked_sub(status.treasury.paid);
+        let paid = self.chain.accepted(status.treasury.paid, 0, &at).ok()?.before;
+        status.owed = self.bitcoin.history().credited().checked_sub(paid).map(Amount::to_sat);
+        Some(())
+    }
+
+    /// The part that needs no node.
+    fn stored_status(&self) -> Status {
+        let (addresses, sweepable_peg_ins) = (self.addresses.count(), self.deposits().len());
+        let (description, peers) = (self.bitcoin.description(), self.peer_results());
+        let history = self.bitcoin.history();
+        Status {
+            operator: self.public_key(),
+            account: self.account.address,
+            coins: None,
+            network: description.network,
+            chain_id: description.chain_id(),
+            custody: description.custody_id(),
+            description: (description.version() > 1).then(|| description.id()),
+            confirmations: description.confirmations,
+            threshold: description.operators.threshold(),
+            bitcoin_block: history.next_height().saturating_sub(1),
+            chain_block: None,
+            last_anchor: history.last_anchor(),
+            last_sweep: history.last_sweep(),
+            treasury: history.treasury(),
+            owed: None,
+            reserve: None,
+            cover: None,
+            addresses,
+            waiting_peg_ins: history.waiting(0).len(),
+            sweepable_peg_ins,
+            waiting_peg_outs: None,
+            requests: None,
+            open_requests: None,
+            quote: None,
+            limits: Limits {
+                min_peg_in: self.limits.min_peg_in.to_sat(),
+                max_peg_in: self.limits.max_peg_in.to_sat(),
+                max_treasury: self.limits.max_treasury.to_sat(),
+                outflow_percent: self.limits.outflow_percent,
+            },
+            peers,
+            gone: history.gone().map(str::to_owned),
+            not_signing: None,
+            is_stopped: false,
+        }
+    }
+}
+
+impl Status {
+    fn add(&mut self, cover: &Cover) {
+        let Cover { treasury, minted, unbacked, due, accepted, paid, owed, .. } = *cover;
+        let [minted, unbacked, due, accepted, paid, owed, held] =
+            [minted, unbacked, due, accepted, paid, owed, treasury.value].map(Amount::to_sat);
+        // The history may have advanced. The treasury must be the one that belongs to these sums.
+        self.treasury = treasury;
+        self.chain_block = Some(cover.block.block);
+        self.owed = Some(owed);
+        self.reserve = i64::try_from(i128::from(held) - i128::from(owed)).ok();
+        self.cover = Some(Sums { minted, unbacked, due, accepted, paid });
+        self.waiting_peg_outs = cover.accepted_requests.checked_sub(treasury.paid);
+        self.requests = Some(cover.requests);
+    }
+}
