@@ -1,47 +1,63 @@
 //! `warpline peg`: bitcoin as the coin of a chain.
 
+mod account;
+mod address;
+mod advice;
+mod amend;
+mod audit;
 mod exit;
+mod key;
 mod operate;
+mod operators;
 mod setup;
 mod user;
 
 use std::path::Path;
 
-use alloy_primitives::hex;
-use anyhow::{Context as _, bail};
-use bitcoin::{
-    Address, Amount, Network,
-    address::NetworkUnchecked,
-    key::{Keypair, Secp256k1},
-};
+use anyhow::{Context as _, bail, ensure};
+use bitcoin::{Address, Amount, Network, address::NetworkUnchecked};
 use clap::{Args, Subcommand};
 use warpline_bitcoind::BitcoinNode;
-use warpline_federation::PegConfig;
-use warpline_limits::FileLimit;
+use warpline_federation::{Description, PegConfig};
 
+pub(crate) use self::key::read_key;
+use self::{advice::warn, key::write_new};
 use crate::SUCCESS;
 
 /// The actions of operators and users.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PegCommand {
     /// Make a key for an operator or a user, and print its public key and account.
-    Key(setup::KeyArgs),
+    Key(key::KeyArgs),
     /// Describe a new peg, and print the address of its treasury.
     Create(setup::CreateArgs),
     /// Add the first payment to the treasury to the description.
     Start(setup::StartArgs),
     /// Print the genesis file of a chain with this peg.
     Genesis(setup::GenesisArgs),
+    /// Plan the hard fork that gives a chain of version 1 the second contract and signed blocks.
+    Upgrade(amend::UpgradeArgs),
+    /// Replace the keys of the block makers from a block on.
+    Makers(amend::MakersArgs),
+    /// Compare the chain's credits with Bitcoin after a deep reorganisation, and list the replaced blocks in the
+    /// description.
+    Replaced(amend::ReplacedArgs),
     /// Hold the bitcoin together with the other operators.
     Operate(operate::OperateArgs),
     /// Print the bitcoin address that leads to an account on the chain.
-    Address(user::AddressArgs),
+    Address(address::AddressArgs),
+    /// Show the coins of a key.
+    Balance(account::AccountArgs),
+    /// Move the coins of a key's former account to the account that wallets show.
+    Move(account::AccountArgs),
     /// Send coins of the chain to a bitcoin address.
     Withdraw(user::WithdrawArgs),
     /// Take back a request that the operators have not accepted.
     Cancel(user::CancelArgs),
     /// Show what an operator knows.
     Status(user::StatusArgs),
+    /// Compare the treasury with the coins of the chain, and list the balances at the last anchor.
+    Audit(audit::AuditArgs),
     /// Take back a payment that no sweep has taken in for two weeks. It needs no operator.
     Reclaim(exit::ReclaimArgs),
     /// Pay out the treasury with the emergency keys, after 90 days without a sweep.
@@ -51,15 +67,21 @@ pub(crate) enum PegCommand {
 /// Runs an action.
 pub(crate) fn run(command: &PegCommand) -> anyhow::Result<u8> {
     match command {
-        PegCommand::Key(args) => setup::key(args)?,
+        PegCommand::Key(args) => key::key(args)?,
         PegCommand::Create(args) => setup::create(args)?,
         PegCommand::Start(args) => setup::start(args)?,
         PegCommand::Genesis(args) => setup::genesis(args)?,
+        PegCommand::Upgrade(args) => amend::upgrade(args)?,
+        PegCommand::Makers(args) => amend::makers(args)?,
+        PegCommand::Replaced(args) => amend::replaced(args)?,
         PegCommand::Operate(args) => operate::run(args)?,
-        PegCommand::Address(args) => user::address(args)?,
+        PegCommand::Address(args) => address::address(args)?,
+        PegCommand::Balance(args) => account::balance(args)?,
+        PegCommand::Move(args) => account::move_coins(args)?,
         PegCommand::Withdraw(args) => user::withdraw(args)?,
         PegCommand::Cancel(args) => user::cancel(args)?,
         PegCommand::Status(args) => user::status(args)?,
+        PegCommand::Audit(args) => return audit::run(args),
         PegCommand::Reclaim(args) => exit::reclaim(args)?,
         PegCommand::Emergency(args) => exit::emergency(args)?,
     }
@@ -81,6 +103,17 @@ impl BitcoinArgs {
     pub(crate) fn node(&self) -> anyhow::Result<BitcoinNode> {
         bitcoin_node(&self.url, self.cookie.as_deref())
     }
+
+    /// Connects to the node, and checks its network.
+    pub(crate) fn node_on(&self, network: Network) -> anyhow::Result<BitcoinNode> {
+        let node = self.node()?;
+        let found = node.state()?.network;
+        ensure!(
+            found == network,
+            "--bitcoin: the node is on the network `{found}`, but the peg is on `{network}`"
+        );
+        Ok(node)
+    }
 }
 
 /// Connects to a bitcoin node. The password is in the URL or in a cookie file.
@@ -99,23 +132,15 @@ pub(crate) fn bitcoin_node(url: &str, cookie: Option<&Path>) -> anyhow::Result<B
     })
 }
 
-/// Reads the description of a peg.
-pub(crate) fn read(path: &Path) -> anyhow::Result<PegConfig> {
-    Ok(PegConfig::read(path)?)
+/// Reads the description of a peg, with its chain and its block makers.
+pub(crate) fn describe(path: &Path) -> anyhow::Result<Description> {
+    Ok(Description::read(path)?)
 }
 
 /// Refuses a description or a history from a newer program. It writes nothing.
 pub(crate) fn check_versions(config: &Path, history: &Path) -> anyhow::Result<()> {
-    read(config)?;
+    describe(config)?;
     Ok(warpline_federation::check_version(history)?)
-}
-
-/// Reads a key file of `peg key`.
-fn read_key(path: &Path) -> anyhow::Result<Keypair> {
-    let text = FileLimit::KEY.read_text(path).with_context(|| path.display().to_string())?;
-    let secret = hex::decode(text.trim()).ok();
-    let key = secret.and_then(|it| Keypair::from_seckey_slice(&Secp256k1::new(), &it).ok());
-    key.with_context(|| format!("{}: expected a key from `warpline peg key`", path.display()))
 }
 
 /// Reads an amount: satoshis, or with a unit.
@@ -129,4 +154,14 @@ fn amount(text: &str) -> Result<Amount, String> {
 fn checked(address: &Address<NetworkUnchecked>, network: Network) -> anyhow::Result<Address> {
     let checked = address.clone().require_network(network);
     checked.with_context(|| format!("the peg is on the network `{network}`"))
+}
+
+/// Reads the bitcoin address to which a user sends own money.
+fn payee(address: &Address<NetworkUnchecked>, peg: &PegConfig) -> anyhow::Result<Address> {
+    let address = checked(address, peg.network)?;
+    ensure!(
+        address != peg.peg().treasury_address(),
+        "{address} is the treasury, and nobody is credited for a payment to it: use an address of your wallet"
+    );
+    Ok(address)
 }

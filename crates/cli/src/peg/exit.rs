@@ -1,6 +1,6 @@
 //! The ways to bitcoin that need no operator.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use alloy_primitives::Address as Account;
 use anyhow::{Context as _, bail, ensure};
@@ -9,11 +9,17 @@ use bitcoin::{
     secp256k1::schnorr::Signature,
 };
 use clap::Args;
-use warpline_federation::Follower;
+use warpline_federation::{Description, Follower};
 use warpline_limits::FileLimit;
-use warpline_peg::{PegIn, Terms, Unsigned};
+use warpline_peg::{PegIn, Terms, Treasury, Unsigned};
 
-use super::{BitcoinArgs, checked, read, read_key};
+use super::{
+    BitcoinArgs,
+    advice::{quoted, warn},
+    checked, describe,
+    key::Accounts,
+    payee, read_key,
+};
 use crate::table::Printer;
 
 /// What both ways need.
@@ -62,26 +68,33 @@ pub(crate) struct ReclaimArgs {
 }
 
 pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
-    let (config, key) = (read(&args.exit.file)?, read_key(&args.exit.key)?);
+    let (config, key) = (describe(&args.exit.file)?, read_key(&args.exit.key)?);
     let peg = config.peg();
-    let terms = Terms { recipient: args.account.into(), owner: key.x_only_public_key().0 };
-    let (outpoint, found) = (args.payment, args.exit.bitcoin.node()?.unspent(&[args.payment])?);
+    let to = payee(&args.exit.to, &config)?.script_pubkey();
+    let node = args.exit.bitcoin.node_on(config.network)?;
+    let (outpoint, found) = (args.payment, node.unspent(&[args.payment])?);
     let found = found.into_iter().next().flatten();
     let (output, confirmations) = found.with_context(|| {
         format!("{outpoint} is not an unspent output in a block. Has a sweep taken it in?")
     })?;
-    let address = peg.address(&terms);
-    ensure!(
-        output.script_pubkey == address.script_pubkey(),
-        "{outpoint} does not pay to {address}, the address for this key and account"
-    );
+    // The payment may have been for the other account of the same key.
+    let own: Vec<_> = Accounts::of(&key).all().map(|it| it.address).collect();
+    let accounts = if own.contains(&args.account) { own } else { vec![args.account] };
+    let owner = key.x_only_public_key().0;
+    let mut terms = accounts.into_iter().map(|it| Terms { recipient: it.into(), owner });
+    let terms = terms.find(|it| peg.address(it).script_pubkey() == output.script_pubkey);
+    let terms = terms.with_context(|| {
+        format!(
+            "{outpoint} does not pay to the address for this key and account: use the description, key and \
+             account that you gave to `warpline peg address`"
+        )
+    })?;
     let needed = u32::from(warpline_peg::RECLAIM_BLOCKS);
     ensure!(
         confirmations >= needed,
         "the payment has {confirmations} confirmations, and you can take it back after {needed}"
     );
     let peg_in = PegIn { outpoint, value: output.value, terms };
-    let to = checked(&args.exit.to, config.network)?.script_pubkey();
     let mut unsigned = peg.reclaim(&peg_in, to, args.exit.fee_rate()?)?;
     unsigned.add(terms.owner, unsigned.sign(&key))?;
     args.exit.send(&unsigned)
@@ -92,27 +105,29 @@ pub(crate) struct EmergencyArgs {
     #[command(flatten)]
     exit: ExitArgs,
     /// Payments to users: a CSV file with the columns `address` and `satoshis`. The rest goes to `--to`.
-    /// The balances of the chain's last block that Bitcoin names tell what each user owns.
-    #[arg(long, value_name = "FILE")]
-    payments: PathBuf,
+    /// `warpline peg audit` lists what each user owns.
+    #[arg(long, value_name = "FILE", required_unless_present = "direct")]
+    payments: Option<PathBuf>,
+    /// Instead of the treasury, spend this direct payment to its address, which no sweep has taken in.
+    #[arg(long, value_name = "TRANSACTION:OUTPUT")]
+    direct: Option<OutPoint>,
     /// What this command has printed for another emergency key. Can be repeated.
     #[arg(long = "signature", value_name = "KEY:SIGNATURE")]
     signatures: Vec<String>,
 }
 
 pub(super) fn emergency(args: &EmergencyArgs) -> anyhow::Result<()> {
-    let (config, key) = (read(&args.exit.file)?, read_key(&args.exit.key)?);
+    let (config, key) = (describe(&args.exit.file)?, read_key(&args.exit.key)?);
     ensure!(
         args.exit.fee_rate.is_some(),
         "add --fee-rate: all keys must sign the same transaction"
     );
-    // The file stays, because the next run continues it.
-    let path = args.exit.file.with_extension("history");
-    let history = Follower::open(&config, args.exit.bitcoin.node()?, &path)?;
-    history.update()?;
+    let is_named = config.emergency.keys().contains(&key.x_only_public_key().0);
+    let (treasury, confirmations) = coin(args, &config)?;
+    ensure!(is_named, "{} is not an emergency key of this peg", args.exit.key.display());
     let to = checked(&args.exit.to, config.network)?.script_pubkey();
-    let payments = payments(args, config.network)?;
-    let (treasury, fee_rate) = (history.treasury(), args.exit.fee_rate()?);
+    let payments = args.payments.as_deref().map(|path| payments(path, &config)).transpose()?;
+    let (payments, fee_rate) = (payments.unwrap_or_default(), args.exit.fee_rate()?);
     let mut unsigned = config.peg().emergency(&treasury, payments, to, fee_rate)?;
     let (own, signatures) = (key.x_only_public_key().0, unsigned.sign(&key));
     let [signature] = signatures.as_slice() else { bail!("the transaction has several inputs") };
@@ -126,25 +141,65 @@ pub(super) fn emergency(args: &EmergencyArgs) -> anyhow::Result<()> {
         unsigned.add(key, vec![signature]).context("--signature")?;
     }
     if args.signatures.len() + 1 >= config.emergency.threshold() {
-        let found = args.exit.bitcoin.node()?.unspent(&[treasury.outpoint])?.pop().flatten();
-        let (confirmations, needed) = (found.map_or(0, |it| it.1), warpline_peg::EMERGENCY_BLOCKS);
+        let what = if args.direct.is_some() { "payment" } else { "last sweep" };
+        let needed = warpline_peg::EMERGENCY_BLOCKS;
         ensure!(
             confirmations >= needed.into(),
-            "the last sweep has {confirmations} confirmations, and the emergency keys can spend it after {needed}"
+            "the {what} has {confirmations} confirmations, and the emergency keys can spend it after {needed}"
         );
         return args.exit.send(&unsigned);
     }
     Ok(Printer::new(true).line(format_args!("--signature {printed}"))?)
 }
 
-fn payments(args: &EmergencyArgs, network: bitcoin::Network) -> anyhow::Result<Vec<TxOut>> {
-    let path = args.payments.display();
-    let text = FileLimit::LIST.read_text(&args.payments).with_context(|| path.to_string())?;
-    let mut rows = csv::Reader::from_reader(text.as_bytes());
-    let rows = rows.deserialize().map(|row: csv::Result<(String, u64)>| {
-        let (address, satoshis) = row?;
-        let address = checked(&address.parse()?, network)?;
-        Ok(TxOut { value: Amount::from_sat(satoshis), script_pubkey: address.script_pubkey() })
-    });
-    rows.collect::<anyhow::Result<_>>().with_context(|| path.to_string())
+/// The output that the emergency keys spend, and its confirmations.
+fn coin(args: &EmergencyArgs, peg: &Description) -> anyhow::Result<(Treasury, u32)> {
+    let node = args.exit.bitcoin.node_on(peg.network)?;
+    // The file stays, because the next run continues it.
+    let path = args.exit.file.with_extension("history");
+    let history = Follower::open_described(peg, node.clone(), &path)?;
+    history.update()?;
+    let treasury = history.treasury().outpoint;
+    ensure!(args.direct != Some(treasury), "--direct: {treasury} is the treasury: use --payments");
+    let outpoint = args.direct.unwrap_or(treasury);
+    let others = history.strays().into_iter().map(|it| it.outpoint);
+    let others: Vec<_> = others.filter(|it| *it != outpoint).collect();
+    let (file, key) = (quoted(args.exit.file.display()), quoted(args.exit.key.display()));
+    for (other, found) in others.iter().zip(node.unspent(&others)?) {
+        let Some((TxOut { value, .. }, _)) = found else { continue };
+        warn(format_args!(
+            "another {value} lie at the treasury's address: `warpline peg emergency {file} --key {key} \
+             --direct {other} --to {} --fee-rate {} --bitcoin URL` takes them",
+            args.exit.to.assume_checked_ref(),
+            args.exit.fee_rate()?.to_sat_per_vb_ceil()
+        ));
+    }
+    let script = peg.peg().treasury_address().script_pubkey();
+    let found = node.unspent(&[outpoint])?.pop().flatten();
+    let (output, confirmations) = found
+        .filter(|(it, _)| it.script_pubkey == script)
+        .with_context(|| format!("{outpoint} is spent, or does not pay to this peg's treasury"))?;
+    Ok((Treasury::first(outpoint, output.value), confirmations))
+}
+
+fn payments(path: &Path, peg: &Description) -> anyhow::Result<Vec<TxOut>> {
+    let name = path.display();
+    let text = FileLimit::LIST.read_text(path).with_context(|| name.to_string())?;
+    let delimiter = text.bytes().find(|it| b",;\t".contains(it)).unwrap_or(b',');
+    let mut reader = csv::ReaderBuilder::new();
+    reader.has_headers(false).trim(csv::Trim::All).delimiter(delimiter);
+    let mut payments = Vec::new();
+    for (index, row) in reader.from_reader(text.as_bytes()).deserialize().enumerate() {
+        let place = || format!("{name}, row {}", index + 1);
+        let (address, sat): (String, String) = row.with_context(place)?;
+        // In a file without a header, the first row is a user's payment.
+        let is_header = index == 0 && !format!("{address}{sat}").contains(char::is_numeric);
+        if is_header || (address.is_empty() && sat.is_empty()) {
+            continue;
+        }
+        let to = payee(&address.parse().with_context(place)?, peg).with_context(place)?;
+        let sat = sat.parse().with_context(|| format!("{}: expected whole satoshis", place()))?;
+        payments.push(TxOut { value: Amount::from_sat(sat), script_pubkey: to.script_pubkey() });
+    }
+    Ok(payments)
 }

@@ -12,12 +12,19 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use bitcoin::key::Keypair;
 use clap::Args;
-use warpline_federation::{AddressBook, ChainNode, Follower, Operator, Peers, Rounds, routes};
+use warpline_federation::{
+    AddressBook, ChainNode, Description, DescriptionError, Follower, Operator, Peers, Rounds,
+    WriteOff, routes,
+};
 use warpline_peg::Limits;
 
-use super::{BitcoinArgs, read, read_key};
+use super::{BitcoinArgs, describe, read_key};
 use crate::{args::duration, node::logs, signals, table::Printer};
+
+/// The shortest and the longest time between two looks at a peer's deposit addresses.
+const SHARE_EVERY: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
 
 #[derive(Args, Debug)]
 pub(crate) struct OperateArgs {
@@ -47,30 +54,25 @@ pub(crate) struct OperateArgs {
     /// The bitcoin blocks between two sweeps. Users pay less if there are fewer sweeps.
     #[arg(long, value_name = "BLOCKS", default_value_t = Rounds::default().blocks)]
     sweep_every: u32,
+    /// Sign although the blocks up to BLOCK have credited this many satoshis without a deposit. The reserve must
+    /// cover them.
+    #[arg(long, value_name = "BLOCK:SATOSHIS")]
+    write_off: Option<WriteOff>,
     #[command(flatten)]
     logs: logs::LogArgs,
 }
 
 pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
     logs::init(&args.logs)?;
-    let (config, key) = (read(&args.file)?, read_key(&args.key)?);
+    let (config, key) = (describe(&args.file)?, read_key(&args.key)?);
     let is_operator = config.operators.keys().contains(&key.x_only_public_key().0);
     ensure!(is_operator, "{} is not the key of an operator", args.key.display());
     fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
     #[cfg(unix)]
     let _lock = lock(&args.datadir)?;
-    let history = args.datadir.join("history.jsonl");
-    let addresses = args.datadir.join("addresses.jsonl");
-    // Opening the history writes to it.
-    warpline_federation::check_version(&addresses)?;
-    let bitcoin = Arc::new(Follower::open(&config, args.bitcoin.node()?, &history)?);
-    let addresses = AddressBook::open(&addresses)?;
-    let node = ChainNode::new(&args.rpc);
-    let operator = Operator::new(key, Arc::clone(&bitcoin), node, addresses, Limits::default());
-    let operator = Arc::new(operator);
-    // The follower must know the addresses first, or it misses deposits made during a restart.
-    bitcoin.follow()?;
+    let operator = Arc::new(open(args, &config, key)?);
     let peers = Peers::new(args.peers.clone());
+    operator.share_addresses(&peers, args.turn.clamp(SHARE_EVERY[0], SHARE_EVERY[1]))?;
     let rounds = Rounds { turn: args.turn, blocks: args.sweep_every };
 
     let is_stopped = Arc::new(AtomicBool::new(false));
@@ -92,6 +94,35 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
         work.await?;
         served
     })
+}
+
+/// Opens the operator's files, checks its two nodes, and starts to follow Bitcoin.
+fn open(args: &OperateArgs, peg: &Description, key: Keypair) -> anyhow::Result<Operator> {
+    let [history, addresses, record] =
+        ["history.jsonl", "addresses.jsonl", "signer.json"].map(|name| args.datadir.join(name));
+    // Opening the history writes to it.
+    for file in [&history, &addresses, &record] {
+        warpline_federation::check_version(file)?;
+    }
+    let node = ChainNode::new(&args.rpc);
+    match peg.check_node(&node) {
+        // The node may start later. The operator checks the chain again before each signature.
+        Err(DescriptionError::Unreadable(error)) => {
+            tracing::warn!(%error, "cannot check the chain yet")
+        }
+        checked => drop(checked.context("--rpc")?),
+    }
+    let bitcoin = Arc::new(Follower::open_described(peg, args.bitcoin.node()?, &history)?);
+    let addresses = AddressBook::open(&addresses)?;
+    let operator = Operator::new(key, Arc::clone(&bitcoin), node, addresses, Limits::default());
+    let mut operator = operator.with_record(&record)?;
+    if let Some(write_off) = args.write_off {
+        operator = operator.with_write_off(write_off);
+    }
+    // The follower must know the addresses first, or it misses deposits made during a restart.
+    bitcoin.check_start()?;
+    bitcoin.follow()?;
+    Ok(operator)
 }
 
 /// Keeps a second operator out of the directory, because both would append to the same files.

@@ -1,69 +1,28 @@
-//! What users of a chain do with its bitcoin.
+//! Requests for withdrawals: `warpline peg withdraw`, `cancel` and `status`.
 
-use std::{path::PathBuf, thread, time::Duration};
+use std::path::PathBuf;
 
-use alloy_primitives::{Address as Account, B256};
-use anyhow::{Context as _, bail, ensure};
-use bitcoin::{Address, Amount, OutPoint, address::NetworkUnchecked};
+use alloy_primitives::{B256, Bytes};
+use anyhow::{Context as _, anyhow, ensure};
+use bitcoin::{Address, Amount, address::NetworkUnchecked};
 use clap::Args;
-use warpline_federation::{ChainNode, Notice, Peers, account_key};
-use warpline_peg::Terms;
+use warpline_coin::{satoshis, wei};
+use warpline_federation::{ChainNode, ChainNodeError, Description, Peers, Quote};
+use warpline_peg::Limits;
 
-use super::{amount, checked, read, read_key};
+use super::{
+    account::{AccountArgs, gas_cost, request, succeed},
+    advice::{note, url_argument, warn},
+    amount, describe,
+    key::Accounts,
+    operators::{Status, check_started},
+    payee,
+};
 use crate::table::Printer;
 
-#[derive(Args, Debug)]
-pub(crate) struct AddressArgs {
-    /// The file with the description of the peg.
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
-    /// The account on the chain that receives the coins.
-    #[arg(value_name = "ACCOUNT", required_unless_present = "reserve")]
-    recipient: Option<Account>,
-    /// Add to the operators' reserve for fees. No account receives coins.
-    #[arg(long, conflicts_with = "recipient")]
-    reserve: bool,
-    /// Your key, from `warpline peg key`. It can take the bitcoin back if the operators do nothing for two
-    /// weeks.
-    #[arg(long, value_name = "FILE")]
-    key: PathBuf,
-    /// An operator's address. Tell several operators, because each knows only its own users. Can be repeated.
-    #[arg(long = "operator", value_name = "URL", required = true)]
-    operators: Vec<String>,
-    /// A payment to the address that the operators do not know yet.
-    #[arg(long, value_name = "TRANSACTION:OUTPUT")]
-    paid: Option<OutPoint>,
-}
-
-pub(super) fn address(args: &AddressArgs) -> anyhow::Result<()> {
-    let peg = read(&args.file)?.peg();
-    let recipient = args.recipient.map_or(Terms::RESERVE, Into::into);
-    let is_reserve = recipient == Terms::RESERVE;
-    ensure!(is_reserve == args.reserve, "nobody has the account 0: use --reserve for the reserve");
-    let owner = read_key(&args.key)?.x_only_public_key().0;
-    let terms = Terms { recipient, owner };
-    let mut is_known = false;
-    for answer in Peers::new(args.operators.clone()).notice(&Notice { terms, paid: args.paid }) {
-        match answer {
-            Ok(()) => is_known = true,
-            Err(error) => crate::table::complain(&anyhow::anyhow!(error)),
-        }
-    }
-    ensure!(is_known, "no operator knows the address: do not pay to it");
-    // Not the operator's answer, which could be the address of a thief.
-    Ok(Printer::new(true).line(format_args!("{}", peg.address(&terms)))?)
-}
-
-/// A user's key, and a node of the chain.
-#[derive(Args, Debug)]
-struct AccountArgs {
-    /// The key of your account, from `warpline peg key`.
-    #[arg(long, value_name = "FILE")]
-    key: PathBuf,
-    /// The JSON-RPC of a node of the chain.
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8545")]
-    rpc: String,
-}
+/// Upper bounds for the gas limits of a request and of its cancellation.
+const WITHDRAW_GAS: u64 = 300_000;
+const CANCEL_GAS: u64 = 80_000;
 
 #[derive(Args, Debug)]
 pub(crate) struct WithdrawArgs {
@@ -79,23 +38,125 @@ pub(crate) struct WithdrawArgs {
     /// The highest fee that you pay. Operators accept the request when fees are low enough.
     #[arg(long, value_name = "AMOUNT", default_value = "5000", value_parser = amount)]
     max_fee: Amount,
+    /// An operator's address. The command then compares the request with the present fees and limits.
+    #[arg(long, value_name = "URL")]
+    operator: Option<String>,
     #[command(flatten)]
     account: AccountArgs,
 }
 
 pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
-    let to = checked(&args.to, read(&args.file)?.network)?;
-    let key = account_key(&read_key(&args.account.key)?);
-    let node = ChainNode::new(&args.account.rpc);
-    let balance = node.balance(key.address)?;
-    ensure!(balance > args.amount, "{} has {balance}", key.address);
-    let sent = node.withdraw(&key, &to, args.amount, args.max_fee)?;
+    let peg = describe(&args.file)?;
+    let to = payee(&args.to, &peg)?;
+    check_started(&peg)?;
+    let (accounts, node) = args.account.open()?;
+    peg.check_node(&node).with_context(|| format!("nothing was sent: {}", args.file.display()))?;
+    check_limits(args, &peg)?;
+    let sent = send_request(args, &to, &accounts, &node)?;
     succeed(&node, sent)?;
-    let id = node.request_of(sent)?.context("the node does not know the request")?;
+    let unknown =
+        || format!("the transaction {sent} has made the request, but its number is unknown");
+    let id = node.request_of(sent).with_context(unknown)?.with_context(unknown)?;
     let printer = Printer::new(true);
     printer.line(format_args!("request {id}: {} to {to}", args.amount))?;
-    let cancel = format!("warpline peg cancel {id}");
-    Ok(printer.line(format_args!("Until the operators accept it, `{cancel}` takes it back."))?)
+    let cancel = args.account.command(&format!("cancel {id}"));
+    printer.line(format_args!("Until the operators accept it, `{cancel}` takes it back."))?;
+    let operator = args.operator.as_deref().map_or_else(|| "OPERATOR_URL".to_owned(), url_argument);
+    note(format_args!("if it waits, `warpline peg status {operator} --request {id}` says why"));
+    Ok(())
+}
+
+/// Refuses a request that the operators cannot accept, and warns of one that must wait.
+fn check_limits(args: &WithdrawArgs, peg: &Description) -> anyhow::Result<()> {
+    let (limits, sat) = (Limits::default(), args.amount.to_sat());
+    let (mut treasury, mut quote) = (None, None);
+    if let Some(url) = &args.operator {
+        let status = Status::check(only(Peers::new(vec![url.clone()]).status())?, url, peg)?;
+        if let Some(reason) = &status.not_signing {
+            ensure!(!status.is_stopped, "the peg has stopped: {reason}");
+            warn(format_args!("the operator signs nothing now: {reason}"));
+        } else if status.quote.is_none() {
+            warn("the operator runs an older program, which does not tell its fees");
+        }
+        (treasury, quote) = (Some(status.treasury.value), status.quote);
+    }
+    let (percent, always) = (limits.outflow_percent, limits.max_peg_in.to_sat());
+    let rule = format!(
+        "the daily limit is {percent} % of the treasury, or {always} satoshis if that is more"
+    );
+    let largest = limits.max_treasury.max(peg.treasury.map_or(Amount::ZERO, |it| it.value));
+    let max = limits.max_outflow(treasury.unwrap_or(largest)).to_sat();
+    let max = quote.as_ref().map_or(max, |it| it.max_withdrawal_sat);
+    ensure!(sat <= max, "{rule}. No request above {max} satoshis is paid: withdraw in parts");
+    if treasury.is_none() && sat > always {
+        warn(format_args!(
+            "{rule}. This request waits until the treasury holds {} satoshis. To avoid that, cancel it and \
+             withdraw in parts. With --operator, the command checks the treasury first",
+            sat.saturating_mul(100).div_ceil(percent)
+        ));
+    }
+    if let Some(Quote { available_today_sat: left, withdrawal_fee_sat: fee, .. }) = quote {
+        if sat > left {
+            warn(format_args!("{rule}. Only {left} satoshis are left today, so the request waits"));
+        }
+        if args.max_fee.to_sat() < fee {
+            warn(format_args!(
+                "a withdrawal alone costs {fee} satoshis now, so the request may wait for lower fees. To avoid \
+                 that, cancel it and use `--max-fee {fee}`"
+            ));
+        }
+    }
+    Ok(())
+}
+
+/// Sends the request from the first account of the key that can afford it.
+fn send_request(
+    args: &WithdrawArgs,
+    to: &Address,
+    accounts: &Accounts,
+    node: &ChainNode,
+) -> anyhow::Result<B256> {
+    let (value, gas) = (wei(args.amount), gas_cost(node, WITHDRAW_GAS + CANCEL_GAS)?);
+    let needed = value.saturating_add(gas);
+    let mut funded = Vec::new();
+    for key in accounts.all() {
+        funded.push((key, node.funds(key.address)?));
+    }
+    let best = funded.iter().min_by_key(|(_, funds)| needed.saturating_sub(*funds));
+    let &(key, funds) = best.context("the key has no account")?;
+    let mut shortage = format!(
+        "{} has {}, and needs some for gas: withdraw at most {} satoshis",
+        key.address,
+        satoshis(funds),
+        satoshis(funds.saturating_sub(gas)).to_sat()
+    );
+    if funded.iter().filter(|(_, funds)| *funds > gas).count() > 1 {
+        let command = args.account.command("move");
+        shortage +=
+            &format!(", or first join the coins of the key's two accounts with `{command}`");
+    }
+    ensure!(funds > value, shortage);
+    let sent = node.withdraw(key, to, args.amount, args.max_fee);
+    let sent = sent.map_err(|error| explain(error, (funds < needed).then_some(shortage)))?;
+    if funds < needed {
+        warn(format_args!("{} may need more coins for gas to cancel the request", key.address));
+    }
+    Ok(sent)
+}
+
+/// Adds a `shortage` of coins to a refusal that does not come from the contract.
+fn explain(error: ChainNodeError, shortage: Option<String>) -> anyhow::Error {
+    match (&error, shortage) {
+        (ChainNodeError::Refused { reason, .. }, Some(shortage)) if reason.is_empty() => {
+            anyhow!("{shortage} ({error})")
+        }
+        (ChainNodeError::Connection { .. }, _) => {
+            anyhow!(
+                "{error}. It may have taken the transaction: check your balance before you repeat it"
+            )
+        }
+        _ => error.into(),
+    }
 }
 
 #[derive(Args, Debug)]
@@ -107,22 +168,28 @@ pub(crate) struct CancelArgs {
 }
 
 pub(super) fn cancel(args: &CancelArgs) -> anyhow::Result<()> {
-    let node = ChainNode::new(&args.account.rpc);
-    let sent = node.cancel(&account_key(&read_key(&args.account.key)?), args.request)?;
-    succeed(&node, sent)?;
-    Ok(Printer::new(true).line(format_args!("The coins are in your account again."))?)
-}
-
-/// Waits until a block has the transaction.
-fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()> {
-    for _ in 0..600 {
-        match node.has_succeeded(transaction)? {
-            Some(true) => return Ok(()),
-            Some(false) => bail!("the transaction {transaction} has failed"),
-            None => thread::sleep(Duration::from_millis(200)),
-        }
+    let (accounts, node) = args.account.open()?;
+    let (sender, is_open) = request(&node, args.request)?;
+    let key = accounts.all().find(|it| it.address == sender);
+    let key = key.with_context(|| format!("the request belongs to another account, {sender}"))?;
+    ensure!(is_open, "the request is accepted or cancelled already");
+    let (gas, wallet) = (gas_cost(&node, CANCEL_GAS)?, &accounts.wallet);
+    let mut is_short = node.funds(sender)? < gas;
+    let is_former = sender != wallet.address;
+    // `peg move` leaves the former account without gas.
+    if is_short && is_former && node.funds(wallet.address)? >= gas.saturating_add(gas) {
+        succeed(&node, node.send(wallet, sender, gas, Bytes::new())?)?;
+        is_short = false;
     }
-    bail!("no block has the transaction {transaction} yet: look for it later")
+    let sat = satoshis(gas).to_sat().saturating_add(1);
+    let shortage = is_short
+        .then(|| format!("{sender} has no coins left for gas: send {sat} satoshis to it first"));
+    succeed(&node, node.cancel(key, args.request).map_err(|error| explain(error, shortage))?)?;
+    Printer::new(true).line("The coins are in your account again.")?;
+    if is_former {
+        note(format_args!("wallets show these coins after `{}`", args.account.command("move")));
+    }
+    Ok(())
 }
 
 #[derive(Args, Debug)]
@@ -130,13 +197,25 @@ pub(crate) struct StatusArgs {
     /// The operator's address.
     #[arg(value_name = "URL", default_value = "http://127.0.0.1:8650")]
     operator: String,
+    /// Show only why the request with this number waits.
+    #[arg(long, value_name = "N")]
+    request: Option<u64>,
 }
 
 pub(super) fn status(args: &StatusArgs) -> anyhow::Result<()> {
-    let status = Peers::new(vec![args.operator.clone()]).status();
-    for answer in status {
-        let status = answer.map_err(anyhow::Error::msg)?;
-        Printer::new(true).line(format_args!("{}", serde_json::to_string_pretty(&status)?))?;
+    let operator = Peers::new(vec![args.operator.clone()]);
+    let answer = match args.request {
+        Some(id) => serde_json::to_value(only(operator.request(id))?)?,
+        None => only(operator.status())?,
+    };
+    Printer::new(true).line(format_args!("{answer:#}"))?;
+    if let Some(reason) = answer["not_signing"].as_str() {
+        warn(format_args!("the operator signs nothing now: {reason}"));
     }
     Ok(())
+}
+
+/// The answer of a single operator.
+fn only<T>(mut answers: Vec<Result<T, String>>) -> anyhow::Result<T> {
+    answers.pop().context("the operator does not answer")?.map_err(anyhow::Error::msg)
 }

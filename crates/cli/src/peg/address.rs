@@ -1,0 +1,179 @@
+//! `warpline peg address`. It prints an address only if an operator of the same peg watches it.
+
+use std::path::PathBuf;
+
+use alloy_primitives::Address as Account;
+use anyhow::{Context as _, anyhow, bail, ensure};
+use bitcoin::{Address, OutPoint};
+use clap::Args;
+use warpline_federation::{Description, Explanation, Notice, Peers};
+use warpline_http::shown;
+use warpline_peg::{Limits, RECLAIM_BLOCKS, Terms};
+
+use super::{
+    advice::{note, quoted, warn},
+    describe,
+    key::Accounts,
+    operators::{COMPARE, Status, check_started},
+    read_key,
+};
+use crate::table::{Printer, complain};
+
+#[derive(Args, Debug)]
+pub(crate) struct AddressArgs {
+    /// The file with the description of the peg.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The account on the chain that receives the coins.
+    #[arg(value_name = "ACCOUNT", required_unless_present = "reserve", value_parser = account)]
+    recipient: Option<Account>,
+    /// Add to the operators' reserve for fees. No account receives coins.
+    #[arg(long, conflicts_with = "recipient")]
+    reserve: bool,
+    /// Your key, from `warpline peg key`. It can take the bitcoin back if the operators do nothing for two
+    /// weeks.
+    #[arg(long, value_name = "FILE")]
+    key: PathBuf,
+    /// An operator's address. The command compares your description with each operator's. Can be repeated.
+    #[arg(long = "operator", value_name = "URL", required = true)]
+    operators: Vec<String>,
+    /// A payment to the address. The operators learn of it, and say why it waits.
+    #[arg(long, value_name = "TRANSACTION:OUTPUT")]
+    paid: Option<OutPoint>,
+}
+
+/// Reads an account. Mixed case is a checksum (EIP-55).
+fn account(text: &str) -> Result<Account, &'static str> {
+    let account: Account = text.parse().map_err(|_| "expected 0x and 40 hexadecimal digits")?;
+    let digits = &text[text.len() - 40..];
+    let is_mixed = digits.contains(char::is_lowercase) && digits.contains(char::is_uppercase);
+    if is_mixed && !account.to_checksum(None).ends_with(digits) {
+        return Err(
+            "the checksum (EIP-55) is wrong, so a digit may be wrong: copy the account again",
+        );
+    }
+    Ok(account)
+}
+
+pub(super) fn address(args: &AddressArgs) -> anyhow::Result<()> {
+    let (peg, key) = (describe(&args.file)?, read_key(&args.key)?);
+    check_started(&peg)?;
+    if let Some(recipient) = args.recipient {
+        check_recipient(&peg, recipient)?;
+        let Accounts { wallet, former } = Accounts::of(&key);
+        if former.is_some_and(|it| it.address == recipient) {
+            let wallet = wallet.address;
+            warn(format_args!(
+                "{recipient} is the former account of this key: wallets show {wallet}"
+            ));
+        }
+    }
+    let recipient = args.recipient.map_or(Terms::RESERVE, Into::into);
+    let terms = Terms { recipient, owner: key.x_only_public_key().0 };
+    // Not the operator's answer, which could be the address of a thief.
+    let address = peg.peg().address(&terms);
+    let told = tell_operators(args, &peg, terms, &address);
+    if let Some(payment) = args.paid {
+        let (file, key) = (quoted(args.file.display()), quoted(args.key.display()));
+        note(format_args!(
+            "if no sweep takes the payment in, take it back after {RECLAIM_BLOCKS} confirmations: `warpline peg \
+             reclaim {file} --key {key} --payment {payment} --account {} --to ADDRESS --bitcoin URL`",
+            Account::from(recipient)
+        ));
+    }
+    told?;
+    Ok(Printer::new(true).line(address)?)
+}
+
+/// Refuses accounts from which nobody can take coins.
+fn check_recipient(peg: &Description, recipient: Account) -> anyhow::Result<()> {
+    ensure!(!recipient.is_zero(), "nobody has the account 0: use --reserve for the reserve");
+    let genesis = peg.genesis(peg.chain_id().unwrap_or_default());
+    let is_contract = genesis["alloc"][recipient.to_string()]["code"].is_string();
+    // Precompiles and the usual burn addresses are small numbers.
+    let is_reserved =
+        recipient.starts_with(&[0; 16]) || recipient == alloy_eips::eip4788::SYSTEM_ADDRESS;
+    ensure!(
+        !is_contract && !is_reserved,
+        "{recipient} is a system contract or a reserved account, and coins there are lost: use the account \
+         that `warpline peg key` or your wallet shows"
+    );
+    Ok(())
+}
+
+fn tell_operators(
+    args: &AddressArgs,
+    peg: &Description,
+    terms: Terms,
+    address: &Address,
+) -> anyhow::Result<()> {
+    let (mut urls, mut statuses) = (Vec::new(), Vec::new());
+    for (url, answer) in args.operators.iter().zip(Peers::new(args.operators.clone()).status()) {
+        match answer {
+            Ok(answer) => {
+                statuses.push(Status::check(answer, url, peg)?);
+                urls.push(url.clone());
+            }
+            Err(error) => complain(&anyhow!(error)),
+        }
+    }
+    check_state(args, &statuses)?;
+    let answers = Peers::new(urls.clone()).deposit_address(&Notice { terms, paid: args.paid });
+    let (mut is_known, mut waits) = (false, None);
+    for (url, answer) in urls.iter().zip(answers) {
+        match answer {
+            Ok(answer) => {
+                ensure!(
+                    answer.address == address.to_string()
+                        && answer.custody.is_none_or(|it| it == peg.custody_id()),
+                    "{} has another description of the peg, and watches another address. {COMPARE}",
+                    shown(url)
+                );
+                (is_known, waits) = (true, waits.or(answer.waits));
+            }
+            Err(error) => complain(&anyhow!(error)),
+        }
+    }
+    ensure!(is_known || args.paid.is_some(), "no operator knows the address: do not pay to it");
+    ensure!(is_known, "no operator takes the payment");
+    match waits {
+        Some(Explanation { reason, message, .. }) if reason == "late" => bail!(message),
+        Some(waits) => note(waits.message),
+        None => {}
+    }
+    Ok(())
+}
+
+/// Refuses a peg that takes no deposit, and names the amounts that it takes.
+fn check_state(args: &AddressArgs, statuses: &[Status]) -> anyhow::Result<()> {
+    // One operator with a broken node does not stop the others.
+    let status = statuses.iter().min_by_key(|it| match (&it.not_signing, it.custody) {
+        (None, Some(_)) => 0,
+        (Some(_), _) if it.is_stopped => 1,
+        _ => 2,
+    });
+    let status = status.context("no operator knows the address: do not pay to it")?;
+    // A payment to the reserve can mend the peg, and a report sends no new money.
+    let is_new_deposit = args.paid.is_none() && !args.reserve;
+    if let Some(reason) = &status.not_signing {
+        ensure!(!(status.is_stopped && is_new_deposit), "the peg has stopped: {reason}");
+        warn(format_args!("deposits wait while the operators sign nothing: {reason}"));
+    }
+    if statuses.iter().all(|it| it.custody.is_none()) {
+        warn("these operators run an older program, which cannot confirm your emergency keys");
+    }
+    let Limits { min_peg_in, max_peg_in, max_treasury, .. } = Limits::default();
+    let [min, max, most] = [min_peg_in, max_peg_in, max_treasury].map(|it| it.to_sat());
+    note(format_args!("a deposit must have at least {min} and at most {max} satoshis"));
+    if let Some(now) = status.quote.as_ref().map(|it| it.min_deposit_sat).filter(|it| *it > min) {
+        warn(format_args!("fees are high: a deposit below {now} satoshis waits until they fall"));
+    }
+    let room = most.saturating_sub(status.treasury.value.to_sat());
+    if room < max {
+        warn(format_args!(
+            "the treasury has room for {room} satoshis below its limit of {most}. A larger deposit waits for \
+             withdrawals, or for `warpline peg reclaim` after {RECLAIM_BLOCKS} confirmations"
+        ));
+    }
+    Ok(())
+}

@@ -1,0 +1,59 @@
+//! Compares the status of an operator with the user's description of the peg.
+
+use alloy_primitives::B256;
+use anyhow::{Context as _, ensure};
+use bitcoin::XOnlyPublicKey;
+use serde::Deserialize;
+use serde_json::Value;
+use warpline_federation::{Description, Quote};
+use warpline_http::shown;
+use warpline_peg::Treasury;
+
+/// The used members of a status. Release 420feae sends only the first three.
+#[derive(Debug, Deserialize)]
+pub(super) struct Status {
+    operator: XOnlyPublicKey,
+    pub(super) treasury: Treasury,
+    gone: Option<String>,
+    pub(super) custody: Option<B256>,
+    description: Option<B256>,
+    confirmations: Option<u32>,
+    chain_id: Option<u64>,
+    pub(super) not_signing: Option<String>,
+    #[serde(default)]
+    pub(super) is_stopped: bool,
+    pub(super) quote: Option<Quote>,
+}
+
+impl Status {
+    /// Fails if the operator at `url` works for another peg, or if its treasury is gone.
+    pub(super) fn check(answer: Value, url: &str, peg: &Description) -> anyhow::Result<Self> {
+        let url = shown(url);
+        let status: Self = serde_json::from_value(answer)
+            .with_context(|| format!("--operator: {url} is not an operator"))?;
+        let first = peg.treasury.map(|it| it.output);
+        let is_same = peg.operators.keys().contains(&status.operator)
+            && (status.treasury.sweep > 0 || Some(status.treasury.outpoint) == first)
+            && status.custody.is_none_or(|it| it == peg.custody_id())
+            && status.confirmations.is_none_or(|it| it == peg.confirmations)
+            // A file from before `peg upgrade` gives the same addresses.
+            && status.description.is_none_or(|it| peg.version() == 1 || it == peg.id())
+            && status.chain_id.zip(peg.chain_id()).is_none_or(|(found, own)| found == own);
+        ensure!(is_same, "{url} has another description of the peg. {COMPARE}");
+        let gone = status.gone.as_deref();
+        ensure!(gone.is_none(), "{url}: the peg has stopped: {}", gone.unwrap_or_default());
+        Ok(status)
+    }
+}
+
+pub(super) const COMPARE: &str =
+    "Pay nothing, and compare your file with the copies of several operators";
+
+/// Refuses a description without a treasury.
+pub(super) fn check_started(peg: &Description) -> anyhow::Result<()> {
+    ensure!(
+        peg.treasury.is_some(),
+        "the peg has not started: ask an operator for the description after `warpline peg start`"
+    );
+    Ok(())
+}

@@ -1,0 +1,344 @@
+//! The ordinary mistakes of users, and what operators share and show.
+
+use std::{fs, path::Path, process::Command, time::Duration};
+
+use bitcoin::Amount;
+use serde_json::{Value, json};
+use warpline_federation::{ChainNode, PEG_ADDRESS};
+use warpline_http::{Client, Request, Settings};
+use warpline_testkit::wait_for;
+
+use crate::peg::world::{Server, World, address, after, wallet};
+
+/// The account that wallets show for the secret 6, whose public key is odd.
+const ODD_ACCOUNT: &str = "0xE57bFE9F44b819898F47BF37E5AF72a0783e1141";
+const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/prometheus/alerts.yml");
+
+async fn started(folder: &Path) -> World {
+    let world = World::new(folder).await;
+    world.start_peg("");
+    world
+}
+
+/// Runs `warpline peg`, and returns its warnings.
+fn warnings(world: &World, line: &str) -> String {
+    let output = world.command(&world.program, &format!("peg {line}")).output().unwrap();
+    let text = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success(), "{line}: {text}");
+    text
+}
+
+/// Checks that `warpline peg` fails for this cause, and prints nothing that a script could use.
+#[track_caller]
+fn refused(world: &World, line: &str, cause: &str) -> String {
+    let output = world.command(&world.program, &format!("peg {line}")).output().unwrap();
+    let error = String::from_utf8(output.stderr).unwrap();
+    assert!(!output.status.success() && output.stdout.is_empty(), "{line}: {error}");
+    assert!(error.contains(cause), "{line}: {error}");
+    error
+}
+
+/// The first command that `text` suggests, without `warpline peg`.
+fn suggested(text: &str) -> &str {
+    text.split_once("`warpline peg ").unwrap().1.split('`').next().unwrap()
+}
+
+fn address_line(account: &str, operator: &Server) -> String {
+    format!("address peg.toml {account} --key user.key --operator {}", operator.url)
+}
+
+fn send(request: &Request) -> (u16, String) {
+    let answer = Client::new(Settings::within(Duration::from_secs(120))).send(request).unwrap();
+    (answer.status, answer.text().into_owned())
+}
+
+fn get(url: &str, path: &str) -> (u16, String) {
+    send(&Request::get(url).path(path))
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_key_has_only_the_account_that_wallets_show() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = World::new(folder.path()).await;
+    for name in (0..16).map(|it| format!("{it}.key")) {
+        let printed = after(&world.peg(&format!("key {name}")), "account:");
+        let in_wallet = warpline_primitives::Key::new(world.read(&name).trim().parse().unwrap());
+        assert_eq!(printed, in_wallet.address.to_string());
+        refused(&world, &format!("key {name} --former former.key"), "no former account");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_odd_key_reaches_the_coins_of_both_accounts() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = started(folder.path()).await;
+    world.write("user.key", &format!("0x{:064}\r\n", 6));
+    assert_eq!(world.account(), ODD_ACCOUNT);
+    let said = warnings(&world, "key user.key --former former.key");
+    let former = after(&world.peg("key former.key"), "account:");
+    assert!(former != ODD_ACCOUNT && said.contains(&former), "{said}");
+    let node = world.node();
+    let operators = world.operators(&node, &world.program, 1);
+    for account in [&former, ODD_ACCOUNT] {
+        let to = address(&world.peg(&address_line(account, &operators[1])));
+        world.bitcoin.pay(&to, Amount::from_sat(100_000));
+    }
+    let balances = || [&former, ODD_ACCOUNT].map(|it| node.balance_sat(it));
+    world.mine_until("the credits", || !balances().contains(&0));
+    drop(operators);
+
+    let (user, before) = (format!("--key user.key --rpc {}", node.url), balances());
+    let printed = world.peg(&format!("balance {user}"));
+    assert!(
+        printed.contains(&format!("{} satoshis in the former account", before[0])),
+        "{printed}"
+    );
+    let withdraw = |sat: u64| format!("withdraw peg.toml {} {sat} {user}", wallet(0));
+    let first = world.peg(&withdraw(50_000));
+    assert_eq!(balances()[1], before[1]);
+    let error = refused(&world, &withdraw(120_000), "two accounts");
+    world.peg(suggested(&error));
+    assert_eq!(balances()[0], 0);
+    world.peg(suggested(&warnings(&world, suggested(&first))));
+
+    // The largest amount that the command names leaves the gas for a cancellation.
+    let error = refused(&world, &withdraw(balances()[1]), "for gas");
+    world.peg(suggested(&world.peg(&withdraw(after(&error, "at most").parse().unwrap()))));
+    assert!(before[0] + before[1] - balances()[1] < 50, "{before:?} {:?}", balances());
+    refused(&world, &format!("cancel 2 {user}"), "no request 2");
+    refused(&world, &format!("cancel 0 --key a.key --rpc {}", node.url), "another account");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_description_account_or_chain_costs_nothing() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = started(folder.path()).await;
+    let (node, account, right) = (world.node(), world.account(), world.read("peg.toml"));
+    let a = world.operator(&world.program, "a", &node, "");
+    for (account, cause) in [
+        (ODD_ACCOUNT.replace("57", "75"), "EIP-55"),
+        (PEG_ADDRESS.to_string(), "system contract"),
+        (alloy_eips::eip4788::BEACON_ROOTS_ADDRESS.to_string(), "system contract"),
+        (format!("0x{:040}", 0), "--reserve"),
+    ] {
+        refused(&world, &address_line(&account, &a), cause);
+    }
+    world.peg(&address_line(&ODD_ACCOUNT.to_lowercase(), &a));
+    let withdraw = |to, url: &str| format!("withdraw peg.toml {to} 6000 --key a.key --rpc {url}");
+    let peg = warpline_federation::Description::read(&world.folder.join("peg.toml")).unwrap();
+    refused(&world, &withdraw(peg.peg().treasury_address(), &node.url), "is the treasury");
+
+    let stranger = world.key("stranger");
+    for wrong in [
+        right.replace(&world.key("b"), &stranger),
+        right.replace(&world.key("emergency"), &stranger),
+        right.replace("confirmations = 1", "confirmations = 2"),
+        right.replace(":0\"", ":1\""),
+    ] {
+        world.write("peg.toml", &wrong);
+        refused(&world, &address_line(&account, &a), "another description");
+        refused(&world, &withdraw(wallet(0), &node.url), "nothing was sent");
+    }
+    world.write("peg.toml", right.split_once("[treasury]").unwrap().0);
+    refused(&world, &address_line(&account, &a), "has not started");
+    world.write("peg.toml", &right.replace("regtest", "signet"));
+    let to = bitcoin::Address::p2wsh(&wallet(0).script_pubkey(), bitcoin::Network::Signet);
+    let (bitcoin, output) = (world.bitcoin_url(), format!("{:064}:0", 1));
+    let exit = format!("peg.toml --key emergency.key --bitcoin {bitcoin} --to {to} --fee-rate 1");
+    refused(&world, &format!("reclaim {exit} --payment {output} --account {account}"), "`regtest`");
+    refused(&world, &format!("emergency {exit} --direct {output}"), "`regtest`");
+
+    world.write("peg.toml", &right);
+    let mut genesis: Value = serde_json::from_str(&world.read("genesis.json")).unwrap();
+    genesis["alloc"].as_object_mut().unwrap().remove(&PEG_ADDRESS.to_string()).unwrap();
+    world.write("plain.json", &genesis.to_string());
+    let line = "node --chain plain.json --datadir plain --http --http.port 0 --mine auto";
+    let plain = Server::start(world.command(&world.program, line), "http:");
+    refused(&world, &withdraw(wallet(0), &plain.url), "has no peg");
+    refused(&world, &format!("cancel 0 --key a.key --rpc {}", plain.url), "has no peg");
+    assert!(world.refusal(&world.operate_line("b", &plain.url)).contains("--rpc"));
+    let sender = after(&world.peg("key a.key"), "account:").parse().unwrap();
+    for node in [node, plain] {
+        assert_eq!(ChainNode::new(&node.url).transactions_of(sender, "pending").unwrap(), 0);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn amounts_outside_the_limits_are_explained() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = started(folder.path()).await;
+    let (node, account) = (world.node(), world.account());
+    let [a, b] = world.operators(&node, &world.program, 1);
+    let line = address_line(&account, &b);
+    let to = address(&world.peg(&line));
+    let pay = |sat| world.bitcoin.pay(&to, Amount::from_sat(sat));
+    let [small, large, ..] = [19_999, 100_000_001, 90_000_000, 90_000_000].map(pay);
+    world.mine_until("the credits", || node.balance_sat(&account) > 170_000_000);
+    drop(a);
+    let report = |paid, cause| refused(&world, &format!("{line} --paid {paid}:0"), cause);
+    report(large, "between 0.0002");
+    let error = report(small, "at least 20000 and at most 100000000 satoshis");
+
+    let withdraw = format!("withdraw peg.toml {} --key user.key --rpc {}", wallet(0), node.url);
+    refused(&world, &format!("{withdraw} 200000001"), "daily limit");
+    refused(&world, &format!("{withdraw} 150000000 --operator {}", b.url), "above 100000000");
+    let said = warnings(&world, &format!("{withdraw} 150000000"));
+    assert!(said.contains("until the treasury holds 750000000 satoshis"), "{said}");
+    let said = warnings(&world, &format!("{withdraw} 50000 --max-fee 1 --operator {}", b.url));
+    assert!(said.contains("use `--max-fee "), "{said}");
+    let reasons = || [0, 1].map(|id| world.status(&b)["open_requests"][id]["reason"].clone());
+    wait_for("the reasons", || (reasons() == ["above_limit", "fee"]).then_some(()));
+    assert!(world.peg(suggested(&said)).contains(r#""reason": "fee""#));
+
+    drop((b, node));
+    world.bitcoin.mine(warpline_peg::RECLAIM_BLOCKS.into());
+    let reclaim = suggested(&error).replace("ADDRESS", &wallet(1).to_string());
+    world.peg(&reclaim.replace("URL", &world.bitcoin_url()));
+    world.bitcoin.mine(1);
+    assert!((19_000..19_999).contains(&world.bitcoin.coins_at(&wallet(1)).to_sat()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wiped_operator_gets_all_addresses_and_finds_earlier_deposits() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = started(folder.path()).await;
+    let (node, account, owner) = (world.node(), world.account(), world.key("user"));
+    let [a, b] = world.operators(&node, &world.program, 1);
+    assert_eq!(send(&Request::post(&a.url, "{}").path("/address-book")).0, 403);
+    let to = address(&world.peg(&address_line(&account, &a)));
+    wait_for("the copy", || (world.status(&b)["addresses"] == 1).then_some(()));
+    drop((a, b));
+    fs::remove_dir_all(world.folder.join("a")).unwrap();
+    let book = world.read("b/addresses.jsonl");
+
+    // Both operators read the deposit's block without the address, so only a search finds it.
+    world.write("b/addresses.jsonl", "");
+    world.bitcoin.pay(&to, Amount::from_sat(300_000));
+    world.bitcoin.mine(40);
+    for name in ["a", "b"] {
+        let status = world.status(&world.operator(&world.program, name, &node, ""));
+        assert_eq!(status["bitcoin_block"], world.bitcoin.height());
+    }
+    let strangers = (1..=520).map(|it| {
+        let stranger = json!({ "terms": { "recipient": format!("0x{it:040}"), "owner": owner } });
+        format!("{stranger}\n")
+    });
+    let addresses = book.lines().filter(|it| it.contains("terms")).map(|it| format!("{it}\n"));
+    world.write("b/addresses.jsonl", &strangers.chain(addresses).collect::<String>());
+    let b = world.operator(&world.program, "b", &node, "");
+    let a = world.operator(&world.program, "a", &node, &format!("--peer {}", b.url));
+    world.mine_until("the credit", || node.balance_sat(&account) > 295_000);
+    assert_eq!(world.status(&a)["addresses"], 521);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_payment_that_one_operator_was_told_about_reaches_the_others() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = started(folder.path()).await;
+    let (node, account) = (world.node(), world.account());
+    let peg = warpline_federation::Description::read(&world.folder.join("peg.toml")).unwrap().peg();
+    let recipient = account.parse::<alloy_primitives::Address>().unwrap().into();
+    let terms = warpline_peg::Terms { recipient, owner: world.key("user").parse().unwrap() };
+    let paid = world.bitcoin.pay(&peg.address(&terms), Amount::from_sat(300_000));
+    world.bitcoin.mine(2);
+    // Only the second operator can collect signatures.
+    let [a, _b] = world.operators(&node, &world.program, 1);
+    world.peg(&format!("{} --paid {paid}:0", address_line(&account, &a)));
+    world.mine_until("the credit", || node.balance_sat(&account) > 295_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn operators_and_nodes_show_their_state_and_serve_the_metrics_of_the_alerts() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = started(folder.path()).await;
+    let (port, account) = (warpline_testkit::free_port(), world.account());
+    let line = format!("{} --metrics 127.0.0.1:{port}", world.node_line());
+    let node = Server::start(world.command(&world.program, &line), "http:");
+    let [a, b] = world.operators(&node, &world.program, 1);
+    world.bitcoin.pay(&address(&world.peg(&address_line(&account, &b))), Amount::from_sat(50_000));
+    world.mine_until("the credit", || node.balance_sat(&account) > 0);
+    wait_for("readiness", || (get(&b.url, "/ready").0 == 200).then_some(()));
+    let (status, owed) = (world.status(&b), 20_000 + node.balance_sat(&account));
+    let reserve = status["treasury"]["value"].as_u64().unwrap() - owed;
+    assert!(status["owed"] == owed && status["reserve"] == reserve, "{status}");
+    assert!(status["coins"] == 10_000 && status["last_anchor"].is_object(), "{status}");
+    let metrics = |url: &str| get(url, "/metrics").1;
+    assert!(metrics(&b.url).contains(&format!("\nwarpline_operator_reserve_sat {reserve}\n")));
+    let rules = fs::read_to_string(ALERTS).unwrap();
+    let words = rules.split(|it: char| !it.is_alphanumeric() && it != '_');
+    let names: Vec<_> = words.filter(|it| it.starts_with("warpline_")).collect();
+    assert!(names.contains(&"warpline_peg_has_anchor"));
+    for name in names {
+        let served = || metrics(&b.url) + &metrics(&format!("http://127.0.0.1:{port}"));
+        wait_for(name, || served().contains(&format!("\n{name} ")).then_some(()));
+    }
+
+    drop((a, node));
+    let is_alone = || metrics(&b.url).contains("\nwarpline_operator_reachable_peers 0\n");
+    wait_for("the lost peer", || is_alone().then_some(()));
+    let status = world.status(&b);
+    assert!(status["not_signing"].is_string() && status["is_stopped"] == false, "{status}");
+    assert_eq!((get(&b.url, "/ready").0, get(&b.url, "/health").0), (503, 200));
+
+    // The chain of a new disk lacks the anchored block.
+    let line = "node --chain genesis.json --datadir empty --http --http.port 0";
+    let empty = Server::start(world.command(&world.program, line), "http:");
+    let a = world.operator(&world.program, "a", &empty, "");
+    let status = world.status(&a);
+    assert!(status["is_stopped"] == true && status["chain_block"] == 0, "{status}");
+    assert_eq!(get(&a.url, "/ready").0, 503);
+    refused(&world, &address_line(&account, &a), "the peg has stopped");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_answer_of_an_operator_of_420feae_is_compared() {
+    let folder = warpline_testkit::sample("420feae/peg");
+    let world = World::restore(folder.path()).await;
+    let recorded: Value = serde_json::from_str(&world.read("expected.json")).unwrap();
+    let (status, watched) = (recorded["status"].to_string(), world.read("address.txt"));
+    let routes = axum::Router::new().route("/status", axum::routing::get(status));
+    let answer = axum::routing::post(json!({ "address": watched.trim() }).to_string());
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (account, operator) = (world.account(), listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, routes.route("/addresses", answer)).into_future());
+    let line = format!("address peg.toml {account} --key user.key --operator http://{operator}");
+    assert_eq!(world.peg(&line), watched);
+    world.write("peg.toml", &world.read("peg.toml").replace(&world.key("b"), &world.key("user")));
+    refused(&world, &line, "watches another address");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_emergency_keys_leave_out_no_user_and_no_output() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = World::new(folder.path()).await;
+    world.start_peg(&format!("--emergency {} --emergency-threshold 2", world.key("second")));
+    let peg = warpline_federation::Description::read(&world.folder.join("peg.toml")).unwrap().peg();
+    let direct = world.bitcoin.pay(&peg.treasury_address(), Amount::from_sat(700_000));
+    world.bitcoin.mine(1);
+    let (url, [rest, ann]) = (world.bitcoin_url(), [0, 1].map(wallet));
+    let line =
+        format!("emergency peg.toml --bitcoin {url} --to {rest} --fee-rate 1 --payments list");
+    world.write("list", &format!("address,satoshis\n{ann},5000\n"));
+    let signature = world.peg(&format!("{line} --key second.key"));
+    // The command reaches the time lock only if the other key has signed the same transaction.
+    for (list, cause) in [
+        (format!("{ann},5000"), "can spend it after"),
+        (format!("Address;Satoshis\r\n{ann}; 5000\r\n;\r\n"), "can spend it after"),
+        (format!("{ann},5001"), "error: --signature"),
+        (format!("{ann},0.5"), "row 1: expected whole satoshis"),
+    ] {
+        world.write("list", &list);
+        let error = refused(&world, &format!("{line} --key emergency.key {signature}"), cause);
+        assert!(suggested(&error).contains(&format!("--direct {direct}:0")), "{error}");
+    }
+}
+
+#[test]
+#[ignore = "needs promtool"]
+fn prometheus_takes_the_alert_rules() {
+    for (action, file) in [("check", ALERTS), ("test", &ALERTS.replace(".yml", ".test.yml"))] {
+        let output = Command::new("promtool").args([action, "rules", file]).output();
+        let output = output.expect("promtool is missing: install Prometheus");
+        assert!(output.status.success(), "{output:?}");
+    }
+}
