@@ -41,6 +41,11 @@ pub trait Replica: Clone + Send + Sync + 'static {
     /// If the node stops.
     fn next_block(&self) -> impl Future<Output = Result<Bytes, Failure>> + Send;
 
+    /// Waits until a rule of the chain keeps this machine from making blocks. Another one may be able to.
+    fn held_back(&self) -> impl Future<Output = ()> + Send {
+        std::future::pending()
+    }
+
     /// Executes a block, and adds it to the chain if it is a valid child of the head. A block that the chain
     /// contains already counts as applied.
     ///
@@ -74,6 +79,9 @@ pub trait Replica: Clone + Send + Sync + 'static {
 
     /// Reports whether this machine can serve clients.
     fn report(&self, condition: Condition);
+
+    /// Reports the number of the newest block that another machine has.
+    fn report_highest(&self, _number: u64) {}
 
     /// The clock that gives new blocks their time, in milliseconds since 1970.
     fn time_ms(&self) -> u64;

@@ -159,6 +159,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             }
             None => Condition::Ready,
         };
+        self.replica.report_highest(self.peers.highest());
         self.replica.report(condition);
         Ok(())
     }

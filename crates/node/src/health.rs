@@ -1,12 +1,45 @@
-//! Whether a node can serve clients.
+//! Whether a node can serve clients: the source of `/ready` and `eth_syncing`.
+//!
+//! Each part of the node raises and clears its own [`Concern`], so no part hides the fault of another.
+//! A concern counts from a deadline on. Readers compare that deadline with the clock, so a part that
+//! hangs need not report anything.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, fmt::Display, sync::Arc, time::Duration};
 
-use tokio::sync::watch;
+use parking_lot::Mutex;
+use tokio::{sync::watch, time::Instant};
+
+/// The longest silence of a working consensus client: five slots of Ethereum.
+const CONSENSUS_SILENCE: Duration = Duration::from_secs(60);
+/// The longest wait of a working block maker for its clock, in seconds.
+const MAX_CLOCK_LAG_S: u64 = 10;
 
 /// Tells the servers of a node whether it can serve clients. Clones share the condition.
 #[derive(Clone, Debug, Default)]
-pub struct Health(Arc<watch::Sender<Condition>>);
+pub struct Health(Arc<Shared>);
+
+#[derive(Debug, Default)]
+struct Shared {
+    /// The argument of [`Health::set`].
+    condition: watch::Sender<Condition>,
+    state: Mutex<State>,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    concerns: BTreeMap<Concern, Raised>,
+    highest_block: u64,
+    /// The head at the start of the current sync.
+    starting_block: Option<u64>,
+    /// The concerns that the log has named, and that have not ended.
+    logged: Vec<Concern>,
+}
+
+#[derive(Debug)]
+struct Raised {
+    from: Instant,
+    reason: String,
+}
 
 /// The condition of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -23,19 +56,77 @@ pub enum Condition {
     Unfit(String),
 }
 
+/// An independent reason why a node is not ready.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[non_exhaustive]
+pub enum Concern {
+    /// A write to the database fails or hangs.
+    Database,
+    /// A write to the block log fails or hangs.
+    BlockLog,
+    /// The disk does not confirm the block log.
+    BlockLogSync,
+    /// An import runs or has failed. The node is syncing.
+    Import,
+    /// A follower is behind its upstream node, or cannot reach it. The node is syncing.
+    Upstream,
+    /// The node lacks the last anchor, or waits for the blocks of its peers. It is syncing.
+    CatchUp,
+    /// The node lacks blocks that its consensus client has named. It is syncing.
+    Payloads,
+    /// The consensus client is silent.
+    Consensus,
+    /// The node fails to make blocks.
+    Mining,
+    /// The clock is too far behind the head for a new block.
+    Clock,
+    /// The node cannot follow the rules of its peg, for example without its bitcoin node.
+    Peg,
+}
+
+/// The progress of a node that may lack blocks, as block numbers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct SyncProgress {
+    pub(crate) starting: u64,
+    pub(crate) current: u64,
+    pub(crate) highest: u64,
+}
+
+impl Concern {
+    const fn is_syncing(self) -> bool {
+        matches!(self, Self::Import | Self::Upstream | Self::CatchUp | Self::Payloads)
+    }
+}
+
+impl State {
+    /// The concerns that count now, with their reasons.
+    fn due(&self) -> impl Iterator<Item = (Concern, &str)> {
+        let now = Instant::now();
+        let due = self.concerns.iter().filter(move |(_, raised)| raised.from <= now);
+        due.map(|(concern, raised)| (*concern, raised.reason.as_str()))
+    }
+}
+
 impl Health {
-    /// The current condition.
+    /// The current condition. [`Condition::NotReady`] lists all reasons.
     pub fn condition(&self) -> Condition {
-        self.0.borrow().clone()
+        let mut reasons = match &*self.0.condition.borrow() {
+            Condition::Ready => Vec::new(),
+            Condition::NotReady(reason) => vec![reason.clone()],
+            out_of_service => return out_of_service.clone(),
+        };
+        reasons.extend(self.0.state.lock().due().map(|(_, reason)| reason.to_owned()));
+        if reasons.is_empty() { Condition::Ready } else { Condition::NotReady(reasons.join("; ")) }
     }
 
-    /// Changes the condition, and logs the change. An unfit node stays unfit. Returns whether it has changed.
+    /// Changes the node's condition in its cluster, and logs the change. Concerns stay, and an unfit node stays
+    /// unfit. Returns whether it has changed.
     pub fn set(&self, condition: Condition) -> bool {
-        self.0.send_if_modified(|current| {
+        self.0.condition.send_if_modified(|current| {
             let changes = *current != condition && !matches!(current, Condition::Unfit(_));
             if changes {
                 match &condition {
-                    Condition::Ready => tracing::info!("the node serves clients"),
+                    Condition::Ready => tracing::info!("the node is in step with its cluster"),
                     Condition::NotReady(reason) => tracing::warn!(reason, "not ready"),
                     Condition::Retired(reason) | Condition::Unfit(reason) => {
                         tracing::error!(reason, "out of service");
@@ -47,17 +138,132 @@ impl Health {
         })
     }
 
+    /// Makes the node not ready until the concern is [cleared](Self::clear).
+    pub fn raise(&self, concern: Concern, reason: impl Display) {
+        self.raise_after(concern, Duration::ZERO, reason);
+    }
+
+    /// Makes the node not ready unless the concern is [cleared](Self::clear) within `grace`. A repeated
+    /// call replaces the reason, and keeps the earlier deadline.
+    pub fn raise_after(&self, concern: Concern, grace: Duration, reason: impl Display) {
+        let Some(from) = Instant::now().checked_add(grace) else { return };
+        let reason = reason.to_string();
+        let concerns = &mut self.0.state.lock().concerns;
+        let from = concerns.get(&concern).map_or(from, |raised| raised.from.min(from));
+        concerns.insert(concern, Raised { from, reason });
+    }
+
+    /// Replaces the deadline and the reason of a concern.
+    pub(crate) fn postpone(&self, concern: Concern, from: Instant, reason: impl Display) {
+        let raised = Raised { from, reason: reason.to_string() };
+        self.0.state.lock().concerns.insert(concern, raised);
+    }
+
+    /// Ends a concern. The others stay.
+    pub fn clear(&self, concern: Concern) {
+        self.0.state.lock().concerns.remove(&concern);
+    }
+
+    /// Sets the number of the newest block that other nodes have: `highestBlock` of `eth_syncing`.
+    pub fn set_highest_block(&self, number: u64) {
+        self.0.state.lock().highest_block = number;
+    }
+
+    /// Marks a node as not ready until each source of its blocks has reported.
+    pub(crate) fn starts(&self, imports: bool, follows: bool, is_in_cluster: bool) {
+        if imports {
+            self.raise(Concern::Import, "an import is running");
+        }
+        if follows {
+            self.raise(Concern::Upstream, "the upstream node has not answered yet");
+        }
+        if is_in_cluster {
+            self.set(Condition::NotReady("the cluster has no leader".into()));
+        }
+    }
+
+    /// Runs a write to the disk. The concern counts if the write fails or takes longer than `limit`.
+    pub(crate) fn watch_write<T, E: Display>(
+        &self,
+        concern: Concern,
+        limit: Duration,
+        write: impl FnOnce() -> Result<T, E>,
+    ) -> Result<T, E> {
+        let hangs = || Raised { from: Instant::now() + limit, reason: "the disk hangs".into() };
+        self.0.state.lock().concerns.entry(concern).or_insert_with(hangs);
+        let written = write();
+        match &written {
+            Ok(_) => self.clear(concern),
+            Err(error) => self.raise(concern, format_args!("blocks cannot be written: {error}")),
+        }
+        written
+    }
+
+    /// Reports how many seconds a block maker must wait until its clock reaches the head's timestamp.
+    pub(crate) fn set_clock_lag(&self, lag_s: u64) {
+        if lag_s > MAX_CLOCK_LAG_S {
+            let reason = format!("cannot make blocks: the clock is {lag_s} s behind the head");
+            self.raise(Concern::Clock, reason);
+        } else {
+            self.clear(Concern::Clock);
+        }
+    }
+
+    /// Reports that the head is the block that the consensus client has just chosen.
+    pub(crate) fn follows_consensus(&self) {
+        let reason = "the consensus client has chosen no valid head for a minute";
+        self.postpone(Concern::Consensus, Instant::now() + CONSENSUS_SILENCE, reason);
+        self.clear(Concern::Payloads);
+        // The consensus client has sent the blocks that a failed import has left out.
+        self.clear(Concern::Import);
+        self.set_highest_block(0);
+    }
+
+    /// Reports that the consensus client has named a block that the node cannot execute yet.
+    pub(crate) fn lacks_payloads(&self) {
+        self.raise(Concern::Payloads, "the node lacks blocks that its consensus client has named");
+    }
+
+    /// The progress of a node with this head; `None` if the node is not syncing.
+    pub(crate) fn sync_progress(&self, head: u64) -> Option<SyncProgress> {
+        let is_in_step = *self.0.condition.borrow() == Condition::Ready;
+        let mut state = self.0.state.lock();
+        let is_syncing = !is_in_step || state.due().any(|(concern, _)| concern.is_syncing());
+        state.starting_block = is_syncing.then(|| state.starting_block.unwrap_or(head).min(head));
+        let highest = state.highest_block.max(head);
+        Some(SyncProgress { starting: state.starting_block?, current: head, highest })
+    }
+
+    /// Logs the concerns that have begun or ended since the last call, and notes the start of a sync.
+    pub(crate) fn review(&self, head: u64) {
+        self.sync_progress(head);
+        let mut state = self.0.state.lock();
+        let due: BTreeMap<_, _> = state.due().map(|(it, reason)| (it, reason.to_owned())).collect();
+        let logged = std::mem::replace(&mut state.logged, due.keys().copied().collect());
+        drop(state);
+        for (_, reason) in due.iter().filter(|(concern, _)| !logged.contains(concern)) {
+            tracing::warn!(reason, "not ready");
+        }
+        if !logged.is_empty() && self.condition() == Condition::Ready {
+            tracing::info!("the node serves clients");
+        }
+    }
+
     /// Waits until the node is unfit.
     pub(crate) async fn unfit(&self) {
         let is_unfit = |condition: &Condition| matches!(condition, Condition::Unfit(_));
         // This fails only without a sender, and `self` is one.
-        let _ = self.0.subscribe().wait_for(is_unfit).await;
+        let _ = self.0.condition.subscribe().wait_for(is_unfit).await;
     }
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::advance;
+
     use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
     fn an_unfit_node_stays_unfit() {
@@ -69,5 +275,61 @@ mod tests {
         health.set(unfit.clone());
         health.set(Condition::Ready);
         assert_eq!(health.condition(), unfit);
+    }
+
+    #[test]
+    fn no_part_clears_the_concern_of_another() {
+        let health = Health::default();
+        health.set(Condition::NotReady("no leader".into()));
+        health.raise(Concern::Peg, "no bitcoin node");
+        health.raise(Concern::CatchUp, "no anchor");
+        let all = Condition::NotReady("no leader; no anchor; no bitcoin node".into());
+        assert_eq!(health.condition(), all);
+        health.set(Condition::Ready);
+        health.set_highest_block(9);
+        health.review(3);
+        let progress = SyncProgress { starting: 3, current: 5, highest: 9 };
+        assert_eq!(health.sync_progress(5), Some(progress));
+        health.clear(Concern::CatchUp);
+        assert_eq!(health.condition(), Condition::NotReady("no bitcoin node".into()));
+        assert_eq!(health.sync_progress(9), None);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn repeated_failures_do_not_extend_the_grace() {
+        let health = Health::default();
+        for attempt in 0..3 {
+            health.raise_after(Concern::Mining, 3 * SECOND, attempt);
+            assert_eq!(health.condition(), Condition::Ready);
+            advance(SECOND).await;
+        }
+        assert_eq!(health.condition(), Condition::NotReady("2".into()));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_with_a_silent_consensus_client_is_not_ready_but_does_not_sync() {
+        let health = Health::default();
+        for _ in 0..3 {
+            health.follows_consensus();
+            advance(CONSENSUS_SILENCE - SECOND).await;
+            assert_eq!(health.condition(), Condition::Ready);
+        }
+        advance(SECOND).await;
+        assert_ne!(health.condition(), Condition::Ready);
+        assert_eq!(health.sync_progress(1), None);
+    }
+
+    #[test]
+    fn a_write_counts_while_it_hangs_and_after_it_fails() {
+        let health = Health::default();
+        let during = |limit| {
+            health.watch_write(Concern::BlockLog, limit, || Ok::<_, &str>(health.condition()))
+        };
+        assert_eq!(during(Duration::ZERO), Ok(Condition::NotReady("the disk hangs".into())));
+        assert_eq!(during(3600 * SECOND), Ok(Condition::Ready));
+        health.watch_write(Concern::BlockLog, SECOND, || Err::<(), _>("full")).unwrap_err();
+        let failed = Condition::NotReady("blocks cannot be written: full".into());
+        assert_eq!(during(3600 * SECOND), Ok(failed));
+        assert_eq!(health.condition(), Condition::Ready);
     }
 }

@@ -31,6 +31,7 @@ const RUNNING: &str = "warpline_rpc_calls_running";
 const BATCHES: &str = "warpline_rpc_batches_total";
 const BATCH_SIZE: &str = "warpline_rpc_batch_calls";
 const SUBSCRIPTIONS: &str = "warpline_rpc_subscriptions";
+const READY: &str = "warpline_ready";
 const FILTERS: &str = "warpline_rpc_filters";
 
 /// Upper bounds of the buckets of all histograms of seconds.
@@ -103,6 +104,7 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
     describe_histogram!(BATCH_SIZE, "calls in a batch");
     describe_gauge!(SUBSCRIPTIONS, "active subscriptions");
     describe_gauge!(FILTERS, "filters for clients that poll");
+    describe_gauge!(READY, "1 while /ready succeeds, otherwise 0");
     Ok(handle)
 }
 
@@ -210,6 +212,7 @@ impl Pages {
     fn page(&self, path: &str) -> (StatusCode, String) {
         match path {
             "/metrics" => {
+                gauge!(READY).set(u8::from(self.ready().is_ok()));
                 self.recorder.run_upkeep();
                 (StatusCode::OK, self.recorder.render())
             }

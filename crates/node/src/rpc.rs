@@ -22,7 +22,10 @@ use jsonrpsee::server::{ServerHandle, stop_channel};
 pub use methods::{ArgumentError, EngineError, EngineFork, Inconsistency, RpcContext, RpcError};
 pub use transport::{RpcServerError, SecretError};
 
-use crate::{Health, config::RpcConfig};
+use crate::{ChainReader, Concern, Health, config::RpcConfig};
+
+/// The time between two reviews of the node's health for the log.
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The running JSON-RPC servers. Dropping them stops them.
 #[derive(Debug)]
@@ -40,6 +43,12 @@ impl RpcServer {
     /// [`RpcServerError::DifferentMethods`] if both servers share an address but offer different
     /// methods, and [`RpcServerError::Secret`] if the secret of the Engine API is unusable.
     pub async fn start(config: &RpcConfig, context: RpcContext) -> Result<Self, RpcServerError> {
+        let reader = context.reader.clone();
+        if config.authrpc.enabled {
+            reader.health().raise(Concern::Consensus, "no consensus client has chosen a head yet");
+        }
+        // Notes the head at which the first sync starts.
+        reader.health().sync_progress(reader.view().head().header.number);
         let node = Arc::new(methods::Node::new(context, config.rpc.clone()));
         let methods = methods::all(Arc::clone(&node))?;
         let (stopped, stop) = stop_channel();
@@ -53,6 +62,7 @@ impl RpcServer {
         } else {
             None
         };
+        tokio::spawn(review_health(reader, stopped.clone().shutdown()));
         methods::maintain(node, stopped);
         Ok(Self { stop, addresses, authrpc })
     }
@@ -90,6 +100,14 @@ impl RpcServer {
         if tokio::time::timeout(grace, self.stop.stopped()).await.is_err() {
             tracing::warn!(?grace, "some connections did not close in time");
         }
+    }
+}
+
+/// Logs the changes of the node's health until `stopped` is ready.
+async fn review_health(reader: ChainReader, stopped: impl Future<Output = ()>) {
+    let mut stopped = std::pin::pin!(stopped);
+    while tokio::time::timeout(REVIEW_INTERVAL, &mut stopped).await.is_err() {
+        reader.health().review(reader.view().head().header.number);
     }
 }
 

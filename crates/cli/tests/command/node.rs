@@ -67,7 +67,7 @@ pub(crate) fn page(address: &str, path: &str) -> String {
 }
 
 /// Sends a request and returns the head and the body of the answer.
-fn request(address: &str, line: &str, body: &str) -> (String, String) {
+pub(crate) fn request(address: &str, line: &str, body: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
     let length = body.len();

@@ -26,6 +26,7 @@ use std::{
     path::{Path, PathBuf},
     sync::Arc,
     thread,
+    time::Duration,
 };
 
 use alloy_consensus::{Block, transaction::Recovered};
@@ -36,8 +37,13 @@ use warpline_format::Newer;
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_storage::StorageError;
 
-use crate::import::plain_block;
+use crate::{
+    health::{Concern, Health},
+    import::plain_block,
+};
 
+/// The node is not ready while a write or a sync of the log takes longer.
+pub(super) const MAX_WRITE_TIME: Duration = Duration::from_secs(30);
 /// The version of a record's content.
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 8;
@@ -104,6 +110,11 @@ impl BlockLog {
         Ok(Self { directory: directory.to_owned(), older: Vec::new(), current: None, syncer })
     }
 
+    /// Reports failed syncs to `health`.
+    pub(super) fn report_to(&self, health: Health) {
+        self.syncer.state.lock().health = health;
+    }
+
     /// Appends a block.
     pub(super) fn append(&mut self, block: &RecoveredBlock) -> Result<(), StorageError> {
         let number = block.number();
@@ -163,6 +174,7 @@ struct Syncer {
 struct Pending {
     files: Vec<Arc<File>>,
     ends: bool,
+    health: Health,
 }
 
 impl Syncer {
@@ -184,7 +196,9 @@ impl Syncer {
         loop {
             match state.files.pop() {
                 Some(file) => {
-                    let synced = parking_lot::MutexGuard::unlocked(&mut state, || file.sync_data());
+                    let (health, sync) = (state.health.clone(), || file.sync_data());
+                    let sync = || health.watch_write(Concern::BlockLogSync, MAX_WRITE_TIME, sync);
+                    let synced = parking_lot::MutexGuard::unlocked(&mut state, sync);
                     if let Err(error) = synced {
                         tracing::error!(%error, "the block log cannot be synced");
                     }

@@ -28,11 +28,12 @@ use super::{
     finality::Finality,
     fork::Fork,
     layers::Layers,
-    log::BlockLog,
+    log::{BlockLog, MAX_WRITE_TIME},
     metrics::{Phase, timed},
     recent::RecentBlock,
     view::ChainView,
 };
+use crate::health::{Concern, Health};
 
 /// The writer starts after this time without a new block.
 const PAUSE: Duration = Duration::from_secs(1);
@@ -44,17 +45,21 @@ const BATCH_BLOCKS: usize = 512;
 const BATCH_BYTES: usize = 256 << 20;
 /// Maximum number of unwritten batches. New blocks wait until the disk has caught up.
 const MAX_BATCHES: usize = 2;
+/// The node is not ready while the write of a batch takes longer.
+const MAX_BATCH_TIME: Duration = Duration::from_secs(120);
 
 /// Gives readers the newest view of a chain. Cheap to clone.
 #[derive(Clone, Debug)]
 pub struct ChainReader {
     /// Clones share the lock, so that all of them can move to another chain.
     shared: Arc<RwLock<Arc<Shared>>>,
+    health: Health,
 }
 
 #[derive(Debug)]
 struct Shared {
     database: Database,
+    health: Health,
     state: Mutex<State>,
     /// Contains all blocks that the database may lack. `None` if the node can get them again.
     /// Locked before `state`.
@@ -101,8 +106,14 @@ impl ChainReader {
             has_ended: false,
         };
         let (state, log, changed) = (Mutex::new(state), Mutex::default(), Condvar::new());
-        let shared = Arc::new(Shared { database, state, log, changed });
-        Ok(Self { shared: Arc::new(RwLock::new(shared)) })
+        let health = Health::default();
+        let shared = Arc::new(Shared { database, health: health.clone(), state, log, changed });
+        Ok(Self { shared: Arc::new(RwLock::new(shared)), health })
+    }
+
+    /// Whether the node of this chain can serve clients.
+    pub const fn health(&self) -> &Health {
+        &self.health
     }
 
     fn shared(&self) -> Arc<Shared> {
@@ -205,6 +216,7 @@ impl Writer {
 
     /// Logs all later blocks.
     pub(super) fn log_to(&self, log: BlockLog) {
+        log.report_to(self.shared.health.clone());
         *self.shared.log.lock() = Some(log);
     }
 
@@ -228,8 +240,11 @@ impl Writer {
         // Locked until the block is published, so that the writer starts no new file in between.
         let mut log = shared.log.lock();
         if let Some(log) = log.as_mut().filter(|_| is_logged) {
-            log.append(&block.contents.block)?;
+            let append = || log.append(&block.contents.block);
+            shared.health.watch_write(Concern::BlockLog, MAX_WRITE_TIME, append)?;
         }
+        // A machine of a cluster makes no more attempts after another one has taken the lead.
+        shared.health.clear(Concern::Mining);
         let mut state = shared.state.lock();
         state.bytes += block.bytes;
         state.view = Arc::new(state.view.with_block(block));
@@ -318,6 +333,10 @@ struct Ending<'s>(&'s Shared);
 
 impl Drop for Ending<'_> {
     fn drop(&mut self) {
+        if thread::panicking() {
+            let reason = "the thread that writes blocks has panicked: run `warpline db check`";
+            self.0.health.raise(Concern::Database, reason);
+        }
         self.0.state.lock().has_ended = true;
         self.0.changed.notify_all();
     }
@@ -376,7 +395,8 @@ impl Shared {
             let view = Arc::clone(&self.state.lock().view);
             drop(log);
             let blocks = view.recent();
-            let written = timed(Phase::Commit, || write(&self.database, blocks, keep_states))?;
+            let commit = || timed(Phase::Commit, || write(&self.database, blocks, keep_states));
+            let written = self.health.watch_write(Concern::Database, MAX_BATCH_TIME, commit)?;
             let number = written.head().header.number;
             self.log.lock().iter_mut().for_each(|log| log.forget(number));
             Ok(written)

@@ -2,10 +2,11 @@
 
 use alloy_primitives::{Address, B256, Bytes, U64, keccak256};
 use serde::Serialize;
+use serde_json::{Value, json};
 use warpline_chain::ForkConfigs;
 
 use super::{Registry, RpcError, blocks, context::Call};
-use crate::DevAccounts;
+use crate::{ChainReader, DevAccounts};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -25,9 +26,18 @@ fn chain_id(call: &Call, (): ()) -> Result<U64, RpcError> {
     Ok(U64::from(call.context().chain.chain_id()))
 }
 
-/// The node imports chain files and never syncs from peers.
-fn syncing(_: &Call, (): ()) -> Result<bool, RpcError> {
-    Ok(false)
+fn syncing(call: &Call, (): ()) -> Result<Value, RpcError> {
+    Ok(sync_status(&call.context().reader).unwrap_or(Value::Bool(false)))
+}
+
+/// The object of `eth_syncing`; `None` if the node is not syncing.
+pub(super) fn sync_status(reader: &ChainReader) -> Option<Value> {
+    let progress = reader.health().sync_progress(reader.view().head().header.number)?;
+    Some(json!({
+        "startingBlock": U64::from(progress.starting),
+        "currentBlock": U64::from(progress.current),
+        "highestBlock": U64::from(progress.highest),
+    }))
 }
 
 /// Only a development node has accounts.

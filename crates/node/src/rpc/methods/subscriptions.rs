@@ -4,7 +4,7 @@
 //! Otherwise it reads the changes from the chain. The usual cause is a client that reads so slowly
 //! that events were missed: it receives everything, but late.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use alloy_primitives::B256;
 use jsonrpsee::{
@@ -13,7 +13,10 @@ use jsonrpsee::{
     types::{ErrorObjectOwned, Params},
 };
 use serde::Serialize;
-use serde_json::value::{RawValue, to_raw_value};
+use serde_json::{
+    json,
+    value::{RawValue, to_raw_value},
+};
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use super::{
@@ -22,6 +25,7 @@ use super::{
     blocks::rpc_header,
     context::{Call, Node},
     logs::{LogFilter, Scope},
+    node::sync_status,
     pending,
     pool::Weight,
     position::{self, BlockRef, Position, Report, ReportLimits},
@@ -31,6 +35,8 @@ use crate::{Sequencer, event::ChainEvent, metrics, rpc::transport::FlowControl};
 
 /// Changes that are read at a time. They stay in memory until the client reads them.
 const REPORT_LIMITS: ReportLimits = ReportLimits { blocks: 256, logs: 1000 };
+/// The time between two checks whether a sync has started or ended.
+const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
 pub(super) fn register(methods: &mut Registry) {
     methods.add(|module| {
@@ -59,7 +65,7 @@ enum Kind {
     PendingTransactions {
         are_whole: bool,
     },
-    /// Reports once that the node is not syncing.
+    /// Reports whether the node is syncing: at once, and after each change.
     Syncing,
 }
 
@@ -123,10 +129,7 @@ async fn subscribe(
     let client = Client { sink, flow_control };
     let ended = match kind {
         Kind::Chain(topic) => Subscription { client, node, position, topic }.run(events).await,
-        Kind::Syncing => match client.send(to_json([false])?).await {
-            Ok(()) => client.closed().await,
-            ended => ended,
-        },
+        Kind::Syncing => client.send_syncing(&node).await,
         Kind::PendingTransactions { are_whole } => match arrivals {
             Some(arrivals) => client.send_pending(&node, arrivals, are_whole).await,
             None => client.closed().await,
@@ -251,6 +254,21 @@ impl Client {
                 Ok(hashes) => self.send(to_json(&*hashes)?).await?,
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return Ok(()),
+            }
+        }
+    }
+
+    /// Sends the start and the end of each sync, in Geth's form, until the client ends the subscription.
+    async fn send_syncing(&self, node: &Node) -> Result<(), Ended> {
+        let mut was_syncing = None;
+        loop {
+            let status = sync_status(&node.context.reader);
+            if was_syncing.replace(status.is_some()) != Some(status.is_some()) {
+                let started = status.map(|status| json!({ "syncing": true, "status": status }));
+                self.send(to_json([started.unwrap_or(json!(false))])?).await?;
+            }
+            if let Ok(closed) = tokio::time::timeout(SYNC_INTERVAL, self.closed()).await {
+                return closed;
             }
         }
     }

@@ -177,6 +177,8 @@ fn after_a_failure_of_the_disk_blocks_stay_in_memory() {
         };
         is_expected(&error);
     }
+    let condition = format!("{:?}", chain.reader().health().condition());
+    assert!(condition.starts_with("NotReady") && condition.contains("broken disk"), "{condition}");
     assert_eq!(chain.head().hash, blocks[1].block.hash);
     let beneficiary = blocks[1].block.header.beneficiary;
     let account = chain.reader().view().state().account(beneficiary).unwrap();

@@ -106,3 +106,19 @@ fn a_branch_of_unchosen_blocks_becomes_the_chain_at_once() {
     b.choose(&hash(&blocks[4]), ZERO, Value::Null);
     assert_eq!(json!(b.head()), hash(&blocks[4]));
 }
+
+#[test]
+fn a_node_is_syncing_while_it_lacks_blocks_of_its_consensus_client() {
+    let [mut ahead, mut behind] = [(); 2].map(|()| Driven::new(FORKS[1]));
+    let blocks = [12, 24].map(|time| {
+        let built = ahead.build(&json!(ahead.head()), time);
+        follow(&mut ahead, &built);
+        built
+    });
+    assert_eq!(behind.result("eth_syncing", &json!([])), false);
+    assert_eq!(behind.new_payload(&blocks[1])["status"], "SYNCING");
+    let progress = json!({ "startingBlock": "0x0", "currentBlock": "0x0", "highestBlock": "0x2" });
+    assert_eq!(behind.result("eth_syncing", &json!([])), progress);
+    blocks.iter().for_each(|built| follow(&mut behind, built));
+    assert_eq!(behind.result("eth_syncing", &json!([])), false);
+}

@@ -1,0 +1,121 @@
+//! `/ready` and `eth_syncing` of real processes.
+
+use std::{
+    fs,
+    io::{self, Write as _},
+    path::Path,
+    thread,
+};
+
+use serde_json::{Value, json};
+use warpline_testkit::sample;
+
+use crate::{
+    node::{Node, page, request},
+    upgrade_node::{read_json, run, until},
+};
+
+/// A node with a metrics server.
+pub(crate) struct Watched {
+    pub(crate) node: Node,
+    metrics: String,
+}
+
+impl Watched {
+    pub(crate) fn start(data: &Path, arguments: &[&str]) -> Self {
+        let mut node = Node::start(data, &[&["--metrics", "127.0.0.1:0"], arguments].concat());
+        // A full pipe would stop the node.
+        let mut log = node.child.stderr.take().unwrap();
+        thread::spawn(move || io::copy(&mut log, &mut io::sink()));
+        Self { metrics: node.announced("metrics: http://"), node }
+    }
+
+    /// Waits for these answers of `/ready` and `eth_syncing`, and returns the latter.
+    fn await_state(&self, status: u16, text: &str, is_syncing: bool) -> Value {
+        until(|| {
+            let (head, body) = request(&self.metrics, "GET /ready HTTP/1.1", "");
+            let syncing = self.node.call("eth_syncing", &json!([]))["result"].take();
+            let fits = head.starts_with(&format!("HTTP/1.1 {status}"))
+                && body.contains(text)
+                && (syncing != false) == is_syncing;
+            if fits { Ok(syncing) } else { Err(format!("{body} eth_syncing: {syncing}")) }
+        })
+    }
+
+    pub(crate) fn await_ready(&self) {
+        self.await_state(200, "ready: head", false);
+    }
+
+    pub(crate) fn await_syncing(&self, reason: &str) -> Value {
+        self.await_state(503, reason, true)
+    }
+}
+
+#[test]
+fn a_node_is_ready_only_after_a_complete_import() {
+    let sample = sample("420feae/node");
+    let blocks = fs::read(sample.path().join("chain.rlp")).unwrap();
+    run(sample.path(), "init genesis.json --datadir new").success();
+    let import = |blocks: &[u8]| {
+        let mut watched = Watched::start(&sample.path().join("new"), &["--import", "-"]);
+        watched.await_syncing("an import is running");
+        watched.node.child.stdin.take().unwrap().write_all(blocks).unwrap();
+        watched
+    };
+    let failed = import(&blocks[..blocks.len() - 1]);
+    let progress = failed.await_syncing("failed");
+    assert_eq!(progress["startingBlock"], "0x0");
+    assert_eq!(progress["currentBlock"], failed.node.call("eth_blockNumber", &json!([]))["result"]);
+    assert!(page(&failed.metrics, "/metrics").contains("\nwarpline_ready 0\n"));
+    drop(failed);
+    let complete = import(&blocks);
+    complete.await_ready();
+    assert!(page(&complete.metrics, "/metrics").contains("\nwarpline_ready 1\n"));
+}
+
+#[test]
+fn a_maker_that_cannot_make_blocks_is_not_ready() {
+    let sample = sample("420feae/node");
+    let folder = sample.path();
+    run(folder, "init genesis.json --datadir disk").success();
+    let maker = Watched::start(&folder.join("disk"), &["--mine", "2s"]);
+    maker.await_ready();
+    // The node cannot create the next file of its block log.
+    fs::rename(folder.join("disk"), folder.join("unmounted")).unwrap();
+    maker.await_state(503, "blocks cannot be written", false);
+    fs::rename(folder.join("unmounted"), folder.join("disk")).unwrap();
+    maker.await_ready();
+
+    let mut genesis = read_json(&folder.join("genesis.json"));
+    genesis["timestamp"] = json!("0xffffffffff");
+    genesis["config"]["equalTimestamps"] = json!(false);
+    fs::write(folder.join("future.json"), genesis.to_string()).unwrap();
+    run(folder, "init future.json --datadir future").success();
+    Watched::start(&folder.join("future"), &["--mine", "1s"]).await_state(503, "the clock", false);
+}
+
+#[test]
+#[cfg(all(unix, feature = "rpc"))]
+fn a_follower_is_not_ready_while_its_upstream_node_hangs() {
+    let sample = sample("420feae/node");
+    let follow = |name: &str, upstream: &Watched| {
+        run(sample.path(), &format!("init genesis.json --datadir {name}")).success();
+        let url = format!("http://{}", upstream.node.http);
+        Watched::start(&sample.path().join(name), &["--follow", &url])
+    };
+    let upstream = Watched::start(&sample.path().join("data"), &[]);
+    let signal = |name: &str| {
+        let line = format!("kill -{name} {}", upstream.node.child.id());
+        assert!(std::process::Command::new("sh").args(["-c", &line]).status().unwrap().success());
+    };
+    let head = upstream.node.call("eth_blockNumber", &json!([]))["result"].take();
+    let follower = follow("first", &upstream);
+    follower.await_ready();
+    signal("STOP");
+    let progress = follower.await_syncing("upstream node");
+    assert_eq!([&progress["currentBlock"], &progress["highestBlock"]], [&head; 2]);
+    let indirect = follow("second", &follower);
+    indirect.await_syncing("the upstream node is syncing");
+    signal("CONT");
+    follower.await_ready();
+}

@@ -1,0 +1,162 @@
+//! Decides whether a follower is in step with its upstream node.
+//!
+//! A follower is ready while it has all blocks that the upstream node had [`MAX_DELAY`] ago. This one
+//! rule covers a slow, a stuck and a disconnected follower, at any block interval.
+
+use std::{fmt::Display, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use serde_json::json;
+use tokio::time::Instant;
+use warpline_replay::{JsonRpc, RpcRequest};
+
+use crate::{ChainReader, Concern, Health};
+
+/// How old the newest state of a ready follower can be.
+const MAX_DELAY: Duration = Duration::from_secs(10);
+/// The time between two `eth_syncing` requests to the upstream node.
+const ASK_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Reports the progress of a follower to its [`Health`]. Clones share the state.
+#[derive(Clone)]
+pub(crate) struct Upstream {
+    reader: ChainReader,
+    connection: Arc<dyn JsonRpc + Send + Sync>,
+    lag: Arc<Mutex<Lag>>,
+}
+
+#[derive(Debug, Default)]
+struct Lag {
+    health: Health,
+    /// The oldest announced head that the follower has not reached.
+    goal: Option<Announced>,
+    newest: Option<Announced>,
+    /// The last answer to `eth_syncing`, and its time. A syncing node announces old heads.
+    is_syncing: bool,
+    asked: Option<Instant>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Announced {
+    head: u64,
+    at: Instant,
+}
+
+impl Upstream {
+    pub(crate) fn new(reader: ChainReader, connection: Arc<dyn JsonRpc + Send + Sync>) -> Self {
+        let lag = Lag { health: reader.health().clone(), ..Lag::default() };
+        Self { reader, connection, lag: Arc::new(Mutex::new(lag)) }
+    }
+
+    /// Reports the head of the upstream node. May block for one request to that node.
+    pub(crate) fn announces(&self, latest: u64) {
+        self.lag.lock().announces(latest);
+        if self.lag.lock().asked.is_some_and(|at| at.elapsed() < ASK_INTERVAL) {
+            return;
+        }
+        let request = RpcRequest { method: "eth_syncing", params: json!([]) };
+        // Some providers lack the method. A lost connection also fails the requests for blocks.
+        let answer = self.connection.send(&[request]).ok().and_then(|mut it| it.pop()?.ok());
+        let mut lag = self.lag.lock();
+        lag.is_syncing = answer.is_some_and(|it| it.get().starts_with('{'));
+        lag.asked = Some(Instant::now());
+    }
+
+    /// Reports that a round of imports has succeeded, possibly without a block.
+    pub(crate) fn imported(&self) {
+        let head = self.reader.view().head().header.number;
+        self.lag.lock().reaches(head);
+    }
+
+    /// Reports that a round of imports has failed.
+    pub(crate) fn failed(&self, error: &impl Display) {
+        self.lag.lock().explain(format_args!("cannot follow the upstream node: {error}"));
+    }
+}
+
+impl Lag {
+    fn announces(&mut self, head: u64) {
+        self.newest = Some(Announced { head, at: Instant::now() });
+        // A reorganisation can shorten the upstream chain.
+        self.goal = self.goal.filter(|goal| goal.head <= head).or(self.newest);
+        self.health.set_highest_block(head);
+    }
+
+    fn reaches(&mut self, head: u64) {
+        if self.is_syncing {
+            return self.explain("the upstream node is syncing");
+        }
+        let mut announced = [self.newest, self.goal].into_iter().flatten();
+        if let Some(reached) = announced.find(|it| it.head <= head) {
+            self.goal = None;
+            let reason = "the upstream node does not answer, or its next block takes too long";
+            self.health.postpone(Concern::Upstream, reached.at + MAX_DELAY, reason);
+            // The upstream node has sent the blocks that a failed import has left out.
+            self.health.clear(Concern::Import);
+        }
+        if let Some(newest) = self.newest.filter(|it| it.head > head) {
+            self.explain(format_args!("behind the upstream node: block {head} of {}", newest.head));
+        }
+    }
+
+    fn explain(&self, reason: impl Display) {
+        self.health.raise_after(Concern::Upstream, MAX_DELAY, reason);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::Condition;
+
+    fn follower() -> Lag {
+        let lag = Lag::default();
+        lag.health.starts(false, true, false);
+        lag
+    }
+
+    /// Imports for a second, and returns whether the follower is ready.
+    async fn round(lag: &mut Lag, upstream: u64, head: u64) -> bool {
+        lag.announces(upstream);
+        advance(Duration::from_secs(1)).await;
+        lag.reaches(head);
+        lag.health.condition() == Condition::Ready
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_of_a_fast_chain_stays_ready_without_ever_reaching_its_head() {
+        let mut lag = follower();
+        assert!(!round(&mut lag, 500, 0).await);
+        for second in 1..100 {
+            assert!(round(&mut lag, 500 * (second + 1), 500 * second).await, "{second}");
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_follower_is_not_ready_at_a_head_that_was_announced_long_ago() {
+        let mut lag = follower();
+        for second in 0..100 {
+            assert!(!round(&mut lag, 30 + second, second).await, "{second}");
+        }
+        let behind = Condition::NotReady("behind the upstream node: block 99 of 129".into());
+        assert_eq!(lag.health.condition(), behind);
+        assert!(round(&mut lag, 100, 100).await, "the upstream chain is shorter now");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_hanging_or_syncing_upstream_node_ends_readiness_and_an_idle_one_does_not() {
+        let mut lag = follower();
+        for _ in 0..30 {
+            assert!(round(&mut lag, 7, 7).await);
+            lag.explain("one request has failed");
+        }
+        advance(MAX_DELAY).await;
+        assert!(lag.health.sync_progress(7).is_some());
+        lag.is_syncing = true;
+        assert!(!round(&mut lag, 7, 7).await);
+        lag.is_syncing = false;
+        assert!(round(&mut lag, 7, 7).await);
+    }
+}
