@@ -1,10 +1,13 @@
 //! Commands for a chain in a database: `init`, `import`, `export` and `db`.
 
+mod backup;
 mod captures;
 pub(crate) mod db;
 pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod init;
+#[cfg(feature = "peg")]
+pub(crate) mod peg;
 mod progress;
 mod stop;
 
@@ -21,7 +24,7 @@ use clap::Args;
 use warpline_engine::EngineConfig;
 use warpline_limits::FileLimit;
 use warpline_node::{Chain, ChainOptions, ChainSource, has_log};
-use warpline_storage::{Database, DatabaseOptions};
+use warpline_storage::{Database, DatabaseOptions, StorageError};
 
 /// Location and options of the database.
 #[derive(Args, Debug)]
@@ -75,13 +78,25 @@ impl DatadirArgs {
 
     fn open_with(&self, options: DatabaseOptions) -> anyhow::Result<Database> {
         let directory = self.directory()?;
-        let database = Database::open(&directory, options)?;
-        if has_log(&directory) {
-            // Opening the chain restores the blocks that a killed node had not written.
-            Chain::in_database(database.clone(), EngineConfig::default(), ChainOptions::default())?;
-        }
-        Ok(database)
+        open_recovered(&directory, options).map_err(|error| match error.downcast_ref() {
+            Some(StorageError::InUse { .. }) => anyhow::anyhow!(
+                "{error}: stop the node, or copy its database with `warpline db backup COPY --datadir {}` \
+                 and use `--datadir COPY`",
+                directory.display()
+            ),
+            _ => error,
+        })
     }
+}
+
+/// Opens a database with all blocks of its block log.
+fn open_recovered(directory: &Path, options: DatabaseOptions) -> anyhow::Result<Database> {
+    let database = Database::open(directory, options)?;
+    if has_log(directory) {
+        // Opening the chain restores the blocks that a killed node had not written.
+        Chain::in_database(database.clone(), EngineConfig::default(), ChainOptions::default())?;
+    }
+    Ok(database)
 }
 
 /// Options for importing blocks.
@@ -109,6 +124,9 @@ impl TakingInArgs {
 
 /// The log of a cluster's machine, in the directory of its database.
 pub(crate) const CLUSTER_LOG: &str = "cluster.redb";
+
+/// The history of a peg's treasury, in the directory of the database.
+pub(crate) const TREASURY_HISTORY: &str = "treasury.jsonl";
 
 /// Checks that this machine may add blocks to its chain without asking others.
 ///

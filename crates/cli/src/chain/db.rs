@@ -1,4 +1,4 @@
-//! `warpline db`: checks, sizes and contents of a database.
+//! `warpline db`: checks, sizes, contents and backups of a database.
 
 use std::{io::Write as _, path::PathBuf};
 
@@ -7,7 +7,7 @@ use clap::{Args, Subcommand};
 
 use warpline_storage::{CheckError, StorageError};
 
-use super::DatadirArgs;
+use super::{DatadirArgs, backup};
 use crate::{
     FAILURE, SUCCESS,
     output::Output,
@@ -23,6 +23,10 @@ pub(crate) enum DbCommand {
     Stats(DatadirArgs),
     /// Write the entries of tables as JSON, one per line, to inspect or compare databases.
     Export(DbExportArgs),
+    /// Write a checked copy of the database to a new directory. The node may be running.
+    Backup(backup::BackupArgs),
+    /// Check a backup, and copy it to a new or empty --datadir.
+    Restore(backup::RestoreArgs),
 }
 
 /// The arguments of `db export`.
@@ -44,6 +48,8 @@ pub(crate) fn run(command: &DbCommand) -> anyhow::Result<u8> {
         DbCommand::Check(args) => check(args),
         DbCommand::Stats(args) => stats(args),
         DbCommand::Export(args) => export(args),
+        DbCommand::Backup(args) => backup::backup(args),
+        DbCommand::Restore(args) => backup::restore(args),
     }
 }
 

@@ -1,0 +1,79 @@
+//! Hands a snapshot of a running node's database to another process on the same machine.
+//!
+//! ```text
+//! warpline db backup                              node
+//! listens at DATADIR/backup-XXXXXXXX.sock   ◀──   sees the Unix socket, and connects
+//! removes the socket                              writes its newest blocks to the database
+//! writes and checks the copy                ◀──   sends all tables of one view
+//! ```
+//!
+//! The node listens nowhere and writes no copy. A request needs write access to the data directory,
+//! and each side checks the user of the other. A killed node leaves no socket that would stop a program
+//! that copies its directory.
+
+#[cfg(unix)]
+mod unix;
+
+use std::{io, path::Path};
+
+use tokio::task::JoinSet;
+
+use crate::ChainReader;
+
+/// Why a running node sends no snapshot.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RequestError {
+    /// The socket cannot be used.
+    #[error(
+        "cannot reach the node through a Unix socket in its data directory ({0}): run the command as \
+         the node's user, or stop the node first"
+    )]
+    Socket(io::Error),
+    /// No node has connected.
+    #[error(
+        "the process that uses the database does not answer. It may be starting, or be an import or \
+         an older warpline: try again later, or stop it first"
+    )]
+    NoAnswer,
+    /// The node has answered with this error.
+    #[error("the node cannot make a snapshot ({0}): stop the node, and run the command again")]
+    Refused(String),
+}
+
+/// Asks the node that runs in `directory` for a snapshot, and blocks until it starts. The snapshot has
+/// all blocks that clients saw before the call. Pass it to
+/// [`Database::receive_snapshot`](warpline_storage::Database::receive_snapshot).
+///
+/// # Errors
+/// Fails if no node answers within 30 seconds, if its disk fails, or on a system without Unix sockets.
+///
+/// # Panics
+/// Panics in an asynchronous task.
+pub fn request(directory: &Path) -> Result<Box<dyn io::Read>, RequestError> {
+    #[cfg(unix)]
+    return Ok(Box::new(unix::request(directory)?));
+    #[cfg(not(unix))]
+    {
+        let _ = directory;
+        Err(RequestError::Socket(io::ErrorKind::Unsupported.into()))
+    }
+}
+
+/// Answers requests for snapshots until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Server {
+    _task: JoinSet<()>,
+}
+
+impl Server {
+    /// Must be called within a tokio runtime.
+    pub(crate) fn start(reader: ChainReader) -> Self {
+        let mut task = JoinSet::new();
+        #[cfg(unix)]
+        task.spawn(unix::serve(reader));
+        #[cfg(not(unix))]
+        task.spawn(async move { drop(reader) });
+        Self { _task: task }
+    }
+}

@@ -1,0 +1,188 @@
+//! Both ends of the Unix socket that carries a snapshot.
+
+use std::{
+    fs::{self, File},
+    io::{self, BufReader, BufWriter, Read as _, Write as _},
+    net::Shutdown,
+    os::{
+        fd::AsRawFd as _,
+        unix::{
+            fs::{FileTypeExt as _, MetadataExt as _, lchown},
+            net::{self, SocketAddr},
+        },
+    },
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use tokio::{
+    net::{UnixListener, UnixStream},
+    task::{JoinSet, spawn_blocking},
+    time::{sleep, timeout},
+};
+use warpline_storage::{Database, SnapshotError};
+
+use super::RequestError;
+use crate::ChainReader;
+
+/// The time between two searches for sockets.
+const INTERVAL: Duration = Duration::from_millis(250);
+/// The time in which a node must connect.
+const ANSWER: Duration = Duration::from_secs(30);
+/// The longest pause of a transfer. The database reuses no pages while its snapshot is open.
+const STALL: Duration = Duration::from_secs(300);
+/// The most transfers at a time.
+const MAX_TRANSFERS: usize = 4;
+const BUFFER_BYTES: usize = 1 << 16;
+const PREFIX: &str = "backup-";
+const SUFFIX: &str = ".sock";
+/// The byte of a request, and the first byte of an answer that has a snapshot. Any other answer is an
+/// error message.
+const SNAPSHOT: u8 = 1;
+
+/// The open directory of a database.
+struct Directory {
+    path: PathBuf,
+    handle: File,
+    /// The user who owns the database.
+    owner: u32,
+}
+
+impl Directory {
+    fn open(path: &Path) -> io::Result<Self> {
+        let owner = fs::metadata(path.join(Database::FILE_NAME))?.uid();
+        Ok(Self { path: path.to_owned(), handle: File::open(path)?, owner })
+    }
+
+    /// The address of a socket has about 100 bytes. Linux has a short name for each open directory.
+    fn address(&self, name: &str) -> PathBuf {
+        let path = self.path.join(name);
+        if cfg!(target_os = "linux") && SocketAddr::from_pathname(&path).is_err() {
+            return format!("/proc/self/fd/{}/{name}", self.handle.as_raw_fd()).into();
+        }
+        path
+    }
+
+    /// The names of the sockets that wait for the node. Removes those that a killed command has left.
+    fn requests(&self) -> io::Result<Vec<String>> {
+        let mut names = Vec::new();
+        for entry in fs::read_dir(&self.path)?.flatten() {
+            let name = entry.file_name().into_string().unwrap_or_default();
+            if name.starts_with(PREFIX)
+                && name.ends_with(SUFFIX)
+                && let Ok(metadata) = entry.metadata()
+                && metadata.file_type().is_socket()
+            {
+                if metadata.modified()?.elapsed().is_ok_and(|age| age > STALL) {
+                    let _ = fs::remove_file(entry.path());
+                } else {
+                    names.push(name);
+                }
+            }
+        }
+        Ok(names)
+    }
+
+    /// Returns a blocking stream if the other end belongs to root, this user or the database's owner.
+    fn trust(&self, stream: UnixStream) -> io::Result<net::UnixStream> {
+        let own = UnixStream::pair()?.0.peer_cred()?.uid();
+        if ![0, own, self.owner].contains(&stream.peer_cred()?.uid()) {
+            return Err(io::ErrorKind::PermissionDenied.into());
+        }
+        let stream = stream.into_std()?;
+        stream.set_nonblocking(false)?;
+        stream.set_read_timeout(Some(STALL))?;
+        stream.set_write_timeout(Some(STALL))?;
+        Ok(stream)
+    }
+}
+
+pub(super) fn request(directory: &Path) -> Result<BufReader<net::UnixStream>, RequestError> {
+    let connected = await_node(directory).map_err(RequestError::Socket)?;
+    let mut stream = connected.ok_or(RequestError::NoAnswer)?;
+    let mut answer = vec![SNAPSHOT];
+    let asked = stream.write_all(&answer).and_then(|()| stream.read_exact(&mut answer));
+    asked.map_err(RequestError::Socket)?;
+    if answer != [SNAPSHOT] {
+        stream.take(BUFFER_BYTES as u64).read_to_end(&mut answer).map_err(RequestError::Socket)?;
+        return Err(RequestError::Refused(String::from_utf8_lossy(&answer).into_owned()));
+    }
+    Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
+}
+
+/// Waits for the node's connection. `None` after [`ANSWER`].
+fn await_node(directory: &Path) -> io::Result<Option<net::UnixStream>> {
+    let directory = Directory::open(directory)?;
+    let address = directory.address(&format!("{PREFIX}{:08x}{SUFFIX}", rand::random::<u32>()));
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let listener = UnixListener::bind(&address)?;
+        let accept = async {
+            // Otherwise, a node without privileges could not connect to a socket of root.
+            lchown(&address, Some(directory.owner), None)?;
+            directory.trust(listener.accept().await?.0)
+        };
+        let accepted = timeout(ANSWER, accept).await;
+        let _ = fs::remove_file(&address);
+        accepted.ok().transpose()
+    })
+}
+
+pub(super) async fn serve(reader: ChainReader) {
+    let mut transfers = JoinSet::new();
+    loop {
+        sleep(INTERVAL).await;
+        while transfers.try_join_next().is_some() {}
+        // A database in memory has no directory.
+        let Some(path) = reader.database().path().parent().map(Path::to_owned) else { return };
+        let search = move || {
+            let directory = Directory::open(&path)?;
+            io::Result::Ok((directory.requests()?, directory))
+        };
+        // After any failure here, the command reports that the node does not answer.
+        let Ok(Ok((names, directory))) = spawn_blocking(search).await else { continue };
+        for name in names {
+            if transfers.len() < MAX_TRANSFERS
+                && let Ok(stream) = UnixStream::connect(directory.address(&name)).await
+                && let Ok(stream) = directory.trust(stream)
+            {
+                transfers.spawn(transfer(reader.clone(), Connection(Arc::new(stream))));
+            }
+        }
+    }
+}
+
+/// Ends a transfer when the node stops, so that its thread releases the database.
+struct Connection(Arc<net::UnixStream>);
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        let _ = self.0.shutdown(Shutdown::Both);
+    }
+}
+
+async fn transfer(reader: ChainReader, connection: Connection) {
+    let stream = Arc::clone(&connection.0);
+    if let Ok(Err(error)) = spawn_blocking(move || send(&reader, &stream)).await {
+        tracing::warn!(%error, "a backup has failed");
+    }
+}
+
+fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), SnapshotError> {
+    let mut request = [0];
+    // The node can connect twice before a slow command removes its socket. Only one connection gets a request.
+    if stream.read_exact(&mut request).is_err() {
+        return Ok(());
+    }
+    if request != [SNAPSHOT] {
+        return write!(stream, "the node is older than the command").map_err(SnapshotError::Stream);
+    }
+    // A new view also has the values that were written without a block.
+    let written = reader.written(Some(Instant::now() + STALL / 2));
+    let view = written.and_then(|_| reader.database().view());
+    let view = view.inspect_err(|error| _ = write!(stream, "{error}"))?;
+    stream.write_all(&[SNAPSHOT]).map_err(SnapshotError::Stream)?;
+    view.send_snapshot(&mut BufWriter::with_capacity(BUFFER_BYTES, stream))?;
+    tracing::info!(head = view.head().header.number, "sent a snapshot for a backup");
+    Ok(())
+}
