@@ -1,0 +1,157 @@
+//! `warpline peg audit`: compares the treasury with the liabilities, and lists them at the last anchor.
+//!
+//! The command trusts the bitcoin node, but not the chain's node. It executes all blocks up to the anchor
+//! itself, which also finds the accounts that only contracts have paid.
+
+mod blocks;
+mod ledger;
+mod report;
+mod requests;
+mod statement;
+mod text;
+
+use std::path::PathBuf;
+
+use alloy_primitives::B256;
+use anyhow::Context as _;
+use clap::Args;
+use indicatif::ProgressBar;
+use warpline_chain::Genesis;
+use warpline_federation::{
+    ChainNode, Description, Follower, TreasuryRecord, WriteOff, verify_chain,
+};
+use warpline_limits::FileLimit;
+
+use self::{
+    ledger::{InvalidChain, Ledger},
+    report::{Liabilities, Report},
+    statement::Statement,
+};
+use super::{BitcoinArgs, describe};
+use crate::{
+    FAILURE, SUCCESS,
+    json::Target,
+    output::ensure_other,
+    table::{Printer, is_broken_pipe},
+};
+
+#[derive(Args, Debug)]
+pub(crate) struct AuditArgs {
+    /// The file with the description of the peg.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    #[command(flatten)]
+    bitcoin: BitcoinArgs,
+    /// The JSON-RPC of any node of the chain.
+    #[arg(long, value_name = "URL")]
+    rpc: String,
+    /// The genesis file, if its accounts or forks differ from the output of `warpline peg genesis`.
+    #[arg(long, value_name = "FILE")]
+    chain: Option<PathBuf>,
+    /// Credits without a deposit that the reserve pays for, as in `warpline peg operate`.
+    #[arg(long, value_name = "BLOCK:SATOSHIS")]
+    write_off: Option<WriteOff>,
+    /// Write the result as JSON. Without a file, or with `-`, it replaces the text.
+    #[arg(long, value_name = "FILE", num_args = 0..=1, default_missing_value = "-")]
+    json: Option<PathBuf>,
+}
+
+/// Runs the command and returns the exit status.
+pub(super) fn run(args: &AuditArgs) -> anyhow::Result<u8> {
+    let description = describe(&args.file)?;
+    if let Some(json) = &args.json {
+        [&args.file].into_iter().chain(&args.chain).try_for_each(|it| ensure_other(json, it))?;
+    }
+    let target = Target::open(args.json.as_deref())?;
+    let report = audit(args, &description)?;
+    let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
+    let written = target.map_or(Ok(()), |target| target.write(&report));
+    match written.and_then(|()| Ok(text::print(&printer, &report)?)) {
+        Err(error) if !is_broken_pipe(&error) => Err(error),
+        // A closed pipe must not turn a failed audit into a success.
+        _ => Ok(if report.problems.is_empty() { SUCCESS } else { FAILURE }),
+    }
+}
+
+fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> {
+    let node = ChainNode::new(&args.rpc);
+    let ledger = ledger_at_genesis(args, description, &node)?;
+    let history = args.file.with_extension("history");
+    let bitcoin = Follower::open_described(description, args.bitcoin.node()?, &history)?;
+    // The bar appears only on a terminal.
+    let bar = ProgressBar::no_length().with_finish(indicatif::ProgressFinish::AndClear);
+    let cover = verify_chain(&bitcoin, &node, args.write_off, |done, head| {
+        bar.set_length(head);
+        bar.set_position(done);
+    });
+    let record = bitcoin.treasury_record();
+    let mut report = Report::new(&record, description.network, node.chain_id()?);
+    match cover {
+        Ok(cover) => {
+            let extra_sat =
+                ledger.minted_sat().saturating_sub(description.genesis_coins().to_sat());
+            report.problems.extend(cover.check().err().map(|fault| fault.to_string()));
+            report.compare(Liabilities::new(&cover, extra_sat));
+        }
+        Err(error) if error.fault().is_some() => report.problems.push(error.to_string()),
+        Err(error) => return Err(error.into()),
+    }
+    match advance_to_anchor(ledger, &node, &record, &bar) {
+        Ok(ledger) => {
+            let (paid, network) = (record.treasury.paid, description.network);
+            report.add(Statement::new(&ledger, paid, &record.credits, network)?);
+        }
+        Err(error) if error.is::<InvalidChain>() => report.problems.push(error.to_string()),
+        Err(error) => return Err(error),
+    }
+    Ok(report)
+}
+
+/// Starts with the genesis file whose accounts give the state root of the chain's first block.
+fn ledger_at_genesis(
+    args: &AuditArgs,
+    description: &Description,
+    node: &ChainNode,
+) -> anyhow::Result<Ledger> {
+    let id = description.check_node(node)?;
+    let first = blocks::fetch(node, 0..=0)?.pop().context("the node has no genesis block")?;
+    let start = |json: &str| -> anyhow::Result<Option<Ledger>> {
+        Ledger::new(&Genesis::from_json(json.as_bytes())?, &first, description.contract_upgrade())
+    };
+    if let Some(path) = &args.chain {
+        let named = || path.display().to_string();
+        let json = FileLimit::GENESIS.read_text(path).with_context(named)?;
+        let ledger = start(&json).with_context(named)?;
+        return ledger.with_context(|| format!("{} is not the genesis file of the chain", named()));
+    }
+    // A genesis file that is older than the first treasury has another id, which `check_node` has verified.
+    let [own, id] = [description.id(), id.unwrap_or_default()].map(|id| id.to_string());
+    start(&description.genesis(node.chain_id()?).to_string().replace(&own, &id))?.context(
+        "the chain starts with other accounts than `warpline peg genesis` gives it: pass its genesis \
+         file with --chain",
+    )
+}
+
+/// Executes the blocks up to the last anchor. Before the first sweep, the ledger stays at the genesis block.
+fn advance_to_anchor(
+    mut ledger: Ledger,
+    node: &ChainNode,
+    record: &TreasuryRecord,
+    bar: &ProgressBar,
+) -> anyhow::Result<Ledger> {
+    let Some(anchor) = record.anchor else { return Ok(ledger) };
+    let lacks = InvalidChain::LacksAnchor { number: anchor.block, hash: B256::new(anchor.hash) };
+    if node.block(anchor.block)?.is_none_or(|block| block.hash != anchor.hash) {
+        return Err(lacks.into());
+    }
+    bar.set_length(anchor.block);
+    blocks::for_each(node, 1..=anchor.block, |block| {
+        bar.set_position(block.number());
+        Ok(ledger.execute(block)?)
+    })?;
+    if ledger.head().hash != anchor.hash {
+        return Err(lacks.into());
+    }
+    ledger.check_state_root()?;
+    Ok(ledger)
+}

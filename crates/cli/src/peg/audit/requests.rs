@@ -1,0 +1,90 @@
+//! Reads withdrawal requests from the storage of the peg's contract. All its versions share this layout.
+
+use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
+use anyhow::ensure;
+use bitcoin::{Network, Script};
+use serde::Serialize;
+use warpline_chain::PEG_ADDRESS;
+use warpline_primitives::{MemoryState, StateSource as _};
+
+/// The slots of the arrays `requests` and `queue`.
+const REQUESTS: U256 = U256::from_limbs([2, 0, 0, 0]);
+const QUEUE: U256 = U256::from_limbs([3, 0, 0, 0]);
+/// A request has a slot for sender, amount and state, one for the fee, and one for the script.
+const REQUEST_SLOTS: u64 = 3;
+/// `State.Open`.
+const OPEN: u8 = 1;
+
+/// A request for a payment on Bitcoin.
+#[derive(Debug, Serialize)]
+pub(super) struct Request {
+    pub(super) id: u64,
+    pub(super) sender: Address,
+    pub(super) amount_sat: u64,
+    max_fee_sat: u64,
+    pub(super) script: Bytes,
+    /// The address of the script.
+    pub(super) to: Option<String>,
+    #[serde(skip)]
+    is_open: bool,
+}
+
+/// The contract in a state.
+pub(super) struct Contract<'s> {
+    pub(super) state: &'s MemoryState,
+    pub(super) network: Network,
+}
+
+impl Contract<'_> {
+    /// The requests that are neither accepted nor cancelled.
+    pub(super) fn open(&self) -> anyhow::Result<Vec<Request>> {
+        let all = (0..self.slot(REQUESTS)?.saturating_to()).map(|id| self.request(id));
+        all.filter(|request| !request.as_ref().is_ok_and(|it| !it.is_open)).collect()
+    }
+
+    /// The accepted requests, in the order of their payment.
+    pub(super) fn accepted(&self) -> anyhow::Result<Vec<Request>> {
+        let request = |position: usize| {
+            let ids = self.slot(content_of(QUEUE) + U256::from(position / 4))?;
+            self.request(ids.as_limbs()[position % 4])
+        };
+        (0..self.slot(QUEUE)?.saturating_to()).map(request).collect()
+    }
+
+    fn request(&self, id: u64) -> anyhow::Result<Request> {
+        let first = content_of(REQUESTS) + U256::from(id) * U256::from(REQUEST_SLOTS);
+        let packed = self.slot(first)?;
+        ensure!(!packed.is_zero(), "the storage of the peg's contract lacks request {id}");
+        let script = self.script(first + U256::from(2))?;
+        let to = bitcoin::Address::from_script(Script::from_bytes(&script), self.network);
+        Ok(Request {
+            id,
+            sender: Address::from_word(packed.into()),
+            amount_sat: (packed >> 160_usize).wrapping_to(),
+            max_fee_sat: self.slot(first + U256::ONE)?.wrapping_to(),
+            script,
+            to: to.ok().map(|it| it.to_string()),
+            is_open: packed.byte(28) == OPEN,
+        })
+    }
+
+    /// Reads `bytes` with at most two slots. Solidity keeps up to 31 bytes in the slot of the length.
+    fn script(&self, slot: U256) -> anyhow::Result<Bytes> {
+        let (head, content) = (self.slot(slot)?, content_of(slot));
+        let words = match head.bit(0) {
+            true => [self.slot(content)?, self.slot(content + U256::ONE)?],
+            false => [head, U256::ZERO],
+        };
+        let bytes = words.iter().flat_map(U256::to_be_bytes::<32>);
+        Ok(bytes.take(usize::from(head.byte(0) / 2)).collect())
+    }
+
+    fn slot(&self, slot: U256) -> anyhow::Result<U256> {
+        Ok(self.state.storage(PEG_ADDRESS, slot)?)
+    }
+}
+
+/// The first slot of the dynamic array whose length is in `slot`.
+fn content_of(slot: U256) -> U256 {
+    keccak256(B256::from(slot)).into()
+}

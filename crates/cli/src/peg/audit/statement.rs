@@ -1,0 +1,218 @@
+//! What the treasury owes each address at the anchored block.
+
+use std::collections::BTreeMap;
+
+use alloy_eips::eip7702::constants::EIP7702_DELEGATION_DESIGNATOR;
+use alloy_primitives::{Address, B256, U256};
+use bitcoin::{Network, OutPoint};
+use serde::{Serialize, Serializer};
+use warpline_chain::PEG_ADDRESS;
+use warpline_peg::Credit;
+use warpline_primitives::StateSource as _;
+
+use super::{
+    ledger::{Ledger, SATOSHI, total_wei},
+    requests::{Contract, Request},
+};
+
+/// The member `balances` of the report. `docs/json.md` describes the fields.
+#[derive(Debug, Serialize)]
+pub(super) struct Statement {
+    pub(super) block: u64,
+    hash: B256,
+    pub(super) owed_sat: u64,
+    pub(super) accounts: Vec<Creditor>,
+    pub(super) open_withdrawals: Vec<Request>,
+    pub(super) unpaid_withdrawals: Vec<Request>,
+    pub(super) uncredited_deposits: Vec<Deposit>,
+    pub(super) unbacked_credits: Vec<Unbacked>,
+    pub(super) supply: Supply,
+}
+
+#[derive(Debug, Default, Serialize)]
+pub(super) struct Creditor {
+    pub(super) address: Address,
+    pub(super) is_contract: bool,
+    #[serde(serialize_with = "decimal")]
+    balance_wei: U256,
+    pub(super) balance_sat: u64,
+    pub(super) deposits_sat: u64,
+    pub(super) withdrawals_sat: u64,
+    pub(super) owed_sat: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Deposit {
+    pub(super) output: OutPoint,
+    pub(super) address: Address,
+    pub(super) amount_sat: u64,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Unbacked {
+    pub(super) address: Address,
+    pub(super) amount_sat: u64,
+}
+
+/// `minted_wei` is the sum of the other fields.
+#[derive(Debug, Serialize)]
+pub(super) struct Supply {
+    #[serde(serialize_with = "decimal")]
+    pub(super) minted_wei: U256,
+    #[serde(serialize_with = "decimal")]
+    pub(super) burnt_wei: U256,
+    #[serde(serialize_with = "decimal")]
+    pub(super) accounts_wei: U256,
+    #[serde(serialize_with = "decimal")]
+    pub(super) withdrawals_wei: U256,
+    #[serde(serialize_with = "decimal")]
+    pub(super) destroyed_wei: U256,
+}
+
+impl Statement {
+    /// `paid` is the number of requests that the sweeps have paid, and `swept` has their deposits.
+    pub(super) fn new(
+        ledger: &Ledger,
+        paid: u64,
+        swept: &[Credit],
+        network: Network,
+    ) -> anyhow::Result<Self> {
+        let contract = Contract { state: &ledger.state, network };
+        let (open, mut accepted) = (contract.open()?, contract.accepted()?);
+        // The contract keeps the coins of a request also after its payment.
+        let withdrawals_wei = open.iter().chain(&accepted).map(|it| wei(it.amount_sat)).sum();
+        let paid = usize::try_from(paid)?.min(accepted.len());
+        let unpaid = accepted.split_off(paid);
+        let (deposits, unbacked_credits) = unmatched(ledger, swept);
+
+        let mut accounts = BTreeMap::<Address, Creditor>::new();
+        for (address, account, _) in ledger.state.accounts() {
+            let locked = if *address == PEG_ADDRESS { withdrawals_wei } else { U256::ZERO };
+            let creditor = accounts.entry(*address).or_default();
+            creditor.balance_wei = subtract(account.balance, locked)?;
+            // An account with a delegation (EIP-7702) still has a key.
+            creditor.is_contract = account.has_code()
+                && !ledger.code(account.code_hash)?.starts_with(&EIP7702_DELEGATION_DESIGNATOR);
+        }
+        for request in open.iter().chain(&unpaid) {
+            let total = &mut accounts.entry(request.sender).or_default().withdrawals_sat;
+            *total = total.saturating_add(request.amount_sat);
+        }
+        for deposit in &deposits {
+            let total = &mut accounts.entry(deposit.address).or_default().deposits_sat;
+            *total = total.saturating_add(deposit.amount_sat);
+        }
+        for (address, it) in &mut accounts {
+            (it.address, it.balance_sat) = (*address, (it.balance_wei / SATOSHI).saturating_to());
+            it.owed_sat = sum([it.balance_sat, it.deposits_sat, it.withdrawals_sat]);
+        }
+        accounts.retain(|_, it| it.owed_sat > 0 || !it.balance_wei.is_zero());
+
+        let (minted_wei, burnt_wei) = (ledger.minted_wei, ledger.burnt_wei);
+        let existing = total_wei(&ledger.state);
+        let accounts_wei = subtract(existing, withdrawals_wei)?;
+        let destroyed_wei = subtract(subtract(minted_wei, burnt_wei)?, existing)?;
+        Ok(Self {
+            block: ledger.head().number,
+            hash: ledger.head().hash,
+            owed_sat: sum(accounts.values().map(|it| it.owed_sat)),
+            accounts: accounts.into_values().collect(),
+            open_withdrawals: open,
+            unpaid_withdrawals: unpaid,
+            uncredited_deposits: deposits,
+            unbacked_credits,
+            supply: Supply { minted_wei, burnt_wei, accounts_wei, withdrawals_wei, destroyed_wei },
+        })
+    }
+}
+
+/// Returns the swept deposits without a credit, and the credits without a deposit.
+///
+/// Recipients and amounts are compared instead of indexes, because a faulty chain can repeat or skip those.
+fn unmatched(ledger: &Ledger, swept: &[Credit]) -> (Vec<Deposit>, Vec<Unbacked>) {
+    let mut credits = BTreeMap::<(Address, U256), usize>::new();
+    for credit in &ledger.credits {
+        *credits.entry((credit.address, credit.amount_wei())).or_default() += 1;
+    }
+    let mut deposits = Vec::new();
+    for credit in swept {
+        let (address, amount_sat) = (Address::new(credit.recipient), credit.amount.to_sat());
+        match credits.get_mut(&(address, wei(amount_sat))) {
+            Some(count @ 1..) => *count -= 1,
+            _ if amount_sat == 0 => {}
+            _ => deposits.push(Deposit { output: credit.source, address, amount_sat }),
+        }
+    }
+    let unbacked = credits.into_iter().flat_map(|((address, amount), count)| {
+        let amount_sat = amount.div_ceil(SATOSHI).saturating_to();
+        (0..count).map(move |_| Unbacked { address, amount_sat })
+    });
+    (deposits, unbacked.collect())
+}
+
+fn wei(sat: u64) -> U256 {
+    U256::from(sat) * SATOSHI
+}
+
+/// A saturated sum exceeds all bitcoin, so it fails the audit.
+fn sum(amounts: impl IntoIterator<Item = u64>) -> u64 {
+    amounts.into_iter().fold(0, u64::saturating_add)
+}
+
+fn subtract(whole: U256, part: U256) -> anyhow::Result<U256> {
+    anyhow::ensure!(part <= whole, "the coins do not add up: {part} wei are a part of {whole} wei");
+    Ok(whole - part)
+}
+
+/// Many readers of JSON round numbers of this size.
+fn decimal<S: Serializer>(wei: &U256, serializer: S) -> Result<S::Ok, S::Error> {
+    serializer.collect_str(wei)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use warpline_chain::Genesis;
+    use warpline_primitives::RecoveredBlock;
+    use warpline_storage::{Database, DatabaseOptions};
+
+    use super::*;
+
+    /// Executes a chain with one credit, and with an accepted, an open and a cancelled request.
+    fn ledger(forge: fn(&mut Vec<RecoveredBlock>)) -> anyhow::Result<Ledger> {
+        let sample = warpline_testkit::sample("420feae/peg");
+        let genesis = Genesis::from_json(&fs::read(sample.path().join("genesis.json"))?)?;
+        let database = Database::open(&sample.path().join("node"), DatabaseOptions::default())?;
+        let view = database.view()?;
+        let mut blocks = (0..).map_while(|number| view.block(number).unwrap()).collect();
+        forge(&mut blocks);
+        let mut ledger = Ledger::new(&genesis, &blocks[0], None)?.unwrap();
+        blocks[1..].iter().try_for_each(|block| ledger.execute(block))?;
+        ledger.check_state_root()?;
+        Ok(ledger)
+    }
+
+    #[test]
+    fn an_accepted_withdrawal_is_owed_until_a_sweep_pays_it() {
+        let ledger = ledger(|_| {}).unwrap();
+        let [unpaid, paid] =
+            [0, 1].map(|paid| Statement::new(&ledger, paid, &[], Network::Regtest).unwrap());
+        let amounts = |requests: &[Request]| requests.iter().map(|it| it.amount_sat).collect();
+        let lists = [&unpaid.unpaid_withdrawals, &paid.unpaid_withdrawals, &paid.open_withdrawals];
+        let lists: [Vec<u64>; 3] = lists.map(|list| amounts(list));
+        assert_eq!(lists, [vec![50_000], vec![], vec![60_000]]);
+        assert_eq!(unpaid.owed_sat - paid.owed_sat, 50_000);
+        assert_eq!(paid.unbacked_credits.len(), 1, "the test names no deposit");
+    }
+
+    #[test]
+    fn forged_blocks_give_no_balances() {
+        let error = |forge| ledger(forge).err().unwrap().to_string();
+        assert!(error(|blocks| _ = blocks.remove(1)).contains("does not follow"));
+        let without = error(|blocks| blocks.iter_mut().for_each(|it| it.transactions.clear()));
+        assert!(without.contains("is invalid"), "{without}");
+        let root = error(|blocks| blocks.last_mut().unwrap().header.state_root = B256::ZERO);
+        assert!(root.contains("state root"), "{root}");
+    }
+}

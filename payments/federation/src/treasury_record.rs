@@ -1,0 +1,38 @@
+//! What Bitcoin says about the treasury, for audits.
+
+use warpline_peg::{Anchor, Credit, Treasury};
+
+use crate::Follower;
+
+/// The treasury and its deposits, as of one bitcoin block.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TreasuryRecord {
+    /// The height of the newest bitcoin block that was read.
+    pub tip_height: u32,
+    /// The treasury after the last sweep.
+    pub treasury: Treasury,
+    /// The height of the block that contains its output.
+    pub height: u32,
+    /// How that output was spent outside a sweep, for example with the emergency keys; `None` if it is unspent.
+    pub spent: Option<String>,
+    /// The block that the last sweep anchors; `None` before the first sweep.
+    pub anchor: Option<Anchor>,
+    /// All swept deposits, oldest first.
+    pub credits: Vec<Credit>,
+}
+
+impl Follower {
+    /// The treasury after the bitcoin blocks that were read so far.
+    pub fn treasury_record(&self) -> TreasuryRecord {
+        let history = self.history();
+        TreasuryRecord {
+            tip_height: history.next_height().saturating_sub(1),
+            treasury: history.treasury(),
+            height: history.last_sweep(),
+            spent: history.gone().map(str::to_owned),
+            anchor: history.last_anchor(),
+            credits: history.settlements().flat_map(|(_, it)| &it.credits).copied().collect(),
+        }
+    }
+}
