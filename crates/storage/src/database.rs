@@ -11,8 +11,8 @@ use redb::{Builder, DatabaseError, ReadableDatabase};
 use crate::{
     StorageError, View, Writer,
     genesis::GenesisBlock,
-    schema::{self, SCHEMA},
-    tables::{FILE_NAME, SCHEMA_VERSION},
+    schema::{self, SCHEMA, WITHOUT_PEG},
+    tables::FILE_NAME,
 };
 
 /// How to open a database.
@@ -151,7 +151,7 @@ impl Database {
 
     fn create_tables(&self, genesis: &GenesisBlock) -> Result<(), StorageError> {
         let mut writer = Writer::begin(self, &self.inner.redb)?;
-        writer.put_meta(SCHEMA, &SCHEMA_VERSION.to_be_bytes())?;
+        writer.put_meta(SCHEMA, &WITHOUT_PEG.to_be_bytes())?;
         writer.put_genesis(genesis)?;
         writer.commit(Durability::Durable)
     }
@@ -188,14 +188,14 @@ pub enum Durability {
     Deferred,
 }
 
-fn builder(options: DatabaseOptions) -> Builder {
+pub(crate) fn builder(options: DatabaseOptions) -> Builder {
     let mut builder = redb::Database::builder();
     builder.set_cache_size(options.cache_bytes);
     builder.set_check_integrity_on_open(options.check_integrity);
     builder
 }
 
-fn open_error(path: &Path, error: DatabaseError) -> StorageError {
+pub(crate) fn open_error(path: &Path, error: DatabaseError) -> StorageError {
     let path = path.to_owned();
     match error {
         DatabaseError::DatabaseAlreadyOpen => StorageError::InUse { path },

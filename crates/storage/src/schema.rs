@@ -1,8 +1,8 @@
 //! The version of the tables, and the migrations from older versions.
 //!
-//! To change a table or an encoding, raise [`SCHEMA_VERSION`] and add a step to [`STEPS`]. A step
-//! names its own tables and decodes its own values, because the rest of the crate knows only the
-//! current schema.
+//! To change a table or an encoding, raise [`SCHEMA_VERSION`] and [`WITHOUT_PEG`] to the same version,
+//! and add the steps to [`STEPS`]. A step names its own tables and decodes its own values, because
+//! the rest of the crate knows only the current schema.
 
 use std::{io, path::Path};
 
@@ -17,12 +17,16 @@ use crate::{
 /// Key of the version in the table `meta`.
 pub(crate) const SCHEMA: &str = "schema";
 
+/// The schema of a database without the record of a peg. Schema 3 only adds this record, so release
+/// 420feae can still open the databases of other chains.
+pub(crate) const WITHOUT_PEG: u32 = 2;
+
 /// The first step leads from schema 1 to schema 2.
-const STEPS: [Step<StorageError>; SCHEMA_VERSION as usize - 1] = [group_blocks];
+const STEPS: [Step<StorageError>; WITHOUT_PEG as usize - 1] = [group_blocks];
 
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "cannot migrate from schema {found} to {SCHEMA_VERSION} ({cause}). No data is lost: check the \
+    "cannot migrate from schema {found} to {WITHOUT_PEG} ({cause}). No data is lost: check the \
      disk and its free space, and run the command again"
 )]
 struct Interrupted {
@@ -44,8 +48,8 @@ pub(crate) fn check(redb: &redb::Database) -> Result<u32, StorageError> {
 /// Brings the database at `path` to the current schema.
 pub(crate) fn migrate(redb: &redb::Database, path: &Path) -> Result<(), StorageError> {
     let found = check(redb)?;
-    if found < SCHEMA_VERSION {
-        tracing::info!(from = found, to = SCHEMA_VERSION, "migrating the schema of the database");
+    if found < WITHOUT_PEG {
+        tracing::info!(from = found, to = WITHOUT_PEG, "migrating the schema of the database");
     }
     let migrated = warpline_format::migrate(redb, found, &STEPS, |transaction, version| {
         transaction.open_table(META)?.insert(SCHEMA, &version.to_be_bytes()[..])?;

@@ -18,8 +18,8 @@ use alloy_primitives::{Address, B256};
 use redb::TableDefinition;
 use warpline_trie::{Nibbles, TrieKey};
 
-/// Version of the tables and their encodings. Opening an older database migrates it.
-pub const SCHEMA_VERSION: u32 = 2;
+/// The newest version of the tables and their encodings. Opening an older database migrates it.
+pub const SCHEMA_VERSION: u32 = 3;
 
 /// Name of the file in the data directory.
 pub(crate) const FILE_NAME: &str = "warpline.redb";
