@@ -22,9 +22,11 @@ mod execute;
 mod finality;
 mod fork;
 mod layers;
+mod left;
 mod log;
 pub(crate) mod metrics;
 mod open;
+mod peg;
 mod prefetch;
 mod recent;
 mod side;
@@ -59,6 +61,7 @@ use self::{
     descendants::Descendants,
     execute::Executed,
     log::BlockLog,
+    peg::Peg,
     recent::RecentBlock,
     side::{Branch, SideBlock, SideBlocks},
     writer::Writer,
@@ -88,6 +91,8 @@ pub struct Chain {
     edited: StateDiff,
     /// Verifies proof of work, if enabled.
     ethash: Option<Ethash>,
+    /// Checks every change of a chain with a peg.
+    peg: Option<Peg>,
     events: Option<EventSender>,
     /// The receiver of new blocks with their parents.
     captures: Option<Sender<BlockOnParent>>,
@@ -176,7 +181,8 @@ pub enum ImportError {
     /// The database failed. The block may be valid.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The engine failed. The block may be valid.
+    /// The engine failed, or the chain's [peg](Self::peg_refusal) cannot judge the block yet. The block
+    /// may be valid.
     #[error("the block could not be executed: {0}")]
     Failed(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -253,14 +259,17 @@ impl Chain {
             return Ok(());
         };
         let head = self.head().header.number;
+        self.set_restoring(true);
         let damaged = log::read(directory, |block| {
             match self.import(IncomingBlock { block, encoded_len: None }) {
                 Ok(_) => Ok(true),
                 // A power failure can bring back an old file.
                 Err(ImportError::Rejected(Rejection::UnknownParent { .. })) => Ok(false),
+                Err(error) if error.peg_refusal().is_some() => Ok(false),
                 Err(error) => Err(error),
             }
         })?;
+        self.set_restoring(false);
         self.finish()?;
         for damage in &damaged {
             tracing::error!(%damage, "the rest of this log is kept as a file that ends in .damaged");
@@ -402,6 +411,7 @@ impl Chain {
         }
         self.trie = Some(trie);
         metrics::head(block.number());
+        self.note_blocks([(&*block.contents.block, &block.contents.receipts[..])])?;
         self.announce(Vec::new(), vec![Arc::clone(&block.contents)]);
         self.side_blocks.add(self.descendants.follow(block.header.hash));
         self.side_blocks.enforce_limits(&self.view, None)?;
@@ -437,7 +447,11 @@ impl Chain {
     /// written.
     fn reorganise(&mut self, branch: &Branch) -> Result<Imported, ImportError> {
         let (ancestor, head) = (branch.ancestor.header.number, self.head().header.number);
+        // Bitcoin may have anchored a block while the branch was executed.
+        self.check_leave(ancestor)?;
+        branch.blocks.iter().try_for_each(|block| self.check_anchor(&block.incoming.block))?;
         let removed = self.blocks_after(ancestor)?;
+        self.keep_left(&removed)?;
         let new_side_blocks = removed.iter().map(|removed| SideBlock::unexecuted(removed));
         let new_side_blocks = new_side_blocks.collect();
         let added: Vec<_> = branch.executed().collect();
@@ -452,6 +466,7 @@ impl Chain {
         self.view = self.writer.reload()?;
         metrics::head(self.head().header.number);
         self.side_blocks.replace(branch, new_side_blocks);
+        self.note_blocks(added.iter().map(|(it, done)| (&it.incoming.block, &done.receipts[..])))?;
         self.side_blocks.add(self.descendants.follow(self.view.head().hash));
         self.side_blocks.enforce_limits(&self.view, None)?;
         let event = |(block, executed): &(&SideBlock, &Executed)| {

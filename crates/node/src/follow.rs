@@ -3,22 +3,28 @@
 //! The other node chooses the chain. After a reorganisation of the other node, this node finds the
 //! last common block and imports the new branch.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{fmt, mem, sync::Arc, time::Duration};
 
+use alloy_eips::BlockNumHash;
 use alloy_primitives::{Address, U64};
 use serde_json::json;
 use tokio::{sync::watch, task::spawn_blocking};
-use warpline_chain::{CreditError, CreditSource, Credits};
+use warpline_chain::{CreditSource, Credits};
 use warpline_replay::{
-    BlockHead, FetchError, JsonRpc, RemoteNode, RpcRequest, StateFrom, decode_block,
+    BlockHead, FetchError, JsonRpc, Rejection, RemoteNode, RpcRequest, StateFrom, VerifyError,
+    decode_block,
 };
+use warpline_storage::StorageError;
 
-use crate::{Builder, ChainReader, ImportError, IncomingBlock, Sequencer, Stopped};
+use crate::{
+    Builder, Chain, ChainReader, ChainView, ImportError, IncomingBlock, Sequencer, Stopped,
+    chain::metrics, peg::Refusal, upstream::Upstream,
+};
 
 /// The time between two requests for new blocks.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The time between a failure and the next attempt.
-const RETRY: Duration = Duration::from_secs(5);
+const RETRY: Duration = Duration::from_secs(1);
 /// The maximum number of blocks that are fetched before they are imported.
 const FETCHED_BLOCKS: u64 = 16;
 
@@ -51,17 +57,25 @@ const MAX_REPLACED: usize = 1024;
 
 /// Why a block of the other node was not imported.
 #[derive(Debug, thiserror::Error)]
-enum FollowError {
+pub(crate) enum FollowError {
     #[error(transparent)]
     Fetch(#[from] FetchError),
     #[error("block {number}: {source}")]
     Import { number: u64, source: ImportError },
-    #[error("block {number}: {source}")]
-    Credits { number: u64, source: CreditError },
+    #[error(
+        "block {number}: {source}. If the operators have run `warpline peg upgrade`, start this node \
+         with their peg.toml"
+    )]
+    OtherState { number: u64, source: ImportError },
+    #[error(transparent)]
+    Peg(#[from] Refusal),
+    #[error(transparent)]
+    Storage(#[from] StorageError),
     #[error("the other node has a different genesis block: it follows another chain")]
     OtherChain,
     #[error(
-        "the chains differ in more than {MAX_REPLACED} blocks: start again with a new --datadir"
+        "the chains differ in more than {MAX_REPLACED} blocks: keep this --datadir, and start again \
+         with a new one"
     )]
     TooDifferent,
     #[error(transparent)]
@@ -70,145 +84,169 @@ enum FollowError {
     Task(#[from] tokio::task::JoinError),
 }
 
-/// Whom to follow.
+impl FollowError {
+    /// Whether this node cannot judge the block yet, for example because its bitcoin node is behind.
+    pub(crate) fn is_undecided(&self) -> bool {
+        let Self::Import { source, .. } = self else { return false };
+        source.peg_refusal().is_some_and(|refusal| !refusal.is_invalid())
+    }
+}
+
+/// Another node, and the chain that takes its blocks.
 #[derive(Clone)]
 pub(crate) struct Followed {
     pub(crate) connection: Connection,
-    /// Checks the credits of the blocks; `None` if anything is allowed.
-    pub(crate) credits: Option<Arc<dyn CreditSource>>,
-}
-
-/// Follows another node until `stopped` is true. After a failure, it tries again.
-pub(crate) async fn follow(
-    Followed { connection, credits }: Followed,
+    pub(crate) remote: Arc<RemoteNode<Connection>>,
+    /// Checks the credits of a chain without a peg; `None` if anything is allowed.
+    credits: Option<Arc<dyn CreditSource>>,
     reader: ChainReader,
     sequencer: Sequencer,
-    mut stopped: watch::Receiver<bool>,
-) {
-    let chain = sequencer.chain_config().clone();
-    let remote = Arc::new(RemoteNode::new(connection, chain, StateFrom::default()));
-    let mut was_failing = false;
-    loop {
-        let wait = match next_blocks(&remote, &reader, &sequencer, credits.clone()).await {
-            Ok(0) => INTERVAL,
-            Ok(_) => Duration::ZERO,
-            Err(FollowError::Stopped(_)) => return,
-            Err(error) => {
-                // Reported once, because the other node may be unreachable for hours.
-                if !was_failing {
-                    tracing::error!(%error, "cannot follow the other node");
+}
+
+impl Followed {
+    pub(crate) fn new(
+        connection: Connection,
+        credits: Option<Arc<dyn CreditSource>>,
+        reader: ChainReader,
+        sequencer: Sequencer,
+    ) -> Self {
+        let chain = sequencer.chain_config().clone();
+        let remote = RemoteNode::new(Arc::clone(&connection), chain, StateFrom::default());
+        Self { connection, remote: Arc::new(remote), credits, reader, sequencer }
+    }
+
+    /// Follows the other node until `stopped` is true. After a failure, it tries again.
+    pub(crate) async fn follow(self, mut stopped: watch::Receiver<bool>) {
+        let upstream = Upstream::new(self.reader.clone(), Arc::clone(&self.connection));
+        let mut reported = None;
+        loop {
+            let wait = match self.next_blocks(upstream.clone()).await {
+                Ok(count) => {
+                    upstream.imported();
+                    if reported.take().is_some() {
+                        tracing::info!("following the other node again");
+                    }
+                    if count == 0 { INTERVAL } else { Duration::ZERO }
                 }
-                was_failing = true;
-                RETRY
+                Err(FollowError::Stopped(_)) => return,
+                // The other node often sees a bitcoin block first. The health reports a longer wait.
+                Err(error) if error.is_undecided() => {
+                    upstream.failed(&error);
+                    INTERVAL
+                }
+                Err(error) => {
+                    upstream.failed(&error);
+                    // Each kind is reported once, because a failure may last for hours.
+                    let kind = mem::discriminant(&error);
+                    if reported.replace(kind) != Some(kind) {
+                        tracing::error!(%error, "cannot follow the other node");
+                    }
+                    RETRY
+                }
+            };
+            tokio::select! {
+                () = tokio::time::sleep(wait) => {}
+                _ = stopped.wait_for(|stopped| *stopped) => return,
             }
+        }
+    }
+
+    async fn next_blocks(&self, upstream: Upstream) -> Result<usize, FollowError> {
+        let remote = Arc::clone(&self.remote);
+        let latest = move || remote.latest().inspect(|latest| upstream.announces(*latest));
+        self.import_towards(spawn_blocking(latest).await??).await
+    }
+
+    /// Imports the next blocks of the other node, at most up to block `latest`. Returns their number.
+    /// The blocks before a refused one stay.
+    pub(crate) async fn import_towards(&self, latest: u64) -> Result<usize, FollowError> {
+        let final_block = |builder: &mut Builder| builder.chain().peg()?.record().final_block();
+        let (final_block, this) = (self.sequencer.run(final_block).await?, self.clone());
+        let fetch = move || {
+            let mut blocks = Vec::new();
+            let heads = new_heads(&this.remote, &this.reader.view(), latest, final_block);
+            let add = |head| this.fetch(&head).map(|block| blocks.push(block));
+            let fetched = heads.and_then(|heads| heads.into_iter().try_for_each(add));
+            (blocks, fetched)
         };
-        if wait < RETRY && was_failing {
-            tracing::info!("following the other node again");
-            was_failing = false;
+        let (blocks, fetched) = spawn_blocking(fetch).await?;
+        let (count, credits) = (blocks.len(), self.credits.clone());
+        if count > 0 {
+            let import_all = move |chain: &mut Chain| {
+                blocks.into_iter().try_for_each(|block| import(chain, credits.as_deref(), block))
+            };
+            self.sequencer.run(|builder| builder.change_chain(import_all)).await??;
         }
-        tokio::select! {
-            () = tokio::time::sleep(wait) => {}
-            _ = stopped.wait_for(|stopped| *stopped) => return,
-        }
+        fetched.map(|()| count)
+    }
+
+    fn fetch(&self, head: &BlockHead) -> Result<IncomingBlock, FollowError> {
+        let (rlp, number) = (self.remote.encoded_block(head)?, head.header.number);
+        let block = decode_block(&rlp, self.sequencer.chain_config().rules_at_genesis());
+        let block = block.map_err(|error| FollowError::Import {
+            number,
+            source: ImportError::Rejected(error.into()),
+        })?;
+        Ok(IncomingBlock { block, encoded_len: Some(rlp.len()) })
     }
 }
 
-/// Imports the next blocks of the other node. Returns their number.
-async fn next_blocks(
-    remote: &Arc<RemoteNode<Connection>>,
-    reader: &ChainReader,
-    sequencer: &Sequencer,
-    credits: Option<Arc<dyn CreditSource>>,
-) -> Result<usize, FollowError> {
-    let (remote, reader) = (Arc::clone(remote), reader.clone());
-    let spec = Arc::clone(sequencer.chain_config().rules_at_genesis());
-    let fetch = move || -> Result<Vec<IncomingBlock>, FollowError> {
-        let heads = new_heads(&remote, &reader)?;
-        let incoming = heads.iter().map(|head| {
-            let rlp = remote.encoded_block(head)?;
-            let number = head.header.number;
-            let block = decode_block(&rlp, &spec).map_err(|error| FollowError::Import {
-                number,
-                source: ImportError::Rejected(error.into()),
-            })?;
-            Ok(IncomingBlock { block, encoded_len: Some(rlp.len()) })
-        });
-        let incoming: Vec<_> = incoming.collect::<Result<_, FollowError>>()?;
-        if let Some(credits) = credits {
-            check_credits(&*credits, &reader, &incoming)?;
-        }
-        Ok(incoming)
-    };
-    let blocks = spawn_blocking(fetch).await??;
-    let count = blocks.len();
-    if count == 0 {
-        return Ok(0);
-    }
-    let import = move |builder: &mut Builder| {
-        builder.change_chain(|chain| {
-            blocks.into_iter().try_for_each(|incoming| {
-                let number = incoming.block.number();
-                let imported = chain.import(incoming).map(drop);
-                imported.map_err(|source| FollowError::Import { number, source })
-            })
-        })
-    };
-    sequencer.run(import).await??;
-    Ok(count)
-}
-
-/// Checks the credits of consecutive blocks. The chain contains the parent of the first.
-fn check_credits(
-    source: &dyn CreditSource,
-    reader: &ChainReader,
-    blocks: &[IncomingBlock],
+fn import(
+    chain: &mut Chain,
+    credits: Option<&dyn CreditSource>,
+    incoming: IncomingBlock,
 ) -> Result<(), FollowError> {
-    let Some(first) = blocks.first() else { return Ok(()) };
-    let parent = reader.view().header(first.block.number().saturating_sub(1));
-    let parent = parent.map_err(ImportError::Storage);
-    let mut parent = parent
-        .map_err(|source| FollowError::Import { number: first.block.number(), source })?
-        .map(|it| it.header)
-        .unwrap_or_default();
-    for IncomingBlock { block, .. } in blocks {
+    let (block, number) = (&incoming.block, incoming.block.number());
+    if let Some(source) = credits.filter(|_| chain.peg().is_none())
+        && let Some(parent) = chain.header_of(block.header.parent_hash)?
+    {
         let credits = Credits {
             withdrawals: block.withdrawals.as_ref().map(|it| it.to_vec()).unwrap_or_default(),
             up_to: block.header.parent_beacon_block_root.unwrap_or_default(),
         };
-        let number = block.number();
-        source
-            .check(&parent, &credits)
-            .map_err(|source| FollowError::Credits { number, source })?;
-        parent = block.header.clone();
+        let checked = source.check(&parent, &credits).map_err(Refusal::Credits);
+        checked.map_err(|refusal| FollowError::Import { number, source: refusal.into() })?;
     }
-    Ok(())
+    chain.import(incoming).map(drop).map_err(|source| match source {
+        ImportError::Rejected(Rejection::Verification(VerifyError::StateRoot { .. }))
+            if chain.peg().is_some() =>
+        {
+            FollowError::OtherState { number, source }
+        }
+        source => FollowError::Import { number, source },
+    })
 }
 
 /// Returns the headers of the other node that follow the last common block, oldest first.
 fn new_heads(
     remote: &RemoteNode<Connection>,
-    reader: &ChainReader,
+    view: &ChainView,
+    latest: u64,
+    final_block: Option<BlockNumHash>,
 ) -> Result<Vec<BlockHead>, FollowError> {
-    let view = reader.view();
-    let latest = remote.latest()?;
-    let hash = |number| view.hash(number).map_err(ImportError::Storage);
-    let is_common = |head: &BlockHead| {
-        let number = head.header.number;
-        let hash = hash(number).map_err(|source| FollowError::Import { number, source })?;
-        Ok::<_, FollowError>(hash == Some(head.hash))
-    };
     let mut heads = Vec::new();
     let mut number = latest.min(view.head().header.number);
     loop {
         let head = remote.head(number)?;
-        if is_common(&head)? {
+        if view.hash(number)? == Some(head.hash) {
             break;
+        }
+        // The chain would refuse the branch, however far back it starts.
+        if let Some(block) = final_block.filter(|_| heads.is_empty())
+            && (number <= block.number || remote.head(block.number)?.hash != block.hash)
+        {
+            let refusal = Refusal::Final(block);
+            metrics::refused(&refusal);
+            return Err(refusal.into());
         }
         number = number.checked_sub(1).ok_or(FollowError::OtherChain)?;
         heads.push(head);
         if heads.len() > MAX_REPLACED {
             return Err(FollowError::TooDifferent);
         }
+    }
+    if let Some(block) = final_block.filter(|block| block.number > latest) {
+        return Err(Refusal::Final(block).into());
     }
     heads.reverse();
     let known = number + heads.len() as u64;

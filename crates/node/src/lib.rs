@@ -5,6 +5,7 @@
 //! blocks later, many at a time. [`service`] runs a whole node.
 
 pub mod abi;
+pub mod backup;
 mod chain;
 pub mod config;
 mod deprecated;
@@ -15,17 +16,19 @@ mod health;
 mod import;
 pub mod journal;
 pub mod metrics;
+pub mod peg;
 pub mod pool;
 pub mod rpc;
 mod sequencer;
 pub mod service;
+mod upstream;
 
 pub use chain::{
     Adopted, BlockAttributes, BlockOnParent, BuildError, Chain, ChainOptions, ChainReader,
     ChainSource, ChainState, ChainView, Edit, Finality, ImportError, Imported, IncomingBlock,
     NewBlock, OpenError, Publish, Snapshot, has_log,
 };
-pub use health::{Condition, Health};
+pub use health::{Concern, Condition, Health};
 pub use import::{
     ImportFileError, ImportProgress, encode_block, header_of, import_file, import_file_durably,
 };

@@ -41,6 +41,7 @@ use warpline_storage::StorageError;
 
 use crate::{
     Chain, ChainReader, ChainState, ChainView,
+    peg::Refusal,
     pool::{
         Decoder, Pool, PoolError, PoolLimits, PooledTransaction, Rules, SenderAccount, SenderCode,
         WaitsFor,
@@ -195,8 +196,13 @@ impl Sequencer {
     /// Starts the thread that owns `chain`. [`SequencerThread::stop`] returns the chain.
     ///
     /// # Errors
-    /// Fails if the thread cannot be started.
-    pub fn start(chain: Chain, config: SequencerConfig) -> io::Result<(Self, SequencerThread)> {
+    /// Fails if the thread cannot be started, or if the source of credits does not fit the chain's peg.
+    pub fn start(mut chain: Chain, config: SequencerConfig) -> io::Result<(Self, SequencerThread)> {
+        match config.credits.clone().map(|source| chain.bind_peg(source)) {
+            // A chain without a peg can have credits of another kind.
+            None | Some(Ok(()) | Err(Refusal::NoPeg)) => {}
+            Some(Err(refusal)) => return Err(io::Error::other(refusal)),
+        }
         let (messages, received) = channel();
         let decoder = Decoder::new(chain.engine().threads()).map_err(io::Error::other)?;
         let shared = Arc::new(Shared {

@@ -1,6 +1,10 @@
 //! Runs a node: the servers, and the import of chain files, until it is told to stop.
 
+mod catch_up;
+mod peg;
+
 use std::{
+    convert::Infallible,
     fmt,
     future::{Future, pending},
     io,
@@ -23,17 +27,18 @@ use warpline_replay::ChainFile;
 use warpline_storage::{Database, StorageError};
 
 use crate::{
-    Chain, ChainReader, Finality, Health, ImportFileError, ImportProgress, Sequencer,
-    SequencerConfig,
+    Chain, ChainReader, Concern, Finality, Health, ImportFileError, ImportProgress, Mining,
+    Sequencer, SequencerConfig, Stopped,
     abi::Abis,
     chain::metrics as chain_metrics,
     config::RpcConfig,
     event,
-    follow::{self, BlockMaker, Connection, Followed},
+    follow::{BlockMaker, Connection, Followed},
     fork::Forker,
     import_file,
     journal::{self, Print},
     metrics::{self, MetricsServer},
+    peg::Refusal,
     rpc::{RpcContext, RpcServer, RpcServerError},
 };
 
@@ -65,6 +70,7 @@ pub struct ServiceConfig {
     /// The lowest tip of transactions in wei for each unit of gas.
     pub min_tip: u128,
     /// The source of credits in new blocks. The node also checks the credits of the blocks that it follows.
+    /// A chain with a peg needs it, unless the chain is [bound](Chain::bind_peg) or the node only reads.
     pub credits: Option<Arc<dyn CreditSource>>,
     /// The node whose blocks this one imports.
     pub follow: Option<Connection>,
@@ -167,36 +173,37 @@ pub enum ServiceError {
 ///
 /// # Errors
 /// Fails if a server cannot be started, if a file cannot be read, or if the database fails.
+/// Also fails if the node would add blocks to a chain with a peg that it cannot check.
 pub async fn run(
-    mut chain: Chain,
+    chain: Chain,
     config: ServiceConfig,
     started: impl FnOnce(Listening),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServiceError> {
-    for path in config.imports.iter().filter(|path| !is_stdin(path)) {
-        let failed = |source| ServiceError::Import { path: path.clone(), source };
-        std::fs::metadata(path).map_err(failed)?;
-    }
-    info!(
-        version = config.client_version,
-        chain = chain.config().chain_id(),
-        database = %chain.database().path().display(),
-        head = chain.head().header.number,
-        hash = %chain.head().hash,
-        "starting"
-    );
-    if config.sequencer.is_some() && config.agreement.is_none() {
-        chain.log_blocks()?;
-    }
+    run_with_peers(chain, config, Vec::new(), started, shutdown).await
+}
+
+/// As [`run`]. The block maker of a chain with a peg [catches up](crate::peg::catch_up) with `peers` before
+/// it makes a block.
+///
+/// # Errors
+/// As [`run`]. Also fails if there are peers, but the chain has no peg.
+pub async fn run_with_peers(
+    mut chain: Chain,
+    config: ServiceConfig,
+    peers: Vec<Connection>,
+    started: impl FnOnce(Listening),
+    shutdown: impl Future<Output = ()>,
+) -> Result<(), ServiceError> {
+    prepare(&mut chain, &config, !peers.is_empty())?;
+    let checks_peg = chain.peg().is_some_and(|guard| guard.source().is_ok());
     let events = event::channel(MAX_WAITING_EVENTS);
     chain.announce_to(events.clone());
     let (reader, rules) = (chain.reader().clone(), chain.config().clone());
-    let connection = config.follow.clone();
     let engine = engine_for_calls(&chain)?;
     let makes_blocks = config.sequencer.is_some();
-    let credits = config.credits.clone();
     let mut sequencer_config = config.sequencer.clone().unwrap_or_default();
-    sequencer_config.credits.clone_from(&credits);
+    sequencer_config.credits.clone_from(&config.credits);
     sequencer_config.pool.min_tip = config.min_tip;
     sequencer_config.awaits_agreement = config.agreement.is_some();
     let (sequencer, mut thread) =
@@ -207,7 +214,7 @@ pub async fn run(
         engine,
         events,
         sequencer: makes_blocks.then(|| sequencer.clone()),
-        block_maker: connection.clone().map(BlockMaker),
+        block_maker: config.follow.clone().map(BlockMaker),
         min_tip: config.min_tip,
         abis: Arc::clone(&config.abis),
         forker: config.forker.clone(),
@@ -216,7 +223,8 @@ pub async fn run(
     if let Some(print) = config.journal.clone() {
         tokio::spawn(journal::print_blocks(context.events.subscribe(), context.clone(), print));
     }
-    let health = Health::default();
+    let health = reader.health().clone();
+    let _backups = crate::backup::Server::start(reader.clone());
     if config.agreement.is_some() {
         // No block is ever removed, but until the other machines answer, none is known to be the same there.
         reader.set_finality(Finality::Blocks { safe: Some(u64::MAX), finalized: None });
@@ -224,25 +232,11 @@ pub async fn run(
     let servers = Servers::start(context, &config, health.clone()).await?;
     started(servers.listening());
     let agreement = config.agreement.as_ref();
-    let agreement = agreement.map(|run| run(sequencer.clone(), reader.clone(), health));
+    let agreement = agreement.map(|run| run(sequencer.clone(), reader.clone(), health.clone()));
 
     let (stop, stopped) = watch::channel(false);
-    let follows = stopped.clone();
-    let import = sequencer.run(move |builder| {
-        builder.change_chain(|chain| {
-            import_files(chain, &config.imports, || !*stopped.borrow());
-        });
-    });
-    let change = async {
-        // After a panic of the import, `thread.ended()` is ready.
-        if import.await.is_ok()
-            && let Some(connection) = connection
-        {
-            let followed = Followed { connection, credits };
-            follow::follow(followed, reader.clone(), sequencer.clone(), follows).await;
-        }
-        pending::<()>().await;
-    };
+    let change = take_blocks(&config, peers, &sequencer, &reader, stopped);
+    let mines = config.sequencer.as_ref().is_some_and(|it| it.mining != Mining::Manual);
     let agree = async {
         match agreement {
             Some(agreement) => agreement.await,
@@ -255,7 +249,8 @@ pub async fn run(
     tokio::select! {
         () = &mut shutdown => {}
         () = thread.ended() => {}
-        () = change => {}
+        _ = change => {}
+        _ = peg::watch(&sequencer, &health, mines), if checks_peg => {}
         ended = agree => agreed = ended,
     }
     info!("stopping");
@@ -271,6 +266,89 @@ pub async fn run(
     info!(head = written.head().header.number, "stopped");
     chain.ok().transpose()?;
     agreed.map_err(ServiceError::Agreement)
+}
+
+/// Checks the configuration, and sets the chain up for it.
+fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result<(), ServiceError> {
+    for path in config.imports.iter().filter(|path| !is_stdin(path)) {
+        let failed = |source| ServiceError::Import { path: path.clone(), source };
+        std::fs::metadata(path).map_err(failed)?;
+    }
+    prepare_peg(chain, config, has_peers).map_err(|refusal| chain.failure(refusal))?;
+    info!(
+        version = config.client_version,
+        chain = chain.config().chain_id(),
+        database = %chain.database().path().display(),
+        head = chain.head().header.number,
+        hash = %chain.head().hash,
+        "starting"
+    );
+    let (follows, is_in_cluster) = (config.follow.is_some(), config.agreement.is_some());
+    // An operator may sign on a block of which its follower soon has the only copy.
+    if !is_in_cluster && (config.sequencer.is_some() || (follows && chain.peg().is_some())) {
+        chain.log_blocks()?;
+    }
+    chain.reader().health().starts(!config.imports.is_empty(), follows, is_in_cluster);
+    Ok(())
+}
+
+fn prepare_peg(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result<(), Refusal> {
+    if let Some(source) = &config.credits
+        && chain.has_peg_contract()?
+    {
+        chain.bind_peg(Arc::clone(source))?;
+    }
+    // A new block must not compete with those of the files either.
+    chain.set_awaits_peers(has_peers || !config.imports.is_empty());
+    let Some(guard) = chain.peg() else {
+        return if has_peers { Err(Refusal::NoPeg) } else { Ok(()) };
+    };
+    let adds_blocks = has_peers
+        || config.sequencer.is_some()
+        || config.follow.is_some()
+        || config.agreement.is_some()
+        || !config.imports.is_empty();
+    match guard.check_make(chain) {
+        Err(Refusal::NoSource) if adds_blocks => return Err(Refusal::NoSource),
+        Ok(()) | Err(Refusal::NoSource) => {}
+        Err(refusal) => chain.reader().health().raise(Concern::CatchUp, refusal),
+    }
+    Ok(())
+}
+
+/// Imports the files, and then the blocks of other nodes, until the node stops.
+async fn take_blocks(
+    config: &ServiceConfig,
+    peers: Vec<Connection>,
+    sequencer: &Sequencer,
+    reader: &ChainReader,
+    stopped: watch::Receiver<bool>,
+) -> Result<Infallible, Stopped> {
+    if !config.imports.is_empty() {
+        peg::wait_for_bitcoin(sequencer).await?;
+        let (paths, stopped) = (config.imports.clone(), stopped.clone());
+        let has_peers = !peers.is_empty();
+        let import = move |chain: &mut Chain| {
+            import_files(chain, &paths, || !*stopped.borrow());
+            chain.set_awaits_peers(has_peers);
+        };
+        sequencer.run(|builder| builder.change_chain(import)).await?;
+    }
+    let followed = |connection| {
+        Followed::new(connection, config.credits.clone(), reader.clone(), sequencer.clone())
+    };
+    if let Some(connection) = config.follow.clone() {
+        followed(connection).follow(stopped).await;
+    } else if !peers.is_empty() {
+        let maker = catch_up::Maker {
+            peers: peers.into_iter().map(followed).collect(),
+            sequencer: sequencer.clone(),
+            reader: reader.clone(),
+            is_in_cluster: config.agreement.is_some(),
+        };
+        return maker.keep_up().await;
+    }
+    pending().await
 }
 
 /// The running servers of a node.
@@ -365,10 +443,12 @@ fn import_files(chain: &mut Chain, paths: &[PathBuf], continues: impl Fn() -> bo
                 for path in &paths[index + 1..] {
                     error!(file = %path.display(), "skipped, because an earlier file failed");
                 }
-                return;
+                let reason = format_args!("the import of {file} failed: {error}");
+                return chain.reader().health().raise(Concern::Import, reason);
             }
         }
     }
+    chain.reader().health().clear(Concern::Import);
 }
 
 fn is_stdin(path: &Path) -> bool {

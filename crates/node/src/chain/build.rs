@@ -99,7 +99,7 @@ pub enum BuildError {
     /// The database failed.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// The engine failed.
+    /// The engine failed, or the chain's peg has [refused](crate::peg::Refusal) the block.
     #[error("the block could not be executed: {0}")]
     Failed(#[source] Box<dyn std::error::Error + Send + Sync>),
 }
@@ -151,13 +151,27 @@ impl Chain {
         budget: Budget,
     ) -> Result<Arc<ChainView>, BuildError> {
         let Sealed { block, executed, .. } =
-            self.seal_next(attributes, candidates, budget, Publish::Never)?;
+            self.seal_unsigned(attributes, candidates, budget, Publish::Never)?;
         // The database never gets this block, so the number of its commit is not needed.
         let block = RecentBlock::new(block, executed, 0, &self.view);
         Ok(Arc::new(self.view.with_block(Arc::new(block))))
     }
 
+    /// Builds a block that other nodes may take.
     pub(super) fn seal_next(
+        &mut self,
+        mut attributes: BlockAttributes,
+        candidates: Vec<Recovered<Transaction>>,
+        budget: Budget,
+        publish: Publish,
+    ) -> Result<Sealed, BuildError> {
+        self.admit(&mut attributes)?;
+        let mut sealed = self.seal_unsigned(attributes, candidates, budget, publish)?;
+        self.sign(&mut sealed.block)?;
+        Ok(sealed)
+    }
+
+    fn seal_unsigned(
         &mut self,
         attributes: BlockAttributes,
         candidates: Vec<Recovered<Transaction>>,
@@ -176,6 +190,7 @@ impl Chain {
             state.append(output.state);
             output.state = state;
         }
+        self.upgrade_contract(draft.number(), &self.view.state(), &mut output.state)?;
         metrics::executed(included.len(), output.gas_used, &output.work);
         let kept = match publish {
             Publish::Never => Some(trie.clone()),

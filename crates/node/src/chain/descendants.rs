@@ -49,6 +49,10 @@ impl Descendant {
 }
 
 impl Descendants {
+    pub(super) fn get(&self, hash: B256) -> Option<&RecoveredBlock> {
+        Some(&self.0.get(&hash)?.block.contents.block)
+    }
+
     /// Marks a descendant as sent by a client. Returns false if the block is no descendant.
     fn accept(&mut self, hash: B256) -> bool {
         let block = self.0.get_mut(&hash);
@@ -165,6 +169,7 @@ impl Chain {
         }
         let branch = self.descendants.branch(hash);
         if !branch.is_empty() {
+            branch.iter().try_for_each(|it| self.check_anchor(&it.block.contents.block))?;
             let hashes: Vec<_> = branch.iter().map(|block| block.block.header.hash).collect();
             for hash in hashes {
                 if let Some(Descendant { block, trie, .. }) = self.descendants.0.remove(&hash) {

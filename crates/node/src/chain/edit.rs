@@ -18,7 +18,7 @@ use warpline_primitives::{AccountDiff, Slots, StateDiff, StateSource as _};
 use warpline_storage::{Durability, StorageError, StoredHeader};
 
 use super::{Chain, descendants::Descendants, layers::Layers, metrics, side::SideBlocks};
-use crate::event::EventBlock;
+use crate::{event::EventBlock, peg::Refusal};
 
 /// A change of an account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -57,8 +57,11 @@ impl Chain {
     /// contains the change.
     ///
     /// # Errors
-    /// Fails if the account cannot be read.
+    /// Fails if the account cannot be read, or if the chain has a peg.
     pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), StorageError> {
+        if self.peg.is_some() {
+            return Err(self.failure(Refusal::Development));
+        }
         let view = self.reader().view();
         let state = view.state();
         let mut account = state.account(address)?.unwrap_or_default();
@@ -97,13 +100,16 @@ impl Chain {
     ///
     /// # Errors
     /// Fails if the database cannot be changed, or if it no longer has the state of the snapshot.
+    /// Also fails if the chain's peg has made a later block final.
     pub fn restore(&mut self, snapshot: &Snapshot) -> Result<bool, StorageError> {
         self.finish()?;
         if self.view.hash(snapshot.number)? != Some(snapshot.hash) {
             return Ok(false);
         }
+        self.check_leave(snapshot.number).map_err(|refusal| self.failure(refusal))?;
         let removed = self.blocks_after(snapshot.number)?;
         if !removed.is_empty() {
+            self.keep_left(&removed)?;
             self.writer.sync_log()?;
             let mut writer = self.database().writer()?;
             writer.revert_to(snapshot.number)?;

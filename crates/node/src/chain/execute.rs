@@ -82,13 +82,14 @@ impl Chain {
         let pre_byzantium = !rules.is_byzantium_active_at_block(block.number());
         let mut roots = pre_byzantium.then(|| TransactionRoots::new(trie.clone()));
         let (output, mut trie) = self.run(&rules, block, state, trie, roots.as_mut());
-        let output = output?;
+        let mut output = output?;
         rules.validate_body(block, incoming.encoded_len).map_err(Rejection::Body)?;
         let roots = match &roots {
             Some(roots) => roots.roots().map_err(|error| StorageError::Trie(error.clone()))?,
             None => &[],
         };
         verify_output(block, &rules, &output, roots).map_err(Rejection::Verification)?;
+        self.upgrade_contract(block.number(), state, &mut output.state)?;
         metrics::executed(block.transactions.len(), output.gas_used, &output.work);
         let updates = timed(Phase::Root, || {
             trie.apply(&output.state)?;
@@ -178,7 +179,7 @@ impl Chain {
             }
         }
         rules.validate_transactions(block).map_err(Rejection::Body)?;
-        Ok(())
+        Ok(self.check_peg(block, &parent.header)?)
     }
 
     /// Returns the ancestors that the check of ommers needs, parent first, and the hashes of the

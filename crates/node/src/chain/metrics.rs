@@ -9,6 +9,7 @@ use warpline_primitives::WorkCounts;
 use warpline_storage::View;
 
 use super::{ImportError, Imported};
+use crate::peg::{Guard, Refusal};
 
 const HEAD: &str = "warpline_head_block";
 const BLOCKS: &str = "warpline_blocks_total";
@@ -22,6 +23,12 @@ const ROOT_SECONDS: &str = "warpline_root_seconds";
 const COMMIT_SECONDS: &str = "warpline_storage_commit_seconds";
 const FILE_BYTES: &str = "warpline_storage_file_bytes";
 const TABLE_ENTRIES: &str = "warpline_storage_table_entries";
+const PEG_ANCHOR: &str = "warpline_peg_anchor_block";
+const PEG_FINAL: &str = "warpline_peg_final_block";
+const PEG_HAS_ANCHOR: &str = "warpline_peg_has_anchor";
+const PEG_CONNECTED: &str = "warpline_peg_bitcoin_connected";
+const PEG_REPEATED: &str = "warpline_peg_repeated_credits";
+const PEG_REFUSED: &str = "warpline_peg_refused_blocks_total";
 
 /// Registers the descriptions. Call it after the recorder is installed.
 pub(crate) fn describe() {
@@ -41,6 +48,27 @@ pub(crate) fn describe() {
     describe_histogram!(COMMIT_SECONDS, Unit::Seconds, "time to write the blocks of a transaction");
     describe_gauge!(FILE_BYTES, Unit::Bytes, "size of the database file");
     describe_gauge!(TABLE_ENTRIES, "entries in the database, by table");
+    describe_gauge!(PEG_ANCHOR, "number of the last block that Bitcoin anchors");
+    describe_gauge!(PEG_FINAL, "number of the last block that was anchored or has an acceptance");
+    describe_gauge!(PEG_HAS_ANCHOR, "1 if the chain is known to contain the last anchor");
+    describe_gauge!(PEG_CONNECTED, "1 if the bitcoin node answers and is not behind");
+    describe_gauge!(PEG_REPEATED, "1 if the chain has credited a deposit twice");
+    describe_counter!(PEG_REFUSED, "attempts to add a block or branch against the peg's rules");
+}
+
+pub(crate) fn peg(guard: &Guard, has_anchor: bool) {
+    let record = guard.record();
+    gauge!(PEG_ANCHOR).set(guard.last_anchor().unwrap_or_default().number as f64);
+    gauge!(PEG_FINAL).set(record.final_block().unwrap_or_default().number as f64);
+    gauge!(PEG_HAS_ANCHOR).set(u8::from(has_anchor));
+    gauge!(PEG_CONNECTED).set(u8::from(guard.check_connection().is_ok()));
+    gauge!(PEG_REPEATED).set(u8::from(record.repeated_at().is_some()));
+    // An alert sees the first increase only if the counter exists before.
+    counter!(PEG_REFUSED).increment(0);
+}
+
+pub(crate) fn refused(refusal: &Refusal) {
+    counter!(PEG_REFUSED).increment(u64::from(refusal.is_invalid()));
 }
 
 /// The timed phases of an import.

@@ -259,7 +259,7 @@ impl Chain {
         fork: Option<Arc<Fork>>,
     ) -> Result<Self, StorageError> {
         let writer = Writer::start(database, options.keep_states, fork)?;
-        Ok(Self {
+        let mut chain = Self {
             view: writer.reader().view(),
             writer,
             config,
@@ -271,9 +271,12 @@ impl Chain {
             descendants: Descendants::default(),
             edited: StateDiff::default(),
             ethash: options.verify_pow.then(Ethash::default),
+            peg: None,
             events: None,
             captures: None,
             strategy: Strategy::Auto,
-        })
+        };
+        chain.load_peg()?;
+        Ok(chain)
     }
 }

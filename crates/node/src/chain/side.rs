@@ -210,6 +210,7 @@ impl Chain {
         let unknown = || ImportError::Rejected(Rejection::UnknownParent { parent: hash });
         let Branch { ancestor, blocks } =
             self.side_blocks.branch(hash, self.view.stored())?.ok_or_else(unknown)?;
+        self.check_leave(ancestor.header.number)?;
         let base = ancestor.hash;
         let mut branch = Branch { ancestor, blocks: Vec::new() };
         let mut bytes = 0;

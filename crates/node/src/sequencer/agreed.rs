@@ -9,7 +9,9 @@ use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_replay::{BlockDecodeError, CaptureError, Rejection};
 
 use super::{Builder, Mining, Sequencer, Stopped, builder::RETRY};
-use crate::{BlockOnParent, BuildError, ImportError, IncomingBlock, Publish, rpc::RpcError};
+use crate::{
+    BlockOnParent, BuildError, ImportError, IncomingBlock, Publish, peg::Refusal, rpc::RpcError,
+};
 
 /// What became of a block on which the machines have agreed.
 #[derive(Debug)]
@@ -70,10 +72,7 @@ impl Builder {
             Ok(true) => {}
             // The pool would offer the same transactions again at once.
             Ok(false) => thread::sleep(RETRY),
-            Err(error) => {
-                tracing::error!(%error, "no block was made");
-                thread::sleep(RETRY);
-            }
+            Err(error) => self.report(&error),
         }
     }
 
@@ -101,6 +100,7 @@ impl Builder {
     ///
     /// # Errors
     /// If the database or the engine fails. The block may be valid, so the node must not continue.
+    /// After a [refusal of the peg](ImportError::peg_refusal), apply the same block again later.
     pub fn apply(&mut self, incoming: IncomingBlock) -> Result<Verdict, ImportError> {
         let (hash, parent) = (incoming.block.hash, incoming.block.header.parent_hash);
         if self.chain.has(hash)? {
@@ -110,8 +110,18 @@ impl Builder {
             return Ok(Verdict::Stale);
         }
         self.preview = None;
-        match self.chain.import(incoming.clone()) {
+        let imported = self.chain.import(incoming.clone());
+        let refusal = imported.as_ref().err().and_then(ImportError::peg_refusal);
+        let has_wrong_credits = refusal.map(Refusal::has_wrong_credits);
+        match imported {
             Ok(_) => {}
+            // The other machines may know more about Bitcoin, or have a newer description. If this one
+            // skipped the block, its chain would differ from theirs.
+            Err(error) if has_wrong_credits == Some(false) => return Err(error),
+            Err(ImportError::Rejected(rejection)) if has_wrong_credits.is_some() => {
+                tracing::error!(%hash, %rejection, "the machines agreed on an invalid block");
+                return Ok(Verdict::Void(rejection));
+            }
             Err(ImportError::Rejected(rejection)) => {
                 if !self.repeat(incoming, &rejection)? {
                     return Ok(Verdict::Void(rejection));

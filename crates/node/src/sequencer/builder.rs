@@ -22,13 +22,15 @@ use super::{
     Clock, Message, Mining, Outcome, Shared, dump::Touched, sender_account, snapshots::Snapshots,
 };
 use crate::{
-    BlockAttributes, BuildError, Chain, ChainState, ChainView, Edit, NewBlock, Publish,
+    BlockAttributes, BuildError, Chain, ChainState, ChainView, Concern, Edit, NewBlock, Publish,
     pool::{HeadFees, PooledTransaction},
 };
 
 /// Pause after an attempt that made no block. Without it, automatic mining would try again at once
 /// and fill the log with errors.
 pub(super) const RETRY: Duration = Duration::from_millis(250);
+/// A node is not ready after it has failed to make a block for this time.
+const FAILURE_GRACE: Duration = Duration::from_secs(3);
 /// After this many blocks, the sequencer removes expired transactions, and clients that no longer
 /// wait.
 const CLEAN_UP_EVERY: u64 = 64;
@@ -86,11 +88,26 @@ pub struct NextBlock {
 }
 
 impl Builder {
+    pub(crate) const fn chain(&self) -> &Chain {
+        &self.chain
+    }
+
+    /// Whether the chain's peg keeps this node from making blocks. The node's health names the reason.
+    pub fn is_held_back(&self) -> bool {
+        self.chain.check_make().is_err()
+    }
+
     /// Lets `change` import blocks, and then tells the pool about the new head.
     pub fn change_chain<T>(&mut self, change: impl FnOnce(&mut Chain) -> T) -> T {
         self.preview = None;
+        self.tend_chain(change)
+    }
+
+    /// As [`change_chain`](Self::change_chain), but keeps the pending block if the head stays.
+    pub(crate) fn tend_chain<T>(&mut self, change: impl FnOnce(&mut Chain) -> T) -> T {
         let head = self.chain.head().hash;
         let result = change(&mut self.chain);
+        self.preview.take_if(|_| self.chain.head().hash != head);
         if self.chain.head().hash != head
             && let Err(error) = self.follow_head(None, Vec::new())
         {
@@ -140,21 +157,36 @@ impl Builder {
 
     /// How long the thread may wait for messages. `None` if only a message can lead to a block.
     fn time_to_next_block(&self) -> Option<Duration> {
+        let health = self.chain.reader().health();
         if self.awaits_agreement && !self.is_asked_for_block() {
+            health.set_clock_lag(0);
             return None;
         }
         let time = match self.mining {
             Mining::Automatic if self.shared.pool.lock().has_candidates() || self.has_credits() => {
                 Some(Duration::ZERO)
             }
-            Mining::Automatic => self.credits.is_some().then_some(CREDIT_CHECK),
+            Mining::Automatic => {
+                health.clear(Concern::Mining);
+                (self.credits.is_some() || self.chain.peg().is_some()).then_some(CREDIT_CHECK)
+            }
             Mining::Interval(interval) => Some(interval.saturating_sub(self.last.elapsed())),
             Mining::Manual => None,
         };
         // Without equal timestamps, several blocks a second would be ahead of the clock.
         let must_wait = !self.chain.config().rules_at_genesis().allows_equal_timestamps()
             && self.head().header.timestamp >= self.clock.now();
-        time.map(|time| if must_wait { time.max(CLOCK_CHECK) } else { time })
+        let lag = || self.head().header.timestamp.saturating_sub(self.clock.now());
+        health.set_clock_lag(if must_wait && time.is_some() { lag() } else { 0 });
+        let time = if must_wait { time?.max(CLOCK_CHECK) } else { time? };
+        Some(if time.is_zero() && self.is_held_back() { RETRY } else { time })
+    }
+
+    /// Tells the node's health why no block was made, and pauses. The disk may have room again later.
+    pub(super) fn report(&self, error: &BuildError) {
+        let reason = format_args!("no block was made: {error}");
+        self.chain.reader().health().raise_after(Concern::Mining, FAILURE_GRACE, reason);
+        thread::sleep(RETRY);
     }
 
     fn mine_or_report(&mut self) {
@@ -170,11 +202,7 @@ impl Builder {
             // The pool would offer the same transactions again at once.
             Ok(new) if new.has_only_temporary_skips() => thread::sleep(RETRY),
             Ok(_) => {}
-            Err(error) => {
-                tracing::error!(%error, "no block was made");
-                // The disk may have room again later.
-                thread::sleep(RETRY);
-            }
+            Err(error) => self.report(&error),
         }
     }
 
@@ -237,6 +265,11 @@ impl Builder {
 
     /// The credits of the next block.
     fn next_credits(&self) -> Credits {
+        if let Some(guard) = self.chain.peg() {
+            let next = guard.next_credits(&self.chain, &self.head().header, self.head().hash);
+            // After a failure, the chain refuses to build the block, and says why.
+            return next.map(|(credits, _)| credits).unwrap_or_default();
+        }
         let next = self.credits.as_ref().map(|source| source.next(&self.head().header));
         next.unwrap_or_default()
     }

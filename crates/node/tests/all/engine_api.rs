@@ -2,5 +2,6 @@
 
 mod errors;
 mod fixtures;
-mod node;
+pub(crate) mod node;
+mod peg;
 mod two_nodes;

@@ -10,5 +10,6 @@
 mod chain;
 mod disk;
 mod engine_api;
+mod peg;
 mod rpc;
 mod sequencer;

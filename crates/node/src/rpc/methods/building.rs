@@ -41,6 +41,10 @@ async fn build(
         if builder.head().hash != parent {
             return Err(RpcError::unknown_hash(parent));
         }
+        // Anybody could offer such a block to the followers.
+        if builder.chain().signs_next() {
+            return Err(crate::BuildError::from(crate::peg::Refusal::Development).into());
+        }
         let mut attributes = attributes.for_block(builder.next_gas_limit());
         attributes.extra_data = extra_data.unwrap_or_default();
         let is_given = candidates.is_some();

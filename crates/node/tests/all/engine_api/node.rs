@@ -29,7 +29,7 @@ const SECRET: [u8; 32] = [7; 32];
 
 /// A fork, with the versions of the methods for its blocks.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Fork {
+pub(crate) struct Fork {
     pub(super) name: &'static str,
     pub(super) new_payload: u8,
     pub(super) forkchoice_updated: u8,
@@ -40,7 +40,7 @@ const fn fork(name: &'static str, new_payload: u8, choice: u8, get_payload: u8) 
     Fork { name, new_payload, forkchoice_updated: choice, get_payload }
 }
 
-pub(super) const FORKS: [Fork; 6] = [
+pub(crate) const FORKS: [Fork; 6] = [
     fork("paris", 1, 1, 1),
     fork("shanghai", 2, 2, 2),
     fork("cancun", 3, 3, 3),
@@ -63,7 +63,7 @@ pub(super) fn now() -> u64 {
 }
 
 /// A genesis file with rich accounts, and all forks up to `last`.
-pub(super) fn genesis(last: Fork) -> Vec<u8> {
+pub(crate) fn genesis(last: Fork) -> Vec<u8> {
     let mut genesis: Value =
         serde_json::from_slice(&crate::sequencer::genesis(30_000_000)).unwrap();
     let config = genesis["config"].as_object_mut().unwrap();

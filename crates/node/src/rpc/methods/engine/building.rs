@@ -30,6 +30,8 @@ use crate::{
 const MAX_JOBS: usize = 16;
 /// Time for the execution of a new block. Consensus clients wait a second for it.
 const BUILD_TIME: Duration = Duration::from_millis(500);
+const OTHER_CREDITS: &str = "Bitcoin shows other credits: take withdrawals and \
+    parentBeaconBlockRoot from the pending block";
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -133,11 +135,12 @@ impl Job {
 }
 
 /// Starts to build a child of `parent`, which is the head, and returns the id of the new block.
+/// `None` if the chain's peg allows no such block yet.
 pub(super) async fn start(
     node: &Node,
     parent: B256,
     attributes: Attributes,
-) -> Result<B64, RpcError> {
+) -> Result<Option<B64>, RpcError> {
     let id = attributes.id(parent);
     let (sequencer, jobs) = (node.sequencer()?.clone(), node.consensus.jobs.clone());
     let can_be_equal = node.context.chain.rules_at_genesis().allows_equal_timestamps();
@@ -149,18 +152,28 @@ pub(super) async fn start(
             if head.hash == parent && attributes.timestamp.to::<u64>() < earliest {
                 return Err(EngineError::Attributes("timestamp is not after that of the head"));
             }
+            let block = attributes.for_block(builder.next_gas_limit());
+            match builder.chain().check_attributes(&block) {
+                Ok(()) => {}
+                Err(refusal) if refusal.is_invalid() => {
+                    return Err(EngineError::Attributes(OTHER_CREDITS));
+                }
+                Err(_) => return Ok(false),
+            }
             let mut jobs = jobs.0.lock();
             if jobs.iter().any(|job| job.id == id) {
-                return Ok(());
+                return Ok(true);
             }
             if jobs.len() == MAX_JOBS {
                 jobs.pop_front();
             }
             jobs.push_back(Job { id, parent, attributes, built: None, is_fetched: false });
-            Ok(())
+            Ok(true)
         }
     };
-    sequencer.run(add).await.map_err(|_| RpcError::NoPool)??;
+    if !sequencer.run(add).await.map_err(|_| RpcError::NoPool)?? {
+        return Ok(None);
+    }
     // The client gets the id at once.
     tokio::spawn(async move {
         let build = move |builder: &mut Builder| {
@@ -173,7 +186,7 @@ pub(super) async fn start(
         // This fails only if the node stops.
         let _ = sequencer.run(build).await;
     });
-    Ok(id)
+    Ok(Some(id))
 }
 
 /// A new block, and what the consensus client needs besides it. Later versions have more members.

@@ -12,6 +12,7 @@ use super::{
 };
 use crate::{
     ChooseError, Chosen, ForkChoice, ImportError,
+    peg::Refusal,
     rpc::methods::{
         Registry, RpcError,
         args::{Costly, Json},
@@ -84,11 +85,28 @@ async fn update(
     }
     let (safe, finalized) = (state.safe_block_hash, state.finalized_block_hash);
     let chosen = node.sequencer()?.choose(ForkChoice { head, safe, finalized }).await;
+    if let Err(ChooseError::Import(error)) = &chosen
+        && let Some(refusal) = error.peg_refusal()
+    {
+        return match refusal {
+            Refusal::Final(block) | Refusal::OtherAnchor(block) => {
+                Err(EngineError::ForkChoice(block.hash).into())
+            }
+            _ if refusal.is_invalid() => Ok(PayloadStatus::invalid(None, refusal).into()),
+            _ => {
+                node.context.reader.health().lacks_payloads();
+                Ok(PayloadStatus::undecided(Status::Syncing).into())
+            }
+        };
+    }
     let valid = PayloadStatus::valid(head);
     match chosen? {
-        Chosen::Unknown => return Ok(PayloadStatus::undecided(Status::Syncing).into()),
+        Chosen::Unknown => {
+            node.context.reader.health().lacks_payloads();
+            return Ok(PayloadStatus::undecided(Status::Syncing).into());
+        }
         Chosen::Final => return Ok(valid.into()),
-        Chosen::Done => {}
+        Chosen::Done => node.context.reader.health().follows_consensus(),
     }
     let Some(Costly(attributes)) = attributes else { return Ok(valid.into()) };
     let attributes = Attributes::deserialize(attributes)
@@ -96,7 +114,8 @@ async fn update(
     let rules = node.context.chain.rules_at_genesis();
     check_version(version, &attributes, Fork::at(rules, attributes.timestamp.to()))?;
     let payload_id = building::start(&node, head, attributes).await?;
-    Ok(Updated { payload_status: valid, payload_id: Some(payload_id) })
+    let syncing = PayloadStatus::undecided(Status::Syncing);
+    Ok(Updated { payload_status: if payload_id.is_some() { valid } else { syncing }, payload_id })
 }
 
 /// Checks that the attributes are those of the method's version.

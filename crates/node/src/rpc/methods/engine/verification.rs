@@ -92,7 +92,12 @@ async fn new_payload<const VERSION: u8>(
         invalid.add(hash, &status);
         return Ok(status);
     }
+    let (number, reader) = (decoded.header.number, &node.context.reader);
     let status = execute(&node, hash, decoded, deadline).await?;
+    if status.status == Status::Syncing && number > reader.view().head().header.number {
+        reader.health().set_highest_block(number);
+        reader.health().lacks_payloads();
+    }
     if status.status == Status::Invalid {
         tracing::warn!(%hash, error = status.validation_error, "invalid block from the consensus");
         invalid.add(hash, &status);
@@ -183,6 +188,9 @@ async fn execute(
             | ImportError::NoRoom { .. }
             | ImportError::Storage(StorageError::Pruned { .. }),
         ) => Ok(PayloadStatus::undecided(Status::Accepted)),
+        Err(error) if error.peg_refusal().is_some() => {
+            Ok(PayloadStatus::undecided(Status::Syncing))
+        }
         Err(error) => Err(error.into()),
     }
 }

@@ -1,0 +1,81 @@
+//! Keeps the blocks that a chain with a peg gives up.
+//!
+//! A sweep that waits in the mempool can anchor a block that is not final yet. If a block maker replaces
+//! this block meanwhile, all nodes later need it back. So each removed block stays beside the database,
+//! as the chain file `left/HASH.rlp`.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    path::PathBuf,
+    sync::Arc,
+};
+
+use alloy_primitives::B256;
+use warpline_primitives::RecoveredBlock;
+use warpline_replay::decode_block;
+use warpline_storage::StorageError;
+
+use super::{Chain, ImportError, IncomingBlock, Snapshot};
+use crate::{encode_block, event::EventBlock};
+
+impl Chain {
+    /// `None` for a chain without a peg, and for a database in memory.
+    fn left_directory(&self) -> Option<PathBuf> {
+        self.peg()?;
+        Some(self.database().path().parent()?.join("left"))
+    }
+
+    /// Returns when the blocks are on the disk.
+    pub(super) fn keep_left(&self, blocks: &[Arc<EventBlock>]) -> Result<(), StorageError> {
+        let directory = self.left_directory().filter(|_| !blocks.is_empty());
+        let Some(directory) = directory else { return Ok(()) };
+        let write = || {
+            fs::create_dir_all(&directory)?;
+            for EventBlock { block, .. } in blocks.iter().map(Arc::as_ref) {
+                let mut file = File::create(directory.join(file_name(block.hash)))?;
+                file.write_all(&encode_block(block))?;
+                file.sync_all()?;
+            }
+            File::open(&directory)?.sync_all()?;
+            File::open(directory.join(".."))?.sync_all()
+        };
+        write().map_err(|source| StorageError::Io { path: directory, source })
+    }
+
+    fn left_block(&self, hash: B256) -> Result<Option<RecoveredBlock>, StorageError> {
+        let path = self.left_directory().map(|directory| directory.join(file_name(hash)));
+        let Some(path) = path.filter(|path| path.exists()) else { return Ok(None) };
+        let read = fs::read(&path).and_then(|rlp| {
+            let block = decode_block(&rlp, self.config.rules_at_genesis()).ok();
+            let block = block.filter(|block| block.hash == hash);
+            block.ok_or_else(|| io::Error::other("the block is damaged"))
+        });
+        read.map(Some).map_err(|source| StorageError::Io { path, source })
+    }
+
+    /// Makes a removed block the head again. Does nothing if the node has not kept its branch.
+    pub(crate) fn return_to(&mut self, mut hash: B256) -> Result<(), ImportError> {
+        let mut branch = Vec::new();
+        let ancestor = loop {
+            if let Some(number) = self.view.number(hash)? {
+                break self.view.header(number)?;
+            }
+            let Some(block) = self.left_block(hash)? else { return Ok(()) };
+            hash = block.header.parent_hash;
+            branch.push(block);
+        };
+        let Some(ancestor) = ancestor.filter(|_| !branch.is_empty()) else { return Ok(()) };
+        self.check_leave(ancestor.header.number)?;
+        // Unlike a side branch, this works at any depth.
+        self.restore(&Snapshot::without_edits(&ancestor))?;
+        for block in branch.into_iter().rev() {
+            self.import(IncomingBlock { block, encoded_len: None })?;
+        }
+        Ok(())
+    }
+}
+
+fn file_name(hash: B256) -> String {
+    format!("{hash}.rlp")
+}

@@ -1,0 +1,395 @@
+//! Decides whether a node may take, leave or make a block.
+//!
+//! 1. The credits of a block are those that Bitcoin shows, and their indexes continue those of its branch.
+//! 2. A block has the signature of a block maker if, and only if, the description names makers for it.
+//! 3. No block contradicts an anchor.
+//! 4. The chain keeps each block that was anchored or contains an acceptance.
+//! 5. A new block descends from the last anchor.
+
+use std::sync::Arc;
+
+use alloy_consensus::{Header, proofs::calculate_withdrawals_root};
+use alloy_eips::{BlockNumHash, eip4895::Withdrawal};
+use alloy_primitives::{B256, Log, keccak256};
+use warpline_chain::{
+    BlockSignature, CreditError, CreditSource, Credits, PEG_ADDRESS, PegRules, PeggedChain,
+    split_signature,
+};
+use warpline_storage::StorageError;
+
+use super::{
+    record::{Blocks, Credited, Link, Record},
+    refusal::Refusal,
+};
+
+/// Whether the logs show that the operators have accepted a withdrawal.
+pub fn has_acceptance<'l>(logs: impl IntoIterator<Item = &'l Log>) -> bool {
+    let mut of_peg = logs.into_iter().filter(|log| log.address == PEG_ADDRESS);
+    of_peg.any(|log| log.topics().first() == Some(&keccak256("Accepted(uint256,uint256)")))
+}
+
+/// The rules of a peg for one node. Each method that reads the chain also fails if the database does.
+#[derive(Clone, Debug)]
+pub struct Guard {
+    source: Option<Arc<dyn CreditSource>>,
+    record: Record,
+    awaits_peers: bool,
+}
+
+impl Guard {
+    /// A guard that refuses all new blocks until it is [bound](Self::bind) to a source.
+    pub const fn new(record: Record) -> Self {
+        Self { source: None, record, awaits_peers: false }
+    }
+
+    /// Checks all later blocks with `source`.
+    ///
+    /// # Errors
+    /// Fails if the source describes another peg, or lacks the description that the chain has had.
+    pub fn bind(
+        &mut self,
+        source: Arc<dyn CreditSource>,
+        chain: &dyn PeggedChain,
+    ) -> Result<(), Refusal> {
+        match source.peg_rules() {
+            Some(rules) => {
+                self.record.description = Some(rules.bind(chain).map_err(Refusal::Description)?);
+                self.record.upgrade = rules.upgrade().cloned().map(Into::into);
+            }
+            None if self.record.description.is_some() => return Err(Refusal::NoSource),
+            None => {}
+        }
+        self.source = Some(source);
+        Ok(())
+    }
+
+    /// The state to store after [`bind`](Self::bind), and whenever its final block changes.
+    pub const fn record(&self) -> &Record {
+        &self.record
+    }
+
+    /// The source of credits.
+    ///
+    /// # Errors
+    /// [`Refusal::NoSource`] if the guard is not bound.
+    pub fn source(&self) -> Result<&Arc<dyn CreditSource>, Refusal> {
+        self.source.as_ref().ok_or(Refusal::NoSource)
+    }
+
+    fn rules(&self) -> Option<&dyn PegRules> {
+        self.source.as_ref()?.peg_rules()
+    }
+
+    /// The block that the newest known sweep anchors.
+    pub fn last_anchor(&self) -> Option<BlockNumHash> {
+        self.rules()?.last_anchor()
+    }
+
+    fn anchor_at(&self, number: u64) -> Option<BlockNumHash> {
+        Some(BlockNumHash::new(number, self.rules()?.anchor_at(number)?))
+    }
+
+    /// Whether a block maker must sign the block with this number.
+    pub fn needs_signature(&self, number: u64) -> bool {
+        self.rules().is_some_and(|rules| rules.needs_signature(number))
+    }
+
+    /// Keeps the node from making blocks while it [catches up](super::catch_up), or lets it go on.
+    pub const fn set_awaits_peers(&mut self, awaits_peers: bool) {
+        self.awaits_peers = awaits_peers;
+    }
+
+    /// Checks that the node can judge blocks.
+    ///
+    /// # Errors
+    /// Fails without a source, and until the source has read all bitcoin blocks once.
+    pub fn check_source(&self) -> Result<(), Refusal> {
+        match self.source()?.peg_rules().filter(|rules| !rules.has_caught_up()) {
+            Some(rules) => Err(Refusal::ReadsBitcoin(rules.check_connection().err())),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that new credits can arrive. Blocks without credits do not depend on this.
+    ///
+    /// # Errors
+    /// Fails while the bitcoin node is unreachable or behind.
+    pub fn check_connection(&self) -> Result<(), Refusal> {
+        self.rules().map_or(Ok(()), PegRules::check_connection).map_err(Refusal::Disconnected)
+    }
+
+    /// Checks a block from elsewhere. Its `parent` is a valid block on any branch.
+    ///
+    /// # Errors
+    /// Fails if the block [is invalid](Refusal::is_invalid), or if the node cannot tell yet.
+    pub fn check_take(
+        &self,
+        chain: &impl Blocks,
+        parent: &Header,
+        header: &Header,
+        hash: B256,
+        withdrawals: &[Withdrawal],
+    ) -> Result<(), Refusal> {
+        self.check_source()?;
+        let (credits, signature) = split_signature(withdrawals);
+        // The signature comes first, so that no stranger's block can make the node wait.
+        match (self.rules().filter(|rules| rules.needs_signature(header.number)), signature) {
+            (Some(rules), Some(BlockSignature(signature))) => rules
+                .verify(header.number, BlockSignature::digest(header, credits), &signature)
+                .map_err(|error| Refusal::Unsigned(Some(error)))?,
+            (Some(_), None) => return Err(Refusal::Unsigned(None)),
+            (None, Some(_)) => return Err(Refusal::UnexpectedSignature),
+            (None, None) => {}
+        }
+        self.check_anchor(chain, header, hash)?;
+        let up_to = header.parent_beacon_block_root.unwrap_or_default();
+        // Release 420feae makes such blocks without the peg's options. They change no credits.
+        if up_to.is_zero() && withdrawals.is_empty() {
+            return Ok(());
+        }
+        let credits = Credits { withdrawals: credits.to_vec(), up_to };
+        self.check_credits(chain, parent, header.parent_hash, &credits)
+    }
+
+    /// Checks that a block contradicts no anchor. A sweep can arrive after the block was verified.
+    pub(crate) fn check_anchor(
+        &self,
+        chain: &impl Blocks,
+        header: &Header,
+        hash: B256,
+    ) -> Result<(), Refusal> {
+        if let Some(anchor) = self.anchor_at(header.number).filter(|anchor| anchor.hash != hash) {
+            return Err(Refusal::OtherAnchor(anchor));
+        }
+        if let Some(anchor) = self.last_anchor().filter(|anchor| anchor.number < header.number)
+            && !chain.contains(anchor)?
+            && chain.contains(header.parent_num_hash())?
+        {
+            return Err(Refusal::OtherAnchor(anchor));
+        }
+        Ok(())
+    }
+
+    /// Checks the credits of a child of `parent`.
+    pub(crate) fn check_credits(
+        &self,
+        chain: &impl Blocks,
+        parent: &Header,
+        parent_hash: B256,
+        credits: &Credits,
+    ) -> Result<(), Refusal> {
+        self.check_indexes(chain, parent_hash, &credits.withdrawals)?;
+        let parent = self.for_source(chain, parent, parent_hash)?;
+        self.source()?.check(&parent, credits)?;
+        self.check_complete(chain, &parent, parent_hash, credits)
+    }
+
+    /// Checks that a block without credits passes over none. It has no index that would show the gap after
+    /// a wrong height in `[[replaced]]`. So the source checks the whole branch as if it were one block.
+    fn check_complete(
+        &self,
+        chain: &impl Blocks,
+        parent: &Header,
+        parent_hash: B256,
+        credits: &Credits,
+    ) -> Result<(), Refusal> {
+        let advances = parent.parent_beacon_block_root.unwrap_or_default() != credits.up_to;
+        if !advances || !credits.withdrawals.is_empty() || self.rules().is_none() {
+            return Ok(());
+        }
+        let genesis = Header { parent_beacon_block_root: Some(B256::ZERO), ..Header::default() };
+        let next_index = self.record.credited(chain, parent_hash)?.next_index;
+        let mut given = Credits { up_to: credits.up_to, ..self.source()?.next(&genesis) };
+        given.withdrawals.retain(|credit| credit.index < next_index);
+        self.source()?.check(&genesis, &given).map_err(|error| match error {
+            CreditError::Wrong { .. } => Refusal::SkippedCredit(next_index),
+            CreditError::Unknown { .. } => error.into(),
+        })
+    }
+
+    /// Checks that `credits` continue those of the branch without a gap or a repeat. It needs no source.
+    pub(crate) fn check_indexes(
+        &self,
+        chain: &impl Blocks,
+        parent_hash: B256,
+        credits: &[Withdrawal],
+    ) -> Result<(), Refusal> {
+        if credits.is_empty() {
+            return Ok(());
+        }
+        let mut expected = self.record.credited(chain, parent_hash)?.next_index;
+        for credit in credits {
+            if credit.index != expected {
+                return Err(Refusal::CreditIndex { expected, found: credit.index });
+            }
+            expected = expected.saturating_add(1);
+        }
+        Ok(())
+    }
+
+    /// Returns `header` with the last bitcoin block that its branch names. A source reads the hash zero as
+    /// "nothing is credited yet", and would credit all deposits again.
+    fn for_source(
+        &self,
+        chain: &impl Blocks,
+        header: &Header,
+        hash: B256,
+    ) -> Result<Header, StorageError> {
+        let mut header = header.clone();
+        if header.parent_beacon_block_root == Some(B256::ZERO) {
+            header.parent_beacon_block_root = Some(self.record.credited(chain, hash)?.up_to);
+        }
+        Ok(header)
+    }
+
+    /// Checks that the chain may give up its blocks after block `ancestor`.
+    ///
+    /// # Errors
+    /// [`Refusal::Final`] if one of them is final. Also fails if the node cannot tell yet.
+    pub fn check_leave(&self, chain: &impl Blocks, ancestor: u64) -> Result<(), Refusal> {
+        if ancestor >= chain.head_number() {
+            return Ok(());
+        }
+        if let Some(block) = self.record.final_block().filter(|block| block.number > ancestor) {
+            return Err(Refusal::Final(block));
+        }
+        self.check_source()?;
+        for anchor in (ancestor + 1..=chain.head_number()).filter_map(|it| self.anchor_at(it)) {
+            if chain.contains(anchor)? {
+                return Err(Refusal::Final(anchor));
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that the chain contains the last anchor.
+    ///
+    /// # Errors
+    /// [`Refusal::LacksAnchor`] or [`Refusal::LostBranch`]. Also fails if the node cannot tell yet.
+    pub fn check_chain(&self, chain: &impl Blocks) -> Result<(), Refusal> {
+        self.check_source()?;
+        let Some(anchor) = self.last_anchor() else { return Ok(()) };
+        if chain.contains(anchor)? {
+            return Ok(());
+        }
+        let is_lost = self.record.final_block().is_some_and(|it| it.number >= anchor.number);
+        Err(if is_lost { Refusal::LostBranch(anchor) } else { Refusal::LacksAnchor(anchor) })
+    }
+
+    /// Checks that the node may make a child of the head.
+    ///
+    /// # Errors
+    /// As [`check_chain`](Self::check_chain), and [`Refusal::AwaitsPeers`].
+    pub fn check_make(&self, chain: &impl Blocks) -> Result<(), Refusal> {
+        self.check_chain(chain)?;
+        if self.awaits_peers { Err(Refusal::AwaitsPeers) } else { Ok(()) }
+    }
+
+    /// Checks that the node could [sign](Self::sign) the block with this number.
+    ///
+    /// # Errors
+    /// [`Refusal::NoKey`].
+    pub fn check_key(&self, number: u64) -> Result<(), Refusal> {
+        // No block has this digest.
+        self.signature(number, || B256::ZERO).map(drop)
+    }
+
+    /// The credits of a new child of `parent`. If those of the source do not continue the branch, there
+    /// are none, and the second value says why.
+    ///
+    /// # Errors
+    /// [`Refusal::NoSource`] if the guard is not bound.
+    pub fn next_credits(
+        &self,
+        chain: &impl Blocks,
+        parent: &Header,
+        parent_hash: B256,
+    ) -> Result<(Credits, Option<Refusal>), Refusal> {
+        let parent = self.for_source(chain, parent, parent_hash)?;
+        let credits = self.source()?.next(&parent);
+        let up_to = parent.parent_beacon_block_root.unwrap_or_default();
+        let checked = self.check_indexes(chain, parent_hash, &credits.withdrawals);
+        Ok(
+            match checked.and_then(|()| self.check_complete(chain, &parent, parent_hash, &credits))
+            {
+                Ok(()) => (credits, None),
+                Err(refusal) => (Credits { withdrawals: Vec::new(), up_to }, Some(refusal)),
+            },
+        )
+    }
+
+    /// Signs an executed block, if it needs a signature: changes the withdrawals and their root. A
+    /// placeholder at the end of `withdrawals` is replaced.
+    ///
+    /// # Errors
+    /// [`Refusal::NoKey`].
+    pub fn sign(
+        &self,
+        header: &mut Header,
+        withdrawals: &mut Vec<Withdrawal>,
+    ) -> Result<(), Refusal> {
+        let (credits, _) = split_signature(withdrawals);
+        let digest = || BlockSignature::digest(header, credits);
+        if let Some(signature) = self.signature(header.number, digest)? {
+            *withdrawals = [credits, &signature.withdrawals()].concat();
+            header.withdrawals_root = Some(calculate_withdrawals_root(withdrawals));
+        }
+        Ok(())
+    }
+
+    fn signature(
+        &self,
+        number: u64,
+        digest: impl FnOnce() -> B256,
+    ) -> Result<Option<BlockSignature>, Refusal> {
+        let rules = self.rules().filter(|rules| rules.needs_signature(number));
+        let signed = rules.map(|rules| rules.sign(number, digest()).map(BlockSignature));
+        signed.transpose().map_err(Refusal::NoKey)
+    }
+
+    /// Notes a block that has become part of the chain. Call it for each such block, in order.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    pub fn note_block(
+        &mut self,
+        chain: &impl Blocks,
+        block: BlockNumHash,
+        link: Link,
+        has_acceptance: bool,
+    ) -> Result<(), StorageError> {
+        if has_acceptance || self.anchor_at(block.number) == Some(block) {
+            self.finalize(block);
+        }
+        let record = &mut self.record;
+        let Credited { up_to, mut next_index } = record.credited(chain, link.parent)?;
+        record.repeated_at.take_if(|number| *number >= block.number);
+        if let Some((first, last)) = link.indexes {
+            if first < next_index {
+                record.repeated_at.get_or_insert(block.number);
+            }
+            next_index = next_index.max(last.saturating_add(1));
+        }
+        record.noted = block.hash;
+        record.credited = Credited { up_to: link.up_to.unwrap_or(up_to), next_index };
+        self.note_anchor(chain)
+    }
+
+    /// Makes the last anchor final if the chain contains it. The block stays final if Bitcoin replaces
+    /// the sweep, because the sweep can be mined again. Call it regularly.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    pub fn note_anchor(&mut self, chain: &impl Blocks) -> Result<(), StorageError> {
+        if let Some(anchor) = self.last_anchor()
+            && chain.contains(anchor)?
+        {
+            self.finalize(anchor);
+        }
+        Ok(())
+    }
+
+    fn finalize(&mut self, block: BlockNumHash) {
+        self.record.final_block = self.record.final_block.max(Some((block.number, block.hash)));
+    }
+}

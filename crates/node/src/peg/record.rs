@@ -1,0 +1,148 @@
+//! What the guard reads from a chain, and what it keeps across restarts.
+
+use alloy_consensus::Header;
+use alloy_eips::{BlockNumHash, eip4895::Withdrawal};
+use alloy_primitives::{B256, Bytes, U256};
+use serde::{Deserialize, Serialize};
+use warpline_chain::{ContractUpgrade, split_signature};
+use warpline_storage::StorageError;
+
+/// A chain, as the guard sees it.
+pub trait Blocks {
+    /// The number of the newest block.
+    fn head_number(&self) -> u64;
+
+    /// The hash of the chain's block with this number; `None` after the head.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    fn hash_at(&self, number: u64) -> Result<Option<B256>, StorageError>;
+
+    /// The valid block with this hash, on any branch; `None` if it is unknown.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    fn link(&self, hash: B256) -> Result<Option<Link>, StorageError>;
+
+    /// Whether the block is part of the chain.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    fn contains(&self, block: BlockNumHash) -> Result<bool, StorageError> {
+        Ok(self.hash_at(block.number)? == Some(block.hash))
+    }
+}
+
+/// The parent and the credits of a block.
+#[derive(Clone, Copy, Debug)]
+pub struct Link {
+    pub(super) parent: B256,
+    /// The bitcoin block that the block names; `None` for the hash zero.
+    pub(super) up_to: Option<B256>,
+    /// The indexes of the first and the last credit.
+    pub(super) indexes: Option<(u64, u64)>,
+}
+
+impl Link {
+    /// Summarises a block. `withdrawals` may end with a signature.
+    pub fn new(header: &Header, withdrawals: &[Withdrawal]) -> Self {
+        let (credits, _) = split_signature(withdrawals);
+        Self {
+            parent: header.parent_hash,
+            up_to: header.parent_beacon_block_root.filter(|hash| !hash.is_zero()),
+            indexes: credits.first().zip(credits.last()).map(|(a, b)| (a.index, b.index)),
+        }
+    }
+}
+
+/// What a database keeps about its peg. The default is the record of a new chain.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Record {
+    /// The result of [`PegRules::bind`](warpline_chain::PegRules::bind).
+    pub(super) description: Option<String>,
+    /// Recovery from the block log runs without the description, and needs the hard fork.
+    pub(super) upgrade: Option<StoredUpgrade>,
+    pub(super) final_block: Option<(u64, B256)>,
+    /// The last block that the guard has noted, and the credits up to it.
+    pub(super) noted: B256,
+    pub(super) credited: Credited,
+    pub(super) repeated_at: Option<u64>,
+}
+
+/// How far a branch has credited the deposits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Credited {
+    /// The last bitcoin block that the branch names; zero if it names none.
+    pub(super) up_to: B256,
+    pub(super) next_index: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct StoredUpgrade {
+    block: u64,
+    code: Bytes,
+    storage: Vec<(U256, U256)>,
+}
+
+impl From<ContractUpgrade> for StoredUpgrade {
+    fn from(ContractUpgrade { block, code, storage }: ContractUpgrade) -> Self {
+        Self { block, code, storage }
+    }
+}
+
+impl Record {
+    /// What [`PeggedChain::record`](warpline_chain::PeggedChain::record) returns.
+    pub fn description(&self) -> Option<&str> {
+        self.description.as_deref()
+    }
+
+    /// The newest block of the chain that Bitcoin has anchored, or that contains an acceptance.
+    pub fn final_block(&self) -> Option<BlockNumHash> {
+        self.final_block.map(BlockNumHash::from)
+    }
+
+    /// The first block that repeats a credit. Only a program without a guard can have added it.
+    pub const fn repeated_at(&self) -> Option<u64> {
+        self.repeated_at
+    }
+
+    /// The number of the block at whose end the contract changes, if there is one.
+    pub fn upgrade_block(&self) -> Option<u64> {
+        self.upgrade.as_ref().map(|upgrade| upgrade.block)
+    }
+
+    /// The change of the contract at the end of block `number`, if there is one.
+    pub fn upgrade_at(&self, number: u64) -> Option<ContractUpgrade> {
+        let upgrade = self.upgrade.as_ref().filter(|upgrade| upgrade.block == number)?;
+        let StoredUpgrade { block, code, storage } = upgrade.clone();
+        Some(ContractUpgrade { block, code, storage })
+    }
+
+    /// The hash of the last block that the record covers.
+    pub(crate) const fn noted(&self) -> B256 {
+        self.noted
+    }
+
+    /// The credits of the branch that ends with `hash`. Reads back to the noted block, or to the last
+    /// block with credits.
+    pub(super) fn credited(
+        &self,
+        chain: &impl Blocks,
+        mut hash: B256,
+    ) -> Result<Credited, StorageError> {
+        let mut up_to = None;
+        let earlier = loop {
+            if hash == self.noted {
+                break self.credited;
+            }
+            let Some(link) = chain.link(hash)? else { break Credited::default() };
+            up_to = up_to.or(link.up_to);
+            if let Some((_, last)) = link.indexes {
+                break Credited { up_to: B256::ZERO, next_index: last.saturating_add(1) };
+            }
+            hash = link.parent;
+        };
+        Ok(Credited { up_to: up_to.unwrap_or(earlier.up_to), ..earlier })
+    }
+}

@@ -1,0 +1,133 @@
+//! The reasons for which the peg stops a node.
+
+use alloy_eips::BlockNumHash;
+use warpline_chain::{CreditError, PegError};
+use warpline_storage::StorageError;
+
+const START_EMPTY: &str =
+    "stop the node, move its --datadir aside and keep it, and start with an empty one";
+const COMPARE: &str = "compare peg.toml with that of the other operators";
+
+/// Why a node does not take, leave or make a block of a chain with a peg.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum Refusal {
+    /// The node has no means to check credits.
+    #[error(
+        "this chain has a peg, so each new block must be checked against Bitcoin: add --peg.config \
+         and --peg.bitcoin"
+    )]
+    NoSource,
+    /// The node has a description, but the chain has no peg.
+    #[error(
+        "this chain has no peg: remove the --peg options, or start a new --datadir with the file \
+         from `warpline peg genesis`"
+    )]
+    NoPeg,
+    /// The description does not belong to the chain.
+    #[error("{0}")]
+    Description(PegError),
+    /// The node may not know the last anchor yet.
+    #[error("the node has not read all bitcoin blocks yet{}", cause(.0.as_ref()))]
+    ReadsBitcoin(Option<PegError>),
+    /// The bitcoin node is unreachable or behind.
+    #[error("no new credits can arrive: {0}")]
+    Disconnected(PegError),
+    /// Bitcoin shows other credits, or does not show them yet.
+    #[error(transparent)]
+    Credits(#[from] CreditError),
+    /// A credit is repeated or left out.
+    #[error(
+        "credit {found} stands where credit {expected} is due, so a deposit would count twice or \
+         never: check the block maker's options, and the heights of `[[replaced]]` in peg.toml"
+    )]
+    CreditIndex {
+        /// The index of the next credit.
+        expected: u64,
+        /// The index in the block.
+        found: u64,
+    },
+    /// The block passes over the credit with this index.
+    #[error("credit {0} would be left out: correct `[[replaced]]` with `warpline peg replaced`")]
+    SkippedCredit(u64),
+    /// The block lacks the signature of a block maker.
+    #[error("no block maker has signed the block{}: {COMPARE}", cause(.0.as_ref()))]
+    Unsigned(Option<PegError>),
+    /// A program without a guard has added blocks that needed a signature.
+    #[error("the database has blocks that no block maker has signed: {COMPARE}, or {START_EMPTY}")]
+    UnsignedHead,
+    /// The description names no block maker for a signed block.
+    #[error("the block is signed, but the description names no block maker for it: {COMPARE}")]
+    UnexpectedSignature,
+    /// The node cannot sign the next block.
+    #[error("{0}")]
+    NoKey(PegError),
+    /// The branch of the block does not contain this anchor.
+    #[error("Bitcoin anchors block {} with hash {}, which is on another branch", .0.number, .0.hash)]
+    OtherAnchor(BlockNumHash),
+    /// The other branch does not contain this final block.
+    #[error(
+        "block {} with hash {} is final, and the other branch lacks it. Let the block maker catch up \
+         with --peg.peer. If both branches have final blocks, keep the one with the last anchor, or \
+         else that of most operators. On the other branch, {START_EMPTY}",
+        .0.number, .0.hash
+    )]
+    Final(BlockNumHash),
+    /// The chain does not contain the last anchor.
+    #[error(
+        "Bitcoin anchors block {} with hash {}, which this node lacks: it must catch up with a node \
+         that has the block (--peg.peer for a block maker, --follow for other nodes)",
+        .0.number, .0.hash
+    )]
+    LacksAnchor(BlockNumHash),
+    /// The chain contradicts this anchor, and a final block keeps the node from leaving it.
+    #[error(
+        "Bitcoin anchors block {} with hash {}, but this node has a final block of another branch: \
+         {START_EMPTY}",
+        .0.number, .0.hash
+    )]
+    LostBranch(BlockNumHash),
+    /// The node has left this anchor, and fails to import it again.
+    #[error("cannot return to block {}, which Bitcoin anchors ({cause}): {START_EMPTY}", .0.number, cause = .1)]
+    CannotReturn(BlockNumHash, PegError),
+    /// The block maker has not caught up with its peers.
+    #[error("the node makes no block until it has caught up (--peg.peer, --import)")]
+    AwaitsPeers,
+    /// A tool for development would change the state or sign a block.
+    #[error(
+        "this chain has a peg, so tools for development cannot change it: try them on a fork, with \
+         `warpline dev --fork-url`"
+    )]
+    Development,
+    /// The database failed.
+    #[error(transparent)]
+    Storage(#[from] StorageError),
+}
+
+impl Refusal {
+    /// Whether the block breaks a rule. Otherwise the node cannot tell, and may take the block later.
+    pub const fn is_invalid(&self) -> bool {
+        self.has_wrong_credits()
+            || matches!(
+                self,
+                Self::Unsigned(_)
+                    | Self::UnexpectedSignature
+                    | Self::OtherAnchor(_)
+                    | Self::Final(_)
+            )
+    }
+
+    /// Whether the credits are wrong. No later bitcoin block changes this verdict.
+    pub const fn has_wrong_credits(&self) -> bool {
+        matches!(
+            self,
+            Self::Credits(CreditError::Wrong { .. })
+                | Self::CreditIndex { .. }
+                | Self::SkippedCredit(_)
+        )
+    }
+}
+
+fn cause(error: Option<&PegError>) -> String {
+    error.map(|error| format!(" ({error})")).unwrap_or_default()
+}

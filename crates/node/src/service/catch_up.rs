@@ -1,0 +1,169 @@
+//! Lets a block maker catch up with its peers: before its first block, and whenever it lacks the last
+//! anchor. [`catch_up`] decides, and this module asks and imports.
+
+use std::{collections::BTreeSet, convert::Infallible, time::Duration};
+
+use alloy_eips::BlockNumHash;
+use alloy_primitives::{B256, U64, U256};
+use serde_json::json;
+use tokio::{
+    task::spawn_blocking,
+    time::{Instant, sleep},
+};
+use warpline_chain::{PEG_ADDRESS, PegError};
+use warpline_primitives::StateSource as _;
+use warpline_replay::RpcRequest;
+use warpline_storage::StorageError;
+
+use super::peg::{INTERVAL, wait_for_bitcoin};
+use crate::{
+    Builder, ChainReader, Sequencer, Stopped,
+    follow::{FollowError, Followed},
+    peg::{Blocks as _, CatchUp, Peer, QUEUE_SLOT, Refusal, Standing, after_import, catch_up},
+};
+
+/// How long a maker waits for all its peers.
+const GRACE: Duration = Duration::from_secs(10);
+
+/// A block maker and its peers.
+pub(super) struct Maker {
+    pub(super) peers: Vec<Followed>,
+    pub(super) sequencer: Sequencer,
+    pub(super) reader: ChainReader,
+    /// Only the cluster's log may change the chain of a member. So a member waits, and imports nothing.
+    pub(super) is_in_cluster: bool,
+}
+
+/// Why a peer holds the maker up, with the peer's index.
+type Notes = Vec<(usize, String)>;
+
+impl Maker {
+    /// Runs until the node stops. The chain must await its peers at the start.
+    pub(super) async fn keep_up(&self) -> Result<Infallible, Stopped> {
+        let lacks_anchor = |builder: &mut Builder| {
+            let checked = builder.chain().peg().map(|guard| guard.check_chain(builder.chain()));
+            matches!(checked, Some(Err(Refusal::LacksAnchor(_))))
+        };
+        let set_awaits = |awaits| {
+            self.sequencer.run(move |it| it.change_chain(|chain| chain.set_awaits_peers(awaits)))
+        };
+        wait_for_bitcoin(&self.sequencer).await?;
+        loop {
+            self.catch_up().await?;
+            tracing::info!(head = self.reader.view().head_number(), "caught up with the peers");
+            set_awaits(false).await?;
+            while !self.sequencer.run(lacks_anchor).await? {
+                sleep(INTERVAL).await;
+            }
+            set_awaits(true).await?;
+        }
+    }
+
+    async fn catch_up(&self) -> Result<(), Stopped> {
+        let (started, mut logged) = (Instant::now(), BTreeSet::new());
+        loop {
+            let mut notes = Notes::new();
+            let round = self.round(started, &mut notes).await;
+            let describe = |(index, note): (usize, _)| format!("peer {}: {note}", index + 1);
+            let mut reasons: BTreeSet<_> = notes.into_iter().map(describe).collect();
+            reasons.extend(round.as_ref().err().map(ToString::to_string));
+            for reason in reasons.difference(&logged) {
+                tracing::warn!(reason, "cannot catch up from --peg.peer");
+            }
+            logged = reasons;
+            match round {
+                Ok(true) => return Ok(()),
+                Err(FollowError::Stopped(stopped)) => return Err(stopped),
+                Ok(false) | Err(_) => sleep(INTERVAL).await,
+            }
+        }
+    }
+
+    /// Asks all peers, and imports the best valid chain. Returns whether the maker has caught up.
+    async fn round(&self, started: Instant, notes: &mut Notes) -> Result<bool, FollowError> {
+        let anchor = self.sequencer.run(|builder| builder.chain().peg()?.last_anchor()).await?;
+        let mut peers = self.ask_all(anchor, notes).await?;
+        loop {
+            let (own, head) = (self.standing(anchor)?, self.reader.view().head().hash);
+            let index = match catch_up(own, &peers, started.elapsed() >= GRACE) {
+                CatchUp::Import(index) => index,
+                decision => return Ok(decision == CatchUp::Done),
+            };
+            let Peer::Has(claim) = peers[index] else { return Ok(false) };
+            if self.is_in_cluster {
+                notes.push((index, "it has blocks that this machine of the cluster lacks".into()));
+                return Ok(false);
+            }
+            self.reader.health().set_highest_block(claim.head);
+            let imported = import(&self.peers[index], claim.head).await;
+            let reached = self.standing(anchor)?;
+            if reached < own {
+                let back = self.sequencer.run(move |it| it.change_chain(|it| it.set_head(head)));
+                back.await?.map_err(|source| FollowError::Import { number: own.head, source })?;
+            }
+            let is_away = |it: &mut Builder| {
+                it.chain().peg().is_some_and(|it| it.check_connection().is_err())
+            };
+            let awaits_bitcoin = imported.as_ref().is_err_and(FollowError::is_undecided)
+                && (started.elapsed() < GRACE || self.sequencer.run(is_away).await?);
+            match imported {
+                Err(error) => notes.push((index, error.to_string())),
+                Ok(()) if reached < claim => notes.push((index, "its claim is wrong".into())),
+                Ok(()) => {}
+            }
+            match after_import(own, reached, claim, awaits_bitcoin) {
+                Some(peer) => peers[index] = peer,
+                None => return Ok(false),
+            }
+        }
+    }
+
+    async fn ask_all(
+        &self,
+        anchor: Option<BlockNumHash>,
+        notes: &mut Notes,
+    ) -> Result<Vec<Peer>, FollowError> {
+        let genesis = self.reader.view().hash(0)?.unwrap_or_default();
+        let start = |peer| spawn_blocking(move || ask(&peer, genesis, anchor));
+        let questions: Vec<_> = self.peers.iter().cloned().map(start).collect();
+        let mut peers = Vec::new();
+        for question in questions {
+            let answer = question.await?;
+            notes.extend(answer.as_ref().err().map(|error| (peers.len(), error.to_string())));
+            peers.push(answer.map_or(Peer::Failed, Peer::Has));
+        }
+        Ok(peers)
+    }
+
+    fn standing(&self, anchor: Option<BlockNumHash>) -> Result<Standing, StorageError> {
+        let view = self.reader.view();
+        Ok(Standing {
+            has_anchor: anchor.map_or(Ok(true), |anchor| view.contains(anchor))?,
+            accepted: view.state().storage(PEG_ADDRESS, QUEUE_SLOT)?.saturating_to(),
+            head: view.head_number(),
+        })
+    }
+}
+
+async fn import(peer: &Followed, head: u64) -> Result<(), FollowError> {
+    while peer.import_towards(head).await? > 0 {}
+    Ok(())
+}
+
+/// Asks a peer for the rank of its chain.
+fn ask(peer: &Followed, genesis: B256, anchor: Option<BlockNumHash>) -> Result<Standing, PegError> {
+    if peer.remote.head(0)?.hash != genesis {
+        return Err(FollowError::OtherChain.into());
+    }
+    let head = peer.remote.latest()?;
+    let has_anchor = match anchor {
+        Some(anchor) => {
+            anchor.number <= head && peer.remote.head(anchor.number)?.hash == anchor.hash
+        }
+        None => true,
+    };
+    let params = json!([PEG_ADDRESS, QUEUE_SLOT, U64::from(head)]);
+    let mut answers = peer.connection.send(&[RpcRequest { method: "eth_getStorageAt", params }])?;
+    let accepted: U256 = serde_json::from_str(answers.pop().ok_or("no answer")??.get())?;
+    Ok(Standing { has_anchor, accepted: accepted.saturating_to(), head })
+}
