@@ -72,6 +72,11 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                 _ = metrics.wait_for(|metrics| metrics.state != ServerState::Leader) => return Ok(()),
                 _ = may_lead.wait_for(|may_lead| !may_lead) => return Ok(()),
                 block = self.replica.next_block() => block?,
+                () = self.replica.held_back() => {
+                    tracing::warn!("this machine must not make blocks now, so another one should lead");
+                    self.rest();
+                    return Ok(());
+                }
             };
             // Only a block that a majority has on its disks becomes part of the chain.
             let Ok(written) = self.raft.client_write(Entry(block)).await else { return Ok(()) };

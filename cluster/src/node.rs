@@ -1,14 +1,17 @@
 //! The chain of a running node as a [`Replica`].
 
-use std::{sync::Arc, time::SystemTime};
+use std::{
+    sync::Arc,
+    time::{Duration, SystemTime},
+};
 
 use alloy_eips::BlockNumHash;
 use alloy_primitives::Bytes;
 use parking_lot::Mutex;
-use tokio::{sync::mpsc::UnboundedReceiver, task::spawn_blocking};
+use tokio::{sync::mpsc::UnboundedReceiver, task::spawn_blocking, time::sleep};
 use warpline_node::{
-    ChainReader, Condition, Finality, Health, IncomingBlock, Sequencer, Verdict, encode_block,
-    header_of, pool::PooledTransaction,
+    ChainReader, Concern, Condition, Finality, Health, IncomingBlock, Sequencer, Verdict,
+    encode_block, header_of, pool::PooledTransaction,
 };
 
 use crate::{Failure, Outcome, Replica};
@@ -17,6 +20,10 @@ use crate::{Failure, Outcome, Replica};
 const MAX_BLOCK_BYTES: usize = 4 << 20;
 /// The most transactions in one message to the leader.
 const MAX_TRANSACTIONS: usize = 1000;
+/// The pause before a machine asks its peg again about a block.
+const PEG_RETRY: Duration = Duration::from_millis(100);
+/// How long a machine may wait for its peg before it is not ready, or lets others lead.
+const PEG_GRACE: Duration = Duration::from_secs(5);
 
 /// The chain of a running node.
 #[derive(Clone, Debug)]
@@ -90,6 +97,15 @@ impl Replica for NodeChain {
         Ok(rlp)
     }
 
+    async fn held_back(&self) {
+        loop {
+            sleep(PEG_GRACE).await;
+            if matches!(self.sequencer.run(|builder| builder.is_held_back()).await, Ok(true)) {
+                return;
+            }
+        }
+    }
+
     async fn apply(&self, block: Bytes) -> Result<Outcome, Failure> {
         let Ok((number, hash)) = header_of(&block) else { return Ok(Outcome::Void) };
         let id = BlockNumHash::new(number, hash);
@@ -97,8 +113,21 @@ impl Replica for NodeChain {
         if self.contains(id)? {
             return Ok(Outcome::Applied(id));
         }
-        let Some(incoming) = self.decode(block).await? else { return Ok(Outcome::Void) };
-        Ok(match self.sequencer.run(|builder| builder.apply(incoming)).await?? {
+        let verdict = loop {
+            let Some(incoming) = self.decode(block.clone()).await? else {
+                return Ok(Outcome::Void);
+            };
+            let applied = self.sequencer.run(|builder| builder.apply(incoming)).await?;
+            // For example, this machine's bitcoin node is behind that of the leader.
+            let Some(refusal) = applied.as_ref().err().and_then(|error| error.peg_refusal()) else {
+                break applied?;
+            };
+            let reason = format!("block {number} of the cluster waits: {refusal}");
+            self.health.raise_after(Concern::Upstream, PEG_GRACE, reason);
+            sleep(PEG_RETRY).await;
+        };
+        self.health.clear(Concern::Upstream);
+        Ok(match verdict {
             Verdict::Applied => Outcome::Applied(id),
             Verdict::Stale => Outcome::Stale,
             Verdict::Void(_) => Outcome::Void,
@@ -163,6 +192,10 @@ impl Replica for NodeChain {
         if self.health.set(condition) {
             self.sequencer.close_pool(refuses);
         }
+    }
+
+    fn report_highest(&self, number: u64) {
+        self.health.set_highest_block(number);
     }
 
     fn time_ms(&self) -> u64 {

@@ -20,7 +20,8 @@ use crate::{
 /// The other machines of the old cluster cannot join the new one with their databases.
 ///
 /// # Errors
-/// If the machine belongs to no cluster, or a disk fails. The machine is then still part of the old cluster.
+/// If the machine belongs to no cluster, a disk fails, or the chain's peg cannot judge a block.
+/// The machine is then still part of the old cluster.
 pub fn recover(path: &Path, chain: &mut Chain) -> Result<(), Failure> {
     if !path.exists() {
         return Err("this machine belongs to no cluster".into());
@@ -38,6 +39,10 @@ pub fn recover(path: &Path, chain: &mut Chain) -> Result<(), Failure> {
                 continue;
             }
             match chain.import(IncomingBlock { block, encoded_len: None }) {
+                // The other machines may have taken it.
+                Err(error) if error.peg_refusal().is_some_and(|it| !it.has_wrong_credits()) => {
+                    return Err(error.into());
+                }
                 // All machines have rejected it.
                 Ok(_) | Err(ImportError::Rejected(_)) => {}
                 Err(error) => return Err(error.into()),
