@@ -212,13 +212,14 @@ impl Description {
         self
     }
 
-    /// Sets all entries `[[replaced]]`.
+    /// Adds or corrects entries `[[replaced]]`. The others stay, because another branch may name their blocks.
     #[must_use]
     pub fn with_replaced(mut self, entries: &[Replacement]) -> Self {
-        let plain = entries.iter().filter(|it| it.credits.is_none());
+        self.replacements.retain(|old| entries.iter().all(|it| it.block != old.block));
+        self.replacements.extend(entries);
+        let plain = self.replacements.iter().filter(|it| it.credits.is_none());
         self.config.replaced =
             plain.map(|it| Replaced { block: it.block, height: it.height }).collect();
-        self.replacements = entries.to_vec();
         self
     }
 

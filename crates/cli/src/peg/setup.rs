@@ -1,54 +1,19 @@
-//! Keys, and the description that all operators and nodes share.
+//! The description that all operators and nodes share.
 
 use std::{
-    fs::OpenOptions,
-    io::Write as _,
+    fs,
+    io::{self, Write as _},
     path::{Path, PathBuf},
 };
 
-use alloy_primitives::hex;
-use anyhow::{Context as _, bail};
-use bitcoin::{Network, OutPoint, XOnlyPublicKey, secp256k1::SecretKey};
+use anyhow::{Context as _, bail, ensure};
+use bitcoin::{Amount, Network, OutPoint, XOnlyPublicKey};
 use clap::Args;
-use warpline_federation::{FirstTreasury, PegConfig, account_key};
+use warpline_federation::{Description, FirstTreasury, PegConfig};
 use warpline_peg::Group;
 
-use super::{BitcoinArgs, read, read_key};
+use super::{BitcoinArgs, describe, warn, write_new};
 use crate::table::Printer;
-
-#[derive(Args, Debug)]
-pub(crate) struct KeyArgs {
-    /// The new file. If it exists, the command only prints the public key.
-    #[arg(value_name = "FILE")]
-    file: PathBuf,
-}
-
-pub(super) fn key(args: &KeyArgs) -> anyhow::Result<()> {
-    if !args.file.exists() {
-        // Nearly every number is a valid key.
-        let key = std::iter::repeat_with(rand::random::<[u8; 32]>)
-            .find(|bytes| SecretKey::from_slice(bytes).is_ok());
-        write_new(&args.file, &format!("{}\n", hex::encode(key.unwrap_or_default())), true)?;
-    }
-    let key = read_key(&args.file)?;
-    let printer = Printer::new(true);
-    printer.line(format_args!("public key: {}", key.x_only_public_key().0))?;
-    Ok(printer.line(format_args!("account:    {}", account_key(&key).address))?)
-}
-
-/// Writes a file that must not exist yet. Only its owner can read a secret one.
-fn write_new(path: &Path, text: &str, is_secret: bool) -> anyhow::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    if is_secret {
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    }
-    let file = options.open(path);
-    let mut file = file.with_context(|| format!("cannot create {}", path.display()))?;
-    file.write_all(text.as_bytes())?;
-    Ok(file.sync_all()?)
-}
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {
@@ -74,6 +39,13 @@ pub(crate) struct CreateArgs {
     /// The confirmations that a sweep needs before the chain has the coins.
     #[arg(long, value_name = "N", default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
     confirmations: u32,
+    /// The public keys that may sign blocks, from `warpline peg key`. Recommended: nodes then take no other
+    /// blocks.
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',')]
+    makers: Vec<XOnlyPublicKey>,
+    /// The chain id. Choose one that no other chain uses. Commands then refuse chains with another id.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 63))]
+    chain_id: Option<u64>,
 }
 
 pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
@@ -86,11 +58,57 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
         replaced: Vec::new(),
         treasury: None,
     };
-    write_new(&args.file, &toml::to_string(&config)?, false)?;
+    let mut description = Description::new(config);
+    if let Some(chain_id) = args.chain_id {
+        description = description.with_chain_id(chain_id);
+    }
+    if !args.makers.is_empty() {
+        description = description.with_makers(1, args.makers.clone())?;
+    }
+    write_new(&args.file, &description.to_toml(), false)?;
+    if args.makers.is_empty() {
+        advise_makers();
+    }
     let printer = Printer::new(true);
-    let (file, address) = (args.file.display(), config.peg().treasury_address());
+    let (file, address) = (args.file.display(), description.peg().treasury_address());
+    let min = smallest_reserve(&description).to_sat();
     printer.line(format_args!("Pay the reserve for fees to the treasury: {address}"))?;
-    Ok(printer.line(format_args!("Then run: warpline peg start {file} TRANSACTION:OUTPUT"))?)
+    printer.line(format_args!("Pay at least {min} satoshis, and wait for a confirmation."))?;
+    printer.line(format_args!("Pay this address only once: it gives no account any coins."))?;
+    Ok(printer.line(format_args!(
+        "Then run: warpline peg start {file} TRANSACTION:OUTPUT --bitcoin URL"
+    ))?)
+}
+
+pub(super) fn advise_makers() {
+    warn(
+        "without --makers, blocks are unsigned, and a node trusts the server that it follows to order \
+         them. `warpline peg makers` can name block makers later",
+    );
+}
+
+/// The first treasury covers the operators' coins, and as much again for fees.
+fn smallest_reserve(config: &PegConfig) -> Amount {
+    config.genesis_coins() * 2
+}
+
+/// Replaces the file in one step, so that a crash or a full disk leaves the former description.
+pub(super) fn rewrite(path: &Path, description: &Description) -> anyhow::Result<()> {
+    let write = || -> io::Result<()> {
+        // A symbolic link keeps pointing to the description.
+        let path = path.canonicalize()?;
+        if fs::read(&path)?.contains(&b'#') {
+            let old = path.with_added_extension("old");
+            fs::copy(&path, &old)?;
+            warn(format_args!("the new description has no comments: {} keeps them", old.display()));
+        }
+        let new = path.with_added_extension("new");
+        let mut file = fs::File::create(&new)?;
+        file.write_all(description.to_toml().as_bytes())?;
+        file.sync_all()?;
+        fs::rename(new, path)
+    };
+    write().with_context(|| format!("cannot write {}", path.display()))
 }
 
 #[derive(Args, Debug)]
@@ -106,29 +124,36 @@ pub(crate) struct StartArgs {
 }
 
 pub(super) fn start(args: &StartArgs) -> anyhow::Result<()> {
-    let mut config = read(&args.file)?;
+    let config = describe(&args.file)?;
     if let Some(treasury) = config.treasury {
         bail!("the peg has started with {}", treasury.output);
     }
-    let node = args.bitcoin.node()?;
-    let (newest, _) = node.best_block()?;
-    let found = node.unspent(&[args.output])?.pop().flatten();
-    let (output, confirmations) =
-        found.with_context(|| format!("{} is not an unspent output in a block", args.output))?;
+    let node = args.bitcoin.node_on(config.network)?;
+    let (newest, found) = loop {
+        let best = node.best_block()?;
+        let found = node.unspent(&[args.output])?.pop().flatten();
+        // A block between the two questions would give the wrong height.
+        if node.best_block()? == best {
+            break (best.0, found);
+        }
+    };
+    let (output, confirmations) = found.with_context(|| {
+        format!(
+            "{} is not an unspent output in a block: check it, or wait for its confirmation",
+            args.output
+        )
+    })?;
     let address = config.peg().treasury_address();
     if output.script_pubkey != address.script_pubkey() {
         bail!("{} does not pay to {address}", args.output);
     }
-    let min = config.genesis_coins() * 2;
+    let min = smallest_reserve(&config);
     if output.value < min {
         bail!("{} has {}, but the reserve must be at least {min}", args.output, output.value);
     }
     let height = newest.saturating_add(1).saturating_sub(confirmations);
-    config.treasury = Some(FirstTreasury { output: args.output, value: output.value, height });
-    // A rename replaces the file in one step.
-    let new = args.file.with_extension("new");
-    std::fs::write(&new, toml::to_string(&config)?)?;
-    std::fs::rename(&new, &args.file)?;
+    let first = FirstTreasury { output: args.output, value: output.value, height };
+    rewrite(&args.file, &config.with_treasury(first))?;
     let line = format!(
         "The treasury has {}. Give {} to all operators and nodes.",
         output.value,
@@ -142,12 +167,23 @@ pub(crate) struct GenesisArgs {
     /// The file with the description.
     #[arg(value_name = "FILE")]
     file: PathBuf,
-    /// The chain id. Choose one that no other chain uses.
+    /// The chain id. Choose one that no other chain uses [default: that of the description].
     #[arg(long, value_name = "N")]
-    chain_id: u64,
+    chain_id: Option<u64>,
 }
 
 pub(super) fn genesis(args: &GenesisArgs) -> anyhow::Result<()> {
-    let genesis = serde_json::to_string_pretty(&read(&args.file)?.genesis(args.chain_id))?;
+    let (description, file) = (describe(&args.file)?, args.file.display());
+    let chain_id = args.chain_id.or_else(|| description.chain_id());
+    let chain_id = chain_id.with_context(|| format!("{file} names no chain id: add --chain-id"))?;
+    let named = description.chain_id().unwrap_or(chain_id);
+    ensure!(named == chain_id, "--chain-id {chain_id}: {file} names the chain id {named}");
+    if description.version() > 1 && description.treasury.is_none() {
+        warn(
+            "after `peg start`, this command prints another genesis file, which also names the first \
+             treasury. Both work, but all nodes need the same one",
+        );
+    }
+    let genesis = serde_json::to_string_pretty(&description.genesis(chain_id))?;
     Ok(Printer::new(true).line(format_args!("{genesis}"))?)
 }

@@ -1,0 +1,175 @@
+//! Changes to the description of a running chain.
+
+use std::path::{Path, PathBuf};
+
+use alloy_eips::eip4895::Withdrawal;
+use alloy_primitives::{B256, U64};
+use anyhow::{Context as _, bail, ensure};
+use bitcoin::XOnlyPublicKey;
+use clap::Args;
+use serde::Deserialize;
+use serde_json::json;
+use warpline_chain::Credits;
+use warpline_federation::{ChainNode, Description, DescriptionError, Follower};
+
+use super::{
+    BitcoinArgs, describe,
+    setup::{advise_makers, rewrite},
+};
+use crate::table::Printer;
+
+/// The blocks until an upgrade, in which the operators restart their nodes.
+const NOTICE_BLOCKS: u64 = 600;
+
+/// A description and its chain.
+#[derive(Args, Debug)]
+struct ChainArgs {
+    /// The file with the description. The command changes it.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The JSON-RPC of your own node of the chain.
+    #[arg(long, value_name = "URL")]
+    rpc: String,
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct UpgradeArgs {
+    #[command(flatten)]
+    chain: ChainArgs,
+    /// The block of the hard fork. Restart the block maker before it [default: 600 after the newest block].
+    #[arg(long, value_name = "N")]
+    block: Option<u64>,
+    /// The public keys that may sign blocks from then on, from `warpline peg key`. Recommended.
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',')]
+    makers: Vec<XOnlyPublicKey>,
+}
+
+pub(super) fn upgrade(args: &UpgradeArgs) -> anyhow::Result<()> {
+    let (file, node) = (&args.chain.file, ChainNode::new(&args.chain.rpc));
+    let old = describe(file)?;
+    match (old.check_node(&node), old.upgrade_block()) {
+        (Ok(Some(_)), _) => {
+            bail!("the chain has version 2 already: `warpline peg makers` changes its block makers")
+        }
+        (Ok(None), Some(planned)) if args.block.is_none() => {
+            bail!("the upgrade is planned for block {planned}: add --block to change the plan")
+        }
+        (Ok(None) | Err(DescriptionError::MissedUpgrade(_)), _) => {}
+        (Err(error), _) => return Err(error.into()),
+    }
+    let head = head(&node)?;
+    let block = args.block.unwrap_or_else(|| head.saturating_add(NOTICE_BLOCKS));
+    check_future(block, head)?;
+    let genesis = node.block(0)?.context("the node has no genesis block")?.hash;
+    let mut new = old.clone().with_chain_id(node.chain_id()?).with_upgrade(block, genesis)?;
+    // A postponed upgrade keeps its makers.
+    match if args.makers.is_empty() { old.makers_at(u64::MAX) } else { &args.makers } {
+        [] => advise_makers(),
+        makers => new = new.with_makers(block, makers.to_vec())?,
+    }
+    rewrite(file, &new)?;
+    let printer = Printer::new(true);
+    printer.line(format_args!(
+        "The chain gets version 2 in block {block}. Its newest block is {head}."
+    ))?;
+    print_steps(file, &new, block)
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct MakersArgs {
+    #[command(flatten)]
+    chain: ChainArgs,
+    /// The first block of these makers. If the chain stands still, choose its next block. Otherwise leave time
+    /// to restart all nodes.
+    #[arg(long, value_name = "N")]
+    block: u64,
+    /// All public keys that may sign blocks from then on. They replace the former ones.
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',', required = true)]
+    makers: Vec<XOnlyPublicKey>,
+}
+
+pub(super) fn makers(args: &MakersArgs) -> anyhow::Result<()> {
+    let (file, node) = (&args.chain.file, ChainNode::new(&args.chain.rpc));
+    let old = describe(file)?;
+    let id = old.check_node(&node)?;
+    let (block, head) = (args.block, head(&node)?);
+    check_future(block, head)?;
+    let new = old.with_makers(block, args.makers.clone())?;
+    ensure!(
+        id.is_none_or(|id| new.has_id(id)),
+        "the genesis block fixes the makers of block 1: choose a later --block"
+    );
+    rewrite(file, &new)?;
+    let printer = Printer::new(true);
+    printer.line(format_args!(
+        "These makers sign from block {block} on. The newest block is {head}."
+    ))?;
+    print_steps(file, &new, block)
+}
+
+fn head(node: &ChainNode) -> anyhow::Result<u64> {
+    Ok(node.ask::<U64>("eth_blockNumber", json!([]))?.to())
+}
+
+fn check_future(block: u64, head: u64) -> anyhow::Result<()> {
+    ensure!(
+        block > head,
+        "--block {block}: the chain is at block {head} already, so choose a later one"
+    );
+    Ok(())
+}
+
+fn print_steps(file: &Path, description: &Description, block: u64) -> anyhow::Result<()> {
+    let (printer, file) = (Printer::new(true), file.display());
+    printer.line(format_args!(
+        "Restart all nodes and operators with {file} before block {block}, and give it to the users."
+    ))?;
+    if description.has_makers() {
+        printer.line(format_args!(
+            "A block maker needs --peg.maker-key, and --peg.peer or --peg.alone."
+        ))?;
+    }
+    Ok(())
+}
+
+#[derive(Args, Debug)]
+pub(crate) struct ReplacedArgs {
+    #[command(flatten)]
+    chain: ChainArgs,
+    #[command(flatten)]
+    bitcoin: BitcoinArgs,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct CreditsOfBlock {
+    withdrawals: Vec<Withdrawal>,
+    parent_beacon_block_root: B256,
+}
+
+pub(super) fn replaced(args: &ReplacedArgs) -> anyhow::Result<()> {
+    let (file, node) = (&args.chain.file, ChainNode::new(&args.chain.rpc));
+    let old = describe(file)?;
+    old.check_node(&node)?;
+    // The head comes first: a later block could name a bitcoin block that is merely new.
+    let head = head(&node)?;
+    let bitcoin =
+        Follower::open_described(&old, args.bitcoin.node()?, &file.with_extension("history"))?;
+    bitcoin.update()?;
+    let entries = bitcoin.replacements(head, |number| {
+        let block: CreditsOfBlock =
+            node.ask("eth_getBlockByNumber", json!([U64::from(number), false]))?;
+        Ok(Credits { withdrawals: block.withdrawals, up_to: block.parent_beacon_block_root })
+    })?;
+    let (printer, name) = (Printer::new(true), file.display());
+    printer.line(format_args!("Bitcoin confirms all credits up to block {head} of the chain."))?;
+    if entries.iter().all(|it| old.replacements().contains(it)) {
+        return Ok(printer.line(format_args!("{name} needs no change."))?);
+    }
+    for entry in &entries {
+        printer
+            .line(format_args!("replaced: {} counts as height {}", entry.block, entry.height))?;
+    }
+    rewrite(file, &old.with_replaced(&entries))?;
+    Ok(printer.line(format_args!("Restart all nodes and operators with {name}."))?)
+}

@@ -1,0 +1,183 @@
+//! The commands that write `peg.toml`, and the nodes that obey the file.
+
+use std::process::Command;
+
+use alloy_primitives::{B256, U64};
+use bitcoin::Amount;
+use serde_json::{Value, json};
+use warpline_federation::{ChainNode, Description, PegConfig};
+use warpline_testkit::{sample, wait_for};
+
+use crate::peg::world::{Server, World, address, wallet};
+
+fn node_line(name: &str) -> String {
+    format!("node --chain genesis.json --datadir {name} --http --http.port 0")
+}
+
+/// The stored chain, which stands still.
+fn reader(world: &World) -> Server {
+    Server::start(world.command(&world.program, &node_line("node")), "http:")
+}
+
+fn maker(world: &World, key: &str) -> Server {
+    let line = format!("{} --peg.maker-key {key}.key --peg.alone", world.node_line());
+    Server::start(world.command(&world.program, &line), "http:")
+}
+
+fn head(node: &Server) -> u64 {
+    ChainNode::new(&node.url).ask::<U64>("eth_blockNumber", json!([])).unwrap().to()
+}
+
+fn reach(node: &Server, number: u64) -> B256 {
+    wait_for("the block", || ChainNode::new(&node.url).block(number).unwrap()).hash
+}
+
+/// A new node checks all blocks of `maker`.
+fn follow_from_block_0(world: &World, maker: &Server) {
+    let peg = format!("--peg.config peg.toml --peg.bitcoin {}", world.bitcoin_url());
+    let line = format!("{} {peg} --follow {}", node_line("copy"), maker.url);
+    let (copy, number) =
+        (Server::start(world.command(&world.program, &line), "http:"), head(maker));
+    assert_eq!(reach(&copy, number), reach(maker, number));
+}
+
+fn description(world: &World) -> Description {
+    Description::read(&world.folder.join("peg.toml")).unwrap()
+}
+
+#[track_caller]
+fn refuses(world: &World, line: &str, cause: &str) {
+    let before = world.read("peg.toml");
+    let error = world.refusal(line);
+    assert!(error.contains(cause), "{line}: {error}");
+    assert_eq!(world.read("peg.toml"), before, "{line}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_description_explains_the_reserve_and_fixes_the_chain_id() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = World::new(folder.path()).await;
+    world.start_peg("--chain-id 7001");
+    assert_eq!(world.peg("genesis peg.toml"), world.read("genesis.json"));
+    refuses(&world, "peg genesis peg.toml --chain-id 1", "names the chain id 7001");
+
+    let key = world.key("a");
+    let create = format!(
+        "create plain.toml --network signet --threshold 1 --operators {key} --emergency {key}"
+    );
+    refuses(&world, &format!("peg {create} --makers {key},{key}"), "twice");
+    assert!(world.peg(&create).contains("at least 20000 satoshis"));
+    assert_eq!(PegConfig::read(&folder.path().join("plain.toml")).unwrap().confirmations, 6);
+    refuses(&world, "peg genesis plain.toml", "add --chain-id");
+    let early: Value = serde_json::from_str(&world.peg("genesis plain.toml --chain-id 5")).unwrap();
+    assert_eq!(early["config"]["chainId"], 5);
+    let start = format!("peg start plain.toml {:064}:0 --bitcoin {}", 1, world.bitcoin_url());
+    refuses(&world, &start, "`signet`");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_of_420feae_upgrades_pays_an_open_withdrawal_and_replaces_its_maker() {
+    let folder = sample("420feae/peg");
+    let world = World::restore(folder.path()).await;
+    let node = world.node();
+    reach(&node, head(&node) + 1);
+    node.process.stop();
+
+    let (node, old) = (reader(&world), world.read("peg.toml"));
+    let (upgrade, fork) = (format!("upgrade peg.toml --rpc {}", node.url), head(&node) + 2);
+    refuses(&world, &format!("peg {upgrade} --block {}", fork - 2), "choose a later one");
+    world.peg(&format!("{upgrade} --makers {}", world.key("lost")));
+    refuses(&world, &format!("peg {upgrade}"), &format!("planned for block {}", fork + 598));
+    world.peg(&format!("{upgrade} --block {fork}"));
+    assert_eq!(world.peg("genesis peg.toml"), world.read("genesis.json"));
+    node.process.stop();
+
+    let node = maker(&world, "lost");
+    reach(&node, fork + 1);
+    let id = description(&world).check_node(&ChainNode::new(&node.url)).unwrap();
+    assert_eq!(id, Some(description(&world).id()));
+    refuses(&world, &format!("peg upgrade peg.toml --rpc {}", node.url), "version 2 already");
+    let operators = world.operators(&node, &world.program, 1);
+    let paid = || [0, 1, 2].map(|id| world.bitcoin.coins_at(&wallet(id)).to_sat());
+    world.mine_until("the withdrawals", || paid()[1] > 0);
+    assert!(matches!(paid(), [45_000..50_000, 55_000..60_000, 0]), "{:?}", paid());
+    drop(operators);
+    node.process.stop();
+
+    let (node, upgraded) = (reader(&world), world.read("peg.toml"));
+    let (next, key) = (head(&node) + 1, world.key("new"));
+    world.peg(&format!("makers peg.toml --rpc {} --block {next} --makers {key}", node.url));
+    node.process.stop();
+    let node = maker(&world, "new");
+    reach(&node, next);
+    follow_from_block_0(&world, &node);
+    node.process.stop();
+
+    for (stale, options) in [(old, ""), (upgraded, "--peg.maker-key lost.key --peg.alone")] {
+        world.write("peg.toml", &stale);
+        refuses(&world, &format!("{} {options}", world.node_line()), "the current peg.toml");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn after_a_deep_reorganisation_deposits_arrive_and_a_new_node_joins() {
+    let folder = sample("420feae/peg");
+    let world = World::restore(folder.path()).await;
+    let (node, account) = (world.node(), world.account());
+    let bitcoin = warpline_bitcoind::BitcoinNode::new(
+        &format!("http://{}", world.bitcoin.address()),
+        "user",
+        "password",
+    );
+    let replaced = [(); 2].map(|()| {
+        world.bitcoin.mine(1);
+        let (_, hash) = bitcoin.best_block().unwrap();
+        let named = || ChainNode::new(&node.url).newest().unwrap().parent_beacon_block_root;
+        wait_for("the bitcoin block on the chain", || (named()[..] == hash[..]).then_some(()));
+        hash
+    });
+    world.bitcoin.remove_blocks(2);
+    world.bitcoin.mine(3);
+
+    // This operator has never seen the two blocks.
+    let mut logged = Command::new("sh");
+    let line =
+        format!("exec \"$0\" {} --sweep-every 1 2>a.log", world.operate_line("a", &node.url));
+    logged.current_dir(&world.folder).arg("-c").arg(line).arg(&world.program);
+    let operator = Server::start(logged, "operator:");
+    let both = format!("{}, {}", replaced[0], replaced[1]);
+    wait_for("both blocks in the log", || world.read("a.log").contains(&both).then_some(()));
+    drop(operator);
+
+    let line = format!("replaced peg.toml --rpc {} --bitcoin {}", node.url, world.bitcoin_url());
+    world.peg(&line);
+    assert!(description(&world).replacements().iter().map(|it| it.block).eq(replaced));
+    assert!(world.peg(&line).contains("needs no change"));
+    node.process.stop();
+
+    let node = world.node();
+    let (_operators, before) =
+        (world.operators(&node, &world.program, 1), node.balance_sat(&account));
+    world.bitcoin.pay(&address(&world.read("address.txt")), Amount::from_sat(100_000));
+    world.mine_until("the credit", || node.balance_sat(&account) > before);
+    assert!((95_000..100_000).contains(&(node.balance_sat(&account) - before)));
+    follow_from_block_0(&world, &node);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wrong_first_treasury_or_a_foreign_history_stops_the_start() {
+    let folder = sample("420feae/peg");
+    let world = World::restore(folder.path()).await;
+    let (node, right) = (reader(&world), world.read("peg.toml"));
+    let maker = world.node_line().replace("--datadir node", "--datadir new");
+    let first = description(&world).treasury.unwrap();
+    world.write("peg.toml", &right.replace("value = 1000000", "value = 2000000"));
+    for line in [maker, world.operate_line("a", &node.url)] {
+        refuses(&world, &line, "that pays 2000000 satoshis");
+    }
+    let history = world.read("a/history.jsonl");
+    let [height, later] = [first.height, first.height + 1].map(|it| format!("height = {it}"));
+    world.write("peg.toml", &right.replace(&height, &later));
+    refuses(&world, &world.operate_line("a", &node.url), "history.jsonl belongs to another peg");
+    assert_eq!(world.read("a/history.jsonl"), history);
+}
