@@ -66,7 +66,7 @@ impl Cover {
 pub struct WriteOff {
     /// The number of the last block with wrong credits.
     pub block: u64,
-    /// The coins without a deposit, in all blocks up to that one.
+    /// The coins without a deposit, in all blocks up to `block`.
     pub amount: Amount,
 }
 

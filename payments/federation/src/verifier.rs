@@ -260,7 +260,7 @@ impl Verifier {
         check_known(&nodes.bitcoin.history(), walked?.up_to)
     }
 
-    /// The block from which on nodes and operators have checked all credits. Operators of release 420feae
+    /// The first block whose credits all nodes and operators have checked. Operators of release 420feae
     /// anchor any block, so the anchors of a chain without the upgrade prove nothing.
     fn proven_from(&self, nodes: Nodes<'_>) -> Option<u64> {
         let description = nodes.bitcoin.description();
