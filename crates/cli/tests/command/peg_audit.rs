@@ -129,19 +129,10 @@ async fn coins_without_bitcoin_fail_the_audit() {
     assert_eq!(report["surplus_sat"], -1);
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn the_balances_remain_after_an_emergency() {
-    let folder = sample("420feae/peg");
-    let world = World::restore(folder.path()).await;
-    let node = reader(&world, "node");
-    let before = audit(&world, &node, "", 0);
-    let owed = &entry(&before, world.account())["owed_sat"];
-    world.write("payments.csv", &format!("address,satoshis\n{},{owed}\n", wallet(7)));
-    world.bitcoin.mine_empty(warpline_peg::EMERGENCY_BLOCKS.into());
-    let exit = format!("--bitcoin {} --to {} --fee-rate 1", world.bitcoin_url(), wallet(8));
-    world.peg(&format!("emergency peg.toml --key emergency.key --payments payments.csv {exit}"));
-    world.bitcoin.mine(1);
-    let after = audit(&world, &node, "", 1);
-    assert_eq!(after["treasury"]["is_spent"], true);
-    assert_eq!(after["balances"], before["balances"]);
+/// Audits the stopped node of a peg whose emergency keys have spent the treasury.
+pub(crate) fn assert_balances_remain(world: &World) {
+    let node = reader(world, "node");
+    let (report, user) = (audit(world, &node, "", 1), world.account());
+    assert_eq!(report["treasury"]["is_spent"], true);
+    assert_eq!(entry(&report, &user)["owed_sat"], node.balance_sat(&user));
 }
