@@ -11,7 +11,7 @@ const to = '0x00000000000000000000000000000000000000aa'
 const fees = []
 
 // A habitual tip of 1 gwei must not raise what the node suggests to the next payer.
-const provider = new JsonRpcProvider(url, undefined, { cacheTimeout: -1 })
+const provider = new JsonRpcProvider(url, undefined, { cacheTimeout: -1, pollingInterval: 100 })
 const wallet = new Wallet(key, provider)
 const gwei = 10n ** 9n
 await (await wallet.sendTransaction({ to, value: satoshi, maxFeePerGas: 2n * gwei, maxPriorityFeePerGas: gwei })).wait()

@@ -1,5 +1,8 @@
 //! cast, ethers and viem with a Warpline node. `dev/install-tools` installs them.
 
+#[cfg(feature = "rpc")]
+mod fees;
+
 use std::{
     fs::{self, File},
     io::{BufRead, BufReader, Write},

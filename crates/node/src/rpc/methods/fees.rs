@@ -1,10 +1,16 @@
 //! Gas prices, and the history of fees.
 
+mod maker;
+
+use std::sync::Arc;
+
 use alloy_consensus::{Header, Transaction as _};
 use alloy_primitives::{B256, U256};
 use alloy_rpc_types_eth::{FeeHistory, TxGasAndReward};
+use parking_lot::Mutex;
 use warpline_storage::StoredHeader;
 
+use self::maker::MakerMinimum;
 use super::{
     Registry, RpcError,
     args::{Argument, ArgumentError, Json, Quantity},
@@ -39,9 +45,24 @@ pub(super) fn register(methods: &mut Registry) {
         .heavy("eth_feeHistory", fee_history);
 }
 
-/// The last suggested tip, with the hash of the head at that time.
-#[derive(Clone, Copy, Debug, Default)]
-pub(super) struct TipCache(Option<(B256, u128)>);
+/// What the node remembers about tips.
+#[derive(Debug, Default)]
+pub(super) struct TipCache {
+    /// The last sampled tip, with the hash of the head at that time.
+    sampled: Option<(B256, u128)>,
+    of_maker: Arc<Mutex<MakerMinimum>>,
+}
+
+/// The lowest tip in wei with which a transaction gets into a block through this node.
+fn minimum_tip(call: &Call) -> u128 {
+    let context = call.context();
+    let (None, Some(maker)) = (&context.sequencer, &context.block_maker) else {
+        return context.min_tip;
+    };
+    let of_maker = Arc::clone(&call.node.tip.lock().of_maker);
+    let of_maker = of_maker.lock().get(maker);
+    of_maker.min(MAX_SUGGESTED_TIP_WEI).max(context.min_tip)
+}
 
 fn base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
     let view = call.view();
@@ -86,13 +107,13 @@ pub(super) fn suggested_tip(call: &Call, view: &ChainView) -> Result<u128, RpcEr
     let StoredHeader { header: head, hash, .. } = view.head();
     // While blocks have room, a higher tip than the lowest has no use. Wallets that pay one anyway must not raise
     // the suggestion for all others.
-    let min = call.context().min_tip;
+    let min = minimum_tip(call);
     if min > 0 && head.gas_used <= head.gas_limit / 2 {
         return Ok(min);
     }
-    let TipCache(cached) = *call.node.tip.lock();
+    let cached = call.node.tip.lock().sampled;
     if let Some((_, tip)) = cached.filter(|(of, _)| of == hash) {
-        return Ok(tip);
+        return Ok(tip.max(min));
     }
     let mut tips = Vec::new();
     let first = head.number.saturating_sub(SAMPLED_BLOCKS - 1).max(view.first_block());
@@ -115,9 +136,8 @@ pub(super) fn suggested_tip(call: &Call, view: &ChainView) -> Result<u128, RpcEr
     let previous = cached.map(|(_, tip)| tip);
     let default = if call.node.dev().is_ok() { DEV_TIP_WEI } else { 0 };
     let tip = tips.get(index).copied().or(previous).unwrap_or(default).min(MAX_SUGGESTED_TIP_WEI);
-    let tip = tip.max(min);
-    *call.node.tip.lock() = TipCache(Some((*hash, tip)));
-    Ok(tip)
+    call.node.tip.lock().sampled = Some((*hash, tip));
+    Ok(tip.max(min))
 }
 
 #[derive(Debug, Default)]
@@ -169,6 +189,8 @@ fn fee_history(
     }
     let oldest = newest + 1 - count;
     let mut history = FeeHistory { oldest_block: oldest, ..FeeHistory::default() };
+    // Wallets take their tip from the rewards. After empty blocks, cast would offer 1 wei.
+    let min = if percentiles.is_empty() { 0 } else { minimum_tip(call) };
     for number in oldest..=newest {
         call.deadline.check()?;
         let header = blocks::header(&view, number)?.header;
@@ -182,6 +204,7 @@ fn fee_history(
         history.blob_gas_used_ratio.push(ratio(blob_gas_used, max_blob_gas));
         if !percentiles.is_empty() {
             let rewards = rewards(&view, &header, &percentiles)?;
+            let rewards = rewards.into_iter().map(|tip| tip.max(min)).collect();
             history.reward.get_or_insert_default().push(rewards);
         }
         if number == newest {
