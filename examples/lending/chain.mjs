@@ -64,8 +64,9 @@ export class Node {
   async request({ method, params = [] }) {
     const body = JSON.stringify({ jsonrpc: "2.0", id: 1, method, params });
     const headers = { "content-type": "application/json" };
-    const response = await fetch(this.url, { method: "POST", headers, body });
-    const { result, error } = await response.json();
+    const { result, error } = await fetch(this.url, { method: "POST", headers, body, signal: AbortSignal.timeout(30_000) })
+      .then((response) => response.json())
+      .catch((cause) => Promise.reject(new Error(`The node does not answer: ${cause.message}`, { cause })));
     if (error) throw Object.assign(new Error(explain(error)), error, { message: explain(error) });
     return result;
   }

@@ -1,6 +1,7 @@
 // The page of the market. It reads from the node, and sends through the node's own accounts or a wallet. Values from
 // the chain are only ever set as text.
 
+import { followBorrowers } from "./borrowers.mjs";
 import { ERRORS, HASHES, Node, decode, encode, toAddress } from "./chain.mjs";
 
 const COIN = 10n ** 18n;
@@ -9,9 +10,12 @@ const ALL = 2n ** 128n - 1n;
 const [MAX_LOAN, MAX_DEBT] = [60n, 75n];
 const MAX_PRICE_AGE = 600;
 
+// An error during the start ends this script.
+addEventListener("error", ({ error, message }) => say(`${error?.message ?? message} (reload the page to try again)`, true));
+
 const { rpc, market, reporters = [] } = await (await fetch("market.json")).json();
 const node = new Node(rpc);
-const [found] = await node.call(market, "cash()").catch(() => []);
+const [found] = await node.call(market, "cash()").catch((error) => (error.code ? [] : Promise.reject(error)));
 if (found === undefined) {
   document.querySelector("[data-show=verdict]").textContent =
     "There is no market at this address. Start the chain, and then create a market again.";
@@ -29,6 +33,9 @@ let account;
 /** What the page shows. */
 let state = {};
 let isBusy = false;
+/** Why the last refresh has failed. */
+let problem = "";
+const borrowers = followBorrowers(node, { address: market, topics: [HASHES["Borrowed(address,uint256)"]] });
 
 async function readSymbol() {
   const data = await node.request({ method: "eth_call", params: [{ to: cash, data: HASHES["symbol()"] }, "latest"] });
@@ -74,21 +81,12 @@ async function readLoan(user) {
   return { user, owed, collateral };
 }
 
-/** Reads the loans of all users who have ever borrowed. */
-async function readLoans() {
-  const filter = { address: market, topics: [HASHES["Borrowed(address,uint256)"]], fromBlock: "0x0" };
-  const logs = await node.request({ method: "eth_getLogs", params: [filter] });
-  const borrowers = new Set(logs.map((log) => "0x" + log.topics[1].slice(26)));
-  return Promise.all([...borrowers].map(readLoan));
-}
-
 async function read() {
   const user = account ?? "0x0";
-  const [[price, time], [, , rate], available, loans, head, loan, supplied, balance, wallet] = await Promise.all([
+  const [[price, time], [, , rate], available, head, loan, supplied, balance, wallet] = await Promise.all([
     node.call(feed, "latest()"),
     node.call(market, "index()"),
     ask(market, "available()"),
-    readLoans(),
     node.request({ method: "eth_getBlockByNumber", params: ["latest", false] }),
     readLoan(user),
     ask(market, "suppliedBy(address)", user),
@@ -96,7 +94,7 @@ async function read() {
     account ? node.request({ method: "eth_getBalance", params: [account, "latest"] }) : 0,
   ]);
   const now = Math.max(Number(head.timestamp), Math.floor(Date.now() / 1000));
-  return { price, age: now - Number(time), rate, available, loans, ...loan, supplied, balance, wallet: BigInt(wallet) };
+  return { price, age: now - Number(time), rate, available, ...loan, supplied, balance, wallet: BigInt(wallet) };
 }
 
 function verdict({ price, collateral, owed, age }) {
@@ -122,8 +120,8 @@ function drawGauge({ collateral, owed }) {
   bar.className = share > 75 ? "bad" : share > 60 ? "warm" : "";
 }
 
-function listLoans() {
-  const open = state.loans.filter((loan) => loan.owed > 0n);
+function listLoans(loans) {
+  const open = loans.filter((loan) => loan.owed > 0n);
   const share = (loan) => percent(loan.owed, worth(loan.collateral));
   open.sort((a, b) => share(b) - share(a));
   const items = open.slice(0, 20).map((loan) => {
@@ -147,8 +145,21 @@ function listLoans() {
   document.querySelector("#loans ul").replaceChildren(...items);
 }
 
+/** Shows the state of the market, or why it is unknown. The user's own loan does not wait for the list of all. */
 async function refresh() {
-  state = await read();
+  try {
+    state = await read();
+    showFigures();
+    listLoans(await Promise.all((await borrowers()).map(readLoan)));
+    if (problem && document.getElementById("status").textContent === problem) say("");
+    problem = "";
+  } catch ({ message }) {
+    problem = `The page is not up to date. ${message}`;
+    say(problem, true);
+  }
+}
+
+function showFigures() {
   const { price, age, rate, available, balance, collateral, owed, supplied } = state;
   show("price", money(price));
   show("age", age > MAX_PRICE_AGE ? "This price is too old." : `${Math.max(0, age)} s ago`);
@@ -162,7 +173,6 @@ async function refresh() {
   show("balance", money(balance));
   show("available", money(available));
   drawGauge(state);
-  listLoans();
   for (const [name, { most, format }] of Object.entries(ACTIONS)) {
     if (most) document.querySelector(`[data-action=${name}] .most`).textContent = `up to ${format(most())}`;
   }
@@ -318,15 +328,7 @@ document.getElementById("test").hidden = reporters.length === 0;
 // A development node has accounts that need no wallet.
 const accounts = await node.request({ method: "eth_accounts" }).catch(() => []);
 await choose(accounts.filter((address) => !reporters.includes(address)), node);
-let problem = "";
-setInterval(async () => {
-  if (isBusy) return;
-  try {
-    await refresh();
-    if (problem && document.getElementById("status").textContent === problem) say("");
-    problem = "";
-  } catch ({ message }) {
-    problem = message;
-    say(message, true);
-  }
+setTimeout(async function repeat() {
+  if (!isBusy) await refresh();
+  setTimeout(repeat, 5000);
 }, 5000);

@@ -25,7 +25,7 @@ const TYPES = { html: "text/html", css: "text/css", mjs: "text/javascript" };
 
 const node = new Node(options.rpc);
 const accounts = await node.request({ method: "eth_accounts" }).catch((error) => {
-  console.error(`${options.rpc} does not answer (${error.message}). Start \`warpline dev\` first.`);
+  console.error(`${options.rpc}: ${error.message}. Start \`warpline dev\` first.`);
   process.exit(1);
 });
 if (accounts.length < 6) {
@@ -76,7 +76,7 @@ const server = createServer(async ({ url }, response) => {
   if (name === "market.json") {
     const description = JSON.stringify({ rpc: options.rpc, market, reporters });
     response.writeHead(200, { "content-type": "application/json" }).end(description);
-  } else if (["index.html", "page.css", "page.mjs", "chain.mjs"].includes(name)) {
+  } else if (["index.html", "page.css", "page.mjs", "chain.mjs", "borrowers.mjs"].includes(name)) {
     const type = TYPES[name.split(".").pop()];
     response.writeHead(200, { "content-type": type }).end(await readFile(new URL(name, import.meta.url)));
   } else {

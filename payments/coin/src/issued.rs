@@ -180,6 +180,7 @@ impl ChainNode {
     }
 
     /// The events of a contract in these blocks. `topics` selects some of them, as in `eth_getLogs`.
+    /// A range that exceeds a limit of the node is read in halves.
     ///
     /// # Errors
     /// Fails if the node does not answer, or if it no longer has these blocks.
@@ -192,7 +193,16 @@ impl ChainNode {
         let (from, to) = (U64::from(*blocks.start()), U64::from(*blocks.end()));
         let filter =
             json!({ "address": contract, "topics": topics, "fromBlock": from, "toBlock": to });
-        self.ask(LOGS, json!([filter]))
+        match self.ask(LOGS, json!([filter])) {
+            Err(ChainNodeError::Refused { .. }) if from < to => {
+                let (first, last) = blocks.into_inner();
+                let middle = first.midpoint(last);
+                let mut logs = self.logs(contract, topics, first..=middle)?;
+                logs.extend(self.logs(contract, topics, middle + 1..=last)?);
+                Ok(logs)
+            }
+            logs => logs,
+        }
     }
 }
 

@@ -8,6 +8,7 @@ use std::{
 };
 
 use alloy_primitives::{hex, keccak256};
+use serde_json::{Value, json};
 
 use crate::{
     dev::Dev,
@@ -159,6 +160,59 @@ fn a_wallet_can_borrow_and_repay() {
     }
     let sent = "return ethereum.asked.filter((it) => it == 'eth_sendTransaction').length";
     assert_eq!(browser.run(sent), 5);
+}
+
+#[test]
+#[ignore = "needs chromedriver and Node.js"]
+fn the_page_reads_logs_in_parts_and_shows_errors() {
+    let (browser, mut example) = open(1_000);
+    browser.wait_for("55,000 USD on 1 BTC");
+    // The node seems to have a limit of three blocks.
+    browser.run(
+        "const direct = fetch;
+         window.fetch = async (url, options) => {
+             const { method, params: [filter] } = JSON.parse(options.body);
+             if (method != 'eth_getLogs') return direct(url, options);
+             if (!window.hasNoLogs && filter.toBlock - filter.fromBlock < 3) return direct(url, options);
+             return Response.json({ error: { code: -32602, message: 'query exceeds max block range' } });
+         };
+         window.hasNoLogs = true",
+    );
+    submit(&browser, "add", "1");
+    submit(&browser, "borrow", "50000");
+    browser.wait_for("If bitcoin falls by 33 %");
+    browser.wait_for("The page is not up to date. query exceeds");
+    example.dev.call("anvil_mine", json!(["0x14"]));
+    browser.run("window.hasNoLogs = false");
+    choose_account(&browser, 0);
+    browser.wait_for("You: 50,000 USD on 1 BTC");
+
+    drop(std::mem::replace(&mut example.dev, Dev::start(&[])));
+    browser.open(browser.run("return location.href").as_str().unwrap());
+    browser.wait_for("The node does not answer");
+}
+
+#[test]
+fn a_long_range_is_searched_only_for_rare_logs() {
+    let folder = tempfile::tempdir().unwrap();
+    let dev = Dev::start(&["--datadir", folder.path().to_str().unwrap()]);
+    let from = dev.call("eth_accounts", json!([]))[0].clone();
+    // Each of these creations logs the topic 1.
+    let logs = [(); 6]
+        .map(|()| dev.send(json!({ "from": from, "data": "0x60015f5fa1" }))["logs"][0].clone());
+    dev.stop();
+    let node = crate::node::Node::start(folder.path(), &["--rpc.max-blocks-per-filter", "3"]);
+    let search = |address: Value, topics: &Value| {
+        node.call(
+            "eth_getLogs",
+            &json!([{ "fromBlock": "0x0", "address": address, "topics": topics }]),
+        )
+    };
+    let addresses = |count| logs.iter().take(count).map(|it| it["address"].clone()).collect();
+    assert_eq!(search(addresses(3), &json!([]))["result"], json!(logs[..3]));
+    for (count, topics) in [(0, &json!([])), (4, &json!([])), (1, &logs[0]["topics"])] {
+        assert_eq!(search(addresses(count), topics)["error"]["code"], -32602, "{count}");
+    }
 }
 
 #[test]

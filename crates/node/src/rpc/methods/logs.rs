@@ -23,7 +23,7 @@ use crate::{ChainView, config::RpcLimits};
 const MAX_ALTERNATIVES: usize = 1000;
 
 /// Blocks that are looked up in the index between two checks of the deadline.
-const BLOCKS_PER_LOOKUP: u64 = 4096;
+const BLOCKS_PER_LOOKUP: u16 = 4096;
 
 pub(super) fn register(methods: &mut Registry) {
     methods.heavy("eth_getLogs", logs);
@@ -186,11 +186,50 @@ impl LogFilter {
             return Err(RpcError::RangeBeyondHead { head });
         }
         let max = call.limits().max_blocks_per_filter;
-        if max > 0 && to - from >= max {
+        if max > 0 && to - from >= max && !self.is_rare(call, view, from..=to, max)? {
             return Err(RpcError::RangeTooLong { max });
         }
         Ok(from..=to)
     }
+
+    /// Whether the filter has conditions, and the index lists at most `max` blocks of `range` for
+    /// each. A search then reads no more entries and receipts than one in a range of `max` blocks.
+    fn is_rare(
+        &self,
+        call: &Call,
+        view: &ChainView,
+        range: RangeInclusive<u64>,
+        max: u64,
+    ) -> Result<bool, RpcError> {
+        let LogQuery { addresses, topics } = &self.query;
+        let mut conditions = Vec::new();
+        if !addresses.is_empty() {
+            conditions.push(LogQuery { addresses: addresses.clone(), ..LogQuery::default() });
+        }
+        for (position, allowed) in topics.iter().enumerate().filter(|(_, it)| !it.is_empty()) {
+            let mut condition = LogQuery::default();
+            condition.topics[position].clone_from(allowed);
+            conditions.push(condition);
+        }
+        for condition in &conditions {
+            let mut blocks = 0;
+            for lookup in lookups(range.clone()) {
+                call.deadline.check()?;
+                blocks += view.blocks_with_logs(condition, lookup)?.len() as u64;
+                if blocks > max {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(!conditions.is_empty())
+    }
+}
+
+/// Divides a range into parts of [`BLOCKS_PER_LOOKUP`].
+fn lookups(range: RangeInclusive<u64>) -> impl Iterator<Item = RangeInclusive<u64>> {
+    let (last, more) = (*range.end(), u64::from(BLOCKS_PER_LOOKUP) - 1);
+    let firsts = range.step_by(BLOCKS_PER_LOOKUP.into());
+    firsts.map(move |first| first..=last.min(first.saturating_add(more)))
 }
 
 /// The result of a search.
@@ -211,11 +250,9 @@ pub(super) fn search(
     max: usize,
 ) -> Result<Found, RpcError> {
     let mut logs = Vec::new();
-    let (mut first, last) = range.into_inner();
-    while first <= last {
+    for lookup in lookups(range) {
         call.deadline.check()?;
-        let lookup_end = last.min(first.saturating_add(BLOCKS_PER_LOOKUP - 1));
-        for number in view.blocks_with_logs(&filter.query, first..=lookup_end)? {
+        for number in view.blocks_with_logs(&filter.query, lookup)? {
             call.deadline.check()?;
             let more = logs_of_block(view, filter, number)?;
             if !logs.is_empty() && logs.len() + more.len() > max {
@@ -223,8 +260,6 @@ pub(super) fn search(
             }
             logs.extend(more);
         }
-        let Some(next) = lookup_end.checked_add(1) else { break };
-        first = next;
     }
     Ok(Found { logs, stopped_after: None })
 }
