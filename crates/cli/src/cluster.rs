@@ -100,6 +100,9 @@ pub(crate) struct StatusArgs {
 pub(crate) struct RecoverArgs {
     #[command(flatten)]
     datadir: DatadirArgs,
+    #[cfg(feature = "peg")]
+    #[command(flatten)]
+    peg: crate::chain::peg::PegArgs,
 }
 
 /// The options of a node in a cluster.
@@ -136,7 +139,10 @@ impl NodeClusterArgs {
         let directory = chain.database().path().parent().map(Path::to_owned).unwrap_or_default();
         let view = chain.database().view()?;
         let genesis = view.hash(0)?.unwrap_or_default();
-        let rules = keccak256([genesis.as_slice(), &view.chain_config()?].concat());
+        // A machine that misses the peg's hard fork would compute another state.
+        let upgrade = chain.peg().and_then(|guard| guard.record().upgrade_block());
+        let upgrade: Vec<_> = upgrade.into_iter().flat_map(u64::to_be_bytes).collect();
+        let rules = keccak256([genesis.as_slice(), &view.chain_config()?, &upgrade].concat());
         Ok(Some(warpline_cluster::agreement(ClusterConfig {
             listen,
             address: self.address.clone().unwrap_or_else(|| listen.to_string()),
@@ -210,6 +216,8 @@ fn recover(args: &RecoverArgs) -> anyhow::Result<()> {
     }
     let database = args.datadir.open()?;
     let mut chain = Chain::in_database(database, EngineConfig::default(), ChainOptions::default())?;
+    #[cfg(feature = "peg")]
+    args.peg.bind_once(&mut chain)?;
     warpline_cluster::recover(&log, &mut chain).map_err(failed)?;
     let head = chain.head().header.number;
     let printer = Printer::new(true);

@@ -365,6 +365,7 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
     let keys = mnemonic::keys(&args.accounts.mnemonic, args.accounts.accounts)
         .context("the mnemonic gives no valid keys")?;
     let (chain, forker) = args.open(&keys)?;
+    ensure!(chain.peg().is_none(), warpline_node::peg::Refusal::Development);
     let (expected, found) = (args.chain.chain_id, chain.config().chain_id());
     ensure!(
         expected.is_none_or(|id| id == found),
@@ -387,7 +388,7 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
     let config = ServiceConfig { journal: (!args.quiet).then_some(print), ..config };
     let summary = summary(&chain, &keys, &args.accounts.mnemonic)?;
     let printer = Printer::new(!args.quiet);
-    serve(chain, config, |listening| {
+    serve(chain, config, Vec::new(), |listening| {
         if let Some(address) = listening.http {
             // A closed pipe must not stop the node.
             let _ = printer.line(format_args!("{summary}\nListening on {address}"));

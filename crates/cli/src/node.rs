@@ -16,6 +16,7 @@ use clap::{ArgGroup, Args, ValueEnum, builder::PossibleValue};
 use warpline_node::{
     Chain, Mining, SequencerConfig,
     config::{AuthRpcConfig, HttpConfig, Namespace, RpcConfig, RpcLimits, WsConfig},
+    follow::Connection,
     service::{self, Listening, ServiceConfig},
 };
 use warpline_storage::Database;
@@ -63,7 +64,7 @@ pub(crate) struct NodeArgs {
     cluster: crate::cluster::NodeClusterArgs,
     #[cfg(feature = "peg")]
     #[command(flatten)]
-    peg: PegArgs,
+    peg: crate::chain::peg::NodePegArgs,
     #[command(flatten)]
     http: HttpArgs,
     #[command(flatten)]
@@ -92,53 +93,13 @@ struct MiningArgs {
     /// The account that earns the tips.
     #[arg(long, value_name = "ADDRESS", requires = "mine", default_value_t = Address::ZERO)]
     beneficiary: Address,
-    /// The lowest tip of transactions in wei for each unit of gas. Give it to the nodes that follow this one,
-    /// too: wallets ask them for the usual tip [default: 0, and 500000 with `--peg.config`].
+    /// The lowest tip of transactions in wei for each unit of gas. Followers learn it from this node
+    /// [default: 0, and 500000 with `--peg.config`].
     #[arg(long = "txpool.minimum-priority-fee", value_name = "WEI")]
     min_tip: Option<u128>,
     /// The gas limit that new blocks approach [default: that of the newest block].
     #[arg(long = "builder.gaslimit", value_name = "GAS", requires = "builder")]
     gas_limit: Option<u64>,
-}
-
-/// Bitcoin as the coin of the chain.
-#[cfg(feature = "peg")]
-#[derive(Args, Debug)]
-#[command(next_help_heading = "Bitcoin as the coin of the chain")]
-struct PegArgs {
-    /// The description of the peg, from `warpline peg create`. New blocks then contain the credits for bitcoin
-    /// payments, and the node checks those of the node that it follows.
-    #[arg(long = "peg.config", value_name = "FILE", requires = "peg_bitcoin")]
-    peg_config: Option<PathBuf>,
-    /// The JSON-RPC of your bitcoin node, such as `http://user:password@127.0.0.1:8332`.
-    #[arg(long = "peg.bitcoin", value_name = "URL")]
-    peg_bitcoin: Option<String>,
-    /// The file with the bitcoin node's password, instead of a password in the URL.
-    #[arg(long = "peg.cookie", value_name = "FILE")]
-    peg_cookie: Option<PathBuf>,
-}
-
-#[cfg(feature = "peg")]
-impl PegArgs {
-    /// The history of the treasury, in the directory of the database.
-    const HISTORY: &str = "treasury.jsonl";
-
-    /// Follows the bitcoin network.
-    fn credits(
-        &self,
-        directory: &std::path::Path,
-    ) -> anyhow::Result<Option<Arc<dyn warpline_chain::CreditSource>>> {
-        let (Some(config), Some(bitcoin)) = (&self.peg_config, &self.peg_bitcoin) else {
-            return Ok(None);
-        };
-        let node = crate::peg::bitcoin_node(bitcoin, self.peg_cookie.as_deref())?;
-        let history = directory.join(Self::HISTORY);
-        let follower =
-            warpline_federation::Follower::open(&crate::peg::read(config)?, node, &history)?;
-        let follower = Arc::new(follower);
-        follower.follow()?;
-        Ok(Some(follower))
-    }
 }
 
 fn mining(text: &str) -> Result<Mining, String> {
@@ -382,7 +343,7 @@ impl NodeArgs {
         #[cfg(feature = "peg")]
         const PEG_TIP: u128 = 500_000;
         #[cfg(feature = "peg")]
-        let usual = if self.peg.peg_config.is_some() { PEG_TIP } else { 0 };
+        let usual = if self.peg.source.is_given() { PEG_TIP } else { 0 };
         #[cfg(not(feature = "peg"))]
         let usual = 0;
         self.mining.min_tip.unwrap_or(usual)
@@ -416,19 +377,23 @@ pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
         ensure_independent(&args.datadir.directory()?)?;
     }
     #[cfg(feature = "peg")]
-    if let Some(config) = &args.peg.peg_config {
-        crate::peg::check_versions(config, &args.datadir.directory()?.join(PegArgs::HISTORY))?;
-    }
+    args.peg.source.check_versions(&args.datadir.directory()?)?;
     let engine = args.engine.config(ConditionArgs::default());
     let chain = Chain::in_database(args.database()?, engine, args.taking_in.options())?;
+    #[cfg(feature = "peg")]
+    let mut chain = chain;
+    #[cfg(feature = "peg")]
+    let peers = args.peg.start(&mut chain, args.mining.mine.is_some(), is_in_cluster)?;
+    #[cfg(not(feature = "peg"))]
+    let peers = Vec::new();
+    if let Some(guard) = chain.peg().filter(|_| args.adds_blocks()) {
+        guard.source()?;
+    }
     let config = ServiceConfig {
         rpc: args.rpc(&args.datadir.directory()?),
         metrics: args.metrics,
         sequencer: args.mining.sequencer(args.authrpc.is_enabled()),
         min_tip: args.min_tip(),
-        #[cfg(feature = "peg")]
-        credits: args.peg.credits(&args.datadir.directory()?)?,
-        #[cfg(not(feature = "peg"))]
         credits: None,
         follow: remote::follow(args.follow.as_deref(), &args.follow_header)?,
         imports: args.import.clone(),
@@ -446,13 +411,14 @@ pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
             std::env::consts::ARCH
         ),
     };
-    serve(chain, config, announce)
+    serve(chain, config, peers, announce)
 }
 
 /// Serves the chain until a signal arrives.
 pub(crate) fn serve(
     chain: Chain,
     config: ServiceConfig,
+    peers: Vec<Connection>,
     announce: impl FnOnce(Listening),
 ) -> anyhow::Result<u8> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
@@ -460,7 +426,7 @@ pub(crate) fn serve(
         // Listen before the servers start, so that no signal is missed.
         let signal = signals::first()?;
         let shutdown = async { _ = signal.await };
-        service::run(chain, config, announce, shutdown).await.map_err(anyhow::Error::from)
+        anyhow::Ok(service::run_with_peers(chain, config, peers, announce, shutdown).await?)
     });
     // Do not wait for threads that still answer disconnected clients.
     runtime.shutdown_background();

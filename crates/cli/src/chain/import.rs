@@ -43,6 +43,9 @@ pub(crate) struct ImportArgs {
     engine: EngineArgs,
     #[command(flatten)]
     taking_in: TakingInArgs,
+    #[cfg(feature = "peg")]
+    #[command(flatten)]
+    peg: super::peg::PegArgs,
 }
 
 /// Runs the command and returns the exit status.
@@ -50,10 +53,17 @@ pub(crate) fn run(args: &ImportArgs) -> anyhow::Result<u8> {
     let engine = args.engine.config(ConditionArgs::default());
     let directory = args.datadir.directory()?;
     ensure_independent(&directory)?;
+    #[cfg(feature = "peg")]
+    args.peg.check_versions(&directory)?;
     // Listen before the database opens, so that no signal is missed.
     let stop = Stop::at_signals()?;
     let mut chain =
         Chain::open(&directory, args.datadir.options(), engine, args.taking_in.options())?;
+    #[cfg(feature = "peg")]
+    args.peg.bind_once(&mut chain)?;
+    if let Some(guard) = chain.peg() {
+        guard.source()?;
+    }
     let printer = Printer::new(true);
     let mut captures =
         args.captures.as_deref().map(|path| Captures::start(path, &mut chain)).transpose()?;

@@ -1,0 +1,152 @@
+//! The options with which `node`, `import` and `cluster recover` check the blocks of a chain with a peg.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
+
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use warpline_federation::{Description, Follower};
+use warpline_node::{Chain, follow::Connection, peg::Refusal};
+
+use super::TREASURY_HISTORY;
+use crate::{
+    peg::{bitcoin_node, check_versions, describe, read_key},
+    remote::{self, args::Link},
+};
+
+/// The time in which a peer must answer a request.
+const PEER_DEADLINE: Duration = Duration::from_secs(10);
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Bitcoin as the coin of the chain")]
+pub(crate) struct PegArgs {
+    /// The description of the peg, from `warpline peg create`. A chain with a peg takes and makes no block
+    /// without it.
+    #[arg(long = "peg.config", value_name = "FILE", requires = "peg_bitcoin")]
+    peg_config: Option<PathBuf>,
+    /// The JSON-RPC of your bitcoin node, such as `http://user:password@127.0.0.1:8332`.
+    #[arg(long = "peg.bitcoin", value_name = "URL", requires = "peg_config")]
+    peg_bitcoin: Option<String>,
+    /// The file with the bitcoin node's password, instead of a password in the URL.
+    #[arg(long = "peg.cookie", value_name = "FILE", requires = "peg_config")]
+    peg_cookie: Option<PathBuf>,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Bitcoin as the coin of the chain")]
+pub(crate) struct NodePegArgs {
+    #[command(flatten)]
+    pub(crate) source: PegArgs,
+    /// The key that signs new blocks, from `warpline peg key`, if the description names block makers. Repeat
+    /// it to change the key without a pause.
+    #[arg(long = "peg.maker-key", value_name = "FILE", requires_all = ["peg_config", "builder"], conflicts_with = "follow")]
+    peg_maker_key: Vec<PathBuf>,
+    /// The JSON-RPC of another node of the chain. A block maker catches up with these nodes before it makes
+    /// a block. Can be repeated.
+    #[arg(long = "peg.peer", value_name = "URL", requires_all = ["peg_config", "mine"], conflicts_with_all = ["follow", "consensus"])]
+    peg_peer: Vec<String>,
+    /// Make blocks without asking other nodes. After a start from an old disk, they may refuse these blocks.
+    #[arg(long = "peg.alone", requires_all = ["peg_config", "mine"], conflicts_with_all = ["peg_peer", "follow", "consensus"])]
+    peg_alone: bool,
+}
+
+impl PegArgs {
+    pub(crate) const fn is_given(&self) -> bool {
+        self.peg_config.is_some()
+    }
+
+    /// Refuses files from a newer program. It writes nothing.
+    pub(crate) fn check_versions(&self, directory: &Path) -> anyhow::Result<()> {
+        self.peg_config
+            .iter()
+            .try_for_each(|it| check_versions(it, &directory.join(TREASURY_HISTORY)))
+    }
+
+    /// Lets `chain` check blocks against the bitcoin blocks that exist now.
+    pub(crate) fn bind_once(&self, chain: &mut Chain) -> anyhow::Result<()> {
+        let Some(follower) = self.bind(chain, &[], false)? else { return Ok(()) };
+        follower.update().context("--peg.bitcoin")
+    }
+
+    /// `begins` says whether this node would make the first block of a chain that has none.
+    fn bind(
+        &self,
+        chain: &mut Chain,
+        keys: &[PathBuf],
+        begins: bool,
+    ) -> anyhow::Result<Option<Arc<Follower>>> {
+        let (Some(config), Some(bitcoin)) = (&self.peg_config, &self.peg_bitcoin) else {
+            return Ok(None);
+        };
+        ensure!(chain.has_peg_contract()?, Refusal::NoPeg);
+        let description = describe(config)?;
+        check_genesis_coins(chain, &description, begins)?;
+        let node = bitcoin_node(bitcoin, self.peg_cookie.as_deref())?;
+        let history = chain.database().path().with_file_name(TREASURY_HISTORY);
+        let mut follower = Follower::open_described(&description, node, &history)?;
+        for path in keys {
+            let named = || format!("--peg.maker-key {}", path.display());
+            follower = follower.with_maker_key(read_key(path)?).with_context(named)?;
+        }
+        follower.check_start()?;
+        let follower = Arc::new(follower);
+        chain.bind_peg(Arc::clone(&follower) as _).with_context(|| config.display().to_string())?;
+        Ok(Some(follower))
+    }
+}
+
+impl NodePegArgs {
+    /// Lets `chain` check blocks from now on, and returns the connections to the peers.
+    pub(crate) fn start(
+        &self,
+        chain: &mut Chain,
+        mines: bool,
+        is_in_cluster: bool,
+    ) -> anyhow::Result<Vec<Connection>> {
+        let is_alone = mines && !is_in_cluster && self.peg_peer.is_empty();
+        let follower = self.source.bind(chain, &self.peg_maker_key, is_alone)?;
+        let Some(follower) = follower else { return Ok(Vec::new()) };
+        let has_makers = follower.description().has_makers();
+        ensure!(
+            !(mines && has_makers && self.peg_maker_key.is_empty()),
+            "the description names block makers: add --peg.maker-key with the key of one"
+        );
+        if is_alone && !self.peg_alone {
+            let advice = "a block maker with an old disk would fork the chain: add --peg.peer for each \
+                          other node, or --peg.alone if there is none";
+            ensure!(!has_makers, advice);
+            tracing::warn!("{advice}");
+        }
+        follower.follow()?;
+        let link = Link {
+            url_option: "--peg.peer",
+            deadline: PEER_DEADLINE,
+            reconnects: 0,
+            ..Link::new(&[], 0)
+        };
+        self.peg_peer.iter().map(|url| remote::connect(url, &link)).collect()
+    }
+}
+
+/// Refuses a new chain with coins that no bitcoin covers. A node may still join a chain of release 420feae.
+fn check_genesis_coins(
+    chain: &Chain,
+    description: &Description,
+    begins: bool,
+) -> anyhow::Result<()> {
+    let wei = chain.unbacked_genesis_coins()?;
+    if wei.is_zero() {
+        return Ok(());
+    }
+    let problem = format!("the genesis file gives away {wei} wei that no bitcoin covers");
+    let may_be_old = description.version() == 1 || description.upgrade_block().is_some();
+    ensure!(
+        may_be_old && !begins,
+        "{problem}: start a new --datadir with the accounts that `warpline peg genesis` prints"
+    );
+    tracing::warn!("{problem}");
+    Ok(())
+}

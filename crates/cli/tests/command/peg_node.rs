@@ -1,0 +1,201 @@
+//! Nodes of a chain with a peg, with lost options, old disks and a bitcoin node that is away.
+
+use std::fs;
+
+use alloy_primitives::U64;
+use bitcoin::Amount;
+use serde_json::{Value, json};
+use tempfile::tempdir;
+use warpline_federation::ChainNode;
+use warpline_testkit::{free_port, sample, wait_for};
+
+use crate::peg::world::{Server, World, address};
+
+const NODE: &str = "node --chain genesis.json --datadir";
+
+fn options(world: &World) -> String {
+    format!("--peg.config peg.toml --peg.bitcoin {}", world.bitcoin_url())
+}
+
+/// Starts a node with the database `name` and the log `NAME.log`.
+fn start(world: &World, name: &str, port: u16, more: &str) -> Server {
+    let line = format!("{NODE} {name} --http --http.port {port} {} {more}", options(world));
+    let mut command = world.command("sh".as_ref(), "-c");
+    command.arg(format!("exec \"$0\" {line} 2>{name}.log")).arg(&world.program);
+    Server::start(command, "http:")
+}
+
+fn wait_for_log(world: &World, name: &str, text: &str) {
+    wait_for(text, || world.read(&format!("{name}.log")).contains(text).then_some(()));
+}
+
+fn head(node: &Server) -> u64 {
+    ChainNode::new(&node.url).ask::<U64>("eth_blockNumber", json!([])).unwrap().to()
+}
+
+fn wait_for_block(node: &Server, number: u64) {
+    wait_for("a block", || (head(node) >= number).then_some(()));
+}
+
+fn run(world: &World, line: &str) -> String {
+    let output = world.command(&world.program, line).output().unwrap();
+    assert!(output.status.success(), "{line}: {output:?}");
+    String::from_utf8(output.stdout).unwrap()
+}
+
+#[track_caller]
+fn assert_refused(world: &World, line: &str, reason: &str) {
+    let error = world.refusal(line);
+    assert!(error.contains(reason), "{line}: {error}");
+}
+
+#[cfg(feature = "cluster")]
+fn copy(world: &World, from: &str, to: &str) {
+    assert!(
+        std::process::Command::new("cp")
+            .current_dir(&world.folder)
+            .args(["-R", from, to])
+            .status()
+            .unwrap()
+            .success()
+    );
+}
+
+/// Changes the genesis file.
+fn edit_genesis(world: &World, edit: impl FnOnce(&mut Value)) {
+    let mut genesis = serde_json::from_str(&world.read("genesis.json")).unwrap();
+    edit(&mut genesis);
+    world.write("genesis.json", &genesis.to_string());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_chain_of_420feae_advances_only_with_the_options() {
+    let folder = sample("420feae/peg");
+    let world = &World::restore(folder.path()).await;
+    run(world, "export --datadir node chain.rlp");
+    let follow = format!("--follow http://{}", world.bitcoin.address());
+    for way in ["--mine 1s", &follow, "--authrpc.port 0", "--import chain.rlp"] {
+        assert_refused(world, &format!("{NODE} node {way}"), "add --peg.config and --peg.bitcoin");
+    }
+    assert_refused(world, "dev --port 0 --datadir node", "has a peg");
+    run(world, "init genesis.json --datadir new");
+    assert_refused(world, "import chain.rlp --datadir new", "add --peg.config");
+    run(world, &format!("import chain.rlp --datadir new {}", options(world)));
+    // Release 420feae reads no schema after 2.
+    for (name, schema) in [("node", "\"0x00000002\""), ("new", "\"0x00000003\"")] {
+        assert!(run(world, &format!("db export meta --datadir {name}")).contains(schema));
+    }
+
+    let expected: Value = serde_json::from_str(&world.read("expected.json")).unwrap();
+    let reads = world.command(&world.program, "node --datadir new --http --http.port 0");
+    let account = world.account();
+    assert_eq!(Server::start(reads, "http:").balance_sat(&account), expected["balance"]);
+    let imports = start(world, "other", 0, "--import chain.rlp");
+    wait_for("the import", || (imports.balance_sat(&account) == expected["balance"]).then_some(()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn options_that_do_not_fit_are_refused() {
+    let folder = tempdir().unwrap();
+    let world = &World::new(folder.path()).await;
+    world.start_peg(&format!("--makers {}", world.key("maker")));
+    let (peg, url) = (options(world), world.bitcoin_url());
+    for (more, reason) in [
+        (format!("--peg.bitcoin {url}"), "--peg.config"),
+        (format!("{peg} --peg.peer {url}"), "--mine"),
+        (format!("{peg} --mine 1s --peg.alone"), "add --peg.maker-key"),
+        (format!("{peg} --mine 1s --peg.alone --peg.maker-key a.key"), "a.key"),
+        (format!("{peg} --mine 1s --peg.maker-key maker.key"), "add --peg.peer"),
+    ] {
+        assert_refused(world, &format!("{NODE} node {more}"), reason);
+    }
+    edit_genesis(world, |it| it["alloc"][world.account()] = json!({ "balance": "0x1" }));
+    assert_refused(world, &format!("{NODE} rich {peg}"), "1 wei that no bitcoin covers");
+    edit_genesis(world, |it| it["alloc"] = json!({}));
+    assert_refused(world, &format!("{NODE} plain {peg}"), "has no peg");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_maker_with_an_old_or_empty_disk_catches_up() {
+    let folder = tempdir().unwrap();
+    let world = &World::new(folder.path()).await;
+    world.start_peg(&format!("--makers {}", world.key("maker")));
+    edit_genesis(world, |it| it["config"]["equalTimestamps"] = true.into());
+    let (port, account) = (free_port(), world.account());
+    let make = |name, more: &str| {
+        start(world, name, port, &format!("--mine 200ms --peg.maker-key maker.key {more}"))
+    };
+    // This disk has a fork of its own.
+    let old = make("old", &format!("--peg.alone --beneficiary {account}"));
+    wait_for_block(&old, 1);
+    old.process.stop();
+
+    let maker = make("maker", "--peg.alone");
+    let follower = start(world, "follower", 0, &format!("--follow {}", maker.url));
+    wait_for_block(&follower, 1);
+    let [a, b] = world.operators(&follower, &world.program, 1);
+    let operators = format!("--operator {} --operator {}", a.url, b.url);
+    let deposits = world.peg(&format!("address peg.toml {account} --key user.key {operators}"));
+    world.bitcoin.pay(&address(&deposits), Amount::from_sat(500_000));
+    world.mine_until("the credit", || follower.balance_sat(&account) > 0);
+    let balance = follower.balance_sat(&account);
+    drop((a, b, maker));
+
+    let old = make("old", "--peg.alone");
+    let stuck = head(&old);
+    wait_for_log(world, "old", "must catch up");
+    wait_for_log(world, "follower", "is final");
+    assert_eq!(head(&old), stuck);
+    drop(old);
+    for name in ["old", "empty"] {
+        let maker = make(name, &format!("--peg.peer {}", follower.url));
+        wait_for_log(world, name, "caught up with the peers");
+        wait_for_block(&follower, head(&maker) + 1);
+        assert_eq!([&maker, &follower].map(|node| node.balance_sat(&account)), [balance; 2]);
+    }
+}
+
+#[cfg(feature = "cluster")]
+#[tokio::test(flavor = "multi_thread")]
+async fn a_cluster_waits_for_a_lagging_member_and_does_not_fork_from_old_disks() {
+    let folder = tempdir().unwrap();
+    let world = &World::new(folder.path()).await;
+    world.start_peg("");
+    edit_genesis(world, |it| it["config"]["equalTimestamps"] = true.into());
+    let [at, other] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
+    let member = |name, at: &str, more: &str| {
+        start(world, name, 0, &format!("--mine 200ms --cluster.listen {at} {more}"))
+    };
+    let order = |order: &str| {
+        let mut command = world.command(&world.program, &format!("cluster {order} --at {at}"));
+        wait_for(order, || command.output().unwrap().status.success().then_some(()));
+    };
+    let first = member("first", &at, "");
+    order("init");
+    wait_for_block(&first, 1);
+    first.process.stop();
+    copy(world, "first", "backup");
+
+    world.write("cookie", "user:password");
+    let (first, second) =
+        (member("first", &at, ""), member("second", &other, "--peg.cookie cookie"));
+    order(&format!("add {other}"));
+    // Without its cookie, the second member does not see the next bitcoin blocks.
+    fs::remove_file(world.folder.join("cookie")).unwrap();
+    wait_for_log(world, "second", "cannot follow the bitcoin network");
+    world.bitcoin.mine(1);
+    let mut lead = world.command(&world.program, &format!("cluster handover {at} --at {at}"));
+    wait_for("a block that waits", || {
+        // On a slow machine, the second member can become the leader at any time.
+        lead.output().unwrap();
+        world.read("second.log").contains("of the cluster waits").then_some(())
+    });
+    world.write("cookie", "user:password");
+    wait_for_block(&second, head(&first) + 1);
+
+    drop(first);
+    let restored = member("backup", &at, &format!("--peg.peer {}", second.url));
+    wait_for_log(world, "backup", "it has blocks that this machine of the cluster lacks");
+    assert!(!world.read("backup.log").contains("caught up with the peers"));
+    assert!(head(&restored) < head(&second));
+}
