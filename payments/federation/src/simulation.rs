@@ -1,0 +1,225 @@
+//! Simulates a peg under faults and attacks. A seed decides everything.
+//!
+//! The production code decides: operators, followers of Bitcoin, the node's guard and its catch-up, and the
+//! contract's bytecode. Bitcoin, block storage, disks and connections are models. An [`oracle`] judges each
+//! step. After the faults end, every deposit must be credited, and every coin withdrawn and paid once.
+//!
+//! `WARPLINE_PEG_SEEDS=0..10000` chooses the seeds. `WARPLINE_PEG_SEEDS=17` prints all events of one.
+//!
+//! The model has no Raft, no gas and no forged state. A new leader is a follower that restarts as the maker.
+
+mod bitcoin_network;
+mod faults;
+mod hostile;
+mod journal;
+mod ledger;
+mod node;
+mod operators;
+mod oracle;
+mod recovery;
+mod signers;
+mod users;
+mod world;
+
+use std::{
+    env,
+    ops::Range,
+    panic::{AssertUnwindSafe, catch_unwind},
+};
+
+use rand::Rng as _;
+
+use self::{
+    faults::Fault,
+    hostile::Attack,
+    journal::Journal,
+    ledger::Status,
+    node::Bug,
+    oracle::{Violation, payouts},
+    users::USERS,
+    world::{MACHINES, World},
+};
+
+const SEEDS: &str = "WARPLINE_PEG_SEEDS";
+const QUICK_SEEDS: Range<u64> = 0..100;
+/// The steps in which the first deposits arrive.
+const CALM_STEPS: u32 = 5;
+const FAULTY_STEPS: u32 = 30;
+
+/// The events besides faults and attacks without which the seeds would prove little.
+const EXPECTED: &[&str] = &[
+    "contract refuses an acceptance",
+    "node AwaitsPeers",
+    "node CreditIndex",
+    "node Credits Unknown",
+    "node Credits Wrong",
+    "node Description OtherPeg",
+    "node Description Stale",
+    "node Final",
+    "node LacksAnchor",
+    "node NoKey NoKey",
+    "node NoSource",
+    "node OtherAnchor",
+    "node ReadsBitcoin",
+    "node Unsigned",
+    "procedure ListReplacedBlocks",
+    "seeds with named makers",
+    "seeds with operators on the maker's node",
+    "seeds without a procedure",
+    "signer Description Signature",
+    "signer LeftFinalBlock",
+    "signer LeftSignedBlock",
+    "signer MissingAnchor",
+    "signer Position",
+    "signer Refusal Treasury",
+    "signer Replaced",
+    "signer Request",
+    "signer Unsigned",
+    "signer WrongCredits",
+    "work cancellations",
+    "work catch-ups",
+    "work deposits",
+    "work fee bumps",
+    "work transfers",
+    "work upgrades",
+    "work withdrawals",
+    "work withheld sweeps mined",
+];
+
+fn run(world: &mut World) -> Result<(), Violation> {
+    USERS[..2].iter().for_each(|user| world.deposit(*user));
+    world.bitcoin.lock().mine();
+    (0..CALM_STEPS).try_for_each(|_| world.step())?;
+    (0..MACHINES).for_each(|at| world.back_up(at));
+    // Few kinds of faults in a run meet each other more often than all kinds would (swarm testing).
+    let mut faults = Fault::all();
+    faults.retain(|it| world.dice.random_ratio(if *it == Fault::HostileMaker { 2 } else { 1 }, 4));
+    let upgrade_at = world.dice.random_range(0..FAULTY_STEPS);
+    world.is_lossy = true;
+    for step in 0..FAULTY_STEPS {
+        if world.setup.begins_old && step == upgrade_at {
+            world.upgrade();
+        }
+        if faults.contains(&Fault::HostileMaker) && world.dice.random_ratio(1, 10) {
+            world.inject(Fault::HostileMaker);
+        }
+        if world.names_replaced_block(world.maker) && world.dice.random_ratio(1, 3) {
+            if world.dice.random() {
+                world.inject(Fault::WrongHeight);
+            } else {
+                world.list_replaced_blocks();
+            }
+        }
+        world.disturb(&faults);
+        world.run_user();
+        world.run_hostile_maker()?;
+        world.step()?;
+    }
+    world.recover()?;
+    count_work(world);
+    Ok(())
+}
+
+fn count_work(world: &mut World) {
+    let (bitcoin, head) = (world.bitcoin.lock(), &world.nodes[world.maker].disk.head);
+    let cancelled = head.state.requests.iter().filter(|it| it.status == Status::Cancelled);
+    let needs_people = world.journal.counts.keys().any(|it| it.starts_with("procedure"));
+    let receipts = || world.oracle.blocks.values().flat_map(|it| &it.receipts);
+    let reused = receipts()
+        .filter(|it| it.accepted.iter().any(|request| !it.transaction.approves.contains(request)));
+    let void =
+        receipts().filter(|it| !it.transaction.approves.is_empty() && it.accepted.is_empty());
+    for (name, count) in [
+        ("contract takes a signature of another history, before the upgrade", reused.count()),
+        ("contract refuses an acceptance", void.count()),
+        ("work blocks", world.oracle.blocks.len()),
+        ("work deposits", head.state.credits.len()),
+        ("work withdrawals", payouts(&bitcoin.sweeps()).count()),
+        ("work cancellations", cancelled.count()),
+        ("work sweeps", bitcoin.sweeps().len()),
+        ("work upgrades", head.branch().filter(|it| it.upgrades).count()),
+        ("seeds with named makers", world.setup.names_makers.into()),
+        ("seeds with operators on the maker's node", world.setup.trusts_maker.into()),
+        ("seeds without a procedure", (!needs_people).into()),
+    ] {
+        world.journal.add(name, count as u64);
+    }
+    world.journal.add("work fee bumps", bitcoin.replacements);
+}
+
+/// Runs one seed. The verdict is `None` after a panic.
+fn simulate(
+    seed: u64,
+    bug: Option<Bug>,
+    keeps_text: bool,
+) -> (Option<Result<(), Violation>>, Journal) {
+    let journal = Journal { lines: keeps_text.then(Vec::new), ..Journal::default() };
+    let mut world = World::new(seed, bug, journal);
+    (catch_unwind(AssertUnwindSafe(|| run(&mut world))).ok(), world.journal)
+}
+
+fn chosen_seeds() -> Range<u64> {
+    let Ok(text) = env::var(SEEDS) else { return QUICK_SEEDS };
+    let number = |it: &str| it.parse::<u64>().expect("a seed, or a range such as 0..10000");
+    match text.split_once("..") {
+        Some((first, end)) => number(first)..number(end),
+        None => number(&text)..number(&text) + 1,
+    }
+}
+
+#[test]
+fn no_satoshi_is_made_or_lost() {
+    let seeds = chosen_seeds();
+    assert!(!seeds.is_empty(), "{SEEDS} names no seed");
+    let (mut total, mut failed) = (Journal::default(), Vec::new());
+    for seed in seeds.clone() {
+        let (verdict, journal) = simulate(seed, None, seeds == (seed..seed + 1));
+        journal.lines.iter().flatten().for_each(|line| println!("{line}"));
+        journal.counts.iter().for_each(|(name, count)| total.add(name, *count));
+        if verdict != Some(Ok(())) {
+            println!("{verdict:?}: repeat this with {SEEDS}={seed}");
+            failed.push(seed);
+        }
+    }
+    println!("seeds {seeds:?}");
+    total.counts.iter().for_each(|(name, count)| println!("{count:>9} {name}"));
+    assert!(failed.is_empty(), "these seeds fail: {failed:?}");
+    if seeds.start == QUICK_SEEDS.start && seeds.end >= QUICK_SEEDS.end {
+        let mut expected = Journal::default();
+        Fault::all().iter().for_each(|it| expected.count("fault", 0, it));
+        Attack::ALL.iter().for_each(|it| expected.count("attack", 0, it));
+        EXPECTED.iter().for_each(|name| expected.add(name, 1));
+        expected.counts.retain(|name, _| total.counts.get(name).is_none_or(|count| *count == 0));
+        assert!(expected.counts.is_empty(), "no seed has {:?}", expected.counts.keys());
+    }
+}
+
+#[test]
+fn a_seed_always_gives_the_same_events() {
+    for seed in 0..3 {
+        assert_eq!(simulate(seed, None, true), simulate(seed, None, true), "seed {seed}");
+    }
+}
+
+/// Checks that one of the quick seeds shows the violation with the bug, and none without it.
+fn assert_found(bug: Bug, violation: Violation) {
+    let finds = |seed: &u64| simulate(*seed, Some(bug), false).0 == Some(Err(violation));
+    let seed = QUICK_SEEDS.into_iter().find(finds).expect("a seed finds the bug");
+    println!("seed {seed} finds {bug:?}");
+    assert_eq!(simulate(seed, None, false).0, Some(Ok(())));
+}
+
+#[test]
+fn the_oracle_finds_that_a_start_without_options_credits_again() {
+    assert_found(Bug::PegIsOptional, Violation::CreditWithoutDeposit);
+}
+
+#[test]
+fn the_oracle_finds_that_a_restored_maker_brings_coins_back() {
+    assert_found(Bug::MakerTrustsItsDisk, Violation::CoinsCameBack);
+}
+
+#[test]
+fn the_oracle_finds_that_a_follower_leaves_a_final_block() {
+    assert_found(Bug::NothingIsFinal, Violation::FinalBlockLeft);
+}

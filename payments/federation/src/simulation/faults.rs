@@ -1,0 +1,328 @@
+//! Mistakes of operators, failures of machines, and what Bitcoin does to a peg.
+
+use std::{array, sync::Arc};
+
+use bitcoin::{BlockHash, FeeRate, hashes::Hash as _};
+use rand::{Rng as _, seq::IndexedRandom as _};
+
+use super::{
+    bitcoin_network::{Bitcoin, Link},
+    node::Disk,
+    operators::{Folder, SIGNERS},
+    world::{MACHINES, MAKER_KEYS, World},
+};
+use crate::Replaced;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fault {
+    Maker(Mishap),
+    Follower(Mishap),
+    Operator(Mishap),
+    /// A node starts without the peg's options.
+    LostOptions,
+    /// A node starts without its maker's key.
+    LostKey,
+    /// The description says that a replaced bitcoin block had another height.
+    WrongHeight,
+    /// The maker starts from its backup with `--peg.alone`.
+    RestoredAlone,
+    LeaderChange,
+    NewMakerKey,
+    HostileMaker,
+    Partition,
+    LateQuestion,
+    BitcoindDown,
+    BitcoindStalled,
+    /// Bitcoin replaces blocks without credits, and may confirm other sweeps.
+    Reorganisation,
+    /// Bitcoin replaces blocks with credits, and confirms the same sweeps again.
+    DeepReorganisation,
+    FeeChange,
+    WithheldSweep,
+}
+
+/// What happens to one program.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Mishap {
+    /// The program stays down for a while. The history file loses lines that were not synced.
+    Crash,
+    Restored,
+    Wiped,
+    /// The program starts with the first description, perhaps from the same backup as its disk.
+    StaleDescription,
+}
+
+impl Fault {
+    pub(super) fn all() -> Vec<Self> {
+        let mishaps = [Mishap::Crash, Mishap::Restored, Mishap::Wiped, Mishap::StaleDescription];
+        let mishaps = mishaps.map(|it| [Self::Maker(it), Self::Follower(it), Self::Operator(it)]);
+        let others = [
+            Self::LostOptions,
+            Self::LostKey,
+            Self::WrongHeight,
+            Self::RestoredAlone,
+            Self::LeaderChange,
+            Self::NewMakerKey,
+            Self::HostileMaker,
+            Self::Partition,
+            Self::LateQuestion,
+            Self::BitcoindDown,
+            Self::BitcoindStalled,
+            Self::Reorganisation,
+            Self::DeepReorganisation,
+            Self::FeeChange,
+            Self::WithheldSweep,
+        ];
+        [mishaps.as_flattened(), &others].concat()
+    }
+}
+
+impl World {
+    /// Ends the faults that are due, takes a backup now and then, and may inject one of `faults`.
+    pub(super) fn disturb(&mut self, faults: &[Fault]) {
+        for at in 0..MACHINES {
+            if self.conditions[at].repair_at.is_some_and(|it| it <= self.now) {
+                self.repair(at);
+            }
+            if self.dice.random_ratio(1, 12) {
+                self.back_up(at);
+            }
+        }
+        if self.dice.random_ratio(1, 10) {
+            self.end_hostility();
+        }
+        // A rise of the fees matters most while a sweep waits.
+        if faults.contains(&Fault::FeeChange)
+            && self.bitcoin.lock().has_waiting_sweep()
+            && self.dice.random_ratio(1, 4)
+        {
+            self.inject(Fault::FeeChange);
+        }
+        let withheld = self.bitcoin.lock().withheld();
+        if let Some(sweep) =
+            withheld.choose(&mut self.dice).filter(|_| self.dice.random_ratio(1, 3))
+        {
+            self.journal.add("work withheld sweeps mined", 1);
+            self.journal.note(format_args!("  a miner includes {}", sweep.id));
+            self.bitcoin.lock().mine_only(vec![Arc::clone(sweep)]);
+        }
+        if let Some(fault) = faults.choose(&mut self.dice).filter(|_| self.dice.random_ratio(2, 5))
+        {
+            self.inject(*fault);
+        }
+    }
+
+    pub(super) fn back_up(&mut self, at: usize) {
+        self.nodes[at].flush();
+        self.nodes[at].backup = self.nodes[at].disk.clone();
+        if let Some(signer) = self.signers.get_mut(at) {
+            signer.flush();
+            signer.backup = signer.folder.clone();
+        }
+    }
+
+    /// Connects a machine again, and starts its programs with the right options.
+    pub(super) fn repair(&mut self, at: usize) {
+        self.journal.note(format_args!("  machine {at} is repaired"));
+        *self.nodes[at].bitcoind.link.lock() = Link::Up;
+        let was = std::mem::take(&mut self.conditions[at]);
+        if was.has_wrong_options || was.is_alone || !self.nodes[at].is_running {
+            self.restart(at);
+        }
+        let description = &self.options.description;
+        if let Some(signer) = self.signers.get_mut(at)
+            && signer.operator.as_ref().is_none_or(|it| it.bitcoin.description() != description)
+        {
+            signer.start(description);
+        }
+    }
+
+    /// Starts the honest program again, on the disk from before the attacks.
+    pub(super) fn end_hostility(&mut self) {
+        if self.shown.take().is_some() {
+            self.journal.note(format_args!("  the maker is honest again"));
+            self.restart(self.maker);
+        }
+    }
+
+    /// A block number that no branch has reached.
+    fn future_block(&mut self) -> u64 {
+        let highest = self.oracle.blocks.values().map(|it| it.number()).max().unwrap();
+        let named = self.options.description.upgrade_block().unwrap_or(1);
+        highest.max(named) + self.dice.random_range(1..=3)
+    }
+
+    /// `warpline peg upgrade`.
+    pub(super) fn upgrade(&mut self) {
+        let block = self.future_block();
+        self.journal.note(format_args!("  the upgrade is set for block {block}"));
+        let description = self.options.description.clone();
+        self.options.description = description.with_upgrade(block, self.genesis.hash).unwrap();
+        if self.setup.names_makers {
+            self.options.name_maker(block);
+        }
+        self.restart_all();
+    }
+
+    /// Whether the fault would change anything now.
+    fn is_possible(&self, fault: Fault) -> bool {
+        let keys = self.options.keys.len();
+        match fault {
+            Fault::Maker(it) | Fault::Follower(it) | Fault::Operator(it) => {
+                it != Mishap::StaleDescription
+                    || self.options.description != self.first_options.description
+            }
+            Fault::LostKey => keys > 0,
+            Fault::NewMakerKey => (1..MAKER_KEYS.len()).contains(&keys),
+            Fault::HostileMaker => self.shown.is_none(),
+            Fault::Reorganisation => self.setup.confirmations > 1,
+            Fault::WrongHeight => self.names_replaced_block(self.maker),
+            _ => true,
+        }
+    }
+
+    /// Whether the head of a node names a bitcoin block that the node does not find.
+    pub(super) fn names_replaced_block(&self, at: usize) -> bool {
+        let (node, up_to) = (&self.nodes[at], self.nodes[at].disk.head.credits().up_to);
+        node.follower.as_ref().is_some_and(|it| it.history().height_of(up_to).is_none())
+    }
+
+    pub(super) fn inject(&mut self, fault: Fault) {
+        if !self.is_possible(fault) {
+            return;
+        }
+        let follower = (self.maker + self.dice.random_range(1..MACHINES)) % MACHINES;
+        let at = match fault {
+            Fault::Follower(_) | Fault::LeaderChange => follower,
+            Fault::Operator(_) | Fault::LateQuestion => self.dice.random_range(0..SIGNERS),
+            Fault::LostOptions
+            | Fault::Partition
+            | Fault::BitcoindDown
+            | Fault::BitcoindStalled
+                if self.dice.random() =>
+            {
+                follower
+            }
+            _ => self.maker,
+        };
+        self.journal.count("fault", at, &fault);
+        self.conditions[at].repair_at.get_or_insert(self.now + self.dice.random_range(1..=6));
+        match fault {
+            Fault::Maker(mishap) | Fault::Follower(mishap) => self.hit_node(at, mishap),
+            Fault::Operator(mishap) => self.hit_operator(at, mishap),
+            Fault::LostOptions => self.restart_with(at, None),
+            Fault::LostKey => {
+                let mut options = self.options.clone();
+                options.keys.clear();
+                self.restart_with(at, Some(&options));
+            }
+            Fault::WrongHeight => self.guess_height(at),
+            Fault::RestoredAlone => {
+                self.hit_node(at, Mishap::Restored);
+                self.conditions[at].is_alone = true;
+            }
+            Fault::LeaderChange => {
+                (self.maker, self.shown) = (at, None);
+                self.restart(at);
+            }
+            Fault::NewMakerKey => {
+                let from = self.future_block();
+                self.options.name_maker(from);
+                self.restart_all();
+            }
+            Fault::HostileMaker => {
+                self.shown = Some(array::from_fn(|_| Arc::clone(&self.nodes[at].disk.head)))
+            }
+            Fault::Partition => self.conditions[at].is_cut_off = true,
+            Fault::LateQuestion => self.repeat_question(at),
+            Fault::BitcoindDown => *self.nodes[at].bitcoind.link.lock() = Link::Down,
+            Fault::BitcoindStalled => {
+                let now = Box::new(self.bitcoin.lock().clone());
+                *self.nodes[at].bitcoind.link.lock() = Link::Stalled(now);
+            }
+            Fault::Reorganisation => self.reorganise(),
+            Fault::DeepReorganisation => self.reorganise_deeply(),
+            Fault::FeeChange => {
+                let high = FeeRate::from_sat_per_vb_u32(self.dice.random_range(3..30));
+                let rate = &mut self.bitcoin.lock().fee_rate;
+                *rate = if high > *rate { high } else { Bitcoin::LOW_FEE_RATE };
+            }
+            Fault::WithheldSweep => self.bitcoin.lock().withholds = true,
+        }
+    }
+
+    /// Writes an entry `[[replaced]]` by hand, for one node or for all programs.
+    fn guess_height(&mut self, at: usize) {
+        let mut options = self.options.clone();
+        let block = BlockHash::from_byte_array(self.nodes[at].disk.head.credits().up_to.0);
+        let height = self.dice.random_range(1..=self.bitcoin.lock().height());
+        options.description =
+            options.description.with_replaced(&[Replaced { block, height }.into()]);
+        if self.dice.random() {
+            self.restart_with(at, Some(&options));
+        } else {
+            self.options = options;
+            self.restart_all();
+        }
+    }
+
+    fn hit_node(&mut self, at: usize, mishap: Mishap) {
+        let node = &mut self.nodes[at];
+        node.stop();
+        match mishap {
+            Mishap::Crash => {
+                let history = &mut node.disk.history;
+                return history
+                    .truncate(history.len().saturating_sub(self.dice.random_range(0..4)));
+            }
+            Mishap::StaleDescription if self.dice.random() => {}
+            Mishap::Restored | Mishap::StaleDescription => node.disk = node.backup.clone(),
+            Mishap::Wiped => node.disk = Disk::new(&self.genesis),
+        }
+        if mishap == Mishap::StaleDescription {
+            self.restart_with(at, Some(&self.first_options.clone()));
+        } else {
+            self.restart(at);
+        }
+    }
+
+    fn hit_operator(&mut self, at: usize, mishap: Mishap) {
+        let signer = &mut self.signers[at];
+        signer.stop();
+        match mishap {
+            Mishap::Crash => {
+                let history = &mut signer.folder.history;
+                return history
+                    .truncate(history.len().saturating_sub(self.dice.random_range(0..4)));
+            }
+            Mishap::Restored => signer.folder = signer.backup.clone(),
+            Mishap::Wiped => signer.folder = Folder::default(),
+            Mishap::StaleDescription => return signer.start(&self.first_options.description),
+        }
+        signer.forgotten = signer.told.len();
+        signer.start(&self.options.description);
+    }
+
+    fn reorganise(&mut self) {
+        let bitcoin = &mut *self.bitcoin.lock();
+        let depth = self.dice.random_range(1..self.setup.confirmations);
+        bitcoin.disconnect(depth);
+        for _ in 0..=depth {
+            if self.dice.random_ratio(1, 4) {
+                bitcoin.mine();
+            } else {
+                let rival = bitcoin.withheld().choose(&mut self.dice).cloned();
+                bitcoin.mine_only(rival.into_iter().collect());
+            }
+        }
+    }
+
+    fn reorganise_deeply(&mut self) {
+        let bitcoin = &mut *self.bitcoin.lock();
+        let depth = self.setup.confirmations + self.dice.random_range(0..3);
+        // The block of the first treasury stays.
+        let mut blocks = bitcoin.disconnect(depth.min(bitcoin.height() - 1));
+        blocks.insert(self.dice.random_range(0..=blocks.len()), Vec::new());
+        blocks.into_iter().for_each(|payments| bitcoin.mine_only(payments));
+    }
+}

@@ -1,0 +1,215 @@
+//! A hostile block maker. It has the makers' keys, every old message, and the key of one operator.
+
+use std::sync::Arc;
+
+use alloy_eips::eip4895::Withdrawal;
+use alloy_primitives::{B256, U256};
+use rand::{
+    Rng as _,
+    seq::{IndexedRandom as _, IteratorRandom as _, SliceRandom as _},
+};
+use warpline_chain::Credits;
+
+use super::{
+    ledger::Block,
+    node::Branch,
+    operators::{Question, SIGNERS},
+    oracle::Violation,
+    users::USERS,
+    world::{MACHINES, World},
+};
+use crate::chain_source::ChainSource as _;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Attack {
+    InventCredit,
+    RepeatCredit,
+    RedirectCredit,
+    /// Names the hash zero as its bitcoin block, and gives all credits again in the next block.
+    ForgetCredits,
+    NameUnknownBlock,
+    /// Makes a block as a stranger would: with no signature, or with that of another block.
+    Forge,
+    Rewrite,
+    /// Rewrites the history from the newest withdrawal on, with a withdrawal to another address.
+    SwapRequest,
+    /// Shows a new branch to only some machines.
+    Equivocate,
+    ShowOldBranch,
+    RepeatAcceptance,
+    RepeatQuestion,
+}
+
+impl Attack {
+    pub(super) const ALL: [Self; 12] = [
+        Self::InventCredit,
+        Self::RepeatCredit,
+        Self::RedirectCredit,
+        Self::ForgetCredits,
+        Self::NameUnknownBlock,
+        Self::Forge,
+        Self::Rewrite,
+        Self::SwapRequest,
+        Self::Equivocate,
+        Self::ShowOldBranch,
+        Self::RepeatAcceptance,
+        Self::RepeatQuestion,
+    ];
+}
+
+impl World {
+    /// Extends each branch that a hostile maker shows, and attacks on one of them.
+    pub(super) fn run_hostile_maker(&mut self) -> Result<(), Violation> {
+        let shown = self.shown.clone().filter(|_| self.nodes[self.maker].follower.is_some());
+        let Some(mut shown) = shown else { return Ok(()) };
+        let attack =
+            Attack::ALL.choose(&mut self.dice).copied().filter(|_| self.dice.random_ratio(2, 3));
+        let victim = self.dice.random_range(0..MACHINES);
+        let old = Arc::clone(&shown[victim]);
+        if let Some(attack) = attack {
+            self.journal.count("attack", victim, &attack);
+        }
+        let parent = attack.and_then(|it| self.prepare(it, victim, &old));
+        let new = self.hostile_block(parent.as_ref().unwrap_or(&old), attack)?;
+        let mut children: Vec<Arc<Block>> = Vec::new();
+        for (at, head) in shown.iter_mut().enumerate() {
+            let is_spared =
+                attack == Some(Attack::Equivocate) && at != victim && self.dice.random();
+            if head.hash == old.hash && !is_spared {
+                *head = Arc::clone(&new);
+            } else if let Some(child) =
+                children.iter().find(|it| it.header.parent_hash == head.hash)
+            {
+                *head = Arc::clone(child);
+            } else {
+                *head = self.hostile_block(head, None)?;
+                children.push(Arc::clone(head));
+            }
+        }
+        self.journal.note(format_args!("  the maker shows {shown:?}"));
+        (self.shown, self.pending) = (Some(shown), self.transactions.len());
+        Ok(())
+    }
+
+    /// Sends the messages of an attack. Returns the block to build on instead of `head`.
+    fn prepare(&mut self, attack: Attack, victim: usize, head: &Arc<Block>) -> Option<Arc<Block>> {
+        match attack {
+            Attack::Rewrite | Attack::Equivocate => {
+                let depth = *[2, 4, 40].choose(&mut self.dice)?;
+                self.pending = self.dice.random_range(0..=self.pending);
+                head.branch().take(depth).choose(&mut self.dice).cloned()
+            }
+            Attack::SwapRequest => {
+                let (request, earlier) = head.state.requests.split_last()?;
+                let parent = head.branch().find(|it| it.state.requests.len() <= earlier.len())?;
+                self.withdraw(request.sender, parent.state.balance(request.sender));
+                self.send(self.transactions.iter().rfind(|it| !it.approves.is_empty())?.clone());
+                Some(Arc::clone(parent))
+            }
+            Attack::ShowOldBranch => self.oracle.blocks.values().choose(&mut self.dice).cloned(),
+            Attack::RepeatAcceptance => {
+                let acceptances = self.transactions.iter().filter(|it| !it.approves.is_empty());
+                let old = acceptances.choose(&mut self.dice)?.clone();
+                self.send(old);
+                None
+            }
+            Attack::RepeatQuestion => {
+                self.repeat_question(victim % SIGNERS);
+                None
+            }
+            _ => {
+                // The victim's node may have refused the last blocks, and would not look at their child.
+                self.head_of(victim, victim).filter(|_| self.dice.random())
+            }
+        }
+    }
+
+    fn hostile_block(
+        &mut self,
+        parent: &Arc<Block>,
+        attack: Option<Attack>,
+    ) -> Result<Arc<Block>, Violation> {
+        let credits = self.hostile_credits(parent, attack);
+        let mut transactions = self.transactions[self.pending..].to_vec();
+        if matches!(attack, Some(Attack::Rewrite | Attack::Equivocate)) && self.dice.random() {
+            transactions.shuffle(&mut self.dice);
+        }
+        let (guard, number) = (&self.nodes[self.maker].guard, parent.number() + 1);
+        let upgrade = guard.record().upgrade_at(number);
+        let mut block = parent.child(self.now, &transactions, credits, upgrade.as_ref());
+        block.header.mix_hash = B256::new(self.dice.random());
+        let is_forged = attack == Some(Attack::Forge);
+        if !is_forged || self.dice.random() {
+            guard.sign(&mut block.header, &mut block.withdrawals).ok();
+            block.header.difficulty = U256::from(is_forged);
+        }
+        let block = block.seal();
+        // A node with the first description knows no later makers.
+        if is_forged && !self.first_options.keys.is_empty() {
+            self.oracle.forgeries.push(Arc::clone(&block));
+        }
+        self.oracle.add_block(&block)?;
+        Ok(block)
+    }
+
+    fn hostile_credits(&mut self, parent: &Arc<Block>, attack: Option<Attack>) -> Credits {
+        let guard = &self.nodes[self.maker].guard;
+        let mut credits = if self.dice.random() {
+            guard.source().unwrap().next(&parent.header)
+        } else {
+            guard.next_credits(&Branch(parent), &parent.header, parent.hash).unwrap().0
+        };
+        let Credits { withdrawals, up_to } = &mut credits;
+        let index = (parent.state.credits.len() + withdrawals.len()) as u64;
+        // From less than a satoshi, which the reserve would hide, to more than all bitcoin.
+        let amount = *[1, 200_000, 5_000_000, u64::MAX].choose(&mut self.dice).unwrap();
+        let invented = Withdrawal { index, validator_index: 0, address: USERS[0], amount };
+        match attack {
+            Some(Attack::InventCredit) => withdrawals.push(invented),
+            Some(Attack::RepeatCredit) => {
+                withdrawals.extend(parent.state.credits.choose(&mut self.dice))
+            }
+            Some(Attack::RedirectCredit) => {
+                withdrawals.iter_mut().for_each(|it| it.address = USERS[0])
+            }
+            Some(Attack::ForgetCredits) => (*withdrawals, *up_to) = (Vec::new(), B256::ZERO),
+            Some(Attack::NameUnknownBlock) => {
+                *up_to = B256::new(self.dice.random());
+                withdrawals.push(invented);
+            }
+            _ => {}
+        }
+        credits
+    }
+
+    /// Asks an operator an old question, or a sweep's old payments with the present treasury and block.
+    /// The stolen key completes a sweep that this operator signs.
+    pub(super) fn repeat_question(&mut self, at: usize) {
+        self.connect_operators();
+        let Some(operator) = self.signers[at].operator.clone() else { return };
+        let answer = match self.questions.choose(&mut self.dice).cloned() {
+            None => return,
+            Some(Question::Acceptance(acceptance)) => operator.accept(&acceptance).map(drop),
+            Some(Question::Sweep(mut sweep)) => {
+                if self.dice.random_ratio(3, 4) {
+                    sweep.treasury = operator.bitcoin.treasury();
+                    sweep.peg_ins = operator.bitcoin.history().waiting(0);
+                }
+                if self.dice.random() {
+                    sweep.anchor = self.signers[at].rpc.newest().unwrap_or(sweep.anchor);
+                }
+                operator.sign(&sweep).and_then(|signatures| {
+                    let stolen = &self.signers[usize::from(at == 0)].key;
+                    let mut unsigned = sweep.build(operator.bitcoin.peg())?;
+                    unsigned.add(operator.public_key(), signatures)?;
+                    unsigned.add(stolen.x_only_public_key().0, unsigned.sign(stolen))?;
+                    operator.bitcoin.node().send(&unsigned.complete()?)?;
+                    Ok(())
+                })
+            }
+        };
+        if let Err(error) = answer {
+            self.report_signer(at, &error);
+        }
+    }
+}

@@ -1,0 +1,290 @@
+//! A node of the chain: the production [`Guard`] and [`Follower`] over a disk in memory.
+
+use std::sync::Arc;
+
+use alloy_eips::BlockNumHash;
+use alloy_primitives::{B256, U256};
+use bitcoin::key::Keypair;
+use warpline_chain::{Credits, PegError, PeggedChain};
+use warpline_node::peg::{
+    Blocks, CatchUp, Guard, Link, Peer, QUEUE_SLOT, Record, Refusal, Standing, after_import,
+    catch_up, has_acceptance,
+};
+use warpline_storage::StorageError;
+
+use super::{
+    bitcoin_network::{Bitcoin, Bitcoind, Payment},
+    ledger::{Block, CHAIN_ID, Transaction},
+    oracle::Witness,
+};
+use crate::{Description, Follower, history::BlockChanges};
+
+/// The steps for which a maker waits for all peers.
+const GRACE_STEPS: u32 = 2;
+
+/// A fault of release 420feae. The model of the node brings it back by not asking the guard.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Bug {
+    /// A maker runs without the peg's options, and later takes its credits straight from the source.
+    PegIsOptional,
+    /// A maker continues from whatever its disk holds.
+    MakerTrustsItsDisk,
+    /// A follower takes any other branch.
+    NothingIsFinal,
+}
+
+/// The chain that ends with a block.
+pub(super) struct Branch<'a>(pub(super) &'a Arc<Block>);
+
+impl Blocks for Branch<'_> {
+    fn head_number(&self) -> u64 {
+        self.0.number()
+    }
+
+    fn hash_at(&self, number: u64) -> Result<Option<B256>, StorageError> {
+        Ok(self.0.at(number).map(|it| it.hash))
+    }
+
+    fn link(&self, hash: B256) -> Result<Option<Link>, StorageError> {
+        let block = self.0.branch().find(|it| it.hash == hash);
+        Ok(block.map(|it| Link::new(&it.header, &it.withdrawals)))
+    }
+}
+
+/// A data folder.
+#[derive(Clone)]
+pub(super) struct Disk {
+    pub(super) head: Arc<Block>,
+    record: Record,
+    pub(super) history: Vec<BlockChanges>,
+    /// The heads of the branches that the node has left.
+    pub(super) left: Vec<Arc<Block>>,
+    /// The oracle's notes about this folder. The node does not read them.
+    pub(super) witness: Witness,
+}
+
+impl Disk {
+    pub(super) fn new(genesis: &Arc<Block>) -> Self {
+        let (record, history, left) = Default::default();
+        Self { head: Arc::clone(genesis), record, history, left, witness: Witness::new(genesis) }
+    }
+}
+
+impl PeggedChain for Disk {
+    fn chain_id(&self) -> u64 {
+        CHAIN_ID
+    }
+
+    fn genesis_hash(&self) -> B256 {
+        self.head.at(0).unwrap().hash
+    }
+
+    fn head(&self) -> u64 {
+        self.head.number()
+    }
+
+    fn slot(&self, slot: U256) -> Result<U256, PegError> {
+        Ok(self.head.state.storage.get(&slot).copied().unwrap_or_default())
+    }
+
+    fn record(&self) -> Option<&str> {
+        self.record.description()
+    }
+}
+
+pub(super) struct Node {
+    pub(super) disk: Disk,
+    pub(super) backup: Disk,
+    pub(super) bitcoind: Arc<Bitcoind>,
+    pub(super) guard: Guard,
+    /// `None` without the peg's options.
+    pub(super) follower: Option<Arc<Follower>>,
+    pub(super) is_running: bool,
+    /// The sweeps in the blocks that the bitcoin node has last shown to this process.
+    pub(super) seen: Vec<Arc<Payment>>,
+    /// For how many steps the node has been catching up as a maker.
+    waited: Option<u32>,
+    bug: Option<Bug>,
+}
+
+impl Node {
+    pub(super) fn new(genesis: &Arc<Block>, bitcoind: Arc<Bitcoind>, bug: Option<Bug>) -> Self {
+        Self {
+            disk: Disk::new(genesis),
+            backup: Disk::new(genesis),
+            bitcoind,
+            guard: Guard::new(Record::default()),
+            follower: None,
+            is_running: false,
+            seen: Vec::new(),
+            waited: None,
+            bug,
+        }
+    }
+
+    /// Brings the disk up to date with what the process has stored.
+    pub(super) fn flush(&mut self) {
+        if self.is_running {
+            self.disk.record = self.guard.record().clone();
+        }
+        if let Some(follower) = &self.follower {
+            self.disk.history = follower.saved();
+        }
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.flush();
+        (self.is_running, self.follower, self.seen) = (false, None, Vec::new());
+    }
+
+    /// Starts with the given options. Without a description the node runs too, so that the guard alone
+    /// must stop it.
+    pub(super) fn start(
+        &mut self,
+        description: Option<&Description>,
+        keys: &[Keypair],
+    ) -> Result<(), Refusal> {
+        self.stop();
+        self.guard = Guard::new(self.disk.record.clone());
+        if let Some(description) = description {
+            let (bitcoind, history) = (Arc::clone(&self.bitcoind), self.disk.history.clone());
+            let follower = Follower::in_memory(description, bitcoind, history).unwrap();
+            let follower = keys.iter().fold(follower, |it, key| it.with_maker_key(*key).unwrap());
+            let follower = Arc::new(follower);
+            self.guard.bind(Arc::clone(&follower) as _, &self.disk)?;
+            self.follower = Some(follower);
+        }
+        self.is_running = true;
+        self.await_peers();
+        Ok(())
+    }
+
+    fn await_peers(&mut self) {
+        self.guard.set_awaits_peers(true);
+        self.waited.get_or_insert(0);
+    }
+
+    pub(super) fn read_bitcoin(&mut self) {
+        if self.follower.as_ref().is_some_and(|it| it.update().is_ok()) {
+            self.seen = self.bitcoind.read(Bitcoin::sweeps).unwrap();
+            self.guard.note_anchor(&Branch(&self.disk.head)).unwrap();
+        }
+    }
+
+    /// Returns to a branch that the node has left, if Bitcoin anchors it. `None` if there is no such branch.
+    pub(super) fn return_to_anchor(&mut self) -> Option<Result<(), Refusal>> {
+        let Err(Refusal::LacksAnchor(anchor)) = self.check_chain() else { return None };
+        let mut left = self.disk.left.iter().filter_map(|it| it.at(anchor.number));
+        let block = Arc::clone(left.find(|it| it.hash == anchor.hash)?);
+        Some(self.import(&block))
+    }
+
+    /// Takes the blocks of another node up to the first refusal.
+    pub(super) fn import(&mut self, head: &Arc<Block>) -> Result<(), Refusal> {
+        for block in head.beyond(&self.disk.head) {
+            let (chain, parent) = (Branch(&self.disk.head), block.parent.as_ref().unwrap());
+            if self.bug != Some(Bug::NothingIsFinal) {
+                self.guard.check_leave(&chain, parent.number())?;
+            }
+            let Block { header, hash, withdrawals, .. } = &*block;
+            self.guard.check_take(&chain, &parent.header, header, *hash, withdrawals)?;
+            if block.upgrades != (self.guard.record().upgrade_block() == Some(block.number())) {
+                // Execution gives another state root.
+                break;
+            }
+            if parent.hash != self.disk.head.hash {
+                self.disk.left.push(Arc::clone(&self.disk.head));
+            }
+            self.append(&block);
+        }
+        Ok(())
+    }
+
+    fn append(&mut self, block: &Arc<Block>) {
+        self.disk.head = Arc::clone(block);
+        let id = BlockNumHash::new(block.number(), block.hash);
+        let link = Link::new(&block.header, &block.withdrawals);
+        let accepts = has_acceptance(block.receipts.iter().flat_map(|it| &it.logs));
+        self.guard.note_block(&Branch(block), id, link, accepts).unwrap();
+    }
+
+    pub(super) fn check_chain(&self) -> Result<(), Refusal> {
+        self.guard.check_chain(&Branch(&self.disk.head))
+    }
+
+    fn standing(&self, head: &Arc<Block>) -> Standing {
+        let anchor = self.guard.last_anchor();
+        Standing {
+            has_anchor: anchor.is_none_or(|it| Branch(head).contains(it).unwrap()),
+            accepted: head.state.storage.get(&QUEUE_SLOT).map_or(0, U256::to),
+            head: head.number(),
+        }
+    }
+
+    /// Asks the peers once, if the maker has to. A peer that does not answer has no head. A maker that
+    /// still waits returns the first refusal of their blocks.
+    pub(super) fn catch_up(&mut self, heads: &[Option<Arc<Block>>]) -> Result<(), Refusal> {
+        if matches!(self.check_chain(), Err(Refusal::LacksAnchor(_))) {
+            self.await_peers();
+        }
+        let waited = self.waited.filter(|_| self.bug != Some(Bug::MakerTrustsItsDisk));
+        let (Some(waited), Ok(())) = (waited, self.guard.check_source()) else { return Ok(()) };
+        self.waited = Some(waited + 1);
+        let claim =
+            |it: &Option<_>| it.as_ref().map_or(Peer::Failed, |it| Peer::Has(self.standing(it)));
+        let mut peers: Vec<_> = heads.iter().map(claim).collect();
+        let mut logged = Ok(());
+        loop {
+            match catch_up(self.standing(&self.disk.head), &peers, waited >= GRACE_STEPS) {
+                CatchUp::Import(peer) => {
+                    let head = heads[peer].as_ref().unwrap();
+                    let before = Arc::clone(&self.disk.head);
+                    let imported = self.import(head);
+                    let [own, reached, claim] =
+                        [&before, &self.disk.head, head].map(|it| self.standing(it));
+                    if reached < own {
+                        self.import(&before)?;
+                    }
+                    let awaits_bitcoin = imported.as_ref().is_err_and(|it| !it.is_invalid())
+                        && (waited < GRACE_STEPS || self.guard.check_connection().is_err());
+                    logged = logged.and(imported);
+                    match after_import(own, reached, claim, awaits_bitcoin) {
+                        Some(judged) => peers[peer] = judged,
+                        None => return logged,
+                    }
+                }
+                CatchUp::Wait => return logged,
+                CatchUp::Done => {
+                    self.guard.set_awaits_peers(false);
+                    self.waited = None;
+                    return Ok(());
+                }
+            }
+        }
+    }
+
+    /// Makes the next block. Returns why it has no credits, if the guard has left them out.
+    pub(super) fn make(
+        &mut self,
+        time: u64,
+        transactions: &[Transaction],
+    ) -> Result<Option<Refusal>, Refusal> {
+        let (guard, parent) = (&self.guard, &self.disk.head);
+        let chain = Branch(parent);
+        match (self.bug, guard.source()) {
+            (Some(Bug::PegIsOptional), Err(_)) | (Some(Bug::MakerTrustsItsDisk), _) => {}
+            _ => guard.check_make(&chain)?,
+        }
+        let (credits, refusal) = if self.bug == Some(Bug::PegIsOptional) {
+            let none = Credits { withdrawals: Vec::new(), up_to: B256::ZERO };
+            (guard.source().map_or(none, |it| it.next(&parent.header)), None)
+        } else {
+            guard.next_credits(&chain, &parent.header, parent.hash)?
+        };
+        let upgrade = guard.record().upgrade_at(parent.number() + 1);
+        let mut block = parent.child(time, transactions, credits, upgrade.as_ref());
+        guard.sign(&mut block.header, &mut block.withdrawals)?;
+        self.append(&block.seal());
+        Ok(refusal)
+    }
+}

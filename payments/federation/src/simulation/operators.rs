@@ -1,0 +1,207 @@
+//! The production [`Operator`] with a disk in memory, its node of the chain, and its peers.
+
+use std::{cell::RefCell, ops::RangeInclusive, sync::Arc};
+
+use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
+use alloy_sol_types::SolCall as _;
+use bitcoin::{Amount, OutPoint, key::Keypair};
+use parking_lot::Mutex;
+use warpline_chain::PEG_ADDRESS;
+use warpline_coin::satoshis;
+use warpline_peg::{Anchor, Limits, Sweep};
+use warpline_primitives::Key;
+
+use super::{
+    bitcoin_network::Bitcoind,
+    ledger::{Block, CHAIN_ID, Transaction},
+};
+use crate::{
+    Acceptance, AddressBook, ChainNodeError, Description, Follower, Operator, OperatorError,
+    addresses::Saved,
+    chain_source::{ChainBlock, ChainSource},
+    contract::acceptCall,
+    deposits::Cursor,
+    history::BlockChanges,
+    peers::{SignedAcceptance, SignedSweep, Signers, Take},
+    record::Record,
+};
+
+pub(super) const SIGNERS: usize = 3;
+
+type Answer<T> = Result<T, ChainNodeError>;
+
+/// An operator's connection to a node of the chain.
+#[derive(Debug, Default)]
+pub(super) struct Rpc {
+    /// `None` while the node does not answer.
+    pub(super) head: Mutex<Option<Arc<Block>>>,
+    /// After so many answers, the node changes to this branch.
+    pub(super) switch: Mutex<Option<(u32, Arc<Block>)>>,
+    pub(super) sent: Mutex<Vec<Transaction>>,
+}
+
+fn refused(message: &str, reason: Bytes) -> ChainNodeError {
+    ChainNodeError::Refused { method: "a request", message: message.to_owned(), reason }
+}
+
+impl Rpc {
+    fn head(&self) -> Answer<Arc<Block>> {
+        let mut head = self.head.lock();
+        match &mut *self.switch.lock() {
+            Some((0, other)) => *head = Some(Arc::clone(other)),
+            Some((answers, _)) => *answers -= 1,
+            None => {}
+        }
+        head.clone().ok_or_else(|| refused("no connection", Bytes::new()))
+    }
+
+    fn block(&self, hash: B256) -> Answer<Arc<Block>> {
+        let block = self.head()?.branch().find(|it| it.hash == hash).cloned();
+        block.ok_or_else(|| refused("unknown block", Bytes::new()))
+    }
+}
+
+impl ChainSource for Rpc {
+    fn chain_id(&self) -> Answer<u64> {
+        self.head().map(|_| CHAIN_ID)
+    }
+
+    fn newest(&self) -> Answer<Anchor> {
+        self.head().map(|it| Anchor { block: it.number(), hash: it.hash.0 })
+    }
+
+    fn blocks(&self, numbers: RangeInclusive<u64>) -> Answer<Vec<ChainBlock>> {
+        let head = self.head()?;
+        let copy = |it: &Arc<Block>| ChainBlock {
+            header: it.header.clone(),
+            withdrawals: it.withdrawals.clone(),
+        };
+        Ok(numbers.map_while(|number| head.at(number)).map(copy).collect())
+    }
+
+    fn have_acceptances(&self, blocks: &[B256]) -> Answer<Vec<bool>> {
+        blocks.iter().map(|hash| Ok(self.block(*hash)?.has_acceptance())).collect()
+    }
+
+    fn call(&self, input: Bytes, at: &Anchor) -> Answer<Bytes> {
+        self.block(at.hash.into())?.call(input).map_err(|it| refused("execution reverted", it))
+    }
+
+    fn slot(&self, slot: U256, at: &Anchor) -> Answer<U256> {
+        Ok(self.block(at.hash.into())?.state.storage.get(&slot).copied().unwrap_or_default())
+    }
+
+    fn transact(&self, key: &Key, input: Bytes) -> Answer<B256> {
+        // A client estimates the gas first, so the signatures are valid for the requests at this head.
+        let head = self.head()?;
+        head.call(input.clone()).map_err(|it| refused("execution reverted", it))?;
+        let ids = acceptCall::abi_decode(&input).unwrap().ids;
+        let requests = (0..).zip(&head.state.requests).filter(|(id, _)| ids.contains(id));
+        let approves = requests.map(|(_, it)| it.clone()).collect();
+        let (hash, from, to) = (keccak256(&input), key.address, PEG_ADDRESS);
+        self.sent.lock().push(Transaction { from, to, input, approves, ..Default::default() });
+        Ok(hash)
+    }
+
+    fn balance(&self, account: Address) -> Answer<Amount> {
+        Ok(satoshis(self.head()?.state.balance(account)))
+    }
+}
+
+/// An operator's data folder.
+#[derive(Clone, Default)]
+pub(super) struct Folder {
+    pub(super) history: Vec<BlockChanges>,
+    addresses: Saved,
+    pub(super) record: Record,
+}
+
+pub(super) struct Signer {
+    pub(super) key: Keypair,
+    pub(super) folder: Folder,
+    pub(super) backup: Folder,
+    pub(super) rpc: Arc<Rpc>,
+    /// `None` while the program does not run.
+    pub(super) operator: Option<Arc<Operator>>,
+    /// The deposits for which users have asked this operator, and how many of them came before it lost a disk.
+    pub(super) told: Vec<OutPoint>,
+    pub(super) forgotten: usize,
+    /// How far the operator has read the address book of each peer.
+    pub(super) cursors: [Cursor; SIGNERS],
+    bitcoind: Arc<Bitcoind>,
+}
+
+impl Signer {
+    pub(super) fn new(key: Keypair, bitcoind: Arc<Bitcoind>) -> Self {
+        let (folder, backup, rpc, operator, told, forgotten, cursors) = Default::default();
+        Self { key, told, forgotten, folder, backup, rpc, operator, cursors, bitcoind }
+    }
+
+    /// Brings the folder up to date with what the process has stored.
+    pub(super) fn flush(&mut self) {
+        if let Some(it) = &self.operator {
+            let (history, addresses) = (it.bitcoin.saved(), it.addresses.saved());
+            self.folder = Folder { history, addresses, record: it.saved() };
+        }
+    }
+
+    pub(super) fn stop(&mut self) {
+        self.flush();
+        (self.operator, self.cursors) = Default::default();
+    }
+
+    pub(super) fn start(&mut self, description: &Description) {
+        self.stop();
+        let Folder { history, addresses, record } = self.folder.clone();
+        let (bitcoind, rpc) = (Arc::clone(&self.bitcoind), Arc::clone(&self.rpc));
+        let follower = Arc::new(Follower::in_memory(description, bitcoind, history).unwrap());
+        let addresses = AddressBook::in_memory(addresses);
+        let operator = Operator::over(self.key, follower, rpc, addresses, Limits::default());
+        self.operator = Some(Arc::new(operator.with_saved(record)));
+    }
+}
+
+/// A request for signatures.
+#[derive(Clone, Debug)]
+pub(super) enum Question {
+    Sweep(Sweep),
+    Acceptance(Acceptance),
+}
+
+/// The operators that a proposer reaches in one turn.
+#[derive(Default)]
+pub(super) struct Reached {
+    pub(super) operators: Vec<(usize, Arc<Operator>)>,
+    pub(super) questions: RefCell<Vec<Question>>,
+    pub(super) refusals: RefCell<Vec<(usize, OperatorError)>>,
+}
+
+impl Reached {
+    fn ask<T>(&self, take: Take<'_, T>, ask: impl Fn(&Operator) -> Result<T, OperatorError>) {
+        for (index, operator) in &self.operators {
+            let answer = ask(operator).map_err(|error| {
+                self.refusals.borrow_mut().push((*index, error));
+                format!("operator {index} refuses")
+            });
+            if take(answer) {
+                break;
+            }
+        }
+    }
+}
+
+impl Signers for Reached {
+    fn sign(&self, _: &Keypair, sweep: &Sweep, take: Take<'_, SignedSweep>) {
+        self.questions.borrow_mut().push(Question::Sweep(sweep.clone()));
+        self.ask(take, |it| {
+            Ok(SignedSweep { operator: it.public_key(), signatures: it.sign(sweep)? })
+        });
+    }
+
+    fn accept(&self, _: &Keypair, acceptance: &Acceptance, take: Take<'_, SignedAcceptance>) {
+        self.questions.borrow_mut().push(Question::Acceptance(acceptance.clone()));
+        self.ask(take, |it| {
+            Ok(SignedAcceptance { operator: it.public_key(), signature: it.accept(acceptance)? })
+        });
+    }
+}

@@ -1,0 +1,211 @@
+//! Judges a run by bitcoin transactions, balances and logs alone. It calls no code of the peg.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use alloy_primitives::{Address, B256, Bytes, U256};
+use bitcoin::{OutPoint, TxOut, Txid};
+
+use super::{
+    bitcoin_network::{Bitcoin, Payment},
+    ledger::{Block, Request, Status},
+};
+
+pub(super) const WEI_PER_SAT: U256 = U256::from_limbs([10_000_000_000, 0, 0, 0]);
+const GWEI_PER_SAT: u64 = 10;
+
+/// A broken promise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Violation {
+    /// The sweeps pay more than they have taken in from users.
+    MoreLeftThanCameIn,
+    PaidTwice,
+    /// A payment has another amount than its request allows, or the treasury has another script.
+    WrongPayment,
+    /// Bitcoin has paid a withdrawal whose coins the chain does not lock.
+    CoinsCameBack,
+    /// The credits of a chain are not the swept deposits, once each and in their order.
+    CreditWithoutDeposit,
+    /// A chain has more coins than the treasury has bitcoin.
+    Uncovered,
+    /// A new block or a new anchor does not descend from an earlier anchor.
+    AnchorIgnored,
+    FinalBlockLeft,
+    /// A node or a signer has taken a block that needs a maker's signature and has none.
+    ForgeryTaken,
+    /// The contract has accepted another request than the operators have signed.
+    SignatureReused,
+    /// A deposit or a withdrawal still waits long after the last fault.
+    Stuck,
+}
+
+fn require(holds: bool, violation: Violation) -> Result<(), Violation> {
+    if holds { Ok(()) } else { Err(violation) }
+}
+
+/// What the oracle remembers about one data folder.
+#[derive(Clone, Debug)]
+pub(super) struct Witness {
+    head: Arc<Block>,
+    final_block: Arc<Block>,
+}
+
+impl Witness {
+    pub(super) fn new(genesis: &Arc<Block>) -> Self {
+        Self { head: Arc::clone(genesis), final_block: Arc::clone(genesis) }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Oracle {
+    /// Whether the chain starts with the first version of the peg.
+    begins_old: bool,
+    /// The account for which each deposit is meant.
+    pub(super) deposits: BTreeMap<OutPoint, Address>,
+    /// Every block that anybody has made.
+    pub(super) blocks: BTreeMap<B256, Arc<Block>>,
+    /// The blocks that lack a necessary signature.
+    pub(super) forgeries: Vec<Arc<Block>>,
+    /// Each judged sweep, after all sweeps on which it builds.
+    lines: BTreeMap<Txid, Vec<Arc<Payment>>>,
+}
+
+/// The outputs of sweeps that leave the peg.
+pub(super) fn payouts(sweeps: &[Arc<Payment>]) -> impl Iterator<Item = &TxOut> {
+    sweeps.iter().flat_map(|it| &it.transaction.output[2..])
+}
+
+fn pays(output: &TxOut, script: &Bytes) -> bool {
+    output.script_pubkey.as_bytes() == &script[..]
+}
+
+impl Oracle {
+    pub(super) fn new(genesis: &Arc<Block>, begins_old: bool) -> Self {
+        Self { begins_old, blocks: [(genesis.hash, Arc::clone(genesis))].into(), ..Self::default() }
+    }
+
+    pub(super) fn anchor(&self, sweep: &Payment) -> &Arc<Block> {
+        let script = sweep.transaction.output[1].script_pubkey.as_bytes();
+        &self.blocks[&B256::new(*script.last_chunk().unwrap())]
+    }
+
+    /// The accounts and satoshis of the deposits that sweeps take in.
+    fn swept(&self, sweeps: &[Arc<Payment>]) -> Vec<(Address, u64)> {
+        let inputs = sweeps.iter().flat_map(|it| &it.spent);
+        inputs.filter_map(|(at, it)| Some((*self.deposits.get(at)?, it.value.to_sat()))).collect()
+    }
+
+    /// Notes a new block of any maker. The first contract does not bind signatures to requests.
+    pub(super) fn add_block(&mut self, block: &Arc<Block>) -> Result<(), Violation> {
+        self.blocks.insert(block.hash, Arc::clone(block));
+        let is_approved = block.receipts.iter().all(|receipt| {
+            receipt.accepted.iter().all(|it| receipt.transaction.approves.contains(it))
+        });
+        // A request from before the upgrade has no hash of its history.
+        let is_old = || {
+            let upgrade = block.branch().skip(1).find(|it| it.upgrades);
+            let mut accepted = block.receipts.iter().flat_map(|it| &it.accepted);
+            upgrade.is_none_or(|at| accepted.any(|it| at.state.requests.contains(it)))
+        };
+        require(is_approved || self.begins_old && is_old(), Violation::SignatureReused)
+    }
+
+    /// Judges each sweep as soon as it is signed, because a miner can include it at any time.
+    pub(super) fn check_sweeps(&mut self, bitcoin: &Bitcoin) -> Result<(), Violation> {
+        for sweep in &bitcoin.signed {
+            if self.lines.contains_key(&sweep.id) {
+                continue;
+            }
+            let (source, treasury) = &sweep.spent[0];
+            let mut line = self.lines.get(&source.txid).cloned().unwrap_or_default();
+            line.push(Arc::clone(sweep));
+            let came: u64 = self.swept(&line).iter().map(|(_, value)| value).sum();
+            let left: u64 = payouts(&line).map(|it| it.value.to_sat()).sum();
+            require(left <= came, Violation::MoreLeftThanCameIn)?;
+            let stays = sweep.transaction.output[0].script_pubkey == treasury.script_pubkey;
+            require(stays, Violation::WrongPayment)?;
+            self.check_blocks(self.anchor(sweep), &line)?;
+            self.check_cover(self.anchor(sweep), &line)?;
+            self.lines.insert(sweep.id, line);
+        }
+        Ok(())
+    }
+
+    /// Checks that a chain has only signed blocks, and only credits for deposits.
+    fn check_blocks(&self, head: &Arc<Block>, sweeps: &[Arc<Payment>]) -> Result<(), Violation> {
+        let mut deposits = self.swept(sweeps).into_iter();
+        let are_deposits = head.state.credits.iter().all(|credit| {
+            deposits.next().is_some_and(|(account, value)| {
+                // The fee takes at most a fifth.
+                let most = value * GWEI_PER_SAT;
+                credit.address == account && (most * 4 / 5..=most).contains(&credit.amount)
+            })
+        });
+        require(are_deposits, Violation::CreditWithoutDeposit)?;
+        require(!self.forgeries.iter().any(|it| head.contains(it)), Violation::ForgeryTaken)
+    }
+
+    /// Checks that the treasury after `sweeps` covers all coins of a chain.
+    fn check_cover(&self, head: &Arc<Block>, sweeps: &[Arc<Payment>]) -> Result<(), Violation> {
+        let Some(last) = sweeps.last() else { return Ok(()) };
+        let mut backing_sat = last.transaction.output[0].value.to_sat();
+        for payout in payouts(sweeps) {
+            let mut accepted =
+                head.state.requests.iter().filter(|it| it.status == Status::Accepted);
+            let Request { amount_sat, max_fee_sat, script, .. } =
+                accepted.find(|it| pays(payout, &it.script)).ok_or(Violation::CoinsCameBack)?;
+            let count = payouts(sweeps).filter(|it| pays(it, script)).count();
+            require(count == 1, Violation::PaidTwice)?;
+            let allowed = amount_sat - max_fee_sat..=*amount_sat;
+            require(allowed.contains(&payout.value.to_sat()), Violation::WrongPayment)?;
+            // The coins of a paid request stay in the contract.
+            backing_sat += amount_sat;
+        }
+        let coins: U256 = head.state.balances.values().sum();
+        require(coins <= U256::from(backing_sat) * WEI_PER_SAT, Violation::Uncovered)?;
+        require(sweeps.iter().all(|it| head.contains(self.anchor(it))), Violation::AnchorIgnored)
+    }
+
+    /// Judges an honest node by the sweeps that it has `seen`. A node that is only behind the last anchor
+    /// still shows paid coins, but it must not make a block there.
+    pub(super) fn check_node(
+        &self,
+        witness: &mut Witness,
+        head: &Arc<Block>,
+        seen: &[Arc<Payment>],
+        has_made: bool,
+    ) -> Result<(), Violation> {
+        let mut finals: Vec<_> = seen.iter().map(|it| self.anchor(it)).collect();
+        let new = head.beyond(&witness.head);
+        if head.hash != witness.head.hash {
+            require(head.contains(&witness.final_block), Violation::FinalBlockLeft)?;
+            self.check_blocks(head, seen)?;
+            if has_made || finals.last().is_some_and(|it| it.number() <= head.number()) {
+                self.check_cover(head, seen)?;
+            }
+            witness.head = Arc::clone(head);
+        }
+        // Release 420feae has let chains leave anchors, so only the newest one binds before the upgrade.
+        let newest = finals.pop();
+        finals.retain(|it| !self.begins_old || it.branch().any(|it| it.upgrades));
+        finals.extend(newest);
+        finals.extend(new.iter().filter(|it| it.has_acceptance()));
+        for block in finals {
+            if block.number() > witness.final_block.number() && head.contains(block) {
+                witness.final_block = Arc::clone(block);
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether each deposit is credited, and each request is either cancelled or paid exactly once.
+    pub(super) fn is_settled(&self, head: &Arc<Block>, bitcoin: &Bitcoin) -> bool {
+        let sweeps = bitcoin.sweeps();
+        let is_closed = |request: &Request| {
+            let count = payouts(&sweeps).filter(|it| pays(it, &request.script)).count();
+            count == usize::from(request.status != Status::Cancelled)
+        };
+        head.state.credits.len() == self.deposits.len()
+            && head.state.requests.iter().all(is_closed)
+            && self.check_cover(head, &sweeps).is_ok()
+    }
+}

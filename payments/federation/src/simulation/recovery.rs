@@ -1,0 +1,199 @@
+//! What people do after the faults end: only the manual's procedures, each after its symptom.
+
+use std::sync::Arc;
+
+use warpline_node::peg::Refusal;
+
+use super::{
+    bitcoin_network::Bitcoin,
+    ledger::Block,
+    node::Disk,
+    operators::SIGNERS,
+    oracle::Violation,
+    users::{USERS, terms},
+    world::{MACHINES, World},
+};
+use crate::{ChainFault, Notice, record::Record};
+
+/// The steps between two looks at the errors. The programs get this time to recover by themselves.
+const PATIENCE: u32 = 5;
+/// The steps within which everything must be paid.
+const DEADLINE: u32 = 80;
+
+#[derive(Clone, Copy, Debug)]
+enum Procedure {
+    /// `warpline peg replaced`, and a restart of all programs.
+    ListReplacedBlocks,
+    /// A node has blocks that contradict the right description, and starts with an empty folder.
+    EmptyAfterWrongDescription,
+    /// A node has a final block of a branch that lost against an anchor, and starts with an empty folder.
+    EmptyAfterLostBranch,
+    /// A follower and the maker have final blocks of two branches. The follower starts with an empty folder.
+    EmptyAfterSplit,
+    /// The maker starts again, and so catches up.
+    RestartMaker,
+    /// No node has the anchored block in its chain, but a kept folder or file has it.
+    ImportKeptBlocks,
+    /// Only a destroyed disk or the hostile maker had the anchored block. A real peg then needs its
+    /// emergency keys. The run goes on as if that copy had turned up.
+    ImportLastCopy,
+    /// A signer has seen an acceptance that the chain lacks, and starts without its record.
+    EmptySignerRecord,
+    /// An operator has lost an address before its peers learnt it: `warpline peg address --paid`.
+    ReportDeposit,
+}
+
+/// What the people remember between two looks.
+#[derive(Default)]
+struct Notes {
+    /// The heads in folders that were moved aside.
+    kept: Vec<Arc<Block>>,
+    has_restarted_maker: bool,
+}
+
+impl World {
+    /// Ends all faults and waits for all payments. Then all users withdraw all coins.
+    pub(super) fn recover(&mut self) -> Result<(), Violation> {
+        self.journal.note(format_args!("the faults end"));
+        self.end_hostility();
+        (0..MACHINES).for_each(|at| self.repair(at));
+        self.is_lossy = false;
+        self.bitcoin.lock().fee_rate = Bitcoin::LOW_FEE_RATE;
+        self.bitcoin.lock().withholds = false;
+        let mut notes = Notes::default();
+        for step in 1..=DEADLINE {
+            // Wallets send their transactions again, because a mempool or a branch may have lost them.
+            self.pending = 0;
+            self.step()?;
+            let head = Arc::clone(&self.nodes[self.maker].disk.head);
+            let agree = self.nodes.iter().all(|it| it.is_running && it.disk.head.hash == head.hash);
+            let sent = self.transactions.len();
+            if agree && self.pending > 0 || sent == 0 {
+                USERS.into_iter().for_each(|it| self.withdraw(it, head.state.balance(it)));
+                let is_settled = self.oracle.is_settled(&head, &self.bitcoin.lock());
+                if is_settled && self.transactions.len() == sent && self.all_operators_sign() {
+                    return Ok(());
+                }
+            }
+            if step % PATIENCE == 0 {
+                self.nodes.iter_mut().for_each(|it| it.read_bitcoin());
+                self.list_replaced_blocks();
+                self.mend_nodes(&mut notes);
+                if agree {
+                    self.mend_operators();
+                }
+            }
+        }
+        Err(Violation::Stuck)
+    }
+
+    fn all_operators_sign(&self) -> bool {
+        let mut operators = self.signers.iter().map(|it| it.operator.as_ref().unwrap());
+        operators.all(|it| it.cover().is_ok_and(|it| it.check().is_ok()))
+    }
+
+    fn apply(&mut self, at: usize, procedure: Procedure) {
+        self.journal.count("procedure", at, &procedure);
+    }
+
+    pub(super) fn list_replaced_blocks(&mut self) {
+        for at in 0..MACHINES {
+            self.list_replaced_of(at, &Arc::clone(&self.nodes[at].disk.head));
+        }
+    }
+
+    fn list_replaced_of(&mut self, at: usize, head: &Arc<Block>) {
+        self.nodes[at].read_bitcoin();
+        let Some(follower) = self.nodes[at].follower.clone() else { return };
+        match follower.replacements(head.number(), |it| Ok(head.at(it).unwrap().credits())) {
+            Ok(found) => {
+                let description = self.options.description.clone().with_replaced(&found);
+                if !found.iter().all(|it| self.options.description.replacements().contains(it)) {
+                    self.apply(at, Procedure::ListReplacedBlocks);
+                    self.journal.note(format_args!("  {found:?}"));
+                    self.options.description = description;
+                    self.restart_all();
+                }
+            }
+            Err(error) => self.journal.count("replaced", at, &error),
+        }
+    }
+
+    fn mend_nodes(&mut self, notes: &mut Notes) {
+        for at in 0..MACHINES {
+            let procedure = match (&self.conditions[at].refusal, self.nodes[at].check_chain()) {
+                (Some(Refusal::Description(_)), _) => Procedure::EmptyAfterWrongDescription,
+                (_, Err(Refusal::LostBranch(_)))
+                | (Some(Refusal::Final(_)), Err(Refusal::LacksAnchor(_))) => {
+                    Procedure::EmptyAfterLostBranch
+                }
+                (Some(Refusal::LacksAnchor(_)), Err(_)) => return self.import_anchored(notes),
+                (Some(Refusal::Final(_)), _) if self.nodes[self.maker].check_chain().is_ok() => {
+                    if !std::mem::replace(&mut notes.has_restarted_maker, true) {
+                        self.apply(self.maker, Procedure::RestartMaker);
+                        return self.restart(self.maker);
+                    }
+                    Procedure::EmptyAfterSplit
+                }
+                _ => continue,
+            };
+            self.start_empty(at, procedure, notes);
+        }
+    }
+
+    fn start_empty(&mut self, at: usize, procedure: Procedure, notes: &mut Notes) {
+        self.apply(at, procedure);
+        self.nodes[at].stop();
+        let old = std::mem::replace(&mut self.nodes[at].disk, Disk::new(&self.genesis));
+        notes.kept.extend(old.left.into_iter().chain([old.head]));
+        self.restart(at);
+    }
+
+    /// Gives the maker the blocks up to the last anchor, which it has not got from its peers.
+    fn import_anchored(&mut self, notes: &mut Notes) {
+        let at = self.maker;
+        let anchor = Arc::clone(self.oracle.anchor(self.bitcoin.lock().sweeps().last().unwrap()));
+        if self.nodes.iter().any(|it| it.disk.head.contains(&anchor)) {
+            return;
+        }
+        let disks = self.nodes.iter().flat_map(|it| [&it.disk, &it.backup]);
+        let heads = disks.flat_map(|it| it.left.iter().chain([&it.head]));
+        let is_kept = heads.chain(&notes.kept).any(|it| it.contains(&anchor));
+        self.apply(
+            at,
+            if is_kept { Procedure::ImportKeptBlocks } else { Procedure::ImportLastCopy },
+        );
+        if !is_kept && !self.setup.trusts_maker {
+            self.journal.add("procedure ImportLastCopy although operators have own nodes", 1);
+        }
+        self.list_replaced_of(at, &anchor);
+        self.nodes[at].read_bitcoin();
+        let imported = self.nodes[at].import(&anchor);
+        self.journal.note(format_args!("  the import gives {imported:?}"));
+        if matches!(imported, Err(Refusal::Final(_))) {
+            self.start_empty(at, Procedure::EmptyAfterLostBranch, notes);
+        }
+    }
+
+    fn mend_operators(&mut self) {
+        for at in 0..SIGNERS {
+            let error = self.signers[at].operator.as_ref().unwrap().cover().err();
+            if error.is_some_and(|it| matches!(it.fault(), Some(ChainFault::LeftFinalBlock(_)))) {
+                self.apply(at, Procedure::EmptySignerRecord);
+                self.signers[at].stop();
+                self.signers[at].folder.record = Record::default();
+                self.signers[at].start(&self.options.description);
+            }
+        }
+        let operators = self.signers.each_ref().map(|it| it.operator.clone().unwrap());
+        let forgotten = self.signers.iter().flat_map(|it| &it.told[..it.forgotten]);
+        for output in forgotten.copied().collect::<Vec<_>>() {
+            let terms = terms(self.oracle.deposits[&output]);
+            let is_known = operators.iter().any(|it| it.deposits().contains_key(&output));
+            if !is_known && self.bitcoin.lock().is_unspent(&output) {
+                self.apply(0, Procedure::ReportDeposit);
+                operators[0].notice(&Notice { terms, paid: Some(output) }).unwrap();
+            }
+        }
+    }
+}

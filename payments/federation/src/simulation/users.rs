@@ -1,0 +1,86 @@
+//! Users who deposit, pay each other, withdraw and cancel.
+
+use alloy_primitives::{Address, U256};
+use alloy_sol_types::SolCall as _;
+use bitcoin::Amount;
+use rand::{
+    Rng as _,
+    seq::{IndexedMutRandom as _, IndexedRandom as _, IteratorRandom as _},
+};
+use warpline_chain::PEG_ADDRESS;
+use warpline_peg::Terms;
+
+use super::{
+    ledger::{Status, Transaction},
+    oracle::WEI_PER_SAT,
+    world::{MACHINES, USER_KEY, World, public_key},
+};
+use crate::{
+    Notice,
+    contract::{cancelCall, withdrawCall},
+};
+
+pub(super) const USERS: [Address; 3] =
+    [Address::repeat_byte(0xa1), Address::repeat_byte(0xa2), Address::repeat_byte(0xa3)];
+/// Enough for the usual fee rate, but not for the highest one.
+const MAX_FEE_SAT: u64 = 3_000;
+pub(super) const MIN_WITHDRAWAL_SAT: u64 = 5_000;
+
+pub(super) fn terms(user: Address) -> Terms {
+    Terms { recipient: user.into_array(), owner: public_key(USER_KEY) }
+}
+
+impl World {
+    /// Lets a user act on what some node shows.
+    pub(super) fn run_user(&mut self) {
+        let [user, other] = [(); 2].map(|()| *USERS.choose(&mut self.dice).unwrap());
+        let [node, asker] = [(); 2].map(|()| self.dice.random_range(0..MACHINES));
+        let Some(head) = self.head_of(node, asker) else { return };
+        let part = head.state.balance(user) / U256::from(self.dice.random_range(1..=3_u64));
+        match self.dice.random_range(0..12) {
+            0..2 => self.deposit(user),
+            2..4 if !part.is_zero() => {
+                self.journal.add("work transfers", 1);
+                self.send(Transaction { from: user, to: other, value: part, ..Default::default() });
+            }
+            4..9 => self.withdraw(user, part),
+            9 => {
+                let requests = head.state.requests.iter().enumerate();
+                let open = requests.filter(|(_, it)| it.status == Status::Open);
+                if let Some((id, request)) = open.choose(&mut self.dice) {
+                    let input = cancelCall { id: U256::from(id) }.abi_encode().into();
+                    let from = request.sender;
+                    self.send(Transaction { from, to: PEG_ADDRESS, input, ..Default::default() });
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Asks a single operator for an address, and pays to it.
+    pub(super) fn deposit(&mut self, user: Address) {
+        let signer = self.signers.choose_mut(&mut self.dice).unwrap();
+        let Some(operator) = &signer.operator else { return };
+        let Ok(address) = operator.notice(&Notice { terms: terms(user), paid: None }) else {
+            return;
+        };
+        let value = Amount::from_sat(self.dice.random_range(20_000..1_000_000));
+        let output = self.bitcoin.lock().pay(address.script_pubkey(), value);
+        self.journal.note(format_args!("  {user:#} deposits {value} in {output}"));
+        signer.told.push(output);
+        self.oracle.deposits.insert(output, user);
+    }
+
+    /// Withdraws the whole satoshis of `wei` to a new bitcoin address.
+    pub(super) fn withdraw(&mut self, from: Address, wei: U256) {
+        let satoshis = wei / WEI_PER_SAT;
+        if satoshis < U256::from(MIN_WITHDRAWAL_SAT) {
+            return;
+        }
+        let script = [&[0, 20][..], &self.dice.random::<[u8; 20]>()].concat().into();
+        let input = withdrawCall { script, maxFee: MAX_FEE_SAT }.abi_encode().into();
+        self.journal.note(format_args!("  {from:#} withdraws {satoshis} sat"));
+        let value = satoshis * WEI_PER_SAT;
+        self.send(Transaction { from, to: PEG_ADDRESS, value, input, ..Default::default() });
+    }
+}

@@ -1,0 +1,353 @@
+//! Four machines, and what their programs do in one step.
+//!
+//! Each machine has a bitcoin node and a node of the chain. The first three also have an operator.
+
+use std::{
+    array,
+    sync::{Arc, LazyLock},
+};
+
+use bitcoin::{
+    Amount, Network, XOnlyPublicKey,
+    key::{Keypair, Secp256k1},
+};
+use parking_lot::Mutex;
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng, seq::SliceRandom as _};
+use warpline_node::peg::Refusal;
+use warpline_peg::Group;
+
+use super::{
+    bitcoin_network::{Bitcoin, Bitcoind},
+    journal::Journal,
+    ledger::{Block, CHAIN_ID, Transaction},
+    node::{Bug, Node},
+    operators::{Question, Reached, SIGNERS, Signer},
+    oracle::{Oracle, Violation},
+};
+use crate::{Description, FirstTreasury, OperatorError, PegConfig, Rounds};
+
+pub(super) const MACHINES: usize = 4;
+const RESERVE: Amount = Amount::from_sat(100_000);
+
+/// The keys of the operators, and then those with the indexes below.
+static KEYS: LazyLock<Vec<Keypair>> = LazyLock::new(|| {
+    let secp = Secp256k1::new();
+    (1..=7).map(|byte| Keypair::from_seckey_slice(&secp, &[byte; 32]).unwrap()).collect()
+});
+const EMERGENCY_KEY: usize = 3;
+pub(super) const USER_KEY: usize = 4;
+pub(super) const MAKER_KEYS: [usize; 2] = [5, 6];
+
+pub(super) fn public_key(index: usize) -> XOnlyPublicKey {
+    KEYS[index].x_only_public_key().0
+}
+
+/// The choices that hold for a whole run.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Setup {
+    pub(super) confirmations: u32,
+    pub(super) names_makers: bool,
+    /// Whether operators ask the maker's node instead of their own.
+    pub(super) trusts_maker: bool,
+    /// Whether the chain starts with the contract and the description of release 420feae.
+    pub(super) begins_old: bool,
+}
+
+/// A description, with the makers' keys that it names.
+#[derive(Clone)]
+pub(super) struct Options {
+    pub(super) description: Description,
+    pub(super) keys: Vec<Keypair>,
+}
+
+impl Options {
+    /// Names the next maker's key for the blocks from `from` on.
+    pub(super) fn name_maker(&mut self, from: u64) {
+        let key = MAKER_KEYS[self.keys.len()];
+        self.description =
+            self.description.clone().with_makers(from, vec![public_key(key)]).unwrap();
+        self.keys.push(KEYS[key]);
+    }
+}
+
+/// The state of a machine's operation.
+#[derive(Default)]
+pub(super) struct Condition {
+    /// Whether the other machines are out of reach.
+    pub(super) is_cut_off: bool,
+    /// Whether the node runs with `--peg.alone`.
+    pub(super) is_alone: bool,
+    pub(super) has_wrong_options: bool,
+    /// The step in which the machine's faults end.
+    pub(super) repair_at: Option<u64>,
+    /// The node's newest error.
+    pub(super) refusal: Option<Refusal>,
+}
+
+pub(super) struct World {
+    pub(super) dice: StdRng,
+    pub(super) now: u64,
+    pub(super) setup: Setup,
+    pub(super) options: Options,
+    pub(super) first_options: Options,
+    pub(super) genesis: Arc<Block>,
+    pub(super) bitcoin: Arc<Mutex<Bitcoin>>,
+    pub(super) nodes: [Node; MACHINES],
+    pub(super) signers: [Signer; SIGNERS],
+    pub(super) conditions: [Condition; MACHINES],
+    pub(super) maker: usize,
+    /// While the maker is hostile: the head that it shows to each machine.
+    pub(super) shown: Option<[Arc<Block>; MACHINES]>,
+    /// Whether messages and blocks are delayed at random.
+    pub(super) is_lossy: bool,
+    /// All transactions ever sent. The maker's mempool has those from `pending` on.
+    pub(super) transactions: Vec<Transaction>,
+    pub(super) pending: usize,
+    pub(super) questions: Vec<Question>,
+    pub(super) oracle: Oracle,
+    pub(super) journal: Journal,
+}
+
+fn found_peg(setup: Setup, bitcoin: &mut Bitcoin) -> Options {
+    let mut config = PegConfig {
+        network: Network::Regtest,
+        confirmations: setup.confirmations,
+        operators: Group::new(2, (0..SIGNERS).map(public_key).collect()).unwrap(),
+        emergency: Group::new(1, vec![public_key(EMERGENCY_KEY)]).unwrap(),
+        replaced: Vec::new(),
+        treasury: None,
+    };
+    let output = bitcoin.pay(config.peg().treasury_address().script_pubkey(), RESERVE);
+    bitcoin.mine();
+    config.treasury = Some(FirstTreasury { output, value: RESERVE, height: bitcoin.height() });
+    if setup.begins_old {
+        return Options { description: config.into(), keys: Vec::new() };
+    }
+    let description = Description::new(config).with_chain_id(CHAIN_ID);
+    let mut options = Options { description, keys: Vec::new() };
+    if setup.names_makers {
+        options.name_maker(1);
+    }
+    options
+}
+
+impl World {
+    pub(super) fn new(seed: u64, bug: Option<Bug>, mut journal: Journal) -> Self {
+        let mut dice = StdRng::seed_from_u64(seed);
+        let setup = Setup {
+            confirmations: dice.random_range(1..=3),
+            names_makers: dice.random(),
+            trusts_maker: dice.random_ratio(1, 3),
+            begins_old: dice.random_ratio(1, 4),
+        };
+        journal.note(format_args!("seed {seed}: {setup:?}"));
+        let mut bitcoin = Bitcoin::new();
+        let options = found_peg(setup, &mut bitcoin);
+        let bitcoin = Arc::new(Mutex::new(bitcoin));
+        let genesis = Block::genesis(&options.description.genesis(CHAIN_ID));
+        let nodes: [_; MACHINES] =
+            array::from_fn(|_| Node::new(&genesis, Bitcoind::new(&bitcoin), bug));
+        let mut world = Self {
+            dice,
+            now: 0,
+            setup,
+            first_options: options.clone(),
+            options,
+            genesis: Arc::clone(&genesis),
+            bitcoin,
+            signers: array::from_fn(|at| Signer::new(KEYS[at], Arc::clone(&nodes[at].bitcoind))),
+            nodes,
+            conditions: Default::default(),
+            maker: MACHINES - 1,
+            shown: None,
+            is_lossy: false,
+            transactions: Vec::new(),
+            pending: 0,
+            questions: Vec::new(),
+            oracle: Oracle::new(&genesis, setup.begins_old),
+            journal,
+        };
+
+        world.restart_all();
+        world
+    }
+
+    pub(super) fn restart_all(&mut self) {
+        (0..MACHINES).for_each(|at| self.restart(at));
+        self.signers.iter_mut().for_each(|it| it.start(&self.options.description));
+    }
+
+    /// Starts a node again, with the right options.
+    pub(super) fn restart(&mut self, at: usize) {
+        self.restart_with(at, Some(&self.options.clone()));
+        self.conditions[at].has_wrong_options = false;
+    }
+
+    pub(super) fn restart_with(&mut self, at: usize, options: Option<&Options>) {
+        let keys = options.map_or(&[][..], |it| &it.keys);
+        let started = self.nodes[at].start(options.map(|it| &it.description), keys);
+        self.conditions[at].has_wrong_options = true;
+        self.report(at, started.err());
+        if at == self.maker {
+            self.pending = self.transactions.len();
+        }
+    }
+
+    fn report(&mut self, at: usize, refusal: Option<Refusal>) {
+        if let Some(refusal) = &refusal {
+            self.journal.count("node", at, refusal);
+        }
+        self.conditions[at].refusal = refusal;
+    }
+
+    pub(super) fn report_signer(&mut self, at: usize, error: &OperatorError) {
+        match error.fault() {
+            Some(fault) => self.journal.count("signer", at, fault),
+            None => self.journal.count("signer", at, error),
+        }
+    }
+
+    fn is_connected(&self, from: usize, to: usize) -> bool {
+        from == to || !(self.conditions[from].is_cut_off || self.conditions[to].is_cut_off)
+    }
+
+    fn is_delayed(&mut self) -> bool {
+        self.is_lossy && self.dice.random_ratio(1, 6)
+    }
+
+    /// The head that a node shows to a machine; `None` if it does not answer.
+    pub(super) fn head_of(&self, node: usize, asker: usize) -> Option<Arc<Block>> {
+        let head = match &self.shown {
+            Some(shown) if node == self.maker => &shown[asker],
+            _ => &self.nodes[node].disk.head,
+        };
+        (self.nodes[node].is_running && self.is_connected(asker, node)).then(|| Arc::clone(head))
+    }
+
+    pub(super) fn send(&mut self, transaction: Transaction) {
+        self.transactions.push(Transaction { id: self.transactions.len(), ..transaction });
+    }
+
+    /// Lets each program act once, and the oracle judge each.
+    pub(super) fn step(&mut self) -> Result<(), Violation> {
+        for at in (self.maker..MACHINES).chain(0..self.maker) {
+            if self.nodes[at].is_running {
+                self.run_node(at)?;
+            }
+        }
+        self.run_operators();
+        self.oracle.check_sweeps(&self.bitcoin.lock())?;
+        if !self.is_lossy || self.dice.random_ratio(3, 5) {
+            self.bitcoin.lock().mine();
+        }
+        let (heads, height) =
+            (self.nodes.each_ref().map(|it| &it.disk.head), self.bitcoin.lock().height());
+        let Self { now, maker, .. } = *self;
+        self.journal.note(format_args!("step {now}: bitcoin {height}, maker {maker}, {heads:?}"));
+        self.now += 1;
+        Ok(())
+    }
+
+    fn judge_node(&mut self, at: usize, has_made: bool) -> Result<(), Violation> {
+        let Node { disk, seen, .. } = &mut self.nodes[at];
+        let verdict = self.oracle.check_node(&mut disk.witness, &disk.head, seen, has_made);
+        verdict.inspect_err(|_| {
+            let anchors: Vec<_> = seen.iter().map(|it| self.oracle.anchor(it)).collect();
+            let (head, witness) = (&disk.head, &disk.witness);
+            self.journal.note(format_args!(
+                "node {at} has {head:?} after {witness:?}, and sees {anchors:?}"
+            ));
+        })
+    }
+
+    fn run_node(&mut self, at: usize) -> Result<(), Violation> {
+        if !self.is_delayed() {
+            self.nodes[at].read_bitcoin();
+            self.judge_node(at, false)?;
+            match self.nodes[at].return_to_anchor() {
+                Some(Ok(())) => self.journal.add("work returns to an anchor", 1),
+                Some(Err(refusal)) => self.report(at, Some(refusal)),
+                None => {}
+            }
+            self.judge_node(at, false)?;
+        }
+        if at == self.maker {
+            return if self.shown.is_none() { self.run_maker() } else { Ok(()) };
+        }
+        if let Some(head) = self.head_of(self.maker, at).filter(|_| !self.is_delayed()) {
+            let imported = self.nodes[at].import(&head);
+            self.report(at, imported.err());
+        }
+        self.judge_node(at, false)
+    }
+
+    fn run_maker(&mut self) -> Result<(), Violation> {
+        let at = self.maker;
+        let peers = (0..MACHINES).filter(|it| *it != at && !self.conditions[at].is_alone);
+        let heads: Vec<_> = peers.map(|peer| self.head_of(peer, at)).collect();
+        let before = self.nodes[at].disk.head.hash;
+        let asked = self.nodes[at].catch_up(&heads);
+        if self.nodes[at].disk.head.hash != before {
+            self.journal.add("work catch-ups", 1);
+            self.judge_node(at, false)?;
+        }
+        let pending = &self.transactions[self.pending..];
+        match asked.and_then(|()| self.nodes[at].make(self.now, pending)) {
+            Err(refusal) => self.report(at, Some(refusal)),
+            Ok(refusal) => {
+                self.report(at, refusal);
+                self.pending = self.transactions.len();
+                self.oracle.add_block(&self.nodes[at].disk.head)?;
+                self.judge_node(at, true)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Connects each operator to its node. A hostile node may change its branch between two answers.
+    pub(super) fn connect_operators(&mut self) {
+        for at in 0..SIGNERS {
+            let node = if self.setup.trusts_maker { self.maker } else { at };
+            let shown = self.shown.as_ref().filter(|_| node == self.maker);
+            let switch = shown.map(|it| (self.dice.random_range(0..60), Arc::clone(&it[at + 1])));
+            *self.signers[at].rpc.head.lock() = self.head_of(node, at);
+            *self.signers[at].rpc.switch.lock() = switch;
+        }
+    }
+
+    fn run_operators(&mut self) {
+        self.connect_operators();
+        let at = usize::try_from(self.now).unwrap() % SIGNERS;
+        let idle = self.dice.random_range(0..SIGNERS);
+        if let Some(Err(error)) =
+            self.signers[idle].operator.as_ref().map(|it| it.follow_chain(|| false))
+        {
+            self.report_signer(idle, &error);
+        }
+        let Some(operator) = self.signers[at].operator.clone() else { return };
+        let mut peers = Reached::default();
+        for peer in (0..SIGNERS).filter(|it| *it != at) {
+            if self.is_connected(at, peer) && !self.is_delayed() {
+                peers.operators.extend(self.signers[peer].operator.clone().map(|it| (peer, it)));
+            }
+        }
+        peers.operators.shuffle(&mut self.dice);
+        let mut errors = Vec::new();
+        for (index, peer) in &peers.operators {
+            let cursor = &mut self.signers[at].cursors[*index];
+            errors.extend(operator.take_page(&peer.page(cursor), cursor).err());
+        }
+
+        errors.extend(operator.review_deposits().err());
+        let turn = operator.turn(&peers, Rounds { blocks: 1, ..Rounds::default() });
+        let (acceptance, sweep) = (turn.acceptance.as_ref().ok(), turn.sweep.as_ref().ok());
+        self.journal.note(format_args!("  operator {at} sends {acceptance:?} and {sweep:?}"));
+        errors.extend(turn.acceptance.err().into_iter().chain(turn.sweep.err()));
+        for (at, error) in errors.into_iter().map(|it| (at, it)).chain(peers.refusals.take()) {
+            self.report_signer(at, &error);
+        }
+        self.questions.extend(peers.questions.take());
+        let sent = std::mem::take(&mut *self.signers[at].rpc.sent.lock());
+        sent.into_iter().for_each(|it| self.send(it));
+    }
+}
