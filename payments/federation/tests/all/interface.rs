@@ -60,7 +60,7 @@ async fn an_operator_keeps_its_interface() {
     let record = from_fn(move |request: Request, next: Next| {
         let sender = sender.clone();
         async move {
-            let route = format!("{} {}", request.method(), request.uri()).replace("/0", "/{id}");
+            let route = format!("{} {}", request.method(), request.uri()).replace("/0", "/{}");
             let (head, body) = request.into_parts();
             let asked = to_bytes(body, usize::MAX).await.unwrap();
             let response = next.run(Request::from_parts(head, asked.clone().into())).await;
@@ -85,9 +85,10 @@ async fn an_operator_keeps_its_interface() {
             all.extend(exchanges.try_iter());
             all.iter().any(|it| it.0 == "POST /address-book").then_some(())
         });
-        all
+        (all, exchanges)
     });
-    let exchanges = exchanges.await;
+    // The operator goes on asking, so the receiver must stay.
+    let (exchanges, _receiver) = exchanges.await;
     world.stop().await;
 
     for (route, asked, is_success, answer) in exchanges {
@@ -101,6 +102,6 @@ async fn an_operator_keeps_its_interface() {
         }
         unused.remove(&route);
     }
-    interface.check("operator");
     assert!(unused.is_empty(), "this test must also ask for {unused:?}");
+    interface.check("operator");
 }
