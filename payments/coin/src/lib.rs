@@ -7,9 +7,11 @@
 mod accounts;
 pub mod issued;
 mod node;
+mod stored;
 
 pub use accounts::{Accounts, Addresses, address};
 pub use node::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
+pub use stored::Fate;
 
 use alloy_primitives::U256;
 use bitcoin::Amount;

@@ -172,10 +172,10 @@ pub struct BooksArgs {
     account: String,
     /// The folder of the shop.
     #[arg(long, default_value = "till", value_name = "DIR")]
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
 }
 
-pub(crate) fn books(args: &BooksArgs) -> anyhow::Result<()> {
+pub(crate) fn books(args: &BooksArgs, access: &Access) -> anyhow::Result<()> {
     let mut query = period(args.since, args.until)?;
     if let Some(currency) = &args.currency {
         query.append_pair("currency", currency);
@@ -193,7 +193,7 @@ pub(crate) fn books(args: &BooksArgs) -> anyhow::Result<()> {
         "books.xml"
     };
     let path = format!("/stores/till/{file}?{}", query.finish());
-    print_file(&send(&Access::read(&args.directory)?, "GET", &path, None, None)?)
+    print_file(&send(access, "GET", &path, None, None)?)
 }
 
 /// The query for a period, whose last day belongs to it.

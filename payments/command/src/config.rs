@@ -6,6 +6,7 @@
 //! till.redb   invoices, payments and channels
 //! api.json    how other commands reach the running shop
 //! claims.json signed claims of vouchers, for other machines
+//! send-*.json a payment whose end `till send` has not reported yet
 //! ```
 
 use std::{
@@ -162,6 +163,9 @@ pub(crate) struct ChainSettings {
     /// Whether the coins of the chain are bitcoin, and the shop takes them.
     #[serde(default = "yes")]
     pub(crate) coins: bool,
+    /// The highest fee that the peg's operators can take from a withdrawal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) max_withdrawal_fee_sat: Option<u64>,
     /// The issued money that the shop takes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) tokens: Vec<TokenSettings>,
@@ -331,7 +335,7 @@ impl Settings {
 }
 
 /// How other commands reach the running shop.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub(crate) struct Access {
     pub(crate) url: String,
     pub(crate) key: String,

@@ -91,7 +91,13 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     let chain = match args.chain.clone() {
         Some(node) => {
             let id = ChainNode::new(&node).chain_id()?;
-            Some(ChainSettings { id, node, coins: true, tokens: Vec::new() })
+            Some(ChainSettings {
+                id,
+                node,
+                coins: true,
+                max_withdrawal_fee_sat: None,
+                tokens: Vec::new(),
+            })
         }
         None => None,
     };
@@ -153,7 +159,8 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     }
     if settings.chain.is_some() {
         anstream::println!(
-            "The operators of the chain hold its bitcoin. Move what you do not want to trust them with."
+            "The operators of the chain hold its bitcoin. `till withdraw` moves your coins to your own wallet{}.",
+            if payout.is_some() { "" } else { ", once till.toml has a `payout`" }
         );
     }
     if let Some(esplora) = &settings.esplora {

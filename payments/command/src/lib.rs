@@ -2,6 +2,7 @@
 
 mod audit;
 mod bank;
+mod claim;
 mod client;
 mod config;
 mod demo;
@@ -9,9 +10,11 @@ mod folder;
 mod hub;
 mod init;
 mod limited;
+mod peg_out;
 mod report;
 mod serve;
 mod transfers;
+mod unreported;
 mod vouchers;
 mod withdraw;
 
@@ -23,6 +26,7 @@ use tracing_subscriber::EnvFilter;
 use self::{
     audit::AuditCommand,
     bank::BankCommand,
+    claim::ClaimArgs,
     client::{BooksArgs, InvoiceArgs, KeyArgs},
     demo::DemoArgs,
     hub::HubArgs,
@@ -30,7 +34,6 @@ use self::{
     report::ReportArgs,
     serve::GateArgs,
     transfers::{ReceiveArgs, RefundArgs, SendArgs, TransfersArgs},
-    vouchers::ClaimArgs,
 };
 
 /// What a shop can do.
@@ -49,7 +52,7 @@ pub enum TillCommand {
     /// Run a shop that puts a price on an HTTP service. Programs pay by Lightning (L402) or with
     /// vouchers (x402), and people on a page.
     Gate(GateArgs),
-    /// Claim the vouchers of a gate, also if it does not run.
+    /// Claim all vouchers of a gate now, also if it does not run.
     Claim(ClaimArgs),
     /// Print the accounts that a chain needs for vouchers, for `warpline dev --load-state`.
     Contracts {
@@ -65,7 +68,7 @@ pub enum TillCommand {
     Invoice(InvoiceArgs),
     /// Receive a payment: show a QR code, and wait until it is paid. The shop need not run.
     Receive(ReceiveArgs),
-    /// Pay by Lightning. The shop need not run.
+    /// Pay by Lightning, or with coins of a Warpline chain. The shop need not run.
     Send(SendArgs),
     /// Offer the customer of an invoice the money back. The customer chooses a wallet on a page.
     Refund(RefundArgs),
@@ -81,7 +84,8 @@ pub enum TillCommand {
     Bank(BankCommand),
     /// Make another key for the API of a running shop.
     Key(KeyArgs),
-    /// Close the Lightning channels of a stopped shop, and send their money to your own wallet.
+    /// Send the money of a stopped shop to your own wallet: its coins through the peg of their chain, and
+    /// the money of its Lightning channels, which this closes.
     Withdraw {
         /// The folder of the shop.
         #[arg(default_value = "till", value_name = "DIR")]
@@ -115,7 +119,11 @@ impl TillCommand {
         match self {
             Self::Init(args) => init::run(&args),
             Self::Invoice(args) => client::invoice(&args),
-            Self::Books(args) => client::books(&args),
+            Self::Books(args) => {
+                block_on(serve::with_records(args.directory.clone(), move |shop| {
+                    client::books(&args, shop)
+                }))
+            }
             Self::Bank(command) => bank::run(&command),
             Self::Key(args) => client::key(&args),
             Self::Contracts { issued_money } => {
@@ -123,7 +131,7 @@ impl TillCommand {
                 Ok(())
             }
             Self::Report(args) => report::run(&args),
-            Self::Claim(args) => block_on(vouchers::claim(args)),
+            Self::Claim(args) => block_on(claim::run(args)),
             Self::Refund(args) => transfers::refund(&args),
             Self::Transfers(args) => {
                 block_on(serve::with_shop(args.directory.clone(), move |shop| {

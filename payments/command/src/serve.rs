@@ -11,13 +11,14 @@ use anyhow::{Context as _, bail, ensure};
 use axum::{Router, http::Uri};
 use clap::Args;
 use tokio::{net::TcpListener, time::timeout};
-use warpline_coin::Accounts;
+use warpline_coin::{Accounts, ChainNode};
+use warpline_contracts::SAT_ADDRESS;
 use warpline_hub::HubClient;
 use warpline_lightning::{LightningConfig, LightningNode, Provider, StopOnDrop};
 use warpline_money::Price;
 use warpline_till::{
-    Cashier, Clock, CoinPayout, KeyInfo, Lightning, Payout, Permission, Policy, Shop, ShopConfig,
-    Wallet, api, follow_issued,
+    Cashier, Clock, CoinPayout, CoinWallet, KeyInfo, Lightning, Payout, Permission, Policy, Shop,
+    ShopConfig, Wallet, api, follow_issued,
     gate::{self, GateConfig},
     open_store, pages,
     store::Store,
@@ -26,6 +27,7 @@ use warpline_till::{
 use warpline_voucher::Vouchers;
 
 use crate::{
+    claim::Claimer,
     config::{Access, ChainSettings, RemittanceSettings, Settings, provider, seed},
     limited::Limited,
     vouchers::VoucherArgs,
@@ -67,9 +69,12 @@ pub struct GateArgs {
 
 /// An open shop without its pages and API.
 pub(crate) struct Opened {
-    settings: Settings,
+    pub(crate) directory: PathBuf,
+    pub(crate) settings: Settings,
     pub(crate) shop: Shop,
-    store: Store,
+    pub(crate) store: Store,
+    node: Option<ChainNode>,
+    pub(crate) coins: Option<CoinWallet>,
     pub(crate) cashier: Cashier,
     pub(crate) lightning: Option<LightningNode>,
     hub: Option<HubClient>,
@@ -80,9 +85,8 @@ impl Opened {
     pub(crate) async fn new(directory: &Path) -> anyhow::Result<Self> {
         let settings = Settings::read(directory)?;
         let store = open_store(directory)?;
-        let hub_url = settings.lightning.as_ref().and_then(|it| it.hub.clone());
         let lightning = match &settings.lightning {
-            Some(_) if hub_url.is_none() => {
+            Some(it) if it.hub.is_none() => {
                 Some(lightning(&settings, directory, store.clone()).await?)
             }
             _ => None,
@@ -95,14 +99,8 @@ impl Opened {
             }
             None => None,
         };
-        let hub = match hub_url {
-            Some(url) => {
-                let (node, accounts) = chain.clone().context("a hub needs [chain] in till.toml")?;
-                let key = accounts.key(0);
-                Some(HubClient::new(&url, settings.network, node, key, store.clone())?)
-            }
-            None => None,
-        };
+        let node = chain.as_ref().map(|(node, _)| node.clone());
+        let hub = hub(&settings, directory, node.clone(), &store)?;
         let stop = lightning.clone().map(StopOnDrop);
         let config = config(&settings, directory)?;
         let receiver = match (&lightning, &hub) {
@@ -117,7 +115,7 @@ impl Opened {
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Wallet>),
             (None, None) => None,
         };
-        let cashier = Cashier::new(shop.clone(), wallet);
+        let (mut cashier, mut coins) = (Cashier::new(shop.clone(), wallet), None);
         // These tasks end with the program.
         if settings.payout.is_some() || settings.lightning.is_some() {
             tokio::spawn(watch(shop.clone(), settings.source()?));
@@ -127,7 +125,15 @@ impl Opened {
                 tokio::spawn(follow_issued(shop.clone(), node.clone(), money));
             }
             if shop.config().coins.is_some() {
-                tokio::spawn(watch_coins(shop.clone(), node, accounts));
+                tokio::spawn(watch_coins(shop.clone(), node.clone(), accounts.clone()));
+                let wallet = CoinWallet::new(
+                    shop.clone(),
+                    node,
+                    accounts,
+                    SAT_ADDRESS,
+                    settings.source().ok(),
+                );
+                (cashier, coins) = (cashier.with_coins(wallet.clone()), Some(wallet));
             }
         }
         if shop.config().payout.is_some() && shop.height() == 0 {
@@ -140,11 +146,32 @@ impl Opened {
             // The log explains why it takes longer.
             let _ = timeout(FIRST_LOOK, first_look).await;
         }
-        Ok(Self { settings, shop, store, cashier, lightning, hub, _stop: stop })
+        let directory = directory.to_owned();
+        Ok(Self {
+            directory,
+            settings,
+            shop,
+            store,
+            node,
+            coins,
+            cashier,
+            lightning,
+            hub,
+            _stop: stop,
+        })
     }
 
     /// Does the work of a shop, and serves its API, until something fails.
-    async fn work(&self, api: TcpListener) -> anyhow::Result<()> {
+    async fn work(
+        &self,
+        api: TcpListener,
+        access: &Access,
+        gate: Option<Vouchers>,
+    ) -> anyhow::Result<()> {
+        let (directory, store, node) =
+            (self.directory.clone(), self.store.clone(), self.node.clone());
+        let routes = api::routes(self.cashier.clone())
+            .merge(Claimer { directory, store, node, gate }.route(access));
         let report = async {
             match (&self.lightning, &self.hub) {
                 (Some(node), _) => node.report_to(self.shop.clone()).await,
@@ -153,13 +180,28 @@ impl Opened {
             }
         };
         tokio::select! {
-            result = async { axum::serve(api, api::routes(self.cashier.clone())).await } => result?,
+            result = async { axum::serve(api, routes).await } => result?,
             () = self.shop.run() => bail!("the database failed: see the log, and start the shop again"),
             () = self.cashier.run() => {}
             () = report => {}
         }
         Ok(())
     }
+}
+
+/// The client of the shop's hub, if it has one. Making it needs no network.
+fn hub(
+    settings: &Settings,
+    directory: &Path,
+    node: Option<ChainNode>,
+    store: &Store,
+) -> anyhow::Result<Option<HubClient>> {
+    let Some(url) = settings.lightning.as_ref().and_then(|it| it.hub.as_ref()) else {
+        return Ok(None);
+    };
+    let node = node.context("a hub needs [chain] in till.toml")?;
+    let key = Accounts::new(&seed(directory)?).key(0);
+    Ok(Some(HubClient::new(url, settings.network, node, key, store.clone())?))
 }
 
 fn config(settings: &Settings, directory: &Path) -> anyhow::Result<ShopConfig> {
@@ -211,12 +253,12 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
     let pages = listen(settings.pages).await?;
     let api = listen(settings.api).await?;
     shop.remove_keys(OWN_KEY.to_owned()).await?;
-    let Access { url, .. } = admit(shop, &directory, settings.api).await?;
+    let access = admit(shop, &directory, settings.api).await?;
     if let Some(address) = opened.lightning.as_ref().and_then(LightningNode::address) {
         anstream::println!("node   {address}");
     }
     anstream::println!("sales  {}/sale", settings.public_url);
-    anstream::println!("API    {url}/api/v1");
+    anstream::println!("API    {}/api/v1", access.url);
     if is_first {
         // A thief who steals this key from the shop's software cannot send money with it.
         let first = [Permission::Sell, Permission::View, Permission::Manage];
@@ -227,6 +269,7 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
         Some(args) => Some(open_gate(&opened, args).await?),
         None => None,
     };
+    let vouchers = gate.as_ref().and_then(|(.., vouchers)| vouchers.clone());
     let sell = async {
         match gate {
             Some((listener, routes, vouchers)) => {
@@ -249,7 +292,7 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
     tokio::select! {
         result = async { axum::serve(pages, pages::routes(shop.clone())).await } => result?,
         result = sell => result?,
-        result = opened.work(api) => result?,
+        result = opened.work(api, &access, vouchers) => result?,
     }
     Ok(())
 }
@@ -271,11 +314,16 @@ pub(crate) async fn with_shop(
     if let Some(hub) = &opened.hub {
         hub.refresh().await;
     }
+    if let Some(coins) = &opened.coins {
+        // The cashier repeats a look that fails, and logs the reason.
+        let _ = timeout(FIRST_LOOK, coins.refresh()).await;
+    }
     let api = listen((Ipv4Addr::LOCALHOST, 0).into()).await?;
     let access = admit(&opened.shop, &directory, api.local_addr()?).await?;
+    let of_command = access.clone();
     tokio::select! {
-        result = tokio::task::spawn_blocking(move || command(&access)) => result?,
-        result = opened.work(api) => result,
+        result = tokio::task::spawn_blocking(move || command(&of_command)) => result?,
+        result = opened.work(api, &access, None) => result,
     }
 }
 
@@ -291,7 +339,10 @@ pub(crate) async fn with_records(
     let settings = Settings::read(&directory)?;
     let config = config(&settings, &directory)?;
     let store = open_store(&directory)?;
-    let shop = Shop::open(config, store, Clock::system(), settings.rates(), None).await?;
+    // The books must know that a hub's Lightning payments are coins.
+    let hub = hub(&settings, &directory, settings.chain().ok(), &store)?;
+    let hub = hub.map(|hub| Arc::new(hub) as Arc<dyn Lightning>);
+    let shop = Shop::open(config, store, Clock::system(), settings.rates(), hub).await?;
     let api = listen((Ipv4Addr::LOCALHOST, 0).into()).await?;
     let access = admit(&shop, &directory, api.local_addr()?).await?;
     let routes = api::routes(Cashier::new(shop, None));
@@ -316,7 +367,7 @@ async fn open_gate(
     );
     let listener = Limited::new(listen(args.listen).await?, MAX_VISITORS / 2);
     let public_url = args.public_url.unwrap_or_else(|| format!("http://{}", args.listen));
-    let vouchers = args.vouchers.open(&args.directory, store.clone()).await?;
+    let vouchers = args.vouchers.open(&args.directory, store.clone(), opened.node.as_ref()).await?;
     let upstream = warpline_http::shown(&args.upstream.to_string());
     anstream::println!("gate   {public_url} sells {upstream} for {}", args.price);
     let config = GateConfig {

@@ -8,15 +8,17 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
+use bitcoin::{Address, Network};
 use clap::Args;
 use rust_decimal::Decimal;
 use serde_json::{Value, json};
-use warpline_money::{Msat, Price, Unit};
-use warpline_till::InvoiceId;
+use warpline_money::{Msat, Price, TransferState, Unit};
+use warpline_till::{InvoiceId, PegRequest, Transfer};
 
 use crate::{
     client::{NoAnswer, Refusal, call, payment_link, request, show_code},
     config::Access,
+    unreported::{Ordered, Unreported},
 };
 
 const LOOK: Duration = Duration::from_millis(200);
@@ -26,7 +28,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The arguments of `till send`.
 #[derive(Args, Clone, Debug)]
 pub struct SendArgs {
-    /// The receiver: a Lightning invoice, an offer, or an address such as `ana@example.org`. Before
+    /// The receiver: a Lightning invoice, an offer, an account (`0x…`), or an address such as `ana@example.org`. Before
     /// it comes the amount, for example `5000 sat`, unless the invoice names one.
     #[arg(num_args = 1..=3, value_name = "[AMOUNT CURRENCY] TO", required = true)]
     payment: Vec<String>,
@@ -45,6 +47,51 @@ pub(crate) fn send(args: &SendArgs, access: &Access) -> anyhow::Result<()> {
         [amount, unit, to] => (to, Some(format!("{amount} {unit}").parse()?)),
         _ => bail!("expected an amount and a receiver"),
     };
+    let account = to.trim().parse::<alloy_primitives::Address>().ok();
+    let description = account.zip(price).map(|(account, price)| format!("{price} {account}"));
+    let file = description.map(|it| Unreported::open(&args.directory, &it)).transpose()?;
+    let interrupted = file.as_ref().map(Unreported::read).transpose()?.flatten();
+    let Ordered { once, body } = if let Some(ordered) = interrupted {
+        anstream::println!(
+            "The same command was interrupted. This completes its payment, and makes no second one."
+        );
+        ordered
+    } else {
+        let preview = confirm(args, access, to, price)?;
+        let mut body = json!({ "destination": to, "amount": preview["amount"] });
+        if account.is_some() {
+            body["maxFee"] = (bitcoin(&preview["maxFee"])?.get() / 1_000).into();
+        }
+        let ordered = Ordered { once: InvoiceId::random().to_string(), body };
+        file.iter().try_for_each(|it| it.write(&ordered))?;
+        ordered
+    };
+    // If the answer gets lost, the repeated request finds the same payment.
+    let pay = || request(access, "POST", "/stores/till/payouts", Some(&body), Some(&once));
+    let payment = pay().or_else(|_| pay());
+    let refusal = payment.as_ref().err().and_then(|it| it.downcast_ref::<Refusal>());
+    if refusal.is_some_and(|it| it.code == "not-paid") {
+        file.iter().try_for_each(Unreported::clear)?;
+    }
+    let payment = payment.and_then(|it| end(access, it["id"].as_str().unwrap_or_default()));
+    let payment = payment.map_err(|error| match error.is::<NoAnswer>() {
+        true => error.context(
+            "the payment can still leave. Look at `till transfers` before you send it again",
+        ),
+        false => error,
+    })?;
+    let reported = report(&payment);
+    file.iter().try_for_each(Unreported::clear)?;
+    reported
+}
+
+/// Shows what a payment costs, and asks the user. Returns the shop's preview.
+fn confirm(
+    args: &SendArgs,
+    access: &Access,
+    to: &str,
+    price: Option<Price>,
+) -> anyhow::Result<Value> {
     let wish = json!({
         "destination": to,
         "amount": price.map(|price| price.amount().to_string()),
@@ -66,18 +113,10 @@ pub(crate) fn send(args: &SendArgs, access: &Access) -> anyhow::Result<()> {
         std::io::stdin().read_line(&mut answer)?;
         ensure!(answer.trim().eq_ignore_ascii_case("y"), "nothing was sent");
     }
-    let payment = json!({ "destination": to, "amount": preview["amount"] });
-    // If the answer gets lost, the repeated request finds the same payment.
-    let once = InvoiceId::random().to_string();
-    let pay = || request(access, "POST", "/stores/till/payouts", Some(&payment), Some(&once));
-    let payment = pay().or_else(|_| pay());
-    let payment = payment.and_then(|it| end(access, it["id"].as_str().unwrap_or_default()));
-    let payment = payment.map_err(|error| match error.is::<NoAnswer>() {
-        true => error.context(
-            "the payment can still leave. Look at `till transfers` before you send it again",
-        ),
-        false => error,
-    })?;
+    Ok(preview)
+}
+
+fn report(payment: &Value) -> anyhow::Result<()> {
     let problem = payment["problem"].as_str().unwrap_or("it has failed");
     match payment["state"].as_str() {
         Some("Completed") => {
@@ -105,6 +144,36 @@ fn end(access: &Access, id: &str) -> anyhow::Result<Value> {
             "the payment has not ended yet. Do not send it again. `till transfers` will show its state"
         );
         sleep(LOOK);
+    }
+}
+
+/// The address to which the policy lets a planned withdrawal go.
+pub(crate) fn allowed_receiver(planned: &Transfer, network: Network) -> anyhow::Result<Address> {
+    match &planned.state {
+        TransferState::Allowed { to } => Ok(to.parse::<Address<_>>()?.require_network(network)?),
+        TransferState::Held { reason, .. } => bail!(
+            "your policy holds the withdrawal: {reason}\nRelease it with `till transfers --release {} --name \
+             \"YOUR NAME\" --reason \"YOUR REASON\"`, and withdraw again",
+            planned.id
+        ),
+        TransferState::Refused { reason } => {
+            bail!("your policy refuses the withdrawal: {reason}")
+        }
+        state => bail!("the withdrawal has changed meanwhile: {state:?}"),
+    }
+}
+
+/// Explains the state of the withdrawal `id`.
+pub(crate) fn describe_request(request: PegRequest, id: &str) -> String {
+    let number = request.number;
+    match request.is_accepted {
+        true => format!(
+            "The operators have accepted request {number}, and pay it with their next bitcoin transaction."
+        ),
+        false => format!(
+            "Request {number} waits for the operators. They accept it when the fee and the peg's daily limit \
+             suffice. Until then, `till transfers --cancel {id}` takes it back."
+        ),
     }
 }
 
@@ -225,7 +294,8 @@ pub struct TransfersArgs {
     /// Record that you have paid a refund from your own wallet.
     #[arg(long, value_name = "ID")]
     paid: Option<String>,
-    /// Cancel a refund that your customer has not taken, or a payment that your policy holds.
+    /// Cancel a refund that your customer has not taken, a payment that your policy holds, or a withdrawal
+    /// that the peg's operators have not accepted.
     #[arg(long, value_name = "ID", conflicts_with = "paid")]
     cancel: Option<String>,
     /// With `--cancel`: the bank will not carry out its order for this payout. Ask your partner first. Otherwise,
@@ -283,6 +353,10 @@ pub(crate) fn transfers(args: &TransfersArgs, access: &Access) -> anyhow::Result
                 }
             }
             "AwaitingPayment" => format!("pay it from your own wallet to {to}"),
+            "InProgress" if transfer["pegRequest"].is_object() => {
+                let request = serde_json::from_value(transfer["pegRequest"].clone())?;
+                format!("on its way to {to}. {}", describe_request(request, &text("id")))
+            }
             "InProgress" if text("type") == "withdrawal" => {
                 format!("`till withdraw` can send it to {to}")
             }

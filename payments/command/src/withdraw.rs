@@ -1,9 +1,9 @@
-//! `till withdraw`: closes the Lightning channels, and sends their money to the merchant's own
-//! wallet.
+//! `till withdraw`: sends the shop's money to the merchant's own wallet. Coins go through the peg of
+//! their chain, and the Lightning channels are closed.
 
 use std::{path::PathBuf, time::Duration};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use bitcoin::Address;
 use tokio::time::sleep;
 use warpline_lightning::{
@@ -13,36 +13,57 @@ use warpline_lightning::{
         payment::{PaymentDetails, PaymentDirection, PaymentKind, PaymentStatus},
     },
 };
-use warpline_money::{Msat, TransferState};
+use warpline_money::Msat;
 use warpline_till::{Payout, Shop, Wallet as _};
 
-use crate::{folder::check_versions, serve::Opened};
+use crate::{peg_out, serve::Opened, transfers::allowed_receiver};
 
 const LOOK: Duration = Duration::from_secs(1);
 const NO_MONEY: &str = "there is no money in the Lightning node";
 
 pub(crate) async fn run(directory: PathBuf) -> anyhow::Result<()> {
-    check_versions(&directory)?;
-    let opened = Opened::new(&directory).await.context("stop the shop first")?;
-    let node = opened.lightning.as_ref().context("this shop has no Lightning node")?;
-    let payout = opened.shop.config().payout.as_ref();
-    let payout = payout.context("set `payout` in till.toml first: it says where the money goes")?;
+    let opened = Opened::new(&directory).await?;
+    let payout = opened.shop.config().payout.as_ref().context(
+        "set `payout` in till.toml first: the public key (xpub) of the wallet that gets the money. The shop then also \
+         needs `esplora` or [node]",
+    )?;
+    let Some(node) = &opened.lightning else {
+        let coins = opened
+            .coins
+            .as_ref()
+            .context("this shop has no Lightning node, and no coins of a chain")?;
+        peg_out::run(&opened, coins, payout).await?;
+        return show_promised(&opened.shop);
+    };
     // The last run may have been interrupted before it recorded its transaction.
     for payment in transactions(node) {
         record(&opened.shop, &payment).await?;
     }
+    if let Some(coins) = &opened.coins {
+        match peg_out::run(&opened, coins, payout).await {
+            Ok(()) if node.balance().total == Msat::ZERO => return Ok(()),
+            Ok(()) => {}
+            // A chain that is away must not lock the money in the channels.
+            Err(error) => anstream::eprintln!("warning: the coins of the chain: {error:#}"),
+        }
+    }
     let to = allowed(&opened, node, payout).await?;
-    let promised = opened.shop.promised()?;
+    show_promised(&opened.shop)?;
+    tokio::select! {
+        result = withdraw(&opened.shop, node, &to) => result,
+        () = node.report_to(opened.shop.clone()) => Ok(()),
+    }
+}
+
+fn show_promised(shop: &Shop) -> anyhow::Result<()> {
+    let promised = shop.promised()?;
     if promised > Msat::ZERO {
         anstream::println!(
             "Your shop still has to send {promised}: see `till transfers`. It can only do that after you have \
              put money into it again, with `till receive`."
         );
     }
-    tokio::select! {
-        result = withdraw(&opened.shop, node, &to) => result,
-        () = node.report_to(opened.shop.clone()) => Ok(()),
-    }
+    Ok(())
 }
 
 /// Asks the policy whether the money can leave, and returns the address to which it goes.
@@ -55,20 +76,7 @@ async fn allowed(
     ensure!(amount > Msat::ZERO, NO_MONEY);
     let to = payout.unused_address(&opened.shop).await?;
     let planned = opened.cashier.plan_withdrawal(amount, &to).await?;
-    match planned.state {
-        TransferState::Allowed { to } => {
-            Ok(to.parse::<Address<_>>()?.require_network(opened.shop.config().network)?)
-        }
-        TransferState::Held { reason, .. } => bail!(
-            "your policy holds the withdrawal: {reason}\nRelease it with `till transfers --release {} --name \
-             \"YOUR NAME\" --reason \"YOUR REASON\"`, and withdraw again",
-            planned.id
-        ),
-        TransferState::Refused { reason } => {
-            bail!("your policy refuses the withdrawal: {reason}")
-        }
-        state => bail!("the withdrawal has changed meanwhile: {state:?}"),
-    }
+    allowed_receiver(&planned, opened.shop.config().network)
 }
 
 /// The transactions with which the node has paid. Nothing else makes any.

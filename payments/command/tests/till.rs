@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test may panic")]
 
+#[path = "till/coins/mod.rs"]
+mod coins;
 #[path = "till/issued_money.rs"]
 mod issued_money;
 #[path = "till/remittances.rs"]

@@ -1,7 +1,7 @@
 //! The books of a shop: which money has moved, for accountants and for a comparison with the wallets.
 //!
-//! Nothing is stored for them. They follow from the payments of the invoices, and from the refunds
-//! and payments that the shop has sent.
+//! They follow from the payments of the invoices, from the refunds and payments that the shop has
+//! sent, and from the [`journal`].
 
 mod statement;
 
@@ -18,7 +18,7 @@ use warpline_money::{
 };
 
 pub(crate) use self::statement::{Period, StatementError, compose, time};
-use crate::{Purpose, Record, Remittance, Shop, Transfer, api, record, store::StoreError};
+use crate::{Purpose, Record, Remittance, Shop, Transfer, api, journal, record, store::StoreError};
 
 const DAY_S: u64 = 24 * 3_600;
 
@@ -86,6 +86,17 @@ impl Shop {
         let records = record::since(&self.store().read()?, 0)?;
         let invoices: BTreeMap<_, _> = records.iter().map(|record| (record.id, record)).collect();
         let refunded = |transfer: &Transfer| invoices.get(&transfer.invoice()?).copied();
+        let journal = journal::lines(&self.store().read()?)?.into_iter().map(|(payment, line)| {
+            let invoice = line.document.parse().ok().and_then(|id| invoices.get(&id).copied());
+            Entry {
+                booking: line.booking(),
+                document: line.document,
+                order: invoice.and_then(Record::order).map(str::to_owned),
+                payment,
+                rate: invoice.and_then(|invoice| invoice.rate),
+                before: Msat::ZERO,
+            }
+        });
         let mut entries: Vec<_> = records
             .iter()
             .flat_map(|record| {
@@ -93,6 +104,7 @@ impl Shop {
                 payments.flat_map(|payment| received(record, payment, own))
             })
             .chain(self.transfers()?.iter().flat_map(|it| sent(it, refunded(it), own)))
+            .chain(journal)
             .filter(|entry| entry.booking.amount > Msat::ZERO)
             .collect();
         entries.sort_by_key(|entry| entry.booking.at);
@@ -158,6 +170,11 @@ fn sent(transfer: &Transfer, invoice: Option<&Record>, own: Account) -> Vec<Entr
         // The shop owes the money to the partner that has paid.
         Purpose::Remittance { is_bank: true, .. } => (Account::Others, customer),
         Purpose::Refund { .. } | Purpose::Remittance { .. } => (own, customer),
+        Purpose::Payment if destination.parse::<Address>().is_ok() => {
+            (Account::Coins, Account::Others)
+        }
+        // The journal has each of its steps.
+        Purpose::Withdrawal if transfer.is_peg_out() => return Vec::new(),
         Purpose::Payment => (own, Account::Others),
         Purpose::Withdrawal => (own, Account::Wallet),
     };

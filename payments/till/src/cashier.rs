@@ -4,6 +4,7 @@
 //! which a customer can name the destination of a refund that the merchant has made. So a mistake
 //! in a page cannot spend money.
 
+mod coins;
 mod screening;
 
 use std::{collections::HashSet, str::FromStr as _, sync::Arc, time::Duration};
@@ -23,8 +24,8 @@ use warpline_money::{
 
 pub use self::screening::Background;
 use crate::{
-    Attempt, Balance, InvoiceId, KeyInfo, MarketRate, Once, Order, Purpose, RatesError, RefundKey,
-    Returns, Shop, Transfer, TransferId, Wallet,
+    Attempt, Balance, CoinWallet, InvoiceId, KeyInfo, MarketRate, Once, Order, Purpose, RatesError,
+    RefundKey, Returns, Shop, Transfer, TransferId, Wallet,
     audit::Cause,
     destination::destination,
     once::{self, Seen},
@@ -45,6 +46,7 @@ const MIN_FEE_LIMIT: Msat = Msat::from_sat(10);
 pub struct Cashier {
     shop: Shop,
     wallet: Option<Arc<dyn Wallet>>,
+    coins: Option<CoinWallet>,
     /// The orders that the wallet has not got yet. All others may have been sent before.
     new: Arc<Mutex<HashSet<sha256::Hash>>>,
 }
@@ -135,7 +137,7 @@ impl Cashier {
                 })
             });
         }
-        Self { shop, wallet, new: Arc::default() }
+        Self { shop, wallet, coins: None, new: Arc::default() }
     }
 
     pub(crate) const fn shop(&self) -> &Shop {
@@ -227,7 +229,6 @@ impl Cashier {
     /// # Errors
     /// Fails if the destination cannot be paid, or if there is no price of bitcoin in the currency.
     pub async fn preview(&self, to: &str, price: Option<Price>) -> Result<Preview, CashierError> {
-        let wallet = self.wallet.as_ref().ok_or(CashierError::NoWallet)?;
         let rate = match price.map(Price::unit) {
             Some(Unit::Currency(currency)) => Some(self.shop.market_rate(currency).await?),
             _ => None,
@@ -239,12 +240,16 @@ impl Cashier {
             }
             (price, _) => price.and_then(Price::in_bitcoin),
         };
+        if let Some((amount, fee)) = self.quote_coins(to, amount).await? {
+            return Ok(Preview { amount, max_fee: fee_limit(amount).max(fee), rate });
+        }
+        let wallet = self.wallet.as_ref().ok_or(CashierError::NoWallet)?;
         let to = destination(to, true);
         let order = wallet.resolve(&to, amount).await.map_err(CashierError::Destination)?;
         Ok(Preview { amount: order.amount, max_fee: fee_limit(order.amount), rate })
     }
 
-    /// Pays `amount` to a Lightning invoice, an offer, or an address such as `ana@example.org`. The
+    /// Pays `amount` to a Lightning invoice, an offer, an account, or an address such as `ana@example.org`. The
     /// amount can be missing if `to` names one. Returns when the payment is on the disk, before it
     /// has arrived.
     ///
@@ -259,7 +264,6 @@ impl Cashier {
         by: &KeyInfo,
         once: Once,
     ) -> Result<Transfer, CashierError> {
-        let wallet = self.wallet.as_ref().ok_or(CashierError::NoWallet)?;
         let now = self.shop.now().time;
         // The wallet may be empty after the first request, and the address may no longer answer.
         let known = self.shop.store().read()?.open_table(once::ONCE).map_err(StoreError::from)?;
@@ -270,16 +274,22 @@ impl Cashier {
             }
             Seen::Reused => return Err(CashierError::Reused),
         }
-        let to = destination(to, true);
-        let order = wallet.resolve(&to, amount).await.map_err(CashierError::Destination)?;
-        let sendable = wallet.balance().sendable;
-        if order.amount > sendable {
-            return Err(CashierError::TooLittle { sendable });
-        }
+        let (with_coins, to) = (self.quote_coins(to, amount).await?, destination(to, true));
+        let amount = if let Some((amount, _)) = with_coins {
+            amount
+        } else {
+            let wallet = self.wallet.as_ref().ok_or(CashierError::NoWallet)?;
+            let order = wallet.resolve(&to, amount).await.map_err(CashierError::Destination)?;
+            let sendable = wallet.balance().sendable;
+            if order.amount > sendable {
+                return Err(CashierError::TooLittle { sendable });
+            }
+            order.amount
+        };
         let transfer = Transfer {
             id: TransferId::random(),
-            amount: order.amount,
-            max_fee: max_fee.unwrap_or_else(|| fee_limit(order.amount)),
+            amount,
+            max_fee: max_fee.unwrap_or_else(|| fee_limit(amount)),
             created_at: now,
             state: TransferState::Named { to },
             purpose: Purpose::Payment,
@@ -396,6 +406,9 @@ impl Cashier {
     }
 
     async fn handle(&self, transfer: Transfer) -> Result<(), StoreError> {
+        if self.handle_coins(&transfer).await? {
+            return Ok(());
+        }
         let Transfer { id, amount, max_fee, purpose, .. } = transfer;
         let now = self.shop.now().time;
         match transfer.state {

@@ -6,7 +6,7 @@
 //! [`follow_issued`] those with issued money.
 //!
 //! Bitcoin payments go to the merchant's own wallet, of which the shop knows only the public key. A
-//! [`Cashier`] sends refunds and payments from a Lightning [`Wallet`].
+//! [`Cashier`] sends refunds and payments from a Lightning [`Wallet`], and coins from a [`CoinWallet`].
 
 pub mod api;
 mod attached;
@@ -14,6 +14,7 @@ mod audit;
 mod books;
 mod cashier;
 mod clock;
+mod coin_wallet;
 mod coins;
 mod deposits;
 mod destination;
@@ -21,6 +22,7 @@ pub mod gate;
 pub mod http;
 mod id;
 mod issued;
+pub mod journal;
 mod keys;
 mod lightning;
 mod limit;
@@ -44,6 +46,7 @@ pub use attached::{AttachedPayments, Cost, Taken};
 pub use audit::{AuditError, InvalidSeal, Seal, check as check_audit_log};
 pub use cashier::{Background, Cashier, CashierError, Preview};
 pub use clock::Clock;
+pub use coin_wallet::{CoinError, CoinWallet, PegRequest};
 pub use coins::{Account as CoinAccount, CoinPayout, watch as watch_coins};
 pub use deposits::{BitcoinNode, BitcoinNodeError, BitcoinSource, Esplora, EsploraError, watch};
 pub use id::{InvalidId, InvoiceId, QuoteId, RefundKey, TransferId};

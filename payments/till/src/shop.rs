@@ -26,7 +26,7 @@ use crate::{
     Clock, InvoiceId, Lightning, LightningPayment, MarketRate, Rates, RatesError, Record,
     TransferId, audit, coins, deposits, http,
     issued::{self, LastLooks},
-    keys,
+    journal, keys,
     once::{self, Seen},
     record::{self, Now},
     remittances::{self, Quotes},
@@ -111,6 +111,7 @@ impl Shop {
             keys::create_table(transaction)?;
             deposits::create_tables(transaction)?;
             coins::create_table(transaction)?;
+            journal::create_table(transaction)?;
             issued::create_tables(transaction)?;
             transfers::create_tables(transaction)?;
             audit::create_table(transaction)?;

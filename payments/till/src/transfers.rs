@@ -38,6 +38,8 @@ const ORDERS: TableDefinition<'_, [u8; 32], u128> = TableDefinition::new("orders
 
 /// The label of withdrawals, which no key orders.
 pub(crate) const WITHDRAW: &str = "till withdraw";
+/// The same for withdrawals through the peg of a chain.
+pub(crate) const WITHDRAW_COINS: &str = "till withdraw (coins)";
 
 /// The most destinations that a receiver can name for a refund. Each of them adds to the audit log, which
 /// keeps everything.
@@ -89,7 +91,7 @@ pub enum Purpose {
     },
     /// The merchant pays for something.
     Payment,
-    /// The Lightning node sends its money to the merchant's own wallet.
+    /// The Lightning node or the peg of a chain sends the shop's money to the merchant's own wallet.
     Withdrawal,
 }
 
@@ -106,6 +108,10 @@ impl Purpose {
 }
 
 impl Transfer {
+    pub(crate) fn is_peg_out(&self) -> bool {
+        self.purpose == Purpose::Withdrawal && self.ordered_by == WITHDRAW_COINS
+    }
+
     /// The invoice whose money this is.
     pub fn invoice(&self) -> Option<InvoiceId> {
         match self.purpose {
@@ -133,11 +139,12 @@ pub(crate) fn insert(
     webhooks::enqueue_transfer(transaction, transfer, transfer.created_at)
 }
 
-fn put(transaction: &WriteTransaction, transfer: &Transfer) -> Result<(), StoreError> {
+pub(crate) fn put(transaction: &WriteTransaction, transfer: &Transfer) -> Result<(), StoreError> {
     let id = transfer.id.0;
     let mut active = transaction.open_table(ACTIVE)?;
-    // `till withdraw` carries out withdrawals.
-    match transfer.state.is_under_way() && transfer.purpose != Purpose::Withdrawal {
+    // Only `till withdraw` starts a withdrawal.
+    let is_started = matches!(transfer.state, TransferState::Sending { .. });
+    match transfer.state.is_under_way() && (transfer.purpose != Purpose::Withdrawal || is_started) {
         true => drop(active.insert(id, ())?),
         false => drop(active.remove(id)?),
     }
@@ -292,18 +299,22 @@ pub(crate) fn returned(
         .sum())
 }
 
-/// The withdrawal that has not left yet.
+/// The withdrawal with this label that has not left yet.
 pub(crate) fn planned_withdrawal(
     transaction: &WriteTransaction,
+    label: &str,
 ) -> Result<Option<Transfer>, StoreError> {
     let (timeline, transfers) =
         (transaction.open_table(TIMELINE)?, transaction.open_table(TRANSFERS)?);
     for entry in timeline.iter()?.rev() {
         let transfer: Option<Transfer> = store::get(&transfers, NAME, entry?.0.value().1)?;
         let is_planned = |it: &Transfer| {
-            let has_ended =
-                matches!(it.state, TransferState::Sent { .. }) || !it.state.is_promised();
-            it.purpose == Purpose::Withdrawal && !has_ended
+            let has_left =
+                matches!(it.state, TransferState::Sent { .. } | TransferState::Sending { .. });
+            it.purpose == Purpose::Withdrawal
+                && it.ordered_by == label
+                && it.state.is_promised()
+                && !has_left
         };
         if transfer.as_ref().is_some_and(is_planned) {
             return Ok(transfer);
@@ -503,7 +514,8 @@ impl Shop {
             if is_known || get_in(transaction, new.id)?.is_some() {
                 return Ok(());
             }
-            let Some(Transfer { id, created_at, .. }) = planned_withdrawal(transaction)? else {
+            let Some(Transfer { id, created_at, .. }) = planned_withdrawal(transaction, WITHDRAW)?
+            else {
                 return insert(transaction, &new);
             };
             transaction.open_table(ORDERS)?.insert(order, id.0)?;

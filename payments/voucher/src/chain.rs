@@ -3,13 +3,19 @@
 use std::time::Duration;
 
 use alloy_primitives::{Address, B256, Bytes, U256};
-use alloy_sol_types::SolCall;
+use alloy_sol_types::{SolCall, sol};
 use serde::{Deserialize, Serialize};
 use warpline_coin::{ChainNode, ChainNodeError, Receipt};
 use warpline_contracts::{CHANNELS_ADDRESS, SAT_ADDRESS};
 use warpline_primitives::Key;
 
-use crate::abi::Channels::{channelsCall, multicallCall, pendingWithdrawalsCall, refundNonceCall};
+use crate::abi::Channels::{
+    channelsCall, multicallCall, pendingWithdrawalsCall, refundNonceCall, settleCall,
+};
+
+sol! {
+    function receivers(address receiver, address token) external view returns (uint128 claimed, uint128 settled);
+}
 
 /// How long a transaction can wait for its block.
 const PATIENCE: Duration = Duration::from_secs(60);
@@ -66,7 +72,14 @@ impl Chain {
     /// # Errors
     /// Fails if the node does not answer, or if its chain lacks the contracts.
     pub fn connect(url: &str, key: Key) -> Result<Self, ChainError> {
-        let node = ChainNode::new(url);
+        Self::with_node(ChainNode::new(url), key)
+    }
+
+    /// The same as [`connect`](Self::connect). Senders that share `node` never take the same nonce.
+    ///
+    /// # Errors
+    /// The errors of [`connect`](Self::connect).
+    pub fn with_node(node: ChainNode, key: Key) -> Result<Self, ChainError> {
         let id = node.chain_id()?;
         for address in [CHANNELS_ADDRESS, SAT_ADDRESS] {
             node.require(address)?;
@@ -127,6 +140,15 @@ impl Chain {
             }
         }
         Ok(found)
+    }
+
+    /// Sends the claimed tokens that are still in the contract to their receiver, if there are any.
+    pub(crate) fn settle(&self, receiver: Address) -> Result<Option<Receipt>, ChainError> {
+        let (token, at) = (SAT_ADDRESS, self.node.newest()?.hash);
+        let totals = self.node.view(CHANNELS_ADDRESS, &receiversCall { receiver, token }, at)?;
+        (totals.claimed > totals.settled)
+            .then(|| self.send(&settleCall { receiver, token }))
+            .transpose()
     }
 
     /// The same as [`send`](Self::send) for a transaction that a payer wants. A stranger could otherwise use

@@ -21,7 +21,7 @@ use crate::{
         Channels::{claimWithSignatureCall, multicallCall, settleCall},
         ClaimBatch, ClaimEntry, ClaimedVoucher, VoucherClaim, domain,
     },
-    chain::MAX_CHANNELS,
+    chain::{MAX_CHANNELS, OnChain},
     channel::Channel,
 };
 
@@ -134,12 +134,13 @@ impl Claims {
             let call = claimWithSignatureCall::abi_decode(encoded)?;
             let rows = &call.voucherClaims;
             let ids: Vec<_> = rows.iter().map(|row| row.voucher.channel.id(chain.id())).collect();
-            let owed = |row: &VoucherClaim, claimed: u64| {
-                u64::try_from(row.totalClaimed).unwrap_or(u64::MAX).saturating_sub(claimed)
+            let owed = |row: &VoucherClaim, state: &OnChain| {
+                let total = u64::try_from(row.totalClaimed).unwrap_or(u64::MAX);
+                total.min(state.balance).saturating_sub(state.claimed)
             };
             let states = chain.look(&ids)?;
             let mut states = rows.iter().zip(&states);
-            if !states.any(|(row, state)| is_due(owed(row, state.claimed), state.leaving)) {
+            if !states.any(|(row, state)| is_due(owed(row, state), state.leaving)) {
                 continue;
             }
             let Some(first) = rows.first() else { continue };

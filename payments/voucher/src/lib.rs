@@ -23,4 +23,4 @@ mod vouchers;
 
 pub use chain::{Chain, ChainError};
 pub use claims::{Claims, ClaimsError};
-pub use vouchers::{Vouchers, VouchersConfig, VouchersError};
+pub use vouchers::{Claimed, Vouchers, VouchersConfig, VouchersError};

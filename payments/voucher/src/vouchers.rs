@@ -1,21 +1,26 @@
 //! Takes vouchers for the gate of a shop, and claims them.
 
-use std::{collections::HashMap, fmt, path::PathBuf, sync::Arc, time::Duration};
+mod claiming;
+
+use std::{collections::HashMap, fmt, path::PathBuf, sync::Arc};
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::{SolCall as _, SolValue as _};
 use axum::http::HeaderMap;
 use parking_lot::Mutex;
-use redb::{ReadableTable as _, TableDefinition};
+use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use tokio::task::spawn_blocking;
+use warpline_coin::Receipt;
 use warpline_contracts::COLLECTOR_ADDRESS;
+use warpline_money::Msat;
 use warpline_till::{
-    AttachedPayments, Clock, Cost, Later, Taken,
+    AttachedPayments, Clock, Cost, Later, Taken, journal,
     store::{Store, StoreError},
 };
 
+pub use self::claiming::Claimed;
 use crate::{
-    Chain, ChainError, Claims, ClaimsError,
+    Chain, ChainError,
     abi::{
         ChannelConfig,
         Channels::{claimCall, depositCall, multicallCall, refundCall},
@@ -31,16 +36,6 @@ const CHANNELS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME
 
 /// The delays that the contract allows, in seconds.
 const DELAYS_S: std::ops::RangeInclusive<u64> = 900..=2_592_000;
-/// How often the file with claims is written.
-const TICK: Duration = Duration::from_secs(60);
-/// The number of looks at the chain while a payer waits for a withdrawal.
-const LOOKS_PER_DELAY: u64 = 24;
-/// Vouchers wait this long for others that are claimed together with them, in seconds.
-const CLAIM_AFTER_S: u64 = 24 * 3_600;
-/// The gas for one more channel in a claim.
-const GAS_PER_CHANNEL: u128 = 50_000;
-/// The value in wei of the smallest unit of tokens.
-const WEI_PER_UNIT: u128 = 10_000_000;
 
 /// How a seller takes vouchers.
 #[derive(Clone, Debug)]
@@ -130,8 +125,10 @@ impl Vouchers {
             let table = transaction.open_table(CHANNELS)?;
             let entries = table.iter()?.map(|entry| {
                 let (id, channel) = entry?;
-                let channel = Channel::decode(channel.value());
-                Ok((B256::from(id.value()), channel.map_err(damaged)?))
+                let (id, channel) =
+                    (id.value().into(), Channel::decode(channel.value()).map_err(damaged)?);
+                book(transaction, id, &channel)?;
+                Ok((id, channel))
             });
             entries.collect::<Result<HashMap<_, _>, StoreError>>()
         });
@@ -139,91 +136,6 @@ impl Vouchers {
         let (chain_id, authorizer) = (chain.id(), chain.key().address);
         let offer = Offer { chain_id, receiver, authorizer, delay_s };
         Ok(Self { inner: Arc::new(Inner { chain, store, clock, offer, claims, channels }) })
-    }
-
-    /// Claims vouchers: after a day, and before a payer can withdraw the deposit. It also writes the file
-    /// for watchers every minute. It never returns.
-    pub async fn run(&self) {
-        let Inner { offer, clock, claims, .. } = &*self.inner;
-        let (mut written, mut looked_at) = (None, 0);
-        loop {
-            let signed = self.claims();
-            if written.as_ref() != Some(&signed) {
-                match signed.write(claims) {
-                    Ok(()) => written = Some(signed),
-                    Err(error) => tracing::error!(%error, "cannot write the claims for watchers"),
-                }
-            }
-            if clock.now() >= looked_at + offer.delay_s / LOOKS_PER_DELAY {
-                looked_at = clock.now();
-                if let Err(error) = self.claim().await {
-                    tracing::error!(%error, "cannot claim vouchers. This is tried again");
-                }
-            }
-            tokio::time::sleep(TICK).await;
-        }
-    }
-
-    /// Signed claims for all that payers owe.
-    pub fn claims(&self) -> Claims {
-        self.sign(|channel| channel.unclaimed() > 0)
-    }
-
-    fn sign(&self, is_due: impl Fn(&Channel) -> bool) -> Claims {
-        let mut due: Vec<_> =
-            self.inner.channels.lock().values().filter(|it| is_due(it)).cloned().collect();
-        // A map has no order, and equal claims should look equal.
-        due.sort_by_key(|channel| (channel.config.payer, channel.config.salt));
-        Claims::sign(&due, self.inner.chain.id(), self.inner.chain.key())
-    }
-
-    /// Claims what payers owe since a day, and all from payers who want to withdraw. Amounts that are
-    /// smaller than the fee stay.
-    ///
-    /// # Errors
-    /// Fails if the chain refuses a claim, or the node does not answer.
-    pub async fn claim(&self) -> Result<(), ClaimsError> {
-        let open = |channel: &Channel| channel.unclaimed() > 0;
-        let owing = || -> Vec<_> {
-            let channels = self.inner.channels.lock();
-            channels.iter().filter(|(_, it)| open(it)).map(|(id, _)| *id).collect()
-        };
-        let ids = owing();
-        if ids.is_empty() {
-            return Ok(());
-        }
-        self.look(ids.clone()).await?;
-        let chain = self.inner.chain.clone();
-        let price = spawn_blocking(move || chain.gas_price()).await.expect("it does not panic")?;
-        let fee = price.saturating_mul(GAS_PER_CHANNEL) / WEI_PER_UNIT;
-        let now = self.inner.clock.now();
-        let claims = self.sign(|channel| {
-            let is_leaving = channel.on_chain.leaving > 0;
-            let is_old = now >= channel.owed_since.saturating_add(CLAIM_AFTER_S);
-            u128::from(channel.unclaimed()) > fee && (is_leaving || is_old)
-        });
-        let chain = self.inner.chain.clone();
-        let sent = spawn_blocking(move || claims.send(&chain)).await.expect("it does not panic")?;
-        for receipt in &sent {
-            tracing::info!(transaction = %receipt.transaction_hash, "claimed vouchers");
-        }
-        if !sent.is_empty() {
-            self.look(ids).await?;
-        }
-        Ok(())
-    }
-
-    /// Reads the state of known channels from the chain.
-    async fn look(&self, ids: Vec<B256>) -> Result<(), ChainError> {
-        let (states, now) = (self.read(ids.clone()).await?, self.inner.clock.now());
-        let mut channels = self.inner.channels.lock();
-        for (id, state) in ids.iter().zip(states) {
-            if let Some(channel) = channels.get_mut(id) {
-                channel.update(state, now);
-                drop(self.save(*id, channel));
-            }
-        }
-        Ok(())
     }
 
     async fn read(&self, ids: Vec<B256>) -> Result<Vec<crate::chain::OnChain>, ChainError> {
@@ -238,6 +150,22 @@ impl Vouchers {
             transaction.open_table(CHANNELS)?.insert(id.0, entry?.as_slice())?;
             Ok(())
         }))
+    }
+
+    /// Takes in the state of a channel, and books new claims, whoever has sent them. After a crash,
+    /// [`open`](Self::open) or the next look books the rest.
+    fn update(&self, id: B256, channel: &mut Channel, state: crate::chain::OnChain) {
+        let is_claimed = state.claimed > channel.on_chain.claimed;
+        channel.update(state, self.inner.clock.now());
+        if is_claimed {
+            let channel = channel.clone();
+            drop(self.inner.store.write(move |it| book(it, id, &channel)));
+        }
+    }
+
+    fn book_gas(&self, receipt: Receipt) {
+        let now = self.inner.clock.now();
+        drop(self.inner.store.write(move |it| journal::record_gas(it, &receipt, "vouchers", now)));
     }
 
     async fn answer(&self, payment: Result<Payment, Problem>, cost: &Cost) -> Taken {
@@ -334,7 +262,7 @@ impl Vouchers {
         let now = self.inner.clock.now();
         let mut channels = self.inner.channels.lock();
         match channels.get_mut(&id) {
-            Some(channel) => channel.update(state, now),
+            Some(channel) => self.update(id, channel, state),
             None if state.balance > 0 => {
                 channels.insert(id, Channel::new(config.clone(), state, now));
             }
@@ -383,6 +311,7 @@ impl Vouchers {
             tracing::warn!(%error, "the chain refuses a deposit");
             Problem::Deposit
         })?;
+        self.book_gas(receipt);
         self.discover(&config, id).await?;
         let deposit = (receipt.transaction_hash, deposit.amount);
         self.charge(config, voucher, amount, Some(deposit)).await
@@ -429,6 +358,7 @@ impl Vouchers {
             tracing::warn!(%error, "the chain refuses a refund");
             Problem::Refund
         })?;
+        self.book_gas(receipt);
         seen?;
         drop(self.save(id, channel));
         let refund = Some((receipt.transaction_hash, amount));
@@ -445,6 +375,12 @@ impl AttachedPayments for Vouchers {
         let payment = Payment::take(headers);
         Box::pin(async move { Some(self.answer(payment?, cost).await) })
     }
+}
+
+fn book(transaction: &WriteTransaction, id: B256, channel: &Channel) -> Result<(), StoreError> {
+    let is_for_shop = channel.config.receiver == channel.config.receiverAuthorizer;
+    let total = Msat::new(channel.on_chain.claimed);
+    journal::record_vouchers(transaction, id, total, is_for_shop, channel.seen_at)
 }
 
 fn damaged(source: serde_json::Error) -> StoreError {

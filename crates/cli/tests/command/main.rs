@@ -4,6 +4,7 @@
 
 mod analyze;
 mod audit;
+mod backup;
 mod bench;
 mod bounds;
 mod build;
@@ -34,9 +35,22 @@ mod output;
 mod page;
 #[cfg(feature = "peg")]
 mod peg;
+#[cfg(feature = "peg")]
+mod peg_audit;
+#[cfg(feature = "peg")]
+mod peg_node;
+#[cfg(feature = "peg")]
+mod peg_setup;
+#[cfg(feature = "payments")]
+mod peg_shop;
+#[cfg(feature = "peg")]
+mod peg_trust;
+#[cfg(feature = "peg")]
+mod peg_user;
 mod predict;
 #[cfg(feature = "rpc")]
 mod providers;
+mod ready;
 #[cfg(feature = "full")]
 mod reference;
 #[cfg(feature = "rpc")]

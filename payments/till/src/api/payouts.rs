@@ -16,7 +16,9 @@ use super::{
     format::{BANK, BITCOIN, LIGHTNING, in_bitcoin},
     quotes::rate as rate_document,
 };
-use crate::{Cashier, CashierError, Permission, Preview, Purpose, Shop, Transfer};
+use crate::{
+    Cashier, CashierError, Permission, Preview, Purpose, Shop, Transfer, coin_wallet::Outgoing,
+};
 
 /// How many days back a list goes.
 const LIST_DAYS: u64 = 90;
@@ -151,13 +153,16 @@ pub(super) async fn list(
             transfer.state,
             TransferState::Open { .. } | TransferState::Held { .. } | TransferState::ByHand { .. }
         );
-        transfer.created_at >= since || waits
+        transfer.created_at >= since || waits || transfer.state.is_under_way()
     };
     let transfers = shop.transfers()?;
     let describe = |transfer: &Transfer| {
         let mut description = format(transfer);
         if description["payoutMethodId"] == BANK {
             description["bankOrder"] = json!(shop.bank_order(transfer.id)?);
+        }
+        if let Some(request) = Outgoing::of(shop.store(), transfer)?.and_then(|it| it.request) {
+            description["pegRequest"] = json!(request);
         }
         // The link allows a visitor to take the money.
         if caller.can(Permission::Pay).is_ok() {
@@ -289,9 +294,12 @@ fn format(transfer: &Transfer) -> Value {
     let is_bank = matches!(transfer.purpose, Purpose::Remittance { is_bank: true, .. });
     let method = match transfer.state {
         _ if is_bank => BANK,
+        _ if transfer.is_peg_out() => BITCOIN,
         TransferState::ByHand { .. } | TransferState::Sent { preimage: None, .. } => BITCOIN,
         _ => LIGHTNING,
     };
+    let proof_type =
+        if transfer.is_peg_out() { "PayoutTransactionOnChainBlob" } else { "LightningPreimage" };
     json!({
         "id": transfer.id,
         "type": transfer.purpose.name(),
@@ -303,7 +311,7 @@ fn format(transfer: &Transfer) -> Value {
         "payoutAmount": in_bitcoin(transfer.amount),
         "payoutMethodId": method,
         "state": state(&transfer.state),
-        "paymentProof": proof.map(|preimage| json!({ "proofType": "LightningPreimage", "id": preimage })),
+        "paymentProof": proof.map(|preimage| json!({ "proofType": proof_type, "id": preimage })),
         "metadata": { "invoiceId": transfer.invoice() },
         "fee": fee,
         "problem": problem,

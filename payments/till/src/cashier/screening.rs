@@ -14,6 +14,7 @@ use super::{Cashier, CashierError};
 use crate::{
     KeyInfo, Purpose, Record, Transfer, TransferId,
     audit::{self, Cause},
+    coin_wallet::Outgoing,
     remittances::bank,
     store::StoreError,
     transfers,
@@ -114,6 +115,11 @@ impl Cashier {
         is_refused: bool,
     ) -> Result<Transfer, CashierError> {
         let (now, cause) = (self.shop.now().time, cause(name, reason, by));
+        if let Some(transfer) = self.shop.transfer(id)?
+            && Outgoing::of(self.shop.store(), &transfer)?.is_some()
+        {
+            return self.cancel_coins(&transfer, cause).await;
+        }
         let cancel = move |transaction: &WriteTransaction| {
             if let Some(objection) = bank::objection(transaction, id, is_refused)? {
                 return Ok(Err(CashierError::WrongState(objection)));
@@ -138,6 +144,24 @@ impl Cashier {
         amount: Msat,
         to: &Address,
     ) -> Result<Transfer, StoreError> {
+        self.plan(amount, to, transfers::WITHDRAW).await
+    }
+
+    /// The same as [`plan_withdrawal`](Self::plan_withdrawal) for coins, which
+    /// [`CoinWallet::withdraw`](crate::CoinWallet::withdraw) sends through the peg.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn plan_peg_out(&self, amount: Msat, to: &Address) -> Result<Transfer, StoreError> {
+        self.plan(amount, to, transfers::WITHDRAW_COINS).await
+    }
+
+    async fn plan(
+        &self,
+        amount: Msat,
+        to: &Address,
+        label: &'static str,
+    ) -> Result<Transfer, StoreError> {
         let now = self.shop.now().time;
         let new = Transfer {
             id: TransferId::random(),
@@ -146,11 +170,11 @@ impl Cashier {
             created_at: now,
             state: TransferState::Named { to: to.to_string() },
             purpose: Purpose::Withdrawal,
-            ordered_by: transfers::WITHDRAW.to_owned(),
+            ordered_by: label.to_owned(),
             background: Background::default(),
         };
         let plan = move |transaction: &WriteTransaction| {
-            if let Some(old) = transfers::planned_withdrawal(transaction)? {
+            if let Some(old) = transfers::planned_withdrawal(transaction, label)? {
                 if amount <= old.amount {
                     return Ok(old);
                 }

@@ -3,10 +3,10 @@
 
 use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
-use bitcoin::{Address, Amount, OutPoint, ScriptBuf, Txid};
+use bitcoin::{Address, Amount, BlockHash, OutPoint, ScriptBuf, Txid};
 use serde::{Deserialize, de::DeserializeOwned};
 use warpline_http::{Client, Reach, Request, Response, Settings, compat, shown};
-use warpline_money::{PaymentState, Status};
+use warpline_money::{Msat, PaymentState, Status};
 
 use super::{Deposit, WatchError, deposits, report};
 use crate::{InvoiceId, Record, Shop, record, store::StoreError};
@@ -97,8 +97,27 @@ impl Esplora {
             .map_err(|_| EsploraError::Format { url: shown(&self.url) })
     }
 
-    fn height(&self) -> Result<u32, EsploraError> {
+    pub(crate) fn height(&self) -> Result<u32, EsploraError> {
         self.read(self.get("/blocks/tip/height"))
+    }
+
+    /// Whether the server knows this block.
+    pub(crate) fn has_block(&self, hash: BlockHash) -> Result<bool, EsploraError> {
+        match self.get(&format!("/block/{hash}")) {
+            Err(error) if error.failure.status() == Some(404) => Ok(false),
+            answer => Ok(self.read::<serde_json::Value>(answer)?["id"] == hash.to_string()),
+        }
+    }
+
+    /// The newest payments to an address that are in blocks.
+    pub(crate) fn confirmed(&self, address: &Address) -> Result<Vec<(Txid, Msat)>, EsploraError> {
+        let (mut found, script) = (Vec::new(), address.script_pubkey());
+        for Transaction { txid, vout, status } in self.transactions(address)? {
+            let outputs =
+                vout.iter().filter(|it| it.scriptpubkey == script && status.block_height.is_some());
+            found.extend(outputs.map(|it| (txid, Msat::from_sat(it.value))));
+        }
+        Ok(found)
     }
 
     /// The state of a transaction.

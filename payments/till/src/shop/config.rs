@@ -89,11 +89,13 @@ impl Shop {
             set_setting(transaction, NOTED, &settings)?;
             let is_other = |name| old.as_ref().is_some_and(|old| old[name] != settings[name]);
             // A planned withdrawal would go to the old wallet, and the new policy has not decided about it.
-            if (is_other("payout") || is_other("policy"))
-                && let Some(planned) = transfers::planned_withdrawal(transaction)?
-            {
-                let cancel = TransferStep::Cancel { at: now };
-                transfers::step(transaction, planned.id, now, cancel)?;
+            for label in [transfers::WITHDRAW, transfers::WITHDRAW_COINS] {
+                if (is_other("payout") || is_other("policy"))
+                    && let Some(planned) = transfers::planned_withdrawal(transaction, label)?
+                {
+                    let cancel = TransferStep::Cancel { at: now };
+                    transfers::step(transaction, planned.id, now, cancel)?;
+                }
             }
             settings["policy"] = json!(policy);
             audit::append(transaction, now, "settings changed", settings)

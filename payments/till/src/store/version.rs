@@ -25,9 +25,9 @@ use super::{StoreError, age};
 /// Append a step whenever an older program would misread or drop stored data. A new LDK that older
 /// ones cannot read needs a step too, which may be empty.
 ///
-/// Release 420feae reads no version. The first step must lock it out, for example by changing the
-/// type of the table `age`, which that release opens first.
-pub(super) const STEPS: &[Step<StoreError>] = &[];
+/// Version 2 has the journal, and signed transactions for payments with coins. An older program
+/// would not find such a transaction, and its hub client would pay again.
+pub(super) const STEPS: &[Step<StoreError>] = &[age::change_type];
 
 const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
 

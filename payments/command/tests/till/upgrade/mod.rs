@@ -4,7 +4,7 @@
 //! also holds the channel's peer and the bitcoin blocks. `dev/samples/payments.sh` lets a release
 //! write it.
 
-mod payer;
+pub(crate) mod payer;
 mod peer;
 mod world;
 
@@ -177,9 +177,9 @@ async fn continue_shop(folder: &Path) {
 
         payer.buy(&mut gate, 4);
         gate.stop();
-        world.gate_with_new_claims(&payer).stop();
         world.till(&format!("claim --chain {}", payer.chain.url()));
         assert_eq!(payer.seller_msat(), 4 * PRICE_MSAT);
+        assert_eq!(world.till("books").matches(",vouchers,,customers,wallet,10,").count(), 2);
     });
 }
 
@@ -189,7 +189,11 @@ fn assert_old_contents(world: &World) {
     for (path, expected) in answers {
         assert_contains(&world.get(&path), &expected, &path);
     }
-    assert_eq!(world.till("books"), world.read("books.csv"));
+    // The gate books the watcher's claim.
+    let books =
+        wait_for("the claim", || Some(world.till("books")).filter(|it| it.contains(",vouchers,")));
+    let old: String = books.split_inclusive('\n').filter(|it| !it.contains(",vouchers,")).collect();
+    assert_eq!(old, world.read("books.csv"));
     let checked = world.till("audit check --file audit.jsonl");
     let seal = checked.lines().last().unwrap();
     assert!(world.till(&format!("audit check {seal}")).contains("entries are unchanged"));

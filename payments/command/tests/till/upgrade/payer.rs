@@ -2,7 +2,7 @@
 //!
 //! Each run starts a new chain with the sample's contracts, and repeats the same deposit.
 
-use std::{cell::OnceCell, path::Path};
+use std::{path::Path, sync::OnceLock};
 
 use alloy_primitives::{Address, B256, Bytes, U256, Uint, b256, keccak256};
 use alloy_sol_types::{SolCall as _, SolStruct as _, SolValue as _, eip712_domain, sol};
@@ -20,8 +20,8 @@ sol! {
     function balanceOf(address account) external view returns (uint256);
 }
 
-pub(super) const SELLER: Address = Address::repeat_byte(0x5e);
-pub(super) const PRICE_MSAT: u64 = 5_000;
+pub(crate) const SELLER: Address = Address::repeat_byte(0x5e);
+pub(crate) const PRICE_MSAT: u64 = 5_000;
 const DEPOSIT_MSAT: u64 = 1_000_000;
 const WEI_PER_MSAT: u64 = 10_000_000;
 const DELAY_S: u64 = 24 * 3_600;
@@ -29,29 +29,33 @@ const CHAIN_ID: u64 = 31_337;
 /// The first account of `warpline dev`.
 const SECRET: B256 = b256!("0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80");
 
-pub(super) struct Payer {
-    pub(super) chain: DevNode,
+pub(crate) struct Payer {
+    pub(crate) chain: DevNode,
+    pub(crate) seller: Address,
     key: Key,
-    channel: OnceCell<ChannelConfig>,
+    channel: OnceLock<ChannelConfig>,
 }
 
 impl Payer {
     /// The fee of a claim exceeds the few vouchers. So the gate never claims by itself, however old
     /// the sample is.
-    pub(super) fn start(folder: &Path) -> Self {
+    pub(crate) fn start(folder: &Path) -> Self {
         let state = folder.join("contracts.json");
         let options = ["--base-fee", "1000000000", "--load-state", state.to_str().unwrap()];
-        let chain = DevNode::spawn(&options).unwrap();
-        Self { chain, key: Key::new(SECRET), channel: OnceCell::new() }
+        Self::on(DevNode::spawn(&options).unwrap())
+    }
+
+    pub(crate) fn on(chain: DevNode) -> Self {
+        Self { chain, seller: SELLER, key: Key::new(SECRET), channel: OnceLock::new() }
     }
 
     /// Opens the channel, and funds the gate's account for `fees`.
-    pub(super) fn deposit(&self, fees: &str) {
+    pub(crate) fn deposit(&self, fees: &str) {
         let (payer, fees) = (self.key.address, fees.parse().unwrap());
         let config = self.channel.get_or_init(|| ChannelConfig {
             payer,
             payerAuthorizer: payer,
-            receiver: SELLER,
+            receiver: self.seller,
             receiverAuthorizer: fees,
             token: SAT_ADDRESS,
             withdrawDelay: Uint::from(DELAY_S),
@@ -86,7 +90,7 @@ impl Payer {
     }
 
     /// Pays for the channel's request with this `number`. The gate must know all earlier ones.
-    pub(super) fn buy(&self, gate: &mut Service, number: u64) {
+    pub(crate) fn buy(&self, gate: &mut Service, number: u64) {
         let (config, total) = (self.channel.get().unwrap(), number * PRICE_MSAT);
         let voucher = Voucher { channelId: config.id(CHAIN_ID), maxClaimableAmount: total.into() };
         let voucher = json!({
@@ -108,8 +112,8 @@ impl Payer {
     }
 
     /// The tokens that claims have sent to the seller.
-    pub(super) fn seller_msat(&self) -> u64 {
-        let data = Bytes::from(balanceOfCall { account: SELLER }.abi_encode());
+    pub(crate) fn seller_msat(&self) -> u64 {
+        let data = Bytes::from(balanceOfCall { account: self.seller }.abi_encode());
         let call = json!([{ "to": SAT_ADDRESS, "data": data }, "latest"]);
         serde_json::from_value::<U256>(self.chain.ask("eth_call", &call)).unwrap().to()
     }
@@ -118,7 +122,7 @@ impl Payer {
         self.key.sign_hash(hash).as_bytes().into()
     }
 
-    fn send(&self, to: Address, wei: u64, data: Vec<u8>) {
+    pub(crate) fn send(&self, to: Address, wei: u64, data: Vec<u8>) {
         let (from, value, data) = (self.key.address, U256::from(wei), Bytes::from(data));
         let call = json!([{ "from": from, "to": to, "value": value, "data": data }]);
         let hash = self.chain.ask("eth_sendTransaction", &call);

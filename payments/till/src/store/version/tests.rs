@@ -120,6 +120,24 @@ fn a_newer_file_stays_unchanged_even_if_it_needs_a_repair() {
 }
 
 #[test]
+fn release_420feae_can_open_neither_a_migrated_nor_a_new_database() {
+    const OLD_AGE: TableDefinition<'_, (), u64> = TableDefinition::new("age");
+    let (folder, old) = without_version();
+    let database = Database::create(&old).unwrap();
+    let transaction = database.begin_write().unwrap();
+    transaction.open_table(OLD_AGE).unwrap().insert((), 7).unwrap();
+    transaction.commit().unwrap();
+    drop(database);
+    age::note(&old, 7);
+    for (path, age) in [(old, 8), (folder.path().join("new.redb"), 1)] {
+        let store = Store::open(&path).unwrap();
+        let table = store.read().unwrap().open_table(OLD_AGE);
+        assert!(matches!(table, Err(TableError::TableTypeMismatch { .. })));
+        assert_eq!(age::noted(&path), Some(age));
+    }
+}
+
+#[test]
 fn an_old_copy_is_not_migrated() {
     let (_folder, path) = without_version();
     let before = fs::read(&path).unwrap();

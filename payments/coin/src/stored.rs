@@ -1,0 +1,99 @@
+//! Transactions that their sender stores before they leave. After a crash, the sender repeats the same
+//! transaction, so the chain executes it at most once.
+
+use alloy_consensus::{Transaction as _, TxEip1559, TxEnvelope};
+use alloy_eips::eip2718::{Decodable2718 as _, Encodable2718 as _};
+use alloy_primitives::{Address, TxKind, U64, U256};
+use serde_json::json;
+use warpline_primitives::Key;
+
+use crate::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
+
+/// What has become of a signed transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Fate {
+    /// It waits for a block.
+    Pending,
+    /// The node refuses it now, with this message. It stays valid until its nonce is used.
+    Refused(String),
+    /// Another transaction has used its nonce.
+    Replaced,
+    /// A block contains it.
+    Included(Receipt),
+}
+
+impl SignedTransaction {
+    /// The highest fee that the transaction can cost, in wei; `None` if it is damaged.
+    pub fn max_fee(&self) -> Option<U256> {
+        let transaction = TxEnvelope::decode_2718(&mut &self.encoded[..]).ok()?;
+        Some(U256::from(transaction.gas_limit()) * U256::from(transaction.max_fee_per_gas()))
+    }
+}
+
+impl ChainNode {
+    /// The fate of a transaction of `sender` as of the block `at`. A node that lacks the transaction gets it again.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer.
+    pub fn fate(
+        &self,
+        sender: Address,
+        transaction: &SignedTransaction,
+        at: &Block,
+    ) -> Result<Fate, ChainNodeError> {
+        if self.nonce_at(sender, at)? > transaction.nonce {
+            return Ok(self.receipt(transaction.hash)?.map_or(Fate::Replaced, Fate::Included));
+        }
+        let is_taken = || self.transactions_of(sender, "pending").map(|it| it > transaction.nonce);
+        if is_taken()? {
+            return Ok(Fate::Pending);
+        }
+        match self.submit(transaction) {
+            Err(ChainNodeError::Refused { message, .. }) if !is_taken()? => {
+                Ok(Fate::Refused(message))
+            }
+            Ok(_) | Err(ChainNodeError::Refused { .. }) => Ok(Fate::Pending),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Signs a transaction that moves all coins that the account of `key` has after the block `at`. Returns it
+    /// with the moved wei; `None` if the fee would take everything. Nothing is sent.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer, or if `to` refuses coins.
+    pub fn sign_sweep(
+        &self,
+        key: &Key,
+        to: Address,
+        chain_id: u64,
+        at: &Block,
+    ) -> Result<Option<(SignedTransaction, U256)>, ChainNodeError> {
+        let funds = self.funds_at(key.address, at.hash)?;
+        let gas: U64 = self.ask("eth_estimateGas", json!([{ "from": key.address, "to": to }]))?;
+        // The base fee may double. The tip takes the rest of the price, so that no dust stays.
+        let price = self.gas_price()?.saturating_add(at.base_fee_per_gas.to());
+        let value = funds.saturating_sub(price.saturating_mul(gas.to()));
+        if value.is_zero() {
+            return Ok(None);
+        }
+        let nonce = self.nonce_at(key.address, at)?;
+        let signed = key.sign(TxEip1559 {
+            chain_id,
+            nonce,
+            gas_limit: gas.to(),
+            max_fee_per_gas: price.saturating_to(),
+            max_priority_fee_per_gas: price.saturating_to(),
+            to: TxKind::Call(to),
+            value,
+            ..TxEip1559::default()
+        });
+        let (encoded, hash) = (signed.inner().encoded_2718().into(), *signed.inner().hash());
+        Ok(Some((SignedTransaction { encoded, hash, nonce }, value)))
+    }
+
+    fn nonce_at(&self, account: Address, at: &Block) -> Result<u64, ChainNodeError> {
+        let params = json!([account, { "blockHash": at.hash }]);
+        Ok(self.ask::<U64>("eth_getTransactionCount", params)?.to())
+    }
+}

@@ -1,0 +1,141 @@
+//! The part of `till withdraw` that takes coins through the peg of their chain.
+
+use alloy_primitives::Bytes;
+use anyhow::{Context as _, bail, ensure};
+use serde_json::json;
+use tokio::task::spawn_blocking;
+use warpline_coin::ChainNode;
+use warpline_contracts::{PEG, PEG_V2};
+use warpline_money::{Msat, TransferState};
+use warpline_till::{CoinWallet, Payout};
+
+use crate::{
+    claim,
+    folder::CLAIMS,
+    serve::Opened,
+    transfers::{allowed_receiver, describe_request},
+    vouchers,
+};
+
+const USUAL_MAX_FEE_SAT: u64 = 5_000;
+/// The contract refuses a request that could pay less.
+const MIN_PAYMENT_SAT: u64 = 546;
+/// Operators can pay so much on every day. A larger request may wait for ever.
+const MAX_REQUEST_SAT: u64 = 100_000_000;
+/// The gas for the request, for taking it back at a higher price, and for a hub's next payment.
+const KEPT_GAS: u64 = 1_000_000;
+/// The same for a gate, which must also be able to claim vouchers and to take deposits.
+const KEPT_GAS_OF_GATE: u64 = 10_000_000;
+
+pub(crate) async fn run(
+    opened: &Opened,
+    coins: &CoinWallet,
+    payout: &Payout,
+) -> anyhow::Result<()> {
+    let node = opened.settings.chain()?;
+    check_contract(node.clone()).await?;
+    coins.check_network().await?;
+    // The last run may have been interrupted.
+    coins.settle().await?;
+    let earlier = coins.withdrawals()?;
+    if earlier.iter().any(|(_, request)| request.is_some_and(|it| !it.is_accepted)) {
+        anstream::println!("An earlier withdrawal still waits, so the shop makes no new one.");
+        return show(coins);
+    }
+    let is_gate = opened.directory.join(CLAIMS).exists();
+    collect(opened, coins, is_gate.then_some(node)).await?;
+    let kept_gas = if is_gate { KEPT_GAS_OF_GATE } else { KEPT_GAS };
+    let available_sat = coins.available(kept_gas).await?.get() / 1_000;
+    let max_fee_sat = opened.settings.chain.as_ref().and_then(|it| it.max_withdrawal_fee_sat);
+    let max_fee_sat = max_fee_sat.unwrap_or(USUAL_MAX_FEE_SAT);
+    let (amount_sat, least_sat) =
+        (available_sat.min(MAX_REQUEST_SAT), max_fee_sat.saturating_add(MIN_PAYMENT_SAT));
+    if amount_sat < least_sat {
+        ensure!(
+            !earlier.is_empty(),
+            "the shop can withdraw {amount_sat} sat, but the peg needs at least {least_sat} sat: {MIN_PAYMENT_SAT} sat \
+             and the highest fee, which is `max_withdrawal_fee_sat` under [chain] in till.toml"
+        );
+        anstream::println!("The shop has too few coins for another withdrawal.");
+        return show(coins);
+    }
+    let to = payout.unused_address(&opened.shop).await?;
+    let plan = opened.cashier.plan_peg_out(Msat::from_sat(amount_sat), &to).await?;
+    allowed_receiver(&plan, opened.settings.network)?;
+    let sent = coins.withdraw(plan.id, amount_sat, max_fee_sat).await;
+    sent.context(
+        "the withdrawal is not complete. `till withdraw` continues it, and sends nothing twice",
+    )?;
+    if let Some(TransferState::Failed { problem, .. }) =
+        opened.shop.transfer(plan.id)?.map(|it| it.state)
+    {
+        bail!("nothing was withdrawn: {problem}");
+    }
+    coins.refresh().await?;
+    show(coins)?;
+    let (left, account) = (coins.available(0).await?, coins.account());
+    match available_sat > amount_sat {
+        true => anstream::println!(
+            "{left} stay in {account}, because the peg may pay only 1 BTC a day. Withdraw again when this request \
+             is accepted."
+        ),
+        false => anstream::println!("{left} stay in {account} to pay for gas."),
+    }
+    Ok(())
+}
+
+/// Coins that go to an address without the peg's code are lost.
+async fn check_contract(node: ChainNode) -> anyhow::Result<()> {
+    let url = warpline_http::shown(node.url());
+    let code = move || node.ask::<Bytes>("eth_getCode", json!([CoinWallet::PEG, "latest"]));
+    let code = spawn_blocking(code).await??;
+    ensure!(
+        !code.is_empty(),
+        "the chain at {url} has no peg, so its coins cannot become bitcoin. `till send` pays an account"
+    );
+    ensure!(
+        [&PEG, &PEG_V2].iter().any(|it| it.deployed_bytecode == code),
+        "this program does not know the peg's contract at {url}: check the node, or install a newer release"
+    );
+    Ok(())
+}
+
+/// Brings all money into the shop's first account, and makes the books agree with it.
+async fn collect(
+    opened: &Opened,
+    coins: &CoinWallet,
+    of_gate: Option<ChainNode>,
+) -> anyhow::Result<()> {
+    // These coins pay the gas of the claims.
+    coins.collect().await?;
+    if let Some(node) = of_gate {
+        let chain = vouchers::connect(node, &opened.directory).await?;
+        let vouchers = vouchers::open(chain, None, &opened.directory, opened.store.clone()).await?;
+        claim::show(&vouchers.claim_all().await.context("cannot claim the vouchers")?);
+        coins.collect().await?;
+    }
+    let difference = coins.reconcile().await?;
+    if difference != 0 {
+        let amount = Msat::new(difference.unsigned_abs().try_into()?);
+        let word = if difference > 0 { "more" } else { "less" };
+        anstream::println!(
+            "The chain has {amount} {word} than the books explain. They show this as `difference`."
+        );
+    }
+    Ok(())
+}
+
+fn show(coins: &CoinWallet) -> anyhow::Result<()> {
+    for (transfer, request) in coins.withdrawals()? {
+        let TransferState::Sending { to, .. } = &transfer.state else { continue };
+        let (id, amount, max_fee) = (transfer.id.to_string(), transfer.amount, transfer.max_fee);
+        anstream::println!("{amount} are on their way to {to}, less a fee of at most {max_fee}.");
+        match request {
+            Some(request) => anstream::println!("{}", describe_request(request, &id)),
+            None => anstream::println!(
+                "The request waits for a block of the chain. `till transfers` shows its state."
+            ),
+        }
+    }
+    Ok(())
+}

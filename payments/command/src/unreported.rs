@@ -1,0 +1,82 @@
+//! Remembers a payment until `till send` has reported its end.
+//!
+//! A Lightning invoice can be paid only once, but an account any number of times. So the same command after a kill
+//! must find the first payment. It repeats the first request with the same idempotency key.
+
+use std::{
+    fs::{self, File, TryLockError},
+    io::Write as _,
+    path::{Path, PathBuf},
+};
+
+use alloy_primitives::{hex, keccak256};
+use anyhow::Context as _;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+use warpline_limits::FileLimit;
+
+/// A request for a payment.
+#[derive(Deserialize, Serialize)]
+pub(crate) struct Ordered {
+    /// The idempotency key.
+    pub(crate) once: String,
+    pub(crate) body: Value,
+}
+
+/// The file of a payment. Its command holds a lock on it.
+pub(crate) struct Unreported {
+    path: PathBuf,
+    file: File,
+}
+
+impl Unreported {
+    /// Opens the file for the payment with this `description`. Equal commands that run at the same time get one each.
+    pub(crate) fn open(directory: &Path, description: &str) -> anyhow::Result<Self> {
+        let name = hex::encode(&keccak256(description)[..8]);
+        for number in 0..u16::MAX {
+            let path = directory.join(format!("send-{name}-{number}.json"));
+            let file = File::options().append(true).create(true).open(&path);
+            let file = file.with_context(|| format!("cannot create {}", path.display()))?;
+            match file.try_lock() {
+                Ok(()) => return Ok(Self { path, file }),
+                Err(TryLockError::WouldBlock) => {}
+                Err(TryLockError::Error(error)) => return Err(error.into()),
+            }
+        }
+        anyhow::bail!("too many equal payments are under way")
+    }
+
+    /// The request of an interrupted command. An incomplete one has never left.
+    pub(crate) fn read(&self) -> anyhow::Result<Option<Ordered>> {
+        // The file's last holder may just have removed it, and the name may belong to another command.
+        if self.is_empty() {
+            return Ok(None);
+        }
+        Ok(serde_json::from_str(&FileLimit::CONFIG.read_text(&self.path)?).ok())
+    }
+
+    pub(crate) fn write(&self, ordered: &Ordered) -> anyhow::Result<()> {
+        self.clear()?;
+        (&self.file).write_all(&serde_json::to_vec(ordered)?)?;
+        Ok(self.file.sync_all()?)
+    }
+
+    /// Lets the same command make a new payment.
+    pub(crate) fn clear(&self) -> anyhow::Result<()> {
+        self.file.set_len(0)?;
+        Ok(self.file.sync_all()?)
+    }
+
+    fn is_empty(&self) -> bool {
+        self.file.metadata().is_ok_and(|it| it.len() == 0)
+    }
+}
+
+impl Drop for Unreported {
+    fn drop(&mut self) {
+        if self.is_empty() {
+            // An empty file that stays does no harm.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}

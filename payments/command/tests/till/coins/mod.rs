@@ -1,0 +1,199 @@
+//! A shop without Lightning sends its coins, withdraws them, and claims vouchers.
+
+mod world;
+
+use std::fs;
+
+use alloy_primitives::Address;
+use alloy_sol_types::{SolCall as _, sol};
+use bitcoin::{Amount, Network};
+use rust_decimal::Decimal;
+use serde_json::json;
+use warpline_coin::WEI_PER_SAT;
+use warpline_contracts::{CHANNELS_ADDRESS, PEG_V2};
+use warpline_testkit::{Service, free_port};
+use warpline_till::{CoinWallet, Payout};
+
+use self::world::{Fault, World};
+use crate::{TPUB, upgrade::payer::PRICE_MSAT};
+
+sol! {
+    function accept(uint64[] ids, bytes[] signatures) external;
+}
+
+const ANA: Address = Address::repeat_byte(0xab);
+
+fn word_after(text: &str, label: &str) -> String {
+    text.split_once(label).unwrap().1.split([' ', '`']).next().unwrap().to_owned()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_shop_pays_accounts_with_the_coins_of_open_invoices() {
+    let world = World::new().await;
+    let _shop = world.serve();
+    world.sell(8_000);
+    world.sell(9_000);
+    for (sat, to, reason) in [
+        (17_001, ANA.to_string(), "the shop has 17000 sat"),
+        (16_999, ANA.to_string(), "must also cover the fee"),
+        (5, ANA.to_string().replacen('B', "C", 1), "checksum"),
+        (5, Address::ZERO.to_string(), "nobody has its key"),
+        (5, world.account(0).to_string(), "the shop's own"),
+        (5, CHANNELS_ADDRESS.to_string(), "nothing was sent"),
+        (5, "lnbcrt1".to_owned(), "pays only accounts"),
+    ] {
+        world.refuses(&format!("send {sat} sat {to} --yes"), reason);
+    }
+    let send = || world.says(&format!("send 5000 sat {ANA} --yes"), "Sent. The fee was 1.05");
+    std::thread::scope(|scope| drop([scope.spawn(send), scope.spawn(send)]));
+    // An account that the shop has emptied still takes payments.
+    world.payer.send(world.account(1), 1_000 * WEI_PER_SAT, Vec::new());
+    world.till(&format!("send 7500 sat {ANA} --yes"));
+    assert_eq!(world.sat(ANA), 17_500.into());
+    assert_eq!([1, 2].map(|index| world.sat(world.account(index))), [Decimal::ZERO; 2]);
+    assert_eq!(world.booked("customers"), (-18_000).into());
+    world.assert_books_agree();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_killed_command_sends_nothing_twice() {
+    for fault in [Fault::LoseRequest, Fault::LoseAnswer] {
+        let world = World::new().await;
+        let shop = world.serve();
+        world.sell(100_000);
+        drop(shop);
+        // The first kill meets the move from the invoice's account, and the second one the payment.
+        let send = format!("send 5000 sat {ANA} --yes");
+        for paid in [5_000, 10_000] {
+            world.kill(&send, fault);
+            world.says(&send, "makes no second one");
+            assert_eq!(world.sat(ANA), paid.into(), "{fault:?}");
+        }
+        world.set_payout();
+        world.kill("withdraw", fault);
+        let id = word_after(&world.says("withdraw", "Request 0 waits"), "--cancel ");
+        assert_eq!(world.sat(CoinWallet::PEG), 89_946.into());
+        world.assert_books_agree();
+        world.kill(&format!("transfers --cancel {id}"), fault);
+        world.says("withdraw", "Request 1 waits");
+        assert_eq!(world.sat(CoinWallet::PEG), world.booked("wallet"));
+        assert_eq!(world.booked("others"), 10_000.into());
+        world.assert_books_agree();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_withdrawal_is_checked_before_coins_leave() {
+    let world = World::new().await;
+    world.payer.send(world.account(0), 5_500 * WEI_PER_SAT, Vec::new());
+    world.refuses("withdraw", "set `payout`");
+    world.set_payout();
+    let set_code =
+        |code: &str| world.payer.chain.ask("anvil_setCode", &json!([CoinWallet::PEG, code]));
+    for (code, reason) in [("0x", "has no peg"), ("0x00", "does not know the peg's contract")] {
+        set_code(code);
+        world.refuses("withdraw", reason);
+    }
+    set_code(&PEG_V2.deployed_bytecode.to_string());
+    world.proxy.lock().unwrap().network = Network::Bitcoin;
+    world.refuses("withdraw", "no block of the shop's bitcoin network");
+    world.proxy.lock().unwrap().network = Network::Regtest;
+    world.edit("id = 31337", "id = 7");
+    world.refuses("withdraw", "has the chain 31337");
+    world.edit("id = 7", "id = 31337");
+    world.refuses("withdraw", "at least 5546 sat");
+    world.edit("[chain]", "[policy]\nask = \"false\"\n[chain]\nmax_withdrawal_fee_sat = 900");
+    world.refuses("withdraw", "your policy holds");
+    world.refuses(&format!("send 5 sat {ANA} --yes"), "your policy holds");
+    assert_eq!(world.sat(world.account(0)), 5_500.into());
+
+    let transfers = world.till("transfers");
+    let id = word_after(transfers.lines().find(|it| it.contains("bcrt1")).unwrap(), "");
+    world.till(&format!("transfers --release {id} --name Ana --reason ours"));
+    world.says("withdraw", "less a fee of at most 900 sat");
+    world.assert_books_agree();
+    let _shop = world.serve();
+    world.refuses("withdraw", "stop that shop first");
+    world.says(&format!("transfers --cancel {id}"), "has its coins again");
+    assert_eq!([world.sat(CoinWallet::PEG), world.booked("wallet")], [Decimal::ZERO; 2]);
+    world.assert_books_agree();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_withdrawal_leaves_in_parts_and_ends_with_its_bitcoin() {
+    let world = World::new().await;
+    world.set_payout();
+    world.payer.send(world.account(0), 150_000_000 * WEI_PER_SAT, Vec::new());
+    let id = word_after(&world.says("withdraw", "only 1 BTC a day"), "--cancel ");
+    world.says("withdraw", "makes no new one");
+    // The contract has no operators here, so it needs no signatures.
+    world.payer.send(
+        CoinWallet::PEG,
+        0,
+        acceptCall { ids: vec![0], signatures: Vec::new() }.abi_encode(),
+    );
+    world.refuses(&format!("transfers --cancel {id}"), "have accepted");
+    let to = Payout::parse(TPUB, Network::Regtest).unwrap().address(0);
+    for (sat, state) in [(1_000, "have accepted request 0"), (99_999_700, "paid to bcrt1")] {
+        world.bitcoin.pay(&to, Amount::from_sat(sat));
+        world.bitcoin.mine(1);
+        world.says("transfers", state);
+    }
+    assert_eq!(world.booked("wallet"), 99_999_700.into());
+    world.says("withdraw", "Request 1 waits");
+    world.assert_books_agree();
+}
+
+fn gate(world: &World) -> Service {
+    let (url, port) = (&world.url, free_port());
+    let mut gate = world.start(&format!(
+        "gate --price 5sat --upstream {url} --listen 127.0.0.1:{port} --chain {url}"
+    ));
+    gate.announced("gate");
+    gate
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_voucher_is_claimed_booked_and_withdrawn_once() {
+    let mut world = World::new().await;
+    world.payer.seller = world.account(0);
+    let (payer, claim) = (&world.payer, format!("claim --chain {}", world.url));
+    payer.deposit(&payer.seller.to_string());
+    let assert_claimed = |count: u64| {
+        world.says(&claim, "nothing to claim");
+        assert_eq!(payer.seller_msat(), count * PRICE_MSAT);
+        assert_eq!(-world.booked("customers"), (count * 5).into());
+    };
+    let sell = |number| {
+        let mut gate = gate(&world);
+        payer.buy(&mut gate, number);
+        gate
+    };
+    let running = sell(1);
+    world.says(&claim, "Vouchers over 5 sat went to");
+    assert_claimed(1);
+    drop(running);
+
+    // After SIGTERM, a watcher's copy has the last voucher.
+    sell(2).stop();
+    fs::copy(world.path().join("till/claims.json"), world.path().join("till/copy.json")).unwrap();
+    world.says(&format!("{claim} till/copy.json"), "claimed in the transaction");
+    assert_claimed(2);
+
+    // After SIGKILL, only the database has it.
+    drop(sell(3));
+    world.kill(&claim, Fault::LoseAnswer);
+    assert_claimed(3);
+
+    drop(sell(4));
+    let without_gate = world.serve();
+    world.says(&claim, "Vouchers over 5 sat");
+    assert_claimed(4);
+    drop(without_gate);
+
+    drop(sell(5));
+    world.set_payout();
+    world.says("withdraw", "Vouchers over 5 sat");
+    assert_eq!((payer.seller_msat(), world.booked("customers")), (0, (-25).into()));
+    world.assert_books_agree();
+}

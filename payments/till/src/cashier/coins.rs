@@ -1,0 +1,88 @@
+//! The transfers that the cashier leaves to its [`CoinWallet`].
+
+use alloy_primitives::Address;
+use tokio::time::sleep;
+use warpline_money::{Msat, TransferState, TransferStep};
+
+use super::{Cashier, CashierError, LOOK};
+use crate::{
+    CoinError, CoinWallet, Purpose, Transfer, audit::Cause, coin_wallet::Outgoing,
+    destination::destination, store::StoreError,
+};
+
+impl Cashier {
+    /// Lets the cashier pay accounts of a chain with `coins`, and follow withdrawals through its peg.
+    #[must_use]
+    pub fn with_coins(self, coins: CoinWallet) -> Self {
+        Self { coins: Some(coins), ..self }
+    }
+
+    /// The amount of a payment with coins, and a fee that suffices; `None` if `to` needs another wallet.
+    pub(super) async fn quote_coins(
+        &self,
+        to: &str,
+        amount: Option<Msat>,
+    ) -> Result<Option<(Msat, Msat)>, CashierError> {
+        let refuse = |problem: &str| CashierError::Destination(problem.to_owned());
+        let Some(coins) = &self.coins else { return Ok(None) };
+        let Ok(account) = destination(to, true).parse::<Address>() else {
+            return match self.wallet {
+                Some(_) => Ok(None),
+                None => Err(refuse(
+                    "the shop has no Lightning node, and pays only accounts of its chain: `0x` and 40 digits. \
+                     `till withdraw` takes its coins to bitcoin",
+                )),
+            };
+        };
+        let amount = amount.ok_or_else(|| refuse("Say how much to send."))?;
+        Ok(Some((amount, coins.quote(to, account, amount).await.map_err(refusal)?)))
+    }
+
+    /// Takes the next step of a transfer. Returns `false` if it is no transfer of coins.
+    pub(super) async fn handle_coins(&self, transfer: &Transfer) -> Result<bool, StoreError> {
+        let id = transfer.id;
+        // No other wallet may get this order, even if the shop no longer takes coins.
+        if Outgoing::of(self.shop.store(), transfer)?.is_some() {
+            let pause = match &self.coins {
+                Some(coins) => coins.follow(id).await,
+                None => Err(CoinError::WrongState("till.toml names no chain with coins")),
+            };
+            let pause = pause
+                .inspect_err(|error| tracing::warn!(%error, transfer = %id, "a payment waits"));
+            sleep(pause.unwrap_or(LOOK)).await;
+            return Ok(true);
+        }
+        let (Some(coins), Purpose::Payment, TransferState::Allowed { to }) =
+            (&self.coins, transfer.purpose, &transfer.state)
+        else {
+            return Ok(false);
+        };
+        let Ok(to) = to.parse() else { return Ok(false) };
+        if let Err(error) = coins.pay(transfer.clone(), to).await {
+            // This step cannot end a transfer that has a signed transaction.
+            self.change(id, TransferStep::Refuse { problem: error.to_string() }).await?;
+        }
+        Ok(true)
+    }
+
+    /// Cancels a transfer that has a signed transaction. Only the peg gives coins back.
+    pub(super) async fn cancel_coins(
+        &self,
+        transfer: &Transfer,
+        cause: Cause,
+    ) -> Result<Transfer, CashierError> {
+        let coins = self.coins.as_ref().filter(|_| transfer.is_peg_out());
+        let coins = coins
+            .ok_or(CashierError::WrongState("the transaction is signed, and could still arrive"))?;
+        coins.take_back(transfer.id, cause).await.map_err(refusal)?;
+        self.changed(transfer.id, self.shop.transfer(transfer.id)?)
+    }
+}
+
+fn refusal(error: CoinError) -> CashierError {
+    match error {
+        CoinError::Store(error) => CashierError::Store(error),
+        CoinError::WrongState(state) => CashierError::WrongState(state),
+        error => CashierError::Destination(error.to_string()),
+    }
+}

@@ -1,0 +1,135 @@
+//! Bookings on a Warpline chain that follow from no invoice's payment: gas, claimed vouchers and withdrawals.
+//!
+//! The key of a booking is its cause on the chain. So recording a cause again changes nothing.
+
+use alloy_primitives::{B256, U256};
+use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
+use serde::{Deserialize, Serialize};
+use warpline_coin::{Receipt, WEI_PER_SAT};
+use warpline_money::{Account, Booking, Msat};
+
+use crate::store::{self, StoreError};
+
+const NAME: &str = "journal";
+/// The key is a transaction with a [`Kind`], or a payment channel with its claimed total.
+const JOURNAL: TableDefinition<'_, ([u8; 32], u64), &[u8]> = TableDefinition::new(NAME);
+const WEI_PER_MSAT: u64 = WEI_PER_SAT / 1_000;
+
+/// Why money has moved. The numbers are stored.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Kind {
+    Gas = 0,
+    Withdrawal = 1,
+    WithdrawalReturned = 2,
+    WithdrawalFee = 3,
+    VouchersForShop = 4,
+    VouchersForMerchant = 5,
+    /// The shop's accounts have more than the books explain.
+    Surplus = 6,
+    Shortfall = 7,
+}
+
+/// A booking.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct Line {
+    pub(crate) kind: Kind,
+    pub(crate) amount: Msat,
+    /// The time in Unix seconds.
+    pub(crate) at: u64,
+    /// The identifier of the invoice or the transfer, or a word.
+    pub(crate) document: String,
+}
+
+impl Line {
+    pub(crate) const fn booking(&self) -> Booking {
+        let (from, to) = match self.kind {
+            Kind::Gas => (Account::Coins, Account::Fees),
+            Kind::Withdrawal => (Account::Coins, Account::Wallet),
+            Kind::WithdrawalReturned => (Account::Wallet, Account::Coins),
+            Kind::WithdrawalFee => (Account::Wallet, Account::Fees),
+            Kind::VouchersForShop => (Account::Customers, Account::Coins),
+            Kind::VouchersForMerchant => (Account::Customers, Account::Wallet),
+            Kind::Surplus => (Account::Others, Account::Coins),
+            Kind::Shortfall => (Account::Coins, Account::Others),
+        };
+        Booking { at: self.at, from, to, amount: self.amount }
+    }
+
+    /// Records the line, unless `cause` has one of this kind.
+    pub(crate) fn record(
+        &self,
+        transaction: &WriteTransaction,
+        cause: B256,
+    ) -> Result<(), StoreError> {
+        let (mut table, key) = (transaction.open_table(JOURNAL)?, (cause.0, self.kind as u64));
+        if table.get(key)?.is_none() {
+            store::put(&mut table, NAME, key, self)?;
+        }
+        Ok(())
+    }
+}
+
+/// Books the fee that an account of the shop has paid for a transaction. `at` is in Unix seconds.
+///
+/// # Errors
+/// Fails if the database fails.
+pub fn record_gas(
+    transaction: &WriteTransaction,
+    receipt: &Receipt,
+    document: &str,
+    at: u64,
+) -> Result<(), StoreError> {
+    let (amount, document) = (in_msat(receipt.fee()), document.to_owned());
+    Line { kind: Kind::Gas, amount, at, document }.record(transaction, receipt.transaction_hash)
+}
+
+/// Books the part of a payment channel's claimed `total` that the books lack. `is_for_shop` says whether the shop has
+/// the receiver's key. `at` is in Unix seconds.
+///
+/// # Errors
+/// Fails if the database fails.
+pub fn record_vouchers(
+    transaction: &WriteTransaction,
+    channel: B256,
+    total: Msat,
+    is_for_shop: bool,
+    at: u64,
+) -> Result<(), StoreError> {
+    let mut table = transaction.open_table(JOURNAL)?;
+    let last = table.range((channel.0, 0)..=(channel.0, u64::MAX))?.next_back().transpose()?;
+    let amount = total.minus(Msat::new(last.map_or(0, |(key, _)| key.value().1)));
+    if amount == Msat::ZERO {
+        return Ok(());
+    }
+    let kind = if is_for_shop { Kind::VouchersForShop } else { Kind::VouchersForMerchant };
+    let line = Line { kind, amount, at, document: "vouchers".to_owned() };
+    store::put(&mut table, NAME, (channel.0, total.get()), &line)
+}
+
+/// Creates the table, so that readers find it.
+pub(crate) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    transaction.open_table(JOURNAL)?;
+    Ok(())
+}
+
+/// All lines, each with a text that identifies it.
+pub(crate) fn lines(read: &ReadTransaction) -> Result<Vec<(String, Line)>, StoreError> {
+    let mut lines = Vec::new();
+    for entry in read.open_table(JOURNAL)?.iter()? {
+        let (key, line) = entry?;
+        let (cause, number) = key.value();
+        lines
+            .push((format!("{:x}-{number}", B256::new(cause)), store::decode(line.value(), NAME)?));
+    }
+    Ok(lines)
+}
+
+/// An amount in wei, rounded down.
+pub(crate) fn in_msat(wei: U256) -> Msat {
+    Msat::new((wei / U256::from(WEI_PER_MSAT)).saturating_to())
+}
+
+pub(crate) fn in_wei(amount: Msat) -> U256 {
+    U256::from(amount.get()) * U256::from(WEI_PER_MSAT)
+}

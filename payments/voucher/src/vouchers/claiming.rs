@@ -1,0 +1,196 @@
+//! Claims vouchers on the chain, and keeps the file for watchers up to date.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use alloy_primitives::{Address, B256};
+use serde::{Deserialize, Serialize};
+use tokio::task::spawn_blocking;
+use warpline_money::Msat;
+
+use super::{Inner, Vouchers};
+use crate::{Chain, ChainError, Claims, ClaimsError, channel::Channel};
+
+/// How often the file with claims is written.
+const TICK: Duration = Duration::from_secs(60);
+/// The number of looks at the chain while a payer waits for a withdrawal.
+const LOOKS_PER_DELAY: u64 = 24;
+/// Vouchers wait this long for others that are claimed together with them, in seconds.
+const CLAIM_AFTER_S: u64 = 24 * 3_600;
+/// The gas for one more channel in a claim.
+const GAS_PER_CHANNEL: u128 = 50_000;
+/// The value in wei of the smallest unit of tokens.
+const WEI_PER_UNIT: u128 = 10_000_000;
+
+/// The result of [`Vouchers::claim_all`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Claimed {
+    /// The value of the vouchers that this call has claimed.
+    pub amount: Msat,
+    /// The accounts that get it.
+    pub receivers: BTreeSet<Address>,
+    /// The transactions.
+    pub transactions: Vec<B256>,
+    /// The value of vouchers whose channel lacks the deposit, because the payer has withdrawn it.
+    pub uncovered: Msat,
+    /// The value of unclaimed vouchers for other chains.
+    pub on_other_chains: Msat,
+}
+
+/// The file for watchers. It gets the last vouchers when it is dropped.
+struct ClaimsFile<'a> {
+    vouchers: &'a Vouchers,
+    written: Option<Claims>,
+}
+
+impl ClaimsFile<'_> {
+    fn update(&mut self) {
+        let signed = self.vouchers.claims();
+        if self.written.as_ref() != Some(&signed) {
+            match signed.write(&self.vouchers.inner.claims) {
+                Ok(()) => self.written = Some(signed),
+                Err(error) => tracing::error!(%error, "cannot write the claims for watchers"),
+            }
+        }
+    }
+}
+
+impl Drop for ClaimsFile<'_> {
+    fn drop(&mut self) {
+        self.update();
+    }
+}
+
+impl Vouchers {
+    /// Claims vouchers: after a day, and before a payer can withdraw the deposit. It also writes the file
+    /// for watchers every minute, and when the task is cancelled. It never returns.
+    pub async fn run(&self) {
+        let Inner { offer, clock, .. } = &*self.inner;
+        let (mut file, mut looked_at) = (ClaimsFile { vouchers: self, written: None }, 0);
+        loop {
+            file.update();
+            if clock.now() >= looked_at + offer.delay_s / LOOKS_PER_DELAY {
+                looked_at = clock.now();
+                if let Err(error) = self.claim().await {
+                    tracing::error!(%error, "cannot claim vouchers. This is tried again");
+                }
+            }
+            tokio::time::sleep(TICK).await;
+        }
+    }
+
+    /// Signed claims for all that payers owe.
+    pub fn claims(&self) -> Claims {
+        self.sign(|channel| channel.unclaimed() > 0)
+    }
+
+    fn sign(&self, is_due: impl Fn(&Channel) -> bool) -> Claims {
+        let mut due: Vec<_> =
+            self.inner.channels.lock().values().filter(|it| is_due(it)).cloned().collect();
+        // A map has no order, and equal claims should look equal.
+        due.sort_by_key(|channel| (channel.config.payer, channel.config.salt));
+        Claims::sign(&due, self.inner.chain.id(), self.inner.chain.key())
+    }
+
+    /// Claims what payers owe since a day, and all from payers who want to withdraw. Amounts that are
+    /// smaller than the fee stay.
+    ///
+    /// # Errors
+    /// Fails if the chain refuses a claim, or the node does not answer.
+    pub async fn claim(&self) -> Result<(), ClaimsError> {
+        let open = |channel: &Channel| channel.unclaimed() > 0;
+        let owing = || -> Vec<_> {
+            let channels = self.inner.channels.lock();
+            channels.iter().filter(|(_, it)| open(it)).map(|(id, _)| *id).collect()
+        };
+        let ids = owing();
+        if ids.is_empty() {
+            return Ok(());
+        }
+        self.look(ids.clone()).await?;
+        let chain = self.inner.chain.clone();
+        let price = spawn_blocking(move || chain.gas_price()).await.expect("it does not panic")?;
+        let fee = price.saturating_mul(GAS_PER_CHANNEL) / WEI_PER_UNIT;
+        let now = self.inner.clock.now();
+        let claims = self.sign(|channel| {
+            let is_leaving = channel.on_chain.leaving > 0;
+            let is_old = now >= channel.owed_since.saturating_add(CLAIM_AFTER_S);
+            u128::from(channel.unclaimed()) > fee && (is_leaving || is_old)
+        });
+        self.send(claims, ids).await.map(drop)
+    }
+
+    /// Claims all vouchers now, whatever the fee is, and sends all claimed tokens to their receivers. When this
+    /// returns, the books have the claims, also those of watchers.
+    ///
+    /// # Errors
+    /// Fails if the chain refuses a claim, or if the node or the database fails. Calling it again does no harm.
+    pub async fn claim_all(&self) -> Result<Claimed, ClaimsError> {
+        let Inner { chain, channels, store, .. } = &*self.inner;
+        let (mut claimed, mut ids, mut receivers) =
+            (Claimed::default(), Vec::new(), BTreeSet::new());
+        let known: Vec<_> = channels.lock().clone().into_iter().collect();
+        for (id, channel) in known {
+            if channel.config.id(chain.id()) == id {
+                receivers.insert(channel.config.receiver);
+                ids.extend((channel.unclaimed() > 0).then_some(id));
+            } else {
+                claimed.on_other_chains =
+                    claimed.on_other_chains.plus(Msat::new(channel.unclaimed()));
+            }
+        }
+        self.look(ids.clone()).await?;
+        let mut due: Vec<_> =
+            ids.iter().filter_map(|id| channels.lock().get(id).cloned()).collect();
+        let uncovered = |it: &Channel| it.charged.saturating_sub(it.on_chain.balance);
+        claimed.uncovered = due.iter().map(|it| Msat::new(uncovered(it))).sum();
+        due.retain(|it| it.unclaimed() > uncovered(it));
+        claimed.amount = due.iter().map(|it| Msat::new(it.unclaimed() - uncovered(it))).sum();
+        claimed.receivers = due.iter().map(|it| it.config.receiver).collect();
+        claimed.transactions = self.send(Claims::sign(&due, chain.id(), chain.key()), ids).await?;
+        // The claim before a payer's refund leaves its tokens in the contract.
+        for receiver in receivers {
+            let chain = chain.clone();
+            let settled = spawn_blocking(move || chain.settle(receiver)).await;
+            if let Some(receipt) = settled.expect("it does not panic")? {
+                self.book_gas(receipt);
+                claimed.transactions.push(receipt.transaction_hash);
+            }
+        }
+        // Changes reach the disk in their order.
+        store.write(|_| Ok(())).await.map_err(std::io::Error::other)?;
+        Ok(claimed)
+    }
+
+    /// Sends claims for channels among `ids`, and books them. Returns the transactions.
+    async fn send(&self, claims: Claims, ids: Vec<B256>) -> Result<Vec<B256>, ClaimsError> {
+        let chain = self.inner.chain.clone();
+        let sent = spawn_blocking(move || claims.send(&chain)).await.expect("it does not panic")?;
+        for &receipt in &sent {
+            tracing::info!(transaction = %receipt.transaction_hash, "claimed vouchers");
+            self.book_gas(receipt);
+        }
+        if !sent.is_empty() {
+            self.look(ids).await?;
+        }
+        Ok(sent.iter().map(|receipt| receipt.transaction_hash).collect())
+    }
+
+    /// The chain on which the vouchers are claimed.
+    pub fn chain(&self) -> &Chain {
+        &self.inner.chain
+    }
+
+    /// Reads the state of known channels from the chain.
+    async fn look(&self, ids: Vec<B256>) -> Result<(), ChainError> {
+        let states = self.read(ids.clone()).await?;
+        let mut channels = self.inner.channels.lock();
+        for (id, state) in ids.iter().zip(states) {
+            if let Some(channel) = channels.get_mut(id) {
+                self.update(*id, channel, state);
+                drop(self.save(*id, channel));
+            }
+        }
+        Ok(())
+    }
+}
