@@ -127,3 +127,21 @@ async fn a_payer_who_leaves_can_spend_only_the_rest() {
     let reason = world.refused(payer.pay(2_001 * PRICE, PRICE)).await;
     assert_eq!(reason, "cumulative_exceeds_balance");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_claim_of_everything_settles_after_a_refund_and_names_lost_vouchers() {
+    let world = World::new().await;
+    let [refunded, gone] = [0, 1].map(|salt| world.payer(salt, 10 * PRICE));
+    for payment in [refunded.pay(PRICE, PRICE), refunded.leave(PRICE), gone.pay(PRICE, PRICE)] {
+        world.pay(payment).await.unwrap();
+    }
+    let (config, amount) = (gone.config.clone(), (10 * PRICE).into());
+    assert!(gone.call(&world.node, &initiateWithdrawCall { config: config.clone(), amount }));
+    world.node.advance(DELAY_S + 60);
+    assert!(gone.call(&world.node, &finalizeWithdrawCall { config }));
+    for transactions in [1, 0] {
+        let claimed = world.vouchers.claim_all().await.unwrap();
+        assert_eq!((claimed.transactions.len(), claimed.uncovered.get()), (transactions, PRICE));
+        assert_eq!(world.node.tokens(RECEIVER), PRICE);
+    }
+}
