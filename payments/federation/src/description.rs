@@ -117,9 +117,10 @@ pub enum DescriptionError {
     OtherPeg(&'static str),
     /// The chain has passed this block without its upgrade.
     #[error(
-        "the chain has passed block {0} without the upgrade in the description: run `warpline peg \
-         upgrade` again for a later block. For that command, a node can run without --mine, --follow and \
-         the --peg options"
+        "the chain has passed block {0} without the upgrade in the description. If the other nodes have \
+         upgraded, move this node's data directory aside and start with an empty one. Otherwise run \
+         `warpline peg upgrade` again for a later block. For that command, a node can run without --mine, \
+         --follow and the --peg options"
     )]
     MissedUpgrade(u64),
     /// The node has used a description with this section before.
