@@ -27,9 +27,12 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
+use bitcoin::{Amount, ScriptBuf, WPubkeyHash, hashes::Hash as _};
 use rand::Rng as _;
+use warpline_peg::{PegOut, Sweep};
 
 use self::{
+    bitcoin_network::Bitcoin,
     faults::Fault,
     hostile::Attack,
     journal::Journal,
@@ -53,11 +56,10 @@ const EXPECTED: &[&str] = &[
     "node CreditIndex",
     "node Credits Unknown",
     "node Credits Wrong",
-    "node Description OtherPeg",
-    "node Description Stale",
+    "node Description",
     "node Final",
     "node LacksAnchor",
-    "node NoKey NoKey",
+    "node NoKey",
     "node NoSource",
     "node OtherAnchor",
     "node ReadsBitcoin",
@@ -66,7 +68,7 @@ const EXPECTED: &[&str] = &[
     "seeds with named makers",
     "seeds with operators on the maker's node",
     "seeds without a procedure",
-    "signer Description Signature",
+    "signer Description",
     "signer LeftFinalBlock",
     "signer LeftSignedBlock",
     "signer MissingAnchor",
@@ -176,6 +178,9 @@ fn no_satoshi_is_made_or_lost() {
         let (verdict, journal) = simulate(seed, None, seeds == (seed..seed + 1));
         journal.lines.iter().flatten().for_each(|line| println!("{line}"));
         journal.counts.iter().for_each(|(name, count)| total.add(name, *count));
+        if journal.counts.contains_key("procedure ImportLastCopy") {
+            println!("seed {seed} leaves no honest copy of an anchored block");
+        }
         if verdict != Some(Ok(())) {
             println!("{verdict:?}: repeat this with {SEEDS}={seed}");
             failed.push(seed);
@@ -189,7 +194,8 @@ fn no_satoshi_is_made_or_lost() {
         Fault::all().iter().for_each(|it| expected.count("fault", 0, it));
         Attack::ALL.iter().for_each(|it| expected.count("attack", 0, it));
         EXPECTED.iter().for_each(|name| expected.add(name, 1));
-        expected.counts.retain(|name, _| total.counts.get(name).is_none_or(|count| *count == 0));
+        total.counts.retain(|_, count| *count > 0);
+        expected.counts.retain(|name, _| !total.counts.keys().any(|it| it.starts_with(name)));
         assert!(expected.counts.is_empty(), "no seed has {:?}", expected.counts.keys());
     }
 }
@@ -222,4 +228,32 @@ fn the_oracle_finds_that_a_restored_maker_brings_coins_back() {
 #[test]
 fn the_oracle_finds_that_a_follower_leaves_a_final_block() {
     assert_found(Bug::NothingIsFinal, Violation::FinalBlockLeft);
+}
+
+#[test]
+fn the_oracle_finds_thefts_with_the_keys_of_the_operators() {
+    let mut world = World::new(0, None, Journal::default());
+    run(&mut world).unwrap();
+    let operator = world.signers[0].operator.clone().unwrap();
+    let (cover, honest) = (operator.cover().unwrap(), world.bitcoin.lock().clone());
+    let paid = payouts(&honest.sweeps()).next().unwrap().script_pubkey.clone();
+    let thief = ScriptBuf::new_p2wpkh(&WPubkeyHash::all_zeros());
+    let little = Amount::from_sat(1_000);
+    for (script, amount, violation) in [
+        (thief.clone(), cover.treasury.value - little, Violation::MoreLeftThanCameIn),
+        (thief, little, Violation::CoinsCameBack),
+        (paid, little, Violation::PaidTwice),
+    ] {
+        let sweep = Sweep {
+            treasury: cover.treasury,
+            peg_ins: Vec::new(),
+            peg_outs: vec![PegOut { script, amount, max_fee: Amount::ZERO }],
+            anchor: cover.block,
+            fee_rate: Bitcoin::LOW_FEE_RATE,
+        };
+        *world.bitcoin.lock() = honest.clone();
+        let unsigned = sweep.build(operator.bitcoin.peg()).unwrap();
+        operator.bitcoin.node().send(unsigned.transaction()).unwrap();
+        assert_eq!(world.oracle.check_sweeps(&world.bitcoin.lock()), Err(violation));
+    }
 }

@@ -1,13 +1,14 @@
-//! What people do after the faults end: only the manual's procedures, each after its symptom.
+//! What people do after the faults end: the procedures of `docs/sidechain-repair.md`, each after its symptom.
+//! [`Procedure::ImportLastCopy`] is the one step that people cannot take.
 
 use std::sync::Arc;
 
-use warpline_node::peg::Refusal;
+use warpline_node::peg::{Blocks as _, Refusal};
 
 use super::{
     bitcoin_network::Bitcoin,
     ledger::Block,
-    node::Disk,
+    node::{Branch, Disk},
     operators::SIGNERS,
     oracle::Violation,
     users::{USERS, terms},
@@ -28,7 +29,7 @@ enum Procedure {
     EmptyAfterWrongDescription,
     /// A node has a final block of a branch that lost against an anchor, and starts with an empty folder.
     EmptyAfterLostBranch,
-    /// A follower and the maker have final blocks of two branches. The follower starts with an empty folder.
+    /// Two branches have acceptances after the last anchor. The nodes on one of them start with empty folders.
     EmptyAfterSplit,
     /// The maker starts again, and so catches up.
     RestartMaker,
@@ -68,7 +69,7 @@ impl World {
             let head = Arc::clone(&self.nodes[self.maker].disk.head);
             let agree = self.nodes.iter().all(|it| it.is_running && it.disk.head.hash == head.hash);
             let sent = self.transactions.len();
-            if agree && self.pending > 0 || sent == 0 {
+            if agree && (self.pending > 0 || sent == 0) {
                 USERS.into_iter().for_each(|it| self.withdraw(it, head.state.balance(it)));
                 let is_settled = self.oracle.is_settled(&head, &self.bitcoin.lock());
                 if is_settled && self.transactions.len() == sent && self.all_operators_sign() {
@@ -133,12 +134,27 @@ impl World {
                         self.apply(self.maker, Procedure::RestartMaker);
                         return self.restart(self.maker);
                     }
-                    Procedure::EmptyAfterSplit
+                    return self.end_split(notes);
                 }
                 _ => continue,
             };
             self.start_empty(at, procedure, notes);
         }
+    }
+
+    /// Keeps the anchored branch that most operators use.
+    fn end_split(&mut self, notes: &mut Notes) {
+        let fits = |at: usize, kept: usize| {
+            let (last, chain) =
+                (self.nodes[at].guard.record().final_block(), Branch(&self.nodes[kept].disk.head));
+            last.is_none_or(|it| chain.contains(it).unwrap())
+        };
+        let votes = |kept| (0..SIGNERS).filter(|it| fits(self.node_of(*it), kept)).count();
+        let anchored = (0..MACHINES).filter(|it| self.nodes[*it].check_chain().is_ok());
+        let kept = anchored.max_by_key(|it| (votes(*it), *it == self.maker)).unwrap();
+        let others: Vec<_> = (0..MACHINES).filter(|it| !fits(*it, kept)).collect();
+        others.into_iter().for_each(|at| self.start_empty(at, Procedure::EmptyAfterSplit, notes));
+        notes.has_restarted_maker = false;
     }
 
     fn start_empty(&mut self, at: usize, procedure: Procedure, notes: &mut Notes) {

@@ -304,10 +304,15 @@ impl World {
         Ok(())
     }
 
+    /// The node that an operator asks.
+    pub(super) const fn node_of(&self, operator: usize) -> usize {
+        if self.setup.trusts_maker { self.maker } else { operator }
+    }
+
     /// Connects each operator to its node. A hostile node may change its branch between two answers.
     pub(super) fn connect_operators(&mut self) {
         for at in 0..SIGNERS {
-            let node = if self.setup.trusts_maker { self.maker } else { at };
+            let node = self.node_of(at);
             let shown = self.shown.as_ref().filter(|_| node == self.maker);
             let switch = shown.map(|it| (self.dice.random_range(0..60), Arc::clone(&it[at + 1])));
             *self.signers[at].rpc.head.lock() = self.head_of(node, at);
