@@ -169,6 +169,12 @@ impl Health {
         self.0.state.lock().highest_block = number;
     }
 
+    /// Notes that the block with this number exists. A higher block of another node stays the highest.
+    pub(crate) fn note_block(&self, number: u64) {
+        let state = &mut *self.0.state.lock();
+        state.highest_block = state.highest_block.max(number);
+    }
+
     /// Marks a node as not ready until each source of its blocks has reported.
     pub(crate) fn starts(&self, imports: bool, follows: bool, is_in_cluster: bool) {
         if imports {

@@ -40,6 +40,9 @@ pub(super) async fn watch(
             if kinds.insert(concern, kind).is_some_and(|before| before != kind) {
                 tracing::warn!(%reason, "not ready");
             }
+            if let Refusal::LacksAnchor(anchor) = &reason {
+                health.note_block(anchor.number);
+            }
             match reason {
                 Refusal::Disconnected(_) => health.raise_after(concern, RECONNECT, reason),
                 _ => health.raise(concern, reason),
