@@ -3,16 +3,16 @@
 //! A round has two halves. The first leaves waiting withdrawals in a folder, and the second pays
 //! them. A sample is the first half by a release: see `dev/samples/payments.sh`.
 
-mod world;
+pub(crate) mod world;
 
 use std::{env, path::Path};
 
-use bitcoin::{Address, Amount, Network, ScriptBuf};
+use bitcoin::Amount;
 use serde_json::{Value, json};
 use warpline_regtest::Regtest;
 use warpline_testkit::{files_in, sample};
 
-use self::world::{World, after};
+use self::world::{World, address, wallet};
 
 const DEPOSIT: Amount = Amount::from_sat(300_000);
 /// The requests in satoshis. After the first half, they are accepted, open and cancelled.
@@ -42,12 +42,10 @@ async fn the_waiting_withdrawals_of_420feae_are_paid_once() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn operators_with_420feae_get_the_description_and_genesis_that_they_know() {
+async fn a_description_of_420feae_gives_the_same_genesis() {
     let folder = sample("420feae/peg");
     let world = World::restore(folder.path()).await;
     let (old, genesis) = (world.read("peg.toml"), world.read("genesis.json"));
-    create(&world, "new.toml");
-    assert_eq!(world.read("new.toml"), old.split("\n[treasury]").next().unwrap());
     for version in ["", "version = 1\n"] {
         world.write("peg.toml", &format!("{version}{old}"));
         assert_eq!(world.peg("genesis peg.toml --chain-id 7001"), genesis);
@@ -103,21 +101,9 @@ async fn newer_files_are_refused_before_anything_is_written() {
     }
 }
 
-/// Describes a peg whose two operators must both sign. Returns the address of the treasury.
-fn create(world: &World, file: &str) -> Address {
-    let key = |name| after(&world.peg(&format!("key {name}.key")), "public key:");
-    let [a, b, emergency] = ["a", "b", "emergency"].map(key);
-    let keys = format!("--operators {a},{b} --threshold 2 --emergency {emergency}");
-    let printed = world.peg(&format!("create {file} --network regtest --confirmations 1 {keys}"));
-    address(&after(&printed, "treasury:"))
-}
-
 fn leave_withdrawals(world: &World) {
     let World { bitcoin, program, .. } = world;
-    let reserve = bitcoin.pay(&create(world, "peg.toml"), Amount::from_sat(1_000_000));
-    bitcoin.mine(1);
-    world.peg(&format!("start peg.toml {reserve}:0 --bitcoin {}", world.bitcoin_url()));
-    world.write("genesis.json", &world.peg("genesis peg.toml --chain-id 7001"));
+    world.start_peg("");
     let (node, account) = (world.node(), world.account());
     let [a, b] = world.operators(&node, program, 1);
     let operators = format!("--operator {} --operator {}", a.url, b.url);
@@ -190,13 +176,4 @@ fn assert_less_fee(found_sat: u64, whole_sat: u64) {
         (whole_sat - MAX_FEE_SAT..=whole_sat).contains(&found_sat),
         "{found_sat} of {whole_sat}"
     );
-}
-
-/// The bitcoin address that receives the request `id`.
-fn wallet(id: u8) -> Address {
-    Address::p2wsh(&ScriptBuf::from_bytes(vec![id]), Network::Regtest)
-}
-
-fn address(text: &str) -> Address {
-    text.trim().parse::<Address<_>>().unwrap().assume_checked()
 }

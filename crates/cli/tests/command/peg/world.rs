@@ -6,111 +6,142 @@ use std::{
     process::Command,
 };
 
+use bitcoin::{Address, Amount, Network, ScriptBuf};
 use serde_json::Value;
 use warpline_federation::ChainNode;
 use warpline_regtest::Regtest;
 use warpline_testkit::{Service, wait_for};
 
-pub(super) struct World {
-    pub(super) program: PathBuf,
-    pub(super) folder: PathBuf,
-    pub(super) bitcoin: Regtest,
+pub(crate) struct World {
+    pub(crate) program: PathBuf,
+    pub(crate) folder: PathBuf,
+    pub(crate) bitcoin: Regtest,
 }
 
 /// A running node or operator.
-pub(super) struct Server {
-    pub(super) process: Service,
-    pub(super) url: String,
+pub(crate) struct Server {
+    pub(crate) process: Service,
+    pub(crate) url: String,
 }
 
 impl Server {
-    fn start(mut command: Command, label: &str) -> Self {
+    pub(crate) fn start(mut command: Command, label: &str) -> Self {
         let mut process = Service::start(&mut command).unwrap();
         Self { url: process.announced(label), process }
     }
 
-    pub(super) fn balance_sat(&self, account: &str) -> u64 {
+    pub(crate) fn balance_sat(&self, account: &str) -> u64 {
         ChainNode::new(&self.url).balance(account.parse().unwrap()).unwrap().to_sat()
     }
 }
 
 impl World {
+    /// A new bitcoin network, and the program under test.
+    pub(crate) async fn new(folder: &Path) -> Self {
+        let bitcoin = Regtest::simulate().await.unwrap();
+        Self { program: crate::program().into(), folder: folder.into(), bitcoin }
+    }
+
+    /// The public key of `NAME.key`, which is made if necessary.
+    pub(crate) fn key(&self, name: &str) -> String {
+        after(&self.peg(&format!("key {name}.key")), "public key:")
+    }
+
+    /// Writes `peg.toml` and `genesis.json` for the operators `a` and `b`, who must both sign. `more` has
+    /// options of `peg create`.
+    pub(crate) fn start_peg(&self, more: &str) {
+        self.start_peg_of(&["a", "b"], 2, more);
+    }
+
+    pub(crate) fn start_peg_of(&self, operators: &[&str], threshold: usize, more: &str) {
+        let keys: Vec<_> = operators.iter().map(|name| self.key(name)).collect();
+        let (keys, emergency) = (keys.join(","), self.key("emergency"));
+        let keys =
+            format!("--operators {keys} --threshold {threshold} --emergency {emergency} {more}");
+        let line = format!("create peg.toml --network regtest --confirmations 1 {keys}");
+        let treasury = address(&after(&self.peg(&line), "treasury:"));
+        let reserve = self.bitcoin.pay(&treasury, Amount::from_sat(1_000_000));
+        self.bitcoin.mine(1);
+        self.peg(&format!("start peg.toml {reserve}:0 --bitcoin {}", self.bitcoin_url()));
+        self.write("genesis.json", &self.peg("genesis peg.toml --chain-id 7001"));
+    }
+
     /// Continues in `folder` with the program under test.
-    pub(super) async fn restore(folder: &Path) -> Self {
+    pub(crate) async fn restore(folder: &Path) -> Self {
         let bitcoin = Regtest::restore(&folder.join("bitcoin.blocks")).await.unwrap();
         Self { program: crate::program().into(), folder: folder.into(), bitcoin }
     }
 
-    fn command(&self, program: &Path, line: &str) -> Command {
+    pub(crate) fn command(&self, program: &Path, line: &str) -> Command {
         let mut command = Command::new(program);
         command.current_dir(&self.folder).args(line.split_whitespace());
         command
     }
 
     /// Runs `warpline peg`, and returns its output.
-    pub(super) fn peg(&self, line: &str) -> String {
+    pub(crate) fn peg(&self, line: &str) -> String {
         let output = self.command(&self.program, &format!("peg {line}")).output().unwrap();
         assert!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).unwrap()
     }
 
     /// Runs `warpline`, and returns its error.
-    pub(super) fn refusal(&self, line: &str) -> String {
+    pub(crate) fn refusal(&self, line: &str) -> String {
         let output = self.command(&self.program, line).output().unwrap();
         assert!(!output.status.success(), "{line}");
         String::from_utf8(output.stderr).unwrap()
     }
 
-    pub(super) fn read(&self, file: &str) -> String {
+    pub(crate) fn read(&self, file: &str) -> String {
         fs::read_to_string(self.folder.join(file)).unwrap()
     }
 
-    pub(super) fn write(&self, file: &str, text: &str) {
+    pub(crate) fn write(&self, file: &str, text: &str) {
         fs::write(self.folder.join(file), text).unwrap();
     }
 
     /// The user's account on the chain.
-    pub(super) fn account(&self) -> String {
+    pub(crate) fn account(&self) -> String {
         after(&self.peg("key user.key"), "account:")
     }
 
-    pub(super) fn bitcoin_url(&self) -> String {
+    pub(crate) fn bitcoin_url(&self) -> String {
         format!("http://user:password@{}", self.bitcoin.address())
     }
 
-    pub(super) fn node_line(&self) -> String {
+    pub(crate) fn node_line(&self) -> String {
         let peg = format!("--peg.config peg.toml --peg.bitcoin {}", self.bitcoin_url());
         format!("node --chain genesis.json --datadir node --http --http.port 0 --mine 300ms {peg}")
     }
 
-    pub(super) fn node(&self) -> Server {
+    pub(crate) fn node(&self) -> Server {
         Server::start(self.command(&self.program, &self.node_line()), "http:")
     }
 
-    pub(super) fn operate_line(&self, name: &str, rpc: &str) -> String {
+    pub(crate) fn operate_line(&self, name: &str, rpc: &str) -> String {
         let nodes = format!("--bitcoin {} --rpc {rpc}", self.bitcoin_url());
         let own = format!("--key {name}.key --datadir {name} --listen 127.0.0.1:0");
         format!("peg operate peg.toml --turn 300ms {own} {nodes}")
     }
 
-    pub(super) fn operator(&self, program: &Path, name: &str, node: &Server, more: &str) -> Server {
+    pub(crate) fn operator(&self, program: &Path, name: &str, node: &Server, more: &str) -> Server {
         let line = format!("{} {more}", self.operate_line(name, &node.url));
         Server::start(self.command(program, &line), "operator:")
     }
 
     /// Starts both operators. The first runs `other`, and signs the proposals of the second.
-    pub(super) fn operators(&self, node: &Server, other: &Path, sweep_every: u32) -> [Server; 2] {
+    pub(crate) fn operators(&self, node: &Server, other: &Path, sweep_every: u32) -> [Server; 2] {
         let a = self.operator(other, "a", node, "");
         let more = format!("--peer {} --sweep-every {sweep_every}", a.url);
         [a, self.operator(&self.program, "b", node, &more)]
     }
 
-    pub(super) fn status(&self, operator: &Server) -> Value {
+    pub(crate) fn status(&self, operator: &Server) -> Value {
         serde_json::from_str(&self.peg(&format!("status {}", operator.url))).unwrap()
     }
 
     /// Mines each bitcoin transaction that appears, until `is_done`.
-    pub(super) fn mine_until(&self, what: &str, is_done: impl Fn() -> bool) {
+    pub(crate) fn mine_until(&self, what: &str, is_done: impl Fn() -> bool) {
         wait_for(what, || {
             if !self.bitcoin.is_pool_empty() {
                 self.bitcoin.mine(1);
@@ -121,6 +152,15 @@ impl World {
 }
 
 /// The word after `label`.
-pub(super) fn after(text: &str, label: &str) -> String {
+pub(crate) fn after(text: &str, label: &str) -> String {
     text.split_once(label).unwrap().1.split_whitespace().next().unwrap().to_owned()
+}
+
+/// The bitcoin address that receives the request `id`.
+pub(crate) fn wallet(id: u8) -> Address {
+    Address::p2wsh(&ScriptBuf::from_bytes(vec![id]), Network::Regtest)
+}
+
+pub(crate) fn address(text: &str) -> Address {
+    text.trim().parse::<Address<_>>().unwrap().assume_checked()
 }
