@@ -1,0 +1,248 @@
+#!/usr/bin/env python3
+"""Makes operators' mistakes on a chain with bitcoin, while users deposit and withdraw.
+
+At the end, the script reads all blocks of Bitcoin and of the chain, and accounts for each satoshi. WARPLINE is a
+build with the features `peg` and `cluster`.
+"""
+
+import argparse
+import collections
+import contextlib
+import os
+import random
+import shutil
+import tempfile
+import time
+import urllib.request
+from pathlib import Path
+
+from kills import PEG, WEI_PER_SAT, ZERO, Bitcoin, rpc
+from mistakes_world import CONFIRMATIONS, NODES, OPERATORS, RESERVE, USERS, Recorder, World, until
+
+GENESIS_COINS = 10_000 * len(OPERATORS)
+MAX_FEE = 5_000
+# Each deposit spends the reward of one of the first 110 blocks.
+MAX_ROUNDS = 80
+
+
+def sat(btc):
+    return round(btc * 1e8)
+
+
+def lost_options(world, choose):
+    name = choose.choice([world.leader(), *NODES])
+    world.kill(name)
+    try:
+        world.run(" ".join(word for word in world.line(name).split() if not word.startswith("--peg.")))
+        raise AssertionError(f"{name} ran without the options of the peg")
+    except RuntimeError as error:
+        assert "--peg.config" in str(error), error
+    world.start(name)
+
+
+def restored_maker(world, _):
+    world.replace_disk(world.leader(), from_backup=True)
+
+
+def wiped_maker(world, _):
+    world.replace_disk(world.leader(), from_backup=False)
+
+
+def lost_computer(world, choose):
+    """An operator and its node get an old or an empty disk."""
+    name, from_backup = choose.choice(OPERATORS), choose.random() < 0.5
+    world.replace_disk(f"node-{name}", from_backup)
+    world.replace_disk(name, from_backup)
+
+
+def leader_change(world, choose):
+    old = world.leader()
+    if world.layout == "cluster":
+        world.kill(old)
+        other = next(it for it in NODES if it != old)
+        head = int(world.block(other)["number"], 16)
+        until("a block of a new leader", lambda: world.block(other, head + 3))
+        world.start(old)
+        return
+    world.maker = choose.choice([it for it in NODES if it != old])
+    for name in sorted(NODES, key=lambda it: it != old):
+        world.kill(name)
+        world.start(name)
+
+
+def reorganisation(world, choose):
+    """Empty blocks replace those that have too few confirmations for credits."""
+    call, depth = world.bitcoin.call, choose.randrange(1, CONFIRMATIONS)
+    call("invalidateblock", call("getblockhash", call("getblockcount") + 1 - depth))
+    for _ in range(depth + 1):
+        call("generateblock", f"raw(6a08{choose.randbytes(8).hex()})", [])
+
+
+def old_messages(world, choose):
+    """Repeats proposals to the operators, and sweeps to Bitcoin."""
+    for path, signature, body in choose.choices(Recorder.messages, k=10):
+        request = urllib.request.Request(world.url(choose.choice(OPERATORS)) + path, body, {"x-operator": signature})
+        with contextlib.suppress(OSError):
+            urllib.request.urlopen(request, timeout=60).close()
+    for sweep in sweeps(world):
+        with contextlib.suppress(RuntimeError):
+            world.bitcoin.call("sendrawtransaction", sweep["hex"])
+
+
+def rewritten_history(world, choose):
+    """The maker goes back behind an acceptance, and asks nobody."""
+    world.back_up(world.maker)
+    number = world.withdraw(choose.choice(USERS), 25_000, world.maker)
+
+    def accepted(node):
+        return int(rpc(world.url(node), "eth_getStorageAt", PEG, "0x3", "latest"), 16)
+
+    until("the acceptance", lambda: all(accepted(node) > number for node in NODES))
+    longest = world.agree()
+    world.replace_disk(world.maker, from_backup=True, is_alone=True)
+    until("a longer branch", lambda: world.block(world.maker, longest + 3))
+    assert all(accepted(node) > number for node in NODES if node != world.maker), "a follower has left an acceptance"
+    world.kill(world.maker)
+    world.start(world.maker)
+
+
+def invented_credit(world, choose):
+    """The maker's copy of Bitcoin's history gives a deposit to a thief."""
+    user, other = choose.choice(USERS), next(it for it in NODES if it != world.maker)
+    world.kill(world.maker)
+
+    def swept_deposit():
+        output = world.deposit(user, 100_000)
+        world.mine_until("the sweep", lambda: output in (world.folder / other / "treasury.jsonl").read_text())
+        return output
+
+    # The maker compares its newest sweep with Bitcoin, so the forged one must be older.
+    stolen, _ = swept_deposit(), swept_deposit()
+    credit, forged = (f'"source":"{stolen}","recipient":"{world.accounts[it]}"' for it in (user, "emergency"))
+    history = (world.folder / other / "treasury.jsonl").read_text()
+    (world.folder / world.maker / "treasury.jsonl").write_text(history.replace(credit, forged))
+    world.start(world.maker)
+    world.bitcoin.mine(CONFIRMATIONS)
+    until("the invented credit", lambda: world.balance(world.maker, "emergency"))
+    head = int(world.block(world.maker)["number"], 16)
+    until("later blocks", lambda: world.block(world.maker, head + 2))
+    assert not any(world.balance(it, "emergency") for it in NODES if it != world.maker), "a follower took the credit"
+    world.replace_disk(world.maker, from_backup=False)
+
+
+def play(world, rounds, choose):
+    """Returns how often each mistake was made."""
+    mistakes = [lost_options, restored_maker, wiped_maker, lost_computer, leader_change, reorganisation, old_messages]
+    if world.layout != "cluster":
+        mistakes += [rewritten_history, invented_credit]
+    for user in USERS:
+        world.deposit(user, 2_000_000)
+    world.mine_until("the first credits", lambda: all(world.balance(node, user) for node in NODES for user in USERS))
+    for name in NODES + OPERATORS:
+        world.back_up(name)
+    made, order = collections.Counter(), []
+    for number in range(rounds):
+        order = order or choose.sample(mistakes, len(mistakes))
+        mistake = order.pop()
+        print(f"{time.strftime('%X')} round {number + 1}: {mistake.__name__}", flush=True)
+        world.back_up(choose.choice(NODES + OPERATORS))
+        world.deposit(choose.choice(USERS), choose.randrange(50_000, 400_000))
+        world.withdraw(choose.choice(USERS), choose.randrange(20_000, 60_000), choose.choice(NODES))
+        world.bitcoin.mine(choose.randrange(1, 3))
+        mistake(world, choose)
+        made[mistake.__name__] += 1
+        world.agree()
+    return made
+
+
+def sweeps(world):
+    """The confirmed transactions that spend the treasury, in order."""
+    call, treasury = world.bitcoin.call, world.first_treasury
+    for height in range(100, call("getblockcount") + 1):
+        for transaction in call("getblock", call("getblockhash", height), 2)["tx"][1:]:
+            if treasury in inputs(transaction):
+                treasury = f"{transaction['txid']}:0"
+                yield transaction
+
+
+def inputs(transaction):
+    return [f"{it['txid']}:{it['vout']}" for it in transaction["vin"]]
+
+
+def account_for_all(world):
+    """Compares Bitcoin with the chain, without the operators' own figures. Returns a summary."""
+
+    def is_settled():
+        found = list(sweeps(world))
+        return (sum(len(it["vin"]) - 1 for it in found) >= len(world.deposits)
+                and sum(len(it["vout"]) - 2 for it in found) >= len(world.requests))
+
+    world.mine_until("all deposits and withdrawals", is_settled)
+    last = bytes.fromhex(world.bitcoin.call("getbestblockhash"))[::-1].hex()
+    world.bitcoin.mine(CONFIRMATIONS - 1)
+    until("the last credits", lambda: world.block(NODES[0])["parentBeaconBlockRoot"][2:] == last)
+    head = world.agree()
+    blocks = [world.block(NODES[0], number) for number in range(head + 1)]
+    credits = [(it["address"], int(it["amount"], 16) // 10) for block in blocks for it in block["withdrawals"]]
+    credits = [it for it in credits if it[1]]
+    minted = GENESIS_COINS + sum(amount for _, amount in credits)
+
+    deposits, requests, reserve, fees = dict(world.deposits), dict(world.requests), RESERVE - GENESIS_COINS, 0
+    for sweep in sweeps(world):
+        shares = []
+        for output in inputs(sweep)[1:]:
+            (account, paid), (credited, amount) = deposits.pop(output), credits.pop(0)
+            assert credited == account, f"{output} went to {credited}"
+            shares.append(paid - amount)
+        # A second payment of a request finds no entry.
+        shares += [requests.pop(it["scriptPubKey"]["address"]) - sat(it["value"]) for it in sweep["vout"][2:]]
+        assert all(0 <= share <= min(MAX_FEE, sat(sweep["fee"])) for share in shares), (sweep["txid"], shares)
+        anchor = sweep["vout"][1]["scriptPubKey"]["hex"]
+        assert any(block["hash"][2:] in anchor for block in blocks), f"the chain lacks the anchor of {sweep['txid']}"
+        reserve += sum(shares) - sat(sweep["fee"])
+        fees += sat(sweep["fee"])
+        treasury = sat(sweep["vout"][0]["value"])
+    assert not (deposits or requests or credits), (deposits, requests, credits)
+
+    withdrawn = sum(world.requests.values())
+    assert treasury == minted - withdrawn + reserve and reserve > 0, (treasury, minted, withdrawn, reserve)
+    burnt = sum(int(it["gasUsed"], 16) * int(it["baseFeePerGas"], 16) for it in blocks)
+    for node in NODES:
+        accounts = [PEG, ZERO, *world.accounts.values()]
+        balances = [int(rpc(world.url(node), "eth_getBalance", it, hex(head)), 16) for it in accounts]
+        assert balances[0] == withdrawn * WEI_PER_SAT and sum(balances) + burnt == minted * WEI_PER_SAT, (node, balances)
+    world.run(f"peg audit peg.toml --bitcoin {world.bitcoin_url} --rpc {world.url(NODES[1])}")
+    for name in OPERATORS:
+        until(f"{name} is ready", lambda name=name: urllib.request.urlopen(world.url(name) + "/ready", timeout=60))
+    return (f"{len(world.deposits)} deposits were credited once, and {len(world.requests)} withdrawals paid once. "
+            f"Treasury {treasury} = coins {minted - withdrawn} + reserve {reserve}; miners got {fees} satoshis.")
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--rounds", type=int, default=36, help="the number of mistakes")
+    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--layout", choices=["plain", "signed", "cluster"], default="signed",
+                        help="one block maker without or with signatures, or a Raft cluster")
+    parser.add_argument("warpline", type=os.path.abspath)
+    parser.add_argument("bitcoind", type=os.path.abspath)
+    arguments = parser.parse_args()
+    if arguments.rounds > MAX_ROUNDS:
+        parser.error(f"--rounds: at most {MAX_ROUNDS}; run again with another --seed")
+    folder = Path(tempfile.mkdtemp(prefix="warpline-mistakes-"))
+    print(f"seed {arguments.seed}; after a failure, the logs stay in {folder}", flush=True)
+    bitcoin = Bitcoin(arguments.bitcoind, folder / "bitcoin")
+    world = World(arguments.warpline, bitcoin, folder, arguments.layout)
+    try:
+        world.set_up()
+        made = play(world, arguments.rounds, random.Random(arguments.seed))
+        print(dict(made), account_for_all(world), sep="\n")
+    finally:
+        for process in [bitcoin.process, *world.processes.values()]:
+            process.kill()
+            process.wait()
+    shutil.rmtree(folder)
+
+
+if __name__ == "__main__":
+    main()

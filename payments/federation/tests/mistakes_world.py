@@ -1,0 +1,202 @@
+"""Three nodes and three operators as processes, for `mistakes.py`."""
+
+import contextlib
+import http.server
+import shutil
+import socket
+import subprocess
+import threading
+import time
+
+from kills import WEI_PER_SAT, rpc
+
+NODES = ["node-a", "node-b", "node-c"]
+OPERATORS = ["a", "b", "c"]
+USERS = ["user-1", "user-2", "user-3"]
+CONFIRMATIONS = 3
+RESERVE = 1_000_000
+PATIENCE_S = 180
+PORT_LOCKS = []
+
+
+def free_port():
+    """A port below the ephemeral ones. As in the Rust tests, its UDP twin keeps other tests away."""
+    for port in range(20_000, 27_000):
+        with contextlib.suppress(OSError):
+            lock = socket.socket(type=socket.SOCK_DGRAM)
+            lock.bind(("127.0.0.1", port))
+            socket.create_server(("127.0.0.1", port)).close()
+            PORT_LOCKS.append(lock)
+            return port
+    raise AssertionError("no port is free")
+
+
+def until(what, look):
+    """The first true result of `look`. Servers may be down meanwhile."""
+    end, failure = time.monotonic() + PATIENCE_S, None
+    while time.monotonic() < end:
+        try:
+            if found := look():
+                return found
+        except (OSError, RuntimeError, ValueError) as error:
+            failure = error
+        time.sleep(0.25)
+    raise AssertionError(f"{what}: not within {PATIENCE_S} s; last error: {failure}")
+
+
+class Recorder(http.server.BaseHTTPRequestHandler):
+    """A peer that keeps the signed proposals of the operators, and refuses them."""
+
+    messages = []
+
+    def do_POST(self):
+        body = self.rfile.read(int(self.headers["content-length"]))
+        if self.path in ("/sweeps", "/acceptances"):
+            self.messages.append((self.path, self.headers["x-operator"], body))
+        with contextlib.suppress(OSError):
+            self.send_error(404)
+
+    def log_message(self, *_):
+        pass
+
+
+class World:
+    """Each operator has its own node, and two must sign. `layout` is `plain`, `signed` or `cluster`."""
+
+    def __init__(self, program, bitcoin, folder, layout):
+        self.program, self.bitcoin, self.folder, self.layout = program, bitcoin, folder, layout
+        self.maker, self.processes, self.deposits, self.requests = NODES[0], {}, {}, {}
+        self.bitcoin_url = bitcoin.url.replace("//", f"//{bitcoin.login}@")
+        self.ports = {name: free_port() for name in [*NODES, *OPERATORS, "recorder"]}
+        self.raft = {name: f"127.0.0.1:{free_port()}" for name in NODES}
+
+    def set_up(self):
+        printed = {name: self.run(f"peg key {name}.key").split() for name in [*NODES, *OPERATORS, *USERS, "emergency"]}
+        self.accounts = {name: words[4].lower() for name, words in printed.items()}
+        operators, makers = (",".join(printed[name][2] for name in group) for group in (OPERATORS, NODES))
+        created = self.run(
+            f"peg create peg.toml --network regtest --operators {operators} --threshold 2"
+            f" --emergency {printed['emergency'][2]} --confirmations {CONFIRMATIONS}"
+            + ("" if self.layout == "plain" else f" --makers {makers}"))
+        self.first_treasury = self.bitcoin.pay(created.split("treasury: ")[1].split()[0], RESERVE)
+        self.bitcoin.mine(1)
+        self.run(f"peg start peg.toml {self.first_treasury} --bitcoin {self.bitcoin_url}")
+        (self.folder / "genesis.json").write_text(self.run("peg genesis peg.toml --chain-id 7001"))
+        recorder = http.server.ThreadingHTTPServer(("127.0.0.1", self.ports["recorder"]), Recorder)
+        threading.Thread(target=recorder.serve_forever, daemon=True).start()
+        for name in NODES:
+            self.start(name)
+        if self.layout == "cluster":
+            for order in ["init", *(f"add {self.raft[name]}" for name in NODES[1:])]:
+                self.order(order, NODES[0])
+        for name in OPERATORS:
+            self.start(name)
+        self.addresses = {user: self.address(user, operator) for user, operator in zip(USERS, OPERATORS, strict=True)}
+
+    def address(self, user, operator):
+        line = f"peg address peg.toml {self.accounts[user]} --key {user}.key --operator {self.url(operator)}"
+        return until("a deposit address", lambda: self.run(line).strip())
+
+    def url(self, name):
+        return f"http://127.0.0.1:{self.ports[name]}"
+
+    def run(self, line):
+        """Runs `warpline`, and returns its output. Raises `RuntimeError` if it fails."""
+        command = [self.program, *line.split()]
+        done = subprocess.run(command, cwd=self.folder, capture_output=True, text=True, timeout=PATIENCE_S)
+        if done.returncode:
+            raise RuntimeError(done.stderr)
+        return done.stdout
+
+    def order(self, line, node):
+        return until(f"cluster {line}", lambda: [self.run(f"cluster {line} --at {self.raft[node]}")])[0]
+
+    def leader(self):
+        """The node that makes the blocks."""
+        if self.layout != "cluster":
+            return self.maker
+        line = until("a leader", lambda: [it for it in self.order("status", NODES[0]).splitlines() if "leads" in it])
+        return next(name for name in NODES if self.raft[name] in line[0])
+
+    def line(self, name, is_alone=False):
+        """The command line of a node or an operator."""
+        if name in OPERATORS:
+            peers = " ".join(f"--peer {self.url(it)}" for it in [*OPERATORS, "recorder"] if it != name)
+            return (f"peg operate peg.toml --key {name}.key --bitcoin {self.bitcoin_url} --datadir {name} {peers}"
+                    f" --rpc {self.url('node-' + name)} --listen 127.0.0.1:{self.ports[name]} --turn 1s --sweep-every 1")
+        line = (f"node --chain genesis.json --datadir {name} --http --http.port {self.ports[name]}"
+                f" --peg.config=peg.toml --peg.bitcoin={self.bitcoin_url}")
+        if self.layout != "cluster" and name != self.maker:
+            return f"{line} --follow {self.url(self.maker)}"
+        line += " --mine 1s" + ("" if self.layout == "plain" else f" --peg.maker-key={name}.key")
+        if self.layout == "cluster":
+            return f"{line} --cluster.listen {self.raft[name]}"
+        return line + (" --peg.alone" if is_alone else "".join(f" --peg.peer={self.url(it)}" for it in NODES if it != name))
+
+    def start(self, name, is_alone=False):
+        with open(self.folder / f"{name}.log", "a") as log:
+            command = [self.program, *self.line(name, is_alone).split()]
+            self.processes[name] = subprocess.Popen(command, cwd=self.folder, stdout=log, stderr=log)
+        until(f"{name} listens", lambda: not socket.create_connection(("127.0.0.1", self.ports[name])).close())
+
+    def kill(self, name):
+        process = self.processes.pop(name)
+        assert process.poll() is None, f"{name} has ended"
+        process.kill()
+        process.wait()
+
+    def back_up(self, name):
+        """Copies the data of a running node or operator."""
+        shutil.rmtree(self.folder / f"{name}.backup", ignore_errors=True)
+        if name in NODES:
+            self.run(f"db backup {name}.backup --datadir {name}")
+        else:
+            until("a copy", lambda: shutil.copytree(self.folder / name, self.folder / f"{name}.backup", dirs_exist_ok=True))
+
+    def replace_disk(self, name, from_backup, is_alone=False):
+        self.kill(name)
+        shutil.rmtree(self.folder / name)
+        if from_backup and name in NODES:
+            self.run(f"db restore {name}.backup --datadir {name}")
+        elif from_backup:
+            shutil.copytree(self.folder / f"{name}.backup", self.folder / name)
+        self.start(name, is_alone)
+        if name in NODES and self.layout == "cluster":
+            other = next(it for it in NODES if it != name)
+            for order in ("remove", "add"):
+                self.order(f"{order} {self.raft[name]}", other)
+
+    def block(self, node, number=None):
+        return rpc(self.url(node), "eth_getBlockByNumber", "latest" if number is None else hex(number), False)
+
+    def balance(self, node, name):
+        """In satoshis."""
+        return int(rpc(self.url(node), "eth_getBalance", self.accounts[name], "latest"), 16) // WEI_PER_SAT
+
+    def agree(self):
+        """Waits until all nodes have the same new block, and returns its number."""
+        number = 1 + until("the heads", lambda: [max(int(self.block(it)["number"], 16) for it in NODES)])[0]
+
+        def have_it():
+            blocks = [self.block(node, number) for node in NODES]
+            return all(blocks) and len({block["hash"] for block in blocks}) == 1
+
+        until(f"block {number} on all nodes", have_it)
+        return number
+
+    def mine_until(self, what, look):
+        until(what, lambda: look() or self.bitcoin.mine(1) or time.sleep(1))
+
+    def deposit(self, user, sat):
+        """Returns the output."""
+        output = self.bitcoin.pay(self.addresses[user], sat)
+        self.deposits[output] = (self.accounts[user], sat)
+        return output
+
+    def withdraw(self, user, sat, node):
+        """Withdraws to a new address, and waits until all nodes have the request. Returns its number."""
+        to = self.bitcoin.call("decodescript", f"02{len(self.requests):04x}75")["segwit"]["address"]
+        printed = self.run(f"peg withdraw peg.toml {to} {sat} --key {user}.key --rpc {self.url(node)}")
+        self.requests[to] = sat
+        self.agree()
+        return int(printed.split()[1].rstrip(":"))
