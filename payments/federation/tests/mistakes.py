@@ -17,7 +17,16 @@ import urllib.request
 from pathlib import Path
 
 from kills import PEG, WEI_PER_SAT, ZERO, Bitcoin, rpc
-from mistakes_world import CONFIRMATIONS, NODES, OPERATORS, RESERVE, USERS, Recorder, World, until
+from mistakes_world import (
+    CONFIRMATIONS,
+    NODES,
+    OPERATORS,
+    RESERVE,
+    USERS,
+    Recorder,
+    World,
+    until,
+)
 
 GENESIS_COINS = 10_000 * len(OPERATORS)
 MAX_FEE = 5_000

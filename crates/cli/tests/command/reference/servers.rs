@@ -157,13 +157,13 @@ fn the_development_node_keeps_its_interface() {
     interface.check("dev");
 }
 
-/// Waits until the node has set each metric that the sources define, and returns its page of metrics.
-fn all_metrics(address: &str) -> String {
+/// Waits until the nodes have set each metric that the sources define, and returns their pages of metrics.
+fn all_metrics(addresses: [&str; 2]) -> String {
     let sources = [texts("crates/node/src", "rs"), texts("cluster/src", "rs")].concat().concat();
     let names = sources.split("&str = \"warpline_").skip(1).filter_map(|it| it.split('"').next());
     let (mut missing, start) = (names.collect::<Vec<_>>(), Instant::now());
     loop {
-        let metrics = page(address, "/metrics");
+        let metrics = addresses.map(|address| page(address, "/metrics")).concat();
         missing.retain(|name| !metrics.contains(&format!("# TYPE warpline_{name} ")));
         if missing.is_empty() {
             return metrics;
@@ -173,8 +173,8 @@ fn all_metrics(address: &str) -> String {
     }
 }
 
-#[test]
-fn monitoring_keeps_its_interface() {
+#[tokio::test(flavor = "multi_thread")]
+async fn monitoring_keeps_its_interface() {
     let data = database();
     let cluster = format!("127.0.0.1:{}", warpline_testkit::free_port());
     let options =
@@ -186,8 +186,15 @@ fn monitoring_keeps_its_interface() {
     let batch = format!("[{}]", call("eth_newBlockFilter", json!([])));
     request(&node.http, "POST /", "", &batch).unwrap();
 
+    let folder = tempfile::tempdir().unwrap();
+    let world = crate::peg::world::World::new(folder.path()).await;
+    world.start_peg("");
+    let line = format!("{} --metrics 127.0.0.1:0", world.node_line());
+    let command = world.command(&world.program, &line);
+    let with_peg = crate::peg::world::Server::start(command, "metrics: http://");
+
     let mut interface = Interface::default();
-    for family in all_metrics(&metrics).split("# TYPE ").skip(1) {
+    for family in all_metrics([&metrics, &with_peg.url]).split("# TYPE ").skip(1) {
         let (head, samples) = family.split_once('\n').unwrap();
         let (name, kind) = head.split_once(' ').unwrap();
         let labels = samples.split(['{', ',']).filter_map(|label| label.split_once("=\""));
