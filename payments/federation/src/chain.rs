@@ -1,5 +1,8 @@
 //! What the chain says about peg-outs, through the JSON-RPC of one's own node.
 
+pub(crate) mod contract;
+pub(crate) mod source;
+
 use std::{
     ops::{Deref, RangeInclusive},
     thread::sleep,
@@ -16,9 +19,9 @@ use warpline_coin::wei;
 use warpline_peg::Anchor;
 use warpline_primitives::Key;
 
-use crate::{
-    chain_source::{ChainBlock, ChainSource},
+use crate::chain::{
     contract::{Accepted, Errors, cancelCall, withdrawCall},
+    source::{ChainBlock, ChainSource},
 };
 
 pub use warpline_coin::ChainNodeError;

@@ -1,5 +1,9 @@
 //! The whole description of a peg: custody, block makers, and the version of the contract.
 
+mod binding;
+#[cfg(test)]
+pub(crate) mod tests;
+
 use std::{io, ops::Deref, path::Path, sync::LazyLock};
 
 use alloy_primitives::{B256, B512, U256, keccak256};

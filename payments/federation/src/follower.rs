@@ -1,5 +1,11 @@
 //! Reads the bitcoin blocks into the history of the treasury.
 
+mod peg_rules;
+pub(crate) mod replaced;
+#[cfg(test)]
+mod tests;
+pub(crate) mod treasury_record;
+
 use std::{
     collections::HashMap,
     io,
@@ -18,14 +24,16 @@ use warpline_bitcoind::BitcoinNode;
 use warpline_chain::ContractUpgrade;
 use warpline_peg::{Peg, PegIn, Terms, Treasury};
 
-pub use crate::history_check::FollowError;
+pub use crate::history::check::FollowError;
 use crate::{
     bitcoin_source::BitcoinSource,
     config::PegConfig,
     description::{Description, DescriptionError},
-    history::History,
-    history_check::{Comparison, Mismatch},
-    history_file::{BlockChanges, HistoryFile, Swept},
+    history::{
+        History,
+        check::{Comparison, Mismatch},
+        file::{BlockChanges, HistoryFile, Swept},
+    },
 };
 
 /// The time between two looks at the bitcoin node.

@@ -1,5 +1,8 @@
 //! What has happened to the treasury on the bitcoin network.
 
+pub(crate) mod check;
+pub(crate) mod file;
+
 use std::{
     collections::{BTreeMap, HashMap},
     io,
@@ -12,11 +15,11 @@ use bitcoin::{Amount, BlockHash, OutPoint, hashes::Hash as _};
 use warpline_chain::{CreditError, Credits};
 use warpline_peg::{Anchor, Credit, PegIn, Settlement, Treasury};
 
-pub(crate) use crate::history_file::BlockChanges;
+pub(crate) use crate::history::file::BlockChanges;
 use crate::{
     config::FirstTreasury,
     description::{Description, Replacement},
-    history_file::{HistoryFile, Swept},
+    history::file::{HistoryFile, Swept},
 };
 
 /// A satoshi in the unit of withdrawals (EIP-4895), 10^9 wei.

@@ -1,5 +1,12 @@
 //! An operator: checks plans with its own nodes, and signs them.
 
+pub(crate) mod deposits;
+mod pricing;
+pub(crate) mod requests;
+pub(crate) mod sharing;
+pub(crate) mod status;
+pub(crate) mod waits;
+
 use std::{collections::BTreeSet, io, path::Path, sync::Arc};
 
 use alloy_primitives::{Address, B256, Bytes, U256};
@@ -8,38 +15,29 @@ use bitcoin::{
     key::{Keypair, Parity, XOnlyPublicKey},
     secp256k1::schnorr::Signature,
 };
-use serde::{Deserialize, Serialize};
 use warpline_peg::{Anchor, Coin, Facts, Limits, MAX_ACCEPTED, MAX_PEG_OUTS, Sweep, Unsigned};
 use warpline_primitives::Key;
 
 use crate::{
     addresses::AddressBook,
-    chain::ChainNode,
-    chain_source::ChainSource,
-    contract::{Request, State, digest_v1, digest_v2, digestInputsCall, requestsFromCall},
+    chain::{
+        ChainNode,
+        contract::{Request, State, digest_v1, digest_v2, digestInputsCall, requestsFromCall},
+        source::ChainSource,
+    },
     cover::{Cover, WriteOff, sum},
     error::OperatorError,
     fault::ChainFault,
     follower::Follower,
-    record::RecordStore,
-    requests::Memory,
-    trail::Nodes,
-    verifier::{Verified, Verifier},
+    operator::requests::Memory,
+    peers::Acceptance,
+    verifier::{Verified, Verifier, record::RecordStore, trail::Nodes},
 };
 
 /// The blocks within which a sweep should be confirmed.
 const WANTED_WITHIN: u32 = 6;
 /// The number of bitcoin blocks over which the outflow is limited.
 const OUTFLOW_BLOCKS: u32 = 144;
-
-/// A proposal to accept requests for peg-outs.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Acceptance {
-    /// The position of the first one in the queue.
-    pub position: u64,
-    /// The requests, in the order of their payment.
-    pub ids: Vec<u64>,
-}
 
 /// An operator with its key and its own two nodes.
 #[derive(Debug)]
@@ -102,12 +100,12 @@ impl Operator {
 
     /// What the record's file would contain.
     #[cfg(test)]
-    pub(crate) fn saved(&self) -> crate::record::Record {
+    pub(crate) fn saved(&self) -> crate::verifier::record::Record {
         self.verifier.saved()
     }
 
     #[cfg(test)]
-    pub(crate) fn with_saved(mut self, record: crate::record::Record) -> Self {
+    pub(crate) fn with_saved(mut self, record: crate::verifier::record::Record) -> Self {
         self.verifier.resume(RecordStore::in_memory(record));
         self
     }

@@ -22,7 +22,7 @@ use serde_json::Value;
 use warpline_http::{Client, Failure, Header, Reach, Request, Settings, shown};
 use warpline_peg::{Group, Sweep};
 
-use crate::{Acceptance, Notice};
+use crate::addresses::Notice;
 
 /// The header with the key of the asking operator, and its signature over path and body.
 pub(crate) const SIGNED: &str = "x-operator";
@@ -32,6 +32,15 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 const GRACE: Duration = Duration::from_secs(5);
 /// A peer gets no new question while this many abandoned ones are open.
 const MAX_ABANDONED: usize = 4;
+
+/// A proposal to accept requests for peg-outs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Acceptance {
+    /// The position of the first one in the queue.
+    pub position: u64,
+    /// The requests, in the order of their payment.
+    pub ids: Vec<u64>,
+}
 
 /// An operator's signatures for a sweep.
 #[derive(Debug, Serialize, Deserialize)]

@@ -13,8 +13,8 @@ use warpline_peg::{PegIn, RECLAIM_BLOCKS, Sweep, Terms};
 
 use crate::{
     Acceptance, Operator, OperatorError,
+    operator::requests::Sent,
     peers::{Peers, SignedAcceptance, SignedSweep, Signers, Take},
-    requests::Sent,
 };
 
 /// The most peg-ins that are considered for a sweep. No transaction has room for more.

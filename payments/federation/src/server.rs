@@ -12,6 +12,8 @@
 //! | `POST /sweeps` | operators | signatures |
 //! | `POST /acceptances` | operators | a signature |
 
+mod metrics;
+
 use std::{
     sync::Arc,
     time::{Duration, Instant},
@@ -36,9 +38,11 @@ use warpline_limits::{JsonLimit, JsonLimitError};
 
 use crate::{
     DepositAddress, Explanation, Notice, Operator, OperatorError,
+    operator::{
+        sharing::{self, SignedPage},
+        status::Status,
+    },
     peers::{self, SIGNED, SignedAcceptance, SignedSweep},
-    sharing::{self, SignedPage},
-    status::Status,
 };
 
 /// The most questions of users that run at once. The other threads stay free for signatures.
@@ -144,7 +148,7 @@ async fn status(State(public): State<Public>) -> Result<Response, Refused> {
 }
 
 async fn metrics(State(public): State<Public>) -> Result<Response, Refused> {
-    let text = crate::metrics::render(&*public.status().await?);
+    let text = crate::server::metrics::render(&*public.status().await?);
     Ok(([(CONTENT_TYPE, "text/plain; version=0.0.4")], text).into_response())
 }
 

@@ -9,6 +9,11 @@
 //!
 //! The first row alone keeps a withdrawal from being paid twice, and it needs no file.
 
+mod checkpoint;
+mod identity;
+pub(crate) mod record;
+pub(crate) mod trail;
+
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use bitcoin::{Amount, OutPoint};
@@ -17,14 +22,16 @@ use warpline_peg::{Anchor, Refusal, Treasury};
 
 use crate::{
     chain::ChainNode,
-    checkpoint::{Checkpoint, check_known},
     cover::{Cover, WriteOff, sum},
     error::OperatorError,
     fault::ChainFault,
     follower::Follower,
-    identity::Identity,
-    record::{Held, Record, RecordStore, Signed},
-    trail::{BATCH, MAX_WALK, Nodes, Trail},
+    verifier::{
+        checkpoint::{Checkpoint, check_known},
+        identity::Identity,
+        record::{Held, Record, RecordStore, Signed},
+        trail::{BATCH, MAX_WALK, Nodes, Trail},
+    },
 };
 
 /// The oldest block of the chain that a sweep can name, counted from the newest final one.

@@ -18,7 +18,7 @@ use super::{
     users::USERS,
     world::{MACHINES, World},
 };
-use crate::chain_source::ChainSource as _;
+use crate::chain::source::ChainSource as _;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Attack {

@@ -18,12 +18,14 @@ use super::{
 use crate::{
     Acceptance, AddressBook, ChainNodeError, Description, Follower, Operator, OperatorError,
     addresses::Saved,
-    chain_source::{ChainBlock, ChainSource},
-    contract::acceptCall,
-    deposits::Cursor,
+    chain::{
+        contract::acceptCall,
+        source::{ChainBlock, ChainSource},
+    },
     history::BlockChanges,
+    operator::deposits::Cursor,
     peers::{SignedAcceptance, SignedSweep, Signers, Take},
-    record::Record,
+    verifier::record::Record,
 };
 
 pub(super) const SIGNERS: usize = 3;

@@ -14,7 +14,7 @@ use super::{
     users::{USERS, terms},
     world::{MACHINES, World},
 };
-use crate::{ChainFault, Notice, record::Record};
+use crate::{ChainFault, Notice, verifier::record::Record};
 
 /// The steps between two looks at the errors. The programs get this time to recover by themselves.
 const PATIENCE: u32 = 5;

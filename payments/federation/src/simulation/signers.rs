@@ -14,9 +14,13 @@ use self::stage::{MAKER, Stage, USER, public};
 use super::ledger::{Block, CHAIN_ID};
 use crate::{
     Acceptance, ChainFault, Description, OperatorError, PegConfig, WriteOff,
-    contract::{Request, State, acceptedCall, digestCall, digestInputsCall, requestsFromCall},
-    trail::{BATCH, MAX_WALK},
-    verifier::HOLD_BLOCKS,
+    chain::contract::{
+        Request, State, acceptedCall, digestCall, digestInputsCall, requestsFromCall,
+    },
+    verifier::{
+        HOLD_BLOCKS,
+        trail::{BATCH, MAX_WALK},
+    },
 };
 
 const BOTH_VERSIONS: [fn(PegConfig) -> Description; 2] = [Description::from, Description::new];

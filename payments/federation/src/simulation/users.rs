@@ -17,7 +17,7 @@ use super::{
 };
 use crate::{
     Notice,
-    contract::{cancelCall, withdrawCall},
+    chain::contract::{cancelCall, withdrawCall},
 };
 
 pub(super) const USERS: [Address; 3] =

@@ -17,8 +17,10 @@ use warpline_primitives::Key;
 use crate::{
     Acceptance, AddressBook, Description, FirstTreasury, Follower, Notice, Operator, OperatorError,
     PegConfig,
-    chain_source::{ChainBlock, ChainSource},
-    contract::{acceptCall, withdrawCall},
+    chain::{
+        contract::{acceptCall, withdrawCall},
+        source::{ChainBlock, ChainSource},
+    },
     simulation::{
         bitcoin_network::{Bitcoin, Bitcoind},
         ledger::{Block, CHAIN_ID, Transaction},

@@ -9,7 +9,7 @@ use warpline_chain::{BlockSignature, CreditError, Credits, split_signature};
 use warpline_peg::{Anchor, Credit};
 
 use crate::{
-    chain_source::ChainBlock,
+    chain::source::ChainBlock,
     cover::sum,
     description::Description,
     error::OperatorError,

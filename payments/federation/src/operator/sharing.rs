@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     Operator, Peers,
-    deposits::{Cursor, Page},
+    operator::deposits::{Cursor, Page},
     peers::{is_signed, sign},
 };
 

@@ -1,6 +1,6 @@
 //! An operator's status in the text format of Prometheus.
 
-use crate::status::Status;
+use crate::operator::status::Status;
 
 /// All metrics are gauges. A figure that the operator cannot read is left out, because zero would be false.
 pub(crate) fn render(status: &Status) -> String {

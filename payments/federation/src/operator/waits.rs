@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use warpline_peg::{PegIn, PegOut, Policy, Refusal, Selection};
 
-use crate::{Operator, OperatorError, requests::Requests};
+use crate::{Operator, OperatorError, operator::requests::Requests};
 
 /// Why a request or a deposit waits. The text form says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

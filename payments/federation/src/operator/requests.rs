@@ -9,7 +9,10 @@ use bitcoin::Amount;
 use parking_lot::Mutex;
 use warpline_peg::{Anchor, PegOut, Policy, Selection};
 
-use crate::{chain::ChainNodeError, chain_source::ChainSource, peers::Peers};
+use crate::{
+    chain::{ChainNodeError, source::ChainSource},
+    peers::Peers,
+};
 
 /// The number of requests that one call reads.
 const PAGE: u16 = 200;

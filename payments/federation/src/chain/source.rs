@@ -12,7 +12,9 @@ use warpline_coin::ChainNodeError;
 use warpline_peg::{Anchor, PegOut};
 use warpline_primitives::Key;
 
-use crate::contract::{Request, State, acceptCall, acceptedCall, lengthsCall, requestsFromCall};
+use crate::chain::contract::{
+    Request, State, acceptCall, acceptedCall, lengthsCall, requestsFromCall,
+};
 
 /// A block without its transactions.
 #[derive(Clone, Debug, Deserialize)]

@@ -16,8 +16,8 @@ use warpline_peg::{Anchor, PegIn, Sweep, Terms, Treasury};
 use crate::{
     Description, FirstTreasury, Follower, PegConfig, ReplacedError,
     bitcoin_source::BitcoinSource,
-    description_tests::{config, key, keys},
-    history_file::{BlockChanges, Swept},
+    description::tests::{config, key, keys},
+    history::file::{BlockChanges, Swept},
 };
 
 type Answer<T> = Result<T, BitcoinNodeError>;

@@ -5,7 +5,9 @@ use warpline_chain::{PegError, PeggedChain};
 use warpline_contracts::PEG_V2;
 use warpline_peg::Anchor;
 
-use crate::{chain_source::ChainSource, error::OperatorError, fault::ChainFault, trail::Nodes};
+use crate::{
+    chain::source::ChainSource, error::OperatorError, fault::ChainFault, verifier::trail::Nodes,
+};
 
 /// A chain that has passed the check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

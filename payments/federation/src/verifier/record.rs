@@ -15,7 +15,7 @@ use warpline_format::Newer;
 use warpline_limits::FileLimit;
 use warpline_peg::Anchor;
 
-use crate::{checkpoint::Checkpoint, fault::ChainFault};
+use crate::{fault::ChainFault, verifier::checkpoint::Checkpoint};
 
 const VERSION: u32 = 1;
 

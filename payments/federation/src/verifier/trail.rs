@@ -8,13 +8,15 @@ use warpline_chain::PEG_ADDRESS;
 use warpline_peg::Anchor;
 
 use crate::{
-    chain_source::{ChainBlock, ChainSource},
-    checkpoint::Checkpoint,
-    contract::Accepted,
+    chain::{
+        contract::Accepted,
+        source::{ChainBlock, ChainSource},
+    },
     error::OperatorError,
     fault::ChainFault,
     follower::Follower,
     history::History,
+    verifier::checkpoint::Checkpoint,
 };
 
 /// The number of blocks that are read at once, and between two lasting checkpoints.

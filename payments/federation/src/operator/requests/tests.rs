@@ -7,9 +7,9 @@ use warpline_peg::{Facts, Group, Limits, Peg, Terms, Treasury};
 use warpline_primitives::Key;
 
 use super::*;
-use crate::{
-    chain_source::ChainBlock,
+use crate::chain::{
     contract::{Request, State, requestsFromCall},
+    source::ChainBlock,
 };
 
 const UNUSED: ChainNodeError = ChainNodeError::Format("a method that the index does not need");
