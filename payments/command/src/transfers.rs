@@ -51,6 +51,7 @@ pub(crate) fn send(args: &SendArgs, access: &Access) -> anyhow::Result<()> {
     let description = account.zip(price).map(|(account, price)| format!("{price} {account}"));
     let file = description.map(|it| Unreported::open(&args.directory, &it)).transpose()?;
     let interrupted = file.as_ref().map(Unreported::read).transpose()?.flatten();
+    let is_old = interrupted.is_some() && file.as_ref().is_some_and(Unreported::is_old);
     let Ordered { once, body } = if let Some(ordered) = interrupted {
         anstream::println!(
             "The same command was interrupted. This completes its payment, and makes no second one."
@@ -82,7 +83,13 @@ pub(crate) fn send(args: &SendArgs, access: &Access) -> anyhow::Result<()> {
     })?;
     let reported = report(&payment);
     file.iter().try_for_each(Unreported::clear)?;
-    reported
+    reported?;
+    ensure!(
+        !is_old,
+        "this was the payment of a command that was interrupted more than an hour ago. For a new \
+         payment, run the command again"
+    );
+    Ok(())
 }
 
 /// Shows what a payment costs, and asks the user. Returns the shop's preview.

@@ -7,6 +7,7 @@ use std::{
     fs::{self, File, TryLockError},
     io::Write as _,
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use alloy_primitives::{hex, keccak256};
@@ -14,6 +15,9 @@ use anyhow::Context as _;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use warpline_limits::FileLimit;
+
+/// After this time, an equal command may mean a new payment, such as the next month's rent.
+const REPEAT_WITHIN: Duration = Duration::from_hours(1);
 
 /// A request for a payment.
 #[derive(Deserialize, Serialize)]
@@ -53,6 +57,12 @@ impl Unreported {
             return Ok(None);
         }
         Ok(serde_json::from_str(&FileLimit::CONFIG.read_text(&self.path)?).ok())
+    }
+
+    /// Whether the request is so old that this command may not be its repetition.
+    pub(crate) fn is_old(&self) -> bool {
+        let written = self.file.metadata().and_then(|it| it.modified());
+        written.is_ok_and(|it| it.elapsed().is_ok_and(|age| age > REPEAT_WITHIN))
     }
 
     pub(crate) fn write(&self, ordered: &Ordered) -> anyhow::Result<()> {

@@ -83,6 +83,21 @@ async fn a_killed_command_sends_nothing_twice() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn an_old_interrupted_payment_does_not_pass_for_a_new_one() {
+    let world = World::new().await;
+    world.payer.send(world.account(0), 20_000 * WEI_PER_SAT, Vec::new());
+    let send = format!("send 5000 sat {ANA} --yes");
+    world.kill(&send, Fault::LoseAnswer);
+    let mut files = std::fs::read_dir(world.path().join("till")).unwrap().map(Result::unwrap);
+    let file = files.find(|it| it.file_name().to_string_lossy().starts_with("send-")).unwrap();
+    std::fs::File::open(file.path()).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    world.refuses(&send, "For a new payment, run the command again");
+    assert_eq!(world.sat(ANA), 5_000.into());
+    world.says(&send, "Sent.");
+    assert_eq!(world.sat(ANA), 10_000.into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_withdrawal_is_checked_before_coins_leave() {
     let world = World::new().await;
     world.payer.send(world.account(0), 5_500 * WEI_PER_SAT, Vec::new());
