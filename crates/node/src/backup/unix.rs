@@ -27,7 +27,7 @@ use super::RequestError;
 use crate::ChainReader;
 
 /// The time between two searches for sockets.
-const INTERVAL: Duration = Duration::from_millis(250);
+const INTERVAL: Duration = Duration::from_secs(1);
 /// The time in which a node must connect.
 const ANSWER: Duration = Duration::from_secs(30);
 /// The longest pause of a transfer. The database reuses no pages while its snapshot is open.

@@ -37,7 +37,7 @@ pub(super) async fn watch(
             };
             // The health logs only the first reason of a concern.
             let kind = discriminant(&reason);
-            if kinds.insert(concern, kind).is_some_and(|before| before != kind) {
+            if kinds.insert(concern, kind).is_none_or(|before| before != kind) {
                 tracing::warn!(%reason, "not ready");
             }
             if let Refusal::LacksAnchor(anchor) = &reason {
