@@ -227,7 +227,16 @@ impl World {
     pub(crate) async fn try_sweep(&self, operator: usize) -> Result<Option<Txid>, OperatorError> {
         let (peers, operator) =
             (self.peers[operator].clone(), Arc::clone(&self.operators[operator]));
-        self.run(move || operator.propose_sweep(&peers)).await
+        let start = Instant::now();
+        // On a slow machine, a signer's node can lack the newest block. The next turn would try again.
+        let lags = |error: &OperatorError| error.to_string().contains("unknown here or too old");
+        let propose = move || loop {
+            match operator.propose_sweep(&peers) {
+                Err(error) if lags(&error) && start.elapsed() < PATIENCE => {}
+                result => return result,
+            }
+        };
+        self.run(propose).await
     }
 
     /// Lets an operator propose a sweep. Returns whether there was something to do.
