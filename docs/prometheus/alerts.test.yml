@@ -20,6 +20,8 @@ tests:
       - {series: 'warpline_operator_threshold{instance="broken"}', values: 2+0x200}
       - {series: 'warpline_operator_waiting_withdrawals{instance="broken"}', values: 1+0x200}
       - {series: 'warpline_operator_sweep_age_blocks{instance="broken"}', values: 19+0x200}
+      - {series: 'warpline_operator_failed_turns{instance="sound"}', values: 1+0x200}
+      - {series: 'warpline_operator_failed_turns{instance="broken"}', values: 0+1x200}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 190m
@@ -29,3 +31,4 @@ tests:
           - {labels: '{alertname="PegNoQuorum", instance="broken"}', value: 1}
           - {labels: '{alertname="PegPeerUnreachable", instance="broken"}', value: 1}
           - {labels: '{alertname="PegWithdrawalsStuck", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegProposalsFail", instance="broken"}', value: 1}

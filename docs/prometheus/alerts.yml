@@ -1,5 +1,6 @@
 # Alert rules for Prometheus. Name the scrape jobs `warpline-operator` and `warpline-node`.
 # An operator serves /metrics at its `--listen` address, and a node at its `--metrics` address.
+# docs/sidechain-repair.md describes the repairs.
 groups:
   - name: warpline-operators
     rules:
@@ -26,6 +27,12 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A node of the operator is away or behind. `warpline peg status` gives the reason.
+      - alert: PegProposalsFail
+        expr: warpline_operator_failed_turns >= 3
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: Proposals keep failing. The nodes may be on different branches. Read `turn_failure` in the status.
       - alert: PegNoQuorum
         expr: warpline_operator_reachable_peers + 1 < warpline_operator_threshold
         for: 5m

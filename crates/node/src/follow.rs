@@ -180,7 +180,7 @@ impl Followed {
         fetched.map(|()| count)
     }
 
-    fn fetch(&self, head: &BlockHead) -> Result<IncomingBlock, FollowError> {
+    pub(crate) fn fetch(&self, head: &BlockHead) -> Result<IncomingBlock, FollowError> {
         let (rlp, number) = (self.remote.encoded_block(head)?, head.header.number);
         let block = decode_block(&rlp, self.sequencer.chain_config().rules_at_genesis());
         let block = block.map_err(|error| FollowError::Import {

@@ -1,6 +1,7 @@
 //! The whole description of a peg: custody, block makers, and the version of the contract.
 
 mod binding;
+mod makers;
 #[cfg(test)]
 pub(crate) mod tests;
 
@@ -104,8 +105,8 @@ pub enum DescriptionError {
     NoPeg,
     /// The chain has another id.
     #[error(
-        "the description is for the chain id {expected}, but the chain has {found}: use a node of the \
-         peg's chain"
+        "the description is for the chain id {expected}, but the chain has {found}: check --rpc, or \
+         the --chain and --datadir of the node"
     )]
     ChainId {
         /// The id in the description.

@@ -1,12 +1,13 @@
 //! The regular work of an operator.
 
 use std::{
+    fmt::Display,
     thread,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use alloy_primitives::B256;
-use bitcoin::Txid;
+use bitcoin::{OutPoint, Txid};
 use warpline_peg::URGENT_BLOCKS;
 
 use crate::{
@@ -58,7 +59,7 @@ impl Operator {
                     tracing::error!(%error, "cannot verify the chain");
                 }
                 if turn % keys.len() as u128 == own as u128 && !is_stopped() {
-                    self.turn(&peers, rounds).log();
+                    self.take_turn(&peers, rounds);
                 }
             }
             thread::sleep(TICK);
@@ -83,19 +84,72 @@ impl Operator {
         });
         Turn { acceptance, sweep }
     }
+
+    /// Takes a turn, and reports it in the log and the status.
+    fn take_turn(&self, peers: &dyn Signers, rounds: Rounds) {
+        let (queue, treasury) = (self.queue_length(), self.treasury_state());
+        let Turn { acceptance, sweep } = self.turn(peers, rounds);
+        let acceptance =
+            report(acceptance, "accepted withdrawals", "no withdrawals were accepted", || {
+                queue.zip(self.queue_length()).is_some_and(|(old, new)| old < new)
+            });
+        let sweep = report(sweep, "sent a sweep", "no sweep was sent", || {
+            treasury.zip(self.treasury_state()).is_some_and(|(old, new)| old != new)
+        });
+        let mut failures = self.memory.failures.lock();
+        *failures = sweep.or(acceptance).map_or((0, None), |reason| (failures.0 + 1, Some(reason)));
+    }
+
+    /// The number of accepted requests; `None` if the node does not answer.
+    fn queue_length(&self) -> Option<u64> {
+        Some(self.chain.lengths(&self.chain.newest().ok()?).ok()?.0)
+    }
+
+    /// The treasury, and its spender in the mempool; `None` if the node does not answer.
+    fn treasury_state(&self) -> Option<(OutPoint, Option<Txid>)> {
+        let treasury =
+            || self.bitcoin.update().ok().map(|()| self.bitcoin.history().treasury().outpoint);
+        let spender = self.bitcoin.node().mempool_spender(treasury()?).ok()?;
+        // A new block may have taken the spender out of the mempool.
+        Some((treasury()?, spender.map(|it| it.transaction.compute_txid())))
+    }
 }
 
-impl Turn {
-    fn log(self) {
-        match self.acceptance {
-            Ok(Some(transaction)) => tracing::info!(%transaction, "accepted withdrawals"),
-            Ok(None) => {}
-            Err(error) => tracing::error!(%error, "no withdrawals were accepted"),
+/// Logs the result of a proposal. Returns the reason of a failure, unless another operator was faster.
+fn report(
+    result: Result<Option<impl Display>, OperatorError>,
+    sent: &str,
+    failed: &str,
+    is_overtaken: impl FnOnce() -> bool,
+) -> Option<String> {
+    match result {
+        Ok(Some(transaction)) => tracing::info!(%transaction, "{sent}"),
+        Ok(None) => {}
+        Err(error) => {
+            if error.is_lasting() || !is_overtaken() {
+                let error = explain(&error);
+                tracing::error!(%error, "{failed}");
+                return Some(format!("{failed}: {error}"));
+            }
+            tracing::info!(answer = %error, "{failed}: another operator was faster");
         }
-        match self.sweep {
-            Ok(Some(transaction)) => tracing::info!(%transaction, "sent a sweep"),
-            Ok(None) => {}
-            Err(error) => tracing::error!(%error, "no sweep was sent"),
+    }
+    None
+}
+
+/// Adds the likely cause to the refusals of operators that see another chain. They arrive only as text.
+fn explain(error: &OperatorError) -> String {
+    let is_symptom = |it: &str| {
+        it.contains("of the anchor is unknown")
+            || (it.starts_with("the signature of") && it.ends_with("is wrong"))
+    };
+    match error {
+        OperatorError::Signatures { refusals, .. } if refusals.split("; ").any(is_symptom) => {
+            format!(
+                "{error}. If this repeats, the operators' nodes are probably on different branches: check \
+             that only one node runs with --mine"
+            )
         }
+        _ => error.to_string(),
     }
 }

@@ -6,12 +6,17 @@ use std::{
     time::Duration,
 };
 
+use alloy_primitives::{B256, U256};
 use anyhow::{Context as _, ensure};
 use clap::Args;
+use warpline_chain::{PEG_ADDRESS, PegError, PeggedChain};
+use warpline_engine::EngineConfig;
 use warpline_federation::{Description, Follower};
-use warpline_node::{Chain, follow::Connection, peg::Refusal};
+use warpline_node::{Chain, ChainOptions, follow::Connection, peg::Refusal};
+use warpline_primitives::StateSource as _;
+use warpline_storage::{Database, GenesisBlock};
 
-use super::TREASURY_HISTORY;
+use super::{ChainArg, TREASURY_HISTORY};
 use crate::{
     peg::{bitcoin_node, check_versions, describe, read_key},
     remote::{self, args::Link},
@@ -63,6 +68,25 @@ impl PegArgs {
         self.peg_config
             .iter()
             .try_for_each(|it| check_versions(it, &directory.join(TREASURY_HISTORY)))
+    }
+
+    /// Refuses the genesis block of another chain, before a database keeps it.
+    pub(crate) fn check_genesis(
+        &self,
+        name: &ChainArg,
+        genesis: &GenesisBlock,
+    ) -> anyhow::Result<()> {
+        let Some(config) = &self.peg_config else { return Ok(()) };
+        let (database, engine) = (Database::in_memory(genesis)?, EngineConfig::with_threads(1));
+        let chain = Chain::in_database(database, engine, ChainOptions::default())?;
+        let named = || {
+            format!(
+                "--chain {name} is not the file that `warpline peg genesis {}` prints",
+                config.display()
+            )
+        };
+        ensure!(chain.has_peg_contract()?, "--chain {name}: {}", Refusal::NoPeg);
+        describe(config)?.check_chain(&NewChain(chain)).map(drop).with_context(named)
     }
 
     /// Lets `chain` check blocks against the bitcoin blocks that exist now.
@@ -149,4 +173,29 @@ fn check_genesis_coins(
     );
     tracing::warn!("{problem}");
     Ok(())
+}
+
+/// A chain that has only its genesis block.
+struct NewChain(Chain);
+
+impl PeggedChain for NewChain {
+    fn chain_id(&self) -> u64 {
+        self.0.config().chain_id()
+    }
+
+    fn genesis_hash(&self) -> B256 {
+        self.0.head().hash
+    }
+
+    fn head(&self) -> u64 {
+        0
+    }
+
+    fn slot(&self, slot: U256) -> Result<U256, PegError> {
+        Ok(self.0.reader().view().state().storage(PEG_ADDRESS, slot)?)
+    }
+
+    fn record(&self) -> Option<&str> {
+        None
+    }
 }

@@ -94,13 +94,28 @@ pub(super) fn makers(args: &MakersArgs) -> anyhow::Result<()> {
     let id = old.check_node(&node)?;
     let (block, head) = (args.block, head(&node)?);
     check_future(block, head)?;
-    let new = old.with_makers(block, args.makers.clone())?;
+    let before = old.maker_changes();
+    let new = old.without_missed_makers(&node, head)?.with_planned_makers(
+        block,
+        args.makers.clone(),
+        head,
+    )?;
     ensure!(
         id.is_none_or(|id| new.has_id(id)),
         "the genesis block fixes the makers of block 1: choose a later --block"
     );
     rewrite(file, &new)?;
     let printer = Printer::new(true);
+    let after = new.maker_changes();
+    for from in before.into_iter().filter(|it| *it != block) {
+        let outcome = match (after.contains(&from), from <= head) {
+            (true, true) => continue,
+            (true, false) => "stays planned",
+            (false, true) => "is removed: the chain has passed that block without it",
+            (false, false) => "is removed: this one replaces it",
+        };
+        printer.line(format_args!("The change of makers in block {from} {outcome}."))?;
+    }
     printer.line(format_args!(
         "These makers sign from block {block} on. The newest block is {head}."
     ))?;

@@ -194,8 +194,65 @@ async fn a_cluster_waits_for_a_lagging_member_and_does_not_fork_from_old_disks()
     wait_for_block(&second, head(&first) + 1);
 
     drop(first);
+    // As a leader, the second member would send its log to the restored one.
+    second.process.stop();
+    let second = start(world, "second", 0, "");
     let restored = member("backup", &at, &format!("--peg.peer {}", second.url));
     wait_for_log(world, "backup", "it has blocks that this machine of the cluster lacks");
     assert!(!world.read("backup.log").contains("caught up with the peers"));
     assert!(head(&restored) < head(&second));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_foreign_genesis_file_leaves_no_database() {
+    let folder = tempdir().unwrap();
+    let world = &World::new(folder.path()).await;
+    world.start_peg("--chain-id 7001");
+    let (right, line) = (world.read("genesis.json"), format!("{NODE} node {}", options(world)));
+    for (member, value) in [("/config/chainId", json!(5)), ("/alloc", json!({}))] {
+        edit_genesis(world, |it| *it.pointer_mut(member).unwrap() = value);
+        assert_refused(world, &line, "--chain genesis.json");
+        assert!(!world.folder.join("node").exists());
+        world.write("genesis.json", &right);
+    }
+    assert_eq!(head(&start(world, "node", 0, "")), 0);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_maker_warns_of_a_second_maker_and_continues() {
+    let folder = tempdir().unwrap();
+    let world = &World::new(folder.path()).await;
+    world.start_peg(&format!("--makers {},{}", world.key("main"), world.key("spare")));
+    let make = |name, more: &str| {
+        start(world, name, 0, &format!("--mine 1s --peg.maker-key {name}.key {more}"))
+    };
+    let main = make("main", "--peg.alone");
+    let spare = make("spare", &format!("--peg.peer {}", main.url));
+    wait_for_log(world, "spare", "stays on another branch");
+    wait_for_block(&spare, head(&spare) + 1);
+}
+
+#[cfg(feature = "cluster")]
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_signed_block_of_a_peer_holds_a_cluster_up() {
+    let folder = tempdir().unwrap();
+    let world = &World::new(folder.path()).await;
+    world.start_peg(&format!("--makers {}", world.key("maker")));
+    let (empty, old) = (start(world, "empty", 0, ""), world.read("peg.toml"));
+    let key = world.key("other");
+    world.peg(&format!("makers peg.toml --rpc {} --block 2 --makers {key}", empty.url));
+    let mine = "--mine 1s --peg.maker-key maker.key";
+    let ahead = start(world, "ahead", 0, &format!("{mine} --peg.maker-key other.key --peg.alone"));
+    wait_for_block(&ahead, 2);
+    let member = |name| {
+        let peers = format!("--peg.peer {} --peg.peer {}", empty.url, ahead.url);
+        start(world, name, 0, &format!("{mine} {peers} --cluster.listen 127.0.0.1:{}", free_port()))
+    };
+    let _believes = member("believes");
+    // In this description, the other key is no maker.
+    world.write("peg.toml", &old);
+    let _doubts = member("doubts");
+    wait_for_log(world, "doubts", "caught up with the peers");
+    wait_for_log(world, "believes", "has signed its newest block");
+    assert!(!world.read("believes.log").contains("caught up with the peers"));
 }

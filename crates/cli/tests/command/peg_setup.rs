@@ -181,3 +181,41 @@ async fn a_wrong_first_treasury_or_a_foreign_history_stops_the_start() {
     refuses(&world, &world.operate_line("a", &node.url), "history.jsonl belongs to another peg");
     assert_eq!(world.read("a/history.jsonl"), history);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_missed_or_planned_change_of_makers_moves_to_a_later_block() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = World::new(folder.path()).await;
+    world.start_peg(&format!("--makers {}", world.key("old")));
+    let line = |node: &Server, block: u64, key| {
+        format!("makers peg.toml --rpc {} --block {block} --makers {}", node.url, world.key(key))
+    };
+    let (node, old) = (reader(&world), world.read("peg.toml"));
+    world.peg(&line(&node, 2, "new"));
+    let missed = world.read("peg.toml");
+    node.process.stop();
+    world.write("peg.toml", &old);
+    let node = maker(&world, "old");
+    reach(&node, 2);
+    node.process.stop();
+
+    world.write("peg.toml", &missed);
+    let node = reader(&world);
+    let next = head(&node) + 1;
+    for (block, key, said, changes) in [
+        (next, "new", "block 2 is removed: the chain has passed", vec![1, next]),
+        (next + 5, "new", "this one replaces it", vec![1, next + 5]),
+        (next + 9, "old", "stays planned", vec![1, next + 5, next + 9]),
+        (next, "new", "this one replaces it", vec![1, next]),
+    ] {
+        assert!(world.peg(&line(&node, block, key)).contains(said), "{said}");
+        assert_eq!(description(&world).maker_changes(), changes);
+    }
+    node.process.stop();
+    let node = maker(&world, "new");
+    reach(&node, next);
+    world.peg(&line(&node, 1_000_000, "old"));
+    assert_eq!(description(&world).maker_changes(), [1, next, 1_000_000]);
+    world.write("peg.toml", &old);
+    refuses(&world, &format!("peg {}", line(&node, 1_000_000, "old")), "the current peg.toml");
+}

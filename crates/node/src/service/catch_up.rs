@@ -10,7 +10,7 @@ use tokio::{
     task::spawn_blocking,
     time::{Instant, sleep},
 };
-use warpline_chain::{PEG_ADDRESS, PegError};
+use warpline_chain::{BlockSignature, PEG_ADDRESS, PegError, split_signature};
 use warpline_primitives::StateSource as _;
 use warpline_replay::RpcRequest;
 use warpline_storage::StorageError;
@@ -24,6 +24,12 @@ use crate::{
 
 /// How long a maker waits for all its peers.
 const GRACE: Duration = Duration::from_secs(10);
+/// The time between two comparisons with the peers' branches.
+const COMPARE_EVERY: Duration = Duration::from_secs(2);
+/// The consecutive differences before a warning. A follower needs a moment to change its branch.
+const WARN_AFTER: u64 = 3;
+/// The comparisons between two warnings about one peer.
+const WARN_EVERY: u64 = 30;
 
 /// A block maker and its peers.
 pub(super) struct Maker {
@@ -40,6 +46,36 @@ type Notes = Vec<(usize, String)>;
 impl Maker {
     /// Runs until the node stops. The chain must await its peers at the start.
     pub(super) async fn keep_up(&self) -> Result<Infallible, Stopped> {
+        wait_for_bitcoin(&self.sequencer).await?;
+        tokio::select! {
+            stopped = self.keep_anchor() => stopped,
+            never = self.watch_branches() => match never {},
+        }
+    }
+
+    /// Warns of peers that stay on another branch. It only warns, so that no peer can stop the maker.
+    async fn watch_branches(&self) -> Infallible {
+        let mut counts = vec![0; self.peers.len()];
+        loop {
+            sleep(COMPARE_EVERY).await;
+            for (index, count) in counts.iter_mut().enumerate() {
+                let (peer, reader) = (self.peers[index].clone(), self.reader.clone());
+                let compared = spawn_blocking(move || differing_block(&peer, &reader)).await;
+                let Ok(Ok(block)) = compared else { continue };
+                *count = if block.is_some() { *count + 1 } else { 0 };
+                if *count % WARN_EVERY == WARN_AFTER {
+                    tracing::warn!(
+                        peer = index + 1,
+                        block,
+                        "a --peg.peer stays on another branch, which can stall the peg: check that \
+                         only one node runs with --mine"
+                    );
+                }
+            }
+        }
+    }
+
+    async fn keep_anchor(&self) -> Result<Infallible, Stopped> {
         let lacks_anchor = |builder: &mut Builder| {
             let checked = builder.chain().peg().map(|guard| guard.check_chain(builder.chain()));
             matches!(checked, Some(Err(Refusal::LacksAnchor(_))))
@@ -47,7 +83,6 @@ impl Maker {
         let set_awaits = |awaits| {
             self.sequencer.run(move |it| it.change_chain(|chain| chain.set_awaits_peers(awaits)))
         };
-        wait_for_bitcoin(&self.sequencer).await?;
         loop {
             self.catch_up().await?;
             tracing::info!(head = self.reader.view().head_number(), "caught up with the peers");
@@ -92,7 +127,12 @@ impl Maker {
             let Peer::Has(claim) = peers[index] else { return Ok(false) };
             if self.is_in_cluster {
                 notes.push((index, "it has blocks that this machine of the cluster lacks".into()));
-                return Ok(false);
+                if started.elapsed() < GRACE || self.must_wait_for(index, claim.head, notes).await?
+                {
+                    return Ok(false);
+                }
+                peers[index] = Peer::Failed;
+                continue;
             }
             self.reader.health().set_highest_block(claim.head);
             let imported = import(&self.peers[index], claim.head).await;
@@ -116,6 +156,46 @@ impl Maker {
                 None => return Ok(false),
             }
         }
+    }
+
+    /// Whether a member of a cluster believes a peer that claims a better chain up to block `head`. The peer
+    /// must show a signed block that the member lacks, unless the chain has no signatures.
+    async fn must_wait_for(
+        &self,
+        index: usize,
+        head: u64,
+        notes: &mut Notes,
+    ) -> Result<bool, FollowError> {
+        let source = self.sequencer.run(|it| it.chain().peg()?.source().ok().cloned()).await?;
+        let (peer, view) = (self.peers[index].clone(), self.reader.view());
+        let check = move || -> Result<&str, PegError> {
+            let rules = source.as_ref().and_then(|it| it.peg_rules());
+            let Some(rules) = rules.filter(|it| it.needs_signature(view.head_number() + 1)) else {
+                return Ok(
+                    "unsigned blocks cannot prove its claim: if it is false, remove this --peg.peer",
+                );
+            };
+            let block = peer.fetch(&peer.remote.head(head)?)?.block;
+            if view.contains(BlockNumHash::new(block.number(), block.hash))? {
+                return Err("this machine has its newest block".into());
+            }
+            let withdrawals = block.withdrawals.as_ref().map(|it| it.to_vec()).unwrap_or_default();
+            let (credits, signature) = split_signature(&withdrawals);
+            let signature = signature.ok_or("its newest block has no signature")?;
+            rules.verify(
+                block.number(),
+                BlockSignature::digest(&block.header, credits),
+                &signature.0,
+            )?;
+            Ok("a block maker has signed its newest block, so this machine waits")
+        };
+        let checked = spawn_blocking(check).await?;
+        let must_wait = checked.is_ok();
+        notes.push((
+            index,
+            checked.map_or_else(|it| format!("its claim has no proof: {it}"), Into::into),
+        ));
+        Ok(must_wait)
     }
 
     async fn ask_all(
@@ -148,6 +228,13 @@ impl Maker {
 async fn import(peer: &Followed, head: u64) -> Result<(), FollowError> {
     while peer.import_towards(head).await? > 0 {}
     Ok(())
+}
+
+/// The highest number that both chains have, if their blocks differ there.
+fn differing_block(peer: &Followed, reader: &ChainReader) -> Result<Option<u64>, PegError> {
+    let number = peer.remote.latest()?.min(reader.view().head_number());
+    let hash = peer.remote.head(number)?.hash;
+    Ok(reader.view().hash(number)?.is_some_and(|own| own != hash).then_some(number))
 }
 
 /// Asks a peer for the rank of its chain.

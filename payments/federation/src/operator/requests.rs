@@ -30,6 +30,8 @@ pub(crate) struct Memory {
     pub(crate) sent: Mutex<Option<Sent>>,
     /// The peers with which the operator works.
     pub(crate) peers: Mutex<Option<Peers>>,
+    /// The number of consecutive turns in which a proposal has failed, and the last reason.
+    pub(crate) failures: Mutex<(u64, Option<String>)>,
 }
 
 /// An index of the open requests.

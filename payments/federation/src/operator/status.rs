@@ -50,6 +50,10 @@ pub(crate) struct Status {
     pub(crate) not_signing: Option<String>,
     /// Whether the cause is the treasury or the chain, rather than a node that is away or behind.
     pub(crate) is_stopped: bool,
+    /// The number of this operator's consecutive turns in which a proposal has failed.
+    pub(crate) failed_turns: u64,
+    /// Why the last turn has failed.
+    turn_failure: Option<String>,
 }
 
 /// The parts of a [`Cover`].
@@ -124,6 +128,7 @@ impl Operator {
     fn stored_status(&self) -> Status {
         let (addresses, sweepable_peg_ins) = (self.addresses.count(), self.deposits().len());
         let (description, peers) = (self.bitcoin.description(), self.peer_results());
+        let (failed_turns, turn_failure) = self.memory.failures.lock().clone();
         let history = self.bitcoin.history();
         Status {
             operator: self.public_key(),
@@ -160,6 +165,8 @@ impl Operator {
             gone: history.gone().map(str::to_owned),
             not_signing: None,
             is_stopped: false,
+            failed_turns,
+            turn_failure,
         }
     }
 }

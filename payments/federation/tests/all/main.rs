@@ -6,4 +6,5 @@ mod fees;
 mod interface;
 mod reorganisations;
 mod stories;
+mod turns;
 mod world;

@@ -1,0 +1,80 @@
+//! Changes of the block makers that a chain has missed, or that are postponed.
+
+use bitcoin::XOnlyPublicKey;
+use warpline_chain::{BlockSignature, split_signature};
+
+use super::{Description, DescriptionError};
+use crate::chain::{
+    ChainNode,
+    source::{ChainBlock, ChainSource},
+};
+
+impl Description {
+    /// The first block of each entry `[[makers]]`, in ascending order.
+    pub fn maker_changes(&self) -> Vec<u64> {
+        self.makers.iter().map(|it| it.from).collect()
+    }
+
+    /// Removes each entry `[[makers]]` that the chain has passed with the former makers. It reads the first
+    /// and the last block of each entry, up to the number `head`.
+    ///
+    /// # Errors
+    /// Fails if the node lacks such a block, or if the former makers have not signed it either.
+    pub fn without_missed_makers(
+        mut self,
+        node: &ChainNode,
+        head: u64,
+    ) -> Result<Self, DescriptionError> {
+        let read = |number| match (node as &dyn ChainSource).block(number) {
+            Ok(Some(block)) => Ok(block),
+            Ok(None) => {
+                Err(DescriptionError::Unreadable(format!("the node lacks block {number}").into()))
+            }
+            Err(error) => Err(DescriptionError::Unreadable(error.into())),
+        };
+        let changes = self.maker_changes();
+        for (index, &from) in changes.iter().enumerate().filter(|(_, from)| **from <= head) {
+            let last = changes.get(index + 1).map_or(head, |next| head.min(next - 1));
+            let blocks = [read(from)?, read(last)?];
+            let Some(wrong) = blocks.iter().find(|it| !self.fits(it)) else { continue };
+            self.makers.retain(|it| it.from != from);
+            if !blocks.iter().all(|it| self.fits(it)) {
+                return Err(DescriptionError::Signature(wrong.header.number));
+            }
+        }
+        Ok(self)
+    }
+
+    /// Like [`with_makers`](Self::with_makers). If the preceding entry has the same keys and starts after the
+    /// block `head`, the new one postpones it. The first makers stay, because the [`id`](Self::id) contains them.
+    ///
+    /// # Errors
+    /// The errors of [`with_makers`](Self::with_makers).
+    pub fn with_planned_makers(
+        self,
+        from: u64,
+        keys: Vec<XOnlyPublicKey>,
+        head: u64,
+    ) -> Result<Self, DescriptionError> {
+        let mut new = self.with_makers(from, keys)?;
+        if let [earlier @ .., planned, last] = new.makers.as_slice()
+            && planned.keys == last.keys
+            && planned.from > head.max(new.first_block())
+        {
+            let index = earlier.len();
+            new.makers.remove(index);
+        }
+        Ok(new)
+    }
+
+    /// Whether the block has the signature that the description demands, or needs and has none.
+    fn fits(&self, ChainBlock { header, withdrawals }: &ChainBlock) -> bool {
+        match split_signature(withdrawals) {
+            (credits, Some(signature)) => {
+                let digest = BlockSignature::digest(header, credits);
+                self.verify_block(header.number, digest, &signature.0).is_ok()
+            }
+            (_, None) => self.makers_at(header.number).is_empty(),
+        }
+    }
+}
