@@ -9,6 +9,7 @@ mod exit;
 mod key;
 mod operate;
 mod operators;
+mod progress;
 mod setup;
 mod user;
 

@@ -13,7 +13,7 @@ use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::B256;
 use bitcoin::{Amount, BlockHash, OutPoint, hashes::Hash as _};
 use warpline_chain::{CreditError, Credits};
-use warpline_peg::{Anchor, Credit, PegIn, Settlement, Treasury};
+use warpline_peg::{Anchor, Credit, PegIn, Settlement, Terms, Treasury};
 
 pub(crate) use crate::history::file::BlockChanges;
 use crate::{
@@ -251,6 +251,15 @@ impl History {
     /// All known peg-ins, including swept ones.
     pub(crate) fn peg_ins(&self) -> impl Iterator<Item = &PegIn> {
         self.peg_ins.values().map(|it| &it.peg_in)
+    }
+
+    /// The height of the sweep that has taken in a payment for the recipient of `terms`.
+    pub(crate) fn swept_at(&self, payment: OutPoint, terms: &Terms) -> Option<u32> {
+        if let Some(known) = self.peg_ins.get(&payment) {
+            return known.swept_at.filter(|_| known.peg_in.terms == *terms);
+        }
+        let is_wanted = |it: &Credit| it.source == payment && it.recipient == terms.recipient;
+        Some(self.sweeps.iter().rfind(|it| it.settlement.credits.iter().any(is_wanted))?.height)
     }
 
     /// The treasury after the last sweep in a block up to `height`.

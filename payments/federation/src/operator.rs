@@ -1,6 +1,7 @@
 //! An operator: checks plans with its own nodes, and signs them.
 
 pub(crate) mod deposits;
+mod outcomes;
 mod pricing;
 pub(crate) mod requests;
 pub(crate) mod sharing;

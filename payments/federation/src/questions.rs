@@ -22,7 +22,8 @@ pub struct DepositAddress {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Explanation {
-    /// The name of the [`Wait`] in JSON, such as `fee` or `late`.
+    /// The name of the [`Wait`] in JSON, such as `fee` or `late`. After the wait, a request is `closed` and a
+    /// deposit is `swept`.
     pub reason: String,
     /// The cause and the way out, for people.
     pub message: String,

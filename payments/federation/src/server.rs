@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | `POST /addresses` | anybody | the bitcoin address for an account |
 //! | `GET /status` | anybody | the treasury, and what waits |
-//! | `GET /requests/{id}` | anybody | why a request waits |
+//! | `GET /requests/{id}` | anybody | why a request waits, or how it has ended |
 //! | `GET /metrics` | anybody | the status for Prometheus |
 //! | `GET /health` | anybody | status 200 while the process runs |
 //! | `GET /ready` | anybody | status 503 and the reason while the operator signs nothing |
@@ -167,11 +167,7 @@ async fn request(
     State(public): State<Public>,
     Path(id): Path<u64>,
 ) -> Result<Json<Explanation>, Refused> {
-    let closed = move || Explanation {
-        reason: "closed".to_owned(),
-        message: format!("request {id} is accepted or cancelled already, or does not exist"),
-    };
-    public.ask(move |it| Ok(it.why_request_waits(id)?.map_or_else(closed, Into::into))).await
+    public.ask(move |it| it.explain_request(id)).await
 }
 
 async fn address(
@@ -181,11 +177,18 @@ async fn address(
     JsonLimit::PAYMENT.check(&body)?;
     let notice: Notice = serde_json::from_slice(&body)?;
     let answer = move |operator: &Operator| {
-        let (address, peg_in) = operator.take_notice(&notice)?;
+        let ((address, peg_in), swept) = match operator.take_notice(&notice) {
+            Err(error @ OperatorError::NotPaid { payment, .. }) => {
+                operator.bitcoin.update()?;
+                let swept = operator.explain_swept(payment, &notice.terms).ok_or(error)?;
+                (operator.take_notice(&Notice { paid: None, ..notice })?, Some(swept))
+            }
+            taken => (taken?, None),
+        };
         // The notice is on disk, even if the chain's node cannot explain the wait now.
         let waits = peg_in.and_then(|it| operator.why_deposit_waits(&it).ok()).map(Into::into);
         let custody = Some(operator.bitcoin.description().custody_id());
-        Ok(DepositAddress { address: address.to_string(), custody, waits })
+        Ok(DepositAddress { address: address.to_string(), custody, waits: swept.or(waits) })
     };
     public.ask(answer).await
 }

@@ -1,6 +1,6 @@
 //! The coins of a key on the chain: `warpline peg balance` and `warpline peg move`.
 
-use std::{path::PathBuf, time::Duration};
+use std::path::PathBuf;
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::sol;
@@ -13,19 +13,23 @@ use warpline_http::shown;
 use super::{
     advice::{note, quoted, url_argument},
     key::Accounts,
+    progress::{await_pending, succeed, warn_if_syncing},
     read_key,
 };
 use crate::table::Printer;
 
 /// The gas limit of a plain payment, with room for a rising base fee.
 const PAYMENT_GAS: u64 = 30_000;
-/// How long a command waits for a block with its transaction.
-const PATIENCE: Duration = Duration::from_secs(120);
+/// The state of a request that its sender can cancel.
+pub(super) const OPEN: u8 = 1;
+/// The state of a request that its sender has cancelled.
+pub(super) const CANCELLED: u8 = 3;
 
 sol! {
     struct Request { address sender; uint64 amount; uint8 state; uint64 maxFee; bytes script; }
 
     function requestsFrom(uint256 id, uint256 count) returns (Request[] found);
+    function lengths() returns (uint256 acceptedRequests, uint256 allRequests);
     function operators(uint256 index) returns (address account);
     function threshold() returns (uint256 needed);
 }
@@ -46,6 +50,7 @@ impl AccountArgs {
     pub(super) fn open(&self) -> anyhow::Result<(Accounts, ChainNode)> {
         let (accounts, node) = (Accounts::of(&read_key(&self.key)?), ChainNode::new(&self.rpc));
         let chain = node.chain_id()?;
+        warn_if_syncing(&node);
         let needed = node.require(PEG_ADDRESS);
         match needed.and_then(|()| node.view(PEG_ADDRESS, &thresholdCall {}, node.newest()?.hash)) {
             Ok(needed) if !needed.is_zero() => Ok((accounts, node)),
@@ -80,13 +85,21 @@ pub(super) fn balance(args: &AccountArgs) -> anyhow::Result<()> {
 }
 
 pub(super) fn move_coins(args: &AccountArgs) -> anyhow::Result<()> {
-    let (Accounts { wallet, former }, node) = args.open()?;
-    let former = former.context("this key has no former account: wallets show all its coins")?;
+    let (accounts, node) = args.open()?;
+    let Accounts { wallet, former } = &accounts;
+    let former =
+        former.as_ref().context("this key has no former account: wallets show all its coins")?;
     let (from, to) = (former.address, wallet.address);
     ensure!(!is_operator(&node, from)?, "{from} is an operator's account, and needs coins for gas");
+    let before = node.funds(to)?;
+    let has_waited = await_pending(&node, &accounts)?;
     let value = node.funds(from)?.saturating_sub(gas_cost(&node, PAYMENT_GAS)?);
+    if has_waited && value.is_zero() && node.funds(to)? > before {
+        note("the pending transaction has left no coins to move, so nothing more was sent");
+        return balance(args);
+    }
     ensure!(!value.is_zero(), "the former account {from} has no coins to move");
-    succeed(&node, node.send(&former, to, value, Bytes::new())?)?;
+    succeed(&node, node.send(former, to, value, Bytes::new())?)?;
     let sat = satoshis(value).to_sat();
     Ok(Printer::new(true).line(format_args!("moved {sat} satoshis from {from} to {to}"))?)
 }
@@ -105,31 +118,30 @@ fn is_operator(node: &ChainNode, account: Address) -> anyhow::Result<bool> {
     Ok(false)
 }
 
-/// The account that has made a request, and whether the request is open.
-pub(super) fn request(node: &ChainNode, id: u64) -> anyhow::Result<(Address, bool)> {
-    const OPEN: u8 = 1;
-    let latest: warpline_coin::Block =
-        node.ask("eth_getBlockByNumber", serde_json::json!(["latest", false]))?;
-    let call = requestsFromCall { id: U256::from(id), count: U256::ONE };
-    let found = node.view(PEG_ADDRESS, &call, latest.hash)?.pop();
-    let found = found.with_context(|| format!("the chain has no request {id}: check --rpc"))?;
-    Ok((found.sender, found.state == OPEN))
+/// The request with this number.
+pub(super) fn request(node: &ChainNode, id: u64) -> anyhow::Result<Request> {
+    let found = requests_from(node, id, 1)?.pop();
+    found.with_context(|| format!("the chain has no request {id}: check --rpc"))
+}
+
+/// Up to `count` requests from `id` on.
+pub(super) fn requests_from(node: &ChainNode, id: u64, count: u64) -> anyhow::Result<Vec<Request>> {
+    let call = requestsFromCall { id: U256::from(id), count: U256::from(count) };
+    Ok(node.view(PEG_ADDRESS, &call, latest(node)?)?)
+}
+
+/// The number that the next request gets.
+pub(super) fn next_request(node: &ChainNode) -> anyhow::Result<u64> {
+    Ok(node.view(PEG_ADDRESS, &lengthsCall {}, latest(node)?)?.allRequests.saturating_to())
+}
+
+fn latest(node: &ChainNode) -> anyhow::Result<B256> {
+    let params = serde_json::json!(["latest", false]);
+    Ok(node.ask::<warpline_coin::Block>("eth_getBlockByNumber", params)?.hash)
 }
 
 /// The wei that an account needs for this much gas. A transaction offers twice the base fee, and a tip.
 pub(super) fn gas_cost(node: &ChainNode, gas: u64) -> anyhow::Result<U256> {
     let price = node.gas_price()?.saturating_add(node.newest()?.base_fee_per_gas.to());
     Ok(price.saturating_mul(U256::from(gas)))
-}
-
-/// Waits until a block has the transaction.
-pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()> {
-    let unknown = || {
-        format!(
-            "no block has the transaction {transaction} yet: look for it before you repeat the command"
-        )
-    };
-    let receipt = node.wait(transaction, PATIENCE).with_context(unknown)?.with_context(unknown)?;
-    ensure!(receipt.has_succeeded(), "the transaction {transaction} has failed");
-    Ok(())
 }

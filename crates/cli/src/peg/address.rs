@@ -73,7 +73,7 @@ pub(super) fn address(args: &AddressArgs) -> anyhow::Result<()> {
     // Not the operator's answer, which could be the address of a thief.
     let address = peg.peg().address(&terms);
     let told = tell_operators(args, &peg, terms, &address);
-    if let Some(payment) = args.paid {
+    if let Some(payment) = args.paid.filter(|_| !matches!(told, Ok(true))) {
         let (file, key) = (quoted(args.file.display()), quoted(args.key.display()));
         note(format_args!(
             "if no sweep takes the payment in, take it back after {RECLAIM_BLOCKS} confirmations: `warpline peg \
@@ -101,12 +101,13 @@ fn check_recipient(peg: &Description, recipient: Account) -> anyhow::Result<()> 
     Ok(())
 }
 
+/// Returns whether a sweep has taken the reported payment in.
 fn tell_operators(
     args: &AddressArgs,
     peg: &Description,
     terms: Terms,
     address: &Address,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<bool> {
     let (mut urls, mut statuses) = (Vec::new(), Vec::new());
     for (url, answer) in args.operators.iter().zip(Peers::new(args.operators.clone()).status()) {
         match answer {
@@ -119,6 +120,7 @@ fn tell_operators(
     }
     check_state(args, &statuses)?;
     let answers = Peers::new(urls.clone()).deposit_address(&Notice { terms, paid: args.paid });
+    let is_swept = |it: &Explanation| it.reason == "swept";
     let (mut is_known, mut waits) = (false, None);
     for (url, answer) in urls.iter().zip(answers) {
         match answer {
@@ -129,19 +131,23 @@ fn tell_operators(
                     "{} has another description of the peg, and watches another address. {COMPARE}",
                     shown(url)
                 );
-                (is_known, waits) = (true, waits.or(answer.waits));
+                is_known = true;
+                // Another operator may lack the block with the sweep.
+                if waits.is_none() || answer.waits.as_ref().is_some_and(is_swept) {
+                    waits = answer.waits;
+                }
             }
             Err(error) => complain(&anyhow!(error)),
         }
     }
     ensure!(is_known || args.paid.is_some(), "no operator knows the address: do not pay to it");
     ensure!(is_known, "no operator takes the payment");
-    match waits {
-        Some(Explanation { reason, message, .. }) if reason == "late" => bail!(message),
-        Some(waits) => note(waits.message),
+    match &waits {
+        Some(Explanation { reason, message, .. }) if reason == "late" => bail!("{message}"),
+        Some(waits) => note(&waits.message),
         None => {}
     }
-    Ok(())
+    Ok(waits.as_ref().is_some_and(is_swept))
 }
 
 /// Refuses a peg that takes no deposit, and names the amounts that it takes.

@@ -75,6 +75,7 @@ pub(super) fn run(args: &AuditArgs) -> anyhow::Result<u8> {
 
 fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> {
     let node = ChainNode::new(&args.rpc);
+    super::progress::warn_if_syncing(&node);
     let ledger = ledger_at_genesis(args, description, &node)?;
     let history = args.file.with_extension("history");
     let bitcoin = Follower::open_described(description, args.bitcoin.node()?, &history)?;

@@ -9,20 +9,26 @@ use clap::Args;
 use warpline_coin::{satoshis, wei};
 use warpline_federation::{ChainNode, ChainNodeError, Description, Peers, Quote};
 use warpline_peg::Limits;
+use warpline_primitives::Key;
 
 use super::{
-    account::{AccountArgs, gas_cost, request, succeed},
+    account::{
+        AccountArgs, CANCELLED, OPEN, Request, gas_cost, next_request, request, requests_from,
+    },
     advice::{note, url_argument, warn},
     amount, describe,
     key::Accounts,
     operators::{Status, check_started},
     payee,
+    progress::{await_pending, succeed},
 };
 use crate::table::Printer;
 
 /// Upper bounds for the gas limits of a request and of its cancellation.
 const WITHDRAW_GAS: u64 = 300_000;
 const CANCEL_GAS: u64 = 80_000;
+/// How many of the chain's newest requests are compared with a new one.
+const RECENT_REQUESTS: u64 = 100;
 
 #[derive(Args, Debug)]
 pub(crate) struct WithdrawArgs {
@@ -51,12 +57,52 @@ pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
     check_started(&peg)?;
     let (accounts, node) = args.account.open()?;
     peg.check_node(&node).with_context(|| format!("nothing was sent: {}", args.file.display()))?;
+    if let Some(id) = interrupted_request(args, &to, &accounts, &node)? {
+        return report(args, &to, id);
+    }
     check_limits(args, &peg)?;
     let sent = send_request(args, &to, &accounts, &node)?;
     succeed(&node, sent)?;
     let unknown =
         || format!("the transaction {sent} has made the request, but its number is unknown");
     let id = node.request_of(sent).with_context(unknown)?.with_context(unknown)?;
+    report(args, &to, id)
+}
+
+/// Waits for pending transactions, and returns the request if one of them has made it. Warns of an equal
+/// request that a block had before.
+fn interrupted_request(
+    args: &WithdrawArgs,
+    to: &Address,
+    accounts: &Accounts,
+    node: &ChainNode,
+) -> anyhow::Result<Option<u64>> {
+    let next = next_request(node)?;
+    let has_waited = await_pending(node, accounts)?;
+    let (first, script) = (next.saturating_sub(RECENT_REQUESTS), to.script_pubkey());
+    let equal = (first..u64::MAX).zip(requests_from(node, first, u64::MAX)?).filter(|(_, it)| {
+        it.state != CANCELLED
+            && it.amount == args.amount.to_sat()
+            && it.script[..] == *script.as_bytes()
+            && accounts.all().any(|key| key.address == it.sender)
+    });
+    let Some((id, found)) = equal.last() else { return Ok(None) };
+    if has_waited && id >= next {
+        note(format_args!(
+            "the pending transaction has made this request with --max-fee {}, so nothing more was sent. \
+             For a second withdrawal, repeat the command",
+            found.maxFee
+        ));
+        return Ok(Some(id));
+    }
+    warn(format_args!(
+        "your request {id} has the same address and amount. If you want only one withdrawal, cancel \
+         the new request at once"
+    ));
+    Ok(None)
+}
+
+fn report(args: &WithdrawArgs, to: &Address, id: u64) -> anyhow::Result<()> {
     let printer = Printer::new(true);
     printer.line(format_args!("request {id}: {} to {to}", args.amount))?;
     let cancel = args.account.command(&format!("cancel {id}"));
@@ -169,27 +215,37 @@ pub(crate) struct CancelArgs {
 
 pub(super) fn cancel(args: &CancelArgs) -> anyhow::Result<()> {
     let (accounts, node) = args.account.open()?;
-    let (sender, is_open) = request(&node, args.request)?;
+    let Request { sender, state, .. } = request(&node, args.request)?;
     let key = accounts.all().find(|it| it.address == sender);
     let key = key.with_context(|| format!("the request belongs to another account, {sender}"))?;
-    ensure!(is_open, "the request is accepted or cancelled already");
-    let (gas, wallet) = (gas_cost(&node, CANCEL_GAS)?, &accounts.wallet);
+    ensure!(state == OPEN, "the request is accepted or cancelled already");
+    if await_pending(&node, &accounts)? && request(&node, args.request)?.state == CANCELLED {
+        note("the pending transaction has cancelled the request, so nothing more was sent");
+    } else {
+        send_cancellation(&node, key, &accounts.wallet, args.request)?;
+    }
+    Printer::new(true).line("The coins are in your account again.")?;
+    if sender != accounts.wallet.address {
+        note(format_args!("wallets show these coins after `{}`", args.account.command("move")));
+    }
+    Ok(())
+}
+
+fn send_cancellation(node: &ChainNode, key: &Key, wallet: &Key, id: u64) -> anyhow::Result<()> {
+    let (gas, sender) = (gas_cost(node, CANCEL_GAS)?, key.address);
     let mut is_short = node.funds(sender)? < gas;
-    let is_former = sender != wallet.address;
     // `peg move` leaves the former account without gas.
-    if is_short && is_former && node.funds(wallet.address)? >= gas.saturating_add(gas) {
-        succeed(&node, node.send(wallet, sender, gas, Bytes::new())?)?;
+    if is_short
+        && sender != wallet.address
+        && node.funds(wallet.address)? >= gas.saturating_add(gas)
+    {
+        succeed(node, node.send(wallet, sender, gas, Bytes::new())?)?;
         is_short = false;
     }
     let sat = satoshis(gas).to_sat().saturating_add(1);
     let shortage = is_short
         .then(|| format!("{sender} has no coins left for gas: send {sat} satoshis to it first"));
-    succeed(&node, node.cancel(key, args.request).map_err(|error| explain(error, shortage))?)?;
-    Printer::new(true).line("The coins are in your account again.")?;
-    if is_former {
-        note(format_args!("wallets show these coins after `{}`", args.account.command("move")));
-    }
-    Ok(())
+    succeed(node, node.cancel(key, id).map_err(|error| explain(error, shortage))?)
 }
 
 #[derive(Args, Debug)]

@@ -1,7 +1,14 @@
 //! The ordinary mistakes of users, and what operators share and show.
 
-use std::{fs, path::Path, process::Command, time::Duration};
+use std::{
+    fs,
+    path::Path,
+    process::Command,
+    sync::{Arc, Mutex},
+    time::Duration,
+};
 
+use alloy_primitives::{Address, B256, Bytes, U64, keccak256};
 use bitcoin::Amount;
 use serde_json::{Value, json};
 use warpline_federation::{ChainNode, PEG_ADDRESS};
@@ -237,7 +244,7 @@ async fn a_payment_that_one_operator_was_told_about_reaches_the_others() {
     let world = started(folder.path()).await;
     let (node, account) = (world.node(), world.account());
     let peg = warpline_federation::Description::read(&world.folder.join("peg.toml")).unwrap().peg();
-    let recipient = account.parse::<alloy_primitives::Address>().unwrap().into();
+    let recipient = account.parse::<Address>().unwrap().into();
     let terms = warpline_peg::Terms { recipient, owner: world.key("user").parse().unwrap() };
     let paid = world.bitcoin.pay(&peg.address(&terms), Amount::from_sat(300_000));
     world.bitcoin.mine(2);
@@ -331,6 +338,136 @@ async fn the_emergency_keys_leave_out_no_user_and_no_output() {
         let error = refused(&world, &format!("{line} --key emergency.key {signature}"), cause);
         assert!(suggested(&error).contains(&format!("--direct {direct}:0")), "{error}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_operator_says_what_has_become_of_deposits_and_requests() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = started(folder.path()).await;
+    let description = world.read("peg.toml").replace("confirmations = 1", "confirmations = 3");
+    world.write("peg.toml", &description);
+    world.bitcoin.mine(2);
+    world.write("genesis.json", &world.peg("genesis peg.toml --chain-id 7001"));
+    let (node, account) = (world.node(), world.account());
+    let [_a, b] = world.operators(&node, &world.program, 1);
+    let line = address_line(&account, &b);
+    let paid = world.bitcoin.pay(&address(&world.peg(&line)), Amount::from_sat(300_000));
+    world.bitcoin.mine(3);
+    let mine_sweep = || {
+        wait_for("a sweep", || (!world.bitcoin.is_pool_empty()).then_some(()));
+        world.bitcoin.mine(1);
+    };
+    mine_sweep();
+    let report = || warnings(&world, &format!("{line} --paid {paid}:0"));
+    let (said, due) = (report(), world.bitcoin.height() + 2);
+    assert!(said.contains(&format!("arrive after bitcoin block {due},")), "{said}");
+    assert!(!said.contains("reclaim"), "{said}");
+    refused(&world, &format!("{} --paid {paid}:0", address_line(ODD_ACCOUNT, &b)), "no unspent");
+    world.bitcoin.mine(2);
+    wait_for("the credit", || (node.balance_sat(&account) > 0).then_some(()));
+    assert!(report().contains("the coins are in the account"));
+
+    let told = |id: u8, text: &str| {
+        let line = format!("status {} --request {id}", b.url);
+        wait_for(text, || Some(world.peg(&line)).filter(|it| it.contains(text)))
+    };
+    told(0, "does not exist");
+    let withdraw =
+        format!("withdraw peg.toml {} 50000 --key user.key --rpc {}", wallet(0), node.url);
+    world.peg(suggested(&world.peg(&format!("{withdraw} --max-fee 1"))));
+    told(0, "is cancelled");
+    world.peg(&withdraw);
+    told(1, "is accepted, and no bitcoin block");
+    mine_sweep();
+    let sweep = after(&told(1, "is paid"), "transaction");
+    assert_eq!(world.status(&b)["treasury"]["outpoint"], format!("{sweep}:0"));
+}
+
+/// A gateway to a node. It can keep a transaction of `sender` pending, or claim to be syncing.
+struct Gateway {
+    node: ChainNode,
+    sender: Address,
+    holds_next: bool,
+    held: Option<Bytes>,
+    is_syncing: bool,
+}
+
+impl Gateway {
+    fn answer(&mut self, call: &Value) -> Value {
+        if let Some(calls) = call.as_array() {
+            return calls.iter().map(|it| self.answer(it)).collect();
+        }
+        let is_held = self.held.is_some() && call["params"] == json!([self.sender, "pending"]);
+        let result = match call["method"].as_str().unwrap() {
+            "eth_syncing" if self.is_syncing => {
+                json!({ "currentBlock": "0x0", "highestBlock": "0x9" })
+            }
+            "eth_sendRawTransaction" if std::mem::take(&mut self.holds_next) => {
+                let raw = call["params"][0].as_str().unwrap().parse().unwrap();
+                json!(keccak256(self.held.insert(raw)))
+            }
+            "eth_getTransactionCount" if is_held => {
+                json!(U64::from(self.node.transactions_of(self.sender, "latest").unwrap() + 1))
+            }
+            _ => return send(&Request::post(self.node.url(), call.to_string())).1.parse().unwrap(),
+        };
+        json!({ "jsonrpc": "2.0", "id": call["id"], "result": result })
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_interrupted_command_sends_once_and_a_syncing_node_gets_a_warning() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = started(folder.path()).await;
+    world.write("user.key", &format!("0x{:064}", 6));
+    world.peg("key user.key --former former.key");
+    let key = |file| warpline_primitives::Key::new(world.read(file).trim().parse().unwrap());
+    let (server, sender) = (world.node(), key("former.key").address);
+    let node = ChainNode::new(&server.url);
+    let funding = node.pay(&key("a.key"), sender, Amount::from_sat(9_000)).unwrap();
+    wait_for("the coins", || node.receipt(funding).unwrap());
+    let gateway =
+        Gateway { node: node.clone(), sender, holds_next: false, held: None, is_syncing: false };
+    let gateway = Arc::new(Mutex::new(gateway));
+    let shared = Arc::clone(&gateway);
+    let answer = axum::routing::post(move |body: String| {
+        let answer = || shared.lock().unwrap().answer(&body.parse().unwrap()).to_string();
+        std::future::ready(tokio::task::block_in_place(answer))
+    });
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let user = format!("--key user.key --rpc http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, axum::Router::new().route("/", answer)).into_future());
+
+    let run_until = |line: &str, text: &str| {
+        let log = fs::File::create(world.folder.join("said")).unwrap();
+        let mut command = world.command(&world.program, &format!("peg {line} {user}"));
+        let child = command.stdout(log.try_clone().unwrap()).stderr(log).spawn();
+        wait_for(text, || world.read("said").contains(text).then_some(()));
+        child.unwrap()
+    };
+    let interrupt = |first: &str, second: &str, text: &str, nonce: u64| {
+        gateway.lock().unwrap().holds_next = true;
+        let mut first = run_until(first, "is sent");
+        first.kill().unwrap();
+        first.wait().unwrap();
+        let mut second = run_until(second, "has a pending transaction");
+        let held = gateway.lock().unwrap().held.take();
+        node.ask::<B256>("eth_sendRawTransaction", json!([held])).unwrap();
+        let (status, said) = (second.wait().unwrap(), world.read("said"));
+        assert!(status.success() && said.contains(text), "{said}");
+        assert_eq!(node.transactions_of(sender, "pending").unwrap(), nonce, "{said}");
+    };
+    let [same, other] =
+        [0, 1].map(|it| format!("withdraw peg.toml {} 1000 --max-fee 1", wallet(it)));
+    interrupt(&same, &same, "request 0:", 1);
+    let said = warnings(&world, &format!("{same} {user}"));
+    assert!(said.contains("your request 0 has the same") && !said.contains("catching"), "{said}");
+    interrupt(&other, &same, "request 3:", 4);
+    interrupt("cancel 0", "cancel 0", "in your account again", 5);
+    interrupt("move", "move", "\n0 satoshis in the former account", 6);
+
+    gateway.lock().unwrap().is_syncing = true;
+    assert!(warnings(&world, &format!("balance {user}")).contains("still catching up"));
 }
 
 #[test]

@@ -1,0 +1,70 @@
+//! Transactions that wait for a block, and nodes that lack blocks.
+
+use std::{
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use alloy_primitives::B256;
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use warpline_federation::ChainNode;
+
+use super::{
+    advice::{note, warn},
+    key::Accounts,
+};
+
+/// How long a command waits for a block with a transaction.
+const PATIENCE: Duration = Duration::from_secs(120);
+/// The time between two looks at an account's nonce.
+const POLL: Duration = Duration::from_millis(250);
+
+/// Warns if the node says that it lacks blocks. A gateway may refuse the question.
+pub(super) fn warn_if_syncing(node: &ChainNode) {
+    if node.ask::<Value>("eth_syncing", json!([])).is_ok_and(|it| it.is_object()) {
+        warn(
+            "the node is still catching up, so its balances and requests may be out of date: wait, or \
+             name another node with --rpc",
+        );
+    }
+}
+
+/// Waits for the key's pending transactions, which an interrupted command may have sent. Returns whether
+/// there were any.
+pub(super) fn await_pending(node: &ChainNode, accounts: &Accounts) -> anyhow::Result<bool> {
+    let (start, mut has_waited) = (Instant::now(), false);
+    for account in accounts.all().map(|it| it.address) {
+        let included = node.transactions_of(account, "latest")?;
+        let sent = node.transactions_of(account, "pending")?;
+        if sent <= included {
+            continue;
+        }
+        has_waited = true;
+        note(format_args!("{account} has a pending transaction: the command waits for it first"));
+        while node.transactions_of(account, "latest")? < sent {
+            ensure!(
+                start.elapsed() < PATIENCE,
+                "no block has the pending transaction of {account} yet, so nothing more was sent: \
+                 check your balance before you repeat the command"
+            );
+            sleep(POLL);
+        }
+    }
+    Ok(has_waited)
+}
+
+/// Says that the transaction is sent, and waits until a block has it.
+pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()> {
+    note(format_args!(
+        "the transaction {transaction} is sent, and stays valid if you interrupt the command"
+    ));
+    let unknown = || {
+        format!(
+            "no block has the transaction {transaction} yet: look for it before you repeat the command"
+        )
+    };
+    let receipt = node.wait(transaction, PATIENCE).with_context(unknown)?.with_context(unknown)?;
+    ensure!(receipt.has_succeeded(), "the transaction {transaction} has failed");
+    Ok(())
+}
