@@ -160,6 +160,19 @@ impl LocalNetwork {
         until("opening a channel", is_ready).await
     }
 
+    /// Lets the provider connect to a node that has restarted. By itself, it tries only once a minute.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer within a minute.
+    pub async fn connect(
+        &self,
+        node: PublicKey,
+        address: SocketAddr,
+    ) -> Result<(), LocalNetworkError> {
+        let connects = || self.provider.ldk().connect(node, socket_address(address), false).is_ok();
+        until("connecting", connects).await
+    }
+
     /// Makes the provider take this fee for each payment to the customer.
     ///
     /// # Errors

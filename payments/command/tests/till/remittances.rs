@@ -231,7 +231,7 @@ async fn a_worker_sends_pesos_to_a_bank_account() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_business_sends_nothing_twice() {
     let mut business = Business::new().await;
-    let (node, _) = business.shop.as_ref().unwrap().node.unwrap();
+    let (node, address) = business.shop.as_ref().unwrap().node.unwrap();
     let mut sent = Vec::new();
     for kill in 0..kills(3) {
         if !reconnected(&business.network, node, true).await {
@@ -255,7 +255,9 @@ async fn a_killed_business_sends_nothing_twice() {
         }
         std::thread::sleep(std::time::Duration::from_millis(13 * (kill % 17)));
         business.shop = None;
+        until("the provider notices the kill", || !business.network.has_channel(node));
         business.shop = Some(Serving::start(&business.directory));
+        business.network.connect(node, address).await.unwrap();
     }
     let has_arrived = |id: &PaymentId| {
         let payment = business.network.customer().ldk().payment(id);
