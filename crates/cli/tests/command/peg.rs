@@ -147,8 +147,10 @@ fn pay_withdrawals(world: &World, other: &Path) {
     let balance = node.balance_sat(&account);
     assert_eq!(balance, expected["balance"]);
     let status = world.status(&world.operator(&world.program, "a", &node, ""));
-    for (name, value) in expected["status"].as_object().unwrap() {
-        assert!(name == "chain_block" || status[name] == *value, "{name}: {status}");
+    // The other members depend on the time and on the peers.
+    let lasting = "operator account bitcoin_block treasury owed waiting_peg_ins waiting_peg_outs requests gone";
+    for name in lasting.split(' ') {
+        assert_eq!(status.get(name).unwrap(), &expected["status"][name], "{name}");
     }
     let paid = || [0, 1, 2].map(|id| world.bitcoin.coins_at(&wallet(id)).to_sat());
     assert_eq!(paid(), [0; 3]);
