@@ -195,7 +195,8 @@ async fn a_merchant_moves_lightning_money_to_the_own_wallet() {
     until("a Lightning invoice", || request().is_some());
     network.pay(&request().unwrap()).await.unwrap();
     until("paid", || call(directory, &path, None).is_some_and(|it| it["status"] == "Settled"));
-    drop(shop);
+    // After a kill, LDK may close the channel by force, and its money then waits for 144 blocks.
+    shop.stop();
 
     let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
     let command = command.current_dir(directory).arg("withdraw").stdout(Stdio::piped());
