@@ -112,7 +112,7 @@ fn report(args: &WithdrawArgs, to: &Address, id: u64) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Refuses a request that the operators cannot accept, and warns of one that must wait.
+/// Refuses a request that the operators cannot accept, and warns if it must wait.
 fn check_limits(args: &WithdrawArgs, peg: &Description) -> anyhow::Result<()> {
     let (limits, sat) = (Limits::default(), args.amount.to_sat());
     let (mut treasury, mut quote) = (None, None);

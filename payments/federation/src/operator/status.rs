@@ -176,7 +176,7 @@ impl Status {
         let Cover { treasury, minted, unbacked, due, accepted, paid, owed, .. } = *cover;
         let [minted, unbacked, due, accepted, paid, owed, held] =
             [minted, unbacked, due, accepted, paid, owed, treasury.value].map(Amount::to_sat);
-        // The history may have advanced. The treasury must be the one that belongs to these sums.
+        // The history may have advanced. The treasury must belong to these sums.
         self.treasury = treasury;
         self.chain_block = Some(cover.block.block);
         self.owed = Some(owed);

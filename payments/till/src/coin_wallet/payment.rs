@@ -136,7 +136,7 @@ impl CoinWallet {
     }
 
     /// Waits until blocks have the earlier transactions of the first account, so that its balance can be spent.
-    /// The next transaction replaces one that the node refuses.
+    /// If the node refuses a transaction, the next transaction replaces it.
     ///
     /// # Errors
     /// The errors of [`refresh`](Self::refresh). It also fails if the chain makes no such block in a minute.
