@@ -1,62 +1,32 @@
-//! Faster cryptography for revm's precompiles.
+//! Fast cryptography for the validation of blocks.
 //!
-//! revm computes precompiles with functions that a program can replace, once and for the whole process.
-//! [`install`] replaces those that take long in real blocks and that can be much faster:
+//! - [`recover_signers`] recovers the signers of many ECDSA signatures at once.
+//! - [`keccak256_each`] hashes many inputs at once, and [`keccak256`] a single one.
+//! - `install` gives revm faster functions for its precompiles. It needs the default feature `precompiles`.
 //!
-//! | Precompile | Instead of revm's default |
-//! |---|---|
-//! | 5, modular exponentiation | Montgomery multiplication for odd moduli of up to 256 bits, and Euclid's algorithm for inverses |
-//! | 7, multiplication on BN254 | half as many doublings, by the curve's endomorphism |
+//! The batches run in the lanes of vector instructions. The crate chooses these at run time: see [`Simd`].
+//! No function takes a secret key, and none runs in constant time.
 //!
 //! ```
-//! // At the start of `main`, before the first block.
-//! warpline_crypto::install();
-//! ```
+//! use alloy_primitives::keccak256;
 //!
-//! All results are the same as before. A library should leave this decision to its program.
+//! let inputs = ["one", "two", "three"];
+//! assert_eq!(warpline_crypto::keccak256_each(&inputs), inputs.map(keccak256));
+//! ```
 
+#[cfg(feature = "precompiles")]
 mod bn254;
+mod keccak;
+mod lanes;
+#[cfg(feature = "precompiles")]
 mod modexp;
+#[cfg(feature = "precompiles")]
+mod precompiles;
+mod secp256k1;
+mod simd;
 
-use std::cell::Cell;
-
-use revm::precompile::{Crypto, DefaultCrypto, PrecompileHalt, install_crypto};
-
-/// Makes revm use the faster functions, in the whole process. Returns `false` if revm has already computed
-/// a precompile, or if the program has installed other functions. Then nothing changes.
-pub fn install() -> bool {
-    install_crypto(Faster)
-}
-
-/// Calls `work` while the precompiles on this thread use revm's default functions. Benchmarks compare
-/// with this.
-pub fn with_defaults<T>(work: impl FnOnce() -> T) -> T {
-    /// Ends the exception, also after a panic.
-    struct End(bool);
-    impl Drop for End {
-        fn drop(&mut self) {
-            USES_DEFAULTS.set(self.0);
-        }
-    }
-    let _end = End(USES_DEFAULTS.replace(true));
-    work()
-}
-
-thread_local! {
-    static USES_DEFAULTS: Cell<bool> = const { Cell::new(false) };
-}
-
-#[derive(Debug)]
-struct Faster;
-
-impl Crypto for Faster {
-    fn bn254_g1_mul(&self, point: &[u8], scalar: &[u8]) -> Result<[u8; 64], PrecompileHalt> {
-        let product = if USES_DEFAULTS.get() { None } else { bn254::multiply(point, scalar) };
-        product.map_or_else(|| DefaultCrypto.bn254_g1_mul(point, scalar), Ok)
-    }
-
-    fn modexp(&self, base: &[u8], exp: &[u8], modulus: &[u8]) -> Result<Vec<u8>, PrecompileHalt> {
-        let power = if USES_DEFAULTS.get() { None } else { modexp::power(base, exp, modulus) };
-        power.map_or_else(|| DefaultCrypto.modexp(base, exp, modulus), |power| Ok(power.into()))
-    }
-}
+pub use keccak::{keccak256, keccak256_each};
+#[cfg(feature = "precompiles")]
+pub use precompiles::{install, with_defaults};
+pub use secp256k1::recover_signers;
+pub use simd::{Simd, SimdError};

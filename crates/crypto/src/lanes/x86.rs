@@ -1,0 +1,143 @@
+//! The vectors of x86-64.
+//!
+//! *Invariant:* code for a vector type runs only if the processor has the type's features. The types are
+//! private, so other modules reach them only through [`run`], which asks the processor first.
+
+#![expect(unsafe_code, reason = "vector instructions that are chosen at run time")]
+
+use std::arch::{asm, x86_64::*};
+
+use super::{Kernel, Lanes, Words};
+use crate::Simd;
+
+/// Runs `kernel` with the instructions of `simd`. Returns `None` for [`Simd::Portable`].
+pub(crate) fn run<K: Kernel>(simd: Simd, kernel: K) -> Option<K::Output> {
+    fn on<V: Lanes, K: Kernel>(kernel: K) -> K::Output {
+        V::enabled(
+            #[inline(always)]
+            || kernel.run::<V>(),
+        )
+    }
+    match simd.min(Simd::best()) {
+        Simd::Portable => None,
+        Simd::Avx2 => Some(on::<Avx2, K>(kernel)),
+        Simd::Avx512 if kernel.lanes() <= Avx512Half::COUNT => Some(on::<Avx512Half, K>(kernel)),
+        Simd::Avx512 => Some(on::<Avx512, K>(kernel)),
+    }
+}
+
+/// The same reference, hidden from the optimiser.
+#[inline(always)]
+#[expect(clippy::pointers_in_nomem_asm_block, reason = "the assembly does not follow the pointer")]
+fn hidden<T>(value: &T) -> &T {
+    let mut pointer = std::ptr::from_ref(value);
+    // SAFETY: the assembly is a comment, so the pointer remains that of `value`.
+    unsafe {
+        asm!("/* {} */", inout(reg) pointer, options(nomem, nostack, preserves_flags));
+        &*pointer
+    }
+}
+
+/// Defines methods that consist of instructions.
+macro_rules! instructions {
+    ($(fn $name:ident($($parameters:tt)*) $(-> $result:ty)? $body:block)*) => {$(
+        #[inline(always)]
+        fn $name($($parameters)*) $(-> $result)? {
+            // SAFETY: the processor has the instructions, by the invariant of this module. Loads and stores
+            // are unaligned, and cover at most the 64 bytes of their `Words`.
+            unsafe { $body }
+        }
+    )*};
+}
+
+/// Defines a vector type. The optimiser joins shifts to rotations, and bit operations to ternary ones, where
+/// the features allow it.
+macro_rules! vector {
+    (
+        $(#[$doc:meta])* $name:ident($inner:ty), $count:literal, $features:literal, $registers:literal $register:ident,
+        $splat:ident $load:ident $store:ident $add:ident $sub:ident $mul:ident
+        $and:ident $or:ident $xor:ident $and_not:ident $shl:ident $shr:ident
+    ) => {
+        $(#[$doc])*
+        #[derive(Clone, Copy)]
+        struct $name($inner);
+
+        impl $name {
+            #[inline(never)]
+            #[target_feature(enable = $features)]
+            fn call<T>(work: impl FnOnce() -> T) -> T {
+                work()
+            }
+
+            #[inline]
+            #[target_feature(enable = $features)]
+            fn hide(mut self) -> Self {
+                // SAFETY: the assembly is a comment.
+                unsafe {
+                    asm!("/* {} */", inout($register) self.0, options(nomem, nostack, preserves_flags));
+                }
+                self
+            }
+        }
+
+        impl Lanes for $name {
+            const COUNT: usize = $count;
+
+            #[inline(always)]
+            fn enabled<T>(work: impl FnOnce() -> T) -> T {
+                // SAFETY: the processor has the features, by the invariant of this module.
+                unsafe { Self::call(work) }
+            }
+
+            #[inline(always)]
+            fn in_memory<T>(value: &T) -> &T {
+                if $registers > 16 { value } else { hidden(value) }
+            }
+
+            instructions! {
+                fn splat(word: u64) -> Self { Self($splat(word.cast_signed())) }
+                fn load(words: &Words) -> Self { Self($load(words.as_ptr().cast())) }
+                fn store(self, words: &mut Words) { $store(words.as_mut_ptr().cast(), self.0) }
+                fn add(self, other: Self) -> Self { Self($add(self.0, other.0)) }
+                fn sub(self, other: Self) -> Self { Self($sub(self.0, other.0)) }
+                fn mul32(self, other: Self) -> Self { Self($mul(self.0, other.0)) }
+                fn and(self, other: Self) -> Self { Self($and(self.0, other.0)) }
+                fn xor(self, other: Self) -> Self { Self($xor(self.0, other.0)) }
+                fn and_not(self, other: Self) -> Self { Self($and_not(self.0, other.0)) }
+                fn shl(self, bits: u32) -> Self { Self($shl(self.0, $splat(bits.into()))) }
+                fn shr(self, bits: u32) -> Self { Self($shr(self.0, $splat(bits.into()))) }
+                fn select(self, set: Self, clear: Self) -> Self {
+                    Self($or(self.and(set).0, self.and_not(clear).0))
+                }
+                fn rotate_left(self, bits: u32) -> Self {
+                    Self($or(self.shl(bits).0, self.shr((64 - bits) % 64).0))
+                }
+                fn opaque(self) -> Self { self.hide() }
+            }
+        }
+    };
+}
+
+vector! {
+    /// Four lanes in 16 registers.
+    Avx2(__m256i), 4, "avx2", 16 ymm_reg,
+    _mm256_set1_epi64x _mm256_loadu_si256 _mm256_storeu_si256 _mm256_add_epi64 _mm256_sub_epi64
+    _mm256_mul_epu32 _mm256_and_si256 _mm256_or_si256 _mm256_xor_si256 _mm256_andnot_si256
+    _mm256_sllv_epi64 _mm256_srlv_epi64
+}
+
+vector! {
+    /// Four lanes in 32 registers. Processors execute more of these instructions at once than of the wide ones.
+    Avx512Half(__m256i), 4, "avx2,avx512f,avx512vl", 32 ymm_reg,
+    _mm256_set1_epi64x _mm256_loadu_si256 _mm256_storeu_si256 _mm256_add_epi64 _mm256_sub_epi64
+    _mm256_mul_epu32 _mm256_and_si256 _mm256_or_si256 _mm256_xor_si256 _mm256_andnot_si256
+    _mm256_sllv_epi64 _mm256_srlv_epi64
+}
+
+vector! {
+    /// Eight lanes in 32 registers.
+    Avx512(__m512i), 8, "avx2,avx512f,avx512vl", 32 zmm_reg,
+    _mm512_set1_epi64 _mm512_loadu_si512 _mm512_storeu_si512 _mm512_add_epi64 _mm512_sub_epi64
+    _mm512_mul_epu32 _mm512_and_si512 _mm512_or_si512 _mm512_xor_si512 _mm512_andnot_si512
+    _mm512_sllv_epi64 _mm512_srlv_epi64
+}
