@@ -2,12 +2,13 @@
 
 use alloy_consensus::{
     Transaction as _,
-    proofs::{calculate_ommers_root, calculate_transaction_root, calculate_withdrawals_root},
+    proofs::{calculate_ommers_root, calculate_withdrawals_root},
 };
 use alloy_eips::eip4844::DATA_GAS_PER_BLOB;
 use alloy_hardforks::EthereumHardforks;
 use alloy_primitives::B256;
 use warpline_primitives::RecoveredBlock;
+use warpline_trie::list_root;
 
 use crate::{ChainSpec, TransactionError};
 
@@ -146,10 +147,8 @@ impl ChainSpec {
     /// The first broken rule.
     pub fn validate_roots(&self, block: &RecoveredBlock) -> Result<(), BodyError> {
         let header = &block.header;
-        let transactions: Vec<_> =
-            block.transactions.iter().map(|transaction| transaction.inner()).collect();
-        let (expected, found) =
-            (header.transactions_root, calculate_transaction_root(&transactions));
+        let transactions = block.transactions.iter().map(|transaction| transaction.inner());
+        let (expected, found) = (header.transactions_root, list_root(transactions));
         if expected != found {
             return Err(BodyError::TransactionsRoot { expected, found });
         }

@@ -2,10 +2,10 @@
 
 use std::mem;
 
-use alloy_rlp::EMPTY_STRING_CODE;
-use rayon::prelude::*;
+use alloy_primitives::B256;
+use alloy_rlp::{EMPTY_STRING_CODE, Header};
 
-use crate::node::{Link, MIN_PARALLEL_HASHES};
+use crate::{batch::HASH_CODE, node::Link};
 
 /// Links by nibble. Missing children take no space, because most branches of a large trie are just
 /// above the leaves and have only two or three children.
@@ -22,6 +22,29 @@ pub(crate) struct Children {
 static EMPTY: Link = Link::Empty;
 
 impl Children {
+    /// Decodes the usual branch: at least two hashes, no embedded node and no value. Returns `None` for all
+    /// other bytes.
+    pub(crate) fn of_hashes(mut rlp: &[u8]) -> Option<Self> {
+        let mut rest = Header::decode_bytes(&mut rlp, true).ok()?;
+        let hashes = rest.len().checked_sub(17)?;
+        if !rlp.is_empty() || hashes % 32 != 0 || !(2..=16).contains(&(hashes / 32)) {
+            return None;
+        }
+        let mut children = Self { mask: 0, links: Vec::with_capacity(hashes / 32) };
+        for nibble in 0..16 {
+            rest = match rest {
+                [EMPTY_STRING_CODE, rest @ ..] => rest,
+                [HASH_CODE, rest @ ..] => {
+                    let (hash, rest) = rest.split_first_chunk()?;
+                    children.push(nibble, Link::Hash(B256::new(*hash)));
+                    rest
+                }
+                _ => return None,
+            };
+        }
+        (rest == [EMPTY_STRING_CODE]).then_some(children)
+    }
+
     /// Adds the child at `nibble`, which must be larger than the nibbles of all other children.
     pub(crate) fn push(&mut self, nibble: u8, link: Link) {
         debug_assert!(self.mask >> nibble == 0, "children are added in order");
@@ -42,8 +65,16 @@ impl Children {
         self.links.len()
     }
 
-    fn nibbles(mask: u16) -> impl Iterator<Item = u8> {
-        (0..16).filter(move |nibble| mask >> nibble & 1 == 1)
+    fn nibbles(mut mask: u16) -> impl Iterator<Item = u8> {
+        std::iter::from_fn(move || {
+            let lowest = u8::try_from(mask.trailing_zeros()).ok().filter(|_| mask != 0)?;
+            mask &= mask - 1;
+            Some(lowest)
+        })
+    }
+
+    pub(crate) fn links_mut(&mut self) -> &mut [Link] {
+        &mut self.links
     }
 
     /// Each child with its nibble, in order.
@@ -68,7 +99,8 @@ impl Children {
             let link = if has >> nibble & 1 == 1 { old.next() } else { None };
             link.unwrap_or_default()
         });
-        self.links = links.collect();
+        self.links.reserve_exact(all.count_ones() as usize);
+        self.links.extend(links);
         self.mask = all;
     }
 
@@ -88,22 +120,9 @@ impl Children {
         self.links.pop().map(|link| (nibble, link))
     }
 
-    /// Computes the missing encodings of all children: see [`Link::update_encoding`].
-    pub(crate) fn update_encoding(&mut self, buffer: &mut Vec<u8>, weight: usize) {
-        let unencoded = self.links.iter().filter(|link| !link.is_encoded()).count();
-        if weight < MIN_PARALLEL_HASHES || unencoded < 2 {
-            let weight = weight / unencoded.max(1);
-            return self.links.iter_mut().for_each(|link| link.update_encoding(buffer, weight));
-        }
-        let links = self.links.par_iter_mut().with_max_len(1);
-        links.for_each_init(Vec::new, |buffer, link| {
-            link.update_encoding(buffer, weight / unencoded)
-        });
-    }
-
     /// Number of bytes that [`encode`](Self::encode) appends.
     pub(crate) fn encoded_len(&self) -> usize {
-        let children: usize = self.links.iter().map(|link| link.reference_len()).sum();
+        let children: usize = self.links.iter().map(|link| link.as_child().len()).sum();
         children + 17 - self.len()
     }
 
@@ -112,7 +131,7 @@ impl Children {
         let mut links = self.links.iter();
         for nibble in 0_u8..16 {
             let child = if self.mask >> nibble & 1 == 1 { links.next() } else { None };
-            child.unwrap_or(&EMPTY).write_reference(out);
+            child.unwrap_or(&EMPTY).as_child().write(out);
         }
         out.push(EMPTY_STRING_CODE);
     }

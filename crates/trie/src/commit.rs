@@ -108,7 +108,7 @@ impl Uncommitted {
 /// order of their paths. Nodes that no longer need an entry in the database are listed as removed.
 ///
 /// `number` is that of the commit. `buffer` is scratch space; `weight` is explained at
-/// [`Link::update_encoding`].
+/// [`Link::hash`].
 fn collect(
     link: &mut Link,
     path: Nibbles,

@@ -11,11 +11,15 @@ use warpline_primitives::Account;
 use crate::{
     NodeSource, NodeUpdates, TrieError, TrieId, TrieKey,
     commit::Uncommitted,
+    hash::encode_together,
     node::Link,
     source::Source,
     update::{self, Change, Effect},
     walk::Walk,
 };
+
+/// The length of a branch with 16 hashes, in bytes.
+const MAX_BRANCH_LEN: usize = 3 + 16 * 33 + 1;
 
 /// The RLP of the node above some leaves. Returns `None` without leaves.
 ///
@@ -27,10 +31,11 @@ pub fn node_above(
     leaves: impl IntoIterator<Item = (B256, Box<[u8]>)>,
 ) -> Option<Bytes> {
     let mut node = update::build(leaves.into_iter().collect(), depth);
-    let mut rlp = Vec::new();
-    // The top node is encoded last, so its RLP remains in the buffer.
-    node.update_encoding(&mut rlp, 0);
-    (!rlp.is_empty()).then(|| rlp.into())
+    encode_together(node.unencoded_children());
+    let Link::Node(top) = node else { return None };
+    let mut rlp = Vec::with_capacity(MAX_BRANCH_LEN);
+    top.node.encode(&mut rlp);
+    Some(rlp.into())
 }
 
 /// Changes some leaves of a stored trie. Returns the new root, and the nodes that differ.

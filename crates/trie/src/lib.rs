@@ -11,7 +11,7 @@
 //! - [`StateTrie::proof`] proves accounts and slots.
 //! - A [`Recorder`] collects the nodes of an execution witness.
 //!
-//! For the tries of transactions, receipts and withdrawals use `alloy_consensus::proofs`.
+//! [`list_root`] computes the root of a block's transactions or receipts.
 //!
 //! ```
 //! use std::sync::Arc;
@@ -52,13 +52,16 @@
 //! # Ok::<(), warpline_trie::TrieError>(())
 //! ```
 
+mod batch;
 mod children;
 mod commit;
 mod deprecated;
 mod error;
+mod hash;
 mod leaf;
 mod memory_tables;
 mod node;
+mod ordered;
 mod proof;
 mod record;
 mod source;
@@ -72,7 +75,8 @@ pub use deprecated::*;
 pub use error::{DamagedNode, TrieError, TrieId};
 pub use leaf::{account_leaf, change_leaves, node_above, storage_leaf};
 pub use memory_tables::MemoryTables;
+pub use ordered::list_root;
 pub use proof::{AccountProof, SlotProof};
 pub use record::Recorder;
 pub use source::{NodeSource, NodeSourceError, TrieKey};
-pub use state::StateTrie;
+pub use state::{AccountLeaf, StateTrie};

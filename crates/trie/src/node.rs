@@ -6,29 +6,29 @@
 //! ```text
 //!                                       ┌──────────── change ────────────┐
 //!                                       ▼                                │
-//! Hash ── load ──▶ clean ── change ──▶ changed ── update_encoding ──▶ encoded
+//! Hash ── load ──▶ clean ── change ──▶ changed ───── encode_all ───▶ encoded
 //!  ▲               │  ▲                                                  │
 //!  └─── unload ────┘  └───────────────────── commit ─────────────────────┘
 //! ```
 //!
 //! A *clean* node has not changed since the last commit, and neither have the nodes below it. The trie
 //! can unload it when the database has that commit. A change clears
-//! the encodings of the node and of its ancestors. [`Link::update_encoding`] computes them again. A
+//! the encodings of the node and of its ancestors. [`hash`](crate::hash) computes them again. A
 //! commit lists all nodes that are not clean, and marks them clean.
 
 use std::sync::Arc;
 
-use alloy_primitives::{B256, keccak256};
-use alloy_rlp::{EMPTY_LIST_CODE, EMPTY_STRING_CODE, Encodable, Header};
+use alloy_primitives::B256;
+use alloy_rlp::{EMPTY_LIST_CODE, Encodable, Header};
 use alloy_trie::{
     EMPTY_ROOT_HASH, Nibbles,
     nodes::{ExtensionNodeRef, LeafNodeRef, RlpNode, TrieNode},
 };
 
-use crate::children::Children;
-
-/// The first byte of an RLP-encoded hash, a string of 32 bytes.
-const HASH_CODE: u8 = EMPTY_STRING_CODE + 32;
+use crate::{
+    batch::{Child, Encoding, HASH_CODE},
+    children::Children,
+};
 
 /// Least number of changed keys for which several threads hash a subtree. Hashing takes a few
 /// microseconds per changed key, waking a thread about ten.
@@ -68,9 +68,8 @@ pub(crate) enum Link {
 #[derive(Clone, Debug)]
 pub(crate) struct LoadedNode {
     pub(crate) node: Arc<Node>,
-    /// The reference that a parent encodes: the node's hash, or its RLP if that is shorter than a
-    /// hash. `None` after a change.
-    encoding: Option<RlpNode>,
+    /// `None` after a change.
+    pub(crate) encoding: Option<Encoding>,
     /// Whether the node may differ from the stored node with the same path.
     pub(crate) changed: bool,
     /// Whether the database may have an entry for this path, with this node or an older one. Leaves and
@@ -101,6 +100,9 @@ impl Node {
     /// # Errors
     /// When the bytes do not encode a node.
     pub(crate) fn decode(rlp: &[u8]) -> alloy_rlp::Result<Self> {
+        if let Some(children) = Children::of_hashes(rlp) {
+            return Ok(Self::Branch(children));
+        }
         match alloy_rlp::decode_exact::<TrieNode>(rlp)? {
             TrieNode::EmptyRoot => Err(alloy_rlp::Error::UnexpectedString),
             TrieNode::Leaf(leaf) => Ok(Self::Leaf { path: leaf.key, value: leaf.value.into() }),
@@ -131,7 +133,7 @@ impl Node {
             Self::Leaf { path, value } => LeafNodeRef::new(path, value).encode(out),
             Self::Extension { path, child } => {
                 let mut reference = Vec::with_capacity(33);
-                child.write_reference(&mut reference);
+                child.as_child().write(&mut reference);
                 ExtensionNodeRef::new(path, &reference).encode(out);
             }
             Self::Branch(children) => {
@@ -154,7 +156,7 @@ impl LoadedNode {
     /// A node that the source returned for `hash`.
     pub(crate) fn new(node: Arc<Node>, hash: &B256) -> Self {
         let stored = !node.is_leaf();
-        Self { node, encoding: Some(RlpNode::word_rlp(hash)), changed: false, stored, commit: 0 }
+        Self { node, encoding: Some(Encoding::of_hash(*hash)), changed: false, stored, commit: 0 }
     }
 
     /// Records that the node or a node below it has changed.
@@ -170,7 +172,7 @@ impl LoadedNode {
 
     /// The node's hash, if the node has an encoding and is not embedded in its parent.
     pub(crate) fn hash(&self) -> Option<B256> {
-        self.encoding.as_ref().and_then(RlpNode::as_hash)
+        self.encoding.as_ref().and_then(Encoding::hash)
     }
 }
 
@@ -195,7 +197,7 @@ impl Link {
             Some(&HASH_CODE) if rlp.len() == 33 => Ok(Self::Hash(B256::from_slice(&rlp[1..]))),
             Some(EMPTY_LIST_CODE..) if rlp.len() < 32 => Ok(Self::Node(LoadedNode {
                 node: Arc::new(Node::decode(rlp)?),
-                encoding: Some(reference.clone()),
+                encoding: Encoding::embedded(rlp),
                 changed: false,
                 stored: false,
                 commit: 0,
@@ -204,59 +206,39 @@ impl Link {
         }
     }
 
-    /// Computes the missing encodings of this subtree.
-    ///
-    /// `buffer` is scratch space. `weight` is the approximate number of changed keys in the
-    /// subtree. If it is large, the threads of the current rayon pool share the work.
-    pub(crate) fn update_encoding(&mut self, buffer: &mut Vec<u8>, weight: usize) {
-        let Self::Node(loaded @ LoadedNode { encoding: None, .. }) = self else { return };
-        let node = Arc::make_mut(&mut loaded.node);
-        match node {
-            Node::Leaf { .. } => {}
-            Node::Extension { child, .. } => child.update_encoding(buffer, weight),
-            Node::Branch(children) => children.update_encoding(buffer, weight),
-        }
-        buffer.clear();
-        node.encode(buffer);
-        loaded.encoding = Some(RlpNode::from_rlp(buffer));
+    /// The children that lack an encoding.
+    pub(crate) fn unencoded_children(&mut self) -> impl Iterator<Item = &mut Self> {
+        let children: &mut [Self] = match self {
+            Self::Node(LoadedNode { node, encoding: None, .. }) => match Arc::make_mut(node) {
+                Node::Leaf { .. } => &mut [],
+                Node::Extension { child, .. } => std::slice::from_mut(&mut **child),
+                Node::Branch(children) => children.links_mut(),
+            },
+            _ => &mut [],
+        };
+        children.iter_mut().filter(|child| !child.is_encoded())
     }
 
-    /// The root hash of this subtree as a trie of its own. Computes missing encodings first;
-    /// `weight` is explained at [`update_encoding`](Self::update_encoding).
-    pub(crate) fn hash(&mut self, weight: usize) -> B256 {
-        self.update_encoding(&mut Vec::new(), weight);
+    /// The root hash of this subtree as a trie of its own. The subtree must have an encoding.
+    pub(crate) fn root_hash(&self) -> B256 {
         match self {
             Self::Empty => EMPTY_ROOT_HASH,
             Self::Hash(hash) => *hash,
-            Self::Node(loaded) => {
-                let short = || keccak256(loaded.encoding.as_deref().unwrap_or_default());
-                loaded.hash().unwrap_or_else(short)
-            }
+            Self::Node(loaded) => loaded.encoding.expect("the subtree is encoded").root_hash(),
         }
     }
 
-    /// Number of bytes that [`write_reference`](Self::write_reference) appends.
-    pub(crate) fn reference_len(&self) -> usize {
+    /// This subtree as its parent encodes it. The subtree must have an encoding.
+    #[inline]
+    pub(crate) fn as_child(&self) -> Child<'_> {
         match self {
-            Self::Empty => 1,
-            Self::Hash(_) => 33,
-            Self::Node(loaded) => loaded.encoding.as_ref().map_or(0, |rlp| rlp.len()),
-        }
-    }
-
-    /// Appends the reference to this subtree that its parent encodes. The subtree must have an
-    /// encoding.
-    pub(crate) fn write_reference(&self, out: &mut Vec<u8>) {
-        debug_assert!(self.is_encoded(), "children are encoded before their parent");
-        match self {
-            Self::Empty => out.push(EMPTY_STRING_CODE),
-            Self::Hash(hash) => {
-                out.push(HASH_CODE);
-                out.extend_from_slice(hash.as_slice());
-            }
-            Self::Node(loaded) => {
-                out.extend_from_slice(loaded.encoding.as_deref().unwrap_or_default())
-            }
+            Self::Empty => Child::Empty,
+            Self::Hash(hash) => Child::Hash(hash),
+            Self::Node(loaded) => loaded
+                .encoding
+                .as_ref()
+                .expect("children are encoded before their parent")
+                .as_child(),
         }
     }
 }

@@ -6,8 +6,10 @@
 
 use std::{error::Error, fmt, ops::Deref, sync::Arc};
 
-use alloy_primitives::{B256, Bytes, keccak256, map::B256Map};
+use alloy_primitives::{B256, Bytes, map::B256Map};
 use alloy_trie::Nibbles;
+use rayon::prelude::*;
+use warpline_crypto::{keccak256, keccak256_each};
 
 use crate::{DamagedNode, TrieError, TrieId, node::Node};
 
@@ -97,10 +99,30 @@ pub(crate) struct Nodes(Arc<B256Map<Decoded>>);
 /// string causes an error only if a node refers to it.
 type Decoded = Result<Arc<Node>, alloy_rlp::Error>;
 
+/// So many nodes stay in the caches between hashing and decoding.
+const NODES_PER_PART: usize = 128;
+
+fn decode_part(nodes: &[Bytes]) -> Vec<(B256, Decoded)> {
+    let decoded = nodes.iter().map(|rlp| Node::decode(rlp).map(Arc::new));
+    keccak256_each(nodes).into_iter().zip(decoded).collect()
+}
+
 impl Nodes {
     pub(crate) fn decode(nodes: impl IntoIterator<Item = Bytes>) -> Self {
-        let decode = |rlp: Bytes| (keccak256(&rlp), Node::decode(&rlp).map(Arc::new));
-        Self(Arc::new(nodes.into_iter().map(decode).collect()))
+        let nodes: Vec<_> = nodes.into_iter().collect();
+        Self::of_parts(nodes.chunks(NODES_PER_PART).map(decode_part).collect())
+    }
+
+    /// As [`decode`](Self::decode), on the current rayon pool.
+    pub(crate) fn decode_in_parallel(nodes: &[Bytes]) -> Self {
+        Self::of_parts(nodes.par_chunks(NODES_PER_PART).map(decode_part).collect())
+    }
+
+    fn of_parts(parts: Vec<Vec<(B256, Decoded)>>) -> Self {
+        let count = parts.iter().map(Vec::len).sum();
+        let mut nodes = B256Map::with_capacity_and_hasher(count, Default::default());
+        parts.into_iter().for_each(|part| nodes.extend(part));
+        Self(Arc::new(nodes))
     }
 
     /// The node with this hash, or `None` if the witness does not contain it.

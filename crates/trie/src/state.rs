@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use alloy_primitives::{Address, B256, Bytes, U256, keccak256, map::B256Map};
+use alloy_primitives::{Address, B256, Bytes, U256, map::B256Map};
 use alloy_trie::{Nibbles, TrieAccount};
 use rayon::prelude::*;
+use warpline_crypto::keccak256;
 use warpline_primitives::Account;
 
 use crate::{
@@ -19,6 +20,7 @@ use crate::{
 
 mod apply;
 mod cache;
+mod keys;
 mod nodes;
 
 /// The state of a chain after one block, as a trie.
@@ -64,6 +66,21 @@ struct Storage {
     uncommitted: Uncommitted,
     /// The generation of the last change or prefetch.
     used: u64,
+}
+
+/// What a state has about one address. Reading its slots through [`StateTrie::storage_of`] needs no further walk
+/// through the trie of the accounts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct AccountLeaf {
+    /// The address.
+    pub address: Address,
+    /// The account, or `None` if it does not exist.
+    pub account: Option<Account>,
+    /// The storage root; the root of an empty trie if the account does not exist.
+    pub storage_root: B256,
+    /// The hash of the address.
+    key: B256,
 }
 
 /// An account with its storage. All keys are hashed.
@@ -125,7 +142,18 @@ impl StateTrie {
         state_root: B256,
         nodes: impl IntoIterator<Item = Bytes>,
     ) -> Result<Self, TrieError> {
-        let nodes = Nodes::decode(nodes);
+        Self::from_nodes(state_root, Nodes::decode(nodes))
+    }
+
+    /// As [`from_witness`](Self::from_witness), but the [threads](Self#threads) share the work.
+    ///
+    /// # Errors
+    /// As [`from_witness`](Self::from_witness).
+    pub fn from_witness_in_parallel(state_root: B256, nodes: &[Bytes]) -> Result<Self, TrieError> {
+        Self::from_nodes(state_root, Nodes::decode_in_parallel(nodes))
+    }
+
+    fn from_nodes(state_root: B256, nodes: Nodes) -> Result<Self, TrieError> {
         let accounts = Link::root(state_root);
         if !accounts.is_empty() {
             nodes.get(state_root)?;
@@ -162,8 +190,19 @@ impl StateTrie {
     /// - [`TrieError::Source`] if the database cannot read a node.
     /// - Another [`TrieError`] if the nodes are damaged or malformed.
     pub fn account(&self, address: Address) -> Result<Option<Account>, TrieError> {
-        let leaf = self.leaf(keccak256(address))?;
-        Ok(leaf.map(|leaf| account_of(&leaf)))
+        Ok(self.account_leaf(address)?.account)
+    }
+
+    /// The account at `address` with its storage root.
+    ///
+    /// # Errors
+    /// As [`account`](Self::account).
+    pub fn account_leaf(&self, address: Address) -> Result<AccountLeaf, TrieError> {
+        let key = keccak256(address);
+        let leaf = self.leaf(key)?;
+        let (account, storage_root) =
+            (leaf.as_ref().map(account_of), leaf.unwrap_or_default().storage_root);
+        Ok(AccountLeaf { address, account, storage_root, key })
     }
 
     /// The value of `slot` in the storage of `address`; zero if the trie proves that the slot or
@@ -172,15 +211,26 @@ impl StateTrie {
     /// # Errors
     /// As [`account`](Self::account), for the account trie or the storage trie.
     pub fn storage(&self, address: Address, slot: U256) -> Result<U256, TrieError> {
-        let (key, slot) = (keccak256(address), hash_slot(slot));
-        let root;
-        let storage = if let Some(storage) = self.storages.get(&key) {
-            &storage.root
-        } else {
-            root = Link::root(self.leaf(key)?.unwrap_or_default().storage_root);
-            &root
-        };
-        let walk = self.storage_walk(address, key);
+        let key = keccak256(address);
+        if let Some(storage) = self.storages.get(&key) {
+            return Self::slot_below(&storage.root, self.storage_walk(address, key), slot);
+        }
+        let root = Link::root(self.leaf(key)?.unwrap_or_default().storage_root);
+        Self::slot_below(&root, self.storage_walk(address, key), slot)
+    }
+
+    /// As [`storage`](Self::storage). The trie must not have changed since it has returned `leaf`.
+    ///
+    /// # Errors
+    /// As [`account`](Self::account), for the storage trie.
+    pub fn storage_of(&self, leaf: &AccountLeaf, slot: U256) -> Result<U256, TrieError> {
+        let root = Link::root(leaf.storage_root);
+        let root = self.storages.get(&leaf.key).map_or(&root, |storage| &storage.root);
+        Self::slot_below(root, self.storage_walk(leaf.address, leaf.key), slot)
+    }
+
+    fn slot_below(storage: &Link, walk: Walk<'_>, slot: U256) -> Result<U256, TrieError> {
+        let slot = hash_slot(slot);
         let found = |value: &[u8]| decode_leaf(value, walk.trie, slot);
         let value = walk.get(storage, &Nibbles::unpack(slot), &mut |_, _| {}, found)?;
         value.transpose().map(Option::unwrap_or_default)
@@ -191,8 +241,7 @@ impl StateTrie {
     /// # Errors
     /// As [`account`](Self::account).
     pub fn storage_root(&self, address: Address) -> Result<B256, TrieError> {
-        let leaf = self.leaf(keccak256(address))?;
-        Ok(leaf.unwrap_or_default().storage_root)
+        Ok(self.account_leaf(address)?.storage_root)
     }
 
     /// Proves the account at `address` and some of its slots against the state root.
@@ -205,7 +254,7 @@ impl StateTrie {
     pub fn proof(&self, address: Address, slots: &[U256]) -> Result<AccountProof, TrieError> {
         let key = keccak256(address);
         let mut root = self.accounts.clone();
-        root.update_encoding(&mut Vec::new(), self.weight(self.unhashed));
+        root.hash(self.weight(self.unhashed));
         let (leaf, nodes) = self.accounts_walk().prove_account(&root, key)?;
         let account = leaf.as_ref().map(account_of);
         let storage_root = leaf.unwrap_or_default().storage_root;

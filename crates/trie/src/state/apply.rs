@@ -1,34 +1,29 @@
 //! Applying changes to a state, and prefetching the nodes that they need.
 
-use alloy_primitives::{Address, B256, U256, keccak256};
+use std::mem;
+
+use alloy_primitives::{Address, B256, U256};
 use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
 use rayon::prelude::*;
-use warpline_primitives::{Account, AccountDiff, StateDiff};
+use warpline_primitives::StateDiff;
 
-use super::{StateTrie, Storage, hash_slot};
+use super::{
+    StateTrie, Storage,
+    keys::{HashedChange, HashedKeys},
+};
 use crate::{
     TrieError,
-    leaf::{account_leaf, storage_leaf},
+    hash::encode_all,
+    leaf::account_leaf,
     node::Link,
+    source::Source,
     update::{Change, Effect},
     walk::MIN_PARALLEL_KEYS,
 };
 
-/// The changes of one account, with hashed keys.
-pub(crate) struct HashedChange {
-    /// Only for error messages.
-    pub(crate) address: Address,
-    pub(crate) key: B256,
-    pub(crate) account: Option<Account>,
-    pub(crate) wiped: bool,
-    /// Sorted by key.
-    pub(crate) slots: Vec<Change>,
-}
-
 /// The result of changes to a storage trie, before it replaces the old trie.
 struct ChangedStorage {
     root: Link,
-    hash: B256,
     effect: Effect,
     /// Whether the old storage was cleared first.
     wiped: bool,
@@ -36,14 +31,6 @@ struct ChangedStorage {
     existed: bool,
     /// Number of changed keys.
     weight: usize,
-}
-
-/// The hashed keys of one account and some of its slots.
-pub(crate) struct HashedKeys {
-    /// Only for error messages.
-    pub(crate) address: Address,
-    pub(crate) key: B256,
-    pub(crate) slots: Vec<Nibbles>,
 }
 
 impl StateTrie {
@@ -59,38 +46,54 @@ impl StateTrie {
     /// - [`TrieError::Source`] if the database cannot read a node.
     /// - Another [`TrieError`] if the nodes are damaged or malformed.
     pub fn apply(&mut self, diff: &StateDiff) -> Result<(), TrieError> {
-        let accounts: Vec<_> = diff.accounts().collect();
-        let spread = !self.sequential && accounts.len() >= MIN_PARALLEL_KEYS;
-        let hash = |(address, change): (&Address, &AccountDiff)| {
-            HashedChange::new(*address, change, !self.sequential)
-        };
-        let mut changes: Vec<_> = if spread {
-            accounts.into_par_iter().map(hash).collect()
-        } else {
-            accounts.into_iter().map(hash).collect()
-        };
-        changes.sort_unstable_by_key(|change| change.key);
-        self.apply_hashed(changes)
+        self.apply_hashed(HashedChange::of(diff, !self.sequential))
+    }
+
+    /// The trie after the changes of a block.
+    ///
+    /// This is faster than [`apply`](Self::apply), which copies each changed node to keep the trie after an error.
+    ///
+    /// # Errors
+    /// As [`apply`](Self::apply).
+    pub fn applied(mut self, diff: &StateDiff) -> Result<Self, TrieError> {
+        self.change(HashedChange::of(diff, !self.sequential), mem::take)?;
+        Ok(self)
     }
 
     /// Applies changes that are sorted by key.
-    pub(crate) fn apply_hashed(&mut self, mut changes: Vec<HashedChange>) -> Result<(), TrieError> {
+    pub(crate) fn apply_hashed(&mut self, changes: Vec<HashedChange>) -> Result<(), TrieError> {
+        self.change(changes, |root| root.clone())
+    }
+
+    /// Applies changes that are sorted by key. `get` clones or takes the root of each trie that changes.
+    pub(super) fn change(
+        &mut self,
+        mut changes: Vec<HashedChange>,
+        get: fn(&mut Link) -> Link,
+    ) -> Result<(), TrieError> {
         let keys: Vec<_> = changes.iter().map(|change| Nibbles::unpack(change.key)).collect();
-        self.fetch_accounts(&keys)?;
-        let storages = self.changed_storages(&mut changes)?;
+        // Each path is walked twice, and a database should read it once.
+        if matches!(self.source, Source::Database(_)) {
+            self.fetch_accounts(&keys)?;
+        }
+        let root_before =
+            |change: &HashedChange| Ok(self.leaf(change.key)?.unwrap_or_default().storage_root);
+        let roots: Vec<B256> = changes.iter().map(root_before).collect::<Result<_, TrieError>>()?;
+        let storages = changes
+            .iter()
+            .zip(&roots)
+            .map(|(change, root)| self.storage_before(change, *root, get));
+        let mut storages: Vec<_> = storages.collect();
+        self.change_storages(&mut changes, &mut storages)?;
         let mut leaves = Vec::with_capacity(changes.len());
-        for ((key, change), storage) in keys.into_iter().zip(&changes).zip(&storages) {
-            let value = match (&change.account, storage) {
-                (None, _) => None,
-                (Some(account), Some(storage)) => Some(account_leaf(account, storage.hash)),
-                (Some(account), None) => {
-                    let before = self.leaf(change.key)?.unwrap_or_default();
-                    Some(account_leaf(account, before.storage_root))
-                }
-            };
+        for (((key, change), storage), before) in
+            keys.into_iter().zip(&changes).zip(&storages).zip(roots)
+        {
+            let root = storage.as_ref().map_or(before, |storage| storage.root.root_hash());
+            let value = change.account.as_ref().map(|account| account_leaf(account, root));
             leaves.push(Change { key, value });
         }
-        let mut accounts = self.accounts.clone();
+        let mut accounts = get(&mut self.accounts);
         let effect = self.accounts_walk().update(&mut accounts, &mut leaves, 0)?;
         self.accounts = accounts;
         self.unhashed += leaves.len();
@@ -119,8 +122,8 @@ impl StateTrie {
     where
         S: IntoIterator<Item = U256>,
     {
-        let wanted = keys.into_iter().map(|(address, slots)| HashedKeys::new(address, slots));
-        self.prefetch_hashed(wanted.collect())
+        let keys = keys.into_iter().map(|(address, slots)| (address, slots.into_iter().collect()));
+        self.prefetch_hashed(HashedKeys::of(keys.collect()))
     }
 
     pub(crate) fn prefetch_hashed(&mut self, mut wanted: Vec<HashedKeys>) -> Result<(), TrieError> {
@@ -168,51 +171,59 @@ impl StateTrie {
 
     /// Loads the nodes on the paths to accounts. `keys` are sorted.
     fn fetch_accounts(&mut self, keys: &[Nibbles]) -> Result<(), TrieError> {
-        let mut accounts = std::mem::take(&mut self.accounts);
+        let mut accounts = mem::take(&mut self.accounts);
         let result = self.accounts_walk().fetch(&mut accounts, keys);
         self.accounts = accounts;
         result
     }
 
-    /// The new storage trie of each account, or `None` if its storage does not change.
-    fn changed_storages(
-        &self,
-        changes: &mut [HashedChange],
-    ) -> Result<Vec<Option<ChangedStorage>>, TrieError> {
-        let weight: usize = changes.iter().map(|change| change.slots.len()).sum();
-        let change = |change: &mut HashedChange| self.changed_storage(change);
-        if self.sequential || weight < MIN_PARALLEL_KEYS {
-            return changes.iter_mut().map(change).collect();
-        }
-        // Finish all storages before looking for errors, so that the reported error does not depend
-        // on the order in which threads finish.
-        let storages: Vec<_> = changes.par_iter_mut().map(change).collect();
-        storages.into_iter().collect()
-    }
-
-    fn changed_storage(
-        &self,
-        change: &mut HashedChange,
-    ) -> Result<Option<ChangedStorage>, TrieError> {
+    /// The storage trie to which `change` applies, or `None` if the storage does not change. `root` is the
+    /// account's storage root.
+    fn storage_before(
+        &mut self,
+        change: &HashedChange,
+        root: B256,
+        get: fn(&mut Link) -> Link,
+    ) -> Option<ChangedStorage> {
         let wiped = change.wiped || change.account.is_none();
         if !wiped && change.slots.is_empty() {
-            return Ok(None);
+            return None;
         }
-        let before = self.leaf(change.key)?.unwrap_or_default().storage_root;
-        let existed = before != EMPTY_ROOT_HASH;
-        let mut root = match self.storages.get(&change.key) {
+        let (existed, weight) = (root != EMPTY_ROOT_HASH, change.slots.len());
+        let root = match self.storages.get_mut(&change.key) {
             _ if wiped => Link::Empty,
-            Some(storage) => storage.root.clone(),
-            None => Link::root(before),
+            Some(storage) => get(&mut storage.root),
+            None => Link::root(root),
         };
-        let weight = change.slots.len();
-        let mut effect = Effect::default();
-        if change.account.is_some() {
+        Some(ChangedStorage { root, effect: Effect::default(), wiped, existed, weight })
+    }
+
+    /// Changes the slots of all storage tries, and then hashes these tries together.
+    fn change_storages(
+        &self,
+        changes: &mut [HashedChange],
+        storages: &mut [Option<ChangedStorage>],
+    ) -> Result<(), TrieError> {
+        let weight: usize = changes.iter().map(|change| change.slots.len()).sum();
+        let remaining =
+            changes.iter_mut().zip(&mut *storages).filter(|(change, _)| change.account.is_some());
+        let work = remaining.filter_map(|(change, storage)| Some((change, storage.as_mut()?)));
+        let update = |(change, storage): (&mut HashedChange, &mut ChangedStorage)| {
             let walk = self.storage_walk(change.address, change.key);
-            effect = walk.update(&mut root, &mut change.slots, 0)?;
+            storage.effect = walk.update(&mut storage.root, &mut change.slots, 0)?;
+            Ok::<(), TrieError>(())
+        };
+        if self.weight(weight) < MIN_PARALLEL_KEYS {
+            work.into_iter().try_for_each(update)?;
+        } else {
+            // Finish all storages before looking for errors, so that the reported error does not depend
+            // on the order in which threads finish.
+            let results: Vec<_> = work.collect::<Vec<_>>().into_par_iter().map(update).collect();
+            results.into_iter().collect::<Result<(), _>>()?;
         }
-        let hash = root.hash(self.weight(weight));
-        Ok(Some(ChangedStorage { root, hash, effect, wiped, existed, weight }))
+        let roots = storages.iter_mut().flatten().map(|it| (&mut it.root, self.weight(it.weight)));
+        encode_all(roots.collect());
+        Ok(())
     }
 
     fn put_storage(&mut self, key: B256, new: ChangedStorage) {
@@ -232,33 +243,5 @@ impl StateTrie {
         if storage.root.is_empty() && !storage.uncommitted.changed {
             self.storages.remove(&key);
         }
-    }
-}
-
-impl HashedChange {
-    fn new(address: Address, change: &AccountDiff, parallel: bool) -> Self {
-        let hash = |(slot, value): (&U256, &U256)| {
-            let key = Nibbles::unpack(hash_slot(*slot));
-            Change { key, value: (!value.is_zero()).then(|| storage_leaf(*value)) }
-        };
-        let slots: Vec<Change> = if parallel && change.storage.len() >= MIN_PARALLEL_KEYS {
-            let slots: Vec<_> = change.storage.iter().collect();
-            let mut slots: Vec<_> = slots.into_par_iter().map(hash).collect();
-            slots.par_sort_unstable_by_key(|change| change.key);
-            slots
-        } else {
-            let mut slots: Vec<_> = change.storage.iter().map(hash).collect();
-            slots.sort_unstable_by_key(|change| change.key);
-            slots
-        };
-        let (key, account) = (keccak256(address), change.account);
-        Self { address, key, account, wiped: change.storage_wiped, slots }
-    }
-}
-
-impl HashedKeys {
-    fn new(address: Address, slots: impl IntoIterator<Item = U256>) -> Self {
-        let slots = slots.into_iter().map(|slot| Nibbles::unpack(hash_slot(slot))).collect();
-        Self { address, key: keccak256(address), slots }
     }
 }

@@ -20,11 +20,11 @@ use warpline_primitives::Account;
 
 use super::{
     HashedAccount, StateTrie,
-    apply::{HashedChange, HashedKeys},
+    keys::{HashedChange, HashedKeys},
 };
 use crate::{
     MemoryTables, NodeSource, NodeSourceError, Recorder, TrieError, TrieKey, leaf::storage_leaf,
-    update::Change,
+    node::Link, update::Change,
 };
 
 type Slots = BTreeMap<B256, U256>;
@@ -241,7 +241,10 @@ proptest! {
                 if *prefetch {
                     trie.prefetch_hashed(changed_keys(steps)).unwrap();
                 }
-                trie.apply_hashed(changes(steps)).unwrap();
+                // Both ways to change a trie take turns.
+                let get: fn(&mut Link) -> Link =
+                    if steps.len() % 2 == 0 { std::mem::take } else { |root| root.clone() };
+                trie.change(changes(steps), get).unwrap();
                 advance(&mut state, steps);
             }
             let updates = trie.commit();
