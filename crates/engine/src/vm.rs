@@ -14,6 +14,7 @@ mod evm;
 mod hashes;
 pub(crate) mod reference;
 mod source;
+mod tight;
 
 use alloy_consensus::transaction::Recovered;
 use alloy_evm::{Database, Evm, EvmEnv, EvmError, EvmFactory, block::BlockExecutionError};

@@ -19,7 +19,7 @@ use revm::{
         result::{EVMError, HaltReason, ResultAndState},
     },
     handler::{
-        EthFrame, EthPrecompiles, EvmTr, FrameResult, Handler, ItemOrResult,
+        EthFrame, EthPrecompiles, EvmTr, FrameInitOrResult, FrameResult, Handler, ItemOrResult,
         instructions::EthInstructions, post_execution,
     },
     inspector::NoOpInspector,
@@ -29,7 +29,9 @@ use revm::{
     state::EvmState,
 };
 
-use super::{BalanceUses, Noted, Transacted, balance, balance::Payers, eip1283, eip7610, hashes};
+use super::{
+    BalanceUses, Noted, Transacted, balance, balance::Payers, eip1283, eip7610, hashes, tight,
+};
 
 pub(super) type Inner<DB, I> = RevmEvm<
     EthEvmContext<DB>,
@@ -143,6 +145,24 @@ impl<DB: Database, I> DeferFees<'_, Inner<DB, I>> {
     }
 }
 
+/// Does the same as revm's [`EvmTr::frame_run`], with the [`tight`] loop.
+fn run_frame<DB: Database, I>(
+    evm: &mut Inner<DB, I>,
+) -> Result<FrameInitOrResult<EthFrame>, EVMError<DB::Error>> {
+    let (frame, tables) = (evm.frame_stack.get(), &evm.instruction);
+    let action = tight::run(
+        &mut frame.interpreter,
+        tables.instruction_table(),
+        tables.gas_table(),
+        &mut evm.ctx,
+    );
+    let next = frame.process_next_action::<_, EVMError<DB::Error>>(&mut evm.ctx, action)?;
+    if next.is_result() {
+        frame.set_finished(true);
+    }
+    Ok(next)
+}
+
 impl<DB: Database, I> Handler for DeferFees<'_, Inner<DB, I>> {
     type Evm = Inner<DB, I>;
     type Error = EVMError<DB::Error>;
@@ -157,7 +177,7 @@ impl<DB: Database, I> Handler for DeferFees<'_, Inner<DB, I>> {
             return Ok(result);
         }
         loop {
-            let result = match evm.frame_run()? {
+            let result = match run_frame(evm)? {
                 ItemOrResult::Item(init) => match self.begin(evm, init)? {
                     Some(result) => result,
                     None => continue,

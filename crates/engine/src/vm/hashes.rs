@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 
 use alloy_evm::{Database, eth::EthEvmContext};
-use alloy_primitives::{B256, Bloom, BloomInput, Log, keccak256};
+use alloy_primitives::{B256, Bloom, BloomInput, Log};
 use revm::{
     bytecode::opcode::KECCAK256,
     context::Cfg as _,
@@ -17,6 +17,8 @@ use revm::{
         interpreter::EthInterpreter,
     },
 };
+use smallvec::SmallVec;
+use warpline_crypto::{keccak256, keccak256_each};
 
 /// The number of hashes that a thread keeps.
 const ENTRIES: usize = 1 << ENTRY_BITS;
@@ -25,20 +27,42 @@ const ENTRY_BITS: u32 = 10;
 /// The maximum length of an input whose hash is kept, in bytes: the key and the place of a mapping.
 const LONGEST: usize = 64;
 
+/// The number of unknown inputs that a bloom hashes at once, in vector lanes.
+const TOGETHER: usize = 8;
+
 /// The bloom of `logs`.
 pub(super) fn bloom_of(logs: &[Log]) -> Bloom {
     let mut bloom = Bloom::ZERO;
-    if !logs.is_empty() {
-        HASHES.with_borrow_mut(|hashes| {
-            for log in logs {
-                bloom.accrue(BloomInput::Hash(hashes.of(log.address.as_slice())));
-                for topic in log.topics() {
-                    bloom.accrue(BloomInput::Hash(hashes.of(topic.as_slice())));
+    if logs.is_empty() {
+        return bloom;
+    }
+    let mut inputs = logs.iter().flat_map(|log| {
+        std::iter::once(log.address.as_slice()).chain(log.topics().iter().map(B256::as_slice))
+    });
+    HASHES.with_borrow_mut(|hashes| {
+        loop {
+            let mut unknown = SmallVec::<[&[u8]; TOGETHER]>::new();
+            while unknown.len() < TOGETHER
+                && let Some(input) = inputs.next()
+            {
+                match hashes.get(input) {
+                    Some(hash) => bloom.accrue(BloomInput::Hash(hash)),
+                    None if unknown.contains(&input) => {}
+                    None => unknown.push(input),
                 }
             }
-        });
-    }
-    bloom
+            match unknown.as_slice() {
+                [] => return bloom,
+                [input] => bloom.accrue(BloomInput::Hash(hashes.of(input))),
+                _ => {
+                    for (input, hash) in unknown.iter().zip(keccak256_each(&unknown)) {
+                        hashes.insert(input, hash);
+                        bloom.accrue(BloomInput::Hash(hash));
+                    }
+                }
+            }
+        }
+    })
 }
 
 /// Replaces the instruction `KECCAK256`, and forgets all hashes of this thread.
@@ -108,15 +132,22 @@ impl Hashes {
 
     /// The hash of at most [`LONGEST`] bytes.
     fn of(&mut self, input: &[u8]) -> B256 {
+        self.get(input).unwrap_or_else(|| {
+            let hash = keccak256(input);
+            self.insert(input, hash);
+            hash
+        })
+    }
+
+    fn get(&self, input: &[u8]) -> Option<B256> {
+        let entry = &self.entries[place_of(input)];
+        (entry.block == self.block && entry.input[..entry.len] == *input).then_some(entry.hash)
+    }
+
+    fn insert(&mut self, input: &[u8], hash: B256) {
         let entry = &mut self.entries[place_of(input)];
-        let len = input.len();
-        if entry.block != self.block || entry.len != len || entry.input[..len] != *input {
-            entry.input[..len].copy_from_slice(input);
-            entry.len = len;
-            entry.block = self.block;
-            entry.hash = keccak256(input);
-        }
-        entry.hash
+        entry.input[..input.len()].copy_from_slice(input);
+        (entry.len, entry.block, entry.hash) = (input.len(), self.block, hash);
     }
 }
 
@@ -131,7 +162,7 @@ fn place_of(input: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use alloy_primitives::{Address, U256};
+    use alloy_primitives::{Address, U256, keccak256};
 
     use super::*;
 
