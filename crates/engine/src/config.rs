@@ -12,6 +12,9 @@ use crate::{AccessListMode, ActivityLog, Cancellation};
 pub struct EngineConfig {
     /// The number of threads that may run at once, including the calling thread. 0 means one for
     /// each core. Default: 0.
+    ///
+    /// [`Strategy::Auto`] wakes no more threads than the machine has cores, or than the block can use. For a slow
+    /// state, set [`read_depth`](Self::read_depth) instead of more threads.
     pub threads: usize,
     /// The number of reads of the parent state that may be outstanding at once. Default: 0.
     ///
@@ -30,7 +33,7 @@ pub struct EngineConfig {
     ///
     /// One half is for code that all workers share. The workers divide the other half equally, for
     /// their own copies. A worker that reads ahead or executes two blocks at once temporarily uses
-    /// its part twice.
+    /// its part twice. Workers beyond the cores and the read depth keep copies only during a block.
     pub code_cache_bytes: usize,
     /// Whether each worker except the calling thread stays on one logical processor. Default: no.
     ///

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 
 use alloy_eip7928::AccountChanges;
+use alloy_evm::FromRecoveredTx as _;
 use alloy_primitives::B256;
 use parking_lot::Mutex;
-use revm::bytecode::Bytecode;
-use warpline_primitives::{BlockOutput, CommitObserver, RecoveredBlock, StateSource};
+use revm::{bytecode::Bytecode, context::TxEnv};
+use warpline_primitives::{BlockOutput, CommitObserver, RecoveredBlock, SenderSource, StateSource};
 
 use crate::{
     AccessListMode, BlockRules, BlockVm, Budget, BuiltBlock, EngineConfig, Ethereum,
@@ -18,7 +19,7 @@ use crate::{
         cancel::EarlyEnd,
         costs::Batches,
         hints::BoundedHints,
-        job::{BlockResult, Job, OutputResult},
+        job::{BlockResult, Job, OutputResult, Senders},
         sinks::{Resumable, Sinks},
     },
     hooks::Hooks,
@@ -57,7 +58,7 @@ impl<V: BlockVm> Engine<V> {
     pub fn new(vm: V, config: EngineConfig) -> Result<Self, PoolError> {
         let pool = Pool::new(config.threads, config.read_depth, config.pin)?;
         let shared = Shared {
-            codes: CodeCache::new(config.code_cache_bytes, pool.workers()),
+            codes: CodeCache::new(config.code_cache_bytes, pool.useful()),
             pool,
             memories: Mutex::default(),
         };
@@ -155,13 +156,24 @@ impl<V: BlockVm> Engine<V> {
         source: &S,
         options: impl Into<ExecuteOptions<'o>>,
     ) -> Result<BlockOutput<V::Receipt>, ExecutionError<S::Error>> {
+        self.execute_from(block, None, source, options.into())
+    }
+
+    /// Executes `block` with its own senders, or with pending ones.
+    fn execute_from<S: StateSource>(
+        &self,
+        block: &RecoveredBlock<V::Transaction>,
+        senders: Option<Senders<'_, V>>,
+        source: &S,
+        options: ExecuteOptions<'_>,
+    ) -> Result<BlockOutput<V::Receipt>, ExecutionError<S::Error>> {
         let ExecuteOptions { strategy, observer, access_list, cancellation, activity, hints } =
-            options.into();
+            options;
         let early_end = EarlyEnd { cancellation, deadline: None };
         on_source(source, |source| {
             let env = &self.vm.env(block);
             let job = self.job(block, source, env, early_end);
-            let job = Job { activity, hints, ..job };
+            let job = Job { activity, hints, senders, ..job };
             let sinks = match access_list {
                 AccessListMode::Verify(list) => {
                     return self.run_from_list(job, strategy, list, observer);
@@ -253,6 +265,7 @@ impl<V: BlockVm> Engine<V> {
             techniques,
             activity: None,
             hints: None,
+            senders: None,
         }
     }
 
@@ -288,7 +301,7 @@ impl<V: BlockVm> Engine<V> {
             Strategy::Parallel(width) => Some(width),
             Strategy::Auto if self.pool().depth().is_some() => Some(self.threads()),
             Strategy::Auto if Batches::is_too_short(job.block, BoundedHints::NONE) => None,
-            Strategy::Auto => Some(self.threads()).filter(|threads| *threads > 1),
+            Strategy::Auto => Some(self.pool().useful()).filter(|threads| *threads > 1),
         };
         let mut observer = observer.map(Resumable::new);
         if let Some(width) = width {
@@ -351,9 +364,13 @@ fn plan<'b, V: BlockVm>(
         Strategy::Parallel(width) => Some(plan_parallel(job, width, pool)),
         Strategy::Auto if pool.depth().is_some() => Some(plan_parallel(job, pool.threads(), pool)),
         Strategy::Auto => {
-            let width = pool.threads().min(block.transactions.len());
+            let mut width = if chooses { pool.useful() } else { pool.threads() };
+            width = width.min(block.transactions.len());
             if width < 2 || (chooses && Batches::is_too_short(block, hints)) {
                 return None;
+            }
+            if chooses && width > 2 {
+                width = width.min(Batches::of(block, hints, width).useful_workers());
             }
             let plan = Plan::new(block, hints, width);
             if chooses && !plan.is_worthwhile(width) {
@@ -387,6 +404,28 @@ fn resume<'r>(observer: &'r mut Option<Resumable<'_>>) -> Option<&'r mut dyn Com
 }
 
 impl Engine<Ethereum> {
+    /// Executes `block` as [`execute_with`](Self::execute_with) does, while its senders are being recovered. The
+    /// senders that `block` names do not count.
+    ///
+    /// The calling thread starts to execute as soon as the first senders are known. The other workers recover the
+    /// rest, and then join it. With [`Strategy::Sequential`], they only recover.
+    ///
+    /// # Errors
+    /// As [`execute_with`](Self::execute_with). An invalid signature is not among the errors: ask `senders`.
+    pub fn execute_recovering<'o, S: StateSource>(
+        &self,
+        block: &RecoveredBlock,
+        senders: &dyn SenderSource,
+        source: &S,
+        options: impl Into<ExecuteOptions<'o>>,
+    ) -> Result<BlockOutput, ExecutionError<S::Error>> {
+        let pool = self.pool();
+        let width = pool.useful().min(pool.threads()).min(senders.open_parts());
+        let pending = Senders { source: senders, tx_env: TxEnv::from_recovered_tx };
+        let execute = || self.execute_from(block, Some(pending), source, options.into());
+        ExecutionError::contain(|| pool.beside(width, || while senders.recover_part() {}, execute))
+    }
+
     /// Executes `block` in a plain loop over revm and alloy-evm, as the reference for tests and
     /// measurements. It shares only the cache of analysed code with the rest of the engine.
     ///

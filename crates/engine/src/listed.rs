@@ -360,7 +360,9 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
         let vm = self.job.vm;
         let tx = &self.job.block.transactions[index];
         evm.db_mut().begin(index);
-        let Transacted { result, state, deferred_fee } = match vm.transact(evm, vm.tx_env(tx)) {
+        let Transacted { result, state, deferred_fee } = match vm
+            .transact(evm, self.job.tx_env(index))
+        {
             Ok(transacted) => transacted,
             Err(error) => {
                 return Err(match evm.db_mut().take_interruption() {

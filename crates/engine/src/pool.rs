@@ -1,6 +1,9 @@
 //! The pool of worker threads, which outlives blocks.
 
-use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
+use std::{
+    ops::Range,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+};
 
 use parking_lot::Mutex;
 
@@ -11,8 +14,13 @@ pub(crate) struct Pool {
     threads: usize,
     /// The number of workers, including those that wait for reads.
     workers: usize,
-    /// The workers besides the caller; `None` if there are none.
+    /// The number of workers that the machine can keep busy.
+    useful: usize,
+    /// The useful workers besides the caller; `None` if there are none.
     others: Option<rayon::ThreadPool>,
+    /// The workers beyond the useful ones, for callers that ask for a width. rayon wakes any thread of a pool, so
+    /// in one pool each block would find other workers, with cold caches.
+    surplus: Option<rayon::ThreadPool>,
 }
 
 /// The worker threads could not be started.
@@ -30,30 +38,46 @@ impl Pool {
     /// than `threads` run. `pin` keeps each worker except the caller on one logical processor, if
     /// there are enough processors and `read_depth` is not higher than `threads`.
     pub(crate) fn new(threads: usize, read_depth: usize, pin: bool) -> Result<Self, PoolError> {
-        let cores = || std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-        let threads = if threads == 0 { cores() } else { threads };
+        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        Self::on_cores(cores, threads, read_depth, pin)
+    }
+
+    fn on_cores(
+        cores: usize,
+        threads: usize,
+        read_depth: usize,
+        pin: bool,
+    ) -> Result<Self, PoolError> {
+        let threads = if threads == 0 { cores } else { threads };
         let workers = threads.max(read_depth);
-        let others = match workers - 1 {
-            0 => None,
+        let useful = threads.min(cores).max(read_depth);
+        let pinned = (pin && workers == threads).then(core_affinity::get_core_ids).flatten();
+        let pinned = pinned.filter(|cores| cores.len() >= workers).unwrap_or_default();
+        let start = |indices: Range<usize>| {
             // The model starts its own threads for each block.
-            _ if cfg!(feature = "model") => None,
-            others => {
-                let cores = (pin && workers == threads).then(core_affinity::get_core_ids).flatten();
-                let cores = cores.filter(|cores| cores.len() >= workers).unwrap_or_default();
-                let builder = rayon::ThreadPoolBuilder::new()
-                    .num_threads(others)
-                    .start_handler(move |index| {
-                        // The first core is left to the calling thread, which is not pinned. If the
-                        // system refuses to pin a thread, it places the thread as usual.
-                        if let Some(core) = cores.get(index + 1) {
-                            core_affinity::set_for_current(*core);
-                        }
-                    })
-                    .thread_name(|index| format!("warpline-{}", index + 1));
-                Some(builder.build().map_err(|source| PoolError { threads: workers, source })?)
+            if indices.is_empty() || cfg!(feature = "model") {
+                return Ok(None);
             }
+            let (first, pinned) = (indices.start, pinned.clone());
+            let builder = rayon::ThreadPoolBuilder::new()
+                .num_threads(indices.len())
+                .start_handler(move |index| {
+                    // The first core is left to the calling thread, which is not pinned. If the
+                    // system refuses to pin a thread, it places the thread as usual.
+                    if let Some(core) = pinned.get(first + index) {
+                        core_affinity::set_for_current(*core);
+                    }
+                })
+                .thread_name(move |index| format!("warpline-{}", first + index));
+            builder.build().map(Some).map_err(|source| PoolError { threads: workers, source })
         };
-        Ok(Self { threads, workers, others })
+        Ok(Self {
+            threads,
+            workers,
+            useful,
+            others: start(1..useful)?,
+            surplus: start(useful..workers)?,
+        })
     }
 
     /// The number of workers that may run at once.
@@ -61,15 +85,16 @@ impl Pool {
         self.threads
     }
 
-    /// The number of workers.
-    pub(crate) const fn workers(&self) -> usize {
-        self.workers
+    /// The number of workers that the machine can keep busy: one for each core, or for each outstanding read.
+    pub(crate) const fn useful(&self) -> usize {
+        self.useful
     }
 
     /// The index of the calling worker; 0 for a thread outside the pool.
     pub(crate) fn index(&self) -> usize {
-        let index = self.others.as_ref().and_then(rayon::ThreadPool::current_thread_index);
-        index.map_or(0, |index| index + 1)
+        let index_in = |pool: &Option<rayon::ThreadPool>| pool.as_ref()?.current_thread_index();
+        let index = index_in(&self.others).map(|index| index + 1);
+        index.or_else(|| index_in(&self.surplus).map(|index| index + self.useful)).unwrap_or(0)
     }
 
     /// The number of workers, if it is higher than the number that may run at once.
@@ -83,15 +108,32 @@ impl Pool {
         if self.others.is_none() {
             return crate::sync::run(width.min(self.workers), work);
         }
-        match &self.others {
-            Some(others) if width > 1 => others.in_place_scope(|scope| {
-                for _ in 1..width.min(self.workers) {
-                    scope.spawn(|_| work());
-                }
-                work();
-            }),
-            _ => work(),
+        self.beside(width, &work, &work);
+    }
+
+    /// Runs `own` on the calling thread, and `work` on `width - 1` other workers. Returns when all are done.
+    pub(crate) fn beside<T>(
+        &self,
+        width: usize,
+        work: impl Fn() + Sync,
+        own: impl FnOnce() -> T,
+    ) -> T {
+        fn with<T>(
+            (pool, count): (&Option<rayon::ThreadPool>, usize),
+            work: &(impl Fn() + Sync),
+            own: impl FnOnce() -> T,
+        ) -> T {
+            let Some(pool) = pool.as_ref().filter(|_| count > 0) else { return own() };
+            pool.in_place_scope(|scope| {
+                (0..count).for_each(|_| scope.spawn(|_| work()));
+                own()
+            })
         }
+        let width = width.clamp(1, self.workers);
+        let surplus = width.saturating_sub(self.useful);
+        with((&self.others, width - 1 - surplus), &work, || {
+            with((&self.surplus, surplus), &work, own)
+        })
     }
 
     /// Calls `work` with each index below `count`, on `width` workers.
@@ -151,6 +193,22 @@ mod tests {
             found.lock()[pool.index()] = cores.len();
         });
         found.into_inner()
+    }
+
+    #[test]
+    fn surplus_workers_run_only_if_the_width_needs_them() {
+        let pool = Pool::on_cores(2, 5, 0, false).unwrap();
+        assert_eq!((pool.threads(), pool.useful()), (5, 2));
+        for width in [2, 2, 2, 5, 2, 9] {
+            let (indices, all) = (Mutex::new(Vec::new()), std::sync::Barrier::new(width.min(5)));
+            pool.run(width, || {
+                indices.lock().push(pool.index());
+                all.wait();
+            });
+            indices.lock().sort_unstable();
+            assert_eq!(indices.into_inner(), (0..width.min(5)).collect::<Vec<_>>());
+        }
+        assert_eq!(Pool::on_cores(2, 5, 4, false).unwrap().useful(), 4, "reads need no core");
     }
 
     #[test]

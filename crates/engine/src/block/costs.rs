@@ -173,6 +173,11 @@ impl<'b, T: Transaction> Batches<'b, T> {
             || (transactions.len() <= SMALL && Costs::of(block, hints).total() < PARALLEL_NS)
     }
 
+    /// The most workers that are worth waking, at least two. Each gets more work than waking it costs.
+    pub(crate) fn useful_workers(&self) -> usize {
+        usize::try_from(self.total_ns / (PARALLEL_NS / 2)).unwrap_or(usize::MAX).max(2)
+    }
+
     /// Whether `width` workers are probably faster than one.
     pub(crate) fn is_worthwhile(&self, width: usize) -> bool {
         let share = |ns: u64| ns / width.max(1) as u64;

@@ -1,6 +1,8 @@
 //! The input and the result of an execution.
 
-use warpline_primitives::{AccessHints, BlockOutput, RecoveredBlock, StateSource};
+use alloy_evm::EvmFactory;
+use alloy_primitives::Address;
+use warpline_primitives::{AccessHints, BlockOutput, RecoveredBlock, SenderSource, StateSource};
 
 use crate::{
     ActivityLog, BlockRules, ExecutionError, Technique, Techniques,
@@ -24,7 +26,27 @@ pub(crate) struct Job<'b, V: BlockVm, S> {
     /// The log for the activity of the workers.
     pub(crate) activity: Option<&'b ActivityLog>,
     pub(crate) hints: Option<&'b AccessHints>,
+    /// The senders, if those in `block` do not count.
+    pub(crate) senders: Option<Senders<'b, V>>,
 }
+
+/// A transaction as the EVM of a [`BlockVm`] takes it.
+type TxOf<V> = <<V as BlockVm>::Factory as EvmFactory>::Tx;
+
+/// Senders that are being recovered.
+pub(crate) struct Senders<'b, V: BlockVm> {
+    pub(crate) source: &'b dyn SenderSource,
+    /// [`BlockVm::tx_env`], for a transaction and its sender.
+    pub(crate) tx_env: fn(&V::Transaction, Address) -> TxOf<V>,
+}
+
+impl<V: BlockVm> Clone for Senders<'_, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<V: BlockVm> Copy for Senders<'_, V> {}
 
 impl<V: BlockVm, S> Clone for Job<'_, V, S> {
     fn clone(&self) -> Self {
@@ -35,6 +57,26 @@ impl<V: BlockVm, S> Clone for Job<'_, V, S> {
 impl<V: BlockVm, S> Copy for Job<'_, V, S> {}
 
 impl<V: BlockVm, S: StateSource> Job<'_, V, S> {
+    /// The sender of the transaction at `index`.
+    pub(crate) fn sender(&self, index: usize) -> Address {
+        let own = || self.block.transactions[index].signer();
+        self.senders.map_or_else(own, |senders| senders.source.sender(index))
+    }
+
+    /// The transaction at `index`, as the EVM takes it.
+    pub(crate) fn tx_env(&self, index: usize) -> TxOf<V> {
+        let tx = &self.block.transactions[index];
+        match self.senders {
+            Some(senders) => (senders.tx_env)(tx.inner(), senders.source.sender(index)),
+            None => self.vm.tx_env(tx),
+        }
+    }
+
+    /// Whether some workers are still recovering senders instead of executing.
+    pub(crate) fn is_recovering(&self) -> bool {
+        self.senders.is_some_and(|senders| senders.source.open_parts() > 0)
+    }
+
     /// Whether speculative executions find the balances that their outcome depends on.
     pub(crate) const fn notes_balances(&self) -> bool {
         V::NOTES_BALANCES && self.techniques.has(Technique::Balances)

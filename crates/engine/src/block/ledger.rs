@@ -83,9 +83,9 @@ impl<'o, R> Ledger<'o, R> {
         let start = traces.is_some().then(Instant::now);
         let executed = if let Some(start) = start {
             evm.db_mut().meter_time(start);
-            vm.transact_noting(evm, vm.tx_env(tx))
+            vm.transact_noting(evm, job.tx_env(index))
         } else {
-            let transacted = vm.transact(evm, vm.tx_env(tx));
+            let transacted = vm.transact(evm, job.tx_env(index));
             transacted.map(|transacted| Noted { transacted, balances: BalanceUses::default() })
         };
         let Noted { transacted, balances } = match executed {

@@ -89,8 +89,7 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
                     log.add(vec![Activity { worker, transaction, start, end, gas_used, counts }]);
                 }
                 if place.is_some_and(|place| place < SAMPLE) {
-                    let sender = block.transactions[next].signer();
-                    sample.add(&journal, gas_used, sender, rules.beneficiary);
+                    sample.add(&journal, gas_used, self.job.sender(next), rules.beneficiary);
                 }
                 vm.recycle(&mut evm, journal);
             }

@@ -166,6 +166,13 @@ mod tests {
     }
 
     #[test]
+    fn a_short_block_wakes_few_workers() {
+        let useful =
+            |count| Batches::of(&block(&vec![GAS; count]), BoundedHints::NONE, 64).useful_workers();
+        assert_eq!([useful(10), useful(200), useful(4_000)], [2, 4, 97]);
+    }
+
+    #[test]
     fn small_blocks_are_too_short_for_several_workers() {
         let payments = |count| block(&vec![GAS; count]);
         assert!(Batches::is_too_short(&payments(20), BoundedHints::NONE));

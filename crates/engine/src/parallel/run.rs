@@ -69,10 +69,10 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
         })
     }
 
-    /// Whether a worker has started a long transaction early that comes after `tx`.
+    /// Whether a worker recovers senders, or has started a long transaction early that comes after `tx`.
     pub(crate) fn works_ahead_of(&self, tx: TxIndex) -> bool {
         let started = self.started_early.load(Relaxed);
-        self.plan.long().iter().take(started).any(|long| *long > tx)
+        self.job.is_recovering() || self.plan.long().iter().take(started).any(|long| *long > tx)
     }
 
     /// The beneficiary's account before `version`, without the fees that it is still owed.

@@ -283,11 +283,9 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
             return None;
         }
         self.counts.executions += 1;
-        let Job { vm, block, .. } = run.job;
         let evm = self.evm_ahead.get_or_insert_with(|| run.evm_ahead(self.index, self.seat));
         evm.db_mut().start(tx.version(), mode);
-        let env = vm.tx_env(&block.transactions[tx.get()]);
-        let transacted = vm.transact(evm, env).ok()?;
+        let transacted = run.job.vm.transact(evm, run.job.tx_env(tx.get())).ok()?;
         Some(transacted.result.is_success())
     }
 
@@ -371,7 +369,7 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
         {
             self.evm.db_mut().expect(slots, timing, previous);
         }
-        let env = job.vm.tx_env(&job.block.transactions[tx.get()]);
+        let env = job.tx_env(tx.get());
         let result = if mode == Mode::Speculative && job.notes_balances() {
             job.vm.transact_noting(&mut self.evm, env)
         } else {

@@ -15,5 +15,6 @@ mod hints;
 mod hostile;
 mod perturbation;
 mod random;
+mod senders;
 mod trace;
 mod workloads;
