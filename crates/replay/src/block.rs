@@ -2,13 +2,13 @@
 
 use std::ops::Range;
 
-use alloy_consensus::{
-    Block, BlockBody, Header, crypto::RecoveryError, transaction::Recovered,
-    transaction::SignerRecoverable,
-};
+use alloy_consensus::{Block, crypto::RecoveryError, transaction::Recovered};
 use alloy_primitives::{Address, B256};
-use warpline_chain::{ChainSpec, EthereumHardforks};
+use rayon::prelude::*;
+use warpline_chain::ChainSpec;
 use warpline_primitives::{RecoveredBlock, Transaction};
+
+use crate::senders::{SENDERS_PER_PART, SignatureRange, senders_of, with_hashes};
 
 /// A block cannot be decoded, or the sender of a transaction cannot be recovered.
 ///
@@ -35,13 +35,38 @@ pub enum BlockDecodeError {
     },
 }
 
-/// Decodes the RLP of a block and recovers its senders under the rules of `chain`.
+/// Decodes the RLP of a block and recovers its senders under the rules of `chain`, on the calling
+/// thread.
 ///
 /// # Errors
 /// If the bytes are not exactly one block, or a signature is invalid.
 pub fn decode_block(rlp: &[u8], chain: &ChainSpec) -> Result<RecoveredBlock, BlockDecodeError> {
+    decode_with_senders(rlp, 0..usize::MAX, chain)
+}
+
+/// As [`decode_block`], but the threads of the current rayon pool share the senders.
+///
+/// # Errors
+/// As [`decode_block`].
+pub fn decode_block_in_parallel(
+    rlp: &[u8],
+    chain: &ChainSpec,
+) -> Result<RecoveredBlock, BlockDecodeError> {
     let (block, hash) = decode_exact(rlp)?;
-    recover_senders(block.header, hash, block.body, 0..usize::MAX, chain)
+    let range = SignatureRange::at(chain, block.header.number);
+    let parts = block.body.transactions.par_chunks(SENDERS_PER_PART);
+    let senders: Vec<_> = parts.flat_map_iter(|part| senders_of(part, range)).collect();
+    assemble(hashed(block), hash, senders)
+}
+
+/// Decodes the RLP of a block, and names the zero address as each sender. [`PendingSenders`](crate::PendingSenders)
+/// recovers the real ones.
+///
+/// # Errors
+/// If the bytes are not exactly one block.
+pub fn decode_block_without_senders(rlp: &[u8]) -> Result<RecoveredBlock, BlockDecodeError> {
+    let (block, hash) = decode_exact(rlp)?;
+    assemble(block, hash, [])
 }
 
 /// Decodes the RLP of a block, and returns it with its hash.
@@ -54,32 +79,41 @@ pub(crate) fn decode_exact(rlp: &[u8]) -> Result<(Block<Transaction>, B256), Blo
     Ok(block.into_parts())
 }
 
-/// Recovers the senders of the transactions in `range`. All others get the zero address.
-pub(crate) fn recover_senders(
-    header: Header,
-    hash: B256,
-    body: BlockBody<Transaction>,
-    range: Range<usize>,
+/// Decodes a block, and recovers the senders of the transactions in `indices`. All others get the zero address.
+pub(crate) fn decode_with_senders(
+    rlp: &[u8],
+    indices: Range<usize>,
     chain: &ChainSpec,
 ) -> Result<RecoveredBlock, BlockDecodeError> {
-    let low_s = chain.is_homestead_active_at_block(header.number);
-    let recover = |(index, transaction): (usize, Transaction)| {
-        if !range.contains(&index) {
-            return Ok(Recovered::new_unchecked(transaction, Address::ZERO));
-        }
-        let sender = if low_s {
-            transaction.recover_signer()
-        } else {
-            transaction.recover_signer_unchecked()
-        };
+    let (block, hash) = decode_exact(rlp)?;
+    let wanted = block.body.transactions.iter().take(indices.end).skip(indices.start);
+    let senders = senders_of(wanted, SignatureRange::at(chain, block.header.number));
+    assemble(hashed(block), hash, (0..indices.start).map(|_| Ok(Address::ZERO)).chain(senders))
+}
+
+/// The same block, whose transactions know their hashes.
+fn hashed(mut block: Block<Transaction>) -> Block<Transaction> {
+    block.body.transactions = with_hashes(block.body.transactions).collect();
+    block
+}
+
+/// Gives the first transactions these senders, and all others the zero address.
+fn assemble(
+    Block { header, body }: Block<Transaction>,
+    hash: B256,
+    senders: impl IntoIterator<Item = Result<Address, RecoveryError>>,
+) -> Result<RecoveredBlock, BlockDecodeError> {
+    let mut senders = senders.into_iter();
+    let mut transactions = Vec::with_capacity(body.transactions.len());
+    for (index, transaction) in body.transactions.into_iter().enumerate() {
+        let sender = senders.next().unwrap_or(Ok(Address::ZERO));
         let sender = sender.map_err(|source| BlockDecodeError::Sender { index, source })?;
-        Ok(Recovered::new_unchecked(transaction, sender))
-    };
-    let transactions = body.transactions.into_iter().enumerate().map(recover);
+        transactions.push(Recovered::new_unchecked(transaction, sender));
+    }
     Ok(RecoveredBlock {
-        transactions: transactions.collect::<Result<_, BlockDecodeError>>()?,
         header,
         hash,
+        transactions,
         ommers: body.ommers,
         withdrawals: body.withdrawals,
     })

@@ -30,7 +30,7 @@ pub use narrow::RecordedState;
 
 use crate::{
     BlockInput, InputError, InputProblem, Origin, ParentState, WitnessState,
-    block::{BlockDecodeError, decode_exact, recover_senders},
+    block::{BlockDecodeError, decode_exact, decode_with_senders},
     error::Problem,
     input::Ommers,
 };
@@ -145,9 +145,7 @@ impl Capture {
         senders: Range<usize>,
     ) -> Result<BlockInput, InputError> {
         let located = |problem: Problem| problem.in_origin(origin.clone());
-        let block = decode_exact(&self.block).and_then(|(block, hash)| {
-            recover_senders(block.header, hash, block.body, senders, &self.chain)
-        });
+        let block = decode_with_senders(&self.block, senders, &self.chain);
         let block = block.map_err(|error| located(Problem::at("block", error)))?;
         let expected = block.header.parent_hash;
         if let Some(found) = self.parent_header.as_ref().map(Header::hash_slow)

@@ -46,9 +46,13 @@ mod remote;
 mod roots;
 mod runner;
 mod sample;
+mod senders;
 mod verify;
+mod witness;
 
-pub use block::{BlockDecodeError, decode_block};
+pub use block::{
+    BlockDecodeError, decode_block, decode_block_in_parallel, decode_block_without_senders,
+};
 pub use capture::{
     CAPTURE_VERSION, Capture, CaptureError, CaptureFolder, CaptureFolderError, CapturePart,
     CapturedAccount, CapturedState, ChainProblem, IndexRow, RecordedState, read_index,
@@ -62,7 +66,7 @@ pub use error::{InputError, InputProblem, JsonFault};
 pub use format::{ChainTest, Expectation, PostState, TestBlock};
 pub use input::{BlockInput, Ommers, PreconditionError};
 pub use origin::{JsonPath, Origin};
-pub use parent::{CompleteState, ParentState, ParentStateError, WitnessState};
+pub use parent::{CompleteState, ParentState, ParentStateError};
 pub use read::{Captured, Captures, Input, Inputs, decode_document};
 pub use remote::{
     BlockHead, BodyPart, FetchError, JsonRpc, RemoteNode, RpcAnswer, RpcFault, RpcRequest,
@@ -74,4 +78,6 @@ pub use runner::{
     run_chain_test,
 };
 pub use sample::Sample;
+pub use senders::{PendingSenders, SENDERS_PER_PART, SignatureRange, senders_of};
 pub use verify::{Proof, ProofLevel, ProofLimit, VerifyError, verify, verify_output};
+pub use witness::WitnessState;

@@ -4,6 +4,8 @@ use alloy_primitives::{Address, B256, Bytes, U256};
 use warpline_primitives::{Account, MemoryState, MissingState, StateDiff, StateSource};
 use warpline_trie::{EMPTY_ROOT_HASH, StateTrie, TrieError};
 
+use crate::WitnessState;
+
 /// The state before a block. Its form determines how much of the result can be verified.
 #[derive(Clone, Debug)]
 pub enum ParentState {
@@ -14,14 +16,6 @@ pub enum ParentState {
     Witness(WitnessState),
     /// The complete state.
     Complete(CompleteState),
-}
-
-/// A partial state trie with codes and ancestor hashes.
-#[derive(Clone, Debug)]
-pub struct WitnessState {
-    pub(crate) trie: StateTrie,
-    /// Contains only codes and block hashes.
-    known: MemoryState,
 }
 
 /// A complete state, in hash maps for fast reads and as a trie for state roots.
@@ -41,21 +35,6 @@ pub enum ParentStateError {
     /// The witness does not prove the account or slot.
     #[error(transparent)]
     Trie(#[from] TrieError),
-}
-
-impl WitnessState {
-    /// The part of the state with root `state_root` that `nodes` prove. `known` contains codes and
-    /// the hashes of ancestors.
-    ///
-    /// # Errors
-    /// If the root node is malformed.
-    pub fn new(
-        state_root: B256,
-        nodes: impl IntoIterator<Item = Bytes>,
-        known: MemoryState,
-    ) -> Result<Self, TrieError> {
-        Ok(Self { trie: StateTrie::from_witness(state_root, nodes)?, known })
-    }
 }
 
 impl CompleteState {
@@ -124,7 +103,7 @@ impl StateSource for ParentState {
             Self::Snapshot(memory) | Self::Complete(CompleteState { memory, .. }) => {
                 Ok(memory.account(address)?)
             }
-            Self::Witness(state) => Ok(state.trie.account(address)?),
+            Self::Witness(state) => Ok(state.leaf(address)?.account),
         }
     }
 
@@ -133,13 +112,13 @@ impl StateSource for ParentState {
             Self::Snapshot(memory) | Self::Complete(CompleteState { memory, .. }) => {
                 Ok(memory.storage(address, slot)?)
             }
-            Self::Witness(state) => Ok(state.trie.storage(address, slot)?),
+            Self::Witness(state) => Ok(state.trie.storage_of(&state.leaf(address)?, slot)?),
         }
     }
 
     fn has_storage(&self, address: Address) -> Result<bool, Self::Error> {
         match self {
-            Self::Witness(state) => Ok(state.trie.storage_root(address)? != EMPTY_ROOT_HASH),
+            Self::Witness(state) => Ok(state.leaf(address)?.storage_root != EMPTY_ROOT_HASH),
             Self::Snapshot(_) | Self::Complete(_) => Ok(self.flat_state().has_storage(address)?),
         }
     }
@@ -155,7 +134,7 @@ impl StateSource for ParentState {
 
 impl ParentState {
     /// The part that contains codes and block hashes.
-    const fn flat_state(&self) -> &MemoryState {
+    fn flat_state(&self) -> &MemoryState {
         match self {
             Self::Snapshot(memory) => memory,
             Self::Witness(state) => &state.known,

@@ -6,14 +6,14 @@
 
 use std::fmt;
 
-use alloy_consensus::{TxReceipt as _, proofs::calculate_receipt_root};
+use alloy_consensus::TxReceipt as _;
 use alloy_eip7928::{
     BlockAccessListGasError, ITEM_COST, compute_block_access_list_hash, total_bal_items,
 };
 use alloy_primitives::{B256, Bloom};
 use warpline_chain::{ChainSpec, EthereumHardforks};
 use warpline_primitives::{BlockOutput, RecoveredBlock};
-use warpline_trie::{StateTrie, TrieError};
+use warpline_trie::{StateTrie, TrieError, list_root};
 
 use crate::{ParentState, TransactionRoots, error::or_none, roots::pre_byzantium_receipts};
 
@@ -285,13 +285,13 @@ fn check_receipts_root(
     roots: &[B256],
 ) -> Result<(), VerifyError> {
     let found = if chain.is_byzantium_active_at_block(block.header.number) {
-        calculate_receipt_root(&output.receipts)
+        list_root(&output.receipts)
     } else {
         let (expected, found) = (output.receipts.len(), roots.len());
         if expected != found {
             return Err(VerifyError::ReceiptCount { expected, found });
         }
-        calculate_receipt_root(&pre_byzantium_receipts(&output.receipts, roots))
+        list_root(&pre_byzantium_receipts(&output.receipts, roots))
     };
     let expected = block.header.receipts_root;
     if expected == found { Ok(()) } else { Err(VerifyError::ReceiptsRoot { expected, found }) }
@@ -305,10 +305,10 @@ fn check_state(
     output: &BlockOutput,
 ) -> Result<Result<StateTrie, ProofLimit>, VerifyError> {
     let Some(trie) = parent.trie() else { return Ok(Err(ProofLimit::NoTrie)) };
-    let mut trie = trie.clone();
-    if let Err(error) = trie.apply(&output.state) {
-        return Ok(Err(ProofLimit::Trie(error)));
-    }
+    let mut trie = match trie.clone().applied(&output.state) {
+        Ok(trie) => trie,
+        Err(error) => return Ok(Err(ProofLimit::Trie(error))),
+    };
     let (expected, found) = (block.header.state_root, trie.root());
     if expected != found {
         return Err(VerifyError::StateRoot { expected, found });

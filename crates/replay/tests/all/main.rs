@@ -13,4 +13,5 @@ mod mainnet;
 mod malformed;
 mod parts;
 mod remote;
+mod senders;
 mod verify;
