@@ -12,7 +12,7 @@ use tokio::{sync::watch, task::spawn_blocking};
 use warpline_chain::{CreditSource, Credits};
 use warpline_replay::{
     BlockHead, FetchError, JsonRpc, Rejection, RemoteNode, RpcRequest, StateFrom, VerifyError,
-    decode_block,
+    decode_block_in_parallel,
 };
 use warpline_storage::StorageError;
 
@@ -182,7 +182,8 @@ impl Followed {
 
     pub(crate) fn fetch(&self, head: &BlockHead) -> Result<IncomingBlock, FollowError> {
         let (rlp, number) = (self.remote.encoded_block(head)?, head.header.number);
-        let block = decode_block(&rlp, self.sequencer.chain_config().rules_at_genesis());
+        let block =
+            decode_block_in_parallel(&rlp, self.sequencer.chain_config().rules_at_genesis());
         let block = block.map_err(|error| FollowError::Import {
             number,
             source: ImportError::Rejected(error.into()),

@@ -1,4 +1,5 @@
-//! Imports chain files: a thread decodes blocks while the engine executes earlier ones.
+//! Imports chain files: a thread decodes blocks while the engine executes earlier ones. The threads of rayon
+//! recover their senders.
 //!
 //! An interrupted import can be repeated with the same file. Blocks that the chain has already are
 //! skipped after hashing their headers, without recovering senders.
@@ -20,7 +21,7 @@ use alloy_rlp::Decodable;
 use warpline_chain::ChainSpec;
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_replay::{
-    BlockDecodeError, ChainFile, ChainFileError, RawBlock, Rejection, decode_block,
+    BlockDecodeError, ChainFile, ChainFileError, RawBlock, Rejection, decode_block_in_parallel,
 };
 use warpline_storage::StorageError;
 
@@ -184,7 +185,7 @@ fn decode(raw: RawBlock, spec: &ChainSpec, head: u64) -> Decoded {
 }
 
 fn decode_whole(raw: &RawBlock, spec: &ChainSpec) -> Result<IncomingBlock, BlockDecodeError> {
-    let block = decode_block(&raw.rlp, spec)?;
+    let block = decode_block_in_parallel(&raw.rlp, spec)?;
     Ok(IncomingBlock { block, encoded_len: Some(raw.rlp.len()) })
 }
 

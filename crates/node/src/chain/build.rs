@@ -6,9 +6,7 @@
 use std::sync::Arc;
 
 use alloy_consensus::{
-    Header, TxReceipt as _,
-    constants::EMPTY_OMMER_ROOT_HASH,
-    proofs::{calculate_receipt_root, calculate_transaction_root, calculate_withdrawals_root},
+    Header, TxReceipt as _, constants::EMPTY_OMMER_ROOT_HASH, proofs::calculate_withdrawals_root,
     transaction::Recovered,
 };
 use alloy_eip7928::compute_block_access_list_hash;
@@ -19,7 +17,7 @@ use warpline_chain::{ChainSpec, EthereumHardforks as _, HeaderError, MAX_BLOCK_R
 use warpline_engine::{Budget, BuiltBlock, Ethereum, ExecuteOptions, ExecutionError, Skipped};
 use warpline_primitives::{BlockOutput, CommitObserver, Receipt, RecoveredBlock, Transaction};
 use warpline_storage::{StorageError, StoredHeader};
-use warpline_trie::StateTrie;
+use warpline_trie::{StateTrie, list_root};
 
 use super::{
     Chain, ChainView,
@@ -299,7 +297,8 @@ fn only(mut draft: RecoveredBlock, included: &[usize]) -> RecoveredBlock {
     draft
 }
 
-/// Completes the header of an executed block, and applies its changes to `trie`.
+/// Completes the header of an executed block, and applies its changes to `trie`. After an error, `trie` is
+/// useless.
 fn seal(
     rules: &ChainSpec,
     parent: &StoredHeader,
@@ -309,10 +308,10 @@ fn seal(
 ) -> Result<(RecoveredBlock, Executed), StorageError> {
     let BlockOutput { receipts, state, requests, gas_used, blob_gas_used, access_list, .. } =
         output;
-    let transactions: Vec<_> = block.transactions.iter().map(|tx| tx.inner()).collect();
-    let roots = || (calculate_transaction_root(&transactions), calculate_receipt_root(&receipts));
+    let transactions = &block.transactions;
+    let roots = || (list_root(transactions.iter().map(|tx| tx.inner())), list_root(&receipts));
     let mut commit = || {
-        trie.apply(&state)?;
+        *trie = std::mem::take(trie).applied(&state)?;
         Ok(trie.commit())
     };
     let ((transactions_root, receipts_root), updates) = timed(Phase::Root, || {

@@ -81,7 +81,7 @@ impl Chain {
 
         let pre_byzantium = !rules.is_byzantium_active_at_block(block.number());
         let mut roots = pre_byzantium.then(|| TransactionRoots::new(trie.clone()));
-        let (output, mut trie) = self.run(&rules, block, state, trie, roots.as_mut());
+        let (output, trie) = self.run(&rules, block, state, trie, roots.as_mut());
         let mut output = output?;
         rules.validate_body(block, incoming.encoded_len).map_err(Rejection::Body)?;
         let roots = match &roots {
@@ -91,11 +91,11 @@ impl Chain {
         verify_output(block, &rules, &output, roots).map_err(Rejection::Verification)?;
         self.upgrade_contract(block.number(), state, &mut output.state)?;
         metrics::executed(block.transactions.len(), output.gas_used, &output.work);
-        let updates = timed(Phase::Root, || {
-            trie.apply(&output.state)?;
-            Ok(trie.commit())
+        let committed = timed(Phase::Root, || {
+            let mut trie = trie.applied(&output.state)?;
+            Ok((trie.commit(), trie))
         });
-        let updates = updates.map_err(StorageError::Trie)?;
+        let (updates, trie) = committed.map_err(StorageError::Trie)?;
         let (expected, found) = (block.header.state_root, updates.root);
         if expected != found {
             return Err(Rejection::Verification(VerifyError::StateRoot { expected, found }).into());

@@ -15,6 +15,7 @@ use alloy_eips::{
 use alloy_primitives::{Address, B256, Bytes, U256};
 use rayon::prelude::*;
 use warpline_primitives::Transaction;
+use warpline_replay::{SENDERS_PER_PART, SignatureRange, senders_of};
 
 use super::{HeadFees, MAX_TRANSACTION_LEN, PoolError, Rules};
 
@@ -66,13 +67,29 @@ impl PooledTransaction {
     /// # Errors
     /// The first broken rule.
     pub fn decode(raw: &[u8], rules: &Rules) -> Result<Self, PoolError> {
-        let (max, found) = (rules.max_len(raw.first().copied()), raw.len());
-        if found > max {
-            return Err(PoolError::Size { max, found });
-        }
-        let envelope = TxEnvelope::decode_2718_exact(raw).map_err(PoolError::Malformed)?;
-        let (transaction, sidecar) = split(envelope)?;
+        let (transaction, sidecar) = unpack(raw, rules)?;
         let sender = transaction.recover_signer().map_err(PoolError::Sender)?;
+        Self::with_sender((transaction, sidecar), sender, rules)
+    }
+
+    /// As [`decode`](Self::decode) for each transaction. Their signatures share the vector lanes.
+    fn decode_together(raw: &[Bytes], rules: &Rules) -> Vec<Result<Self, PoolError>> {
+        let unpacked: Vec<_> = raw.iter().map(|raw| unpack(raw, rules)).collect();
+        let transactions = unpacked.iter().flatten().map(|(transaction, _)| transaction);
+        let mut senders = senders_of(transactions, SignatureRange::LowerHalf).into_iter();
+        let pooled = unpacked.into_iter().map(|unpacked| {
+            let unpacked = unpacked?;
+            let sender = senders.next().unwrap_or_else(|| Err(RecoveryError::new()));
+            Self::with_sender(unpacked, sender.map_err(PoolError::Sender)?, rules)
+        });
+        pooled.collect()
+    }
+
+    fn with_sender(
+        (transaction, sidecar): Unpacked,
+        sender: Address,
+        rules: &Rules,
+    ) -> Result<Self, PoolError> {
         let transaction = Recovered::new_unchecked(transaction, sender);
         let mut pooled = Self::new(transaction, rules)?;
         if let Some(sidecar) = sidecar {
@@ -213,6 +230,17 @@ fn check_sidecar(
     sidecar.validate(hashes, EnvKzgSettings::Default.get()).map_err(PoolError::Sidecar)
 }
 
+/// A transaction and its blobs.
+type Unpacked = (Transaction, Option<BlobTransactionSidecarVariant>);
+
+fn unpack(raw: &[u8], rules: &Rules) -> Result<Unpacked, PoolError> {
+    let (max, found) = (rules.max_len(raw.first().copied()), raw.len());
+    if found > max {
+        return Err(PoolError::Size { max, found });
+    }
+    split(TxEnvelope::decode_2718_exact(raw).map_err(PoolError::Malformed)?)
+}
+
 fn max_cost(transaction: &Transaction, bid: &Bid) -> U256 {
     let gas = U256::from(bid.gas_limit) * U256::from(bid.fee_cap);
     let blob_gas = transaction.blob_gas_used().unwrap_or_default();
@@ -249,18 +277,20 @@ impl Decoder {
         Ok(Self { threads })
     }
 
-    /// Decodes all transactions of a batch with [`PooledTransaction::decode`], in the same order.
+    /// Decodes all transactions of a batch as [`PooledTransaction::decode`] does, in the same order.
     pub fn decode_all(
         &self,
         raw: &[Bytes],
         rules: &Rules,
     ) -> Vec<Result<PooledTransaction, PoolError>> {
-        let decode = |raw: &Bytes| PooledTransaction::decode(raw, rules);
-        match raw {
-            [] => Vec::new(),
-            [only] => vec![decode(only)],
-            _ => self.threads.install(|| raw.par_iter().map(decode).collect()),
+        let decode = |part| PooledTransaction::decode_together(part, rules);
+        // Blobs take far longer than signatures, so each of their transactions is a part of its own.
+        let has_blobs = raw.iter().any(|raw| raw.len() > MAX_TRANSACTION_LEN);
+        let part = if has_blobs { 1 } else { SENDERS_PER_PART };
+        if raw.len() <= part {
+            return decode(raw);
         }
+        self.threads.install(|| raw.par_chunks(part).flat_map_iter(decode).collect())
     }
 
     /// Recovers the senders of transactions, unless `known` has them at the same index.
@@ -272,12 +302,22 @@ impl Decoder {
         transactions: Vec<Transaction>,
         known: &[Option<Address>],
     ) -> Result<Vec<Recovered<Transaction>>, (usize, RecoveryError)> {
-        let recover = |(index, (transaction, known)): (usize, (Transaction, &Option<Address>))| {
-            let sender = known.map_or_else(|| transaction.recover_signer(), Ok);
-            let sender = sender.map_err(|error| (index, error))?;
-            Ok(Recovered::new_unchecked(transaction, sender))
-        };
-        let all = transactions.into_par_iter().zip(known).enumerate();
-        self.threads.install(|| all.map(recover).collect())
+        let unknown = transactions.iter().zip(known).filter(|(_, known)| known.is_none());
+        let unknown: Vec<_> = unknown.map(|(transaction, _)| transaction).collect();
+        let recover =
+            |part: &[&Transaction]| senders_of(part.iter().copied(), SignatureRange::LowerHalf);
+        let senders: Vec<_> = self
+            .threads
+            .install(|| unknown.par_chunks(SENDERS_PER_PART).flat_map_iter(recover).collect());
+        let mut senders = senders.into_iter();
+        let recovered =
+            transactions.into_iter().zip(known).enumerate().map(|(index, (transaction, known))| {
+                let sender = known
+                    .map(Ok)
+                    .or_else(|| senders.next())
+                    .unwrap_or_else(|| Err(RecoveryError::new()));
+                Ok(Recovered::new_unchecked(transaction, sender.map_err(|error| (index, error))?))
+            });
+        recovered.collect()
     }
 }

@@ -165,6 +165,36 @@ fn a_batch_keeps_its_order() {
 }
 
 #[test]
+fn each_transaction_of_a_batch_keeps_its_own_sender() {
+    let rules = rules(EthereumHardfork::Prague);
+    let keys: Vec<_> = (1..40).map(Key::new).collect();
+    let unsigned =
+        || Transaction::from(payment().into_signed(Signature::new(U256::ZERO, U256::ONE, false)));
+    let mut transactions: Vec<_> =
+        keys.iter().map(|key| key.sign(unsigned()).into_inner()).collect();
+    let senders: Vec<_> = keys.iter().map(|key| key.address).collect();
+    let decoder = Decoder::new(3).unwrap();
+    let known: Vec<_> =
+        (0..keys.len()).map(|index| (index % 3 == 0).then_some(senders[index])).collect();
+    let recovered = decoder.recover_all(transactions.clone(), &known).unwrap();
+    assert_eq!(recovered.iter().map(|tx| tx.signer()).collect::<Vec<_>>(), senders);
+
+    transactions[20] = unsigned();
+    let mut batch: Vec<Bytes> = transactions.iter().map(|tx| tx.encoded_2718().into()).collect();
+    batch[18] = Bytes::new();
+    for (index, decoded) in decoder.decode_all(&batch, &rules).into_iter().enumerate() {
+        match decoded {
+            Ok(pooled) => assert_eq!(pooled.sender(), senders[index]),
+            Err(error) => assert!(matches!(
+                (index, error),
+                (18, PoolError::Malformed(_)) | (20, PoolError::Sender(_))
+            )),
+        }
+    }
+    assert_eq!(decoder.recover_all(transactions, &known).unwrap_err().0, 20);
+}
+
+#[test]
 fn authorities_are_those_with_valid_signatures() {
     let authority = Key::new(9);
     let valid = authority.authorize(Address::ZERO, 0);

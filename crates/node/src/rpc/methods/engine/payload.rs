@@ -1,8 +1,7 @@
 //! Blocks in the form of the Engine API.
 
 use alloy_consensus::{
-    BlockBody, EMPTY_OMMER_ROOT_HASH, Header, Transaction as _,
-    proofs::{calculate_transaction_root, calculate_withdrawals_root},
+    BlockBody, EMPTY_OMMER_ROOT_HASH, Header, Transaction as _, proofs::calculate_withdrawals_root,
 };
 use alloy_eips::{
     Decodable2718 as _, Encodable2718 as _, eip4895::Withdrawal,
@@ -12,6 +11,7 @@ use alloy_primitives::{Address, B256, Bloom, Bytes, U64, U256, keccak256};
 use alloy_rlp::Encodable as _;
 use serde::{Deserialize, Serialize};
 use warpline_primitives::{RecoveredBlock, Transaction};
+use warpline_trie::list_root;
 
 /// A block without the values that a consensus client knows anyway. Later forks have more members.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -118,7 +118,7 @@ impl Payload {
             ommers_hash: EMPTY_OMMER_ROOT_HASH,
             beneficiary: self.fee_recipient,
             state_root: self.state_root,
-            transactions_root: calculate_transaction_root(&transactions),
+            transactions_root: list_root(&transactions),
             receipts_root: self.receipts_root,
             logs_bloom: self.logs_bloom,
             number: self.block_number.to(),
