@@ -331,6 +331,10 @@ pub(crate) struct ReplayArgs {
     /// The ways of execution.
     #[arg(long, value_enum, default_value_t = Mode::Compare)]
     pub(crate) mode: Mode,
+    /// Also measure each block from its bytes to the verdict, beside a client with libsecp256k1, plain revm and
+    /// scalar hashing. The ten built-in blocks get the totals of this by default.
+    #[arg(long, conflicts_with_all = ["read_latency_us", "with_access_list"])]
+    pub(crate) whole: bool,
     #[command(flatten)]
     pub(crate) bounds: BoundsArgs,
     /// Write the results as JSON to a file, or to standard output instead of the table.
@@ -343,6 +347,21 @@ pub(crate) struct ReplayArgs {
     /// Stop at the first failure.
     #[arg(long)]
     pub(crate) fail_fast: bool,
+}
+
+impl ReplayArgs {
+    /// Whether the command replays the blocks that come with the program.
+    pub(crate) fn is_embedded(&self) -> bool {
+        self.inputs.is_empty() && self.remote.rpc.is_none()
+    }
+
+    /// Whether the command measures whole blocks.
+    pub(crate) fn measures_whole(&self) -> bool {
+        let is_plain =
+            self.conditions.read_latency().is_none() && !self.conditions.with_access_list;
+        self.whole
+            || (self.is_embedded() && is_plain && self.mode == Mode::Compare && self.repeat > 1)
+    }
 }
 
 #[derive(Args, Debug)]

@@ -5,6 +5,7 @@ use std::{fmt::Display, io::Write as _, path::Path};
 use alloy_primitives::B256;
 use serde::{Serialize, Serializer};
 use warpline_replay::{ProofLevel, ProofLimit};
+use warpline_savings::report::{WholeBlocks, WholeTimes};
 
 use crate::{measure::is_busy, output::Planned};
 
@@ -80,6 +81,9 @@ pub(crate) struct BlockRow {
     pub(crate) executions: u64,
     pub(crate) reexecutions: u64,
     pub(crate) validations: u64,
+    /// Only if the block was validated whole.
+    #[serde(flatten)]
+    pub(crate) whole: Option<WholeTimes>,
 }
 
 impl BlockRow {
@@ -140,6 +144,9 @@ pub(crate) struct Summary {
     /// Largest number of concurrent reads, if reads are slow.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) read_depth: Option<usize>,
+    /// Only if blocks were validated whole.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) whole: Option<WholeBlocks>,
 }
 
 /// Number of verified blocks at each proof level. Blocks that a test expects to be rejected have none.

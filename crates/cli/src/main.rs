@@ -35,11 +35,14 @@ mod signals;
 mod survey;
 mod table;
 mod trace;
+mod whole;
 
 use std::{io::Write as _, process::ExitCode};
 
+use anyhow::Context as _;
 use clap::{CommandFactory, Parser};
 use clap_complete::Shell;
+use warpline_crypto::Simd;
 
 use args::{Cli, Command};
 
@@ -57,7 +60,7 @@ const UNUSABLE: u8 = 2;
 
 fn main() -> ExitCode {
     warpline_crypto::install();
-    let command = match command() {
+    let command = match select_simd().and_then(|()| command()) {
         Ok(command) => command,
         Err(error) => {
             table::complain(&error);
@@ -103,6 +106,14 @@ fn main() -> ExitCode {
             UNUSABLE.into()
         }
     }
+}
+
+/// Obeys `WARPLINE_SIMD`, which names the vector instructions to use.
+fn select_simd() -> anyhow::Result<()> {
+    let Some(name) = std::env::var_os("WARPLINE_SIMD").filter(|name| !name.is_empty()) else {
+        return Ok(());
+    };
+    name.to_string_lossy().parse().and_then(Simd::select).context("WARPLINE_SIMD")
 }
 
 /// Reads the command line. clap ends the process after help and after most mistakes.

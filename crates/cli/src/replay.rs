@@ -14,17 +14,23 @@ use bounds::Bounds;
 
 use crate::{
     FAILURE, SUCCESS, UNUSABLE,
-    args::{ReplayArgs, list},
+    args::{Mode, ReplayArgs, list},
     json::{BlockRow, EngineInfo, ReplayReport, Target, TestFailure, Tests, Unusable},
     remote::{self, Fetching, NotFetched, Request},
     report::Companion,
     table::{
         BAD, FAINT, GOOD, Printer, STRONG, Styled, counted, failed_case, megagas, speedup, time,
     },
+    whole::{self, Validator},
 };
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
+    if args.whole && args.mode != Mode::Compare {
+        anyhow::bail!(
+            "--whole chooses its own ways of execution: leave out --mode, or use --threads 1"
+        );
+    }
     let bounds = Bounds::open(args)?;
     let target = Target::open(args.json.as_deref())?;
     let mut session = Session::new(args, bounds, !matches!(target, Some(Target::Stdout)))?;
@@ -69,6 +75,8 @@ struct Session<'a> {
     unusable: Vec<Unusable>,
     /// The page that `--report` asks for.
     report: Option<Companion>,
+    /// Only if the command measures whole blocks.
+    validator: Option<Validator>,
 }
 
 impl<'a> Session<'a> {
@@ -83,6 +91,10 @@ impl<'a> Session<'a> {
         });
         Ok(Self {
             report: report.transpose()?,
+            validator: args
+                .measures_whole()
+                .then(|| Validator::new(engine.threads()))
+                .transpose()?,
             args,
             bounds,
             engine,
@@ -110,11 +122,21 @@ impl<'a> Session<'a> {
     }
 
     fn heading(&self) -> anyhow::Result<()> {
+        let whole = self.whole_columns(["baseline", "whole", "speed-up"]);
         let titles = format!(
-            "{:>9}  {:<16} {:>5} {:>7} {:>11} {:>11} {:>9}  {}",
+            "{:>9}  {:<16} {:>5} {:>7} {:>11} {:>11} {:>9}{whole}  {}",
             "block", "fork", "txs", "Mgas", "sequential", "parallel", "speed-up", "verified"
         );
         Ok(self.print(Styled(STRONG, titles))?)
+    }
+
+    /// The columns that `--whole` adds.
+    fn whole_columns(&self, [baseline, own, speedup]: [impl std::fmt::Display; 3]) -> String {
+        if self.args.whole {
+            format!(" {baseline:>11} {own:>11} {speedup:>9}")
+        } else {
+            String::new()
+        }
     }
 
     fn input(&mut self, input: Result<Input, warpline_replay::InputError>) -> anyhow::Result<()> {
@@ -185,7 +207,13 @@ impl<'a> Session<'a> {
     fn block(&mut self, input: &BlockInput) -> anyhow::Result<()> {
         self.progress.set_message(input.origin.to_string());
         let engine = self.engine.with_vm(Ethereum::new(input.chain.clone()));
-        let row = execute::verified_row(&engine, input, self.args);
+        let mut row = execute::verified_row(&engine, input, self.args);
+        if let Some(validator) = self.validator.as_ref().filter(|_| row.is_sound()) {
+            match validator.measure(&engine, input, self.args.repeat) {
+                Ok(times) => row.whole = Some(times),
+                Err(error) => row.fail(&*error),
+            }
+        }
         self.print_row(&row)?;
         if let Some(report) = &mut self.report
             && row.is_sound()
@@ -206,8 +234,13 @@ impl<'a> Session<'a> {
             }
             (None, None) => Styled(BAD, "no".to_owned()),
         };
+        let whole = self.whole_columns([
+            time(row.whole.map(|times| times.whole_baseline_ms)),
+            time(row.whole.map(|times| times.whole_ms)),
+            speedup(row.whole.and_then(|times| times.speedup()), row.was_busy()),
+        ]);
         let line = format!(
-            "{:>9}  {:<16} {:>5} {:>7} {:>11} {:>11} {:>9}  {verdict}",
+            "{:>9}  {:<16} {:>5} {:>7} {:>11} {:>11} {:>9}{whole}  {verdict}",
             row.number,
             row.fork,
             row.txs,
@@ -253,10 +286,19 @@ impl<'a> Session<'a> {
     /// Prints the summary, writes the report and returns the exit status.
     fn finish(self, target: Option<Target>) -> anyhow::Result<u8> {
         self.progress.finish_and_clear();
-        let summary = summary::of(&self.rows);
+        let mut summary = summary::of(&self.rows);
+        let undisturbed =
+            self.rows.iter().filter(|row| !row.was_busy()).filter_map(|row| row.whole);
+        summary.whole = self.validator.as_ref().map(|validator| validator.sum(undisturbed));
+        if let Some(whole) = &summary.whole {
+            whole::print(&self.printer, whole)?;
+        }
+        if self.args.whole && self.tests.is_some() {
+            self.printer
+                .line(Styled(FAINT, "--whole does not measure the blocks of blockchain tests"))?;
+        }
         let threads = self.engine.threads();
-        let is_embedded = self.args.inputs.is_empty() && self.args.remote.rpc.is_none();
-        let noun = if is_embedded { "real block" } else { "block" };
+        let noun = if self.args.is_embedded() { "real block" } else { "block" };
         summary::print(&self.printer, &summary, (noun, threads), self.tests.as_ref())?;
         let bounds = self.bounds.as_ref().map(|bounds| bounds.compare(&self.rows, threads));
         if let Some(bounds) = &bounds {

@@ -12,7 +12,7 @@ use warpline_engine::{Engine, EngineConfig, Ethereum};
 use warpline_replay::{BlockInput, Input, Inputs};
 use warpline_savings::{
     BlockAnalysis, BlockRecord, CorePrice, Market, Names, Variant,
-    report::{Report, Settings},
+    report::{Report, Settings, WholeBlocks, WholeTimes},
 };
 use warpline_workloads::{Size, Workload, generate};
 
@@ -22,6 +22,7 @@ use crate::{
     output::Planned,
     replay::{embedded, execute},
     table::{BAD, FAINT, GOOD, Printer, STRONG, Styled, factor, megagas, millis},
+    whole::Validator,
 };
 use record::Subject;
 
@@ -139,6 +140,9 @@ struct Session {
     printer: Printer,
     progress: ProgressBar,
     records: Vec<BlockRecord>,
+    /// Validates whole blocks with the threads of the last engine.
+    validator: Validator,
+    whole: Vec<WholeTimes>,
     names: Names,
     /// Numbers of the blocks to leave out.
     without: Vec<u64>,
@@ -168,6 +172,8 @@ impl Session {
             "{spinner} {pos} blocks in {elapsed}, {per_sec}  {wide_msg}",
         )?);
         Ok(Self {
+            validator: Validator::new(threads.last().copied().unwrap_or(1))?,
+            whole: Vec::new(),
             engines: threads.into_iter().map(engine).collect::<anyhow::Result<_>>()?,
             repeat,
             printer: Printer::new(prints),
@@ -234,7 +240,14 @@ impl Session {
             block: &input.block,
             state: &input.parent,
         };
-        self.take(record::record(&engines, &subject, &output, self.repeat), &subject)
+        let record = record::record(&engines, &subject, &output, self.repeat);
+        if let (Ok(_), Some(engine)) = (&record, engines.last()) {
+            match self.validator.measure(engine, input, self.repeat) {
+                Ok(times) => self.whole.push(times),
+                Err(error) => return self.fail(&input.origin, &*error),
+            }
+        }
+        self.take(record, &subject)
     }
 
     /// Generates and measures a block.
@@ -338,7 +351,8 @@ impl Session {
             left_out: self.left_out,
         };
         let report = Report::new(&analyses, &settings);
-        let written = files.write(&report)?;
+        let whole = (!self.whole.is_empty()).then(|| self.validator.sum(self.whole));
+        let written = files.write(&Document { report, whole })?;
         self.progress.finish_and_clear();
         for path in written {
             self.printer.line(format_args!("{} {}", Styled(GOOD, "wrote"), path.display()))?;
@@ -389,6 +403,16 @@ impl Prices {
     }
 }
 
+/// Everything that the page shows.
+#[derive(serde::Serialize)]
+struct Document {
+    #[serde(flatten)]
+    report: Report,
+    /// `None` if all blocks are generated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    whole: Option<WholeBlocks>,
+}
+
 /// The page and the figures beside it.
 struct Files {
     page: (PathBuf, Planned),
@@ -429,11 +453,12 @@ impl Files {
         })
     }
 
-    fn write(self, report: &Report) -> anyhow::Result<Vec<PathBuf>> {
-        let mut json = serde_json::to_vec_pretty(report)?;
+    fn write(self, document: &Document) -> anyhow::Result<Vec<PathBuf>> {
+        let Document { report, whole } = document;
+        let mut json = serde_json::to_vec_pretty(document)?;
         json.push(b'\n');
         let contents = [
-            (self.page, report.to_html()?.into_bytes()),
+            (self.page, report.to_html_with(whole.as_ref())?.into_bytes()),
             (self.json, json),
             (self.blocks, report.blocks_csv()?),
             (self.conflicts, report.conflicts_csv()?),

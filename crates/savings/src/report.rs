@@ -10,6 +10,7 @@ mod html;
 mod plots;
 mod survey;
 mod totals;
+mod whole;
 
 use serde::Serialize;
 
@@ -23,6 +24,7 @@ pub use focus::{Focus, FocusSpan, Step};
 pub use plots::PlotError;
 pub use survey::{Ranking, SurveyReport, SurveyedBlock, SurveyedConflict};
 pub use totals::{CoresRow, MeasuredRow, Totals, WastedWork};
+pub use whole::{WholeBlocks, WholeSteps, WholeTimes};
 
 /// The name and version of the JSON document.
 pub const SCHEMA: &str = "warpline.report.v1";

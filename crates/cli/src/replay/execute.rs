@@ -136,11 +136,7 @@ fn measure<S: StateSource>(subject: &Subject<'_, S>, args: &ReplayArgs, row: &mu
             row.speedup = medians.speedup();
             row.noise = medians.noise();
         }
-        Err(error) => {
-            row.verified = false;
-            row.proof = None;
-            row.error = Some(error.to_string());
-        }
+        Err(error) => row.fail(&error),
     }
 }
 
@@ -165,6 +161,13 @@ impl BlockRow {
         self.verified = true;
         self.proof = Some(proof.level);
         self.proof_limit = proof.limit.clone();
+    }
+
+    /// Withdraws the proof, because a later execution has failed.
+    pub(super) fn fail(&mut self, error: &dyn Error) {
+        self.verified = false;
+        self.proof = None;
+        self.error = Some(error.to_string());
     }
 
     /// Whether the state root could not be checked although the block came with trie nodes.

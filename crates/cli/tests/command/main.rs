@@ -70,6 +70,7 @@ mod tools;
 mod upgrade_files;
 mod upgrade_node;
 mod watched;
+mod whole;
 
 use std::path::Path;
 

@@ -4,11 +4,12 @@
 mod focus;
 mod sections;
 mod survey;
+mod whole;
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::{
-    Report,
+    Report, WholeBlocks,
     plots::{self, PlotError, css},
 };
 
@@ -20,9 +21,18 @@ impl Report {
     /// # Errors
     /// If a plot cannot be drawn.
     pub fn to_html(&self) -> Result<String, PlotError> {
+        self.to_html_with(None)
+    }
+
+    /// Renders the page, with a section about `whole` blocks if they were measured.
+    ///
+    /// # Errors
+    /// If a plot cannot be drawn.
+    pub fn to_html_with(&self, whole: Option<&WholeBlocks>) -> Result<String, PlotError> {
         let totals = &self.totals;
         let body = html! {
             (sections::headline(self))
+            @if let Some(whole) = whole { (whole::section(whole)) }
             (sections::speedups(totals)?)
             (sections::distribution(self)?)
             (sections::forms(self))

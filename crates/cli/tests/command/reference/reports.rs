@@ -91,6 +91,7 @@ fn replay_keeps_its_interface() {
     reports.run("replay --threads 2 --repeat 2 --bounds bounds.json snapshot.json");
     reports.run("replay --threads 2 --repeat 1 --read-latency-us 1 witness.json");
     reports.run("replay --threads 2 --repeat 1 wrong.json failing.json unusable.json");
+    reports.run("replay --threads 2 --repeat 1 --whole witness.json");
     reports.interface.check("reports/replay");
 }
 
@@ -128,6 +129,9 @@ fn report_keeps_its_interface() {
         reports.command(&line).assert().success();
         reports.add(reports.read("report.json").parse().unwrap());
     }
+    reports.command("report --threads 2 --repeat 1 snapshot.json -o real.html").assert().success();
+    let real: Value = reports.read("real.json").parse().unwrap();
+    reports.add(json!({ "schema": real["schema"], "whole": real["whole"] }));
     reports.add_csv("report-blocks.csv");
     reports.add_csv("report-conflicts.csv");
     reports.interface.check("reports/report");

@@ -1,0 +1,230 @@
+//! Measures the whole validation of a block, from its bytes to the verdict, for `replay` and `report`.
+//!
+//! Each run starts with the block's RLP and the parent state: a witness as bytes, a snapshot as hash maps. Only the
+//! engine's analysed code survives a run. Each run must reach the verdict, or the measurement fails.
+
+use std::{
+    error::Error,
+    time::{Duration, Instant},
+};
+
+use alloy_consensus::transaction::{Recovered, SignerRecoverable as _};
+use alloy_primitives::Address;
+use rayon::{ThreadPool, ThreadPoolBuilder, prelude::*};
+use warpline_crypto::Simd;
+use warpline_engine::{Engine, Ethereum, Strategy};
+use warpline_primitives::{
+    BlockOutput, MemoryState, RecoveredBlock, SenderSource as _, Transaction,
+};
+use warpline_replay::{
+    BlockInput, ParentState, PendingSenders, SignatureRange, VerifyError,
+    decode_block_without_senders, verify,
+};
+use warpline_savings::report::{WholeBlocks, WholeSteps, WholeTimes};
+
+use crate::{
+    measure::{median, ms},
+    table::{Printer, STRONG, Styled, counted, factor, time},
+};
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// The ways to validate a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Way {
+    /// libsecp256k1 on all threads, plain revm, and scalar hashing.
+    Baseline,
+    /// Warpline, one step after the other.
+    Stepwise,
+    /// Warpline, which recovers the senders during the execution.
+    Overlapped,
+}
+
+/// The time of each step, in the order of [`WholeSteps::NAMES`].
+type Laps = [Duration; 6];
+
+/// The threads for all steps but the execution, which has those of the engine.
+pub(crate) struct Validator {
+    pool: ThreadPool,
+    threads: usize,
+}
+
+impl Validator {
+    /// Starts `threads` threads, but no more than the machine has cores.
+    pub(crate) fn new(threads: usize) -> anyhow::Result<Self> {
+        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        Ok(Self {
+            pool: ThreadPoolBuilder::new().num_threads(threads.min(cores)).build()?,
+            threads,
+        })
+    }
+
+    /// The medians of `repeat` validations in each way, in turn. `input` must be valid.
+    pub(crate) fn measure(
+        &self,
+        engine: &Engine<Ethereum>,
+        input: &BlockInput,
+        repeat: u32,
+    ) -> Result<WholeTimes, Failure> {
+        let rlp = warpline_node::encode_block(&input.block);
+        let senders = input.block.transactions.iter().map(Recovered::signer).collect();
+        let mut subject = Subject { engine, rlp, senders, input: input.clone() };
+        let mut runs: [Vec<Laps>; 3] = Default::default();
+        self.pool.install(|| {
+            for _ in 0..repeat {
+                runs[0].push(as_baseline(|| subject.validate(Way::Baseline))?);
+                runs[1].push(subject.validate(Way::Stepwise)?);
+                runs[2].push(subject.validate(Way::Overlapped)?);
+            }
+            Ok::<(), Failure>(())
+        })?;
+        let [baseline, stepwise, overlapped] = &runs;
+        let total = |runs: &[Laps]| median_ms(runs, |laps| laps.iter().sum());
+        let steps = |runs: &[Laps]| std::array::from_fn(|step| median_ms(runs, |laps| laps[step]));
+        let mut times = WholeTimes::default();
+        (times.whole_ms, times.whole_baseline_ms) = (total(overlapped), total(baseline));
+        times.whole_steps = WholeSteps::from_array(steps(stepwise));
+        times.whole_baseline_steps = WholeSteps::from_array(steps(baseline));
+        Ok(times)
+    }
+
+    /// Adds up the times of blocks.
+    pub(crate) fn sum(&self, each: impl IntoIterator<Item = WholeTimes>) -> WholeBlocks {
+        WholeBlocks::new(self.threads, Simd::active().name(), each)
+    }
+}
+
+fn median_ms(runs: &[Laps], time: impl Fn(&Laps) -> Duration) -> f64 {
+    ms(median(runs.iter().map(time).collect()).unwrap_or_default())
+}
+
+/// Calls `work` without vector instructions, and with revm's own precompiles.
+fn as_baseline<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    let active = Simd::active();
+    Simd::Portable.select()?;
+    let result = warpline_crypto::with_defaults(work);
+    active.select()?;
+    result
+}
+
+/// A block to validate.
+struct Subject<'a> {
+    engine: &'a Engine<Ethereum>,
+    rlp: Vec<u8>,
+    /// The senders that each run must find.
+    senders: Vec<Address>,
+    /// Each run replaces the block, and a witness.
+    input: BlockInput,
+}
+
+impl Subject<'_> {
+    fn validate(&mut self, way: Way) -> Result<Laps, Failure> {
+        let Self { engine, rlp, input, .. } = self;
+        let mut laps = Laps::default();
+        let [decoding, witness, recovery, execution, roots, state_root] = &mut laps;
+        input.block = timed(decoding, || decode_block_without_senders(rlp))?;
+        if let ParentState::Witness(state) = &mut input.parent {
+            *state = timed(witness, || state.decoded_again())?;
+        }
+        let (output, senders) = if way == Way::Overlapped {
+            timed(execution, || {
+                let senders = PendingSenders::new(&input.block, &input.chain);
+                let output = engine.execute_recovering(
+                    &input.block,
+                    &senders,
+                    &input.parent,
+                    Strategy::Auto,
+                );
+                senders.finish().map(|senders| (output, senders))
+            })?
+        } else {
+            let senders = timed(recovery, || recover(input, way))?;
+            let output = timed(execution, || match way {
+                Way::Baseline => engine.execute_reference(&input.block, &input.parent),
+                _ => engine.execute(&input.block, &input.parent),
+            });
+            (output, senders)
+        };
+        let output = output?;
+        timed(roots, || check_other_roots(input, &output))?;
+        if input.parent.trie().is_some() {
+            timed(state_root, || check_state_root(input, &output))?;
+        }
+        if senders != self.senders {
+            return Err("two ways of recovery give different senders".into());
+        }
+        Ok(laps)
+    }
+}
+
+fn timed<T>(lap: &mut Duration, step: impl FnOnce() -> T) -> T {
+    let start = Instant::now();
+    let result = step();
+    *lap = start.elapsed();
+    result
+}
+
+/// Recovers the senders on all threads, and puts them into the block.
+fn recover(input: &mut BlockInput, way: Way) -> Result<Vec<Address>, Failure> {
+    let senders: Vec<Address> = if way == Way::Baseline {
+        let recover = match SignatureRange::at(&input.chain, input.number()) {
+            SignatureRange::Full => Transaction::recover_signer_unchecked,
+            SignatureRange::LowerHalf => Transaction::recover_signer,
+        };
+        input
+            .block
+            .transactions
+            .par_iter()
+            .map(|tx| recover(tx.inner()))
+            .collect::<Result<_, _>>()?
+    } else {
+        let senders = PendingSenders::new(&input.block, &input.chain);
+        (0..senders.open_parts()).into_par_iter().for_each(|_| _ = senders.recover_part());
+        senders.finish()?
+    };
+    let RecoveredBlock { transactions, .. } = &mut input.block;
+    let signed = std::mem::take(transactions).into_iter().zip(&senders);
+    *transactions =
+        signed.map(|(tx, sender)| Recovered::new_unchecked(tx.into_inner(), *sender)).collect();
+    Ok(senders)
+}
+
+/// Checks everything but the state root. Receipts before Byzantium contain state roots, so their root is left out.
+fn check_other_roots(input: &BlockInput, output: &BlockOutput) -> Result<(), Failure> {
+    let no_trie = ParentState::Snapshot(MemoryState::default());
+    let (body, results) = rayon::join(
+        || input.check(),
+        || verify(&input.block, &no_trie, &input.chain, output, None),
+    );
+    body?;
+    results?;
+    Ok(())
+}
+
+/// Checks the state root, unless the witness lacks a node for it.
+fn check_state_root(input: &BlockInput, output: &BlockOutput) -> Result<(), VerifyError> {
+    let after = input.parent.trie().and_then(|trie| trie.clone().applied(&output.state).ok());
+    let expected = input.block.header.state_root;
+    match after.map(|mut trie| trie.root()) {
+        Some(found) if found != expected => Err(VerifyError::StateRoot { expected, found }),
+        _ => Ok(()),
+    }
+}
+
+/// Prints the table of the steps, and a sentence about the whole.
+pub(crate) fn print(printer: &Printer, whole: &WholeBlocks) -> std::io::Result<()> {
+    let Some(speedup) = whole.speedup else { return Ok(()) };
+    let titles = format!("{:>12} {:>11} {:>11} {:>9}", "step", "baseline", "Warpline", "speed-up");
+    printer.line(format_args!("\n{}", Styled(STRONG, titles)))?;
+    for (name, baseline, own) in whole.times.rows() {
+        let (speedup, [baseline, own]) =
+            (factor(Some(baseline / own)), [baseline, own].map(|ms| time(Some(ms))));
+        printer.line(format_args!("{name:>12} {baseline:>11} {own:>11} {speedup:>9}"))?;
+    }
+    printer.line(format_args!(
+        "\nFrom bytes to verdict, Warpline ({}) was {} as libsecp256k1, plain revm and scalar hashing, each on {}.",
+        whole.simd,
+        Styled(STRONG, format_args!("{speedup:.2} times as fast")),
+        counted(whole.threads, "thread"),
+    ))
+}
