@@ -50,6 +50,16 @@ struct StoredReceipt {
 
 pub(crate) type Malformed = alloy_rlp::Error;
 
+/// Splits the next item, including its header, from `rest`.
+pub(crate) fn raw_item<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
+    let mut after = *rest;
+    let header = alloy_rlp::Header::decode(&mut after)?;
+    let length = rest.len() - after.len() + header.payload_length;
+    let (item, next) = rest.split_at_checked(length).ok_or(Malformed::InputTooShort)?;
+    *rest = next;
+    Ok(item)
+}
+
 /// Accounts are encoded like in the trie, but the hash of empty storage or code becomes an empty
 /// string.
 impl StoredAccount {
@@ -133,6 +143,36 @@ pub(crate) fn encode_receipts(receipts: &[Receipt]) -> Vec<u8> {
 pub(crate) fn decode_receipts(bytes: &[u8]) -> Result<Vec<Receipt>, Malformed> {
     let stored: Vec<StoredReceipt> = alloy_rlp::decode_exact(bytes)?;
     stored.into_iter().map(StoredReceipt::into_receipt).collect()
+}
+
+pub(crate) fn decode_receipt(bytes: &[u8]) -> Result<Receipt, Malformed> {
+    alloy_rlp::decode_exact::<StoredReceipt>(bytes)?.into_receipt()
+}
+
+/// Returns the cumulative gas of a stored receipt, without decoding its logs.
+pub(crate) fn cumulative_gas(receipt: &[u8]) -> Result<u64, Malformed> {
+    u64::decode(&mut after_outcome(receipt)?)
+}
+
+/// Returns the number of logs of a stored receipt, without decoding them.
+pub(crate) fn count_logs(receipt: &[u8]) -> Result<usize, Malformed> {
+    let mut fields = after_outcome(receipt)?;
+    raw_item(&mut fields)?;
+    let mut logs = alloy_rlp::Header::decode_bytes(&mut fields, true)?;
+    let mut count = 0;
+    while !logs.is_empty() {
+        raw_item(&mut logs)?;
+        count += 1;
+    }
+    Ok(count)
+}
+
+/// Returns the fields of a [`StoredReceipt`] after the type and the outcome.
+fn after_outcome(mut receipt: &[u8]) -> Result<&[u8], Malformed> {
+    let mut fields = alloy_rlp::Header::decode_bytes(&mut receipt, true)?;
+    raw_item(&mut fields)?;
+    raw_item(&mut fields)?;
+    Ok(fields)
 }
 
 impl StoredReceipt {

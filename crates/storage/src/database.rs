@@ -11,6 +11,7 @@ use redb::{Builder, DatabaseError, ReadableDatabase};
 use crate::{
     StorageError, View, Writer,
     genesis::GenesisBlock,
+    offsets::OffsetCache,
     schema::{self, SCHEMA, WITHOUT_PEG},
     tables::FILE_NAME,
 };
@@ -43,9 +44,14 @@ pub struct Database {
 struct Inner {
     redb: redb::Database,
     path: PathBuf,
+    offsets: Arc<OffsetCache>,
 }
 
 impl Database {
+    fn new(redb: redb::Database, path: PathBuf) -> Self {
+        Self { inner: Arc::new(Inner { redb, path, offsets: Arc::default() }) }
+    }
+
     /// Creates a database with the genesis block in `directory`.
     ///
     /// # Errors
@@ -71,7 +77,7 @@ impl Database {
         }
         let redb =
             builder(options).create(&unfinished).map_err(|error| open_error(&path, error))?;
-        let database = Self { inner: Arc::new(Inner { redb, path: unfinished.clone() }) };
+        let database = Self::new(redb, unfinished.clone());
         database.create_tables(genesis)?;
         drop(database);
         // Unlike a rename, this does not replace a database that another process has created
@@ -114,7 +120,7 @@ impl Database {
         }
         let redb = builder.open(&path).map_err(failed)?;
         schema::migrate(&redb, &path)?;
-        Ok(Self { inner: Arc::new(Inner { redb, path }) })
+        Ok(Self::new(redb, path))
     }
 
     /// Opens a database on any storage, and creates it if the storage is empty. Tests use this to
@@ -131,7 +137,7 @@ impl Database {
         let redb = builder(options)
             .create_with_backend(backend)
             .map_err(|error| open_error(&path, error))?;
-        let database = Self { inner: Arc::new(Inner { redb, path }) };
+        let database = Self::new(redb, path);
         let is_new = database.inner.redb.begin_read()?.list_tables()?.next().is_none();
         if is_new {
             database.create_tables(genesis)?;
@@ -166,7 +172,7 @@ impl Database {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn view(&self) -> Result<Arc<View>, StorageError> {
-        View::new(&self.inner.redb).map(Arc::new)
+        View::new(&self.inner.redb, Arc::clone(&self.inner.offsets)).map(Arc::new)
     }
 
     /// Starts a write transaction. Waits until the previous one has ended.

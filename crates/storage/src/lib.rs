@@ -6,6 +6,7 @@
 //! [`StateSource`](warpline_primitives::StateSource) for the engine and a
 //! [`NodeSource`](warpline_trie::NodeSource) for tries.
 
+mod block;
 mod check;
 mod codec;
 mod database;
@@ -15,6 +16,7 @@ mod error;
 mod genesis;
 mod logs;
 mod nodes;
+mod offsets;
 mod past;
 mod peg;
 mod schema;
@@ -24,6 +26,7 @@ mod tables;
 mod view;
 mod write;
 
+pub use block::{PlacedReceipt, StoredBlock};
 pub use check::{CheckError, CheckReport};
 pub use codec::{StoredAccount, StoredHeader};
 pub use database::{Database, DatabaseOptions, Durability};

@@ -24,7 +24,7 @@ use warpline_trie::{NodeSource, NodeSourceError, TrieKey, account_leaf, node_abo
 
 use crate::{
     StateView, StorageError,
-    codec::Malformed,
+    codec::{Malformed, raw_item},
     tables::{node_key, versioned_node},
 };
 
@@ -55,16 +55,6 @@ fn children(rlp: &[u8]) -> Result<Option<Children<'_>>, Malformed> {
         2 => Ok(None),
         _ => Err(Malformed::Custom("neither a branch nor an extension")),
     }
-}
-
-/// Splits the next item, including its header, from `rest`.
-fn raw_item<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
-    let mut after = *rest;
-    let header = Header::decode(&mut after)?;
-    let length = rest.len() - after.len() + header.payload_length;
-    let (item, next) = rest.split_at_checked(length).ok_or(Malformed::InputTooShort)?;
-    *rest = next;
-    Ok(item)
 }
 
 /// Encodes a branch with these children.

@@ -10,6 +10,7 @@ use warpline_primitives::{Receipt, RecoveredBlock};
 use crate::{
     StateView, StorageError, StoredHeader,
     codec::{self, StoredBody},
+    offsets::OffsetCache,
     tables,
     write::Changed,
 };
@@ -37,6 +38,7 @@ pub struct View {
     pub(crate) node_history: ReadOnlyTable<&'static [u8], &'static [u8]>,
     pub(crate) changes: ReadOnlyTable<u64, &'static [u8]>,
     pub(crate) tries: ReadOnlyTable<u64, u64>,
+    pub(crate) offsets: Arc<OffsetCache>,
     head: StoredHeader,
     earliest_state: u64,
 }
@@ -51,7 +53,10 @@ pub struct TransactionPlace {
 }
 
 impl View {
-    pub(crate) fn new(redb: &redb::Database) -> Result<Self, StorageError> {
+    pub(crate) fn new(
+        redb: &redb::Database,
+        offsets: Arc<OffsetCache>,
+    ) -> Result<Self, StorageError> {
         let transaction = redb.begin_read()?;
         let headers = transaction.open_table(tables::HEADERS)?;
         let meta = transaction.open_table(tables::META)?;
@@ -76,6 +81,7 @@ impl View {
             node_history: transaction.open_table(tables::NODE_HISTORY)?,
             changes: transaction.open_table(tables::CHANGES)?,
             tries: transaction.open_table(tables::TRIES)?,
+            offsets,
             head,
             earliest_state,
         })
