@@ -26,6 +26,7 @@ mod left;
 mod log;
 pub(crate) mod metrics;
 mod open;
+mod parts;
 mod peg;
 mod prefetch;
 mod recent;
@@ -56,7 +57,7 @@ pub use self::{
     writer::ChainReader,
 };
 
-pub(crate) use self::layers::Layers;
+pub(crate) use self::{layers::Layers, parts::BlockParts};
 use self::{
     descendants::Descendants,
     execute::Executed,

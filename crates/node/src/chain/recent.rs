@@ -1,12 +1,12 @@
 //! A block that the database may not have yet.
 
-use std::sync::Arc;
+use std::{mem, sync::Arc};
 
 use alloy_eip7928::BlockAccessList;
 use alloy_eips::Encodable2718 as _;
 use alloy_primitives::{B256, map::B256Map};
-use warpline_primitives::{RecoveredBlock, StateDiff};
-use warpline_storage::{ExecutedBlock, StoredHeader};
+use warpline_primitives::{Receipt, RecoveredBlock, StateDiff};
+use warpline_storage::{ExecutedBlock, PlacedReceipt, StoredHeader};
 use warpline_trie::TrieUpdates;
 
 use super::{execute::Executed, layers::Layers, view::ChainView};
@@ -26,6 +26,8 @@ pub(super) struct RecentBlock {
     pub(super) layers: Layers,
     /// The indices of the transactions, by hash.
     indices: B256Map<usize>,
+    /// Number of logs before each receipt.
+    logs_before: Vec<usize>,
     /// Approximate size in memory.
     pub(super) bytes: usize,
 }
@@ -44,8 +46,11 @@ impl RecentBlock {
         let (number, hash) = (block.number(), block.hash);
         let header = StoredHeader { header: block.header.clone(), hash, total_difficulty };
         let hashes = block.transactions.iter().map(|transaction| *transaction.tx_hash());
+        let count =
+            |logs: &mut usize, it: &Receipt| Some(mem::replace(logs, *logs + it.logs().len()));
         Self {
             indices: hashes.zip(0..).collect(),
+            logs_before: receipts.iter().scan(0, count).collect(),
             layers: parent.layers().with(number, (&state, &updates), parent.last_without_layers()),
             header,
             contents: Arc::new(EventBlock {
@@ -73,6 +78,14 @@ impl RecentBlock {
     /// The index of the transaction with this hash.
     pub(super) fn index_of(&self, transaction: &B256) -> Option<usize> {
         self.indices.get(transaction).copied()
+    }
+
+    /// Returns receipt `index`, or `None` after the last receipt.
+    pub(super) fn receipt(&self, index: usize) -> Option<PlacedReceipt> {
+        let receipts = &self.contents.receipts;
+        let receipt = receipts.get(index)?.clone();
+        let gas_before = receipts[..index].last().map_or(0, Receipt::cumulative_gas_used);
+        Some(PlacedReceipt::new(receipt, gas_before, self.logs_before[index]))
     }
 
     /// The parts that the database stores.

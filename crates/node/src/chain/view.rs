@@ -14,7 +14,9 @@ use warpline_primitives::{Account, Receipt, RecoveredBlock, StateSource};
 use warpline_storage::{LogQuery, StateView, StorageError, StoredHeader, TransactionPlace, View};
 use warpline_trie::StateTrie;
 
-use super::{finality::Finality, fork::Fork, layers::Layers, recent::RecentBlock};
+use super::{
+    finality::Finality, fork::Fork, layers::Layers, parts::BlockParts, recent::RecentBlock,
+};
 use crate::fork::{Expected, ForkError, ForkReader};
 
 /// A snapshot of the chain, which any number of threads can read.
@@ -201,6 +203,15 @@ impl ChainView {
         match self.recent_block(number) {
             Some(block) => Ok(Some(Arc::clone(&block.contents.block))),
             None => Ok(self.stored.block(number)?.map(Arc::new)),
+        }
+    }
+
+    /// Opens block `number` to read some of its transactions or receipts. Returns `None` after the
+    /// head.
+    pub(crate) fn parts(&self, number: u64) -> Result<Option<BlockParts<'_>>, StorageError> {
+        match self.recent_block(number) {
+            Some(block) => Ok(Some(BlockParts::recent(block))),
+            None => Ok(self.stored.open_block(number)?.map(BlockParts::stored)),
         }
     }
 

@@ -10,5 +10,6 @@ pub(crate) mod node;
 mod notifications;
 mod reads;
 mod sending;
+mod single;
 mod traces;
 mod witness;

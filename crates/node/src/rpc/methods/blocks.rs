@@ -8,7 +8,7 @@ use alloy_eips::{BlockId, BlockNumberOrTag};
 use alloy_primitives::{B256, Bytes, Sealed, U64, U256};
 use alloy_rpc_types_eth::{self as rpc, BlockTransactions};
 use warpline_primitives::{RecoveredBlock, Transaction};
-use warpline_storage::StoredHeader;
+use warpline_storage::{StorageError, StoredHeader};
 
 use super::{
     Registry, RpcError,
@@ -17,7 +17,7 @@ use super::{
     error::Inconsistency,
     transactions,
 };
-use crate::{ChainView, import::plain_block};
+use crate::{ChainView, chain::BlockParts, import::plain_block};
 
 pub(super) type RpcBlock = rpc::Block<rpc::Transaction<Transaction>>;
 
@@ -70,6 +70,11 @@ pub(super) fn resolve(view: &ChainView, id: Option<BlockId>) -> Result<u64, RpcE
 /// Reads the block `number`, which must not be beyond the head.
 pub(super) fn block(view: &ChainView, number: u64) -> Result<Arc<RecoveredBlock>, RpcError> {
     view.block(number)?.ok_or_else(|| missing(number))
+}
+
+/// Opens block `number`, which must not be beyond the head, to read some of its parts.
+pub(super) fn parts(view: &ChainView, number: u64) -> Result<BlockParts<'_>, RpcError> {
+    view.parts(number)?.ok_or_else(|| missing(number))
 }
 
 /// Reads the header of block `number`, which must not be beyond the head.
@@ -150,34 +155,50 @@ fn map_block<T>(
     number.map(|number| block(&view, number).map(|block| map(&block))).transpose()
 }
 
+/// Opens the block with this id and applies `read` to it. `None` if the chain has no such block.
+fn read_parts<T>(
+    call: &Call,
+    id: BlockId,
+    read: impl FnOnce(&BlockParts<'_>) -> Result<T, StorageError>,
+) -> Result<Option<T>, RpcError> {
+    let view = call.view_of(Some(id));
+    let Some(number) = find(&view, id)? else { return Ok(None) };
+    Ok(Some(read(&parts(&view, number)?)?))
+}
+
+fn transaction_count(call: &Call, id: BlockId) -> Result<Option<U64>, RpcError> {
+    read_parts(call, id, |block| Ok(U64::from(block.transaction_count())))
+}
+
 fn transaction_count_by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<U64>, RpcError> {
-    map_block(call, hash.into(), |block| U64::from(block.transactions.len()))
+    transaction_count(call, hash.into())
 }
 
 fn transaction_count_by_number(
     call: &Call,
     (NumberOrTag(number),): (NumberOrTag,),
 ) -> Result<Option<U64>, RpcError> {
-    map_block(call, number.into(), |block| U64::from(block.transactions.len()))
+    transaction_count(call, number.into())
+}
+
+fn uncles(call: &Call, id: BlockId) -> Result<Option<Vec<Header>>, RpcError> {
+    read_parts(call, id, |block| Ok(block.without_transactions()?.ommers))
 }
 
 fn uncle_count_by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<U64>, RpcError> {
-    map_block(call, hash.into(), |block| U64::from(block.ommers.len()))
+    Ok(uncles(call, hash.into())?.map(|uncles| U64::from(uncles.len())))
 }
 
 fn uncle_count_by_number(
     call: &Call,
     (NumberOrTag(number),): (NumberOrTag,),
 ) -> Result<Option<U64>, RpcError> {
-    map_block(call, number.into(), |block| U64::from(block.ommers.len()))
+    Ok(uncles(call, number.into())?.map(|uncles| U64::from(uncles.len())))
 }
 
 fn uncle(call: &Call, id: BlockId, index: Quantity) -> Result<Option<RpcBlock>, RpcError> {
-    let uncle = map_block(call, id, |block| {
-        let index = usize::try_from(index.0).ok().filter(|index| *index < block.ommers.len())?;
-        Some(rpc::Block::uncle_from_header(block.ommers[index].clone()))
-    });
-    Ok(uncle?.flatten())
+    let uncle = |uncles: Vec<Header>| uncles.into_iter().nth(usize::try_from(index.0).ok()?);
+    Ok(uncles(call, id)?.and_then(uncle).map(rpc::Block::uncle_from_header))
 }
 
 fn uncle_by_hash(

@@ -16,7 +16,7 @@ use alloy_rpc_types_trace::{
 };
 use serde_json::{Value, json};
 use warpline_calls::{InspectOptions, TracerOutput};
-use warpline_primitives::{RecoveredBlock, StateSource as _};
+use warpline_primitives::StateSource as _;
 
 use super::{
     Registry, RpcError,
@@ -25,9 +25,9 @@ use super::{
     context::Call,
     execution::Parent,
     parity::{frames_of, rewards},
-    transactions::{self, RpcTransaction, find_by_hash, receipts_of, rpc_receipts},
+    transactions::{self, Mined, RpcTransaction, find_for_trace, receipts_of, rpc_receipts},
 };
-use crate::ChainView;
+use crate::{ChainView, chain::BlockParts};
 
 /// Transactions on one page of a search, at most.
 const MAX_PAGE: usize = 1_000;
@@ -89,10 +89,11 @@ fn details(call: &Call, id: BlockId) -> Result<Option<BlockDetails<rpc::Header>>
     let view = call.view();
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let block = blocks::block(&view, number)?;
-    let fees = receipts(call, &view, &block, |_| true)?;
+    let rules = call.context().chain.rules_for(&block.header);
+    let fees = rpc_receipts(&rules, &block, &receipts_of(&view, &block)?);
     let fee =
         |it: &rpc::TransactionReceipt| U256::from(it.gas_used) * U256::from(it.effective_gas_price);
-    let rewards = rewards(&block, &call.context().chain.rules_for(&block.header));
+    let rewards = rewards(&block, &rules);
     let sum = |kind| rewards.iter().filter(|it| it.2 == kind).map(|it| it.1).sum::<U256>();
     let (block_reward, uncle_reward) = (sum("block"), sum("uncle"));
     let issuance =
@@ -101,15 +102,20 @@ fn details(call: &Call, id: BlockId) -> Result<Option<BlockDetails<rpc::Header>>
     Ok(Some(BlockDetails::new(block, issuance, fees.iter().map(fee).sum())))
 }
 
-fn receipts(
+/// Reads the transactions at `indices` of a block, with their receipts.
+fn with_receipts(
     call: &Call,
-    view: &ChainView,
-    block: &RecoveredBlock,
-    requested: impl Fn(usize) -> bool,
-) -> Result<Vec<rpc::TransactionReceipt>, RpcError> {
-    let receipts = receipts_of(view, block)?;
-    let rules = call.context().chain.rules_for(&block.header);
-    Ok(rpc_receipts(&rules, block, &receipts, requested))
+    block: &BlockParts<'_>,
+    indices: impl Iterator<Item = usize>,
+    time: Option<u64>,
+) -> Result<Vec<(RpcTransaction, OtsTransactionReceipt)>, RpcError> {
+    let rules = call.context().chain.rules_for(&block.header().header);
+    let read = |index| {
+        let mined = Mined::read(block, index)?;
+        let receipt = with_time(mined.read_receipt(&rules, block)?, time);
+        Ok((mined.into_rpc(), receipt))
+    };
+    indices.map(read).collect()
 }
 
 /// A receipt as Otterscan reads it. Lists of transactions do not need the logs.
@@ -131,26 +137,25 @@ fn block_transactions(
 ) -> Result<Option<OtsBlockTransactions<RpcTransaction, rpc::Header>>, RpcError> {
     let view = call.view();
     let Some(number) = find(&view, id.0.into())? else { return Ok(None) };
-    let block = blocks::block(&view, number)?;
-    let count = block.transactions.len();
+    let block = blocks::parts(&view, number)?;
+    let count = block.transaction_count();
     let skipped = usize::try_from(page.saturating_mul(size)).unwrap_or(usize::MAX);
     let end = count.saturating_sub(skipped);
     let start = end.saturating_sub(usize::try_from(size).unwrap_or(usize::MAX));
-    let found = receipts(call, &view, &block, |index| (start..end).contains(&index))?;
-    let mut full = blocks::rpc_block(&block, true);
-    if let BlockTransactions::Full(transactions) = &mut full.transactions {
-        *transactions = transactions.drain(start..end).collect();
-    }
+    let (transactions, receipts) =
+        with_receipts(call, &block, start..end, None)?.into_iter().unzip();
+    let mut full = blocks::rpc_block(&block.without_transactions()?, true);
+    full.header.size = Some(U256::from(block.encoded_len()?));
+    full.transactions = BlockTransactions::Full(transactions);
     let mut fullblock: OtsBlock<_, _> = full.into();
     fullblock.transaction_count = count;
-    let receipts = found.into_iter().map(|receipt| with_time(receipt, None)).collect();
     Ok(Some(OtsBlockTransactions { fullblock, receipts }))
 }
 
 /// Traces the calls of a transaction. `None` if it is not part of the chain.
 fn frame(call: &Call, hash: B256) -> Result<Option<CallFrame>, RpcError> {
     let view = call.view();
-    let Some((block, index)) = find_by_hash(&view, hash)? else { return Ok(None) };
+    let Some((block, index)) = find_for_trace(&view, hash)? else { return Ok(None) };
     let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
     let tracer = GethDebugTracingOptions::call_tracer(CallConfig::default());
     let deadline = call.deadline.within(call.limits().evm_time());
@@ -284,13 +289,8 @@ fn search(
             continue;
         }
         count += indices.len();
-        let receipts = receipts(call, view, &block, |index| indices.contains(&index))?;
-        let all = transactions::of_block(&block).into_iter().enumerate();
-        let txs = all.filter(|(index, _)| indices.contains(index)).map(|(_, tx)| tx);
-        let time = Some(block.header.timestamp);
-        let receipts = receipts.into_iter().map(|receipt| with_time(receipt, time));
-        let mut page: Vec<_> = txs.zip(receipts).collect();
-        page.reverse();
+        let (parts, time) = (blocks::parts(view, number)?, Some(block.header.timestamp));
+        let page = with_receipts(call, &parts, indices.into_iter().rev(), time)?;
         pages.push((number, page));
     }
     pages.sort_unstable_by_key(|(number, _)| Reverse(*number));

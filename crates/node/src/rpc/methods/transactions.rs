@@ -1,9 +1,9 @@
 //! Transactions and receipts.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use alloy_consensus::{
-    Transaction as _,
+    Header, Transaction as _,
     transaction::{Recovered, TransactionInfo},
 };
 use alloy_eips::{BlockId, Encodable2718 as _};
@@ -11,6 +11,7 @@ use alloy_primitives::{Address, B256, Bytes};
 use alloy_rpc_types_eth as rpc;
 use warpline_chain::ChainSpec;
 use warpline_primitives::{Receipt, RecoveredBlock, StateSource as _, Transaction};
+use warpline_storage::{PlacedReceipt, StoredHeader};
 
 use super::{
     Registry, RpcError,
@@ -20,7 +21,7 @@ use super::{
     error::Inconsistency,
     pending,
 };
-use crate::ChainView;
+use crate::{ChainView, chain::BlockParts};
 
 pub(super) type RpcTransaction = rpc::Transaction<Transaction>;
 
@@ -37,26 +38,99 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_getBlockReceipts", block_receipts);
 }
 
-/// Converts all transactions of a block for a response.
-pub(super) fn of_block(block: &RecoveredBlock) -> Vec<RpcTransaction> {
-    let transactions = block.transactions.iter().cloned().enumerate();
-    transactions.map(|(index, transaction)| rpc_transaction(block, index, transaction)).collect()
+/// A transaction with its place in the chain.
+#[derive(Debug)]
+pub(super) struct Mined<'b> {
+    header: &'b Header,
+    block_hash: B256,
+    index: usize,
+    transaction: Cow<'b, Recovered<Transaction>>,
 }
 
-fn rpc_transaction(
-    block: &RecoveredBlock,
-    index: usize,
-    transaction: Recovered<Transaction>,
-) -> RpcTransaction {
-    let info = TransactionInfo {
-        hash: Some(*transaction.tx_hash()),
-        index: Some(index as u64),
-        block_hash: Some(block.hash),
-        block_number: Some(block.header.number),
-        base_fee: block.header.base_fee_per_gas,
-        block_timestamp: Some(block.header.timestamp),
-    };
-    RpcTransaction::from_transaction(transaction, info)
+impl<'b> Mined<'b> {
+    /// Transaction `index` of a block that has it.
+    fn of(block: &'b RecoveredBlock, index: usize) -> Self {
+        let transaction = Cow::Borrowed(&block.transactions[index]);
+        Self { header: &block.header, block_hash: block.hash, index, transaction }
+    }
+
+    /// Reads transaction `index` of a block that must have it.
+    pub(super) fn read(block: &'b BlockParts<'_>, index: usize) -> Result<Self, RpcError> {
+        let StoredHeader { header, hash, .. } = block.header();
+        let transaction = block.transaction(index)?.ok_or_else(|| missing(block, index))?;
+        Ok(Self { header, block_hash: *hash, index, transaction: Cow::Owned(transaction) })
+    }
+
+    /// Converts the transaction for a response.
+    pub(super) fn into_rpc(self) -> RpcTransaction {
+        let info = TransactionInfo {
+            hash: Some(*self.transaction.tx_hash()),
+            index: Some(self.index as u64),
+            block_hash: Some(self.block_hash),
+            block_number: Some(self.header.number),
+            base_fee: self.header.base_fee_per_gas,
+            block_timestamp: Some(self.header.timestamp),
+        };
+        RpcTransaction::from_transaction(self.transaction.into_owned(), info)
+    }
+
+    /// Reads the receipt of the transaction from its block, and converts it for a response.
+    pub(super) fn read_receipt(
+        &self,
+        chain: &ChainSpec,
+        block: &BlockParts<'_>,
+    ) -> Result<rpc::TransactionReceipt, RpcError> {
+        check_receipts(self.header.number, block.transaction_count(), block.receipt_count()?)?;
+        let receipt = block.receipt(self.index)?.ok_or_else(|| missing(block, self.index))?;
+        Ok(self.rpc_receipt(chain, receipt))
+    }
+
+    fn rpc_receipt(&self, chain: &ChainSpec, placed: PlacedReceipt) -> rpc::TransactionReceipt {
+        let PlacedReceipt { receipt, gas_before, logs_before, .. } = placed;
+        let (transaction, header) = (&*self.transaction, self.header);
+        let from = transaction.signer();
+        let gas_used = receipt.cumulative_gas_used().saturating_sub(gas_before);
+        let blob_gas_used = transaction.blob_gas_used();
+        let mut rpc_logs = self.logs(logs_before);
+        rpc::TransactionReceipt {
+            inner: receipt.map_logs(|log| rpc_logs.next(log)),
+            transaction_hash: *transaction.tx_hash(),
+            transaction_index: Some(self.index as u64),
+            block_hash: Some(self.block_hash),
+            block_number: Some(header.number),
+            gas_used,
+            effective_gas_price: transaction.effective_gas_price(header.base_fee_per_gas),
+            blob_gas_used,
+            blob_gas_price: blob_gas_used.and_then(|_| chain.blob_base_fee(header)),
+            from,
+            to: transaction.to(),
+            contract_address: transaction.is_create().then(|| from.create(transaction.nonce())),
+        }
+    }
+
+    /// Starts at the first log of the transaction. The block has `logs_before` earlier logs.
+    fn logs(&self, logs_before: usize) -> RpcLogs {
+        RpcLogs {
+            block_hash: self.block_hash,
+            block_number: self.header.number,
+            block_timestamp: self.header.timestamp,
+            transaction_hash: *self.transaction.tx_hash(),
+            transaction_index: self.index as u64,
+            log_index: logs_before as u64,
+            is_removed: false,
+        }
+    }
+}
+
+/// The error for a block that should have transaction `index`.
+fn missing(block: &BlockParts<'_>, index: usize) -> RpcError {
+    let problem = Inconsistency::MissingTransaction(index);
+    RpcError::Inconsistent { number: block.header().header.number, problem }
+}
+
+/// Converts all transactions of a block for a response.
+pub(super) fn of_block(block: &RecoveredBlock) -> Vec<RpcTransaction> {
+    (0..block.transactions.len()).map(|index| Mined::of(block, index).into_rpc()).collect()
 }
 
 /// Returns the transaction of an account with this nonce. `None` if there is none, or if its block
@@ -79,82 +153,93 @@ pub(super) fn by_sender_and_nonce(
         let middle = first.midpoint(last);
         if is_after(middle)? { last = middle } else { first = middle + 1 }
     }
-    let block = blocks::block(&view, first)?;
-    let is_wanted = |tx: &&Recovered<Transaction>| tx.signer() == sender && tx.nonce() == nonce;
-    let found = block.transactions.iter().enumerate().find(|(_, tx)| is_wanted(tx));
-    Ok(found.map(|(index, transaction)| rpc_transaction(&block, index, transaction.clone())))
+    let block = blocks::parts(&view, first)?;
+    let index = block.index_of_nonce(sender, nonce)?;
+    index.map(|index| into_rpc((block, index))).transpose()
 }
 
 /// A block, and the index of one of its transactions.
-type Place = (Arc<RecoveredBlock>, usize);
+type Place<'v> = (BlockParts<'v>, usize);
 
 /// Returns the block of the transaction with this hash, and the index of the transaction.
-pub(super) fn find_by_hash(view: &ChainView, hash: B256) -> Result<Option<Place>, RpcError> {
+fn find_by_hash(view: &ChainView, hash: B256) -> Result<Option<Place<'_>>, RpcError> {
     let Some(place) = view.transaction(hash)? else { return Ok(None) };
-    let block = blocks::block(view, place.block)?;
-    if block.transactions.len() <= place.index {
-        let problem = Inconsistency::MissingTransaction(place.index);
-        return Err(RpcError::Inconsistent { number: place.block, problem });
+    let block = blocks::parts(view, place.block)?;
+    if block.transaction_count() <= place.index {
+        return Err(missing(&block, place.index));
     }
     Ok(Some((block, place.index)))
 }
 
+/// Returns the block of the transaction with this hash, and the index of the transaction. The block
+/// may lack the later transactions, because a trace does not execute them.
+pub(super) fn find_for_trace(
+    view: &ChainView,
+    hash: B256,
+) -> Result<Option<(Arc<RecoveredBlock>, usize)>, RpcError> {
+    let Some((block, index)) = find_by_hash(view, hash)? else { return Ok(None) };
+    Ok(Some((block.with_first(index + 1)?, index)))
+}
+
 /// Returns the block with this id, and `index` as a valid index of its transactions. `None` if the
 /// chain has no such block or the block no such transaction.
-fn find_by_index(call: &Call, id: BlockId, index: Quantity) -> Result<Option<Place>, RpcError> {
-    let view = call.view();
-    let Some(number) = find(&view, id)? else { return Ok(None) };
-    let block = blocks::block(&view, number)?;
-    let index = usize::try_from(index.0).ok().filter(|index| *index < block.transactions.len());
+fn find_by_index(
+    view: &ChainView,
+    id: BlockId,
+    index: Quantity,
+) -> Result<Option<Place<'_>>, RpcError> {
+    let Some(number) = find(view, id)? else { return Ok(None) };
+    let block = blocks::parts(view, number)?;
+    let index = usize::try_from(index.0).ok().filter(|index| *index < block.transaction_count());
     Ok(index.map(|index| (block, index)))
 }
 
-fn into_rpc((block, index): Place) -> RpcTransaction {
-    rpc_transaction(&block, index, block.transactions[index].clone())
+fn into_rpc((block, index): Place<'_>) -> Result<RpcTransaction, RpcError> {
+    Ok(Mined::read(&block, index)?.into_rpc())
 }
 
-fn encoded((block, index): Place) -> Bytes {
-    block.transactions[index].encoded_2718().into()
+fn encoded((block, index): Place<'_>) -> Result<Bytes, RpcError> {
+    Ok(Mined::read(&block, index)?.transaction.encoded_2718().into())
 }
 
 fn by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<RpcTransaction>, RpcError> {
     // The pool first: a transaction leaves it only after it has become part of the chain.
     let pooled = pending::transaction(call, &hash);
-    let mined = find_by_hash(&call.view(), hash)?;
-    Ok(mined.map(into_rpc).or(pooled))
+    let mined = find_by_hash(&call.view(), hash)?.map(into_rpc).transpose()?;
+    Ok(mined.or(pooled))
 }
 
 fn by_block_hash(
     call: &Call,
     (hash, index): (B256, Quantity),
 ) -> Result<Option<RpcTransaction>, RpcError> {
-    Ok(find_by_index(call, hash.into(), index)?.map(into_rpc))
+    find_by_index(&call.view(), hash.into(), index)?.map(into_rpc).transpose()
 }
 
 fn by_block_number(
     call: &Call,
     (NumberOrTag(number), index): (NumberOrTag, Quantity),
 ) -> Result<Option<RpcTransaction>, RpcError> {
-    Ok(find_by_index(call, number.into(), index)?.map(into_rpc))
+    find_by_index(&call.view(), number.into(), index)?.map(into_rpc).transpose()
 }
 
 /// Returns the encoded transaction with this hash.
 pub(super) fn raw_by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<Bytes>, RpcError> {
-    Ok(find_by_hash(&call.view(), hash)?.map(encoded))
+    find_by_hash(&call.view(), hash)?.map(encoded).transpose()
 }
 
 fn raw_by_block_hash(
     call: &Call,
     (hash, index): (B256, Quantity),
 ) -> Result<Option<Bytes>, RpcError> {
-    Ok(find_by_index(call, hash.into(), index)?.map(encoded))
+    find_by_index(&call.view(), hash.into(), index)?.map(encoded).transpose()
 }
 
 fn raw_by_block_number(
     call: &Call,
     (NumberOrTag(number), index): (NumberOrTag, Quantity),
 ) -> Result<Option<Bytes>, RpcError> {
-    Ok(find_by_index(call, number.into(), index)?.map(encoded))
+    find_by_index(&call.view(), number.into(), index)?.map(encoded).transpose()
 }
 
 /// Reads the receipts of a block, one per transaction.
@@ -164,70 +249,32 @@ pub(super) fn receipts_of(
 ) -> Result<Arc<Vec<Receipt>>, RpcError> {
     let number = block.header.number;
     let receipts = view.receipts(number)?.ok_or_else(|| blocks::missing(number))?;
-    if receipts.len() == block.transactions.len() {
-        return Ok(receipts);
+    check_receipts(number, block.transactions.len(), receipts.len())?;
+    Ok(receipts)
+}
+
+/// Fails unless block `number` has one receipt per transaction.
+fn check_receipts(number: u64, transactions: usize, receipts: usize) -> Result<(), RpcError> {
+    if receipts == transactions {
+        return Ok(());
     }
-    let (transactions, receipts) = (block.transactions.len(), receipts.len());
     let problem = Inconsistency::Receipts { transactions, receipts };
     Err(RpcError::Inconsistent { number, problem })
 }
 
-/// Totals of the receipts before a receipt.
-#[derive(Clone, Copy, Debug, Default)]
-struct Before {
-    receipts: usize,
-    gas: u64,
-    logs: usize,
-}
-
-/// Converts the receipts at the `requested` indices for a response.
+/// Converts all receipts of a block for a response.
 pub(super) fn rpc_receipts(
     chain: &ChainSpec,
     block: &RecoveredBlock,
     receipts: &[Receipt],
-    requested: impl Fn(usize) -> bool,
 ) -> Vec<rpc::TransactionReceipt> {
-    let mut before = Before::default();
-    let mut converted = Vec::new();
-    for receipt in receipts {
-        let after = Before {
-            receipts: before.receipts + 1,
-            gas: receipt.cumulative_gas_used(),
-            logs: before.logs + receipt.logs().len(),
-        };
-        if requested(before.receipts) {
-            converted.push(rpc_receipt(chain, block, before, receipt.clone()));
-        }
-        before = after;
-    }
-    converted
-}
-
-fn rpc_receipt(
-    chain: &ChainSpec,
-    block: &RecoveredBlock,
-    before: Before,
-    receipt: Receipt,
-) -> rpc::TransactionReceipt {
-    let transaction = &block.transactions[before.receipts];
-    let (from, header) = (transaction.signer(), &block.header);
-    let gas_used = receipt.cumulative_gas_used().saturating_sub(before.gas);
-    let blob_gas_used = transaction.blob_gas_used();
-    let mut rpc_logs = RpcLogs::new(block, before.receipts, before.logs);
-    rpc::TransactionReceipt {
-        inner: receipt.map_logs(|log| rpc_logs.next(log)),
-        transaction_hash: *transaction.tx_hash(),
-        transaction_index: Some(before.receipts as u64),
-        block_hash: Some(block.hash),
-        block_number: Some(header.number),
-        gas_used,
-        effective_gas_price: transaction.effective_gas_price(header.base_fee_per_gas),
-        blob_gas_used,
-        blob_gas_price: blob_gas_used.and_then(|_| chain.blob_base_fee(header)),
-        from,
-        to: transaction.to(),
-        contract_address: transaction.is_create().then(|| from.create(transaction.nonce())),
-    }
+    let (mut gas, mut logs) = (0, 0);
+    let convert = |(index, receipt): (usize, &Receipt)| {
+        let placed = PlacedReceipt::new(receipt.clone(), gas, logs);
+        (gas, logs) = (receipt.cumulative_gas_used(), logs + receipt.logs().len());
+        Mined::of(block, index).rpc_receipt(chain, placed)
+    };
+    receipts.iter().enumerate().map(convert).collect()
 }
 
 /// Converts the logs of a transaction for a response, and counts their indices.
@@ -245,15 +292,7 @@ pub(super) struct RpcLogs {
 impl RpcLogs {
     /// Starts at the first log of transaction `index`. The block has `logs_before` earlier logs.
     pub(super) fn new(block: &RecoveredBlock, index: usize, logs_before: usize) -> Self {
-        Self {
-            block_hash: block.hash,
-            block_number: block.header.number,
-            block_timestamp: block.header.timestamp,
-            transaction_hash: *block.transactions[index].tx_hash(),
-            transaction_index: index as u64,
-            log_index: logs_before as u64,
-            is_removed: false,
-        }
+        Mined::of(block, index).logs(logs_before)
     }
 
     /// Marks the logs as removed: their block is no longer part of the chain.
@@ -290,9 +329,8 @@ pub(super) fn receipt(
 ) -> Result<Option<rpc::TransactionReceipt>, RpcError> {
     let view = call.view();
     let Some((block, index)) = find_by_hash(&view, hash)? else { return Ok(None) };
-    let receipts = receipts_of(&view, &block)?;
-    let rules = call.context().chain.rules_for(&block.header);
-    Ok(rpc_receipts(&rules, &block, &receipts, |other| other == index).pop())
+    let rules = call.context().chain.rules_for(&block.header().header);
+    Mined::read(&block, index)?.read_receipt(&rules, &block).map(Some)
 }
 
 fn block_receipts(
@@ -304,5 +342,5 @@ fn block_receipts(
     let block = blocks::block(&view, number)?;
     let receipts = receipts_of(&view, &block)?;
     let rules = call.context().chain.rules_for(&block.header);
-    Ok(Some(rpc_receipts(&rules, &block, &receipts, |_| true)))
+    Ok(Some(rpc_receipts(&rules, &block, &receipts)))
 }
