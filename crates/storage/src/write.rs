@@ -1,6 +1,7 @@
 //! Writes blocks, with their states and indices.
 
 mod blocks;
+mod history;
 mod nodes;
 mod prune;
 mod revert;
@@ -9,7 +10,7 @@ mod state;
 pub(crate) use blocks::terms;
 pub(crate) use state::{Changed, ChangedSlots};
 
-use std::iter;
+use std::{iter, panic::resume_unwind, sync::mpsc::sync_channel, thread};
 
 use alloy_eip7928::BlockAccessList;
 use alloy_primitives::U256;
@@ -30,6 +31,12 @@ pub(crate) const EARLIEST_STATE: &str = "earliest_state";
 /// Maximum number of changes in a group of several blocks. A proof about a state inside the group must
 /// put back up to this many values.
 const MAX_GROUP_CHANGES: usize = 1 << 15;
+
+/// With fewer changes, a second thread saves less time than its start takes.
+const MIN_PARALLEL_CHANGES: usize = 1 << 10;
+
+/// Upper bound on the groups whose history waits in memory for the second thread.
+const MAX_WAITING_GROUPS: usize = 4;
 
 /// A block with the results of its execution.
 #[derive(Clone, Copy, Debug)]
@@ -106,8 +113,41 @@ impl Writer {
             }
             (number, hash) = (header.number, block.hash);
         }
+        if blocks.iter().map(ExecutedBlock::changes).sum::<usize>() >= MIN_PARALLEL_CHANGES
+            && let Some(written) = self.put_on_two_threads(blocks)
+        {
+            return written;
+        }
         self.put_blocks(blocks)?;
-        groups(blocks).try_for_each(|group| self.put_states(group))
+        groups(blocks).try_for_each(|group| self.put_history(self.put_states(group)?))
+    }
+
+    /// Writes the states, while a second thread writes the blocks and the history. The threads share
+    /// no table. Returns `None`, and writes nothing, if the thread cannot be started.
+    fn put_on_two_threads(&self, blocks: &[ExecutedBlock<'_>]) -> Option<Result<(), StorageError>> {
+        thread::scope(|scope| {
+            let (sender, receiver) = sync_channel(MAX_WAITING_GROUPS);
+            let put = move || {
+                self.put_blocks(blocks)?;
+                receiver.into_iter().try_for_each(|history| self.put_history(history))
+            };
+            let second = thread::Builder::new().name("history".into()).spawn_scoped(scope, put);
+            let second = second.ok()?;
+            let states = groups(blocks).try_for_each(|group| {
+                // This fails only if the second thread has failed, which then reports the error.
+                let _ = sender.send(self.put_states(group)?);
+                Ok(())
+            });
+            drop(sender);
+            let history = second.join().unwrap_or_else(|panic| resume_unwind(panic));
+            // After a failure of the disk in one thread, the other one only learns of "a previous error".
+            Some(match states {
+                Err(StorageError::Redb(error)) if matches!(*error, redb::Error::PreviousIo) => {
+                    history.and(Err(StorageError::Redb(error)))
+                }
+                states => states.and(history),
+            })
+        })
     }
 
     /// Replaces the configuration of the chain.
@@ -149,8 +189,11 @@ impl Writer {
             access_list: None,
         };
         self.put_blocks(&[executed])?;
+        // No state precedes this block, so the block has no history.
         self.put_states(&[executed])?;
-        self.remove_history(block.header.number)
+        self.transaction.open_table(tables::CHANGES)?.remove(block.header.number)?;
+        self.transaction.open_table(tables::TRIES)?.remove(block.header.number)?;
+        Ok(())
     }
 
     /// Creates all tables, because a view cannot open a table that does not exist.

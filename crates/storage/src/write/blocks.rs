@@ -13,7 +13,7 @@ use crate::{
 
 impl Writer {
     /// Writes blocks with their receipts and index entries.
-    pub(super) fn put_blocks(&mut self, blocks: &[ExecutedBlock<'_>]) -> Result<(), StorageError> {
+    pub(super) fn put_blocks(&self, blocks: &[ExecutedBlock<'_>]) -> Result<(), StorageError> {
         let tables = &self.transaction;
         let mut positions = Vec::new();
         let mut logs = Vec::new();

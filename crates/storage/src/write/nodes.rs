@@ -7,7 +7,7 @@ use alloy_trie::Nibbles;
 use redb::{ReadableTable, Table, WriteTransaction};
 use warpline_trie::{NodeUpdates, StorageUpdates, TrieKey};
 
-use super::{ExecutedBlock, Writer};
+use super::{ExecutedBlock, Writer, history::History};
 use crate::{
     StorageError,
     nodes::{self, MAX_UNSTORED},
@@ -19,11 +19,25 @@ use crate::{
 type Changed<'c> =
     &'c mut dyn FnMut(Vec<u8>, Option<&[u8]>, Option<&[u8]>) -> Result<(), StorageError>;
 
+/// For each trie, the changed keys that had no leaf before a group, in order.
+pub(super) type NewLeaves = BTreeMap<TrieKey, Vec<B256>>;
+
+/// The path of a node, and its new RLP unless the node is removed.
+type Change<'u> = (Nibbles, Option<&'u [u8]>);
+
 /// Changes the stored nodes. The accounts and slots must be those of the new trie.
 pub(super) struct NodeTable<'t> {
     nodes: Table<'t, &'static [u8], &'static [u8]>,
     accounts: Table<'t, &'static [u8; 32], &'static [u8]>,
     slots: Table<'t, &'static [u8; 64], &'static [u8]>,
+}
+
+/// Finds the subtrees without a stored node. Most changed nodes are in such subtrees, and one lookup
+/// serves all of them up to the next stored node.
+#[derive(Default)]
+struct Gaps {
+    /// The stored key that ends the current gap. It is empty before the first lookup.
+    end: Vec<u8>,
 }
 
 impl Writer {
@@ -33,19 +47,21 @@ impl Writer {
         &self,
         last: u64,
         blocks: &[ExecutedBlock<'_>],
+        new_leaves: &NewLeaves,
+        history: &mut History,
     ) -> Result<Vec<Bytes>, StorageError> {
-        let mut history = self.transaction.open_table(tables::NODE_HISTORY)?;
+        let new_in = |trie| Some(new_leaves.get(&trie).map_or(&[][..], Vec::as_slice));
         let mut changed = Vec::new();
         let mut put = |key: Vec<u8>, old: Option<&[u8]>, new: Option<&[u8]>| {
             let version = nodes::version(old, new)
                 .map_err(|error| StorageError::damaged("nodes", &key, error))?;
-            history.insert(&*versioned_node(&key, last), &*version)?;
+            history.nodes.push((versioned_node(&key, last), version));
             changed.push(key.into());
             Ok(())
         };
         let mut nodes = NodeTable::open(&self.transaction)?;
         let accounts = blocks.iter().map(|block| &block.trie.accounts);
-        nodes.apply(TrieKey::Accounts, false, accounts, &mut put)?;
+        nodes.apply(TrieKey::Accounts, false, new_in(TrieKey::Accounts), accounts, &mut put)?;
         let mut storages: BTreeMap<B256, Vec<&StorageUpdates>> = BTreeMap::new();
         for (account, updates) in blocks.iter().flat_map(|block| &block.trie.storages) {
             storages.entry(*account).or_default().push(updates);
@@ -53,7 +69,8 @@ impl Writer {
         for (account, updates) in storages {
             let is_wiped = updates.first().is_some_and(|updates| updates.wiped);
             let updates = updates.iter().map(|updates| &updates.nodes);
-            nodes.apply(TrieKey::Storage(account), is_wiped, updates, &mut put)?;
+            let trie = TrieKey::Storage(account);
+            nodes.apply(trie, is_wiped, new_in(trie), updates, &mut put)?;
         }
         changed.sort_unstable();
         Ok(changed)
@@ -69,15 +86,17 @@ impl<'t> NodeTable<'t> {
         })
     }
 
-    /// Applies updates of a trie in order. `is_wiped` removes all its old nodes first.
+    /// Applies updates of a trie in order. `is_wiped` removes all its old nodes first. `new_leaves` are
+    /// the sorted keys that the trie may have gained, if the caller knows them.
     pub(super) fn apply<'u>(
         &mut self,
         trie: TrieKey,
         is_wiped: bool,
+        new_leaves: Option<&[B256]>,
         updates: impl Iterator<Item = &'u NodeUpdates>,
         changed: Changed<'_>,
     ) -> Result<(), StorageError> {
-        let mut changes: Vec<(Nibbles, Option<&[u8]>)> = Vec::new();
+        let mut changes: Vec<Change<'_>> = Vec::new();
         if is_wiped {
             changes.extend(self.paths_of(trie)?.into_iter().map(|path| (path, None)));
         }
@@ -96,13 +115,24 @@ impl<'t> NodeTable<'t> {
         });
         // The path of the last node with few leaves. All nodes below it have few, too.
         let mut few: Option<Nibbles> = None;
-        for (path, rlp) in changes {
-            let is_below = few.is_some_and(|few| path.starts_with(&few));
-            if !is_below && rlp.is_some() && self.has_few_leaves(trie, &path)? {
-                few = Some(path);
+        let mut gaps = Gaps::default();
+        for (index, &(path, rlp)) in changes.iter().enumerate() {
+            let key = node_key(trie, &path);
+            let is_in_gap = gaps.contains(&self.nodes, &key)?;
+            let mut new = rlp.filter(|_| few.is_none_or(|few| !path.starts_with(&few)));
+            if new.is_some() {
+                // A subtree without a stored node had few leaves.
+                let stays_few = is_in_gap && new_leaves.is_some_and(|new| !has_below(new, &path));
+                if stays_few
+                    || !proves_many_leaves(&path, &changes[index..])
+                        && self.has_few_leaves(trie, &path)?
+                {
+                    (few, new) = (Some(path), None);
+                }
             }
-            let is_stored = few.is_none_or(|few| !path.starts_with(&few));
-            self.put(node_key(trie, &path), rlp.filter(|_| is_stored), changed)?;
+            if new.is_some() || !is_in_gap {
+                self.put(key, new, changed)?;
+            }
         }
         Ok(())
     }
@@ -158,4 +188,46 @@ impl<'t> NodeTable<'t> {
         }
         Ok(paths)
     }
+}
+
+impl Gaps {
+    /// Whether no node is stored at or below `key`. The caller must ask in the order of the paths, and
+    /// change a node only after it has asked for it.
+    fn contains(
+        &mut self,
+        nodes: &Table<'_, &'static [u8], &'static [u8]>,
+        key: &[u8],
+    ) -> Result<bool, StorageError> {
+        // The last byte is larger than every nibble, so the keys of the subtree are `start..=key`.
+        let start = &key[..key.len() - 1];
+        if *self.end < *start {
+            let next = nodes.range::<&[u8]>(start..)?.next().transpose()?;
+            self.end = next.map_or_else(|| vec![u8::MAX], |(key, _)| key.value().to_vec());
+        }
+        Ok(*self.end > *key)
+    }
+}
+
+/// Whether one of the sorted `keys` starts with `path`.
+fn has_below(keys: &[B256], path: &Nibbles) -> bool {
+    let (first, last) = bounds(path);
+    keys.get(keys.partition_point(|key| *key < first)).is_some_and(|key| *key <= last)
+}
+
+/// Whether the changed nodes alone show that the node at `path` must be stored. `changes` are sorted,
+/// and start with that node.
+fn proves_many_leaves(path: &Nibbles, changes: &[Change<'_>]) -> bool {
+    /// The length of a branch without children, with a header of two bytes.
+    const EMPTY_BRANCH_BYTES: usize = 19;
+    /// A child adds at most this length to a branch. An extension is shorter than a branch with two
+    /// such children.
+    const CHILD_BYTES: usize = 32;
+    let below = changes.iter().take_while(|(other, _)| other.starts_with(path));
+    let mut leaves = 1;
+    below.filter_map(|(_, rlp)| *rlp).any(|rlp| {
+        // A subtree has one leaf, and one more for each child of a branch after the first.
+        let children = rlp.len().saturating_sub(EMPTY_BRANCH_BYTES) / CHILD_BYTES;
+        leaves += children.saturating_sub(1);
+        leaves > MAX_UNSTORED
+    })
 }

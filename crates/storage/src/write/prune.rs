@@ -31,7 +31,7 @@ impl Writer {
     }
 
     /// Removes the history entries of `block`.
-    pub(super) fn remove_history(&mut self, block: u64) -> Result<(), StorageError> {
+    fn remove_history(&mut self, block: u64) -> Result<(), StorageError> {
         let Changed { accounts, slots, nodes } = self.take_changes(block)?;
         let tables = &self.transaction;
         let mut history = tables.open_table(tables::ACCOUNT_HISTORY)?;

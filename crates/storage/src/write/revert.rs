@@ -138,7 +138,7 @@ impl Writer {
         };
         let mut table = NodeTable::open(&self.transaction)?;
         for (trie, nodes) in changes {
-            table.apply(*trie, false, iter::once(&**nodes), &mut changed)?;
+            table.apply(*trie, false, None, iter::once(&**nodes), &mut changed)?;
         }
         drop(table);
         // Without the changes of the block, the states before it are pruned.

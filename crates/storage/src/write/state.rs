@@ -5,8 +5,9 @@ use alloy_rlp::{RlpDecodable, RlpEncodable};
 use alloy_trie::EMPTY_ROOT_HASH;
 use redb::{ReadableTable, Table};
 use warpline_primitives::AccountDiff;
+use warpline_trie::TrieKey;
 
-use super::{ExecutedBlock, Writer};
+use super::{ExecutedBlock, Writer, history::History, nodes::NewLeaves};
 use crate::{
     StorageError, StoredAccount, codec,
     tables::{self, slot_key, versioned},
@@ -37,22 +38,24 @@ struct AccountChange<'e> {
     diff: &'e AccountDiff,
 }
 
-/// The changes of a group, one element for each block.
-struct Group<'b> {
+/// The changes of a group.
+struct Group {
     first: u64,
-    changed: &'b mut [Changed],
+    /// One element for each block.
+    changed: Vec<Changed>,
+    history: History,
+    new_leaves: NewLeaves,
 }
 
-struct SlotTables<'t> {
-    current: Table<'t, &'static [u8; 64], &'static [u8]>,
-    history: Table<'t, &'static [u8; 72], &'static [u8]>,
-}
+struct SlotTable<'t>(Table<'t, &'static [u8; 64], &'static [u8]>);
 
 impl Writer {
     /// Writes the states of consecutive blocks, and the trie after the last one. Only the first block
-    /// may remove all slots of an account.
-    pub(super) fn put_states(&mut self, blocks: &[ExecutedBlock<'_>]) -> Result<(), StorageError> {
-        let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else { return Ok(()) };
+    /// may remove all slots of an account. Returns the old values, which the caller must write.
+    pub(super) fn put_states(&self, blocks: &[ExecutedBlock<'_>]) -> Result<History, StorageError> {
+        let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
+            return Ok(History::default());
+        };
         let (first, last) = (first.block.number(), last.block.number());
         let tables = &self.transaction;
         let mut new_codes: Vec<_> = blocks.iter().flat_map(|block| block.state.codes()).collect();
@@ -63,31 +66,30 @@ impl Writer {
         }
         drop(codes);
 
-        let mut changed: Vec<_> = blocks.iter().map(|_| Changed::default()).collect();
-        self.put_accounts(blocks, Group { first, changed: &mut changed })?;
+        let changed = blocks.iter().map(|_| Changed::default()).collect();
+        let mut group =
+            Group { first, changed, history: History::default(), new_leaves: NewLeaves::new() };
+        self.put_accounts(blocks, &mut group)?;
+        let Group { mut changed, mut history, new_leaves, .. } = group;
         if let Some(changed) = changed.last_mut() {
-            changed.nodes = self.put_nodes(last, blocks)?;
+            changed.nodes = self.put_nodes(last, blocks, &new_leaves, &mut history)?;
         }
         let mut changes = tables.open_table(tables::CHANGES)?;
         for (number, changed) in (first..).zip(&changed) {
             changes.insert(number, &*alloy_rlp::encode(changed))?;
         }
         tables.open_table(tables::TRIES)?.insert(last, first)?;
-        Ok(())
+        Ok(history)
     }
 
     /// Writes accounts and slots in the order of their keys, which is fastest.
     fn put_accounts(
         &self,
         blocks: &[ExecutedBlock<'_>],
-        mut group: Group<'_>,
+        group: &mut Group,
     ) -> Result<(), StorageError> {
         let mut accounts = self.transaction.open_table(tables::ACCOUNTS)?;
-        let mut history = self.transaction.open_table(tables::ACCOUNT_HISTORY)?;
-        let mut slots = SlotTables {
-            current: self.transaction.open_table(tables::SLOTS)?,
-            history: self.transaction.open_table(tables::SLOT_HISTORY)?,
-        };
+        let mut slots = SlotTable(self.transaction.open_table(tables::SLOTS)?);
         let changes = blocks.iter().enumerate().flat_map(|(block, executed)| {
             let accounts = executed.state.accounts();
             accounts.map(move |(address, diff)| AccountChange {
@@ -102,15 +104,17 @@ impl Writer {
             let key = changes[0].key;
             let mut stored = accounts.get(&key.0)?.map_or_else(Vec::new, |old| old.value().into());
             let mut storage_root = EMPTY_ROOT_HASH;
-            if !stored.is_empty() {
+            if stored.is_empty() {
+                group.new_leaves.entry(TrieKey::Accounts).or_default().push(key);
+            } else {
                 let decoded = StoredAccount::decode(&stored)
                     .map_err(|error| StorageError::damaged("accounts", &key.0, error))?;
                 storage_root = decoded.storage_root;
             }
             let is_wiped = storage_root != EMPTY_ROOT_HASH && changes[0].wipes_storage();
-            slots.put(changes, is_wiped, &mut group)?;
+            slots.put(changes, is_wiped, group)?;
             for &AccountChange { block, diff, .. } in changes {
-                history.insert(&versioned(&key.0, group.number(block)), &*stored)?;
+                group.history.accounts.push((versioned(&key.0, group.number(block)), stored));
                 group.changed[block].accounts.push(key);
                 let changed = blocks[block].trie.storages.get(&key);
                 storage_root = changed.map_or(storage_root, |storage| storage.root);
@@ -134,7 +138,7 @@ impl AccountChange<'_> {
     }
 }
 
-impl Group<'_> {
+impl Group {
     /// The number of the block at `index`.
     const fn number(&self, index: usize) -> u64 {
         self.first + index as u64
@@ -149,20 +153,20 @@ impl Group<'_> {
     }
 }
 
-impl SlotTables<'_> {
+impl SlotTable<'_> {
     /// Writes the changed slots of an account. `is_wiped` removes all its old slots first.
     fn put(
         &mut self,
         changes: &[AccountChange<'_>],
         is_wiped: bool,
-        group: &mut Group<'_>,
+        group: &mut Group,
     ) -> Result<(), StorageError> {
         let account = changes[0].key;
         let mut values: Vec<(B256, usize, U256)> = Vec::new();
         if is_wiped {
             let (first, end) =
                 (slot_key(account, B256::ZERO), slot_key(account, B256::repeat_byte(0xff)));
-            for entry in self.current.range::<&[u8; 64]>(&first..=&end)? {
+            for entry in self.0.range::<&[u8; 64]>(&first..=&end)? {
                 values.push((B256::from_slice(&entry?.0.value()[32..]), 0, U256::ZERO));
             }
         }
@@ -187,13 +191,16 @@ impl SlotTables<'_> {
             let key = slot_key(account, slot);
             let old = match versions.last() {
                 Some((.., value)) if !value.is_zero() => {
-                    self.current.insert(&key, &*codec::encode_slot(*value))?
+                    self.0.insert(&key, &*codec::encode_slot(*value))?
                 }
-                _ => self.current.remove(&key)?,
+                _ => self.0.remove(&key)?,
             };
+            if old.is_none() {
+                group.new_leaves.entry(TrieKey::Storage(account)).or_default().push(slot);
+            }
             let mut stored = old.map_or_else(Vec::new, |old| old.value().into());
             for (_, block, value) in versions {
-                self.history.insert(&versioned(&key, group.number(*block)), &*stored)?;
+                group.history.slots.push((versioned(&key, group.number(*block)), stored));
                 group.add_slot(*block, account, slot);
                 stored = codec::encode_slot(*value);
             }

@@ -6,5 +6,6 @@ mod blocks;
 mod common;
 mod history;
 mod migration;
+mod nodes;
 mod opening;
 mod power_loss;
