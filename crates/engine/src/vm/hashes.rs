@@ -27,8 +27,9 @@ const ENTRY_BITS: u32 = 10;
 /// The maximum length of an input whose hash is kept, in bytes: the key and the place of a mapping.
 const LONGEST: usize = 64;
 
-/// The number of unknown inputs that a bloom hashes at once, in vector lanes.
-const TOGETHER: usize = 8;
+/// The number of unknown inputs that a bloom hashes at once, in vector lanes. Wider vectors would lower the clock
+/// of some processors for the whole execution.
+const TOGETHER: usize = 4;
 
 /// The bloom of `logs`.
 pub(super) fn bloom_of(logs: &[Log]) -> Bloom {

@@ -14,6 +14,7 @@ use revm::{
     bytecode::{JumpTable, opcode::*},
     interpreter::{
         GasTable, Host, InstructionTable, Interpreter, InterpreterAction,
+        instructions::gas_table,
         interpreter::EthInterpreter,
         interpreter_types::{Jumps as _, LoopControl as _},
     },
@@ -21,6 +22,9 @@ use revm::{
 };
 
 use stack::Stack;
+
+/// The fixed gas of each instruction. No fork changes it for the instructions of the loop.
+const COSTS: GasTable = gas_table();
 
 /// Runs a frame until it calls or ends, with the result of [`Interpreter::run_plain`].
 pub(super) fn run<H: Host + ?Sized>(
@@ -30,7 +34,7 @@ pub(super) fn run<H: Host + ?Sized>(
     host: &mut H,
 ) -> InterpreterAction {
     let end = loop {
-        run_common(interpreter, costs);
+        run_common(interpreter);
         if let Err(end) = interpreter.step(instructions, costs, host) {
             break end;
         }
@@ -43,7 +47,7 @@ pub(super) fn run<H: Host + ?Sized>(
 
 /// Executes instructions up to the first one that needs revm.
 #[inline(never)]
-fn run_common(interpreter: &mut Interpreter, costs: &GasTable) {
+fn run_common(interpreter: &mut Interpreter) {
     let Interpreter { bytecode, gas, stack, memory, runtime_flag, .. } = interpreter;
     let (Some(jumps), Some(stack)) = (bytecode.legacy_jump_table(), Stack::open(stack)) else {
         return;
@@ -55,7 +59,6 @@ fn run_common(interpreter: &mut Interpreter, costs: &GasTable) {
         stack,
         memory: &mut memory.context_memory_mut(),
         jumps,
-        costs,
         spec: runtime_flag.spec_id,
     };
     while machine.step().is_some() {}
@@ -85,7 +88,6 @@ struct Machine<'a> {
     stack: Stack<'a>,
     memory: &'a mut [u8],
     jumps: &'a JumpTable,
-    costs: &'a GasTable,
     spec: SpecId,
 }
 
@@ -95,134 +97,174 @@ impl Machine<'_> {
     #[inline(always)]
     fn step(&mut self) -> Option<()> {
         let op = *self.code.get(self.pc)?;
-        let gas = self.after(self.gas, op)?;
-        if op >= SWAP1 {
-            if op > SWAP16 {
-                return None;
-            }
-            self.stack.swap(usize::from(op - SWAP1) + 1)?;
-        } else if op >= DUP1 {
-            self.stack.dup(usize::from(op - DUP1) + 1)?;
-        } else if op >= PUSH1 {
-            return self.push(op, gas);
-        } else if op == POP {
-            self.stack.pop::<1>()?;
-        } else if op == JUMP {
-            let [target] = *self.stack.top()?;
-            (self.pc, self.gas) = self.landing(target.try_into().ok()?, gas)?;
-            return self.stack.pop::<1>();
+        if op < PUSH1 {
+            self.compute(op)
+        } else if op < DUP1 {
+            self.push(op)
+        } else if op < SWAP1 {
+            self.plain(DUP1, |stack| stack.push(stack.get(op - DUP1)?))
+        } else if op <= SWAP16 {
+            self.plain(SWAP1, |stack| stack.swap(op - SWAP1 + 1))
         } else {
-            self.compute(op)?;
+            None
         }
-        (self.pc, self.gas) = (self.pc + 1, gas);
+    }
+
+    /// Executes an instruction of one byte that costs as much as `op`.
+    #[inline(always)]
+    fn plain(&mut self, op: u8, work: impl FnOnce(&mut Stack<'_>) -> Option<()>) -> Option<()> {
+        self.paid(cost(op), 1, work)
+    }
+
+    /// Does `work` if the gas suffices, and then advances by `len` bytes.
+    #[inline(always)]
+    fn paid(
+        &mut self,
+        cost: u64,
+        len: usize,
+        work: impl FnOnce(&mut Stack<'_>) -> Option<()>,
+    ) -> Option<()> {
+        if self.gas < cost {
+            return None;
+        }
+        work(&mut self.stack)?;
+        self.gas -= cost;
+        self.pc += len;
         Some(())
     }
 
-    /// The rest of `gas` after the fixed cost of `op`.
+    /// Executes instructions that cost `cost` and end with a jump to `target`, and the `JUMPDEST` there.
     #[inline(always)]
-    fn after(&self, gas: u64, op: u8) -> Option<u64> {
-        gas.checked_sub(self.costs[usize::from(op)].into())
-    }
-
-    /// The program counter and the gas after the `JUMPDEST` at `target`.
-    #[inline(always)]
-    fn landing(&self, target: usize, gas: u64) -> Option<(usize, u64)> {
+    fn jump(
+        &mut self,
+        cost: u64,
+        target: usize,
+        work: impl FnOnce(&mut Stack<'_>) -> Option<()>,
+    ) -> Option<()> {
         if !self.jumps.is_valid(target) {
             return None;
         }
-        Some((target + 1, self.after(gas, JUMPDEST)?))
-    }
-
-    /// Executes a `PUSH` with data, after which `gas` remains.
-    #[inline(always)]
-    fn push(&mut self, op: u8, gas: u64) -> Option<()> {
-        let len = usize::from(op - PUSH1) + 1;
-        let next = self.pc + 1 + len;
-        if op == PUSH1 {
-            self.stack.push(U256::from(*self.code.get(self.pc + 1)?))?;
-        } else if op == PUSH2 {
-            let [_, high, low, following] = *self.code.get(self.pc..)?.first_chunk()?;
-            let value = u16::from_be_bytes([high, low]);
-            if self.jump_to(value.into(), following, gas).is_some() {
-                return Some(());
-            }
-            self.stack.push(U256::from(value))?;
-        } else {
-            // The word that ends with the data. Near the start of the code there is none.
-            let word = U256::from_be_bytes::<32>(*self.code.get(..next)?.last_chunk()?);
-            self.stack.push(word & PUSH_MASKS[len])?;
-        }
-        (self.pc, self.gas) = (next, gas);
+        self.paid(cost + self::cost(JUMPDEST), 0, work)?;
+        self.pc = target + 1;
         Some(())
     }
 
-    /// Executes a `PUSH2` of `target` together with the `following` instruction, if that is a jump. Compilers write
-    /// most jumps in this way.
+    /// Executes a `PUSH` with data.
     #[inline(always)]
-    fn jump_to(&mut self, target: usize, following: u8, gas: u64) -> Option<()> {
-        if !matches!(following, JUMP | JUMPI) || self.stack.is_full() {
-            return None;
+    fn push(&mut self, op: u8) -> Option<()> {
+        if op == PUSH1 {
+            let value = *self.code.get(self.pc + 1)?;
+            return self.paid(cost(PUSH1), 2, |stack| stack.push(small(value.into())));
         }
-        let gas = self.after(gas, following)?;
-        if following == JUMP {
-            (self.pc, self.gas) = self.landing(target, gas)?;
-            return Some(());
+        if op == PUSH2 {
+            return self.push_two();
         }
-        let [condition] = self.stack.top()?;
-        (self.pc, self.gas) =
-            if is_zero(condition) { (self.pc + 4, gas) } else { self.landing(target, gas)? };
-        self.stack.pop::<1>()
+        let len = usize::from(op - PUSH0);
+        // The word that ends with the data. Near the start of the code there is none.
+        let word = U256::from_be_bytes::<32>(*self.code.get(..=self.pc + len)?.last_chunk()?);
+        self.paid(cost(PUSH32), 1 + len, |stack| stack.push(word & PUSH_MASKS[len]))
     }
 
-    /// Executes an instruction that changes only stack and memory.
+    /// Executes a `PUSH2`, together with a jump after it. Compilers write most jumps in this way.
+    #[inline(always)]
+    fn push_two(&mut self) -> Option<()> {
+        let [_, high, low, next] = *self.code.get(self.pc..)?.first_chunk()?;
+        let value = u16::from_be_bytes([high, low]);
+        if self.stack.is_full() {
+            None
+        } else if next == JUMP {
+            self.jump(cost(PUSH2) + cost(JUMP), value.into(), |_| Some(()))
+        } else if next != JUMPI {
+            self.paid(cost(PUSH2), 3, |stack| stack.push(small(value.into())))
+        } else if is_zero(self.stack.get(0)?) {
+            self.paid(cost(PUSH2) + cost(JUMPI), 4, |stack| stack.pop(0))
+        } else {
+            self.jump(cost(PUSH2) + cost(JUMPI), value.into(), |stack| stack.pop(0))
+        }
+    }
+
+    /// Executes an instruction below the `PUSH`es with data.
     #[inline(always)]
     fn compute(&mut self, op: u8) -> Option<()> {
+        if op == POP {
+            return self.plain(POP, |stack| stack.pop(0));
+        }
         let has_shifts = || self.spec.is_enabled_in(SpecId::PETERSBURG);
         let signed = I256::from_raw;
-        let stack = &mut self.stack;
         match op {
-            JUMPDEST => Some(()),
-            ADD => stack.combine(U256::wrapping_add),
-            MUL => stack.combine(U256::wrapping_mul),
-            SUB => stack.combine(U256::wrapping_sub),
-            DIV => stack.combine(|a, b| a.checked_div(b).unwrap_or_default()),
-            LT => stack.combine(|a, b| U256::from(a < b)),
-            GT => stack.combine(|a, b| U256::from(a > b)),
-            SLT => stack.combine(|a, b| U256::from(signed(a) < signed(b))),
-            SGT => stack.combine(|a, b| U256::from(signed(a) > signed(b))),
-            EQ => stack.combine(|a, b| U256::from(is_zero(&(a ^ b)))),
-            AND => stack.combine(|a, b| a & b),
-            OR => stack.combine(|a, b| a | b),
-            XOR => stack.combine(|a, b| a ^ b),
-            SHL if has_shifts() => stack.combine(|bits, a| a.wrapping_shl(bits.saturating_to())),
-            SHR if has_shifts() => stack.combine(|bits, a| a.wrapping_shr(bits.saturating_to())),
-            ISZERO => stack.top().map(|[a]| *a = U256::from(is_zero(a))),
-            NOT => stack.top().map(|[a]| *a = !*a),
-            PUSH0 if self.spec.is_enabled_in(SpecId::SHANGHAI) => stack.push(U256::ZERO),
-            MLOAD => {
-                let [offset] = stack.top()?;
-                *offset = U256::from_be_bytes(*word_at(self.memory, offset)?);
-                Some(())
+            JUMP => self.jump(cost(JUMP), index_of(self.stack.get(0)?)?, |stack| stack.pop(0)),
+            JUMPDEST => self.plain(JUMPDEST, |_| Some(())),
+            ADD => self.binary(ADD, U256::wrapping_add),
+            MUL => self.binary(MUL, U256::wrapping_mul),
+            SUB => self.binary(SUB, U256::wrapping_sub),
+            LT => self.binary(LT, |a, b| flag(a < b)),
+            GT => self.binary(GT, |a, b| flag(a > b)),
+            SLT => self.binary(SLT, |a, b| flag(signed(a) < signed(b))),
+            SGT => self.binary(SGT, |a, b| flag(signed(a) > signed(b))),
+            EQ => self.binary(EQ, |a, b| flag(is_zero(a ^ b))),
+            AND => self.binary(AND, |a, b| a & b),
+            OR => self.binary(OR, |a, b| a | b),
+            XOR => self.binary(XOR, |a, b| a ^ b),
+            SHL if has_shifts() => self.binary(SHL, |bits, a| a.wrapping_shl(bits.saturating_to())),
+            SHR if has_shifts() => self.binary(SHR, |bits, a| a.wrapping_shr(bits.saturating_to())),
+            ISZERO => self.plain(ISZERO, |stack| stack.set(0, flag(is_zero(stack.get(0)?)))),
+            NOT => self.plain(NOT, |stack| stack.set(0, !stack.get(0)?)),
+            PUSH0 if self.spec.is_enabled_in(SpecId::SHANGHAI) => {
+                self.plain(PUSH0, |stack| stack.push(U256::ZERO))
             }
-            MSTORE => {
-                let [value, offset] = stack.top()?;
-                *word_at(self.memory, offset)? = value.to_be_bytes();
-                stack.pop::<2>()
+            MLOAD => {
+                let word = U256::from_be_bytes(*self.addressed_word()?);
+                self.plain(MLOAD, |stack| stack.set(0, word))
+            }
+            MSTORE if self.gas >= cost(MSTORE) => {
+                let value = self.stack.get(1)?;
+                *self.addressed_word()? = value.to_be_bytes();
+                self.plain(MSTORE, |stack| stack.pop(1))
             }
             _ => None,
         }
     }
+
+    #[inline(always)]
+    fn binary(&mut self, op: u8, function: impl FnOnce(U256, U256) -> U256) -> Option<()> {
+        // A closure that is not inlined would force the whole machine into memory.
+        self.plain(
+            op,
+            #[inline(always)]
+            |stack| stack.combine(function),
+        )
+    }
+
+    /// The word whose offset is on top of the stack, if the memory contains all of it.
+    #[inline(always)]
+    fn addressed_word(&mut self) -> Option<&mut [u8; 32]> {
+        self.memory.get_mut(index_of(self.stack.get(0)?)?..)?.first_chunk_mut()
+    }
 }
 
-/// Reads the limbs one by one. A wide read of limbs that were just written would have to wait for the cache.
 #[inline(always)]
-const fn is_zero(word: &U256) -> bool {
-    let [a, b, c, d] = *word.as_limbs();
-    a == 0 && b | c | d == 0
+const fn cost(op: u8) -> u64 {
+    COSTS[op as usize] as u64
 }
 
-/// The word at `offset`, if the memory contains all of it.
 #[inline(always)]
-fn word_at<'m>(memory: &'m mut [u8], offset: &U256) -> Option<&'m mut [u8; 32]> {
-    memory.get_mut(usize::try_from(*offset).ok()?..)?.first_chunk_mut()
+const fn small(value: u64) -> U256 {
+    U256::from_limbs([value, 0, 0, 0])
+}
+
+#[inline(always)]
+const fn flag(is_true: bool) -> U256 {
+    small(is_true as u64)
+}
+
+#[inline(always)]
+const fn is_zero(word: U256) -> bool {
+    let [a, b, c, d] = word.into_limbs();
+    a | b | c | d == 0
+}
+
+#[inline(always)]
+fn index_of(word: U256) -> Option<usize> {
+    let [low, b, c, d] = word.into_limbs();
+    usize::try_from(low).ok().filter(|_| b | c | d == 0)
 }

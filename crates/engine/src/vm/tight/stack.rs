@@ -1,20 +1,28 @@
 //! revm's stack, with its height in a register.
 //!
-//! *Invariant:* `base <= end <= base + STACK_LIMIT`, all within the allocation of `words`. The words from `base` to
-//! `end` are initialised. Nothing but this type uses `words` until [`close`](Stack::close). Words that were
-//! initialised stay so, which makes the old length of `words` valid after a panic.
+//! *Invariant:* `words` has room for [`STACK_LIMIT`] words, and `limbs` points to them. `height` is a multiple of
+//! [`LIMBS`] and at most [`FULL`], and that many limbs are initialised. Nothing but this type uses `words` until
+//! [`close`](Stack::close). Limbs that were initialised stay so, which keeps the old length valid after a panic.
+//!
+//! All accesses are volatile, which makes the compiler move single limbs. It would otherwise mix in wider moves, and
+//! a wide read must wait until the narrow writes before it have reached the cache.
 
 #![expect(unsafe_code, reason = "a vector would store its length after each instruction")]
 
 use alloy_primitives::U256;
 use revm::interpreter::{self, STACK_LIMIT};
 
-/// An open stack. Each method that returns `None` has changed nothing.
+/// The limbs of a word. [`U256`] is a transparent wrapper around them.
+const LIMBS: usize = 4;
+const FULL: usize = STACK_LIMIT * LIMBS;
+const _: () = assert!(size_of::<U256>() == size_of::<[u64; LIMBS]>());
+
+/// An open stack. Each method that returns `None` has changed nothing. The top word has the depth 0.
 pub(super) struct Stack<'a> {
     words: &'a mut Vec<U256>,
-    base: *mut U256,
-    /// One past the top word.
-    end: *mut U256,
+    limbs: *mut u64,
+    /// In limbs, because processors scale an index by at most 8.
+    height: usize,
 }
 
 impl<'a> Stack<'a> {
@@ -25,39 +33,49 @@ impl<'a> Stack<'a> {
         if words.capacity() < STACK_LIMIT || words.len() > STACK_LIMIT {
             return None;
         }
-        let base = words.as_mut_ptr();
-        Some(Self { base, end: base.wrapping_add(words.len()), words })
+        Some(Self { limbs: words.as_mut_ptr().cast(), height: words.len() * LIMBS, words })
     }
 
     /// Gives revm the new height.
     #[inline(always)]
     pub(super) fn close(self) {
         // SAFETY: by the invariant, these words are allocated and initialised.
-        unsafe { self.words.set_len(self.end.offset_from_unsigned(self.base)) }
+        unsafe { self.words.set_len(self.height / LIMBS) }
     }
 
     #[inline(always)]
-    pub(super) fn is_full(&self) -> bool {
-        self.end == self.base.wrapping_add(STACK_LIMIT)
+    pub(super) const fn is_full(&self) -> bool {
+        self.height == FULL
     }
 
-    /// The start of the top `count` words, which are initialised.
+    /// The first limb of the word at `depth`.
     #[inline(always)]
-    fn last(&self, count: usize) -> Option<*mut U256> {
-        let has_them = self.end.addr() - self.base.addr() >= count.checked_mul(size_of::<U256>())?;
-        has_them.then(|| self.end.wrapping_sub(count))
-    }
-
-    /// The top `N` words. The topmost one is the last.
-    #[inline(always)]
-    pub(super) fn top<const N: usize>(&mut self) -> Option<&mut [U256; N]> {
-        // SAFETY: the words are initialised, and the reference borrows the whole stack.
-        self.last(N).map(|start| unsafe { &mut *start.cast() })
+    fn index(&self, depth: u8) -> Option<usize> {
+        self.height.checked_sub((usize::from(depth) + 1) * LIMBS)
     }
 
     #[inline(always)]
-    pub(super) fn pop<const N: usize>(&mut self) -> Option<()> {
-        self.end = self.last(N)?;
+    pub(super) fn get(&self, depth: u8) -> Option<U256> {
+        let index = self.index(depth)?;
+        // SAFETY: the word is below the height, so its limbs are initialised.
+        let limb = |at: usize| unsafe { self.limbs.add(index + at).read_volatile() };
+        Some(U256::from_limbs([limb(0), limb(1), limb(2), limb(3)]))
+    }
+
+    #[inline(always)]
+    pub(super) fn set(&mut self, depth: u8, word: U256) -> Option<()> {
+        let index = self.index(depth)?;
+        for (at, limb) in word.into_limbs().into_iter().enumerate() {
+            // SAFETY: the word is below the height, so its limbs are allocated.
+            unsafe { self.limbs.add(index + at).write_volatile(limb) };
+        }
+        Some(())
+    }
+
+    /// Removes the words down to `depth`.
+    #[inline(always)]
+    pub(super) fn pop(&mut self, depth: u8) -> Option<()> {
+        self.height = self.index(depth)?;
         Some(())
     }
 
@@ -66,34 +84,36 @@ impl<'a> Stack<'a> {
         if self.is_full() {
             return None;
         }
-        // SAFETY: `end` is below the limit, so it is allocated. The write initialises it.
-        unsafe { self.end.write(word) };
-        self.end = self.end.wrapping_add(1);
+        for (at, limb) in word.into_limbs().into_iter().enumerate() {
+            // SAFETY: the stack is not full, so it has room for this word. The writes initialise it.
+            unsafe { self.limbs.add(self.height + at).write_volatile(limb) };
+        }
+        self.height += LIMBS;
+        Some(())
+    }
+
+    /// Exchanges the top word with the one at `depth`.
+    #[inline(always)]
+    pub(super) fn swap(&mut self, depth: u8) -> Option<()> {
+        let other = self.index(depth)?;
+        for at in 0..LIMBS {
+            // SAFETY: the stack has the word at `depth`, and so it has a top word. Both are initialised.
+            unsafe {
+                let (one, other) =
+                    (self.limbs.add(self.height - LIMBS + at), self.limbs.add(other + at));
+                let limb = one.read_volatile();
+                one.write_volatile(other.read_volatile());
+                other.write_volatile(limb);
+            }
+        }
         Some(())
     }
 
     /// Replaces the two top words by a function of the topmost one and the next.
     #[inline(always)]
     pub(super) fn combine(&mut self, function: impl FnOnce(U256, U256) -> U256) -> Option<()> {
-        let [next, top] = self.top()?;
-        *next = function(*top, *next);
-        self.pop::<1>()
-    }
-
-    /// Pushes a copy of the word at `position`, where the top is 1.
-    #[inline(always)]
-    pub(super) fn dup(&mut self, position: usize) -> Option<()> {
-        let word = self.last(position.max(1))?;
-        // SAFETY: `word` is the first of at least one initialised word.
-        self.push(unsafe { word.read() })
-    }
-
-    /// Exchanges the top word with the one that is `depth` words below it.
-    #[inline(always)]
-    pub(super) fn swap(&mut self, depth: usize) -> Option<()> {
-        let other = self.last(depth.checked_add(1)?)?;
-        // SAFETY: these are the first and the last of at least one initialised word. They may be the same.
-        unsafe { other.swap(self.end.sub(1)) };
-        Some(())
+        let next = self.get(1)?;
+        self.set(1, function(self.get(0)?, next))?;
+        self.pop(0)
     }
 }

@@ -12,14 +12,10 @@ use revm::{
 
 use super::*;
 
-const SPECS: [SpecId; 6] = [
-    SpecId::FRONTIER,
-    SpecId::BYZANTIUM,
-    SpecId::PETERSBURG,
-    SpecId::MERGE,
-    SpecId::SHANGHAI,
-    SpecId::AMSTERDAM,
-];
+/// The rules of all forks.
+fn specs() -> Vec<SpecId> {
+    (0..=u8::MAX).filter_map(SpecId::try_from_u8).collect()
+}
 
 /// The instructions of the loop that take no data, and some that it leaves to revm.
 const PLAIN: [u8; 28] = [
@@ -119,13 +115,13 @@ fn compare(code: &Bytecode, stack: &[U256], spec: SpecId, gas: u64) -> u64 {
 fn random_programs_end_as_in_revm_with_any_amount_of_gas() {
     const MOST_GAS: u64 = 400;
     let programs = std::env::var("WARPLINE_FUZZ_PROGRAMS").map_or(2_000, |it| it.parse().unwrap());
-    let mut runs = 0;
+    let (mut runs, specs) = (0, specs());
     for seed in 0..programs {
         let mut dice = Dice(seed);
         let code = Bytecode::new_legacy(dice.program().into());
         let height = [dice.below(4), 20, 40, 40, STACK_LIMIT - dice.below(4)][dice.below(5)];
         let stack: Vec<_> = (0..height).map(|_| dice.word()).collect();
-        let spec = SPECS[dice.below(SPECS.len())];
+        let spec = specs[dice.below(specs.len())];
         let used = MOST_GAS.saturating_sub(compare(&code, &stack, spec, MOST_GAS));
         for gas in 0..=used {
             compare(&code, &stack, spec, gas);
@@ -141,7 +137,7 @@ fn each_opcode_works_as_in_revm_at_each_edge_of_the_stack() {
     for op in 0..=u8::MAX {
         let code = Bytecode::new_legacy([[JUMPDEST; 32].as_slice(), &[op, 1, 2]].concat().into());
         let heights = (0..=18).chain([STACK_LIMIT - 1, STACK_LIMIT]).chain([2; 100]);
-        for (height, spec) in heights.zip(SPECS.iter().cycle()) {
+        for (height, spec) in heights.zip(specs().iter().cycle()) {
             let stack: Vec<_> = (0..height).map(|_| dice.word()).collect();
             compare(&code, &stack, *spec, 1_000);
         }
@@ -152,7 +148,7 @@ fn each_opcode_works_as_in_revm_at_each_edge_of_the_stack() {
 fn the_loop_executes_a_counting_loop_without_revm() {
     let code = [PUSH1, 100, JUMPDEST, PUSH1, 1, SWAP1, SUB, DUP1, PUSH2, 0, 2, JUMPI, STOP];
     let mut interpreter = Interpreter::default().with_bytecode(Bytecode::new_legacy(code.into()));
-    run_common(&mut interpreter, &gas_table_spec(SpecId::default()));
+    run_common(&mut interpreter);
     assert_eq!(
         (interpreter.bytecode.pc(), interpreter.stack.data().as_slice()),
         (12, &[U256::ZERO][..])
