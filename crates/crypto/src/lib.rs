@@ -14,6 +14,11 @@
 //! assert_eq!(warpline_crypto::keccak256_each(&inputs), inputs.map(keccak256));
 //! ```
 
+#![cfg_attr(
+    not(target_arch = "x86_64"),
+    allow(dead_code, reason = "no vector type runs the algorithms")
+)]
+
 #[cfg(feature = "precompiles")]
 mod bn254;
 mod keccak;

@@ -57,7 +57,6 @@ pub use self::{
     writer::ChainReader,
 };
 
-pub(crate) use self::{layers::Layers, parts::BlockParts};
 use self::{
     descendants::Descendants,
     execute::Executed,
@@ -67,6 +66,7 @@ use self::{
     side::{Branch, SideBlock, SideBlocks},
     writer::Writer,
 };
+pub(crate) use self::{layers::Layers, parts::BlockParts};
 use crate::event::{ChainEvent, EventBlock, EventSender};
 
 /// A chain, and the engine that executes new blocks.
