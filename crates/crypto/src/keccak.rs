@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use alloy_primitives::B256;
+use alloy_primitives::{B256, keccak256};
 
 use crate::{
     Simd,
@@ -33,22 +33,11 @@ const ROUND_CONSTANTS: [u64; 24] = {
     constants
 };
 
-/// The Keccak-256 hash of `input`, with the fastest code for a single input.
-pub fn keccak256(input: impl AsRef<[u8]>) -> B256 {
-    hash_one(Simd::active(), input.as_ref())
-}
-
 /// The Keccak-256 hash of each input, in the same order. Four or more inputs are several times as fast as
 /// single ones.
 pub fn keccak256_each<T: AsRef<[u8]>>(inputs: impl IntoIterator<Item = T>) -> Vec<B256> {
     let inputs: Vec<T> = inputs.into_iter().collect();
     hash_each(Simd::active(), inputs.iter().map(AsRef::as_ref).enumerate().collect())
-}
-
-fn hash_one(simd: Simd, input: &[u8]) -> B256 {
-    // A single lane beats scalar code only with the rotations and registers of AVX-512.
-    let in_lane = (simd >= Simd::Avx512).then(|| lanes::run(simd, Single(input)));
-    in_lane.flatten().unwrap_or_else(|| alloy_primitives::keccak256(input))
 }
 
 /// An input, and the index of its hash.
@@ -67,44 +56,16 @@ fn hash_each(simd: Simd, mut inputs: Vec<Input<'_>>) -> Vec<B256> {
     while let [(index, input), rest @ ..] = inputs
         && 3 * blocks(input) > 2 * total
     {
-        hashes[*index] = hash_one(simd, input);
+        hashes[*index] = keccak256(input);
         total -= blocks(input);
         inputs = rest;
     }
     if !inputs.is_empty() && lanes::run(simd, Many { inputs, hashes: &mut hashes }).is_none() {
         for (index, input) in inputs {
-            hashes[*index] = alloy_primitives::keccak256(input);
+            hashes[*index] = keccak256(input);
         }
     }
     hashes
-}
-
-/// Hashes one input in all lanes.
-struct Single<'a>(&'a [u8]);
-
-impl Kernel for Single<'_> {
-    type Output = B256;
-
-    fn lanes(&self) -> usize {
-        1
-    }
-
-    #[inline(always)]
-    fn run<V: Lanes>(self) -> B256 {
-        let mut state = [V::splat(0); 25];
-        let (whole, rest) = self.0.as_chunks::<RATE>();
-        let last = padded(rest);
-        for index in 0..=whole.len() {
-            let words = whole.get(index).unwrap_or(&last).as_chunks().0;
-            unroll!(at in [0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16] {
-                state[at] = state[at].xor(V::splat(u64::from_le_bytes(words[at])));
-            });
-            permute(&mut state);
-        }
-        let mut words = [[0; MAX_LANES]; 4];
-        unroll!(at in [0 1 2 3] { state[at].store(&mut words[at]) });
-        hash_in(&words, 0)
-    }
 }
 
 /// Hashes an input in each lane.
@@ -232,12 +193,10 @@ mod tests {
     use super::*;
 
     fn assert_hashes(inputs: &[&[u8]]) {
-        let expected: Vec<_> = inputs.iter().map(alloy_primitives::keccak256).collect();
+        let expected: Vec<_> = inputs.iter().map(keccak256).collect();
         for simd in Simd::supported() {
             let found = hash_each(simd, inputs.iter().copied().enumerate().collect());
             assert_eq!(found, expected, "{simd}");
-            let found: Vec<_> = inputs.iter().map(|input| hash_one(simd, input)).collect();
-            assert_eq!(found, expected, "{simd}, one by one");
         }
     }
 

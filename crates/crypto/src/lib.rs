@@ -1,7 +1,7 @@
 //! Fast cryptography for the validation of blocks.
 //!
 //! - [`recover_signers`] recovers the signers of many ECDSA signatures at once.
-//! - [`keccak256_each`] hashes many inputs at once, and [`keccak256`] a single one.
+//! - [`keccak256_each`] hashes many inputs at once.
 //! - `install` gives revm faster functions for its precompiles. It needs the default feature `precompiles`.
 //!
 //! The batches run in the lanes of vector instructions. The crate chooses these at run time: see [`Simd`].
@@ -30,7 +30,7 @@ mod precompiles;
 mod secp256k1;
 mod simd;
 
-pub use keccak::{keccak256, keccak256_each};
+pub use keccak::keccak256_each;
 #[cfg(feature = "precompiles")]
 pub use precompiles::{install, with_defaults};
 pub use secp256k1::recover_signers;

@@ -5,13 +5,13 @@
 
 use std::{num::NonZeroU8, ops::Range};
 
-use alloy_primitives::B256;
+use alloy_primitives::{B256, keccak256};
 use alloy_rlp::{EMPTY_STRING_CODE, Encodable, Header};
 use alloy_trie::{
     EMPTY_ROOT_HASH, Nibbles,
     nodes::{ExtensionNodeRef, LeafNodeRef},
 };
-use warpline_crypto::{keccak256, keccak256_each};
+use warpline_crypto::keccak256_each;
 
 /// The first byte of an RLP-encoded hash, a string of 32 bytes.
 pub(crate) const HASH_CODE: u8 = EMPTY_STRING_CODE + 32;

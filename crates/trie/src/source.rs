@@ -6,10 +6,10 @@
 
 use std::{error::Error, fmt, ops::Deref, sync::Arc};
 
-use alloy_primitives::{B256, Bytes, map::B256Map};
+use alloy_primitives::{B256, Bytes, keccak256, map::B256Map};
 use alloy_trie::Nibbles;
 use rayon::prelude::*;
-use warpline_crypto::{keccak256, keccak256_each};
+use warpline_crypto::keccak256_each;
 
 use crate::{DamagedNode, TrieError, TrieId, node::Node};
 

@@ -20,9 +20,10 @@ pub(crate) fn run<K: Kernel>(simd: Simd, kernel: K) -> Option<K::Output> {
     }
     match simd.min(Simd::best()) {
         Simd::Portable => None,
-        Simd::Avx2 => Some(on::<Avx2, K>(kernel)),
-        Simd::Avx512 if kernel.lanes() <= Avx512Half::COUNT => Some(on::<Avx512Half, K>(kernel)),
-        Simd::Avx512 => Some(on::<Avx512, K>(kernel)),
+        // A few wide instructions lower the clock of some processors for a millisecond. So small batches, such as
+        // those during an execution, use none.
+        Simd::Avx512 if kernel.lanes() > Avx2::COUNT => Some(on::<Avx512, K>(kernel)),
+        Simd::Avx2 | Simd::Avx512 => Some(on::<Avx2, K>(kernel)),
     }
 }
 
@@ -121,14 +122,6 @@ macro_rules! vector {
 vector! {
     /// Four lanes in 16 registers.
     Avx2(__m256i), 4, "avx2", 16 ymm_reg,
-    _mm256_set1_epi64x _mm256_loadu_si256 _mm256_storeu_si256 _mm256_add_epi64 _mm256_sub_epi64
-    _mm256_mul_epu32 _mm256_and_si256 _mm256_or_si256 _mm256_xor_si256 _mm256_andnot_si256
-    _mm256_sllv_epi64 _mm256_srlv_epi64
-}
-
-vector! {
-    /// Four lanes in 32 registers. Processors execute more of these instructions at once than of the wide ones.
-    Avx512Half(__m256i), 4, "avx2,avx512f,avx512vl", 32 ymm_reg,
     _mm256_set1_epi64x _mm256_loadu_si256 _mm256_storeu_si256 _mm256_add_epi64 _mm256_sub_epi64
     _mm256_mul_epu32 _mm256_and_si256 _mm256_or_si256 _mm256_xor_si256 _mm256_andnot_si256
     _mm256_sllv_epi64 _mm256_srlv_epi64

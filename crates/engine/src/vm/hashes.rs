@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 
 use alloy_evm::{Database, eth::EthEvmContext};
-use alloy_primitives::{B256, Bloom, BloomInput, Log};
+use alloy_primitives::{B256, Bloom, BloomInput, Log, keccak256};
 use revm::{
     bytecode::opcode::KECCAK256,
     context::Cfg as _,
@@ -18,7 +18,7 @@ use revm::{
     },
 };
 use smallvec::SmallVec;
-use warpline_crypto::{keccak256, keccak256_each};
+use warpline_crypto::keccak256_each;
 
 /// The number of hashes that a thread keeps.
 const ENTRIES: usize = 1 << ENTRY_BITS;
@@ -163,7 +163,7 @@ fn place_of(input: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use alloy_primitives::{Address, U256, keccak256};
+    use alloy_primitives::{Address, U256};
 
     use super::*;
 

@@ -87,7 +87,10 @@ impl Dice {
 
 /// Runs a program in both ways. Returns the gas that it leaves.
 fn compare(code: &Bytecode, stack: &[U256], spec: SpecId, gas: u64) -> u64 {
-    let (instructions, costs) = (const { &instruction_table() }, gas_table_spec(spec));
+    let (mut instructions, costs) = (const { instruction_table() }, gas_table_spec(spec));
+    // The host has no random number, for which revm's instruction panics.
+    instructions[usize::from(DIFFICULTY)] = instructions[usize::from(NUMBER)];
+    let instructions = &instructions;
     let [mut ours, mut plain] = [(); 2].map(|()| {
         // The memory of a caller lies before that of the frame.
         let mut callers = SharedMemory::new();
