@@ -27,9 +27,7 @@ use crate::{
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     if args.whole && args.mode != Mode::Compare {
-        anyhow::bail!(
-            "--whole chooses its own ways of execution: leave out --mode, or use --threads 1"
-        );
+        anyhow::bail!("--whole chooses its own ways of execution: leave out --mode");
     }
     let bounds = Bounds::open(args)?;
     let target = Target::open(args.json.as_deref())?;
@@ -237,7 +235,7 @@ impl<'a> Session<'a> {
         let whole = self.whole_columns([
             time(row.whole.map(|times| times.whole_baseline_ms)),
             time(row.whole.map(|times| times.whole_ms)),
-            speedup(row.whole.and_then(|times| times.speedup()), row.was_busy()),
+            speedup(row.speedup.and(row.whole.and_then(|times| times.speedup())), row.was_busy()),
         ]);
         let line = format!(
             "{:>9}  {:<16} {:>5} {:>7} {:>11} {:>11} {:>9}{whole}  {verdict}",
@@ -290,7 +288,9 @@ impl<'a> Session<'a> {
         let undisturbed =
             self.rows.iter().filter(|row| !row.was_busy()).filter_map(|row| row.whole);
         summary.whole = self.validator.as_ref().map(|validator| validator.sum(undisturbed));
-        if let Some(whole) = &summary.whole {
+        if let Some(whole) = &mut summary.whole {
+            // A single run says too little.
+            whole.speedup = whole.speedup.filter(|_| self.args.repeat > 1);
             whole::print(&self.printer, whole)?;
         }
         if self.args.whole && self.tests.is_some() {

@@ -72,9 +72,9 @@ impl Validator {
         let mut runs: [Vec<Laps>; 3] = Default::default();
         self.pool.install(|| {
             for _ in 0..repeat {
-                runs[0].push(as_baseline(|| subject.validate(Way::Baseline))?);
-                runs[1].push(subject.validate(Way::Stepwise)?);
-                runs[2].push(subject.validate(Way::Overlapped)?);
+                runs[0].push(as_baseline(|| subject.warm(Way::Baseline))?);
+                runs[1].push(subject.warm(Way::Stepwise)?);
+                runs[2].push(subject.warm(Way::Overlapped)?);
             }
             Ok::<(), Failure>(())
         })?;
@@ -118,6 +118,13 @@ struct Subject<'a> {
 }
 
 impl Subject<'_> {
+    /// Validates twice, and returns the times of the second run. The first run after another kind finds cold caches
+    /// and sleeping threads.
+    fn warm(&mut self, way: Way) -> Result<Laps, Failure> {
+        self.validate(way)?;
+        self.validate(way)
+    }
+
     fn validate(&mut self, way: Way) -> Result<Laps, Failure> {
         let Self { engine, rlp, input, .. } = self;
         let mut laps = Laps::default();
@@ -147,8 +154,8 @@ impl Subject<'_> {
         };
         let output = output?;
         timed(roots, || check_other_roots(input, &output))?;
-        if input.parent.trie().is_some() {
-            timed(state_root, || check_state_root(input, &output))?;
+        if !timed(state_root, || check_state_root(input, &output))? {
+            *state_root = Duration::ZERO;
         }
         if senders != self.senders {
             return Err("two ways of recovery give different senders".into());
@@ -201,29 +208,35 @@ fn check_other_roots(input: &BlockInput, output: &BlockOutput) -> Result<(), Fai
     Ok(())
 }
 
-/// Checks the state root, unless the witness lacks a node for it.
-fn check_state_root(input: &BlockInput, output: &BlockOutput) -> Result<(), VerifyError> {
+/// Checks the state root. Returns `false` for a snapshot, and for a witness that lacks a node for it.
+fn check_state_root(input: &BlockInput, output: &BlockOutput) -> Result<bool, VerifyError> {
     let after = input.parent.trie().and_then(|trie| trie.clone().applied(&output.state).ok());
     let expected = input.block.header.state_root;
     match after.map(|mut trie| trie.root()) {
         Some(found) if found != expected => Err(VerifyError::StateRoot { expected, found }),
-        _ => Ok(()),
+        found => Ok(found.is_some()),
     }
 }
 
-/// Prints the table of the steps, and a sentence about the whole.
+/// Prints the table of the steps, and a sentence about the whole. Without a speed-up, it prints only times.
 pub(crate) fn print(printer: &Printer, whole: &WholeBlocks) -> std::io::Result<()> {
-    let Some(speedup) = whole.speedup else { return Ok(()) };
+    if whole.blocks == 0 {
+        return Ok(());
+    }
     let titles = format!("{:>12} {:>11} {:>11} {:>9}", "step", "baseline", "Warpline", "speed-up");
     printer.line(format_args!("\n{}", Styled(STRONG, titles)))?;
     for (name, baseline, own) in whole.times.rows() {
-        let (speedup, [baseline, own]) =
-            (factor(Some(baseline / own)), [baseline, own].map(|ms| time(Some(ms))));
+        let (speedup, [baseline, own]) = (
+            factor(whole.speedup.map(|_| baseline / own)),
+            [baseline, own].map(|ms| time(Some(ms))),
+        );
         printer.line(format_args!("{name:>12} {baseline:>11} {own:>11} {speedup:>9}"))?;
     }
+    let Some(speedup) = whole.speedup else { return Ok(()) };
     printer.line(format_args!(
-        "\nFrom bytes to verdict, Warpline ({}) was {} as libsecp256k1, plain revm and scalar hashing, each on {}.",
+        "\nFrom bytes to verdict, Warpline ({}) validated {} {} as the baseline, each on {}.",
         whole.simd,
+        counted(whole.blocks, "block"),
         Styled(STRONG, format_args!("{speedup:.2} times as fast")),
         counted(whole.threads, "thread"),
     ))

@@ -71,11 +71,10 @@ fn the_table_and_the_report_show_whole_blocks() {
         "block.json",
     ]);
     let text = stdout(&command.assert().code(0));
-    for part in
-        ["baseline       whole  speed-up  verified", "\n     senders ", "From bytes to verdict"]
-    {
+    for part in ["baseline       whole  speed-up  verified", "\n     senders "] {
         assert!(text.contains(part), "no {part} in {text}");
     }
+    assert!(!text.contains("times as fast"), "a single run gives no speed-up: {text}");
     let read = |name| std::fs::read_to_string(folder.path().join(name)).unwrap();
     assert!(read("r.html").contains("<h2>Whole blocks</h2>"));
     assert_eq!(read("r.json").parse::<Value>().unwrap()["whole"]["blocks"], 1);
