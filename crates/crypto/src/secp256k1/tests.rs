@@ -115,7 +115,7 @@ fn the_lanes_recover_random_signatures_as_the_library_does() {
 }
 
 #[test]
-fn numbers_at_the_edges_give_the_librarys_results() {
+fn numbers_at_the_edges_give_the_results_of_the_library() {
     let edges = edges();
     let mut signed = Vec::new();
     for (a, b) in edges.iter().flat_map(|a| edges.iter().map(move |b| (*a, *b))) {
