@@ -99,7 +99,7 @@ pub(crate) struct Nodes(Arc<B256Map<Decoded>>);
 /// string causes an error only if a node refers to it.
 type Decoded = Result<Arc<Node>, alloy_rlp::Error>;
 
-/// So many nodes stay in the caches between hashing and decoding.
+/// The nodes that a thread decodes at once. They stay in the caches between hashing and decoding.
 const NODES_PER_PART: usize = 128;
 
 fn decode_part(nodes: &[Bytes]) -> Vec<(B256, Decoded)> {

@@ -4,7 +4,7 @@
 //! number `c`. A point `(x, y, z)` of that curve is the point `(x, y, c z)` of the real one.
 //!
 //! An addition of points with the same x-coordinate is *exceptional*: its `z` is zero. Every later `z` is a
-//! multiple of that one, so the caller finds the zero at the end.
+//! multiple of that `z`, so the caller finds the zero at the end.
 
 use super::field::Field;
 use crate::lanes::Lanes;
