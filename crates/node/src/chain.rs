@@ -428,12 +428,10 @@ impl Chain {
             return;
         }
         self.changed_nodes = 0;
-        if let Some(trie) = self.trie.as_mut().filter(|trie| trie.cached_nodes() > limit) {
-            trie.set_source(Arc::new(self.view.stored().state()));
-            let unwritten = self.view.recent().first();
-            let written = unwritten.map_or_else(|| trie.commits(), |block| block.commit - 1);
-            trie.shrink(limit / 2, written);
-        }
+        let Some(trie) = &mut self.trie else { return };
+        let unwritten = self.view.recent().first();
+        let written = unwritten.map_or_else(|| trie.commits(), |block| block.commit - 1);
+        trie.halve_above(limit, || (Arc::new(self.view.stored().state()), written));
     }
 
     /// Sends an event, if there are receivers.

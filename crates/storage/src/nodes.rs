@@ -20,7 +20,9 @@
 use alloy_primitives::{B256, Bytes, bytes::BufMut};
 use alloy_rlp::{EMPTY_STRING_CODE, Header};
 use alloy_trie::Nibbles;
-use warpline_trie::{NodeSource, NodeSourceError, TrieKey, account_leaf, node_above, storage_leaf};
+use warpline_trie::{
+    NodeSource, NodeSourceError, StoredNode, TrieKey, account_leaf, node_above, storage_leaf,
+};
 
 use crate::{
     StateView, StorageError,
@@ -34,6 +36,9 @@ pub(crate) const MAX_UNSTORED: usize = 32;
 
 const FULL: u8 = 0;
 const DELTA: u8 = 1;
+
+/// A hashed key with the value of its leaf.
+type Leaf = (B256, Box<[u8]>);
 
 /// The RLP items of a branch's children.
 type Children<'a> = [&'a [u8]; 16];
@@ -187,7 +192,12 @@ impl StateView {
         trie: TrieKey,
         path: &Nibbles,
     ) -> Result<Option<Bytes>, StorageError> {
-        let leaves: Vec<_> = match trie {
+        Ok(node_above(path.len(), self.leaves_below(trie, path)?))
+    }
+
+    /// The accounts or slots below `path`, as leaves.
+    fn leaves_below(&self, trie: TrieKey, path: &Nibbles) -> Result<Vec<Leaf>, StorageError> {
+        Ok(match trie {
             TrieKey::Accounts => {
                 let accounts = self.accounts_below(path)?.into_iter();
                 accounts
@@ -198,8 +208,7 @@ impl StateView {
                 let slots = self.slots_below(account, path)?.into_iter();
                 slots.map(|(key, value)| (key, storage_leaf(value))).collect()
             }
-        };
-        Ok(node_above(path.len(), leaves))
+        })
     }
 }
 
@@ -215,5 +224,18 @@ impl NodeSource for StateView {
             Some(node) => Ok(Some(node.into())),
         });
         node.map_err(NodeSourceError::new)
+    }
+
+    fn stored(
+        &self,
+        trie: TrieKey,
+        path: &Nibbles,
+        _hash: B256,
+    ) -> Result<Option<StoredNode>, NodeSourceError> {
+        let node = self.stored_node(trie, path).and_then(|node| match node {
+            None => self.leaves_below(trie, path).map(StoredNode::Leaves),
+            Some(node) => Ok(StoredNode::Rlp(node.into())),
+        });
+        node.map(Some).map_err(NodeSourceError::new)
     }
 }

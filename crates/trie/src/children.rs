@@ -21,30 +21,59 @@ pub(crate) struct Children {
 
 static EMPTY: Link = Link::Empty;
 
-impl Children {
-    /// Decodes the usual branch: at least two hashes, no embedded node and no value. Returns `None` for all
-    /// other bytes.
-    pub(crate) fn of_hashes(mut rlp: &[u8]) -> Option<Self> {
+/// The layout of the usual branch: at least two hashes, no embedded node and no value. Bit `n` is set if nibble `n`
+/// has a child. The methods take the RLP from which the layout was made.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct HashBranch(u16);
+
+impl HashBranch {
+    /// Returns `None` for all other bytes.
+    pub(crate) fn of(mut rlp: &[u8]) -> Option<Self> {
         let mut rest = Header::decode_bytes(&mut rlp, true).ok()?;
-        let hashes = rest.len().checked_sub(17)?;
-        if !rlp.is_empty() || hashes % 32 != 0 || !(2..=16).contains(&(hashes / 32)) {
-            return None;
+        if rlp.is_empty() && rest.len() == 16 * 33 + 1 {
+            // Most branches are full. Known positions spare the processor a chain of dependent reads.
+            let (children, value) = rest.as_chunks::<33>();
+            let is_full = children.iter().all(|child| child[0] == HASH_CODE);
+            return (is_full && value == [EMPTY_STRING_CODE]).then_some(Self(u16::MAX));
         }
-        let mut children = Self { mask: 0, links: Vec::with_capacity(hashes / 32) };
+        let mut mask = 0_u16;
         for nibble in 0..16 {
             rest = match rest {
                 [EMPTY_STRING_CODE, rest @ ..] => rest,
                 [HASH_CODE, rest @ ..] => {
-                    let (hash, rest) = rest.split_first_chunk()?;
-                    children.push(nibble, Link::Hash(B256::new(*hash)));
-                    rest
+                    mask |= 1 << nibble;
+                    rest.get(32..)?
                 }
                 _ => return None,
             };
         }
-        (rest == [EMPTY_STRING_CODE]).then_some(children)
+        (rlp.is_empty() && rest == [EMPTY_STRING_CODE] && mask.count_ones() >= 2)
+            .then_some(Self(mask))
     }
 
+    /// The hash of the child at `nibble`, if there is one.
+    pub(crate) fn child(self, rlp: &[u8], nibble: u8) -> Option<B256> {
+        let from_here = self.0 >> nibble;
+        (from_here & 1 == 1).then(|| Self::hash(rlp, nibble, from_here.count_ones() as usize))
+    }
+
+    pub(crate) fn children(self, rlp: &[u8]) -> Children {
+        let count = self.0.count_ones() as usize;
+        let mut links = Vec::with_capacity(count);
+        let hashes = Children::nibbles(self.0).zip((1..=count).rev());
+        links.extend(hashes.map(|(nibble, left)| Link::Hash(Self::hash(rlp, nibble, left))));
+        Children { mask: self.0, links }
+    }
+
+    /// The hash at `nibble`, where `left` hashes begin at that nibble or a later one.
+    fn hash(rlp: &[u8], nibble: u8, left: usize) -> B256 {
+        // Each later nibble and the value add one byte.
+        let start = rlp.len() - 32 * left - usize::from(16 - nibble);
+        B256::from_slice(&rlp[start..start + 32])
+    }
+}
+
+impl Children {
     /// Adds the child at `nibble`, which must be larger than the nibbles of all other children.
     pub(crate) fn push(&mut self, nibble: u8, link: Link) {
         debug_assert!(self.mask >> nibble == 0, "children are added in order");

@@ -68,6 +68,7 @@ mod source;
 mod state;
 mod update;
 mod walk;
+mod witness;
 
 pub use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
 pub use commit::{NodeUpdates, StorageUpdates, TrieUpdates};
@@ -78,5 +79,5 @@ pub use memory_tables::MemoryTables;
 pub use ordered::list_root;
 pub use proof::{AccountProof, SlotProof};
 pub use record::Recorder;
-pub use source::{NodeSource, NodeSourceError, TrieKey};
+pub use source::{NodeSource, NodeSourceError, StoredNode, TrieKey};
 pub use state::{AccountLeaf, StateTrie};

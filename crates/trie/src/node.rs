@@ -27,7 +27,7 @@ use alloy_trie::{
 
 use crate::{
     batch::{Child, Encoding, HASH_CODE},
-    children::Children,
+    children::{Children, HashBranch},
 };
 
 /// Least number of changed keys for which several threads hash a subtree. Hashing takes a few
@@ -100,8 +100,8 @@ impl Node {
     /// # Errors
     /// When the bytes do not encode a node.
     pub(crate) fn decode(rlp: &[u8]) -> alloy_rlp::Result<Self> {
-        if let Some(children) = Children::of_hashes(rlp) {
-            return Ok(Self::Branch(children));
+        if let Some(branch) = HashBranch::of(rlp) {
+            return Ok(Self::Branch(branch.children(rlp)));
         }
         match alloy_rlp::decode_exact::<TrieNode>(rlp)? {
             TrieNode::EmptyRoot => Err(alloy_rlp::Error::UnexpectedString),
@@ -154,8 +154,8 @@ impl From<Node> for Link {
 
 impl LoadedNode {
     /// A node that the source returned for `hash`.
-    pub(crate) fn new(node: Arc<Node>, hash: &B256) -> Self {
-        let stored = !node.is_leaf();
+    pub(crate) fn new(node: Node, hash: &B256) -> Self {
+        let (stored, node) = (!node.is_leaf(), Arc::new(node));
         Self { node, encoding: Some(Encoding::of_hash(*hash)), changed: false, stored, commit: 0 }
     }
 

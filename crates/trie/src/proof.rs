@@ -80,7 +80,8 @@ impl Walk<'_> {
                 nodes.push(Bytes::from(rlp));
             }
         };
-        let value = self.get(root, &Nibbles::unpack(key), &mut list, |value| Box::from(value))?;
+        let value =
+            self.get(root, &Nibbles::unpack(key), Some(&mut list), |value| Box::from(value))?;
         Ok((value, nodes))
     }
 }

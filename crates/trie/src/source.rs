@@ -1,17 +1,20 @@
 //! Sources of trie nodes that are not loaded: witnesses and databases.
 //!
-//! A witness is a set of nodes by hash. All of them are in memory and decoded once. A database
+//! A witness is a set of nodes by hash, all of them in memory. A database
 //! returns single nodes by trie and path. The trie compares the hash of each returned node with the
 //! hash in the parent node, so a read from a damaged database fails.
 
-use std::{error::Error, fmt, ops::Deref, sync::Arc};
+use std::{error::Error, fmt, sync::Arc};
 
-use alloy_primitives::{B256, Bytes, keccak256, map::B256Map};
+use alloy_primitives::{B256, Bytes, keccak256};
 use alloy_trie::Nibbles;
-use rayon::prelude::*;
-use warpline_crypto::keccak256_each;
 
-use crate::{DamagedNode, TrieError, TrieId, node::Node};
+use crate::{
+    DamagedNode, TrieError, TrieId,
+    node::{Link, Node},
+    update,
+    witness::Nodes,
+};
 
 /// Identifies a trie of a state in a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -48,6 +51,30 @@ pub trait NodeSource: fmt::Debug + Send + Sync {
         path: &Nibbles,
         hash: B256,
     ) -> Result<Option<Bytes>, NodeSourceError>;
+
+    /// As [`node`](Self::node), but a source that would make the node from leaves can return these instead. The trie
+    /// then makes the nodes below it too, and does not ask for them.
+    ///
+    /// # Errors
+    /// When reading fails.
+    fn stored(
+        &self,
+        trie: TrieKey,
+        path: &Nibbles,
+        hash: B256,
+    ) -> Result<Option<StoredNode>, NodeSourceError> {
+        Ok(self.node(trie, path, hash)?.map(StoredNode::Rlp))
+    }
+}
+
+/// A node in the form in which a [`NodeSource`] keeps it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StoredNode {
+    /// The RLP of the node.
+    Rlp(Bytes),
+    /// All leaves below the node, as [`node_above`](crate::node_above) takes them.
+    Leaves(Vec<(B256, Box<[u8]>)>),
 }
 
 /// The error of a [`NodeSource`]. Two values are equal only if one is a clone of the other.
@@ -87,54 +114,6 @@ impl Error for NodeSourceError {
     }
 }
 
-/// The decoded nodes of a witness, by hash.
-///
-/// A malicious witness can refer to one node from many parents, and so describe a tree that is far
-/// larger than the witness. For this reason nodes are looked up on demand, and never expanded to a
-/// whole tree.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Nodes(Arc<B256Map<Decoded>>);
-
-/// Real witnesses contain a few byte strings that are not nodes, such as values of leaves. Such a
-/// string causes an error only if a node refers to it.
-type Decoded = Result<Arc<Node>, alloy_rlp::Error>;
-
-/// The nodes that a thread decodes at once. They stay in the caches between hashing and decoding.
-const NODES_PER_PART: usize = 128;
-
-fn decode_part(nodes: &[Bytes]) -> Vec<(B256, Decoded)> {
-    let decoded = nodes.iter().map(|rlp| Node::decode(rlp).map(Arc::new));
-    keccak256_each(nodes).into_iter().zip(decoded).collect()
-}
-
-impl Nodes {
-    pub(crate) fn decode(nodes: impl IntoIterator<Item = Bytes>) -> Self {
-        let nodes: Vec<_> = nodes.into_iter().collect();
-        Self::of_parts(nodes.chunks(NODES_PER_PART).map(decode_part).collect())
-    }
-
-    /// As [`decode`](Self::decode), on the current rayon pool.
-    pub(crate) fn decode_in_parallel(nodes: &[Bytes]) -> Self {
-        Self::of_parts(nodes.par_chunks(NODES_PER_PART).map(decode_part).collect())
-    }
-
-    fn of_parts(parts: Vec<Vec<(B256, Decoded)>>) -> Self {
-        let count = parts.iter().map(Vec::len).sum();
-        let mut nodes = B256Map::with_capacity_and_hasher(count, Default::default());
-        parts.into_iter().for_each(|part| nodes.extend(part));
-        Self(Arc::new(nodes))
-    }
-
-    /// The node with this hash, or `None` if the witness does not contain it.
-    ///
-    /// # Errors
-    /// [`TrieError::MalformedNode`] if the bytes with this hash do not encode a node.
-    pub(crate) fn get(&self, hash: B256) -> Result<Option<&Arc<Node>>, TrieError> {
-        let decoded = self.0.get(&hash).map(Result::as_ref).transpose();
-        decoded.map_err(|error| TrieError::MalformedNode { hash, error: *error })
-    }
-}
-
 /// The place from which a trie loads nodes that are not in memory.
 #[derive(Clone, Debug)]
 pub(crate) enum Source {
@@ -149,37 +128,12 @@ impl Default for Source {
     }
 }
 
-/// A node that a [`Source`] returned.
-#[derive(Debug)]
-pub(crate) enum Resolved<'a> {
-    /// Borrowed from a witness, so that readers need not change its reference count.
-    Shared(&'a Arc<Node>),
-    /// Decoded from a database.
-    Read(Arc<Node>),
-}
-
-impl Resolved<'_> {
-    pub(crate) fn into_shared(self) -> Arc<Node> {
-        match self {
-            Self::Shared(node) => Arc::clone(node),
-            Self::Read(node) => node,
-        }
-    }
-}
-
-impl Deref for Resolved<'_> {
-    type Target = Node;
-
-    fn deref(&self) -> &Node {
-        match self {
-            Self::Shared(node) => node,
-            Self::Read(node) => node,
-        }
-    }
-}
+/// Whether an operation will need the node at a path.
+pub(crate) type Needed<'a> = &'a dyn Fn(&Nibbles) -> bool;
 
 impl Source {
-    /// The node with this hash at `path`. Databases identify the trie by `key`, errors by `trie`.
+    /// The node with this hash at `path`. Databases identify the trie by `key`, errors by `trie`. If the
+    /// database gives leaves, the `needed` nodes below the node are loaded too.
     ///
     /// # Errors
     /// - [`TrieError::MissingNode`] if the source does not contain the node.
@@ -191,23 +145,56 @@ impl Source {
         (trie, key): (TrieId, TrieKey),
         path: Nibbles,
         hash: B256,
-    ) -> Result<Resolved<'_>, TrieError> {
+        needed: Needed<'_>,
+    ) -> Result<Node, TrieError> {
         let missing = || TrieError::MissingNode { trie, path, hash };
         let source = match self {
-            Self::Witness(nodes) => {
-                return nodes.get(hash)?.map(Resolved::Shared).ok_or_else(missing);
-            }
+            Self::Witness(nodes) => return nodes.get(hash)?.ok_or_else(missing),
             Self::Database(source) => source,
         };
-        let rlp = source.node(key, &path, hash);
-        let rlp = rlp.map_err(|error| TrieError::Source { trie, path, error })?;
-        let rlp = rlp.ok_or_else(missing)?;
-        let found = keccak256(&rlp);
-        if found != hash {
+        let check = |found: B256| {
             let damaged = DamagedNode { trie, path, expected: hash, found };
-            return Err(TrieError::DamagedNode(Box::new(damaged)));
+            if found == hash { Ok(()) } else { Err(TrieError::DamagedNode(Box::new(damaged))) }
+        };
+        let stored = source.stored(key, &path, hash);
+        let stored = stored.map_err(|error| TrieError::Source { trie, path, error })?;
+        match stored.ok_or_else(missing)? {
+            StoredNode::Rlp(rlp) => {
+                check(keccak256(&rlp))?;
+                Node::decode(&rlp).map_err(|error| TrieError::MalformedNode { hash, error })
+            }
+            StoredNode::Leaves(leaves) => {
+                let mut subtree = update::build(leaves, path.len());
+                let found = subtree.hash(0);
+                let Link::Node(top) = subtree else { return Err(missing()) };
+                check(found)?;
+                let mut node = Arc::unwrap_or_clone(top.node);
+                keep_needed(&mut node, path, needed);
+                Ok(node)
+            }
         }
-        let node = Node::decode(&rlp).map_err(|error| TrieError::MalformedNode { hash, error })?;
-        Ok(Resolved::Read(Arc::new(node)))
+    }
+}
+
+/// Below `node` at `path`, which was just built and hashed, marks the needed nodes as clean and unloads the others.
+fn keep_needed(node: &mut Node, path: Nibbles, needed: Needed<'_>) {
+    let keep = |link: &mut Link, path: Nibbles| {
+        let Link::Node(loaded) = link else { return };
+        match loaded.hash() {
+            Some(hash) if !needed(&path) => *link = Link::Hash(hash),
+            hash => {
+                (loaded.changed, loaded.stored) = (false, hash.is_some() && !loaded.node.is_leaf());
+                keep_needed(Arc::make_mut(&mut loaded.node), path, needed);
+            }
+        }
+    };
+    match node {
+        Node::Leaf { .. } => {}
+        Node::Extension { path: below, child } => keep(child, path.join(below)),
+        Node::Branch(children) => children.iter_mut().for_each(|(nibble, child)| {
+            let mut below = path;
+            below.push(nibble);
+            keep(child, below);
+        }),
     }
 }

@@ -12,9 +12,10 @@ use crate::{
     commit::Uncommitted,
     leaf::{account_leaf, decode_leaf, storage_leaf},
     node::Link,
-    source::{Nodes, Source},
+    source::Source,
     update,
     walk::{MIN_PARALLEL_KEYS, Walk},
+    witness::Nodes,
 };
 
 mod apply;
@@ -141,7 +142,7 @@ impl StateTrie {
         state_root: B256,
         nodes: impl IntoIterator<Item = Bytes>,
     ) -> Result<Self, TrieError> {
-        Self::from_nodes(state_root, Nodes::decode(nodes))
+        Self::from_nodes(state_root, Nodes::new(nodes))
     }
 
     /// As [`from_witness`](Self::from_witness), but the [threads](Self#threads) share the work.
@@ -149,7 +150,7 @@ impl StateTrie {
     /// # Errors
     /// As [`from_witness`](Self::from_witness).
     pub fn from_witness_in_parallel(state_root: B256, nodes: &[Bytes]) -> Result<Self, TrieError> {
-        Self::from_nodes(state_root, Nodes::decode_in_parallel(nodes))
+        Self::from_nodes(state_root, Nodes::in_parallel(nodes))
     }
 
     fn from_nodes(state_root: B256, nodes: Nodes) -> Result<Self, TrieError> {
@@ -231,7 +232,7 @@ impl StateTrie {
     fn slot_below(storage: &Link, walk: Walk<'_>, slot: U256) -> Result<U256, TrieError> {
         let slot = hash_slot(slot);
         let found = |value: &[u8]| decode_leaf(value, walk.trie, slot);
-        let value = walk.get(storage, &Nibbles::unpack(slot), &mut |_, _| {}, found)?;
+        let value = walk.get(storage, &Nibbles::unpack(slot), None, found)?;
         value.transpose().map(Option::unwrap_or_default)
     }
 
@@ -322,7 +323,7 @@ impl StateTrie {
     fn leaf(&self, key: B256) -> Result<Option<TrieAccount>, TrieError> {
         let walk = self.accounts_walk();
         let found = |value: &[u8]| decode_leaf(value, walk.trie, key);
-        walk.get(&self.accounts, &Nibbles::unpack(key), &mut |_, _| {}, found)?.transpose()
+        walk.get(&self.accounts, &Nibbles::unpack(key), None, found)?.transpose()
     }
 
     const fn accounts_walk(&self) -> Walk<'_> {

@@ -102,7 +102,8 @@ impl Walk<'_> {
         let mut effect = Effect::default();
         let Some(first) = changes.first() else { return Ok(effect) };
         let place = first.key.slice(..depth);
-        let Some(loaded) = self.load(link, &place)? else {
+        let needed = |path: &Nibbles| changes.iter().any(|change| change.key.starts_with(path));
+        let Some(loaded) = self.load(link, &place, &needed)? else {
             *link = build_changes(changes, depth);
             effect.changed = !link.is_empty();
             return Ok(effect);
@@ -207,7 +208,9 @@ impl Walk<'_> {
         place: &Nibbles,
         effect: &mut Effect,
     ) -> Result<Link, TrieError> {
-        let Some(loaded) = self.load(&mut child, place)? else { return Ok(Link::Empty) };
+        let Some(loaded) = self.load(&mut child, place, &|_| false)? else {
+            return Ok(Link::Empty);
+        };
         let merged = match &*loaded.node {
             Node::Leaf { path: below, value } => {
                 Node::Leaf { path: path.join(below), value: value.clone() }

@@ -9,7 +9,7 @@ use rayon::prelude::*;
 use crate::{
     TrieError, TrieId, TrieKey,
     node::{Link, LoadedNode, Node},
-    source::{Resolved, Source},
+    source::{Needed, Source},
 };
 
 /// Number of nibbles in a key. Every key is a Keccak-256 hash.
@@ -31,7 +31,10 @@ pub(crate) struct Walk<'a> {
     pub(crate) parallel: bool,
 }
 
-impl<'a> Walk<'a> {
+/// Receives each node on a path, with its link.
+type Seen<'a> = Option<&'a mut dyn FnMut(&Link, &Node)>;
+
+impl Walk<'_> {
     /// Looks up `key` in the trie below `root`. Returns the result of `found` for its value, or
     /// `None` if the key does not exist. Calls `seen` for each node on the path.
     ///
@@ -41,7 +44,7 @@ impl<'a> Walk<'a> {
         &self,
         root: &Link,
         key: &Nibbles,
-        seen: &mut dyn FnMut(&Link, &Node),
+        seen: Seen<'_>,
         found: impl FnOnce(&[u8]) -> T,
     ) -> Result<Option<T>, TrieError> {
         self.get_below(root, key, 0, seen, found)
@@ -51,21 +54,30 @@ impl<'a> Walk<'a> {
         &self,
         link: &Link,
         key: &Nibbles,
-        depth: usize,
-        seen: &mut dyn FnMut(&Link, &Node),
+        mut depth: usize,
+        mut seen: Seen<'_>,
         found: impl FnOnce(&[u8]) -> T,
     ) -> Result<Option<T>, TrieError> {
         let resolved;
         let node: &Node = match link {
             Link::Empty => return Ok(None),
             Link::Hash(hash) => {
-                resolved = self.resolve(*hash, key.slice(..depth))?;
+                let mut hash = *hash;
+                if let (Source::Witness(nodes), None) = (self.source, &seen) {
+                    let Some(below) = nodes.below_branches(hash, key, depth) else {
+                        return Ok(None);
+                    };
+                    (hash, depth) = below;
+                }
+                resolved = self.resolve(hash, key.slice(..depth), &|path| key.starts_with(path))?;
                 &resolved
             }
             Link::Node(loaded) => &loaded.node,
         };
         self.check_depth(node, key, depth)?;
-        seen(link, node);
+        if let Some(seen) = &mut seen {
+            seen(link, node);
+        }
         match node {
             Node::Leaf { path, value } => Ok((key.slice(depth..) == *path).then(|| found(value))),
             Node::Extension { path, child } if key.slice(depth..).starts_with(path) => {
@@ -97,7 +109,8 @@ impl<'a> Walk<'a> {
         depth: usize,
     ) -> Result<(), TrieError> {
         let Some(first) = keys.first() else { return Ok(()) };
-        let Some(loaded) = self.load(link, &first.slice(..depth))? else { return Ok(()) };
+        let needed = |path: &Nibbles| keys.iter().any(|key| key.starts_with(path));
+        let Some(loaded) = self.load(link, &first.slice(..depth), &needed)? else { return Ok(()) };
         if loaded.node.is_leaf() {
             return Ok(());
         }
@@ -131,19 +144,20 @@ impl<'a> Walk<'a> {
         }
     }
 
-    pub(crate) fn resolve(&self, hash: B256, path: Nibbles) -> Result<Resolved<'a>, TrieError> {
-        self.source.resolve((self.trie, self.key), path, hash)
+    fn resolve(&self, hash: B256, path: Nibbles, needed: Needed<'_>) -> Result<Node, TrieError> {
+        self.source.resolve((self.trie, self.key), path, hash, needed)
     }
 
     /// The node of `link` at `path`, or `None` if the link is empty. Loads the node if necessary
-    /// and keeps it in memory.
+    /// and keeps it in memory, perhaps with the `needed` nodes below it.
     pub(crate) fn load<'l>(
         &self,
         link: &'l mut Link,
         path: &Nibbles,
+        needed: Needed<'_>,
     ) -> Result<Option<&'l mut LoadedNode>, TrieError> {
         if let Link::Hash(hash) = link {
-            let node = self.resolve(*hash, *path)?.into_shared();
+            let node = self.resolve(*hash, *path, needed)?;
             *link = Link::Node(LoadedNode::new(node, hash));
         }
         let Link::Node(loaded) = link else { return Ok(None) };

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use super::StateTrie;
 use crate::{
+    NodeSource,
     node::{Link, Node},
     source::Source,
     walk::KEY_NIBBLES,
@@ -36,9 +37,27 @@ impl StateTrie {
     /// The database must contain the state after commit `written`, counted as by
     /// [`commits`](Self::commits). The call visits every node in memory.
     pub fn shrink(&mut self, limit: usize, written: u32) {
+        self.shrink_levels(&self.levels(), limit, written);
+    }
+
+    /// If more than `limit` nodes are in memory, replaces the [source](Self::set_source) and
+    /// [shrinks](Self::shrink) to half of them. `source` returns the database, and the last commit that it contains.
+    pub fn halve_above(
+        &mut self,
+        limit: usize,
+        source: impl FnOnce() -> (Arc<dyn NodeSource>, u32),
+    ) {
+        let levels = self.levels();
+        if levels.iter().sum::<usize>() > limit {
+            let (source, written) = source();
+            self.set_source(source);
+            self.shrink_levels(&levels, limit / 2, written);
+        }
+    }
+
+    fn shrink_levels(&mut self, levels: &Levels, limit: usize, written: u32) {
         let now = self.generation;
         self.generation += 1;
-        let levels = self.levels();
         if !matches!(self.source, Source::Database(_)) || levels.iter().sum::<usize>() <= limit {
             return;
         }

@@ -64,7 +64,7 @@ impl Source {
             Self::Database(source) => source.node(trie, path, hash),
             Self::Witness(nodes) => {
                 let node = nodes.get(hash).map_err(NodeSourceError::new)?;
-                Ok(node.map(|node| encode(node)))
+                Ok(node.as_ref().map(encode))
             }
         }
     }

@@ -15,8 +15,9 @@ use super::{Change, build};
 use crate::{
     TrieError, TrieId, TrieKey,
     node::{Link, Node},
-    source::{Nodes, Source},
+    source::Source,
     walk::Walk,
+    witness::Nodes,
 };
 
 type Map = BTreeMap<B256, Vec<u8>>;
@@ -60,7 +61,7 @@ fn walk(source: &Source) -> Walk<'_> {
 }
 
 fn get(source: &Source, link: &Link, key: &B256) -> Result<Option<Vec<u8>>, TrieError> {
-    walk(source).get(link, &Nibbles::unpack(key), &mut |_, _| {}, <[u8]>::to_vec)
+    walk(source).get(link, &Nibbles::unpack(key), None, <[u8]>::to_vec)
 }
 
 fn apply(
@@ -160,8 +161,8 @@ proptest! {
         let all = full.encoded_nodes();
         prop_assert!(all.is_empty() || all.iter().any(|node| keccak256(node) == root));
         let some = all.iter().zip(kept.iter().cycle()).filter(|(_, kept)| **kept);
-        let partial = Nodes::decode(some.map(|(node, _)| node.clone()));
-        let whole = Nodes::decode(all.iter().cloned());
+        let partial = Nodes::new(some.map(|(node, _)| node.clone()));
+        let whole = Nodes::new(all.iter().cloned());
         let source = Source::Witness(whole.clone());
         apply_to_map(&mut map, &changes);
         let expected = oracle(&map);
@@ -189,7 +190,7 @@ proptest! {
         let rlp = encode_garbage(specs);
         let root = keccak256(rlp.last().unwrap());
         let nodes = rlp.into_iter().chain(junk).map(Bytes::from);
-        let source = Source::Witness(Nodes::decode(nodes));
+        let source = Source::Witness(Nodes::new(nodes));
         let mut link = Link::root(root);
         for (key, _) in &changes {
             let _ = get(&source, &link, key);
@@ -256,7 +257,7 @@ fn a_node_with_many_parents_is_not_expanded() {
         nodes.push(alloy_rlp::encode(branch));
     }
     let mut link = Link::root(keccak256(nodes.last().unwrap()));
-    let source = Source::Witness(Nodes::decode(nodes.into_iter().map(Bytes::from)));
+    let source = Source::Witness(Nodes::new(nodes.into_iter().map(Bytes::from)));
     let key = B256::repeat_byte(0x5a);
     assert_eq!(get(&source, &link, &key).unwrap(), Some(vec![1; 32]));
     assert!(apply(&source, &mut link, &[(key, None)]).unwrap());
