@@ -1,9 +1,10 @@
 //! Writes the changed accounts and slots, and their history.
 
-use alloy_primitives::{B256, Bytes, U256, keccak256};
+use alloy_primitives::{B256, Bytes, U256};
 use alloy_rlp::{RlpDecodable, RlpEncodable};
 use alloy_trie::EMPTY_ROOT_HASH;
 use redb::{ReadableTable, Table};
+use warpline_crypto::keccak256_each;
 use warpline_primitives::AccountDiff;
 use warpline_trie::TrieKey;
 
@@ -91,12 +92,9 @@ impl Writer {
         let mut accounts = self.transaction.open_table(tables::ACCOUNTS)?;
         let mut slots = SlotTable(self.transaction.open_table(tables::SLOTS)?);
         let changes = blocks.iter().enumerate().flat_map(|(block, executed)| {
-            let accounts = executed.state.accounts();
-            accounts.map(move |(address, diff)| AccountChange {
-                key: keccak256(address),
-                block,
-                diff,
-            })
+            let keys = keccak256_each(executed.state.accounts().map(|(address, _)| address));
+            let accounts = executed.state.accounts().zip(keys);
+            accounts.map(move |((_, diff), key)| AccountChange { key, block, diff })
         });
         let mut changes: Vec<_> = changes.collect();
         changes.sort_unstable_by_key(|change| (change.key, change.block));
@@ -171,10 +169,9 @@ impl SlotTable<'_> {
             }
         }
         for &AccountChange { block, diff, .. } in changes {
-            let slots = diff.storage.iter();
-            values.extend(
-                slots.map(|(slot, value)| (keccak256(slot.to_be_bytes::<32>()), block, *value)),
-            );
+            let slots = keccak256_each(diff.storage.iter().map(|(slot, _)| B256::from(*slot)));
+            let slots = slots.into_iter().zip(diff.storage.iter());
+            values.extend(slots.map(|(slot, (_, value))| (slot, block, *value)));
         }
         // A slot that is removed and set again in the same block is a single change. The sort is
         // stable, so the new value comes last.
