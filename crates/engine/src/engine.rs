@@ -423,7 +423,14 @@ impl Engine<Ethereum> {
         let width = pool.useful().min(pool.threads()).min(senders.open_parts());
         let pending = Senders { source: senders, tx_env: TxEnv::from_recovered_tx };
         let execute = || self.execute_from(block, Some(pending), source, options.into());
-        ExecutionError::contain(|| pool.beside(width, || while senders.recover_part() {}, execute))
+        let recover = || while senders.recover_part() {};
+        ExecutionError::contain(|| {
+            // Alone, a thread gains nothing by taking turns, and each step would push the other out of the caches.
+            if width < 2 {
+                recover();
+            }
+            pool.beside(width, recover, execute)
+        })
     }
 
     /// Executes `block` in a plain loop over revm and alloy-evm, as the reference for tests and

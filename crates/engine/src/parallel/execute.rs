@@ -164,7 +164,8 @@ impl<'b, V: BlockVm, S: StateSource> Run<'b, V, S> {
     /// Runs the step before the transactions.
     fn pre_block(&self, sinks: &mut Sinks<'_>) -> Result<(), ExecutionError<S::Error>> {
         let Job { vm, block, source, .. } = self.job;
-        let before = StateBefore { memory: self.memory, source, version: Version::FIRST };
+        let before: &dyn StateSource<Error = S::Error> =
+            &StateBefore { memory: self.memory, source, version: Version::FIRST };
         let ((), mut overlay) =
             step::run(&self.job, &before, sinks.follow_fees(), |evm| vm.pre_block(evm, block))?;
         publish_overlay(self.memory, Version::FIRST, &overlay);

@@ -20,7 +20,7 @@ use warpline_primitives::{StateDiff, StateSource, WorkCounts};
 use super::{
     publish::publish_overlay,
     run::{Commits, Run},
-    state_before::StateBefore,
+    state_before::{Filtered, StateBefore},
 };
 use crate::{
     Activity, ActivityLog, ExecutionError,
@@ -69,7 +69,12 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
         let memory = self.memory;
         let ledger = &mut commits.ledger;
         let state_before = |version| StateBefore { memory, source, version };
-        let before = state_before(first.version());
+        // Listing the keys pays if the longer part of the block is still to come.
+        let is_long = block.transactions.len() - first.get() > first.get();
+        let state = state_before(first.version());
+        // With this type, the sequential path and this one share their machine code.
+        let before: &dyn StateSource<Error = S::Error> =
+            if is_long { &Filtered { state, keys: memory.keys() } } else { &state };
         let overlay = Overlay::new(&before, codes, &rules, ledger.sinks.follow_fees());
         let mut evm = vm.factory().create_evm(overlay.owing(commits.fees), env.clone());
         let mut sample = Sample::default();

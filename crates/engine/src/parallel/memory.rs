@@ -18,6 +18,7 @@
 
 mod cell;
 mod diff;
+mod keys;
 mod read_set;
 mod table;
 mod write;
@@ -38,6 +39,7 @@ use crate::{
     },
 };
 use cell::Cell;
+pub(crate) use keys::Keys;
 use read_set::differ_beyond_balance;
 pub(crate) use read_set::{AccountRead, BalanceDelta, Changed, ReadSet, SlotRead};
 use table::{Shards, Table};

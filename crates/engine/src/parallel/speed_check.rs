@@ -14,6 +14,9 @@ const COMMITS: u32 = 32;
 const PATIENCE: u32 = 2;
 /// The parallel execution is slow if it takes longer than this percentage of the summed execution times.
 const SLOW_PERCENT: u32 = 95;
+/// The most time that the workers may lose in slow comparisons, if they have gained it before. Short transactions give
+/// thousands of comparisons, and some of them are slow by chance.
+const MAX_CREDIT: Duration = Duration::from_millis(2);
 
 /// Compares the execution times of committed transactions with the elapsed time.
 #[derive(Debug)]
@@ -27,6 +30,8 @@ pub(crate) struct SpeedCheck {
     works_ahead: bool,
     /// How many of the last comparisons in a row were slow.
     slow: u32,
+    /// The time that the workers have gained, and not lost again.
+    credit: Duration,
 }
 
 impl SpeedCheck {
@@ -37,6 +42,7 @@ impl SpeedCheck {
             executing: Duration::ZERO,
             works_ahead: false,
             slow: 0,
+            credit: Duration::ZERO,
         }
     }
 
@@ -55,11 +61,17 @@ impl SpeedCheck {
         let now = Instant::now();
         self.compare(now - self.since);
         self.since = now;
-        self.slow >= PATIENCE
+        self.gives_up()
+    }
+
+    fn gives_up(&self) -> bool {
+        self.slow >= PATIENCE && self.credit.is_zero()
     }
 
     fn compare(&mut self, elapsed: Duration) {
-        let is_slow = !self.works_ahead && elapsed * 100 > self.executing * SLOW_PERCENT;
+        let allowed = self.executing * SLOW_PERCENT / 100;
+        let is_slow = !self.works_ahead && elapsed > allowed;
+        self.credit = (self.credit + allowed).saturating_sub(elapsed).min(MAX_CREDIT);
         self.slow = if is_slow { self.slow + 1 } else { 0 };
         (self.commits, self.executing, self.works_ahead) = (0, Duration::ZERO, false);
     }
@@ -75,7 +87,7 @@ mod tests {
     fn commits(speed_check: &mut SpeedCheck, executing: Duration, elapsed: Duration) -> bool {
         speed_check.executing = executing;
         speed_check.compare(elapsed);
-        speed_check.slow >= PATIENCE
+        speed_check.gives_up()
     }
 
     #[test]
@@ -85,8 +97,18 @@ mod tests {
         assert!(!commits(&mut speed_check, MILLISECOND, MILLISECOND), "slow once");
         assert!(!commits(&mut speed_check, 2 * MILLISECOND, MILLISECOND));
         assert!(!commits(&mut speed_check, MILLISECOND, MILLISECOND), "slow once again");
-        assert!(commits(&mut speed_check, MILLISECOND, 2 * MILLISECOND), "slow twice in a row");
+        assert!(commits(&mut speed_check, MILLISECOND, 3 * MILLISECOND), "slow twice in a row");
     }
+
+    #[test]
+    fn the_workers_may_lose_a_part_of_what_they_have_gained() {
+        let mut speed_check = SpeedCheck::start();
+        assert!(!commits(&mut speed_check, 100 * MILLISECOND, 50 * MILLISECOND));
+        // Each of these loses 0.55 ms.
+        let slow = [(); 4].map(|()| commits(&mut speed_check, MILLISECOND, MILLISECOND * 3 / 2));
+        assert_eq!(slow, [false, false, false, true]);
+    }
+
     #[test]
     fn a_long_transaction_ahead_prevents_the_comparison() {
         let mut speed_check = SpeedCheck::start();

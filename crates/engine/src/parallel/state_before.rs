@@ -3,7 +3,10 @@
 use alloy_primitives::{Address, B256, Bytes, U256};
 use warpline_primitives::{Account, StateSource};
 
-use crate::{block::position::Version, parallel::memory::Memory};
+use crate::{
+    block::position::Version,
+    parallel::memory::{Keys, Memory},
+};
 
 /// The state after all versions below `version`, which are final. Values that are not in the memory
 /// come from `source`, and are not added to the memory.
@@ -45,5 +48,51 @@ impl<S: StateSource> StateSource for StateBefore<'_, S> {
 
     fn block_hash(&self, number: u64) -> Result<B256, S::Error> {
         self.source.block_hash(number)
+    }
+}
+
+/// A [`StateBefore`] for many reads while the memory does not change. It asks the memory only for keys that are there,
+/// because each question takes a lock.
+pub(crate) struct Filtered<'b, S> {
+    pub(crate) state: StateBefore<'b, S>,
+    pub(crate) keys: Keys,
+}
+
+impl<S: StateSource> StateSource for Filtered<'_, S> {
+    type Error = S::Error;
+
+    fn account(&self, address: Address) -> Result<Option<Account>, S::Error> {
+        let Self { state, keys } = self;
+        if keys.has_account(address) {
+            state.account(address)
+        } else {
+            state.source.account(address)
+        }
+    }
+
+    fn storage(&self, address: Address, slot: U256) -> Result<U256, S::Error> {
+        let Self { state, keys } = self;
+        if keys.has_slot(address, slot) {
+            state.storage(address, slot)
+        } else {
+            state.source.storage(address, slot)
+        }
+    }
+
+    fn has_storage(&self, address: Address) -> Result<bool, S::Error> {
+        let Self { state, keys } = self;
+        if keys.has_account(address) {
+            state.has_storage(address)
+        } else {
+            state.source.has_storage(address)
+        }
+    }
+
+    fn code(&self, hash: B256) -> Result<Bytes, S::Error> {
+        self.state.code(hash)
+    }
+
+    fn block_hash(&self, number: u64) -> Result<B256, S::Error> {
+        self.state.block_hash(number)
     }
 }
