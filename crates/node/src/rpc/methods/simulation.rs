@@ -139,7 +139,12 @@ fn rpc_call(call: SimulatedCall, mut rpc_logs: RpcLogs) -> SimCallResult {
         .into_iter()
         .map(|(index, log)| rpc::Log { log_index: Some(index), ..rpc_logs.next(log) });
     SimCallResult {
-        return_data: Bytes::copy_from_slice(called.output()),
+        // As in geth, the data of a revert is only in the error.
+        return_data: if called.is_success() {
+            called.output().to_vec().into()
+        } else {
+            Bytes::new()
+        },
         logs: logs.collect(),
         gas_used: called.gas_used,
         max_used_gas: Some(called.max_gas_used),

@@ -87,6 +87,9 @@ impl Argument for Slots {
         if found > MAX_SLOTS {
             return Err(ArgumentError::TooManySlots { found, max: MAX_SLOTS });
         }
+        if found == 0 {
+            return Err(ArgumentError::Json(serde::de::Error::custom("empty request")));
+        }
         Ok(Self(slots))
     }
 }

@@ -94,6 +94,24 @@ fn invalid_block_overrides_are_refused() {
 }
 
 #[test]
+fn the_data_of_a_simulated_revert_is_in_its_error() {
+    let node = Node::start(fresh(), &config());
+    let reverts_with_a_byte = json!({ CONTRACT: { "code": "0x60016000fd" } });
+    let block = json!({ "stateOverrides": reverts_with_a_byte, "calls": [{ "to": CONTRACT }] });
+    let payload = json!([{ "blockStateCalls": [block] }]).to_string();
+    let call = node.http().result("eth_simulateV1", &payload)[0]["calls"][0].take();
+    assert_eq!([&call["returnData"], &call["error"]["data"]], ["0x", "0x00"]);
+}
+
+#[test]
+fn a_request_for_no_slot_is_refused() {
+    let node = Node::start(fresh(), &config());
+    for slots in [json!({}), json!({ CONTRACT: [] })] {
+        assert_eq!(node.http().error("eth_getStorageValues", &json!([slots]).to_string()), -32602);
+    }
+}
+
+#[test]
 fn simulated_blocks_have_withdrawals() {
     let node = Node::start(fresh(), &config());
     let mut http = node.http();
