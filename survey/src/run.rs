@@ -137,13 +137,12 @@ impl Survey {
         let indexed = self.select_indexed(&mut selection, report);
         let documents = Mutex::new(Documents::open(&self.inputs).except(indexed));
         let found = Mutex::new((selection, report));
-        let mainnet = Arc::new(ChainSpec::mainnet());
         // Without this closure, `while let` would keep the lock while its body runs.
         let next = || documents.lock().next();
         engine.for_each(engine.threads(), engine.threads(), |_| {
             while let Some(document) = next() {
                 let captured = match document {
-                    Ok(document) => document.decode(&mainnet),
+                    Ok(document) => document.decode_of_chain(None),
                     Err(error) => vec![Err(error)],
                 };
                 for captured in captured {
@@ -209,7 +208,6 @@ impl Survey {
         report: &mut (impl FnMut(Event<'_>) + Send),
     ) -> Result<(), AnswersError> {
         let known = answers.agreeing()?;
-        let mainnet = Arc::new(ChainSpec::mainnet());
         let documents = Mutex::new(documents);
         let collector = Mutex::new((Collector::new(&known), report));
         let failure = Mutex::new(None);
@@ -224,7 +222,7 @@ impl Survey {
         engine.for_each(engine.threads(), engine.threads(), |_| {
             while let Some(document) = next() {
                 let found = match document {
-                    Ok(document) => self.examine_document(engine, document, &mainnet, &known),
+                    Ok(document) => self.examine_document(engine, document, &known),
                     Err(error) => vec![Found::Unusable(error)],
                 };
                 let due = {
@@ -256,7 +254,6 @@ impl Survey {
         &self,
         engine: &Engine<Ethereum>,
         document: Document,
-        mainnet: &Arc<ChainSpec>,
         known: &HashMap<B256, bool>,
     ) -> Vec<Found> {
         let examine = |captured| match captured {
@@ -276,7 +273,7 @@ impl Survey {
             Ok(Captured::Skipped(origin)) => Found::Skipped(origin),
             Err(error) => Found::Unusable(error),
         };
-        document.decode(mainnet).into_iter().map(examine).collect()
+        document.decode_of_chain(None).into_iter().map(examine).collect()
     }
 }
 

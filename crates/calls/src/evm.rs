@@ -59,12 +59,27 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> CallEvm<'d, I> {
 
     /// Executes `tx` without the inspector, and commits nothing.
     pub(crate) fn transact(&mut self, tx: TxEnv) -> Result<ResultAndState, EVMError<ReadFailed>> {
+        let tx = self.with_creation_nonce(tx)?;
         self.inner.transact(tx)
     }
 
     /// Executes `tx` with the inspector, and commits nothing.
     pub(crate) fn inspect(&mut self, tx: TxEnv) -> Result<ResultAndState, EVMError<ReadFailed>> {
+        let tx = self.with_creation_nonce(tx)?;
         self.inner.inspect_tx(tx)
+    }
+
+    /// Gives a creation with an unchecked nonce that of its sender. revm derives from it the address whose account the
+    /// creation pays for (EIP-8037).
+    fn with_creation_nonce(&mut self, mut tx: TxEnv) -> Result<TxEnv, EVMError<ReadFailed>> {
+        let cfg = &self.inner.ctx.cfg;
+        if tx.kind.is_create() && cfg.disable_nonce_check && cfg.enable_amsterdam_eip8037 {
+            let db = &mut self.inner.ctx.journaled_state.database;
+            let sender = revm::Database::basic(db, tx.caller).map_err(EVMError::Database)?;
+            // revm refuses the highest nonce.
+            tx.nonce = sender.map_or(0, |sender| sender.nonce).min(u64::MAX - 1);
+        }
+        Ok(tx)
     }
 
     /// Sets whether transactions may offer less than the base fee.

@@ -33,9 +33,11 @@ impl ChainConfig {
     /// transition at a block (`BerlinToLondonAt5`), a time (`CancunToPragueAtTime15k`) or a total
     /// difficulty (`ArrowGlacierToParisAtDiffC0000`).
     ///
-    /// `blob_schedule` is the fixture's `config.blobSchedule`. The chain id is 1. `AllOfAmsterdam`
-    /// is `Amsterdam` [with all of it](ChainSpec::with_all_of_amsterdam); no published fixture uses
-    /// that name.
+    /// `blob_schedule` is the fixture's `config.blobSchedule`. The chain id is 1.
+    ///
+    /// `Amsterdam` has only block access lists, as in the fixtures of May 2026: see
+    /// [`with_amsterdam`](Self::with_amsterdam). `AllOfAmsterdam`, a name of our own, has
+    /// [all of the fork](ChainSpec::with_all_of_amsterdam).
     ///
     /// # Errors
     /// [`UnknownNetwork`] if `name` is neither a known fork nor a transition between two.
@@ -50,6 +52,12 @@ impl ChainConfig {
         let schedule = blob_schedule.unwrap_or(&none);
         let spec = ChainSpec::with_blob_schedule(name.to_owned(), 1, forks, schedule);
         Ok(if amsterdam.is_some() { spec.with_all_of_amsterdam() } else { spec }.into())
+    }
+
+    /// This chain with [all of Amsterdam](ChainSpec::with_amsterdam).
+    #[must_use]
+    pub fn with_amsterdam(self) -> Self {
+        Arc::unwrap_or_clone(self.at_genesis).with_amsterdam().into()
     }
 
     /// The chain id (EIP-155).

@@ -132,6 +132,9 @@ impl ChainSpec {
         if active(EthereumHardfork::Prague) {
             system_contracts.extend(SystemContract::prague(Some(self.deposit_contract())));
         }
+        if active(EthereumHardfork::Amsterdam) {
+            system_contracts.extend(SystemContract::amsterdam());
+        }
         ForkConfig {
             activation_time: if time <= genesis.timestamp { 0 } else { time },
             blob_schedule: self.blob_params_at(time),

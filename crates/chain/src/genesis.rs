@@ -6,13 +6,17 @@
 //! - numbers in hexadecimal, as decimal strings or as JSON numbers
 //! - addresses with or without `0x`
 //!
+//! It also reads Besu's names of forks, and files that name only their newest fork.
+//!
 //! It is stricter than geth if a mistake would otherwise show only after thousands of blocks. An
-//! unknown fork, forks in an impossible order, and a duplicate account are errors.
+//! unknown fork, forks in an impossible order, the rules of another kind of chain, and a duplicate account are errors.
 //!
 //! This module computes no state root. The caller passes it to [`Genesis::header`].
 
 mod config;
 mod error;
+mod foreign;
+mod form;
 mod json;
 mod mainnet;
 
@@ -27,8 +31,9 @@ use alloy_primitives::{Address, B64, B256, Bytes, U256, b256, keccak256};
 use warpline_primitives::{Account, AccountDiff, MemoryState, StateDiff};
 
 pub use error::{FieldPath, FieldProblem, GenesisError};
+pub use form::GenesisForm;
 
-use crate::{ChainConfig, ChainSpec, EthereumHardfork, EthereumHardforks};
+use crate::{ChainConfig, ChainSpec, EthereumHardfork, EthereumHardforks, RequestContract};
 use json::Object;
 
 /// The gas limit if the file has none.
@@ -64,6 +69,7 @@ pub struct Genesis {
     /// The header without the state root.
     header: Header,
     alloc: BTreeMap<Address, GenesisAccount>,
+    unknown_fields: Vec<FieldPath>,
 }
 
 /// An account of the genesis state. It exists even if it is empty.
@@ -90,8 +96,11 @@ impl Genesis {
     /// | `difficulty` | 131,072 if `config` has `ethash`, otherwise 0 |
     /// | other numbers and hashes | 0 |
     /// | `petersburgBlock` | the value of `constantinopleBlock` |
+    /// | `eip155Block` | the value of `eip158Block` |
+    /// | forks that a fork at genesis builds on | active at genesis |
     /// | other forks | never activate |
     /// | `blobSchedule` | the blob counts of mainnet |
+    /// | `blobSchedule.osaka` | the counts of Prague |
     /// | `depositContractAddress` | the zero address: there are no deposits |
     ///
     /// Header fields that the fork of the genesis block does not have are ignored.
@@ -100,6 +109,14 @@ impl Genesis {
     /// If the file is not valid JSON, a field has an invalid value, or the forks are invalid or not
     /// supported.
     pub fn from_json(json: &[u8]) -> Result<Self, GenesisError> {
+        Self::read(json, GenesisForm::File)
+    }
+
+    /// As [`from_json`](Self::from_json), for a file in the given form.
+    ///
+    /// # Errors
+    /// As [`from_json`](Self::from_json).
+    pub fn read(json: &[u8], form: GenesisForm) -> Result<Self, GenesisError> {
         let file = Object::document(json)?;
         let Some(config) = file.object("config")? else {
             return Err(file.fail("config", FieldProblem::Missing));
@@ -107,7 +124,8 @@ impl Genesis {
         let difficulty = file
             .number("difficulty")?
             .unwrap_or_else(|| if config.has("ethash") { DEFAULT_DIFFICULTY } else { U256::ZERO });
-        let chain = config::chain(&config, difficulty)?;
+        let timestamp = file.u64("timestamp")?.unwrap_or_default();
+        let chain = config::chain(&config, form, (difficulty, timestamp))?;
         if file.number("number")?.is_some_and(|number| !number.is_zero()) {
             return Err(file.fail("number", FieldProblem::NotZero));
         }
@@ -120,13 +138,18 @@ impl Genesis {
                 limit => limit,
             },
             gas_used: file.u64("gasUsed")?.unwrap_or_default(),
-            timestamp: file.u64("timestamp")?.unwrap_or_default(),
+            timestamp,
             extra_data: file.bytes("extraData")?.unwrap_or_default(),
             mix_hash: file.hash("mixHash")?.unwrap_or_default(),
             nonce: B64::from(file.u64("nonce")?.unwrap_or_default()),
             base_fee_per_gas: file.u64("baseFeePerGas")?,
             excess_blob_gas: file.u64("excessBlobGas")?,
             blob_gas_used: file.u64("blobGasUsed")?,
+            slot_number: if chain.slot_numbers_at(timestamp) {
+                file.u64("slotNumber")?
+            } else {
+                None
+            },
             ..Header::default()
         };
         let header = with_fields_of_fork(header, &chain);
@@ -138,14 +161,32 @@ impl Genesis {
                 }
             }
         }
-        Ok(Self { chain: chain.into(), header, alloc })
+        Ok(Self {
+            chain: chain.into(),
+            header,
+            alloc,
+            unknown_fields: config::unknown_fields(&config),
+        })
     }
 
     /// Ethereum mainnet.
     pub fn mainnet() -> Self {
         let chain = ChainSpec::mainnet();
         let header = with_fields_of_fork(mainnet::header(), &chain);
-        Self { chain: chain.into(), header, alloc: mainnet::alloc() }
+        Self { chain: chain.into(), header, alloc: mainnet::alloc(), unknown_fields: Vec::new() }
+    }
+
+    /// The fields of `config` whose meaning this program does not know. They have no effect.
+    pub fn unknown_fields(&self) -> &[FieldPath] {
+        &self.unknown_fields
+    }
+
+    /// The first system contract that block 1 needs, and that has no code in the genesis state.
+    pub fn missing_contract(&self) -> Option<&'static RequestContract> {
+        let mut required =
+            RequestContract::required_by(&**self.chain.rules_at_genesis(), &self.header);
+        required
+            .find(|it| self.alloc.get(&it.address).is_none_or(|account| account.code.is_empty()))
     }
 
     /// The chain, which has the rules of each block.
@@ -215,6 +256,8 @@ fn with_fields_of_fork(mut header: Header, chain: &ChainSpec) -> Header {
     header.parent_beacon_block_root = cancun.then_some(B256::ZERO);
     header.requests_hash = prague.then_some(EMPTY_REQUESTS_HASH);
     header.block_access_list_hash = lists.then_some(EMPTY_ACCESS_LIST_HASH);
+    let has_slot = chain.slot_numbers_at(header.timestamp);
+    header.slot_number = has_slot.then_some(header.slot_number.unwrap_or_default());
     header
 }
 

@@ -26,6 +26,13 @@ const MIN_GAS_LIMIT: u64 = 5000;
 /// The largest gas limit (EIP-1985).
 const MAX_GAS_LIMIT: u64 = i64::MAX.unsigned_abs();
 
+fn too_early(fork: EthereumHardfork, before: EthereumHardfork) -> String {
+    if fork == before {
+        return format!("{fork} is active, and this version lacks its rules: update Warpline");
+    }
+    format!("{fork} is active before {before}")
+}
+
 /// A header field that only some forks have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HeaderField {
@@ -43,7 +50,7 @@ pub enum HeaderField {
     RequestsHash,
     /// The hash of the block access list, since Amsterdam (EIP-7928).
     BlockAccessListHash,
-    /// The slot number (EIP-7843). No supported fork has it.
+    /// The slot number, since Amsterdam (EIP-7843).
     SlotNumber,
 }
 
@@ -108,7 +115,9 @@ pub enum HeaderError {
     DaoExtraDataRefused,
     /// A fork is active before a fork that it builds on. The rules for such a block are undefined.
     /// Either the fork schedule is wrong, or a proof-of-work block comes too late.
-    #[error("{fork} is active before {before}")]
+    ///
+    /// If `fork` and `before` are the same, this program does not implement the fork.
+    #[error("{}", too_early(*fork, *before))]
     ForkTooEarly {
         /// The active fork.
         fork: EthereumHardfork,
@@ -241,6 +250,9 @@ impl ChainSpec {
     /// The schedule cannot show this, because it activates London by block number, the merge by
     /// total difficulty, and Shanghai by time.
     fn validate_forks(&self, header: &Header) -> Result<(), HeaderError> {
+        if let Some(fork) = self.unknown_fork_at(header) {
+            return Err(HeaderError::ForkTooEarly { fork, before: fork });
+        }
         let (paris, london) = (EthereumHardfork::Paris, EthereumHardfork::London);
         let merged = self.is_merged(header.number);
         if merged && !self.is_london_active_at_block(header.number) {
@@ -264,6 +276,9 @@ impl ChainSpec {
         let cancun = active(EthereumHardfork::Cancun);
         let prague = active(EthereumHardfork::Prague);
         let lists = self.block_access_lists_at(header.timestamp);
+        let has_slot = header.slot_number.is_some();
+        let slot = self.slot_numbers_at(header.timestamp)
+            || has_slot && active(EthereumHardfork::Amsterdam);
         let fields = [
             (HeaderField::BaseFee, header.base_fee_per_gas.is_some(), london),
             (HeaderField::WithdrawalsRoot, header.withdrawals_root.is_some(), shanghai),
@@ -272,7 +287,7 @@ impl ChainSpec {
             (HeaderField::ParentBeaconBlockRoot, header.parent_beacon_block_root.is_some(), cancun),
             (HeaderField::RequestsHash, header.requests_hash.is_some(), prague),
             (HeaderField::BlockAccessListHash, header.block_access_list_hash.is_some(), lists),
-            (HeaderField::SlotNumber, header.slot_number.is_some(), false),
+            (HeaderField::SlotNumber, has_slot, slot),
         ];
         for (field, present, required) in fields {
             match (present, required) {

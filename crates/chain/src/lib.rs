@@ -49,10 +49,12 @@ mod fork_choice;
 mod fork_config;
 mod genesis;
 mod header;
+mod known;
 mod network;
 mod ommers;
 mod peg;
 mod spec;
+mod system_contracts;
 mod transaction;
 
 pub use alloy_eips::{
@@ -70,10 +72,12 @@ pub use deprecated::*;
 pub use ethash::{Ethash, SealError};
 pub use fork_choice::Tip;
 pub use fork_config::{ForkConfig, ForkConfigs};
-pub use genesis::{FieldPath, FieldProblem, Genesis, GenesisAccount, GenesisError};
+pub use genesis::{FieldPath, FieldProblem, Genesis, GenesisAccount, GenesisError, GenesisForm};
 pub use header::{HeaderError, HeaderField};
+pub use known::NotBuiltIn;
 pub use network::UnknownNetwork;
 pub use ommers::OmmerError;
 pub use peg::{ContractUpgrade, PEG_ADDRESS, PegError, PegRules, PeggedChain};
 pub use spec::ChainSpec;
+pub use system_contracts::{REQUEST_CONTRACTS, RequestContract};
 pub use transaction::TransactionError;

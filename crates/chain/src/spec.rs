@@ -11,9 +11,9 @@ use crate::{BlobParams, BlobSchedule, blob::BlobTimeline, fee, network};
 
 /// The rules of a chain: its id, the activation of its forks, and its blob parameters.
 ///
-/// Amsterdam is not final yet. By default only its block access lists (EIP-7928) are supported, on
-/// top of the Osaka rules: see [`block_access_lists_at`](Self::block_access_lists_at). The fork
-/// itself then never counts as active in [`EthereumHardforks`].
+/// The built-in chains and genesis files have all of Amsterdam. The constructors that take forks give only its block
+/// access lists (EIP-7928) on top of Osaka, unless you call [`with_amsterdam`](Self::with_amsterdam). The fork itself
+/// then never counts as active in [`EthereumHardforks`].
 ///
 /// Constantinople and Petersburg are separate forks, although mainnet activated both at once.
 #[derive(Clone, Debug)]
@@ -25,6 +25,10 @@ pub struct ChainSpec {
     access_lists: ForkCondition,
     /// Whether all rules of Amsterdam apply, not only block access lists.
     all_of_amsterdam: bool,
+    /// Whether headers must have a slot number since Amsterdam (EIP-7843).
+    needs_slot_numbers: bool,
+    /// The first fork after those that this program implements.
+    unknown_fork: Option<(EthereumHardfork, ForkCondition)>,
     deposit_contract: Address,
     /// The first block of the DAO fork, if this chain does not follow it.
     refused_dao: Option<u64>,
@@ -45,7 +49,7 @@ impl ChainSpec {
     /// A chain with the given forks, and with the blob parameters and deposit contract of mainnet.
     ///
     /// Forks that are not listed never activate. Amsterdam activates only block access lists, unless
-    /// you call [`with_all_of_amsterdam`](Self::with_all_of_amsterdam).
+    /// you call [`with_amsterdam`](Self::with_amsterdam). Headers of a later fork are invalid.
     pub fn new(
         name: impl Into<Cow<'static, str>>,
         chain_id: u64,
@@ -67,6 +71,10 @@ impl ChainSpec {
         let blobs = BlobTimeline::new(forks.iter().copied(), schedule);
         let access_lists = forks.iter().find(|(fork, _)| *fork == EthereumHardfork::Amsterdam);
         let access_lists = access_lists.map_or(ForkCondition::Never, |(_, condition)| *condition);
+        let unknown = forks.iter().copied().filter(|(fork, condition)| {
+            *fork > EthereumHardfork::Amsterdam && *condition != ForkCondition::Never
+        });
+        let unknown_fork = unknown.min_by_key(|(fork, _)| *fork);
         forks.retain(|(fork, _)| *fork < EthereumHardfork::Amsterdam);
         Self {
             name: name.into(),
@@ -75,6 +83,8 @@ impl ChainSpec {
             blobs,
             access_lists,
             all_of_amsterdam: false,
+            needs_slot_numbers: false,
+            unknown_fork,
             deposit_contract: MAINNET_DEPOSIT_CONTRACT_ADDRESS,
             refused_dao: None,
             allows_equal_timestamps: false,
@@ -82,20 +92,24 @@ impl ChainSpec {
         }
     }
 
-    /// Activates all rules of Amsterdam together with its block access lists: the gas schedule and
-    /// the system calls, as revm implements them.
-    ///
-    /// The fork is not final, and no public chain uses it. The published tests cover only the access
-    /// lists.
+    /// Gives Amsterdam the rules that it has on public chains (EIP-7773).
+    #[must_use]
+    pub const fn with_amsterdam(mut self) -> Self {
+        self.needs_slot_numbers = true;
+        self.with_all_of_amsterdam()
+    }
+
+    /// As [`with_amsterdam`](Self::with_amsterdam), but a header may lack the slot number. Such a block does not need
+    /// the contracts of EIP-8282.
     #[must_use]
     pub const fn with_all_of_amsterdam(mut self) -> Self {
         self.all_of_amsterdam = true;
         self
     }
 
-    /// Ethereum mainnet, up to the second blob parameter fork (BPO2).
+    /// Ethereum mainnet.
     pub fn mainnet() -> Self {
-        Self::new("mainnet", 1, EthereumHardfork::mainnet())
+        Self::new("mainnet", 1, EthereumHardfork::mainnet()).with_amsterdam()
     }
 
     /// A chain on which `fork` and all earlier forks are active since genesis, including the merge.
@@ -195,6 +209,24 @@ impl ChainSpec {
         self.access_lists.active_at_timestamp(timestamp)
     }
 
+    /// Whether a header at `timestamp` must have a slot number (EIP-7843).
+    pub fn slot_numbers_at(&self, timestamp: u64) -> bool {
+        self.needs_slot_numbers && self.block_access_lists_at(timestamp)
+    }
+
+    /// The slot number of a child of `parent` at `timestamp`, if no beacon chain chooses it: the next slot, or the block
+    /// number if `parent` has none. `None` before Amsterdam.
+    pub fn next_slot_number(&self, parent: &Header, timestamp: u64) -> Option<u64> {
+        let next = parent.slot_number.unwrap_or(parent.number).saturating_add(1);
+        self.slot_numbers_at(timestamp).then_some(next)
+    }
+
+    /// The fork that is active in this block, although this program does not implement it.
+    pub(crate) fn unknown_fork_at(&self, header: &Header) -> Option<EthereumHardfork> {
+        let (fork, condition) = self.unknown_fork?;
+        condition.active_at_timestamp_or_number(header.timestamp, header.number).then_some(fork)
+    }
+
     /// The blob parameters at `timestamp`; `None` before Cancun.
     pub fn blob_params_at(&self, timestamp: u64) -> Option<BlobParams> {
         self.blobs.at(timestamp)
@@ -223,7 +255,7 @@ impl ChainSpec {
     }
 
     /// The activation of `fork`. For Amsterdam, the activation of its block access lists.
-    pub(crate) fn scheduled(&self, fork: EthereumHardfork) -> ForkCondition {
+    pub fn scheduled(&self, fork: EthereumHardfork) -> ForkCondition {
         match fork {
             EthereumHardfork::Amsterdam => self.access_lists,
             _ => self.hardforks.ethereum_fork_activation(fork),

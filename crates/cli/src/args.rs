@@ -14,6 +14,7 @@ use crate::survey::SurveyArgs;
 use crate::{
     analyze::AnalyzeCommand,
     audit::{self, AuditArgs},
+    block_chain::ChainArgs,
     chain::{db::DbCommand, export::ExportArgs, import::ImportArgs, init::InitArgs},
     dev::DevArgs,
     node::NodeArgs,
@@ -425,6 +426,8 @@ pub(crate) struct ReportArgs {
     /// [default: the embedded blocks and generated ones].
     #[arg(value_name = "INPUT")]
     pub(crate) inputs: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) chain: ChainArgs,
     /// File for the page. Figures are written to files beside it.
     #[arg(short, long, value_name = "FILE", default_value = "report.html")]
     pub(crate) out: PathBuf,
@@ -486,6 +489,8 @@ pub(crate) struct PredictArgs {
     /// Files, directories and archives with blocks. They are sorted by block number.
     #[arg(value_name = "INPUT", required = true)]
     pub(crate) inputs: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) chain: ChainArgs,
     #[command(flatten)]
     pub(crate) engine: EngineArgs,
     /// Simulate a slow database: the first read of each key takes N microseconds, and at most 32 reads

@@ -84,6 +84,7 @@ fn inputs(
             },
         )));
     }
+    let chain = args.remote.node.chain.of_files(&args.inputs)?;
     if args.inputs.is_empty() {
         let embedded = embedded::captures();
         return Ok(Box::new(embedded.map(move |captured| match captured {
@@ -91,7 +92,9 @@ fn inputs(
             Err(error) => Err(error.to_string()),
         })));
     }
-    Ok(Box::new(Captures::open(&args.inputs).map(|it| it.map_err(|error| error.to_string()))))
+    Ok(Box::new(
+        Captures::of_chain(&args.inputs, chain).map(|it| it.map_err(|error| error.to_string())),
+    ))
 }
 
 struct Session<'a> {

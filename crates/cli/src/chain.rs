@@ -15,16 +15,18 @@ use std::{
     env,
     ffi::OsString,
     fmt,
+    io::Write as _,
     panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
 };
 
 use anyhow::Context as _;
 use clap::Args;
+use warpline_chain::{Genesis, RequestContract};
 use warpline_engine::EngineConfig;
 use warpline_limits::FileLimit;
 use warpline_node::{Chain, ChainOptions, ChainSource, has_log};
-use warpline_storage::{Database, DatabaseOptions, StorageError};
+use warpline_storage::{Database, DatabaseOptions, GenesisBlock, StorageError};
 
 /// Location and options of the database.
 #[derive(Args, Debug)]
@@ -153,6 +155,15 @@ pub(crate) fn guarded(command: impl FnOnce() -> anyhow::Result<u8>) -> anyhow::R
     })
 }
 
+/// Tells the user about the fields of a genesis file that have no effect.
+pub(crate) fn warn_of_unknown_fields(file: &impl fmt::Display, genesis: &Genesis) {
+    for field in genesis.unknown_fields() {
+        // A closed pipe must not stop the command.
+        let _ =
+            writeln!(std::io::stderr(), "warning: {file}: {field} is unknown, and has no effect");
+    }
+}
+
 /// A chain on the command line: `mainnet`, or the path of a genesis file.
 #[derive(Clone, Debug)]
 pub(crate) enum ChainArg {
@@ -172,6 +183,23 @@ impl ChainArg {
                 Ok(ChainSource::Json(json.into_bytes()))
             }
         }
+    }
+
+    /// The first block of a new database. Warns of fields without an effect.
+    ///
+    /// # Errors
+    /// If the file is invalid, or no block can follow its first one.
+    pub(crate) fn first_block(&self, source: &ChainSource) -> anyhow::Result<GenesisBlock> {
+        let block = source.genesis_block().with_context(|| self.to_string())?;
+        let genesis = source.genesis().with_context(|| self.to_string())?;
+        if let Some(RequestContract { fork, eip, address, .. }) = genesis.missing_contract() {
+            anyhow::bail!(
+                "{self}: no block can follow this genesis, because {fork} needs the system contract of EIP-{eip}: \
+                 add its code to `alloc` at {address}"
+            );
+        }
+        warn_of_unknown_fields(self, &genesis);
+        Ok(block)
     }
 }
 

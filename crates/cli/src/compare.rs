@@ -198,6 +198,18 @@ fn is_too_large(error: &(dyn Error + Send + Sync + 'static)) -> bool {
     matches!(error.downcast_ref(), Some(InvalidBlock::AccessList(AccessListError::TooLarge(_))))
 }
 
+/// The message of `error`. It blames the input if that lacks a part of the parent state.
+pub(crate) fn explained(error: &CaseError) -> String {
+    match error {
+        CaseError::Failed(cause) if lacks_state(&**cause) => {
+            format!(
+                "{error}. The witness or snapshot is incomplete: get the block from another source"
+            )
+        }
+        _ => error.to_string(),
+    }
+}
+
 /// Whether the input is at fault, because it lacks a part of the parent state.
 fn lacks_state(error: &(dyn Error + Send + Sync + 'static)) -> bool {
     matches!(error.downcast_ref(), Some(ExecutionError::<ParentStateError>::StateRead(_)))

@@ -13,6 +13,7 @@ use crate::{
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ConvertArgs) -> anyhow::Result<u8> {
+    let chain = args.chain.of_files(&args.inputs)?;
     let mut session = Session {
         sink: Sink::open(&args.out)?,
         printer: Printer::new(true),
@@ -23,7 +24,7 @@ pub(crate) fn run(args: &ConvertArgs) -> anyhow::Result<u8> {
     };
     let titles = format!("{:>9}  {:<8}  {:>10}  from", "block", "state", "bytes");
     session.printer.line(Styled(STRONG, titles))?;
-    for captured in Captures::open(&args.inputs) {
+    for captured in Captures::of_chain(&args.inputs, chain) {
         match captured {
             Ok(Captured::Block(origin, capture)) => session.block(&origin, &capture)?,
             Ok(Captured::ChainTest(test)) => session.chain_test(test.origin)?,

@@ -4,6 +4,7 @@ mod analyze;
 mod args;
 mod audit;
 mod bench;
+mod block_chain;
 mod chain;
 #[cfg(feature = "cluster")]
 mod cluster;

@@ -51,8 +51,9 @@ pub(crate) struct NodeArgs {
     import: Vec<PathBuf>,
     #[command(flatten)]
     taking_in: TakingInArgs,
-    /// Import each new block of the node with this JSON-RPC URL, after executing and verifying it.
-    #[arg(long, value_name = "URL", conflicts_with_all = ["mine", "consensus"])]
+    /// Import each new block of the node with this JSON-RPC URL, after executing and verifying it. With a consensus
+    /// client, import only the blocks that this client needs and does not send.
+    #[arg(long, value_name = "URL", conflicts_with = "mine")]
     follow: Option<String>,
     /// A header for the requests of --follow, such as `X-Api-Key: VALUE`. Can be repeated.
     #[arg(long = "follow-header", value_name = "HEADER", requires = "follow")]
@@ -357,7 +358,7 @@ impl NodeArgs {
         };
         let source = chain.source()?;
         if !Database::exists(&directory) {
-            let genesis = source.genesis_block().with_context(|| chain.to_string())?;
+            let genesis = chain.first_block(&source)?;
             #[cfg(feature = "peg")]
             self.peg.source.check_genesis(chain, &genesis)?;
             return Ok(Database::create(&directory, &genesis, self.datadir.options())?);
@@ -496,7 +497,7 @@ mod tests {
         assert!(!parse(&[]).unwrap().0.enabled);
         for conflict in [
             &["--authrpc", "--mine", "auto"][..],
-            &["--authrpc.jwtsecret", "jwt.hex", "--follow", "http://127.0.0.1:1"],
+            &["--mine", "auto", "--follow", "http://127.0.0.1:1"],
             &["--builder.gaslimit", "30000000"],
         ] {
             assert!(parse(conflict).is_err(), "{conflict:?}");

@@ -25,9 +25,8 @@ use std::{
 };
 
 use alloy_primitives::B256;
-use anyhow::{Context as _, bail};
-use warpline_chain::{ChainConfig, ChainSpec, Genesis};
-use warpline_limits::FileLimit;
+use anyhow::Context as _;
+use warpline_chain::{ChainConfig, ChainSpec};
 use warpline_replay::{
     BlockHead, BlockInput, Capture, CapturedState, FetchError, IndexRow, JsonRpc, Origin,
     RemoteNode, Sample, StateFrom, chain_id_of,
@@ -39,6 +38,7 @@ use self::{
     cache::{Cache, Cached},
     range::BlockRange,
 };
+use crate::block_chain::Named;
 
 type Connection = Arc<dyn JsonRpc + Send + Sync>;
 
@@ -53,7 +53,7 @@ pub(crate) fn connect(url: &str, link: &Link) -> anyhow::Result<Connection> {
 
 #[cfg(not(feature = "rpc"))]
 pub(crate) fn connect(_: &str, _: &Link) -> anyhow::Result<Connection> {
-    bail!("this build cannot connect to nodes: build it with the feature `rpc`")
+    anyhow::bail!("this build cannot connect to nodes: build it with the feature `rpc`")
 }
 
 /// Connects to the node of `--follow`, if there is one. The follower itself waits for a node that is down.
@@ -176,7 +176,7 @@ pub(crate) fn fetch(url: &str, request: Request<'_>, args: &NodeArgs) -> anyhow:
 
 #[cfg(not(feature = "rpc"))]
 pub(crate) fn fetch(_: &str, _: Request<'_>, _: &NodeArgs) -> anyhow::Result<Fetching> {
-    bail!("this build cannot connect to nodes: build it with the feature `rpc`")
+    anyhow::bail!("this build cannot connect to nodes: build it with the feature `rpc`")
 }
 
 impl Fetching {
@@ -187,7 +187,7 @@ impl Fetching {
         args: &NodeArgs,
     ) -> anyhow::Result<Self> {
         let id = chain_id_of(&rpc)?;
-        let (chain, genesis_hash) = chain(id, args)?;
+        let (chain, genesis) = chain(id, args)?;
         let (cache, uncached) = match Cache::open(args, id) {
             Ok(cache) => (cache, None),
             Err(error) => (Cache::none(), Some(error)),
@@ -198,7 +198,7 @@ impl Fetching {
         };
         let state_from = args.state_from();
         let node = RemoteNode::new(rpc, chain, state_from);
-        if let (Some(expected), Some(path)) = (genesis_hash, args.genesis()) {
+        if let Some((expected, path)) = genesis {
             check_genesis(&node, expected, path)?;
         }
         let newest = node.latest().context("cannot get the newest block")?;
@@ -356,32 +356,23 @@ fn is_passing(error: &anyhow::Error) -> bool {
     error.downcast_ref::<FetchError>().is_some_and(FetchError::is_transient)
 }
 
-/// The chain with this id. The hash is that of the genesis block, if the chain comes from a genesis
-/// file.
-fn chain(id: u64, args: &NodeArgs) -> anyhow::Result<(ChainConfig, Option<B256>)> {
-    let Some(path) = args.genesis() else {
-        let mainnet = ChainSpec::mainnet();
-        if id == mainnet.chain_id() {
-            return Ok((mainnet.into(), None));
-        }
-        bail!(
-            "the rules of chain {id} are not built in: name the chain's genesis file with --genesis"
-        );
+/// The hash of a genesis block, and the file that describes it.
+type FirstBlock<'a> = (B256, &'a Path);
+
+/// The chain with this id, and its first block if the chain comes from a genesis file.
+fn chain(id: u64, args: &NodeArgs) -> anyhow::Result<(ChainConfig, Option<FirstBlock<'_>>)> {
+    let Some(Named { name, config, genesis }) = args.chain.named()? else {
+        return Ok((ChainSpec::by_id(id)?.into(), None));
     };
-    let read = || -> anyhow::Result<(ChainConfig, B256)> {
-        let genesis = Genesis::from_json(FileLimit::GENESIS.read_text(path)?.as_bytes())?;
-        let mut trie = StateTrie::default();
-        trie.apply(&genesis.changes())?;
-        Ok((genesis.chain().clone(), genesis.header(trie.root()).hash_slow()))
-    };
-    let (chain, hash) = read().with_context(|| format!("genesis file {}", path.display()))?;
-    let found = chain.chain_id();
+    let found = config.chain_id();
     anyhow::ensure!(
         found == id,
         "{} describes chain {found}, but the node serves chain {id}",
-        path.display()
+        name.display()
     );
-    Ok((chain, Some(hash)))
+    let Some(genesis) = genesis else { return Ok((config, None)) };
+    let mut trie = StateTrie::default().applied(&genesis.changes())?;
+    Ok((config, Some((genesis.header(trie.root()).hash_slow(), name))))
 }
 
 /// Checks that the node has the genesis block of the file, because several chains may use the same

@@ -38,6 +38,8 @@ pub(crate) fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
         }
         _ => None,
     };
+    let chain =
+        if remote.is_none() { args.remote.node.chain.of_files(&args.inputs)? } else { None };
     session.heading()?;
     if let Some(blocks) = remote {
         session.fetched(blocks)?;
@@ -49,7 +51,7 @@ pub(crate) fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
             }
         }
     } else {
-        for input in Inputs::open(&args.inputs) {
+        for input in Inputs::of_chain(&args.inputs, chain) {
             session.input(input)?;
             if session.is_enough() {
                 break;

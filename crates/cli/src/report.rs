@@ -28,9 +28,14 @@ use record::Subject;
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
+    let chain = args.chain.of_files(&args.inputs)?;
     if let [folder] = &*args.inputs
         && folder.join("_survey.json").is_file()
     {
+        anyhow::ensure!(
+            chain.is_none(),
+            "--chain applies to blocks, not to the answers of a survey"
+        );
         return survey(folder, args);
     }
     let mut session = Session::new(&args.threads, args.repeat, true)?;
@@ -50,7 +55,7 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
         }
     }
     if !args.inputs.is_empty() {
-        for input in Inputs::open(&args.inputs) {
+        for input in Inputs::of_chain(&args.inputs, chain) {
             session.input(input)?;
         }
     }

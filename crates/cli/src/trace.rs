@@ -24,6 +24,7 @@ use warpline_workloads::{SealedCase, default_chain};
 use crate::{
     FAILURE, SUCCESS, UNUSABLE,
     args::{ConditionArgs, EngineArgs},
+    block_chain::ChainArgs,
     output::{Output, ensure_other},
     table::{BAD, Styled},
 };
@@ -34,6 +35,8 @@ pub(crate) struct TraceArgs {
     /// Files, directories and archives with blocks [default: six small generated blocks].
     #[arg(value_name = "INPUT")]
     inputs: Vec<PathBuf>,
+    #[command(flatten)]
+    chain: ChainArgs,
     #[command(flatten)]
     engine: EngineArgs,
     /// Geth's tracer: `callTracer`, `prestateTracer`, `4byteTracer`, `flatCallTracer`, `muxTracer`
@@ -79,6 +82,7 @@ struct Line<'a> {
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &TraceArgs) -> anyhow::Result<u8> {
     let tracing = options(args)?;
+    let chain = args.chain.of_files(&args.inputs)?;
     let config = args.engine.config(ConditionArgs::default());
     let engine = Engine::new(Ethereum::mainnet(), config)?;
     let inputs: Vec<&Path> = args.inputs.iter().map(PathBuf::as_path).collect();
@@ -90,7 +94,7 @@ pub(crate) fn run(args: &TraceArgs) -> anyhow::Result<u8> {
             session.block(&input)?;
         }
     }
-    for input in Inputs::open(&args.inputs) {
+    for input in Inputs::of_chain(&args.inputs, chain) {
         if let (Some(out), Some(origin)) = (&args.out, origin(&input)) {
             ensure_other(out, &origin.path)?;
         }

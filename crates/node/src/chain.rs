@@ -29,6 +29,7 @@ mod open;
 mod parts;
 mod peg;
 mod prefetch;
+mod promised;
 mod recent;
 mod side;
 mod view;
@@ -88,6 +89,8 @@ pub struct Chain {
     changed_nodes: usize,
     side_blocks: SideBlocks,
     descendants: Descendants,
+    /// `None` without a consensus client.
+    promised: Option<promised::Promised>,
     /// The edits since the head.
     edited: StateDiff,
     /// Verifies proof of work, if enabled.

@@ -3,10 +3,12 @@
 //! The other node chooses the chain. After a reorganisation of the other node, this node finds the
 //! last common block and imports the new branch.
 
+mod gaps;
+
 use std::{fmt, mem, sync::Arc, time::Duration};
 
 use alloy_eips::BlockNumHash;
-use alloy_primitives::{Address, U64};
+use alloy_primitives::{Address, B256, U64};
 use serde_json::json;
 use tokio::{sync::watch, task::spawn_blocking};
 use warpline_chain::{CreditSource, Credits};
@@ -17,8 +19,8 @@ use warpline_replay::{
 use warpline_storage::StorageError;
 
 use crate::{
-    Builder, Chain, ChainReader, ChainView, ImportError, IncomingBlock, Sequencer, Stopped,
-    chain::metrics, peg::Refusal, upstream::Upstream,
+    Builder, Chain, ChainReader, ChainView, Finality, ImportError, IncomingBlock, Sequencer,
+    Stopped, chain::metrics, peg::Refusal, upstream::Upstream,
 };
 
 /// The time between two requests for new blocks.
@@ -73,6 +75,8 @@ pub(crate) enum FollowError {
     Storage(#[from] StorageError),
     #[error("the other node has a different genesis block: it follows another chain")]
     OtherChain,
+    #[error("block {0} is not part of the other node's chain")]
+    Lacks(B256),
     #[error(
         "the chains differ in more than {MAX_REPLACED} blocks: keep this --datadir, and start again \
          with a new one"
@@ -160,8 +164,11 @@ impl Followed {
     /// Imports the next blocks of the other node, at most up to block `latest`. Returns their number.
     /// The blocks before a refused one stay.
     pub(crate) async fn import_towards(&self, latest: u64) -> Result<usize, FollowError> {
-        let final_block = |builder: &mut Builder| builder.chain().peg()?.record().final_block();
-        let (final_block, this) = (self.sequencer.run(final_block).await?, self.clone());
+        let of_peg = |builder: &mut Builder| builder.chain().peg()?.record().final_block();
+        let chosen = final_by_consensus(&self.reader.view())?;
+        let blocks = [self.sequencer.run(of_peg).await?, chosen];
+        let final_block = blocks.into_iter().flatten().max_by_key(|block| block.number);
+        let this = self.clone();
         let fetch = move || {
             let mut blocks = Vec::new();
             let heads = new_heads(&this.remote, &this.reader.view(), latest, final_block);
@@ -177,7 +184,12 @@ impl Followed {
             };
             self.sequencer.run(|builder| builder.change_chain(import_all)).await??;
         }
-        fetched.map(|()| count)
+        fetched.map(|()| count).map_err(|error| match error {
+            FollowError::Peg(Refusal::Final(block)) if Some(block) == chosen => {
+                FollowError::Lacks(block.hash)
+            }
+            error => error,
+        })
     }
 
     pub(crate) fn fetch(&self, head: &BlockHead) -> Result<IncomingBlock, FollowError> {
@@ -190,6 +202,12 @@ impl Followed {
         })?;
         Ok(IncomingBlock { block, encoded_len: Some(rlp.len()) })
     }
+}
+
+/// The last block that a consensus client has made final.
+fn final_by_consensus(view: &ChainView) -> Result<Option<BlockNumHash>, StorageError> {
+    let Finality::Blocks { finalized: Some(number), .. } = view.finality() else { return Ok(None) };
+    Ok(view.hash(number)?.map(|hash| BlockNumHash { number, hash }))
 }
 
 fn import(

@@ -230,6 +230,13 @@ impl Health {
         self.raise(Concern::Payloads, "the node lacks blocks that its consensus client has named");
     }
 
+    /// As [`lacks_payloads`](Self::lacks_payloads), if the node knows the block.
+    pub(crate) fn lacks_block(&self, hash: alloy_primitives::B256) {
+        let reason =
+            format!("the node lacks blocks that its consensus client has named, up to {hash}");
+        self.raise(Concern::Payloads, reason);
+    }
+
     /// The progress of a node with this head; `None` if the node is not syncing.
     pub(crate) fn sync_progress(&self, head: u64) -> Option<SyncProgress> {
         let is_in_step = *self.0.condition.borrow() == Condition::Ready;

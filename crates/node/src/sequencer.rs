@@ -151,6 +151,8 @@ struct Shared {
     /// Whether a message about new transactions is on its way to the thread.
     is_notified: AtomicBool,
     mines_at_once: AtomicBool,
+    /// The block that the node needs to follow its consensus client.
+    missing: Mutex<Option<B256>>,
     dev: Option<Arc<DevAccounts>>,
     clock: Clock,
 }
@@ -215,6 +217,7 @@ impl Sequencer {
             waiting: Mutex::default(),
             is_notified: AtomicBool::new(false),
             mines_at_once: AtomicBool::new(config.mining == Mining::Automatic),
+            missing: Mutex::default(),
             dev: config.dev,
             clock: config.clock.clone(),
         });

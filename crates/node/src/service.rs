@@ -72,7 +72,8 @@ pub struct ServiceConfig {
     /// The source of credits in new blocks. The node also checks the credits of the blocks that it follows.
     /// A chain with a peg needs it, unless the chain is [bound](Chain::bind_peg) or the node only reads.
     pub credits: Option<Arc<dyn CreditSource>>,
-    /// The node whose blocks this one imports.
+    /// The node whose blocks this one imports. With the Engine API, it imports only those that the consensus client
+    /// needs and does not send.
     pub follow: Option<Connection>,
     /// Chain files to import while the servers run, in order. `-` is the standard input.
     pub imports: Vec<PathBuf>,
@@ -214,7 +215,7 @@ pub async fn run_with_peers(
         engine,
         events,
         sequencer: makes_blocks.then(|| sequencer.clone()),
-        block_maker: config.follow.clone().map(BlockMaker),
+        block_maker: config.follow.clone().filter(|_| !config.rpc.authrpc.enabled).map(BlockMaker),
         min_tip: config.min_tip,
         abis: Arc::clone(&config.abis),
         forker: config.forker.clone(),
@@ -283,10 +284,22 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
         hash = %chain.head().hash,
         "starting"
     );
-    let (follows, is_in_cluster) = (config.follow.is_some(), config.agreement.is_some());
+    let rules = chain.config().rules_at_genesis();
+    if rules.block_access_lists_at(u64::MAX) && !rules.slot_numbers_at(u64::MAX) {
+        warn!(
+            "Amsterdam has only block access lists in this database: other nodes of this chain need \
+             `blockAccessListsTime` in place of `amsterdamTime`"
+        );
+    }
+    let has_consensus = config.rpc.authrpc.enabled;
+    let follows = config.follow.is_some() && !has_consensus;
+    let is_in_cluster = config.agreement.is_some();
     // An operator may sign on a block of which its follower soon has the only copy.
     if !is_in_cluster && (config.sequencer.is_some() || (follows && chain.peg().is_some())) {
         chain.log_blocks()?;
+    }
+    if has_consensus {
+        chain.keep_promises()?;
     }
     chain.reader().health().starts(!config.imports.is_empty(), follows, is_in_cluster);
     Ok(())
@@ -338,7 +351,11 @@ async fn take_blocks(
         Followed::new(connection, config.credits.clone(), reader.clone(), sequencer.clone())
     };
     if let Some(connection) = config.follow.clone() {
-        followed(connection).follow(stopped).await;
+        if config.rpc.authrpc.enabled {
+            followed(connection).fill_gaps(stopped).await;
+        } else {
+            followed(connection).follow(stopped).await;
+        }
     } else if !peers.is_empty() {
         let maker = catch_up::Maker {
             peers: peers.into_iter().map(followed).collect(),

@@ -1,10 +1,12 @@
 //! Chain files: the RLP of all blocks of a chain in a row, as geth's `export` and `import` use
-//! them.
+//! them. An era1 file is read as the chain file of its blocks.
 //!
 //! A chain can be larger than memory, so [`ChainFile`] holds only one block at a time. It decodes
 //! only the length of each block. Call [`decode_block`](crate::decode_block) for the contents, on
 //! any thread. Each block comes with its offset in the file, for error messages and for resuming an
 //! import.
+
+mod era1;
 
 use std::{
     fs::{self, File},
@@ -199,7 +201,7 @@ impl ChainFile {
             let mut head = Vec::new();
             Read::by_ref(&mut file).take(MAGIC_BYTES as u64).read_to_end(&mut head)?;
             file.rewind()?;
-            Ok((file, compression(&head).is_none()))
+            Ok((file, compression(&head).is_none() && head != era1::MAGIC))
         };
         let (file, seekable) = open().map_err(unreadable)?;
         if seekable {
@@ -222,7 +224,10 @@ impl ChainFile {
             let stream = mem::replace(stream, Box::new(io::empty()));
             let peeked = Peeked::uncompressed(stream, MAGIC_BYTES)
                 .map_err(|problem| ChainFileError::Compression(Box::new(problem)))?;
-            let stream = BufReader::with_capacity(BUFFER_BYTES, peeked.into_stream());
+            let is_era1 = peeked.head.starts_with(era1::MAGIC);
+            let stream = peeked.into_stream();
+            let stream = if is_era1 { Box::new(era1::Era1::new(stream)) } else { stream };
+            let stream = BufReader::with_capacity(BUFFER_BYTES, stream);
             self.source = Source::Stream(stream);
         }
         Ok(())

@@ -212,7 +212,7 @@ impl Content {
 /// A stream whose first bytes are known.
 pub(crate) struct Peeked {
     /// The first bytes of the stream.
-    head: Vec<u8>,
+    pub(crate) head: Vec<u8>,
     rest: Stream,
 }
 
@@ -390,6 +390,8 @@ fn is_candidate(path: &Path) -> bool {
     const ENDINGS: [&str; 8] =
         [".json", ".json.gz", ".json.zst", ".capture", ".tar", ".tar.gz", ".tgz", ".tar.zst"];
     let name = path.file_name().map(|name| name.to_string_lossy().to_ascii_lowercase());
+    // macOS keeps the attributes of NAME in `._NAME`, in archives and on foreign disks.
+    let name = name.filter(|name| !name.starts_with("._"));
     name.is_some_and(|name| ENDINGS.iter().any(|ending| name.ends_with(ending)))
 }
 

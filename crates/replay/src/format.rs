@@ -1,14 +1,12 @@
 //! Decoders for the JSON formats.
 
 mod chain_test;
+mod rules;
 pub(crate) mod snapshot;
 pub(crate) mod witness;
 
-use std::sync::Arc;
-
-use warpline_chain::ChainSpec;
-
 pub use chain_test::{ChainTest, Expectation, PostState, TestBlock};
+pub(crate) use rules::Rules;
 
 use crate::{
     InputError, InputProblem, Origin,
@@ -25,22 +23,23 @@ pub(crate) enum Decoded {
     Unknown,
 }
 
-/// Detects the format of a JSON document and decodes it. `chain` is used for snapshots and
-/// witnesses, which do not name their chain.
+/// Detects the format of a JSON document and decodes it. `rules` apply to snapshots and witnesses.
 pub(crate) fn decode(
     document: &[u8],
     origin: &Origin,
-    chain: &Arc<ChainSpec>,
+    rules: &Rules,
 ) -> Result<Decoded, InputError> {
     let locate = |problem: Problem| problem.in_origin(origin.clone());
     let json = Json::new(document);
     let Some(fields) = json.fields().map_err(locate)? else { return Ok(Decoded::Unknown) };
     match detect_format(&fields) {
         None => Ok(Decoded::Unknown),
-        Some(Format::Snapshot) => snapshot::decode(json, &fields, chain)
+        Some(Format::Snapshot) => rules
+            .apply(json, &fields, |chain| snapshot::decode(json, &fields, chain))
             .map(|capture| Decoded::Block(Box::new(capture)))
             .map_err(locate),
-        Some(Format::Witness) => witness::decode(json, &fields, chain)
+        Some(Format::Witness) => rules
+            .apply(json, &fields, |chain| witness::decode(json, &fields, chain))
             .map(|capture| Decoded::Block(Box::new(capture)))
             .map_err(locate),
         Some(Format::ChainTests) => {
@@ -61,10 +60,12 @@ fn check_hash(
     Err(Problem::at(place(), InputProblem::Hash { stated, computed }))
 }
 
-/// A required field.
+/// A required field. If it holds a whole JSON-RPC answer, as curl saves it, this is the answer's result.
 fn field<'a>(
     fields: &crate::json::Fields<'a>,
     name: &'static str,
 ) -> Result<&'a serde_json::value::RawValue, Problem> {
-    fields.get(name).copied().ok_or_else(|| Problem::at("", InputProblem::MissingField(name)))
+    let value =
+        fields.get(name).ok_or_else(|| Problem::at("", InputProblem::MissingField(name)))?;
+    crate::json::result_of(value).map_err(|problem| Problem::at(name, problem))
 }

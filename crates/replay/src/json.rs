@@ -95,6 +95,34 @@ fn fault(error: &serde_json::Error) -> JsonFault {
     JsonFault { line, column, reason }
 }
 
+/// The result in a JSON-RPC answer. Any other value is its own result.
+///
+/// # Errors
+/// If the answer is an error or `null`.
+pub(crate) fn result_of(value: &RawValue) -> Result<&RawValue, InputProblem> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Answer<'a> {
+        #[serde(rename = "jsonrpc")]
+        _version: de::IgnoredAny,
+        #[serde(rename = "id")]
+        _id: Option<de::IgnoredAny>,
+        #[serde(borrow)]
+        result: Option<&'a RawValue>,
+        error: Option<serde_json::Value>,
+    }
+    // The first unknown field ends the attempt, so a large object is not read twice.
+    let Ok(Answer { result, error, .. }) = serde_json::from_str(value.get()) else {
+        return Ok(value);
+    };
+    result.ok_or_else(|| {
+        let said = error.map_or_else(|| "null".to_owned(), |error| format!("the error {error}"));
+        InputProblem::Unreadable(std::io::Error::other(format!(
+            "the node has answered with {said}"
+        )))
+    })
+}
+
 /// The format of an object with these fields.
 pub(crate) fn detect_format(fields: &Fields<'_>) -> Option<Format> {
     let has = |name| fields.contains_key(name);

@@ -2,13 +2,12 @@
 
 use std::{path::PathBuf, sync::Arc, vec};
 
-use warpline_chain::ChainSpec;
+use warpline_chain::{ChainConfig, ChainSpec};
 
 use crate::{
     BlockInput, Capture, ChainTest, InputError, InputProblem, Origin,
-    capture::MAINNET,
     documents::{Document, Documents},
-    format::{self, Decoded},
+    format::{self, Decoded, Rules},
 };
 
 /// An item of [`Inputs`].
@@ -52,7 +51,8 @@ impl Captured {
 pub struct Inputs(Captures);
 
 impl Inputs {
-    /// Reads the inputs in `paths`. Snapshots and witnesses use the rules of Ethereum mainnet.
+    /// Reads the inputs in `paths`. A snapshot or witness gets the rules of the [built-in chain](ChainSpec::by_id) with
+    /// its chain id, or those of mainnet if neither the file nor a transaction has an id.
     pub fn open(paths: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
         Self(Captures::open(paths))
     }
@@ -63,6 +63,14 @@ impl Inputs {
         chain: Arc<ChainSpec>,
     ) -> Self {
         Self(Captures::with_chain(paths, chain))
+    }
+
+    /// Reads inputs of `chain`; a block of another chain is an error. Without a chain, this is [`open`](Self::open).
+    pub fn of_chain(
+        paths: impl IntoIterator<Item = impl Into<PathBuf>>,
+        chain: Option<ChainConfig>,
+    ) -> Self {
+        Self(Captures::of_chain(paths, chain))
     }
 }
 
@@ -76,16 +84,25 @@ impl Iterator for Inputs {
 
 /// An iterator like [`Inputs`] that returns blocks unprocessed. Use it to convert or save blocks.
 pub struct Captures {
-    chain: Arc<ChainSpec>,
+    rules: Rules,
     documents: Documents,
     /// The rest of the current document.
     rest: vec::IntoIter<Result<Captured, InputError>>,
 }
 
 impl Captures {
-    /// Reads the inputs in `paths`. Snapshots and witnesses use the rules of Ethereum mainnet.
+    /// Reads the inputs in `paths`. A snapshot or witness gets the rules of the [built-in chain](ChainSpec::by_id) with
+    /// its chain id, or those of mainnet if neither the file nor a transaction has an id.
     pub fn open(paths: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
-        Self::with_chain(paths, MAINNET.clone())
+        Self::of_chain(paths, None)
+    }
+
+    /// As [`Inputs::of_chain`]. Captures keep their own rules.
+    pub fn of_chain(
+        paths: impl IntoIterator<Item = impl Into<PathBuf>>,
+        chain: Option<ChainConfig>,
+    ) -> Self {
+        Self::with_rules(paths, Rules::of(chain))
     }
 
     /// Reads the inputs in `paths`. Snapshots and witnesses use the rules of `chain`. Captures
@@ -94,7 +111,11 @@ impl Captures {
         paths: impl IntoIterator<Item = impl Into<PathBuf>>,
         chain: Arc<ChainSpec>,
     ) -> Self {
-        Self { chain, documents: Documents::open(paths), rest: Vec::new().into_iter() }
+        Self::with_rules(paths, Rules::Fixed(chain))
+    }
+
+    fn with_rules(paths: impl IntoIterator<Item = impl Into<PathBuf>>, rules: Rules) -> Self {
+        Self { rules, documents: Documents::open(paths), rest: Vec::new().into_iter() }
     }
 }
 
@@ -107,7 +128,7 @@ impl Iterator for Captures {
                 return Some(captured);
             }
             match self.documents.next()? {
-                Ok(document) => self.rest = document.decode(&self.chain).into_iter(),
+                Ok(document) => self.rest = document.decode_with(&self.rules).into_iter(),
                 Err(error) => return Some(Err(error)),
             }
         }
@@ -121,14 +142,29 @@ impl Document {
     /// # Errors
     /// There is one result for each case. Any other document has exactly one result.
     pub fn decode(self, chain: &Arc<ChainSpec>) -> Vec<Result<Captured, InputError>> {
+        self.decode_with(&Rules::Fixed(Arc::clone(chain)))
+    }
+
+    /// As [`decode`](Self::decode), with the rules that [`Inputs::of_chain`] would choose.
+    ///
+    /// # Errors
+    /// As [`decode`](Self::decode).
+    pub fn decode_of_chain(self, chain: Option<ChainConfig>) -> Vec<Result<Captured, InputError>> {
+        self.decode_with(&Rules::of(chain))
+    }
+
+    fn decode_with(self, rules: &Rules) -> Vec<Result<Captured, InputError>> {
         let Self { origin, bytes, named } = self;
         if Capture::is_capture(&bytes) {
             return vec![match Capture::decode(&bytes) {
-                Ok((capture, _)) => Ok(Captured::Block(origin, Box::new(capture))),
+                Ok((capture, _)) => match rules.check(&capture) {
+                    Ok(()) => Ok(Captured::Block(origin, Box::new(capture))),
+                    Err(problem) => Err(problem.in_origin(origin)),
+                },
                 Err(error) => Err(InputError::new(origin, error)),
             }];
         }
-        match format::decode(&bytes, &origin, chain) {
+        match format::decode(&bytes, &origin, rules) {
             Err(error) => vec![Err(error)],
             Ok(Decoded::Block(capture)) => vec![Ok(Captured::Block(origin, capture))],
             Ok(Decoded::ChainTests(cases)) => {

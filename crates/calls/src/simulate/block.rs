@@ -126,6 +126,7 @@ impl<'d> Simulation<'d> {
             header.base_fee_per_gas = Some(base_fee.unwrap_or_default());
         }
         header.excess_blob_gas = spec.next_excess_blob_gas(parent, header.timestamp);
+        header.slot_number = spec.next_slot_number(parent, header.timestamp);
         header
     }
 

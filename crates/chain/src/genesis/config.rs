@@ -4,7 +4,11 @@ use std::num::NonZeroU64;
 
 use alloy_primitives::U256;
 
-use super::{FieldProblem, GenesisError, json::Object};
+use super::{
+    FieldPath, FieldProblem, GenesisError, GenesisForm, foreign,
+    form::{ACCESS_LISTS, AMSTERDAM, WHOLE_AMSTERDAM},
+    json::Object,
+};
 use crate::{
     BlobCounts, BlobSchedule, ChainSpec, EthereumHardfork, ForkCondition, chain_config::NOT_REACHED,
 };
@@ -58,7 +62,15 @@ const BY_TIME: [ForkField; 10] = [
     optional("bpo3Time", EthereumHardfork::Bpo3),
     optional("bpo4Time", EthereumHardfork::Bpo4),
     optional("bpo5Time", EthereumHardfork::Bpo5),
-    optional("amsterdamTime", EthereumHardfork::Amsterdam),
+    optional(AMSTERDAM, EthereumHardfork::Amsterdam),
+];
+
+/// The name of a field, and another name for it. The first two are those of Besu.
+const OTHER_NAMES: [(&str, &str); 4] = [
+    ("petersburgBlock", "constantinopleFixBlock"),
+    ("mergeNetsplitBlock", "preMergeForkBlock"),
+    (AMSTERDAM, ACCESS_LISTS),
+    (AMSTERDAM, WHOLE_AMSTERDAM),
 ];
 
 /// Fields that select a consensus engine other than proof of work and proof of stake.
@@ -67,14 +79,23 @@ const OTHER_SEALS: [&str; 5] = ["clique", "aura", "ibft2", "qbft", "parlia"];
 /// A field with its activation block or time; `None` if the field is missing.
 type Scheduled = (&'static ForkField, Option<u64>);
 
-/// Reads the chain rules. `difficulty` is the difficulty of the genesis block.
-pub(super) fn chain(config: &Object<'_>, difficulty: U256) -> Result<ChainSpec, GenesisError> {
+/// Reads the chain rules. `difficulty` and `timestamp` are those of the genesis block.
+pub(super) fn chain(
+    config: &Object<'_>,
+    form: GenesisForm,
+    (difficulty, timestamp): (U256, u64),
+) -> Result<ChainSpec, GenesisError> {
     let Some(chain_id) = config.u64("chainId")? else {
         return Err(config.fail("chainId", FieldProblem::Missing));
     };
+    if form == GenesisForm::File {
+        foreign::reject(config)?;
+    }
     reject_unknown_forks(config)?;
-    let blocks = blocks(config)?;
-    let times = schedule(config, &BY_TIME)?;
+    let mut times = read(config, &BY_TIME)?;
+    let has_time_at_genesis = imply_earlier_forks(&mut times, timestamp);
+    let blocks = blocks(config, has_time_at_genesis)?;
+    check_order(&times)?;
     let merge = merge(config, difficulty, &blocks, &times)?;
     let refused_dao = match config.boolean("daoForkSupport")? {
         Some(true) => None,
@@ -94,6 +115,9 @@ pub(super) fn chain(config: &Object<'_>, difficulty: U256) -> Result<ChainSpec, 
     let blobs = blob_schedule(config, &times)?;
     let mut spec =
         ChainSpec::with_blob_schedule(format!("chain {chain_id}"), chain_id, forks, &blobs);
+    if form.has_whole_amsterdam(config) {
+        spec = spec.with_amsterdam();
+    }
     if let Some(block) = refused_dao {
         spec = spec.with_dao_refused_at(block);
     }
@@ -112,17 +136,55 @@ fn reject_unknown_forks(config: &Object<'_>) -> Result<(), GenesisError> {
     for name in config.names() {
         let lower = name.to_ascii_lowercase();
         let looks_like_fork = lower.ends_with("block") || lower.ends_with("time");
-        let known = BY_BLOCK.iter().chain(&BY_TIME);
-        if looks_like_fork && !known.into_iter().any(|field| field.name.eq_ignore_ascii_case(name))
-        {
+        if looks_like_fork && !is_fork(name) {
             return Err(GenesisError::UnknownFork { path: config.path(name) });
         }
     }
     Ok(())
 }
 
-fn blocks(config: &Object<'_>) -> Result<Vec<Scheduled>, GenesisError> {
+fn is_fork(name: &str) -> bool {
+    let names = BY_BLOCK.iter().chain(&BY_TIME).map(|field| field.name);
+    names.chain(OTHER_NAMES.map(|(_, other)| other)).any(|known| known.eq_ignore_ascii_case(name))
+}
+
+/// The paths of the fields that this program does not know.
+pub(super) fn unknown_fields(config: &Object<'_>) -> Vec<FieldPath> {
+    // A seal is an error, unless the chain has merged before its first block.
+    let is_seal = |name: &str| OTHER_SEALS.iter().any(|seal| seal.eq_ignore_ascii_case(name));
+    let is_unknown = |name: &&str| !is_fork(name) && !is_seal(name) && !foreign::is_known(name);
+    config.names().filter(is_unknown).map(|name| config.path(name)).collect()
+}
+
+/// Adds the missing forks that a fork at genesis builds on, because files for Besu name only their newest fork. Returns
+/// whether there is a fork at `genesis`, which is a block number or a time.
+fn imply_earlier_forks(schedule: &mut [Scheduled], genesis: u64) -> bool {
+    let mut implied = None;
+    for (field, activation) in schedule.iter_mut().rev() {
+        match *activation {
+            // The netsplit block is no fork, and the DAO fork is not on all chains.
+            Some(_) if field.optional && field.fork <= Some(EthereumHardfork::Dao) => {}
+            Some(at) if at <= genesis => implied = Some(at),
+            None if !field.optional => *activation = implied,
+            Some(_) | None => {}
+        }
+    }
+    implied.is_some()
+}
+
+/// `has_london` says that a fork after London is active at genesis.
+fn blocks(config: &Object<'_>, has_london: bool) -> Result<Vec<Scheduled>, GenesisError> {
     let mut blocks = read(config, &BY_BLOCK)?;
+    let eip158 = activation(&blocks, "eip158Block");
+    for (field, activation) in &mut blocks {
+        match field.name {
+            "londonBlock" if has_london => *activation = activation.or(Some(0)),
+            // Besu has one field for both parts of Spurious Dragon.
+            "eip155Block" => *activation = activation.or(eip158),
+            _ => {}
+        }
+    }
+    imply_earlier_forks(&mut blocks, 0);
     // Files that are older than Petersburg mean Constantinople in its final form, with Petersburg.
     let constantinople = activation(&blocks, "constantinopleBlock");
     for (field, activation) in &mut blocks {
@@ -143,17 +205,18 @@ fn activation(schedule: &[Scheduled], name: &str) -> Option<u64> {
     schedule.iter().find(|(field, _)| field.name == name).and_then(|(_, activation)| *activation)
 }
 
-fn schedule(
-    config: &Object<'_>,
-    fields: &'static [ForkField],
-) -> Result<Vec<Scheduled>, GenesisError> {
-    let schedule = read(config, fields)?;
-    check_order(&schedule)?;
-    Ok(schedule)
-}
-
 fn read(config: &Object<'_>, fields: &'static [ForkField]) -> Result<Vec<Scheduled>, GenesisError> {
-    fields.iter().map(|field| Ok((field, config.u64(field.name)?))).collect()
+    let activation = |field: &'static ForkField| {
+        let mut found = config.u64(field.name)?;
+        for (_, other) in OTHER_NAMES.iter().filter(|(name, _)| *name == field.name) {
+            match (found, config.u64(other)?) {
+                (Some(_), Some(_)) => return Err(config.fail(other, FieldProblem::Duplicate)),
+                (first, second) => found = first.or(second),
+            }
+        }
+        Ok((field, found))
+    };
+    fields.iter().map(activation).collect()
 }
 
 fn check_order(schedule: &[Scheduled]) -> Result<(), GenesisError> {
@@ -220,6 +283,10 @@ fn blob_schedule(config: &Object<'_>, times: &[Scheduled]) -> Result<BlobSchedul
         {
             schedule.insert(fork, blob_counts(&counts)?);
         }
+    }
+    // Osaka changes no counts, so geth does not list it.
+    if let Some(prague) = schedule.get(&EthereumHardfork::Prague).copied() {
+        schedule.entry(EthereumHardfork::Osaka).or_insert(prague);
     }
     for (field, activation) in times {
         let Some(fork) = field.fork.filter(|_| activation.is_some()) else { continue };

@@ -16,9 +16,9 @@ pub enum GenesisError {
         /// The reason.
         problem: FieldProblem,
     },
-    /// A field of `config` looks like a fork that this program does not know. If the field were
-    /// ignored, the program would apply wrong rules after that fork.
-    #[error("{path}: unknown fork; remove it if the chain never reaches it")]
+    /// A field of `config` looks like a fork that this program does not know, or selects the rules of another kind of
+    /// chain. If the field were ignored, the program would apply wrong rules.
+    #[error("{path}: {}", unknown_rules(path))]
     UnknownFork {
         /// The field.
         path: FieldPath,
@@ -79,6 +79,13 @@ pub enum GenesisError {
     },
 }
 
+fn unknown_rules(path: &FieldPath) -> String {
+    match super::foreign::request_of(path.as_str()) {
+        Some(request) => format!("asks for {request}, which Warpline does not support"),
+        None => "unknown fork; remove it if the chain never reaches it".to_owned(),
+    }
+}
+
 fn or_none(block: &Option<u64>) -> String {
     block.map_or_else(|| "none".to_owned(), |block| block.to_string())
 }
@@ -125,8 +132,8 @@ pub enum FieldProblem {
         /// The length of the value in bytes.
         found: usize,
     },
-    /// The account is listed twice. The two addresses may be written differently.
-    #[error("the account is listed twice")]
+    /// The account or the fork is listed twice. The two names may be written differently.
+    #[error("listed twice, perhaps under another name: remove one of the two")]
     Duplicate,
 }
 

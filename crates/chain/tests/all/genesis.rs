@@ -13,12 +13,12 @@ use warpline_primitives::StateSource;
 
 use crate::common;
 
-fn read(genesis: &Value) -> Genesis {
+pub(crate) fn read(genesis: &Value) -> Genesis {
     Genesis::from_json(genesis.to_string().as_bytes()).unwrap()
 }
 
 /// A genesis file with all forks up to London at block 0. `fields` are added to its `config`.
-fn config(fields: Value) -> Value {
+pub(crate) fn config(fields: Value) -> Value {
     let mut config = json!({ "chainId": 7 });
     let names = [
         "homestead",
@@ -41,7 +41,7 @@ fn config(fields: Value) -> Value {
     json!({ "config": config })
 }
 
-fn message(genesis: &Value) -> String {
+pub(crate) fn message(genesis: &Value) -> String {
     Genesis::from_json(genesis.to_string().as_bytes()).unwrap_err().to_string()
 }
 
@@ -304,7 +304,7 @@ fn errors_name_the_field() {
             "config.grayGlacierBlock: 2 is before config.arrowGlacierBlock, which is 3",
         ),
         (
-            config(json!({ "byzantiumBlock": null, "istanbulBlock": null })),
+            json!({ "config": { "chainId": 1, "eip158Block": 0, "constantinopleBlock": 5 } }),
             "config.byzantiumBlock is missing: config.constantinopleBlock needs the fork before it",
         ),
         (

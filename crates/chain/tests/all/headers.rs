@@ -316,3 +316,31 @@ fn blob_gas_is_a_multiple_of_one_blob_up_to_the_limit() {
     let error = broken(EthereumHardfork::Cancun, |header| header.excess_blob_gas = Some(9));
     assert_eq!(error, HeaderError::ExcessBlobGas { expected: 0, found: 9 });
 }
+
+#[test]
+fn all_of_amsterdam_needs_a_slot_number() {
+    let (lists, parent, mut child) = pair(EthereumHardfork::Amsterdam);
+    let (optional, whole) = (lists.clone().with_all_of_amsterdam(), lists.with_amsterdam());
+    let missing = Err(HeaderError::FieldMissing(HeaderField::SlotNumber));
+    assert_eq!(whole.validate_header(&child, &parent), missing);
+    assert_eq!(optional.validate_header(&child, &parent), Ok(()));
+    child.slot_number = whole.next_slot_number(&parent, child.timestamp);
+    assert_eq!(child.slot_number, Some(child.number));
+    assert_eq!(whole.validate_header(&child, &parent), Ok(()));
+    assert_eq!(optional.validate_header(&child, &parent), Ok(()));
+}
+
+#[test]
+fn a_fork_without_rules_is_an_error() {
+    let (known, parent, child) = pair(EthereumHardfork::Amsterdam);
+    let with_bogota_at = |time| {
+        let forks = EthereumHardfork::VARIANTS.iter().map(|fork| match fork {
+            EthereumHardfork::Bogota => (*fork, warpline_chain::ForkCondition::Timestamp(time)),
+            _ => (*fork, known.scheduled(*fork)),
+        });
+        ChainSpec::new("later", 1, forks).validate_header(&child, &parent)
+    };
+    assert_eq!(with_bogota_at(child.timestamp + 1), Ok(()));
+    let error = with_bogota_at(child.timestamp).unwrap_err().to_string();
+    assert_eq!(error, "Bogota is active, and this version lacks its rules: update Warpline");
+}

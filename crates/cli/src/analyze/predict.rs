@@ -77,7 +77,7 @@ pub(super) fn run(args: &PredictArgs) -> anyhow::Result<u8> {
 /// The blocks in the inputs, except for blockchain tests, sorted by number.
 fn in_order(args: &PredictArgs) -> anyhow::Result<Vec<BlockInput>> {
     let mut blocks = Vec::new();
-    for input in Inputs::open(&args.inputs) {
+    for input in Inputs::of_chain(&args.inputs, args.chain.of_files(&args.inputs)?) {
         if let Input::Block(input) = input? {
             blocks.push(*input);
         }

@@ -26,11 +26,15 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<u8> {
     let chain = args.genesis.as_ref().or(args.chain.as_ref()).unwrap_or(&ChainArg::Mainnet);
     let source = chain.source()?;
     let named = || chain.to_string();
-    let genesis = source.genesis_block().with_context(named)?;
     let directory = args.datadir.directory()?;
     let printer = Printer::new(true);
-    match Database::create(&directory, &genesis, args.datadir.options()) {
-        Ok(database) => {
+    let created = if Database::exists(&directory) {
+        None
+    } else {
+        Some(Database::create(&directory, &chain.first_block(&source)?, args.datadir.options()))
+    };
+    match created {
+        Some(Ok(database)) => {
             let view = database.view()?;
             let head = view.head();
             printer.line(format_args!(
@@ -40,7 +44,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<u8> {
                 directory.display()
             ))?;
         }
-        Err(StorageError::Exists { .. }) => {
+        None | Some(Err(StorageError::Exists { .. })) => {
             let database = Database::open(&directory, args.datadir.options())?;
             let adopted = source
                 .adopt(&database)
@@ -51,7 +55,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<u8> {
             };
             printer.line(format_args!("the database in {} {said}", directory.display()))?;
         }
-        Err(error) => return Err(error.into()),
+        Some(Err(error)) => return Err(error.into()),
     }
     Ok(SUCCESS)
 }

@@ -13,7 +13,7 @@ use warpline_node::{
 use warpline_primitives::{Account, AccountDiff, StateDiff};
 use warpline_storage::GenesisBlock;
 
-use super::genesis::{Genesis, Hardfork, REQUEST_CONTRACTS};
+use super::genesis::{Genesis, Hardfork};
 use crate::remote::{args::Link, cache::users_cache, connect};
 
 /// Public nodes refuse requests when they are busy. The delays before these retries add up to 13 seconds.
@@ -148,12 +148,12 @@ impl Forks {
             };
             insert(*address, account, false);
         }
-        for (address, code) in REQUEST_CONTRACTS {
+        for (address, code) in self.genesis.hardfork.request_contracts() {
             // Chains on top of Ethereum lack them. Their queues start empty.
             let account = Account { nonce: 1, code_hash: keccak256(code), ..Account::default() };
             insert(address, account, true);
         }
-        for (_, code) in REQUEST_CONTRACTS {
+        for (_, code) in self.genesis.hardfork.request_contracts() {
             changes.insert_code(keccak256(code), code.clone());
         }
         let genesis =

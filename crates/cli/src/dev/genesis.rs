@@ -6,28 +6,20 @@ use alloy_consensus::Header;
 use alloy_eips::{
     eip2935::{HISTORY_STORAGE_ADDRESS, HISTORY_STORAGE_CODE},
     eip4788::{BEACON_ROOTS_ADDRESS, BEACON_ROOTS_CODE},
-    eip7002::{WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, WITHDRAWAL_REQUEST_PREDEPLOY_CODE},
-    eip7251::{CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS, CONSOLIDATION_REQUEST_PREDEPLOY_CODE},
 };
 use alloy_primitives::{Address, Bytes, U256, address, bytes, keccak256};
 use clap::ValueEnum;
 use serde_json::{Map, Value, json};
-use warpline_chain::{ChainSpec, EthereumHardfork};
+use warpline_chain::{ChainSpec, EthereumHardfork, REQUEST_CONTRACTS};
 use warpline_node::ChainSource;
 
 /// The contract that deploys others to the same address on every chain. forge and many scripts
 /// require it.
 const DEPLOYER: Address = address!("4e59b44847b379578588920cA78FbF26c0B4956C");
-const DEPLOYER_CODE: Bytes = bytes!(
+static DEPLOYER_CODE: Bytes = bytes!(
     "7fffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffffe03601600081602082378035828234f5\
      8015156039578182fd5b8082525050506014600cf3"
 );
-
-/// System contracts that each block calls at its end. From Prague on, a block without them is invalid.
-pub(super) const REQUEST_CONTRACTS: [(Address, &Bytes); 2] = [
-    (WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, &WITHDRAWAL_REQUEST_PREDEPLOY_CODE),
-    (CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS, &CONSOLIDATION_REQUEST_PREDEPLOY_CODE),
-];
 
 /// The rules of the chain. All forks up to this one are active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -39,12 +31,24 @@ pub(super) enum Hardfork {
     Prague,
     #[value(alias = "latest")]
     Osaka,
+    Amsterdam,
 }
 
 impl Hardfork {
+    /// The system contracts that each block calls at its end, with their code. Older forks get those of Prague too.
+    pub(super) fn request_contracts(self) -> impl Iterator<Item = (Address, &'static Bytes)> {
+        let contracts = REQUEST_CONTRACTS.iter();
+        let contracts = contracts
+            .filter(move |it| it.fork < EthereumHardfork::Amsterdam || self >= Self::Amsterdam);
+        contracts.map(|it| (it.address, it.code))
+    }
+
     /// The rules of a block of another chain. For chains other than mainnet, they follow from the fields of
     /// the header.
     pub(super) fn of(chain_id: u64, header: &Header) -> Self {
+        if header.slot_number.is_some() {
+            return Self::Amsterdam;
+        }
         let mainnet = ChainSpec::mainnet();
         if chain_id == mainnet.chain_id() {
             return match mainnet.fork_at(header.number, header.timestamp) {
@@ -91,7 +95,7 @@ impl Genesis {
             (BEACON_ROOTS_ADDRESS, &BEACON_ROOTS_CODE),
             (HISTORY_STORAGE_ADDRESS, &HISTORY_STORAGE_CODE),
         ];
-        for (address, code) in contracts.into_iter().chain(REQUEST_CONTRACTS) {
+        for (address, code) in contracts.into_iter().chain(self.hardfork.request_contracts()) {
             alloc.insert(address.to_string(), json!({"nonce": 1, "code": code}));
         }
         let genesis = json!({
@@ -133,6 +137,7 @@ impl Genesis {
             (Hardfork::Cancun, "cancunTime"),
             (Hardfork::Prague, "pragueTime"),
             (Hardfork::Osaka, "osakaTime"),
+            (Hardfork::Amsterdam, "amsterdamTime"),
         ] {
             if fork <= self.hardfork {
                 config[name] = 0.into();

@@ -117,6 +117,9 @@ fn tried(path: &str, flag: String) -> anyhow::Result<OsString> {
         ErrorKind::TooManyValues => {
             anyhow::bail!("`{path}`: expected true or false, found {value:?}")
         }
+        ErrorKind::InvalidValue if value.is_empty() && flag.ends_with('=') => {
+            anyhow::bail!("`{path}`: the value is empty; give one, or leave the key out")
+        }
         ErrorKind::InvalidValue if value.is_empty() => {
             anyhow::bail!("`{path}`: expected a value, found true or false")
         }
@@ -235,6 +238,7 @@ mod tests {
                 "[http]\nport = [[1]]",
                 "`http.port`: expected a string, a number, true or false, found [1]",
             ),
+            ("datadir = ''", "`datadir`: the value is empty; give one, or leave the key out"),
             ("import = []", "`import`: an empty list; leave it out"),
         ] {
             assert_eq!(read(file).unwrap_err().to_string(), complaint, "{file}");

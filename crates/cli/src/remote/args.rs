@@ -9,6 +9,7 @@ use clap::{Args, ValueEnum};
 use warpline_replay::StateFrom;
 
 use super::range::BlockRange;
+use crate::block_chain::ChainArgs;
 
 /// Options to read blocks from a node instead of files.
 #[derive(Args, Debug)]
@@ -52,6 +53,8 @@ pub(crate) struct ConvertArgs {
     /// Files, directories and archives with snapshots, witnesses or captures.
     #[arg(value_name = "INPUT", required = true)]
     pub(crate) inputs: Vec<PathBuf>,
+    #[command(flatten)]
+    pub(crate) chain: ChainArgs,
     /// Output directory, or output file. A new name without an extension becomes a directory. A
     /// directory keeps its blocks, and `index.csv` lists them.
     #[arg(short, long, value_name = "FILE|DIR")]
@@ -68,9 +71,8 @@ pub(crate) struct NodeArgs {
     /// Do not use the cache.
     #[arg(long, conflicts_with = "cache")]
     no_cache: bool,
-    /// Genesis file of the node's chain, in geth's format. Not needed for mainnet.
-    #[arg(long, value_name = "FILE")]
-    genesis: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) chain: ChainArgs,
     /// Source of the state before each block. With `witness`, the replay can verify the state root;
     /// with `traces`, usually only the receipts.
     #[arg(long, value_enum, value_name = "WAY", default_value_t = Way::Any)]
@@ -166,10 +168,6 @@ impl NodeArgs {
 
     pub(crate) const fn ahead(&self) -> u16 {
         self.fetch_ahead
-    }
-
-    pub(crate) fn genesis(&self) -> Option<&Path> {
-        self.genesis.as_deref()
     }
 
     /// The value of `--cache`, and whether the cache is enabled.

@@ -53,7 +53,7 @@ pub(crate) fn verified_row(
     let output = match row.take(compare::both_ways(&subject, args.mode, Strategy::Auto)) {
         Ok(output) => output,
         Err(error) => {
-            row.error = Some(error.to_string());
+            row.error = Some(compare::explained(&error));
             return row;
         }
     };

@@ -76,7 +76,7 @@ fn unusable_input_is_refused_with_the_reason() {
     refused(&["node"], 2, "no database at");
 
     let genesis = empty.path().join("genesis.json");
-    fs::write(&genesis, r#"{"config": {"chainId": 5, "berlinBlock": 0, "londonBlock": 1}}"#)
+    fs::write(&genesis, r#"{"config": {"chainId": 5, "berlinBlock": 1, "londonBlock": 1}}"#)
         .unwrap();
     let data = tempfile::tempdir().unwrap();
     let genesis = genesis.to_str().unwrap();

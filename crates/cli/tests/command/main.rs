@@ -14,6 +14,7 @@ mod chain;
 #[cfg(feature = "cluster")]
 mod cluster;
 mod conformance;
+mod consensus;
 mod convert;
 mod dev;
 #[cfg(feature = "rpc")]
@@ -31,6 +32,7 @@ mod load;
 #[cfg(feature = "rpc")]
 mod mock;
 mod node;
+mod other_chains;
 mod output;
 mod page;
 #[cfg(feature = "peg")]

@@ -125,7 +125,7 @@ fn a_custom_chain_is_replayed_in_order() {
 
     let cache = TempDir::new().unwrap();
     let message = stderr(&ask("replay", &mock, "1", cache.path()).assert().code(2));
-    assert!(message.contains("chain 7878") && message.contains("--genesis"), "{message}");
+    assert!(message.contains("chain 7878") && message.contains("--chain"), "{message}");
 }
 
 /// Real blocks create and access accounts and slots in every order. `WARPLINE_SOAK=1` runs all

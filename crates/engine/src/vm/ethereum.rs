@@ -8,10 +8,7 @@ use std::sync::Arc;
 use alloy_consensus::{
     Header, Receipt as ConsensusReceipt, ReceiptWithBloom, TxType, transaction::Recovered,
 };
-use alloy_eips::{
-    eip7002::WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS,
-    eip7251::CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS, eip7685::Requests,
-};
+use alloy_eips::eip7685::Requests;
 use alloy_evm::{
     Database, Evm, EvmEnv, FromRecoveredTx,
     block::{
@@ -36,7 +33,7 @@ use revm::{
     primitives::{eip2780, hardfork::SpecId},
     state::{AccountInfo, EvmState},
 };
-use warpline_chain::ChainSpec;
+use warpline_chain::{ChainSpec, RequestContract};
 use warpline_primitives::{Account, Receipt, RecoveredBlock, Transaction};
 
 use super::{
@@ -52,7 +49,7 @@ pub struct Ethereum {
     factory: DeferringEvmFactory,
 }
 
-/// A missing system contract. Those of EIP-7002 and EIP-7251 must exist from Prague on.
+/// A missing system contract. Each [`RequestContract`] must exist from its fork on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the system contract {0} has no code")]
 pub struct SystemContractMissing(pub Address);
@@ -238,9 +235,7 @@ pub fn post_block<'l, DB: BlockDb, T>(
         if !deposits.is_empty() {
             requests.push_request_with_type(eip6110::DEPOSIT_REQUEST_TYPE, deposits);
         }
-        for contract in
-            [WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS]
-        {
+        for contract in RequestContract::required_by(spec, &block.header).map(|it| it.address) {
             let info = evm.db_mut().basic(contract).map_err(BlockExecutionError::other)?;
             if info.is_none_or(|info| info.is_empty_code_hash()) {
                 return Err(BlockValidationError::other(SystemContractMissing(contract)).into());

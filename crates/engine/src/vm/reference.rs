@@ -5,9 +5,6 @@ use std::sync::Arc;
 
 use alloy_consensus::{Receipt as ConsensusReceipt, TxType};
 use alloy_eip7928::BlockAccessList;
-use alloy_eips::{
-    eip7002::WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, eip7251::CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS,
-};
 use alloy_evm::{
     Evm, EvmFactory,
     block::{BlockExecutionError, BlockExecutionResult, BlockExecutor},
@@ -27,7 +24,7 @@ use revm::{
     primitives::KECCAK_EMPTY,
     state::AccountInfo,
 };
-use warpline_chain::{ChainSpec, EthereumHardforks};
+use warpline_chain::{ChainSpec, EthereumHardforks, RequestContract};
 use warpline_primitives::{
     Account, AccountDiff, BlockOutput, Receipt, RecoveredBlock, Slots, StateDiff, StateSource,
     Transaction, WorkCounts,
@@ -108,9 +105,7 @@ fn run<S: StateSource>(
     }
     if spec.is_prague_active_at_timestamp(header.timestamp) {
         // alloy-evm does not check that these contracts exist.
-        for contract in
-            [WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS]
-        {
+        for contract in RequestContract::required_by(&**spec, header).map(|it| it.address) {
             let info = executor.evm_mut().db_mut().basic(contract);
             if info.map_err(BlockExecutionError::other)?.is_none_or(|it| it.is_empty_code_hash()) {
                 return Err(BlockExecutionError::other(SystemContractMissing(contract)));

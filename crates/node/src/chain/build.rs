@@ -51,6 +51,9 @@ pub struct BlockAttributes {
     pub extra_data: Bytes,
 }
 
+/// Attributes, and the slot number if a consensus client has chosen one (EIP-7843).
+pub(crate) type InSlot = (BlockAttributes, Option<u64>);
+
 /// A new block.
 #[derive(Debug)]
 pub struct NewBlock {
@@ -127,7 +130,7 @@ impl Chain {
         publish: Publish,
     ) -> Result<NewBlock, BuildError> {
         let Sealed { block, executed, trie, is_published, requests, skipped } =
-            self.seal_next(attributes, candidates, budget, publish)?;
+            self.seal_next((attributes, None), candidates, budget, publish)?;
         if !is_published {
             let (block, receipts) = (Arc::new(block), Arc::new(executed.receipts));
             return Ok(NewBlock { block, receipts, requests, skipped });
@@ -149,29 +152,42 @@ impl Chain {
         budget: Budget,
     ) -> Result<Arc<ChainView>, BuildError> {
         let Sealed { block, executed, .. } =
-            self.seal_unsigned(attributes, candidates, budget, Publish::Never)?;
+            self.seal_unsigned((attributes, None), candidates, budget, Publish::Never)?;
         // The database never gets this block, so the number of its commit is not needed.
         let block = RecentBlock::new(block, executed, 0, &self.view);
         Ok(Arc::new(self.view.with_block(Arc::new(block))))
     }
 
+    /// Builds a block like [`build`](Self::build), and forgets it. Also returns the RLP of its access list.
+    pub(crate) fn try_out(
+        &mut self,
+        attributes: InSlot,
+        candidates: Vec<Recovered<Transaction>>,
+    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
+        let Sealed { block, executed, requests, skipped, .. } =
+            self.seal_next(attributes, candidates, Budget::default(), Publish::Never)?;
+        let access_list = executed.access_list.map(|list| alloy_rlp::encode(list).into());
+        let (block, receipts) = (Arc::new(block), Arc::new(executed.receipts));
+        Ok((NewBlock { block, receipts, requests, skipped }, access_list))
+    }
+
     /// Builds a block that other nodes may take.
     pub(super) fn seal_next(
         &mut self,
-        mut attributes: BlockAttributes,
+        (mut attributes, slot): InSlot,
         candidates: Vec<Recovered<Transaction>>,
         budget: Budget,
         publish: Publish,
     ) -> Result<Sealed, BuildError> {
         self.admit(&mut attributes)?;
-        let mut sealed = self.seal_unsigned(attributes, candidates, budget, publish)?;
+        let mut sealed = self.seal_unsigned((attributes, slot), candidates, budget, publish)?;
         self.sign(&mut sealed.block)?;
         Ok(sealed)
     }
 
     fn seal_unsigned(
         &mut self,
-        attributes: BlockAttributes,
+        attributes: InSlot,
         candidates: Vec<Recovered<Transaction>>,
         mut budget: Budget,
         publish: Publish,
@@ -237,7 +253,7 @@ impl Chain {
 fn draft(
     rules: &ChainSpec,
     parent: &StoredHeader,
-    attributes: BlockAttributes,
+    (attributes, slot): InSlot,
     candidates: Vec<Recovered<Transaction>>,
 ) -> Result<RecoveredBlock, BuildError> {
     let number = parent.header.number + 1;
@@ -264,6 +280,7 @@ fn draft(
         parent_beacon_block_root: has_beacon_root.then_some(attributes.parent_beacon_block_root),
         requests_hash: rules.is_prague_active_at_timestamp(timestamp).then_some(B256::ZERO),
         block_access_list_hash: rules.block_access_lists_at(timestamp).then_some(B256::ZERO),
+        slot_number: slot.or_else(|| rules.next_slot_number(&parent.header, timestamp)),
         ..Header::default()
     };
     rules.validate_header(&header, &parent.header)?;

@@ -13,6 +13,7 @@
 use std::sync::Arc;
 
 use alloy_consensus::{Header, transaction::Recovered};
+use alloy_eip7928::BlockAccessList;
 use alloy_primitives::{B256, Bytes, map::B256Map};
 use warpline_engine::Budget;
 use warpline_primitives::{RecoveredBlock, Transaction};
@@ -108,12 +109,32 @@ impl Chain {
     /// # Errors
     /// As for [`import`](Self::import).
     pub fn verify(&mut self, incoming: IncomingBlock) -> Result<Imported, ImportError> {
-        let verified = self.verify_unmeasured(incoming);
-        metrics::imported(&verified);
-        verified
+        self.verify_listed(incoming, None)
     }
 
-    fn verify_unmeasured(&mut self, incoming: IncomingBlock) -> Result<Imported, ImportError> {
+    /// As [`verify`](Self::verify). With the block's access list (EIP-7928), the transactions of a descendant of the
+    /// head need not wait for each other.
+    ///
+    /// # Errors
+    /// As for [`import`](Self::import).
+    pub fn verify_listed(
+        &mut self,
+        incoming: IncomingBlock,
+        list: Option<BlockAccessList>,
+    ) -> Result<Imported, ImportError> {
+        let promise = self.promise_of(&incoming.block)?;
+        let verified = self.verify_unmeasured(incoming, list);
+        metrics::imported(&verified);
+        let imported = verified?;
+        promise.map(|promise| self.keep(promise)).transpose()?;
+        Ok(imported)
+    }
+
+    fn verify_unmeasured(
+        &mut self,
+        incoming: IncomingBlock,
+        list: Option<BlockAccessList>,
+    ) -> Result<Imported, ImportError> {
         // The writer may have brought blocks to the database.
         self.view = self.reader().view();
         let (hash, parent) = (incoming.block.hash, incoming.block.header.parent_hash);
@@ -127,7 +148,8 @@ impl Chain {
             return Ok(Imported::SideBranch);
         }
         let (view, trie) = self.chain_until(parent)?;
-        let (executed, trie) = self.execute(&incoming, view.head(), &view.state(), trie)?;
+        let (executed, trie) =
+            self.execute_listed((&incoming, list), view.head(), &view.state(), trie)?;
         self.add_descendant(incoming.block, executed, trie, &view, false)?;
         Ok(Imported::SideBranch)
     }
@@ -143,9 +165,24 @@ impl Chain {
         candidates: Vec<Recovered<Transaction>>,
         budget: Budget,
     ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
+        self.propose_in_slot(attributes, None, candidates, budget)
+    }
+
+    /// As [`propose`](Self::propose), with the slot number that a consensus client has chosen (EIP-7843). `None` means
+    /// the [next one](warpline_chain::ChainSpec::next_slot_number).
+    ///
+    /// # Errors
+    /// Fails if the block cannot be built.
+    pub fn propose_in_slot(
+        &mut self,
+        attributes: BlockAttributes,
+        slot: Option<u64>,
+        candidates: Vec<Recovered<Transaction>>,
+        budget: Budget,
+    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
         self.view = self.reader().view();
         let Sealed { block, executed, trie, requests, skipped, .. } =
-            self.seal_next(attributes, candidates, budget, Publish::Never)?;
+            self.seal_next((attributes, slot), candidates, budget, Publish::Never)?;
         let access_list = executed.access_list.as_ref().map(|list| alloy_rlp::encode(list).into());
         let receipts = Arc::new(executed.receipts.clone());
         let view = Arc::clone(&self.view);

@@ -7,7 +7,7 @@ use alloy_eip7928::BlockAccessList;
 use alloy_primitives::B256;
 use alloy_rlp::Encodable;
 use warpline_chain::{ChainSpec, EthereumHardforks, Tip};
-use warpline_engine::{Ethereum, ExecuteOptions, ExecutionError};
+use warpline_engine::{AccessListMode, Ethereum, ExecuteOptions, ExecutionError};
 use warpline_primitives::{
     BlockOutput, CommitObserver, Receipt, RecoveredBlock, StateDiff, StateSource,
 };
@@ -75,14 +75,26 @@ impl Chain {
         state: &S,
         trie: StateTrie,
     ) -> Result<(Executed, StateTrie), ImportError> {
+        self.execute_listed((incoming, None), parent, state, trie)
+    }
+
+    /// As [`execute`](Self::execute). If the block has brought its access list, the engine uses and verifies it.
+    pub(super) fn execute_listed<S: StateSource<Error = StorageError>>(
+        &self,
+        (incoming, list): (&IncomingBlock, Option<BlockAccessList>),
+        parent: &StoredHeader,
+        state: &S,
+        trie: StateTrie,
+    ) -> Result<(Executed, StateTrie), ImportError> {
         let block = &incoming.block;
         let rules = self.rules_after(parent);
         self.check(incoming, parent, &rules)?;
 
         let pre_byzantium = !rules.is_byzantium_active_at_block(block.number());
         let mut roots = pre_byzantium.then(|| TransactionRoots::new(trie.clone()));
-        let (output, trie) = self.run(&rules, block, state, trie, roots.as_mut());
+        let (output, trie) = self.run(&rules, (block, list.as_ref()), state, trie, roots.as_mut());
         let mut output = output?;
+        output.access_list = output.access_list.or(list);
         rules.validate_body(block, incoming.encoded_len).map_err(Rejection::Body)?;
         let roots = match &roots {
             Some(roots) => roots.roots().map_err(|error| StorageError::Trie(error.clone()))?,
@@ -122,7 +134,7 @@ impl Chain {
     fn run<S: StateSource<Error = StorageError>>(
         &self,
         rules: &Arc<ChainSpec>,
-        block: &RecoveredBlock,
+        (block, list): (&RecoveredBlock, Option<&BlockAccessList>),
         state: &S,
         trie: StateTrie,
         roots: Option<&mut TransactionRoots>,
@@ -130,6 +142,9 @@ impl Chain {
         let engine = self.engine.with_vm(Ethereum::new(Arc::clone(rules)));
         let execute = |observer: Option<&mut dyn CommitObserver>| {
             let mut options = ExecuteOptions::from(self.strategy);
+            if let Some(list) = list {
+                options = options.access_list(AccessListMode::Verify(list));
+            }
             if let Some(observer) = observer {
                 options = options.observed_by(observer);
             }

@@ -31,7 +31,7 @@ use std::{
 
 use alloy_consensus::{Block, transaction::Recovered};
 use alloy_primitives::Address;
-use alloy_rlp::{Decodable as _, Encodable as _, RlpDecodable, RlpEncodable};
+use alloy_rlp::{Decodable, Encodable, RlpDecodable, RlpEncodable};
 use parking_lot::{Condvar, Mutex};
 use warpline_format::Newer;
 use warpline_primitives::{RecoveredBlock, Transaction};
@@ -210,9 +210,14 @@ impl Syncer {
     }
 }
 
-fn encode(block: &RecoveredBlock) -> Vec<u8> {
+pub(super) fn encode(block: &RecoveredBlock) -> Vec<u8> {
     let senders = block.transactions.iter().map(|transaction| transaction.signer()).collect();
-    let mut payload = alloy_rlp::encode(Payload { block: plain_block(block), senders });
+    record_of(&Payload { block: plain_block(block), senders })
+}
+
+/// The record of a `content`, which is an RLP list.
+pub(super) fn record_of(content: &impl Encodable) -> Vec<u8> {
+    let mut payload = alloy_rlp::encode(content);
     VERSION.encode(&mut payload);
     frame(&payload)
 }
@@ -246,18 +251,50 @@ fn version(mut payload: &[u8]) -> Option<u32> {
 
 /// Decodes a payload from the file `name`.
 fn decode(name: &Path, payload: &[u8]) -> Result<RecoveredBlock, UnknownRecord> {
+    content(name, payload).map(Payload::into_block)
+}
+
+fn content<T: Decodable>(name: &Path, payload: &[u8]) -> Result<T, UnknownRecord> {
     let layout = || UnknownRecord::Layout(name.to_owned());
     Newer::check(name, version(payload).ok_or_else(layout)?, VERSION)?;
-    let Payload { block, senders } = Payload::decode(&mut &*payload).map_err(|_| layout())?;
-    let transactions = block.body.transactions.into_iter().zip(senders);
-    let transactions = transactions.map(|(tx, sender)| Recovered::new_unchecked(tx, sender));
-    Ok(RecoveredBlock {
-        hash: block.header.hash_slow(),
-        header: block.header,
-        transactions: transactions.collect(),
-        ommers: block.body.ommers,
-        withdrawals: block.body.withdrawals,
-    })
+    T::decode(&mut &*payload).map_err(|_| layout())
+}
+
+impl Payload {
+    fn into_block(self) -> RecoveredBlock {
+        let Self { block, senders } = self;
+        let transactions = block.body.transactions.into_iter().zip(senders);
+        let transactions = transactions.map(|(tx, sender)| Recovered::new_unchecked(tx, sender));
+        RecoveredBlock {
+            hash: block.header.hash_slow(),
+            header: block.header,
+            transactions: transactions.collect(),
+            ommers: block.body.ommers,
+            withdrawals: block.body.withdrawals,
+        }
+    }
+}
+
+/// Reads a file with one record. Returns `None` if the file is missing or damaged.
+///
+/// Fails if the record has a newer or unknown format.
+pub(super) fn read_record<T: Decodable>(path: &Path) -> Result<Option<T>, StorageError> {
+    let failed = |source| StorageError::Io { path: path.to_owned(), source };
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
+        read => read.map_err(failed)?,
+    };
+    let Some(payload) = unframe(&bytes) else {
+        tracing::error!(file = %path.display(), "the file is damaged, and is left out");
+        return Ok(None);
+    };
+    let unknown = |error| failed(io::Error::new(io::ErrorKind::Unsupported, error));
+    content(path, payload).map(Some).map_err(unknown)
+}
+
+/// As [`read_record`], for a block.
+pub(super) fn read_block(path: &Path) -> Result<Option<RecoveredBlock>, StorageError> {
+    Ok(read_record(path)?.map(Payload::into_block))
 }
 
 /// The files of the log, oldest first.

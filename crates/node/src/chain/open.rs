@@ -4,8 +4,8 @@ use std::{path::Path, sync::Arc};
 
 use alloy_primitives::B256;
 use warpline_chain::{
-    ChainConfig, ChainSpec, Ethash, EthereumHardfork, EthereumHardforks, ForkCondition, Genesis,
-    GenesisError,
+    ChainConfig, ChainSpec, Ethash, EthereumHardfork, ForkCondition, Genesis, GenesisError,
+    GenesisForm,
 };
 use warpline_engine::{Engine, EngineConfig, Ethereum, PoolError, Strategy};
 use warpline_primitives::StateDiff;
@@ -111,11 +111,7 @@ impl ChainSource {
     /// # Errors
     /// Fails if the genesis file is invalid.
     pub fn genesis_block(&self) -> Result<GenesisBlock, OpenError> {
-        let genesis = self.genesis()?;
-        let config = match self {
-            Self::Mainnet => MAINNET.into(),
-            Self::Json(json) => without_alloc(json)?.into(),
-        };
+        let (genesis, config) = self.read(GenesisForm::File)?;
         let (header, state) = (genesis.header(Default::default()), genesis.changes());
         Ok(GenesisBlock { config, header, state, is_forked: false })
     }
@@ -125,28 +121,43 @@ impl ChainSource {
     /// # Errors
     /// Fails if the genesis file is invalid.
     pub fn genesis_hash(&self) -> Result<B256, OpenError> {
-        let genesis = self.genesis()?;
-        let mut trie = StateTrie::default();
-        trie.apply(&genesis.changes()).map_err(StorageError::Trie)?;
-        Ok(genesis.header(trie.root()).hash_slow())
+        hash_of(&self.genesis()?)
+    }
+
+    /// Parses the definition, and returns it with the form that a database stores.
+    fn read(&self, form: GenesisForm) -> Result<(Genesis, Box<[u8]>), GenesisError> {
+        match self {
+            Self::Mainnet => Ok((Genesis::mainnet(), MAINNET.into())),
+            Self::Json(json) => Ok((Genesis::read(json, form)?, form.to_stored(json)?.into())),
+        }
     }
 
     /// Replaces the rules in `database` by these. Only the rules for future blocks may differ.
+    ///
+    /// If the Amsterdam of the database has only block access lists, `amsterdamTime` keeps that meaning.
     ///
     /// # Errors
     /// [`OpenError::OtherChain`] for a different genesis block, and [`OpenError::ForkChanged`] or
     /// [`OpenError::ChainChanged`] if the rules for existing blocks would change.
     pub fn adopt(&self, database: &Database) -> Result<Adopted, OpenError> {
         let view = database.view()?;
-        let (expected, found) = (self.genesis_hash()?, view.hash(0)?.unwrap_or_default());
+        let old_config = view.chain_config()?;
+        let old = stored_genesis(&old_config)?;
+        let rules = old.chain().rules_at_genesis();
+        let has_only_lists =
+            rules.block_access_lists_at(u64::MAX) && !rules.slot_numbers_at(u64::MAX);
+        // The file from which the database was made keeps the meaning that it had then.
+        let (new, new_config) = match self.read(GenesisForm::Stored) {
+            Ok(read) if has_only_lists || read.1 == old_config => read,
+            _ => self.read(GenesisForm::File)?,
+        };
+        let (expected, found) = (hash_of(&new)?, view.hash(0)?.unwrap_or_default());
         if expected != found {
             return Err(OpenError::OtherChain { expected, found });
         }
-        let (old_config, new_config) = (view.chain_config()?, self.genesis_block()?.config);
         if old_config == new_config {
             return Ok(Adopted::Same);
         }
-        let (old, new) = (Self::from_config(&old_config).genesis()?, self.genesis()?);
         let (old, new) = (old.chain().rules_at_genesis(), new.chain().rules_at_genesis());
         let head = &view.head().header;
         let fixed = |spec: &ChainSpec| {
@@ -156,7 +167,7 @@ impl ChainSource {
             return Err(OpenError::ChainChanged { head: head.number });
         }
         for fork in EthereumHardfork::VARIANTS {
-            let activation = |spec: &ChainSpec| spec.ethereum_fork_activation(*fork);
+            let activation = |spec: &ChainSpec| spec.scheduled(*fork);
             let is_active = |condition: ForkCondition| match condition {
                 // Blocks after the merge have no difficulty.
                 ForkCondition::TTD { .. } => head.difficulty.is_zero(),
@@ -167,24 +178,30 @@ impl ChainSource {
                 return Err(OpenError::ForkChanged { fork: *fork, head: head.number });
             }
         }
+        if old.slot_numbers_at(head.timestamp) != new.slot_numbers_at(head.timestamp) {
+            let fork = EthereumHardfork::Amsterdam;
+            return Err(OpenError::ForkChanged { fork, head: head.number });
+        }
         let mut writer = database.writer()?;
         writer.put_chain_config(&new_config)?;
         writer.commit(Durability::Durable)?;
         Ok(Adopted::Updated)
     }
+}
 
-    /// Restores the source from the configuration that [`genesis_block`](Self::genesis_block)
-    /// returned.
-    fn from_config(config: &[u8]) -> Self {
-        if config == MAINNET { Self::Mainnet } else { Self::Json(config.to_vec()) }
+/// Reads the configuration that [`ChainSource::genesis_block`] has returned.
+fn stored_genesis(config: &[u8]) -> Result<Genesis, GenesisError> {
+    if config == MAINNET {
+        Ok(Genesis::mainnet())
+    } else {
+        Genesis::read(config, GenesisForm::Stored)
     }
 }
 
-/// Removes the accounts from a genesis file, because the state contains them.
-fn without_alloc(json: &[u8]) -> Result<Vec<u8>, serde_json::Error> {
-    let mut file: serde_json::Map<String, serde_json::Value> = serde_json::from_slice(json)?;
-    file.remove("alloc");
-    serde_json::to_vec(&file)
+fn hash_of(genesis: &Genesis) -> Result<B256, OpenError> {
+    let mut trie = StateTrie::default();
+    trie.apply(&genesis.changes()).map_err(StorageError::Trie)?;
+    Ok(genesis.header(trie.root()).hash_slow())
 }
 
 impl Chain {
@@ -211,7 +228,7 @@ impl Chain {
         engine: EngineConfig,
         options: ChainOptions,
     ) -> Result<Self, OpenError> {
-        let genesis = ChainSource::from_config(&database.view()?.chain_config()?).genesis()?;
+        let genesis = stored_genesis(&database.view()?.chain_config()?)?;
         let chain = genesis.chain().clone();
         let engine = Engine::new(Ethereum::new(Arc::clone(chain.rules_at_genesis())), engine)?;
         let mut chain = Self::with_engine(database, chain, engine, options)?;
@@ -229,7 +246,7 @@ impl Chain {
         engine: EngineConfig,
         options: ChainOptions,
     ) -> Result<Self, OpenError> {
-        let config = ChainSource::from_config(&genesis.config).genesis()?.chain().clone();
+        let config = stored_genesis(&genesis.config)?.chain().clone();
         let engine = Engine::new(Ethereum::new(Arc::clone(config.rules_at_genesis())), engine)?;
         let database = Database::in_memory(genesis)?;
         let hash = database.view()?.head().hash;
@@ -269,6 +286,7 @@ impl Chain {
             changed_nodes: 0,
             side_blocks: SideBlocks::default(),
             descendants: Descendants::default(),
+            promised: None,
             edited: StateDiff::default(),
             ethash: options.verify_pow.then(Ethash::default),
             peg: None,

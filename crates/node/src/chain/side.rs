@@ -27,7 +27,7 @@ use crate::event::EventBlock;
 pub(super) const MAX_BLOCKS: usize = 1024;
 /// Approximate size in memory.
 pub(super) const MAX_BYTES: usize = 1 << 30;
-const MAX_DISTANCE: u64 = 1024;
+pub(super) const MAX_DISTANCE: u64 = 1024;
 
 /// All side blocks, by hash.
 #[derive(Debug, Default)]

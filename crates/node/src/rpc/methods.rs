@@ -91,7 +91,10 @@ pub(super) fn all(node: Arc<Node>) -> Result<Methods, RegisterMethodError> {
 /// Returns the methods of the Engine API. Only consensus clients may call them. This also makes
 /// consensus clients decide which blocks are final.
 pub(super) fn for_consensus(node: Arc<Node>) -> Result<Methods, RegisterMethodError> {
-    node.context.reader.set_finality(Finality::Blocks { safe: None, finalized: None });
+    let reader = &node.context.reader;
+    if reader.view().finality() == Finality::Head {
+        reader.set_finality(Finality::Blocks { safe: None, finalized: None });
+    }
     let mut methods = Registry { module: RpcModule::from_arc(node), failure: None };
     engine::register(&mut methods);
     methods.failure.map_or_else(|| Ok(methods.module.into()), Err)

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use alloy_consensus::{crypto::RecoveryError, transaction::Recovered};
+use alloy_eip7928::BlockAccessList;
 use alloy_primitives::{B256, Bytes};
 use warpline_engine::Budget;
 use warpline_primitives::Transaction;
@@ -57,6 +58,24 @@ impl From<StorageError> for ChooseError {
 }
 
 impl Sequencer {
+    /// Notes the block that the node needs to follow its consensus client; `None` if it lacks nothing.
+    pub(crate) fn set_missing(&self, block: Option<B256>) {
+        let before = std::mem::replace(&mut *self.shared.missing.lock(), block);
+        let Some(hash) = block else { return };
+        self.shared.reader.health().lacks_block(hash);
+        if before != block {
+            tracing::warn!(
+                missing = %hash,
+                "the consensus client needs this block; only a node with `--follow URL` can fetch it"
+            );
+        }
+    }
+
+    /// The block of the last call of [`set_missing`](Self::set_missing).
+    pub(crate) fn missing(&self) -> Option<B256> {
+        *self.shared.missing.lock()
+    }
+
     /// Recovers the senders of a block's transactions, in parallel. Those in the pool need no work.
     ///
     /// # Errors
@@ -105,6 +124,15 @@ impl Builder {
         self.chain.verify(incoming)
     }
 
+    /// As [`Chain::verify_listed`](crate::Chain::verify_listed).
+    pub(crate) fn verify_listed(
+        &mut self,
+        incoming: IncomingBlock,
+        list: Option<BlockAccessList>,
+    ) -> Result<Imported, ImportError> {
+        self.chain.verify_listed(incoming, list)
+    }
+
     /// Whether the block was made with proof of work. `None` if it is unknown.
     ///
     /// # Errors
@@ -116,7 +144,7 @@ impl Builder {
     /// Changes the chain, and returns the transactions that it no longer contains.
     fn choose(
         &mut self,
-        choice: ForkChoice,
+        mut choice: ForkChoice,
     ) -> Result<(Chosen, Vec<Recovered<Transaction>>), ChooseError> {
         let before = self.chain.reader().view();
         if let Finality::Blocks { finalized: Some(last), .. } = before.finality()
@@ -127,18 +155,22 @@ impl Builder {
         if self.chain.header_of(choice.head)?.is_none() {
             return Ok((Chosen::Unknown, Vec::new()));
         }
-        let number = |hash: B256| match hash.is_zero() {
-            true => Ok(None),
-            false => match self.chain.number_on_branch(choice.head, hash)? {
-                None => Err(ChooseError::NoAncestor(hash)),
-                number => Ok(number),
-            },
-        };
-        let (safe, finalized) = (number(choice.safe)?, number(choice.finalized)?);
+        // A final block stays final if the client names none.
+        if let Finality::Blocks { finalized: Some(last), .. } = before.finality()
+            && choice.finalized.is_zero()
+        {
+            choice.finalized = before.hash(last)?.unwrap_or_default();
+        }
+        for hash in [choice.safe, choice.finalized] {
+            if !hash.is_zero() && self.chain.number_on_branch(choice.head, hash)?.is_none() {
+                return Err(ChooseError::NoAncestor(hash));
+            }
+        }
         let Some(change) = self.chain.set_head(choice.head)? else {
             return Ok((Chosen::Unknown, Vec::new()));
         };
-        self.chain.reader().set_finality(Finality::Blocks { safe, finalized });
+        // The pool must follow the new head also if this fails.
+        let finalized = self.chain.finalize(choice.safe, choice.finalized);
         self.preview = None;
         let mut removed = Vec::new();
         match change {
@@ -149,6 +181,7 @@ impl Builder {
                 self.follow_head(None, Vec::new())?;
             }
         }
+        finalized?;
         Ok((Chosen::Done, removed))
     }
 
@@ -199,10 +232,32 @@ impl Builder {
         candidates: &[Arc<PooledTransaction>],
         budget: Budget,
     ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
+        self.propose_in_slot(attributes, None, candidates, budget)
+    }
+
+    /// As [`propose`](Self::propose), with the slot number that the consensus client has chosen.
+    pub(crate) fn propose_in_slot(
+        &mut self,
+        attributes: BlockAttributes,
+        slot: Option<u64>,
+        candidates: &[Arc<PooledTransaction>],
+        budget: Budget,
+    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
         let attributes = BlockAttributes { extra_data: self.extra_data.clone(), ..attributes };
         let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
-        let proposed = self.chain.propose(attributes, transactions, budget)?;
+        let proposed = self.chain.propose_in_slot(attributes, slot, transactions, budget)?;
         self.drop_invalid(&proposed.0, candidates);
         Ok(proposed)
+    }
+
+    /// Builds a child of the head, and changes neither the chain nor the pool.
+    pub(crate) fn try_out(
+        &mut self,
+        attributes: BlockAttributes,
+        slot: Option<u64>,
+        candidates: &[Arc<PooledTransaction>],
+    ) -> Result<(NewBlock, Option<Bytes>), BuildError> {
+        let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
+        self.chain.try_out((attributes, slot), transactions)
     }
 }

@@ -1,5 +1,6 @@
 //! The Engine API, driven as by a consensus client.
 
+mod amsterdam;
 mod errors;
 mod fixtures;
 pub(crate) mod node;

@@ -54,6 +54,13 @@ pub struct TestBlock {
     pub expectation: Expectation,
 }
 
+impl TestBlock {
+    fn is_valid_with_slot(&self) -> bool {
+        self.expectation.is_valid()
+            && decode_exact(&self.rlp).is_ok_and(|(block, _)| block.header.slot_number.is_some())
+    }
+}
+
 /// The expected result of importing a block.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Expectation {
@@ -142,7 +149,11 @@ fn decode_case<'a>(
         (None, Some(root)) => PostState::Root(root),
         (None, None) => PostState::Unstated,
     };
-    let blocks = case.blocks.into_iter().map(|block| block.into_block(&case.network)).collect();
+    let blocks: Vec<_> = case.blocks.into_iter().map(|it| it.into_block(&case.network)).collect();
+    // Fixtures of the whole fork, and older ones of its access lists alone, both say `Amsterdam`.
+    let has_slots = case.network.contains("Amsterdam")
+        && (genesis.slot_number.is_some() || blocks.iter().any(TestBlock::is_valid_with_slot));
+    let chain = if has_slots { chain.with_amsterdam() } else { chain };
     Ok(ChainTest {
         origin: origin.clone(),
         chain,

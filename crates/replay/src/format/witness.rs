@@ -1,5 +1,5 @@
 //! Blocks with an execution witness: `{block, witness: {state, codes, headers}}`. The witness has
-//! the form that `debug_executionWitness` returns.
+//! the form that `debug_executionWitness` returns. The block is RLP, or the answer of `eth_getBlockByNumber`.
 //!
 //! A witness needs no trust, because hashes link all of its parts to the block. The block contains
 //! the hash of the parent header, which contains the state root. Every header contains the hash of
@@ -19,11 +19,11 @@ use serde::{
 };
 use warpline_chain::ChainSpec;
 
-use super::field;
+use super::{field, snapshot::RpcBlock};
 use crate::{
     InputProblem, JsonPath,
     block::{BlockDecodeError, decode_exact},
-    capture::{Capture, CapturedState},
+    capture::{Capture, CapturedState, encode_block},
     error::Problem,
     json::{Fields, Json},
 };
@@ -49,10 +49,16 @@ pub(super) fn decode<'a>(
     fields: &Fields<'a>,
     chain: &Arc<ChainSpec>,
 ) -> Result<Capture, Problem> {
-    let rlp: Bytes = json.decode(field(fields, "block")?, &"block".into())?;
+    let (block, place) = (field(fields, "block")?, JsonPath::from("block"));
+    let (rlp, ommer_hashes) = if block.get().starts_with('{') {
+        let RpcBlock { block, ommer_hashes } = RpcBlock::decode(json, block, &place)?;
+        (encode_block(&block), ommer_hashes)
+    } else {
+        (json.decode(block, &place)?, Vec::new())
+    };
     let (block, _) = decode_exact(&rlp).map_err(|error| Problem::at("block", error))?;
     let witness: WitnessJson = json.decode(field(fields, "witness")?, &"witness".into())?;
-    witness.capture(rlp, block.header.parent_hash, chain)
+    Ok(Capture { ommer_hashes, ..witness.capture(rlp, block.header.parent_hash, chain)? })
 }
 
 impl WitnessJson {

@@ -18,15 +18,11 @@ use std::{
 };
 
 use alloy_consensus::Header;
-use alloy_eips::{
-    eip2935::HISTORY_STORAGE_ADDRESS, eip4788::BEACON_ROOTS_ADDRESS,
-    eip7002::WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS,
-    eip7251::CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS,
-};
+use alloy_eips::{eip2935::HISTORY_STORAGE_ADDRESS, eip4788::BEACON_ROOTS_ADDRESS};
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use serde::Deserialize;
 use serde_json::json;
-use warpline_chain::{ChainSpec, EthereumHardforks};
+use warpline_chain::{ChainSpec, EthereumHardforks, RequestContract};
 use warpline_primitives::Account;
 
 use super::{
@@ -53,17 +49,11 @@ struct TracedAccount {
     storage: BTreeMap<U256, U256>,
 }
 
-/// The slots of a request queue (EIP-7002, EIP-7251): excess, count, head and tail. The entries
+/// The slots of a request queue (EIP-7002, EIP-7251, EIP-8282): excess, count, head and tail. The entries
 /// start at `QUEUE_OFFSET`.
 const QUEUE_HEAD: usize = 2;
 const QUEUE_TAIL: usize = 3;
 const QUEUE_OFFSET: u64 = 4;
-
-/// The request queues: contract, slots per entry, and the limit of entries that a block removes.
-const QUEUES: [(Address, u64, u64); 2] = [
-    (WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, 3, 16),
-    (CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS, 4, 2),
-];
 
 /// The length of the ring buffers of EIP-4788 and EIP-2935. The contract of EIP-4788 has two: the
 /// first for timestamps, the second for beacon roots.
@@ -128,10 +118,13 @@ impl<R: JsonRpc> RemoteNode<R> {
         for (address, slots) in system {
             state.look_up_slots(&parent, address, &slots)?;
         }
-        if rules.is_prague_active_at_timestamp(head.header.timestamp) {
-            for (address, words, most) in QUEUES {
-                state.look_up_queue(&parent, address, words, most)?;
-            }
+        for it in RequestContract::called_at(&*rules, head.header.timestamp) {
+            state.look_up_queue(
+                &parent,
+                it.address,
+                it.slots_per_request,
+                it.requests_per_block,
+            )?;
         }
         let executes_code = !state.codes.is_empty() || block.has_creations;
         let block_hashes = if executes_code {
@@ -153,7 +146,7 @@ impl<R: JsonRpc> RemoteNode<R> {
 }
 
 /// The contracts of the system calls of a block, with the slots that these calls overwrite (EIP-4788,
-/// EIP-2935, EIP-7002 and EIP-7251). The slots of the request queues are not included.
+/// EIP-2935, EIP-7002, EIP-7251 and EIP-8282). The slots of the request queues are not included.
 pub fn system_contracts(header: &Header, rules: &ChainSpec) -> Vec<(Address, Vec<U256>)> {
     let mut contracts = Vec::new();
     if rules.is_cancun_active_at_timestamp(header.timestamp) {
@@ -164,8 +157,9 @@ pub fn system_contracts(header: &Header, rules: &ChainSpec) -> Vec<(Address, Vec
     if rules.is_prague_active_at_timestamp(header.timestamp) {
         let slots = vec![U256::from((header.number - 1) % RING)];
         contracts.push((HISTORY_STORAGE_ADDRESS, slots));
-        contracts.extend(QUEUES.map(|(address, ..)| (address, Vec::new())));
     }
+    let queues = RequestContract::called_at(rules, header.timestamp);
+    contracts.extend(queues.map(|contract| (contract.address, Vec::new())));
     contracts
 }
 

@@ -237,3 +237,34 @@ proptest! {
         drop(read(ChainFile::from_reader(Cursor::new(bytes))));
     }
 }
+
+/// An entry of an era1 file. Headers and bodies are compressed.
+fn era1_entry(kind: [u8; 2], data: &[u8]) -> Vec<u8> {
+    let mut data = data.to_vec();
+    if matches!(kind, [3 | 4, 0]) {
+        let mut encoder = snap::write::FrameEncoder::new(Vec::new());
+        encoder.write_all(&data).unwrap();
+        data = encoder.into_inner().unwrap();
+    }
+    let length = u32::try_from(data.len()).unwrap().to_le_bytes();
+    [&kind[..], &length, &[0, 0], &data].concat()
+}
+
+#[test]
+fn an_era1_file_is_a_chain_file() {
+    let block = |number: u8| {
+        let (header, body) = (era1_entry([3, 0], &[0xc1, number]), [0xc2, 0xc0, 0xc0]);
+        [header, era1_entry([4, 0], &body), era1_entry([6, 0], &[9; 32])].concat()
+    };
+    let file = [era1_entry(*b"e2", &[]), block(1), block(2), era1_entry(*b"f2", &[0; 32])].concat();
+    let (blocks, error) = read(reader(file.repeat(2)));
+    assert!(error.is_none(), "{error:?}");
+    let found: Vec<_> = blocks.into_iter().map(|block| block.rlp).collect();
+    assert_eq!(found, [1, 2, 1, 2].map(|number| [0xc4, 0xc1, number, 0xc0, 0xc0]));
+    for length in 4..file.len() {
+        let error = read(reader(&file[..length])).1.unwrap().to_string();
+        assert!(error.contains("the era1 file"), "{length}: {error}");
+    }
+    let beacon = [era1_entry(*b"e2", &[]), era1_entry([2, 0], &[1])].concat();
+    assert!(read(reader(beacon)).1.unwrap().to_string().contains("beacon blocks"));
+}

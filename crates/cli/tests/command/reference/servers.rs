@@ -6,11 +6,9 @@ use std::{
     io::{BufRead as _, BufReader, Read as _, Write as _},
     net::TcpStream,
     thread,
-    time::{Duration, Instant, UNIX_EPOCH},
+    time::{Duration, Instant},
 };
 
-use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD as BASE64};
-use bitcoin_hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha256};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use warpline_testkit::{Interface, wait_for};
@@ -103,17 +101,6 @@ fn add_pages(interface: &mut Interface, address: &str) {
     interface.add("GET", paths);
 }
 
-/// The header with a fresh token for the Engine API.
-fn authorization(secret: &[u8]) -> String {
-    let claims = json!({ "iat": UNIX_EPOCH.elapsed().unwrap().as_secs() });
-    let parts = [json!({ "alg": "HS256", "typ": "JWT" }), claims];
-    let signed = parts.map(|part| BASE64.encode(part.to_string())).join(".");
-    let mut hmac = HmacEngine::<sha256::Hash>::new(secret);
-    hmac.input(signed.as_bytes());
-    let signature = BASE64.encode(Hmac::from_engine(hmac).to_byte_array());
-    format!("Authorization: Bearer {signed}.{signature}\r\n")
-}
-
 #[test]
 fn the_node_keeps_its_interface() {
     let data = database();
@@ -125,7 +112,7 @@ fn the_node_keeps_its_interface() {
     let mut interface = Interface::default();
     add_methods(&mut interface, "http", |call| request(&node.http, "POST /", "", call).unwrap());
     add_methods(&mut interface, "authrpc", |call| {
-        request(&engine, "POST /", &authorization(&[7; 32]), call).unwrap()
+        request(&engine, "POST /", &crate::consensus::authorization(&[7; 32]), call).unwrap()
     });
     interface.check("node");
 }

@@ -10,7 +10,7 @@ use super::{
     context::Node,
     engine::{Attributes, Envelope},
 };
-use crate::{AddError, Builder, Publish};
+use crate::{AddError, Builder};
 
 pub(super) fn register(methods: &mut Registry) {
     methods.asynchronous("testing_buildBlockV1", build);
@@ -45,16 +45,17 @@ async fn build(
         if builder.chain().signs_next() {
             return Err(crate::BuildError::from(crate::peg::Refusal::Development).into());
         }
+        let slot = attributes.slot();
         let mut attributes = attributes.for_block(builder.next_gas_limit());
         attributes.extra_data = extra_data.unwrap_or_default();
         let is_given = candidates.is_some();
         let candidates = candidates.unwrap_or_else(|| builder.candidates());
-        let new = builder.build(attributes, &candidates, Publish::Never)?;
+        let (new, list) = builder.try_out(attributes, slot, &candidates)?;
         match new.skipped.first().filter(|_| is_given) {
-            None => Ok((new, candidates)),
+            None => Ok((new, list, candidates)),
             Some(skipped) => Err(RpcError::NotIncluded(skipped.reason.to_string())),
         }
     };
-    let (new, candidates) = sequencer.run(build).await.map_err(|_| RpcError::NoPool)??;
-    Ok(Envelope::new(&new, None, &candidates))
+    let (new, list, candidates) = sequencer.run(build).await.map_err(|_| RpcError::NoPool)??;
+    Ok(Envelope::new(&new, list, &candidates))
 }

@@ -12,6 +12,7 @@
 mod bodies;
 mod building;
 mod choice;
+mod early;
 mod payload;
 mod verification;
 
@@ -20,11 +21,11 @@ use serde::{Deserialize, Serialize};
 use warpline_chain::{ChainSpec, EthereumHardforks as _};
 
 pub(super) use self::building::{Attributes, Envelope};
-use self::{building::Jobs, verification::InvalidBlocks};
+use self::{building::Jobs, early::EarlyBlocks, verification::InvalidBlocks};
 use super::{Registry, RpcError, args::Json, context::Call};
 
 /// The methods that consensus clients look for.
-const CAPABILITIES: [&str; 23] = [
+const CAPABILITIES: [&str; 24] = [
     "engine_forkchoiceUpdatedV1",
     "engine_forkchoiceUpdatedV2",
     "engine_forkchoiceUpdatedV3",
@@ -32,6 +33,7 @@ const CAPABILITIES: [&str; 23] = [
     "engine_getBlobsV1",
     "engine_getBlobsV2",
     "engine_getBlobsV3",
+    "engine_getBlobsV4",
     "engine_getClientVersionV1",
     "engine_getPayloadBodiesByHashV1",
     "engine_getPayloadBodiesByHashV2",
@@ -64,6 +66,9 @@ pub(super) fn register(methods: &mut Registry) {
 #[derive(Debug, Default)]
 pub(super) struct Consensus {
     invalid: InvalidBlocks,
+    early: EarlyBlocks,
+    /// Held while early blocks are executed, because such a block is then neither early nor known.
+    catching_up: tokio::sync::Mutex<()>,
     jobs: Jobs,
 }
 
@@ -143,6 +148,14 @@ impl EngineFork {
         } else {
             Self::Paris
         }
+    }
+
+    /// Whether the parameters of a method contain a slot number. The methods for Amsterdam have one, unless the chain has
+    /// only the access lists of that fork.
+    fn has_slot_number(is_for_amsterdam: bool, rules: &ChainSpec, timestamp: u64) -> bool {
+        let has_only_lists =
+            rules.block_access_lists_at(timestamp) && !rules.slot_numbers_at(timestamp);
+        is_for_amsterdam && !has_only_lists
     }
 
     /// Fails unless the fork is from `first` to `last`.

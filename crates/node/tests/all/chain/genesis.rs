@@ -29,3 +29,21 @@ fn only_rules_for_future_blocks_can_change() {
     let funded = ("0xde0b6b3a7640000", "0xde0b6b3a7640001");
     assert!(matches!(adopt(funded.0, funded.1), Err(OpenError::OtherChain { .. })));
 }
+
+#[test]
+fn a_database_with_only_the_access_lists_of_amsterdam_keeps_these_rules() {
+    let builder = Builder::new(true);
+    let with = |fork: &str| builder.source_with(LONDON, &format!(r#""osakaTime": 0, {fork}"#));
+    let stored = with(r#""blockAccessListsTime": 0"#).genesis_block().unwrap();
+    assert!(String::from_utf8_lossy(&stored.config).contains("amsterdamTime"), "as in 420feae");
+    let database = warpline_storage::Database::in_memory(&stored).unwrap();
+    assert_eq!(with(r#""amsterdamTime": 0"#).adopt(&database).unwrap(), Adopted::Same);
+    let chain = builder.reopen(database, OPTIONS);
+    let rules = chain.config().rules_at_genesis();
+    assert!(rules.block_access_lists_at(0) && !rules.slot_numbers_at(0));
+
+    let whole = with(r#""amsterdamTime": 0"#);
+    let database = warpline_storage::Database::in_memory(&whole.genesis_block().unwrap()).unwrap();
+    assert_eq!(whole.adopt(&database).unwrap(), Adopted::Same);
+    assert!(builder.reopen(database, OPTIONS).config().rules_at_genesis().slot_numbers_at(0));
+}

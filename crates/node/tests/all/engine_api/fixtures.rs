@@ -182,6 +182,9 @@ fn payload(
     if let Some(gas) = header.excess_blob_gas {
         payload["excessBlobGas"] = json!(U64::from(gas));
     }
+    if let Some(slot) = header.slot_number {
+        payload["slotNumber"] = json!(U64::from(slot));
+    }
     let output = outputs.get(&hash);
     let mut params = vec![];
     if version > 2 {

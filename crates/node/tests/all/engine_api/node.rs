@@ -5,8 +5,6 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use alloy_eips::{
     eip2935::{HISTORY_STORAGE_ADDRESS, HISTORY_STORAGE_CODE},
     eip4788::{BEACON_ROOTS_ADDRESS, BEACON_ROOTS_CODE},
-    eip7002::{WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, WITHDRAWAL_REQUEST_PREDEPLOY_CODE},
-    eip7251::{CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS, CONSOLIDATION_REQUEST_PREDEPLOY_CODE},
 };
 use alloy_primitives::{B256, hex};
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -14,6 +12,7 @@ use hmac::{Hmac, Mac as _};
 use serde_json::{Value, json};
 use sha2::Sha256;
 use tempfile::TempDir;
+use warpline_chain::REQUEST_CONTRACTS;
 use warpline_node::SequencerConfig;
 
 use crate::rpc::{
@@ -73,12 +72,12 @@ pub(crate) fn genesis(last: Fork) -> Vec<u8> {
     for fork in FORKS.iter().skip(1).filter(|fork| fork.get_payload <= last.get_payload) {
         config.insert(format!("{}Time", fork.name), 0.into());
     }
-    for (address, code) in [
+    let contracts = [
         (BEACON_ROOTS_ADDRESS, &BEACON_ROOTS_CODE),
         (HISTORY_STORAGE_ADDRESS, &HISTORY_STORAGE_CODE),
-        (WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS, &WITHDRAWAL_REQUEST_PREDEPLOY_CODE),
-        (CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS, &CONSOLIDATION_REQUEST_PREDEPLOY_CODE),
-    ] {
+    ];
+    let requests = REQUEST_CONTRACTS.iter().map(|contract| (contract.address, contract.code));
+    for (address, code) in contracts.into_iter().chain(requests) {
         genesis["alloc"][address.to_string()] =
             json!({"balance": "0x0", "nonce": "0x1", "code": code});
     }
@@ -167,6 +166,9 @@ impl Driven {
         }
         if self.fork.forkchoice_updated > 2 {
             attributes["parentBeaconBlockRoot"] = json!(ZERO);
+        }
+        if self.fork.forkchoice_updated > 3 {
+            attributes["slotNumber"] = json!(format!("{:#x}", timestamp / 4));
         }
         attributes
     }

@@ -5,7 +5,7 @@ use serde_json::{Value, json};
 use super::node::{Driven, FORKS, ZERO};
 use crate::sequencer::signed;
 
-fn hash(built: &Value) -> Value {
+pub(super) fn hash(built: &Value) -> Value {
     built["executionPayload"]["blockHash"].clone()
 }
 
@@ -19,7 +19,7 @@ fn send(node: &mut Driven, sender: u8, nonce: u64) {
 }
 
 /// Sends a block to the node, and makes it the head.
-fn follow(node: &mut Driven, built: &Value) {
+pub(super) fn follow(node: &mut Driven, built: &Value) {
     let status = node.new_payload(built);
     assert_eq!(status["status"], "VALID", "{status}");
     assert_eq!(status["latestValidHash"], hash(built));
@@ -121,4 +121,26 @@ fn a_node_is_syncing_while_it_lacks_blocks_of_its_consensus_client() {
     assert_eq!(behind.result("eth_syncing", &json!([])), progress);
     blocks.iter().for_each(|built| follow(&mut behind, built));
     assert_eq!(behind.result("eth_syncing", &json!([])), false);
+}
+
+#[test]
+fn blocks_that_come_before_their_parent_are_kept() {
+    let (mut maker, mut node) = (Driven::new(FORKS[2]), Driven::new(FORKS[2]));
+    let mut blocks: Vec<Value> = Vec::new();
+    for number in 0..4 {
+        send(&mut maker, 1, number);
+        let built = maker.build(&json!(maker.head()), 12 * (number + 1));
+        follow(&mut maker, &built);
+        blocks.push(built);
+    }
+    let choose = |node: &mut Driven| {
+        node.choose(&hash(&blocks[3]), ZERO, Value::Null)["payloadStatus"]["status"].clone()
+    };
+    for index in [2, 3, 1] {
+        assert_eq!(node.new_payload(&blocks[index])["status"], "SYNCING");
+    }
+    assert_eq!(choose(&mut node), "SYNCING");
+    assert_eq!(node.new_payload(&blocks[0])["status"], "VALID");
+    assert_eq!(choose(&mut node), "VALID");
+    assert_eq!(node.head(), maker.head());
 }

@@ -1,7 +1,9 @@
 //! Contents of blocks, and blobs from the transaction pool.
 
 use alloy_eips::{
-    eip4844::kzg_to_versioned_hash, eip4895::Withdrawal, eip7594::BlobTransactionSidecarVariant,
+    eip4844::{BlobCellsAndProofsV1, kzg_to_versioned_hash},
+    eip4895::Withdrawal,
+    eip7594::{BlobCellMask, BlobTransactionSidecarVariant},
 };
 use alloy_primitives::{B256, Bytes, map::B256Map};
 use serde::Serialize;
@@ -32,7 +34,8 @@ pub(super) fn register(methods: &mut Registry) {
         .heavy("engine_getPayloadBodiesByRangeV2", bodies_by_range::<2>)
         .light("engine_getBlobsV1", blobs_with_proof)
         .light("engine_getBlobsV2", all_blobs)
-        .light("engine_getBlobsV3", known_blobs);
+        .light("engine_getBlobsV3", known_blobs)
+        .heavy("engine_getBlobsV4", cells);
 }
 
 #[derive(Debug, Serialize)]
@@ -144,6 +147,21 @@ fn known_blobs(
         let proofs = sidecar.cell_proofs.get(index * CELLS..(index + 1) * CELLS)?;
         let proofs = proofs.iter().map(bytes).collect();
         Some(BlobAndProofs { blob: bytes(sidecar.blobs.get(index)?), proofs })
+    })
+}
+
+/// The cells of each blob whose bits are set in `indices`, with their proofs.
+fn cells(
+    call: &Call,
+    (Json(hashes), indices): (Json<Vec<B256>>, Bytes),
+) -> Result<Vec<Option<BlobCellsAndProofsV1>>, RpcError> {
+    let indices = <[u8; 16]>::try_from(&indices[..])
+        .map_err(|_| EngineError::Params("indices_bitarray must have 16 bytes"))?;
+    // Cell `i` is bit `i % 8` of byte `i / 8`, as in SSZ.
+    let mask = BlobCellMask::from_bits(u128::from_le_bytes(indices));
+    find_blobs(call, &hashes, |sidecar, index| {
+        // The pool has validated the blob.
+        sidecar.as_eip7594()?.blob_cells_and_proofs(index, mask).ok()?
     })
 }
 

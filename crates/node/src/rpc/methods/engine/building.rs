@@ -52,7 +52,7 @@ pub(in crate::rpc::methods) struct Attributes {
     suggested_fee_recipient: Address,
     pub(super) withdrawals: Option<Vec<Withdrawal>>,
     pub(super) parent_beacon_block_root: Option<B256>,
-    pub(super) slot_number: Option<U64>,
+    slot_number: Option<U64>,
     target_gas_limit: Option<U64>,
 }
 
@@ -70,6 +70,10 @@ impl Attributes {
         }
     }
 
+    pub(in crate::rpc::methods) fn slot(&self) -> Option<u64> {
+        self.slot_number.map(|slot| slot.to())
+    }
+
     /// The same block always has the same id, so that a repeated request starts no new build.
     fn id(&self, parent: B256) -> B64 {
         let mut values = Vec::new();
@@ -79,6 +83,7 @@ impl Attributes {
         values.extend(self.suggested_fee_recipient);
         values.extend(self.parent_beacon_block_root.unwrap_or_default());
         values.extend(self.target_gas_limit.unwrap_or_default().to_be_bytes::<8>());
+        values.extend(self.slot().into_iter().flat_map(u64::to_be_bytes));
         let withdrawals = self.withdrawals.as_deref().unwrap_or_default();
         values.extend(calculate_withdrawals_root(withdrawals));
         B64::from_slice(&keccak256(values)[..8])
@@ -128,7 +133,8 @@ impl Job {
         let attributes = self.attributes.for_block(builder.next_gas_limit());
         let mut budget = Budget::default();
         budget.deadline = Some(Instant::now() + BUILD_TIME);
-        let (new, access_list) = builder.propose(attributes, &candidates, budget)?;
+        let (new, access_list) =
+            builder.propose_in_slot(attributes, self.attributes.slot(), &candidates, budget)?;
         self.built = Some(Built { new, access_list, candidates });
         Ok(())
     }

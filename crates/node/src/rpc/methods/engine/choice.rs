@@ -4,11 +4,13 @@ use std::sync::Arc;
 
 use alloy_primitives::{B64, B256, Bytes};
 use serde::{Deserialize, Serialize};
+use warpline_chain::ChainSpec;
 use warpline_storage::StorageError;
 
 use super::{
     EngineError, EngineFork as Fork, PayloadStatus, Status,
     building::{self, Attributes},
+    verification::execute_early_ancestors,
 };
 use crate::{
     ChooseError, Chosen, ForkChoice, ImportError,
@@ -80,6 +82,7 @@ async fn update(
     attributes: Option<Costly<serde_json::Value>>,
 ) -> Result<Updated, RpcError> {
     let head = state.head_block_hash;
+    execute_early_ancestors(&node, head).await?;
     if let Some(status) = node.consensus.invalid.find(head) {
         return Ok(status.into());
     }
@@ -102,24 +105,33 @@ async fn update(
     let valid = PayloadStatus::valid(head);
     match chosen? {
         Chosen::Unknown => {
-            node.context.reader.health().lacks_payloads();
+            node.sequencer()?.set_missing(Some(node.consensus.early.first_missing(head)));
             return Ok(PayloadStatus::undecided(Status::Syncing).into());
         }
         Chosen::Final => return Ok(valid.into()),
-        Chosen::Done => node.context.reader.health().follows_consensus(),
+        Chosen::Done => {
+            node.sequencer()?.set_missing(None);
+            node.context.reader.health().follows_consensus();
+        }
     }
     let Some(Costly(attributes)) = attributes else { return Ok(valid.into()) };
     let attributes = Attributes::deserialize(attributes)
         .map_err(|_| EngineError::Attributes("a member is missing or malformed"))?;
     let rules = node.context.chain.rules_at_genesis();
-    check_version(version, &attributes, Fork::at(rules, attributes.timestamp.to()))?;
+    check_version(version, &attributes, rules)?;
     let payload_id = building::start(&node, head, attributes).await?;
     let syncing = PayloadStatus::undecided(Status::Syncing);
     Ok(Updated { payload_status: if payload_id.is_some() { valid } else { syncing }, payload_id })
 }
 
 /// Checks that the attributes are those of the method's version.
-fn check_version(version: u8, attributes: &Attributes, fork: Fork) -> Result<(), EngineError> {
+fn check_version(
+    version: u8,
+    attributes: &Attributes,
+    rules: &ChainSpec,
+) -> Result<(), EngineError> {
+    let timestamp = attributes.timestamp.to();
+    let fork = Fork::at(rules, timestamp);
     let has_withdrawals = version > 2 || (version == 2 && fork >= Fork::Shanghai);
     if attributes.withdrawals.is_some() != has_withdrawals {
         return Err(EngineError::Attributes("withdrawals do not fit the fork"));
@@ -127,8 +139,8 @@ fn check_version(version: u8, attributes: &Attributes, fork: Fork) -> Result<(),
     if attributes.parent_beacon_block_root.is_some() != (version > 2) {
         return Err(EngineError::Attributes("parentBeaconBlockRoot does not fit the fork"));
     }
-    if attributes.slot_number.is_some() {
-        return Err(EngineError::Attributes("blocks of this node have no slotNumber"));
+    if attributes.slot().is_some() != Fork::has_slot_number(version > 3, rules, timestamp) {
+        return Err(EngineError::Attributes("slotNumber does not fit the fork"));
     }
     match version {
         1 => fork.within(Fork::Paris, Fork::Paris),

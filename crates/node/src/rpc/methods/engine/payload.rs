@@ -3,6 +3,7 @@
 use alloy_consensus::{
     BlockBody, EMPTY_OMMER_ROOT_HASH, Header, Transaction as _, proofs::calculate_withdrawals_root,
 };
+use alloy_eip7928::BlockAccessList;
 use alloy_eips::{
     Decodable2718 as _, Encodable2718 as _, eip4895::Withdrawal,
     eip7594::BlobTransactionSidecarVariant, eip7685::Requests,
@@ -40,7 +41,7 @@ pub(super) struct Payload {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) block_access_list: Option<Bytes>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    slot_number: Option<U64>,
+    pub(super) slot_number: Option<U64>,
 }
 
 /// The values of a block that its payload lacks.
@@ -59,6 +60,8 @@ pub(super) struct DecodedPayload {
     pub(super) body: BlockBody<Transaction>,
     /// Length of the block's RLP in bytes.
     pub(super) encoded_len: usize,
+    /// `None` also for a malformed list. The execution then builds a list, whose hash differs.
+    pub(super) access_list: Option<BlockAccessList>,
 }
 
 /// Why a payload is not a block.
@@ -133,7 +136,7 @@ impl Payload {
             excess_blob_gas: self.excess_blob_gas.map(|gas| gas.to()),
             parent_beacon_block_root: sidecar.parent_beacon_block_root,
             requests_hash: sidecar.requests.map(|it| Requests::new(it).requests_hash()),
-            block_access_list_hash: self.block_access_list.map(keccak256),
+            block_access_list_hash: self.block_access_list.as_ref().map(keccak256),
             slot_number: self.slot_number.map(|slot| slot.to()),
             ..Header::default()
         };
@@ -145,7 +148,9 @@ impl Payload {
         let body = BlockBody { transactions, ommers: Vec::new(), withdrawals };
         let block = header.into_block(body);
         let encoded_len = block.length();
-        Ok(DecodedPayload { header: block.header, body: block.body, encoded_len })
+        let access_list =
+            self.block_access_list.and_then(|list| alloy_rlp::decode_exact(list).ok());
+        Ok(DecodedPayload { header: block.header, body: block.body, encoded_len, access_list })
     }
 }
 

@@ -4,12 +4,13 @@ use std::{collections::VecDeque, sync::Arc};
 
 use alloy_primitives::{B256, Bytes};
 use parking_lot::Mutex;
+use warpline_chain::ChainSpec;
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::{BlockDecodeError, Rejection};
 use warpline_storage::StorageError;
 
 use super::{
-    EngineError, EngineFork as Fork, PayloadStatus, Status,
+    Consensus, EngineError, EngineFork as Fork, PayloadStatus, Status,
     payload::{DecodedPayload, Payload, PayloadError, Sidecar},
 };
 use crate::{
@@ -72,7 +73,7 @@ async fn new_payload<const VERSION: u8>(
         requests: requests.map(|Json(requests)| requests),
     };
     let rules = node.context.chain.rules_at_genesis();
-    check_version(VERSION, &payload, &sidecar, Fork::at(rules, payload.timestamp.to()))?;
+    check_version(VERSION, &payload, &sidecar, rules)?;
     let (hash, parent) = (payload.block_hash, payload.parent_hash);
     let deadline = Deadline::after(node.limits.call_time());
     let decode = move || Ok(payload.decode(sidecar));
@@ -84,7 +85,60 @@ async fn new_payload<const VERSION: u8>(
         }
         Err(error) => return Ok(PayloadStatus::invalid(None, error)),
     };
-    let invalid = &node.consensus.invalid;
+    execute_early_ancestors(&node, parent).await?;
+    let status = judge(&node, hash, decoded).await?;
+    if matches!(status.status, Status::Valid | Status::Invalid) {
+        // The client need not wait for these.
+        tokio::spawn(async move {
+            let _alone = node.consensus.catching_up.lock().await;
+            if let Err(error) = execute_early_descendants(&node, hash).await {
+                tracing::warn!(%error, "blocks that came before their parent were not executed");
+            }
+        });
+    }
+    Ok(status)
+}
+
+/// Executes the early blocks that lead to block `hash`, if the node has the parent of the first one by now.
+pub(super) async fn execute_early_ancestors(node: &Arc<Node>, hash: B256) -> Result<(), RpcError> {
+    let _alone = node.consensus.catching_up.lock().await;
+    let first_parent = node.consensus.early.first_missing(hash);
+    if first_parent != hash && is_known(node, first_parent).await? {
+        execute_early_descendants(node, first_parent).await?;
+    }
+    Ok(())
+}
+
+async fn execute_early_descendants(node: &Arc<Node>, ancestor: B256) -> Result<(), RpcError> {
+    let mut parents = vec![ancestor];
+    while let Some(parent) = parents.last() {
+        let Some((hash, child)) = node.consensus.early.take_child(*parent) else {
+            parents.pop();
+            continue;
+        };
+        match judge(node, hash, child).await?.status {
+            Status::Valid | Status::Invalid => parents.push(hash),
+            // The block may be among the early ones again.
+            _ => break,
+        }
+    }
+    Ok(())
+}
+
+/// Whether the node has executed the block, and it is valid.
+async fn is_known(node: &Node, hash: B256) -> Result<bool, RpcError> {
+    let find = move |builder: &mut Builder| builder.has_proof_of_work(hash);
+    Ok(node.sequencer()?.run(find).await.map_err(|_| RpcError::NoPool)??.is_some())
+}
+
+/// Executes a block if its parent is known, and keeps it for later otherwise.
+async fn judge(
+    node: &Arc<Node>,
+    hash: B256,
+    decoded: DecodedPayload,
+) -> Result<PayloadStatus, RpcError> {
+    let Consensus { invalid, early, .. } = &node.consensus;
+    let (number, parent) = (decoded.header.number, decoded.header.parent_hash);
     if let Some(status) = invalid.find(hash) {
         return Ok(status);
     }
@@ -92,11 +146,20 @@ async fn new_payload<const VERSION: u8>(
         invalid.add(hash, &status);
         return Ok(status);
     }
-    let (number, reader) = (decoded.header.number, &node.context.reader);
-    let status = execute(&node, hash, decoded, deadline).await?;
-    if status.status == Status::Syncing && number > reader.view().head().header.number {
+    let reader = &node.context.reader;
+    let is_ahead = number > reader.view().head().header.number;
+    let status = if is_known(node, parent).await? {
+        execute(node, hash, decoded, Deadline::after(node.limits.call_time())).await?
+    } else {
+        early.add(hash, decoded);
+        PayloadStatus::undecided(Status::Syncing)
+    };
+    if status.status == Status::Syncing && is_ahead {
         reader.health().set_highest_block(number);
-        reader.health().lacks_payloads();
+        match early.first_missing(hash) {
+            missing if missing == hash => reader.health().lacks_payloads(),
+            missing => node.sequencer()?.set_missing(Some(missing)),
+        }
     }
     if status.status == Status::Invalid {
         tracing::warn!(%hash, error = status.validation_error, "invalid block from the consensus");
@@ -110,8 +173,10 @@ fn check_version(
     version: u8,
     payload: &Payload,
     sidecar: &Sidecar,
-    fork: Fork,
+    rules: &ChainSpec,
 ) -> Result<(), EngineError> {
+    let timestamp = payload.timestamp.to();
+    let fork = Fork::at(rules, timestamp);
     let has_withdrawals = version > 2 || (version == 2 && fork >= Fork::Shanghai);
     let has_blobs = version > 2;
     let members = [
@@ -139,7 +204,12 @@ fn check_version(
         3 => fork.within(Fork::Cancun, Fork::Cancun),
         4 => fork.within(Fork::Prague, Fork::Osaka),
         _ => fork.within(Fork::Amsterdam, Fork::Amsterdam),
+    }?;
+    let has_slot = Fork::has_slot_number(version > 4, rules, timestamp);
+    if payload.slot_number.is_some() != has_slot {
+        return Err(EngineError::Params("slotNumber"));
     }
+    Ok(())
 }
 
 async fn execute(
@@ -148,7 +218,7 @@ async fn execute(
     decoded: DecodedPayload,
     deadline: Deadline,
 ) -> Result<PayloadStatus, RpcError> {
-    let DecodedPayload { header, body, encoded_len } = decoded;
+    let DecodedPayload { header, body, encoded_len, access_list } = decoded;
     let parent = header.parent_hash;
     let sequencer = node.sequencer()?.clone();
     let recover = {
@@ -167,7 +237,7 @@ async fn execute(
         let withdrawals = body.withdrawals;
         let block = RecoveredBlock { header, hash, transactions, ommers: Vec::new(), withdrawals };
         let incoming = IncomingBlock { block, encoded_len: Some(encoded_len) };
-        (builder.verify(incoming), builder.has_proof_of_work(parent))
+        (builder.verify_listed(incoming, access_list), builder.has_proof_of_work(parent))
     };
     let (verified, parent_has_work) = sequencer.run(verify).await.map_err(|_| RpcError::NoPool)?;
     let Some(parent_has_work) = parent_has_work? else {

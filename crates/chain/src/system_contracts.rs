@@ -1,0 +1,83 @@
+//! The system contracts that each block calls at its end, to collect requests for the beacon chain (EIP-7685).
+
+use alloy_consensus::Header;
+use alloy_eips::{eip7002, eip7251, eip8282};
+use alloy_primitives::{Address, Bytes};
+
+use crate::{EthereumHardfork, EthereumHardforks};
+
+/// A contract with a queue of requests. Since its fork, a block is invalid if the contract has no code.
+#[derive(Clone, Copy, Debug)]
+#[non_exhaustive]
+pub struct RequestContract {
+    /// The fork that introduces the contract.
+    pub fork: EthereumHardfork,
+    /// The number of the EIP that defines it.
+    pub eip: u16,
+    /// The address, which is the same on all chains.
+    pub address: Address,
+    /// The code on public chains.
+    pub code: &'static Bytes,
+    /// The storage slots of one request in the queue.
+    pub slots_per_request: u64,
+    /// The most requests that a block takes from the queue.
+    pub requests_per_block: u64,
+}
+
+/// All request contracts, in the order of their calls.
+pub static REQUEST_CONTRACTS: &[RequestContract] = &[
+    RequestContract {
+        fork: EthereumHardfork::Prague,
+        eip: 7002,
+        address: eip7002::WITHDRAWAL_REQUEST_PREDEPLOY_ADDRESS,
+        code: &eip7002::WITHDRAWAL_REQUEST_PREDEPLOY_CODE,
+        slots_per_request: 3,
+        requests_per_block: 16,
+    },
+    RequestContract {
+        fork: EthereumHardfork::Prague,
+        eip: 7251,
+        address: eip7251::CONSOLIDATION_REQUEST_PREDEPLOY_ADDRESS,
+        code: &eip7251::CONSOLIDATION_REQUEST_PREDEPLOY_CODE,
+        slots_per_request: 4,
+        requests_per_block: 2,
+    },
+    RequestContract {
+        fork: EthereumHardfork::Amsterdam,
+        eip: 8282,
+        address: eip8282::BUILDER_DEPOSIT_CONTRACT_ADDRESS,
+        code: &eip8282::BUILDER_DEPOSIT_CONTRACT_CODE,
+        slots_per_request: 6,
+        requests_per_block: 64,
+    },
+    RequestContract {
+        fork: EthereumHardfork::Amsterdam,
+        eip: 8282,
+        address: eip8282::BUILDER_EXIT_CONTRACT_ADDRESS,
+        code: &eip8282::BUILDER_EXIT_CONTRACT_CODE,
+        slots_per_request: 3,
+        requests_per_block: 16,
+    },
+];
+
+impl RequestContract {
+    /// The contracts that a block at `timestamp` calls.
+    pub fn called_at(
+        rules: &impl EthereumHardforks,
+        timestamp: u64,
+    ) -> impl Iterator<Item = &'static Self> {
+        REQUEST_CONTRACTS.iter().filter(move |contract| {
+            rules.ethereum_fork_activation(contract.fork).active_at_timestamp(timestamp)
+        })
+    }
+
+    /// The contracts without which the block with `header` is invalid.
+    pub fn required_by(
+        rules: &impl EthereumHardforks,
+        header: &Header,
+    ) -> impl Iterator<Item = &'static Self> {
+        let has_slot = header.slot_number.is_some();
+        Self::called_at(rules, header.timestamp)
+            .filter(move |contract| contract.fork < EthereumHardfork::Amsterdam || has_slot)
+    }
+}

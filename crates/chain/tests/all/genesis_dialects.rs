@@ -1,0 +1,126 @@
+//! Genesis files of other clients, and the form that a database stores.
+
+use alloy_primitives::B256;
+use serde_json::{Value, json};
+use warpline_chain::{
+    EthereumHardfork, EthereumHardforks as _, Genesis, GenesisForm, REQUEST_CONTRACTS,
+};
+
+use crate::genesis::{config, message, read};
+
+/// A file with all forks up to Osaka at genesis, and these further fields.
+fn osaka(mut fields: Value) -> Value {
+    fields["terminalTotalDifficulty"] = json!(0);
+    for fork in ["shanghai", "cancun", "prague", "osaka"] {
+        fields[format!("{fork}Time")] = json!(0);
+    }
+    config(fields)
+}
+
+/// All that depends on the forks at genesis.
+fn summary(file: &Value) -> impl PartialEq + std::fmt::Debug + use<> {
+    let genesis = read(file);
+    let (rules, header) = (genesis.chain().rules_at_genesis(), genesis.header(B256::ZERO));
+    let forks = EthereumHardfork::VARIANTS.iter().map(|fork| rules.scheduled(*fork));
+    (forks.collect::<Vec<_>>(), rules.fork_id(&header, 0, 0), header)
+}
+
+#[test]
+fn besus_names_mean_the_same_as_geths() {
+    let geth = osaka(json!({ "mergeNetsplitBlock": 7 }));
+    let mut besu = osaka(json!({ "preMergeForkBlock": 7, "constantinoplefixblock": 0 }));
+    assert!(message(&besu).starts_with("config.constantinopleFixBlock: listed twice"));
+    besu["config"]["petersburgBlock"] = Value::Null;
+    besu["config"]["eip155Block"] = Value::Null;
+    assert_eq!(summary(&besu), summary(&geth));
+}
+
+#[test]
+fn a_fork_at_genesis_implies_the_earlier_ones() {
+    let only = |name: &str, at: u64| json!({ "config": { "chainId": 7, "terminalTotalDifficulty": 0, name: at } });
+    assert_eq!(summary(&only("osakaTime", 0)), summary(&osaka(json!({}))));
+    let london = config(json!({ "terminalTotalDifficulty": 0 }));
+    assert_eq!(summary(&only("londonBlock", 0)), summary(&london));
+    // geth and Besu disagree about the blocks before a later fork.
+    assert!(message(&only("londonBlock", 5)).starts_with("config.homesteadBlock is missing"));
+    assert!(message(&only("osakaTime", 5)).starts_with("config.shanghaiTime is missing"));
+    for name in ["mergeNetsplitBlock", "daoForkBlock"] {
+        assert!(message(&only(name, 0)).starts_with("config.homesteadBlock is missing"), "{name}");
+    }
+}
+
+#[test]
+fn osaka_keeps_the_blob_counts_of_prague() {
+    let counts = |max| json!({ "target": 1, "max": max, "baseFeeUpdateFraction": 9 });
+    let file = osaka(json!({ "blobSchedule": { "cancun": counts(2), "prague": counts(11) } }));
+    let params = read(&file).chain().rules_at_genesis().blob_params_at(0).unwrap();
+    assert_eq!((params.max_blob_count, params.max_blobs_per_tx), (11, 6));
+}
+
+#[test]
+fn no_field_that_changes_the_rules_is_ignored() {
+    let other = "0x00000000000000000000000000000000000000aa";
+    for (fields, expected) in [
+        (json!({ "zeroBaseFee": true }), "config.zeroBaseFee: asks for blocks without a base fee"),
+        (json!({ "contractsizelimit": 99_999 }), "config.contractSizeLimit: asks for another size"),
+        (
+            json!({ "canyonTime": 0, "optimism": {} }),
+            "config.optimism: asks for the rules of an OP",
+        ),
+        (json!({ "bor": {} }), "config.bor: asks for the rules of Polygon"),
+        (json!({ "withdrawalRequestContractAddress": other }), "asks for another system contract"),
+    ] {
+        let found = message(&osaka(fields));
+        assert!(found.contains(expected), "{found}");
+    }
+    let usual = read(&osaka(json!({
+        "zeroBaseFee": false, "contractSizeLimit": 24_576, "discovery": {}, "clique": {}, "novelty": 1,
+        "withdrawalRequestContractAddress": REQUEST_CONTRACTS[0].address,
+    })));
+    let unknown: Vec<_> = usual.unknown_fields().iter().map(ToString::to_string).collect();
+    assert_eq!(unknown, ["config.novelty"]);
+}
+
+#[test]
+fn block_1_needs_the_request_contracts_of_its_fork() {
+    let mut file = osaka(json!({ "amsterdamTime": 0 }));
+    for contract in REQUEST_CONTRACTS {
+        assert_eq!(read(&file).missing_contract().unwrap().address, contract.address);
+        file["alloc"][contract.address.to_string()] = json!({ "code": contract.code });
+    }
+    assert!(read(&file).missing_contract().is_none());
+    let later = json!({ "terminalTotalDifficulty": 0, "cancunTime": 0, "pragueTime": 9 });
+    assert!(read(&config(later)).missing_contract().is_none(), "a block can deploy them");
+}
+
+/// Whether block 0 has a slot number, all of Amsterdam, and an access list.
+fn amsterdam(genesis: &Genesis) -> (Option<u64>, bool, bool) {
+    let (rules, header) = (genesis.chain().rules_at_genesis(), genesis.header(B256::ZERO));
+    let has_list = header.block_access_list_hash.is_some();
+    (header.slot_number, rules.is_amsterdam_active_at_timestamp(0), has_list)
+}
+
+#[test]
+fn amsterdam_is_the_whole_fork_except_in_older_databases() {
+    let bytes = |name: &str| osaka(json!({ name: 0 })).to_string().into_bytes();
+    let stored = |json: &[u8]| amsterdam(&Genesis::read(json, GenesisForm::Stored).unwrap());
+    let (whole, lists) = ((Some(0), true, true), (None, false, true));
+    for (name, expected) in [("amsterdamTime", whole), ("blockAccessListsTime", lists)] {
+        assert_eq!(amsterdam(&Genesis::from_json(&bytes(name)).unwrap()), expected);
+        assert_eq!(stored(&GenesisForm::File.to_stored(&bytes(name)).unwrap()), expected);
+    }
+    let older = bytes("amsterdamTime");
+    assert_eq!(stored(&older), lists);
+    // The members of a cluster compare these bytes.
+    assert_eq!(GenesisForm::File.to_stored(&bytes("blockAccessListsTime")).unwrap(), older);
+    let ignored_then = osaka(json!({ "zeroBaseFee": true })).to_string();
+    assert!(Genesis::read(ignored_then.as_bytes(), GenesisForm::Stored).is_ok());
+}
+
+#[test]
+fn a_stored_total_difficulty_stays_exact() {
+    let file = br#"{"config": {"chainId": 1, "terminalTotalDifficulty": 58750000000000000000001}}"#;
+    let stored = GenesisForm::File.to_stored(file).unwrap();
+    let chain = Genesis::read(&stored, GenesisForm::Stored).unwrap().chain().clone();
+    assert_eq!(chain.terminal_difficulty().unwrap().to_string(), "58750000000000000000001");
+}

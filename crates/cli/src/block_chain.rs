@@ -1,0 +1,66 @@
+//! `--chain` of the commands that read blocks: a public chain by its name, or a genesis file.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use warpline_chain::{ChainConfig, ChainSpec, Genesis};
+use warpline_limits::FileLimit;
+
+/// The chain of the blocks.
+#[derive(Args, Debug)]
+pub(crate) struct ChainArgs {
+    /// The chain of the blocks: `mainnet`, `sepolia`, `hoodi`, or a genesis file [default: the one with their chain
+    /// id].
+    #[arg(long, value_name = "NAME|FILE")]
+    chain: Option<PathBuf>,
+    /// The same as `--chain FILE`.
+    #[arg(long, value_name = "FILE", conflicts_with = "chain")]
+    genesis: Option<PathBuf>,
+}
+
+/// A chain that the user has named.
+pub(crate) struct Named<'a> {
+    /// The value of the option.
+    pub(crate) name: &'a Path,
+    pub(crate) config: ChainConfig,
+    /// `None` for a built-in chain.
+    pub(crate) genesis: Option<Genesis>,
+}
+
+impl ChainArgs {
+    /// The named chain; `None` without the option.
+    ///
+    /// # Errors
+    /// If the rules of the chain are not supported, or its file cannot be read.
+    pub(crate) fn named(&self) -> anyhow::Result<Option<Named<'_>>> {
+        let Some(name) = self.chain.as_deref().or(self.genesis.as_deref()) else { return Ok(None) };
+        let word = self.chain.as_deref().and_then(Path::to_str);
+        if let Some(id) = word.and_then(ChainSpec::id_of_name) {
+            return Ok(Some(Named { name, config: ChainSpec::by_id(id)?.into(), genesis: None }));
+        }
+        let read = || Ok(Genesis::from_json(FileLimit::GENESIS.read_text(name)?.as_bytes())?);
+        let genesis: anyhow::Result<Genesis> = read();
+        let genesis = genesis.with_context(|| match word.filter(|_| !name.exists()) {
+            Some(word) => {
+                format!("`{word}` is not `mainnet`, `sepolia`, `hoodi` or a genesis file")
+            }
+            None => format!("genesis file {}", name.display()),
+        })?;
+        crate::chain::warn_of_unknown_fields(&name.display(), &genesis);
+        Ok(Some(Named { name, config: genesis.chain().clone(), genesis: Some(genesis) }))
+    }
+
+    /// The chain of the blocks in `inputs`; `None` if each block names its own.
+    ///
+    /// # Errors
+    /// As [`named`](Self::named). Also fails if there is a chain, but no input.
+    pub(crate) fn of_files(&self, inputs: &[PathBuf]) -> anyhow::Result<Option<ChainConfig>> {
+        let named = self.named()?;
+        anyhow::ensure!(
+            named.is_none() || !inputs.is_empty(),
+            "--chain applies to blocks in files or of a node: name some, or leave the option out"
+        );
+        Ok(named.map(|named| named.config))
+    }
+}

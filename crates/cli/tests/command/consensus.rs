@@ -1,0 +1,139 @@
+//! Real processes under a consensus client: restarts and gaps.
+
+use std::{fs, path::Path, time::UNIX_EPOCH};
+
+use alloy_primitives::B256;
+use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD as BASE64};
+use bitcoin_hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha256};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::node::{Node, request};
+
+/// The header with a fresh token for the Engine API.
+pub(crate) fn authorization(secret: &[u8]) -> String {
+    let claims = json!({ "iat": UNIX_EPOCH.elapsed().unwrap().as_secs() });
+    let parts = [json!({ "alg": "HS256", "typ": "JWT" }), claims];
+    let signed = parts.map(|part| BASE64.encode(part.to_string())).join(".");
+    let mut hmac = HmacEngine::<sha256::Hash>::new(secret);
+    hmac.input(signed.as_bytes());
+    let signature = BASE64.encode(Hmac::from_engine(hmac).to_byte_array());
+    format!("Authorization: Bearer {signed}.{signature}\r\n")
+}
+
+/// A node of a chain at Cancun. Dropping it kills the process.
+struct Driven {
+    node: Node,
+    engine: String,
+}
+
+impl Driven {
+    /// Starts the node whose database is `name` in `folder`.
+    fn start(folder: &Path, name: &str, more: &[&str]) -> Self {
+        let (genesis, secret) = (folder.join("genesis.json"), folder.join("secret"));
+        let config = json!({ "chainId": 7, "terminalTotalDifficulty": 0, "cancunTime": 0 });
+        fs::write(&genesis, json!({ "config": config }).to_string()).unwrap();
+        fs::write(&secret, "07".repeat(32)).unwrap();
+        let (genesis, secret) = (genesis.to_str().unwrap(), secret.to_str().unwrap());
+        let options = ["--chain", genesis, "--authrpc.port=0", "--authrpc.jwtsecret", secret];
+        let mut node = Node::start(&folder.join(name), &[&options, more].concat());
+        Self { engine: node.announced("authrpc: http://"), node }
+    }
+
+    fn call(&self, method: &str, params: &Value) -> Value {
+        let body = json!({"jsonrpc": "2.0", "id": 1, "method": method, "params": params});
+        let line = format!("POST / HTTP/1.1\r\n{}", authorization(&[7; 32]).trim_end());
+        let (_, answer) = request(&self.engine, &line, &body.to_string());
+        let mut answer: Value = serde_json::from_str(&answer).unwrap();
+        assert!(answer.get("error").is_none(), "{method}: {answer}");
+        answer["result"].take()
+    }
+
+    fn hash(&self, tag: &str) -> Value {
+        self.node.call("eth_getBlockByNumber", &json!([tag, false]))["result"]["hash"].take()
+    }
+
+    fn update(&self, head: &Value, finalized: &Value, attributes: &Value) -> Value {
+        let state = json!({"headBlockHash": head, "safeBlockHash": finalized, "finalizedBlockHash": finalized});
+        self.call("engine_forkchoiceUpdatedV3", &json!([state, attributes]))
+    }
+
+    fn choose(&self, head: &Value, finalized: Option<&Value>) -> Value {
+        let finalized = finalized.map_or(json!(B256::ZERO), |block| block["blockHash"].clone());
+        self.update(&head["blockHash"], &finalized, &Value::Null)["payloadStatus"]["status"].take()
+    }
+
+    fn send(&self, block: &Value) -> Value {
+        self.call("engine_newPayloadV3", &json!([block, [], B256::ZERO]))["status"].take()
+    }
+
+    /// Builds a child of the block `parent`, and makes it the head.
+    fn make(&self, parent: &Value, time: u64) -> Value {
+        let attributes = json!({
+            "timestamp": format!("{time:#x}"), "prevRandao": B256::ZERO, "withdrawals": [],
+            "suggestedFeeRecipient": alloy_primitives::Address::ZERO, "parentBeaconBlockRoot": B256::ZERO,
+        });
+        let id = self.update(parent, &json!(B256::ZERO), &attributes)["payloadId"].take();
+        let block = self.call("engine_getPayloadV3", &json!([id]))["executionPayload"].take();
+        assert_eq!(
+            (self.send(&block), self.choose(&block, None)),
+            (json!("VALID"), json!("VALID"))
+        );
+        block
+    }
+
+    fn make_chain(&self, length: u64) -> Vec<Value> {
+        (1..=length).map(|number| self.make(&self.hash("latest"), 12 * number)).collect()
+    }
+}
+
+#[test]
+fn valid_and_final_blocks_survive_a_kill() {
+    let folder = TempDir::new().unwrap();
+    let start = || Driven::start(folder.path(), "node", &[]);
+    let maker = Driven::start(folder.path(), "maker", &[]);
+    let blocks = maker.make_chain(4);
+    let sibling = maker.make(&blocks[1]["blockHash"], 37);
+
+    let node = start();
+    for block in [&blocks[0], &blocks[1], &blocks[2], &sibling] {
+        assert_eq!(node.send(block), "VALID");
+    }
+    drop(node);
+    let node = start();
+    assert_eq!(node.hash("latest"), node.hash("earliest"), "no block was chosen");
+    assert_eq!(node.choose(&sibling, Some(&blocks[1])), "VALID");
+    drop(node);
+    let node = start();
+    assert_eq!(node.hash("latest"), sibling["blockHash"]);
+    assert_eq!(node.hash("finalized"), blocks[1]["blockHash"]);
+    assert_eq!(node.hash("safe"), blocks[1]["blockHash"]);
+    assert_eq!(node.send(&blocks[3]), "VALID", "its parent is on a side branch");
+    assert_eq!(node.choose(&blocks[3], Some(&blocks[3])), "VALID");
+    drop(node);
+    let node = start();
+    assert_eq!(node.hash("finalized"), blocks[3]["blockHash"]);
+    assert_eq!(node.choose(&blocks[3], Some(&blocks[3])), "VALID");
+    assert_eq!(node.choose(&blocks[3], None), "VALID");
+    assert_eq!(node.hash("finalized"), blocks[3]["blockHash"], "a zero hash changes nothing");
+    let files = fs::read_dir(folder.path().join("node/consensus")).unwrap();
+    let files: Vec<_> = files.map(|file| file.unwrap().file_name()).collect();
+    assert_eq!(files, ["finality"], "the database has all final blocks");
+}
+
+#[test]
+#[cfg(feature = "rpc")]
+fn a_gap_is_filled_from_another_node_up_to_the_chosen_block() {
+    let folder = TempDir::new().unwrap();
+    let maker = Driven::start(folder.path(), "maker", &["--http.api=all"]);
+    let blocks = maker.make_chain(40);
+    let url = format!("http://{}", maker.node.http);
+    let node = Driven::start(folder.path(), "node", &["--follow", &url]);
+    assert_eq!(node.send(&blocks[35]), "SYNCING");
+    crate::upgrade_node::until(|| match node.choose(&blocks[35], None) {
+        status if status == "VALID" => Ok(()),
+        status => Err(status.to_string()),
+    });
+    assert_eq!(node.hash("latest"), blocks[35]["blockHash"]);
+    assert_eq!(node.hash("0x25"), Value::Null, "the consensus client chooses the chain");
+}

@@ -1,0 +1,188 @@
+//! What the node has promised its consensus client: the blocks that it has called valid, and the final block.
+//!
+//! A client does not send such a block again, and the node has no peers. So both are on the disk before the answer.
+//!
+//! ```text
+//! consensus/NUMBER-HASH.block    one record of the block log
+//! consensus/finality             a record with the hashes of the safe and the final block
+//! ```
+//!
+//! A block's file stays until the block is in the database, and it is final or too old for a side branch. Until then a
+//! reorganisation may need it.
+
+use std::{
+    collections::BTreeSet,
+    fs::{self, File},
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+};
+
+use alloy_primitives::B256;
+use alloy_rlp::{RlpDecodable, RlpEncodable};
+use warpline_primitives::RecoveredBlock;
+use warpline_storage::StorageError;
+
+use super::{Chain, Finality, ImportError, IncomingBlock, log, side::MAX_DISTANCE};
+
+const FOLDER: &str = "consensus";
+const FINALITY: &str = "finality";
+
+/// The files.
+#[derive(Debug)]
+pub(super) struct Promised {
+    folder: PathBuf,
+    /// The number and the hash of each block with a file.
+    blocks: BTreeSet<(u64, B256)>,
+    finality: FinalBlocks,
+}
+
+/// The hashes that the client has named; zero for none.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, RlpEncodable, RlpDecodable)]
+struct FinalBlocks {
+    safe: B256,
+    finalized: B256,
+}
+
+fn io_error(path: &Path) -> impl Fn(io::Error) -> StorageError {
+    move |source| StorageError::Io { path: path.to_owned(), source }
+}
+
+impl Promised {
+    /// Opens the folder in the `directory` of a database, or creates it.
+    fn open(directory: &Path) -> Result<Self, StorageError> {
+        let folder = directory.join(FOLDER);
+        let list = || {
+            fs::create_dir_all(&folder)?;
+            File::open(directory)?.sync_all()?;
+            fs::read_dir(&folder)?.map(|it| Ok(it?.file_name())).collect::<io::Result<Vec<_>>>()
+        };
+        let block = |name: &str| {
+            let (number, hash) = name.strip_suffix(".block")?.split_once('-')?;
+            Some((number.parse().ok()?, hash.parse().ok()?))
+        };
+        let names = list().map_err(io_error(&folder))?;
+        let blocks = names.iter().filter_map(|name| block(name.to_str()?)).collect();
+        let finality = log::read_record(&folder.join(FINALITY))?.unwrap_or_default();
+        Ok(Self { folder, blocks, finality })
+    }
+
+    fn path(&self, (number, hash): (u64, B256)) -> PathBuf {
+        self.folder.join(format!("{number}-{hash}.block"))
+    }
+
+    /// Replaces a file, and waits for the disk. A crash leaves the old file or the new one.
+    fn write(&self, path: &Path, record: &[u8]) -> Result<(), StorageError> {
+        let write = || {
+            let unfinished = self.folder.join("unfinished");
+            let mut file = File::create(&unfinished)?;
+            file.write_all(record)?;
+            file.sync_data()?;
+            fs::rename(unfinished, path)?;
+            File::open(&self.folder)?.sync_all()
+        };
+        write().map_err(io_error(path))
+    }
+
+    /// Deletes the files of all blocks up to `number`.
+    fn forget(&mut self, number: u64) {
+        while let Some(first) = self.blocks.first().copied().filter(|first| first.0 <= number) {
+            // A file that stays is harmless. The next start finds it again.
+            let _ = fs::remove_file(self.path(first));
+            self.blocks.remove(&first);
+        }
+    }
+}
+
+/// A block that is ready to be written.
+pub(super) struct Promise {
+    block: (u64, B256),
+    record: Vec<u8>,
+}
+
+impl Chain {
+    /// From now on, [`verify`](Self::verify) writes each valid block to the disk. Restores the blocks and the
+    /// [`Finality`] of the last run first. Does nothing for a database in memory.
+    ///
+    /// # Errors
+    /// Fails if the files cannot be read, or a newer release has written them.
+    pub(crate) fn keep_promises(&mut self) -> Result<(), StorageError> {
+        let database = self.database();
+        let Some(directory) = database.path().parent() else { return Ok(()) };
+        let mut promised = Promised::open(directory)?;
+        for (number, hash) in promised.blocks.clone() {
+            if self.view.number(hash)?.is_some() {
+                continue;
+            }
+            let Some(block) = log::read_block(&promised.path((number, hash)))? else {
+                // The block is written again if the client sends it again.
+                promised.blocks.remove(&(number, hash));
+                continue;
+            };
+            let verified = self.verify(IncomingBlock { block, encoded_len: None });
+            skip_refused(verified, hash)?;
+        }
+        let FinalBlocks { safe, finalized } = promised.finality;
+        // A power failure can lose the newest blocks of the chain.
+        if !finalized.is_zero() && self.view.number(finalized)?.is_none() {
+            skip_refused(self.set_head(finalized), finalized)?;
+        }
+        let (safe, finalized) = (self.view.number(safe)?, self.view.number(finalized)?);
+        self.reader().set_finality(Finality::Blocks { safe, finalized });
+        self.promised = Some(promised);
+        Ok(())
+    }
+
+    /// What the disk must have if `block` is valid; `None` if it has enough.
+    pub(super) fn promise_of(
+        &self,
+        block: &RecoveredBlock,
+    ) -> Result<Option<Promise>, StorageError> {
+        let key = (block.number(), block.hash);
+        let is_needed = self.promised.as_ref().is_some_and(|it| !it.blocks.contains(&key))
+            && self.view.stored().number(block.hash)?.is_none();
+        Ok(is_needed.then(|| Promise { block: key, record: log::encode(block) }))
+    }
+
+    /// Writes a valid block.
+    pub(super) fn keep(&mut self, Promise { block, record }: Promise) -> Result<(), StorageError> {
+        let Some(promised) = &mut self.promised else { return Ok(()) };
+        promised.write(&promised.path(block), &record)?;
+        promised.blocks.insert(block);
+        Ok(())
+    }
+
+    /// Makes blocks of the chain safe and final. A zero hash means that there is no such block yet.
+    ///
+    /// # Errors
+    /// Fails if the disk cannot be read or written.
+    pub(crate) fn finalize(&mut self, safe: B256, finalized: B256) -> Result<(), StorageError> {
+        self.view = self.reader().view();
+        let numbers = (self.view.number(safe)?, self.view.number(finalized)?);
+        if let Some(promised) = &mut self.promised {
+            let finality = FinalBlocks { safe, finalized };
+            if finality != promised.finality {
+                promised.write(&promised.folder.join(FINALITY), &log::record_of(&finality))?;
+                promised.finality = finality;
+            }
+            let stored = self.view.stored().head().header.number;
+            let too_old = stored.saturating_sub(MAX_DISTANCE + 1);
+            promised.forget(numbers.1.unwrap_or_default().min(stored).max(too_old));
+        }
+        self.reader().set_finality(Finality::Blocks { safe: numbers.0, finalized: numbers.1 });
+        Ok(())
+    }
+}
+
+/// Fails only if the disk has failed. A block can lose its parent, for example by `warpline db revert`.
+fn skip_refused<T>(result: Result<T, ImportError>, hash: B256) -> Result<(), StorageError> {
+    match result {
+        Err(ImportError::Storage(error)) if !matches!(error, StorageError::Pruned { .. }) => {
+            return Err(error);
+        }
+        Err(error) => {
+            tracing::warn!(%hash, %error, "a block of the consensus client is not restored")
+        }
+        Ok(_) => {}
+    }
+    Ok(())
+}
