@@ -26,7 +26,7 @@ use warpline_chain::{Genesis, RequestContract};
 use warpline_engine::EngineConfig;
 use warpline_limits::FileLimit;
 use warpline_node::{Chain, ChainOptions, ChainSource, has_log};
-use warpline_storage::{Database, DatabaseOptions, GenesisBlock, StorageError};
+use warpline_storage::{Database, DatabaseOptions, StorageError};
 
 /// Location and options of the database.
 #[derive(Args, Debug)]
@@ -185,12 +185,11 @@ impl ChainArg {
         }
     }
 
-    /// The first block of a new database. Warns of fields without an effect.
+    /// Checks the chain of a new database. Warns of fields without an effect.
     ///
     /// # Errors
     /// If the file is invalid, or no block can follow its first one.
-    pub(crate) fn first_block(&self, source: &ChainSource) -> anyhow::Result<GenesisBlock> {
-        let block = source.genesis_block().with_context(|| self.to_string())?;
+    pub(crate) fn check_new(&self, source: &ChainSource) -> anyhow::Result<()> {
         let genesis = source.genesis().with_context(|| self.to_string())?;
         if let Some(RequestContract { fork, eip, address, .. }) = genesis.missing_contract() {
             anyhow::bail!(
@@ -199,7 +198,7 @@ impl ChainArg {
             );
         }
         warn_of_unknown_fields(self, &genesis);
-        Ok(block)
+        Ok(())
     }
 }
 

@@ -358,9 +358,10 @@ impl NodeArgs {
         };
         let source = chain.source()?;
         if !Database::exists(&directory) {
-            let genesis = chain.first_block(&source)?;
+            let genesis = source.genesis_block().with_context(|| chain.to_string())?;
             #[cfg(feature = "peg")]
             self.peg.source.check_genesis(chain, &genesis)?;
+            chain.check_new(&source)?;
             return Ok(Database::create(&directory, &genesis, self.datadir.options())?);
         }
         let database = Database::open(&directory, self.datadir.options())?;

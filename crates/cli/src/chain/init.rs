@@ -31,7 +31,9 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<u8> {
     let created = if Database::exists(&directory) {
         None
     } else {
-        Some(Database::create(&directory, &chain.first_block(&source)?, args.datadir.options()))
+        let genesis = source.genesis_block().with_context(named)?;
+        chain.check_new(&source)?;
+        Some(Database::create(&directory, &genesis, args.datadir.options()))
     };
     match created {
         Some(Ok(database)) => {
