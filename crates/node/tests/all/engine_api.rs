@@ -1,6 +1,7 @@
 //! The Engine API, driven as by a consensus client.
 
 mod amsterdam;
+mod blobs;
 mod errors;
 mod fixtures;
 pub(crate) mod node;

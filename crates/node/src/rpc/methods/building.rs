@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use alloy_primitives::{B256, Bytes};
+use alloy_rpc_types_engine::PayloadAttributes;
 
 use super::{
     Registry, RpcError,
     args::Json,
     context::Node,
-    engine::{Attributes, Envelope},
+    engine::{Envelope, block_attributes},
 };
 use crate::{AddError, Builder};
 
@@ -23,7 +24,7 @@ async fn build(
     node: Arc<Node>,
     (parent, Json(attributes), transactions, extra_data): (
         B256,
-        Json<Attributes>,
+        Json<PayloadAttributes>,
         Option<Json<Vec<Bytes>>>,
         Option<Bytes>,
     ),
@@ -45,8 +46,8 @@ async fn build(
         if builder.chain().signs_next() {
             return Err(crate::BuildError::from(crate::peg::Refusal::Development).into());
         }
-        let slot = attributes.slot();
-        let mut attributes = attributes.for_block(builder.next_gas_limit());
+        let slot = attributes.slot_number;
+        let mut attributes = block_attributes(&attributes, builder.next_gas_limit());
         attributes.extra_data = extra_data.unwrap_or_default();
         let is_given = candidates.is_some();
         let candidates = candidates.unwrap_or_else(|| builder.candidates());

@@ -17,10 +17,11 @@ mod payload;
 mod verification;
 
 use alloy_primitives::B256;
+use alloy_rpc_types_engine::{PayloadStatus, PayloadStatusEnum};
 use serde::{Deserialize, Serialize};
 use warpline_chain::{ChainSpec, EthereumHardforks as _};
 
-pub(super) use self::building::{Attributes, Envelope};
+pub(super) use self::building::{Envelope, block_attributes};
 use self::{building::Jobs, early::EarlyBlocks, verification::InvalidBlocks};
 use super::{Registry, RpcError, args::Json, context::Call};
 
@@ -171,7 +172,7 @@ fn capabilities(
     Ok(CAPABILITIES.to_vec())
 }
 
-/// The program behind an API.
+/// The program behind an API. alloy's type allows only the codes of the clients that it knows.
 #[derive(Debug, Serialize, Deserialize)]
 struct ClientVersion {
     code: String,
@@ -197,40 +198,15 @@ fn client_version(
     }])
 }
 
-/// Whether a block is valid.
-#[derive(Clone, Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct PayloadStatus {
-    status: Status,
-    /// The last valid ancestor of an invalid block, or a valid block itself. `None` if unknown.
-    latest_valid_hash: Option<B256>,
-    validation_error: Option<String>,
+/// The answer about a block whose parent is unknown.
+const SYNCING: PayloadStatus = PayloadStatus::from_status(PayloadStatusEnum::Syncing);
+
+const fn valid(hash: B256) -> PayloadStatus {
+    PayloadStatus::new(PayloadStatusEnum::Valid, Some(hash))
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "SCREAMING_SNAKE_CASE")]
-enum Status {
-    Valid,
-    Invalid,
-    /// The parent is unknown.
-    Syncing,
-    /// The ancestors are valid, but the block was not executed.
-    Accepted,
-    /// Only for the first version of `engine_newPayload`.
-    InvalidBlockHash,
-}
-
-impl PayloadStatus {
-    const fn valid(hash: B256) -> Self {
-        Self { status: Status::Valid, latest_valid_hash: Some(hash), validation_error: None }
-    }
-
-    const fn undecided(status: Status) -> Self {
-        Self { status, latest_valid_hash: None, validation_error: None }
-    }
-
-    fn invalid(latest_valid_hash: Option<B256>, error: impl std::fmt::Display) -> Self {
-        let validation_error = Some(error.to_string());
-        Self { status: Status::Invalid, latest_valid_hash, validation_error }
-    }
+/// `latest_valid` is the last valid ancestor of the block; `None` if unknown.
+fn invalid(latest_valid: Option<B256>, error: impl std::fmt::Display) -> PayloadStatus {
+    let validation_error = error.to_string();
+    PayloadStatus::new(PayloadStatusEnum::Invalid { validation_error }, latest_valid)
 }

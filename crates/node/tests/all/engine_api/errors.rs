@@ -99,17 +99,10 @@ fn an_invalid_block_and_its_children_are_remembered() {
         changed["executionPayload"][member] = value;
         changed
     };
-    // The block has another hash then.
-    let wrong = change(&built, "gasUsed", json!("0x1"));
-    let status = node.new_payload(&wrong);
-    assert_eq!((&status["status"], &status["latestValidHash"]), (&json!("INVALID"), &Value::Null));
-    let error = status["validationError"].as_str().unwrap();
-    let hash = error.split(' ').find(|word| word.starts_with("0x")).unwrap().trim_end_matches(',');
-    let invalid = change(&wrong, "blockHash", json!(hash));
-    let orphan = change(&built, "parentHash", json!(hash));
-    let error = node.new_payload(&orphan)["validationError"].as_str().unwrap().to_owned();
-    let hash_of_child = error.split(' ').find(|word| word.starts_with("0x")).unwrap();
-    let orphan = change(&orphan, "blockHash", json!(hash_of_child.trim_end_matches(',')));
+    let mut invalid = change(&built, "gasUsed", json!("0x1"));
+    let hash = node.rehash(&mut invalid);
+    let mut orphan = change(&built, "parentHash", json!(hash));
+    node.rehash(&mut orphan);
     assert_eq!(node.new_payload(&orphan)["status"], "SYNCING");
     for block in [&invalid, &orphan, &invalid] {
         let status = node.new_payload(block);
@@ -150,4 +143,57 @@ fn the_limit_on_values_leaves_room_for_full_payloads() {
     // 8 MiB of the shortest transactions. The node parses the request, and then judges the block.
     built["executionPayload"]["transactions"] = json!(vec![format!("0x{:0200}", 0); 84_000]);
     assert_eq!(node.new_payload(&built)["status"], "INVALID");
+}
+
+#[test]
+fn only_the_members_of_its_version_are_allowed_in_a_payload() {
+    let later = [
+        ("withdrawals", json!([]), 2),
+        ("blobGasUsed", json!("0x0"), 3),
+        ("excessBlobGas", json!("0x0"), 3),
+        ("blockAccessList", json!("0xc0"), 5),
+        ("slotNumber", json!("0x1"), 5),
+    ];
+    for fork in FORKS {
+        let mut node = Driven::new(fork);
+        let mut built = node.build(&json!(node.head()), 12);
+        for (member, value, since) in &later {
+            let mut wrong = built.clone();
+            if fork.new_payload < *since {
+                wrong["executionPayload"][member] = value.clone();
+                built["executionPayload"][member] = Value::Null;
+            } else {
+                wrong["executionPayload"].as_object_mut().unwrap().remove(*member).unwrap();
+            }
+            let error = node.send_payload(&wrong)["error"].take();
+            let expected = json!({"code": -32602, "message": format!("invalid params: {member}")});
+            assert_eq!(error, expected, "{}", fork.name);
+        }
+        built["executionPayload"]["unknown"] = json!(1);
+        assert_eq!(node.new_payload(&built)["status"], "VALID", "`null` is no member");
+    }
+}
+
+#[test]
+fn only_the_first_version_has_a_status_for_a_wrong_hash() {
+    for (fork, expected) in [(FORKS[0], "INVALID_BLOCK_HASH"), (FORKS[1], "INVALID")] {
+        let mut node = Driven::new(fork);
+        let mut built = node.build(&json!(node.head()), 12);
+        let hash = std::mem::replace(&mut built["executionPayload"]["blockHash"], json!(ZERO));
+        let error = format!("the block has the hash {}, expected {ZERO}", hash.as_str().unwrap());
+        let expected =
+            json!({"status": expected, "latestValidHash": null, "validationError": error});
+        assert_eq!(node.new_payload(&built), expected);
+    }
+}
+
+#[test]
+fn a_block_with_long_extra_data_has_a_last_valid_ancestor() {
+    let mut node = Driven::new(FORKS[1]);
+    let genesis = json!(node.head());
+    let mut built = node.build(&genesis, 12);
+    built["executionPayload"]["extraData"] = json!(format!("0x{}", "00".repeat(33)));
+    node.rehash(&mut built);
+    let status = node.new_payload(&built);
+    assert_eq!((&status["status"], &status["latestValidHash"]), (&json!("INVALID"), &genesis));
 }

@@ -134,6 +134,26 @@ impl Driven {
 
     /// Sends a block from [`build`](Self::build), and returns its status.
     pub(super) fn new_payload(&mut self, built: &Value) -> Value {
+        let mut response = self.send_payload(built);
+        assert!(response.get("error").is_none(), "{response}");
+        response["result"].take()
+    }
+
+    /// Gives a changed block its hash, which the node names in its refusal.
+    pub(super) fn rehash(&mut self, built: &mut Value) -> B256 {
+        let status = self.new_payload(built);
+        assert_eq!(
+            (&status["status"], &status["latestValidHash"]),
+            (&json!("INVALID"), &Value::Null)
+        );
+        let mut words = status["validationError"].as_str().unwrap().split([' ', ',']);
+        let hash = words.find_map(|word| word.parse().ok()).unwrap();
+        built["executionPayload"]["blockHash"] = json!(hash);
+        hash
+    }
+
+    /// As [`new_payload`](Self::new_payload), but returns the whole response.
+    pub(super) fn send_payload(&mut self, built: &Value) -> Value {
         let version = self.fork.new_payload;
         let mut params = vec![built["executionPayload"].clone()];
         if version > 2 {
@@ -142,7 +162,7 @@ impl Driven {
         if version > 3 {
             params.push(built["executionRequests"].clone());
         }
-        self.result(&format!("engine_newPayloadV{version}"), &params.into())
+        self.call(&format!("engine_newPayloadV{version}"), &params.into())
     }
 
     /// Makes a block the head, and returns the status and the id of the block that the node builds.

@@ -1,15 +1,17 @@
 //! Contents of blocks, and blobs from the transaction pool.
 
 use alloy_eips::{
-    eip4844::{BlobCellsAndProofsV1, kzg_to_versioned_hash},
-    eip4895::Withdrawal,
+    eip4844::kzg_to_versioned_hash,
     eip7594::{BlobCellMask, BlobTransactionSidecarVariant},
 };
 use alloy_primitives::{B256, Bytes, map::B256Map};
-use serde::Serialize;
+use alloy_rpc_types_engine::{
+    BlobAndProofV1, BlobAndProofV2, BlobCellsAndProofsV1, ExecutionPayloadBodyV1,
+    ExecutionPayloadBodyV2,
+};
 use warpline_storage::StorageError;
 
-use super::{EngineError, payload::encoded_transactions};
+use super::EngineError;
 use crate::{
     ChainView,
     rpc::methods::{
@@ -28,36 +30,28 @@ const CELLS: usize = 128;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
-        .heavy("engine_getPayloadBodiesByHashV1", bodies_by_hash::<1>)
-        .heavy("engine_getPayloadBodiesByHashV2", bodies_by_hash::<2>)
-        .heavy("engine_getPayloadBodiesByRangeV1", bodies_by_range::<1>)
-        .heavy("engine_getPayloadBodiesByRangeV2", bodies_by_range::<2>)
+        .heavy("engine_getPayloadBodiesByHashV1", bodies_by_hash::<1, ExecutionPayloadBodyV1>)
+        .heavy("engine_getPayloadBodiesByHashV2", bodies_by_hash::<2, ExecutionPayloadBodyV2>)
+        .heavy("engine_getPayloadBodiesByRangeV1", bodies_by_range::<1, ExecutionPayloadBodyV1>)
+        .heavy("engine_getPayloadBodiesByRangeV2", bodies_by_range::<2, ExecutionPayloadBodyV2>)
         .light("engine_getBlobsV1", blobs_with_proof)
         .light("engine_getBlobsV2", all_blobs)
         .light("engine_getBlobsV3", known_blobs)
         .heavy("engine_getBlobsV4", cells);
 }
 
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Body {
-    transactions: Vec<Bytes>,
-    withdrawals: Option<Vec<Withdrawal>>,
-    /// `None` in the first version.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    block_access_list: Option<Option<Bytes>>,
-}
-
-fn body(view: &ChainView, number: u64, version: u8) -> Result<Option<Body>, StorageError> {
+fn body<Body: From<ExecutionPayloadBodyV2>>(
+    view: &ChainView,
+    number: u64,
+    version: u8,
+) -> Result<Option<Body>, StorageError> {
     let Some(block) = view.block(number)? else { return Ok(None) };
-    Ok(Some(Body {
-        transactions: encoded_transactions(&block),
-        withdrawals: block.withdrawals.as_ref().map(|withdrawals| withdrawals.to_vec()),
-        block_access_list: (version > 1).then(|| view.access_list(number)).transpose()?,
-    }))
+    let list = if version > 1 { view.access_list(number)? } else { None };
+    let transactions = block.transactions.iter().map(|transaction| transaction.inner());
+    Ok(Some(ExecutionPayloadBodyV2::new(block.withdrawals.clone(), transactions, list).into()))
 }
 
-fn bodies_by_hash<const VERSION: u8>(
+fn bodies_by_hash<const VERSION: u8, Body: From<ExecutionPayloadBodyV2>>(
     call: &Call,
     (Json(hashes),): (Json<Vec<B256>>,),
 ) -> Result<Vec<Option<Body>>, RpcError> {
@@ -72,7 +66,7 @@ fn bodies_by_hash<const VERSION: u8>(
     hashes.into_iter().map(find).collect()
 }
 
-fn bodies_by_range<const VERSION: u8>(
+fn bodies_by_range<const VERSION: u8, Body: From<ExecutionPayloadBodyV2>>(
     call: &Call,
     (Quantity(start), Quantity(count)): (Quantity, Quantity),
 ) -> Result<Vec<Option<Body>>, RpcError> {
@@ -85,18 +79,6 @@ fn bodies_by_range<const VERSION: u8>(
     let view = call.view();
     let last = view.head().header.number.min(start.saturating_add(count - 1));
     (start..=last).map(|number| Ok(body(&view, number, VERSION)?)).collect()
-}
-
-#[derive(Debug, Serialize)]
-struct BlobAndProof {
-    blob: Bytes,
-    proof: Bytes,
-}
-
-#[derive(Clone, Debug, Serialize)]
-struct BlobAndProofs {
-    blob: Bytes,
-    proofs: Vec<Bytes>,
 }
 
 /// Returns blobs from the pool, in the order of their versioned hashes.
@@ -120,33 +102,28 @@ fn find_blobs<T>(
     Ok(hashes.iter().map(find).collect())
 }
 
-fn bytes(data: impl AsRef<[u8]>) -> Bytes {
-    Bytes::copy_from_slice(data.as_ref())
-}
-
 fn blobs_with_proof(
     call: &Call,
     (Json(hashes),): (Json<Vec<B256>>,),
-) -> Result<Vec<Option<BlobAndProof>>, RpcError> {
+) -> Result<Vec<Option<BlobAndProofV1>>, RpcError> {
     let head = call.view().head().header.timestamp;
     let fork = super::EngineFork::at(call.context().chain.rules_at_genesis(), head);
     fork.within(super::EngineFork::Paris, super::EngineFork::Prague)?;
     find_blobs(call, &hashes, |sidecar, index| {
         let sidecar = sidecar.as_eip4844()?;
         let (blob, proof) = (sidecar.blobs.get(index)?, sidecar.proofs.get(index)?);
-        Some(BlobAndProof { blob: bytes(blob), proof: bytes(proof) })
+        Some(BlobAndProofV1 { blob: Box::new(*blob), proof: *proof })
     })
 }
 
 fn known_blobs(
     call: &Call,
     (Json(hashes),): (Json<Vec<B256>>,),
-) -> Result<Vec<Option<BlobAndProofs>>, RpcError> {
+) -> Result<Vec<Option<BlobAndProofV2>>, RpcError> {
     find_blobs(call, &hashes, |sidecar, index| {
         let sidecar = sidecar.as_eip7594()?;
         let proofs = sidecar.cell_proofs.get(index * CELLS..(index + 1) * CELLS)?;
-        let proofs = proofs.iter().map(bytes).collect();
-        Some(BlobAndProofs { blob: bytes(sidecar.blobs.get(index)?), proofs })
+        Some(BlobAndProofV2 { blob: Box::new(*sidecar.blobs.get(index)?), proofs: proofs.to_vec() })
     })
 }
 
@@ -157,7 +134,7 @@ fn cells(
 ) -> Result<Vec<Option<BlobCellsAndProofsV1>>, RpcError> {
     let indices = <[u8; 16]>::try_from(&indices[..])
         .map_err(|_| EngineError::Params("indices_bitarray must have 16 bytes"))?;
-    // Cell `i` is bit `i % 8` of byte `i / 8`, as in SSZ.
+    // Cell `i` is bit `i % 8` of byte `i / 8`, as in SSZ and geth. `BlobCellMask::new` reverses the bytes.
     let mask = BlobCellMask::from_bits(u128::from_le_bytes(indices));
     find_blobs(call, &hashes, |sidecar, index| {
         // The pool has validated the blob.
@@ -169,6 +146,6 @@ fn cells(
 fn all_blobs(
     call: &Call,
     hashes: (Json<Vec<B256>>,),
-) -> Result<Option<Vec<BlobAndProofs>>, RpcError> {
+) -> Result<Option<Vec<BlobAndProofV2>>, RpcError> {
     Ok(known_blobs(call, hashes)?.into_iter().collect())
 }

@@ -10,16 +10,14 @@ use std::{
 };
 
 use alloy_consensus::{Transaction as _, proofs::calculate_withdrawals_root};
-use alloy_eips::{eip4895::Withdrawal, eip7685::Requests};
-use alloy_primitives::{Address, B64, B256, Bytes, U64, U256, keccak256};
+use alloy_eips::{eip7594::BlobTransactionSidecarVariant as Sidecar, eip7685::Requests};
+use alloy_primitives::{B64, B256, Bytes, U256, keccak256};
+use alloy_rpc_types_engine::{BlobsBundleV1, PayloadAttributes, PayloadId};
 use parking_lot::Mutex;
-use serde::{Deserialize, Serialize};
+use serde::Serialize;
 use warpline_engine::Budget;
 
-use super::{
-    EngineError, EngineFork as Fork,
-    payload::{BlobsBundle, Payload},
-};
+use super::{EngineError, EngineFork as Fork, payload::Payload};
 use crate::{
     BlockAttributes, BuildError, Builder, NewBlock,
     pool::PooledTransaction,
@@ -43,51 +41,36 @@ pub(super) fn register(methods: &mut Registry) {
         .asynchronous("engine_getPayloadV6", get_payload::<6>);
 }
 
-/// The values of a new block that the client chooses.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(in crate::rpc::methods) struct Attributes {
-    pub(super) timestamp: U64,
-    prev_randao: B256,
-    suggested_fee_recipient: Address,
-    pub(super) withdrawals: Option<Vec<Withdrawal>>,
-    pub(super) parent_beacon_block_root: Option<B256>,
-    slot_number: Option<U64>,
-    target_gas_limit: Option<U64>,
+/// The values of a new block with the `attributes` that the client has chosen.
+pub(in crate::rpc::methods) fn block_attributes(
+    attributes: &PayloadAttributes,
+    gas_limit: u64,
+) -> BlockAttributes {
+    BlockAttributes {
+        timestamp: attributes.timestamp,
+        beneficiary: attributes.suggested_fee_recipient,
+        gas_limit,
+        base_fee: None,
+        prev_randao: attributes.prev_randao,
+        parent_beacon_block_root: attributes.parent_beacon_block_root.unwrap_or_default(),
+        withdrawals: attributes.withdrawals.clone().unwrap_or_default(),
+        extra_data: Bytes::new(),
+    }
 }
 
-impl Attributes {
-    pub(in crate::rpc::methods) fn for_block(&self, gas_limit: u64) -> BlockAttributes {
-        BlockAttributes {
-            timestamp: self.timestamp.to(),
-            beneficiary: self.suggested_fee_recipient,
-            gas_limit,
-            base_fee: None,
-            prev_randao: self.prev_randao,
-            parent_beacon_block_root: self.parent_beacon_block_root.unwrap_or_default(),
-            withdrawals: self.withdrawals.clone().unwrap_or_default(),
-            extra_data: Bytes::new(),
-        }
-    }
-
-    pub(in crate::rpc::methods) fn slot(&self) -> Option<u64> {
-        self.slot_number.map(|slot| slot.to())
-    }
-
-    /// The same block always has the same id, so that a repeated request starts no new build.
-    fn id(&self, parent: B256) -> B64 {
-        let mut values = Vec::new();
-        values.extend(parent);
-        values.extend(self.timestamp.to_be_bytes::<8>());
-        values.extend(self.prev_randao);
-        values.extend(self.suggested_fee_recipient);
-        values.extend(self.parent_beacon_block_root.unwrap_or_default());
-        values.extend(self.target_gas_limit.unwrap_or_default().to_be_bytes::<8>());
-        values.extend(self.slot().into_iter().flat_map(u64::to_be_bytes));
-        let withdrawals = self.withdrawals.as_deref().unwrap_or_default();
-        values.extend(calculate_withdrawals_root(withdrawals));
-        B64::from_slice(&keccak256(values)[..8])
-    }
+/// The same block always has the same id, so that a repeated request starts no new build.
+fn id_of(attributes: &PayloadAttributes, parent: B256) -> B64 {
+    let mut values = Vec::new();
+    values.extend(parent);
+    values.extend(attributes.timestamp.to_be_bytes());
+    values.extend(attributes.prev_randao);
+    values.extend(attributes.suggested_fee_recipient);
+    values.extend(attributes.parent_beacon_block_root.unwrap_or_default());
+    values.extend(attributes.target_gas_limit.unwrap_or_default().to_be_bytes());
+    values.extend(attributes.slot_number.into_iter().flat_map(u64::to_be_bytes));
+    let withdrawals = attributes.withdrawals.as_deref().unwrap_or_default();
+    values.extend(calculate_withdrawals_root(withdrawals));
+    B64::from_slice(&keccak256(values)[..8])
 }
 
 /// The blocks that the node builds, oldest first. Only the sequencer's thread uses them.
@@ -98,7 +81,7 @@ pub(super) struct Jobs(Arc<Mutex<VecDeque<Job>>>);
 struct Job {
     id: B64,
     parent: B256,
-    attributes: Attributes,
+    attributes: PayloadAttributes,
     /// The newest version of the block.
     built: Option<Built>,
     /// Whether the client has fetched the block. The block then no longer changes.
@@ -120,7 +103,7 @@ impl Job {
         }
         if let Some(target) = self.attributes.target_gas_limit {
             // An impossible limit changes nothing.
-            let _ = builder.set_gas_limit(target.to());
+            let _ = builder.set_gas_limit(target);
         }
         let candidates = builder.candidates();
         let is_same = |built: &Built| {
@@ -130,11 +113,15 @@ impl Job {
         if self.built.as_ref().is_some_and(is_same) {
             return Ok(());
         }
-        let attributes = self.attributes.for_block(builder.next_gas_limit());
+        let attributes = block_attributes(&self.attributes, builder.next_gas_limit());
         let mut budget = Budget::default();
         budget.deadline = Some(Instant::now() + BUILD_TIME);
-        let (new, access_list) =
-            builder.propose_in_slot(attributes, self.attributes.slot(), &candidates, budget)?;
+        let (new, access_list) = builder.propose_in_slot(
+            attributes,
+            self.attributes.slot_number,
+            &candidates,
+            budget,
+        )?;
         self.built = Some(Built { new, access_list, candidates });
         Ok(())
     }
@@ -145,9 +132,9 @@ impl Job {
 pub(super) async fn start(
     node: &Node,
     parent: B256,
-    attributes: Attributes,
-) -> Result<Option<B64>, RpcError> {
-    let id = attributes.id(parent);
+    attributes: PayloadAttributes,
+) -> Result<Option<PayloadId>, RpcError> {
+    let id = id_of(&attributes, parent);
     let (sequencer, jobs) = (node.sequencer()?.clone(), node.consensus.jobs.clone());
     let can_be_equal = node.context.chain.rules_at_genesis().allows_equal_timestamps();
     let add = {
@@ -155,10 +142,10 @@ pub(super) async fn start(
         move |builder: &mut Builder| {
             let head = builder.head();
             let earliest = head.header.timestamp + u64::from(!can_be_equal);
-            if head.hash == parent && attributes.timestamp.to::<u64>() < earliest {
+            if head.hash == parent && attributes.timestamp < earliest {
                 return Err(EngineError::Attributes("timestamp is not after that of the head"));
             }
-            let block = attributes.for_block(builder.next_gas_limit());
+            let block = block_attributes(&attributes, builder.next_gas_limit());
             match builder.chain().check_attributes(&block) {
                 Ok(()) => {}
                 Err(refusal) if refusal.is_invalid() => {
@@ -192,18 +179,21 @@ pub(super) async fn start(
         // This fails only if the node stops.
         let _ = sequencer.run(build).await;
     });
-    Ok(Some(id))
+    Ok(Some(id.into()))
 }
 
 /// A new block, and what the consensus client needs besides it. Later versions have more members.
+///
+/// alloy's envelopes cannot hold every [`Payload`], and `testing_buildBlockV1` returns all members in each fork.
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "camelCase")]
 pub(in crate::rpc::methods) struct Envelope {
     execution_payload: Payload,
     /// The tips that the fee recipient earns, in wei.
     block_value: U256,
+    /// The second version has the same members, with a proof for each cell.
     #[serde(skip_serializing_if = "Option::is_none")]
-    blobs_bundle: Option<BlobsBundle>,
+    blobs_bundle: Option<BlobsBundleV1>,
     #[serde(skip_serializing_if = "Option::is_none")]
     execution_requests: Option<Requests>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -226,11 +216,16 @@ impl Envelope {
             let tip = transaction.effective_tip_per_gas(base_fee).unwrap_or_default();
             block_value += U256::from(gas_used) * U256::from(tip);
         }
-        let mut blobs_bundle = BlobsBundle::default();
+        let mut blobs_bundle = BlobsBundleV1::default();
         for transaction in block.transactions.iter().filter(|it| it.is_eip4844()) {
             let pooled = candidates.iter().find(|pooled| pooled.hash() == transaction.tx_hash());
             if let Some(sidecar) = pooled.and_then(|pooled| pooled.sidecar()) {
-                blobs_bundle.add(sidecar);
+                blobs_bundle.blobs.extend_from_slice(sidecar.blobs());
+                blobs_bundle.commitments.extend_from_slice(sidecar.commitments());
+                blobs_bundle.proofs.extend_from_slice(match sidecar {
+                    Sidecar::Eip4844(sidecar) => &sidecar.proofs,
+                    Sidecar::Eip7594(sidecar) => &sidecar.cell_proofs,
+                });
             }
         }
         Self {
@@ -256,7 +251,7 @@ async fn get_payload<const VERSION: u8>(
     let fetch = move |builder: &mut Builder| {
         let mut jobs = jobs.0.lock();
         let job = jobs.iter_mut().find(|job| job.id == id).ok_or(EngineError::UnknownPayload)?;
-        let fork = Fork::at(&rules, job.attributes.timestamp.to());
+        let fork = Fork::at(&rules, job.attributes.timestamp);
         match VERSION {
             1 => fork.within(Fork::Paris, Fork::Paris),
             2 => fork.within(Fork::Paris, Fork::Shanghai),

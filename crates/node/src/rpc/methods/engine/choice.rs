@@ -2,14 +2,14 @@
 
 use std::sync::Arc;
 
-use alloy_primitives::{B64, B256, Bytes};
-use serde::{Deserialize, Serialize};
+use alloy_primitives::Bytes;
+use alloy_rpc_types_engine::{ForkchoiceState, ForkchoiceUpdated, PayloadAttributes};
+use serde::Deserialize as _;
 use warpline_chain::ChainSpec;
 use warpline_storage::StorageError;
 
 use super::{
-    EngineError, EngineFork as Fork, PayloadStatus, Status,
-    building::{self, Attributes},
+    EngineError, EngineFork as Fork, SYNCING, building, invalid, valid,
     verification::execute_early_ancestors,
 };
 use crate::{
@@ -30,32 +30,10 @@ pub(super) fn register(methods: &mut Registry) {
         .asynchronous("engine_forkchoiceUpdatedV4", with_columns);
 }
 
-#[derive(Clone, Copy, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct ForkChoiceState {
-    head_block_hash: B256,
-    safe_block_hash: B256,
-    finalized_block_hash: B256,
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "camelCase")]
-struct Updated {
-    payload_status: PayloadStatus,
-    /// The id of the block that the node builds.
-    payload_id: Option<B64>,
-}
-
-impl From<PayloadStatus> for Updated {
-    fn from(payload_status: PayloadStatus) -> Self {
-        Self { payload_status, payload_id: None }
-    }
-}
-
 async fn without_columns<const VERSION: u8>(
     node: Arc<Node>,
-    (Json(state), attributes): (Json<ForkChoiceState>, Option<Costly<serde_json::Value>>),
-) -> Result<Updated, RpcError> {
+    (Json(state), attributes): (Json<ForkchoiceState>, Option<Costly<serde_json::Value>>),
+) -> Result<ForkchoiceUpdated, RpcError> {
     update(node, VERSION, state, attributes).await
 }
 
@@ -64,11 +42,11 @@ async fn without_columns<const VERSION: u8>(
 async fn with_columns(
     node: Arc<Node>,
     (Json(state), attributes, columns): (
-        Json<ForkChoiceState>,
+        Json<ForkchoiceState>,
         Option<Costly<serde_json::Value>>,
         Option<Bytes>,
     ),
-) -> Result<Updated, RpcError> {
+) -> Result<ForkchoiceUpdated, RpcError> {
     if columns.is_some_and(|columns| columns.len() != 16) {
         return Err(EngineError::Params("custodyColumns must have 16 bytes").into());
     }
@@ -78,13 +56,13 @@ async fn with_columns(
 async fn update(
     node: Arc<Node>,
     version: u8,
-    state: ForkChoiceState,
+    state: ForkchoiceState,
     attributes: Option<Costly<serde_json::Value>>,
-) -> Result<Updated, RpcError> {
+) -> Result<ForkchoiceUpdated, RpcError> {
     let head = state.head_block_hash;
     execute_early_ancestors(&node, head).await?;
     if let Some(status) = node.consensus.invalid.find(head) {
-        return Ok(status.into());
+        return Ok(ForkchoiceUpdated::new(status));
     }
     let (safe, finalized) = (state.safe_block_hash, state.finalized_block_hash);
     let chosen = node.sequencer()?.choose(ForkChoice { head, safe, finalized }).await;
@@ -95,42 +73,41 @@ async fn update(
             Refusal::Final(block) | Refusal::OtherAnchor(block) => {
                 Err(EngineError::ForkChoice(block.hash).into())
             }
-            _ if refusal.is_invalid() => Ok(PayloadStatus::invalid(None, refusal).into()),
+            _ if refusal.is_invalid() => Ok(ForkchoiceUpdated::new(invalid(None, refusal))),
             _ => {
                 node.context.reader.health().lacks_payloads();
-                Ok(PayloadStatus::undecided(Status::Syncing).into())
+                Ok(ForkchoiceUpdated::new(SYNCING))
             }
         };
     }
-    let valid = PayloadStatus::valid(head);
+    let valid = ForkchoiceUpdated::new(valid(head));
     match chosen? {
         Chosen::Unknown => {
             node.sequencer()?.set_missing(Some(node.consensus.early.first_missing(head)));
-            return Ok(PayloadStatus::undecided(Status::Syncing).into());
+            return Ok(ForkchoiceUpdated::new(SYNCING));
         }
-        Chosen::Final => return Ok(valid.into()),
+        Chosen::Final => return Ok(valid),
         Chosen::Done => {
             node.sequencer()?.set_missing(None);
             node.context.reader.health().follows_consensus();
         }
     }
-    let Some(Costly(attributes)) = attributes else { return Ok(valid.into()) };
-    let attributes = Attributes::deserialize(attributes)
+    let Some(Costly(attributes)) = attributes else { return Ok(valid) };
+    let attributes = PayloadAttributes::deserialize(attributes)
         .map_err(|_| EngineError::Attributes("a member is missing or malformed"))?;
     let rules = node.context.chain.rules_at_genesis();
     check_version(version, &attributes, rules)?;
-    let payload_id = building::start(&node, head, attributes).await?;
-    let syncing = PayloadStatus::undecided(Status::Syncing);
-    Ok(Updated { payload_status: if payload_id.is_some() { valid } else { syncing }, payload_id })
+    let id = building::start(&node, head, attributes).await?;
+    Ok(id.map_or(ForkchoiceUpdated::new(SYNCING), |id| valid.with_payload_id(id)))
 }
 
 /// Checks that the attributes are those of the method's version.
 fn check_version(
     version: u8,
-    attributes: &Attributes,
+    attributes: &PayloadAttributes,
     rules: &ChainSpec,
 ) -> Result<(), EngineError> {
-    let timestamp = attributes.timestamp.to();
+    let timestamp = attributes.timestamp;
     let fork = Fork::at(rules, timestamp);
     let has_withdrawals = version > 2 || (version == 2 && fork >= Fork::Shanghai);
     if attributes.withdrawals.is_some() != has_withdrawals {
@@ -139,7 +116,7 @@ fn check_version(
     if attributes.parent_beacon_block_root.is_some() != (version > 2) {
         return Err(EngineError::Attributes("parentBeaconBlockRoot does not fit the fork"));
     }
-    if attributes.slot().is_some() != Fork::has_slot_number(version > 3, rules, timestamp) {
+    if attributes.slot_number.is_some() != Fork::has_slot_number(version > 3, rules, timestamp) {
         return Err(EngineError::Attributes("slotNumber does not fit the fork"));
     }
     match version {

@@ -2,16 +2,23 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use alloy_eips::eip7685::Requests;
 use alloy_primitives::{B256, Bytes};
+use alloy_rpc_types_engine::{
+    CancunPayloadFields, ExecutionPayloadSidecar, PayloadStatus, PayloadStatusEnum,
+    PraguePayloadFields,
+};
 use parking_lot::Mutex;
+use serde_json::{Value, json};
 use warpline_chain::ChainSpec;
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::{BlockDecodeError, Rejection};
 use warpline_storage::StorageError;
 
 use super::{
-    Consensus, EngineError, EngineFork as Fork, PayloadStatus, Status,
-    payload::{DecodedPayload, Payload, PayloadError, Sidecar},
+    Consensus, EngineError, EngineFork as Fork, SYNCING, invalid,
+    payload::{DecodedPayload, Payload, PayloadError},
+    valid,
 };
 use crate::{
     Builder, ImportError, IncomingBlock,
@@ -65,29 +72,33 @@ type Parameters = (Json<Payload>, Option<Json<Vec<B256>>>, Option<B256>, Option<
 
 async fn new_payload<const VERSION: u8>(
     node: Arc<Node>,
-    (Json(payload), hashes, parent_beacon_block_root, requests): Parameters,
-) -> Result<PayloadStatus, RpcError> {
-    let sidecar = Sidecar {
-        versioned_hashes: hashes.map(|Json(hashes)| hashes),
-        parent_beacon_block_root,
-        requests: requests.map(|Json(requests)| requests),
+    parameters: Parameters,
+) -> Result<Value, RpcError> {
+    check_version(VERSION, &parameters, node.context.chain.rules_at_genesis())?;
+    let (Json(payload), hashes, beacon_root, requests) = parameters;
+    let cancun = hashes.zip(beacon_root).map(|(Json(it), root)| CancunPayloadFields::new(root, it));
+    let prague = requests.map(|Json(it)| PraguePayloadFields::new(Requests::new(it)));
+    let sidecar = match (cancun, prague) {
+        (Some(cancun), Some(prague)) => ExecutionPayloadSidecar::v4(cancun, prague),
+        (Some(cancun), None) => ExecutionPayloadSidecar::v3(cancun),
+        (None, _) => ExecutionPayloadSidecar::none(),
     };
-    let rules = node.context.chain.rules_at_genesis();
-    check_version(VERSION, &payload, &sidecar, rules)?;
-    let (hash, parent) = (payload.block_hash, payload.parent_hash);
+    let (hash, parent) = (payload.base.block_hash, payload.base.parent_hash);
     let deadline = Deadline::after(node.limits.call_time());
-    let decode = move || Ok(payload.decode(sidecar));
+    let decode = move || Ok(payload.decode(&sidecar));
     let decoded = match node.pool.run(Weight::Light, deadline, decode).await? {
         Ok(decoded) => decoded,
         Err(error @ PayloadError::Hash { .. }) if VERSION == 1 => {
-            let status = PayloadStatus::invalid(None, error);
-            return Ok(PayloadStatus { status: Status::InvalidBlockHash, ..status });
+            // Only this version has the status, and alloy lacks it.
+            let mut answer = json!(invalid(None, error));
+            answer["status"] = "INVALID_BLOCK_HASH".into();
+            return Ok(answer);
         }
-        Err(error) => return Ok(PayloadStatus::invalid(None, error)),
+        Err(error) => return Ok(json!(invalid(None, error))),
     };
     execute_early_ancestors(&node, parent).await?;
     let status = judge(&node, hash, decoded).await?;
-    if matches!(status.status, Status::Valid | Status::Invalid) {
+    if status.is_valid() || status.is_invalid() {
         // The client need not wait for these.
         tokio::spawn(async move {
             let _alone = node.consensus.catching_up.lock().await;
@@ -96,7 +107,7 @@ async fn new_payload<const VERSION: u8>(
             }
         });
     }
-    Ok(status)
+    Ok(json!(status))
 }
 
 /// Executes the early blocks that lead to block `hash`, if the node has the parent of the first one by now.
@@ -117,7 +128,7 @@ async fn execute_early_descendants(node: &Arc<Node>, ancestor: B256) -> Result<(
             continue;
         };
         match judge(node, hash, child).await?.status {
-            Status::Valid | Status::Invalid => parents.push(hash),
+            PayloadStatusEnum::Valid | PayloadStatusEnum::Invalid { .. } => parents.push(hash),
             // The block may be among the early ones again.
             _ => break,
         }
@@ -152,17 +163,17 @@ async fn judge(
         execute(node, hash, decoded, Deadline::after(node.limits.call_time())).await?
     } else {
         early.add(hash, decoded);
-        PayloadStatus::undecided(Status::Syncing)
+        SYNCING
     };
-    if status.status == Status::Syncing && is_ahead {
+    if status.is_syncing() && is_ahead {
         reader.health().set_highest_block(number);
         match early.first_missing(hash) {
             missing if missing == hash => reader.health().lacks_payloads(),
             missing => node.sequencer()?.set_missing(Some(missing)),
         }
     }
-    if status.status == Status::Invalid {
-        tracing::warn!(%hash, error = status.validation_error, "invalid block from the consensus");
+    if let Some(error) = status.status.validation_error() {
+        tracing::warn!(%hash, error, "invalid block from the consensus");
         invalid.add(hash, &status);
     }
     Ok(status)
@@ -171,11 +182,10 @@ async fn judge(
 /// Checks that the parameters are those of the method's version.
 fn check_version(
     version: u8,
-    payload: &Payload,
-    sidecar: &Sidecar,
+    (Json(payload), hashes, beacon_root, requests): &Parameters,
     rules: &ChainSpec,
 ) -> Result<(), EngineError> {
-    let timestamp = payload.timestamp.to();
+    let timestamp = payload.base.timestamp;
     let fork = Fork::at(rules, timestamp);
     let has_withdrawals = version > 2 || (version == 2 && fork >= Fork::Shanghai);
     let has_blobs = version > 2;
@@ -183,16 +193,16 @@ fn check_version(
         (payload.withdrawals.is_some(), has_withdrawals, "withdrawals"),
         (payload.blob_gas_used.is_some(), has_blobs, "blobGasUsed"),
         (payload.excess_blob_gas.is_some(), has_blobs, "excessBlobGas"),
-        (sidecar.versioned_hashes.is_some(), has_blobs, "expectedBlobVersionedHashes"),
-        (sidecar.parent_beacon_block_root.is_some(), has_blobs, "parentBeaconBlockRoot"),
-        (sidecar.requests.is_some(), version > 3, "executionRequests"),
+        (hashes.is_some(), has_blobs, "expectedBlobVersionedHashes"),
+        (beacon_root.is_some(), has_blobs, "parentBeaconBlockRoot"),
+        (requests.is_some(), version > 3, "executionRequests"),
         (payload.block_access_list.is_some(), version > 4, "blockAccessList"),
     ];
     // The names alone are enough, because a client knows what it has sent.
     if let Some((.., name)) = members.into_iter().find(|(found, wanted, _)| found != wanted) {
         return Err(EngineError::Params(name));
     }
-    if let Some(requests) = &sidecar.requests {
+    if let Some(Json(requests)) = requests {
         let is_sorted = requests.is_sorted_by(|a, b| a.first() < b.first());
         if !is_sorted || requests.iter().any(|request| request.len() < 2) {
             return Err(EngineError::Params("executionRequests are empty or not in order"));
@@ -241,26 +251,22 @@ async fn execute(
     };
     let (verified, parent_has_work) = sequencer.run(verify).await.map_err(|_| RpcError::NoPool)?;
     let Some(parent_has_work) = parent_has_work? else {
-        return Ok(PayloadStatus::undecided(Status::Syncing));
+        return Ok(SYNCING);
     };
     match verified {
-        Ok(_) => Ok(PayloadStatus::valid(hash)),
-        Err(ImportError::Rejected(Rejection::UnknownParent { .. })) => {
-            Ok(PayloadStatus::undecided(Status::Syncing))
-        }
+        Ok(_) => Ok(valid(hash)),
+        Err(ImportError::Rejected(Rejection::UnknownParent { .. })) => Ok(SYNCING),
         Err(ImportError::Rejected(rejection)) => {
             // The specification has this value for blocks with proof of work.
             let latest_valid = if parent_has_work { B256::ZERO } else { parent };
-            Ok(PayloadStatus::invalid(Some(latest_valid), rejection))
+            Ok(invalid(Some(latest_valid), rejection))
         }
         Err(
             ImportError::TooFarBehind { .. }
             | ImportError::NoRoom { .. }
             | ImportError::Storage(StorageError::Pruned { .. }),
-        ) => Ok(PayloadStatus::undecided(Status::Accepted)),
-        Err(error) if error.peg_refusal().is_some() => {
-            Ok(PayloadStatus::undecided(Status::Syncing))
-        }
+        ) => Ok(PayloadStatus::from_status(PayloadStatusEnum::Accepted)),
+        Err(error) if error.peg_refusal().is_some() => Ok(SYNCING),
         Err(error) => Err(error.into()),
     }
 }
