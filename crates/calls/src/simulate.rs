@@ -72,7 +72,7 @@ pub struct SimulatedCall {
     pub called: Called,
     /// The logs with their positions in the block. Positions also count logs that were reverted. If
     /// the payload asks for it, each payment has a log, too: a `Transfer` of the token at address
-    /// `0xee…ee`.
+    /// `0xee…ee`. Under Amsterdam, payments have only their regular logs (EIP-7708).
     pub logs: Vec<(u64, Log)>,
 }
 

@@ -2,10 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use alloy_eip7928::BlockAccessList;
 use alloy_primitives::{Address, B256, U256, map::AddressMap};
 use revm::{
     Database, DatabaseCommit,
     bytecode::Bytecode,
+    database_interface::bal::BalState,
     state::{Account as RevmAccount, AccountInfo},
 };
 use warpline_engine::{
@@ -26,6 +28,8 @@ pub struct CallDb<'d> {
     overlay: CallOverlay<'d>,
     /// Block hashes by number, where they differ from the source.
     hashes: BTreeMap<u64, B256>,
+    /// Builds the access list of a simulated block from the commits.
+    list: BalState,
     early_end: EarlyEnd<'d>,
     jumps: u32,
     ended: Option<BuildEnd>,
@@ -48,7 +52,14 @@ impl<'d> CallDb<'d> {
         early_end: EarlyEnd<'d>,
     ) -> Self {
         let overlay = engine.overlay(source, rules);
-        Self { overlay, hashes: BTreeMap::new(), early_end, jumps: 0, ended: None }
+        Self {
+            overlay,
+            hashes: BTreeMap::new(),
+            list: BalState::new(),
+            early_end,
+            jumps: 0,
+            ended: None,
+        }
     }
 
     pub(crate) const fn overlay(&mut self) -> &mut CallOverlay<'d> {
@@ -58,6 +69,21 @@ impl<'d> CallDb<'d> {
     /// Sets block hashes by number.
     pub(crate) fn override_hashes(&mut self, hashes: impl IntoIterator<Item = (u64, B256)>) {
         self.hashes.extend(hashes);
+    }
+
+    /// Starts the access list of a block (EIP-7928), at the step before the transactions.
+    pub(crate) fn start_list(&mut self) {
+        self.list = BalState::new().with_bal_builder();
+    }
+
+    /// Assigns the following commits to the next step of the access list.
+    pub(crate) fn next_step(&mut self) {
+        self.list.bump_bal_index();
+    }
+
+    /// Ends the access list. `None` if no list was started.
+    pub(crate) fn take_list(&mut self) -> Option<BlockAccessList> {
+        self.list.take_built_alloy_bal()
     }
 
     /// Why the last execution stopped early, if it did.
@@ -109,6 +135,7 @@ impl Database for CallDb<'_> {
 
 impl DatabaseCommit for CallDb<'_> {
     fn commit(&mut self, changes: AddressMap<RevmAccount>) {
+        self.list.commit(&changes);
         self.overlay.commit(changes);
     }
 }

@@ -6,6 +6,7 @@ use alloy_consensus::{
     Header,
     proofs::{calculate_receipt_root, calculate_transaction_root},
 };
+use alloy_eip7928::compute_block_access_list_hash;
 use alloy_eips::eip4844::DATA_GAS_PER_BLOB;
 use alloy_evm::{Evm, EvmEnv, EvmFactory, block::BlockExecutionError};
 use alloy_hardforks::EthereumHardforks;
@@ -14,6 +15,7 @@ use alloy_rpc_types_eth::{TransactionRequest, simulate::SimulatePayload};
 use revm::{
     DatabaseCommit,
     context::{Cfg, TxEnv, result::EVMError},
+    primitives::hardfork::SpecId,
 };
 use warpline_engine::{
     BlockVm, Engine, EngineBug, Ethereum, EvmOf, ExecutionError, InvalidBlock, ReadFailed,
@@ -48,6 +50,9 @@ pub(super) struct Simulation<'d> {
 #[derive(Default)]
 struct Outcomes {
     gas_used: u64,
+    /// The two kinds of gas that a block counts separately under Amsterdam (EIP-8037).
+    regular_gas_used: u64,
+    state_gas_used: u64,
     blob_gas_used: u64,
     calls: Vec<SimulatedCall>,
     receipts: Vec<Receipt>,
@@ -87,19 +92,31 @@ impl<'d> Simulation<'d> {
             ommers: Vec::new(),
             withdrawals: plan.withdrawals,
         };
+        if vm.spec().block_access_lists_at(block.header.timestamp) {
+            db.start_list();
+        }
         let ((), db) = around(vm, db, &env, |evm| vm.pre_block(evm, &block))?;
-        let transfers = Transfers::new(self.traces_transfers);
+        // Under Amsterdam each payment has a log already (EIP-7708).
+        let has_logs = env.cfg_env.spec.is_enabled_in(SpecId::AMSTERDAM);
+        let transfers = Transfers::new(self.traces_transfers && !has_logs);
         let mut evm = CallEvm::new(vm.factory(), db, env.clone(), transfers, precompiles);
         let mut outcomes = Outcomes::default();
         for call in plan.calls {
             self.call(&mut evm, &env, call, &mut block, &mut outcomes)?;
         }
-        let (db, _) = evm.into_parts();
+        let (mut db, _) = evm.into_parts();
+        db.next_step();
         let receipts = &outcomes.receipts;
         let (requests, mut db) = around(vm, db, &env, |evm| vm.post_block(evm, &block, receipts))?;
         let header = &mut block.header;
         header.state_root = root(&db.overlay().diff()).map_err(SimulateError::Root)?;
-        header.gas_used = outcomes.gas_used;
+        header.gas_used = if env.cfg_env.enable_amsterdam_eip8037 {
+            outcomes.regular_gas_used.max(outcomes.state_gas_used)
+        } else {
+            outcomes.gas_used
+        };
+        header.block_access_list_hash =
+            db.take_list().map(|it| compute_block_access_list_hash(&it));
         header.transactions_root = calculate_transaction_root(&block.transactions);
         header.receipts_root = calculate_receipt_root(receipts);
         header.logs_bloom =
@@ -175,6 +192,7 @@ impl<'d> Simulation<'d> {
             Err(error) => return Err(why(evm.parts().0, error, &tx, env, outcomes.calls.len())),
         };
         let (db, transfers) = evm.parts();
+        db.next_step();
         db.commit(result.state);
         if !self.validates && state_nonce == u64::MAX {
             // In Geth the nonce wraps around to 0.
@@ -186,6 +204,8 @@ impl<'d> Simulation<'d> {
         let gas_used = result.result.gas().tx_gas_used();
         self.gas = self.gas.saturating_sub(gas_used);
         outcomes.gas_used += gas_used;
+        outcomes.regular_gas_used += result.result.gas().block_regular_gas_used();
+        outcomes.state_gas_used += result.result.gas().block_state_gas_used();
         outcomes.blob_gas_used += tx.blob_hashes.len() as u64 * DATA_GAS_PER_BLOB;
         let vm = self.engine.vm();
         let mut receipt = vm.receipt(&transaction, result.result.clone());

@@ -7,7 +7,7 @@ use super::{
     node::{Driven, FORKS, Fork, ZERO, genesis},
     two_nodes::{follow, hash},
 };
-use crate::rpc::chain::Served;
+use crate::{rpc::chain::Served, sequencer::signed};
 
 const AMSTERDAM: Fork = FORKS[5];
 
@@ -15,7 +15,7 @@ const AMSTERDAM: Fork = FORKS[5];
 fn a_block_has_the_chosen_slot_and_a_log_for_each_payment() {
     let (mut maker, mut other) = (Driven::new(AMSTERDAM), Driven::new(AMSTERDAM));
     // A payment to a new account also pays for its state (EIP-8037).
-    let payment = crate::sequencer::signed(1, 0, |transaction| transaction.gas_limit = 300_000);
+    let payment = signed(1, 0, |transaction| transaction.gas_limit = 300_000);
     maker.result("eth_sendRawTransaction", &json!([payment]));
     let built = maker.build(&json!(maker.head()), 28);
     assert_eq!(built["executionPayload"]["slotNumber"], "0x7");
@@ -52,4 +52,38 @@ fn a_chain_with_only_access_lists_has_no_slot_numbers() {
     let built = node.result("engine_getPayloadV6", &json!([chosen["payloadId"]]));
     assert_eq!(built["executionPayload"].get("slotNumber"), None);
     follow(&mut node, &built);
+}
+
+#[test]
+fn a_simulated_block_equals_the_real_one() {
+    let mut node = Driven::new(AMSTERDAM);
+    for nonce in 0..2 {
+        let payment = signed(1, nonce, |transaction| transaction.gas_limit = 300_000);
+        node.result("eth_sendRawTransaction", &json!([payment]));
+    }
+    let built = node.build(&json!(node.head()), 12);
+    follow(&mut node, &built);
+    let real = node.result("eth_getBlockByNumber", &json!(["0x1", true]));
+    let call = |transaction: &Value| -> Value {
+        let members = ["from", "to", "value", "gas", "maxFeePerGas", "maxPriorityFeePerGas"];
+        members.into_iter().map(|name| (name, transaction[name].clone())).collect()
+    };
+    let calls: Vec<_> = real["transactions"].as_array().unwrap().iter().map(call).collect();
+    let overrides = json!({"feeRecipient": real["miner"], "withdrawals": real["withdrawals"]});
+    let blocks = json!([{"blockOverrides": overrides, "calls": calls}, {}]);
+    let request = json!({"blockStateCalls": blocks, "validation": true, "traceTransfers": true});
+    let simulated = node.result("eth_simulateV1", &json!([request, "0x0"]));
+    for member in ["blockAccessListHash", "gasUsed", "receiptsRoot", "stateRoot"] {
+        assert!(real[member].is_string(), "{member}");
+        assert_eq!(simulated[0][member], real[member], "{member}");
+    }
+    assert!(simulated[1]["blockAccessListHash"].is_string());
+    let receipts = node.result("eth_getBlockReceipts", &json!(["0x1"]));
+    for index in 0..2 {
+        let logs = simulated[0]["calls"][index]["logs"].as_array().unwrap();
+        assert_eq!(logs.len(), 1, "{logs:?}");
+        for member in ["address", "topics", "data", "logIndex"] {
+            assert_eq!(logs[0][member], receipts[index]["logs"][0][member], "{member}");
+        }
+    }
 }
