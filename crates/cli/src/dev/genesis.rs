@@ -6,6 +6,7 @@ use alloy_consensus::Header;
 use alloy_eips::{
     eip2935::{HISTORY_STORAGE_ADDRESS, HISTORY_STORAGE_CODE},
     eip4788::{BEACON_ROOTS_ADDRESS, BEACON_ROOTS_CODE},
+    eip7840::BlobParams,
 };
 use alloy_primitives::{Address, Bytes, U256, address, bytes, keccak256};
 use clap::ValueEnum;
@@ -142,6 +143,14 @@ impl Genesis {
             if fork <= self.hardfork {
                 config[name] = 0.into();
             }
+        }
+        if self.hardfork >= Hardfork::Amsterdam {
+            // Public chains raise the counts twice between Osaka and Amsterdam (EIP-7892).
+            config["blobSchedule"] = json!({
+                "cancun": BlobParams::cancun(),
+                "prague": BlobParams::prague(),
+                "amsterdam": BlobParams::bpo2(),
+            });
         }
         config
     }

@@ -246,6 +246,13 @@ fn no_receipt_is_lost_when_the_node_is_killed() {
 }
 
 #[test]
+fn amsterdam_has_the_blob_counts_of_public_chains() {
+    let dev = Dev::start(&["--hardfork", "amsterdam"]);
+    let expected = json!({"target": 14, "max": 21, "baseFeeUpdateFraction": 11_684_671});
+    assert_eq!(dev.call("eth_config", json!([]))["current"]["blobSchedule"], expected);
+}
+
+#[test]
 fn the_node_signs_transactions() {
     let dev = Dev::start(&[]);
     // A transaction that fails is mined, so that tools can trace it.
