@@ -120,39 +120,14 @@ impl Followed {
     }
 
     /// Follows the other node until `stopped` is true. After a failure, it tries again.
-    pub(crate) async fn follow(self, mut stopped: watch::Receiver<bool>) {
+    pub(crate) async fn follow(self, stopped: watch::Receiver<bool>) {
         let upstream = Upstream::new(self.reader.clone(), Arc::clone(&self.connection));
-        let mut reported = None;
-        loop {
-            let wait = match self.next_blocks(upstream.clone()).await {
-                Ok(count) => {
-                    upstream.imported();
-                    if reported.take().is_some() {
-                        tracing::info!("following the other node again");
-                    }
-                    if count == 0 { INTERVAL } else { Duration::ZERO }
-                }
-                Err(FollowError::Stopped(_)) => return,
-                // The other node often sees a bitcoin block first. The health reports a longer wait.
-                Err(error) if error.is_undecided() => {
-                    upstream.failed(&error);
-                    INTERVAL
-                }
-                Err(error) => {
-                    upstream.failed(&error);
-                    // Each kind is reported once, because a failure may last for hours.
-                    let kind = mem::discriminant(&error);
-                    if reported.replace(kind) != Some(kind) {
-                        tracing::error!(%error, "cannot follow the other node");
-                    }
-                    RETRY
-                }
-            };
-            tokio::select! {
-                () = tokio::time::sleep(wait) => {}
-                _ = stopped.wait_for(|stopped| *stopped) => return,
-            }
-        }
+        let round = || async {
+            let imported = self.next_blocks(upstream.clone()).await;
+            imported.inspect(|_| upstream.imported()).inspect_err(|error| upstream.failed(error))
+        };
+        let messages = ("cannot follow the other node", "following the other node again");
+        repeat(round, messages, stopped).await;
     }
 
     async fn next_blocks(&self, upstream: Upstream) -> Result<usize, FollowError> {
@@ -201,6 +176,41 @@ impl Followed {
             source: ImportError::Rejected(error.into()),
         })?;
         Ok(IncomingBlock { block, encoded_len: Some(rlp.len()) })
+    }
+}
+
+/// Repeats `round`, which returns the number of imported blocks, until `stopped` is true. The log gets the two messages
+/// when the rounds start to fail, and when they succeed again.
+async fn repeat<F: Future<Output = Result<usize, FollowError>>>(
+    round: impl Fn() -> F,
+    (failed, recovered): (&str, &str),
+    mut stopped: watch::Receiver<bool>,
+) {
+    let mut reported = None;
+    loop {
+        let wait = match round().await {
+            Ok(count) => {
+                if reported.take().is_some() {
+                    tracing::info!("{recovered}");
+                }
+                if count == 0 { INTERVAL } else { Duration::ZERO }
+            }
+            Err(FollowError::Stopped(_)) => return,
+            // The other node often sees a bitcoin block first. The health reports a longer wait.
+            Err(error) if error.is_undecided() => INTERVAL,
+            Err(error) => {
+                // Each kind is reported once, because a failure may last for hours.
+                let kind = mem::discriminant(&error);
+                if reported.replace(kind) != Some(kind) {
+                    tracing::error!(%error, "{failed}");
+                }
+                RETRY
+            }
+        };
+        tokio::select! {
+            () = tokio::time::sleep(wait) => {}
+            _ = stopped.wait_for(|stopped| *stopped) => return,
+        }
     }
 }
 

@@ -3,48 +3,28 @@
 //! The consensus client still chooses the chain. The node asks only while a block is missing, and only if that block is
 //! part of the other node's chain. It then imports this chain up to that block.
 
-use std::{mem, sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use alloy_primitives::{B256, U64};
 use serde::Deserialize;
 use serde_json::json;
 use tokio::{sync::watch, task::spawn_blocking};
-use warpline_replay::{FetchError, RpcRequest};
+use warpline_replay::{FetchError, JsonRpc, RpcRequest};
 
-use super::{Connection, FollowError, Followed, INTERVAL, RETRY};
+use super::{FollowError, Followed, repeat};
 
 impl Followed {
     /// Fills gaps until `stopped` is true. After a failure, it tries again.
-    pub(crate) async fn fill_gaps(self, mut stopped: watch::Receiver<bool>) {
-        let mut reported = None;
-        loop {
-            let wait = match self.fill_gap().await {
-                Ok(has_imported) => {
-                    reported = None;
-                    if has_imported { Duration::ZERO } else { INTERVAL }
-                }
-                Err(FollowError::Stopped(_)) => return,
-                Err(error) => {
-                    // Each kind is reported once, because a failure may last for hours.
-                    let kind = mem::discriminant(&error);
-                    if reported.replace(kind) != Some(kind) {
-                        tracing::error!(%error, "cannot get missing blocks from the other node");
-                    }
-                    RETRY
-                }
-            };
-            tokio::select! {
-                () = tokio::time::sleep(wait) => {}
-                _ = stopped.wait_for(|stopped| *stopped) => return,
-            }
-        }
+    pub(crate) async fn fill_gaps(self, stopped: watch::Receiver<bool>) {
+        let failed = "cannot get missing blocks from the other node";
+        repeat(|| self.fill_gap(), (failed, "missing blocks cause no more errors"), stopped).await;
     }
 
-    /// Imports some blocks towards the missing one. Returns whether there were any.
-    async fn fill_gap(&self) -> Result<bool, FollowError> {
-        let Some(missing) = self.sequencer.missing() else { return Ok(false) };
+    /// Imports some blocks towards the missing one. Returns their number.
+    async fn fill_gap(&self) -> Result<usize, FollowError> {
+        let Some(missing) = self.sequencer.missing() else { return Ok(0) };
         if self.reader.view().number(missing)?.is_some() {
-            return Ok(false);
+            return Ok(0);
         }
         let (connection, remote) = (Arc::clone(&self.connection), Arc::clone(&self.remote));
         let find = move || {
@@ -52,18 +32,49 @@ impl Followed {
             Ok::<_, FetchError>((remote.head(number)?.hash == missing).then_some(number))
         };
         let number = spawn_blocking(find).await??.ok_or(FollowError::Lacks(missing))?;
-        Ok(self.import_towards(number).await? > 0)
+        self.import_towards(number).await
     }
 }
 
-/// The number of the block `hash`; `None` if the other node does not return the block.
-fn number_of(connection: &Connection, hash: B256) -> Result<Option<u64>, FetchError> {
+/// The number of the block `hash`; `None` if the other node does not have the block.
+fn number_of(connection: &impl JsonRpc, hash: B256) -> Result<Option<u64>, FetchError> {
     #[derive(Deserialize)]
     struct Block {
         number: U64,
     }
-    let request = RpcRequest { method: "eth_getBlockByHash", params: json!([hash, false]) };
+    let method = "eth_getBlockByHash";
+    let request = RpcRequest { method, params: json!([hash, false]) };
     let answer = connection.send(&[request]).map_err(FetchError::Transport)?.pop();
-    let block = answer.and_then(|answer| serde_json::from_str::<Block>(answer.ok()?.get()).ok());
+    let answer = answer.ok_or(FetchError::Answers { expected: 1, found: 0 })?;
+    let answer = answer.map_err(|fault| FetchError::Refused { method, fault })?;
+    let block = serde_json::from_str::<Option<Block>>(answer.get());
+    let block = block.map_err(|reason| FetchError::Answer { method, reason })?;
     Ok(block.map(|block| block.number.to()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::value::RawValue;
+    use warpline_replay::{RpcAnswer, RpcFault, TransportError};
+
+    use super::*;
+
+    /// Gives this result or error message for each request.
+    struct Provider(Result<&'static str, &'static str>);
+
+    impl JsonRpc for Provider {
+        fn send(&self, _: &[RpcRequest]) -> Result<Vec<RpcAnswer>, TransportError> {
+            let result = self.0.map(|json| RawValue::from_string(json.into()).unwrap());
+            Ok(vec![result.map_err(|message| RpcFault { code: -32005, message: message.into() })])
+        }
+    }
+
+    #[test]
+    fn only_null_means_that_the_other_node_lacks_the_block() {
+        let ask = |answer| number_of(&Provider(answer), B256::ZERO).map_err(|it| it.to_string());
+        assert_eq!(ask(Ok(r#"{"number":"0x7"}"#)), Ok(Some(7)));
+        assert_eq!(ask(Ok("null")), Ok(None));
+        assert_eq!(ask(Err("no credits")), Err("eth_getBlockByHash: no credits (-32005)".into()));
+        assert!(ask(Ok("{}")).unwrap_err().contains("the answer cannot be read"));
+    }
 }
