@@ -216,9 +216,14 @@ impl Health {
     }
 
     /// Reports that the head is the block that the consensus client has just chosen.
-    pub(crate) fn follows_consensus(&self) {
+    pub(crate) fn hears_consensus(&self) {
         let reason = "the consensus client has chosen no valid head for a minute";
         self.postpone(Concern::Consensus, Instant::now() + CONSENSUS_SILENCE, reason);
+    }
+
+    /// As [`hears_consensus`](Self::hears_consensus), if the node lacks no block that the client has named.
+    pub(crate) fn follows_consensus(&self) {
+        self.hears_consensus();
         self.clear(Concern::Payloads);
         // The consensus client has sent the blocks that a failed import has left out.
         self.clear(Concern::Import);

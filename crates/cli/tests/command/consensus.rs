@@ -137,3 +137,25 @@ fn a_gap_is_filled_from_another_node_up_to_the_chosen_block() {
     assert_eq!(node.hash("latest"), blocks[35]["blockHash"]);
     assert_eq!(node.hash("0x25"), Value::Null, "the consensus client chooses the chain");
 }
+
+#[test]
+#[cfg(feature = "rpc")]
+fn a_gap_is_filled_although_the_client_repeats_its_old_head() {
+    let folder = TempDir::new().unwrap();
+    let maker = Driven::start(folder.path(), "maker", &["--http.api=all"]);
+    let blocks = maker.make_chain(20);
+    let url = format!("http://{}", maker.node.http);
+    let node = Driven::start(folder.path(), "node", &["--follow", &url]);
+    let genesis = json!({ "blockHash": node.hash("earliest") });
+    assert_eq!(node.send(&blocks[19]), "SYNCING");
+    assert_eq!(node.choose(&genesis, None), "VALID");
+    // That choice may have come after the last missing block, and has then moved it to a side branch.
+    crate::upgrade_node::until(|| {
+        match node.node.call("eth_syncing", &json!([]))["result"].take() {
+            Value::Bool(false) => Ok(()),
+            _ if node.hash("latest") == blocks[18]["blockHash"] => Ok(()),
+            progress => Err(progress.to_string()),
+        }
+    });
+    assert_eq!(node.choose(&blocks[19], None), "VALID");
+}

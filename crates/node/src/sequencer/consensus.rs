@@ -58,12 +58,11 @@ impl From<StorageError> for ChooseError {
 }
 
 impl Sequencer {
-    /// Notes the block that the node needs to follow its consensus client; `None` if it lacks nothing.
-    pub(crate) fn set_missing(&self, block: Option<B256>) {
-        let before = std::mem::replace(&mut *self.shared.missing.lock(), block);
-        let Some(hash) = block else { return };
+    /// Notes the block that the node needs to follow its consensus client.
+    pub(crate) fn set_missing(&self, hash: B256) {
+        let before = self.shared.missing.lock().replace(hash);
         self.shared.reader.health().lacks_block(hash);
-        if before != block {
+        if before != Some(hash) {
             tracing::warn!(
                 missing = %hash,
                 "the consensus client needs this block; only a node with `--follow URL` can fetch it"
@@ -71,7 +70,7 @@ impl Sequencer {
         }
     }
 
-    /// The block of the last call of [`set_missing`](Self::set_missing).
+    /// The block of the last call of [`set_missing`](Self::set_missing), until a choice ends the gap.
     pub(crate) fn missing(&self) -> Option<B256> {
         *self.shared.missing.lock()
     }
@@ -182,7 +181,18 @@ impl Builder {
             }
         }
         finalized?;
+        self.review_gap(before.number(choice.head)?.is_none())?;
         Ok((Chosen::Done, removed))
+    }
+
+    /// Forgets the missing block if the node has it by now, or if the client has moved on to a new head without it. A
+    /// client that waits for the block repeats its old head.
+    fn review_gap(&self, is_new_head: bool) -> Result<(), StorageError> {
+        let Some(hash) = *self.shared.missing.lock() else { return Ok(()) };
+        if is_new_head || self.chain.header_of(hash)?.is_some() {
+            self.shared.missing.lock().take_if(|missing| *missing == hash);
+        }
+        Ok(())
     }
 
     /// Tells the pool about new blocks.

@@ -144,3 +144,17 @@ fn blocks_that_come_before_their_parent_are_kept() {
     assert_eq!(choose(&mut node), "VALID");
     assert_eq!(node.head(), maker.head());
 }
+
+#[test]
+fn a_gap_lasts_until_the_client_chooses_a_new_head() {
+    let [mut ahead, mut behind] = [(); 2].map(|()| Driven::new(FORKS[1]));
+    let genesis = json!(behind.head());
+    let first = ahead.build(&genesis, 12);
+    follow(&mut ahead, &first);
+    assert_eq!(behind.new_payload(&ahead.build(&hash(&first), 24))["status"], "SYNCING");
+    // This chooses the old head.
+    let other = behind.build(&genesis, 13);
+    assert_eq!(behind.result("eth_syncing", &json!([]))["highestBlock"], "0x2");
+    follow(&mut behind, &other);
+    assert_eq!(behind.result("eth_syncing", &json!([])), false);
+}

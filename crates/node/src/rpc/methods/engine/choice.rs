@@ -83,14 +83,14 @@ async fn update(
     let valid = ForkchoiceUpdated::new(valid(head));
     match chosen? {
         Chosen::Unknown => {
-            node.sequencer()?.set_missing(Some(node.consensus.early.first_missing(head)));
+            node.sequencer()?.set_missing(node.consensus.early.first_missing(head));
             return Ok(ForkchoiceUpdated::new(SYNCING));
         }
         Chosen::Final => return Ok(valid),
-        Chosen::Done => {
-            node.sequencer()?.set_missing(None);
-            node.context.reader.health().follows_consensus();
+        Chosen::Done if node.sequencer()?.missing().is_some() => {
+            node.context.reader.health().hears_consensus();
         }
+        Chosen::Done => node.context.reader.health().follows_consensus(),
     }
     let Some(Costly(attributes)) = attributes else { return Ok(valid) };
     let attributes = PayloadAttributes::deserialize(attributes)

@@ -169,7 +169,7 @@ async fn judge(
         reader.health().set_highest_block(number);
         match early.first_missing(hash) {
             missing if missing == hash => reader.health().lacks_payloads(),
-            missing => node.sequencer()?.set_missing(Some(missing)),
+            missing => node.sequencer()?.set_missing(missing),
         }
     }
     if let Some(error) = status.status.validation_error() {
