@@ -328,7 +328,7 @@ impl Chain {
         // Side branches start in the database.
         self.finish()?;
         if !is_known {
-            self.add_side_block(incoming)?;
+            self.add_side_block(incoming, None)?;
         }
         let branch = self.execute_branch(hash)?;
         // Blocks that were executed again take more memory than before.

@@ -144,7 +144,7 @@ impl Chain {
         if parent != self.head().hash && !self.descendants.0.contains_key(&parent) {
             // Side branches start in the database.
             self.finish()?;
-            self.add_side_block(incoming)?;
+            self.add_side_block(incoming, list)?;
             return Ok(Imported::SideBranch);
         }
         let (view, trie) = self.chain_until(parent)?;

@@ -14,6 +14,7 @@ mod state;
 
 use std::{collections::VecDeque, mem, sync::Arc};
 
+use alloy_eip7928::BlockAccessList;
 use alloy_primitives::{B256, U256, map::B256Map};
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::Rejection;
@@ -187,13 +188,17 @@ impl SideBlocks {
 
 impl Chain {
     /// Executes a block whose parent is not the head, and adds it to the side blocks.
-    pub(super) fn add_side_block(&mut self, incoming: IncomingBlock) -> Result<(), ImportError> {
+    pub(super) fn add_side_block(
+        &mut self,
+        incoming: IncomingBlock,
+        list: Option<BlockAccessList>,
+    ) -> Result<(), ImportError> {
         let (number, head) = (incoming.block.number(), self.head().header.number);
         if number < head.saturating_sub(MAX_DISTANCE) {
             return Err(ImportError::TooFarBehind { number, head, max: MAX_DISTANCE });
         }
         let branch = self.execute_branch(incoming.block.header.parent_hash)?;
-        let executed = self.execute_after(&branch, &incoming)?;
+        let executed = self.execute_after(&branch, &incoming, list)?;
         let total_difficulty = executed.tip.total_difficulty;
         let executed = Some((Arc::new(executed), branch.ancestor.hash));
         let block = Arc::new(SideBlock::new(incoming, total_difficulty, executed));
@@ -219,7 +224,7 @@ impl Chain {
             let block = if is_valid {
                 block
             } else {
-                let executed = self.execute_after(&branch, &block.incoming)?;
+                let executed = self.execute_after(&branch, &block.incoming, None)?;
                 let executed = Some((Arc::new(executed), base));
                 let incoming = block.incoming.clone();
                 let block = Arc::new(SideBlock::new(incoming, block.total_difficulty, executed));
@@ -240,15 +245,16 @@ impl Chain {
         &mut self,
         branch: &Branch,
         incoming: &IncomingBlock,
+        list: Option<BlockAccessList>,
     ) -> Result<Executed, ImportError> {
         let base = self.view.stored().state_at(branch.ancestor.header.number)?;
         let (executed, trie) = match branch.blocks.last() {
-            None => self.execute(incoming, &branch.ancestor, &base, base.trie())?,
+            None => self.execute_listed((incoming, list), &branch.ancestor, &base, base.trie())?,
             Some(last) => {
                 let trie = trie_after(self.side_blocks.cached_trie.take(), branch, &base);
                 let trie = trie.map_err(StorageError::Trie)?;
                 let state = BranchState::new(base, branch, trie.clone());
-                match self.execute(incoming, &last.stored_header(), &state, trie) {
+                match self.execute_listed((incoming, list), &last.stored_header(), &state, trie) {
                     Ok(executed) => executed,
                     Err(error) => {
                         // Cached again, for another child of the same parent.

@@ -1,5 +1,7 @@
 //! Slot numbers, transfer logs and access lists.
 
+use alloy_eip7928::BlockAccessList;
+use alloy_primitives::{Bytes, U256};
 use serde_json::{Value, json};
 use warpline_node::SequencerConfig;
 
@@ -85,5 +87,38 @@ fn a_simulated_block_equals_the_real_one() {
         for member in ["address", "topics", "data", "logIndex"] {
             assert_eq!(logs[0][member], receipts[index]["logs"][0][member], "{member}");
         }
+    }
+}
+
+/// A node that built its own list would find only another hash, and could not name the entry.
+#[test]
+fn the_node_executes_a_block_from_its_access_list() {
+    let mut maker = Driven::new(AMSTERDAM);
+    let genesis = json!(maker.head());
+    let payment = signed(1, 0, |transaction| transaction.gas_limit = 300_000);
+    maker.result("eth_sendRawTransaction", &json!([payment]));
+    let built = maker.build(&genesis, 12);
+    let mut falsified = built.clone();
+    let member = &mut falsified["executionPayload"]["blockAccessList"];
+    let encoded: Bytes = serde_json::from_value(member.take()).unwrap();
+    let mut list: BlockAccessList = alloy_rlp::decode_exact(encoded).unwrap();
+    let sender = list.iter_mut().find(|account| !account.nonce_changes.is_empty()).unwrap();
+    sender.balance_changes[0].post_balance += U256::ONE;
+    let expected = format!("step 1, balance of {}: the list says", sender.address);
+    *member = json!(Bytes::from(alloy_rlp::encode(list)));
+    maker.rehash(&mut falsified);
+
+    for is_side_branch in [false, true] {
+        let mut node = Driven::new(AMSTERDAM);
+        if is_side_branch {
+            let other = node.build(&genesis, 16);
+            follow(&mut node, &other);
+        }
+        let status = node.new_payload(&falsified);
+        assert_eq!((&status["status"], &status["latestValidHash"]), (&json!("INVALID"), &genesis));
+        assert!(status["validationError"].as_str().unwrap().contains(&expected), "{status}");
+        follow(&mut node, &built);
+        let bodies = node.result("engine_getPayloadBodiesByHashV2", &json!([[hash(&built)]]));
+        assert_eq!(bodies[0]["blockAccessList"], built["executionPayload"]["blockAccessList"]);
     }
 }
