@@ -122,6 +122,29 @@ fn valid_and_final_blocks_survive_a_kill() {
 }
 
 #[test]
+#[cfg(unix)]
+fn unreadable_files_are_left_out_and_written_again() {
+    let folder = TempDir::new().unwrap();
+    let start = || Driven::start(folder.path(), "node", &[]);
+    let blocks = Driven::start(folder.path(), "maker", &[]).make_chain(2);
+    let files = folder.path().join("node/consensus");
+    drop(start());
+    let block = format!("2-{}.block", blocks[1]["blockHash"].as_str().unwrap());
+    for name in ["finality", &block] {
+        // Even root cannot read a link to itself.
+        std::os::unix::fs::symlink(name, files.join(name)).unwrap();
+    }
+    let node = start();
+    assert_eq!(node.choose(&blocks[1], None), "SYNCING");
+    blocks.iter().for_each(|block| assert_eq!(node.send(block), "VALID"));
+    assert_eq!(node.choose(&blocks[0], Some(&blocks[0])), "VALID");
+    drop(node);
+    let node = start();
+    assert_eq!(node.hash("finalized"), blocks[0]["blockHash"]);
+    assert_eq!(node.choose(&blocks[1], None), "VALID");
+}
+
+#[test]
 #[cfg(feature = "rpc")]
 fn a_gap_is_filled_from_another_node_up_to_the_chosen_block() {
     let folder = TempDir::new().unwrap();

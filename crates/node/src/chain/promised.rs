@@ -62,7 +62,8 @@ impl Promised {
         };
         let names = list().map_err(io_error(&folder))?;
         let blocks = names.iter().filter_map(|name| block(name.to_str()?)).collect();
-        let finality = log::read_record(&folder.join(FINALITY))?.unwrap_or_default();
+        let finality =
+            skip_unreadable(log::read_record(&folder.join(FINALITY)))?.unwrap_or_default();
         Ok(Self { folder, blocks, finality })
     }
 
@@ -104,7 +105,7 @@ impl Chain {
     /// [`Finality`] of the last run first. Does nothing for a database in memory.
     ///
     /// # Errors
-    /// Fails if the files cannot be read, or a newer release has written them.
+    /// Fails if the folder or the database cannot be read, or a newer release has written a file.
     pub(crate) fn keep_promises(&mut self) -> Result<(), StorageError> {
         let database = self.database();
         let Some(directory) = database.path().parent() else { return Ok(()) };
@@ -113,7 +114,8 @@ impl Chain {
             if self.view.number(hash)?.is_some() {
                 continue;
             }
-            let Some(block) = log::read_block(&promised.path((number, hash)))? else {
+            let Some(block) = skip_unreadable(log::read_block(&promised.path((number, hash))))?
+            else {
                 // The block is written again if the client sends it again.
                 promised.blocks.remove(&(number, hash));
                 continue;
@@ -173,6 +175,18 @@ impl Chain {
     }
 }
 
+/// Treats an unreadable file like a damaged one: the node names a block that it lacks, and the next choice names the
+/// final block. A file of an unknown format is an error, because this release would overwrite it.
+fn skip_unreadable<T>(read: Result<Option<T>, StorageError>) -> Result<Option<T>, StorageError> {
+    match read {
+        Err(StorageError::Io { path, source }) if source.kind() != io::ErrorKind::Unsupported => {
+            tracing::warn!(file = %path.display(), error = %source, "the file is unreadable, and is left out");
+            Ok(None)
+        }
+        read => read,
+    }
+}
+
 /// Fails only if the disk has failed. A block can lose its parent, for example by `warpline db revert`.
 fn skip_refused<T>(result: Result<T, ImportError>, hash: B256) -> Result<(), StorageError> {
     match result {
@@ -185,4 +199,18 @@ fn skip_refused<T>(result: Result<T, ImportError>, hash: B256) -> Result<(), Sto
         Ok(_) => {}
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_file_of_an_unknown_format_is_an_error() {
+        let directory = tempfile::tempdir().unwrap();
+        let folder = Promised::open(directory.path()).unwrap().folder;
+        fs::write(folder.join(FINALITY), log::record_of(&vec![1_u64])).unwrap();
+        let error = Promised::open(directory.path()).unwrap_err();
+        assert!(error.to_string().contains(FINALITY), "{error}");
+    }
 }
