@@ -25,7 +25,7 @@ mod layers;
 mod left;
 mod log;
 pub(crate) mod metrics;
-mod open;
+pub(crate) mod open;
 mod parts;
 mod peg;
 mod prefetch;

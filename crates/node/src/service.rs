@@ -31,6 +31,7 @@ use crate::{
     Sequencer, SequencerConfig, Stopped,
     abi::Abis,
     chain::metrics as chain_metrics,
+    chain::open::has_only_access_lists,
     config::RpcConfig,
     event,
     follow::{BlockMaker, Connection, Followed},
@@ -284,8 +285,7 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
         hash = %chain.head().hash,
         "starting"
     );
-    let rules = chain.config().rules_at_genesis();
-    if rules.block_access_lists_at(u64::MAX) && !rules.slot_numbers_at(u64::MAX) {
+    if has_only_access_lists(chain.config().rules_at_genesis(), u64::MAX) {
         warn!(
             "Amsterdam has only block access lists in this database: other nodes of this chain need \
              `blockAccessListsTime` in place of `amsterdamTime`"

@@ -143,9 +143,7 @@ impl ChainSource {
         let view = database.view()?;
         let old_config = view.chain_config()?;
         let old = stored_genesis(&old_config)?;
-        let rules = old.chain().rules_at_genesis();
-        let has_only_lists =
-            rules.block_access_lists_at(u64::MAX) && !rules.slot_numbers_at(u64::MAX);
+        let has_only_lists = has_only_access_lists(old.chain().rules_at_genesis(), u64::MAX);
         // The file from which the database was made keeps the meaning that it had then.
         let (new, new_config) = match self.read(GenesisForm::Stored) {
             Ok(read) if has_only_lists || read.1 == old_config => read,
@@ -187,6 +185,11 @@ impl ChainSource {
         writer.commit(Durability::Durable)?;
         Ok(Adopted::Updated)
     }
+}
+
+/// Whether Amsterdam is active at `timestamp`, but with block access lists as its only rule.
+pub(crate) fn has_only_access_lists(rules: &ChainSpec, timestamp: u64) -> bool {
+    rules.block_access_lists_at(timestamp) && !rules.slot_numbers_at(timestamp)
 }
 
 /// Reads the configuration that [`ChainSource::genesis_block`] has returned.

@@ -24,6 +24,7 @@ use warpline_chain::{ChainSpec, EthereumHardforks as _};
 pub(super) use self::building::{Envelope, block_attributes};
 use self::{building::Jobs, early::EarlyBlocks, verification::InvalidBlocks};
 use super::{Registry, RpcError, args::Json, context::Call};
+use crate::chain::open::has_only_access_lists;
 
 /// The methods that consensus clients look for.
 const CAPABILITIES: [&str; 24] = [
@@ -154,9 +155,7 @@ impl EngineFork {
     /// Whether the parameters of a method contain a slot number. The methods for Amsterdam have one, unless the chain has
     /// only the access lists of that fork.
     fn has_slot_number(is_for_amsterdam: bool, rules: &ChainSpec, timestamp: u64) -> bool {
-        let has_only_lists =
-            rules.block_access_lists_at(timestamp) && !rules.slot_numbers_at(timestamp);
-        is_for_amsterdam && !has_only_lists
+        is_for_amsterdam && !has_only_access_lists(rules, timestamp)
     }
 
     /// Fails unless the fork is from `first` to `last`.
