@@ -25,6 +25,8 @@ use crate::{SUCCESS, table::Printer};
 const UNFINISHED: &str = "unfinished";
 /// The directory with the blocks that a chain with a peg has left. A late sweep can still anchor one.
 const LEFT: &str = "left/";
+/// The directory with the valid blocks and the final block of a node under a consensus client.
+const CONSENSUS: &str = "consensus/";
 
 /// The arguments of `db backup`.
 #[derive(Args, Debug)]
@@ -93,6 +95,11 @@ fn write_backup(
         } else if !is_block_log && name != Database::FILE_NAME {
             notes.push(format!("not included: {name}"));
         }
+    }
+    if source.join(CONSENSUS).is_dir() {
+        notes.push(format!(
+            "not included: {CONSENSUS}, which has the final block's hash and valid blocks outside the chain"
+        ));
     }
     drop(lock);
     let head = check(staging.path(), options)?;

@@ -68,9 +68,11 @@ fn a_killed_and_a_running_node_give_the_same_tables() {
     let sample = sample("420feae/node");
     let folder = sample.path();
     fs::write(folder.join("data/jwt.hex"), "secret").unwrap();
+    fs::create_dir(folder.join("data/consensus")).unwrap();
     let before = files_in(&folder.join("data")).unwrap();
     let printed = stdout(&run(folder, "db backup killed --datadir data").success());
     assert!(printed.contains("not included: jwt.hex"), "{printed}");
+    assert!(printed.contains("not included: consensus/"), "{printed}");
     assert!(files_in(&folder.join("data")).unwrap() == before, "the backup changes its source");
 
     fs::create_dir_all(folder.join("volume/lost+found")).unwrap();
