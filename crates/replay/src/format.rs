@@ -1,9 +1,15 @@
 //! Decoders for the JSON formats.
 
 mod chain_test;
+mod ethrex;
 mod rules;
 pub(crate) mod snapshot;
 pub(crate) mod witness;
+
+use std::io;
+
+use serde::Deserialize;
+use serde_json::value::RawValue;
 
 pub use chain_test::{ChainTest, Expectation, PostState, TestBlock};
 pub(crate) use rules::Rules;
@@ -12,15 +18,21 @@ use crate::{
     InputError, InputProblem, Origin,
     capture::Capture,
     error::Problem,
-    json::{Format, Json, detect_format},
+    json::{Fields, Format, Json, detect_format, result_of},
 };
+
+const ONLY_HASHES: &str = "the block has only the hashes of its transactions: ask for full transactions, with `true` as \
+    the second parameter of `eth_getBlockByNumber`, or with `cast block --full --json`";
+const NO_STATE: &str = "a block alone has no state for its execution: join it with the answer of \
+    `debug_executionWitness` as {\"block\": …, \"witness\": …}, or use `warpline replay --rpc`";
 
 /// The contents of a JSON document.
 pub(crate) enum Decoded {
     Block(Box<Capture>),
     /// One result per case, so that a malformed case does not affect the others.
     ChainTests(Vec<Result<ChainTest, InputError>>),
-    Unknown,
+    /// A document of no known format, with the reason for a caller that has named it.
+    Unknown(InputProblem),
 }
 
 /// Detects the format of a JSON document and decodes it. `rules` apply to snapshots and witnesses.
@@ -31,9 +43,16 @@ pub(crate) fn decode(
 ) -> Result<Decoded, InputError> {
     let locate = |problem: Problem| problem.in_origin(origin.clone());
     let json = Json::new(document);
-    let Some(fields) = json.fields().map_err(locate)? else { return Ok(Decoded::Unknown) };
+    let Some(mut fields) = json.fields().map_err(locate)? else {
+        return Ok(Decoded::Unknown(InputProblem::UnknownFormat));
+    };
+    let translation = ethrex::Translation::of(json, &fields, rules).map_err(locate)?;
+    if let Some(translation) = &translation {
+        translation.add_to(&mut fields);
+    }
+    let locate = |problem| locate(only_hashes(&fields).unwrap_or(problem));
     match detect_format(&fields) {
-        None => Ok(Decoded::Unknown),
+        None => Ok(Decoded::Unknown(why_unknown(document))),
         Some(Format::Snapshot) => rules
             .apply(json, &fields, |chain| snapshot::decode(json, &fields, chain))
             .map(|capture| Decoded::Block(Box::new(capture)))
@@ -45,6 +64,47 @@ pub(crate) fn decode(
         Some(Format::ChainTests) => {
             Ok(Decoded::ChainTests(chain_test::decode(json, &fields, origin)))
         }
+    }
+}
+
+/// The problem of an input that is well-formed, but cannot be used.
+pub(crate) fn unusable(reason: impl Into<String>) -> InputProblem {
+    InputProblem::Unreadable(io::Error::other(reason.into()))
+}
+
+/// The members that distinguish a block of JSON-RPC from other objects.
+#[derive(Deserialize)]
+struct BlockOutline<'a> {
+    #[serde(rename = "parentHash")]
+    _parent_hash: serde::de::IgnoredAny,
+    #[serde(borrow)]
+    transactions: Vec<&'a RawValue>,
+}
+
+impl<'a> BlockOutline<'a> {
+    fn of(value: &'a RawValue) -> Option<Self> {
+        serde_json::from_str(result_of(value).ok()?.get()).ok()
+    }
+
+    fn has_only_hashes(&self) -> bool {
+        self.transactions.first().is_some_and(|first| first.get().starts_with('"'))
+    }
+}
+
+/// The problem of a snapshot or witness whose block has hashes in place of transactions.
+fn only_hashes(fields: &Fields<'_>) -> Option<Problem> {
+    let block = BlockOutline::of(fields.get("block")?)?;
+    block.has_only_hashes().then(|| Problem::at("block.transactions[0]", unusable(ONLY_HASHES)))
+}
+
+/// Says what an object of no known format lacks, if it is a block.
+fn why_unknown(document: &[u8]) -> InputProblem {
+    match serde_json::from_slice(document).ok().and_then(BlockOutline::of) {
+        None => InputProblem::UnknownFormat,
+        Some(block) if block.has_only_hashes() => {
+            unusable(format!("{ONLY_HASHES}. Also, {NO_STATE}"))
+        }
+        Some(_) => unusable(NO_STATE),
     }
 }
 
@@ -61,11 +121,8 @@ fn check_hash(
 }
 
 /// A required field. If it holds a whole JSON-RPC answer, as curl saves it, this is the answer's result.
-fn field<'a>(
-    fields: &crate::json::Fields<'a>,
-    name: &'static str,
-) -> Result<&'a serde_json::value::RawValue, Problem> {
+fn field<'a>(fields: &Fields<'a>, name: &'static str) -> Result<&'a RawValue, Problem> {
     let value =
         fields.get(name).ok_or_else(|| Problem::at("", InputProblem::MissingField(name)))?;
-    crate::json::result_of(value).map_err(|problem| Problem::at(name, problem))
+    result_of(value).map_err(|problem| Problem::at(name, problem))
 }

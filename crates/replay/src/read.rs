@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc, vec};
 use warpline_chain::{ChainConfig, ChainSpec};
 
 use crate::{
-    BlockInput, Capture, ChainTest, InputError, InputProblem, Origin,
+    BlockInput, Capture, ChainTest, InputError, Origin,
     documents::{Document, Documents},
     format::{self, Decoded, Rules},
 };
@@ -171,10 +171,8 @@ impl Document {
                 let cases = cases.into_iter();
                 cases.map(|case| case.map(|case| Captured::ChainTest(Box::new(case)))).collect()
             }
-            Ok(Decoded::Unknown) if named => {
-                vec![Err(InputError::new(origin, InputProblem::UnknownFormat))]
-            }
-            Ok(Decoded::Unknown) => vec![Ok(Captured::Skipped(origin))],
+            Ok(Decoded::Unknown(problem)) if named => vec![Err(InputError::new(origin, problem))],
+            Ok(Decoded::Unknown(_)) => vec![Ok(Captured::Skipped(origin))],
         }
     }
 }

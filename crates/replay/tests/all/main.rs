@@ -5,6 +5,7 @@
 mod capture;
 mod chain_file;
 mod common;
+mod ethrex;
 pub mod example;
 mod fixtures;
 mod folder;
