@@ -5,9 +5,12 @@
 //! with one member or capture in memory at a time.
 //!
 //! Names matter only in directories and archives: files whose name does not look like JSON, a
-//! capture or an archive are skipped there, for example a README.
+//! capture or an archive are skipped there, for example a README. The several files of a block of pevm
+//! are also found by their names, and become one document.
 
 mod archive;
+mod bincode;
+mod pevm;
 
 use std::{
     cmp::Ordering,
@@ -23,7 +26,7 @@ use flate2::read::MultiGzDecoder;
 use walkdir::WalkDir;
 use warpline_limits::{FileLimit, without_bom};
 
-use self::archive::TAR_BLOCK;
+use self::{archive::TAR_BLOCK, pevm::Pevm};
 use crate::{Capture, InputError, InputProblem, Origin, capture::CAPTURE_HEAD};
 
 /// Largest number of compression layers around one file or archive member.
@@ -33,10 +36,13 @@ const MAX_DOCUMENT_BYTES: u64 = FileLimit::DOCUMENT.bytes();
 const TOO_LARGE: InputProblem = InputProblem::TooLarge { limit: MAX_DOCUMENT_BYTES };
 /// The published test fixtures use a window of 2^27 bytes, more than zstd accepts by default.
 const ZSTD_WINDOW_LOG: u32 = 27;
+/// The first entry of an era1 file.
+const ERA1_VERSION: &[u8] = b"e2\0\0\0\0\0\0";
 
 pub(crate) type Stream = Box<dyn Read + Send>;
 
-/// One uncompressed file, archive member or capture, not yet decoded.
+/// One uncompressed file, archive member or capture, not yet decoded. The files of a block of pevm are
+/// one document: a snapshot with the origin of `block.json`.
 #[derive(Clone, Debug)]
 pub struct Document {
     /// The file, the archive member, and the offset of the capture.
@@ -58,6 +64,7 @@ pub struct Documents {
     walk: Option<walkdir::IntoIter>,
     archive: Option<Archive>,
     captures: Option<CaptureFile>,
+    pevm: Pevm,
 }
 
 impl Documents {
@@ -65,7 +72,7 @@ impl Documents {
     pub fn open(paths: impl IntoIterator<Item = impl Into<PathBuf>>) -> Self {
         let paths: Vec<_> = paths.into_iter().map(Into::into).collect();
         let (roots, excluded) = (paths.into_iter(), HashSet::new());
-        Self { roots, excluded, walk: None, archive: None, captures: None }
+        Self { roots, excluded, walk: None, archive: None, captures: None, pevm: Pevm::default() }
     }
 
     /// Skips these files in directories. Their paths start with the path of the directory as it was given
@@ -77,13 +84,16 @@ impl Documents {
     }
 
     fn open_file(&mut self, path: &Path, named: bool) -> Option<Result<Document, InputError>> {
+        if pevm::is_shared(path) {
+            return None;
+        }
         let origin = Origin::file(path);
         let content = File::open(path)
             .map_err(InputProblem::Unreadable)
             .and_then(|file| Content::of(Box::new(BufReader::new(file))));
         match content {
             Ok(Content::Tar(reader)) => {
-                self.archive = Some(Archive { origin, reader });
+                self.archive = Some(Archive { origin, reader, has_pevm: false });
                 None
             }
             Ok(Content::Plain(_))
@@ -91,7 +101,10 @@ impl Documents {
             {
                 Some(Err(InputError::new(origin, TOO_LARGE)))
             }
-            content => self.open_content(content, origin, named),
+            content => match self.open_content(content, origin, named)? {
+                Ok(document) => self.pevm.join(document),
+                error => Some(error),
+            },
         }
     }
 
@@ -112,6 +125,23 @@ impl Documents {
             Ok(Content::Tar(_)) => Err(InputError::new(origin, InputProblem::UnknownFormat)),
             Err(problem) => Err(InputError::new(origin, problem)),
         })
+    }
+
+    /// As [`open_content`](Self::open_content), but reports the first block of pevm in the archive.
+    fn open_member(
+        &mut self,
+        content: Result<Content, InputProblem>,
+        origin: Origin,
+    ) -> Option<Result<Document, InputError>> {
+        let found = self.open_content(content, origin, false)?;
+        if let Ok(Document { origin: Origin { member: Some(name), .. }, bytes, .. }) = &found
+            && let Some(archive) = self.archive.as_mut().filter(|archive| !archive.has_pevm)
+            && pevm::is_state(Path::new(&**name), bytes)
+        {
+            archive.has_pevm = true;
+            return Some(Err(pevm::packed(archive.origin.clone())));
+        }
+        Some(found)
     }
 
     fn next_in_walk(&mut self) -> Option<Result<Document, InputError>> {
@@ -147,7 +177,7 @@ impl Iterator for Documents {
             }
             if let Some(archive) = &mut self.archive {
                 let found = match archive.next_member() {
-                    Some(Ok((origin, content))) => self.open_content(content, origin, false),
+                    Some(Ok((origin, content))) => self.open_member(content, origin),
                     // The reader's position is unknown.
                     Some(Err(error)) => {
                         self.archive = None;
@@ -202,6 +232,8 @@ impl Content {
             Self::Tar
         } else if Capture::is_capture(&reader.head) {
             Self::Captures
+        } else if reader.head.starts_with(ERA1_VERSION) {
+            return Err(InputProblem::ChainFile);
         } else {
             Self::Plain
         };
@@ -291,6 +323,8 @@ impl Read for ZstdDecoder {
 struct Archive {
     origin: Origin,
     reader: Stream,
+    /// Whether blocks of pevm have been reported.
+    has_pevm: bool,
 }
 
 impl Archive {

@@ -38,10 +38,17 @@ impl<'a> Json<'a> {
     /// object.
     pub(crate) fn fields(self) -> Result<Option<Fields<'a>>, Problem> {
         let first = self.0.iter().find(|byte| !byte.is_ascii_whitespace());
-        match serde_json::from_slice::<&RawValue>(self.0) {
+        match first {
+            Some(b'{') => self.decode_whole().map(Some),
+            _ => self.decode_whole::<&RawValue>().map(|_| None),
+        }
+    }
+
+    /// Decodes the whole document.
+    pub(crate) fn decode_whole<T: Deserialize<'a>>(self) -> Result<T, Problem> {
+        match serde_json::from_slice(self.0) {
+            Ok(whole) => self.decode(whole, &JsonPath::root()),
             Err(error) => Err(Problem::at("", InputProblem::Json(fault(&error)))),
-            Ok(_) if first != Some(&b'{') => Ok(None),
-            Ok(object) => self.decode(object, &JsonPath::root()).map(Some),
         }
     }
 

@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
+mod advice;
 mod capture;
 mod chain_file;
 mod common;
@@ -13,6 +14,7 @@ mod fuzz;
 mod mainnet;
 mod malformed;
 mod parts;
+mod pevm;
 mod remote;
 mod senders;
 mod verify;
