@@ -1,41 +1,22 @@
 //! A block executor for alloy-evm that runs on the engine.
 
-use std::marker::PhantomData;
-
-use alloy_consensus::{
-    Header, Transaction, TransactionEnvelope, TxReceipt, transaction::Recovered,
-};
+use alloy_consensus::{Transaction, TransactionEnvelope, TxReceipt};
 use alloy_eips::Encodable2718;
 use alloy_evm::{
-    Database, Evm, EvmEnv, FromRecoveredTx, FromTxWithEncoded, RecoveredTx,
+    Database, Evm, FromRecoveredTx, FromTxWithEncoded,
     block::{
-        BlockExecutionError, BlockExecutionResult, BlockExecutor, BlockValidationError,
-        ExecutableTx, GasOutput, StateDB,
+        BlockExecutionError, BlockExecutionResult, BlockExecutor, ExecutableTx, GasOutput, StateDB,
     },
-    eth::{
-        EthBlockExecutor, EthEvmContext, EthTxResult,
-        receipt_builder::{ReceiptBuilder, ReceiptBuilderCtx},
-        spec::EthExecutorSpec,
-    },
+    eth::{EthEvmContext, EthTxResult, receipt_builder::ReceiptBuilder, spec::EthExecutorSpec},
 };
-use alloy_primitives::{B256, Log};
+use alloy_primitives::Log;
 use revm::{
     Inspector,
     context::{TxEnv, result::HaltReason},
-    state::EvmState,
 };
-use warpline_engine::{
-    AccessListMode, DeferringEvm, DeferringEvmFactory, DynSource, Engine, ExecuteOptions,
-    ExecutionError, InvalidBlock, SourceError, Strategy,
-    ethereum::{WithoutDao, dao_change, is_dao_block},
-};
-use warpline_primitives::{BlockOutput, RecoveredBlock};
+use warpline_engine::{DeferringEvm, DeferringEvmFactory};
 
-use crate::{
-    ParentSource,
-    block::{Executed, GivenBlock},
-    bundle::{commit, commits, overwritten},
-};
+use crate::{ParentSource, shared::Shared};
 
 /// Executes a block as alloy-evm's [`EthBlockExecutor`] does.
 /// [`execute_block`](BlockExecutor::execute_block) executes all transactions on the engine.
@@ -61,17 +42,13 @@ use crate::{
 /// `execute_block` executes one transaction after the other in these cases:
 ///
 /// - an inspector observes the transactions,
+/// - the EVM has other precompiles than those of the factory,
 /// - there is no parent state that many threads can read (see [`ParentSource`]),
 /// - a transaction comes with a `TxEnv` that is not its own,
 /// - the executor was used before.
 pub struct ParallelBlockExecutor<'a, DB: Database, I, R: ReceiptBuilder, Spec, P> {
-    pub(super) engine: &'a Engine,
+    pub(super) shared: Shared<'a, DeferringEvm<DB, I>, R, Spec, P>,
     pub(super) evm_factory: DeferringEvmFactory,
-    pub(super) strategy: Strategy,
-    pub(super) parent: P,
-    pub(super) spec: &'a Spec,
-    pub(super) inner: EthBlockExecutor<'a, DeferringEvm<DB, I>, WithoutDao<&'a Spec>, &'a R>,
-    pub(super) begun: bool,
 }
 
 impl<DB: Database, I, R: ReceiptBuilder, Spec, P> std::fmt::Debug
@@ -79,8 +56,8 @@ impl<DB: Database, I, R: ReceiptBuilder, Spec, P> std::fmt::Debug
 {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ParallelBlockExecutor")
-            .field("strategy", &self.strategy)
-            .field("begun", &self.begun)
+            .field("strategy", &self.shared.strategy)
+            .field("begun", &self.shared.begun)
             .finish_non_exhaustive()
     }
 }
@@ -104,196 +81,45 @@ where
     type Result = EthTxResult<HaltReason, <R::Transaction as TransactionEnvelope>::TxType>;
 
     fn apply_pre_execution_changes(&mut self) -> Result<(), BlockExecutionError> {
-        self.begun = true;
-        let number = self.inner.evm.block().number.saturating_to();
-        if is_dao_block(self.spec, number) {
-            let db = self.inner.evm.db_mut();
-            let moved = dao_change(|address| db.basic(address));
-            db.commit(overwritten(moved.map_err(BlockExecutionError::other)?));
-        }
-        self.inner.apply_pre_execution_changes()
+        self.shared.apply_pre_execution_changes()
     }
 
     fn execute_transaction_without_commit(
         &mut self,
         tx: impl ExecutableTx<Self>,
     ) -> Result<Self::Result, BlockExecutionError> {
-        self.begun = true;
-        self.inner.execute_transaction_without_commit(tx.into_parts())
+        self.shared.begin().execute_transaction_without_commit(tx.into_parts())
     }
 
     fn commit_transaction(&mut self, output: Self::Result) -> GasOutput {
-        self.begun = true;
-        self.inner.commit_transaction(output)
+        self.shared.begin().commit_transaction(output)
     }
 
     fn finish(self) -> Result<(Self::Evm, BlockExecutionResult<R::Receipt>), BlockExecutionError> {
-        self.inner.finish()
+        self.shared.inner.finish()
     }
 
     fn evm_mut(&mut self) -> &mut Self::Evm {
-        &mut self.inner.evm
+        &mut self.shared.inner.evm
     }
 
     fn evm(&self) -> &Self::Evm {
-        &self.inner.evm
+        &self.shared.inner.evm
     }
 
     fn receipts(&self) -> &[R::Receipt] {
-        &self.inner.receipts
+        &self.shared.inner.receipts
     }
 
     fn execute_block(
         self,
         transactions: impl IntoIterator<Item = impl ExecutableTx<Self>>,
     ) -> Result<BlockExecutionResult<R::Receipt>, BlockExecutionError> {
-        let mut all_own = true;
-        let transactions: Vec<_> = transactions
-            .into_iter()
-            .map(|tx| {
-                let (env, tx) = tx.into_parts();
-                let tx = Recovered::new_unchecked(tx.tx().clone(), *tx.signer());
-                all_own &= env == TxEnv::from_recovered_tx(tx.inner(), tx.signer());
-                (env, tx)
-            })
-            .collect();
-        if !all_own || self.begun || self.inner.evm.is_inspecting() {
-            return self.one_by_one(transactions);
-        }
-        let (envs, transactions): (Vec<_>, Vec<_>) = transactions.into_iter().unzip();
-        let block = self.block(transactions);
-        match self.in_parallel(&block) {
-            Some(result) => self.end(&block, result?),
-            None => self.one_by_one(envs.into_iter().zip(block.transactions)),
-        }
-    }
-}
-
-/// The engine for a block that an executor was given.
-type BlockEngine<R, Spec> = Engine<GivenBlock<<R as ReceiptBuilder>::Transaction, Spec>>;
-
-impl<DB, I, R, Spec, P> ParallelBlockExecutor<'_, DB, I, R, Spec, P>
-where
-    DB: StateDB,
-    I: Inspector<EthEvmContext<DB>>,
-    R: ReceiptBuilder<
-            Transaction: Transaction + Encodable2718 + Clone,
-            Receipt: TxReceipt<Log = Log>,
-        >,
-    <R::Transaction as TransactionEnvelope>::TxType: Send + 'static,
-    TxEnv: FromRecoveredTx<R::Transaction> + FromTxWithEncoded<R::Transaction>,
-    Spec: EthExecutorSpec + Clone + Send + Sync + 'static,
-    P: ParentSource<DB>,
-{
-    /// Executes one transaction after the other, as the trait's default does.
-    fn one_by_one(
-        mut self,
-        transactions: impl IntoIterator<Item = (TxEnv, Recovered<R::Transaction>)>,
-    ) -> Result<BlockExecutionResult<R::Receipt>, BlockExecutionError> {
-        self.apply_pre_execution_changes()?;
-        for tx in transactions {
-            self.execute_transaction(tx)?;
-        }
-        self.apply_post_execution_changes()
-    }
-
-    /// The block with all fields that execution reads. Roots and hashes are not among them.
-    fn block(
-        &self,
-        transactions: Vec<Recovered<R::Transaction>>,
-    ) -> RecoveredBlock<R::Transaction> {
-        let (env, ctx) = (self.inner.evm.block(), &self.inner.ctx);
-        let header = Header {
-            parent_hash: ctx.parent_hash,
-            parent_beacon_block_root: ctx.parent_beacon_block_root,
-            extra_data: ctx.extra_data.clone(),
-            number: env.number.saturating_to(),
-            timestamp: env.timestamp.saturating_to(),
-            beneficiary: env.beneficiary,
-            gas_limit: env.gas_limit,
-            difficulty: env.difficulty,
-            ..Header::default()
-        };
-        RecoveredBlock {
-            header,
-            hash: B256::ZERO,
-            transactions,
-            ommers: ctx.ommers.to_vec(),
-            withdrawals: ctx.withdrawals.as_ref().map(|list| list.to_vec().into()),
-        }
-    }
-
-    /// Executes `block` and returns its output with the commits to make; `None` if there is no
-    /// parent state to read.
-    #[expect(clippy::type_complexity, reason = "the pair is used here only")]
-    fn in_parallel(
-        &self,
-        block: &RecoveredBlock<R::Transaction>,
-    ) -> Option<Result<(BlockOutput<Executed>, Vec<EvmState>), BlockExecutionError>> {
-        let evm = &self.inner.evm;
-        let env = EvmEnv { cfg_env: evm.cfg_env().clone(), block_env: evm.block().clone() };
-        let engine: BlockEngine<R, Spec> = self.engine.with_vm(GivenBlock {
-            env,
-            spec: self.spec.clone(),
-            factory: self.evm_factory,
-            transactions: PhantomData,
-        });
-        let options = ExecuteOptions::from(self.strategy).access_list(AccessListMode::Ignore);
-        let work = |source: &DynSource<'_>| {
-            let output = engine.execute_with(block, &source, options)?;
-            let commits = commits(&engine, &output.state, &source)?;
-            Ok((output, commits))
-        };
-        let result = self.parent.with_source(evm.db(), work)?;
-        Some(result.map_err(|error| error_of(error, block)))
-    }
-
-    /// Makes the receipts of the block and commits its changes.
-    fn end(
-        mut self,
-        block: &RecoveredBlock<R::Transaction>,
-        (output, commits): (BlockOutput<Executed>, Vec<EvmState>),
-    ) -> Result<BlockExecutionResult<R::Receipt>, BlockExecutionError> {
-        let BlockOutput { receipts, requests, gas_used, blob_gas_used, .. } = output;
-        let state = EvmState::default();
-        let receipts = block.transactions.iter().zip(receipts).map(|(tx, executed)| {
-            self.inner.receipt_builder.build_receipt(ReceiptBuilderCtx {
-                tx_type: tx.tx_type(),
-                evm: &self.inner.evm,
-                result: executed.result,
-                state: &state,
-                cumulative_gas_used: executed.cumulative_gas_used,
-            })
-        });
-        let receipts = receipts.collect();
-        commit(self.inner.evm.db_mut(), commits).map_err(BlockExecutionError::other)?;
-        Ok(BlockExecutionResult { receipts, requests, gas_used, blob_gas_used })
-    }
-}
-
-/// The error in alloy-evm's terms: a validation error for an invalid block, else an internal error.
-fn error_of<T: Encodable2718>(
-    error: ExecutionError<SourceError>,
-    block: &RecoveredBlock<T>,
-) -> BlockExecutionError {
-    let invalid = match error {
-        ExecutionError::InvalidBlock(invalid) => invalid,
-        ExecutionError::StateRead(error) => return BlockExecutionError::other(error),
-        error => return BlockExecutionError::other(error),
-    };
-    match invalid {
-        InvalidBlock::Transaction { index, error } => {
-            let hash = block.transactions[index].trie_hash();
-            BlockValidationError::InvalidTx { hash, error }.into()
-        }
-        InvalidBlock::GasLimit { gas_limit, available, .. } => {
-            BlockValidationError::TransactionGasLimitMoreThanAvailableBlockGas {
-                transaction_gas_limit: gas_limit,
-                block_available_gas: available,
-            }
-            .into()
-        }
-        InvalidBlock::System(error) => error,
-        invalid @ InvalidBlock::AccessList(_) => BlockValidationError::other(invalid).into(),
+        let evm = self.evm();
+        let (found, usual) = (evm.precompiles(), self.evm_factory.precompiles(evm.cfg_env().spec));
+        let is_usual =
+            std::ptr::eq(found.precompiles, usual.precompiles) && found.spec == usual.spec;
+        let factory = (is_usual && !evm.is_inspecting()).then_some(self.evm_factory);
+        self.shared.execute_block(transactions.into_iter().map(|tx| tx.into_parts()), factory)
     }
 }

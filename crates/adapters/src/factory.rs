@@ -21,7 +21,7 @@ use warpline_engine::{
     ethereum::WithoutDao,
 };
 
-use crate::{GivenParent, ParallelBlockExecutor, ParentSource, StateParent};
+use crate::{GivenParent, ParallelBlockExecutor, ParentSource, StateParent, shared::Shared};
 
 /// Makes [`ParallelBlockExecutor`]s. Replaces alloy-evm's `EthBlockExecutorFactory` and takes the
 /// same receipt builders and chain specifications.
@@ -34,13 +34,15 @@ use crate::{GivenParent, ParallelBlockExecutor, ParentSource, StateParent};
 /// - [`create_executor`](BlockExecutorFactory::create_executor) reads the source that its
 ///   [context](ParallelBlockCtx) names. Without a source, the executor executes one transaction
 ///   after the other.
+///
+/// For reth, convert it into a [`RethBlockExecutorFactory`](crate::RethBlockExecutorFactory).
 #[derive(Clone, Debug)]
 pub struct ParallelBlockExecutorFactory<R, Spec> {
     /// Only its workers and caches are used.
     engine: Engine,
-    evm_factory: DeferringEvmFactory,
+    pub(super) evm_factory: DeferringEvmFactory,
     receipt_builder: R,
-    spec: Spec,
+    pub(super) spec: Spec,
     strategy: Strategy,
 }
 
@@ -119,14 +121,24 @@ impl<R: ReceiptBuilder, Spec> ParallelBlockExecutorFactory<R, Spec> {
         ctx: EthBlockExecutionCtx<'a>,
         parent: P,
     ) -> ParallelBlockExecutor<'a, DB, I, R, Spec, P> {
-        let spec = WithoutDao(&self.spec);
         ParallelBlockExecutor {
-            engine: &self.engine,
+            shared: self.shared(evm, ctx, parent),
             evm_factory: self.evm_factory,
+        }
+    }
+
+    pub(super) fn shared<'a, E, P>(
+        &'a self,
+        evm: E,
+        ctx: EthBlockExecutionCtx<'a>,
+        parent: P,
+    ) -> Shared<'a, E, R, Spec, P> {
+        Shared {
+            engine: &self.engine,
             strategy: self.strategy,
             parent,
             spec: &self.spec,
-            inner: EthBlockExecutor::new(evm, ctx, spec, &self.receipt_builder),
+            inner: EthBlockExecutor::new(evm, ctx, WithoutDao(&self.spec), &self.receipt_builder),
             begun: false,
         }
     }

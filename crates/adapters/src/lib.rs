@@ -2,6 +2,7 @@
 //!
 //! - [`ParallelBlockExecutorFactory`] replaces alloy-evm's `EthBlockExecutorFactory`. Its executors
 //!   execute whole blocks on the engine.
+//! - [`RethBlockExecutorFactory`] does the same with the types that reth's `ConfigureEvm` requires.
 //! - [`bundle_state`] turns the changes of a block into revm's `BundleState`.
 //! - [`commit_to`] commits them to a revm database.
 //! - [`SourceDb`] lets revm read any state source.
@@ -18,9 +19,12 @@ mod deprecated;
 mod executor;
 mod factory;
 mod parent;
+mod reth;
+mod shared;
 
 pub use bundle::{bundle_state, commit_to};
 pub use deprecated::*;
 pub use executor::ParallelBlockExecutor;
 pub use factory::{ParallelBlockCtx, ParallelBlockExecutorFactory};
 pub use parent::{GivenParent, ParentSource, SourceDb, StateParent};
+pub use reth::{RethBlockExecutor, RethBlockExecutorFactory, RethEvm, RethEvmFactory};

@@ -3,3 +3,4 @@
 mod deprecated;
 pub mod example;
 mod executor;
+mod reth;
