@@ -19,6 +19,7 @@ mod foreign;
 mod form;
 mod json;
 mod mainnet;
+mod warning;
 
 use std::collections::BTreeMap;
 
@@ -32,6 +33,7 @@ use warpline_primitives::{Account, AccountDiff, MemoryState, StateDiff};
 
 pub use error::{FieldPath, FieldProblem, GenesisError};
 pub use form::GenesisForm;
+pub use warning::GenesisWarning;
 
 use crate::{ChainConfig, ChainSpec, EthereumHardfork, EthereumHardforks, RequestContract};
 use json::Object;
@@ -70,6 +72,7 @@ pub struct Genesis {
     header: Header,
     alloc: BTreeMap<Address, GenesisAccount>,
     unknown_fields: Vec<FieldPath>,
+    warnings: Vec<GenesisWarning>,
 }
 
 /// An account of the genesis state. It exists even if it is empty.
@@ -96,6 +99,8 @@ impl Genesis {
     /// | `difficulty` | 131,072 if `config` has `ethash`, otherwise 0 |
     /// | other numbers and hashes | 0 |
     /// | `petersburgBlock` | the value of `constantinopleBlock` |
+    /// | `constantinopleBlock` | the value of `petersburgBlock` |
+    /// | `daoForkSupport` | `true` if the file leaves out a fork as only Besu allows, otherwise `false` |
     /// | `eip155Block` | the value of `eip158Block` |
     /// | forks that a fork at genesis builds on | active at genesis |
     /// | other forks | never activate |
@@ -153,30 +158,44 @@ impl Genesis {
             ..Header::default()
         };
         let header = with_fields_of_fork(header, &chain);
+        let mut warnings = warning::of_file(&file, &config, &chain);
+        let mut account_fields = warning::AccountFields::default();
         let mut alloc = BTreeMap::new();
         if let Some(accounts) = file.object("alloc")? {
             for (name, address, account) in accounts.accounts()? {
+                account_fields.check(&account, &mut warnings);
                 if alloc.insert(address, genesis_account(&account)?).is_some() {
                     return Err(accounts.fail(name, FieldProblem::Duplicate));
                 }
             }
         }
-        Ok(Self {
-            chain: chain.into(),
-            header,
-            alloc,
-            unknown_fields: config::unknown_fields(&config),
-        })
+        let unknown_fields = warnings.iter().filter_map(|warning| match warning {
+            GenesisWarning::Unknown(path) => Some(path.clone()),
+            _ => None,
+        });
+        let unknown_fields = unknown_fields.collect();
+        Ok(Self { chain: chain.into(), header, alloc, unknown_fields, warnings })
     }
 
     /// Ethereum mainnet.
     pub fn mainnet() -> Self {
         let chain = ChainSpec::mainnet();
         let header = with_fields_of_fork(mainnet::header(), &chain);
-        Self { chain: chain.into(), header, alloc: mainnet::alloc(), unknown_fields: Vec::new() }
+        Self {
+            chain: chain.into(),
+            header,
+            alloc: mainnet::alloc(),
+            unknown_fields: Vec::new(),
+            warnings: Vec::new(),
+        }
     }
 
-    /// The fields of `config` whose meaning this program does not know. They have no effect.
+    /// The fields that have no effect, or another one than in another client. Show them to the user.
+    pub fn warnings(&self) -> &[GenesisWarning] {
+        &self.warnings
+    }
+
+    /// The fields whose meaning this program does not know. They have no effect.
     pub fn unknown_fields(&self) -> &[FieldPath] {
         &self.unknown_fields
     }

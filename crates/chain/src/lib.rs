@@ -72,7 +72,9 @@ pub use deprecated::*;
 pub use ethash::{Ethash, SealError};
 pub use fork_choice::Tip;
 pub use fork_config::{ForkConfig, ForkConfigs};
-pub use genesis::{FieldPath, FieldProblem, Genesis, GenesisAccount, GenesisError, GenesisForm};
+pub use genesis::{
+    FieldPath, FieldProblem, Genesis, GenesisAccount, GenesisError, GenesisForm, GenesisWarning,
+};
 pub use header::{HeaderError, HeaderField};
 pub use known::NotBuiltIn;
 pub use network::UnknownNetwork;

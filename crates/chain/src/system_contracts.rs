@@ -4,7 +4,7 @@ use alloy_consensus::Header;
 use alloy_eips::{eip7002, eip7251, eip8282};
 use alloy_primitives::{Address, Bytes};
 
-use crate::{EthereumHardfork, EthereumHardforks};
+use crate::{ChainSpec, EthereumHardfork, EthereumHardforks};
 
 /// A contract with a queue of requests. Since its fork, a block is invalid if the contract has no code.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +69,13 @@ impl RequestContract {
         REQUEST_CONTRACTS.iter().filter(move |contract| {
             rules.ethereum_fork_activation(contract.fork).active_at_timestamp(timestamp)
         })
+    }
+
+    /// The contracts that the blocks of a chain need, now or after a later fork.
+    pub fn scheduled_in(rules: &ChainSpec) -> impl Iterator<Item = &'static Self> {
+        let has_slots = rules.slot_numbers_at(u64::MAX);
+        Self::called_at(rules, u64::MAX)
+            .filter(move |contract| contract.fork < EthereumHardfork::Amsterdam || has_slots)
     }
 
     /// The contracts without which the block with `header` is invalid.

@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use alloy_primitives::U256;
 
 use super::{
-    FieldPath, FieldProblem, GenesisError, GenesisForm, foreign,
+    FieldProblem, GenesisError, GenesisForm, foreign,
     form::{ACCESS_LISTS, AMSTERDAM, WHOLE_AMSTERDAM},
     json::Object,
 };
@@ -65,10 +65,11 @@ const BY_TIME: [ForkField; 10] = [
     optional(AMSTERDAM, EthereumHardfork::Amsterdam),
 ];
 
-/// The name of a field, and another name for it. The first two are those of Besu.
-const OTHER_NAMES: [(&str, &str); 4] = [
+/// The name of a field, and another name for it. The first three are in files for Besu.
+const OTHER_NAMES: [(&str, &str); 5] = [
     ("petersburgBlock", "constantinopleFixBlock"),
     ("mergeNetsplitBlock", "preMergeForkBlock"),
+    ("mergeNetsplitBlock", "mergeForkBlock"),
     (AMSTERDAM, ACCESS_LISTS),
     (AMSTERDAM, WHOLE_AMSTERDAM),
 ];
@@ -97,10 +98,11 @@ pub(super) fn chain(
     let blocks = blocks(config, has_time_at_genesis)?;
     check_order(&times)?;
     let merge = merge(config, difficulty, &blocks, &times)?;
-    let refused_dao = match config.boolean("daoForkSupport")? {
-        Some(true) => None,
-        _ => activation(&blocks, "daoForkBlock"),
-    };
+    let dao = activation(&blocks, "daoForkBlock");
+    // Besu has no `daoForkSupport`, and follows the fork unless its block is 0.
+    let by_default = is_only_for_besu(config) && dao != Some(0);
+    let follows_dao = config.boolean("daoForkSupport")?.unwrap_or(by_default);
+    let refused_dao = dao.filter(|_| !follows_dao);
 
     let mut forks = vec![(EthereumHardfork::Frontier, ForkCondition::ZERO_BLOCK)];
     forks.extend(blocks.iter().filter_map(|(field, activation)| {
@@ -144,16 +146,24 @@ fn reject_unknown_forks(config: &Object<'_>) -> Result<(), GenesisError> {
 }
 
 fn is_fork(name: &str) -> bool {
-    let names = BY_BLOCK.iter().chain(&BY_TIME).map(|field| field.name);
-    names.chain(OTHER_NAMES.map(|(_, other)| other)).any(|known| known.eq_ignore_ascii_case(name))
+    fork_names().any(|known| known.eq_ignore_ascii_case(name))
 }
 
-/// The paths of the fields that this program does not know.
-pub(super) fn unknown_fields(config: &Object<'_>) -> Vec<FieldPath> {
-    // A seal is an error, unless the chain has merged before its first block.
-    let is_seal = |name: &str| OTHER_SEALS.iter().any(|seal| seal.eq_ignore_ascii_case(name));
-    let is_unknown = |name: &&str| !is_fork(name) && !is_seal(name) && !foreign::is_known(name);
-    config.names().filter(is_unknown).map(|name| config.path(name)).collect()
+fn fork_names() -> impl Iterator<Item = &'static str> {
+    let names = BY_BLOCK.iter().chain(&BY_TIME).map(|field| field.name);
+    names.chain(OTHER_NAMES.map(|(_, other)| other))
+}
+
+/// The fields of all forks and seals. A seal is an error, unless the chain has merged before its first block.
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    fork_names().chain(OTHER_SEALS)
+}
+
+/// Whether the file leaves out a fork that geth requires and Besu does not.
+pub(super) fn is_only_for_besu(config: &Object<'_>) -> bool {
+    let has_petersburg = config.has("petersburgBlock") || config.has("constantinopleFixBlock");
+    config.has("eip158Block") && !config.has("eip155Block")
+        || has_petersburg && !config.has("constantinopleBlock")
 }
 
 /// Adds the missing forks that a fork at genesis builds on, because files for Besu name only their newest fork. Returns
@@ -176,11 +186,14 @@ fn imply_earlier_forks(schedule: &mut [Scheduled], genesis: u64) -> bool {
 fn blocks(config: &Object<'_>, has_london: bool) -> Result<Vec<Scheduled>, GenesisError> {
     let mut blocks = read(config, &BY_BLOCK)?;
     let eip158 = activation(&blocks, "eip158Block");
+    let petersburg = activation(&blocks, "petersburgBlock");
     for (field, activation) in &mut blocks {
         match field.name {
             "londonBlock" if has_london => *activation = activation.or(Some(0)),
             // Besu has one field for both parts of Spurious Dragon.
             "eip155Block" => *activation = activation.or(eip158),
+            // In Besu, Petersburg includes Constantinople.
+            "constantinopleBlock" => *activation = activation.or(petersburg),
             _ => {}
         }
     }

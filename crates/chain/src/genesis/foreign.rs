@@ -1,6 +1,6 @@
-//! The fields of `config` with which other clients change Ethereum's rules, and those that change nothing.
+//! The fields of `config` with which other clients change Ethereum's rules.
 
-use super::{GenesisError, json::Object};
+use super::{FieldPath, GenesisError, json::Object};
 use crate::REQUEST_CONTRACTS;
 
 /// When a field changes the rules.
@@ -9,12 +9,13 @@ enum Changes {
     Always,
     IfTrue,
     UnlessNumber(u64),
+    UnlessText(&'static str),
     /// Unless the field names the contract at this index of [`REQUEST_CONTRACTS`].
     UnlessContract(usize),
 }
 
 /// Each field, and what it asks for. Fields for whole families of chains come first, because they explain the others.
-const FOREIGN: [(&str, Changes, &str); 21] = [
+const FOREIGN: [(&str, Changes, &str); 25] = [
     ("optimism", Changes::Always, "the rules of an OP Stack rollup"),
     ("bedrockBlock", Changes::Always, "the rules of an OP Stack rollup"),
     ("arbitrum", Changes::Always, "the rules of an Arbitrum rollup"),
@@ -25,6 +26,9 @@ const FOREIGN: [(&str, Changes, &str); 21] = [
     ("taiko", Changes::IfTrue, "the rules of Taiko"),
     ("celo", Changes::Always, "the rules of Celo"),
     ("isQuorum", Changes::IfTrue, "the rules of GoQuorum"),
+    ("istanbul", Changes::Always, "the consensus protocol IBFT"),
+    ("ibft", Changes::Always, "the consensus protocol IBFT"),
+    ("ecCurve", Changes::UnlessText("secp256k1"), "another curve for signatures"),
     ("zeroBaseFee", Changes::IfTrue, "blocks without a base fee"),
     ("fixedBaseFee", Changes::IfTrue, "a base fee that never changes"),
     ("contractSizeLimit", Changes::UnlessNumber(24_576), "another size limit for contracts"),
@@ -32,44 +36,41 @@ const FOREIGN: [(&str, Changes, &str); 21] = [
     ("maxCodeSizeConfig", Changes::Always, "another size limit for contracts"),
     ("evmStackSize", Changes::UnlessNumber(1024), "another size of the stack"),
     ("enableVerkleAtGenesis", Changes::IfTrue, "a Verkle tree"),
+    ("enableUBTAtGenesis", Changes::IfTrue, "a binary state tree"),
     ("withdrawalRequestContractAddress", Changes::UnlessContract(0), "another system contract"),
     ("consolidationRequestContractAddress", Changes::UnlessContract(1), "another system contract"),
     ("builderDepositRequestContractAddress", Changes::UnlessContract(2), "another system contract"),
     ("builderExitRequestContractAddress", Changes::UnlessContract(3), "another system contract"),
 ];
 
-/// Fields besides forks that this program reads, or that do not affect blocks.
-const KNOWN: [&str; 12] = [
-    "chainId",
-    "blobSchedule",
-    "daoForkSupport",
-    "depositContractAddress",
-    "development",
-    "equalTimestamps",
-    "ethash",
-    "terminalTotalDifficulty",
-    "checkpoint",
-    "discovery",
-    "eip150Hash",
-    "terminalTotalDifficultyPassed",
-];
-
 /// Fails at the first field that changes the rules in a way that this program does not support.
 pub(super) fn reject(config: &Object<'_>) -> Result<(), GenesisError> {
     for (name, changes, _) in FOREIGN {
-        let is_changed = match changes {
-            Changes::Always => config.has(name),
-            Changes::IfTrue => config.boolean(name)? == Some(true),
-            Changes::UnlessNumber(usual) => config.u64(name)?.is_some_and(|it| it != usual),
-            Changes::UnlessContract(index) => {
-                config.address(name)?.is_some_and(|it| it != REQUEST_CONTRACTS[index].address)
-            }
-        };
-        if is_changed {
+        if is_changed(config, name, changes)? {
             return Err(GenesisError::UnknownFork { path: config.path(name) });
         }
     }
     Ok(())
+}
+
+/// All fields for which [`reject`] fails.
+pub(super) fn rejected(config: &Object<'_>) -> impl Iterator<Item = FieldPath> {
+    FOREIGN
+        .into_iter()
+        .filter(|(name, changes, _)| is_changed(config, name, *changes).unwrap_or(true))
+        .map(|(name, ..)| config.path(name))
+}
+
+fn is_changed(config: &Object<'_>, name: &str, changes: Changes) -> Result<bool, GenesisError> {
+    Ok(match changes {
+        Changes::Always => config.has(name),
+        Changes::IfTrue => config.boolean(name)? == Some(true),
+        Changes::UnlessNumber(usual) => config.u64(name)?.is_some_and(|it| it != usual),
+        Changes::UnlessText(usual) => config.has(name) && !config.is_text(name, usual),
+        Changes::UnlessContract(index) => {
+            config.address(name)?.is_some_and(|it| it != REQUEST_CONTRACTS[index].address)
+        }
+    })
 }
 
 /// What the field at `path` asks for, if [`reject`] knows it.
@@ -78,8 +79,7 @@ pub(super) fn request_of(path: &str) -> Option<&'static str> {
     FOREIGN.iter().find(|(field, ..)| *field == name).map(|(.., request)| *request)
 }
 
-/// Whether the program knows the effect of the field `name`, which is no fork.
-pub(super) fn is_known(name: &str) -> bool {
-    let mut known = FOREIGN.iter().map(|(field, ..)| field).chain(&KNOWN);
-    known.any(|field| field.eq_ignore_ascii_case(name))
+/// The fields that [`reject`] checks.
+pub(super) fn names() -> impl Iterator<Item = &'static str> {
+    FOREIGN.into_iter().map(|(name, ..)| name)
 }

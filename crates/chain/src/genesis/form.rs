@@ -31,10 +31,17 @@ impl GenesisForm {
     /// # Errors
     /// If `json` is not a JSON object, or its total difficulty is not a number.
     pub fn to_stored(self, json: &[u8]) -> Result<Vec<u8>, GenesisError> {
-        let mut file: Map<String, Value> =
-            serde_json::from_slice(json).map_err(GenesisError::Json)?;
+        let document = Object::document(json)?;
+        let mut file = Map::new();
+        for (name, text) in document.entries() {
+            // The accounts can have gigabytes, so they are not decoded. Their place is kept until all fields are
+            // there, because the removal can change the order of the stored fields.
+            let text = if name == "alloc" { "null" } else { text };
+            let value: Value = serde_json::from_str(text).map_err(GenesisError::Json)?;
+            file.insert(name.to_owned(), value);
+        }
         file.remove("alloc");
-        let exact = Object::document(json)?.object("config")?;
+        let exact = document.object("config")?;
         for (_, config) in file.iter_mut().filter(|(name, _)| name.eq_ignore_ascii_case("config")) {
             let Value::Object(config) = config else { continue };
             for (name, mut value) in std::mem::take(config) {

@@ -72,6 +72,16 @@ impl<'a> Object<'a> {
         self.get(name).is_some()
     }
 
+    /// Whether the field `name` is the string `text`.
+    pub(super) fn is_text(&self, name: &str, text: &str) -> bool {
+        self.get(name).is_some_and(|found| string(found).is_ok_and(|found| found == text))
+    }
+
+    /// The name and the JSON text of each field, in the order of the file.
+    pub(super) fn entries(&self) -> impl Iterator<Item = (&str, &'a str)> {
+        self.fields.0.iter().map(|(name, value)| (name.as_ref(), value.get()))
+    }
+
     /// The JSON text of the field `name`, ignoring the case of names. If the field occurs more than
     /// once, the last one is used.
     fn get(&self, name: &str) -> Option<&'a str> {

@@ -4,6 +4,7 @@ use alloy_primitives::B256;
 use serde_json::{Value, json};
 use warpline_chain::{
     EthereumHardfork, EthereumHardforks as _, Genesis, GenesisForm, REQUEST_CONTRACTS,
+    RequestContract,
 };
 
 use crate::genesis::{config, message, read};
@@ -33,6 +34,7 @@ fn besus_names_mean_the_same_as_geths() {
     besu["config"]["petersburgBlock"] = Value::Null;
     besu["config"]["eip155Block"] = Value::Null;
     assert_eq!(summary(&besu), summary(&geth));
+    assert_eq!(summary(&osaka(json!({ "mergeForkBlock": 7 }))), summary(&geth));
 }
 
 #[test]
@@ -67,6 +69,9 @@ fn no_field_that_changes_the_rules_is_ignored() {
             json!({ "canyonTime": 0, "optimism": {} }),
             "config.optimism: asks for the rules of an OP",
         ),
+        (json!({ "ecCurve": "secp256r1" }), "config.ecCurve: asks for another curve"),
+        (json!({ "ibft": {} }), "config.ibft: asks for the consensus protocol IBFT"),
+        (json!({ "enableUBTAtGenesis": true }), "config.enableUBTAtGenesis: asks for a binary"),
         (json!({ "bor": {} }), "config.bor: asks for the rules of Polygon"),
         (json!({ "withdrawalRequestContractAddress": other }), "asks for another system contract"),
     ] {
@@ -74,6 +79,7 @@ fn no_field_that_changes_the_rules_is_ignored() {
         assert!(found.contains(expected), "{found}");
     }
     let usual = read(&osaka(json!({
+        "ecCurve": "secp256k1", "enableUBTAtGenesis": false,
         "zeroBaseFee": false, "contractSizeLimit": 24_576, "discovery": {}, "clique": {}, "novelty": 1,
         "withdrawalRequestContractAddress": REQUEST_CONTRACTS[0].address,
     })));
@@ -123,4 +129,87 @@ fn a_stored_total_difficulty_stays_exact() {
     let stored = GenesisForm::File.to_stored(file).unwrap();
     let chain = Genesis::read(&stored, GenesisForm::Stored).unwrap().chain().clone();
     assert_eq!(chain.terminal_difficulty().unwrap().to_string(), "58750000000000000000001");
+}
+
+fn warnings(genesis: &Genesis) -> Vec<String> {
+    genesis.warnings().iter().map(ToString::to_string).collect()
+}
+
+#[test]
+fn mainnet_as_besu_writes_it_has_constantinople_and_the_dao_fork() {
+    let besu = read(&json!({ "config": {
+        "chainId": 1, "homesteadBlock": 1_150_000, "daoForkBlock": 1_920_000, "eip150Block": 2_463_000,
+        "eip158Block": 2_675_000, "byzantiumBlock": 4_370_000, "petersburgBlock": 7_280_000,
+    }}));
+    let mainnet = Genesis::mainnet();
+    for fork in EthereumHardfork::VARIANTS.iter().filter(|it| **it <= EthereumHardfork::Petersburg)
+    {
+        let block = |genesis: &Genesis| genesis.chain().rules_at_genesis().scheduled(*fork);
+        assert_eq!(block(&besu), block(&mainnet), "{fork}");
+    }
+    assert_eq!(besu.warnings(), []);
+}
+
+#[test]
+fn a_field_without_its_effect_gets_a_warning() {
+    let file = |top: &str, config: &str| {
+        let json = format!(r#"{{{top} "config": {{{config} "chainId": 7, "homesteadBlock": 0}}}}"#);
+        warnings(&Genesis::from_json(json.as_bytes()).unwrap())
+    };
+    let counts = r#"{"target": 1, "max": 2, "baseFeeUpdateFraction": 3, "maxBlobsPerTx": 1}"#;
+    let schedule = format!(r#""blobSchedule": {{"cancun": {counts}}},"#);
+    let (a, b) = (REQUEST_CONTRACTS[0].address, REQUEST_CONTRACTS[1].address);
+    let alloc = format!(r#""alloc": {{"{a}": {{"wei": 1, "comment": ""}}, "{b}": {{"wei": 2}}}},"#);
+    for (top, config, expected) in [
+        ("", r#""ethash": {"fixedDifficulty": 9},"#, "config.ethash.fixeddifficulty has no effect"),
+        ("", r#""ethash": {"blockReward": 9},"#, "config.ethash.blockReward is unknown"),
+        ("", r#""daoForkBlock": 9,"#, "config.daoForkBlock has no effect without"),
+        ("", r#""CHAINID": 9,"#, "config.chainId is listed twice"),
+        ("", &schedule, "config.blobSchedule.cancun.maxBlobsPerTx is unknown"),
+        ("", r#""blobSchedule": {"prag": {}},"#, "config.blobSchedule.prag is unknown"),
+        (r#""gasTarget": 9,"#, "", "gasTarget is unknown"),
+        (r#""parentBeaconBlockRoot": "0x01","#, "", "parentBeaconBlockRoot has no effect"),
+        (&alloc, "", &format!("alloc.{a}.wei is unknown")),
+    ] {
+        let found = file(top, config);
+        assert!(
+            matches!(&found[..], [only] if only.starts_with(expected)),
+            "{expected}: {found:?}"
+        );
+    }
+    for (top, config) in [
+        ("", r#""ethash": {"fixeddifficulty": 9}, "terminalTotalDifficulty": 0,"#),
+        ("", r#""daoForkBlock": 9, "daoForkSupport": false,"#),
+        (r#""parentBeaconBlockRoot": "0x00", "mixhash": null,"#, ""),
+    ] {
+        assert_eq!(file(top, config), [""; 0], "{top} {config}");
+    }
+}
+
+#[test]
+fn a_database_that_was_made_without_the_effect_of_a_field_gets_a_warning() {
+    let json = osaka(json!({ "zeroBaseFee": true })).to_string();
+    let stored = Genesis::read(json.as_bytes(), GenesisForm::Stored).unwrap();
+    let expected = "config.zeroBaseFee is not supported, and has no effect on this database";
+    assert_eq!(warnings(&stored), [expected]);
+}
+
+#[test]
+fn later_forks_need_their_request_contracts() {
+    let eips = |file: Value| -> Vec<u16> {
+        let genesis = read(&file);
+        RequestContract::scheduled_in(genesis.chain().rules_at_genesis()).map(|it| it.eip).collect()
+    };
+    assert_eq!(eips(config(json!({}))), [0; 0]);
+    assert_eq!(eips(osaka(json!({ "blockAccessListsTime": 9 }))), [7002, 7251]);
+    assert_eq!(eips(osaka(json!({ "amsterdamTime": 9 }))), [7002, 7251, 8282, 8282]);
+}
+
+#[test]
+fn the_stored_form_has_the_bytes_that_earlier_releases_stored() {
+    let file =
+        br#"{"nonce": 1, "alloc": {"x": {}}, "config": {"chainId": 1}, "a": [1.50], "nonce": "2"}"#;
+    let mut expected: serde_json::Map<String, Value> = serde_json::from_slice(file).unwrap();
+    expected.remove("alloc");
+    assert_eq!(GenesisForm::File.to_stored(file).unwrap(), serde_json::to_vec(&expected).unwrap());
 }
