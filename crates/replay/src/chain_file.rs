@@ -37,7 +37,8 @@ const LONG_LIST: u64 = 56;
 
 /// An iterator over the blocks of a chain file. It ends after the first error.
 ///
-/// Offsets are in bytes from the start of the decompressed file.
+/// Offsets are in bytes from the start of the decompressed file. For an [era1 file](Self::is_era1), they count only the
+/// RLP of its blocks.
 ///
 /// ```
 /// use warpline_replay::{ChainFile, ChainFileWriter};
@@ -60,6 +61,7 @@ pub struct ChainFile {
     /// The offset of the next block.
     offset: u64,
     max_block_bytes: u64,
+    is_era1: bool,
     failed: bool,
 }
 
@@ -78,7 +80,7 @@ pub enum ChainFileError {
     /// The file cannot be read, or its compressed data is damaged.
     #[error("the chain file cannot be read from byte {offset}: {source}")]
     Unreadable {
-        /// The offset at which reading failed.
+        /// The offset at which reading failed. In an era1 file, it is the start of the entry in that file.
         offset: u64,
         /// The reason.
         source: io::Error,
@@ -224,9 +226,9 @@ impl ChainFile {
             let stream = mem::replace(stream, Box::new(io::empty()));
             let peeked = Peeked::uncompressed(stream, MAGIC_BYTES)
                 .map_err(|problem| ChainFileError::Compression(Box::new(problem)))?;
-            let is_era1 = peeked.head.starts_with(era1::MAGIC);
+            self.is_era1 = peeked.head.starts_with(era1::MAGIC);
             let stream = peeked.into_stream();
-            let stream = if is_era1 { Box::new(era1::Era1::new(stream)) } else { stream };
+            let stream = if self.is_era1 { Box::new(era1::Era1::new(stream)) } else { stream };
             let stream = BufReader::with_capacity(BUFFER_BYTES, stream);
             self.source = Source::Stream(stream);
         }
@@ -234,7 +236,13 @@ impl ChainFile {
     }
 
     const fn new(source: Source) -> Self {
-        Self { source, offset: 0, max_block_bytes: DEFAULT_MAX_BLOCK_BYTES, failed: false }
+        Self {
+            source,
+            offset: 0,
+            max_block_bytes: DEFAULT_MAX_BLOCK_BYTES,
+            is_era1: false,
+            failed: false,
+        }
     }
 
     /// Sets the limit for the length of a block. The default is [`DEFAULT_MAX_BLOCK_BYTES`].
@@ -242,6 +250,12 @@ impl ChainFile {
     pub const fn with_max_block_bytes(mut self, bytes: u64) -> Self {
         self.max_block_bytes = bytes;
         self
+    }
+
+    /// Whether the file is an era1 file, so that the offsets of its blocks are no places in the file. For a pipe or a
+    /// reader, this is known only after the first block.
+    pub const fn is_era1(&self) -> bool {
+        self.is_era1
     }
 
     /// The offset of the next block, or of the end of the file.
@@ -269,8 +283,7 @@ impl ChainFile {
                 io::copy(&mut stream.by_ref().take(count), &mut io::sink()).map(|read| from + read)
             }
         };
-        let unreadable = |source| ChainFileError::Unreadable { offset: from, source };
-        self.offset = reached.map_err(unreadable)?;
+        self.offset = reached.map_err(|source| unreadable_at(from, source))?;
         if self.offset < to {
             return Err(ChainFileError::BeyondEnd { to, length: self.offset });
         }
@@ -319,9 +332,13 @@ impl ChainFile {
     fn extend(&mut self, rlp: &mut Vec<u8>, length: u64) -> Result<(), ChainFileError> {
         let (offset, missing) = (self.offset, length.saturating_sub(rlp.len() as u64));
         let read = self.source.by_ref().take(missing).read_to_end(rlp);
-        read.map_err(|source| ChainFileError::Unreadable { offset, source })?;
+        read.map_err(|source| unreadable_at(offset, source))?;
         Ok(())
     }
+}
+
+fn unreadable_at(offset: u64, source: io::Error) -> ChainFileError {
+    ChainFileError::Unreadable { offset: era1::offset_of(&source).unwrap_or(offset), source }
 }
 
 impl Iterator for ChainFile {

@@ -108,6 +108,7 @@ fn import_files(
             break;
         }
         let blocks = open(file).with_context(named)?;
+        let is_era1 = blocks.is_era1();
         display.begin()?;
         if let Some(captures) = &mut captures {
             captures.begin_file();
@@ -132,7 +133,8 @@ fn import_files(
             ))?;
         }
         if let Some(error) = failed {
-            printer.line(format_args!("{} {}: {error}", Styled(BAD, "failed"), named()))?;
+            let reason = if is_era1 { without_offset(&error, &done) } else { error.to_string() };
+            printer.line(format_args!("{} {}: {reason}", Styled(BAD, "failed"), named()))?;
             // An imported block proves that the file belongs to this chain.
             if let Some(number) = unconnected(&error).filter(|_| done.imported == 0) {
                 printer.line(hint(number, chain.head().header.number))?;
@@ -161,6 +163,22 @@ fn unless_storage(error: ImportFileError) -> Result<Option<ImportFileError>, Sto
             other => Ok(Some(ImportFileError::Block { number, offset, source: Box::new(other) })),
         },
         other => Ok(Some(other)),
+    }
+}
+
+/// The message for an era1 file, whose blocks have no offset that a user could find.
+fn without_offset(error: &ImportFileError, done: &ImportProgress) -> String {
+    match error {
+        ImportFileError::Block { number: Some(number), source, .. } => {
+            format!("block {number}: {source}")
+        }
+        ImportFileError::Block { source, .. } if done.imported + done.known == 0 => {
+            format!("the first block: {source}")
+        }
+        ImportFileError::Block { source, .. } => {
+            format!("the block after block {}: {source}", done.number)
+        }
+        other => other.to_string(),
     }
 }
 

@@ -268,3 +268,23 @@ fn an_era1_file_is_a_chain_file() {
     let beacon = [era1_entry(*b"e2", &[]), era1_entry([2, 0], &[1])].concat();
     assert!(read(reader(beacon)).1.unwrap().to_string().contains("beacon blocks"));
 }
+
+#[test]
+fn an_error_in_an_era1_file_names_the_entry_and_the_last_block() {
+    let header = |number| {
+        let header = alloy_consensus::Header { number, ..Default::default() };
+        era1_entry([3, 0], &alloy_rlp::encode(header))
+    };
+    let (body, receipts) = (era1_entry([4, 0], &[0xc2, 0xc0, 0xc0]), era1_entry([5, 0], &[7; 999]));
+    let good =
+        [era1_entry(*b"e2", &[]), header(8192), body.clone(), receipts, header(8193)].concat();
+    let mut damaged = body.clone();
+    *damaged.last_mut().unwrap() ^= 1;
+    for (rest, problem) in [(&damaged[..], "is damaged"), (&body[..12], "is cut off")] {
+        let (blocks, error) = read(reader([&good, rest].concat()));
+        let (error, at) = (error.unwrap().to_string(), good.len());
+        assert_eq!(blocks.len(), 1);
+        let expected = format!("from byte {at}: after block 8192, the era1 file {problem}");
+        assert!(error.contains(&expected), "{error}");
+    }
+}
