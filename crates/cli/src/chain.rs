@@ -4,6 +4,7 @@ mod backup;
 mod captures;
 pub(crate) mod db;
 pub(crate) mod export;
+mod genesis;
 pub(crate) mod import;
 pub(crate) mod init;
 #[cfg(feature = "peg")]
@@ -13,20 +14,17 @@ mod stop;
 
 use std::{
     env,
-    ffi::OsString,
-    fmt,
-    io::Write as _,
     panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
 };
 
 use anyhow::Context as _;
 use clap::Args;
-use warpline_chain::{Genesis, RequestContract};
 use warpline_engine::EngineConfig;
-use warpline_limits::FileLimit;
-use warpline_node::{Chain, ChainOptions, ChainSource, has_log};
+use warpline_node::{Chain, ChainOptions, has_log};
 use warpline_storage::{Database, DatabaseOptions, StorageError};
+
+pub(crate) use genesis::{ChainArg, warn_of_unknown_fields};
 
 /// Location and options of the database.
 #[derive(Args, Debug)]
@@ -153,66 +151,4 @@ pub(crate) fn guarded(command: impl FnOnce() -> anyhow::Result<u8>) -> anyhow::R
             "internal error: run `warpline db check` to see whether the database is damaged"
         ))
     })
-}
-
-/// Tells the user about the fields of a genesis file that have no effect.
-pub(crate) fn warn_of_unknown_fields(file: &impl fmt::Display, genesis: &Genesis) {
-    for field in genesis.unknown_fields() {
-        // A closed pipe must not stop the command.
-        let _ =
-            writeln!(std::io::stderr(), "warning: {file}: {field} is unknown, and has no effect");
-    }
-}
-
-/// A chain on the command line: `mainnet`, or the path of a genesis file.
-#[derive(Clone, Debug)]
-pub(crate) enum ChainArg {
-    Mainnet,
-    Genesis(PathBuf),
-}
-
-impl ChainArg {
-    /// Reads the genesis file, if there is one.
-    pub(crate) fn source(&self) -> anyhow::Result<ChainSource> {
-        match self {
-            Self::Mainnet => Ok(ChainSource::Mainnet),
-            Self::Genesis(path) => {
-                let json = FileLimit::GENESIS
-                    .read_text(path)
-                    .with_context(|| format!("{self}: neither `mainnet` nor a genesis file"))?;
-                Ok(ChainSource::Json(json.into_bytes()))
-            }
-        }
-    }
-
-    /// Checks the chain of a new database. Warns of fields without an effect.
-    ///
-    /// # Errors
-    /// If the file is invalid, or no block can follow its first one.
-    pub(crate) fn check_new(&self, source: &ChainSource) -> anyhow::Result<()> {
-        let genesis = source.genesis().with_context(|| self.to_string())?;
-        if let Some(RequestContract { fork, eip, address, .. }) = genesis.missing_contract() {
-            anyhow::bail!(
-                "{self}: no block can follow this genesis, because {fork} needs the system contract of EIP-{eip}: \
-                 add its code to `alloc` at {address}"
-            );
-        }
-        warn_of_unknown_fields(self, &genesis);
-        Ok(())
-    }
-}
-
-impl From<OsString> for ChainArg {
-    fn from(argument: OsString) -> Self {
-        if argument == "mainnet" { Self::Mainnet } else { Self::Genesis(argument.into()) }
-    }
-}
-
-impl fmt::Display for ChainArg {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Mainnet => f.write_str("mainnet"),
-            Self::Genesis(path) => path.display().fmt(f),
-        }
-    }
 }

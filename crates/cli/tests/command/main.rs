@@ -23,6 +23,7 @@ mod explorer;
 mod fixtures;
 #[cfg(feature = "rpc")]
 mod fork;
+mod genesis_files;
 mod import;
 mod inputs;
 mod lending;

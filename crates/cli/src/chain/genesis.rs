@@ -1,0 +1,149 @@
+//! The chain that `init` and `node` take, with the checks and warnings for its genesis file.
+
+use std::{cell::OnceCell, ffi::OsString, fmt, io::Write as _, path::PathBuf};
+
+use alloy_primitives::B256;
+use anyhow::Context as _;
+use warpline_chain::{Genesis, GenesisError, GenesisForm, RequestContract};
+use warpline_limits::FileLimit;
+use warpline_node::{Adopted, ChainSource, OpenError};
+use warpline_primitives::StateSource as _;
+use warpline_storage::{Database, GenesisBlock};
+
+/// A chain on the command line: `mainnet`, or the path of a genesis file.
+#[derive(Clone, Debug)]
+pub(crate) enum ChainArg {
+    Mainnet,
+    Genesis(PathBuf),
+}
+
+/// The definition of the chain that a [`ChainArg`] names.
+pub(crate) struct Definition<'a> {
+    name: &'a ChainArg,
+    source: ChainSource,
+    /// A file can have millions of accounts, so all steps for a new database share this value.
+    genesis: OnceCell<Genesis>,
+}
+
+impl ChainArg {
+    /// Reads the genesis file, if there is one.
+    pub(crate) fn source(&self) -> anyhow::Result<Definition<'_>> {
+        let source = match self {
+            Self::Mainnet => ChainSource::Mainnet,
+            Self::Genesis(path) => {
+                let json = FileLimit::GENESIS
+                    .read_text(path)
+                    .with_context(|| format!("{self}: neither `mainnet` nor a genesis file"))?;
+                ChainSource::Json(json.into_bytes())
+            }
+        };
+        Ok(Definition { name: self, source, genesis: OnceCell::new() })
+    }
+
+    /// Checks the chain of a new database, and prints its warnings.
+    ///
+    /// # Errors
+    /// If the file is invalid, or no block can follow its first one.
+    pub(crate) fn check_new(&self, definition: &Definition<'_>) -> anyhow::Result<()> {
+        if matches!(self, Self::Mainnet) {
+            return Ok(());
+        }
+        let genesis = definition.genesis().with_context(|| self.to_string())?;
+        if let Some(RequestContract { fork, eip, address, .. }) = genesis.missing_contract() {
+            anyhow::bail!(
+                "{self}: no block can follow this genesis, because {fork} needs the system contract of EIP-{eip}: \
+                 add its code to `alloc` at {address}"
+            );
+        }
+        warn_of_unknown_fields(self, genesis);
+        for contract in RequestContract::scheduled_in(genesis.chain().rules_at_genesis()) {
+            if genesis.alloc().get(&contract.address).is_none_or(|it| it.code.is_empty()) {
+                warn_of_missing(self, contract);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Definition<'_> {
+    fn genesis(&self) -> Result<&Genesis, GenesisError> {
+        if let Some(genesis) = self.genesis.get() {
+            return Ok(genesis);
+        }
+        let genesis = self.source.genesis()?;
+        Ok(self.genesis.get_or_init(|| genesis))
+    }
+
+    /// As [`ChainSource::genesis_block`].
+    pub(crate) fn genesis_block(&self) -> Result<GenesisBlock, OpenError> {
+        let ChainSource::Json(json) = &self.source else { return self.source.genesis_block() };
+        let genesis = self.genesis()?;
+        Ok(GenesisBlock {
+            config: GenesisForm::File.to_stored(json)?.into(),
+            header: genesis.header(B256::ZERO),
+            state: genesis.changes(),
+            is_forked: false,
+        })
+    }
+
+    /// As [`ChainSource::adopt`], and prints the warnings for the rules that the database has then.
+    ///
+    /// # Errors
+    /// Also if a changed file asks for rules that are not supported.
+    pub(crate) fn adopt(&self, database: &Database) -> anyhow::Result<Adopted> {
+        let ChainSource::Json(json) = &self.source else { return Ok(self.source.adopt(database)?) };
+        // Only the file from which the database was made may have fields that earlier releases have ignored.
+        let without_accounts = GenesisForm::Stored.to_stored(json).map_err(OpenError::from)?;
+        if *without_accounts != *database.view()?.chain_config()? {
+            Genesis::from_json(&without_accounts).map_err(OpenError::from)?;
+        }
+        let adopted = self.source.adopt(database)?;
+        let view = database.view()?;
+        let stored = Genesis::read(&view.chain_config()?, GenesisForm::Stored)?;
+        warn_of_unknown_fields(self.name, &stored);
+        let state = view.state();
+        for contract in RequestContract::scheduled_in(stored.chain().rules_at_genesis()) {
+            if state.account(contract.address)?.is_none_or(|account| !account.has_code()) {
+                warn_of_missing(self.name, contract);
+            }
+        }
+        Ok(adopted)
+    }
+}
+
+/// Tells the user about the fields of a genesis file that have no effect.
+pub(crate) fn warn_of_unknown_fields(file: &impl fmt::Display, genesis: &Genesis) {
+    for warning in genesis.warnings() {
+        warn(file, warning);
+    }
+}
+
+fn warn_of_missing(file: &ChainArg, RequestContract { fork, eip, address, .. }: &RequestContract) {
+    warn(
+        file,
+        &format_args!(
+            "the system contract of EIP-{eip} has no code yet: deploy it at {address} before {fork} begins, or the \
+             chain stops there"
+        ),
+    );
+}
+
+fn warn(file: &impl fmt::Display, warning: &impl fmt::Display) {
+    // A closed pipe must not stop the command.
+    let _ = writeln!(std::io::stderr(), "warning: {file}: {warning}");
+}
+
+impl From<OsString> for ChainArg {
+    fn from(argument: OsString) -> Self {
+        if argument == "mainnet" { Self::Mainnet } else { Self::Genesis(argument.into()) }
+    }
+}
+
+impl fmt::Display for ChainArg {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Mainnet => f.write_str("mainnet"),
+            Self::Genesis(path) => path.display().fmt(f),
+        }
+    }
+}
