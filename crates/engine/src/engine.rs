@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use alloy_eip7928::AccountChanges;
-use alloy_evm::FromRecoveredTx as _;
+use alloy_evm::{EvmFactory, FromRecoveredTx};
 use alloy_primitives::B256;
 use parking_lot::Mutex;
-use revm::{bytecode::Bytecode, context::TxEnv};
+use revm::bytecode::Bytecode;
 use warpline_primitives::{BlockOutput, CommitObserver, RecoveredBlock, SenderSource, StateSource};
 
 use crate::{
@@ -157,6 +157,55 @@ impl<V: BlockVm> Engine<V> {
         options: impl Into<ExecuteOptions<'o>>,
     ) -> Result<BlockOutput<V::Receipt>, ExecutionError<S::Error>> {
         self.execute_from(block, None, source, options.into())
+    }
+
+    /// Executes `block` as [`execute_with`](Self::execute_with) does, while its senders are being recovered. The
+    /// senders that `block` names do not count.
+    ///
+    /// The calling thread starts to execute as soon as the first senders are known. The other workers recover the
+    /// rest, and then join it. With [`Strategy::Sequential`], they only recover.
+    ///
+    /// # Errors
+    /// As [`execute_with`](Self::execute_with). An invalid signature is not among the errors: ask `senders`.
+    pub fn execute_recovering<'o, S: StateSource>(
+        &self,
+        block: &RecoveredBlock<V::Transaction>,
+        senders: &dyn SenderSource,
+        source: &S,
+        options: impl Into<ExecuteOptions<'o>>,
+    ) -> Result<BlockOutput<V::Receipt>, ExecutionError<S::Error>>
+    where
+        <V::Factory as EvmFactory>::Tx: FromRecoveredTx<V::Transaction>,
+    {
+        let pool = self.pool();
+        let width = pool.useful().min(pool.threads()).min(senders.open_parts());
+        let pending = Senders { source: senders, tx_env: FromRecoveredTx::from_recovered_tx };
+        let execute = || self.execute_from(block, Some(pending), source, options.into());
+        let recover = || while senders.recover_part() {};
+        ExecutionError::contain(|| {
+            // Alone, a thread gains nothing by taking turns, and each step would push the other out of the caches.
+            if width < 2 {
+                recover();
+            }
+            pool.beside(width, recover, execute)
+        })
+    }
+
+    /// Executes `block` in a plain loop over revm's `State`, with [`Evm::transact_raw`](alloy_evm::Evm::transact_raw).
+    /// This is the reference for a chain without a block executor of alloy-evm. It builds no access list, and needs
+    /// the rules of Spurious Dragon or later.
+    ///
+    /// # Errors
+    /// As [`execute`](Self::execute).
+    pub fn execute_plainly<S: StateSource>(
+        &self,
+        block: &RecoveredBlock<V::Transaction>,
+        source: &S,
+    ) -> Result<BlockOutput<V::Receipt>, ExecutionError<S::Error>> {
+        on_source(source, |source| {
+            let env = &self.vm.env(block);
+            reference::execute_plainly(self.job(block, source, env, EarlyEnd::default()))
+        })
     }
 
     /// Executes `block` with its own senders, or with pending ones.
@@ -404,35 +453,6 @@ fn resume<'r>(observer: &'r mut Option<Resumable<'_>>) -> Option<&'r mut dyn Com
 }
 
 impl Engine<Ethereum> {
-    /// Executes `block` as [`execute_with`](Self::execute_with) does, while its senders are being recovered. The
-    /// senders that `block` names do not count.
-    ///
-    /// The calling thread starts to execute as soon as the first senders are known. The other workers recover the
-    /// rest, and then join it. With [`Strategy::Sequential`], they only recover.
-    ///
-    /// # Errors
-    /// As [`execute_with`](Self::execute_with). An invalid signature is not among the errors: ask `senders`.
-    pub fn execute_recovering<'o, S: StateSource>(
-        &self,
-        block: &RecoveredBlock,
-        senders: &dyn SenderSource,
-        source: &S,
-        options: impl Into<ExecuteOptions<'o>>,
-    ) -> Result<BlockOutput, ExecutionError<S::Error>> {
-        let pool = self.pool();
-        let width = pool.useful().min(pool.threads()).min(senders.open_parts());
-        let pending = Senders { source: senders, tx_env: TxEnv::from_recovered_tx };
-        let execute = || self.execute_from(block, Some(pending), source, options.into());
-        let recover = || while senders.recover_part() {};
-        ExecutionError::contain(|| {
-            // Alone, a thread gains nothing by taking turns, and each step would push the other out of the caches.
-            if width < 2 {
-                recover();
-            }
-            pool.beside(width, recover, execute)
-        })
-    }
-
     /// Executes `block` in a plain loop over revm and alloy-evm, as the reference for tests and
     /// measurements. It shares only the cache of analysed code with the rest of the engine.
     ///

@@ -80,7 +80,8 @@ pub use pool::PoolError;
 pub use states::States;
 pub use trace::{AccountTrace, Progress, SlotTrace, TracedBlock, TransactionTrace};
 pub use vm::{
-    BalanceUses, BlockDb, BlockRules, BlockVm, DeferringEvm, DeferringEvmFactory, DynSource, EnvOf,
-    ErrorOf, Ethereum, EvmOf, ExecutorSpec, HaltOf, Noted, PrecompilesOf, Receipts, RevmSource,
-    SourceError, SystemContractMissing, Transacted, analysed, erased, ethereum, refusal,
+    BalanceUses, BlockDb, BlockRules, BlockVm, ChargedVm, Charges, DeferringEvm,
+    DeferringEvmFactory, DynSource, EnvOf, ErrorOf, Ethereum, EvmOf, ExecutorSpec, HaltOf, Noted,
+    PlainEvm, PrecompilesOf, Receipts, RevmSource, SourceError, SystemContractMissing, Transacted,
+    analysed, bloom_of, erased, ethereum, inspect_plainly, refusal, transact_plainly,
 };

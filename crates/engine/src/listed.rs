@@ -358,7 +358,6 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
     /// Executes a transaction on the claimed state and compares its changes with the list.
     fn execute(&self, evm: &mut EvmOf<V, ClaimedDb<'_, '_, V, S>>, index: usize) -> TxResult<V, S> {
         let vm = self.job.vm;
-        let tx = &self.job.block.transactions[index];
         evm.db_mut().begin(index);
         let Transacted { result, state, deferred_fee } = match vm
             .transact(evm, self.job.tx_env(index))
@@ -378,8 +377,9 @@ impl<'r, V: BlockVm, S: StateSource> Run<'r, V, S> {
         claims.check_step(step, &state, fee).map_err(InvalidBlock::AccessList)?;
         self.check_expressible(step, &state, fee)?;
         let changes = self.observed.then(|| Box::new((diff_of(&state), fee)));
+        let (gas, receipt) = (*result.gas(), self.job.receipt(index, result, &state));
         vm.recycle(evm, state);
-        Ok(Done { gas: *result.gas(), receipt: vm.receipt(tx, result), changes })
+        Ok(Done { gas, receipt, changes })
     }
 
     /// The payment of a deferred fee in `step`.

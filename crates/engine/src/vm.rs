@@ -6,12 +6,14 @@
 mod account_id;
 mod balance;
 mod changes;
+mod charges;
 mod code;
 mod eip1283;
 mod eip7610;
 pub mod ethereum;
 mod evm;
 mod hashes;
+mod plain;
 pub(crate) mod reference;
 mod source;
 mod tight;
@@ -27,11 +29,14 @@ use warpline_primitives::{Account, RecoveredBlock};
 pub(crate) use account_id::{Mark, account_id, handle_of, has, mark};
 pub use balance::BalanceUses;
 pub(crate) use changes::{Commit, account_of, changed_slots, classify, diff_of, info_of, new_code};
+pub use charges::{ChargedVm, Charges};
 pub use code::analysed;
 pub(crate) use code::{CodeCache, OwnCodes};
 pub(crate) use eip7610::must_ask;
 pub use ethereum::{Ethereum, ExecutorSpec, SystemContractMissing};
 pub use evm::{DeferringEvm, DeferringEvmFactory, PrecompilesOf};
+pub use hashes::bloom_of;
+pub use plain::{PlainEvm, inspect_plainly, transact_plainly};
 pub use reference::Receipts;
 pub use source::{DynSource, RevmSource, SourceError, erased};
 
@@ -197,12 +202,24 @@ pub trait BlockVm: Clone + std::fmt::Debug + Send + Sync + 'static {
     /// The default frees it.
     fn recycle<DB: Database>(&self, _evm: &mut EvmOf<Self, DB>, _state: EvmState) {}
 
-    /// The receipt of an executed transaction, without its cumulative gas.
+    /// The receipt of an executed transaction, without its cumulative gas. During
+    /// [`Engine::execute_recovering`](crate::Engine::execute_recovering), `tx` may not name its true sender.
     fn receipt(
         &self,
         tx: &Recovered<Self::Transaction>,
         result: ExecutionResult<HaltOf<Self>>,
     ) -> Self::Receipt;
+
+    /// Adds to a [`receipt`](Self::receipt) what depends on the sender or on the journal `state`, such as the
+    /// sender's earlier nonce. The receipt must not depend on a balance. The default adds nothing.
+    fn complete_receipt(
+        &self,
+        _env: &EnvOf<Self>,
+        _tx: Recovered<&Self::Transaction>,
+        _state: &EvmState,
+        _receipt: &mut Self::Receipt,
+    ) {
+    }
 
     /// The length of a transaction in an encoded block, in bytes, for the [`Budget`](crate::Budget)
     /// of a new block. The default is 0, which disables that limit.

@@ -1,7 +1,9 @@
 //! The input and the result of an execution.
 
+use alloy_consensus::transaction::Recovered;
 use alloy_evm::EvmFactory;
 use alloy_primitives::Address;
+use revm::{context::result::ExecutionResult, state::EvmState};
 use warpline_primitives::{AccessHints, BlockOutput, RecoveredBlock, SenderSource, StateSource};
 
 use crate::{
@@ -10,7 +12,7 @@ use crate::{
         admission::{Admission, Finished},
         cancel::EarlyEnd,
     },
-    vm::{BlockVm, CodeCache, EnvOf},
+    vm::{BlockVm, CodeCache, EnvOf, HaltOf},
 };
 
 /// A block to execute, with its state and all settings.
@@ -70,6 +72,20 @@ impl<V: BlockVm, S: StateSource> Job<'_, V, S> {
             Some(senders) => (senders.tx_env)(tx.inner(), senders.source.sender(index)),
             None => self.vm.tx_env(tx),
         }
+    }
+
+    /// The receipt of the transaction at `index`, without its cumulative gas. `state` is its journal.
+    pub(crate) fn receipt(
+        &self,
+        index: usize,
+        result: ExecutionResult<HaltOf<V>>,
+        state: &EvmState,
+    ) -> V::Receipt {
+        let tx = &self.block.transactions[index];
+        let mut receipt = self.vm.receipt(tx, result);
+        let sent = Recovered::new_unchecked(tx.inner(), self.sender(index));
+        self.vm.complete_receipt(self.env, sent, state, &mut receipt);
+        receipt
     }
 
     /// Whether some workers are still recovering senders instead of executing.

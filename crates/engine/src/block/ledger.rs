@@ -102,7 +102,7 @@ impl<'o, R> Ledger<'o, R> {
         let gas_used = result.gas().tx_gas_used();
         let cumulative = self.admission.gas.add(result.gas(), tx.inner());
         self.admission.include(index, bytes);
-        let mut receipt = vm.receipt(tx, result);
+        let mut receipt = job.receipt(index, result, &journal);
         V::set_cumulative_gas(&mut receipt, cumulative);
         let followed = self.sinks.follow_fees();
         let fee = evm.db_mut().commit_transaction(&journal, deferred_fee, followed)?;

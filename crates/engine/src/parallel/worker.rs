@@ -411,6 +411,7 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
             publish(run.memory, writer, &state, &mut self.suspects, |at| written.push(at));
             let wrote_beneficiary = writes_beneficiary(&state, run);
             let changes = run.observed.then(|| Box::new(diff_of(&state)));
+            let (gas, receipt) = (*result.gas(), run.job.receipt(tx.get(), result, &state));
             let journal = if run.listed {
                 state
             } else {
@@ -418,8 +419,8 @@ impl<'r, 'o, V: BlockVm, S: StateSource> Worker<'r, 'o, V, S> {
                 EvmState::default()
             };
             Box::new(Done {
-                gas: *result.gas(),
-                receipt: run.job.vm.receipt(&run.job.block.transactions[tx.get()], result),
+                gas,
+                receipt,
                 deferred_fee,
                 wrote_beneficiary,
                 changes,

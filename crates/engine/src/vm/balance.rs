@@ -15,7 +15,7 @@
 //! |---|---|
 //! | `BALANCE`, `SELFBALANCE` | seen |
 //! | `SELFDESTRUCT`: the whole balance moves, and a log has the amount (EIP-7708) | seen, for the destroyed account |
-//! | the sender must be able to pay the highest cost of the transaction, value included | `before` is at least that cost |
+//! | the sender must be able to pay the highest cost of the transaction, with its value and the chain's charges | `before` is at least that cost |
 //! | a contract must be able to pay the value of an inner call or creation | `before` is large enough that it never runs out; seen if the payment failed |
 //! | a sum could overflow | all balances are seen after a payment of more than 128 bits; after a `SELFDESTRUCT` with such an amount, the receiver's; no condition holds from 2²⁵⁵ on |
 //! | an account is *empty* (since EIP-161): new-account gas of `CALL`, `SELFDESTRUCT` and transactions (EIP-2780), gas of a created address (EIP-8037), `EXTCODEHASH`, deletion of touched accounts | `before` is at least 1, if the account has neither nonce nor code |
@@ -64,12 +64,18 @@ struct Notes {
 }
 
 impl BalanceUses {
-    /// The uses of balances by the transaction that `ctx` has just executed.
-    pub(super) fn new<DB: Database>(ctx: &EthEvmContext<DB>, payers: Payers) -> Self {
+    /// The uses of balances by the transaction that `ctx` has just executed. The chain's
+    /// [charges](super::Charges) have taken `charged` wei from the sender in advance.
+    pub(super) fn new<DB: Database>(
+        ctx: &EthEvmContext<DB>,
+        payers: Payers,
+        charged: U256,
+    ) -> Self {
         let tx = &ctx.tx;
         let unusual = ctx.cfg.is_balance_check_disabled() || ctx.cfg.is_fee_charge_disabled();
         let Ok(spending) = tx.max_balance_spending() else { return Self::default() };
-        if unusual || payers.large {
+        let spending = spending.saturating_add(charged);
+        if unusual || payers.large || is_large(charged) {
             return Self::default();
         }
         let emptiness_matters = ctx.cfg.spec.is_enabled_in(SpecId::SPURIOUS_DRAGON);

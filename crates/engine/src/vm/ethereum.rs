@@ -37,8 +37,8 @@ use warpline_chain::{ChainSpec, RequestContract};
 use warpline_primitives::{Account, Receipt, RecoveredBlock, Transaction};
 
 use super::{
-    BlockDb, BlockRules, BlockVm, DeferringEvm, DeferringEvmFactory, Noted, Transacted, account_of,
-    eip1283, hashes::bloom_of,
+    BlockDb, BlockRules, BlockVm, ChargedVm, DeferringEvm, DeferringEvmFactory, Noted, Transacted,
+    account_of, eip1283, hashes::bloom_of,
 };
 use crate::Loops;
 
@@ -169,6 +169,18 @@ impl BlockVm for Ethereum {
     ) -> Result<Requests, BlockExecutionError> {
         let logs = receipts.iter().flat_map(|receipt| receipt.logs());
         post_block(&ExecutorSpec(Arc::clone(&self.spec)), evm, block, logs)
+    }
+}
+
+impl ChargedVm for Ethereum {
+    type Charges = ();
+
+    fn base_factory(&self, _: &EvmEnv) -> DeferringEvmFactory {
+        self.factory
+    }
+
+    fn charged(&self, _: &EvmEnv, tx: &Recovered<Transaction>) -> (TxEnv, ()) {
+        (self.tx_env(tx), ())
     }
 }
 

@@ -11,35 +11,31 @@ use alloy_evm::{Database, Evm, EvmEnv, EvmFactory, eth::EthEvmContext};
 use alloy_primitives::{Address, Bytes, U256};
 use revm::{
     Context, ExecuteEvm, InspectEvm, Inspector, MainBuilder, MainContext, SystemCallEvm,
-    context::{
-        BlockEnv, ContextSetters, ContextTr, DBErrorMarker, Evm as RevmEvm, JournalTr, TxEnv,
-    },
+    context::{BlockEnv, ContextTr, DBErrorMarker, TxEnv},
     context_interface::{
         Block, Cfg, Transaction,
-        result::{EVMError, HaltReason, ResultAndState},
+        result::{EVMError, ExecutionResult, HaltReason, ResultAndState},
     },
     handler::{
         EthFrame, EthPrecompiles, EvmTr, FrameInitOrResult, FrameResult, Handler, ItemOrResult,
-        instructions::EthInstructions, post_execution,
+        post_execution,
     },
     inspector::NoOpInspector,
-    interpreter::{interpreter::EthInterpreter, interpreter_action::FrameInit},
+    interpreter::{InitialAndFloorGas, interpreter_action::FrameInit},
     precompile::Precompiles,
     primitives::hardfork::SpecId,
     state::EvmState,
 };
 
 use super::{
-    BalanceUses, Noted, Transacted, balance, balance::Payers, eip1283, eip7610, hashes, tight,
+    BalanceUses, Charges, Noted, Transacted, balance,
+    balance::Payers,
+    eip1283, eip7610, hashes,
+    plain::{PlainEvm, Steps, inspect_plainly, transact_plainly},
+    tight,
 };
 
-pub(super) type Inner<DB, I> = RevmEvm<
-    EthEvmContext<DB>,
-    I,
-    EthInstructions<EthInterpreter, EthEvmContext<DB>>,
-    EthPrecompiles,
-    EthFrame,
->;
+pub(super) type Inner<DB, I> = PlainEvm<DB, I, EthPrecompiles>;
 
 /// Ethereum's virtual machine with [fee deferral](Self::transact_deferring).
 pub struct DeferringEvm<DB: Database, I = NoOpInspector> {
@@ -69,7 +65,19 @@ impl<DB: Database, I> DeferringEvm<DB, I> {
         &mut self,
         tx: TxEnv,
     ) -> Result<Transacted<HaltReason>, EVMError<DB::Error>> {
-        self.run(tx, None)
+        self.transact_charged(tx, ())
+    }
+
+    /// As [`transact_deferring`](Self::transact_deferring), with a chain's own `charges`.
+    ///
+    /// # Errors
+    /// As [`Evm::transact_raw`].
+    pub fn transact_charged(
+        &mut self,
+        tx: TxEnv,
+        charges: impl Charges,
+    ) -> Result<Transacted<HaltReason>, EVMError<DB::Error>> {
+        self.run(tx, &Steps::new(charges), None)
     }
 
     /// Executes `tx` as [`transact_deferring`](Self::transact_deferring) does, and finds the
@@ -82,25 +90,59 @@ impl<DB: Database, I> DeferringEvm<DB, I> {
     /// # Errors
     /// As [`Evm::transact_raw`].
     pub fn transact_noting(&mut self, tx: TxEnv) -> Result<Noted<HaltReason>, EVMError<DB::Error>> {
+        self.transact_charged_noting(tx, ())
+    }
+
+    /// As [`transact_noting`](Self::transact_noting), with a chain's own `charges`.
+    ///
+    /// # Errors
+    /// As [`Evm::transact_raw`].
+    pub fn transact_charged_noting(
+        &mut self,
+        tx: TxEnv,
+        charges: impl Charges,
+    ) -> Result<Noted<HaltReason>, EVMError<DB::Error>> {
         if !self.notes {
             balance::install(&mut self.inner.instruction, &self.inner.ctx);
             self.notes = true;
         }
-        let mut payers = Payers::default();
-        let transacted = self.run(tx, Some(&mut payers))?;
-        Ok(Noted { transacted, balances: BalanceUses::new(&self.inner.ctx, payers) })
+        let (mut payers, steps) = (Payers::default(), Steps::new(charges));
+        let transacted = self.run(tx, &steps, Some(&mut payers))?;
+        let balances = if steps.is_exempt() {
+            BalanceUses::default()
+        } else {
+            BalanceUses::new(&self.inner.ctx, payers, steps.taken())
+        };
+        Ok(Noted { transacted, balances })
+    }
+
+    /// As [`Evm::transact_raw`], with a chain's own `charges`.
+    ///
+    /// # Errors
+    /// As [`Evm::transact_raw`].
+    pub fn transact_charged_raw(
+        &mut self,
+        tx: TxEnv,
+        charges: impl Charges,
+    ) -> Result<ResultAndState<HaltReason>, EVMError<DB::Error>>
+    where
+        I: Inspector<EthEvmContext<DB>>,
+    {
+        if self.inspect {
+            inspect_plainly(&mut self.inner, tx, charges)
+        } else {
+            transact_plainly(&mut self.inner, tx, charges)
+        }
     }
 
     fn run(
         &mut self,
         tx: TxEnv,
+        steps: &Steps<impl Charges>,
         payers: Option<&mut Payers>,
     ) -> Result<Transacted<HaltReason>, EVMError<DB::Error>> {
-        self.inner.ctx.set_tx(tx);
-        let mut handler = DeferFees { evm: PhantomData, fee: Cell::new(None), payers };
-        let result = handler.run(&mut self.inner);
-        // Also after a failure. Otherwise the next transaction would find the loaded accounts.
-        let state = self.inner.ctx.journal_mut().finalize();
+        let mut handler = DeferFees { evm: PhantomData, fee: Cell::new(None), steps, payers };
+        let (result, state) = steps.is_forced.around(&mut self.inner, tx, |evm| handler.run(evm));
         Ok(Transacted { result: result?, state, deferred_fee: handler.fee.get() })
     }
 
@@ -124,14 +166,15 @@ impl<DB: Database, I> DeferringEvm<DB, I> {
 const MOST_RECYCLED: usize = 64;
 
 /// revm's handler for mainnet, with deferred fees and EIP-7610.
-struct DeferFees<'p, EVM> {
+struct DeferFees<'p, EVM, C> {
     evm: PhantomData<EVM>,
     fee: Cell<Option<U256>>,
+    steps: &'p Steps<C>,
     /// The accounts that paid within the transaction; `None` if not needed.
     payers: Option<&'p mut Payers>,
 }
 
-impl<DB: Database, I> DeferFees<'_, Inner<DB, I>> {
+impl<DB: Database, I, C> DeferFees<'_, Inner<DB, I>, C> {
     /// Begins a frame. Returns `None` if the frame is now running, else its result.
     fn begin(
         &mut self,
@@ -163,10 +206,30 @@ fn run_frame<DB: Database, I>(
     Ok(next)
 }
 
-impl<DB: Database, I> Handler for DeferFees<'_, Inner<DB, I>> {
+impl<DB: Database, I, C: Charges> Handler for DeferFees<'_, Inner<DB, I>, C> {
     type Evm = Inner<DB, I>;
     type Error = EVMError<DB::Error>;
     type HaltReason = HaltReason;
+
+    fn validate_env(&self, evm: &mut Self::Evm) -> Result<(), Self::Error> {
+        self.steps.validate(&mut evm.ctx)
+    }
+
+    fn validate_against_state_and_deduct_caller(
+        &self,
+        evm: &mut Self::Evm,
+        _: &mut InitialAndFloorGas,
+    ) -> Result<(), Self::Error> {
+        self.steps.prepay(&mut evm.ctx)
+    }
+
+    fn catch_error(
+        &self,
+        evm: &mut Self::Evm,
+        error: Self::Error,
+    ) -> Result<ExecutionResult, Self::Error> {
+        self.steps.recover(evm, error)
+    }
 
     fn run_exec_loop(
         &mut self,
@@ -196,6 +259,8 @@ impl<DB: Database, I> Handler for DeferFees<'_, Inner<DB, I>> {
         exec_result: &mut FrameResult,
     ) -> Result<(), Self::Error> {
         let ctx = &mut evm.ctx;
+        // First, because the charges may load the beneficiary.
+        let Some(used) = self.steps.settle(ctx, exec_result)? else { return Ok(()) };
         let looked_at = ctx.journaled_state.state.contains_key(&ctx.block.beneficiary);
         if looked_at {
             return post_execution::reward_beneficiary(ctx, exec_result.gas()).map_err(From::from);
@@ -208,8 +273,6 @@ impl<DB: Database, I> Handler for DeferFees<'_, Inner<DB, I>> {
         if ctx.cfg.spec().is_enabled_in(SpecId::LONDON) {
             price = price.saturating_sub(basefee);
         }
-        let gas = exec_result.gas();
-        let used = gas.used().saturating_sub(gas.reservoir());
         self.fee.set(Some(U256::from(price * u128::from(used))));
         Ok(())
     }

@@ -31,8 +31,8 @@ const LONGEST: usize = 64;
 /// of some processors for the whole execution.
 const TOGETHER: usize = 4;
 
-/// The bloom of `logs`.
-pub(super) fn bloom_of(logs: &[Log]) -> Bloom {
+/// The bloom of `logs`, for a receipt. The calling thread remembers the hashes of frequent addresses and topics.
+pub fn bloom_of(logs: &[Log]) -> Bloom {
     let mut bloom = Bloom::ZERO;
     if logs.is_empty() {
         return bloom;

@@ -1,6 +1,8 @@
 //! A plain loop over alloy-evm's block executor and revm, independent of the engine. The tests
 //! compare all results with it, and the benchmarks all times.
 
+mod any_chain;
+
 use std::sync::Arc;
 
 use alloy_consensus::{Receipt as ConsensusReceipt, TxType};
@@ -29,6 +31,8 @@ use warpline_primitives::{
     Account, AccountDiff, BlockOutput, Receipt, RecoveredBlock, Slots, StateDiff, StateSource,
     Transaction, WorkCounts,
 };
+
+pub(crate) use any_chain::execute_plainly;
 
 use super::{
     CodeCache, SystemContractMissing, account_of,
