@@ -19,6 +19,7 @@ mod foreign;
 mod form;
 mod json;
 mod mainnet;
+mod op_stack;
 mod warning;
 
 use std::collections::BTreeMap;

@@ -337,7 +337,7 @@ impl ChainSpec {
         if header.gas_used > found {
             return Err(HeaderError::GasUsed { limit: found, used: header.gas_used });
         }
-        if self.is_for_development() {
+        if self.is_for_development() || self.op_stack().is_some() {
             return Ok(());
         }
         // Since London, the gas target is half the limit. To keep the target, the limit doubles in
@@ -377,7 +377,8 @@ impl ChainSpec {
     }
 
     fn validate_blob_gas(&self, header: &Header, parent: &Header) -> Result<(), HeaderError> {
-        let Some(params) = self.blob_params_at(header.timestamp) else { return Ok(()) };
+        let params = self.blob_params_at(header.timestamp).filter(|_| self.op_stack().is_none());
+        let Some(params) = params else { return Ok(()) };
         let found = header.blob_gas_used.unwrap_or_default();
         let max = params.max_blob_count.saturating_mul(DATA_GAS_PER_BLOB);
         if found > max || !found.is_multiple_of(DATA_GAS_PER_BLOB) {

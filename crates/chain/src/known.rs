@@ -3,7 +3,7 @@
 use alloy_hardforks::{EthereumHardfork, ForkCondition};
 use alloy_primitives::address;
 
-use crate::ChainSpec;
+use crate::{ChainSpec, op_stack::OP_CHAINS};
 
 /// The start of Amsterdam on Hoodi. alloy-hardforks has it since version 0.4.12.
 const HOODI_AMSTERDAM: u64 = 1_797_361_944;
@@ -17,14 +17,8 @@ const BUILT_IN: [BuiltIn; 3] = [
     (560_048, "hoodi", ChainSpec::hoodi),
 ];
 
-/// Chains whose rules differ from Ethereum's: the id, the name on the command line, and the name for people.
-const OTHERS: [(u64, &str, &str); 18] = [
-    (10, "op-mainnet", "OP Mainnet"),
-    (11_155_420, "op-sepolia", "OP Sepolia"),
-    (8453, "base", "Base"),
-    (84_532, "base-sepolia", "Base Sepolia"),
-    (130, "unichain", "Unichain"),
-    (1301, "unichain-sepolia", "Unichain Sepolia"),
+/// Chains whose rules Warpline lacks: the id, the name on the command line, and the name for people.
+const OTHERS: [(u64, &str, &str); 12] = [
     (56, "bsc", "BNB Smart Chain"),
     (97, "bsc-testnet", "the testnet of BNB Smart Chain"),
     (100, "gnosis", "Gnosis"),
@@ -74,7 +68,7 @@ impl ChainSpec {
         Self::new("hoodi", 560_048, others.chain([amsterdam])).with_amsterdam()
     }
 
-    /// The rules of the public chain with this id.
+    /// The rules of the public chain with this id. It may be an [OP Stack rollup](Self::op_stack).
     ///
     /// # Errors
     /// If they are not built in.
@@ -82,8 +76,16 @@ impl ChainSpec {
         if let Some((.., rules)) = BUILT_IN.iter().find(|(known, ..)| *known == id) {
             return Ok(rules());
         }
+        if let Some((_, name, schedule)) = OP_CHAINS.iter().find(|(known, ..)| *known == id) {
+            return Ok(Self::of_op_stack(*name, id, schedule()));
+        }
         let other = OTHERS.iter().find(|(known, ..)| *known == id);
         Err(other.map_or(NotBuiltIn::Unknown(id), |(.., name)| NotBuiltIn::OtherRules { id, name }))
+    }
+
+    /// The names of the built-in chains.
+    pub fn built_in_names() -> impl Iterator<Item = &'static str> {
+        BUILT_IN.iter().map(|(_, name, _)| *name).chain(OP_CHAINS.iter().map(|(_, name, _)| *name))
     }
 
     /// The id of the public chain with a name such as `sepolia` or `op-mainnet`, in any case. Its rules may not be
@@ -91,7 +93,12 @@ impl ChainSpec {
     pub fn id_of_name(name: &str) -> Option<u64> {
         let name = name.replace(['_', ' '], "-");
         let built_in = BUILT_IN.iter().map(|(id, name, _)| (*id, *name));
-        let mut all = built_in.chain(OTHERS.iter().map(|(id, name, _)| (*id, *name)));
-        all.find(|(_, known)| known.eq_ignore_ascii_case(&name)).map(|(id, _)| id)
+        let rollups = OP_CHAINS.iter().map(|(id, name, _)| (*id, *name));
+        let mut all =
+            built_in.chain(rollups).chain(OTHERS.iter().map(|(id, name, _)| (*id, *name)));
+        // Foundry and op-reth have other names for the two chains of Optimism.
+        let name = name.to_ascii_lowercase().replace("optimism", "op");
+        let name = if name == "op" { "op-mainnet" } else { &name };
+        all.find(|(_, known)| *known == name).map(|(id, _)| id)
     }
 }

@@ -7,7 +7,7 @@ use alloy_eips::eip6110::MAINNET_DEPOSIT_CONTRACT_ADDRESS;
 use alloy_hardforks::{EthereumChainHardforks, EthereumHardfork, EthereumHardforks, ForkCondition};
 use alloy_primitives::Address;
 
-use crate::{BlobParams, BlobSchedule, blob::BlobTimeline, fee, network};
+use crate::{BlobParams, BlobSchedule, OpSchedule, blob::BlobTimeline, fee, network};
 
 /// The rules of a chain: its id, the activation of its forks, and its blob parameters.
 ///
@@ -34,6 +34,7 @@ pub struct ChainSpec {
     refused_dao: Option<u64>,
     allows_equal_timestamps: bool,
     is_for_development: bool,
+    op_stack: Option<OpSchedule>,
 }
 
 impl EthereumHardforks for ChainSpec {
@@ -89,6 +90,7 @@ impl ChainSpec {
             refused_dao: None,
             allows_equal_timestamps: false,
             is_for_development: false,
+            op_stack: None,
         }
     }
 
@@ -169,6 +171,15 @@ impl ChainSpec {
         self.refused_dao
     }
 
+    pub(crate) fn with_op_stack(self, schedule: OpSchedule) -> Self {
+        Self { op_stack: Some(schedule), ..self }
+    }
+
+    /// The schedule, if the chain is an [OP Stack rollup](Self::of_op_stack).
+    pub const fn op_stack(&self) -> Option<&OpSchedule> {
+        self.op_stack.as_ref()
+    }
+
     /// The chain's name.
     pub fn name(&self) -> &str {
         &self.name
@@ -199,8 +210,12 @@ impl ChainSpec {
         last.copied().unwrap_or(EthereumHardfork::Frontier)
     }
 
-    /// The name of [`fork_at`](Self::fork_at) for display, such as `Spurious Dragon` or `BPO2`.
+    /// The name of [`fork_at`](Self::fork_at) for display, such as `Spurious Dragon` or `BPO2`. A rollup
+    /// has names of its own.
     pub fn fork_name_at(&self, number: u64, timestamp: u64) -> &'static str {
+        if let Some(schedule) = &self.op_stack {
+            return schedule.fork_at(timestamp).name();
+        }
         network::fork_name(self.fork_at(number, timestamp))
     }
 

@@ -16,8 +16,8 @@ enum Changes {
 
 /// Each field, and what it asks for. Fields for whole families of chains come first, because they explain the others.
 const FOREIGN: [(&str, Changes, &str); 25] = [
-    ("optimism", Changes::Always, "the rules of an OP Stack rollup"),
-    ("bedrockBlock", Changes::Always, "the rules of an OP Stack rollup"),
+    ("optimism", Changes::Always, "the rules of an OP Stack rollup in a node"),
+    ("bedrockBlock", Changes::Always, "the rules of an OP Stack rollup in a node"),
     ("arbitrum", Changes::Always, "the rules of an Arbitrum rollup"),
     ("bor", Changes::Always, "the rules of Polygon PoS"),
     ("parlia", Changes::Always, "the rules of BNB Smart Chain"),
@@ -45,7 +45,12 @@ const FOREIGN: [(&str, Changes, &str); 25] = [
 
 /// Fails at the first field that changes the rules in a way that this program does not support.
 pub(super) fn reject(config: &Object<'_>) -> Result<(), GenesisError> {
-    for (name, changes, _) in FOREIGN {
+    reject_except(config, &[])
+}
+
+/// As [`reject`], for a caller that supports the fields in `supported`.
+pub(super) fn reject_except(config: &Object<'_>, supported: &[&str]) -> Result<(), GenesisError> {
+    for (name, changes, _) in FOREIGN.into_iter().filter(|(name, ..)| !supported.contains(name)) {
         if is_changed(config, name, changes)? {
             return Err(GenesisError::UnknownFork { path: config.path(name) });
         }

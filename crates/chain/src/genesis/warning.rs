@@ -103,9 +103,7 @@ pub(super) fn of_file(
     chain: &ChainSpec,
 ) -> Vec<GenesisWarning> {
     let mut warnings = of_names(file, &OF_FILE);
-    let known: Vec<_> =
-        OF_CONFIG.into_iter().chain(config::names()).chain(foreign::names()).collect();
-    warnings.extend(of_names(config, &known));
+    warnings.extend(of_config(config, &[]));
     warnings.extend(foreign::rejected(config).map(GenesisWarning::Unsupported));
     if let Ok(Some(schedule)) = config.object("blobSchedule") {
         for fork in schedule.names() {
@@ -134,8 +132,15 @@ pub(super) fn of_file(
     warnings
 }
 
+/// The warnings for the names in `config`. The caller knows the fields in `others` too.
+pub(super) fn of_config(config: &Object<'_>, others: &[&str]) -> Vec<GenesisWarning> {
+    let known: Vec<_> =
+        OF_CONFIG.into_iter().chain(config::names()).chain(foreign::names()).collect();
+    of_names(config, &[&known, others].concat())
+}
+
 /// The warnings for the fields of `object` that are repeated, or not among the `known` ones.
-fn of_names(object: &Object<'_>, known: &[&str]) -> Vec<GenesisWarning> {
+pub(super) fn of_names(object: &Object<'_>, known: &[&str]) -> Vec<GenesisWarning> {
     let mut seen = BTreeSet::new();
     let warning = |name: &str| {
         if !seen.insert(name.to_ascii_lowercase()) {

@@ -15,8 +15,29 @@ fn the_testnets_reach_all_of_amsterdam() {
 
 #[test]
 fn other_chains_are_named() {
-    let error = ChainSpec::by_id(ChainSpec::id_of_name("OP Mainnet").unwrap()).unwrap_err();
-    assert!(error.to_string().starts_with("chain 10 is OP Mainnet, whose rules differ"), "{error}");
+    let error = ChainSpec::by_id(ChainSpec::id_of_name("Polygon").unwrap()).unwrap_err();
+    assert!(
+        error.to_string().starts_with("chain 137 is Polygon PoS, whose rules differ"),
+        "{error}"
+    );
     assert_eq!(ChainSpec::by_id(4242).unwrap_err(), NotBuiltIn::Unknown(4242));
     assert_eq!(ChainSpec::id_of_name("genesis.json"), None);
+}
+
+#[test]
+fn rollups_are_known_by_name() {
+    for (name, id, at_launch, newest) in [
+        ("OP Mainnet", 10, "Regolith", "Karst"),
+        ("optimism", 10, "Regolith", "Karst"),
+        ("optimism-sepolia", 11_155_420, "Regolith", "Karst"),
+        ("Base", 8453, "Regolith", "Azul"),
+        ("base_sepolia", 84_532, "Regolith", "Azul"),
+        ("unichain", 130, "Granite", "Karst"),
+        ("unichain-sepolia", 1301, "Granite", "Karst"),
+    ] {
+        assert_eq!(ChainSpec::id_of_name(name), Some(id));
+        let rules = ChainSpec::by_id(id).unwrap();
+        assert_eq!([0, u64::MAX].map(|time| rules.fork_name_at(1, time)), [at_launch, newest]);
+        assert_eq!(rules.fork_at(1, u64::MAX), EthereumHardfork::Osaka);
+    }
 }

@@ -13,4 +13,5 @@ mod known;
 mod mainnet;
 mod networks;
 mod ommers;
+mod op_stack;
 mod rpc_chain;

@@ -1,0 +1,60 @@
+//! The files that describe an OP Stack rollup.
+
+use serde_json::{Value, json};
+use warpline_chain::{ChainSpec, OpFork, OpSchedule};
+
+fn read(file: &Value) -> Result<Option<(OpSchedule, Vec<String>)>, String> {
+    let found = ChainSpec::from_op_stack_file(file.to_string().as_bytes())
+        .map_err(|error| error.to_string())?;
+    Ok(found.map(|(chain, warnings)| {
+        (chain.op_stack().unwrap().clone(), warnings.iter().map(ToString::to_string).collect())
+    }))
+}
+
+fn genesis(others: &Value) -> Value {
+    let mut config = json!({
+        "chainId": 901, "londonBlock": 0, "bedrockBlock": 0, "terminalTotalDifficulty": 0, "regolithTime": 0,
+        "canyonTime": 10, "shanghaiTime": 10, "deltaTime": 15, "ecotoneTime": 20, "cancunTime": 20, "fjordTime": null,
+        "optimism": {"eip1559Elasticity": 10},
+    });
+    config.as_object_mut().unwrap().extend(others.as_object().unwrap().clone());
+    json!({"config": config, "alloc": {}})
+}
+
+#[test]
+fn a_genesis_file_and_a_rollup_configuration_give_the_same_schedule() {
+    let mut expected = OpSchedule::new([(OpFork::Canyon, 10), (OpFork::Ecotone, 20)]);
+    expected.elasticity = 10.try_into().unwrap();
+    let rollup = json!({
+        "l2_chain_id": 901, "block_time": 2, "regolith_time": 0, "canyon_time": 10, "delta_time": 15,
+        "ecotone_time": 20, "chain_op_config": {"eip1559Elasticity": 10},
+    });
+    for file in [genesis(&json!({})), rollup] {
+        assert_eq!(read(&file), Ok(Some((expected.clone(), Vec::new()))));
+    }
+    assert_eq!(read(&json!({"config": {"chainId": 1}})), Ok(None));
+}
+
+#[test]
+fn no_field_of_the_rules_is_ignored() {
+    for (others, expected) in [
+        (json!({"interopTime": 30}), "config.interopTime: unknown fork"),
+        (json!({"base": {"beryl": 30}}), "config.base: unknown fork"),
+        (json!({"regolithTime": 5}), "config.regolithTime: must be zero"),
+        (json!({"fjordTime": 19}), "config.fjordTime: 19 is before config.ecotoneTime"),
+        (json!({"cancunTime": 19}), "config.cancunTime: 19 is before config.ecotoneTime"),
+        (json!({"pragueTime": 30}), "config.isthmusTime is missing"),
+        (json!({"optimism": {"eip1559Denominator": 0}}), "must not be zero"),
+        (json!({"celo": {}}), "the rules of Celo"),
+    ] {
+        let error = read(&genesis(&others)).unwrap_err();
+        assert!(error.contains(expected), "{error}");
+    }
+    let (_, warnings) =
+        read(&genesis(&json!({"novelty": 1, "optimism": {"fee": 1}}))).unwrap().unwrap();
+    assert_eq!(
+        warnings,
+        ["config.novelty", "config.optimism.fee"]
+            .map(|it| format!("{it} is unknown, and has no effect"))
+    );
+}
