@@ -4,6 +4,7 @@ use std::ops::Range;
 
 use alloy_consensus::{Block, crypto::RecoveryError, transaction::Recovered};
 use alloy_primitives::{Address, B256};
+use alloy_rlp::Decodable;
 use rayon::prelude::*;
 use warpline_chain::ChainSpec;
 use warpline_primitives::{RecoveredBlock, Transaction};
@@ -65,14 +66,26 @@ pub fn decode_block_in_parallel(
 /// # Errors
 /// If the bytes are not exactly one block.
 pub fn decode_block_without_senders(rlp: &[u8]) -> Result<RecoveredBlock, BlockDecodeError> {
-    let (block, hash) = decode_exact(rlp)?;
-    assemble(block, hash, [])
+    decode_block_of(rlp)
 }
 
 /// Decodes the RLP of a block, and returns it with its hash.
 pub(crate) fn decode_exact(rlp: &[u8]) -> Result<(Block<Transaction>, B256), BlockDecodeError> {
+    decode_as(rlp)
+}
+
+/// Decodes the RLP of a block with transactions of the type `T`, and names the zero address as each sender.
+///
+/// # Errors
+/// If the bytes are not exactly one block.
+pub fn decode_block_of<T: Decodable>(rlp: &[u8]) -> Result<RecoveredBlock<T>, BlockDecodeError> {
+    let (block, hash) = decode_as(rlp)?;
+    assemble(block, hash, [])
+}
+
+pub(crate) fn decode_as<T: Decodable>(rlp: &[u8]) -> Result<(Block<T>, B256), BlockDecodeError> {
     let mut rest = rlp;
-    let block = Block::<Transaction>::decode_sealed(&mut rest)?;
+    let block = Block::<T>::decode_sealed(&mut rest)?;
     if !rest.is_empty() {
         return Err(BlockDecodeError::TrailingBytes { count: rest.len() });
     }
@@ -98,11 +111,11 @@ fn hashed(mut block: Block<Transaction>) -> Block<Transaction> {
 }
 
 /// Gives the first transactions these senders, and all others the zero address.
-fn assemble(
-    Block { header, body }: Block<Transaction>,
+fn assemble<T>(
+    Block { header, body }: Block<T>,
     hash: B256,
     senders: impl IntoIterator<Item = Result<Address, RecoveryError>>,
-) -> Result<RecoveredBlock, BlockDecodeError> {
+) -> Result<RecoveredBlock<T>, BlockDecodeError> {
     let mut senders = senders.into_iter();
     let mut transactions = Vec::with_capacity(body.transactions.len());
     for (index, transaction) in body.transactions.into_iter().enumerate() {

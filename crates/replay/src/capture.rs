@@ -19,8 +19,9 @@ use std::{
 use alloy_consensus::{Block, Header};
 use alloy_eip7928::BlockAccessList;
 use alloy_primitives::{Address, B256, Bytes, U256};
+use alloy_rlp::Encodable;
 use warpline_chain::ChainSpec;
-use warpline_primitives::{Account, MemoryState, Transaction};
+use warpline_primitives::{Account, MemoryState, RecoveredBlock};
 
 pub use chain::ChainProblem;
 pub(crate) use file::HEAD as CAPTURE_HEAD;
@@ -30,7 +31,8 @@ pub use narrow::RecordedState;
 
 use crate::{
     BlockInput, InputError, InputProblem, Origin, ParentState, WitnessState,
-    block::{BlockDecodeError, decode_exact, decode_with_senders},
+    any_block::{decode_any, is_of_rollup},
+    block::{BlockDecodeError, decode_with_senders},
     error::Problem,
     input::Ommers,
 };
@@ -101,7 +103,7 @@ impl Capture {
     /// # Errors
     /// If the block cannot be decoded.
     pub fn header(&self) -> Result<Header, BlockDecodeError> {
-        Ok(decode_exact(&self.block)?.0.header)
+        Ok(decode_any(&self.block)?.0.header)
     }
 
     /// The number and the hash of the block.
@@ -109,7 +111,7 @@ impl Capture {
     /// # Errors
     /// As [`header`](Self::header).
     pub fn id(&self) -> Result<(u64, B256), BlockDecodeError> {
-        let (block, hash) = decode_exact(&self.block)?;
+        let (block, hash) = decode_any(&self.block)?;
         Ok((block.header.number, hash))
     }
 
@@ -128,6 +130,7 @@ impl Capture {
     ///
     /// # Errors
     /// - The block cannot be decoded, or a signature is invalid.
+    /// - The block belongs to an OP Stack rollup: see [`into_input_of`](Self::into_input_of).
     /// - The parent header is the header of another block.
     /// - A witness has no parent header, or its root node is malformed.
     pub fn into_input(self, origin: Origin) -> Result<BlockInput, InputError> {
@@ -144,8 +147,27 @@ impl Capture {
         origin: Origin,
         senders: Range<usize>,
     ) -> Result<BlockInput, InputError> {
+        if self.chain.op_stack().is_some() {
+            let reason = "a block of an OP Stack rollup, which only `replay`, `report`, `trace`, `survey` and the \
+                          crate warpline-op execute";
+            return Err(Problem::unsupported(reason).in_origin(origin));
+        }
+        self.into_input_of(origin, |rlp, chain| decode_with_senders(rlp, senders, chain))
+    }
+
+    /// As [`into_input`](Self::into_input), for a chain with other transactions. `decode` decodes the RLP of the
+    /// block and recovers its senders.
+    ///
+    /// # Errors
+    /// As [`into_input`](Self::into_input).
+    pub fn into_input_of<T>(
+        self,
+        origin: Origin,
+        decode: impl FnOnce(&[u8], &ChainSpec) -> Result<RecoveredBlock<T>, BlockDecodeError>,
+    ) -> Result<BlockInput<T>, InputError> {
         let located = |problem: Problem| problem.in_origin(origin.clone());
-        let block = decode_with_senders(&self.block, senders, &self.chain);
+        self.check_kind().map_err(located)?;
+        let block = decode(&self.block, &self.chain);
         let block = block.map_err(|error| located(Problem::at("block", error)))?;
         let expected = block.header.parent_hash;
         if let Some(found) = self.parent_header.as_ref().map(Header::hash_slow)
@@ -196,6 +218,22 @@ impl Capture {
     }
 }
 
+impl Capture {
+    /// Checks that the block and its chain are both of an OP Stack rollup, or neither.
+    pub(crate) fn check_kind(&self) -> Result<(), Problem> {
+        match (is_of_rollup(&self.block), self.chain.op_stack()) {
+            (true, None) => Err(Problem::unsupported(
+                "a block of an OP Stack rollup: name that chain or its genesis file with --chain",
+            )),
+            (false, Some(_)) => Err(Problem::unsupported(format!(
+                "the block does not begin with a deposit, so it is older than Bedrock or not of {}",
+                self.chain.name()
+            ))),
+            _ => Ok(()),
+        }
+    }
+}
+
 /// Ignores the order of codes and trie nodes, and duplicates among them.
 impl PartialEq for Capture {
     fn eq(&self, other: &Self) -> bool {
@@ -217,6 +255,6 @@ fn with_accounts(
     state
 }
 
-pub(crate) fn encode_block(block: &Block<Transaction>) -> Bytes {
+pub(crate) fn encode_block(block: &Block<impl Encodable>) -> Bytes {
     alloy_rlp::encode(block).into()
 }

@@ -158,6 +158,11 @@ impl Problem {
         Self { place: place.into(), kind: kind.into() }
     }
 
+    /// The input is valid, but this program cannot use it.
+    pub(crate) fn unsupported(reason: impl Into<String>) -> Self {
+        Self::at("", InputProblem::Unreadable(io::Error::other(reason.into())))
+    }
+
     /// The same problem with a position relative to the parent of `place`.
     pub(crate) fn below(self, place: &JsonPath) -> Self {
         Self { place: place.join(&self.place), kind: self.kind }

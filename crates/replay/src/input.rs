@@ -6,19 +6,19 @@ use alloy_consensus::Header;
 use alloy_eip7928::BlockAccessList;
 use alloy_primitives::B256;
 use warpline_chain::{BodyError, ChainSpec, EthereumHardforks, HeaderError};
-use warpline_primitives::{BlockOutput, RecoveredBlock};
+use warpline_primitives::{BlockOutput, RecoveredBlock, Transaction};
 
 use crate::{Origin, ParentState, Proof, TransactionRoots, VerifyError, verify};
 
 /// A block with everything that is needed to execute it and to verify the result.
 #[derive(Clone, Debug)]
-pub struct BlockInput {
+pub struct BlockInput<T = Transaction> {
     /// The file, archive member and case that contained the block.
     pub origin: Origin,
     /// The chain rules.
     pub chain: Arc<ChainSpec>,
     /// The block.
-    pub block: RecoveredBlock,
+    pub block: RecoveredBlock<T>,
     /// The length of the encoded block in bytes, if known.
     pub encoded_len: Option<usize>,
     /// The access list that came with the block (EIP-7928). Its hash has not been compared with the
@@ -53,7 +53,7 @@ pub enum PreconditionError {
     Body(#[from] BodyError),
 }
 
-impl BlockInput {
+impl<T> BlockInput<T> {
     /// The block number.
     pub const fn number(&self) -> u64 {
         self.block.header.number
@@ -78,7 +78,9 @@ impl BlockInput {
     pub const fn gas_used(&self) -> u64 {
         self.block.header.gas_used
     }
+}
 
+impl BlockInput {
     /// Checks all rules that do not need the execution: the header against the parent header, if
     /// that is known, and the body against the header.
     ///

@@ -30,6 +30,7 @@
 //! # Ok::<(), std::io::Error>(())
 //! ```
 
+mod any_block;
 mod block;
 mod capture;
 mod chain_file;
@@ -51,7 +52,8 @@ mod verify;
 mod witness;
 
 pub use block::{
-    BlockDecodeError, decode_block, decode_block_in_parallel, decode_block_without_senders,
+    BlockDecodeError, decode_block, decode_block_in_parallel, decode_block_of,
+    decode_block_without_senders,
 };
 pub use capture::{
     CAPTURE_VERSION, Capture, CaptureError, CaptureFolder, CaptureFolderError, CapturePart,
@@ -78,6 +80,10 @@ pub use runner::{
     run_chain_test,
 };
 pub use sample::Sample;
-pub use senders::{PendingSenders, SENDERS_PER_PART, SignatureRange, senders_of};
-pub use verify::{Proof, ProofLevel, ProofLimit, VerifyError, verify, verify_output};
+pub use senders::{
+    PendingSenders, SENDERS_PER_PART, Senders, SignatureRange, senders_of, senders_of_signed,
+};
+pub use verify::{
+    Proof, ProofLevel, ProofLimit, VerifyError, verify, verify_output, verify_results,
+};
 pub use witness::WitnessState;

@@ -6,12 +6,12 @@ use std::sync::{
 };
 
 use alloy_consensus::{
-    SignableTransaction as _, Signed,
-    crypto::{RecoveryError, SECP256K1N_HALF},
-    transaction::SignerRecoverable as _,
+    SignableTransaction, Signed,
+    crypto::{RecoveryError, SECP256K1N_HALF, secp256k1},
+    transaction::Recovered,
 };
 use alloy_eips::Encodable2718 as _;
-use alloy_primitives::{Address, B256};
+use alloy_primitives::{Address, B256, Signature};
 use warpline_chain::{ChainSpec, EthereumHardforks};
 use warpline_crypto::{keccak256_each, recover_signers};
 use warpline_primitives::{RecoveredBlock, SenderSource, Transaction};
@@ -21,6 +21,9 @@ use crate::BlockDecodeError;
 /// The transactions that a thread should pass to [`senders_of`] at once. Fewer would repeat the work that they
 /// share. More would divide a block unevenly among the threads.
 pub const SENDERS_PER_PART: usize = 16;
+
+/// For each transaction, its sender or the error of its signature.
+pub type Senders = Vec<Result<Address, RecoveryError>>;
 
 /// Evaluates an expression for the signed transaction in any variant.
 macro_rules! each_type {
@@ -56,24 +59,33 @@ pub fn senders_of<'a>(
     transactions: impl IntoIterator<Item = &'a Transaction>,
     range: SignatureRange,
 ) -> Vec<Result<Address, RecoveryError>> {
-    let transactions: Vec<_> = transactions.into_iter().collect();
-    let hashes = hashes_of(&transactions, |transaction, out| {
-        each_type!(transaction, signed => signed.tx().encode_for_signing(out));
+    let signed = transactions.into_iter().map(|transaction| {
+        each_type!(transaction, signed => (signed.tx() as &dyn SignableTransaction<Signature>, *signed.signature()))
     });
-    let signed: Vec<_> = transactions.iter().map(|it| *it.signature()).zip(hashes).collect();
-    let sender = |(transaction, signer): (&Transaction, Option<Address>)| {
-        if range == SignatureRange::LowerHalf && transaction.signature().s() > SECP256K1N_HALF {
+    senders_of_signed(&signed.collect::<Vec<_>>(), range)
+}
+
+/// As [`senders_of`], for transactions of any type with their signatures.
+pub fn senders_of_signed(
+    transactions: &[(&dyn SignableTransaction<Signature>, Signature)],
+    range: SignatureRange,
+) -> Senders {
+    let hashes =
+        hashes_of(transactions, |(transaction, _), out| transaction.encode_for_signing(out));
+    let signed: Vec<_> = transactions.iter().map(|(_, signature)| *signature).zip(hashes).collect();
+    let sender = |((signature, hash), signer): (&(Signature, B256), Option<Address>)| {
+        if range == SignatureRange::LowerHalf && signature.s() > SECP256K1N_HALF {
             // alloy refuses the signature at once, with an error that names the rule.
-            return transaction.recover_signer();
+            return secp256k1::recover_signer(signature, *hash);
         }
         signer.ok_or_else(RecoveryError::new)
     };
-    transactions.into_iter().zip(recover_signers(&signed)).map(sender).collect()
+    signed.iter().zip(recover_signers(&signed)).map(sender).collect()
 }
 
 /// Gives the transactions their hashes, which alloy would otherwise compute one by one.
 pub(crate) fn with_hashes(transactions: Vec<Transaction>) -> impl Iterator<Item = Transaction> {
-    let hashes = hashes_of(&transactions.iter().collect::<Vec<_>>(), |it, out| it.encode_2718(out));
+    let hashes = hashes_of(&transactions, |it, out| it.encode_2718(out));
     transactions.into_iter().zip(hashes).map(|(transaction, hash)| {
         each_type!(transaction, signed => {
             let signature = *signed.signature();
@@ -83,7 +95,7 @@ pub(crate) fn with_hashes(transactions: Vec<Transaction>) -> impl Iterator<Item 
 }
 
 /// For each transaction, the hash of the bytes that `encode` appends.
-fn hashes_of(transactions: &[&Transaction], encode: fn(&Transaction, &mut Vec<u8>)) -> Vec<B256> {
+fn hashes_of<T>(transactions: &[T], encode: fn(&T, &mut Vec<u8>)) -> Vec<B256> {
     let mut bytes = Vec::with_capacity(256 * transactions.len());
     let ranges = transactions.iter().map(|transaction| {
         let start = bytes.len();
@@ -98,10 +110,10 @@ fn hashes_of(transactions: &[&Transaction], encode: fn(&Transaction, &mut Vec<u8
 ///
 /// [`decode_block_without_senders`](crate::decode_block_without_senders) gives a suitable block.
 #[derive(Debug)]
-pub struct PendingSenders<'b> {
-    block: &'b RecoveredBlock,
-    range: SignatureRange,
-    parts: Vec<OnceLock<Vec<Result<Address, RecoveryError>>>>,
+pub struct PendingSenders<'b, T = Transaction> {
+    block: &'b RecoveredBlock<T>,
+    recover: fn(&[Recovered<T>]) -> Senders,
+    parts: Vec<OnceLock<Senders>>,
     /// The first part that no thread has started. Relaxed, because each part synchronises its own readers.
     next: AtomicUsize,
 }
@@ -109,9 +121,25 @@ pub struct PendingSenders<'b> {
 impl<'b> PendingSenders<'b> {
     /// Prepares the recovery under the rules of `chain`. The senders that `block` names do not count.
     pub fn new(block: &'b RecoveredBlock, chain: &ChainSpec) -> Self {
+        let recover: fn(&[Recovered<Transaction>]) -> Senders =
+            match SignatureRange::at(chain, block.number()) {
+                SignatureRange::Full => {
+                    |part| senders_of(part.iter().map(Recovered::inner), SignatureRange::Full)
+                }
+                SignatureRange::LowerHalf => {
+                    |part| senders_of(part.iter().map(Recovered::inner), SignatureRange::LowerHalf)
+                }
+            };
+        Self::with(block, recover)
+    }
+}
+
+impl<'b, T> PendingSenders<'b, T> {
+    /// Prepares the recovery for a chain with other transactions. `recover` returns one result for each of its
+    /// transactions.
+    pub fn with(block: &'b RecoveredBlock<T>, recover: fn(&[Recovered<T>]) -> Senders) -> Self {
         let parts = block.transactions.chunks(SENDERS_PER_PART).map(|_| OnceLock::new()).collect();
-        let range = SignatureRange::at(chain, block.number());
-        Self { block, range, parts, next: AtomicUsize::new(0) }
+        Self { block, recover, parts, next: AtomicUsize::new(0) }
     }
 
     /// All senders in block order. Recovers the missing ones first.
@@ -131,13 +159,13 @@ impl<'b> PendingSenders<'b> {
     /// Recovers a part, or waits for the thread that does.
     fn part(&self, number: usize) -> &[Result<Address, RecoveryError>] {
         self.parts[number].get_or_init(|| {
-            let transactions = self.block.transactions[number * SENDERS_PER_PART..].iter();
-            senders_of(transactions.take(SENDERS_PER_PART).map(|it| it.inner()), self.range)
+            let rest = &self.block.transactions[number * SENDERS_PER_PART..];
+            (self.recover)(&rest[..rest.len().min(SENDERS_PER_PART)])
         })
     }
 }
 
-impl SenderSource for PendingSenders<'_> {
+impl<T: Sync> SenderSource for PendingSenders<'_, T> {
     fn sender(&self, index: usize) -> Address {
         let number = index / SENDERS_PER_PART;
         while self.parts[number].get().is_none() && self.recover_part() {}

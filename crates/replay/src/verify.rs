@@ -6,10 +6,11 @@
 
 use std::fmt;
 
-use alloy_consensus::TxReceipt as _;
+use alloy_consensus::TxReceipt;
 use alloy_eip7928::{
     BlockAccessListGasError, ITEM_COST, compute_block_access_list_hash, total_bal_items,
 };
+use alloy_eips::Encodable2718;
 use alloy_primitives::{B256, Bloom};
 use warpline_chain::{ChainSpec, EthereumHardforks};
 use warpline_primitives::{BlockOutput, RecoveredBlock};
@@ -202,11 +203,35 @@ pub fn verify_output(
     check_receipts_root(block, chain, output, roots)
 }
 
-/// Checks the commitments that need neither receipts root nor state.
-fn check_totals(
-    block: &RecoveredBlock,
+/// As [`verify`], for a chain with other transactions and receipts, and with the rules of Byzantium or later. Also
+/// returns the state trie after the block, if its root was verified.
+///
+/// On an OP Stack rollup, the header's blob gas has another meaning, and is not compared.
+///
+/// # Errors
+/// The first difference.
+pub fn verify_results<T, R: TxReceipt + Encodable2718>(
+    block: &RecoveredBlock<T>,
+    parent: &ParentState,
     chain: &ChainSpec,
-    output: &BlockOutput,
+    output: &BlockOutput<R>,
+) -> Result<(Proof, Option<StateTrie>), VerifyError> {
+    check_totals(block, chain, output)?;
+    let (expected, found) = (block.header.receipts_root, list_root(&output.receipts));
+    if expected != found {
+        return Err(VerifyError::ReceiptsRoot { expected, found });
+    }
+    Ok(match check_state(block, parent, output)? {
+        Ok(trie) => (Proof { level: ProofLevel::StateRoot, limit: None }, Some(trie)),
+        Err(limit) => (Proof { level: ProofLevel::ReceiptsRoot, limit: Some(limit) }, None),
+    })
+}
+
+/// Checks the commitments that need neither receipts root nor state.
+fn check_totals<T, R: TxReceipt>(
+    block: &RecoveredBlock<T>,
+    chain: &ChainSpec,
+    output: &BlockOutput<R>,
 ) -> Result<(), VerifyError> {
     let header = &block.header;
     let (expected, found) = (block.transactions.len(), output.receipts.len());
@@ -219,7 +244,7 @@ fn check_totals(
     }
     let cancun = chain.is_cancun_active_at_timestamp(header.timestamp);
     let (expected, found) = (header.blob_gas_used, cancun.then_some(output.blob_gas_used));
-    if expected != found {
+    if expected != found && chain.op_stack().is_none() {
         return Err(VerifyError::BlobGasUsed { expected, found });
     }
     let found = output.receipts.iter().fold(Bloom::ZERO, |bloom, receipt| bloom | receipt.bloom());
@@ -237,10 +262,10 @@ fn check_totals(
 }
 
 /// Checks the block access list. A list that was built for a block before Amsterdam is ignored.
-fn check_access_list(
-    block: &RecoveredBlock,
+fn check_access_list<T, R>(
+    block: &RecoveredBlock<T>,
     chain: &ChainSpec,
-    output: &BlockOutput,
+    output: &BlockOutput<R>,
 ) -> Result<(), VerifyError> {
     let header = &block.header;
     let list = output.access_list.as_deref();
@@ -299,10 +324,10 @@ fn check_receipts_root(
 
 /// Checks the state root and returns the state trie after the block, or the reason why the root
 /// cannot be computed.
-fn check_state(
-    block: &RecoveredBlock,
+fn check_state<T, R>(
+    block: &RecoveredBlock<T>,
     parent: &ParentState,
-    output: &BlockOutput,
+    output: &BlockOutput<R>,
 ) -> Result<Result<StateTrie, ProofLimit>, VerifyError> {
     let Some(trie) = parent.trie() else { return Ok(Err(ProofLimit::NoTrie)) };
     let mut trie = match trie.clone().applied(&output.state) {

@@ -1,14 +1,16 @@
 //! The chain rules in a capture file. Captures of mainnet blocks omit them.
 //!
 //! The file contains the activation of each fork and the blob parameters at that time. This is
-//! enough to build an equivalent [`ChainSpec`].
+//! enough to build an equivalent [`ChainSpec`]. An OP Stack rollup has only forks of its own, which a release without
+//! their rules refuses by name.
 
-use std::num::NonZeroU64;
+use std::num::{NonZeroU32, NonZeroU64};
 
 use alloy_primitives::{Address, U256};
 use alloy_rlp::{RlpDecodable, RlpEncodable};
 use warpline_chain::{
     BlobCounts, BlobSchedule, ChainSpec, EthereumHardfork, EthereumHardforks, ForkCondition,
+    OpFork, OpSchedule,
 };
 
 /// The chain rules in a capture are invalid.
@@ -58,7 +60,7 @@ struct Fork {
     kind: u8,
     /// A block number or a timestamp.
     at: u64,
-    /// Only for the merge: the block at which the network splits, if any.
+    /// For the merge: the block at which the network splits, if any. For Regolith: the parameters of the rollup.
     fork_block: Vec<u64>,
     /// Only for the merge: the terminal total difficulty.
     difficulty: U256,
@@ -78,6 +80,9 @@ const AT_DIFFICULTY: u8 = 2;
 
 impl Rules {
     pub(super) fn of(chain: &ChainSpec) -> Self {
+        if let Some(schedule) = chain.op_stack() {
+            return Self::of_rollup(chain, schedule);
+        }
         let conditions: Vec<_> = EthereumHardfork::VARIANTS
             .iter()
             .map(|fork| (*fork, condition(chain, *fork)))
@@ -107,6 +112,53 @@ impl Rules {
         }
     }
 
+    fn of_rollup(chain: &ChainSpec, schedule: &OpSchedule) -> Self {
+        let OpSchedule { elasticity, denominator, canyon_denominator, .. } = *schedule;
+        let mut parameters =
+            [elasticity, denominator, canyon_denominator].map(|it| it.get().into()).to_vec();
+        parameters.push(schedule.has_large_contracts.into());
+        let entry = |fork: OpFork, at, fork_block| Fork {
+            name: fork.name().to_owned(),
+            kind: AT_TIME,
+            at,
+            fork_block,
+            difficulty: U256::ZERO,
+        };
+        let later = schedule.forks.iter().map(|(fork, at)| entry(*fork, *at, Vec::new()));
+        Self {
+            name: chain.name().to_owned(),
+            chain_id: chain.chain_id(),
+            deposit_contract: Address::ZERO,
+            all_of_amsterdam: false,
+            forks: [entry(OpFork::Regolith, 0, parameters)].into_iter().chain(later).collect(),
+            blobs: Vec::new(),
+        }
+    }
+
+    /// The schedule of a rollup, whose first entry is `regolith`.
+    fn schedule(&self, regolith: &Fork) -> Result<OpSchedule, ChainProblem> {
+        let unknown = |fork: &Fork| ChainProblem::UnknownFork(fork.name.as_str().into());
+        let forks = self.forks.iter().map(|fork| {
+            let known =
+                OpFork::ALL.iter().find(|known| known.name() == fork.name && fork.kind == AT_TIME);
+            Ok((*known.ok_or_else(|| unknown(fork))?, fork.at))
+        });
+        let mut schedule = OpSchedule::new(forks.collect::<Result<Vec<_>, _>>()?);
+        let [elasticity, denominator, canyon_denominator, large @ (0 | 1)] =
+            regolith.fork_block[..]
+        else {
+            return Err(unknown(regolith));
+        };
+        let positive = |number| {
+            u32::try_from(number).ok().and_then(NonZeroU32::new).ok_or_else(|| unknown(regolith))
+        };
+        schedule.elasticity = positive(elasticity)?;
+        schedule.denominator = positive(denominator)?;
+        schedule.canyon_denominator = positive(canyon_denominator)?;
+        schedule.has_large_contracts = large == 1;
+        Ok(schedule)
+    }
+
     pub(super) fn equal_except_name(&self, other: &Self) -> bool {
         let unnamed = |rules: &Self| Self { name: String::new(), ..rules.clone() };
         unnamed(self) == unnamed(other)
@@ -115,6 +167,15 @@ impl Rules {
     pub(super) fn chain(&self, expected: u64) -> Result<ChainSpec, ChainProblem> {
         if self.chain_id != expected {
             return Err(ChainProblem::ChainId { expected, found: self.chain_id });
+        }
+        if let Some(regolith) =
+            self.forks.first().filter(|fork| fork.name == OpFork::Regolith.name())
+        {
+            return Ok(ChainSpec::of_op_stack(
+                self.name.clone(),
+                self.chain_id,
+                self.schedule(regolith)?,
+            ));
         }
         let mut schedule = BlobSchedule::new();
         for Blobs { fork, target, max, fraction } in &self.blobs {
@@ -227,6 +288,7 @@ mod tests {
         let networks =
             networks.map(|name| ChainConfig::from_fixture_network(name, None).expect("known"));
         chains.extend(networks.map(|chain| chain.rules_at_genesis().as_ref().clone()));
+        chains.extend([10, 84_532, 130, 4153].map(|id| ChainSpec::by_id(id).expect("built in")));
         for chain in chains {
             let rules = Rules::of(&chain);
             let again = alloy_rlp::decode_exact::<Rules>(alloy_rlp::encode(&rules)).expect("RLP");
@@ -241,6 +303,7 @@ mod tests {
                 assert_eq!(again.blob_params_at(time), chain.blob_params_at(time), "{time}");
                 assert_eq!(again.block_access_lists_at(time), chain.block_access_lists_at(time));
             }
+            assert_eq!(again.op_stack(), chain.op_stack());
             assert_eq!(again.deposit_contract(), chain.deposit_contract());
             assert_eq!(Rules::of(&again), rules);
         }

@@ -17,7 +17,7 @@ use std::{
 use alloy_primitives::B256;
 use serde::{Deserialize, Serialize};
 
-use super::{CAPTURE_HEAD, Capture, CaptureError, decode_exact};
+use super::{CAPTURE_HEAD, Capture, CaptureError, decode_any};
 use crate::{BlockDecodeError, Document, Documents, InputError, InputProblem, Origin};
 
 /// The name of the index.
@@ -59,7 +59,7 @@ impl IndexRow {
     /// # Errors
     /// If the block cannot be decoded.
     pub fn of(capture: &Capture) -> Result<Self, BlockDecodeError> {
-        let (block, block_hash) = decode_exact(&capture.block)?;
+        let (block, block_hash) = decode_any(&capture.block)?;
         Ok(Self {
             chain_id: capture.chain.chain_id(),
             block_number: block.header.number,

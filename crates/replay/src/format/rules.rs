@@ -1,13 +1,13 @@
 //! Decides which rules apply to a snapshot or a witness, because these files contain none.
 
-use std::{io, sync::Arc};
+use std::sync::Arc;
 
 use alloy_consensus::Transaction as _;
 use warpline_chain::{ChainConfig, ChainSpec};
 
 use crate::{
-    Capture, InputProblem,
-    block::decode_exact,
+    Capture,
+    any_block::decode_any,
     capture::MAINNET,
     error::Problem,
     json::{Fields, Json, Quantity},
@@ -45,10 +45,11 @@ impl Rules {
         // The block of a chain with other rules may not be readable at all.
         let stated = stated.transpose()?.map(|id| self.chain(Some(id))).transpose()?;
         let mut capture = decode(&MAINNET)?;
-        let (block, _) = decode_exact(&capture.block).map_err(|it| Problem::at("block", it))?;
+        let (block, _) = decode_any(&capture.block).map_err(|it| Problem::at("block", it))?;
         let signed_for = || block.body.transactions.iter().find_map(|tx| tx.chain_id());
         let chain = stated.map_or_else(|| self.chain(signed_for()), Ok)?;
         capture.chain = chain.rules_for(&block.header);
+        capture.check_kind()?;
         Ok(capture)
     }
 
@@ -62,21 +63,19 @@ impl Rules {
 
     /// The chain of a block with the chain id `id`.
     fn chain(&self, id: Option<u64>) -> Result<ChainConfig, Problem> {
-        let unsupported = |reason: String| {
-            let reason = io::Error::new(io::ErrorKind::Unsupported, reason);
-            Problem::at("", InputProblem::Unreadable(reason))
-        };
         match (self, id) {
             (Self::Fixed(rules), _) => Ok(Arc::clone(rules).into()),
-            (Self::Named(chain), Some(id)) if id != chain.chain_id() => Err(unsupported(format!(
-                "the block belongs to chain {id}, not to chain {}: name the right chain, or none",
-                chain.chain_id()
-            ))),
+            (Self::Named(chain), Some(id)) if id != chain.chain_id() => {
+                Err(Problem::unsupported(format!(
+                    "the block belongs to chain {id}, not to chain {}: name the right chain, or none",
+                    chain.chain_id()
+                )))
+            }
             (Self::Named(chain), _) => Ok(chain.clone()),
             (Self::Recognised, None | Some(1)) => Ok(Arc::clone(&MAINNET).into()),
-            (Self::Recognised, Some(id)) => {
-                ChainSpec::by_id(id).map(Into::into).map_err(|error| unsupported(error.to_string()))
-            }
+            (Self::Recognised, Some(id)) => ChainSpec::by_id(id)
+                .map(Into::into)
+                .map_err(|error| Problem::unsupported(error.to_string())),
         }
     }
 }

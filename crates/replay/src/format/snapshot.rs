@@ -7,17 +7,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use alloy_consensus::{Block, BlockBody, Header};
+use alloy_consensus::{Block, BlockBody, Extended, Header};
 use alloy_eips::{eip2718::Encodable2718, eip4895::Withdrawals};
 use alloy_primitives::{Address, B256, Bytes, keccak256};
+use op_alloy_consensus::DEPOSIT_TX_TYPE_ID;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 use warpline_chain::ChainSpec;
-use warpline_primitives::Transaction;
 
 use super::{check_hash, field};
 use crate::{
     JsonPath,
+    any_block::{AnyBlock, AnyTransaction, hash_of},
     capture::{Capture, CapturedAccount, CapturedState, encode_block},
     error::Problem,
     json::{AccountJson, Fields, Json, Quantity},
@@ -25,18 +26,47 @@ use crate::{
 
 /// The fields of a block besides those of its header.
 #[derive(Deserialize)]
-struct BlockJson {
+struct BlockJson<T> {
     hash: B256,
-    transactions: Vec<Transaction>,
+    transactions: Vec<T>,
     #[serde(default)]
     uncles: Vec<B256>,
     withdrawals: Option<Withdrawals>,
 }
 
+impl<T> BlockJson<T> {
+    fn map(self, convert: fn(T) -> AnyTransaction) -> BlockJson<AnyTransaction> {
+        let Self { hash, transactions, uncles, withdrawals } = self;
+        BlockJson {
+            hash,
+            transactions: transactions.into_iter().map(convert).collect(),
+            uncles,
+            withdrawals,
+        }
+    }
+}
+
+/// Whether `block` belongs to an OP Stack rollup.
+fn begins_with_deposit(block: &RawValue) -> bool {
+    #[derive(Deserialize)]
+    struct Block<'a> {
+        #[serde(borrow)]
+        transactions: Vec<&'a RawValue>,
+    }
+    #[derive(Deserialize)]
+    struct Typed {
+        r#type: Quantity,
+    }
+    let first = serde_json::from_str(block.get()).ok().and_then(|block: Block<'_>| {
+        serde_json::from_str::<Typed>(block.transactions.first()?.get()).ok()
+    });
+    first.is_some_and(|first| first.r#type.0 == u64::from(DEPOSIT_TX_TYPE_ID))
+}
+
 /// A block from the answer of `eth_getBlockByNumber`. All hashes have been checked.
 pub(crate) struct RpcBlock {
     /// The list of ommers is empty.
-    pub(crate) block: Block<Transaction>,
+    pub(crate) block: AnyBlock,
     pub(crate) ommer_hashes: Vec<B256>,
 }
 
@@ -48,7 +78,11 @@ impl RpcBlock {
         place: &JsonPath,
     ) -> Result<Self, Problem> {
         let header: Header = json.decode(field, place)?;
-        let block: BlockJson = json.decode(field, place)?;
+        let block = if begins_with_deposit(field) {
+            json.decode::<BlockJson<_>>(field, place)?.map(Extended::Other)
+        } else {
+            json.decode::<BlockJson<_>>(field, place)?.map(Extended::BuiltIn)
+        };
         let hash = header.hash_slow();
         let below = |name: &str| place.join(&name.into()).to_string();
         check_hash(|| below("hash"), block.hash, hash)?;
@@ -56,7 +90,7 @@ impl RpcBlock {
             // The JSON decoder takes the transaction's hash from the file.
             let computed = keccak256(transaction.encoded_2718());
             let at = || below(&format!("transactions[{index}].hash"));
-            check_hash(at, *transaction.tx_hash(), computed)?;
+            check_hash(at, hash_of(transaction), computed)?;
         }
         let body = BlockBody {
             transactions: block.transactions,

@@ -22,7 +22,8 @@ use warpline_chain::ChainSpec;
 use super::{field, snapshot::RpcBlock};
 use crate::{
     InputProblem, JsonPath,
-    block::{BlockDecodeError, decode_exact},
+    any_block::decode_any,
+    block::BlockDecodeError,
     capture::{Capture, CapturedState, encode_block},
     error::Problem,
     json::{Fields, Json},
@@ -56,7 +57,7 @@ pub(super) fn decode<'a>(
     } else {
         (json.decode(block, &place)?, Vec::new())
     };
-    let (block, _) = decode_exact(&rlp).map_err(|error| Problem::at("block", error))?;
+    let (block, _) = decode_any(&rlp).map_err(|error| Problem::at("block", error))?;
     let witness: WitnessJson = json.decode(field(fields, "witness")?, &"witness".into())?;
     Ok(Capture { ommer_hashes, ..witness.capture(rlp, block.header.parent_hash, chain)? })
 }

@@ -3,16 +3,19 @@
 use std::sync::atomic::Ordering;
 
 use alloy_consensus::{
-    Block, Header,
+    Header,
     proofs::{calculate_ommers_root, calculate_transaction_root, calculate_withdrawals_root},
 };
 use alloy_primitives::{Address, B256, Bytes};
 use serde_json::{json, value::RawValue};
-use warpline_primitives::Transaction;
 
 use super::{BlockHead, BodyPart, FetchError, JsonRpc, RemoteNode, RpcRequest, hex};
 use crate::{
-    JsonPath, block::decode_exact, capture::encode_block, format::snapshot::RpcBlock, json::Json,
+    JsonPath,
+    any_block::{AnyBlock, decode_any, hash_of},
+    capture::encode_block,
+    format::snapshot::RpcBlock,
+    json::Json,
 };
 
 /// A block whose hash and body have been checked.
@@ -43,11 +46,11 @@ impl<R: JsonRpc> RemoteNode<R> {
             None => encode_block(&self.block_from_json(head)?),
         };
         let (block, found) =
-            decode_exact(&rlp).map_err(|reason| FetchError::Block { number, reason })?;
+            decode_any(&rlp).map_err(|reason| FetchError::Block { number, reason })?;
         if found != head.hash {
             return Err(FetchError::OtherBlock { number, expected: head.hash, found });
         }
-        check_body(&block)?;
+        check_body(&block, self.rules_for(head).op_stack().is_some())?;
         let withdrawals = block.body.withdrawals.iter().flatten();
         let credited = withdrawals.map(|withdrawal| withdrawal.address);
         let credited = credited.chain(block.body.ommers.iter().map(|ommer| ommer.beneficiary));
@@ -56,7 +59,7 @@ impl<R: JsonRpc> RemoteNode<R> {
             credited: credited.collect(),
             transactions: transactions.len(),
             has_creations: transactions.iter().any(alloy_consensus::Transaction::is_create),
-            transaction_hashes: transactions.iter().map(|tx| *tx.tx_hash()).collect(),
+            transaction_hashes: transactions.iter().map(hash_of).collect(),
             rlp,
         })
     }
@@ -73,7 +76,7 @@ impl<R: JsonRpc> RemoteNode<R> {
     }
 
     /// Fetches the block with full transactions, and then each ommer.
-    fn block_from_json(&self, head: &BlockHead) -> Result<Block<Transaction>, FetchError> {
+    fn block_from_json(&self, head: &BlockHead) -> Result<AnyBlock, FetchError> {
         let number = head.header.number;
         let answer: Option<Box<RawValue>> =
             self.ask("eth_getBlockByNumber", json!([hex(number), true]))?;
@@ -93,8 +96,8 @@ impl<R: JsonRpc> RemoteNode<R> {
     }
 }
 
-/// Checks the body against the roots of the header.
-fn check_body(block: &Block<Transaction>) -> Result<(), FetchError> {
+/// Checks the body against the roots of the header. On a rollup, the withdrawals root may have another meaning.
+fn check_body(block: &AnyBlock, is_rollup: bool) -> Result<(), FetchError> {
     let (header, body) = (&block.header, &block.body);
     let withdrawals = body.withdrawals.as_ref();
     let roots = [
@@ -111,7 +114,7 @@ fn check_body(block: &Block<Transaction>) -> Result<(), FetchError> {
         ),
     ];
     for (part, expected, found) in roots {
-        if expected != found {
+        if expected != found && !(is_rollup && part == BodyPart::Withdrawals) {
             return Err(FetchError::Body { number: header.number, part, expected, found });
         }
     }

@@ -22,7 +22,7 @@ use alloy_eips::{eip2935::HISTORY_STORAGE_ADDRESS, eip4788::BEACON_ROOTS_ADDRESS
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use serde::Deserialize;
 use serde_json::json;
-use warpline_chain::{ChainSpec, EthereumHardforks, RequestContract};
+use warpline_chain::{ChainSpec, EthereumHardforks, OpSchedule, RequestContract};
 use warpline_primitives::Account;
 
 use super::{
@@ -118,7 +118,7 @@ impl<R: JsonRpc> RemoteNode<R> {
         for (address, slots) in system {
             state.look_up_slots(&parent, address, &slots)?;
         }
-        for it in RequestContract::called_at(&*rules, head.header.timestamp) {
+        for it in request_queues(&head.header, &rules) {
             state.look_up_queue(
                 &parent,
                 it.address,
@@ -147,6 +147,8 @@ impl<R: JsonRpc> RemoteNode<R> {
 
 /// The contracts of the system calls of a block, with the slots that these calls overwrite (EIP-4788,
 /// EIP-2935, EIP-7002, EIP-7251 and EIP-8282). The slots of the request queues are not included.
+///
+/// On an OP Stack rollup, the list also has the fee vaults and the slots with the prices on L1.
 pub fn system_contracts(header: &Header, rules: &ChainSpec) -> Vec<(Address, Vec<U256>)> {
     let mut contracts = Vec::new();
     if rules.is_cancun_active_at_timestamp(header.timestamp) {
@@ -158,9 +160,26 @@ pub fn system_contracts(header: &Header, rules: &ChainSpec) -> Vec<(Address, Vec
         let slots = vec![U256::from((header.number - 1) % RING)];
         contracts.push((HISTORY_STORAGE_ADDRESS, slots));
     }
-    let queues = RequestContract::called_at(rules, header.timestamp);
-    contracts.extend(queues.map(|contract| (contract.address, Vec::new())));
+    contracts.extend(request_queues(header, rules).map(|contract| (contract.address, Vec::new())));
+    if rules.op_stack().is_some() {
+        contracts.push((OpSchedule::L1_BLOCK, OpSchedule::PRICE_SLOTS.map(U256::from).to_vec()));
+        let accounts = [
+            OpSchedule::BASE_FEE_VAULT,
+            OpSchedule::L1_FEE_VAULT,
+            OpSchedule::OPERATOR_FEE_VAULT,
+            OpSchedule::CREATE2_DEPLOYER,
+        ];
+        contracts.extend(accounts.map(|address| (address, Vec::new())));
+    }
     contracts
+}
+
+/// The contracts whose requests the end of the block collects. A rollup has none.
+fn request_queues(
+    header: &Header,
+    rules: &ChainSpec,
+) -> impl Iterator<Item = &'static RequestContract> {
+    RequestContract::called_at(rules, header.timestamp).filter(|_| rules.op_stack().is_none())
 }
 
 /// The state before the block, merged from all traces.
