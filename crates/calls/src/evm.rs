@@ -11,7 +11,7 @@ use alloy_primitives::{
     map::{AddressMap, AddressSet},
 };
 use revm::{
-    ExecuteEvm, InspectEvm, Inspector,
+    ExecuteEvm, Inspector,
     bytecode::opcode::JUMPDEST,
     context::{
         ContextTr, Evm as RevmEvm, TxEnv,
@@ -25,7 +25,7 @@ use revm::{
     },
     primitives::hardfork::SpecId,
 };
-use warpline_engine::{DeferringEvmFactory, ReadFailed};
+use warpline_engine::{Charges, DeferringEvmFactory, ReadFailed, inspect_plainly};
 
 use crate::CallDb;
 
@@ -66,7 +66,16 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> CallEvm<'d, I> {
     /// Executes `tx` with the inspector, and commits nothing.
     pub(crate) fn inspect(&mut self, tx: TxEnv) -> Result<ResultAndState, EVMError<ReadFailed>> {
         let tx = self.with_creation_nonce(tx)?;
-        self.inner.inspect_tx(tx)
+        self.inspect_charged(tx, ())
+    }
+
+    /// Executes a transaction of a block with the inspector, and commits nothing.
+    pub(crate) fn inspect_charged(
+        &mut self,
+        tx: TxEnv,
+        charges: impl Charges,
+    ) -> Result<ResultAndState, EVMError<ReadFailed>> {
+        inspect_plainly(&mut self.inner, tx, charges)
     }
 
     /// Gives a creation with an unchecked nonce that of its sender. revm derives from it the address whose account the

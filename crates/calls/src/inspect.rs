@@ -25,18 +25,18 @@ use revm::{
     context::{BlockEnv, TxEnv, result::ResultAndState},
 };
 use warpline_engine::{
-    BlockVm, Cancellation, DynSource, EarlyEnd, Engine, EngineBug, Ethereum, ExecutionError,
+    BlockVm, Cancellation, ChargedVm, DynSource, EarlyEnd, Engine, EngineBug, ExecutionError,
     InvalidBlock, SourceError, erased, refusal,
 };
-use warpline_primitives::{BlockOutput, RecoveredBlock, StateSource, Transaction};
+use warpline_primitives::{BlockOutput, RecoveredBlock, StateSource};
 
 pub use before::StateBefore;
 pub use error::{BadTracer, TraceError};
 pub use flat::FlatTrace;
 pub use memory::{HeldTrace, TraceMemory};
 pub use tracer::{
-    TracedTransaction, trace_block, trace_block_with, trace_call, trace_call_within,
-    trace_transaction,
+    TracedTransaction, trace_block, trace_block_of, trace_block_with, trace_call,
+    trace_call_within, trace_transaction, trace_transaction_of,
 };
 pub use tracers::TracerOutput;
 
@@ -108,6 +108,28 @@ where
     I: for<'d> Inspector<EthEvmContext<CallDb<'d>>>,
     T: Send,
 {
+    let (output, transactions) = inspect_all(engine, block, source, options, make, done)?;
+    Ok(InspectedBlock { output, transactions })
+}
+
+/// The output of a block of the chain `V`, and a result for each transaction.
+type All<V, T> = (BlockOutput<<V as BlockVm>::Receipt>, Vec<T>);
+
+/// As [`inspect_block`], for any chain.
+fn inspect_all<V, S, I, T>(
+    engine: &Engine<V>,
+    block: &RecoveredBlock<V::Transaction>,
+    source: &S,
+    options: InspectOptions<'_>,
+    make: impl Fn(usize) -> I + Sync,
+    done: impl Fn(Inspected<'_, '_, I>) -> T + Sync,
+) -> Result<All<V, T>, ExecutionError<S::Error>>
+where
+    V: ChargedVm,
+    S: StateSource,
+    I: for<'d> Inspector<EthEvmContext<CallDb<'d>>>,
+    T: Send,
+{
     let env = &engine.vm().env(block);
     let rules = &engine.vm().rules(env);
     engine.with_states(block, source, options.early_end(), |output, states| {
@@ -136,15 +158,15 @@ where
             result.into_inner().ok_or_else(|| EngineBug::ResultMissing { index }.into())
         });
         let transactions = results.collect::<Result<_, ExecutionError<_>>>()?;
-        Ok(InspectedBlock { output, transactions })
+        Ok((output, transactions))
     })
 }
 
 /// Executes the step before the transactions of `block` and the first `count` transactions, in
 /// order.
-fn execute_prefix<'d>(
-    vm: &Ethereum,
-    block: &RecoveredBlock,
+fn execute_prefix<'d, V: BlockVm>(
+    vm: &V,
+    block: &RecoveredBlock<V::Transaction>,
     count: usize,
     db: CallDb<'d>,
 ) -> Result<CallDb<'d>, ExecutionError<SourceError>> {
@@ -170,21 +192,22 @@ fn execute_prefix<'d>(
 }
 
 /// Executes a transaction on `db` with `inspector`.
-fn inspect<'d, I, T>(
-    vm: &Ethereum,
+fn inspect<'d, V: ChargedVm, I, T>(
+    vm: &V,
     db: CallDb<'d>,
     env: &EvmEnv,
-    (index, tx): (usize, &Recovered<Transaction>),
+    (index, tx): (usize, &Recovered<V::Transaction>),
     inspector: I,
     done: impl FnOnce(Inspected<'_, '_, I>) -> T,
 ) -> Result<T, ExecutionError<SourceError>>
 where
     I: Inspector<EthEvmContext<CallDb<'d>>>,
 {
-    let precompiles = MovablePrecompiles::new(vm.factory(), env.cfg_env.spec);
-    let mut evm = CallEvm::new(vm.factory(), db, env.clone(), inspector, precompiles);
-    let tx = vm.tx_env(tx);
-    let result = evm.inspect(tx.clone());
+    let factory = &vm.base_factory(env);
+    let precompiles = MovablePrecompiles::new(factory, env.cfg_env.spec);
+    let mut evm = CallEvm::new(factory, db, env.clone(), inspector, precompiles);
+    let (tx, charges) = vm.charged(env, tx);
+    let result = evm.inspect_charged(tx.clone(), charges);
     let (mut db, inspector) = evm.into_parts();
     let result = match result {
         Ok(result) => result,

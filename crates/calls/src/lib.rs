@@ -3,9 +3,10 @@
 //! - [`call`](fn@call), [`estimate_gas`] and [`create_access_list`] execute single calls.
 //! - [`simulate`](fn@simulate) executes calls in new blocks on top of an existing one.
 //! - [`trace_block`], [`trace_transaction`] and [`trace_call`] run Geth's tracers.
+//!   [`trace_block_of`] and [`trace_transaction_of`] do so for other chains, such as OP Stack rollups.
 //! - [`inspect_block`] shows every transaction of a block to an inspector of your own.
 //!
-//! All of them take an [`Engine`](warpline_engine::Engine) for Ethereum and a
+//! The others take an [`Engine`](warpline_engine::Engine) for Ethereum and a
 //! [`StateSource`](warpline_primitives::StateSource). The answers and error messages are those of
 //! Geth, because wallets and libraries look for them. [`TransactionRules`] checks a transaction
 //! without a state.
@@ -47,7 +48,8 @@ pub use deprecated::*;
 pub use inspect::{
     BadTracer, FlatTrace, HeldTrace, InspectOptions, Inspected, InspectedBlock, StateBefore,
     TraceError, TraceMemory, TracedTransaction, TracerOutput, inspect_block, trace_block,
-    trace_block_with, trace_call, trace_call_within, trace_transaction,
+    trace_block_of, trace_block_with, trace_call, trace_call_within, trace_transaction,
+    trace_transaction_of,
 };
 pub use rules::TransactionRules;
 pub use simulate::{

@@ -11,7 +11,8 @@ use revm::{
     state::{Account as RevmAccount, AccountInfo},
 };
 use warpline_engine::{
-    BlockDb, BlockRules, BuildEnd, DynSource, EarlyEnd, Engine, Overlay, ReadFailed, SourceError,
+    BlockDb, BlockRules, BlockVm, BuildEnd, DynSource, EarlyEnd, Engine, Overlay, ReadFailed,
+    SourceError,
 };
 use warpline_primitives::Account;
 
@@ -45,8 +46,8 @@ pub(crate) enum Unfinished {
 
 impl<'d> CallDb<'d> {
     /// A database without changes over `source`.
-    pub(crate) fn new(
-        engine: &'d Engine,
+    pub(crate) fn new<V: BlockVm>(
+        engine: &'d Engine<V>,
         source: &'d &'d DynSource<'d>,
         rules: &BlockRules,
         early_end: EarlyEnd<'d>,

@@ -1,16 +1,16 @@
 //! Traces transactions and calls with Geth's tracers.
 
-use alloy_consensus::Header;
+use alloy_consensus::{Header, transaction::TxHashRef};
 use alloy_rpc_types_eth::TransactionRequest;
 use alloy_rpc_types_trace::{common::TraceResult, geth::GethDebugTracingOptions};
 use revm::context::TxEnv;
-use warpline_engine::{BlockVm, Engine, EngineBug, ExecutionError, SourceError};
+use warpline_engine::{BlockVm, ChargedVm, Engine, EngineBug, ExecutionError, SourceError};
 use warpline_primitives::{RecoveredBlock, StateSource};
 
 use super::{
     InspectOptions, Inspected, StateBefore, TraceError, TraceMemory, TracerOutput, execute_prefix,
     flat::FlatPlace,
-    inspect, inspect_block,
+    inspect, inspect_all,
     memory::{Counted, HeldTrace},
     tracers::{Traced, Tracers},
 };
@@ -67,6 +67,21 @@ pub fn trace_block_with<S: StateSource, T: Send>(
     options: InspectOptions<'_>,
     each: impl Fn(usize, TracedTransaction) -> T + Sync,
 ) -> Result<Vec<T>, TraceError<S::Error>> {
+    trace_block_of(engine, block, source, tracing, options, each)
+}
+
+/// As [`trace_block_with`], for any chain that runs Ethereum's EVM.
+///
+/// # Errors
+/// As [`trace_block`].
+pub fn trace_block_of<V: ChargedVm, S: StateSource, T: Send>(
+    engine: &Engine<V>,
+    block: &RecoveredBlock<V::Transaction>,
+    source: &S,
+    tracing: &GethDebugTracingOptions,
+    options: InspectOptions<'_>,
+    each: impl Fn(usize, TracedTransaction) -> T + Sync,
+) -> Result<Vec<T>, TraceError<S::Error>> {
     Tracers::new(tracing)?;
     let precompiles = &precompiles_of(engine, block);
     let make = |_| tracer(tracing, options.memory);
@@ -79,7 +94,7 @@ pub fn trace_block_with<S: StateSource, T: Send>(
         drop(taken);
         Ok(traced)
     };
-    let traced = inspect_block(engine, block, source, options, make, done)?.transactions;
+    let (_, traced) = inspect_all(engine, block, source, options, make, done)?;
     traced.into_iter().enumerate().map(|(index, said)| known(index, said)).collect()
 }
 
@@ -91,6 +106,21 @@ pub fn trace_block_with<S: StateSource, T: Send>(
 pub fn trace_transaction<S: StateSource>(
     engine: &Engine,
     block: &RecoveredBlock,
+    source: &S,
+    index: usize,
+    tracing: &GethDebugTracingOptions,
+    options: InspectOptions<'_>,
+) -> Result<HeldTrace, TraceError<S::Error>> {
+    trace_transaction_of(engine, block, source, index, tracing, options)
+}
+
+/// As [`trace_transaction`], for any chain that runs Ethereum's EVM.
+///
+/// # Errors
+/// As [`trace_transaction`].
+pub fn trace_transaction_of<V: ChargedVm, S: StateSource>(
+    engine: &Engine<V>,
+    block: &RecoveredBlock<V::Transaction>,
     source: &S,
     index: usize,
     tracing: &GethDebugTracingOptions,
@@ -186,8 +216,12 @@ fn trace_call_on<'d>(
     }
 }
 
-fn precompiles_of(engine: &Engine, block: &RecoveredBlock) -> MovablePrecompiles {
-    MovablePrecompiles::new(engine.vm().factory(), engine.vm().env(block).cfg_env.spec)
+fn precompiles_of<V: ChargedVm>(
+    engine: &Engine<V>,
+    block: &RecoveredBlock<V::Transaction>,
+) -> MovablePrecompiles {
+    let env = engine.vm().env(block);
+    MovablePrecompiles::new(&engine.vm().base_factory(&env), env.cfg_env.spec)
 }
 
 /// The tracers that `tracing` names. Every caller has already checked that they exist.
@@ -197,8 +231,8 @@ fn tracer(tracing: &GethDebugTracingOptions, memory: Option<&TraceMemory>) -> Co
 }
 
 /// The output of the tracers for a transaction of `block`.
-fn finish(
-    (block, precompiles): (&RecoveredBlock, &MovablePrecompiles),
+fn finish<T: TxHashRef>(
+    (block, precompiles): (&RecoveredBlock<T>, &MovablePrecompiles),
     inspected: Inspected<'_, '_, Counted>,
 ) -> Said {
     let Inspected { index, mut inspector, tx, block: env, result, mut before } = inspected;
