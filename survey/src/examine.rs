@@ -2,12 +2,10 @@
 
 use std::time::{Duration, Instant};
 
-use alloy_consensus::Header;
+use alloy_consensus::{Header, transaction::TxHashRef as _};
 use alloy_primitives::B256;
-use warpline_engine::{
-    Engine, Ethereum, ExecuteOptions, ExecutionError, Strategy, TransactionTrace,
-};
-use warpline_primitives::{BlockOutput, CommitObserver, OutputMismatch};
+use warpline_engine::{Engine, ExecutionError, Strategy, TransactionTrace};
+use warpline_primitives::{BlockOutput, OutputMismatch};
 use warpline_replay::{BlockInput, Capture, CapturedState, InputError, Origin, Proof};
 use warpline_savings::{
     BalanceRule, CONFLICT_CORES, CORES, Cause, Dependencies, Granularity, Place, Timeline,
@@ -16,6 +14,7 @@ use warpline_savings::{
 
 use crate::{
     Question,
+    family::Family,
     repeat::{KnownState, repeat},
     table::{Row, Table, Value},
 };
@@ -121,8 +120,8 @@ struct Agreement {
 }
 
 /// Answers `question` for one block. `header` is the header of `capture`.
-pub(crate) fn examine(
-    engine: &Engine<Ethereum>,
+pub(crate) fn examine<V: Family>(
+    engine: &Engine<V>,
     question: &Question,
     header: &Header,
     origin: Origin,
@@ -133,7 +132,7 @@ pub(crate) fn examine(
     let (hash, has_witness) = (header.hash_slow(), has_witness(&capture));
     let mut times = Times::default();
     let start = Instant::now();
-    let input = capture.into_input(origin.clone());
+    let input = V::input(capture, origin.clone());
     times.decode = start.elapsed();
     let transactions: Vec<B256> = match &input {
         Ok(input) => input.block.transactions.iter().map(|tx| *tx.inner().tx_hash()).collect(),
@@ -178,17 +177,17 @@ pub(crate) fn examine(
     Answer { number: header.number, hash, origin, status, error, chain_id, has_witness, rows }
 }
 
-struct Examination<'e> {
-    engine: &'e Engine<Ethereum>,
+struct Examination<'e, V: Family> {
+    engine: &'e Engine<V>,
     question: &'e Question,
-    input: &'e BlockInput,
+    input: &'e BlockInput<V::Transaction>,
 }
 
-impl Examination<'_> {
+impl<V: Family> Examination<'_, V> {
     fn run(&self, times: &mut Times) -> Result<Agreement, Problem> {
         let Self { engine, question, input } = *self;
         let (block, parent) = (&input.block, &input.parent);
-        input.check().map_err(|error| Problem::new(Status::Differs, error))?;
+        V::check(input).map_err(|error| Problem::new(Status::Differs, error))?;
         let start = Instant::now();
         let mut verify = |output| {
             times.execute = start.elapsed();
@@ -232,19 +231,12 @@ impl Examination<'_> {
 
     /// Compares `output` with the header. If it differs, and plain revm agrees with the header, the
     /// error names the first different transaction.
-    fn verify(&self, output: &BlockOutput) -> Result<Proof, Problem> {
+    fn verify(&self, output: &BlockOutput<V::Receipt>) -> Result<Proof, Problem> {
         let Self { engine, input, .. } = *self;
-        // Receipts before Byzantium contain state roots. This takes another execution.
-        let mut roots = input.transaction_roots();
-        if let Some(roots) = &mut roots {
-            let observer: &mut dyn CommitObserver = roots;
-            let options = ExecuteOptions::from(Strategy::Sequential).observed_by(observer);
-            engine.execute_with(&input.block, &input.parent, options)?;
-        }
-        input.verify(output, roots.as_ref()).map_err(|error| {
+        V::verify(engine, input, output)?.map_err(|error| {
             let mut problem = Problem::new(Status::Differs, &error);
-            let expected = engine.execute_reference(&input.block, &input.parent).ok();
-            let expected = expected.filter(|output| input.verify(output, roots.as_ref()).is_ok());
+            let agrees = |output: &_| matches!(V::verify(engine, input, output), Ok(Ok(_)));
+            let expected = V::reference(engine, input).ok().filter(agrees);
             if let Some(Err(OutputMismatch::Receipt { index })) =
                 expected.map(|expected| expected.compare(output))
             {

@@ -27,6 +27,7 @@
 
 mod answers;
 mod examine;
+mod family;
 mod precompiles;
 mod question;
 mod repeat;

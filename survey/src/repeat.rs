@@ -8,12 +8,12 @@ use std::{
     sync::atomic::{AtomicBool, Ordering::Relaxed},
 };
 
-use alloy_consensus::Transaction as _;
+use alloy_consensus::{Transaction as _, transaction::TxHashRef as _};
 use alloy_evm::{Evm, EvmEnv, EvmFactory};
 use alloy_primitives::{Address, B256, Bytes, U256};
 use parking_lot::Mutex;
 use revm::{
-    Database, ExecuteEvm,
+    Database,
     bytecode::Bytecode,
     context::{
         TxEnv,
@@ -22,7 +22,9 @@ use revm::{
     state::AccountInfo,
 };
 use warpline_calls::{halt_message, revert_reason};
-use warpline_engine::{BlockVm, Engine, Ethereum, ExecutionError, InvalidBlock, Overlay, refusal};
+use warpline_engine::{
+    ChargedVm, Engine, ExecutionError, InvalidBlock, Overlay, refusal, transact_plainly,
+};
 use warpline_primitives::{Account, Location, RecoveredBlock, StateSource};
 
 use crate::{GasSchedule, table::Row};
@@ -149,9 +151,9 @@ impl Verdict {
 ///
 /// # Errors
 /// If the block cannot be executed.
-pub(crate) fn repeat<S: StateSource>(
-    engine: &Engine<Ethereum>,
-    block: &RecoveredBlock,
+pub(crate) fn repeat<V: ChargedVm, S: StateSource>(
+    engine: &Engine<V>,
+    block: &RecoveredBlock<V::Transaction>,
     state: &KnownState<'_, S>,
     schedule: &GasSchedule,
 ) -> Result<Vec<Row>, ExecutionError<KnownStateError<S::Error>>> {
@@ -160,7 +162,7 @@ pub(crate) fn repeat<S: StateSource>(
     let mut other = Other { vm, schedule, env: env.clone(), state };
     schedule.change_env(&mut other.env);
     let overlay = engine.overlay(state, &vm.rules(&env));
-    let mut evm = vm.factory().create_evm(overlay, env);
+    let mut evm = vm.factory().create_evm(overlay, env.clone());
     let failed =
         |overlay: &mut Overlay<'_, _>| overlay.take_failure().map(ExecutionError::StateRead);
     if let Err(error) = vm.pre_block(&mut evm, block) {
@@ -168,9 +170,9 @@ pub(crate) fn repeat<S: StateSource>(
     }
     let mut rows = Vec::with_capacity(block.transactions.len());
     for (index, tx) in block.transactions.iter().enumerate() {
-        let tx_env = vm.tx_env(tx);
-        let new = other.run(evm.db_mut(), tx_env.clone(), false);
-        let transacted = match vm.transact(&mut evm, tx_env.clone()) {
+        let charged = vm.charged(&env, tx);
+        let new = other.run(evm.db_mut(), charged.clone(), false);
+        let transacted = match vm.transact(&mut evm, vm.tx_env(tx)) {
             Ok(transacted) => transacted,
             Err(error) => {
                 return Err(match failed(evm.db_mut()) {
@@ -180,7 +182,7 @@ pub(crate) fn repeat<S: StateSource>(
             }
         };
         let old = &transacted.result;
-        let (verdict, error) = other.judge(old, &new, evm.db_mut(), tx_env);
+        let (verdict, error) = other.judge(old, &new, evm.db_mut(), charged);
         let new = if let Ran::Done(result) = &new { Some(result) } else { None };
         let (tx, input) = (tx.inner(), tx.input());
         rows.push(vec![
@@ -211,17 +213,22 @@ enum Ran {
 }
 
 /// The rules with another gas schedule.
-struct Other<'o, 's, S> {
-    vm: &'o Ethereum,
+struct Other<'o, 's, V, S> {
+    vm: &'o V,
     schedule: &'o GasSchedule,
     env: EvmEnv,
     state: &'o KnownState<'s, S>,
 }
 
-impl<S: StateSource> Other<'_, '_, S> {
+impl<V: ChargedVm, S: StateSource> Other<'_, '_, V, S> {
     /// Executes a transaction without committing its changes. With `has_more_gas`, it has ten times
     /// its gas limit, and enough money to pay for it.
-    fn run(&self, overlay: &mut Changed<'_, '_, S>, mut tx: TxEnv, has_more_gas: bool) -> Ran {
+    fn run(
+        &self,
+        overlay: &mut Changed<'_, '_, S>,
+        (mut tx, charges): (TxEnv, V::Charges),
+        has_more_gas: bool,
+    ) -> Ran {
         let mut env = self.env.clone();
         if has_more_gas {
             env.block_env.gas_limit = u64::MAX;
@@ -230,11 +237,12 @@ impl<S: StateSource> Other<'_, '_, S> {
         }
         self.state.is_closed.store(true, Relaxed);
         let payer = has_more_gas.then_some(tx.caller);
-        let evm = self.vm.factory().create_evm(Funded { db: overlay, payer }, env).into_inner();
+        let evm =
+            self.vm.base_factory(&env).create_evm(Funded { db: overlay, payer }, env).into_inner();
         let precompiles = self.schedule.reprice(evm.precompiles.clone());
         let mut evm = evm.with_precompiles(precompiles);
         self.schedule.change_opcodes(&mut evm.instruction);
-        let ran = match evm.transact(tx) {
+        let ran = match transact_plainly(&mut evm, tx, charges) {
             Ok(done) => Ran::Done(done.result),
             Err(EVMError::Transaction(error)) => Ran::Refused(error),
             Err(_) => Ran::Unknown,
@@ -251,7 +259,7 @@ impl<S: StateSource> Other<'_, '_, S> {
         old: &ExecutionResult,
         new: &Ran,
         overlay: &mut Changed<'_, '_, S>,
-        tx: TxEnv,
+        tx: (TxEnv, V::Charges),
     ) -> (Verdict, Option<String>) {
         // The events of a failed transaction are lost.
         let events = |result: &ExecutionResult| result.is_success().then(|| result.logs().to_vec());

@@ -10,8 +10,9 @@ use std::{
 
 use alloy_primitives::B256;
 use parking_lot::Mutex;
-use warpline_chain::ChainSpec;
+use warpline_chain::{ChainConfig, ChainSpec};
 use warpline_engine::{Engine, Ethereum};
+use warpline_op::OpStack;
 use warpline_replay::{
     Captured, Document, Documents, IndexRow, InputError, Origin, Sample, read_index,
 };
@@ -34,7 +35,7 @@ pub struct Survey {
     pub question: Question,
     /// Ask only about a random selection of the blocks.
     pub sample: Option<Sample>,
-    /// Makes the virtual machine for the blocks of a chain. Usually [`Ethereum::new`].
+    /// Makes the virtual machine for the blocks of a chain. Usually [`Ethereum::new`]. An OP Stack rollup has its own.
     pub vm: fn(Arc<ChainSpec>) -> Ethereum,
 }
 
@@ -101,10 +102,41 @@ impl Survey {
         &self,
         engine: &Engine<Ethereum>,
         answers: &mut Answers,
+        report: impl FnMut(Event<'_>) + Send,
+    ) -> Result<Summary, AnswersError> {
+        self.run_on_chain(None, engine, answers, report)
+    }
+
+    /// As [`run`](Self::run), for blocks of `chain`. Without one, each block gets the built-in chain with its id.
+    ///
+    /// # Errors
+    /// As [`run`](Self::run).
+    pub fn run_on_chain(
+        &self,
+        chain: Option<&ChainConfig>,
+        engine: &Engine<Ethereum>,
+        answers: &mut Answers,
+        report: impl FnMut(Event<'_>) + Send,
+    ) -> Result<Summary, AnswersError> {
+        Run { survey: self, chain }.run(engine, answers, report)
+    }
+}
+
+/// A survey with the chain of its blocks.
+struct Run<'r> {
+    survey: &'r Survey,
+    chain: Option<&'r ChainConfig>,
+}
+
+impl Run<'_> {
+    fn run(
+        &self,
+        engine: &Engine<Ethereum>,
+        answers: &mut Answers,
         mut report: impl FnMut(Event<'_>) + Send,
     ) -> Result<Summary, AnswersError> {
-        let Some(sample) = self.sample else {
-            let documents = Documents::open(&self.inputs);
+        let Some(sample) = self.survey.sample else {
+            let documents = Documents::open(&self.survey.inputs);
             self.examine_all(engine, answers, documents, &mut report)?;
             return Summary::new(answers, None);
         };
@@ -135,14 +167,14 @@ impl Survey {
     ) -> Selection<Place> {
         let mut selection = Selection::new(sample);
         let indexed = self.select_indexed(&mut selection, report);
-        let documents = Mutex::new(Documents::open(&self.inputs).except(indexed));
+        let documents = Mutex::new(Documents::open(&self.survey.inputs).except(indexed));
         let found = Mutex::new((selection, report));
         // Without this closure, `while let` would keep the lock while its body runs.
         let next = || documents.lock().next();
         engine.for_each(engine.threads(), engine.threads(), |_| {
             while let Some(document) = next() {
                 let captured = match document {
-                    Ok(document) => document.decode_of_chain(None),
+                    Ok(document) => document.decode_of_chain(self.chain.cloned()),
                     Err(error) => vec![Err(error)],
                 };
                 for captured in captured {
@@ -178,7 +210,7 @@ impl Survey {
         report: &mut impl FnMut(Event<'_>),
     ) -> HashSet<PathBuf> {
         let mut files = HashSet::new();
-        for folder in &self.inputs {
+        for folder in &self.survey.inputs {
             let rows = read_index(folder).unwrap_or_else(|error| {
                 report(Event::Unusable(&error));
                 None
@@ -266,14 +298,22 @@ impl Survey {
                 if known.get(&header.hash_slow()).is_some_and(|known| *known || !has_witness) {
                     return Found::Known;
                 }
-                let engine = engine.with_vm((self.vm)(capture.chain.clone()));
-                Found::Answer(examine(&engine, &self.question, &header, origin, *capture).into())
+                let Survey { question, vm, .. } = self.survey;
+                let chain = capture.chain.clone();
+                Found::Answer(Box::new(match OpStack::new(chain.clone()) {
+                    Ok(rollup) => {
+                        examine(&engine.with_vm(rollup), question, &header, origin, *capture)
+                    }
+                    Err(_) => {
+                        examine(&engine.with_vm(vm(chain)), question, &header, origin, *capture)
+                    }
+                }))
             }
             Ok(Captured::ChainTest(test)) => Found::Skipped(test.origin),
             Ok(Captured::Skipped(origin)) => Found::Skipped(origin),
             Err(error) => Found::Unusable(error),
         };
-        document.decode_of_chain(None).into_iter().map(examine).collect()
+        document.decode_of_chain(self.chain.cloned()).into_iter().map(examine).collect()
     }
 }
 
