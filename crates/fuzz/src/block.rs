@@ -6,6 +6,7 @@ use alloy_consensus::{EMPTY_OMMER_ROOT_HASH, Header, constants::EMPTY_WITHDRAWAL
 use alloy_eips::eip7685::EMPTY_REQUESTS_HASH;
 use alloy_primitives::{B256, U256, keccak256};
 use warpline_chain::{ChainSpec, EthereumHardforks};
+use warpline_op::OpBlock;
 use warpline_primitives::{MemoryState, RecoveredBlock};
 use warpline_testkit::{BASE_FEE, BENEFICIARY, Case, Fork};
 use warpline_trie::StateTrie;
@@ -14,6 +15,7 @@ use crate::{
     assemble::assemble,
     dice::Dice,
     program::{Condition, Sink, Statement, program},
+    rollup,
     rules::Rules,
     shapes::{merge, shape},
     source::Read,
@@ -53,6 +55,8 @@ pub struct Block {
     pub(crate) withdrawals: Vec<(usize, u64)>,
     /// A part of the parent state that cannot be read, for separate executions.
     pub(crate) unreadable: Option<Read>,
+    /// The seed of the deposits and prices, under the rules of a rollup.
+    rollup_seed: u64,
 }
 
 /// A [`Block`] in executable form. Its parent is a genesis block. The header contains everything
@@ -71,6 +75,14 @@ pub struct Generated {
     pub block: RecoveredBlock,
     /// A part of the parent state that cannot be read, for separate executions.
     pub(crate) unreadable: Option<Read>,
+    op_block: Option<OpBlock>,
+}
+
+impl Generated {
+    /// The block to execute under the rules of a rollup. It has deposits, and takes the place of [`block`](Self::block).
+    pub const fn op_block(&self) -> Option<&OpBlock> {
+        self.op_block.as_ref()
+    }
 }
 
 impl Block {
@@ -97,6 +109,7 @@ impl Block {
             transactions: transactions(dice),
             withdrawals: dice.several(0, 4, |dice| (dice.index(ADDRESSES), dice.below(3))),
             unreadable: dice.once_in(6).then(|| Read::random(dice)),
+            rollup_seed: seed,
         }
     }
 
@@ -132,7 +145,17 @@ impl Block {
         state.insert_block_hash(genesis.number, header.parent_hash);
         let block = case.header(|empty| *empty = header).block();
         let unreadable = self.unreadable;
-        Generated { rules: self.rules, chain: Arc::new(chain), genesis, state, block, unreadable }
+        let op_block =
+            self.rules.op_fork().map(|_| rollup::block_of(&block, &mut state, self.rollup_seed));
+        Generated {
+            rules: self.rules,
+            chain: Arc::new(chain),
+            genesis,
+            state,
+            block,
+            unreadable,
+            op_block,
+        }
     }
 
     fn case(&self, chain: &ChainSpec) -> Case {

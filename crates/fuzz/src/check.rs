@@ -7,10 +7,12 @@
 use std::{error::Error, fmt, sync::Arc, time::Duration};
 
 use warpline_engine::{
-    AccessListMode, Engine, ExecuteOptions, ExecutionError, InvalidBlock, Strategy,
+    AccessListMode, BlockVm, Engine, ExecuteOptions, ExecutionError, InvalidBlock, Strategy,
 };
+use warpline_op::OpStack;
 use warpline_primitives::{
-    BlockOutput, CommitStep, MemoryState, RecoveredBlock, StateDiff, StateSource,
+    BlockOutput, CommitStep, MemoryState, MissingState, Receipt, RecoveredBlock, StateDiff,
+    StateSource,
 };
 use warpline_testkit::{
     Ended, Engines, Observed, SlowSource, random_hints, reference_invalid_index, watched,
@@ -108,8 +110,7 @@ pub fn check(block: &Arc<Generated>, effort: &Effort, seed: u64) -> Result<Tally
     let (shared, effort) = (Arc::clone(block), *effort);
     let ended = watched(effort.limit, move || {
         let engines = Engines::take(&shared.chain);
-        let check = Check { block: &shared.block, state: &shared.state, effort, seed };
-        let result = check.run(&shared, &engines);
+        let result = check_on(&engines, &shared, effort, seed);
         engines.put_back();
         result
     });
@@ -125,29 +126,56 @@ pub fn check(block: &Arc<Generated>, effort: &Effort, seed: u64) -> Result<Tally
     }
 }
 
-pub(crate) type Executed<E> = Result<BlockOutput, ExecutionError<E>>;
+/// Checks a block on the workers of `engines`, with the virtual machine of its chain.
+fn check_on(
+    engines: &Engines,
+    generated: &Generated,
+    effort: Effort,
+    seed: u64,
+) -> Result<Tally, Difference> {
+    let (state, engines) = (&generated.state, [engines.one(), engines.two(), engines.eight()]);
+    if let (Some(block), Ok(vm)) = (generated.op_block(), OpStack::new(generated.chain.clone())) {
+        let engines = engines.map(|engine| engine.with_vm(vm.clone()));
+        let reference = warpline_op::execute_reference(&engines[0], block, state);
+        let agree = |sequential: &_| same(sequential, reference, "plain revm").map(|_| true);
+        return Check { block, state, effort, seed }.run(generated, &engines, agree);
+    }
+    let block = &generated.block;
+    let agree = |sequential: &_| {
+        if generated.rules.has_reference() {
+            agree_with_reference(block, &engines[0].execute_reference(block, state), sequential)?;
+        }
+        Ok(generated.rules.has_reference())
+    };
+    Check { block, state, effort, seed }.run(generated, &engines.map(Clone::clone), agree)
+}
 
-pub(crate) struct Check<'c> {
-    block: &'c RecoveredBlock,
+pub(crate) type Executed<E, R = Receipt> = Result<BlockOutput<R>, ExecutionError<E>>;
+
+pub(crate) struct Check<'c, V: BlockVm> {
+    block: &'c RecoveredBlock<V::Transaction>,
     pub(crate) state: &'c MemoryState,
     pub(crate) effort: Effort,
     pub(crate) seed: u64,
 }
 
-impl Check<'_> {
-    fn run(&self, generated: &Generated, engines: &Engines) -> Result<Tally, Difference> {
-        let (sequential, steps) = self.observed(engines.one(), self.state, Strategy::Sequential);
-        let mut tally = Tally { valid: sequential.is_ok(), executions: 1, reexecutions: 0 };
-        if generated.rules.has_reference() {
-            let reference = engines.one().execute_reference(self.block, self.state);
-            self.agree_with_reference(&reference, &sequential)?;
-            tally.executions += 1;
-        }
-        let plain = self.execute(engines.two(), self.state, Strategy::Sequential);
+impl<V: BlockVm> Check<'_, V> {
+    /// `engines` have one, two and eight threads. `agree` compares the sequential result with plain revm, and returns
+    /// whether that supports the fork.
+    fn run(
+        &self,
+        generated: &Generated,
+        engines: &[Engine<V>; 3],
+        agree: impl FnOnce(&Executed<MissingState, V::Receipt>) -> Result<bool, Difference>,
+    ) -> Result<Tally, Difference> {
+        let (sequential, steps) = self.observed(&engines[0], self.state, Strategy::Sequential);
+        let executions = 1 + u64::from(agree(&sequential)?);
+        let mut tally = Tally { valid: sequential.is_ok(), executions, reexecutions: 0 };
+        let plain = self.execute(&engines[1], self.state, Strategy::Sequential);
         tally.add(same(&sequential, plain, "sequential without observer")?.as_ref());
-        let chosen = self.execute(engines.two(), self.state, Strategy::Auto);
+        let chosen = self.execute(&engines[1], self.state, Strategy::Auto);
         tally.add(same(&sequential, chosen, "automatic strategy")?.as_ref());
-        for (engine, width) in [(engines.one(), 1), (engines.two(), 2), (engines.eight(), 8)] {
+        for (engine, width) in engines.iter().zip([1, 2, 8]) {
             let strategy = Strategy::Parallel(width);
             let unmodified = engine;
             let engine = &self.tampered_with(unmodified);
@@ -170,7 +198,7 @@ impl Check<'_> {
                 let found = self.execute(engine, self.state, options);
                 tally.add(same(&sequential, found, &context)?.as_ref());
             }
-            let hints = random_hints(self.block, self.seed);
+            let hints = random_hints(&generated.block, self.seed);
             let found = self.execute(engine, self.state, building(strategy).hinted_by(&hints));
             let context = format!("parallel on {width} with random hints");
             tally.add(same(&sequential, found, &context)?.as_ref());
@@ -182,19 +210,19 @@ impl Check<'_> {
 
     pub(crate) fn execute<'o, S: StateSource>(
         &self,
-        engine: &Engine,
+        engine: &Engine<V>,
         source: &S,
         options: impl Into<ExecuteOptions<'o>>,
-    ) -> Executed<S::Error> {
+    ) -> Executed<S::Error, V::Receipt> {
         engine.execute_with(self.block, source, options)
     }
 
     pub(crate) fn observed<S: StateSource>(
         &self,
-        engine: &Engine,
+        engine: &Engine<V>,
         source: &S,
         strategy: Strategy,
-    ) -> (Executed<S::Error>, Observed) {
+    ) -> (Executed<S::Error, V::Receipt>, Observed) {
         let mut steps = Observed::new();
         let mut observer =
             |step: CommitStep, changes: &StateDiff| steps.push((step, changes.clone()));
@@ -203,49 +231,20 @@ impl Check<'_> {
         (executed, steps)
     }
 
-    fn agree_with_reference<E: Error>(
-        &self,
-        reference: &Executed<E>,
-        sequential: &Executed<E>,
-    ) -> Result<(), Difference> {
-        let differs = |kind, details: String| {
-            Err(Difference { kind, context: "sequential against plain revm".to_owned(), details })
-        };
-        match (reference, sequential) {
-            (Ok(expected), Ok(found)) => match expected.compare(found) {
-                Ok(()) => Ok(()),
-                Err(mismatch) => differs(Kind::Output, mismatch.to_string()),
-            },
-            (
-                Err(ExecutionError::InvalidBlock(expected)),
-                Err(ExecutionError::InvalidBlock(found)),
-            ) => match reference_invalid_index(expected, self.block) {
-                Some(expected) if Some(expected) != invalid_index(found) => {
-                    let details = format!("expected transaction {expected} to be invalid: {found}");
-                    differs(Kind::Error, details)
-                }
-                _ => Ok(()),
-            },
-            (expected, found) => {
-                differs(Kind::Error, expected_and_found(&summary(expected), &summary(found)))
-            }
-        }
-    }
-
     /// Executes the block while a part of the state cannot be read. If the sequential path reports
     /// the failed read, the parallel path must report it as well. Otherwise, failed reads of
     /// speculative executions must have no effect.
     fn unreadable(
         &self,
         generated: &Generated,
-        engines: &Engines,
+        engines: &[Engine<V>; 3],
         tally: &mut Tally,
     ) -> Result<(), Difference> {
         let Some(read) = generated.unreadable else { return Ok(()) };
         let source = Unreadable { source: self.state, read };
-        let sequential = self.execute(engines.one(), &source, Strategy::Sequential);
+        let sequential = self.execute(&engines[0], &source, Strategy::Sequential);
         tally.executions += 1;
-        for (engine, width) in [(engines.one(), 1), (engines.two(), 2), (engines.eight(), 8)] {
+        for (engine, width) in engines.iter().zip([1, 2, 8]) {
             let context = format!("parallel on {width}, unreadable {read:?}");
             let found = self.execute(engine, &source, Strategy::Parallel(width));
             match (&sequential, &found) {
@@ -264,19 +263,47 @@ impl Check<'_> {
     }
 
     #[cfg(not(feature = "testing"))]
-    fn tampered_with(&self, engine: &Engine) -> Engine {
+    fn tampered_with(&self, engine: &Engine<V>) -> Engine<V> {
         engine.clone()
     }
 
     #[cfg(not(feature = "testing"))]
     fn perturbed<E: Error>(
         &self,
-        _engine: &Engine,
+        _engine: &Engine<V>,
         _width: usize,
-        _expected: (&Executed<E>, &Observed),
+        _expected: (&Executed<E, V::Receipt>, &Observed),
         _tally: &mut Tally,
     ) -> Result<(), Difference> {
         Ok(())
+    }
+}
+
+fn agree_with_reference<E: Error>(
+    block: &RecoveredBlock,
+    reference: &Executed<E>,
+    sequential: &Executed<E>,
+) -> Result<(), Difference> {
+    let differs = |kind, details: String| {
+        Err(Difference { kind, context: "sequential against plain revm".to_owned(), details })
+    };
+    match (reference, sequential) {
+        (Ok(expected), Ok(found)) => match expected.compare(found) {
+            Ok(()) => Ok(()),
+            Err(mismatch) => differs(Kind::Output, mismatch.to_string()),
+        },
+        (Err(ExecutionError::InvalidBlock(expected)), Err(ExecutionError::InvalidBlock(found))) => {
+            match reference_invalid_index(expected, block) {
+                Some(expected) if Some(expected) != invalid_index(found) => {
+                    let details = format!("expected transaction {expected} to be invalid: {found}");
+                    differs(Kind::Error, details)
+                }
+                _ => Ok(()),
+            }
+        }
+        (expected, found) => {
+            differs(Kind::Error, expected_and_found(&summary(expected), &summary(found)))
+        }
     }
 }
 
@@ -286,18 +313,18 @@ fn building<'o>(strategy: Strategy) -> ExecuteOptions<'o> {
 }
 
 impl Tally {
-    pub(crate) fn add(&mut self, output: Option<&BlockOutput>) {
+    pub(crate) fn add<R>(&mut self, output: Option<&BlockOutput<R>>) {
         self.executions += 1;
         self.reexecutions += output.map_or(0, |output| output.work.reexecutions);
     }
 }
 
 /// Compares two results. Returns the output, if the block is valid.
-pub(crate) fn same<E: Error, F: Error>(
-    expected: &Executed<E>,
-    found: Executed<F>,
+pub(crate) fn same<E: Error, F: Error, R: PartialEq>(
+    expected: &Executed<E, R>,
+    found: Executed<F, R>,
     context: &str,
-) -> Result<Option<BlockOutput>, Difference> {
+) -> Result<Option<BlockOutput<R>>, Difference> {
     let differs = |kind, details| Err(Difference { kind, context: context.to_owned(), details });
     match (expected, found) {
         (Ok(expected), Ok(found)) => match expected.compare(&found) {
@@ -320,8 +347,8 @@ pub(crate) fn same<E: Error, F: Error>(
 }
 
 /// Compares the observed steps of a valid block.
-pub(crate) fn same_steps<E>(
-    executed: &Executed<E>,
+pub(crate) fn same_steps<E, R>(
+    executed: &Executed<E, R>,
     expected: &Observed,
     found: &Observed,
     context: &str,
@@ -354,7 +381,7 @@ fn invalid_index(invalid: &InvalidBlock) -> Option<usize> {
     }
 }
 
-fn summary<E: Error>(executed: &Executed<E>) -> String {
+fn summary<E: Error, R>(executed: &Executed<E, R>) -> String {
     match executed {
         Ok(output) => format!("success with {} gas", output.gas_used),
         Err(error) => error.to_string(),

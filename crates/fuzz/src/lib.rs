@@ -3,6 +3,7 @@
 //! 1. [`Block::random`] generates a block from a seed. Its contracts have random bytecode that
 //!    accesses storage and calls, creates and destroys contracts. Some of its transactions conflict
 //!    in patterns that are difficult for schedulers.
+//!    Under the rules of an OP Stack rollup, it also has deposits and fee vaults.
 //! 2. [`check`] executes the block sequentially, in parallel and with plain revm, and returns the
 //!    first difference.
 //! 3. [`shrink`] removes everything that the difference does not depend on.
@@ -31,6 +32,7 @@ mod dice;
 mod perturb;
 mod program;
 mod reproduce;
+mod rollup;
 mod rules;
 pub mod search;
 mod shapes;

@@ -3,7 +3,7 @@
 use std::error::Error;
 
 use warpline_engine::{
-    Engine, Strategy,
+    BlockVm, Engine, Strategy,
     testing::{Perturbation, Sabotage},
 };
 use warpline_testkit::Observed;
@@ -13,9 +13,9 @@ use crate::{
     dice::block_seed,
 };
 
-impl Check<'_> {
+impl<V: BlockVm> Check<'_, V> {
     /// The engine, with broken validation if [`Effort::sabotage`](crate::Effort::sabotage) is set.
-    pub(crate) fn tampered_with(&self, engine: &Engine) -> Engine {
+    pub(crate) fn tampered_with(&self, engine: &Engine<V>) -> Engine<V> {
         engine.perturbed(self.tampering(Perturbation::default()))
     }
 
@@ -30,9 +30,9 @@ impl Check<'_> {
     /// Executes in parallel, each time with another perturbed schedule.
     pub(crate) fn perturbed<E: Error>(
         &self,
-        engine: &Engine,
+        engine: &Engine<V>,
         width: usize,
-        (sequential, steps): (&Executed<E>, &Observed),
+        (sequential, steps): (&Executed<E, V::Receipt>, &Observed),
         tally: &mut Tally,
     ) -> Result<(), Difference> {
         for round in 0..self.effort.perturbed {

@@ -9,12 +9,14 @@ use alloy_consensus::{
 };
 use alloy_eip7928::compute_block_access_list_hash;
 use alloy_eips::eip4895::Withdrawals;
+use alloy_evm::block::BlockExecutionError;
 use alloy_primitives::{Address, B256, U256, hex};
 use alloy_rlp::Encodable;
 use serde_json::{Map, Value, json};
 use warpline_chain::EthereumHardforks;
 use warpline_engine::{
-    Engine, EngineConfig, Ethereum, ExecuteOptions, ExecutionError, PoolError, Strategy,
+    Engine, EngineConfig, Ethereum, ExecuteOptions, ExecutionError, InvalidBlock, PoolError,
+    Strategy,
 };
 use warpline_primitives::{
     BlockOutput, MemoryState, MissingState, RecoveredBlock, StateSource, Transaction,
@@ -52,6 +54,11 @@ pub fn reproducer(
     name: &str,
     notes: &[(&str, String)],
 ) -> Result<Value, ReproduceError> {
+    if generated.op_block().is_some() {
+        let reason =
+            BlockExecutionError::msg("a blockchain test cannot describe the block of a rollup");
+        return Err(ReproduceError::Reference(InvalidBlock::System(reason).into()));
+    }
     let engine =
         Engine::new(Ethereum::new(generated.chain.clone()), EngineConfig::with_threads(1))?;
     let mut block = generated.block.clone();

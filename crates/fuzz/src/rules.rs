@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use warpline_chain::{ChainConfig, ChainSpec};
+use warpline_chain::{ChainConfig, ChainSpec, OpFork, OpSchedule};
 use warpline_testkit::Fork;
 
 use crate::dice::Dice;
@@ -16,6 +16,8 @@ pub struct Rules {
     reference: bool,
     /// How often the fork is chosen, relative to the others.
     weight: u64,
+    /// The fork of an OP Stack rollup, whose EVM is that of `fork`.
+    op_fork: Option<OpFork>,
 }
 
 /// There is no fork with this name.
@@ -24,7 +26,11 @@ pub struct Rules {
 pub struct UnknownRules(Box<str>);
 
 const fn rules(name: &'static str, fork: Fork, weight: u64) -> Rules {
-    Rules { name, fork, reference: !matches!(fork, Fork::Constantinople), weight }
+    Rules { name, fork, reference: !matches!(fork, Fork::Constantinople), weight, op_fork: None }
+}
+
+const fn rollup(fork: OpFork) -> Rules {
+    Rules { op_fork: Some(fork), ..rules(fork.name(), fork.evm(), 1) }
 }
 
 impl Rules {
@@ -51,6 +57,23 @@ impl Rules {
         rules("AllOfAmsterdam", Fork::Amsterdam, 2),
     ];
 
+    /// The rules of OP Stack rollups. [`Block::random`](crate::Block::random) uses them only on request.
+    pub const OP_STACK: &[Self] = &[
+        rollup(OpFork::Regolith),
+        rollup(OpFork::Canyon),
+        rollup(OpFork::Ecotone),
+        rollup(OpFork::Fjord),
+        rollup(OpFork::Holocene),
+        rollup(OpFork::Isthmus),
+        rollup(OpFork::Jovian),
+        rollup(OpFork::Karst),
+    ];
+
+    /// The fork, if these are the rules of an OP Stack rollup.
+    pub const fn op_fork(self) -> Option<OpFork> {
+        self.op_fork
+    }
+
     pub(crate) fn random(dice: &mut Dice) -> Self {
         Self::ALL[dice.weighted(&Self::ALL.map(|rules| rules.weight))]
     }
@@ -75,6 +98,9 @@ impl Rules {
     /// # Panics
     /// Never, because all names are known.
     pub fn chain(self) -> ChainSpec {
+        if let Some(fork) = self.op_fork {
+            return ChainSpec::of_op_stack(self.name, 1, OpSchedule::new([(fork, 0)]));
+        }
         let chain =
             ChainConfig::from_fixture_network(self.name, None).expect("the names are known");
         chain.rules_at_genesis().as_ref().clone()
@@ -100,7 +126,12 @@ impl FromStr for Rules {
         let named = |rules: &&Self| {
             rules.name.eq_ignore_ascii_case(name) || rules.fork.name().eq_ignore_ascii_case(name)
         };
-        Self::ALL.iter().find(named).copied().ok_or_else(|| UnknownRules(name.into()))
+        Self::ALL
+            .iter()
+            .chain(Self::OP_STACK)
+            .find(named)
+            .copied()
+            .ok_or_else(|| UnknownRules(name.into()))
     }
 }
 
@@ -110,7 +141,7 @@ mod tests {
 
     #[test]
     fn rules_have_a_chain_and_can_be_parsed() {
-        for rules in Rules::ALL {
+        for rules in Rules::ALL.into_iter().chain(Rules::OP_STACK.iter().copied()) {
             assert_eq!(rules.chain().fork_at(1, 1), rules.fork());
             assert_eq!(rules.name().parse(), Ok(rules));
         }

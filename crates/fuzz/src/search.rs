@@ -41,7 +41,7 @@ pub struct Args {
     /// Seed for all blocks [default: a random seed, which is printed].
     #[arg(long, value_name = "S")]
     pub seed: Option<u64>,
-    /// Rules for all blocks, such as `Osaka` [default: a random fork for each block].
+    /// Rules for all blocks, such as `Osaka` or `Jovian` [default: a random fork for each block].
     #[arg(long, value_name = "FORK")]
     pub fork: Option<Rules>,
     /// Execute only the block with this index, again and again.
@@ -127,7 +127,8 @@ pub fn run(args: &Args, output: &mut dyn Write) -> io::Result<Report> {
     let mut report = Report { seed, ..Report::default() };
     for round in 0.. {
         let index = args.only.unwrap_or(round);
-        let block = Block::random(block_seed(seed, index), args.fork);
+        let block =
+            Block::random(block_seed(seed, index), args.fork.or_else(|| rollup_rules(index)));
         report.blocks += 1;
         report.transactions += block.transaction_count();
         let generated = Arc::new(block.generate());
@@ -165,6 +166,12 @@ pub fn run(args: &Args, output: &mut dyn Write) -> io::Result<Report> {
         }
     }
     Ok(report)
+}
+
+/// The rules of a rollup for every fifth block, fork after fork.
+fn rollup_rules(index: u64) -> Option<Rules> {
+    let fork = usize::try_from(index / 5 % Rules::OP_STACK.len() as u64).ok()?;
+    (index % 5 == 4).then_some(Rules::OP_STACK[fork])
 }
 
 fn cannot_write(path: &Path) -> impl FnOnce(io::Error) -> io::Error {
