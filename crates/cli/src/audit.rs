@@ -15,6 +15,7 @@ use warpline_replay::{BlockInput, Capture, Captured, Captures, Origin};
 use crate::{
     FAILURE, SUCCESS, UNUSABLE,
     args::list,
+    family::of_any_family,
     json::{Target, Unusable},
     measure::{median, ms},
     remote::{self, Request, args::RemoteArgs},
@@ -78,7 +79,9 @@ fn inputs(
                 }
                 let fetched = it.map_err(|it| format!("block {}: {:#}", it.number, it.error));
                 Some(fetched.and_then(|it| match Capture::decode(&it.bytes) {
-                    Ok((capture, _)) => Ok(block(it.input.origin, capture)),
+                    Ok((capture, _)) => {
+                        Ok(block(of_any_family!(it.input, |_, input| input.origin), capture))
+                    }
                     Err(error) => Err(error.to_string()),
                 }))
             },

@@ -23,13 +23,14 @@ const SEED: u64 = 1;
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
+    let chain = args.chain.of_files(&args.blocks)?;
     let target = Target::open(args.json.as_deref())?;
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
     let engine = Engine::new(Ethereum::mainnet(), args.engine.config(args.conditions))?;
     let shapes = args.workloads.is_empty() && args.blocks.is_empty();
     let chosen = if shapes { &Workload::SHAPES[..] } else { &args.workloads };
     if args.ablate {
-        let (code, report) = ablate::run(args, &engine, &printer, chosen)?;
+        let (code, report) = ablate::run(args, chain, &engine, &printer, chosen)?;
         if let Some(target) = target {
             target.write(&report)?;
         }

@@ -10,8 +10,8 @@ use warpline_limits::FileLimit;
 /// The chain of the blocks.
 #[derive(Args, Debug)]
 pub(crate) struct ChainArgs {
-    /// The chain of the blocks: `mainnet`, `sepolia`, `hoodi`, or a genesis file [default: the one with their chain
-    /// id].
+    /// The chain of the blocks: a name such as `sepolia`, `hoodi`, `op-mainnet`, `base` or `unichain`, a genesis file,
+    /// or a `rollup.json` [default: the one with their chain id].
     #[arg(long, value_name = "NAME|FILE")]
     chain: Option<PathBuf>,
     /// The same as `--chain FILE`.
@@ -24,7 +24,7 @@ pub(crate) struct Named<'a> {
     /// The value of the option.
     pub(crate) name: &'a Path,
     pub(crate) config: ChainConfig,
-    /// `None` for a built-in chain.
+    /// `None` for a built-in chain and for a rollup.
     pub(crate) genesis: Option<Genesis>,
 }
 
@@ -39,16 +39,13 @@ impl ChainArgs {
         if let Some(id) = word.and_then(ChainSpec::id_of_name) {
             return Ok(Some(Named { name, config: ChainSpec::by_id(id)?.into(), genesis: None }));
         }
-        let read = || Ok(Genesis::from_json(FileLimit::GENESIS.read_text(name)?.as_bytes())?);
-        let genesis: anyhow::Result<Genesis> = read();
-        let genesis = genesis.with_context(|| match word.filter(|_| !name.exists()) {
+        read(name).map(Some).with_context(|| match word.filter(|_| !name.exists()) {
             Some(word) => {
-                format!("`{word}` is not `mainnet`, `sepolia`, `hoodi` or a genesis file")
+                let names = ChainSpec::built_in_names().collect::<Vec<_>>().join(", ");
+                format!("`{word}` is neither a genesis file nor one of {names}")
             }
             None => format!("genesis file {}", name.display()),
-        })?;
-        crate::chain::warn_of_unknown_fields(&name.display(), &genesis);
-        Ok(Some(Named { name, config: genesis.chain().clone(), genesis: Some(genesis) }))
+        })
     }
 
     /// The chain of the blocks in `inputs`; `None` if each block names its own.
@@ -63,4 +60,21 @@ impl ChainArgs {
         );
         Ok(named.map(|named| named.config))
     }
+}
+
+/// The chain that the file `name` describes.
+fn read(name: &Path) -> anyhow::Result<Named<'_>> {
+    let text = FileLimit::GENESIS.read_text(name)?;
+    let (named, warnings) = match ChainSpec::from_op_stack_file(text.as_bytes())? {
+        Some((rollup, warnings)) => {
+            (Named { name, config: rollup.into(), genesis: None }, warnings)
+        }
+        None => {
+            let genesis = Genesis::from_json(text.as_bytes())?;
+            let warnings = genesis.warnings().to_vec();
+            (Named { name, config: genesis.chain().clone(), genesis: Some(genesis) }, warnings)
+        }
+    };
+    crate::chain::warn_of_unknown_fields(&name.display(), &warnings);
+    Ok(named)
 }

@@ -7,11 +7,12 @@ use warpline_engine::{
     AccessListError, AccessListMode, Engine, Ethereum, ExecuteOptions, ExecutionError,
     InvalidBlock, PartError, Strategy,
 };
-use warpline_primitives::{BlockOutput, CommitObserver, WorkCounts};
+use warpline_primitives::{BlockOutput, CommitObserver, Receipt, WorkCounts};
 use warpline_replay::{BlockInput, ExecutionError as CaseError, ParentState, ParentStateError};
 
 use crate::{
     args::Mode,
+    family::Family,
     measure::{Subject, Timed},
 };
 
@@ -44,9 +45,9 @@ enum Disagreement {
 }
 
 /// The result and the figures of a block.
-pub(crate) struct Comparison {
+pub(crate) struct Comparison<R = Receipt> {
     /// The common result, or the difference.
-    pub(crate) result: Result<BlockOutput, CaseError>,
+    pub(crate) result: Result<BlockOutput<R>, CaseError>,
     /// Whether both ways gave the same result; `None` if only one was executed, or the input lacks
     /// state that both need.
     pub(crate) identical: Option<bool>,
@@ -71,16 +72,16 @@ pub(crate) const fn ways(mode: Mode) -> (bool, bool) {
 
 /// Executes the block in the ways that the mode asks for, and compares the results. The parallel
 /// execution uses `strategy`.
-pub(crate) fn both_ways(
-    subject: &Subject<'_, ParentState>,
+pub(crate) fn both_ways<V: Family>(
+    subject: &Subject<'_, ParentState, V>,
     mode: Mode,
     strategy: Strategy,
-) -> Comparison {
+) -> Comparison<V::Receipt> {
     let (sequentially, in_parallel) = ways(mode);
     let sequential = sequentially.then(|| subject.once(Strategy::Sequential));
     let parallel = in_parallel.then(|| subject.once(strategy));
 
-    let took = |attempt: &Option<Attempt>| {
+    let took = |attempt: &Option<Attempt<V::Receipt>>| {
         attempt.as_ref().and_then(|attempt| attempt.as_ref().ok()).map(|timed| timed.took)
     };
     let times = (took(&sequential), took(&parallel));
@@ -215,10 +216,13 @@ fn lacks_state(error: &(dyn Error + Send + Sync + 'static)) -> bool {
     matches!(error.downcast_ref(), Some(ExecutionError::<ParentStateError>::StateRead(_)))
 }
 
-type Attempt = Result<Timed, ExecutionError<ParentStateError>>;
+type Attempt<R = Receipt> = Result<Timed<R>, ExecutionError<ParentStateError>>;
 
 /// The common result, or the difference.
-fn agree(sequential: Attempt, parallel: Attempt) -> Result<BlockOutput, CaseError> {
+fn agree<R: PartialEq>(
+    sequential: Attempt<R>,
+    parallel: Attempt<R>,
+) -> Result<BlockOutput<R>, CaseError> {
     let disagreement: Disagreement = match (sequential, parallel) {
         (Ok(sequential), Ok(parallel)) => match sequential.output.compare(&parallel.output) {
             Ok(()) => return Ok(parallel.output),

@@ -59,7 +59,7 @@ pub(crate) fn run(args: &FetchArgs) -> anyhow::Result<u8> {
         if let Some(note) = &block.note {
             printer.line(Styled(FAINT, note))?;
         }
-        let number = block.row.block_number;
+        let (number, transactions) = (block.row.block_number, block.row.transactions);
         if let Some(sink) = &mut sink {
             sink.write(block.row, &block.bytes)?;
         }
@@ -70,7 +70,7 @@ pub(crate) fn run(args: &FetchArgs) -> anyhow::Result<u8> {
         printer.line(format_args!(
             "{:>9}  {:>5}  {:<8}  {:>10}  {from}",
             number,
-            block.input.transaction_count(),
+            transactions,
             if block.is_witness { "witness" } else { "snapshot" },
             block.bytes.len(),
         ))?;

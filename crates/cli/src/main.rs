@@ -12,6 +12,7 @@ mod compare;
 mod conformance;
 mod convert;
 mod dev;
+mod family;
 mod features;
 mod fetch;
 mod file_arg;

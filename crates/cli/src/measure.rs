@@ -16,12 +16,13 @@ use warpline_engine::{
     AccessListError, AccessListMode, Engine, Ethereum, ExecuteOptions, ExecutionError,
     InvalidBlock, Strategy,
 };
-use warpline_primitives::{AccessHints, BlockOutput, RecoveredBlock, StateSource};
+use warpline_primitives::{AccessHints, BlockOutput, Receipt, StateSource};
 use warpline_workloads::LatentSource;
 
 use crate::{
     args::{ConditionArgs, Mode},
     compare::ways,
+    family::{BlockOf, Family},
 };
 
 /// `report` repeats a short execution until this time is spent.
@@ -39,8 +40,8 @@ pub(crate) const PARTLY_BUSY: &str =
     "Other programs disturbed the blocks marked `busy`, which do not count for the speed-up.";
 
 /// One execution.
-pub(crate) struct Timed {
-    pub(crate) output: BlockOutput,
+pub(crate) struct Timed<R = Receipt> {
+    pub(crate) output: BlockOutput<R>,
     pub(crate) took: Duration,
     /// Largest number of concurrent reads of the parent state, if reads are slow.
     pub(crate) read_depth: Option<usize>,
@@ -113,9 +114,9 @@ pub(crate) fn is_busy(core_share: f64) -> bool {
 }
 
 /// A block, the state it starts from and the engine that executes it.
-pub(crate) struct Subject<'a, S> {
-    pub(crate) engine: &'a Engine<Ethereum>,
-    pub(crate) block: &'a RecoveredBlock,
+pub(crate) struct Subject<'a, S, V: Family = Ethereum> {
+    pub(crate) engine: &'a Engine<V>,
+    pub(crate) block: &'a BlockOf<V>,
     pub(crate) state: &'a S,
     /// Artificial delay of the first read of each key.
     latency: Option<Duration>,
@@ -125,11 +126,11 @@ pub(crate) struct Subject<'a, S> {
     hints: Option<&'a AccessHints>,
 }
 
-impl<'a, S: StateSource> Subject<'a, S> {
+impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
     /// A block under `conditions`, without an access list so far.
     pub(crate) fn new(
-        engine: &'a Engine<Ethereum>,
-        block: &'a RecoveredBlock,
+        engine: &'a Engine<V>,
+        block: &'a BlockOf<V>,
         state: &'a S,
         conditions: ConditionArgs,
     ) -> Self {
@@ -138,11 +139,7 @@ impl<'a, S: StateSource> Subject<'a, S> {
     }
 
     /// A block without special conditions.
-    pub(crate) const fn plain(
-        engine: &'a Engine<Ethereum>,
-        block: &'a RecoveredBlock,
-        state: &'a S,
-    ) -> Self {
+    pub(crate) const fn plain(engine: &'a Engine<V>, block: &'a BlockOf<V>, state: &'a S) -> Self {
         Self { engine, block, state, latency: None, list: None, hints: None }
     }
 
@@ -175,7 +172,10 @@ impl<'a, S: StateSource> Subject<'a, S> {
     }
 
     /// Executes once.
-    pub(crate) fn once(&self, strategy: Strategy) -> Result<Timed, ExecutionError<S::Error>> {
+    pub(crate) fn once(
+        &self,
+        strategy: Strategy,
+    ) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
         let list = self.list.as_ref().filter(|_| strategy != Strategy::Sequential);
         let mode = list.map_or(AccessListMode::ByFork, |list| AccessListMode::Verify(list));
         let mut options = ExecuteOptions::from(strategy).access_list(mode);
@@ -195,19 +195,19 @@ impl<'a, S: StateSource> Subject<'a, S> {
     }
 
     /// Executes once with the plain revm loop and revm's default cryptography.
-    pub(crate) fn reference(&self) -> Result<Timed, ExecutionError<S::Error>> {
+    pub(crate) fn reference(&self) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
         warpline_crypto::with_defaults(|| self.plain_revm())
     }
 
-    fn plain_revm(&self) -> Result<Timed, ExecutionError<S::Error>> {
+    fn plain_revm(&self) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
         let Some(latency) = self.latency else {
             let start = Instant::now();
-            let output = self.engine.execute_reference(self.block, self.state)?;
+            let output = V::reference(self.engine, self.block, self.state)?;
             return Ok(Timed { output, took: start.elapsed(), read_depth: None });
         };
         let source = LatentSource::new(self.state, latency);
         let start = Instant::now();
-        let output = self.engine.execute_reference(self.block, &source)?;
+        let output = V::reference(self.engine, self.block, &source)?;
         Ok(Timed { output, took: start.elapsed(), read_depth: Some(source.greatest_depth()) })
     }
 
@@ -257,7 +257,7 @@ impl<'a, S: StateSource> Subject<'a, S> {
 }
 
 /// `output` with the access list it was executed from, if any.
-fn with(list: Option<&BlockAccessList>, output: BlockOutput) -> BlockOutput {
+fn with<R>(list: Option<&BlockAccessList>, output: BlockOutput<R>) -> BlockOutput<R> {
     let access_list = list.cloned().or(output.access_list);
     BlockOutput { access_list, ..output }
 }

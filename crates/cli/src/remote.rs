@@ -28,8 +28,8 @@ use alloy_primitives::B256;
 use anyhow::Context as _;
 use warpline_chain::{ChainConfig, ChainSpec};
 use warpline_replay::{
-    BlockHead, BlockInput, Capture, CapturedState, FetchError, IndexRow, JsonRpc, Origin,
-    RemoteNode, Sample, StateFrom, chain_id_of,
+    BlockHead, Capture, CapturedState, FetchError, IndexRow, JsonRpc, Origin, RemoteNode, Sample,
+    StateFrom, chain_id_of,
 };
 use warpline_trie::StateTrie;
 
@@ -38,7 +38,7 @@ use self::{
     cache::{Cache, Cached},
     range::BlockRange,
 };
-use crate::block_chain::Named;
+use crate::{block_chain::Named, family::AnyBlock};
 
 type Connection = Arc<dyn JsonRpc + Send + Sync>;
 
@@ -121,7 +121,7 @@ impl Numbers {
 pub(crate) struct Fetched {
     /// The row for the index of a directory.
     pub(crate) row: IndexRow,
-    pub(crate) input: BlockInput,
+    pub(crate) input: AnyBlock,
     /// The block encoded as a capture.
     pub(crate) bytes: Vec<u8>,
     /// Whether the state is a witness rather than a snapshot.
@@ -346,9 +346,9 @@ impl<R: JsonRpc> Source<R> {
         Ok(Fetched { row, input, bytes, is_witness, is_new, kept, unkept, note })
     }
 
-    fn input(&self, head: &BlockHead, capture: Capture) -> anyhow::Result<BlockInput> {
+    fn input(&self, head: &BlockHead, capture: Capture) -> anyhow::Result<AnyBlock> {
         let origin = Origin::file(PathBuf::from(&self.shown));
-        Ok(capture.into_input(origin.with_case(head.header.number.to_string()))?)
+        Ok(AnyBlock::of(capture, origin.with_case(head.header.number.to_string()))?)
     }
 }
 

@@ -8,13 +8,14 @@ pub(crate) mod summary;
 
 use indicatif::{ProgressBar, ProgressStyle};
 use warpline_engine::{Engine, Ethereum};
-use warpline_replay::{BlockInput, ChainTest, Input, Inputs, Verdict, run_chain_test};
+use warpline_replay::{ChainTest, Verdict, run_chain_test};
 
 use bounds::Bounds;
 
 use crate::{
     FAILURE, SUCCESS, UNUSABLE,
     args::{Mode, ReplayArgs, list},
+    family::{self, AnyBlock, Family, Input, InputOf, of_any_family},
     json::{BlockRow, EngineInfo, ReplayReport, Target, TestFailure, Tests, Unusable},
     remote::{self, Fetching, NotFetched, Request},
     report::Companion,
@@ -45,13 +46,13 @@ pub(crate) fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
         session.fetched(blocks)?;
     } else if args.inputs.is_empty() {
         for input in embedded::blocks() {
-            session.block(&input?)?;
+            session.block(&input?.into())?;
             if session.is_enough() {
                 break;
             }
         }
     } else {
-        for input in Inputs::of_chain(&args.inputs, chain) {
+        for input in family::inputs(&args.inputs, chain) {
             session.input(input)?;
             if session.is_enough() {
                 break;
@@ -204,9 +205,13 @@ impl<'a> Session<'a> {
     }
 
     /// Replays a block that comes with its parent state.
-    fn block(&mut self, input: &BlockInput) -> anyhow::Result<()> {
+    fn block(&mut self, block: &AnyBlock) -> anyhow::Result<()> {
+        of_any_family!(block, |vm, input| self.block_of(vm, input))
+    }
+
+    fn block_of<V: Family>(&mut self, vm: &V, input: &InputOf<V>) -> anyhow::Result<()> {
         self.progress.set_message(input.origin.to_string());
-        let engine = self.engine.with_vm(Ethereum::new(input.chain.clone()));
+        let engine = self.engine.with_vm(vm.clone());
         let mut row = execute::verified_row(&engine, input, self.args);
         if let Some(validator) = self.validator.as_ref().filter(|_| row.is_sound()) {
             match validator.measure(&engine, input, self.args.repeat) {
@@ -218,7 +223,7 @@ impl<'a> Session<'a> {
         if let Some(report) = &mut self.report
             && row.is_sound()
         {
-            report.block(input)?;
+            report.block(vm, input)?;
         }
         self.progress.inc(1);
         self.rows.push(row);

@@ -9,7 +9,6 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use indicatif::{ProgressBar, ProgressStyle};
 use warpline_engine::{Engine, EngineConfig, Ethereum};
-use warpline_replay::{BlockInput, Input, Inputs};
 use warpline_savings::{
     BlockAnalysis, BlockRecord, CorePrice, Market, Names, Variant,
     report::{Report, Settings, WholeBlocks, WholeTimes},
@@ -19,6 +18,7 @@ use warpline_workloads::{Size, Workload, generate};
 use crate::{
     FAILURE, SUCCESS, UNUSABLE,
     args::{PriceArgs, ReportArgs},
+    family::{self, Family, Input, InputOf, of_any_family},
     output::Planned,
     replay::{embedded, execute},
     table::{BAD, FAINT, GOOD, Printer, STRONG, Styled, factor, megagas, millis},
@@ -48,14 +48,14 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
     }
     if args.inputs.is_empty() && args.workloads.is_empty() {
         for input in embedded::blocks() {
-            session.block(&input?)?;
+            session.input(Ok(Input::Block(input?.into())))?;
         }
         for workload in Workload::FIELDS {
             session.workload(workload, args.txs)?;
         }
     }
     if !args.inputs.is_empty() {
-        for input in Inputs::of_chain(&args.inputs, chain) {
+        for input in family::inputs(&args.inputs, chain) {
             session.input(input)?;
         }
     }
@@ -123,8 +123,8 @@ impl Companion {
     }
 
     /// Adds a verified block.
-    pub(crate) fn block(&mut self, input: &BlockInput) -> anyhow::Result<()> {
-        self.session.block(input)
+    pub(crate) fn block<V: Family>(&mut self, vm: &V, input: &InputOf<V>) -> anyhow::Result<()> {
+        self.session.block(vm, input)
     }
 
     /// Writes the report if it has blocks. Returns whether it includes all of them.
@@ -208,7 +208,7 @@ impl Session {
 
     fn input(&mut self, input: Result<Input, warpline_replay::InputError>) -> anyhow::Result<()> {
         match input {
-            Ok(Input::Block(input)) => self.block(&input),
+            Ok(Input::Block(block)) => of_any_family!(&block, |vm, input| self.block(vm, input)),
             Ok(Input::ChainTest(test)) => {
                 let note = format!("{}: a blockchain test, which is not measured", test.origin);
                 Ok(self.print(Styled(FAINT, note))?)
@@ -225,13 +225,12 @@ impl Session {
     }
 
     /// Verifies and measures a block.
-    fn block(&mut self, input: &BlockInput) -> anyhow::Result<()> {
+    fn block<V: Family>(&mut self, vm: &V, input: &InputOf<V>) -> anyhow::Result<()> {
         if self.without.contains(&input.number()) {
             self.left_out.push(input.number());
             return Ok(());
         }
         self.progress.set_message(input.origin.to_string());
-        let vm = Ethereum::new(input.chain.clone());
         let engines: Vec<_> =
             self.engines.iter().map(|engine| engine.with_vm(vm.clone())).collect();
         let output = match execute::proven(&engines[0], input) {
@@ -285,10 +284,10 @@ impl Session {
         self.take(record::record(&engines, &subject, &output, self.repeat), &subject)
     }
 
-    fn take<S: warpline_primitives::StateSource>(
+    fn take<S: warpline_primitives::StateSource, T>(
         &mut self,
         record: Result<BlockRecord, record::RecordError<S::Error>>,
-        subject: &Subject<'_, S>,
+        subject: &Subject<'_, S, T>,
     ) -> anyhow::Result<()>
     where
         S::Error: std::error::Error + 'static,

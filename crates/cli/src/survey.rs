@@ -18,6 +18,7 @@ use warpline_survey::{
 use crate::{
     FAILURE, SUCCESS, UNUSABLE,
     args::{ConditionArgs, EngineArgs, list},
+    block_chain::ChainArgs,
     table::{BAD, FAINT, GOOD, Printer, STRONG, Styled, counted, is_broken_pipe},
 };
 
@@ -31,6 +32,8 @@ pub(crate) struct SurveyArgs {
     /// Files, directories and archives with blocks, or `-` for captures from standard input.
     #[arg(value_name = "INPUT", required = true)]
     inputs: Vec<PathBuf>,
+    #[command(flatten)]
+    chain: ChainArgs,
     /// The question about each block.
     #[arg(long, value_enum)]
     ask: Ask,
@@ -82,6 +85,7 @@ pub(crate) fn run(args: &SurveyArgs) -> anyhow::Result<u8> {
             pipe.display()
         );
     }
+    let chain = args.chain.of_files(&args.inputs)?;
     let mut answers = Answers::open_after(&args.out, &question, &program()?, is_earlier_release)?;
     let engine = Engine::new(Ethereum::mainnet(), args.engine.config(ConditionArgs::default()))?;
     let survey = Survey {
@@ -95,7 +99,8 @@ pub(crate) fn run(args: &SurveyArgs) -> anyhow::Result<u8> {
         let note = format!("continuing the answers of an earlier release ({program})");
         progress.say(Styled(FAINT, note));
     }
-    let summary = survey.run(&engine, &mut answers, |event| progress.take(&event))?;
+    let summary = survey
+        .run_on_chain(chain.as_ref(), &engine, &mut answers, |event| progress.take(&event))?;
     progress.bar.finish_and_clear();
     let Progress { unusable, examined, known, .. } = progress;
     let found = examined.len() + known + unusable;

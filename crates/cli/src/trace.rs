@@ -6,6 +6,7 @@ use std::{
     sync::Arc,
 };
 
+use alloy_consensus::transaction::TxHashRef as _;
 use alloy_primitives::B256;
 use alloy_rpc_types_trace::geth::{
     GethDebugTracerConfig, GethDebugTracerType, GethDebugTracingOptions,
@@ -16,8 +17,7 @@ use serde::Serialize;
 use warpline_calls::{InspectOptions, TraceError, TracedTransaction};
 use warpline_engine::{Engine, Ethereum};
 use warpline_replay::{
-    BlockInput, CompleteState, Input, InputError, Inputs, Ommers, Origin, ParentState,
-    ParentStateError,
+    BlockInput, CompleteState, InputError, Ommers, Origin, ParentState, ParentStateError,
 };
 use warpline_workloads::{SealedCase, default_chain};
 
@@ -25,6 +25,7 @@ use crate::{
     FAILURE, SUCCESS, UNUSABLE,
     args::{ConditionArgs, EngineArgs},
     block_chain::ChainArgs,
+    family::{self, Family, Input, InputOf, of_any_family},
     output::{Output, ensure_other},
     table::{BAD, Styled},
 };
@@ -91,15 +92,17 @@ pub(crate) fn run(args: &TraceArgs) -> anyhow::Result<u8> {
     let mut unusable = 0;
     if args.inputs.is_empty() {
         for input in generated(&session.engine)? {
-            session.block(&input)?;
+            session.block(&Ethereum::new(input.chain.clone()), &input)?;
         }
     }
-    for input in Inputs::of_chain(&args.inputs, chain) {
+    for input in family::inputs(&args.inputs, chain) {
         if let (Some(out), Some(origin)) = (&args.out, origin(&input)) {
             ensure_other(out, &origin.path)?;
         }
         match input {
-            Ok(Input::Block(input)) => session.block(&input)?,
+            Ok(Input::Block(block)) => {
+                of_any_family!(&block, |vm, input| session.block(vm, input))?
+            }
             Ok(Input::ChainTest(test)) => {
                 complain(format_args!("{}: a blockchain test has no block to trace", test.origin));
                 unusable += 1;
@@ -167,7 +170,7 @@ fn options(args: &TraceArgs) -> anyhow::Result<GethDebugTracingOptions> {
 /// The file of an input. For an input directory, it is only known while reading.
 fn origin(input: &Result<Input, InputError>) -> Option<&Origin> {
     match input {
-        Ok(Input::Block(block)) => Some(&block.origin),
+        Ok(Input::Block(block)) => Some(of_any_family!(block, |_, input| &input.origin)),
         Ok(Input::ChainTest(test)) => Some(&test.origin),
         Ok(Input::Skipped(_)) => None,
         Err(error) => Some(&error.origin),
@@ -192,8 +195,8 @@ struct Session {
 impl Session {
     /// Traces a block and writes its line, unless `--tx` names a transaction that is not in the
     /// block.
-    fn block(&mut self, input: &BlockInput) -> anyhow::Result<()> {
-        match self.trace(input) {
+    fn block<V: Family>(&mut self, vm: &V, input: &InputOf<V>) -> anyhow::Result<()> {
+        match self.trace(vm, input) {
             Ok(None) => Ok(()),
             Ok(Some(traces)) => {
                 let line = Line { block: input.number(), hash: input.hash(), traces: &traces };
@@ -212,23 +215,31 @@ impl Session {
         }
     }
 
-    fn trace(
+    fn trace<V: Family>(
         &self,
-        input: &BlockInput,
+        vm: &V,
+        input: &InputOf<V>,
     ) -> Result<Option<Vec<TracedTransaction>>, TraceError<ParentStateError>> {
-        let engine = self.engine.with_vm(Ethereum::new(input.chain.clone()));
+        let engine = self.engine.with_vm(vm.clone());
         let (block, source, options) = (&input.block, &input.parent, InspectOptions::default());
         let hashes = || block.transactions.iter().map(|tx| *tx.inner().tx_hash());
         let index = match self.wanted {
             None => {
-                return warpline_calls::trace_block(&engine, block, source, &self.tracing, options)
-                    .map(Some);
+                return warpline_calls::trace_block_of(
+                    &engine,
+                    block,
+                    source,
+                    &self.tracing,
+                    options,
+                    |_, trace| trace,
+                )
+                .map(Some);
             }
             Some(Wanted::Index(index)) => Some(index).filter(|at| *at < block.transactions.len()),
             Some(Wanted::Hash(wanted)) => hashes().position(|hash| hash == wanted),
         };
         let Some(index) = index else { return Ok(None) };
-        let result = warpline_calls::trace_transaction(
+        let result = warpline_calls::trace_transaction_of(
             &engine,
             block,
             source,

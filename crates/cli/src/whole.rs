@@ -3,31 +3,25 @@
 //! Each run starts with the block's RLP and the parent state: a witness as bytes, a snapshot as hash maps. Only the
 //! engine's analysed code survives a run. Each run must reach the verdict, or the measurement fails.
 
-use std::{
-    error::Error,
-    time::{Duration, Instant},
-};
+use std::time::{Duration, Instant};
 
-use alloy_consensus::transaction::{Recovered, SignerRecoverable as _};
+use alloy_consensus::{
+    BlockBody,
+    transaction::{Recovered, SignerRecoverable},
+};
 use alloy_primitives::Address;
 use rayon::{ThreadPool, ThreadPoolBuilder, prelude::*};
 use warpline_crypto::Simd;
-use warpline_engine::{Engine, Ethereum, Strategy};
-use warpline_primitives::{
-    BlockOutput, MemoryState, RecoveredBlock, SenderSource as _, Transaction,
-};
-use warpline_replay::{
-    BlockInput, ParentState, PendingSenders, SignatureRange, VerifyError,
-    decode_block_without_senders, verify,
-};
+use warpline_engine::Engine;
+use warpline_primitives::{RecoveredBlock, SenderSource as _};
+use warpline_replay::{ParentState, SignatureRange, VerifyError, decode_block_of};
 use warpline_savings::report::{WholeBlocks, WholeSteps, WholeTimes};
 
 use crate::{
+    family::{Failure, Family, InputOf, OutputOf},
     measure::{median, ms},
     table::{Printer, STRONG, Styled, counted, factor, time},
 };
-
-type Failure = Box<dyn Error + Send + Sync>;
 
 /// The ways to validate a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -60,13 +54,16 @@ impl Validator {
     }
 
     /// The medians of `repeat` validations in each way, in turn. `input` must be valid.
-    pub(crate) fn measure(
+    pub(crate) fn measure<V: Family>(
         &self,
-        engine: &Engine<Ethereum>,
-        input: &BlockInput,
+        engine: &Engine<V>,
+        input: &InputOf<V>,
         repeat: u32,
     ) -> Result<WholeTimes, Failure> {
-        let rlp = warpline_node::encode_block(&input.block);
+        let RecoveredBlock { header, transactions, ommers, withdrawals, .. } = input.block.clone();
+        let transactions = transactions.into_iter().map(Recovered::into_inner).collect();
+        let rlp =
+            alloy_rlp::encode(BlockBody { transactions, ommers, withdrawals }.into_block(header));
         let senders = input.block.transactions.iter().map(Recovered::signer).collect();
         let mut subject = Subject { engine, rlp, senders, input: input.clone() };
         let mut runs: [Vec<Laps>; 3] = Default::default();
@@ -108,16 +105,16 @@ fn as_baseline<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failur
 }
 
 /// A block to validate.
-struct Subject<'a> {
-    engine: &'a Engine<Ethereum>,
+struct Subject<'a, V: Family> {
+    engine: &'a Engine<V>,
     rlp: Vec<u8>,
     /// The senders that each run must find.
     senders: Vec<Address>,
     /// Each run replaces the block, and a witness.
-    input: BlockInput,
+    input: InputOf<V>,
 }
 
-impl Subject<'_> {
+impl<V: Family> Subject<'_, V> {
     /// Validates twice, and returns the times of the second run. The first run after another kind finds cold caches
     /// and sleeping threads.
     fn warm(&mut self, way: Way) -> Result<Laps, Failure> {
@@ -129,32 +126,27 @@ impl Subject<'_> {
         let Self { engine, rlp, input, .. } = self;
         let mut laps = Laps::default();
         let [decoding, witness, recovery, execution, roots, state_root] = &mut laps;
-        input.block = timed(decoding, || decode_block_without_senders(rlp))?;
+        input.block = timed(decoding, || decode_block_of(rlp))?;
         if let ParentState::Witness(state) = &mut input.parent {
             *state = timed(witness, || state.decoded_again())?;
         }
         let (output, senders) = if way == Way::Overlapped {
             timed(execution, || {
-                let senders = PendingSenders::new(&input.block, &input.chain);
-                let output = engine.execute_recovering(
-                    &input.block,
-                    &senders,
-                    &input.parent,
-                    Strategy::Auto,
-                );
+                let senders = V::senders(input);
+                let output = V::execute_recovering(engine, input, &senders);
                 senders.finish().map(|senders| (output, senders))
             })?
         } else {
-            let senders = timed(recovery, || recover(input, way))?;
+            let senders = timed(recovery, || recover::<V>(input, way))?;
             let output = timed(execution, || match way {
-                Way::Baseline => engine.execute_reference(&input.block, &input.parent),
+                Way::Baseline => V::reference(engine, &input.block, &input.parent),
                 _ => engine.execute(&input.block, &input.parent),
             });
             (output, senders)
         };
         let output = output?;
-        timed(roots, || check_other_roots(input, &output))?;
-        if !timed(state_root, || check_state_root(input, &output))? {
+        timed(roots, || check_other_roots::<V>(input, &output))?;
+        if !timed(state_root, || check_state_root::<V>(input, &output))? {
             *state_root = Duration::ZERO;
         }
         if senders != self.senders {
@@ -172,11 +164,11 @@ fn timed<T>(lap: &mut Duration, step: impl FnOnce() -> T) -> T {
 }
 
 /// Recovers the senders on all threads, and puts them into the block.
-fn recover(input: &mut BlockInput, way: Way) -> Result<Vec<Address>, Failure> {
+fn recover<V: Family>(input: &mut InputOf<V>, way: Way) -> Result<Vec<Address>, Failure> {
     let senders: Vec<Address> = if way == Way::Baseline {
         let recover = match SignatureRange::at(&input.chain, input.number()) {
-            SignatureRange::Full => Transaction::recover_signer_unchecked,
-            SignatureRange::LowerHalf => Transaction::recover_signer,
+            SignatureRange::Full => SignerRecoverable::recover_signer_unchecked,
+            SignatureRange::LowerHalf => SignerRecoverable::recover_signer,
         };
         input
             .block
@@ -185,7 +177,7 @@ fn recover(input: &mut BlockInput, way: Way) -> Result<Vec<Address>, Failure> {
             .map(|tx| recover(tx.inner()))
             .collect::<Result<_, _>>()?
     } else {
-        let senders = PendingSenders::new(&input.block, &input.chain);
+        let senders = V::senders(input);
         (0..senders.open_parts()).into_par_iter().for_each(|_| _ = senders.recover_part());
         senders.finish()?
     };
@@ -197,25 +189,20 @@ fn recover(input: &mut BlockInput, way: Way) -> Result<Vec<Address>, Failure> {
 }
 
 /// Checks everything but the state root. Receipts before Byzantium contain state roots, so their root is left out.
-fn check_other_roots(input: &BlockInput, output: &BlockOutput) -> Result<(), Failure> {
-    let no_trie = ParentState::Snapshot(MemoryState::default());
-    let (body, results) = rayon::join(
-        || input.check(),
-        || verify(&input.block, &no_trie, &input.chain, output, None),
-    );
-    body?;
-    results?;
-    Ok(())
+fn check_other_roots<V: Family>(input: &InputOf<V>, output: &OutputOf<V>) -> Result<(), Failure> {
+    let (body, results) = rayon::join(|| V::check(input), || V::verify_receipts(input, output));
+    body.and(results)
 }
 
 /// Checks the state root. Returns `false` for a snapshot, and for a witness that lacks a node for it.
-fn check_state_root(input: &BlockInput, output: &BlockOutput) -> Result<bool, VerifyError> {
+fn check_state_root<V: Family>(input: &InputOf<V>, output: &OutputOf<V>) -> Result<bool, Failure> {
     let after = input.parent.trie().and_then(|trie| trie.clone().applied(&output.state).ok());
-    let expected = input.block.header.state_root;
-    match after.map(|mut trie| trie.root()) {
-        Some(found) if found != expected => Err(VerifyError::StateRoot { expected, found }),
-        found => Ok(found.is_some()),
+    let Some(mut after) = after else { return Ok(false) };
+    let (expected, found) = (input.block.header.state_root, after.root());
+    if found != expected {
+        return Err(VerifyError::StateRoot { expected, found }.into());
     }
+    V::verify_state(input, &after).map(|()| true)
 }
 
 /// Prints the table of the steps, and a sentence about the whole. Without a speed-up, it prints only times.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use anyhow::Context as _;
+use warpline_chain::ChainConfig;
 use warpline_engine::{Engine, Ethereum, Strategy, Technique, Techniques};
 use warpline_primitives::{RecoveredBlock, StateSource};
 use warpline_replay::{BlockInput, Input, Inputs};
@@ -19,11 +20,12 @@ use crate::{
 /// Measures the workloads and blocks, and returns the exit status and the report.
 pub(super) fn run(
     args: &BenchArgs,
+    chain: Option<ChainConfig>,
     engine: &Engine<Ethereum>,
     printer: &Printer,
     workloads: &[Workload],
 ) -> anyhow::Result<(u8, AblationReport)> {
-    let blocks = blocks_with_state(args)?;
+    let blocks = blocks_with_state(args, chain)?;
     let variants = variants();
     let mut titles = format!("{:<22} {:>6} {:>7}", "workload", "txs", "noise");
     for (name, _) in &variants {
@@ -69,9 +71,12 @@ fn variants() -> Vec<(&'static str, Techniques)> {
 }
 
 /// The blocks that come with their parent state. Blocks of blockchain tests do not.
-fn blocks_with_state(args: &BenchArgs) -> anyhow::Result<Vec<BlockInput>> {
+fn blocks_with_state(
+    args: &BenchArgs,
+    chain: Option<ChainConfig>,
+) -> anyhow::Result<Vec<BlockInput>> {
     let mut blocks = Vec::new();
-    for input in Inputs::open(&args.blocks) {
+    for input in Inputs::of_chain(&args.blocks, chain) {
         if let Input::Block(input) = input? {
             blocks.push(*input);
         }

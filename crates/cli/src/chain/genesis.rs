@@ -4,7 +4,7 @@ use std::{cell::OnceCell, ffi::OsString, fmt, io::Write as _, path::PathBuf};
 
 use alloy_primitives::B256;
 use anyhow::Context as _;
-use warpline_chain::{Genesis, GenesisError, GenesisForm, RequestContract};
+use warpline_chain::{Genesis, GenesisError, GenesisForm, GenesisWarning, RequestContract};
 use warpline_limits::FileLimit;
 use warpline_node::{Adopted, ChainSource, OpenError};
 use warpline_primitives::StateSource as _;
@@ -55,7 +55,7 @@ impl ChainArg {
                  add its code to `alloc` at {address}"
             );
         }
-        warn_of_unknown_fields(self, genesis);
+        warn_of_unknown_fields(self, genesis.warnings());
         for contract in RequestContract::scheduled_in(genesis.chain().rules_at_genesis()) {
             if genesis.alloc().get(&contract.address).is_none_or(|it| it.code.is_empty()) {
                 warn_of_missing(self, contract);
@@ -100,7 +100,7 @@ impl Definition<'_> {
         let adopted = self.source.adopt(database)?;
         let view = database.view()?;
         let stored = Genesis::read(&view.chain_config()?, GenesisForm::Stored)?;
-        warn_of_unknown_fields(self.name, &stored);
+        warn_of_unknown_fields(self.name, stored.warnings());
         let state = view.state();
         for contract in RequestContract::scheduled_in(stored.chain().rules_at_genesis()) {
             if state.account(contract.address)?.is_none_or(|account| !account.has_code()) {
@@ -112,8 +112,8 @@ impl Definition<'_> {
 }
 
 /// Tells the user about the fields of a genesis file that have no effect.
-pub(crate) fn warn_of_unknown_fields(file: &impl fmt::Display, genesis: &Genesis) {
-    for warning in genesis.warnings() {
+pub(crate) fn warn_of_unknown_fields(file: &impl fmt::Display, warnings: &[GenesisWarning]) {
+    for warning in warnings {
         warn(file, warning);
     }
 }

@@ -4,10 +4,12 @@
 
 use std::path::PathBuf;
 
-use warpline_engine::{Engine, EngineConfig, Ethereum, ExecutionError, Strategy};
+use warpline_engine::{Engine, EngineConfig, ExecutionError, Strategy};
 use warpline_replay::{
     BlockHead, Capture, CapturedState, FetchError, JsonRpc, Origin, RemoteNode, StateFrom,
 };
+
+use crate::family::{AnyBlock, of_any_family};
 
 /// Fetches a block with its parent state. Also returns a remark if the witness is unusable.
 pub(super) fn capture<R: JsonRpc>(
@@ -35,12 +37,15 @@ pub(super) fn capture<R: JsonRpc>(
 /// Describes the first value that the block reads and its witness lacks.
 fn gap(capture: &Capture) -> anyhow::Result<Option<String>> {
     // The caller reports a malformed capture, with its origin.
-    let Ok(input) = capture.clone().into_input(Origin::file(PathBuf::new())) else {
+    let Ok(block) = AnyBlock::of(capture.clone(), Origin::file(PathBuf::new())) else {
         return Ok(None);
     };
-    let engine = Engine::new(Ethereum::new(input.chain.clone()), EngineConfig::with_threads(1))?;
-    Ok(match engine.execute_with(&input.block, &input.parent, Strategy::Sequential) {
-        Err(ExecutionError::StateRead(error)) => Some(format!("is incomplete ({error})")),
+    let failure = of_any_family!(block, |vm, input| {
+        let engine = Engine::new(vm, EngineConfig::with_threads(1))?;
+        engine.execute_with(&input.block, &input.parent, Strategy::Sequential).err()
+    });
+    Ok(match failure {
+        Some(ExecutionError::StateRead(error)) => Some(format!("is incomplete ({error})")),
         _ => None,
     })
 }

@@ -3,22 +3,22 @@
 
 use std::error::Error;
 
-use warpline_engine::{Engine, Ethereum, ExecuteOptions, ExecutionError, Strategy};
+use warpline_engine::{Engine, Ethereum, Strategy};
 use warpline_primitives::{BlockOutput, CommitObserver, StateSource};
 use warpline_replay::{
-    BlockInput, BlockOutcome, CaseReport, ExecutionError as CaseError, ParentStateError, Proof,
-    ProofLimit,
+    BlockInput, BlockOutcome, CaseReport, ExecutionError as CaseError, Proof, ProofLimit,
 };
 
 use crate::{
     args::{Mode, ReplayArgs},
     compare::{self, Comparison},
+    family::{Failure, Family, InputOf, OutputOf},
     json::BlockRow,
     measure::{Subject, ms},
 };
 
 /// The row of a block that is not executed yet.
-fn row_of(input: &BlockInput) -> BlockRow {
+fn row_of<T>(input: &BlockInput<T>) -> BlockRow {
     BlockRow {
         number: input.number(),
         hash: input.hash(),
@@ -31,13 +31,13 @@ fn row_of(input: &BlockInput) -> BlockRow {
 }
 
 /// Executes, verifies and measures a block that comes with its parent state.
-pub(crate) fn verified_row(
-    engine: &Engine<Ethereum>,
-    input: &BlockInput,
+pub(crate) fn verified_row<V: Family>(
+    engine: &Engine<V>,
+    input: &InputOf<V>,
     args: &ReplayArgs,
 ) -> BlockRow {
     let mut row = row_of(input);
-    if let Err(error) = input.check() {
+    if let Err(error) = V::check(input) {
         row.error = Some(error.to_string());
         return row;
     }
@@ -57,7 +57,7 @@ pub(crate) fn verified_row(
             return row;
         }
     };
-    match prove(engine, input, &output) {
+    match V::verify(engine, input, &output) {
         Ok(proof) => row.prove(&proof),
         Err(error) => row.error = Some(error.to_string()),
     }
@@ -69,37 +69,14 @@ pub(crate) fn verified_row(
 }
 
 /// Executes a block sequentially and verifies the output.
-pub(crate) fn proven(
-    engine: &Engine<Ethereum>,
-    input: &BlockInput,
-) -> Result<(BlockOutput, Proof), Box<dyn Error + Send + Sync>> {
-    input.check()?;
+pub(crate) fn proven<V: Family>(
+    engine: &Engine<V>,
+    input: &InputOf<V>,
+) -> Result<(OutputOf<V>, Proof), Failure> {
+    V::check(input)?;
     let output = engine.execute_with(&input.block, &input.parent, Strategy::Sequential)?;
-    let proof = prove(engine, input, &output)?;
+    let proof = V::verify(engine, input, &output)?;
     Ok((output, proof))
-}
-
-/// Verifies `output` against the header, as far as the parent state allows.
-fn prove(
-    engine: &Engine<Ethereum>,
-    input: &BlockInput,
-    output: &BlockOutput,
-) -> Result<Proof, Box<dyn Error + Send + Sync>> {
-    let roots = roots(engine, input)?;
-    Ok(input.verify(output, roots.as_ref())?)
-}
-
-/// Collects the state roots that receipts before Byzantium carry. This takes an execution of its own:
-/// the observer would slow down a timed one.
-fn roots(
-    engine: &Engine<Ethereum>,
-    input: &BlockInput,
-) -> Result<Option<warpline_replay::TransactionRoots>, ExecutionError<ParentStateError>> {
-    let Some(mut roots) = input.transaction_roots() else { return Ok(None) };
-    let observer: &mut dyn CommitObserver = &mut roots;
-    let options = ExecuteOptions::default().observed_by(observer);
-    engine.execute_with(&input.block, &input.parent, options)?;
-    Ok(Some(roots))
 }
 
 /// Executes the block of a blockchain test.
@@ -116,7 +93,11 @@ pub(crate) fn test_row(
 }
 
 /// Replaces the times of the first execution by medians.
-fn measure<S: StateSource>(subject: &Subject<'_, S>, args: &ReplayArgs, row: &mut BlockRow) {
+fn measure<S: StateSource, V: Family>(
+    subject: &Subject<'_, S, V>,
+    args: &ReplayArgs,
+    row: &mut BlockRow,
+) {
     let medians = subject.repeatedly(args.repeat, args.mode).and_then(|medians| {
         // The table has no column for this time.
         if args.mode == Mode::Compare && args.json.is_some() {
@@ -176,7 +157,7 @@ impl BlockRow {
     }
 
     /// Copies the figures of a comparison and returns its result.
-    fn take(&mut self, comparison: Comparison) -> Result<BlockOutput, CaseError> {
+    fn take<R>(&mut self, comparison: Comparison<R>) -> Result<BlockOutput<R>, CaseError> {
         let Comparison { result, identical, sequential, parallel, work, read_depth } = comparison;
         self.identical = identical;
         self.sequential_ms = sequential.map(ms);

@@ -2,15 +2,16 @@
 
 use std::time::{Duration, Instant};
 
-use alloy_consensus::Transaction as _;
+use alloy_consensus::Transaction;
 use cpu_time::ProcessTime;
-use warpline_engine::{
-    Activity, ActivityLog, Engine, Ethereum, ExecuteOptions, ExecutionError, Strategy,
-};
+use warpline_engine::{Activity, ActivityLog, Engine, ExecuteOptions, ExecutionError, Strategy};
 use warpline_primitives::{BlockOutput, RecoveredBlock, StateSource};
 use warpline_savings::{BlockRecord, Call, Measured, Sample, Variant, median_traces};
 
-use crate::measure::{MAX_RUNS, SIDE, median};
+use crate::{
+    family::{BlockOf, Family, OutputOf},
+    measure::{MAX_RUNS, SIDE, median},
+};
 
 /// Number of executions that record the activity of workers. The report uses the one with the
 /// median duration.
@@ -20,11 +21,11 @@ const WATCHED: usize = 3;
 const MAX_TRACES: u32 = 31;
 
 /// A block to measure, and its origin.
-pub(crate) struct Subject<'a, S> {
+pub(crate) struct Subject<'a, S, T> {
     pub(crate) source: String,
     pub(crate) variant: Option<Variant>,
     pub(crate) fork: &'static str,
-    pub(crate) block: &'a RecoveredBlock,
+    pub(crate) block: &'a RecoveredBlock<T>,
     pub(crate) state: &'a S,
 }
 
@@ -39,10 +40,10 @@ pub(crate) enum RecordError<E: std::error::Error + 'static> {
 
 /// Measures a block on each of `engines`, at least `repeat` times each, in turn. Every output must
 /// equal `expected`.
-pub(crate) fn record<S: StateSource>(
-    engines: &[Engine<Ethereum>],
-    subject: &Subject<'_, S>,
-    expected: &BlockOutput,
+pub(crate) fn record<V: Family, S: StateSource>(
+    engines: &[Engine<V>],
+    subject: &Subject<'_, S, V::Transaction>,
+    expected: &OutputOf<V>,
     repeat: u32,
 ) -> Result<BlockRecord, RecordError<S::Error>>
 where
@@ -79,15 +80,15 @@ where
 
 /// Measures all ways of execution in turn, each directly after an untimed execution of the same
 /// kind. Returns the sample of the faster sequential way: Warpline's own, or plain revm.
-fn measure<S: StateSource>(
-    engines: &[Engine<Ethereum>],
-    Subject { block, state, .. }: &Subject<'_, S>,
+fn measure<V: Family, S: StateSource>(
+    engines: &[Engine<V>],
+    Subject { block, state, .. }: &Subject<'_, S, V::Transaction>,
     repeat: u32,
     parallel: &mut [Measured],
 ) -> Result<Sample, ExecutionError<S::Error>> {
     let Some(first) = engines.first() else { return Ok(Sample::default()) };
     let sequentially = || first.execute_with(block, *state, Strategy::Sequential);
-    let plainly = || warpline_crypto::with_defaults(|| first.execute_reference(block, *state));
+    let plainly = || warpline_crypto::with_defaults(|| V::reference(first, block, *state));
     let mut one_by_one = [Samples::default(), Samples::default()];
     let mut in_parallel: Vec<Samples> = engines.iter().map(|_| Samples::default()).collect();
     let (mut spent, mut runs) = (Duration::ZERO, 0);
@@ -114,9 +115,9 @@ struct Samples {
 
 impl Samples {
     /// Executes twice, measures the second execution, and returns its duration.
-    fn add<E>(
+    fn add<R, E>(
         &mut self,
-        execute: impl Fn() -> Result<BlockOutput, ExecutionError<E>>,
+        execute: impl Fn() -> Result<BlockOutput<R>, ExecutionError<E>>,
     ) -> Result<Duration, ExecutionError<E>> {
         execute()?;
         let (cores, start) = (ProcessTime::now(), Instant::now());
@@ -136,9 +137,9 @@ impl Samples {
 }
 
 /// The activity of the workers in the execution with the median duration.
-fn activities<S: StateSource>(
-    engine: &Engine<Ethereum>,
-    block: &RecoveredBlock,
+fn activities<V: Family, S: StateSource>(
+    engine: &Engine<V>,
+    block: &BlockOf<V>,
     state: &S,
 ) -> Result<Vec<Activity>, ExecutionError<S::Error>> {
     let mut watched = Vec::with_capacity(WATCHED);
@@ -155,9 +156,9 @@ fn activities<S: StateSource>(
 }
 
 /// The trace of each transaction, with its median duration.
-fn traces<S: StateSource>(
-    engines: &[Engine<Ethereum>],
-    Subject { block, state, .. }: &Subject<'_, S>,
+fn traces<V: Family, S: StateSource>(
+    engines: &[Engine<V>],
+    Subject { block, state, .. }: &Subject<'_, S, V::Transaction>,
     repeat: u32,
 ) -> Result<Vec<warpline_engine::TransactionTrace>, ExecutionError<S::Error>> {
     let Some(engine) = engines.first() else { return Ok(Vec::new()) };
@@ -174,7 +175,7 @@ fn traces<S: StateSource>(
     Ok(median_traces(traces))
 }
 
-fn call_of(tx: &warpline_primitives::Transaction, sender: alloy_primitives::Address) -> Call {
+fn call_of(tx: &impl Transaction, sender: alloy_primitives::Address) -> Call {
     let mut selector = [0; 4];
     let input = tx.input();
     let given = input.len().min(4);

@@ -60,6 +60,7 @@ mod reference;
 mod remote;
 mod replay;
 mod report;
+mod rollups;
 mod sample;
 #[cfg(feature = "rpc")]
 mod served;

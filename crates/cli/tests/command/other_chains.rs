@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use crate::{inputs::folder, sample::Sample, stderr, stdout, upgrade_node::run};
 
 /// The exit status and all output.
-fn outcome(folder: &Path, line: &str) -> (i32, String) {
+pub(crate) fn outcome(folder: &Path, line: &str) -> (i32, String) {
     let assert = run(folder, line);
     (assert.get_output().status.code().unwrap(), stdout(&assert) + &stderr(&assert))
 }
@@ -59,7 +59,7 @@ fn a_block_must_fit_its_chain() {
             ("1.json --chain Sepolia", "belongs to chain 1, not to chain 11155111"),
             (
                 "1.json --chain sepolai",
-                "`sepolai` is not `mainnet`, `sepolia`, `hoodi` or a genesis",
+                "`sepolai` is neither a genesis file nor one of mainnet, sepolia",
             ),
             ("1.json --genesis none.json", "genesis file none.json"),
             ("1.json --chain polygon", "chain 137 is Polygon PoS"),
