@@ -18,10 +18,10 @@ use warpline_engine::{DeferringEvm, DeferringEvmFactory};
 
 use crate::{ParentSource, shared::Shared};
 
-/// Executes a block as alloy-evm's [`EthBlockExecutor`] does.
+/// Executes a block as alloy-evm's `EthBlockExecutor` does.
 /// [`execute_block`](BlockExecutor::execute_block) executes all transactions on the engine.
 ///
-/// The other methods run on [`EthBlockExecutor`] itself, one transaction after the other. Only the
+/// The other methods run on `EthBlockExecutor` itself, one transaction after the other. Only the
 /// change of the DAO fork differs: it comes before the transactions, as the rule says.
 ///
 /// `execute_block` returns the same result as the other methods called in order, and makes the same
