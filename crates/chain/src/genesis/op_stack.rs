@@ -14,10 +14,18 @@ struct Dialect {
     fees: &'static str,
     /// Follows the name of a fork.
     time: &'static str,
+    /// The times that belong to no fork of the rollup.
+    other_times: &'static [&'static str],
 }
 
-const GENESIS: Dialect = Dialect { chain_id: "chainId", fees: "optimism", time: "Time" };
-const ROLLUP: Dialect = Dialect { chain_id: "l2_chain_id", fees: "chain_op_config", time: "_time" };
+const GENESIS: Dialect = Dialect {
+    chain_id: "chainId",
+    fees: "optimism",
+    time: "Time",
+    other_times: &[REPEATED[0].0, REPEATED[1].0, REPEATED[2].0, REPEATED[3].0],
+};
+const ROLLUP: Dialect =
+    Dialect { chain_id: "l2_chain_id", fees: "chain_op_config", time: "_time", other_times: &[] };
 
 /// The parameters of the base fee.
 const FEES: [&str; 3] = ["eip1559Elasticity", "eip1559Denominator", "eip1559DenominatorCanyon"];
@@ -92,31 +100,41 @@ const fn field_of(fork: OpFork) -> &'static str {
     }
 }
 
-fn read(config: &Object<'_>, dialect: &Dialect) -> Result<ChainSpec, GenesisError> {
-    // Base has its own forks in this object.
-    if config.object("base")?.is_some_and(|forks| forks.names().next().is_some()) {
-        return Err(GenesisError::UnknownFork { path: config.path("base") });
+/// The time of Azul in the object `base`, in which Base has its own forks.
+fn azul_of(config: &Object<'_>) -> Result<Option<u64>, GenesisError> {
+    let Some(forks) = config.object("base")? else { return Ok(None) };
+    if let Some(name) = forks.names().find(|name| *name != "azul") {
+        return Err(GenesisError::UnknownFork { path: forks.path(name) });
     }
+    forks.u64("azul")
+}
+
+fn read(config: &Object<'_>, dialect: &Dialect) -> Result<ChainSpec, GenesisError> {
+    let azul = azul_of(config)?;
     let required =
         |name: &str| config.u64(name)?.ok_or_else(|| config.fail(name, FieldProblem::Missing));
     let chain_id = required(dialect.chain_id)?;
     let field = |fork: &str| format!("{}{}", fork.to_lowercase(), dialect.time);
     let own = OpFork::ALL.iter().map(|fork| fork.name()).chain(WITHOUT_EFFECT).map(field);
-    let known: Vec<String> = own.chain(REPEATED.map(|(name, _)| name.to_owned())).collect();
+    let known: Vec<String> =
+        own.chain(dialect.other_times.iter().map(|&name| name.into())).collect();
     let is_unknown = |name: &&str| {
-        name.ends_with(dialect.time) && !known.iter().any(|known| known.eq_ignore_ascii_case(name))
+        name.to_lowercase().ends_with("time")
+            && !known.iter().any(|known| known.eq_ignore_ascii_case(name))
     };
     if let Some(name) = config.names().find(is_unknown) {
         return Err(GenesisError::UnknownFork { path: config.path(name) });
     }
     // Blocks before Regolith count the gas of deposits in another way.
     let regolith = field(OpFork::Regolith.name());
-    if required(&regolith)? != 0 {
+    let start = config.object("genesis")?.map(|it| it.u64("l2_time")).transpose()?.flatten();
+    if required(&regolith)? > start.unwrap_or_default() {
         return Err(config.fail(&regolith, FieldProblem::NotZero));
     }
     let mut schedule = OpSchedule::new([]);
     for fork in &OpFork::ALL[1..] {
-        let Some(time) = config.u64(&field(fork.name()))? else { continue };
+        let of_base = azul.filter(|_| *fork == OpFork::Azul);
+        let Some(time) = of_base.or(config.u64(&field(fork.name()))?) else { continue };
         if let Some((earlier, earlier_at)) =
             schedule.forks.last_key_value().filter(|(_, at)| **at > time)
         {

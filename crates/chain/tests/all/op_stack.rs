@@ -36,10 +36,19 @@ fn a_genesis_file_and_a_rollup_configuration_give_the_same_schedule() {
 }
 
 #[test]
+fn a_rollup_configuration_can_have_the_forms_of_base_and_of_a_late_start() {
+    let mut file = json!({"l2_chain_id": 1, "genesis": {"l2_time": 5}, "regolith_time": 5, "base": {"azul": 9}});
+    assert_eq!(read(&file), Ok(Some((OpSchedule::new([(OpFork::Azul, 9)]), Vec::new()))));
+    file["fjordTime"] = json!(7);
+    assert!(read(&file).unwrap_err().contains("fjordTime: unknown fork"));
+}
+
+#[test]
 fn no_field_of_the_rules_is_ignored() {
     for (others, expected) in [
         (json!({"interopTime": 30}), "config.interopTime: unknown fork"),
-        (json!({"base": {"beryl": 30}}), "config.base: unknown fork"),
+        (json!({"base": {"beryl": 30}}), "config.base.beryl: unknown fork"),
+        (json!({"fjord_time": 30}), "config.fjord_time: unknown fork"),
         (json!({"regolithTime": 5}), "config.regolithTime: must be zero"),
         (json!({"fjordTime": 19}), "config.fjordTime: 19 is before config.ecotoneTime"),
         (json!({"cancunTime": 19}), "config.cancunTime: 19 is before config.ecotoneTime"),
