@@ -157,8 +157,8 @@ impl Document {
         let Self { origin, bytes, named } = self;
         if Capture::is_capture(&bytes) {
             return vec![match Capture::decode(&bytes) {
-                Ok((capture, _)) => match rules.check(&capture) {
-                    Ok(()) => Ok(Captured::Block(origin, Box::new(capture))),
+                Ok((capture, _)) => match rules.impose(capture) {
+                    Ok(capture) => Ok(Captured::Block(origin, Box::new(capture))),
                     Err(problem) => Err(problem.in_origin(origin)),
                 },
                 Err(error) => Err(InputError::new(origin, error)),

@@ -53,12 +53,15 @@ impl Rules {
         Ok(capture)
     }
 
-    /// Checks a capture, which has its own rules.
-    pub(crate) fn check(&self, capture: &Capture) -> Result<(), Problem> {
-        match self {
-            Self::Named(_) => self.chain(Some(capture.chain.chain_id())).map(drop),
-            Self::Fixed(_) | Self::Recognised => Ok(()),
+    /// Replaces the own rules of a capture by those of a named chain.
+    pub(crate) fn impose(&self, mut capture: Capture) -> Result<Capture, Problem> {
+        if let Self::Named(_) = self {
+            let chain = self.chain(Some(capture.chain.chain_id()))?;
+            let (block, _) = decode_any(&capture.block).map_err(|it| Problem::at("block", it))?;
+            capture.chain = chain.rules_for(&block.header);
+            capture.check_kind()?;
         }
+        Ok(capture)
     }
 
     /// The chain of a block with the chain id `id`.
