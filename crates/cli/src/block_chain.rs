@@ -48,6 +48,17 @@ impl ChainArgs {
         })
     }
 
+    /// What to check if a block fails under the rules of a file.
+    pub(crate) fn advice(&self) -> Option<String> {
+        let is_built_in = |name: &&PathBuf| name.to_str().and_then(ChainSpec::id_of_name).is_some();
+        let file =
+            self.chain.as_ref().filter(|name| !is_built_in(name)).or(self.genesis.as_ref())?;
+        Some(format!(
+            "The rules come from {}: check its fork times and fee parameters.",
+            file.display()
+        ))
+    }
+
     /// The chain of the blocks in `inputs`; `None` if each block names its own.
     ///
     /// # Errors

@@ -24,7 +24,7 @@ use warpline_engine::EngineConfig;
 use warpline_node::{Chain, ChainOptions, has_log};
 use warpline_storage::{Database, DatabaseOptions, StorageError};
 
-pub(crate) use genesis::{ChainArg, warn_of_unknown_fields};
+pub(crate) use genesis::{ChainArg, warn, warn_of_unknown_fields};
 
 /// Location and options of the database.
 #[derive(Args, Debug)]

@@ -59,6 +59,10 @@ pub(crate) fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
             }
         }
     }
+    let is_unverified = session.rows.iter().any(|row| row.error.is_some());
+    if let Some(advice) = args.remote.node.chain.advice().filter(|_| is_unverified) {
+        session.print(advice)?;
+    }
     let companion = session.report.take();
     let code = session.finish(target)?;
     let complete = companion.map_or(Ok(true), Companion::finish)?;

@@ -27,6 +27,7 @@ use crate::{
     block_chain::ChainArgs,
     family::{self, Family, Input, InputOf, of_any_family},
     output::{Output, ensure_other},
+    replay::execute::proven,
     table::{BAD, Styled},
 };
 
@@ -203,6 +204,13 @@ impl Session {
                 serde_json::to_writer(&mut self.output, &line).map_err(std::io::Error::from)?;
                 self.output.write_all(b"\n")?;
                 self.written += 1;
+                // A trace helps to find out why a block fails, so the failure is no error here.
+                if let Err(error) = proven(&self.engine.with_vm(vm.clone()), input) {
+                    let doubt = format_args!(
+                        "the traces may be wrong, because the block fails its verification: {error}"
+                    );
+                    crate::chain::warn(&input.origin, &doubt);
+                }
                 Ok(())
             }
             // Every other block would fail as well.

@@ -128,7 +128,7 @@ fn warn_of_missing(file: &ChainArg, RequestContract { fork, eip, address, .. }: 
     );
 }
 
-fn warn(file: &impl fmt::Display, warning: &impl fmt::Display) {
+pub(crate) fn warn(file: &impl fmt::Display, warning: &impl fmt::Display) {
     // A closed pipe must not stop the command.
     let _ = writeln!(std::io::stderr(), "warning: {file}: {warning}");
 }

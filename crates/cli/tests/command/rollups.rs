@@ -93,12 +93,22 @@ fn the_commands_recognise_a_public_rollup() {
 fn a_file_describes_any_other_rollup() {
     let rollup = json!({"l2_chain_id": 901, "regolith_time": 0});
     let plain = json!({"config": {"chainId": 901}});
-    let folder =
-        folder(&[("1.json", &snapshot(901)), ("rollup.json", &rollup), ("plain.json", &plain)]);
+    let wrong = json!({"l2_chain_id": 901, "regolith_time": 0, "canyon_time": 0});
+    let folder = folder(&[
+        ("1.json", &snapshot(901)),
+        ("rollup.json", &rollup),
+        ("plain.json", &plain),
+        ("wrong.json", &wrong),
+    ]);
     let mut table = vec![
         ("replay 1.json", 2, "the rules of chain 901 are not built in"),
         ("replay --chain plain.json 1.json", 2, "a block of an OP Stack rollup"),
         ("replay --repeat 1 --chain rollup.json 1.json", 0, "verified by receipts root"),
+        ("replay --chain wrong.json 1.json", 1, "The rules come from wrong.json"),
+        ("trace --tracer 4byteTracer --chain wrong.json 1.json", 0, "the traces may be wrong"),
+        ("convert --chain wrong.json 1.json -o 1.capture", 0, "1 block"),
+        ("replay 1.capture", 1, "Canyon"),
+        ("replay --repeat 1 --chain rollup.json 1.capture", 0, "verified by receipts root"),
     ];
     if cfg!(feature = "survey") {
         table.extend([
