@@ -69,6 +69,10 @@ pub(crate) const WINDOW: u32 = if cfg!(feature = "model") { 3 } else { 4096 };
 /// chain of dependent transactions, their number would grow exponentially with the length.
 pub(crate) const MAX_SPECULATIONS: u32 = if cfg!(feature = "model") { 3 } else { 16 };
 
+/// How often a transaction that started early may be executed before its turn. Each earlier transaction can invalidate
+/// it again, and its worker takes no other work meanwhile.
+const MAX_EARLY_SPECULATIONS: u32 = 2;
+
 /// The scheduling state of one transaction.
 #[derive(Debug, Default)]
 struct Entry {
@@ -303,12 +307,13 @@ impl Scheduler {
     }
 
     /// Counts a speculative execution of `tx`, which the caller owns and is about to execute. Returns
-    /// `false` after too many. The caller should then leave the transaction to the commit.
+    /// `false` after too many. The caller should then leave the transaction to its batch or to the commit.
     pub(crate) fn may_speculate(&self, tx: TxIndex) -> bool {
         // Relaxed, because only the owner counts.
         let speculations = &self.entries[tx.get()].speculations;
         let so_far = speculations.load(Relaxed);
-        let may = so_far < self.hooks.speculations(MAX_SPECULATIONS);
+        let awaits_turn = so_far >= MAX_EARLY_SPECULATIONS && tx.0 >= self.cursor.load(SeqCst);
+        let may = !awaits_turn && so_far < self.hooks.speculations(MAX_SPECULATIONS);
         if may {
             speculations.store(so_far + 1, Relaxed);
         }

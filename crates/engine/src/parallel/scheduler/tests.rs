@@ -220,6 +220,7 @@ fn the_end_of_the_block_wakes_a_sleeping_worker() {
 #[test]
 fn a_transaction_with_too_many_executions_is_left_to_the_commit() {
     let scheduler = scheduler(2);
+    assert_eq!(next(&scheduler), Some(tx(0)));
     for _ in 0..MAX_SPECULATIONS {
         assert!(scheduler.claim(tx(0)) && scheduler.may_speculate(tx(0)));
         scheduler.release(tx(0));
@@ -249,4 +250,14 @@ fn entries_that_a_test_repeats_do_not_pile_up() {
         }
         assert!(scheduler.ready_len.load(SeqCst) <= 16, "seed {seed}");
     }
+}
+
+#[test]
+fn a_transaction_that_fails_twice_ahead_of_its_turn_waits_for_it() {
+    let scheduler = scheduler(2);
+    assert!(scheduler.claim(tx(1)));
+    assert_eq!([(); 3].map(|()| scheduler.may_speculate(tx(1))), [true, true, false]);
+    scheduler.release(tx(1));
+    assert_eq!([next(&scheduler), next(&scheduler)], [Some(tx(0)), Some(tx(1))]);
+    assert!(scheduler.claim(tx(1)) && scheduler.may_speculate(tx(1)));
 }
