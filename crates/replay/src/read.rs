@@ -97,7 +97,7 @@ impl Captures {
         Self::of_chain(paths, None)
     }
 
-    /// As [`Inputs::of_chain`]. Captures keep their own rules.
+    /// As [`Inputs::of_chain`]. The rules of `chain` also replace those in a capture.
     pub fn of_chain(
         paths: impl IntoIterator<Item = impl Into<PathBuf>>,
         chain: Option<ChainConfig>,
