@@ -16,6 +16,7 @@
 
 mod client;
 pub mod compat;
+mod connection;
 mod error;
 mod guard;
 mod request;
@@ -28,6 +29,7 @@ mod tls;
 mod url;
 
 pub use client::Client;
+pub use connection::Connection;
 pub use error::{Error, Failure};
 pub use request::{Header, Request};
 pub use response::Response;

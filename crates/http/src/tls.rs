@@ -1,4 +1,4 @@
-//! TLS for `https://` and `wss://` URLs.
+//! TLS for `https://`, `wss://` and `ssl://` URLs.
 //!
 //! Connections trust the certificate authorities of the system. To trust another one, install it
 //! there or name its file in `SSL_CERT_FILE`, as for other programs.
@@ -46,7 +46,7 @@ pub(crate) fn for_http() -> TlsConfig {
         .build()
 }
 
-pub(crate) fn for_websocket(host: &str) -> Result<ClientConnection, Failure> {
+pub(crate) fn for_stream(host: &str) -> Result<ClientConnection, Failure> {
     let name = host.trim_matches(['[', ']']).to_owned().try_into().map_err(|_| Failure::Url)?;
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(SYSTEM.certs.iter().cloned());

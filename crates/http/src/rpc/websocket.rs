@@ -3,8 +3,7 @@
 //! soketto is asynchronous, but its futures never wait here, because the socket blocks.
 
 use std::{
-    io::{self, Read, Write},
-    net::{TcpStream, ToSocketAddrs as _},
+    io,
     sync::Arc,
     time::{Duration, Instant},
 };
@@ -15,9 +14,8 @@ use soketto::{
     Receiver, Sender, base, connection,
     handshake::{self, ServerResponse, client::Header},
 };
-use ureq::http::Uri;
 
-use crate::{Failure, Request, Response, client::failure, settings::CONNECT};
+use crate::{Connection, Failure, Request, Response, client::failure};
 
 /// Servers close a connection that leaves their pings unanswered, so an older one is not used.
 const MAX_IDLE: Duration = Duration::from_secs(15);
@@ -27,18 +25,8 @@ const MAX_IDLE: Duration = Duration::from_secs(15);
 pub(super) struct Sockets(Mutex<Vec<(Instant, Socket)>>);
 
 struct Socket {
-    sender: Sender<AllowStdIo<Box<dyn Stream>>>,
-    receiver: Receiver<AllowStdIo<Box<dyn Stream>>>,
-    deadline: Arc<Mutex<Instant>>,
-}
-
-trait Stream: Read + Write + Send {}
-
-impl<T: Read + Write + Send> Stream for T {}
-
-/// A stream whose reads and writes end at a deadline, even if the server sends a byte now and then.
-struct Timed {
-    stream: TcpStream,
+    sender: Sender<AllowStdIo<Connection>>,
+    receiver: Receiver<AllowStdIo<Connection>>,
     deadline: Arc<Mutex<Instant>>,
 }
 
@@ -85,19 +73,15 @@ impl Sockets {
 impl Socket {
     fn open(request: &Request, deadline: Instant, limit: u64) -> Result<Self, Failure> {
         let target = request.target()?;
-        let stream = connect(&target, deadline).map_err(|error| failure(error.into(), request))?;
-        let deadline = Arc::new(Mutex::new(deadline));
-        let stream = Timed { stream, deadline: Arc::clone(&deadline) };
-        let authority = target.authority().ok_or(Failure::Url)?;
-        let stream: Box<dyn Stream> = match target.scheme_str() {
-            Some("ws") => Box::new(stream),
-            #[cfg(feature = "tls")]
-            Some("wss") => {
-                let tls = crate::tls::for_websocket(authority.host())?;
-                Box::new(rustls::StreamOwned::new(tls, stream))
-            }
+        let is_secure = match target.scheme_str() {
+            Some("ws") => false,
+            Some("wss") => true,
             _ => return Err(Failure::Scheme),
         };
+        let authority = target.authority().ok_or(Failure::Url)?;
+        let port = authority.port_u16().unwrap_or(if is_secure { 443 } else { 80 });
+        let stream = Connection::to(authority.host(), port, is_secure, deadline, request)?;
+        let deadline = Arc::clone(&stream.deadline);
         let headers = request.headers();
         let headers: Vec<_> = headers
             .iter()
@@ -123,41 +107,5 @@ impl Socket {
         builder.set_max_frame_size(limit);
         let (sender, receiver) = builder.finish();
         Ok(Self { sender, receiver, deadline })
-    }
-}
-
-fn connect(target: &Uri, deadline: Instant) -> io::Result<TcpStream> {
-    let host = target.host().unwrap_or_default().trim_matches(['[', ']']);
-    let usual = if target.scheme_str() == Some("wss") { 443 } else { 80 };
-    let mut last = io::ErrorKind::AddrNotAvailable.into();
-    for address in (host, target.port_u16().unwrap_or(usual)).to_socket_addrs()? {
-        match TcpStream::connect_timeout(&address, left(deadline)?.min(CONNECT)) {
-            Ok(stream) => return stream.set_nodelay(true).map(|()| stream),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
-fn left(deadline: Instant) -> io::Result<Duration> {
-    let left = deadline.saturating_duration_since(Instant::now());
-    if left.is_zero() { Err(io::ErrorKind::TimedOut.into()) } else { Ok(left) }
-}
-
-impl Read for Timed {
-    fn read(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
-        self.stream.set_read_timeout(Some(left(*self.deadline.lock())?))?;
-        self.stream.read(bytes)
-    }
-}
-
-impl Write for Timed {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.stream.set_write_timeout(Some(left(*self.deadline.lock())?))?;
-        self.stream.write(bytes)
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        self.stream.flush()
     }
 }
