@@ -9,30 +9,36 @@
 //! send-*.json a payment whose end `till send` has not reported yet
 //! ```
 
+mod lightning;
+mod rates;
+mod sources;
+
 use std::{
     collections::HashSet,
     fs::{self, OpenOptions},
     io::{ErrorKind, Write as _},
-    net::{SocketAddr, ToSocketAddrs as _},
+    net::SocketAddr,
     num::NonZeroU32,
-    path::{Path, PathBuf},
+    path::Path,
 };
 
 use alloy_primitives::Address;
 use anyhow::{Context as _, bail, ensure};
 use bip39::Mnemonic;
-use bitcoin::{Network, secp256k1::PublicKey};
+use bitcoin::Network;
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use warpline_bank::BankAccount;
 use warpline_coin::ChainNode;
-use warpline_lightning::Backend;
 use warpline_limits::FileLimit;
 use warpline_money::{Currency, Margin, Price, Unit};
-use warpline_till::{
-    BitcoinNode, BitcoinSource, Esplora, IssuedMoney, Partner, RateSource, Rates, RemittanceConfig,
-};
+use warpline_till::{IssuedMoney, Partner, RemittanceConfig};
 
+pub(crate) use self::{
+    lightning::{LightningSettings, provider},
+    rates::SourceSettings,
+    sources::{NodeSettings, Server, Urls},
+};
 use crate::folder::{API, API_VERSION, SETTINGS, WORDS, check_versions};
 
 /// The settings of a shop.
@@ -53,9 +59,12 @@ pub(crate) struct Settings {
     pub(crate) api: SocketAddr,
     #[serde(default)]
     pub(crate) private_webhooks: bool,
-    /// A server that tells about the bitcoin network, if there is no `node`.
+    /// Esplora servers that tell about the bitcoin network, if there is no `node`.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) esplora: Option<String>,
+    pub(crate) esplora: Option<Urls>,
+    /// Electrum servers for the same purpose.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) electrum: Option<Urls>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) node: Option<NodeSettings>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -69,15 +78,6 @@ pub(crate) struct Settings {
     /// Sources for the price of bitcoin, instead of the public ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) rates: Vec<SourceSettings>,
-}
-
-/// A source for the price of bitcoin. `{CODE}` and `{code}` stand for the currency.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct SourceSettings {
-    url: String,
-    /// The names that lead to the price in the JSON document, separated by dots.
-    path: String,
 }
 
 /// How the shop sends the money of customers on.
@@ -216,60 +216,6 @@ impl ChainSettings {
     }
 }
 
-/// The bitcoin node that the shop asks.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct NodeSettings {
-    pub(crate) host: String,
-    pub(crate) port: u16,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) cookie: Option<PathBuf>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) user: Option<String>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) password: Option<String>,
-}
-
-impl NodeSettings {
-    /// The user name and the password.
-    pub(crate) fn login(&self) -> anyhow::Result<(String, String)> {
-        if let Some(path) = &self.cookie {
-            let text = FileLimit::KEY.read_text(path).with_context(|| {
-                format!("cannot read {}: is the bitcoin node running?", path.display())
-            })?;
-            let (user, password) = text.trim().split_once(':').context("the cookie is damaged")?;
-            return Ok((user.to_owned(), password.to_owned()));
-        }
-        match (&self.user, &self.password) {
-            (Some(user), Some(password)) => Ok((user.clone(), password.clone())),
-            _ => bail!("{SETTINGS}: [node] needs `cookie`, or `user` and `password`"),
-        }
-    }
-}
-
-/// How the shop takes Lightning payments.
-#[derive(Clone, Debug, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(crate) struct LightningSettings {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) listen: Option<SocketAddr>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) provider: Option<String>,
-    /// A hub that takes the place of an own Lightning node.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) hub: Option<String>,
-}
-
-/// Reads a provider, `PUBLIC_KEY@HOST:PORT`, and looks up its address.
-pub(crate) fn provider(text: &str) -> anyhow::Result<(PublicKey, SocketAddr)> {
-    let expected =
-        || format!("expected a provider such as `02ab…@example.org:9735`, found `{text}`");
-    let (key, host) = text.split_once('@').with_context(expected)?;
-    let key = key.parse().with_context(expected)?;
-    let addresses = host.to_socket_addrs().with_context(|| format!("cannot find {host}"))?;
-    Ok((key, addresses.into_iter().next().with_context(|| format!("{host} has no address"))?))
-}
-
 impl Settings {
     pub(crate) fn read(directory: &Path) -> anyhow::Result<Self> {
         check_versions(directory)?;
@@ -284,53 +230,11 @@ impl Settings {
             .with_context(|| format!("cannot read {}", path.display()))
     }
 
-    /// The prices of bitcoin.
-    pub(crate) fn rates(&self) -> Rates {
-        if self.rates.is_empty() {
-            return Rates::public();
-        }
-        // They are needed as long as the program runs.
-        let leak = |text: &String| &*text.clone().leak();
-        let source = |it: &SourceSettings| RateSource { url: leak(&it.url), path: leak(&it.path) };
-        Rates::from_sources(self.rates.iter().map(source).collect())
-    }
-
-    /// The source of news about the bitcoin network.
-    pub(crate) fn source(&self) -> anyhow::Result<BitcoinSource> {
-        let Some(node) = &self.node else {
-            let esplora = self.esplora.as_deref();
-            let esplora =
-                esplora.with_context(|| format!("{SETTINGS}: add `esplora` or [node]"))?;
-            return Ok(BitcoinSource::Esplora(Esplora::new(esplora)));
-        };
-        let url = format!("http://{}:{}", node.host, node.port);
-        Ok(BitcoinSource::Node(match &node.cookie {
-            Some(cookie) => BitcoinNode::with_cookie(&url, cookie.clone()),
-            None => {
-                let (user, password) = node.login()?;
-                BitcoinNode::new(&url, &user, &password)
-            }
-        }))
-    }
-
     /// The node of the chain whose coins the shop takes.
     pub(crate) fn chain(&self) -> anyhow::Result<ChainNode> {
         let chain = self.chain.as_ref();
         let chain = chain.with_context(|| format!("{SETTINGS}: add [chain] with `node`"))?;
         Ok(ChainNode::new(&chain.node))
-    }
-
-    /// The same for the Lightning node.
-    pub(crate) fn backend(&self) -> anyhow::Result<Backend> {
-        match (&self.node, &self.esplora) {
-            (Some(node), _) => {
-                let (user, password) = node.login()?;
-                let (host, port) = (node.host.clone(), node.port);
-                Ok(Backend::BitcoinCore { host, port, user, password })
-            }
-            (None, Some(url)) => Ok(Backend::Esplora(url.clone())),
-            (None, None) => bail!("{SETTINGS}: add `esplora` or [node]"),
-        }
     }
 }
 

@@ -15,7 +15,10 @@ use warpline_money::Unit;
 use warpline_till::Payout;
 
 use crate::{
-    config::{ChainSettings, LightningSettings, NodeSettings, Settings, provider, write_secret},
+    config::{
+        ChainSettings, LightningSettings, NodeSettings, Server, Settings, Urls, provider,
+        write_secret,
+    },
     folder::{SETTINGS, SETTINGS_VERSION, WORDS, check_versions},
 };
 
@@ -48,6 +51,10 @@ pub struct InitArgs {
     /// learns the addresses of the shop.
     #[arg(long, value_name = "URL", conflicts_with = "node")]
     esplora: Option<String>,
+    /// Ask this Electrum server about payments: `ssl://HOST:PORT` or `tcp://HOST:PORT`. It learns the
+    /// addresses of the shop.
+    #[arg(long, value_name = "URL", conflicts_with = "node")]
+    electrum: Option<String>,
     /// Ask your own bitcoin node about payments, for example `127.0.0.1:8332`.
     #[arg(long, value_name = "HOST:PORT")]
     node: Option<String>,
@@ -116,9 +123,10 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         private_webhooks: false,
         // Payments on a chain do not depend on the bitcoin network.
         esplora: match payout.is_some() || has_node || args.lightning_hub.is_some() {
-            true => esplora(args)?,
-            false => args.esplora.clone(),
+            true => esplora(args)?.map(Urls::One),
+            false => args.esplora.clone().map(Urls::One),
         },
+        electrum: args.electrum.clone().map(Urls::One),
         node: args.node.as_deref().map(|address| node(address, args)).transpose()?,
         lightning: (has_node || args.lightning_hub.is_some()).then(|| LightningSettings {
             listen: args.lightning_listen,
@@ -163,9 +171,9 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
             if payout.is_some() { "" } else { ", once till.toml has a `payout`" }
         );
     }
-    if let Some(esplora) = &settings.esplora {
-        let esplora = warpline_http::shown(esplora);
-        anstream::println!("{esplora} tells the shop about payments, and learns its addresses.");
+    for Server::Esplora(url) | Server::Electrum(url) in settings.servers() {
+        let server = warpline_http::shown(&url);
+        anstream::println!("{server} tells the shop about payments, and learns its addresses.");
     }
     if args.public_url.is_none() {
         anstream::println!(
@@ -178,7 +186,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
 
 /// The server to ask if there is no node.
 fn esplora(args: &InitArgs) -> anyhow::Result<Option<String>> {
-    if args.node.is_some() || args.esplora.is_some() {
+    if args.node.is_some() || args.esplora.is_some() || args.electrum.is_some() {
         return Ok(args.esplora.clone());
     }
     let path = match args.network {
@@ -186,7 +194,9 @@ fn esplora(args: &InitArgs) -> anyhow::Result<Option<String>> {
         Network::Testnet => "/testnet",
         Network::Testnet4 => "/testnet4",
         Network::Signet => "/signet",
-        Network::Regtest => bail!("nobody else knows your regtest: add --node or --esplora"),
+        Network::Regtest => {
+            bail!("nobody else knows your regtest: add --node, --esplora or --electrum")
+        }
     };
     Ok(Some(format!("https://mempool.space{path}/api")))
 }

@@ -1,12 +1,13 @@
 //! The private API: the part of BTCPay Server's Greenfield API that shop systems use.
 //!
-//! Existing client libraries work if their address is changed. `docs/payments.md` lists the requests.
+//! Existing client libraries work if their address is changed. `docs/shop-api.md` lists the requests.
 
 mod audit;
 mod bank;
 mod books;
 mod error;
 mod format;
+mod health;
 mod invoices;
 mod payouts;
 mod quotes;
@@ -77,8 +78,8 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/webhooks/{webhook}/deliveries", get(webhooks::deliveries))
         .route("/webhooks/{webhook}/deliveries/{delivery}/redeliver", post(webhooks::redeliver));
     Router::new()
-        .route("/api/v1/health", get(|| async { Json(json!({ "synchronized": true })) }))
-        .route("/api/v1/server/info", get(server))
+        .route("/api/v1/health", get(health::health))
+        .route("/api/v1/server/info", get(health::server))
         .route("/api/v1/api-keys/current", get(key))
         .route("/api/v1/api-keys", post(create_key))
         .route("/api/v1/stores", get(stores))
@@ -234,14 +235,6 @@ async fn balance(caller: Caller, cashier: State<Cashier>) -> Result<Json<Value>,
         "total": total.get().to_string(),
         "books": cashier.shop().expected_in_lightning()?.to_string(),
     })))
-}
-
-async fn server(_: Caller, State(shop): State<Shop>) -> Json<Value> {
-    Json(json!({
-        "version": env!("CARGO_PKG_VERSION"),
-        "supportedPaymentMethods": methods(&shop),
-        "fullySynched": true,
-    }))
 }
 
 async fn stores(caller: Caller, State(shop): State<Shop>) -> Result<Json<Value>, ApiError> {

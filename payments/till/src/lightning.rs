@@ -27,6 +27,16 @@ pub trait Lightning: Send + Sync + 'static {
     /// An offer that payers can use often, with amounts that they choose (BOLT 12); `None` if the
     /// node cannot receive yet.
     fn offer(&self) -> Option<String>;
+
+    /// Why the node takes no payments now, as a sentence for the merchant; `None` if it works.
+    fn problem(&self) -> Option<String> {
+        None
+    }
+
+    /// What the merchant should attend to soon, for example capacity that ends. One sentence each.
+    fn warnings(&self) -> Vec<String> {
+        Vec::new()
+    }
 }
 
 /// The wishes for a Lightning invoice.

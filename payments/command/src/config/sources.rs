@@ -1,0 +1,91 @@
+//! The settings for news about the bitcoin network.
+
+use std::path::PathBuf;
+
+use anyhow::{Context as _, bail};
+use serde::{Deserialize, Serialize};
+use warpline_limits::FileLimit;
+use warpline_till::{BitcoinNode, BitcoinSource, Esplora};
+
+use super::Settings;
+use crate::folder::SETTINGS;
+
+/// The address of a server, or several addresses in the order in which the shop tries them.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(untagged, expecting = "expected an address in quotes, or a list of addresses")]
+pub(crate) enum Urls {
+    One(String),
+    Several(Vec<String>),
+}
+
+/// A server that tells about the bitcoin network.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Server {
+    /// `https://…` or `http://…`.
+    Esplora(String),
+    /// `ssl://HOST:PORT` or `tcp://HOST:PORT`.
+    Electrum(String),
+}
+
+/// The bitcoin node that the shop asks.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct NodeSettings {
+    pub(crate) host: String,
+    pub(crate) port: u16,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) cookie: Option<PathBuf>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) user: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) password: Option<String>,
+}
+
+impl NodeSettings {
+    /// The user name and the password.
+    pub(crate) fn login(&self) -> anyhow::Result<(String, String)> {
+        if let Some(path) = &self.cookie {
+            let text = FileLimit::KEY.read_text(path).with_context(|| {
+                format!("cannot read {}: is the bitcoin node running?", path.display())
+            })?;
+            let (user, password) = text.trim().split_once(':').context("the cookie is damaged")?;
+            return Ok((user.to_owned(), password.to_owned()));
+        }
+        match (&self.user, &self.password) {
+            (Some(user), Some(password)) => Ok((user.clone(), password.clone())),
+            _ => bail!("{SETTINGS}: [node] needs `cookie`, or `user` and `password`"),
+        }
+    }
+}
+
+impl Settings {
+    /// The servers in the order in which the shop tries them. Electrum servers come first, because
+    /// they need no polling.
+    pub(crate) fn servers(&self) -> Vec<Server> {
+        let list = |urls: &Option<Urls>| match urls.clone() {
+            None => Vec::new(),
+            Some(Urls::One(url)) => vec![url],
+            Some(Urls::Several(urls)) => urls,
+        };
+        let electrum = list(&self.electrum).into_iter().map(Server::Electrum);
+        electrum.chain(list(&self.esplora).into_iter().map(Server::Esplora)).collect()
+    }
+
+    /// The source of news about the bitcoin network.
+    pub(crate) fn source(&self) -> anyhow::Result<BitcoinSource> {
+        let Some(node) = &self.node else {
+            return match self.servers().first() {
+                Some(Server::Esplora(url)) => Ok(BitcoinSource::Esplora(Esplora::new(url))),
+                Some(Server::Electrum(_)) | None => bail!("{SETTINGS}: add `esplora` or [node]"),
+            };
+        };
+        let url = format!("http://{}:{}", node.host, node.port);
+        Ok(BitcoinSource::Node(match &node.cookie {
+            Some(cookie) => BitcoinNode::with_cookie(&url, cookie.clone()),
+            None => {
+                let (user, password) = node.login()?;
+                BitcoinNode::new(&url, &user, &password)
+            }
+        }))
+    }
+}
