@@ -82,7 +82,8 @@ impl Client {
         let header = |name| answer.headers().get(name)?.to_str().ok();
         let retry_after = header("retry-after").and_then(|it| retry_after(it, header("date")));
         let status = answer.status().as_u16();
-        let mut response = Response { status, retry_after, body: Vec::new() };
+        let location = header("location").map(str::to_owned);
+        let mut response = Response { status, retry_after, location, body: Vec::new() };
         if !request.is_status_only {
             match answer.body_mut().with_config().limit(self.settings.max_bytes).read_to_vec() {
                 Ok(body) => response.body = body,

@@ -19,6 +19,8 @@ pub struct Response {
     pub status: u16,
     /// The delay in the header `Retry-After`.
     pub retry_after: Option<Duration>,
+    /// The header `Location` of a redirect. It may be a relative URL.
+    pub location: Option<String>,
     /// The body. It may repeat secrets: pass it through [`Request::quote`] for a message.
     pub body: Vec<u8>,
 }

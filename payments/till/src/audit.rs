@@ -159,7 +159,7 @@ pub(crate) fn transfer(
         "fee": fee,
         "invoice": transfer.invoice(),
         "key": cause.key.or_else(|| is_new.then(|| transfer.ordered_by.clone())),
-        "order": invoice.as_ref().and_then(Record::order),
+        "order": invoice.as_ref().and_then(Record::order_id),
         "proof": proof,
         "receiver": is_told.then_some(receiver),
         "reason": cause.reason.as_ref().or(reason),
@@ -206,7 +206,7 @@ pub(crate) fn received(
         "fee": satoshis(payment.fee),
         "invoice": record.id,
         "late": is_late.then_some(true),
-        "order": record.order(),
+        "order": record.order_id(),
         "price": record.price.to_string(),
         "proof": api::payment_id(source),
         "satoshis": satoshis(payment.amount),
@@ -226,7 +226,7 @@ pub(crate) fn decided(
         Decision::Settled => "invoice marked as settled",
         Decision::Invalid => "invoice marked as invalid",
     };
-    let details = json!({ "invoice": record.id, "key": key, "order": record.order() });
+    let details = json!({ "invoice": record.id, "key": key, "order": record.order_id() });
     append(transaction, now, event, details)
 }
 

@@ -91,7 +91,7 @@ impl Shop {
             Entry {
                 booking: line.booking(),
                 document: line.document,
-                order: invoice.and_then(Record::order).map(str::to_owned),
+                order: invoice.and_then(Record::order_id),
                 payment,
                 rate: invoice.and_then(|invoice| invoice.rate),
                 before: Msat::ZERO,
@@ -146,7 +146,7 @@ fn received(record: &Record, payment: &Payment, own: Account) -> [Entry; 2] {
     let entry = |to, before, amount| Entry {
         booking: Booking { at: payment.received_at, from: customer(record), to, amount },
         document: record.id.to_string(),
-        order: record.order().map(str::to_owned),
+        order: record.order_id(),
         payment: api::payment_id(&payment.source),
         rate: record.rate,
         before,
@@ -191,7 +191,7 @@ fn sent(transfer: &Transfer, invoice: Option<&Record>, own: Account) -> Vec<Entr
     let entry = |(from, to), before, amount| Entry {
         booking: Booking { at, from, to, amount },
         document: transfer.id.to_string(),
-        order: invoice.and_then(Record::order).map(str::to_owned),
+        order: invoice.and_then(Record::order_id),
         payment: payment.clone(),
         rate: invoice.and_then(|invoice| invoice.rate),
         before,

@@ -30,6 +30,7 @@ mod limit;
 mod links;
 mod lnurl;
 mod once;
+mod options;
 pub mod pages;
 mod payout;
 mod policy;

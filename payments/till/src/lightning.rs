@@ -1,6 +1,6 @@
 //! What a shop needs from a Lightning node.
 
-use std::{future::Future, pin::Pin};
+use std::{future::Future, ops::RangeInclusive, pin::Pin};
 
 use bitcoin::hashes::sha256;
 use warpline_money::{Account, Msat};
@@ -27,6 +27,11 @@ pub trait Lightning: Send + Sync + 'static {
     /// An offer that payers can use often, with amounts that they choose (BOLT 12); `None` if the
     /// node cannot receive yet.
     fn offer(&self) -> Option<String>;
+
+    /// The amounts for which a stranger gets an invoice now. The range is empty if there are none.
+    fn receivable(&self) -> RangeInclusive<Msat> {
+        Msat::new(1)..=Msat::MAX_MONEY
+    }
 
     /// Why the node takes no payments now, as a sentence for the merchant; `None` if it works.
     fn problem(&self) -> Option<String> {

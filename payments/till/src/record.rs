@@ -16,7 +16,9 @@ use warpline_money::{
 };
 
 use crate::{
-    InvoiceId, IssuedOffer, Remittance, audit, coins, remittances,
+    InvoiceId, IssuedOffer, Remittance, audit, coins,
+    options::{InvoiceOptions, Method},
+    remittances,
     store::{self, StoreError},
     webhooks,
 };
@@ -78,6 +80,9 @@ pub struct Record {
     /// Whether a stranger has asked for the invoice.
     #[serde(default)]
     pub(crate) is_public: bool,
+    /// What the shop's software has chosen for this invoice.
+    #[serde(default, skip_serializing_if = "InvoiceOptions::is_default")]
+    pub(crate) options: InvoiceOptions,
     /// The height of the newest bitcoin block when the invoice was made. Payments in earlier blocks
     /// belong to something else.
     pub(crate) created_tip: u32,
@@ -104,6 +109,7 @@ impl Record {
             remittance: None,
             description_hash: None,
             is_public: false,
+            options: InvoiceOptions::default(),
         }
     }
 
@@ -119,16 +125,31 @@ impl Record {
         self.rate.is_some() || !matches!(self.price.unit(), Unit::Currency(_))
     }
 
-    /// The order number or another reference of the shop's software.
+    /// Whether the payer may get a Lightning invoice.
+    pub(crate) fn takes_lightning(&self) -> bool {
+        self.has_bitcoin_price() && self.options.allows(Method::Lightning)
+    }
+
+    /// The order number or another reference of the shop's software, if it is a JSON string.
+    /// [`order_id`](Self::order_id) also reads JSON numbers.
     pub fn order(&self) -> Option<&str> {
         self.metadata.get("orderId")?.as_str()
+    }
+
+    /// The order number or another reference of the shop's software, as text.
+    pub fn order_id(&self) -> Option<String> {
+        match self.metadata.get("orderId")? {
+            serde_json::Value::Number(number) => Some(number.to_string()),
+            text => text.as_str().map(str::to_owned),
+        }
     }
 
     /// Where the payer goes after paying. `{InvoiceId}` and `{OrderId}` in the address stand for the
     /// identifiers.
     pub(crate) fn redirect(&self) -> Option<String> {
         let order: String =
-            form_urlencoded::byte_serialize(self.order().unwrap_or_default().as_bytes()).collect();
+            form_urlencoded::byte_serialize(self.order_id().unwrap_or_default().as_bytes())
+                .collect();
         let url = self.redirect_url.as_ref()?;
         Some(url.replace("{InvoiceId}", &self.id.to_string()).replace("{OrderId}", &order))
     }
@@ -301,6 +322,15 @@ pub(crate) fn by_payment_hash(
     Ok(hashes.get(hash.to_byte_array())?.map(|id| InvoiceId(id.value())))
 }
 
+/// Reads the invoice of a Lightning payment.
+pub(crate) fn get_by_payment_hash(
+    read: &ReadTransaction,
+    hash: sha256::Hash,
+) -> Result<Option<Record>, StoreError> {
+    let id = read.open_table(PAYMENT_HASHES)?.get(hash.to_byte_array())?.map(|id| id.value());
+    id.map_or(Ok(None), |id| get(read, InvoiceId(id)))
+}
+
 /// Reads an invoice while others are changed.
 pub(crate) fn get_in(
     transaction: &WriteTransaction,
@@ -358,5 +388,6 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
     transaction.open_table(INVOICES)?;
     transaction.open_table(TIMELINE)?;
     transaction.open_table(SCRIPTS)?;
+    transaction.open_table(PAYMENT_HASHES)?;
     Ok(())
 }

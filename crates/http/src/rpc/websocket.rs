@@ -61,7 +61,7 @@ impl Sockets {
             error => Failure::Connection(io::Error::other(error)),
         })?;
         self.0.lock().push((Instant::now(), socket));
-        Ok(Response { status: 200, retry_after: None, body })
+        Ok(Response { status: 200, retry_after: None, location: None, body })
     }
 
     /// Closes the idle connections. After a failure they may be broken, or hold a late answer.
@@ -99,7 +99,9 @@ impl Socket {
         | ServerResponse::Rejected { status_code: status } = answer
         {
             let body = client.take_buffer().to_vec();
-            return Err(Response { status, retry_after: None, body }.refusal(request));
+            return Err(
+                Response { status, retry_after: None, location: None, body }.refusal(request)
+            );
         }
         let mut builder = client.into_builder();
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);

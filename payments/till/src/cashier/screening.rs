@@ -76,7 +76,7 @@ impl Cashier {
             "value": rate.map(|rate| rate.value(transfer.amount).to_string()),
             "currency": rate.map(|rate| rate.currency.code()),
             "address": account.unwrap_or_else(|| to.to_owned()),
-            "order": invoice.as_ref().and_then(Record::order),
+            "order": invoice.as_ref().and_then(Record::order_id),
             "orderedBy": transfer.ordered_by,
             "metadata": transfer.background.metadata,
             "receiver": transfer.background.receiver,

@@ -101,7 +101,7 @@ impl Shop {
                 false => (partner, Account::Issued),
             };
             let record = invoice.map(|invoice| record::get(&read, invoice)).transpose()?.flatten();
-            let order = record.and_then(|record| record.order().map(str::to_owned));
+            let order = record.and_then(|record| record.order_id());
             entries.push(IssuedEntry { from, to, invoice, order, movement });
         }
         Ok(entries)

@@ -40,7 +40,7 @@ pub(super) fn page(shop: &Shop, record: &Record) -> Markup {
     let content = html! {
         main data-status=(format!("{:?}", summary.status)) data-waiting[is_waiting] {
             h1 { (name) }
-            @if let Some(order) = record.order() { p.order { "Order " (order) } }
+            @if let Some(order) = record.order_id() { p.order { "Order " (order) } }
             @match summary.status {
                 Status::New => (pay(shop, record, &summary)),
                 Status::Processing => (confirming(record, &summary)),
@@ -59,7 +59,8 @@ pub(super) fn page(shop: &Shop, record: &Record) -> Markup {
 /// How to pay.
 pub(super) fn pay(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
     let links = shop.links(record);
-    let Some(link) = links.any() else {
+    let first = links.first(record);
+    let Some(link) = first.any() else {
         return match shop.now().time >= record.invoice.terms.expires_at {
             true => html! { p.note { "The time to pay is over." } },
             false => {
@@ -72,8 +73,8 @@ pub(super) fn pay(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
         @if summary.paid > Msat::ZERO {
             p.note { (part(record, summary.paid)) " arrived. Please pay the rest." }
         }
-        (qr::link(&link, links.bitcoin.is_none() && links.lightning.is_some()))
-        p { "Scan with any " (wallets(&links)) " wallet" }
+        (qr::link(&link, first.bitcoin.is_none() && first.lightning.is_some()))
+        p { "Scan with any " (wallets(&first)) " wallet" }
         a.button.primary href=(link) { "Open wallet" }
         div.copies {
             @if let Some(lightning) = &links.lightning {
@@ -83,10 +84,10 @@ pub(super) fn pay(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
                 (copy("Bitcoin address", &address.assume_checked_ref().to_string()))
             }
             @if let (Some(account), Some(link)) = (&record.account, &links.coins) {
-                (coins(account, link, &links))
+                (coins(account, link, &first))
             }
             @for (offer, link) in record.offers.iter().zip(&links.issued) {
-                (issued(offer, link, record, summary, links.any().as_ref() != Some(link)))
+                (issued(offer, link, record, summary, first.any().as_ref() != Some(link)))
             }
         }
         p.time data-until=(record.invoice.terms.expires_at) {
@@ -101,7 +102,7 @@ fn coins(account: &CoinAccount, link: &str, links: &Links) -> Markup {
     html! {
         details {
             summary { "Warpline address" }
-            @if links.unified().is_some() { (qr::link(link, false)) }
+            @if links.any().as_deref() != Some(link) { (qr::link(link, false)) }
             p { "Bitcoin on the " (network) ", for wallets such as MetaMask" }
             code { (account.address) }
         }

@@ -26,10 +26,10 @@ impl Shop {
         let Inner { config, lightning: Some(lightning), .. } = &*self.inner else {
             return Ok(None);
         };
-        if !record.has_bitcoin_price() {
+        if !record.takes_lightning() {
             return Ok(None);
         }
-        let description = match (record.description_hash, record.order()) {
+        let description = match (record.description_hash, record.order_id()) {
             (Some(hash), _) => Description::Hash(hash),
             (None, Some(order)) => Description::Text(format!("{}: {order}", config.name)),
             (None, None) => Description::Text(config.name.clone()),

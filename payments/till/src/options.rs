@@ -1,0 +1,98 @@
+//! What a shop's software has chosen for one invoice, beside its price.
+
+use std::{fmt, str::FromStr};
+
+use rust_decimal::Decimal;
+use serde::{Deserialize, Serialize};
+use warpline_money::Currency;
+
+/// A way to pay, or to be paid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Method {
+    /// A transaction on the bitcoin network.
+    Bitcoin,
+    Lightning,
+    /// The coins of a Warpline chain.
+    Coins,
+    /// Issued money in a currency.
+    Issued(Currency),
+}
+
+/// Writes the name of BTCPay Server 2. The names with `WARPLINE` are ours.
+impl fmt::Display for Method {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Bitcoin => f.write_str("BTC-CHAIN"),
+            Self::Lightning => f.write_str("BTC-LN"),
+            Self::Coins => f.write_str("BTC-WARPLINE"),
+            Self::Issued(currency) => write!(f, "{}-WARPLINE", currency.code()),
+        }
+    }
+}
+
+/// A name is no [`Method`].
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown payment method `{0}`: use a name such as `BTC-CHAIN` or `BTC-LN`")]
+pub(crate) struct UnknownMethod(String);
+
+/// Also reads the names of BTCPay Server 1. Its LNURL is a way to get a Lightning invoice.
+impl FromStr for Method {
+    type Err = UnknownMethod;
+
+    fn from_str(name: &str) -> Result<Self, UnknownMethod> {
+        let upper = name.trim().to_ascii_uppercase();
+        let method = match upper.split_once(['-', '_']).unwrap_or((&upper, "CHAIN")) {
+            ("BTC", "CHAIN" | "ONCHAIN" | "BITCOINLIKE" | "BTCLIKE") => Some(Self::Bitcoin),
+            (
+                "BTC",
+                "LN" | "LIGHTNINGNETWORK" | "LIGHTNINGLIKE" | "OFFCHAIN" | "LNURL" | "LNURLPAY",
+            ) => Some(Self::Lightning),
+            ("BTC", "WARPLINE") => Some(Self::Coins),
+            (code, "WARPLINE") => Currency::from_code(code).map(Self::Issued),
+            _ => None,
+        };
+        method.ok_or_else(|| UnknownMethod(name.to_owned()))
+    }
+}
+
+/// The options of an invoice. A missing one means the shop's default.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct InvoiceOptions {
+    /// The confirmations after which a bitcoin payment is final, at least 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) confirmations: Option<u32>,
+    /// The part of the amount that can be missing, in percent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) tolerance_percent: Option<Decimal>,
+    /// The only ways to pay. An empty list allows all.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) methods: Vec<Method>,
+    /// The way to pay that the payer's page shows first.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) first_method: Option<Method>,
+    /// How long after its end the invoice must still be watched, in seconds.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) monitoring_s: Option<u64>,
+    /// More texts by which a search finds the invoice.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(crate) search_terms: Vec<String>,
+    /// Whether the API calls satoshis `SATS`, as BTCPay Server does, and not `sat`.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) says_sats: bool,
+    /// The root key of the macaroon that the gate sells with this invoice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) root_key: Option<[u8; 32]>,
+}
+
+impl InvoiceOptions {
+    /// Whether the payer may pay in this way.
+    pub(crate) fn allows(&self, method: Method) -> bool {
+        self.methods.is_empty() || self.methods.contains(&method)
+    }
+
+    pub(crate) fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
+}
