@@ -1,5 +1,7 @@
 //! Amounts of bitcoin, and prices in bitcoin or a currency.
 
+mod typed;
+
 use std::{fmt, iter::Sum, str::FromStr};
 
 use bitcoin::Amount;
@@ -157,8 +159,11 @@ pub enum AmountError {
     /// The text does not consist of a number and a unit.
     #[error("expected a price such as `12.50 EUR` or `500 sat`, found `{0}`")]
     Format(String),
-    /// The unit is unknown.
-    #[error("unknown currency `{0}`: use `sat`, `BTC` or a code of ISO 4217 such as `EUR`")]
+    /// The unit is unknown, or it is a sign that several currencies use.
+    #[error("{}: use `sat`, `BTC` or a code of ISO 4217 such as `EUR`", match .0.as_str() {
+        sign @ ("$" | "¥" | "kr" | "₿") => format!("`{sign}` can mean several currencies"),
+        name => format!("unknown currency `{name}`"),
+    })]
     UnknownUnit(String),
     /// The amount is zero or negative.
     #[error("the amount must be greater than zero")]
@@ -171,10 +176,13 @@ pub enum AmountError {
         /// The highest number of decimals.
         max: u32,
     },
-    /// In some countries, a point separates thousands.
-    #[error("this can mean two amounts: write {thousands} or {amount}")]
+    /// A point or a comma before three digits separates thousands in some countries, and decimals in others.
+    #[error(
+        "this can mean two amounts, because countries use points and commas differently: write \
+         {thousands} or {amount}"
+    )]
     Ambiguous {
-        /// The amount if the point separates thousands.
+        /// The amount if the mark separates thousands.
         thousands: Decimal,
         /// The amount if it separates decimals.
         amount: Decimal,
@@ -182,6 +190,17 @@ pub enum AmountError {
     /// The amount is above 21 million bitcoin, or above 10^15 in another currency.
     #[error("the amount is too large")]
     TooLarge,
+}
+
+impl AmountError {
+    /// Advises two spellings that [`Price::read`] accepts.
+    fn ambiguous(thousands: Decimal, amount: Decimal, unit: Unit) -> Self {
+        let mut amount = amount.round_dp(unit.decimals()).normalize();
+        if amount.scale() == 3 {
+            amount.rescale(4);
+        }
+        Self::Ambiguous { thousands, amount }
+    }
 }
 
 impl Price {
@@ -239,6 +258,7 @@ impl fmt::Display for Price {
     }
 }
 
+/// Reads the form in which prices are stored. [`Price::read`] reads what people type.
 impl FromStr for Price {
     type Err = AmountError;
 
