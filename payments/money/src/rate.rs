@@ -11,9 +11,9 @@ const SAT_PER_BITCOIN: u64 = 100_000_000;
 const MAX_AGE_S: u64 = 60;
 /// The highest price that counts, 2^64. With it, the value of all bitcoin still fits a `Decimal`.
 const MAX_PRICE: Decimal = Decimal::from_parts(0, 0, 1, false, 0);
-/// The number of sources that a rate needs.
+/// The number of sources that must agree.
 const MIN_SOURCES: usize = 3;
-/// The largest difference between two sources, as a part of the median.
+/// The largest difference between two sources that agree, as a part of their median.
 const MAX_SPREAD: Decimal = Decimal::from_parts(2, 0, 0, false, 2);
 
 /// The price of one bitcoin in a currency.
@@ -78,11 +78,11 @@ pub enum RateError {
     },
 }
 
-/// The median of the prices at the time `now`. One source that lies cannot move it far.
+/// The median of the largest group of prices that agree within 2% at the time `now`. One source that lies can
+/// neither move it far nor prevent it.
 ///
 /// # Errors
-/// Fails if fewer than three prices are at most a minute old, or if they differ by more than 2%
-/// after the lowest and highest of at least five are left out.
+/// Fails unless three prices agree that are at most a minute old. Fails too if as many others agree on another price.
 pub fn median(answers: &[SourcePrice], now: u64) -> Result<Decimal, RateError> {
     let is_recent = |answer: &&SourcePrice| {
         let is_possible = answer.per_bitcoin > Decimal::ZERO && answer.per_bitcoin <= MAX_PRICE;
@@ -93,19 +93,27 @@ pub fn median(answers: &[SourcePrice], now: u64) -> Result<Decimal, RateError> {
     if prices.len() < MIN_SOURCES {
         return Err(RateError::TooFewSources { found: prices.len() });
     }
-    // Of five or more sources, one can be wrong without a stop of all sales.
-    let outliers = usize::from(prices.len() >= 5);
-    let prices = &prices[outliers..prices.len() - outliers];
-    let middle = prices.len() / 2;
-    let median = match prices.len() % 2 {
-        0 => (prices[middle - 1] + prices[middle]) / Decimal::TWO,
-        _ => prices[middle],
-    };
-    let (lowest, highest) = (prices[0], prices[prices.len() - 1]);
-    if highest - lowest > median * MAX_SPREAD {
-        return Err(RateError::Spread { lowest, highest });
+    let spread = RateError::Spread { lowest: prices[0], highest: prices[prices.len() - 1] };
+    let width = |group: &[Decimal]| group[group.len() - 1] - group[0];
+    for size in (MIN_SOURCES..=prices.len()).rev() {
+        let groups = || prices.windows(size).filter(|it| width(it) <= middle(it) * MAX_SPREAD);
+        let Some(group) = groups().min_by_key(|it| width(it)) else { continue };
+        // Official and street rates can form two camps, and only the merchant can choose between them.
+        if groups().any(|other| other[0] > group[size - 1] || other[size - 1] < group[0]) {
+            break;
+        }
+        // Between two middle prices of the group, the other sources decide.
+        return Ok(middle(&prices).clamp(group[(size - 1) / 2], group[size / 2]));
     }
-    Ok(median)
+    Err(spread)
+}
+
+/// The median of sorted prices, of which there is at least one.
+fn middle(prices: &[Decimal]) -> Decimal {
+    match prices.len() % 2 {
+        0 => (prices[prices.len() / 2 - 1] + prices[prices.len() / 2]) / Decimal::TWO,
+        _ => prices[prices.len() / 2],
+    }
 }
 
 #[cfg(test)]
@@ -121,6 +129,34 @@ mod tests {
         assert_eq!(median(&answers(&[100, 101, 100]), 1_060), Ok(100.into()));
         assert_eq!(median(&answers(&[100, 101, 100, 5, 101]), 1_000), Ok(100.into()));
         assert_eq!(median(&answers(&[100, 101, 101, 9_000, 101]), 1_000), Ok(101.into()));
+    }
+
+    #[test]
+    fn three_sources_that_agree_are_enough() {
+        for (prices, expected) in [
+            (&[1_500, 1_501, 1_499, 1_545][..], Some(1_500)),
+            (&[5, 100, 101, 102, 200, 300, 400], Some(101)),
+            (&[100, 100, 100, 100, 150, 150, 150], Some(100)),
+            (&[100, 100, 100, 150, 150, 150], None),
+            (&[100, 100, 150, 150], None),
+        ] {
+            assert_eq!(
+                median(&answers(prices), 1_000).ok(),
+                expected.map(Decimal::from),
+                "{prices:?}"
+            );
+        }
+    }
+
+    proptest::proptest! {
+        #[test]
+        fn two_liars_cannot_stop_or_move_three_honest_sources(
+            honest in proptest::collection::vec(10_000..=10_100_u64, 3..7),
+            liars in proptest::collection::vec(proptest::prop_oneof![9_700..10_400_u64, 0..u64::MAX], 0..3),
+        ) {
+            let price = median(&answers(&[honest, liars].concat()), 1_000).unwrap();
+            assert!((Decimal::from(9_800)..=Decimal::from(10_300)).contains(&price), "{price}");
+        }
     }
 
     #[test]
