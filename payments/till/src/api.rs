@@ -5,36 +5,36 @@
 mod audit;
 mod bank;
 mod books;
+mod checkout;
 mod error;
 mod format;
 mod health;
 mod invoices;
+mod keys;
+mod members;
 mod payouts;
 mod quotes;
+mod refunds;
+mod search;
 mod webhooks;
-
-use std::str::FromStr as _;
 
 use axum::{
     Json, Router,
     extract::{DefaultBodyLimit, FromRef, FromRequest, FromRequestParts, Path, Request, State},
-    http::{HeaderMap, header::AUTHORIZATION, request::Parts},
+    http::{HeaderMap, Uri, header::AUTHORIZATION, request::Parts},
     response::Redirect,
-    routing::{get, post},
+    routing::{delete, get, post},
 };
 use bitcoin::hashes::{Hash as _, sha256};
-use rust_decimal::Decimal;
-use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use warpline_limits::JsonLimit;
-use warpline_money::{Msat, Price, Unit};
+use warpline_money::{Price, Unit};
 
-use self::error::ApiError;
 pub(crate) use self::{
     books::harmless,
     format::{method, payment, payment_id},
     payouts::state,
 };
+use self::{error::ApiError, members::Members};
 use crate::{Balance, Cashier, KeyInfo, Once, Permission, SHOP_ID, Shop};
 
 /// The longest request in bytes.
@@ -45,13 +45,9 @@ pub fn routes(cashier: Cashier) -> Router {
     let store = Router::new()
         .route("/", get(store))
         .route("/payment-methods", get(payment_methods))
-        .route("/invoices", get(invoices::list).post(invoices::create))
+        .route("/invoices", get(search::list).post(invoices::create))
         // Some clients end the path with a slash.
-        .route("/invoices/", get(invoices::list).post(invoices::create))
-        .route("/invoices/{invoice}", get(invoices::get).put(invoices::update))
-        .route("/invoices/{invoice}/payment-methods", get(invoices::payment_methods))
-        .route("/invoices/{invoice}/status", post(invoices::mark))
-        .route("/invoices/{invoice}/refund", post(payouts::refund))
+        .route("/invoices/", get(search::list).post(invoices::create))
         .route("/payouts", get(payouts::list).post(payouts::pay))
         .route("/payouts/preview", post(payouts::preview))
         .route("/payouts/bank-order", post(bank::order))
@@ -59,9 +55,6 @@ pub fn routes(cashier: Cashier) -> Router {
             "/payouts/bank-statement",
             post(bank::statement).layer(DefaultBodyLimit::max(warpline_bank::MAX_FILE)),
         )
-        .route("/payouts/{payout}", get(payouts::get).delete(payouts::cancel))
-        .route("/payouts/{payout}/mark-paid", post(payouts::mark_paid))
-        .route("/payouts/{payout}/release", post(payouts::release))
         .route("/quotes", post(quotes::create))
         .route("/quotes/{quote}/invoice", post(quotes::take))
         .route("/lightning/BTC/balance", get(balance))
@@ -71,24 +64,57 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/audit.csv", get(audit::table))
         .route("/audit.jsonl", get(audit::lines))
         .route("/webhooks", get(webhooks::list).post(webhooks::create))
+        .merge(by_id());
+    Router::new()
+        .route("/api/v1/health", get(health::health))
+        .route("/api/v1/server/info", get(health::server))
+        .route("/api/v1/api-keys", get(keys::list).post(keys::create))
+        .route("/api/v1/api-keys/current", get(keys::current).delete(keys::revoke_current))
+        .route("/api/v1/api-keys/{key}", delete(keys::revoke))
+        .route("/api/v1/stores", get(stores))
+        // Some plugins expect the payer's pages beside the API.
+        .route("/i/{invoice}", get(page))
+        .nest(&format!("/api/v1/stores/{SHOP_ID}"), store)
+        .nest("/api/v1", by_id())
+        .fallback(unsupported)
+        .layer(DefaultBodyLimit::max(MAX_REQUEST))
+        .with_state(cashier)
+}
+
+/// The routes of single objects. BTCPay Server has them with and without the store.
+fn by_id() -> Router<Cashier> {
+    Router::new()
+        .route("/invoices/{invoice}", get(invoices::get).put(invoices::update))
+        .route("/invoices/{invoice}/payment-methods", get(invoices::payment_methods))
+        .route("/invoices/{invoice}/status", post(invoices::mark))
+        .route("/invoices/{invoice}/refund", post(refunds::create))
+        .route(
+            "/payouts/{payout}",
+            get(payouts::get).post(payouts::approve).delete(payouts::cancel),
+        )
+        .route("/payouts/{payout}/mark-paid", post(payouts::mark_paid))
+        .route("/payouts/{payout}/release", post(payouts::release))
         .route(
             "/webhooks/{webhook}",
             get(webhooks::get).put(webhooks::update).delete(webhooks::remove),
         )
         .route("/webhooks/{webhook}/deliveries", get(webhooks::deliveries))
-        .route("/webhooks/{webhook}/deliveries/{delivery}/redeliver", post(webhooks::redeliver));
-    Router::new()
-        .route("/api/v1/health", get(health::health))
-        .route("/api/v1/server/info", get(health::server))
-        .route("/api/v1/api-keys/current", get(key))
-        .route("/api/v1/api-keys", post(create_key))
-        .route("/api/v1/stores", get(stores))
-        // Some plugins expect the payer's pages beside the API.
-        .route("/i/{invoice}", get(page))
-        .nest(&format!("/api/v1/stores/{SHOP_ID}"), store)
-        .fallback(|| async { ApiError::NotFound("page") })
-        .layer(DefaultBodyLimit::max(MAX_REQUEST))
-        .with_state(cashier)
+        .route("/webhooks/{webhook}/deliveries/{delivery}/redeliver", post(webhooks::redeliver))
+}
+
+/// Tells a client of BTCPay Server what to do instead of a request that the shop lacks.
+async fn unsupported(uri: Uri) -> ApiError {
+    let path = uri.path();
+    let store = path.strip_prefix("/api/v1/stores/").and_then(|rest| rest.split('/').next());
+    ApiError::NotFound(match () {
+        () if store.is_some_and(|store| store != SHOP_ID) => "store: this one is called `till`",
+        () if path.contains("/pull-payments") => {
+            "request: the shop has no pull payments. Use `POST /api/v1/invoices/ID/refund`"
+        }
+        () if path.starts_with("/api-keys/authorize") => "page: make a key with `till key NAME`",
+        () if path.starts_with("/modal/") => "page: send the payer to the invoice's `checkoutLink`",
+        () => "page",
+    })
 }
 
 impl FromRef<Cashier> for Shop {
@@ -129,36 +155,25 @@ impl FromRequestParts<Cashier> for Caller {
     }
 }
 
-/// A JSON document, whatever type the client claims.
-struct Document<T>(T);
-
-impl<T: DeserializeOwned> FromRequest<Cashier> for Document<T> {
+/// Reads a JSON object, whatever type the client claims.
+impl FromRequest<Cashier> for Members {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, cashier: &Cashier) -> Result<Self, ApiError> {
         let body = String::from_request(request, cashier).await;
-        let body = body.map_err(|error| ApiError::invalid("body", error))?;
-        parse(&body).map(Self)
+        Self::of_body(&body.map_err(|error| ApiError::invalid("body", error))?)
     }
 }
 
-/// Reads the JSON body of a request.
-fn parse<T: DeserializeOwned>(body: &str) -> Result<T, ApiError> {
-    JsonLimit::PAYMENT.check(body.as_bytes()).map_err(|error| ApiError::invalid("body", error))?;
-    serde_json::from_str(body).map_err(|error| ApiError::invalid("body", error))
-}
-
-/// Reads an amount, which clients send as a number or as a text.
-fn price(amount: &Value, currency: Option<&str>) -> Result<Price, ApiError> {
-    let amount = match amount {
-        Value::String(text) => text.clone(),
-        Value::Number(number) => number.to_string(),
-        _ => return Err(ApiError::invalid("amount", "expected a number such as \"12.50\"")),
-    };
-    let amount = Decimal::from_str(amount.trim()).map_err(|it| ApiError::invalid("amount", it))?;
-    let unit = currency.filter(|it| !it.is_empty()).unwrap_or("BTC");
-    let unit = Unit::from_str(unit).map_err(|error| ApiError::invalid("currency", error))?;
-    Price::new(amount, unit).map_err(|error| ApiError::invalid("amount", error))
+/// Reads the members with an amount and its currency, which is `BTC` if it is missing.
+fn price(
+    request: &mut Members,
+    amount: &'static str,
+    currency: &'static str,
+) -> Result<Option<Price>, ApiError> {
+    let (number, unit) = (request.number(amount)?, request.get(currency)?);
+    let price = number.map(|number| Price::new(number, unit.unwrap_or(Unit::Bitcoin)));
+    price.transpose().map_err(|error| ApiError::invalid(amount, error))
 }
 
 /// Identifies a request whose client has sent an `Idempotency-Key`.
@@ -167,59 +182,6 @@ fn once(headers: &HeaderMap, body: &str) -> Option<Once> {
         key: sha256::Hash::hash(key.as_bytes()),
         request: sha256::Hash::hash(body.as_bytes()),
     })
-}
-
-/// Other fields are refused, because a misspelt limit would be none.
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase", deny_unknown_fields)]
-struct NewKey {
-    label: String,
-    permissions: Vec<String>,
-    /// In satoshis. This field is ours.
-    max_per_day: Option<u64>,
-}
-
-/// Makes a key that allows no more than the caller's.
-async fn create_key(
-    caller: Caller,
-    State(shop): State<Shop>,
-    Document(NewKey { label, permissions, max_per_day }): Document<NewKey>,
-) -> Result<Json<Value>, ApiError> {
-    caller.can(Permission::Manage)?;
-    let wants = |permission: &Permission| {
-        let names = permission.btcpay_names();
-        permissions.iter().any(|name| *name == permission.to_string() || names.contains(&&**name))
-    };
-    let permissions: Vec<_> = Permission::ALL.into_iter().filter(wants).collect();
-    permissions.iter().try_for_each(|permission| caller.can(*permission))?;
-    if permissions.is_empty() {
-        return Err(ApiError::invalid(
-            "permissions",
-            "expected `sell`, `view`, `manage`, `pay` or `release`",
-        ));
-    }
-    // Several keys could send several times the limit.
-    if caller.info.max_per_day.is_some() && permissions.contains(&Permission::Pay) {
-        return Err(ApiError::Forbidden(Permission::Pay));
-    }
-    let max_per_day = max_per_day.map(Msat::from_sat);
-    let info = KeyInfo { label, permissions, max_per_day };
-    let key = shop.create_key_by(info.clone(), Some(caller.info.label)).await?;
-    Ok(key_document(&key, &info))
-}
-
-fn key_document(key: &str, info: &KeyInfo) -> Json<Value> {
-    let names = info.permissions.iter().flat_map(|it| it.btcpay_names());
-    Json(json!({
-        "apiKey": key,
-        "label": info.label,
-        "permissions": names.collect::<Vec<_>>(),
-        "maxPerDay": info.max_per_day.map(Msat::sat_ceil),
-    }))
-}
-
-async fn key(caller: Caller) -> Json<Value> {
-    key_document(&caller.key, &caller.info)
 }
 
 async fn page(State(shop): State<Shop>, path: Path<String>) -> Result<Redirect, ApiError> {
@@ -254,6 +216,8 @@ fn about(shop: &Shop) -> Value {
         "name": config.name,
         "website": config.public_url,
         "invoiceExpiration": config.valid_for_s,
+        "defaultCurrency": format::unit(config.currency, true),
+        "paymentTolerance": checkout::TOLERANCE_PERCENT,
         "archived": false,
     })
 }
@@ -270,12 +234,7 @@ async fn payment_methods(
 
 /// The ways to pay in this shop.
 fn methods(shop: &Shop) -> Vec<String> {
-    let bitcoin = shop.config().payout.is_some().then_some(format::BITCOIN);
-    let lightning = shop.has_lightning().then_some(format::LIGHTNING);
-    let coins = shop.config().coins.is_some().then_some(format::COINS);
-    let issued = shop.config().issued.iter().map(|money| format::issued(money.currency));
-    let bitcoin = bitcoin.into_iter().chain(lightning).chain(coins).map(str::to_owned);
-    bitcoin.chain(issued).collect()
+    shop.methods().iter().map(ToString::to_string).collect()
 }
 
 /// Reads an identifier from the path. An unreadable one belongs to nothing.

@@ -4,7 +4,9 @@
 //! which a customer can name the destination of a refund that the merchant has made. So a mistake
 //! in a page cannot spend money.
 
+mod approval;
 mod coins;
+mod refunds;
 mod screening;
 
 use std::{collections::HashSet, str::FromStr as _, sync::Arc, time::Duration};
@@ -18,21 +20,19 @@ use tokio::{
     task::JoinSet,
     time::{sleep, timeout},
 };
-use warpline_money::{
-    MAX_FLIGHT_S, Msat, Price, RefundError, RefundWish, Status, TransferState, TransferStep, Unit,
-};
+use warpline_money::{MAX_FLIGHT_S, Msat, Price, RefundError, TransferState, TransferStep, Unit};
 
+pub(crate) use self::refunds::RefundOptions;
 pub use self::screening::Background;
 use crate::{
-    Attempt, Balance, CoinWallet, InvoiceId, KeyInfo, MarketRate, Once, Order, Purpose, RatesError,
-    RefundKey, Returns, Shop, Transfer, TransferId, Wallet,
+    Attempt, Balance, CoinWallet, KeyInfo, MarketRate, Once, Order, Purpose, RatesError, Returns,
+    Shop, Transfer, TransferId, Wallet,
     audit::Cause,
-    destination::destination,
+    destination::{Destination, LinkError},
     once::{self, Seen},
-    record,
     shop::MIN_OUTPUT,
     store::StoreError,
-    transfers,
+    transfers::{self, TransferOptions},
 };
 
 /// The time between two questions about a payment that has not ended.
@@ -60,6 +60,17 @@ pub struct Preview {
     pub max_fee: Msat,
     /// The rate, if the amount was named in a currency.
     pub rate: Option<MarketRate>,
+}
+
+/// The choices for a payment, beside its receiver and its amount.
+#[derive(Debug, Default)]
+pub(crate) struct PaymentOptions {
+    /// The highest fee; `None` for the [usual limit](fee_limit).
+    pub(crate) max_fee: Option<Msat>,
+    /// What the shop's software tells the policy.
+    pub(crate) metadata: Map<String, Value>,
+    /// Whether the payment waits for [`Cashier::approve`].
+    pub(crate) awaits_approval: bool,
 }
 
 /// Why the cashier refuses.
@@ -149,81 +160,6 @@ impl Cashier {
         self.wallet.as_ref().map(|wallet| wallet.balance()).unwrap_or_default()
     }
 
-    /// Offers the customer of an invoice a refund. On a page, the customer names the wallet that
-    /// gets it.
-    ///
-    /// # Errors
-    /// Fails if the invoice has less money to return, or if the key `by` can order less today.
-    pub async fn refund(
-        &self,
-        invoice: InvoiceId,
-        wish: RefundWish,
-        metadata: Map<String, Value>,
-        by: &KeyInfo,
-        once: Option<Once>,
-    ) -> Result<Transfer, CashierError> {
-        let record = self.shop.get(invoice)?.ok_or(CashierError::NotFound("invoice"))?;
-        if matches!(self.shop.summary(&record).status, Status::New | Status::Processing) {
-            // The customer could still pay the rest, and would get everything for it.
-            let open = "the customer's payment is not complete. Wait until the invoice is settled or has expired, or mark \
-                        it as `Invalid`";
-            return Err(CashierError::WrongState(open));
-        }
-        if record.invoice.final_payments(self.shop.height()).next().is_none()
-            && let Some(returns) = self.shop.issued_returns(invoice, wish).await?
-        {
-            return Err(CashierError::Issued(returns));
-        }
-        let currency = match wish {
-            RefundWish::Exactly(price) => match price.unit() {
-                Unit::Currency(currency) => Some(currency),
-                _ => None,
-            },
-            RefundWish::AsPriced => record.rate.map(|rate| rate.currency),
-            RefundWish::AsPaid | RefundWish::Excess => None,
-        };
-        let today = match currency {
-            Some(currency) => Some(self.shop.rate(currency).await?),
-            None => None,
-        };
-        let (now, shop, by) = (self.shop.now(), self.shop.clone(), by.clone());
-        let plan = move |transaction: &WriteTransaction| {
-            if let Some(first) = first(transaction, once, now.time)? {
-                return Ok(first);
-            }
-            // Read again, because another refund may have been made meanwhile.
-            let Some(record) = record::get_in(transaction, invoice)? else {
-                return Ok(Err(CashierError::NotFound("invoice")));
-            };
-            let returned = transfers::returned(transaction, invoice)?;
-            let refund =
-                match record.invoice.refund(wish, returned, shop.height(), record.rate, today) {
-                    Ok(refund) => refund,
-                    Err(error) => return Ok(Err(error.into())),
-                };
-            let transfer = Transfer {
-                id: TransferId::random(),
-                amount: refund.amount,
-                max_fee: fee_limit(refund.amount),
-                created_at: now.time,
-                state: TransferState::OPEN,
-                purpose: Purpose::Refund { invoice, share: refund.share, key: RefundKey::random() },
-                ordered_by: by.label.clone(),
-                background: Background { metadata, ..Background::default() },
-            };
-            insert(transaction, transfer, &by, once)
-        };
-        let refund = match self.shop.store().write(plan).await? {
-            Err(CashierError::Refund(nothing @ RefundError::TooMuch { left: Msat::ZERO })) => {
-                let returns = self.shop.issued_returns(invoice, wish).await?;
-                return Err(returns.map_or(nothing.into(), CashierError::Issued));
-            }
-            refund => refund?,
-        };
-        self.shop.transfer_changed(refund.id);
-        Ok(refund)
-    }
-
     /// Finds out what a payment would cost.
     ///
     /// # Errors
@@ -240,12 +176,12 @@ impl Cashier {
             }
             (price, _) => price.and_then(Price::in_bitcoin),
         };
+        let (receiver, amount) = receiver(to, amount)?;
         if let Some((amount, fee)) = self.quote_coins(to, amount).await? {
             return Ok(Preview { amount, max_fee: fee_limit(amount).max(fee), rate });
         }
         let wallet = self.wallet.as_ref().ok_or(CashierError::NoWallet)?;
-        let to = destination(to, true);
-        let order = wallet.resolve(&to, amount).await.map_err(CashierError::Destination)?;
+        let order = wallet.resolve(&receiver, amount).await.map_err(CashierError::Destination)?;
         Ok(Preview { amount: order.amount, max_fee: fee_limit(order.amount), rate })
     }
 
@@ -264,6 +200,19 @@ impl Cashier {
         by: &KeyInfo,
         once: Once,
     ) -> Result<Transfer, CashierError> {
+        let options = PaymentOptions { max_fee, metadata, awaits_approval: false };
+        self.pay_with(to, amount, options, by, once).await
+    }
+
+    /// The same as [`pay`](Self::pay), with more choices.
+    pub(crate) async fn pay_with(
+        &self,
+        to: &str,
+        amount: Option<Msat>,
+        PaymentOptions { max_fee, metadata, awaits_approval }: PaymentOptions,
+        by: &KeyInfo,
+        once: Once,
+    ) -> Result<Transfer, CashierError> {
         let now = self.shop.now().time;
         // The wallet may be empty after the first request, and the address may no longer answer.
         let known = self.shop.store().read()?.open_table(once::ONCE).map_err(StoreError::from)?;
@@ -274,7 +223,8 @@ impl Cashier {
             }
             Seen::Reused => return Err(CashierError::Reused),
         }
-        let (with_coins, to) = (self.quote_coins(to, amount).await?, destination(to, true));
+        let (receiver, amount) = receiver(to, amount)?;
+        let (with_coins, to) = (self.quote_coins(to, amount).await?, receiver);
         let amount = if let Some((amount, _)) = with_coins {
             amount
         } else {
@@ -291,7 +241,11 @@ impl Cashier {
             amount,
             max_fee: max_fee.unwrap_or_else(|| fee_limit(amount)),
             created_at: now,
-            state: TransferState::Named { to },
+            state: if awaits_approval {
+                approval::unapproved(to)
+            } else {
+                TransferState::Named { to }
+            },
             purpose: Purpose::Payment,
             ordered_by: by.label.clone(),
             background: Background { metadata, ..Background::default() },
@@ -301,7 +255,8 @@ impl Cashier {
             if let Some(first) = first(transaction, Some(once), now)? {
                 return Ok(first);
             }
-            insert(transaction, transfer, &by, Some(once))
+            let options = TransferOptions { awaits_approval, ..TransferOptions::default() };
+            insert(transaction, transfer, &options, &by, Some(once))
         };
         let planned = self.shop.store().write(plan).await?;
         self.shop.transfer_changed(id);
@@ -474,6 +429,14 @@ impl Cashier {
     }
 }
 
+/// The receiver in a text, and the amount: the `wanted` one, or that of a link.
+fn receiver(text: &str, wanted: Option<Msat>) -> Result<(String, Option<Msat>), CashierError> {
+    let refuse = |error: LinkError| CashierError::Destination(error.to_string());
+    let destination = Destination::read(text, true).map_err(refuse)?;
+    let amount = destination.amount(wanted).map_err(refuse)?;
+    Ok((destination.to, amount))
+}
+
 /// The first transfer of a repeated request.
 fn first(
     transaction: &WriteTransaction,
@@ -495,6 +458,7 @@ fn first(
 fn insert(
     transaction: &WriteTransaction,
     transfer: Transfer,
+    options: &TransferOptions,
     by: &KeyInfo,
     once: Option<Once>,
 ) -> Result<Result<Transfer, CashierError>, StoreError> {
@@ -508,6 +472,7 @@ fn insert(
     if let Some(once) = once {
         once::remember(transaction, once, transfer.id.0, once::FOREVER)?;
     }
+    options.put(transaction, transfer.id)?;
     transfers::insert(transaction, &transfer)?;
     Ok(Ok(transfer))
 }

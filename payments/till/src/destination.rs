@@ -4,32 +4,102 @@
 //! when it reads the text. So the policy decides about the receiver that gets the money, and its list needs each
 //! address only once.
 
+mod link;
+
 use std::str::FromStr as _;
 
+use bech32::{Bech32, Hrp};
 use bitcoin::{Address, address::NetworkUnchecked};
+use warpline_money::Msat;
+
+use self::link::Link;
+pub(crate) use self::link::LinkError;
+use crate::options::Method;
 
 /// The longest text in bytes. Offers are long.
 pub(crate) const MAX_LENGTH: usize = 4_096;
 
 /// Stands for a text that is no receiver. No wallet pays it.
-const UNREADABLE: &str = "unreadable";
+pub(crate) const UNREADABLE: &str = "unreadable";
 
-/// Returns the receiver in its usual form: small letters without a scheme, except for old bitcoin addresses.
-/// In a link with a bitcoin address and a way to pay by Lightning, `has_lightning` decides.
-pub(crate) fn destination(text: &str, has_lightning: bool) -> String {
-    if text.len() > MAX_LENGTH {
-        return UNREADABLE.to_owned();
+/// The receiver that the shop has chosen in a text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Destination {
+    /// The usual form: small letters without a scheme, except for old bitcoin addresses.
+    pub(crate) to: String,
+    /// The amount that a link asks for.
+    asked: Option<Msat>,
+}
+
+impl Destination {
+    /// Reads a text. In a link with a bitcoin address and a way to pay by Lightning, `has_lightning`
+    /// decides.
+    pub(crate) fn read(text: &str, has_lightning: bool) -> Result<Self, LinkError> {
+        if text.len() > MAX_LENGTH {
+            return Ok(Self { to: UNREADABLE.to_owned(), asked: None });
+        }
+        let (mut text, mut asked) = (text.trim().to_owned(), None);
+        loop {
+            if let Some(rest) = without_scheme(&text, "lightning:") {
+                text = rest.trim_start_matches("//").to_owned();
+            } else if let Some(rest) = without_scheme(&text, "bitcoin:") {
+                let link = Link::read(rest)?;
+                asked = asked.or(link.amount);
+                text = link.choose(has_lightning);
+            } else {
+                break;
+            }
+        }
+        let others = ["lnurlw://", "lnurlc://", "keyauth://"];
+        if others.iter().any(|scheme| without_scheme(&text, scheme).is_some()) {
+            return Err(LinkError::NotForPayments);
+        }
+        let to = usual(&without_scheme(&text, "lnurlp://").and_then(code).unwrap_or(text));
+        // The link's amount is for its address, and may include a fee of the receiver for that way.
+        Ok(Self { asked: asked.filter(|_| !is_invoice_with_amount(&to)), to })
     }
-    let mut text = text.trim();
-    loop {
-        if let Some(link) = without_scheme(text, "lightning:") {
-            text = link;
-        } else if let Some(link) = without_scheme(text, "bitcoin:") {
-            text = choose(link, has_lightning);
-        } else {
-            break;
+
+    /// The amount to pay: the `wanted` one, or else that of the link. Fails if they differ.
+    pub(crate) fn amount(&self, wanted: Option<Msat>) -> Result<Option<Msat>, LinkError> {
+        match (self.asked, wanted) {
+            (Some(asked), Some(wanted)) if asked.sat_ceil() != wanted.sat_ceil() => {
+                Err(LinkError::OtherAmount { asked, wanted })
+            }
+            _ => Ok(wanted.or(self.asked)),
         }
     }
+
+    /// The way in which this receiver is paid.
+    pub(crate) fn method(&self) -> Method {
+        match () {
+            () if Address::<NetworkUnchecked>::from_str(&self.to).is_ok() => Method::Bitcoin,
+            () if self.to.parse::<alloy_primitives::Address>().is_ok() => Method::Coins,
+            () => Method::Lightning,
+        }
+    }
+}
+
+/// Returns only the receiver, as in [`Destination::to`].
+pub(crate) fn destination(text: &str, has_lightning: bool) -> String {
+    Destination::read(text, has_lightning).map_or_else(|_| UNREADABLE.to_owned(), |it| it.to)
+}
+
+/// Whether `to` is a Lightning invoice with digits before its separator (BOLT 11).
+fn is_invoice_with_amount(to: &str) -> bool {
+    let prefix = to.rsplit_once('1').map_or("", |(prefix, _)| prefix);
+    prefix.starts_with("ln") && !to.contains('@') && prefix.contains(|it: char| it.is_ascii_digit())
+}
+
+/// The LNURL code of the text after `lnurlp://` (LUD-17). Its path keeps its case.
+fn code(url: &str) -> Option<String> {
+    let host = url.split(['/', '?', '#', ':']).next()?.to_ascii_lowercase();
+    let is_plain = host.ends_with(".onion") || ["localhost", "127.0.0.1"].contains(&&*host);
+    let url = format!("{}://{url}", if is_plain { "http" } else { "https" });
+    bech32::encode::<Bech32>(Hrp::parse("lnurl").ok()?, url.as_bytes()).ok()
+}
+
+/// The usual form of a receiver without a scheme.
+fn usual(text: &str) -> String {
     if let Ok(address) = Address::<NetworkUnchecked>::from_str(text) {
         return address.assume_checked().to_string();
     }
@@ -80,20 +150,6 @@ fn without_spare_bits(offer: &str) -> Option<String> {
     Some(format!("lno1{data}{}", &LETTERS[last..=last]))
 }
 
-/// Chooses a receiver in a link (BIP 321), after its scheme.
-fn choose(link: &str, has_lightning: bool) -> &str {
-    let (address, parameters) = link.split_once('?').unwrap_or((link, ""));
-    let find = |wanted| {
-        parameters.split('&').find_map(|parameter| {
-            let (name, value) = parameter.split_once('=')?;
-            let name = name.to_ascii_lowercase();
-            (name.strip_prefix("req-").unwrap_or(&name) == wanted).then_some(value)
-        })
-    };
-    let by_lightning = find("lightning").or_else(|| find("lno"));
-    by_lightning.filter(|_| has_lightning || address.is_empty()).unwrap_or(address)
-}
-
 fn without_scheme<'t>(text: &'t str, scheme: &str) -> Option<&'t str> {
     let (start, rest) = text.split_at_checked(scheme.len())?;
     start.eq_ignore_ascii_case(scheme).then_some(rest.trim())
@@ -131,6 +187,8 @@ mod tests {
                     " ₿Ana@Example.org.",
                     "ana@example.org .",
                     "lightning:ana@example.org",
+                    "LNURLP://example.org/.well-known/lnurlp/ana",
+                    "bitcoin:?lightning=ana%40example.org",
                     &code,
                 ],
                 "ana@example.org",
@@ -147,6 +205,7 @@ mod tests {
                     "@lnurl1dp68",
                     "₿bitcoin:?lno=lno1pqpq&x=@",
                     "ana+1@example.org",
+                    "bitcoin:?lightning=ana+1@example.org",
                     "a b/c",
                     "ана@example.org",
                 ],
@@ -170,5 +229,62 @@ mod tests {
         assert_eq!(destination("bitcoin:?lightning=lnbc1b", false), "lnbc1b");
         let deep = "bitcoin:?lno=".repeat(100_000);
         assert_eq!(destination(&deep, true), UNREADABLE);
+    }
+
+    #[test]
+    fn links_are_read_as_bip_321_says() {
+        let upper = ADDRESS.to_uppercase();
+        for link in [
+            format!("bitcoin:?bc={ADDRESS}"),
+            format!("BITCOIN:?REQ-BC={upper}&BC={upper}"),
+            format!("bitcoin://{ADDRESS}?label=Tea%20%26%20Co&x=1&x=2&sp=sp1q&pop=app%3a&lno="),
+            format!("bitcoin:{ADDRESS}?req-amount=.5#part"),
+        ] {
+            assert_eq!(destination(&link, true), ADDRESS, "{link}");
+        }
+        let required = |name: &str| LinkError::Required(name.to_owned());
+        for (query, expected) in [
+            ("req-expires=1", required("req-expires")),
+            ("Req%2DSp=sp1q", required("req-sp")),
+            ("req-pop=app%3a", required("req-pop")),
+            ("label=a&LABEL=b", LinkError::Twice("label")),
+            ("amount=1&req-amount=1", LinkError::Twice("amount")),
+            ("amount=50,000.00", LinkError::Amount),
+            ("amount=-1", LinkError::Amount),
+            ("amount=0.000000001", LinkError::Amount),
+            (&format!("tb={ADDRESS}"), LinkError::Address("tb")),
+        ] {
+            let link = format!("bitcoin:{ADDRESS}?lightning=lnbc1b&{query}");
+            assert_eq!(Destination::read(&link, true), Err(expected), "{query}");
+        }
+        assert_eq!(Destination::read("bitcoin:?sp=sp1q", true), Err(LinkError::NoReceiver));
+    }
+
+    #[test]
+    fn the_amount_of_a_link_counts_unless_its_invoice_has_one() {
+        let amount = |receiver: &str, wanted: Option<u64>| {
+            let link = format!("bitcoin:{ADDRESS}?amount=0.00002&{receiver}");
+            let amount = Destination::read(&link, true).unwrap().amount(wanted.map(Msat::from_sat));
+            amount.map(|amount| amount.map(Msat::sat_ceil)).map_err(|error| error.to_string())
+        };
+        for receiver in ["", "lno=lno1pq", "lightning=lnbc1pq"] {
+            assert_eq!(amount(receiver, None), Ok(Some(2_000)));
+            assert_eq!(amount(receiver, Some(2_000)), Ok(Some(2_000)));
+            let other = "This link is for 2000 sat. Make one for 5 sat.";
+            assert_eq!(amount(receiver, Some(5)), Err(other.to_owned()));
+        }
+        assert_eq!(amount("lightning=lnbc19u1pq", None), Ok(None));
+    }
+
+    #[test]
+    fn lnurlp_stands_for_a_web_address() {
+        for (text, url) in [
+            ("lnurlp://example.org/Pay?a=B", "https://example.org/Pay?a=B"),
+            ("lightning:lnurlp://example.onion/pay", "http://example.onion/pay"),
+        ] {
+            assert_eq!(bech32::decode(&destination(text, true)).unwrap().1, url.as_bytes());
+        }
+        let withdraw = Destination::read("lnurlw://example.org/take", true);
+        assert_eq!(withdraw, Err(LinkError::NotForPayments));
     }
 }

@@ -7,12 +7,15 @@
 //! browser ── GET /article ──▶ gate: the page of an invoice ── paid ──▶ /article, with a cookie
 //! ```
 //!
-//! A payment opens one path for some time. The proof is the preimage of the Lightning payment,
-//! which only the payer gets. Browsers have no preimage, so they show the identifier of their paid
+//! A payment opens one path for some time. The proof is a macaroon with the preimage of the
+//! Lightning payment, which only the payer gets. Browsers have no preimage, so they show the identifier of their paid
 //! invoice.
 //!
 //! If the gate takes [`AttachedPayments`] too, the same answer offers both. Such a payment is for a
 //! single request.
+
+mod l402;
+mod macaroon;
 
 use std::sync::Arc;
 
@@ -26,10 +29,6 @@ use axum::{
     },
     response::{IntoResponse, Response},
 };
-use bitcoin::{
-    hashes::{Hash as _, sha256},
-    hex::FromHex as _,
-};
 use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::TokioExecutor,
@@ -37,9 +36,10 @@ use hyper_util::{
 use serde_json::Value;
 use warpline_money::{Msat, Price, Status};
 
+use self::l402::Proof;
 use crate::{
-    AttachedPayments, Cost, CreateError, InvoiceId, NewInvoice, Shop, Taken, limit::Limit,
-    store::StoreError,
+    AttachedPayments, Cost, CreateError, InvoiceId, NewInvoice, Record, Shop, Taken, limit::Limit,
+    options::InvoiceOptions, store::StoreError,
 };
 
 /// The most invoices in a second. Each request without a payment needs one.
@@ -138,7 +138,7 @@ async fn answer(
 ) -> Result<Response, GateError> {
     let path = request.uri().path().to_owned();
     if let Some(id) = paid_in_query(request.uri())
-        && gate.is_open(id, &path, None)?
+        && gate.is_settled_for(id, &path)?
     {
         // The browser comes from the page of its invoice. The address should not stay in its history.
         let scope = if path.contains(';') { "/" } else { &path };
@@ -149,9 +149,13 @@ async fn answer(
             (StatusCode::SEE_OTHER, [(LOCATION, clean), (SET_COOKIE, cookie)]).into_response()
         );
     }
-    let is_open = match proof(request.headers()) {
-        Some((id, preimage)) => gate.is_open(id, &path, preimage)?,
-        None => false,
+    let credential = l402::credential(request.headers());
+    let proof = credential.map(|(token, preimage)| l402::check(&gate.shop, token, preimage));
+    let proof = proof.transpose()?;
+    let is_open = match (&proof, paid_in_cookie(request.headers())) {
+        (Some(Proof::Paid(record)), _) => gate.opens(record, &path),
+        (None, Some(id)) => gate.is_settled_for(id, &path)?,
+        _ => false,
     };
     if is_open {
         return gate.forward(request).await;
@@ -162,7 +166,15 @@ async fn answer(
             return gate.answer_attached(taken, request).await;
         }
     }
-    gate.ask(request.uri(), request.headers()).await
+    let Some(Proof::Wrong(reason)) = proof else {
+        return gate.ask(request.uri(), request.headers()).await;
+    };
+    // With a new challenge, a client can start again.
+    let asked = gate.ask(request.uri(), &HeaderMap::new()).await.ok();
+    let challenge = asked.and_then(|mut asked| asked.headers_mut().remove(WWW_AUTHENTICATE));
+    let challenge = challenge.unwrap_or(HeaderValue::from_static("L402"));
+    Ok((StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, challenge)], format!("{reason}\n"))
+        .into_response())
 }
 
 /// The paid invoice in the address, with which the page of the invoice sends the browser back.
@@ -179,46 +191,30 @@ fn other_query(uri: &Uri) -> String {
     if query.is_empty() { query } else { format!("?{query}") }
 }
 
-/// The invoice that a request names, with the preimage if a program sends it.
-fn proof(headers: &HeaderMap) -> Option<(InvoiceId, Option<[u8; 32]>)> {
-    let header = headers.get(AUTHORIZATION).and_then(|value| value.to_str().ok());
-    let token = header.and_then(|value| {
-        let (scheme, token) = value.split_once(' ')?;
-        ["L402", "LSAT"].contains(&scheme).then_some(token)
-    });
-    if let Some((id, preimage)) = token.and_then(|token| token.split_once(':')) {
-        return Some((id.parse().ok()?, Some(<[u8; 32]>::from_hex(preimage).ok()?)));
-    }
+/// The paid invoice in the cookie of a browser.
+fn paid_in_cookie(headers: &HeaderMap) -> Option<InvoiceId> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
     let mut pairs =
         cookies.flat_map(|value| value.split(';')).filter_map(|it| it.trim().split_once('='));
-    Some((pairs.find(|(name, _)| *name == PAID)?.1.parse().ok()?, None))
+    pairs.find(|(name, _)| *name == PAID)?.1.parse().ok()
 }
 
 impl Gate {
-    /// Whether the invoice `id` was paid for `path`, and is not too old.
-    fn is_open(
-        &self,
-        id: InvoiceId,
-        path: &str,
-        preimage: Option<[u8; 32]>,
-    ) -> Result<bool, StoreError> {
-        let Some(record) = self.shop.get(id)? else { return Ok(false) };
+    /// Whether the invoice `id` is settled, and [opens](Self::opens) `path`.
+    fn is_settled_for(&self, id: InvoiceId, path: &str) -> Result<bool, StoreError> {
+        let is_settled = |record: &Record| self.shop.summary(record).status == Status::Settled;
+        Ok(self.shop.get(id)?.is_some_and(|it| is_settled(&it) && self.opens(&it, path)))
+    }
+
+    /// Whether a paid invoice is for `path`, and is not too old.
+    fn opens(&self, record: &Record, path: &str) -> bool {
         let is_for_path = record.metadata.get(PATH).and_then(Value::as_str) == Some(path);
         let paid_at = record.invoice.payments.iter().map(|payment| payment.received_at).max();
         let now = self.shop.now().time;
         // A Lightning invoice cannot be paid after its end.
         let latest = record.invoice.terms.expires_at;
         let end = paid_at.unwrap_or(latest).saturating_add(self.config.open_for_s);
-        let is_paid = match preimage {
-            // The payer has the preimage a moment before the shop has recorded the payment.
-            Some(preimage) => {
-                let hash = sha256::Hash::hash(&preimage);
-                record.requests.iter().any(|request| request.payment_hash == hash)
-            }
-            None => self.shop.summary(&record).status == Status::Settled,
-        };
-        Ok(is_for_path && is_paid && now <= end)
+        is_for_path && now <= end
     }
 
     /// What a single request for `path` costs.
@@ -278,7 +274,9 @@ impl Gate {
             let back = format!("{}{path}{start}{PAID}={{InvoiceId}}", self.config.public_url);
             new.redirect_url = Some(back);
         }
-        let record = self.shop.create(new).await?;
+        let root_key: [u8; 32] = rand::random();
+        let options = InvoiceOptions { root_key: Some(root_key), ..InvoiceOptions::default() };
+        let record = self.shop.create_with(new, options).await?;
         if is_browser {
             let page = self.shop.link(record.id);
             return Ok((StatusCode::SEE_OTHER, [(LOCATION, page)]).into_response());
@@ -286,7 +284,7 @@ impl Gate {
         // A program needs the Lightning invoice in this answer, also if there is a bitcoin address.
         let record = self.shop.add_request(record.id).await?.ok_or(GateError::NoLightning)?;
         let request = record.requests.last().ok_or(GateError::NoLightning)?;
-        let challenge = format!("L402 macaroon=\"{}\", invoice=\"{}\"", record.id, request.bolt11);
+        let challenge = l402::challenge(&root_key, request);
         let text = format!("This costs {}. Pay the Lightning invoice.\n", self.config.price);
         Ok((StatusCode::PAYMENT_REQUIRED, offers, [(WWW_AUTHENTICATE, challenge)], text)
             .into_response())
@@ -300,7 +298,7 @@ impl Gate {
         *request.uri_mut() = uri.parse().map_err(axum::http::Error::from)?;
         let headers = request.headers_mut();
         HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(HeaderName::from_static(name))));
-        if proof(headers).is_some_and(|(_, preimage)| preimage.is_some()) {
+        if l402::credential(headers).is_some() {
             headers.remove(AUTHORIZATION);
         }
         let host = self.config.upstream.authority().map(|authority| authority.as_str());

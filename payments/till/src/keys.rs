@@ -2,8 +2,11 @@
 
 use std::{fmt, str::FromStr};
 
-use bitcoin::hashes::{Hash as _, sha256};
-use redb::{ReadableTable as _, ReadableTableMetadata as _, TableDefinition, WriteTransaction};
+use bitcoin::{
+    hashes::{Hash as _, sha256},
+    hex::DisplayHex as _,
+};
+use redb::{ReadableTable, ReadableTableMetadata as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -108,24 +111,44 @@ impl Shop {
     /// # Errors
     /// Fails if the database fails.
     pub async fn create_key(&self, info: KeyInfo) -> Result<String, StoreError> {
-        self.create_key_by(info, None).await
+        let now = self.now().time;
+        self.store().write(move |transaction| add(transaction, now, &info, None)).await
     }
 
-    /// Makes a key on request of the owner of the key with the label `by`.
+    /// Makes a key on request of the owner of the key with the label `by`. `None` if another key has
+    /// the new label: the audit log and the daily limit know a key only by its label.
     pub(crate) async fn create_key_by(
         &self,
         info: KeyInfo,
-        by: Option<String>,
-    ) -> Result<String, StoreError> {
-        let key = id::secret();
-        let (hash, now) = (hash(&key), self.now().time);
+        by: String,
+    ) -> Result<Option<String>, StoreError> {
+        let now = self.now().time;
         let written = self.store().write(move |transaction| {
-            let details = json!({ "key": by, "newKey": info });
-            audit::append(transaction, now, "key made", details)?;
-            store::put(&mut transaction.open_table(KEYS)?, NAME, hash, &info)
+            if all(&transaction.open_table(KEYS)?)?.iter().any(|(_, it)| it.label == info.label) {
+                return Ok(None);
+            }
+            add(transaction, now, &info, Some(&by)).map(Some)
         });
-        written.await?;
-        Ok(key)
+        written.await
+    }
+
+    /// Removes the key with this [identifier](key_id) on request of the key with the label `by`.
+    pub(crate) async fn revoke_key(&self, id: String, by: String) -> Result<(), StoreError> {
+        let now = self.now().time;
+        let revoked = self.store().write(move |transaction| {
+            let mut keys = transaction.open_table(KEYS)?;
+            for (hash, info) in all(&keys)?.into_iter().filter(|(hash, _)| short(hash) == id) {
+                keys.remove(hash)?;
+                audit::append(
+                    transaction,
+                    now,
+                    "key revoked",
+                    json!({ "key": by, "oldKey": info }),
+                )?;
+            }
+            Ok(())
+        });
+        revoked.await
     }
 
     /// Removes the keys with a label, and returns their number.
@@ -156,8 +179,13 @@ impl Shop {
     /// # Errors
     /// Fails if the database fails.
     pub fn keys(&self) -> Result<Vec<KeyInfo>, StoreError> {
-        let keys = self.store().read()?.open_table(KEYS)?;
-        keys.iter()?.map(|entry| store::decode(entry?.1.value(), NAME)).collect()
+        Ok(self.keys_with_ids()?.into_iter().map(|(_, info)| info).collect())
+    }
+
+    /// Lists the keys with their [identifiers](key_id).
+    pub(crate) fn keys_with_ids(&self) -> Result<Vec<(String, KeyInfo)>, StoreError> {
+        let keys = all(&self.store().read()?.open_table(KEYS)?)?;
+        Ok(keys.into_iter().map(|(hash, info)| (short(&hash), info)).collect())
     }
 
     /// What `key` allows; `None` if there is no such key.
@@ -168,6 +196,40 @@ impl Shop {
         // The time of this search depends on the hash, so an attacker learns nothing about keys.
         store::get(&self.store().read()?.open_table(KEYS)?, NAME, hash(key))
     }
+}
+
+/// Writes a new key, and returns it.
+fn add(
+    transaction: &WriteTransaction,
+    now: u64,
+    info: &KeyInfo,
+    by: Option<&str>,
+) -> Result<String, StoreError> {
+    let key = id::secret();
+    audit::append(transaction, now, "key made", json!({ "key": by, "newKey": info }))?;
+    store::put(&mut transaction.open_table(KEYS)?, NAME, hash(&key), info)?;
+    Ok(key)
+}
+
+/// All keys with their hashes.
+fn all(
+    keys: &impl ReadableTable<[u8; 32], &'static [u8]>,
+) -> Result<Vec<([u8; 32], KeyInfo)>, StoreError> {
+    let mut found = Vec::new();
+    for entry in keys.iter()? {
+        let (hash, info) = entry?;
+        found.push((hash.value(), store::decode(info.value(), NAME)?));
+    }
+    Ok(found)
+}
+
+/// Names a key without revealing it: the first 16 digits of its hash.
+pub(crate) fn key_id(key: &str) -> String {
+    short(&hash(key))
+}
+
+fn short(hash: &[u8; 32]) -> String {
+    hash[..8].to_lower_hex_string()
 }
 
 fn hash(key: &str) -> [u8; 32] {

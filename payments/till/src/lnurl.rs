@@ -20,7 +20,7 @@ use crate::{
     pages::{Pages, field},
 };
 
-/// The smallest and the largest amount that a payer can choose.
+/// The smallest and the largest amount that a payer can choose, if the node can receive it.
 const MIN: Msat = Msat::from_sat(1);
 const MAX: Msat = Msat::from_sat(100_000_000);
 /// The longest name before the `@`.
@@ -70,18 +70,23 @@ pub(crate) async fn pay(
     }
     let metadata = metadata(&shop, &name);
     let query = query.unwrap_or_default();
+    let possible = shop.lightning().map_or(MIN..=MAX, |node| node.receivable());
+    let (min, max) = (MIN.max(*possible.start()), MAX.min(*possible.end()));
+    if min > max {
+        return refuse("the shop cannot take Lightning payments now");
+    }
     let Some(amount) = field(query.as_bytes(), "amount") else {
         return answer(json!({
             "tag": "payRequest",
             "callback": format!("{}{}", shop.config().public_url, pay_path(&name)),
-            "minSendable": MIN,
-            "maxSendable": MAX,
+            "minSendable": min,
+            "maxSendable": max,
             "metadata": metadata,
         }));
     };
     let amount = Msat::new(amount.parse().unwrap_or_default());
-    if !(MIN..=MAX).contains(&amount) {
-        return refuse("this amount is not possible");
+    if !(min..=max).contains(&amount) {
+        return refuse(&format!("this amount is not possible: send {min} to {max}"));
     }
     if !public.allows() {
         return refuse("too many payments at once: try again");

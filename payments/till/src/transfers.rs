@@ -2,6 +2,9 @@
 //!
 //! Everything here is a record. The money itself is sent by the [`Cashier`](crate::Cashier).
 
+mod claims;
+mod options;
+
 use bitcoin::{
     Txid,
     hashes::{Hash as _, sha256},
@@ -10,13 +13,12 @@ use bitcoin::{
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value};
 use warpline_money::{Msat, TransferState, TransferStep};
 
+pub(crate) use self::options::TransferOptions;
 use crate::{
     Background, InvoiceId, Order, Outcome, RefundKey, Remittance, Shop, TransferId,
     audit::{self, Cause},
-    destination::{self, destination},
     record::{self, Now},
     shop,
     store::{self, StoreError},
@@ -40,10 +42,6 @@ const ORDERS: TableDefinition<'_, [u8; 32], u128> = TableDefinition::new("orders
 pub(crate) const WITHDRAW: &str = "till withdraw";
 /// The same for withdrawals through the peg of a chain.
 pub(crate) const WITHDRAW_COINS: &str = "till withdraw (coins)";
-
-/// The most destinations that a receiver can name for a refund. Each of them adds to the audit log, which
-/// keeps everything.
-const MAX_ATTEMPTS: u32 = 50;
 
 /// Money that the shop sends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -360,6 +358,7 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
     transaction.open_table(ACTIVE)?;
     transaction.open_table(KEYS)?;
     transaction.open_table(OF_INVOICES)?;
+    transaction.open_table(options::OPTIONS)?;
     Ok(())
 }
 
@@ -416,43 +415,6 @@ impl Shop {
             found.extend(store::get::<_, Transfer>(&transfers, NAME, id)?);
         }
         Ok(found)
-    }
-
-    /// Records where the customer wants a refund, and what else the customer has written. The cashier
-    /// pays it. Returns `false` if the refund was taken already, or if `to` is unreadable.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub async fn take_refund(
-        &self,
-        key: RefundKey,
-        to: &str,
-        receiver: Map<String, Value>,
-    ) -> Result<bool, StoreError> {
-        let to = destination(to, self.has_lightning());
-        let Some(Transfer { id, .. }) = self.refund(key)? else { return Ok(false) };
-        let length = to.len() + Value::from(receiver.clone()).to_string().len();
-        if to.is_empty() || length > destination::MAX_LENGTH {
-            return Ok(false);
-        }
-        let now = self.now().time;
-        let named = move |transaction: &WriteTransaction| {
-            let Some(transfer) = get_in(transaction, id)? else { return Ok(false) };
-            if !matches!(transfer.state, TransferState::Open { .. }) {
-                return Ok(false);
-            }
-            let attempts = transfer.background.attempts + 1;
-            let background = Background { receiver, attempts, ..transfer.background };
-            put(transaction, &Transfer { background, ..transfer })?;
-            if attempts > MAX_ATTEMPTS {
-                step(transaction, id, now, TransferStep::Cancel { at: now })?;
-                return Ok(false);
-            }
-            Ok(step(transaction, id, now, TransferStep::Name { to })?.is_some())
-        };
-        let is_named = self.store().write(named).await?;
-        self.transfer_changed(id);
-        Ok(is_named)
     }
 
     /// Records the end of a payment. When this returns, it is on the disk. Reporting it again changes

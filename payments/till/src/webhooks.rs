@@ -29,6 +29,23 @@ const DELIVERIES: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(DELIVE
 const PENDING: TableDefinition<'_, u128, (u64, u128, &str, u32)> =
     TableDefinition::new("pending deliveries");
 
+/// The types of notifications. Only a webhook that names one of the last two gets it, because they
+/// repeat what another notification says.
+pub(crate) const TYPES: [&str; 10] = [
+    "InvoiceCreated",
+    "InvoiceReceivedPayment",
+    "InvoicePaymentSettled",
+    "InvoiceProcessing",
+    "InvoiceSettled",
+    "InvoiceExpired",
+    "InvoiceInvalid",
+    "PayoutUpdated",
+    PAID_LATE,
+    PAID_PARTLY,
+];
+const PAID_LATE: &str = "InvoicePaidAfterExpiration";
+const PAID_PARTLY: &str = "InvoiceExpiredPaidPartial";
+
 /// A server that wants to know about invoices.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Webhook {
@@ -88,7 +105,15 @@ pub(crate) fn enqueue(
 ) -> Result<(), StoreError> {
     let Some((kind, mut event)) = describe(record, change) else { return Ok(()) };
     merge(&mut event, json!({ "invoiceId": record.id, "metadata": record.metadata }));
-    enqueue_all(transaction, kind, record.id.0, &event, record.reported().0)
+    let special = match change {
+        Some(Change::PaymentReceived { is_late: true, .. }) => Some(PAID_LATE),
+        Some(Change::Status(Status::Expired)) if event["partiallyPaid"] == true => {
+            Some(PAID_PARTLY)
+        }
+        _ => None,
+    };
+    let enqueue = |kind| enqueue_all(transaction, kind, record.id.0, &event, record.reported().0);
+    [kind].into_iter().chain(special).try_for_each(enqueue)
 }
 
 /// Writes the notifications about a refund or a payment of the shop.
@@ -118,7 +143,8 @@ fn enqueue_all(
     for entry in webhooks.iter()? {
         let webhook: Webhook = store::decode(entry?.1.value(), WEBHOOKS_NAME)?;
         let is_wanted = |types: &Vec<String>| types.iter().any(|wanted| wanted == kind);
-        if webhook.is_enabled && webhook.types.as_ref().is_none_or(is_wanted) {
+        let is_usual = ![PAID_LATE, PAID_PARTLY].contains(&kind);
+        if webhook.is_enabled && webhook.types.as_ref().map_or(is_usual, is_wanted) {
             let mut event = event.clone();
             merge(
                 &mut event,
@@ -173,11 +199,10 @@ fn add(
 fn describe(record: &Record, change: Option<&Change>) -> Option<(&'static str, Value)> {
     let payment = |source: &PaymentSource, is_late: bool| {
         let payment = record.invoice.payments.iter().find(|it| it.source == *source);
-        let payment =
-            payment.map(|it| crate::api::payment(it, &record.invoice.terms, record.reported().1));
+        let payment = payment.map(|it| crate::api::payment(it, record, record.reported().1));
         json!({
             "afterExpiration": is_late,
-            "paymentMethodId": crate::api::method(source),
+            "paymentMethodId": crate::api::method(source).to_string(),
             "payment": payment,
         })
     };

@@ -8,7 +8,7 @@ use axum::{
 };
 use serde_json::{Value, json};
 
-use super::{Caller, books::Query, error::ApiError};
+use super::{Caller, error::ApiError, members::Members};
 use crate::{
     Permission, Shop,
     audit::{Format, Selection},
@@ -21,7 +21,9 @@ pub(super) async fn check(
     RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::View)?;
-    let noted = Query(query.unwrap_or_default()).get("noted")?;
+    let mut query = Members::of_query(query);
+    let noted = query.get("noted")?;
+    query.end()?;
     let seal = shop.check_audit_log(noted.as_slice())?;
     let seal = seal.map_err(|error| ApiError::invalid("log", error))?;
     Ok(Json(json!({ "entries": seal.entries, "seal": seal.to_string() })))
@@ -52,11 +54,12 @@ async fn export(
     format: Format,
 ) -> Result<String, ApiError> {
     caller.can(Permission::View)?;
-    let query = Query(query.unwrap_or_default());
+    let mut query = Members::of_query(query);
     let selection = Selection {
         about: query.get("about")?,
         since: query.get("startDate")?.unwrap_or(0),
         until: query.get("endDate")?.unwrap_or(u64::MAX),
     };
+    query.end()?;
     Ok(shop.export_audit_log(&selection, format, &caller.info.label).await?)
 }

@@ -1,7 +1,5 @@
 //! The books for accountants: a table, and files for accounting programs.
 
-use std::str::FromStr;
-
 use alloy_primitives::Address;
 use axum::{
     extract::{RawQuery, State},
@@ -9,46 +7,32 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use jiff::Timestamp;
+use rust_decimal::Decimal;
 use warpline_money::{Currency, Price, Rate, Unit};
 
-use super::{Caller, error::ApiError};
+use super::{Caller, error::ApiError, members::Members};
 use crate::{
     Permission, Shop,
     books::{Entry, Period, StatementError, Valuation},
     issued::IssuedEntry,
-    pages::field,
 };
 
 /// The longest number of an account in ISO 20022.
 const MAX_ACCOUNT: usize = 34;
 
-/// The query of a request.
-pub(super) struct Query(pub(super) String);
+fn period(query: &mut Members) -> Result<Period, ApiError> {
+    let until = query.get("endDate")?.unwrap_or(u64::MAX);
+    Ok(Period { since: query.get("startDate")?, until })
+}
 
-impl Query {
-    pub(super) fn get<T: FromStr<Err: ToString>>(
-        &self,
-        name: &'static str,
-    ) -> Result<Option<T>, ApiError> {
-        let text = field(self.0.as_bytes(), name).filter(|text| !text.is_empty());
-        let value = text.map(|text| text.parse()).transpose();
-        value.map_err(|error| ApiError::invalid(name, error))
-    }
-
-    fn period(&self) -> Result<Period, ApiError> {
-        let until = self.get("endDate")?.unwrap_or(u64::MAX);
-        Ok(Period { since: self.get("startDate")?, until })
-    }
-
-    /// Bitcoin valued in a currency.
-    fn valuation(&self, unit: Unit) -> Result<Valuation, ApiError> {
-        let Unit::Currency(currency) = unit else {
-            return Err(ApiError::invalid("currency", "choose a currency such as `EUR`"));
-        };
-        let price = self.get("rate")?.map(|rate| Price::new(rate, unit)).transpose();
-        let price = price.map_err(|error| ApiError::invalid("rate", error))?;
-        Ok(Valuation { currency, per_bitcoin: price.map(Price::amount) })
-    }
+/// Bitcoin valued in a currency.
+fn valuation(unit: Unit, rate: Option<Decimal>) -> Result<Valuation, ApiError> {
+    let Unit::Currency(currency) = unit else {
+        return Err(ApiError::invalid("currency", "choose a currency such as `EUR`"));
+    };
+    let price = rate.map(|rate| Price::new(rate, unit)).transpose();
+    let price = price.map_err(|error| ApiError::invalid("rate", error))?;
+    Ok(Valuation { currency, per_bitcoin: price.map(Price::amount) })
 }
 
 pub(super) async fn table(
@@ -57,9 +41,16 @@ pub(super) async fn table(
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
     caller.can(Permission::View)?;
-    let query = Query(query.unwrap_or_default());
-    let period = query.period()?;
-    let valuation = query.get("currency")?.map(|unit| query.valuation(unit)).transpose()?;
+    let mut query = Members::of_query(query);
+    let (period, rate) = (period(&mut query)?, query.number("rate")?);
+    let unit = query.get("currency")?.or_else(|| rate.map(|_| shop.config().currency));
+    let valuation = unit.map(|unit| valuation(unit, rate)).transpose()?;
+    query.refuse("token", "the table has all money: choose a bank format for one token")?;
+    if query.get::<String>("format")?.is_some_and(|format| format != "csv") {
+        return Err(ApiError::invalid("format", "`books.xml` has the bank formats"));
+    }
+    query.skip(&["account"]);
+    query.end()?;
     let books = shop.books()?;
     let books: Vec<_> = match valuation {
         Some(valuation) => valuation.rates(&books).collect(),
@@ -87,20 +78,30 @@ pub(super) async fn statement(
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
     caller.can(Permission::View)?;
-    let query = Query(query.unwrap_or_default());
+    let mut query = Members::of_query(query);
+    let (period, format) = (period(&mut query)?, query.get::<String>("format")?);
+    let (token, currency) = (query.get::<Address>("token")?, query.get("currency")?);
+    let rate = query.number("rate")?;
     let account = query.get("account")?.unwrap_or_else(|| "till".to_owned());
     if account.chars().count() > MAX_ACCOUNT {
         return Err(ApiError::invalid("account", "expected at most 34 characters"));
     }
-    let statement = match query.get::<Address>("token")? {
+    query.end()?;
+    let statement = match token {
+        Some(_) if currency.is_some() || rate.is_some() => {
+            return Err(ApiError::invalid(
+                "token",
+                "issued money has its own currency, and no rate",
+            ));
+        }
         Some(token) => {
             let money = shop.config().issued.iter().find(|money| money.token == token);
             let money = money.ok_or(ApiError::NotFound("issued money"))?;
-            shop.issued_statement(account, query.period()?, money)
+            shop.issued_statement(account, period, money)
         }
         None => {
-            let currency = query.get("currency")?.unwrap_or(shop.config().currency);
-            shop.statement(account, query.period()?, query.valuation(currency)?)
+            let currency = currency.unwrap_or(shop.config().currency);
+            shop.statement(account, period, valuation(currency, rate)?)
         }
     };
     let statement = statement.map_err(|error| match error {
@@ -108,7 +109,7 @@ pub(super) async fn statement(
         error => ApiError::invalid("statement", error),
     })?;
     let mut file = Vec::new();
-    let written = match query.get::<String>("format")?.as_deref() {
+    let written = match format.as_deref() {
         None | Some("camt.053") => statement.write(&mut file),
         Some("camt.054") => statement.write_notification(&mut file),
         Some(_) => return Err(ApiError::invalid("format", "expected `camt.053` or `camt.054`")),

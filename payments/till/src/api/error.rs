@@ -19,7 +19,9 @@ pub(super) enum ApiError {
     #[error("there is no such {0}")]
     NotFound(&'static str),
     #[error("{problem}")]
-    Invalid { field: &'static str, problem: String },
+    Invalid { field: String, problem: String },
+    #[error("a key with the name `{0}` exists: revoke it first, or choose another name")]
+    KeyExists(String),
     #[error("the `Idempotency-Key` was used for another request")]
     Reused,
     #[error("send the header `Idempotency-Key`, so that the payment is made only once")]
@@ -35,8 +37,8 @@ pub(super) enum ApiError {
 }
 
 impl ApiError {
-    pub(super) fn invalid(field: &'static str, problem: impl ToString) -> Self {
-        Self::Invalid { field, problem: problem.to_string() }
+    pub(super) fn invalid(field: &str, problem: impl ToString) -> Self {
+        Self::Invalid { field: field.to_owned(), problem: problem.to_string() }
     }
 
     fn status(&self) -> StatusCode {
@@ -45,7 +47,9 @@ impl ApiError {
             Self::Forbidden(_) => StatusCode::FORBIDDEN,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
             Self::Invalid { .. } => StatusCode::UNPROCESSABLE_ENTITY,
-            Self::Reused | Self::Cashier(CashierError::WrongState(_)) => StatusCode::CONFLICT,
+            Self::Reused | Self::KeyExists(_) | Self::Cashier(CashierError::WrongState(_)) => {
+                StatusCode::CONFLICT
+            }
             Self::NoIdempotencyKey => StatusCode::BAD_REQUEST,
             Self::Cashier(CashierError::Limit { .. }) => StatusCode::FORBIDDEN,
             Self::Cashier(CashierError::Rate(_)) => StatusCode::SERVICE_UNAVAILABLE,
@@ -65,6 +69,7 @@ impl ApiError {
             Self::Forbidden(_) => "missing-permission",
             Self::NotFound(_) => "not-found",
             Self::Invalid { .. } => "invalid-request",
+            Self::KeyExists(_) => "key-exists",
             Self::Reused => "idempotency-key-reused",
             Self::NoIdempotencyKey => "idempotency-key-missing",
             Self::Create(_) => "invoice-not-created",

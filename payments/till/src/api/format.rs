@@ -1,38 +1,38 @@
 //! Invoices and payments in the format of BTCPay Server.
 
-use std::borrow::Cow;
-
 use alloy_primitives::{Address, B256};
-use rust_decimal::Decimal;
+use rust_decimal::{Decimal, RoundingStrategy};
 use serde_json::{Value, json};
 use warpline_money::{
-    Currency, IssuedAmount, Msat, Payment, PaymentSource, PaymentState, Status, Summary, Terms,
+    IssuedAmount, Msat, Payment, PaymentSource, PaymentState, Status, Summary, Unit,
 };
 
-use crate::{IssuedOffer, Record, SHOP_ID, Shop};
+use super::checkout;
+use crate::{IssuedOffer, Purpose, Record, SHOP_ID, Shop, Transfer, options::Method};
 
-pub(super) const BITCOIN: &str = "BTC-CHAIN";
-pub(super) const LIGHTNING: &str = "BTC-LN";
-/// BTCPay Server has no such method.
-pub(super) const COINS: &str = "BTC-WARPLINE";
-/// A partner pays to a bank account.
-pub(super) const BANK: &str = "BANK";
-/// How long after the end of an invoice its payments are recorded at least.
-const MONITORING_S: u64 = 24 * 3_600;
+const SAT_PER_BITCOIN: u32 = 100_000_000;
 
 /// The way in which a payment was made.
-pub(crate) fn method(source: &PaymentSource) -> Cow<'static, str> {
+pub(crate) const fn method(source: &PaymentSource) -> Method {
     match source {
-        PaymentSource::Bitcoin(_) => BITCOIN.into(),
-        PaymentSource::Lightning(_) => LIGHTNING.into(),
-        PaymentSource::Coins { .. } => COINS.into(),
-        PaymentSource::Issued { amount, .. } => issued(amount.currency).into(),
+        PaymentSource::Bitcoin(_) => Method::Bitcoin,
+        PaymentSource::Lightning(_) => Method::Lightning,
+        PaymentSource::Coins { .. } => Method::Coins,
+        PaymentSource::Issued { amount, .. } => Method::Issued(amount.currency),
     }
 }
 
-/// Payments with issued money in a currency.
-pub(super) fn issued(currency: Currency) -> String {
-    format!("{}-WARPLINE", currency.code())
+/// The code of a unit. BTCPay Server calls satoshis `SATS`.
+pub(super) fn unit(unit: Unit, says_sats: bool) -> &'static str {
+    if unit == Unit::Satoshi && says_sats { "SATS" } else { unit.code() }
+}
+
+/// The customer's page of a refund.
+pub(super) fn refund_link(shop: &Shop, transfer: &Transfer) -> Option<String> {
+    match transfer.purpose {
+        Purpose::Refund { key, .. } => Some(shop.refund_link(key)),
+        Purpose::Remittance { .. } | Purpose::Payment | Purpose::Withdrawal => None,
+    }
 }
 
 /// An amount in bitcoin, without an exponent.
@@ -52,15 +52,26 @@ pub(crate) fn payment_id(source: &PaymentSource) -> String {
     }
 }
 
-/// A payment to an invoice with `terms`, when the newest bitcoin block has the height `tip`.
-pub(crate) fn payment(payment: &Payment, terms: &Terms, tip: u32) -> Value {
+/// A payment to an invoice, when the newest bitcoin block has the height `tip`.
+pub(crate) fn payment(payment: &Payment, record: &Record, tip: u32) -> Value {
     let destination = match payment.source {
-        PaymentSource::Coins { account, .. } => Address::from(account).to_string().into(),
-        _ => Value::Null,
+        PaymentSource::Bitcoin(_) => {
+            record.address.as_ref().map(|address| address.assume_checked_ref().to_string())
+        }
+        PaymentSource::Lightning(hash) => {
+            let request = record.requests.iter().find(|request| request.payment_hash == hash);
+            // A payment to an offer has no Lightning invoice of the shop.
+            Some(request.map_or_else(|| hash.to_string(), |request| request.bolt11.clone()))
+        }
+        PaymentSource::Coins { account, .. } => Some(Address::from(account).to_string()),
+        PaymentSource::Issued { amount, .. } => {
+            let offer = record.offers.iter().find(|it| it.price.currency == amount.currency);
+            offer.map(|offer| offer.address.to_string())
+        }
     };
     let status = match payment.state {
         PaymentState::Gone => "Invalid",
-        _ if terms.missing_confirmations(payment, tip) == 0 => "Settled",
+        _ if record.invoice.terms.missing_confirmations(payment, tip) == 0 => "Settled",
         _ => "Processing",
     };
     let value = match payment.source {
@@ -90,19 +101,62 @@ pub(super) fn invoice(shop: &Shop, record: &Record) -> Value {
         "id": record.id,
         "storeId": SHOP_ID,
         "amount": record.price.amount().to_string(),
-        "currency": record.price.unit().code(),
+        "paidAmount": in_price(record, summary.paid.plus(summary.paid_late)).to_string(),
+        "currency": unit(record.price.unit(), record.options.says_sats),
         "type": "Standard",
         "checkoutLink": shop.link(record.id),
         "createdTime": terms.created_at,
         "expirationTime": terms.expires_at,
-        "monitoringExpiration": terms.expires_at.saturating_add(MONITORING_S),
+        "monitoringExpiration": terms.expires_at.saturating_add(checkout::monitoring_s(record)),
         "status": summary.status,
         "additionalStatus": additional(record, &summary),
         "availableStatusesForManualMarking": markable,
         "archived": false,
         "metadata": record.metadata,
-        "checkout": { "redirectURL": record.redirect_url },
+        "checkout": checkout::describe(shop, record),
     })
+}
+
+/// An invoice, with its [ways to pay](methods) if `has_methods`.
+pub(super) fn invoice_with(shop: &Shop, record: &Record, has_methods: bool) -> Value {
+    let mut invoice = invoice(shop, record);
+    if has_methods {
+        invoice["paymentMethods"] = methods(shop, record, false);
+    }
+    invoice
+}
+
+/// What `paid` is worth in the currency of an invoice. It is rounded down, so that a payment that
+/// is too small never shows the whole price.
+fn in_price(record: &Record, paid: Msat) -> Decimal {
+    let (price, paid) = (record.price.amount(), Decimal::from(paid.get()));
+    let whole = Decimal::from(record.invoice.terms.amount.get().max(1));
+    let exact = price.checked_mul(paid).map(|product| product / whole);
+    let value = exact.unwrap_or_else(|| price.saturating_mul(paid / whole));
+    let unit = record.price.unit();
+    let mut value = value.round_dp_with_strategy(unit.decimals(), RoundingStrategy::ToZero);
+    match unit {
+        Unit::Currency(_) => value.rescale(unit.decimals()),
+        Unit::Satoshi | Unit::Bitcoin => value.normalize_assign(),
+    }
+    value
+}
+
+/// The price of one bitcoin in the currency of an invoice.
+fn rate(record: &Record) -> Decimal {
+    match record.rate {
+        Some(rate) => rate.per_bitcoin,
+        None if record.price.unit() == Unit::Satoshi => SAT_PER_BITCOIN.into(),
+        None => Decimal::ONE,
+    }
+}
+
+/// The payments in one way. A client that adds them up must not get a replaced transaction, unless
+/// it asks for it.
+fn payments(record: &Record, id: Method, tip: u32, has_invalid: bool) -> Vec<Value> {
+    let payments = record.invoice.payments.iter().filter(|it| method(&it.source) == id);
+    let payments = payments.filter(|it| has_invalid || it.state != PaymentState::Gone);
+    payments.map(|it| payment(it, record, tip)).collect()
 }
 
 /// Why the invoice has its status.
@@ -118,20 +172,21 @@ fn additional(record: &Record, summary: &Summary) -> &'static str {
     }
 }
 
-/// The ways to pay an invoice, with what was paid.
-pub(super) fn methods(shop: &Shop, record: &Record) -> Value {
+/// The ways to pay an invoice, with what was paid. `has_invalid` adds the payments that have
+/// disappeared.
+pub(super) fn methods(shop: &Shop, record: &Record, has_invalid: bool) -> Value {
     let (summary, tip) = (shop.summary(record), shop.now().tip);
     let links = shop.links(record);
-    let describe = |id: &'static str, destination: String, link: Option<String>| {
-        let payments = record.invoice.payments.iter().filter(|it| method(&it.source) == id);
-        let present = payments.clone().filter(|it| it.state != PaymentState::Gone);
+    let describe = |id: Method, destination: String, link: Option<String>| {
+        let present = record.invoice.payments.iter().filter(|it| method(&it.source) == id);
+        let present = present.filter(|it| it.state != PaymentState::Gone);
         json!({
-            "paymentMethodId": id,
+            "paymentMethodId": id.to_string(),
             "currency": "BTC",
             "cryptoCode": "BTC",
             "destination": destination,
             "paymentLink": link,
-            "rate": record.rate.map_or(Decimal::ONE, |rate| rate.per_bitcoin).to_string(),
+            "rate": rate(record).to_string(),
             "paymentMethodPaid": in_bitcoin(present.map(|it| it.amount).sum()),
             "totalPaid": in_bitcoin(summary.paid),
             "due": in_bitcoin(summary.due),
@@ -140,39 +195,48 @@ pub(super) fn methods(shop: &Shop, record: &Record) -> Value {
             "networkFee": "0",
             "activated": true,
             "additionalData": {},
-            "payments": payments.map(|it| payment(it, &record.invoice.terms, tip)).collect::<Vec<_>>(),
+            "payments": payments(record, id, tip, has_invalid),
         })
     };
-    let address = record
-        .address
-        .as_ref()
-        .map(|address| describe(BITCOIN, address.assume_checked_ref().to_string(), links.bitcoin));
-    let request =
-        record.requests.last().map(|it| describe(LIGHTNING, it.bolt11.clone(), links.lightning));
+    let address = record.address.as_ref().map(|address| {
+        describe(Method::Bitcoin, address.assume_checked_ref().to_string(), links.bitcoin)
+    });
+    let request = record
+        .requests
+        .last()
+        .map(|it| describe(Method::Lightning, it.bolt11.clone(), links.lightning));
     let coins = record.account.as_ref();
-    let coins = coins.map(|it| describe(COINS, it.address.to_string(), links.coins));
-    let issued = record.offers.iter().map(|offer| issued_method(record, &summary, tip, offer));
+    let coins = coins.map(|it| describe(Method::Coins, it.address.to_string(), links.coins));
+    let issued =
+        record.offers.iter().map(|offer| issued_method(record, &summary, tip, offer, has_invalid));
     address.into_iter().chain(request).chain(coins).chain(issued).collect()
 }
 
 /// A way to pay with issued money. Its amounts are in the currency of the money.
-fn issued_method(record: &Record, summary: &Summary, tip: u32, offer: &IssuedOffer) -> Value {
-    let (terms, id) = (&record.invoice.terms, issued(offer.price.currency));
+fn issued_method(
+    record: &Record,
+    summary: &Summary,
+    tip: u32,
+    offer: &IssuedOffer,
+    has_invalid: bool,
+) -> Value {
+    let (terms, id) = (&record.invoice.terms, Method::Issued(offer.price.currency));
     let price = |part| offer.due(terms, part).amount.to_string();
-    let payments = record.invoice.payments.iter().filter(|it| method(&it.source) == id);
-    let paid = payments.clone().filter(|it| it.state != PaymentState::Gone);
+    let paid = record.invoice.payments.iter().filter(|it| method(&it.source) == id);
+    let paid = paid.filter(|it| it.state != PaymentState::Gone);
     let paid = paid.filter_map(|it| match it.source {
         PaymentSource::Issued { amount: IssuedAmount { amount, .. }, .. } => Some(amount),
         _ => None,
     });
     let due = offer.due(terms, summary.due);
+    let rate = record.price.amount().checked_div(offer.price.amount).unwrap_or(Decimal::ONE);
     json!({
-        "paymentMethodId": id,
+        "paymentMethodId": id.to_string(),
         "currency": offer.price.currency.code(),
         "cryptoCode": offer.price.currency.code(),
         "destination": offer.address,
         "paymentLink": offer.link(due),
-        "rate": "1",
+        "rate": rate.normalize().to_string(),
         "paymentMethodPaid": paid.sum::<Decimal>().to_string(),
         "totalPaid": price(summary.paid),
         "due": due.amount.to_string(),
@@ -181,6 +245,6 @@ fn issued_method(record: &Record, summary: &Summary, tip: u32, offer: &IssuedOff
         "networkFee": "0",
         "activated": true,
         "additionalData": { "token": offer.token, "name": offer.name, "chain": offer.chain_id },
-        "payments": payments.map(|it| payment(it, terms, tip)).collect::<Vec<_>>(),
+        "payments": payments(record, id, tip, has_invalid),
     })
 }

@@ -5,40 +5,21 @@ use axum::{
     extract::{Path, RawQuery, State},
     http::HeaderMap,
 };
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
-use warpline_money::Decision;
+use serde_json::{Map, Value};
+use warpline_money::{Decision, Price, Unit};
 
-use super::{Caller, Document, error::ApiError, format};
+use super::{
+    Caller,
+    checkout::{self, Checkout},
+    error::ApiError,
+    format,
+    members::Members,
+};
 use crate::{InvoiceId, NewInvoice, Permission, Record, Shop};
 
-/// The most invoices in one answer.
-const MAX_LIST: usize = 1_000;
-const DEFAULT_LIST: usize = 50;
-/// The longest metadata of an invoice in bytes.
+/// The longest metadata of an invoice in bytes. The same holds for its search terms.
 const MAX_METADATA: usize = 64 << 10;
-/// The longest time that an invoice can be valid: 30 days.
-const MAX_MINUTES: u64 = 30 * 24 * 60;
-
-/// The body of a new invoice. Other fields are ignored, because clients send many that only their
-/// server knows.
-#[derive(Deserialize)]
-pub(super) struct Request {
-    amount: Value,
-    currency: Option<String>,
-    #[serde(default)]
-    metadata: Option<Map<String, Value>>,
-    #[serde(default)]
-    checkout: Option<Checkout>,
-}
-
-#[derive(Default, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Checkout {
-    expiration_minutes: Option<u64>,
-    #[serde(rename = "redirectURL")]
-    redirect_url: Option<String>,
-}
+const NO_AMOUNT: &str = "the shop makes no invoices without an amount (`TopUp`): send `amount`";
 
 pub(super) async fn create(
     caller: Caller,
@@ -47,29 +28,36 @@ pub(super) async fn create(
     body: String,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Sell)?;
-    let request: Request = super::parse(&body)?;
-    let price = super::price(&request.amount, request.currency.as_deref())?;
-    let metadata = checked(request.metadata.unwrap_or_default())?;
-    let Checkout { expiration_minutes, redirect_url } = request.checkout.unwrap_or_default();
-    if expiration_minutes.is_some_and(|minutes| !(1..=MAX_MINUTES).contains(&minutes)) {
-        let problem = format!("expected 1 to {MAX_MINUTES} minutes");
-        return Err(ApiError::invalid("checkout.expirationMinutes", problem));
+    let mut request = Members::of_body(&body)?;
+    let (amount, currency) = (request.number("amount")?, request.get::<String>("currency")?);
+    let metadata = checked(request.object("metadata")?.unwrap_or_default())?;
+    let Checkout { valid_for_s, redirect_url, mut options } =
+        Checkout::read(request.inner("checkout")?, &shop)?;
+    options.search_terms = request.list("additionalSearchTerms")?;
+    if options.search_terms.iter().map(String::len).sum::<usize>() > MAX_METADATA {
+        let problem = format!("longer than {MAX_METADATA} bytes");
+        return Err(ApiError::invalid("additionalSearchTerms", problem));
     }
-    // Browsers run `javascript:` links in the page that contains them.
-    let is_web = |url: &String| url.starts_with("https://") || url.starts_with("http://");
-    if redirect_url.as_ref().is_some_and(|url| !url.is_empty() && !is_web(url)) {
-        let problem = "expected an address that starts with https://";
-        return Err(ApiError::invalid("checkout.redirectURL", problem));
+    if request.get::<String>("type")?.is_some_and(|it| it.eq_ignore_ascii_case("TopUp")) {
+        return Err(ApiError::invalid("type", NO_AMOUNT));
     }
-    let new = NewInvoice {
-        valid_for_s: expiration_minutes.map(|minutes| minutes * 60),
-        metadata,
-        redirect_url: redirect_url.filter(|url| !url.is_empty()),
-        once: super::once(&headers, &body),
-        ..NewInvoice::new(price)
+    request.end_with_extras(&checkout::PATHS)?;
+    let amount = amount.ok_or_else(|| ApiError::invalid("amount", NO_AMOUNT))?;
+    let unit = match &currency {
+        Some(code) => code.trim().parse().map_err(|error| ApiError::invalid("currency", error))?,
+        // A client that means 0.001 BTC would give its goods away.
+        None if shop.config().currency == Unit::Satoshi && !amount.is_integer() => {
+            let problem = format!("the shop's currency is `sat`: name the currency of {amount}");
+            return Err(ApiError::invalid("currency", problem));
+        }
+        None => shop.config().currency,
     };
-    let record = shop.create(new).await?;
-    Ok(Json(format::invoice(&shop, &record)))
+    options.says_sats =
+        unit == Unit::Satoshi && currency.is_none_or(|code| !code.eq_ignore_ascii_case("sat"));
+    let price = Price::new(amount, unit).map_err(|error| ApiError::invalid("amount", error))?;
+    let once = super::once(&headers, &body);
+    let new = NewInvoice { valid_for_s, metadata, redirect_url, once, ..NewInvoice::new(price) };
+    Ok(Json(format::invoice(&shop, &shop.create_with(new, options).await?)))
 }
 
 /// Checks that the database can read the metadata again. serde_json accepts some documents whose
@@ -86,24 +74,35 @@ pub(super) async fn get(
     caller: Caller,
     State(shop): State<Shop>,
     path: Path<String>,
+    RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::View)?;
-    Ok(Json(format::invoice(&shop, &find(&shop, super::id(path, "invoice")?)?)))
-}
-
-#[derive(Deserialize)]
-pub(super) struct Update {
-    metadata: Map<String, Value>,
+    let mut query = Members::of_query(query);
+    let has_methods = query.flag("includePaymentMethods")?.unwrap_or(false);
+    query.end_with_extras(&[])?;
+    let id = super::id(path, "invoice")?;
+    let record = if has_methods { shop.get_with_lightning(id).await? } else { shop.get(id)? };
+    let record = record.ok_or(ApiError::NotFound("invoice"))?;
+    Ok(Json(format::invoice_with(&shop, &record, has_methods)))
 }
 
 pub(super) async fn update(
     caller: Caller,
     State(shop): State<Shop>,
     path: Path<String>,
-    Document(Update { metadata }): Document<Update>,
+    mut request: Members,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Sell)?;
-    let record = shop.set_metadata(super::id(path, "invoice")?, checked(metadata)?).await?;
+    let (id, metadata) = (super::id(path, "invoice")?, request.object("metadata")?);
+    // Some clients send the whole invoice back.
+    request.skip_unchanged(&format::invoice(&shop, &find(&shop, id)?));
+    for name in ["amount", "currency", "checkout", "status", "expirationTime"] {
+        request.refuse(name, "this request changes only `metadata`")?;
+    }
+    request.end_with_extras(&[])?;
+    let metadata =
+        metadata.ok_or_else(|| ApiError::invalid("metadata", "`metadata` is missing"))?;
+    let record = shop.set_metadata(id, checked(metadata)?).await?;
     Ok(Json(format::invoice(&shop, &record.ok_or(ApiError::NotFound("invoice"))?)))
 }
 
@@ -111,87 +110,33 @@ pub(super) async fn payment_methods(
     caller: Caller,
     State(shop): State<Shop>,
     path: Path<String>,
+    RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::View)?;
+    let mut query = Members::of_query(query);
+    let has_invalid = !query.flag("onlyAccountedPayments")?.unwrap_or(true);
+    query.end_with_extras(&[])?;
     let record = shop.get_with_lightning(super::id(path, "invoice")?).await?;
-    Ok(Json(format::methods(&shop, &record.ok_or(ApiError::NotFound("invoice"))?)))
+    Ok(Json(format::methods(&shop, &record.ok_or(ApiError::NotFound("invoice"))?, has_invalid)))
 }
 
 fn find(shop: &Shop, id: InvoiceId) -> Result<Record, ApiError> {
     shop.get(id)?.ok_or(ApiError::NotFound("invoice"))
 }
 
-/// The filters of a list.
-#[derive(Default)]
-struct Filter {
-    orders: Vec<String>,
-    statuses: Vec<String>,
-    from: u64,
-    until: Option<u64>,
-    skip: usize,
-    take: Option<usize>,
-}
-
-impl Filter {
-    fn parse(query: &str) -> Result<Self, ApiError> {
-        let mut filter = Self::default();
-        for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-            let number = |name| value.parse().map_err(|error| ApiError::invalid(name, error));
-            match &*name {
-                "orderId" | "orderId[]" => filter.orders.push(value.into_owned()),
-                "status" | "status[]" => filter.statuses.push(value.to_lowercase()),
-                "startDate" => filter.from = number("startDate")?,
-                "endDate" => filter.until = Some(number("endDate")?),
-                "skip" => filter.skip = usize::try_from(number("skip")?).unwrap_or(usize::MAX),
-                "take" => filter.take = usize::try_from(number("take")?).ok(),
-                _ => {}
-            }
-        }
-        Ok(filter)
-    }
-
-    fn accepts(&self, shop: &Shop, record: &Record) -> bool {
-        let created_at = record.invoice.terms.created_at;
-        let status = || format!("{:?}", shop.summary(record).status).to_lowercase();
-        created_at >= self.from
-            && self.until.is_none_or(|until| created_at <= until)
-            && (self.orders.is_empty()
-                || record.order().is_some_and(|order| self.orders.iter().any(|it| it == order)))
-            && (self.statuses.is_empty() || self.statuses.contains(&status()))
-    }
-}
-
-pub(super) async fn list(
-    caller: Caller,
-    State(shop): State<Shop>,
-    RawQuery(query): RawQuery,
-) -> Result<Json<Value>, ApiError> {
-    caller.can(Permission::View)?;
-    let filter = Filter::parse(query.as_deref().unwrap_or_default())?;
-    let take = filter.take.unwrap_or(DEFAULT_LIST).min(MAX_LIST);
-    let records = shop.list(filter.skip, take, |record| filter.accepts(&shop, record))?;
-    Ok(Json(records.iter().map(|record| format::invoice(&shop, record)).collect()))
-}
-
-#[derive(Deserialize)]
-pub(super) struct Mark {
-    status: String,
-}
-
 pub(super) async fn mark(
     caller: Caller,
     State(shop): State<Shop>,
     path: Path<String>,
-    Document(Mark { status }): Document<Mark>,
+    mut request: Members,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Manage)?;
     // Some clients write the names in lower case.
-    let decision = match status.to_lowercase().as_str() {
+    let decision = match request.need("status")?.to_lowercase().as_str() {
         "settled" => Decision::Settled,
         "invalid" => Decision::Invalid,
         _ => return Err(ApiError::invalid("status", "expected `Settled` or `Invalid`")),
     };
     let record = shop.decide(super::id(path, "invoice")?, decision, caller.info.label).await?;
-    let record = record.ok_or(ApiError::NotFound("invoice"))?;
-    Ok(Json(json!(format::invoice(&shop, &record))))
+    Ok(Json(format::invoice(&shop, &record.ok_or(ApiError::NotFound("invoice"))?)))
 }

@@ -1,103 +1,29 @@
-//! Refunds, and payments to others. BTCPay Server calls them pull payments and payouts.
+//! Payments to others, and decisions about all money that leaves. BTCPay Server calls them payouts.
 
 use axum::{
     Json,
-    extract::{Path, State},
+    extract::{Path, RawQuery, State},
     http::HeaderMap,
 };
-use rust_decimal::Decimal;
-use serde::Deserialize;
-use serde_json::{Map, Value, json};
-use warpline_money::{Msat, RefundWish, TransferState};
+use serde_json::{Value, json};
+use warpline_money::{Msat, TransferState};
 
 use super::{
-    Caller, Document,
+    Caller,
     error::ApiError,
-    format::{BANK, BITCOIN, LIGHTNING, in_bitcoin},
+    format::{in_bitcoin, refund_link},
+    members::Members,
     quotes::rate as rate_document,
 };
 use crate::{
-    Cashier, CashierError, Permission, Preview, Purpose, Shop, Transfer, coin_wallet::Outgoing,
+    Cashier, Permission, Preview, Purpose, Shop, Transfer, cashier::PaymentOptions,
+    coin_wallet::Outgoing, destination::Destination, options::Method,
 };
 
+/// The method of a payout that a partner pays to a bank account.
+const BANK: &str = "BANK";
 /// How many days back a list goes.
 const LIST_DAYS: u64 = 90;
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct NewRefund {
-    refund_variant: Option<String>,
-    custom_amount: Option<Value>,
-    custom_currency: Option<String>,
-    subtract_percentage: Option<Decimal>,
-    /// For the policy. This field is ours.
-    #[serde(default)]
-    metadata: Map<String, Value>,
-}
-
-pub(super) async fn refund(
-    caller: Caller,
-    State(cashier): State<Cashier>,
-    State(shop): State<Shop>,
-    path: Path<String>,
-    headers: HeaderMap,
-    body: String,
-) -> Result<Json<Value>, ApiError> {
-    caller.can(Permission::Pay)?;
-    let request: NewRefund = super::parse(&body)?;
-    if request.subtract_percentage.is_some_and(|percentage| !percentage.is_zero()) {
-        let problem = "use `refundVariant: Custom` to return only a part";
-        return Err(ApiError::invalid("subtractPercentage", problem));
-    }
-    let wish = match request.refund_variant.as_deref() {
-        None | Some("RateThen") => RefundWish::AsPaid,
-        Some("CurrentRate" | "Fiat") => RefundWish::AsPriced,
-        Some("OverpaidAmount") => RefundWish::Excess,
-        Some("Custom") => {
-            let amount = request.custom_amount.unwrap_or_default();
-            RefundWish::Exactly(super::price(&amount, request.custom_currency.as_deref())?)
-        }
-        Some(_) => {
-            let expected = "expected RateThen, CurrentRate, Fiat, OverpaidAmount or Custom";
-            return Err(ApiError::invalid("refundVariant", expected));
-        }
-    };
-    let invoice = super::id(path, "invoice")?;
-    let once = super::once(&headers, &format!("refund {invoice} {body}"));
-    let refund = cashier.refund(invoice, wish, request.metadata, &caller.info, once).await?;
-    let issued = match wish {
-        RefundWish::AsPaid => match shop.issued_returns(invoice, wish).await {
-            Ok(returns) => returns.map(|returns| format!("send {returns}")),
-            Err(CashierError::Refunded) => None,
-            Err(error) => Some(error.to_string()),
-        },
-        _ => None,
-    };
-    Ok(Json(json!({
-        "id": refund.id,
-        "name": format!("Refund of {}", refund.amount),
-        "description": "",
-        "currency": "BTC",
-        "amount": in_bitcoin(refund.amount),
-        "autoApproveClaims": true,
-        "archived": false,
-        "viewLink": link(&shop, &refund),
-        // What the merchant returns by hand. This field is ours.
-        "issuedMoney": issued,
-    })))
-}
-
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct NewPayout {
-    destination: String,
-    /// In bitcoin.
-    amount: Option<Value>,
-    /// In satoshis. This field is ours.
-    max_fee: Option<u64>,
-    #[serde(default)]
-    metadata: Map<String, Value>,
-}
 
 pub(super) async fn pay(
     caller: Caller,
@@ -106,34 +32,72 @@ pub(super) async fn pay(
     body: String,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Pay)?;
-    let request: NewPayout = super::parse(&body)?;
-    let amount = match request.amount {
-        None | Some(Value::Null) => None,
-        Some(amount) => super::price(&amount, Some("BTC"))?.in_bitcoin(),
+    let mut request = Members::of_body(&body)?;
+    let destination = destination(&mut request)?;
+    // `currency` and `maxFee` (in satoshis) are ours.
+    let amount = super::price(&mut request, "amount", "currency")?.map(|price| {
+        let problem = "expected BTC or SATS: `POST …/payouts/preview` converts other currencies";
+        price.in_bitcoin().ok_or_else(|| ApiError::invalid("currency", problem))
+    });
+    let options = PaymentOptions {
+        max_fee: request.get("maxFee")?.map(Msat::from_sat),
+        metadata: request.object("metadata")?.unwrap_or_default(),
+        awaits_approval: request.flag("approved")? == Some(false),
     };
+    request.refuse("pullPaymentId", "the shop has no pull payments that could limit a payout")?;
+    request.end()?;
     // A client that gets no answer will send the request again.
     let once = super::once(&headers, &format!("pay {body}")).ok_or(ApiError::NoIdempotencyKey)?;
-    let max_fee = request.max_fee.map(Msat::from_sat);
-    let NewPayout { destination, metadata, .. } = request;
-    let paid = cashier.pay(&destination, amount, max_fee, metadata, &caller.info, once).await?;
-    Ok(Json(format(&paid)))
+    let paid = cashier.pay_with(&destination, amount.transpose()?, options, &caller.info, once);
+    Ok(Json(format(&paid.await?)))
 }
 
-#[derive(Deserialize)]
-pub(super) struct Plan {
-    destination: String,
-    amount: Option<Value>,
-    currency: Option<String>,
+/// Reads the receiver, and checks that the shop would pay it in the way that the request names.
+fn destination(request: &mut Members) -> Result<String, ApiError> {
+    let text = request.need("destination")?;
+    let chosen = Destination::read(&text, true).ok().map(|destination| destination.method());
+    // The second name is that of BTCPay Server 1.
+    for name in ["payoutMethodId", "paymentMethod"] {
+        let problem = match (request.get::<Method>(name)?, chosen) {
+            (Some(Method::Bitcoin), _) => {
+                "the shop has no key for your bitcoin wallet, and pays by BTC-LN".to_owned()
+            }
+            (Some(wanted), Some(chosen)) if wanted != chosen => {
+                format!("this destination needs {chosen}")
+            }
+            _ => continue,
+        };
+        return Err(ApiError::invalid(name, problem));
+    }
+    Ok(text)
+}
+
+/// Approves a payout that was made with `"approved": false`.
+pub(super) async fn approve(
+    caller: Caller,
+    State(cashier): State<Cashier>,
+    path: Path<String>,
+    mut request: Members,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Pay)?;
+    if request.get::<u64>("revision")?.is_some_and(|revision| revision != 0) {
+        return Err(ApiError::invalid("revision", "expected 0, because a payout never changes"));
+    }
+    request.refuse("rateRule", "the amount of a payout is in bitcoin already")?;
+    request.end()?;
+    Ok(Json(format(&cashier.approve(super::id(path, "payout")?, &caller.info).await?)))
 }
 
 /// Says what a payment would cost. BTCPay Server has no such request.
 pub(super) async fn preview(
     caller: Caller,
     State(cashier): State<Cashier>,
-    Document(Plan { destination, amount, currency }): Document<Plan>,
+    mut request: Members,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Pay)?;
-    let price = amount.map(|amount| super::price(&amount, currency.as_deref())).transpose()?;
+    let destination = destination(&mut request)?;
+    let price = super::price(&mut request, "amount", "currency")?;
+    request.end_with_extras(&[])?;
     let Preview { amount, max_fee, rate } = cashier.preview(&destination, price).await?;
     Ok(Json(json!({
         "amount": in_bitcoin(amount),
@@ -145,15 +109,20 @@ pub(super) async fn preview(
 pub(super) async fn list(
     caller: Caller,
     State(shop): State<Shop>,
+    RawQuery(query): RawQuery,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::View)?;
+    let mut query = Members::of_query(query);
+    let has_cancelled = query.flag("includeCancelled")?.unwrap_or(true);
+    query.end()?;
     let since = shop.now().time.saturating_sub(LIST_DAYS * 24 * 3_600);
     let is_listed = |transfer: &&Transfer| {
         let waits = matches!(
             transfer.state,
             TransferState::Open { .. } | TransferState::Held { .. } | TransferState::ByHand { .. }
         );
-        transfer.created_at >= since || waits || transfer.state.is_under_way()
+        (transfer.created_at >= since || waits || transfer.state.is_under_way())
+            && (has_cancelled || transfer.state.is_promised())
     };
     let transfers = shop.transfers()?;
     let describe = |transfer: &Transfer| {
@@ -166,7 +135,7 @@ pub(super) async fn list(
         }
         // The link allows a visitor to take the money.
         if caller.can(Permission::Pay).is_ok() {
-            description["viewLink"] = json!(link(&shop, transfer));
+            description["viewLink"] = json!(refund_link(&shop, transfer));
         }
         Ok(description)
     };
@@ -185,9 +154,7 @@ pub(super) async fn get(
 }
 
 /// A decision of a person.
-#[derive(Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-pub(super) struct Decision {
+struct Decision {
     name: String,
     reason: String,
     /// For a payout to a bank account that was ordered: the bank will not pay it.
@@ -195,6 +162,15 @@ pub(super) struct Decision {
 }
 
 impl Decision {
+    fn read(mut request: Members) -> Result<Self, ApiError> {
+        let decision = Self {
+            name: request.get("name")?.unwrap_or_default(),
+            reason: request.get("reason")?.unwrap_or_default(),
+            bank_refused: request.flag("bankRefused")?.unwrap_or_default(),
+        };
+        request.end().map(|()| decision)
+    }
+
     /// Decisions about held payments need a name and a reason.
     fn check(&self) -> Result<(), ApiError> {
         for (field, text) in [("name", &self.name), ("reason", &self.reason)] {
@@ -210,9 +186,10 @@ pub(super) async fn release(
     caller: Caller,
     State(cashier): State<Cashier>,
     path: Path<String>,
-    Document(decision): Document<Decision>,
+    request: Members,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Release)?;
+    let decision = Decision::read(request)?;
     decision.check()?;
     let Decision { name, reason, .. } = decision;
     let id = super::id(path, "payout")?;
@@ -223,15 +200,15 @@ pub(super) async fn cancel(
     caller: Caller,
     State(cashier): State<Cashier>,
     path: Path<String>,
-    body: String,
+    request: Members,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Pay)?;
-    // Clients of BTCPay Server send no body.
-    let decision = if body.is_empty() { None } else { super::parse::<Option<Decision>>(&body)? };
-    let decision = decision.unwrap_or_default();
+    let decision = Decision::read(request)?;
     let id = super::id(path, "payout")?;
     let transfer = cashier.shop().transfer(id)?;
-    if transfer.is_some_and(|it| matches!(it.state, TransferState::Held { .. })) {
+    let is_held = transfer.is_some_and(|it| matches!(it.state, TransferState::Held { .. }));
+    // Clients of BTCPay Server send no body to cancel a payout that they have not approved.
+    if is_held && !cashier.awaits_approval(id)? {
         decision.check()?;
     }
     let Decision { name, reason, bank_refused } = decision;
@@ -243,8 +220,10 @@ pub(super) async fn mark_paid(
     caller: Caller,
     State(cashier): State<Cashier>,
     path: Path<String>,
+    mut request: Members,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Pay)?;
+    request.refuse("amount", "a payout can only be paid whole")?;
     Ok(Json(format(&cashier.paid_by_hand(super::id(path, "payout")?, &caller.info).await?)))
 }
 
@@ -262,14 +241,6 @@ pub(crate) const fn state(state: &TransferState) -> &'static str {
         | TransferState::Failed { .. }
         | TransferState::Returned { .. }
         | TransferState::Cancelled => "Cancelled",
-    }
-}
-
-/// The customer's page of a refund.
-fn link(shop: &Shop, transfer: &Transfer) -> Option<String> {
-    match transfer.purpose {
-        Purpose::Refund { key, .. } => Some(shop.refund_link(key)),
-        Purpose::Remittance { .. } | Purpose::Payment | Purpose::Withdrawal => None,
     }
 }
 
@@ -293,16 +264,19 @@ fn format(transfer: &Transfer) -> Value {
     };
     let is_bank = matches!(transfer.purpose, Purpose::Remittance { is_bank: true, .. });
     let method = match transfer.state {
-        _ if is_bank => BANK,
-        _ if transfer.is_peg_out() => BITCOIN,
-        TransferState::ByHand { .. } | TransferState::Sent { preimage: None, .. } => BITCOIN,
-        _ => LIGHTNING,
+        _ if is_bank => BANK.to_owned(),
+        _ if transfer.is_peg_out() => Method::Bitcoin.to_string(),
+        TransferState::ByHand { .. } | TransferState::Sent { preimage: None, .. } => {
+            Method::Bitcoin.to_string()
+        }
+        _ => Method::Lightning.to_string(),
     };
     let proof_type =
         if transfer.is_peg_out() { "PayoutTransactionOnChainBlob" } else { "LightningPreimage" };
     json!({
         "id": transfer.id,
         "type": transfer.purpose.name(),
+        "revision": 0,
         "date": transfer.created_at,
         "destination": to,
         "originalCurrency": "BTC",

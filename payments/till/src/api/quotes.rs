@@ -4,40 +4,36 @@ use axum::{
     Json,
     extract::{Path, State},
 };
-use serde::Deserialize;
 use serde_json::{Value, json};
-use warpline_money::{Currency, Price};
+use warpline_money::{Price, Unit};
 
-use super::{Caller, Document, error::ApiError, format};
+use super::{Caller, error::ApiError, format, members::Members};
 use crate::{BankReceiver, MarketRate, Permission, Quote, Receiver, Shop};
 
-#[derive(Deserialize)]
-pub(super) struct NewQuote {
-    destination: Destination,
-    amount: Option<Value>,
-    currency: Option<String>,
-}
-
-#[derive(Deserialize)]
-#[serde(untagged)]
-enum Destination {
-    Wallet(String),
-    Bank { currency: Currency, name: String, account: String, bic: Option<String> },
+/// Reads a wallet, which is a text, or a bank account.
+fn receiver(request: &mut Members) -> Result<Receiver, ApiError> {
+    let mut bank = match request.value("destination")? {
+        Some(Value::String(to)) => return Ok(Receiver::Wallet(to)),
+        Some(Value::Object(bank)) => Members::from(bank),
+        _ => return Err(ApiError::invalid("destination", "expected a wallet or a bank account")),
+    };
+    let Some(Unit::Currency(currency)) = bank.get("destination.currency")? else {
+        return Err(ApiError::invalid("destination.currency", "expected a code such as `EUR`"));
+    };
+    let (name, account) = (bank.need("destination.name")?, bank.need("destination.account")?);
+    let bic = bank.get("destination.bic")?;
+    bank.end()?;
+    Ok(Receiver::Bank(BankReceiver { currency, name, account, bic }))
 }
 
 pub(super) async fn create(
     caller: Caller,
     State(shop): State<Shop>,
-    Document(NewQuote { destination, amount, currency }): Document<NewQuote>,
+    mut request: Members,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Sell)?;
-    let price = amount.map(|amount| super::price(&amount, currency.as_deref())).transpose()?;
-    let to = match destination {
-        Destination::Wallet(to) => Receiver::Wallet(to),
-        Destination::Bank { currency, name, account, bic } => {
-            Receiver::Bank(BankReceiver { currency, name, account, bic })
-        }
-    };
+    let (to, price) = (receiver(&mut request)?, super::price(&mut request, "amount", "currency")?);
+    request.end()?;
     let quote = shop.quote(to, price).await?;
     Ok(Json(describe(&shop, &quote)))
 }

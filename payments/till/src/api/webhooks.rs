@@ -4,10 +4,9 @@ use axum::{
     Json,
     extract::{Path, RawQuery, State},
 };
-use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{Caller, Document, error::ApiError};
+use super::{Caller, error::ApiError, members::Members};
 use crate::{
     Permission, Shop, id,
     webhooks::{self, Delivery, Webhook},
@@ -17,45 +16,56 @@ use crate::{
 const MAX_DELIVERIES: usize = 1_000;
 const DEFAULT_DELIVERIES: usize = 20;
 const WEBHOOK: &str = "webhook";
+const SPECIFIC: &str = "authorizedEvents.specificEvents";
+/// The other types of BTCPay Server. Plugins name them beside those that the shop sends.
+const UNSENT: [&str; 8] = [
+    "InvoiceRefund",
+    "PayoutCreated",
+    "PayoutApproved",
+    "PaymentRequestCreated",
+    "PaymentRequestUpdated",
+    "PaymentRequestArchived",
+    "PaymentRequestStatusChanged",
+    "PaymentRequestCompleted",
+];
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct Request {
-    url: String,
-    secret: Option<String>,
-    enabled: Option<bool>,
-    automatic_redelivery: Option<bool>,
-    authorized_events: Option<Events>,
+/// Reads a webhook, which keeps the secret of the `old` one.
+fn read(mut request: Members, id: String, old: Option<Webhook>) -> Result<Webhook, ApiError> {
+    let url = request.need("url")?;
+    if !url.starts_with("https://") && !url.starts_with("http://") {
+        return Err(ApiError::invalid("url", "expected an address that starts with https://"));
+    }
+    let secret = request.get("secret")?.or_else(|| old.map(|old| old.secret));
+    let webhook = Webhook {
+        id,
+        url,
+        secret: secret.unwrap_or_else(webhooks::new_secret),
+        is_enabled: request.flag("enabled")?.unwrap_or(true),
+        is_retried: request.flag("automaticRedelivery")?.unwrap_or(true),
+        types: types(request.inner("authorizedEvents")?)?,
+    };
+    request.end_with_extras(&[SPECIFIC]).map(|()| webhook)
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Events {
-    everything: Option<bool>,
-    specific_events: Option<Vec<String>>,
-}
-
-impl Request {
-    /// Makes a webhook, which keeps the secret of the `old` one.
-    fn into_webhook(self, id: String, old: Option<Webhook>) -> Result<Webhook, ApiError> {
-        if !self.url.starts_with("https://") && !self.url.starts_with("http://") {
-            return Err(ApiError::invalid("url", "expected an address that starts with https://"));
-        }
-        let secret = self.secret.filter(|secret| !secret.is_empty());
-        let secret =
-            secret.or_else(|| old.map(|old| old.secret)).unwrap_or_else(webhooks::new_secret);
-        let types = self.authorized_events.and_then(|events| {
-            let everything = events.everything.unwrap_or(events.specific_events.is_none());
-            (!everything).then(|| events.specific_events.unwrap_or_default())
-        });
-        Ok(Webhook {
-            id,
-            url: self.url,
-            secret,
-            is_enabled: self.enabled.unwrap_or(true),
-            is_retried: self.automatic_redelivery.unwrap_or(true),
-            types,
-        })
+/// The wanted types; `None` for all. A misspelt type would never be sent, and orders would wait.
+fn types(mut events: Members) -> Result<Option<Vec<String>>, ApiError> {
+    let (everything, names) = (events.flag("authorizedEvents.everything")?, events.list(SPECIFIC)?);
+    events.end_with_extras(&[])?;
+    if everything.unwrap_or(names.is_empty()) {
+        return Ok(None);
+    }
+    let refuse = |name: &str| {
+        let types = webhooks::TYPES.join(", ");
+        ApiError::invalid(SPECIFIC, format!("the shop never sends `{name}`: it sends {types}"))
+    };
+    let usual = |name: &String| {
+        let known = webhooks::TYPES.iter().chain(&UNSENT).find(|it| it.eq_ignore_ascii_case(name));
+        known.map(|&known| known.to_owned()).ok_or_else(|| refuse(name))
+    };
+    let types = names.iter().map(usual).collect::<Result<Vec<_>, _>>()?;
+    match types.first() {
+        Some(first) if types.iter().all(|it| UNSENT.contains(&&**it)) => Err(refuse(first)),
+        _ => Ok(Some(types)),
     }
 }
 
@@ -80,10 +90,10 @@ fn find(shop: &Shop, id: &str) -> Result<Webhook, ApiError> {
 pub(super) async fn create(
     caller: Caller,
     State(shop): State<Shop>,
-    Document(request): Document<Request>,
+    request: Members,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Manage)?;
-    let webhook = request.into_webhook(id::secret(), None)?;
+    let webhook = read(request, id::secret(), None)?;
     // Only this answer contains the secret.
     let mut answer = describe(&webhook);
     answer["secret"] = json!(webhook.secret);
@@ -112,11 +122,11 @@ pub(super) async fn update(
     caller: Caller,
     State(shop): State<Shop>,
     Path(id): Path<String>,
-    Document(request): Document<Request>,
+    request: Members,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Manage)?;
     let old = find(&shop, &id)?;
-    let webhook = request.into_webhook(id, Some(old))?;
+    let webhook = read(request, id, Some(old))?;
     let answer = describe(&webhook);
     shop.store().write(move |transaction| webhooks::save(transaction, &webhook)).await?;
     Ok(Json(answer))
@@ -142,9 +152,9 @@ pub(super) async fn deliveries(
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Manage)?;
     find(&shop, &id)?;
-    let query = query.unwrap_or_default();
-    let count = form_urlencoded::parse(query.as_bytes()).find(|(name, _)| name == "count");
-    let count = count.and_then(|(_, count)| count.parse().ok()).unwrap_or(DEFAULT_DELIVERIES);
+    let mut query = Members::of_query(query);
+    let count = query.get("count")?.unwrap_or(DEFAULT_DELIVERIES);
+    query.end()?;
     let found = webhooks::deliveries(&shop.store().read()?, &id, count.min(MAX_DELIVERIES))?;
     let describe = |Delivery { id, outcome, .. }: &Delivery| {
         let status = match outcome {

@@ -87,7 +87,7 @@ impl Cashier {
     }
 
     /// Lets a held transfer leave. `name` is the person who has decided, and `by` the key of the
-    /// request.
+    /// request. If the transfer only waits for an approval, the policy decides about it next.
     ///
     /// # Errors
     /// Fails unless the transfer is held.
@@ -98,7 +98,10 @@ impl Cashier {
         reason: &str,
         by: &KeyInfo,
     ) -> Result<Transfer, CashierError> {
-        self.step(id, TransferStep::Release, cause(name, reason, by)).await
+        match self.awaits_approval(id)? {
+            true => self.approve_for(id, cause(name, reason, by)).await,
+            false => self.step(id, TransferStep::Release, cause(name, reason, by)).await,
+        }
     }
 
     /// Decides that the money of a transfer does not leave. `name` and `reason` can be empty. After an

@@ -152,7 +152,7 @@ pub enum CreateError {
     #[error("the price is more than all bitcoin")]
     TooLarge,
     /// The shop can take neither bitcoin nor Lightning payments of this amount.
-    #[error("{0} is too little for a bitcoin payment, and the shop has no Lightning node")]
+    #[error("{0} is too little for a bitcoin payment, and the invoice cannot use Lightning")]
     TooSmall(Msat),
     /// The shop has no Lightning node.
     #[error("the shop takes no Lightning payments")]

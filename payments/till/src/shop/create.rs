@@ -2,15 +2,17 @@
 
 use std::time::Duration;
 
+use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use warpline_money::{Invoice, Msat, Terms};
 
 use super::{
-    CreateError, Inner, MIN_OUTPUT, NewInvoice, Shop,
+    CreateError, MIN_OUTPUT, NewInvoice, Shop,
     settings::{NEXT_ACCOUNT, next_address, set_setting, setting},
 };
 use crate::{
     InvoiceId, Record, coins,
     once::{self, Seen},
+    options::{InvoiceOptions, Method},
     record::{self, Now},
     remittances,
 };
@@ -26,7 +28,28 @@ impl Shop {
     /// # Errors
     /// Fails if the price cannot be converted or paid, or if the database fails.
     pub async fn create(&self, new: NewInvoice) -> Result<Record, CreateError> {
-        let Inner { config, lightning, .. } = &*self.inner;
+        self.create_with(new, InvoiceOptions::default()).await
+    }
+
+    /// The ways to pay that the shop is set up for.
+    pub(crate) fn methods(&self) -> Vec<Method> {
+        let config = self.config();
+        let own = [
+            config.payout.as_ref().map(|_| Method::Bitcoin),
+            self.has_lightning().then_some(Method::Lightning),
+            config.coins.as_ref().map(|_| Method::Coins),
+        ];
+        let issued = config.issued.iter().map(|money| Method::Issued(money.currency));
+        own.into_iter().flatten().chain(issued).collect()
+    }
+
+    /// The same as [`create`](Self::create), with other terms or fewer ways to pay.
+    pub(crate) async fn create_with(
+        &self,
+        new: NewInvoice,
+        options: InvoiceOptions,
+    ) -> Result<Record, CreateError> {
+        let config = self.config();
         let Now { time, tip } = self.now();
         let (amount, rate) = match &new.quote {
             Some(quote) => {
@@ -35,7 +58,7 @@ impl Shop {
             None => self.amount(new.price).await?,
         };
         let valid_for_s = new.valid_for_s.unwrap_or(config.valid_for_s);
-        let mut terms = Terms::new(amount, time, valid_for_s);
+        let mut terms = chosen(Terms::new(amount, time, valid_for_s), &options);
         if new.quote.is_some() {
             // The receiver gets all of it.
             terms.max_shortfall = Msat::ZERO;
@@ -44,24 +67,18 @@ impl Shop {
         (record.metadata, record.redirect_url) = (new.metadata, new.redirect_url);
         (record.description_hash, record.is_public) = (new.description_hash, new.is_public);
         record.remittance = new.quote.map(|quote| quote.remittance);
-        let min_bitcoin = if lightning.is_some() { config.min_bitcoin } else { MIN_OUTPUT };
+        record.options = options;
+        let has_lightning = self.has_lightning() && record.takes_lightning();
+        let min_bitcoin = if has_lightning { config.min_bitcoin } else { MIN_OUTPUT };
         let has_network = self.sees_bitcoin();
         let payout = config.payout.clone().filter(|_| amount >= min_bitcoin && has_network);
-        let takes_bitcoin = !new.is_public && record.has_bitcoin_price();
-        let payout = payout.filter(|_| takes_bitcoin);
-        let coins = config.coins.clone().filter(|_| takes_bitcoin);
+        let takes = |it| !new.is_public && record.has_bitcoin_price() && record.options.allows(it);
+        let payout = payout.filter(|_| takes(Method::Bitcoin));
+        let coins = config.coins.clone().filter(|_| takes(Method::Coins));
         record.offers = self.offers(&record).await?;
-        if payout.is_none() && lightning.is_none() && coins.is_none() && record.offers.is_empty() {
-            let sees_issued = config.issued.iter().any(|money| self.issued_looks().is_good(money));
-            let no_rate = sees_issued.then(|| "it has no rate for this currency".to_owned());
-            let problem = self.issued_looks().problem().or(no_rate);
-            let no_network = problem.map_or(CreateError::NoNetwork, CreateError::Issued);
-            return Err(match () {
-                () if !record.has_bitcoin_price() => no_network,
-                () if new.is_public => CreateError::NoLightning,
-                () if amount < min_bitcoin => CreateError::TooSmall(amount),
-                () => no_network,
-            });
+        record.offers.retain(|it| record.options.allows(Method::Issued(it.price.currency)));
+        if payout.is_none() && !has_lightning && coins.is_none() && record.offers.is_empty() {
+            return Err(self.why_unpayable(&record));
         }
         match self.request(&record, amount, PATIENCE).await {
             Ok(request) => record.requests.extend(request),
@@ -96,5 +113,36 @@ impl Shop {
         let record = created.await?.ok_or(CreateError::Reused)?;
         self.deliver_soon();
         Ok(record)
+    }
+
+    /// Why there is no way to pay an invoice.
+    fn why_unpayable(&self, record: &Record) -> CreateError {
+        let (looks, amount) = (self.issued_looks(), record.invoice.terms.amount);
+        let sees_issued = self.config().issued.iter().any(|money| looks.is_good(money));
+        let no_rate = sees_issued.then(|| "it has no rate for this currency".to_owned());
+        let no_network =
+            looks.problem().or(no_rate).map_or(CreateError::NoNetwork, CreateError::Issued);
+        match () {
+            () if !record.has_bitcoin_price() => no_network,
+            () if record.is_public => CreateError::NoLightning,
+            () if amount < MIN_OUTPUT && record.options.allows(Method::Bitcoin) => {
+                CreateError::TooSmall(amount)
+            }
+            () => no_network,
+        }
+    }
+}
+
+/// The terms with the confirmations and the tolerance of `options`.
+fn chosen(terms: Terms, options: &InvoiceOptions) -> Terms {
+    let shortfall = options.tolerance_percent.and_then(|percent| {
+        (Decimal::from(terms.amount.get()) * percent / Decimal::ONE_HUNDRED).floor().to_u64()
+    });
+    // With 100%, an invoice would be settled before any payment.
+    let most = terms.amount.minus(Msat::new(1));
+    Terms {
+        confirmations: options.confirmations.unwrap_or(terms.confirmations),
+        max_shortfall: shortfall.map_or(terms.max_shortfall, |it| Msat::new(it).min(most)),
+        ..terms
     }
 }

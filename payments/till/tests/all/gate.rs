@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use axum::{Router, http::HeaderMap, routing::get};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bitcoin::hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha256};
 use ureq::http::Response;
 use warpline_money::Msat;
 use warpline_till::{
-    AttachedPayments, Cost, InvoiceId, Later, LightningPayment, Taken,
+    AttachedPayments, Cost, InvoiceId, Later, LightningPayment, NewInvoice, Taken,
     gate::{self, GateConfig},
 };
 
-use crate::world::World;
+use crate::world::{START, World};
 
 pub(crate) async fn request(url: String, headers: Vec<(&'static str, String)>) -> Response<String> {
     tokio::task::spawn_blocking(move || {
@@ -85,10 +87,82 @@ async fn a_program_buys_a_path_for_an_hour() {
     );
 
     let wrong = vec![("authorization", format!("L402 {token}:{}", "00".repeat(32)))];
-    assert_eq!(request(format!("{gate}/forecast"), wrong).await.status(), 402);
+    assert_eq!(request(format!("{gate}/forecast"), wrong).await.status(), 401);
     assert_eq!(request(format!("{gate}/other"), paid.clone()).await.status(), 402);
     world.advance(3_600 + 901);
     assert_eq!(request(format!("{gate}/forecast"), paid).await.status(), 402);
+}
+
+/// The token of a new challenge, and the preimage of its invoice.
+async fn buy(url: &str) -> (String, String) {
+    let challenge = header(&request(url.to_owned(), vec![]).await, "www-authenticate");
+    let quoted: Vec<_> = challenge.split('"').collect();
+    assert_eq!(quoted[4..8], [", version=", "0", ", token=", quoted[1]]);
+    (quoted[1].to_owned(), quoted[3].strip_prefix("lnbcrt").unwrap().to_owned())
+}
+
+async fn status(url: &str, token: &str, preimage: &str) -> u16 {
+    let headers = vec![("authorization", format!("l402 {token}:{preimage}"))];
+    let answer = request(url.to_owned(), headers).await;
+    assert_eq!(answer.status() == 200, !answer.headers().contains_key("www-authenticate"));
+    answer.status().as_u16()
+}
+
+/// Adds a short caveat to a token, as its holder can.
+fn with_caveat(token: &str, caveat: &str) -> String {
+    let bytes = STANDARD.decode(token).unwrap();
+    let (start, end) = bytes.split_at(bytes.len() - 35);
+    let mut engine = HmacEngine::<sha256::Hash>::new(&end[3..]);
+    engine.input(caveat.as_bytes());
+    let field = [2, caveat.len().try_into().unwrap()];
+    let signature = Hmac::from_engine(engine).to_byte_array();
+    STANDARD.encode([start, &field, caveat.as_bytes(), &[0], &end[..3], &signature].concat())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_is_bound_to_its_payment_and_its_caveats() {
+    let mut world = World::with_lightning().await;
+    let url = format!("{}/forecast", start(&mut world, None).await);
+    let (token, preimage) = buy(&url).await;
+    let record = world.shop.list(0, 1, |_| true).unwrap().remove(0);
+    let hash = record.requests[0].payment_hash;
+    let identifier = [&[2, 2, 66, 0, 0], &hash.as_byte_array()[..]].concat();
+    assert_eq!(STANDARD.decode(&token).unwrap()[..37], identifier);
+    for (caveat, expected) in [
+        (format!("preimage={preimage}"), 200),
+        (format!("preimage={hash}"), 401),
+        ("services=other:0,till:0".to_owned(), 200),
+        ("services=other:0".to_owned(), 401),
+        (format!("till_valid_until = {}", START + 1), 200),
+        (format!("till_valid_until={START}"), 402),
+        ("till_valid_until=soon".to_owned(), 401),
+        ("method=HEAD".to_owned(), 401),
+    ] {
+        assert_eq!(
+            status(&url, &with_caveat(&token, &caveat), &preimage).await,
+            expected,
+            "{caveat}"
+        );
+    }
+    let ended = with_caveat(&token, "till_valid_until=1");
+    let prolonged = with_caveat(&ended, &format!("till_valid_until={}", u64::MAX));
+    assert_eq!(status(&url, &prolonged, &preimage).await, 402);
+    for wrong in [buy(&url).await.0, record.id.to_string(), "!".to_owned()] {
+        assert_eq!(status(&url, &wrong, &preimage).await, 401, "{wrong}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_without_a_macaroon_stays_valid() {
+    let mut world = World::with_lightning().await;
+    let url = format!("{}/forecast", start(&mut world, None).await);
+    let mut new = NewInvoice { is_public: true, ..NewInvoice::new("5 sat".parse().unwrap()) };
+    new.metadata.insert("gatePath".to_owned(), "/forecast".into());
+    let id = world.shop.create(new).await.unwrap().id;
+    let record = world.shop.get_with_lightning(id).await.unwrap().unwrap();
+    let preimage = record.requests[0].bolt11.strip_prefix("lnbcrt").unwrap();
+    assert_eq!(status(&url, &id.to_string(), preimage).await, 200);
+    assert_eq!(status(&url, &InvoiceId::random().to_string(), preimage).await, 401);
 }
 
 #[tokio::test(flavor = "multi_thread")]

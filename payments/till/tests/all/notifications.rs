@@ -186,3 +186,66 @@ async fn a_notification_that_is_always_refused_delays_the_others_only_for_a_whil
     world.until_later("the second one", || !accepted(&received).is_empty()).await;
     assert_eq!(accepted(&received)[0], "InvoiceInvalid");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_webhook_gets_the_types_that_it_names() {
+    let mut world = World::with_lightning().await;
+    let (url, received) = world.receiver(&[]).await;
+    let subscribe = async |types: Value| {
+        let body = json!({ "url": url, "authorizedEvents": { "specificEvents": types } });
+        world.call("POST", "/stores/till/webhooks", body).await.0
+    };
+    assert_eq!(subscribe(json!(["InvoiceSetled", "InvoiceExpired"])).await, 422);
+    assert_eq!(subscribe(json!(["PaymentRequestCreated"])).await, 422);
+    let types = json!(["invoiceExpiredPaidPartial", "InvoicePaidAfterExpiration", "PayoutCreated"]);
+    assert_eq!(subscribe(types).await, 200);
+    let id = world.invoice("100", "EUR").await;
+    world.pay_part(&world.record(id), 1_000_000).await;
+    world.advance(1_000);
+    world.until("the end", || accepted(&received).len() == 1).await;
+    world.pay(id, 199_000);
+    world.until("the late payment", || accepted(&received).len() == 2).await;
+    assert_eq!(accepted(&received), ["InvoiceExpiredPaidPartial", "InvoicePaidAfterExpiration"]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn keys_are_listed_and_revoked() {
+    let world = World::new().await;
+    let make = async |label: &str, permissions: Value| {
+        world.call("POST", "/api-keys", json!({ "label": label, "permissions": permissions })).await
+    };
+    let call = async |key: &Value, method, path: &str| {
+        let path = format!("/api-keys{path}");
+        world.call_with(key["apiKey"].as_str().unwrap(), &[], method, &path, Value::Null).await
+    };
+    let web = make("web", json!(["manage", "btcpay.store.canviewinvoices:till"])).await.1;
+    let (payer, viewer) =
+        (make("pay", json!(["pay"])).await.1, make("view", json!(["view"])).await.1);
+    let seller = make("sell", json!(["sell"])).await.1;
+    assert_eq!(make("web", json!(["view"])).await.1["code"], "key-exists");
+    assert_eq!(make("other", json!(["view", "veiw"])).await.0, 422);
+
+    assert_eq!(call(&viewer, "GET", "").await.0, 403);
+    let list = call(&web, "GET", "").await.1;
+    let labels: Vec<_> = list.as_array().unwrap().iter().map(|key| &key["label"]).collect();
+    assert_eq!(labels, ["pay", "sell", "test", "view", "web"]);
+    assert_eq!((&list[4]["id"], &list[4]["allows"]), (&web["id"], &json!(["view", "manage"])));
+    assert!(!list.to_string().contains(payer["apiKey"].as_str().unwrap()));
+
+    let path = |key: &Value, member: &str| format!("/{}", key[member].as_str().unwrap());
+    assert_eq!(call(&web, "DELETE", &path(&payer, "id")).await.0, 403, "it allows more");
+    assert_eq!(call(&seller, "DELETE", &path(&viewer, "id")).await.0, 403);
+    assert_eq!(call(&web, "DELETE", &path(&viewer, "id")).await.0, 200);
+    assert_eq!(call(&web, "DELETE", &path(&viewer, "id")).await.0, 404);
+    assert_eq!(call(&web, "DELETE", &path(&seller, "apiKey")).await.0, 200);
+    assert_eq!(call(&payer, "DELETE", "/current").await.0, 200);
+    for key in [&payer, &viewer, &seller] {
+        assert_eq!(call(key, "GET", "/current").await.0, 401);
+    }
+    assert_eq!(make("view", json!(["view"])).await.0, 200, "the name is free again");
+    let log = world.call("GET", "/stores/till/audit.jsonl", Value::Null).await.1;
+    let log = log.as_str().unwrap().lines().map(|line| line.parse::<Value>().unwrap());
+    let revoked = log.filter(|entry| entry["event"] == "key revoked");
+    let revoked: Value = revoked.map(|it| json!([it["key"], it["oldKey"]["label"]])).collect();
+    assert_eq!(revoked, json!([["web", "view"], ["web", "sell"], ["pay", "pay"]]));
+}

@@ -1,0 +1,150 @@
+//! The member `checkout` of an invoice: the terms that a request chooses, and those in the answer.
+
+use rust_decimal::{Decimal, prelude::ToPrimitive as _};
+use serde_json::{Value, json};
+use warpline_money::Msat;
+
+use super::{error::ApiError, members::Members};
+use crate::{
+    Record, Shop,
+    options::{InvoiceOptions, Method},
+};
+
+/// The longest time that an invoice can be valid: 30 days.
+const MAX_VALID_S: u64 = 30 * 24 * 3_600;
+/// The shortest time, as in BTCPay Server.
+const MIN_VALID_S: u64 = 30;
+/// How long after the end of an invoice its payments are recorded at least, unless it asks for more.
+const MONITORING_S: u64 = 24 * 3_600;
+/// Every source of payments is watched for this long after the end of an invoice.
+const MAX_MONITORING_S: u64 = 7 * 24 * 3_600;
+/// The tolerance of [`Terms::new`](warpline_money::Terms::new).
+pub(super) const TOLERANCE_PERCENT: u32 = 1;
+
+/// The confirmations of each `speedPolicy`. BTCPay Server needs none for `HighSpeed` only if the
+/// payer cannot replace the transaction, and Bitcoin Core replaces any since version 28.
+const SPEEDS: [(&str, u32); 4] =
+    [("MediumSpeed", 1), ("LowMediumSpeed", 2), ("LowSpeed", 6), ("HighSpeed", 1)];
+
+const SPEED: &str = "checkout.speedPolicy";
+const TOLERANCE: &str = "checkout.paymentTolerance";
+const METHODS: &str = "checkout.paymentMethods";
+const FIRST_METHOD: &str = "checkout.defaultPaymentMethod";
+const EXPIRATION: &str = "checkout.expirationMinutes";
+const MONITORING: &str = "checkout.monitoringMinutes";
+/// The members that concern money. They are an error outside `checkout`.
+pub(super) const PATHS: [&str; 6] =
+    [SPEED, TOLERANCE, METHODS, FIRST_METHOD, EXPIRATION, MONITORING];
+
+/// What a request chooses.
+pub(super) struct Checkout {
+    pub(super) valid_for_s: Option<u64>,
+    pub(super) redirect_url: Option<String>,
+    pub(super) options: InvoiceOptions,
+}
+
+impl Checkout {
+    pub(super) fn read(mut members: Members, shop: &Shop) -> Result<Self, ApiError> {
+        let valid_for_s = seconds(&mut members, EXPIRATION, MIN_VALID_S, MAX_VALID_S)?;
+        let redirect_url = members.get::<String>("checkout.redirectURL")?;
+        let redirect_url = redirect_url.map(|url| url.trim().to_owned());
+        // Browsers run `javascript:` links in the page that contains them.
+        let is_web = |url: &String| url.starts_with("https://") || url.starts_with("http://");
+        if !redirect_url.as_ref().is_none_or(is_web) {
+            let problem = "expected an address that starts with https://";
+            return Err(ApiError::invalid("checkout.redirectURL", problem));
+        }
+        let options = InvoiceOptions {
+            confirmations: members.get::<String>(SPEED)?.map(|it| speed(&it)).transpose()?,
+            tolerance_percent: members.percent(TOLERANCE)?,
+            methods: members.list(METHODS)?,
+            first_method: members.get(FIRST_METHOD)?,
+            monitoring_s: seconds(&mut members, MONITORING, 0, MAX_MONITORING_S)?,
+            ..InvoiceOptions::default()
+        };
+        members.refuse("checkout.explicitRateScript", "the shop uses its own sources of rates")?;
+        members.skip(&["checkout.lazyPaymentMethods"]);
+        members.end_with_extras(&["amount", "currency"])?;
+        check_methods(&options, &shop.methods())?;
+        Ok(Self { valid_for_s, redirect_url, options })
+    }
+}
+
+/// Checks that the shop has one of the chosen ways to pay. The list only excludes the others.
+fn check_methods(options: &InvoiceOptions, of_shop: &[Method]) -> Result<(), ApiError> {
+    let possible: Vec<_> = of_shop.iter().copied().filter(|it| options.allows(*it)).collect();
+    if possible.is_empty() && !options.methods.is_empty() {
+        return Err(ApiError::invalid(METHODS, format!("this shop takes only {}", names(of_shop))));
+    }
+    if options.first_method.is_some_and(|first| !possible.contains(&first)) {
+        let problem = format!("this invoice can be paid only by {}", names(&possible));
+        return Err(ApiError::invalid(FIRST_METHOD, problem));
+    }
+    Ok(())
+}
+
+pub(super) fn names(methods: &[Method]) -> String {
+    methods.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+}
+
+fn speed(name: &str) -> Result<u32, ApiError> {
+    let found = SPEEDS.iter().find(|(known, _)| known.eq_ignore_ascii_case(name.trim()));
+    let expected = "expected HighSpeed, MediumSpeed, LowMediumSpeed or LowSpeed";
+    found.map(|&(_, confirmations)| confirmations).ok_or_else(|| ApiError::invalid(SPEED, expected))
+}
+
+/// Reads minutes, which can have decimals, as seconds.
+fn seconds(
+    members: &mut Members,
+    path: &'static str,
+    min_s: u64,
+    max_s: u64,
+) -> Result<Option<u64>, ApiError> {
+    let Some(wanted) = members.number(path)? else { return Ok(None) };
+    let seconds = wanted.saturating_mul(60.into()).round().to_u64();
+    let problem = || format!("expected {} to {} minutes", minutes(min_s), minutes(max_s));
+    let seconds = seconds.filter(|seconds| (min_s..=max_s).contains(seconds));
+    seconds.map(Some).ok_or_else(|| ApiError::invalid(path, problem()))
+}
+
+fn minutes(seconds: u64) -> Value {
+    number(Decimal::from(seconds) / Decimal::from(60))
+}
+
+/// A JSON number. It has no point if it is whole, because some clients read an integer.
+fn number(number: Decimal) -> Value {
+    if number.is_integer() { json!(number.to_u64()) } else { json!(number.to_f64()) }
+}
+
+/// How long after its end the shop records the payments of an invoice at least, in seconds.
+pub(super) fn monitoring_s(record: &Record) -> u64 {
+    record.options.monitoring_s.unwrap_or(MONITORING_S)
+}
+
+/// The terms that an invoice has.
+pub(super) fn describe(shop: &Shop, record: &Record) -> Value {
+    let (terms, options) = (&record.invoice.terms, &record.options);
+    // The default of 3 confirmations for some amounts has no name.
+    let speed = SPEEDS.iter().find(|(_, confirmations)| *confirmations == terms.confirmations);
+    let default = if terms.max_shortfall == Msat::ZERO { 0 } else { TOLERANCE_PERCENT };
+    let has_lightning =
+        !record.requests.is_empty() || (shop.has_lightning() && record.takes_lightning());
+    let methods = [
+        record.address.as_ref().map(|_| Method::Bitcoin),
+        has_lightning.then_some(Method::Lightning),
+        record.account.as_ref().map(|_| Method::Coins),
+    ];
+    let issued = record.offers.iter().map(|offer| Method::Issued(offer.price.currency));
+    let methods: Vec<_> = methods.into_iter().flatten().chain(issued).collect();
+    let first = options.first_method.filter(|first| methods.contains(first));
+    json!({
+        "speedPolicy": speed.map(|(name, _)| name),
+        "paymentTolerance": number(options.tolerance_percent.unwrap_or(default.into())),
+        "paymentMethods": methods.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "defaultPaymentMethod": first.map(|first| first.to_string()),
+        "expirationMinutes": minutes(terms.expires_at.saturating_sub(terms.created_at)),
+        "monitoringMinutes": minutes(monitoring_s(record)),
+        "redirectURL": record.redirect_url,
+        "redirectAutomatically": false,
+    })
+}

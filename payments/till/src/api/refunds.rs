@@ -1,0 +1,102 @@
+//! Refunds. BTCPay Server calls them pull payments.
+
+use axum::{
+    Json,
+    extract::{Path, State},
+    http::HeaderMap,
+};
+use serde_json::{Value, json};
+use warpline_money::{Payment, RefundWish};
+
+use super::{Caller, checkout::names, error::ApiError, format::in_bitcoin, members::Members};
+use crate::{Cashier, CashierError, Permission, Shop, cashier::RefundOptions, options::Method};
+
+pub(super) async fn create(
+    caller: Caller,
+    State(cashier): State<Cashier>,
+    State(shop): State<Shop>,
+    path: Path<String>,
+    headers: HeaderMap,
+    body: String,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Pay)?;
+    let mut request = Members::of_body(&body)?;
+    let wish = wish(&mut request)?;
+    let options = RefundOptions {
+        kept_percent: request.percent("subtractPercentage")?.unwrap_or_default(),
+        methods: methods(&mut request, &shop)?,
+        // For the policy. This member is ours.
+        metadata: request.object("metadata")?.unwrap_or_default(),
+    };
+    request.skip(&["name", "description"]);
+    request.end()?;
+    let invoice = super::id(path, "invoice")?;
+    let payments = shop.get(invoice)?.map(|record| record.invoice.payments).unwrap_or_default();
+    if !options.kept_percent.is_zero() && payments.iter().any(Payment::is_issued) {
+        let problem = "the customer has paid with issued money: use `refundVariant: Custom`";
+        return Err(ApiError::invalid("subtractPercentage", problem));
+    }
+    let once = super::once(&headers, &format!("refund {invoice} {body}"));
+    let refund = cashier.refund_with(invoice, wish, options, &caller.info, once).await?;
+    let issued = match wish {
+        RefundWish::AsPaid => match shop.issued_returns(invoice, wish).await {
+            Ok(returns) => returns.map(|returns| format!("send {returns}")),
+            Err(CashierError::Refunded) => None,
+            Err(error) => Some(error.to_string()),
+        },
+        _ => None,
+    };
+    Ok(Json(json!({
+        "id": refund.id,
+        "name": format!("Refund of {}", refund.amount),
+        "description": "",
+        "currency": "BTC",
+        "amount": in_bitcoin(refund.amount),
+        "autoApproveClaims": true,
+        "archived": false,
+        "viewLink": super::format::refund_link(&shop, &refund),
+        // What the merchant returns by hand. This field is ours.
+        "issuedMoney": issued,
+    })))
+}
+
+fn wish(request: &mut Members) -> Result<RefundWish, ApiError> {
+    let variant = request.get::<String>("refundVariant")?.map(|name| name.to_lowercase());
+    let wish = match variant.as_deref() {
+        None | Some("ratethen") => RefundWish::AsPaid,
+        Some("currentrate" | "fiat") => RefundWish::AsPriced,
+        Some("overpaidamount") => RefundWish::Excess,
+        Some("custom") => {
+            let price = super::price(request, "customAmount", "customCurrency")?;
+            let missing = || ApiError::invalid("customAmount", "`customAmount` is missing");
+            return price.map(RefundWish::Exactly).ok_or_else(missing);
+        }
+        Some(_) => {
+            let expected = "expected RateThen, CurrentRate, Fiat, OverpaidAmount or Custom";
+            return Err(ApiError::invalid("refundVariant", expected));
+        }
+    };
+    // The customer would get everything, and not this amount.
+    for name in ["customAmount", "customCurrency"] {
+        request.refuse(name, &format!("`{name}` needs `refundVariant: Custom`"))?;
+    }
+    Ok(wish)
+}
+
+/// The only ways in which the customer may take the refund. An empty list allows all.
+fn methods(request: &mut Members, shop: &Shop) -> Result<Vec<Method>, ApiError> {
+    // Each version of BTCPay Server has its own name for this member. The newest counts.
+    let mut wanted: Vec<Method> = Vec::new();
+    for name in ["paymentMethod", "payoutMethodId", "payoutMethods"] {
+        wanted = Some(request.list(name)?).filter(|it| !it.is_empty()).unwrap_or(wanted);
+    }
+    let mut possible = vec![Method::Bitcoin];
+    possible.extend(shop.has_lightning().then_some(Method::Lightning));
+    possible.extend(shop.config().coins.as_ref().map(|_| Method::Coins));
+    let allowed: Vec<_> = possible.iter().copied().filter(|it| wanted.contains(it)).collect();
+    if allowed.is_empty() && !wanted.is_empty() {
+        let problem = format!("this shop returns money only by {}", names(&possible));
+        return Err(ApiError::invalid("payoutMethods", problem));
+    }
+    Ok(allowed)
+}

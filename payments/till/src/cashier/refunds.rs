@@ -1,0 +1,139 @@
+//! Offers customers their money back.
+
+use redb::WriteTransaction;
+use rust_decimal::{Decimal, prelude::ToPrimitive as _};
+use serde_json::{Map, Value};
+use warpline_money::{Msat, Rate, Refund, RefundError, RefundWish, Status, TransferState, Unit};
+
+use super::{Background, Cashier, CashierError, fee_limit, first, insert};
+use crate::{
+    InvoiceId, KeyInfo, Once, Purpose, Record, RefundKey, Transfer, TransferId,
+    options::Method,
+    record,
+    transfers::{self, TransferOptions},
+};
+
+/// The choices for a refund, beside its amount.
+#[derive(Debug, Default)]
+pub(crate) struct RefundOptions {
+    /// The part of the amount that the shop keeps, from 0 to 100 percent.
+    pub(crate) kept_percent: Decimal,
+    /// The only ways in which the customer may take it. An empty list allows all.
+    pub(crate) methods: Vec<Method>,
+    /// What the shop's software tells the policy.
+    pub(crate) metadata: Map<String, Value>,
+}
+
+impl Cashier {
+    /// Offers the customer of an invoice a refund. On a page, the customer names the wallet that
+    /// gets it.
+    ///
+    /// # Errors
+    /// Fails if the invoice has less money to return, or if the key `by` can order less today.
+    pub async fn refund(
+        &self,
+        invoice: InvoiceId,
+        wish: RefundWish,
+        metadata: Map<String, Value>,
+        by: &KeyInfo,
+        once: Option<Once>,
+    ) -> Result<Transfer, CashierError> {
+        let options = RefundOptions { metadata, ..RefundOptions::default() };
+        self.refund_with(invoice, wish, options, by, once).await
+    }
+
+    /// The same as [`refund`](Self::refund), with more choices.
+    pub(crate) async fn refund_with(
+        &self,
+        invoice: InvoiceId,
+        wish: RefundWish,
+        RefundOptions { kept_percent, methods, metadata }: RefundOptions,
+        by: &KeyInfo,
+        once: Option<Once>,
+    ) -> Result<Transfer, CashierError> {
+        let record = self.shop.get(invoice)?.ok_or(CashierError::NotFound("invoice"))?;
+        if matches!(self.shop.summary(&record).status, Status::New | Status::Processing) {
+            // The customer could still pay the rest, and would get everything for it.
+            let open = "the customer's payment is not complete. Wait until the invoice is settled or has expired, or mark \
+                        it as `Invalid`";
+            return Err(CashierError::WrongState(open));
+        }
+        if record.invoice.final_payments(self.shop.height()).next().is_none()
+            && let Some(returns) = self.shop.issued_returns(invoice, wish).await?
+        {
+            return Err(CashierError::Issued(returns));
+        }
+        let today = self.rate_for(wish, &record).await?;
+        let (now, shop, by) = (self.shop.now(), self.shop.clone(), by.clone());
+        let plan = move |transaction: &WriteTransaction| {
+            if let Some(first) = first(transaction, once, now.time)? {
+                return Ok(first);
+            }
+            // Read again, because another refund may have been made meanwhile.
+            let Some(record) = record::get_in(transaction, invoice)? else {
+                return Ok(Err(CashierError::NotFound("invoice")));
+            };
+            let returned = transfers::returned(transaction, invoice)?;
+            let refund =
+                match record.invoice.refund(wish, returned, shop.height(), record.rate, today) {
+                    Ok(refund) => refund,
+                    Err(error) => return Ok(Err(error.into())),
+                };
+            let Some(refund) = reduced(refund, kept_percent) else {
+                return Ok(Err(CashierError::WrongState(
+                    "the percentage leaves nothing to return",
+                )));
+            };
+            let transfer = Transfer {
+                id: TransferId::random(),
+                amount: refund.amount,
+                max_fee: fee_limit(refund.amount),
+                created_at: now.time,
+                state: TransferState::OPEN,
+                purpose: Purpose::Refund { invoice, share: refund.share, key: RefundKey::random() },
+                ordered_by: by.label.clone(),
+                background: Background { metadata, ..Background::default() },
+            };
+            let options = TransferOptions { methods, ..TransferOptions::default() };
+            insert(transaction, transfer, &options, &by, once)
+        };
+        let refund = match self.shop.store().write(plan).await? {
+            Err(CashierError::Refund(nothing @ RefundError::TooMuch { left: Msat::ZERO })) => {
+                let returns = self.shop.issued_returns(invoice, wish).await?;
+                return Err(returns.map_or(nothing.into(), CashierError::Issued));
+            }
+            refund => refund?,
+        };
+        self.shop.transfer_changed(refund.id);
+        Ok(refund)
+    }
+
+    /// The rate of today, if the refund needs one.
+    async fn rate_for(
+        &self,
+        wish: RefundWish,
+        record: &Record,
+    ) -> Result<Option<Rate>, CashierError> {
+        let currency = match wish {
+            RefundWish::Exactly(price) => match price.unit() {
+                Unit::Currency(currency) => Some(currency),
+                _ => None,
+            },
+            RefundWish::AsPriced => record.rate.map(|rate| rate.currency),
+            RefundWish::AsPaid | RefundWish::Excess => None,
+        };
+        match currency {
+            Some(currency) => Ok(Some(self.shop.rate(currency).await?)),
+            None => Ok(None),
+        }
+    }
+}
+
+/// A refund without the part that the shop keeps, in whole satoshis. `None` if nothing is left.
+fn reduced(refund: Refund, kept_percent: Decimal) -> Option<Refund> {
+    let part = Decimal::ONE - kept_percent / Decimal::ONE_HUNDRED;
+    let amount = Msat::from_sat((Decimal::from(refund.amount.sat_ceil()) * part).floor().to_u64()?);
+    let share = u128::from(refund.share.get()) * u128::from(amount.get());
+    let share = u64::try_from(share.checked_div(refund.amount.get().into())?).ok()?;
+    (amount > Msat::ZERO).then_some(Refund { amount, share: Msat::new(share) })
+}

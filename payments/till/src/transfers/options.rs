@@ -1,0 +1,51 @@
+//! What the shop's software has chosen for one refund or payment.
+
+use redb::{ReadTransaction, TableDefinition, WriteTransaction};
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    TransferId,
+    options::Method,
+    store::{self, StoreError},
+};
+
+const NAME: &str = "transfer options";
+/// Has no entry for a transfer without options.
+pub(super) const OPTIONS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
+
+/// The options of a transfer.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TransferOptions {
+    /// The only ways in which the receiver may take the money. An empty list allows all.
+    pub(crate) methods: Vec<Method>,
+    /// Whether the transfer is held for an approval. The policy has not seen it then.
+    pub(crate) awaits_approval: bool,
+}
+
+impl TransferOptions {
+    pub(crate) fn of(transaction: &WriteTransaction, id: TransferId) -> Result<Self, StoreError> {
+        Ok(store::get(&transaction.open_table(OPTIONS)?, NAME, id.0)?.unwrap_or_default())
+    }
+
+    pub(crate) fn read(read: &ReadTransaction, id: TransferId) -> Result<Self, StoreError> {
+        Ok(store::get(&read.open_table(OPTIONS)?, NAME, id.0)?.unwrap_or_default())
+    }
+
+    pub(crate) fn put(
+        &self,
+        transaction: &WriteTransaction,
+        id: TransferId,
+    ) -> Result<(), StoreError> {
+        let mut table = transaction.open_table(OPTIONS)?;
+        if *self == Self::default() {
+            table.remove(id.0)?;
+            return Ok(());
+        }
+        store::put(&mut table, NAME, id.0, self)
+    }
+
+    pub(crate) fn allows(&self, method: Method) -> bool {
+        self.methods.is_empty() || self.methods.contains(&method)
+    }
+}
