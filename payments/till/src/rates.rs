@@ -1,70 +1,37 @@
 //! Prices of bitcoin in currencies, from several public sources.
+//!
+//! The shop remembers the last answer of each source for each currency, and computes the rate from these answers. Each
+//! request runs on its own thread. So a source that hangs delays no other source and no other currency.
 
-use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
+mod source;
+
+use std::{collections::HashMap, fmt, sync::Arc, thread, time::Duration};
 
 use parking_lot::Mutex;
 use rust_decimal::Decimal;
-use serde_json::Value;
-use tokio::task::JoinSet;
-use warpline_http::{Client, Reach, Request, Settings, shown};
+use tokio::{
+    sync::watch,
+    time::{Instant, timeout_at},
+};
+use warpline_http::{Client, Failure, Reach, Settings};
 use warpline_money::{Currency, Rate, RateError, SourcePrice, median};
 
-/// The age in seconds at which the sources are asked again, while the old rate is still used.
+use self::source::SourceError;
+pub use self::source::{RateFeed, RateSource};
+
+/// The age in seconds at which a source is asked again, while its old price is still used.
 const FRESH_S: u64 = 20;
-/// The age in seconds at which a rate is no longer used.
+/// The age in seconds at which an answer is no longer used.
 const MAX_AGE_S: u64 = 60;
+/// The pause in seconds after the first failure of a source. It doubles with each further one.
+const FIRST_PAUSE_S: u64 = 5;
+const MAX_PAUSE_S: u64 = 60;
+/// The longest pause in seconds that a source can ask for with `Retry-After`.
+const MAX_ASKED_PAUSE_S: u64 = 600;
+/// How long a new rate waits for more sources. Otherwise the fastest three would always decide.
+const GRACE: Duration = Duration::from_millis(250);
 /// The longest answer of a source.
 const MAX_ANSWER: u64 = 1 << 20;
-
-/// Where a rate comes from.
-///
-/// `{CODE}` and `{code}` in the address and the path stand for the currency, for example `EUR` and
-/// `eur`. The path leads to the price in a JSON document. `*` stands for the first field, whatever
-/// its name.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub struct RateSource {
-    /// The address.
-    pub url: &'static str,
-    /// The names of the fields, separated by dots.
-    pub path: &'static str,
-}
-
-/// Sources that need no account.
-const PUBLIC_SOURCES: [RateSource; 8] = [
-    RateSource { url: "https://api.coinbase.com/v2/prices/BTC-{CODE}/spot", path: "data.amount" },
-    RateSource {
-        url: "https://api.kraken.com/0/public/Ticker?pair=XBT{CODE}",
-        path: "result.*.c.0",
-    },
-    RateSource { url: "https://www.bitstamp.net/api/v2/ticker/btc{code}/", path: "last" },
-    RateSource { url: "https://mempool.space/api/v1/prices", path: "{CODE}" },
-    RateSource {
-        url: "https://api.coingecko.com/api/v3/simple/price?ids=bitcoin&vs_currencies={code}",
-        path: "bitcoin.{code}",
-    },
-    RateSource { url: "https://blockchain.info/ticker", path: "{CODE}.last" },
-    // These two also know currencies that few exchanges trade.
-    RateSource { url: "https://bitpay.com/rates/BTC/{CODE}", path: "data.rate" },
-    RateSource { url: "https://api.yadio.io/exrates/BTC", path: "BTC.{CODE}" },
-];
-
-impl RateSource {
-    /// The name of the server.
-    fn host(self) -> &'static str {
-        let rest = self.url.split_once("://").map_or(self.url, |(_, rest)| rest);
-        let authority = rest.split(['/', '?', '#']).next().unwrap_or_default();
-        authority.rsplit('@').next().unwrap_or_default()
-    }
-}
-
-impl fmt::Debug for RateSource {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("RateSource")
-            .field("url", &shown(self.url))
-            .field("path", &self.path)
-            .finish()
-    }
-}
 
 /// A rate with the names of the sources that it comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -98,18 +65,31 @@ enum Inner {
 
 struct Public {
     client: Client,
-    sources: Vec<RateSource>,
-    /// The last rates, with their times in Unix seconds.
-    cache: Mutex<HashMap<Currency, (u64, MarketRate)>>,
-    /// Held while the sources are asked.
-    turn: tokio::sync::Mutex<()>,
+    feeds: Vec<RateFeed>,
+    /// The state of each feed, in the order of `feeds`.
+    markets: Mutex<HashMap<Currency, Market>>,
+}
+
+type Market = watch::Sender<Vec<FeedState>>;
+
+/// What the shop knows about one source in one currency.
+#[derive(Clone, Copy, Default)]
+struct FeedState {
+    price: Option<SourcePrice>,
+    /// When the last request started, in Unix seconds.
+    asked_at: u64,
+    /// The time from `asked_at` to the next request.
+    pause_s: u64,
+    is_asking: bool,
+    /// The failures since the last price.
+    failures: u32,
 }
 
 impl fmt::Debug for Rates {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &*self.inner {
             Inner::Fixed(rate) => f.debug_tuple("Fixed").field(rate).finish(),
-            Inner::Public(public) => f.debug_tuple("Public").field(&public.sources).finish(),
+            Inner::Public(public) => f.debug_tuple("Public").field(&public.feeds).finish(),
         }
     }
 }
@@ -122,149 +102,152 @@ impl Rates {
 
     /// The median of public sources.
     pub fn public() -> Self {
-        Self::from_sources(PUBLIC_SOURCES.to_vec())
+        Self::from_feeds(RateFeed::public().map(|(_, feed)| feed).collect())
     }
 
-    /// The median of `sources`, at least three of which must answer.
+    /// The median of `sources`, at least three of which must agree.
     pub fn from_sources(sources: Vec<RateSource>) -> Self {
-        // A customer waits for the slowest source.
+        Self::from_feeds(sources.into_iter().map(RateFeed::from).collect())
+    }
+
+    /// The median of `feeds` if three of them agree. Otherwise, the price of the first trusted one that has a price.
+    pub fn from_feeds(feeds: Vec<RateFeed>) -> Self {
         let client = Client::new(Settings {
             retries: 1,
             max_bytes: MAX_ANSWER,
             reach: Reach::Redirected,
             ..Settings::within(Duration::from_secs(5))
         });
-        let (cache, turn) = (Mutex::default(), tokio::sync::Mutex::default());
-        Self { inner: Arc::new(Inner::Public(Box::new(Public { client, sources, cache, turn }))) }
+        let public = Public { client, feeds, markets: Mutex::default() };
+        Self { inner: Arc::new(Inner::Public(Box::new(public))) }
     }
 
-    /// The price of one bitcoin at the time `now`. It is at most a minute old, and usually there
+    /// The price of one bitcoin at the time `now`. It comes from answers of the last minute, and is usually there
     /// without a request.
     ///
     /// # Errors
     /// Fails if the sources disagree or do not answer.
     pub async fn get(&self, currency: Currency, now: u64) -> Result<MarketRate, RatesError> {
-        let public = match &*self.inner {
+        match &*self.inner {
             Inner::Fixed(per_bitcoin) => {
                 let rate = Rate { currency, per_bitcoin: *per_bitcoin };
-                return Ok(MarketRate { rate, sources: Arc::default() });
+                Ok(MarketRate { rate, sources: Arc::default() })
             }
-            Inner::Public(public) => public,
-        };
-        let Some((age, rate)) = public.cached(currency, now) else {
-            // One task asks the sources, and the others wait for it.
-            let _turn = public.turn.lock().await;
-            return match public.cached(currency, now) {
-                Some((_, rate)) => Ok(rate),
-                None => public.ask_all(currency, now).await,
-            };
-        };
-        if age >= FRESH_S {
-            let rates = self.clone();
-            tokio::spawn(async move {
-                if let Inner::Public(public) = &*rates.inner
-                    && let Ok(_turn) = public.turn.try_lock()
-                    && public.cached(currency, now).is_none_or(|(age, _)| age >= FRESH_S)
-                    && let Err(error) = public.ask_all(currency, now).await
-                {
-                    tracing::warn!(%error, "the rate gets old");
-                }
-            });
+            Inner::Public(public) => {
+                public.get(currency, now).await.map_err(|source| RatesError { currency, source })
+            }
         }
-        Ok(rate)
     }
 }
 
 impl Public {
-    /// The last rate with its age in seconds, if it can still be used.
-    fn cached(&self, currency: Currency, now: u64) -> Option<(u64, MarketRate)> {
-        let (at, rate) = self.cache.lock().get(&currency).cloned()?;
-        let age = now.saturating_sub(at);
-        (age < MAX_AGE_S).then_some((age, rate))
-    }
-
-    async fn ask_all(&self, currency: Currency, now: u64) -> Result<MarketRate, RatesError> {
-        let mut requests = JoinSet::new();
-        for &source in &self.sources {
-            let client = self.client.clone();
-            requests.spawn_blocking(move || Some((source, ask(&client, source, currency)?)));
+    async fn get(&self, currency: Currency, now: u64) -> Result<MarketRate, RateError> {
+        let new = || Market::new(vec![FeedState::default(); self.feeds.len()]);
+        let market = self.markets.lock().entry(currency).or_insert_with(new).clone();
+        let mut answers = market.subscribe();
+        let known = self.rate(&answers.borrow(), currency, now);
+        self.ask_due(&market, currency, now);
+        if known.is_ok() {
+            return known;
         }
-        let (mut sources, mut prices) = (Vec::new(), Vec::new());
-        while let Some(answer) = requests.join_next().await {
-            let Some((source, per_bitcoin)) = answer.ok().flatten() else { continue };
-            sources.push(source.host());
-            prices.push(SourcePrice { per_bitcoin, quoted_at: now });
-        }
-        let per_bitcoin = median(&prices, now).map_err(|source| RatesError { currency, source })?;
-        sources.sort_unstable();
-        let rate = MarketRate { rate: Rate { currency, per_bitcoin }, sources: sources.into() };
-        self.cache.lock().insert(currency, (now, rate.clone()));
-        Ok(rate)
-    }
-}
-
-fn ask(client: &Client, source: RateSource, currency: Currency) -> Option<Decimal> {
-    let fill = |text: &str| {
-        let code = currency.code();
-        text.replace("{CODE}", code).replace("{code}", &code.to_lowercase())
-    };
-    let url = fill(source.url);
-    match client.fetch(&Request::get(&url)) {
-        Ok(answer) => {
-            let price = price(&answer.text(), &fill(source.path));
-            if price.is_none() {
-                tracing::warn!(url = shown(&url), "the source has no price in this currency");
+        let mut deadline = None;
+        // Each request ends within the client's time limit, and its source is not due again at this `now`.
+        loop {
+            let states = answers.borrow_and_update().clone();
+            let rate = self.rate(&states, currency, now);
+            let is_awaited = |it: &FeedState| it.is_asking && (it.failures == 0 || rate.is_err());
+            if !states.iter().any(is_awaited) {
+                return rate;
             }
-            price
+            if rate.is_err() {
+                // `market` keeps the channel open.
+                let _ = answers.changed().await;
+                // The answer can belong to a request that started long before `now`.
+                self.ask_due(&market, currency, now);
+                continue;
+            }
+            let deadline = *deadline.get_or_insert_with(|| Instant::now() + GRACE);
+            if timeout_at(deadline, answers.changed()).await.is_err() {
+                return rate;
+            }
         }
-        Err(error) => {
-            tracing::warn!(%error, "a source of rates does not answer");
-            None
-        }
+    }
+
+    fn rate(
+        &self,
+        states: &[FeedState],
+        currency: Currency,
+        now: u64,
+    ) -> Result<MarketRate, RateError> {
+        let recent = self.feeds.iter().zip(states).filter_map(|(feed, state)| {
+            Some((feed, state.price.filter(|it| now.abs_diff(it.quoted_at) < MAX_AGE_S)?))
+        });
+        let prices: Vec<_> = recent.clone().map(|(_, price)| price).collect();
+        let (per_bitcoin, mut sources): (_, Vec<_>) = match median(&prices, now) {
+            Ok(median) => (median, recent.map(|(feed, _)| feed.source.host()).collect()),
+            Err(error) => {
+                let (feed, price) =
+                    recent.clone().find(|(feed, _)| feed.is_trusted).ok_or(error)?;
+                // `median` also refuses a price that is too large to compute with.
+                (median(&[price; 3], now)?, vec![feed.source.host()])
+            }
+        };
+        sources.sort_unstable();
+        Ok(MarketRate { rate: Rate { currency, per_bitcoin }, sources: sources.into() })
+    }
+
+    /// Starts a request to each source whose pause is over.
+    fn ask_due(&self, market: &Market, currency: Currency, now: u64) {
+        market.send_if_modified(|states| {
+            for (index, (state, &feed)) in states.iter_mut().zip(&self.feeds).enumerate() {
+                // The clock can also be set back.
+                if state.is_asking || now.abs_diff(state.asked_at) < state.pause_s {
+                    continue;
+                }
+                let (client, market) = (self.client.clone(), market.clone());
+                // A task of `spawn_blocking` would keep a finished command alive while its source hangs.
+                let request = thread::Builder::new().spawn(move || {
+                    let answer = feed.ask(&client, currency, now);
+                    if let Err(error) = &answer
+                        && market.borrow()[index].failures == 0
+                    {
+                        let (source, currency) = (feed.source.host(), currency.code());
+                        tracing::warn!(source, currency, %error, "a source gives no rate");
+                    }
+                    market.send_modify(|states| states[index].record(answer));
+                });
+                (state.asked_at, state.is_asking) = (now, request.is_ok());
+            }
+            // Only answers wake the callers.
+            false
+        });
     }
 }
 
-fn price(text: &str, path: &str) -> Option<Decimal> {
-    let document: Value = serde_json::from_str(text).ok()?;
-    let find = |value: &Value, name: &str| match (value, name) {
-        (Value::Object(fields), "*") => fields.values().next().cloned(),
-        (Value::Array(items), index) => items.get(index.parse::<usize>().ok()?).cloned(),
-        (value, name) => value.get(name).cloned(),
-    };
-    let found = path.split('.').try_fold(document, |value, name| find(&value, name))?;
-    match found {
-        Value::String(text) => text.parse().ok(),
-        // The digits as the source wrote them, not those of a binary fraction.
-        Value::Number(number) => {
-            let text = number.to_string();
-            text.parse().or_else(|_| Decimal::from_scientific(&text)).ok()
+impl FeedState {
+    fn record(&mut self, answer: Result<Decimal, SourceError>) {
+        self.is_asking = false;
+        match answer {
+            Ok(per_bitcoin) => {
+                self.price = Some(SourcePrice { per_bitcoin, quoted_at: self.asked_at });
+                (self.failures, self.pause_s) = (0, FRESH_S);
+            }
+            Err(error) => {
+                self.pause_s = MAX_PAUSE_S.min(FIRST_PAUSE_S << self.failures.min(8));
+                self.failures = self.failures.saturating_add(1);
+                if let SourceError::Http(error) = error
+                    && let Failure::Status { retry_after: Some(asked), .. } = error.failure
+                {
+                    self.pause_s = asked.as_secs().clamp(self.pause_s, MAX_ASKED_PAUSE_S);
+                }
+            }
         }
-        _ => None,
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn prices_are_found_in_the_answers_of_the_sources() {
-        let expected = Some(Decimal::new(7_512_345, 2));
-        for (text, path) in [
-            (r#"{"data": {"amount": "75123.45", "base": "BTC"}}"#, "data.amount"),
-            (
-                r#"{"error": [], "result": {"XXBTZEUR": {"c": ["75123.45", "0.1"]}}}"#,
-                "result.*.c.0",
-            ),
-            (r#"{"bitcoin": {"eur": 75123.45}}"#, "bitcoin.eur"),
-            (r#"{"time": 1, "EUR": 75123.45}"#, "EUR"),
-        ] {
-            assert_eq!(price(text, path), expected, "{path}");
-        }
-        for text in ["", "{}", "[]", r#"{"EUR": null}"#, r#"{"EUR": "much"}"#] {
-            assert_eq!(price(text, "EUR"), None, "{text}");
-        }
-    }
 
     #[tokio::test]
     async fn a_currency_without_sources_has_no_rate() {
