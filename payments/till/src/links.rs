@@ -58,6 +58,16 @@ impl Shop {
         format!("{}/i/{id}", self.config().public_url)
     }
 
+    /// The path below which payers reach the pages, such as `/bitcoin`. It is empty at the root of a server.
+    pub(crate) fn base_path(&self) -> &str {
+        let url = self.config().public_url.trim_end_matches('/');
+        let rest = url.split_once("://").map_or("", |(_, rest)| rest);
+        let path = rest.find('/').map_or("", |start| &rest[start..]);
+        // Other characters have a meaning for the router, and `//` would lead to another server.
+        let is_plain = |it: char| it.is_ascii_alphanumeric() || "/-._~%".contains(it);
+        if path.chars().all(is_plain) && !path.contains("//") { path } else { "" }
+    }
+
     /// The address of the page on which a customer takes a refund.
     pub fn refund_link(&self, key: RefundKey) -> String {
         format!("{}/refund/{key}", self.config().public_url)

@@ -12,7 +12,7 @@ mod sale;
 use std::{convert::Infallible, sync::Arc};
 
 use axum::{
-    Router,
+    Extension, Router,
     extract::{DefaultBodyLimit, Path, State},
     http::{HeaderName, StatusCode, header},
     response::{
@@ -49,12 +49,12 @@ pub(crate) struct Pages {
     pub(crate) public: Arc<Limit>,
 }
 
-/// The routes of the public pages.
+/// The routes of the public pages. If the shop's `public_url` has a path, they answer with and without it, because
+/// only some reverse proxies remove it. The staff's page `/sale` answers only without it.
 pub fn routes(shop: Shop) -> Router {
     let style = ([(header::CONTENT_TYPE, "text/css")], include_str!("pages/style.css"));
     let script = ([(header::CONTENT_TYPE, "text/javascript")], include_str!("pages/script.js"));
-    Router::new()
-        .route("/sale", get(sale::form).post(sale::sell))
+    let mut routes = Router::new()
         .route("/pay", get(sale::form).post(sale::sell))
         .route(&lnurl::pay_path("{name}"), get(lnurl::pay))
         .route("/refund/{refund}", get(refund::show).post(refund::take))
@@ -66,10 +66,16 @@ pub fn routes(shop: Shop) -> Router {
         .route("/i/{invoice}", get(checkout))
         .route("/i/{invoice}/changes", get(changes))
         .route("/style.css", get(move || async move { style }))
-        .route("/script.js", get(move || async move { script }))
+        .route("/script.js", get(move || async move { script }));
+    if !shop.base_path().is_empty() {
+        routes = routes.clone().nest(shop.base_path(), routes);
+    }
+    routes
+        // Only here. Behind a proxy that removes the path, `/path/path/sale` would get around the staff's login.
+        .route("/sale", get(sale::form).post(sale::sell))
         .fallback(|| async { PageError::NotFound })
         .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
-        .layer(axum::middleware::map_response(protect))
+        .layer(axum::middleware::map_response_with_state(shop.clone(), finish))
         .with_state(Pages {
             shop,
             waiting: Arc::new(Semaphore::new(MAX_WAITING)),
@@ -78,14 +84,22 @@ pub fn routes(shop: Shop) -> Router {
         })
 }
 
-/// Adds the headers that protect payers.
-async fn protect(mut response: Response) -> Response {
+/// The text of an error page, whose links need the shop's address.
+#[derive(Clone, Copy)]
+struct Message(&'static str);
+
+/// Writes the page of an error, and adds the headers that protect payers.
+async fn finish(State(shop): State<Shop>, mut response: Response) -> Response {
     const HEADERS: [(HeaderName, &str); 4] = [
         (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::CACHE_CONTROL, "no-store"),
     ];
+    if let Some(&Message(text)) = response.extensions().get() {
+        let page = checkout::message(&shop, text);
+        response = (response.status(), Html(page.into_string())).into_response();
+    }
     for (name, value) in HEADERS {
         response.headers_mut().insert(name, header::HeaderValue::from_static(value));
     }
@@ -113,7 +127,7 @@ impl IntoResponse for PageError {
                 (StatusCode::INTERNAL_SERVER_ERROR, "The shop has a problem. Try again later.")
             }
         };
-        (status, Html(checkout::message(text).into_string())).into_response()
+        (status, Extension(Message(text))).into_response()
     }
 }
 

@@ -10,11 +10,11 @@ use crate::{CoinAccount, IssuedOffer, Links, Record, Shop};
 const RELOAD_S: u32 = 5;
 
 /// A page with one sentence.
-pub(super) fn message(text: &str) -> Markup {
-    frame("Payment", false, &html! { main { p.note { (text) } } })
+pub(super) fn message(shop: &Shop, text: &str) -> Markup {
+    frame(shop, "Payment", false, &html! { main { p.note { (text) } } })
 }
 
-pub(super) fn frame(title: &str, is_waiting: bool, content: &Markup) -> Markup {
+pub(super) fn frame(shop: &Shop, title: &str, is_waiting: bool, content: &Markup) -> Markup {
     html! {
         (DOCTYPE)
         html lang="en" {
@@ -22,8 +22,8 @@ pub(super) fn frame(title: &str, is_waiting: bool, content: &Markup) -> Markup {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 title { (title) }
-                link rel="stylesheet" href="/style.css";
-                script src="/script.js" defer {}
+                link rel="stylesheet" href={ (shop.base_path()) "/style.css" };
+                script src={ (shop.base_path()) "/script.js" } defer {}
                 @if is_waiting {
                     noscript { meta http-equiv="refresh" content=(RELOAD_S); }
                 }
@@ -53,7 +53,7 @@ pub(super) fn page(shop: &Shop, record: &Record) -> Markup {
             }
         }
     };
-    frame(&format!("{name}: {}", record.price), is_waiting, &content)
+    frame(shop, &format!("{name}: {}", record.price), is_waiting, &content)
 }
 
 /// How to pay.

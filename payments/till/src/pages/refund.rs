@@ -42,7 +42,7 @@ pub(super) async fn take(
     let to = to.as_ref().and_then(Value::as_str).unwrap_or_default();
     // If the refund was taken meanwhile, the page says so.
     shop.take_refund(key, to, fields).await?;
-    Ok(Redirect::to(&format!("/refund/{key}")))
+    Ok(Redirect::to(&format!("{}/refund/{key}", shop.base_path())))
 }
 
 /// Sends an event for each change of a refund.
@@ -94,7 +94,7 @@ fn page(shop: &Shop, key: RefundKey, refund: &Transfer) -> Markup {
             }
         }
     };
-    frame("Refund", is_waiting, &content)
+    frame(shop, "Refund", is_waiting, &content)
 }
 
 fn ask(shop: &Shop, key: RefundKey, problem: Option<&str>) -> Markup {

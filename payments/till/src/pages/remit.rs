@@ -18,7 +18,7 @@ use super::{
     PageError, Pages,
     checkout::{confirming, frame, minutes, pay, sat, shown},
     field,
-    sale::typed_price,
+    sale::public_price,
 };
 use crate::{
     BankReceiver, CreateError, MarketRate, Purpose, Quote, QuoteError, QuoteId, Receiver, Record,
@@ -61,6 +61,11 @@ impl Typed {
     }
 }
 
+/// The path of the form. The pages of quotes are below it.
+fn path(shop: &Shop) -> String {
+    format!("{}/remit", shop.base_path())
+}
+
 /// The form for an amount and a receiver.
 pub(super) async fn form(
     State(Pages { shop, .. }): State<Pages>,
@@ -83,14 +88,14 @@ fn ask(shop: &Shop, typed: &Typed, problem: Option<&str>) -> Html<String> {
             h1 { "Send money with " (config.name) }
             @if partners().next().is_some() {
                 p.sat {
-                    a href="/remit" { "To a Lightning wallet" }
+                    a href=(path(shop)) { "To a Lightning wallet" }
                     @for partner in partners() {
                         @let code = partner.currency.code();
-                        " · " a href={ "/remit?currency=" (code) } { (code) " to a bank account" }
+                        " · " a href={ (path(shop)) "?currency=" (code) } { (code) " to a bank account" }
                     }
                 }
             }
-            form method="post" action="/remit" {
+            form method="post" action=(path(shop)) {
                 label for="amount" { "You pay, in " (config.currency.code()) }
                 input #amount name="amount" value=(typed.amount) inputmode="decimal"
                     autocomplete="off" required[typed.currency.is_some()] autofocus;
@@ -112,7 +117,7 @@ fn ask(shop: &Shop, typed: &Typed, problem: Option<&str>) -> Html<String> {
             }
         }
     };
-    Html(frame(&config.name, false, &content).into_string())
+    Html(frame(shop, &config.name, false, &content).into_string())
 }
 
 /// Makes a quote, and shows its page.
@@ -126,16 +131,18 @@ pub(super) async fn quote(
     };
     let price = match typed.amount.as_str() {
         "" => None,
-        amount => match typed_price(&shop, amount) {
+        amount => match public_price(&shop, amount) {
             Ok(price) => Some(price),
-            Err(error) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, &error.to_string()),
+            Err(problem) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, &problem),
         },
     };
     if !public.allows() {
         return refuse(StatusCode::TOO_MANY_REQUESTS, "Too many customers at once. Try again.");
     }
     match shop.quote(typed.receiver(), price).await {
-        Ok(quote) => Redirect::to(&format!("/remit/{}", quote.remittance.key)).into_response(),
+        Ok(quote) => {
+            Redirect::to(&format!("{}/{}", path(&shop), quote.remittance.key)).into_response()
+        }
         Err(error) => refuse(status(&error), &error.to_string()),
     }
 }
@@ -179,7 +186,7 @@ pub(super) async fn show(
     let quote = shop.open_quote(key).filter(|quote| shop.now().time <= quote.expires_at);
     Ok(match quote {
         Some(quote) => Html(offer(&shop, &quote).into_string()).into_response(),
-        None => refusal(&QuoteError::Late, None),
+        None => refusal(&shop, &QuoteError::Late, None),
     })
 }
 
@@ -190,9 +197,9 @@ pub(super) async fn take(
 ) -> Result<Response, PageError> {
     let key = key(&text)?;
     Ok(match shop.take_quote(key).await {
-        Ok(_) => Redirect::to(&format!("/remit/{key}")).into_response(),
-        Err(QuoteError::Used) => refusal(&QuoteError::Used, Some(key)),
-        Err(error) => refusal(&error, None),
+        Ok(_) => Redirect::to(&format!("{}/{key}", path(&shop))).into_response(),
+        Err(QuoteError::Used) => refusal(&shop, &QuoteError::Used, Some(key)),
+        Err(error) => refusal(&shop, &error, None),
     })
 }
 
@@ -206,13 +213,13 @@ pub(super) async fn changes(
 }
 
 /// Explains why a quote cannot be taken. If it was used before, `used` leads to its page.
-fn refusal(error: &QuoteError, used: Option<QuoteId>) -> Response {
+fn refusal(shop: &Shop, error: &QuoteError, used: Option<QuoteId>) -> Response {
     if let QuoteError::Create(error) = error {
         tracing::error!(%error, "a customer cannot send money");
     }
     let (link, name) = match used {
-        Some(key) => (format!("/remit/{key}"), "Show what became of it"),
-        None => ("/remit".to_owned(), "Ask for a new quote"),
+        Some(key) => (format!("{}/{key}", path(shop)), "Show what became of it"),
+        None => (path(shop), "Ask for a new quote"),
     };
     let content = html! {
         main {
@@ -220,7 +227,7 @@ fn refusal(error: &QuoteError, used: Option<QuoteId>) -> Response {
             a.button.primary href=(link) { (name) }
         }
     };
-    (status(error), Html(frame("Send money", false, &content).into_string())).into_response()
+    (status(error), Html(frame(shop, "Send money", false, &content).into_string())).into_response()
 }
 
 /// Writes an error as a sentence.
@@ -279,7 +286,7 @@ fn offer(shop: &Shop, quote: &Quote) -> Markup {
             }
         }
     };
-    frame(name, false, &content)
+    frame(shop, name, false, &content)
 }
 
 fn rate(MarketRate { rate, sources }: &MarketRate) -> Markup {
@@ -327,13 +334,13 @@ fn progress(
                     div.sign.over { "⏱" }
                     p.amount { "Expired" }
                     p.note { "Nothing was paid, and nothing was sent." }
-                    a.button href="/remit" { "Ask for a new quote" }
+                    a.button href=(path(shop)) { "Ask for a new quote" }
                 }
             }
-            @for transfer in transfers { (refund(transfer)) }
+            @for transfer in transfers { (refund(shop, transfer)) }
         }
     };
-    frame(name, is_waiting, &content)
+    frame(shop, name, is_waiting, &content)
 }
 
 /// The way of the money to the receiver. `paid` is the part of a payout that has reached the bank account.
@@ -390,9 +397,9 @@ fn journey(transfer: &Transfer, remittance: &Remittance, paid: Decimal) -> Marku
 }
 
 /// Money that comes back to the customer.
-fn refund(transfer: &Transfer) -> Markup {
+fn refund(shop: &Shop, transfer: &Transfer) -> Markup {
     let Purpose::Refund { key, .. } = transfer.purpose else { return html! {} };
-    let (amount, link) = (sat(transfer.amount), format!("/refund/{key}"));
+    let (amount, link) = (sat(transfer.amount), format!("{}/refund/{key}", shop.base_path()));
     match &transfer.state {
         TransferState::Open { .. } => html! {
             a.button.primary href=(link) { "Take " (amount) " back" }

@@ -7,7 +7,7 @@ use axum::{
     response::{Html, IntoResponse as _, Redirect, Response},
 };
 use maud::{Markup, html};
-use warpline_money::{AmountError, Price};
+use warpline_money::{Price, Unit};
 
 use super::{
     Pages,
@@ -48,24 +48,21 @@ fn page(shop: &Shop, path: &str, typed: &str, problem: Option<&str>) -> Html<Str
             }
         }
     };
-    Html(frame(&config.name, false, &content).into_string())
+    Html(frame(shop, &config.name, false, &content).into_string())
 }
 
-/// Reads an amount in the currency of the shop.
-pub(super) fn typed_price(shop: &Shop, typed: &str) -> Result<Price, AmountError> {
-    let code = shop.config().currency.code();
-    let typed = typed.trim();
-    let typed = match typed.split_at_checked(typed.len().saturating_sub(code.len())) {
-        Some((amount, unit)) if unit.eq_ignore_ascii_case(code) => amount.trim_end(),
-        _ => typed,
-    };
-    // Some keyboards have only a comma. `1,000` can mean two amounts. `parse` refuses it, as it refuses `1.000`.
-    let decimals = typed.rsplit_once(',').map(|(_, decimals)| decimals.len());
-    let amount = match decimals {
-        Some(1..=3) => typed.replacen(',', ".", 1),
-        _ => typed.to_owned(),
-    };
-    format!("{amount} {code}").parse()
+/// Reads an amount that a stranger has typed. The error is a text for the page.
+///
+/// Each other currency would make the shop ask all sources of rates, which ban busy clients.
+pub(super) fn public_price(shop: &Shop, typed: &str) -> Result<Price, String> {
+    let own = shop.config().currency;
+    let price = Price::read(typed, Some(own)).map_err(|error| error.to_string())?;
+    match price.unit() {
+        unit @ Unit::Currency(_) if unit != own => {
+            Err(format!("this page takes no {}: type the amount in {}", unit.code(), own.code()))
+        }
+        _ => Ok(price),
+    }
 }
 
 /// Makes an invoice over the typed amount, and shows its page.
@@ -78,17 +75,23 @@ pub(super) async fn sell(
     let refuse = |status: StatusCode, problem: &str| {
         (status, page(&shop, path.path(), &typed, Some(problem))).into_response()
     };
-    let price = match typed_price(&shop, &typed) {
-        Ok(price) => price,
-        Err(error) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, &error.to_string()),
-    };
     let is_public = path.path() == PUBLIC;
+    let price = match is_public {
+        true => public_price(&shop, &typed),
+        false => Price::read(&typed, Some(shop.config().currency)).map_err(|it| it.to_string()),
+    };
+    let price = match price {
+        Ok(price) => price,
+        Err(problem) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, &problem),
+    };
     if !(if is_public { public } else { sales }).allows() {
         return refuse(StatusCode::TOO_MANY_REQUESTS, "Too many sales at once. Try again.");
     }
     let new = NewInvoice { is_public, ..NewInvoice::new(price) };
     match shop.create(new).await {
-        Ok(record) => Redirect::to(&format!("/i/{}", record.id)).into_response(),
+        Ok(record) => {
+            Redirect::to(&format!("{}/i/{}", shop.base_path(), record.id)).into_response()
+        }
         Err(CreateError::Store(error)) => {
             tracing::error!(%error, "a sale failed");
             refuse(StatusCode::INTERNAL_SERVER_ERROR, "The shop has a problem. Try again later.")
