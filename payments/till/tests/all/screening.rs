@@ -325,6 +325,53 @@ fn program(number: usize) -> String {
     program.split("```").next().unwrap().to_owned()
 }
 
+#[test]
+#[ignore = "needs Python"]
+fn the_policy_in_the_documentation_reads_lists_as_people_save_them() {
+    const ADDRESS: &str = "bc1qw508d6qejxtdg4y5r3zarvary0c5xw7kv8f3t4";
+    const NAME: &str = "ana@example.org";
+    let directory = tempfile::tempdir().unwrap();
+    let save =
+        |name: &str, content: &[u8]| fs::write(directory.path().join(name), content).unwrap();
+    let verdict = |address: &str| {
+        save("question", json!({ "address": address, "satoshis": "5000" }).to_string().as_bytes());
+        let question = fs::File::open(directory.path().join("question")).unwrap();
+        let mut python = Command::new("python3");
+        let output =
+            python.arg("policy.py").current_dir(&directory).stdin(question).output().unwrap();
+        String::from_utf8(output.stdout).unwrap()
+    };
+    save("policy.py", program(1).as_bytes());
+    assert!(verdict(ADDRESS).starts_with("hold sanctions.txt is missing"));
+    let utf16: Vec<_> =
+        format!("\u{feff}{ADDRESS}\r\n").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let url = b"https://example.org/.well-known/lnurlp/ana";
+    let code = bech32::encode_upper::<bech32::Bech32>(bech32::Hrp::parse("lnurl").unwrap(), url);
+    for (list, address, expected) in [
+        (format!("\u{feff}{ADDRESS}").as_bytes(), ADDRESS, "refuse"),
+        (&utf16, ADDRESS, "refuse"),
+        (format!("address,name\r\n{ADDRESS},Someone\r\n").as_bytes(), ADDRESS, "refuse"),
+        (format!("BITCOIN:{}?amount=1", ADDRESS.to_uppercase()).as_bytes(), ADDRESS, "refuse"),
+        (b"\"Caf\xe9\";\"Ana@Example.org.\"", NAME, "refuse"),
+        ("₿ana@example.org".as_bytes(), NAME, "refuse"),
+        (b"lightning:ana%40example.org", NAME, "refuse"),
+        (url, NAME, "refuse"),
+        (code.unwrap().as_bytes(), NAME, "refuse"),
+        (b"DE89 3704 0044 0532 0130 00\tSomeone", "DE89370400440532013000", "refuse"),
+        (b"DE89 3704 0044 0532 0130 00", ADDRESS, "allow"),
+        (b"diana@example.org ana@example.org.uk", NAME, "allow"),
+        (b"", ADDRESS, "hold"),
+        (b"\xef\xbb\xbf\r\n", ADDRESS, "hold"),
+        (b"# from office@example.org\nSanctions 2026\naddress,name\n", ADDRESS, "hold"),
+        (b"PK\x03\x04 other@example.org", ADDRESS, "hold"),
+        (&utf16[2..], ADDRESS, "hold"),
+    ] {
+        save("sanctions.txt", list);
+        let verdict = verdict(address);
+        assert!(verdict.starts_with(expected), "{}: {verdict}", String::from_utf8_lossy(list));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Python"]
 async fn the_policy_in_the_documentation_decides() {
