@@ -84,7 +84,9 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
         directory.path().display(),
         args.pay_after,
     );
-    let bitcoin = BitcoinNode::new(&format!("http://{}", network.bitcoin.address()), "", "");
+    // Bitcoin Core needs this login if it takes the place of the simulation.
+    let bitcoin = format!("http://{}", network.bitcoin.address());
+    let bitcoin = BitcoinNode::new(&bitcoin, "user", "password");
     tokio::select! {
         result = async { axum::serve(pages, pages::routes(shop.clone())).await } => result?,
         result = async { axum::serve(api, api::routes(cashier.clone())).await } => result?,

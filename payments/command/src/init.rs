@@ -3,16 +3,18 @@
 use std::{
     fs,
     net::{Ipv4Addr, SocketAddr},
-    path::PathBuf,
+    path::{Path, PathBuf},
 };
 
 use anyhow::{Context as _, bail, ensure};
+use axum::http::Uri;
 use bip39::Mnemonic;
 use bitcoin::Network;
 use clap::Args;
 use warpline_coin::ChainNode;
+use warpline_limits::{FileLimit, without_bom};
 use warpline_money::Unit;
-use warpline_till::Payout;
+use warpline_till::{Payout, PayoutError};
 
 use crate::{
     config::{
@@ -31,11 +33,14 @@ pub struct InitArgs {
     /// The folder of the shop.
     #[arg(default_value = "till", value_name = "DIR")]
     directory: PathBuf,
-    /// The bitcoin network: `bitcoin` for real money, or `signet`, `testnet4` or `regtest`.
-    #[arg(long, value_name = "NAME")]
+    /// Takes the arguments that clap would refuse and print. They can be words of a seed phrase.
+    #[arg(hide = true)]
+    unexpected: Vec<String>,
+    /// The bitcoin network: `bitcoin` or `mainnet` for real money, or `signet`, `testnet4` or `regtest`.
+    #[arg(long, value_name = "NAME", value_parser = network)]
     network: Network,
-    /// Where bitcoin payments go: the public key of your wallet (xpub or zpub), or an output
-    /// descriptor. Without it, the shop takes only Lightning payments.
+    /// Where bitcoin payments go: the public key of your wallet (xpub or zpub), an output descriptor,
+    /// or a file that your wallet has exported. Without it, the shop takes only Lightning payments.
     #[arg(long, value_name = "XPUB")]
     payout: Option<String>,
     /// The name that payers see.
@@ -86,9 +91,15 @@ pub struct InitArgs {
 
 pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     let InitArgs { directory, network, .. } = args;
+    ensure!(
+        args.unexpected.is_empty(),
+        "too many arguments: put quotes around a value with spaces. Never type a seed phrase here, because \
+         the shop needs only the public key of your wallet"
+    );
     check_versions(directory)?;
-    let payout = args.payout.as_deref().map(|payout| Payout::parse(payout, *network));
+    let payout = args.payout.as_deref().map(|text| payout(text, *network));
     let payout = payout.transpose().context("--payout")?;
+    let url = args.public_url.as_deref().map(public_url).transpose().context("--public-url")?;
     args.lightning_provider.as_deref().map(provider).transpose()?;
     let has_node = args.lightning_provider.is_some() || args.lightning_listen.is_some();
     ensure!(
@@ -114,10 +125,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         currency: args.currency.code().to_owned(),
         network: *network,
         payout: payout.as_ref().map(ToString::to_string),
-        public_url: args
-            .public_url
-            .clone()
-            .unwrap_or_else(|| format!("http://localhost:{PAGES_PORT}")),
+        public_url: url.unwrap_or_else(|| format!("http://localhost:{PAGES_PORT}")),
         pages: (Ipv4Addr::LOCALHOST, PAGES_PORT).into(),
         api: (Ipv4Addr::LOCALHOST, API_PORT).into(),
         private_webhooks: false,
@@ -146,13 +154,32 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     // The words come first and are never overwritten. After an interruption, use another folder.
     write_secret(&directory.join(WORDS), &words.to_string())?;
     write_secret(&directory.join(SETTINGS), &toml::to_string(&settings)?)?;
+    report(args, &settings, payout.as_ref(), has_node, &words);
+    Ok(())
+}
 
+/// Tells the merchant what to check, to write down and to do next.
+fn report(
+    args: &InitArgs,
+    settings: &Settings,
+    payout: Option<&Payout>,
+    has_node: bool,
+    words: &Mnemonic,
+) {
+    let directory = &args.directory;
     anstream::println!("The shop is in {}.", directory.display());
-    if let Some(payout) = &payout {
+    if let Some(payout) = payout {
         anstream::println!(
             "Bitcoin payments go to your own wallet. Compare its first address: {}",
             payout.address(0)
         );
+        let descriptor = payout.to_string();
+        anstream::println!("The shop has read the wallet as {descriptor}");
+        if descriptor.contains("/1/*") {
+            anstream::println!(
+                "Most wallets use /1/* for change, and show receive addresses only for /0/*."
+            );
+        }
     }
     let place = match (has_node, &settings.chain) {
         (true, Some(_)) => Some("in the Lightning node and on the chain"),
@@ -181,7 +208,67 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         );
     }
     anstream::println!("Start the shop with: till serve {}", directory.display());
-    Ok(())
+}
+
+fn network(name: &str) -> anyhow::Result<Network> {
+    match name.trim().to_lowercase().as_str() {
+        "mainnet" | "main" => Ok(Network::Bitcoin),
+        "testnet3" => Ok(Network::Testnet),
+        name => name.parse().ok().context("expected bitcoin, signet, testnet4, testnet or regtest"),
+    }
+}
+
+/// Reads a wallet from the file with the name `text`, or from `text` itself. No error quotes the text, because it can
+/// be a secret.
+fn payout(text: &str, network: Network) -> anyhow::Result<Payout> {
+    if Path::new(text).exists() {
+        let bytes = without_bom(FileLimit::CONFIG.read(text).context("cannot read the file")?);
+        // Keys are ASCII in every encoding, and labels do not matter. UTF-16 without a mark has zero bytes between.
+        return Ok(Payout::parse(&String::from_utf8_lossy(&bytes).replace('\0', ""), network)?);
+    }
+    let is_name = !text.contains(['(', '{', '[', '\n']) && text.contains(['.', '/', '\\']);
+    match Payout::parse(text, network) {
+        Err(error @ PayoutError::Format(_)) if is_name => {
+            Err(error).context("there is no file with this name")
+        }
+        payout => Ok(payout?),
+    }
+}
+
+/// Checks the address at which payers reach the pages, and returns it without a slash at the end.
+pub(crate) fn public_url(text: &str) -> anyhow::Result<String> {
+    const EXAMPLE: &str = "such as https://pay.example.org or https://example.org/bitcoin";
+    let (scheme, rest) = text.trim_end_matches('/').split_once("://").unwrap_or_default();
+    let scheme = scheme.to_ascii_lowercase();
+    ensure!(
+        ["http", "https"].contains(&scheme.as_str()),
+        "expected an address that starts with https:// or http://, {EXAMPLE}"
+    );
+    ensure!(
+        !rest.contains(['?', '#', '@']),
+        "expected an address without a query, a fragment or a login, {EXAMPLE}"
+    );
+    let (server, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    // Browsers also accept names of hosts that are not ASCII.
+    let uri =
+        format!("http://{}", server.replace(|it: char| !it.is_ascii() && it.is_alphabetic(), "x"));
+    let is_server = |uri: Uri| {
+        let (host, all) = (uri.host().unwrap_or_default(), uri.authority().map(|it| it.as_str()));
+        !host.is_empty() && (uri.port().is_some() || all == Some(host))
+    };
+    ensure!(
+        uri.parse().is_ok_and(is_server),
+        "the host or the port is not valid: expected an address {EXAMPLE}"
+    );
+    let is_plain = |step: &str| {
+        !step.trim_matches('.').is_empty()
+            && step.chars().all(|it| it.is_ascii_alphanumeric() || "-._~%".contains(it))
+    };
+    ensure!(
+        path.split('/').skip(1).all(is_plain),
+        "the path can have only the letters a to z, digits and `-._~%` between single slashes"
+    );
+    Ok(format!("{scheme}://{rest}"))
 }
 
 /// The server to ask if there is no node.

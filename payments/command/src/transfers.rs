@@ -41,12 +41,8 @@ pub struct SendArgs {
 }
 
 pub(crate) fn send(args: &SendArgs, access: &Access) -> anyhow::Result<()> {
-    let (to, price) = match &args.payment[..] {
-        [to] => (to, None),
-        [price, to] => (to, Some(price.parse::<Price>()?)),
-        [amount, unit, to] => (to, Some(format!("{amount} {unit}").parse()?)),
-        _ => bail!("expected an amount and a receiver"),
-    };
+    let (to, price) = args.payment.split_last().context("expected an amount and a receiver")?;
+    let price = (!price.is_empty()).then(|| Price::read(&price.join(" "), None)).transpose()?;
     let account = to.trim().parse::<alloy_primitives::Address>().ok();
     let description = account.zip(price).map(|(account, price)| format!("{price} {account}"));
     let file = description.map(|it| Unreported::open(&args.directory, &it)).transpose()?;
@@ -197,7 +193,7 @@ fn bitcoin(amount: &Value) -> anyhow::Result<Msat> {
 #[derive(Args, Clone, Debug)]
 pub struct ReceiveArgs {
     /// The amount, for example `12.50 EUR` or `5000 sat`.
-    #[arg(num_args = 2, value_names = ["AMOUNT", "CURRENCY"], required = true)]
+    #[arg(num_args = 1..=2, value_names = ["AMOUNT", "CURRENCY"], required = true)]
     amount: Vec<String>,
     /// The folder of the shop.
     #[arg(long, default_value = "till", value_name = "DIR")]
@@ -205,7 +201,7 @@ pub struct ReceiveArgs {
 }
 
 pub(crate) fn receive(args: &ReceiveArgs, access: &Access) -> anyhow::Result<()> {
-    let price: Price = args.amount.join(" ").parse()?;
+    let price = Price::read(&args.amount.join(" "), None)?;
     let body = json!({ "amount": price.amount().to_string(), "currency": price.unit().code() });
     let invoice = call(access, "/stores/till/invoices", Some(&body))?;
     let path = format!("/stores/till/invoices/{}", invoice["id"].as_str().unwrap_or_default());
@@ -239,7 +235,7 @@ pub struct RefundArgs {
     /// The identifier of the invoice, or your number for the order.
     invoice: String,
     /// Return only this amount, for example `5 EUR`.
-    #[arg(num_args = 2, value_names = ["AMOUNT", "CURRENCY"])]
+    #[arg(num_args = 1..=2, value_names = ["AMOUNT", "CURRENCY"])]
     amount: Vec<String>,
     /// The folder of the shop.
     #[arg(long, default_value = "till", value_name = "DIR")]
@@ -267,7 +263,7 @@ pub(crate) fn refund(args: &RefundArgs) -> anyhow::Result<()> {
     let body = if args.amount.is_empty() {
         json!({ "refundVariant": "RateThen" })
     } else {
-        let price: Price = args.amount.join(" ").parse()?;
+        let price = Price::read(&args.amount.join(" "), None)?;
         json!({
             "refundVariant": "Custom",
             "customAmount": price.amount().to_string(),

@@ -1,0 +1,68 @@
+//! `till init` reads what merchants have at hand, and explains what it cannot read.
+
+use std::{fs, path::Path};
+
+use super::{TPUB, printed, till};
+
+/// No test here starts a shop, so nothing connects to this server.
+const INIT: [&str; 5] = ["init", "--network", "regtest", "--esplora", "http://127.0.0.1:1"];
+
+fn refusal(directory: &Path, args: &[&str]) -> String {
+    let output = till(directory, args);
+    assert_eq!(output.status.code(), Some(2), "{output:?}");
+    String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+}
+
+#[test]
+fn the_wallet_can_come_from_a_file_in_any_encoding() {
+    let text = format!("Café: wpkh({TPUB}/0/*)\r\nwpkh({TPUB}/1/*)\r\n");
+    let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let windows_1252 = text.chars().map(|it| u8::try_from(it).unwrap()).collect();
+    for content in [text.into_bytes(), utf16, windows_1252] {
+        let directory = tempfile::tempdir().unwrap();
+        fs::write(directory.path().join("wallet.txt"), content).unwrap();
+        printed(directory.path(), &[&INIT[..], &["--payout", "wallet.txt"]].concat());
+        let settings = fs::read_to_string(directory.path().join("till/till.toml")).unwrap();
+        assert!(settings.contains(&format!("payout = \"wpkh({TPUB}/0/*)#")), "{settings}");
+    }
+}
+
+#[test]
+fn mistakes_are_explained_and_secret_words_are_not_printed() {
+    let directory = tempfile::tempdir().unwrap();
+    let words = ["abandon"; 12];
+    for (more, expected) in [
+        (&[words.join(" ").as_str()][..], "seed phrase"),
+        (&words, "seed phrase"),
+        (&["abandon.json"], "no file with this name"),
+        (&[TPUB, "--public-url", "pay.example.org"], "starts with https://"),
+        (&[TPUB, "--public-url", "https://example.org/?shop"], "without a query"),
+        (&[TPUB, "--public-url", "https://example.org:port"], "the host or the port"),
+        (&[TPUB, "--public-url", "https://example.org/a//b"], "the path can have only"),
+    ] {
+        let error = refusal(directory.path(), &[&INIT[..], &["--payout"], more].concat());
+        assert!(error.contains(expected) && !error.contains("abandon"), "{error}");
+    }
+    let mainnet = ["init", "--network", "mainnet", INIT[3], INIT[4], "--payout", TPUB];
+    assert!(refusal(directory.path(), &mainnet).contains("the shop uses bitcoin"));
+    assert_eq!(fs::read_dir(&directory).unwrap().count(), 0);
+}
+
+#[test]
+fn a_shop_does_not_start_with_unusable_settings() {
+    let directory = tempfile::tempdir().unwrap();
+    printed(directory.path(), &[&INIT[..], &["--payout", TPUB, "--name", "Café"]].concat());
+    let path = directory.path().join("till/till.toml");
+    let text = fs::read_to_string(&path).unwrap().replace("http://localhost", "localhost");
+    let utf16 = format!("\u{feff}{text}").encode_utf16().flat_map(u16::to_le_bytes).collect();
+    let windows_1252 = text.chars().map(|it| u8::try_from(it).unwrap()).collect();
+    for (content, expected) in [
+        (format!("\u{feff}{text}").into_bytes(), "`public_url`: expected an address"),
+        (utf16, "`public_url`: expected an address"),
+        (windows_1252, "line 2 is not UTF-8"),
+    ] {
+        fs::write(&path, content).unwrap();
+        let error = refusal(directory.path(), &["serve"]);
+        assert!(error.contains(expected), "{error}");
+    }
+}
