@@ -1,35 +1,44 @@
-//! The elements of `camt.053` that matter here, in all versions.
+//! The elements of `camt.052`, `camt.053` and `camt.054` that matter here, in all versions.
 
-use std::borrow::Cow;
-
-use encoding_rs::{Encoding, UTF_8};
 use jiff::civil::Date;
-use quick_xml::{
-    DeError, Reader,
-    de::{Deserializer, EntityResolver},
-    escape::resolve_predefined_entity,
-    events::{BytesText, Event},
-};
 use serde::Deserialize;
 
-use crate::ReadError;
-
 #[derive(Deserialize)]
-struct Document {
-    #[serde(rename = "BkToCstmrStmt")]
-    message: Message,
+pub(crate) struct Message {
+    #[serde(rename = "GrpHdr", default)]
+    pub(crate) header: Header,
+    #[serde(rename = "Stmt", alias = "Rpt", alias = "Ntfctn")]
+    pub(crate) statements: Vec<Statement>,
 }
 
-#[derive(Deserialize)]
-struct Message {
-    #[serde(rename = "Stmt")]
-    statements: Vec<Statement>,
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub(crate) struct Header {
+    #[serde(default)]
+    pub(crate) cre_dt_tm: String,
+    pub(crate) msg_pgntn: Option<Page>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(crate) struct Page {
+    pg_nb: String,
+    last_pg_ind: String,
+}
+
+impl Page {
+    /// Whether other pages have more entries.
+    pub(crate) fn is_one_of_several(&self) -> bool {
+        self.pg_nb.trim().parse().is_ok_and(|number: u32| number > 1)
+            || matches!(self.last_pg_ind.trim(), "false" | "0")
+    }
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Statement {
     pub(crate) id: String,
+    pub(crate) stmt_pgntn: Option<Page>,
     pub(crate) acct: Account,
     #[serde(default)]
     pub(crate) bal: Vec<Balance>,
@@ -40,6 +49,7 @@ pub(crate) struct Statement {
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub(crate) struct Account {
+    #[serde(default)]
     id: AccountId,
     pub(crate) ccy: Option<String>,
 }
@@ -47,21 +57,22 @@ pub(crate) struct Account {
 impl Account {
     pub(crate) fn number(&self) -> &str {
         let other = || self.id.other.as_ref().map(|other| &other.id);
-        self.id.iban.as_ref().or_else(other).map_or("", String::as_str)
+        self.id.iban.as_ref().or_else(other).map_or("", |it| it.trim())
     }
 }
 
-#[derive(Deserialize)]
+#[derive(Default, Deserialize)]
 struct AccountId {
     #[serde(rename = "IBAN")]
     iban: Option<String>,
-    #[serde(rename = "Othr")]
+    #[serde(rename = "Othr", alias = "PrtryAcct")]
     other: Option<Other>,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
 struct Other {
+    #[serde(default)]
     id: String,
 }
 
@@ -92,19 +103,30 @@ pub(crate) struct Balance {
 impl Balance {
     /// Whether the balance has one of these codes.
     pub(crate) fn is(&self, codes: &[&str]) -> bool {
-        self.tp.code.code().is_some_and(|code| codes.contains(&code))
+        let code = self.tp.code.as_ref().and_then(Code::code).or(self.tp.plain.as_deref());
+        code.is_some_and(|code| codes.contains(&code))
+    }
+
+    /// Whether the balance is that of a page.
+    pub(crate) fn is_intermediate(&self) -> bool {
+        self.tp.sub_type.as_ref().and_then(Code::code) == Some("INTM")
     }
 }
 
 #[derive(Deserialize)]
 struct BalanceType {
     #[serde(rename = "CdOrPrtry")]
-    code: Code,
+    code: Option<Code>,
+    /// The place of the code in version 01.
+    #[serde(rename = "Cd")]
+    plain: Option<String>,
+    #[serde(rename = "SubTp")]
+    sub_type: Option<Code>,
 }
 
 /// A code of the standard, or one of the bank. Older versions write some codes as plain text.
 #[derive(Deserialize)]
-struct Code {
+pub(crate) struct Code {
     #[serde(rename = "$text")]
     text: Option<String>,
     #[serde(rename = "Cd")]
@@ -114,7 +136,7 @@ struct Code {
 }
 
 impl Code {
-    fn code(&self) -> Option<&str> {
+    pub(crate) fn code(&self) -> Option<&str> {
         self.standard.as_ref().or(self.text.as_ref()).or(self.own.as_ref()).map(|it| it.trim())
     }
 }
@@ -129,6 +151,12 @@ pub(crate) struct Entry {
     pub(crate) acct_svcr_ref: Option<String>,
     #[serde(default)]
     ntry_dtls: Vec<EntryDetails>,
+    amt_dtls: Option<Box<AmountDetails>>,
+    /// Version 01 has no `NtryDtls` around this field and the next one.
+    #[serde(default)]
+    btch: Vec<Batch>,
+    #[serde(default)]
+    tx_dtls: Vec<Details>,
     pub(crate) addtl_ntry_inf: Option<String>,
 }
 
@@ -140,21 +168,45 @@ impl Entry {
 
     pub(crate) fn day(&self) -> Option<Date> {
         let Day { dt, dt_tm } = self.bookg_dt.as_ref()?;
-        dt.as_ref().or(dt_tm.as_ref())?.get(..10)?.parse().ok()
+        dt.as_ref().or(dt_tm.as_ref())?.trim().get(..10)?.parse().ok()
     }
 
     /// The payments in the entry. Banks can book several at once.
     pub(crate) fn details(&self) -> impl Iterator<Item = &Details> {
-        self.ntry_dtls.iter().flat_map(|details| &details.tx_dtls)
+        self.ntry_dtls.iter().flat_map(|details| &details.tx_dtls).chain(&self.tx_dtls)
     }
 
-    /// The identifier of an order whose payments the bank has booked as one sum.
-    pub(crate) fn order(&self) -> Option<&str> {
-        let batch = self.ntry_dtls.iter().find_map(|details| details.btch.as_ref());
-        let batch = batch.and_then(|batch| batch.pmt_inf_id.as_ref().or(batch.msg_id.as_ref()));
-        let refs = || self.details().find_map(|it| it.refs.as_ref()?.pmt_inf_id.as_ref());
-        batch.or_else(refs).map(String::as_str)
+    fn batches(&self) -> impl Iterator<Item = &Batch> {
+        self.ntry_dtls.iter().filter_map(|details| details.btch.as_ref()).chain(&self.btch)
     }
+
+    /// The identifiers of the order that has caused the entry: first those of its blocks (`PmtInfId`),
+    /// then those of its file (`MsgId`).
+    pub(crate) fn orders(&self) -> impl Iterator<Item = &str> {
+        let refs = || self.details().filter_map(|it| it.refs.as_ref());
+        let blocks = self.batches().map(|it| &it.pmt_inf_id).chain(refs().map(|it| &it.pmt_inf_id));
+        let files = self.batches().map(|it| &it.msg_id).chain(refs().map(|it| &it.msg_id));
+        blocks.chain(files).filter_map(|id| given(id.as_deref()))
+    }
+
+    /// Whether the entry says that it contains several payments.
+    pub(crate) fn is_batch(&self) -> bool {
+        let counts = self.batches().filter_map(|it| it.nb_of_txs.as_ref()?.trim().parse().ok());
+        counts.fold(0, u64::saturating_add) > 1 || self.details().nth(1).is_some()
+    }
+
+    /// The amount in the order, without charges and before a change of the currency.
+    pub(crate) fn instructed(&self) -> Option<&Amount> {
+        let mut batches = self.batches();
+        let total = batches.next().filter(|_| batches.next().is_none());
+        let instructed = self.amt_dtls.as_ref().and_then(|it| it.instd_amt.as_ref());
+        instructed.map(|it| &it.amt).or(total.and_then(|it| it.ttl_amt.as_ref()))
+    }
+}
+
+/// An identifier, unless it stands for a missing one.
+pub(crate) fn given(id: Option<&str>) -> Option<&str> {
+    id.map(str::trim).filter(|id| !matches!(*id, "" | "NOTPROVIDED" | "NONREF"))
 }
 
 #[derive(Deserialize)]
@@ -177,6 +229,8 @@ struct EntryDetails {
 struct Batch {
     msg_id: Option<String>,
     pmt_inf_id: Option<String>,
+    nb_of_txs: Option<String>,
+    ttl_amt: Option<Amount>,
 }
 
 #[derive(Deserialize)]
@@ -185,7 +239,8 @@ pub(crate) struct Details {
     refs: Option<References>,
     amt: Option<Amount>,
     pub(crate) cdt_dbt_ind: Option<Direction>,
-    amt_dtls: Option<AmountDetails>,
+    amt_dtls: Option<Box<AmountDetails>>,
+    rltd_pties: Option<Box<Parties>>,
     rmt_inf: Option<Remittance>,
     rtr_inf: Option<Return>,
 }
@@ -194,12 +249,31 @@ impl Details {
     /// The amount in a currency. Older versions have it in another place. A bank can keep a charge from a returned
     /// payment. Then this is the amount before the charge.
     pub(crate) fn amount(&self, currency: &str) -> Option<&Amount> {
-        let details = self.amt_dtls.as_ref();
-        let returned =
-            details.filter(|_| self.rtr_inf.is_some()).and_then(|it| it.instd_amt.as_ref());
-        let moved = details.and_then(|it| it.tx_amt.as_ref()).map(|it| &it.amt);
-        let mut amounts = returned.map(|it| &it.amt).into_iter().chain(&self.amt).chain(moved);
+        let returned = self.instructed().filter(|_| self.is_return());
+        let details = self.amt_dtls.iter().flat_map(|it| [&it.tx_amt, &it.cntr_val_amt]);
+        let moved = details.flatten().map(|it| &it.amt);
+        let mut amounts = returned.into_iter().chain(&self.amt).chain(moved);
         amounts.find(|amount| amount.currency == currency)
+    }
+
+    /// The amount in the order, without charges and before a change of the currency.
+    pub(crate) fn instructed(&self) -> Option<&Amount> {
+        Some(&self.amt_dtls.as_ref()?.instd_amt.as_ref()?.amt)
+    }
+
+    /// The amount of a payment that the bank has made in another currency.
+    pub(crate) fn foreign(&self, currency: &str) -> Option<&Amount> {
+        let moved = self.amt_dtls.iter().flat_map(|it| &it.tx_amt).map(|it| &it.amt);
+        moved.chain(&self.amt).find(|amount| amount.currency != currency)
+    }
+
+    pub(crate) const fn is_return(&self) -> bool {
+        self.rtr_inf.is_some()
+    }
+
+    /// The number of the receiver's account.
+    pub(crate) fn receiver(&self) -> Option<&str> {
+        given(Some(self.rltd_pties.as_ref()?.cdtr_acct.as_ref()?.number()))
     }
 
     pub(crate) fn reference(&self) -> Option<&str> {
@@ -207,7 +281,7 @@ impl Details {
     }
 
     pub(crate) fn payment(&self) -> Option<&str> {
-        self.refs.as_ref()?.end_to_end_id.as_deref().filter(|id| *id != "NOTPROVIDED")
+        given(self.refs.as_ref()?.end_to_end_id.as_deref())
     }
 
     pub(crate) fn reason(&self) -> Option<&str> {
@@ -221,7 +295,14 @@ impl Details {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
+struct Parties {
+    cdtr_acct: Option<Account>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
 struct References {
+    msg_id: Option<String>,
     acct_svcr_ref: Option<String>,
     end_to_end_id: Option<String>,
     pmt_inf_id: Option<String>,
@@ -232,6 +313,7 @@ struct References {
 struct AmountDetails {
     instd_amt: Option<TransactionAmount>,
     tx_amt: Option<TransactionAmount>,
+    cntr_val_amt: Option<TransactionAmount>,
 }
 
 #[derive(Deserialize)]
@@ -251,65 +333,4 @@ struct Remittance {
 #[serde(rename_all = "PascalCase")]
 struct Return {
     rsn: Option<Code>,
-}
-
-/// Reads the statements of a file in any encoding.
-pub(crate) fn parse(file: &[u8]) -> Result<Vec<Statement>, ReadError> {
-    let text = decode(file)?;
-    check_details(&text)?;
-    let mut parser = Deserializer::from_str_with_resolver(&text, NoEntities);
-    Ok(Document::deserialize(&mut parser)?.message.statements)
-}
-
-/// Limits the elements that may be empty, but take hundreds of bytes in memory.
-fn check_details(text: &str) -> Result<(), DeError> {
-    let max = 16_384 + text.len() / 128;
-    // An end tag starts with a slash, so its name is empty here.
-    let names =
-        text.split('<').filter_map(|tag| tag.split(['>', '/', ' ', '\t', '\r', '\n']).next());
-    let mut details = names.filter(|name| name.ends_with("TxDtls") || name.ends_with("NtryDtls"));
-    match details.nth(max) {
-        None => Ok(()),
-        Some(_) => Err(DeError::Custom(format!(
-            "too many `NtryDtls` and `TxDtls`: the limit is {max} in {} bytes",
-            text.len()
-        ))),
-    }
-}
-
-fn decode(file: &[u8]) -> Result<Cow<'_, str>, ReadError> {
-    let encoding = match Encoding::for_bom(file) {
-        Some((encoding, _)) => encoding,
-        None => declared(file)?,
-    };
-    let (text, _, is_damaged) = encoding.decode(file);
-    if is_damaged { Err(ReadError::Encoding(encoding.name().to_owned())) } else { Ok(text) }
-}
-
-/// The encoding that the first line of a file names.
-fn declared(file: &[u8]) -> Result<&'static Encoding, ReadError> {
-    let Ok(Event::Decl(declaration)) = Reader::from_reader(file).read_event() else {
-        return Ok(UTF_8);
-    };
-    let Some(Ok(name)) = declaration.encoding() else { return Ok(UTF_8) };
-    Encoding::for_label(name.as_bytes()).ok_or_else(|| ReadError::Encoding(name.to_string()))
-}
-
-/// Refuses document type definitions. Their entities can read other files, or fill the memory.
-struct NoEntities;
-
-#[derive(Debug, thiserror::Error)]
-#[error("document type definitions are not allowed")]
-struct Definition;
-
-impl EntityResolver for NoEntities {
-    type Error = Definition;
-
-    fn capture(&mut self, _: BytesText<'_>) -> Result<(), Definition> {
-        Err(Definition)
-    }
-
-    fn resolve(&self, entity: &str) -> Option<&str> {
-        resolve_predefined_entity(entity)
-    }
 }

@@ -1,8 +1,8 @@
 //! Files of ISO 20022, which banks and accounting programs exchange.
 //!
-//! [`Statement`] writes the movements of a shop's bitcoin as a bank statement. [`BankTransfers`] writes an
-//! order for a bank, and compares it with the statements that [`read_statements`] reads. This crate
-//! has no clock, disk or network.
+//! [`Statement`] writes the movements of a shop's bitcoin as a bank statement. [`PaymentList`] reads a table of
+//! payments, and [`BankTransfers`] writes an order for them. [`BankFiles`] reads the bank's answers, and finds
+//! the payments in them. This crate has no clock, disk or network.
 //!
 //! ```
 //! use warpline_bank::{BankAccount, Currency, BankTransfers};
@@ -16,19 +16,40 @@
 //! # Ok::<_, Box<dyn std::error::Error>>(())
 //! ```
 
+mod account;
+mod address;
+mod check;
 mod compare;
+mod document;
+mod error;
+mod files;
 mod format;
+mod list;
+mod order;
 mod read;
+mod sepa;
 mod statement;
+mod status;
+mod table;
+mod tally;
 mod text;
 mod transfers;
 mod xml;
 
 pub use warpline_money::Currency;
 
-pub use compare::{Comparison, Outcome};
-pub use read::{BankStatement, MAX_FILE, Movement, ReadError, read_statements};
+pub use account::{AccountError, BankAccount};
+pub use address::{AddressError, PostalAddress};
+pub use check::{Finding, Findings, Note, Ordered, Outcome, Refusal};
+pub use compare::Comparison;
+pub use error::{Defect, FileError, MAX_FILE, ReadError};
+pub use files::{BankFiles, read_statements};
+pub use list::{ColumnError, ListError, PaymentList, RowError};
+pub use order::MissingAddress;
+pub use read::{BankStatement, Movement};
 pub use statement::{Entry, Kind, Statement};
+pub use table::TableError;
+pub use tally::Sighting;
 pub use text::latin;
-pub use transfers::{AccountError, BankAccount, BankTransfer, BankTransfers, TransferError};
+pub use transfers::{BankTransfer, BankTransfers, TransferError};
 pub use xml::WriteError;

@@ -1,19 +1,17 @@
-//! Statements of banks.
+//! The bookings in statements, reports and notifications of banks.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use jiff::civil::Date;
-use quick_xml::DeError;
 use rust_decimal::Decimal;
 use warpline_money::Currency;
 
 use crate::{
-    format::{self, Amount, Direction, Entry},
-    text::checked,
+    error::{Defect, ReadError},
+    format::{self, Amount, Balance, Details, Direction, Entry, Page, given},
+    tally::Source,
+    text::{checked, short},
 };
-
-/// The largest file in bytes. It has room for about 200,000 entries.
-pub const MAX_FILE: usize = 256 << 20;
 
 /// A movement on a bank account.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,95 +46,142 @@ pub struct BankStatement {
     pub movements: Vec<Movement>,
 }
 
-/// A statement is unreadable, or contradicts itself.
-#[derive(Debug, thiserror::Error)]
-pub enum ReadError {
-    /// The file is larger than [`MAX_FILE`].
-    #[error("the file has {0} bytes, more than {MAX_FILE}: ask the bank for shorter periods")]
-    TooLarge(usize),
-    /// The encoding is unknown, or some bytes do not belong to it.
-    #[error("the text is not valid {0}: get the file from the bank again")]
-    Encoding(String),
-    /// The file is damaged, or it is no `camt.053`.
-    #[error("this is no bank statement in the format camt.053: {0}")]
-    Format(#[from] DeError),
-    /// The currency of the account is unknown.
-    #[error("statement `{statement}` has the unknown currency `{code}`")]
-    Currency {
-        /// The identifier of the statement.
-        statement: String,
-        /// The code in the file.
-        code: String,
-    },
-    /// An amount is impossible.
-    #[error("statement `{statement}` contains a wrong amount in {}: `{amount}`", currency.code())]
-    Amount {
-        /// The identifier of the statement.
-        statement: String,
-        /// The amount with its currency, as in the file.
-        amount: String,
-        /// The currency of the account.
-        currency: Currency,
-    },
-    /// The entries do not lead from the opening balance to the closing balance. So some are missing
-    /// or wrong.
-    #[error(
-        "statement `{statement}` does not add up: its entries lead to {found}, but its closing balance is {closing}. Get the file from the bank again"
-    )]
-    Balance {
-        /// The identifier of the statement.
-        statement: String,
-        /// The opening balance with all entries.
-        found: Decimal,
-        /// The closing balance.
-        closing: Decimal,
-    },
+/// An amount without a sign, in any currency.
+pub(crate) type Money = (Decimal, Currency);
+
+/// A movement, with all hints at the payments in it.
+#[derive(Clone, Debug)]
+pub(crate) struct Booking {
+    pub(crate) movement: Movement,
+    /// The balance does not contain the movement yet.
+    pub(crate) is_pending: bool,
+    /// The reference comes from the bank, so other files have the same one.
+    pub(crate) has_reference: bool,
+    /// The amount in the order.
+    pub(crate) instructed: Option<Money>,
+    /// The number of the receiver's account.
+    pub(crate) receiver: Option<String>,
+    /// The identifiers of the order, as [`Entry::orders`] gives them.
+    pub(crate) orders: Vec<String>,
+    /// The movement contains several payments.
+    pub(crate) is_batch: bool,
+    /// The payments in the movement whose amounts in the currency of the account are unknown.
+    pub(crate) unpriced: Vec<(String, Option<Money>)>,
+    /// The payments of the same entry that are movements of their own.
+    pub(crate) siblings: Vec<String>,
 }
 
-/// Reads the statements in a file: `camt.053` in the versions 02 to 08. Entries that the bank has not
-/// booked yet are left out.
-///
-/// # Errors
-/// Fails if the file is damaged or has another format, or if the entries do not add up to the
-/// balances.
-pub fn read_statements(file: &[u8]) -> Result<Vec<BankStatement>, ReadError> {
-    if file.len() > MAX_FILE {
-        return Err(ReadError::TooLarge(file.len()));
-    }
-    format::parse(file)?.iter().map(read_statement).collect()
-}
-
-fn read_statement(statement: &format::Statement) -> Result<BankStatement, ReadError> {
-    let id = &statement.id;
-    let first = statement.bal.first().map(|balance| &balance.amt.currency);
-    let code = statement.acct.ccy.as_ref().or(first).map_or("", String::as_str);
-    let unknown = || ReadError::Currency { statement: id.clone(), code: code.to_owned() };
-    let amounts =
-        Amounts { statement: id, currency: Currency::from_code(code).ok_or_else(unknown)? };
-    let mut movements = Vec::new();
-    for entry in statement.ntry.iter().filter(|entry| entry.is_booked()) {
-        amounts.split(entry, &mut movements)?;
-    }
-    let mut equal = BTreeMap::new();
-    for movement in movements.iter_mut().filter(|movement| movement.reference.is_empty()) {
-        let Movement { amount, booked_on, payment, .. } = movement;
-        let count = equal.entry((*amount, *booked_on, payment.clone())).or_insert(0);
-        *count += 1;
-        movement.reference = count.to_string();
-    }
-    let balance = |codes| {
-        let balance = statement.bal.iter().find(|balance| balance.is(codes));
-        balance.map(|it| amounts.read(&it.amt, it.cdt_dbt_ind)).transpose()
-    };
-    let opening = balance(&["OPBD", "PRCD"])?;
-    if let (Some(opening), Some(closing)) = (opening, balance(&["CLBD"])?) {
-        let found = opening + movements.iter().map(|it| it.amount).sum::<Decimal>();
-        if found != closing {
-            return Err(ReadError::Balance { statement: id.clone(), found, closing });
+impl From<Movement> for Booking {
+    fn from(movement: Movement) -> Self {
+        Self {
+            is_pending: false,
+            has_reference: false,
+            instructed: None,
+            receiver: None,
+            orders: movement.order.iter().cloned().collect(),
+            is_batch: false,
+            unpriced: Vec::new(),
+            siblings: Vec::new(),
+            movement,
         }
     }
-    let (account, currency) = (statement.acct.number().to_owned(), amounts.currency);
-    Ok(BankStatement { id: id.clone(), account, currency, movements })
+}
+
+/// The bookings of one account in one currency.
+#[derive(Clone, Debug)]
+pub(crate) struct Report {
+    pub(crate) id: String,
+    pub(crate) account: String,
+    pub(crate) currency: Currency,
+    pub(crate) source: Source,
+    /// When the bank has made the file, as in the file.
+    pub(crate) created_at: String,
+    pub(crate) bookings: Vec<Booking>,
+    pub(crate) defect: Option<Defect>,
+}
+
+/// Reads the statements of a message. Pending entries are included.
+pub(crate) fn reports(message: &format::Message, source: Source) -> Result<Vec<Report>, ReadError> {
+    let mut reports = Vec::new();
+    for statement in &message.statements {
+        let id = short(&statement.id);
+        let currencies = by_currency(statement);
+        let named = statement.acct.ccy.as_deref().and_then(|it| Currency::from_code(it.trim()));
+        let booked =
+            currencies.values().filter(|entries| entries.iter().any(|it| it.is_booked())).count();
+        // A report or a notification can contain just a part of the entries between its balances.
+        let is_complete = source == Source::Statement && booked <= 1;
+        for (code, entries) in currencies {
+            let unknown = || ReadError::Currency { statement: id.clone(), code: short(code) };
+            let currency = Currency::from_code(code).ok_or_else(unknown)?;
+            let amounts = Amounts { statement: &id, currency };
+            let first = entries.iter().find(|it| it.is_booked()).map(|it| &it.amt);
+            let is_main = first.is_some() || (booked == 0 && named.is_none_or(|it| it == currency));
+            let foreign =
+                first.zip(named.filter(|it| *it != currency)).map(|(amount, currency)| {
+                    Defect::Currency { statement: id.clone(), amount: written(amount), currency }
+                });
+            let mut bookings = Vec::new();
+            for entry in entries {
+                bookings.extend(amounts.split(entry)?);
+            }
+            number(&mut bookings);
+            let page = statement.stmt_pgntn.as_ref().or(message.header.msg_pgntn.as_ref());
+            let is_page = page.is_some_and(Page::is_one_of_several);
+            let balanced = amounts.check_balances(&statement.bal, &bookings, is_page);
+            reports.push(Report {
+                id: id.clone(),
+                account: short(statement.acct.number()),
+                currency,
+                source,
+                created_at: short(&message.header.cre_dt_tm),
+                bookings,
+                defect: foreign.or(balanced.err().filter(|_| is_complete && is_main)),
+            });
+        }
+    }
+    Ok(reports)
+}
+
+/// The entries of a statement by their currency. An account that names no currency can have several.
+fn by_currency(statement: &format::Statement) -> BTreeMap<&str, Vec<&Entry>> {
+    let named = statement.acct.ccy.as_deref().map(str::trim);
+    let mut currencies = BTreeMap::<_, Vec<_>>::new();
+    for entry in &statement.ntry {
+        currencies.entry(entry.amt.currency.as_str()).or_default().push(entry);
+    }
+    let first = statement.bal.first().map(|balance| balance.amt.currency.as_str());
+    if let Some(code) = named.or(first.filter(|_| currencies.is_empty())) {
+        currencies.entry(code).or_default();
+    }
+    currencies
+}
+
+/// Gives different references to equal movements. Otherwise a payment that the bank has made twice would
+/// count once.
+fn number(bookings: &mut [Booking]) {
+    let mut equal = BTreeMap::new();
+    for Booking { movement, .. } in bookings.iter_mut().filter(|it| !it.is_pending) {
+        let Movement { amount, booked_on, payment, reference, .. } = movement;
+        let key = (*amount, *booked_on, payment.clone(), reference.clone());
+        let count = equal.entry(key).or_insert(0_usize);
+        *count += 1;
+        if reference.is_empty() {
+            *reference = count.to_string();
+        } else if *count > 1 {
+            *reference = format!("{reference} {count}");
+        }
+    }
+}
+
+fn written(amount: &Amount) -> String {
+    short(&format!("{} {}", amount.value, amount.currency))
+}
+
+fn money(amount: &Amount) -> Option<Money> {
+    let currency = Currency::from_code(&amount.currency)?;
+    let value = Decimal::from_str_exact(amount.value.trim()).ok()?;
+    Some((checked(value, currency).ok()?, currency))
 }
 
 /// Reads the amounts of a statement.
@@ -146,58 +191,157 @@ struct Amounts<'s> {
 }
 
 impl Amounts<'_> {
-    fn read(&self, amount: &Amount, direction: Direction) -> Result<Decimal, ReadError> {
-        let value = Decimal::from_str_exact(amount.value.trim()).ok();
-        let value = value.filter(|_| amount.currency == self.currency.code());
-        let value = value.and_then(|value| checked(value, self.currency).ok());
-        let value = value.ok_or_else(|| ReadError::Amount {
-            statement: self.statement.to_owned(),
-            amount: format!("{} {}", amount.value, amount.currency),
-            currency: self.currency,
-        })?;
-        Ok(if direction == Direction::Debit { -value } else { value })
+    fn signed(&self, amount: &Amount, direction: Direction) -> Option<Decimal> {
+        let (value, _) = money(amount).filter(|(_, currency)| *currency == self.currency)?;
+        Some(if direction == Direction::Debit { -value } else { value })
     }
 
-    /// Adds the payments of an entry. If they do not add up to its amount, the rest is a movement of
-    /// its own, for example the fee of the bank.
-    fn split(&self, entry: &Entry, movements: &mut Vec<Movement>) -> Result<(), ReadError> {
-        let total = self.read(&entry.amt, entry.cdt_dbt_ind)?;
-        let whole = Movement {
-            amount: total,
-            booked_on: entry.day(),
-            reference: entry.acct_svcr_ref.clone().unwrap_or_default(),
-            payment: None,
-            order: None,
-            reason: None,
-            text: entry.addtl_ntry_inf.clone().unwrap_or_default(),
+    fn read(&self, amount: &Amount, direction: Direction) -> Result<Decimal, ReadError> {
+        self.signed(amount, direction).ok_or_else(|| ReadError::Amount {
+            statement: self.statement.to_owned(),
+            amount: written(amount),
+            currency: self.currency,
+        })
+    }
+
+    fn check_balances(
+        &self,
+        balances: &[Balance],
+        bookings: &[Booking],
+        is_page: bool,
+    ) -> Result<(), Defect> {
+        let first = |code| balances.iter().find(|it| it.is(&[code]));
+        let opening = first("OPBD").or_else(|| first("PRCD"));
+        let (Some(opening), Some(closing)) =
+            (opening, balances.iter().rfind(|it| it.is(&["CLBD"])))
+        else {
+            return Ok(());
         };
-        let is_single = entry.details().count() == 1;
-        let mut rest = total;
-        // The rest can be a whole order.
-        let has_order = entry.order().is_some();
-        for details in entry.details().filter(|it| it.payment().is_some() || !has_order) {
-            let direction = details.cdt_dbt_ind.unwrap_or(entry.cdt_dbt_ind);
-            let amount = match details.amount(self.currency.code()) {
-                Some(amount) => self.read(amount, direction)?,
-                None if is_single => total,
-                // The amount of this payment is unknown, so it stays in the rest.
-                None => continue,
+        let statement = self.statement.to_owned();
+        let read = |Balance { amt, cdt_dbt_ind, .. }: &Balance| {
+            self.signed(amt, *cdt_dbt_ind).ok_or_else(|| Defect::Currency {
+                statement: statement.clone(),
+                amount: written(amt),
+                currency: self.currency,
+            })
+        };
+        // A page can repeat the balances of the whole statement.
+        let has_own = !is_page || opening.is_intermediate() || closing.is_intermediate();
+        let booked = bookings.iter().filter(|it| !it.is_pending).map(|it| it.movement.amount);
+        let (found, closing) = (read(opening)? + booked.sum::<Decimal>(), read(closing)?);
+        match has_own && found != closing {
+            true => Err(Defect::Sum { statement, found, closing }),
+            false => Ok(()),
+        }
+    }
+
+    /// The part of an entry that belongs to one of its payments; `None` if the file does not say it.
+    fn part(
+        &self,
+        entry: &Entry,
+        details: &Details,
+        is_single: bool,
+        is_mixed: bool,
+    ) -> Result<Option<Decimal>, ReadError> {
+        let code = self.currency.code();
+        let instructed = details.instructed().filter(|it| it.currency == code);
+        let direction = details.cdt_dbt_ind.filter(|_| is_mixed).unwrap_or(entry.cdt_dbt_ind);
+        let read = |amount| self.read(amount, direction);
+        if !is_single {
+            return details.amount(code).or(instructed).map(read).transpose();
+        }
+        let total = self.read(&entry.amt, entry.cdt_dbt_ind)?;
+        let is_whole = instructed.and_then(|it| self.signed(it, entry.cdt_dbt_ind)) == Some(total);
+        // The difference between a payment and its entry is a charge. Otherwise the entry is right.
+        let is_possible = |part: &Decimal| match entry.cdt_dbt_ind {
+            Direction::Debit => (total..Decimal::ZERO).contains(part),
+            Direction::Credit => *part > Decimal::ZERO && !is_whole,
+        };
+        let part = details.amount(code).map(read).transpose()?;
+        Ok(Some(part.filter(is_possible).unwrap_or(total)))
+    }
+
+    /// The payments of an entry. If they do not add up to its amount, the rest is a movement of
+    /// its own, for example the fee of the bank.
+    fn split(&self, entry: &Entry) -> Result<Vec<Booking>, ReadError> {
+        let total = self.read(&entry.amt, entry.cdt_dbt_ind)?;
+        let whole = whole(entry, total);
+        let mut seen = BTreeSet::new();
+        let orders: Vec<_> = entry.orders().filter(|it| seen.insert(*it)).map(short).collect();
+        let (mut bookings, mut unpriced, mut rest) = (Vec::new(), Vec::new(), total);
+        // The details of a reversal can all have the direction of the original payments.
+        let is_mixed =
+            entry.details().any(|it| it.cdt_dbt_ind.is_none_or(|it| it == entry.cdt_dbt_ind));
+        // Without identifiers, the payments of an order are found by their sum.
+        for details in entry.details().filter(|it| it.payment().is_some() || orders.is_empty()) {
+            let instructed = details.instructed().or(details.foreign(self.currency.code()));
+            let instructed = instructed.and_then(money);
+            let payment = details.payment().map(short);
+            let Some(amount) = self.part(entry, details, !whole.is_batch, is_mixed)? else {
+                unpriced.extend(payment.map(|payment| (payment, instructed)));
+                continue;
             };
             rest -= amount;
-            let texts = details.text().chain(entry.addtl_ntry_inf.as_deref());
-            movements.push(Movement {
+            let texts = details.text().chain(given(Some(&whole.movement.text)));
+            let movement = Movement {
                 amount,
-                reference: details.reference().unwrap_or(&whole.reference).to_owned(),
-                payment: details.payment().map(str::to_owned),
-                reason: details.reason().map(str::to_owned),
+                booked_on: whole.movement.booked_on,
+                reference: short(details.reference().unwrap_or(&whole.movement.reference)),
+                payment,
+                order: None,
+                reason: details.reason().map(short),
                 text: texts.collect::<Vec<_>>().join(" "),
-                ..whole.clone()
+            };
+            bookings.push(Booking {
+                is_pending: whole.is_pending,
+                has_reference: given(Some(&movement.reference)).is_some(),
+                instructed: instructed.or(whole.instructed.filter(|_| !whole.is_batch)),
+                receiver: details.receiver().map(short),
+                // A file and a block are one order. With more identifiers, the order of this payment is unknown.
+                orders: if orders.len() <= 2 { orders.clone() } else { Vec::new() },
+                ..movement.into()
             });
         }
         if !rest.is_zero() {
-            let order = entry.order().filter(|_| rest == total).map(str::to_owned);
-            movements.push(Movement { amount: rest, order, ..whole });
+            let is_whole = bookings.is_empty();
+            let order = orders.first().filter(|_| is_whole).cloned();
+            let siblings = bookings.iter().filter_map(|it| it.movement.payment.clone()).collect();
+            let texts =
+                unpriced.iter().map(|(id, _)| id.as_str()).chain(given(Some(&whole.movement.text)));
+            let text = texts.collect::<Vec<_>>().join(" ");
+            bookings.push(Booking {
+                movement: Movement { amount: rest, order, text, ..whole.movement },
+                instructed: whole.instructed.filter(|_| is_whole),
+                receiver: whole.receiver.filter(|_| is_whole),
+                orders,
+                unpriced,
+                siblings,
+                ..whole
+            });
         }
-        Ok(())
+        Ok(bookings)
+    }
+}
+
+/// An entry as one movement.
+fn whole(entry: &Entry, amount: Decimal) -> Booking {
+    let is_batch = entry.is_batch();
+    let only = entry.details().next().filter(|_| !is_batch);
+    let movement = Movement {
+        amount,
+        booked_on: entry.day(),
+        reference: short(entry.acct_svcr_ref.as_deref().unwrap_or_default()),
+        payment: None,
+        order: None,
+        reason: None,
+        text: short(entry.addtl_ntry_inf.as_deref().unwrap_or_default()),
+    };
+    Booking {
+        is_pending: !entry.is_booked(),
+        has_reference: given(entry.acct_svcr_ref.as_deref()).is_some(),
+        instructed: only.and_then(Details::instructed).or(entry.instructed()).and_then(money),
+        receiver: only.and_then(Details::receiver).map(short),
+        is_batch,
+        ..movement.into()
     }
 }

@@ -2,6 +2,7 @@
 
 use std::borrow::Cow;
 
+use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 use rust_decimal::Decimal;
 use warpline_money::{AmountError, Currency, Price, Unit};
 
@@ -35,6 +36,29 @@ pub fn latin(text: &str) -> String {
         _ => '.',
     };
     deunicode::deunicode(text).trim().chars().map(allowed).collect()
+}
+
+/// The start of a text from a file. No text of ISO 20022 that is read here has more than 500 characters.
+/// A longer one would fill the memory if many movements copied it.
+pub(crate) fn short(text: &str) -> String {
+    text.chars().take(500).collect()
+}
+
+/// Whether two texts are the number of the same account. Banks write spaces and hyphens as they like.
+pub(crate) fn is_same_account(one: &str, other: &str) -> bool {
+    fn digits(text: &str) -> impl Iterator<Item = char> {
+        text.chars().filter(|it| it.is_alphanumeric()).map(|it| it.to_ascii_uppercase())
+    }
+    digits(one).eq(digits(other))
+}
+
+/// The encoding of a text in UTF-16 without a byte order mark, if it starts with two characters of ASCII.
+pub(crate) fn bare_utf16(file: &[u8]) -> Option<&'static Encoding> {
+    match file {
+        [1..=127, 0, 1..=127, 0, ..] => Some(UTF_16LE),
+        [0, 1..=127, 0, 1..=127, ..] => Some(UTF_16BE),
+        _ => None,
+    }
 }
 
 /// Replaces the characters that XML cannot contain.

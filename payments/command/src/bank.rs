@@ -2,16 +2,24 @@
 //!
 //! The payments are the remittances of a running shop, or a list.
 
+mod list;
+mod payouts;
+mod terminal;
+
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow};
 use clap::{Args, Subcommand};
 use jiff::{Timestamp, Zoned, civil::Date};
-use warpline_bank::{BankAccount, BankTransfers, Currency, Outcome, read_statements};
+use warpline_bank::{
+    BankAccount, BankTransfers, Currency, ListError, MissingAddress, PaymentList, PostalAddress,
+    RowError,
+};
 use warpline_limits::FileLimit;
 
+use self::terminal::{plain, warn};
 use crate::{
-    client::{post_file, print_file, send},
+    client::{print_file, send},
     config::Access,
 };
 
@@ -38,22 +46,44 @@ pub enum BankCommand {
         /// For a list: when the bank pays [default: today].
         #[arg(long, value_name = "DATE", requires = "list")]
         on: Option<Date>,
+        #[command(flatten)]
+        address: Box<AddressArgs>,
     },
-    /// Read statements of the bank (camt.053), and show which payments have arrived.
+    /// Read the bank's files (camt.052, camt.053, camt.054, pain.002, or ZIP), and show which payments have arrived.
     Check {
         #[command(flatten)]
         payments: PaymentArgs,
-        /// For remittances, the new statements. For a list, all statements since its order.
+        /// For remittances, the new files. For a list, all files since its order.
         #[arg(required = true)]
         statements: Vec<PathBuf>,
     },
+}
+
+/// The payer's postal address.
+#[derive(Args, Debug)]
+pub struct AddressArgs {
+    /// For a list: your street.
+    #[arg(long, requires_all = ["list", "town"])]
+    street: Option<String>,
+    /// For a list: the number of your building.
+    #[arg(long, value_name = "NUMBER", requires_all = ["list", "town"])]
+    building: Option<String>,
+    /// For a list: your postcode.
+    #[arg(long, requires_all = ["list", "town"])]
+    postcode: Option<String>,
+    /// For a list: your town. Banks need your address for payments beyond the European Economic Area.
+    #[arg(long, requires_all = ["list", "country"])]
+    town: Option<String>,
+    /// For a list: the code of your country, such as NL.
+    #[arg(long, value_name = "CODE", requires_all = ["list", "town"])]
+    country: Option<String>,
 }
 
 /// Chooses payments.
 #[derive(Args, Debug)]
 pub struct PaymentArgs {
     /// Use the payments in this table (CSV) with the columns `id`, `name`, `account` and `amount`, and
-    /// perhaps `bic` and `text`. This needs no shop.
+    /// perhaps `bic`, `text` and a postal address. This needs no shop.
     #[arg(long, value_name = "FILE")]
     list: Option<PathBuf>,
     /// The currency of the payments [default: that of your only partner, or EUR for a list].
@@ -69,16 +99,42 @@ impl PaymentArgs {
     fn list(&self) -> anyhow::Result<Option<BankTransfers>> {
         let Some(path) = &self.list else { return Ok(None) };
         let currency = self.currency.as_deref().unwrap_or("EUR");
-        let currency = Currency::from_code(&currency.to_uppercase());
+        let currency = Currency::from_code(&currency.trim().to_uppercase());
         let currency = currency.context("the currency needs a code such as `EUR`")?;
-        let list = FileLimit::LIST.read_text(path).with_context(|| path.display().to_string())?;
-        Ok(Some(BankTransfers::read(list.as_bytes(), currency)?))
+        let name = || path.display().to_string();
+        let file = FileLimit::LIST.read(path).with_context(name)?;
+        let list = PaymentList::read(&file, currency).map_err(|error| match &error {
+            ListError::Row { problem: RowError::Currency { .. }, .. } => {
+                anyhow!(
+                    "{}. Make one list for each currency, and name it with --currency",
+                    plain(&error)
+                )
+            }
+            _ => anyhow!(plain(&error)),
+        });
+        let list = list.with_context(name)?;
+        for column in &list.unused_columns {
+            warn(format_args!(
+                "{}: the column `{column}` is not used. Start its heading with `#` if it is only a note",
+                name()
+            ));
+        }
+        Ok(Some(list.transfers))
+    }
+}
+
+impl AddressArgs {
+    fn read(&self) -> anyhow::Result<Option<PostalAddress>> {
+        let parts = [&self.street, &self.building, &self.postcode, &self.town, &self.country];
+        let [street, building, postcode, town, country] =
+            parts.map(|it| it.as_deref().unwrap_or_default());
+        PostalAddress::from_parts(street, building, postcode, town, country).context("your address")
     }
 }
 
 pub(crate) fn run(command: &BankCommand) -> anyhow::Result<()> {
     match command {
-        BankCommand::Pay { payments, again, iban, name, bic, on } => {
+        BankCommand::Pay { payments, again, iban, name, bic, on, address } => {
             let Some(list) = payments.list()? else {
                 let access = Access::read(&payments.directory)?;
                 let mut query = form_urlencoded::Serializer::new(String::new());
@@ -90,99 +146,34 @@ pub(crate) fn run(command: &BankCommand) -> anyhow::Result<()> {
             let iban = iban.as_deref().context("--iban: which account pays?")?;
             let name = name.as_deref().context("--name: what is the name of your account?")?;
             let from = BankAccount::new(name, iban, bic.as_deref())?;
-            let on = on.unwrap_or_else(|| Zoned::now().date());
-            let mut order = Vec::new();
-            list.write(&from, Timestamp::now(), on, &mut order)?;
-            print_file(&String::from_utf8(order)?)
+            let from = address.read()?.into_iter().fold(from, BankAccount::with_address);
+            print_order(&list, &from, *on)
         }
         BankCommand::Check { payments, statements } => match payments.list()? {
-            Some(list) => check(&list, statements),
-            None => report(&Access::read(&payments.directory)?, statements),
+            Some(list) => list::check(&list, statements),
+            None => {
+                if payments.currency.is_some() {
+                    warn("--currency is for lists. The shop checks the payouts of all partners");
+                }
+                payouts::check(&Access::read(&payments.directory)?, statements)
+            }
         },
     }
 }
 
-/// Gives statements to the shop, and prints what has become of its remittances.
-fn report(access: &Access, files: &[PathBuf]) -> anyhow::Result<()> {
-    let mut has_problem = false;
-    for path in files {
-        let name = || path.display().to_string();
-        let file = FileLimit::BANK.read(path).with_context(name)?;
-        let news = post_file(access, "/stores/till/payouts/bank-statement", &file);
-        let news = news.with_context(name)?;
-        let news = news.as_array().map_or(&[][..], Vec::as_slice);
-        for payout in news {
-            let text = |name: &str| payout[name].as_str().unwrap_or_default().to_owned();
-            let state = match text("state").as_str() {
-                "Paid" => "paid".to_owned(),
-                "Returned" => "returned: the customer gets the money back".to_owned(),
-                "PartlyReturned" => {
-                    format!(
-                        "returned in part: the customer gets {} {} back",
-                        text("open"),
-                        text("currency")
-                    )
-                }
-                "PaymentMissing" => {
-                    "returned, but the payment is missing: check its statement, too".to_owned()
-                }
-                "PaidTooMuch" => {
-                    has_problem = true;
-                    let excess = text("open").replace('-', "");
-                    format!("PAID TOO MUCH: {excess} {}", text("currency"))
-                }
-                "PaidTwice" => {
-                    has_problem = true;
-                    "PAID TWICE: to the receiver, and back to the customer".to_owned()
-                }
-                _ => format!("partly paid: {} {} are open", text("open"), text("currency")),
-            };
-            let (amount, currency, to) = (text("amount"), text("currency"), text("name"));
-            let line = format!("{}  {amount} {currency} to {to}  {state}", text("id"));
-            // Control characters could change what a terminal shows.
-            anstream::println!("{}", line.replace(char::is_control, " "));
-        }
-        if news.is_empty() {
-            anstream::println!("{}: nothing new about remittances", path.display());
-        }
-    }
-    ensure!(!has_problem, "too much money was paid: ask your partner to get it back");
-    Ok(())
-}
-
-fn check(transfers: &BankTransfers, files: &[PathBuf]) -> anyhow::Result<()> {
-    let mut statements = Vec::new();
-    for file in files {
-        let name = || file.display().to_string();
-        let file = FileLimit::BANK.read(file).with_context(name)?;
-        statements.extend(read_statements(&file).with_context(name)?);
-    }
-    let result = transfers.compare(&statements);
-    for (movement, outcome) in &result.movements {
-        let outcome = match outcome {
-            Outcome::Paid => "paid",
-            Outcome::PartlyPaid => "partly paid",
-            Outcome::Returned => "returned",
-            Outcome::PaidTooMuch => "PAID TOO MUCH",
-            Outcome::Unknown => "unknown",
-            Outcome::Repeated => continue,
+fn print_order(list: &BankTransfers, from: &BankAccount, on: Option<Date>) -> anyhow::Result<()> {
+    for missing in list.missing_addresses(from) {
+        let remedy = match missing {
+            MissingAddress::Payer(_) => {
+                "Add --town and --country, and if you can --street, --building and --postcode"
+            }
+            _ => "Add the columns town and country, and if you can street, building and postcode",
         };
-        let day = movement.booked_on.map(|day| day.to_string()).unwrap_or_default();
-        let id = movement.payment.as_deref().unwrap_or("-");
-        let (amount, text) = (movement.amount, &movement.text);
-        let reason = movement.reason.as_deref().unwrap_or_default();
-        let line = format!("{day:10} {outcome:13} {amount:>12} {id} {reason} {text}");
-        // Control characters could change what a terminal shows.
-        anstream::println!("{}", line.replace(char::is_control, " "));
+        warn(format_args!("{missing}. {remedy}"));
     }
-    if result.open.is_empty() {
-        anstream::println!("All transfers have arrived.");
-        return Ok(());
-    }
-    let code = transfers.currency().code();
-    let open = result.open.iter().map(|(id, open)| match open.is_sign_negative() {
-        true => format!("{id}: {} {code} too much were paid", open.abs()),
-        false => format!("{id}: {open} {code} are open"),
-    });
-    bail!("some transfers need your attention:\n{}", open.collect::<Vec<_>>().join("\n"));
+    // Without a date, the order of tomorrow is the same one, so that the bank finds the repetition.
+    let (id, on) = (list.order_id(from, on), on.unwrap_or_else(|| Zoned::now().date()));
+    let mut order = Vec::new();
+    list.write_as(&id, from, Timestamp::now(), on, &mut order)?;
+    print_file(&String::from_utf8(order)?)
 }

@@ -2,7 +2,7 @@
 
 use std::{fs, path::PathBuf, process::Command};
 
-use crate::{statements, transfers};
+use crate::{orders, statements, transfers};
 
 #[test]
 #[ignore = "needs camt053 and sepaxml"]
@@ -17,6 +17,7 @@ fn other_software_accepts_the_files() {
         ("notification.xml", statements::notified(&statements::example())),
         ("order.xml", transfers::order("EUR", transfers::LIST)),
         ("dollars.xml", transfers::order("USD", transfers::LIST)),
+        ("abroad.xml", orders::abroad().into_bytes()),
     ];
     let files = files.map(|(name, text)| {
         let file = directory.path().join(name);
@@ -31,6 +32,7 @@ fn other_software_accepts_the_files() {
         [
             "camt.053.001.08 till 4 56.66 -10.00 46.66",
             "camt.054.001.08 till 4 56.66",
+            "pain.001.001.09",
             "pain.001.001.09",
             "pain.001.001.09",
         ]

@@ -40,19 +40,21 @@ fn mistakes_in_a_list_are_found_before_the_bank_finds_them() {
     let good = "a,Ana,DE89370400440532013000,1";
     for (rows, expected) in [
         ("a,Ana,DE89370400440532013001,1", "transfer `a`: `DE89370400440532013001` is no IBAN"),
-        ("a,Ana,DE89370400440532013000,1.005", "transfer `a`: EUR has at most 2 decimals"),
-        ("a,Ana,DE89370400440532013000,0", "transfer `a`: the amount must be greater than zero"),
-        ("a,Ana,DE89370400440532013000,-5", "transfer `a`: the amount must be greater than zero"),
+        ("a,Ana,DE89370400440532013000,1.005", "row 2: the amount `1.005`: this can mean two"),
+        (
+            "a,Ana,DE89370400440532013000,0",
+            "row 2: the amount `0`: the amount must be greater than zero",
+        ),
+        (
+            "a,Ana,DE89370400440532013000,-5",
+            "row 2: the amount `-5`: the amount must be greater than zero",
+        ),
         ("a,Ana,12345678,1", "transfer `a`: the account `12345678` is no IBAN, so it needs"),
-        ("a,,DE89370400440532013000,1", "transfer `a`: the name `` must have 1 to 70 characters"),
+        ("a,,DE89370400440532013000,1", "row 2: the cell in the column `name` is empty"),
         ("a/b,Ana,DE89370400440532013000,1", "the identifier `a/b` must have"),
         (&format!("{good}\n{good}"), "the list contains the identifier `a` twice"),
         ("", "the list contains no transfers"),
-        ("a,Ana", "the list needs the columns"),
-        (
-            "a,Ana,DE89370400440532013000,\"200,50\"",
-            "the amount `200,50` has a comma: write 200.50",
-        ),
+        ("a,Ana", "row 2: the cell in the column `account` is empty"),
     ] {
         let found = refusal(rows);
         assert!(found.starts_with(expected), "expected `{expected}`, found `{found}`");

@@ -32,7 +32,7 @@ pub(super) async fn order(
     Ok(([(CONTENT_TYPE, "application/xml")], file).into_response())
 }
 
-/// Reads a partner's statement (`camt.053`), and answers with the payouts in it.
+/// Reads a statement or a status report of a partner's bank, or a ZIP archive of them, and answers with the payouts in it.
 pub(super) async fn statement(
     caller: Caller,
     State(shop): State<Shop>,
@@ -40,7 +40,7 @@ pub(super) async fn statement(
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Pay)?;
     let news = shop.read_payouts(&file).await.map_err(refuse)?;
-    let describe = |PayoutNews { id, payout, state, open }: &PayoutNews| {
+    let describe = |PayoutNews { id, payout, state, open, reason }: &PayoutNews| {
         json!({
             "id": id,
             "name": payout.name,
@@ -49,6 +49,7 @@ pub(super) async fn statement(
             "currency": payout.amount.unit().code(),
             "open": open.to_string(),
             "state": state,
+            "reason": reason,
         })
     };
     Ok(Json(news.iter().map(describe).collect()))

@@ -17,7 +17,8 @@ use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warpline_bank::{
-    BankAccount, BankTransfer, BankTransfers, ReadError, TransferError, WriteError, latin,
+    BankAccount, BankTransfer, BankTransfers, Defect, FileError, Sighting, TransferError,
+    WriteError, latin,
 };
 use warpline_money::{Currency, Price, TransferState, Unit};
 
@@ -94,8 +95,15 @@ struct Known {
     order: Option<u64>,
     /// What the receiver still has to get. It is negative if the bank has paid too much.
     open: Decimal,
-    /// The movements in the partner's statements that belong to it.
+    /// The movements in the partner's statements that earlier releases have recorded for it:
+    /// `ACCOUNT REFERENCE DAY AMOUNT`.
     movements: BTreeSet<String>,
+    /// Its other bookings, as the bank's files have shown them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    sightings: Vec<Sighting>,
+    /// A status report has refused it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_refused: bool,
     /// The bank's reason for a return.
     #[serde(default)]
     reason: Option<String>,
@@ -138,6 +146,14 @@ pub(crate) enum PayoutState {
     PaidTooMuch,
     /// The bank has paid, but the customer has the money back, too.
     PaidTwice,
+    /// The bank has accepted the payout, but has not booked it yet.
+    Pending,
+    /// The bank has refused the payout. The partner can still pay it, so only the merchant cancels it.
+    Refused,
+    /// The bank has refused the payout as a repetition, so it can have paid the first order.
+    RefusedAsDuplicate,
+    /// A booking can contain the payout or its return, but the files do not prove it.
+    Unclear,
 }
 
 /// Something that has happened to a payout.
@@ -148,6 +164,8 @@ pub(crate) struct PayoutNews {
     pub(crate) state: PayoutState,
     /// What the receiver still has to get. It is negative if the bank has paid too much.
     pub(crate) open: Decimal,
+    /// The bank's reason for a refusal or a return, or the booking that is unclear.
+    pub(crate) reason: Option<String>,
 }
 
 /// Why a file for a bank, or from a bank, cannot be used.
@@ -178,6 +196,16 @@ pub(crate) enum BankError {
         /// The sum.
         amount: Decimal,
     },
+    /// A status report refuses something that the shop has not ordered.
+    #[error(
+        "the bank has refused `{id}` ({reason}), but the shop has no order or payout with this name"
+    )]
+    OtherRefusal {
+        /// The identifier of the order or the payment.
+        id: String,
+        /// The bank's reason.
+        reason: String,
+    },
     /// The bank has the order that should be written again.
     #[error(
         "a statement shows that the bank has this order: ask your partner about the open payouts"
@@ -192,9 +220,13 @@ pub(crate) enum BankError {
     /// The time is outside of the calendar.
     #[error(transparent)]
     Time(#[from] jiff::Error),
-    /// The statement is unreadable.
+    /// The bank's file is unreadable.
     #[error(transparent)]
-    Read(#[from] ReadError),
+    Read(#[from] FileError),
+    /// The balances of a statement disagree with its entries. A refund cannot be undone, so the shop
+    /// trusts none of them.
+    #[error(transparent)]
+    Defect(#[from] Defect),
     /// The database failed.
     #[error(transparent)]
     Store(#[from] StoreError),
@@ -207,8 +239,15 @@ pub(super) fn add(
     payout: &BankPayout,
 ) -> Result<(), StoreError> {
     let open = payout.amount.amount();
-    let (payout, movements) = (payout.clone(), BTreeSet::new());
-    let known = Known { payout, order: None, open, movements, reason: None };
+    let known = Known {
+        payout: payout.clone(),
+        order: None,
+        open,
+        movements: BTreeSet::new(),
+        sightings: Vec::new(),
+        is_refused: false,
+        reason: None,
+    };
     store::put(&mut transaction.open_table(PAYOUTS)?, NAME, id.0, &known)
 }
 
@@ -218,18 +257,12 @@ pub(super) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreEr
     Ok(())
 }
 
-/// All payouts in a currency.
-fn payouts(
-    transaction: &WriteTransaction,
-    currency: Currency,
-) -> Result<Vec<(TransferId, Known)>, StoreError> {
+/// All payouts.
+fn payouts(transaction: &WriteTransaction) -> Result<Vec<(TransferId, Known)>, StoreError> {
     let mut found = Vec::new();
     for entry in transaction.open_table(PAYOUTS)?.iter()? {
         let (id, known) = entry?;
-        let known: Known = store::decode(known.value(), NAME)?;
-        if known.payout.amount.unit() == Unit::Currency(currency) {
-            found.push((TransferId(id.value()), known));
-        }
+        found.push((TransferId(id.value()), store::decode(known.value(), NAME)?));
     }
     Ok(found)
 }
@@ -323,7 +356,11 @@ impl Shop {
         };
         let now = self.now().time;
         let order = move |transaction: &WriteTransaction| {
-            let mut chosen = payouts(transaction, partner.currency)?;
+            let mut chosen = payouts(transaction)?;
+            let newest = chosen.iter().filter_map(|(_, known)| known.order).max();
+            chosen.retain(|(_, known)| {
+                known.payout.amount.unit() == Unit::Currency(partner.currency)
+            });
             let mut orders = chosen.iter().filter_map(|(_, known)| known.order);
             let wanted = match &again {
                 Some(id) => match orders.find(|order| order_id(*order) == *id) {
@@ -332,10 +369,13 @@ impl Shop {
                 },
                 None => None,
             };
-            // Banks refuse two orders with one identifier.
-            let order = wanted.unwrap_or_else(|| orders.max().map_or(now, |it| now.max(it + 1)));
+            // Banks refuse two orders with one identifier, and a status report names no currency.
+            let order = wanted.unwrap_or_else(|| newest.map_or(now, |it| now.max(it + 1)));
             chosen.retain(|(_, known)| known.order == wanted);
-            if chosen.iter().any(|(_, known)| !known.movements.is_empty()) {
+            if chosen
+                .iter()
+                .any(|(_, known)| !known.movements.is_empty() || !known.sightings.is_empty())
+            {
                 return Ok(Err(BankError::Executed));
             }
             let (mut waiting, mut left_out) = (Vec::new(), Vec::new());
@@ -366,8 +406,12 @@ impl Shop {
 fn write(partner: &Partner, chosen: &[(TransferId, Known)], at: u64) -> Result<Vec<u8>, BankError> {
     let list = chosen.iter().map(|(id, known)| known.payout.transfer(id.to_string()));
     let list = BankTransfers::new(list, partner.currency)?;
+    for missing in list.missing_addresses(&partner.account) {
+        tracing::warn!(partner = partner.name, "the bank can refuse the order: {missing}");
+    }
+    let id = order_id(at);
     let at = Timestamp::from_second(i64::try_from(at).unwrap_or(i64::MAX))?;
     let mut file = Vec::new();
-    list.write(&partner.account, at, at.to_zoned(TimeZone::UTC).date(), &mut file)?;
+    list.write_as(&id, &partner.account, at, at.to_zoned(TimeZone::UTC).date(), &mut file)?;
     Ok(file)
 }

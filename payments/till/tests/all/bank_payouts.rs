@@ -35,8 +35,11 @@ impl World {
     }
 
     async fn bank_statement(&self, movements: &[(&str, &str, &str)]) -> Vec<String> {
-        let path = "/stores/till/payouts/bank-statement";
-        let (status, news) = self.upload(path, statement(movements)).await;
+        self.bank_file(statement(movements)).await
+    }
+
+    async fn bank_file(&self, file: String) -> Vec<String> {
+        let (status, news) = self.upload("/stores/till/payouts/bank-statement", file).await;
         assert_eq!(status, 200, "{news}");
         let states = news.as_array().unwrap().iter();
         let states =
@@ -211,6 +214,54 @@ async fn a_bank_can_book_an_order_as_one_sum() {
         let again = world.bank_statement(&[(&id, "-88.50", "2")]).await;
         assert_eq!(again, Vec::<String>::new(), "another statement shows each payment");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refused_payout_waits_for_the_merchant_and_the_sum_pays_the_others() {
+    let world = World::with_lightning().await;
+    let ((paid, paid_id), (refused, id)) = (world.paid_payout().await, world.paid_payout().await);
+    world.bank_order("").await;
+    let order = world.order_of(&id).await;
+    let report = format!(
+        "<Document><CstmrPmtStsRpt><OrgnlGrpInfAndSts><OrgnlMsgId>{order}</OrgnlMsgId><GrpSts>PART</GrpSts>\
+         </OrgnlGrpInfAndSts><OrgnlPmtInfAndSts><TxInfAndSts><OrgnlEndToEndId>{id}</OrgnlEndToEndId>\
+         <TxSts>RJCT</TxSts></TxInfAndSts></OrgnlPmtInfAndSts></CstmrPmtStsRpt></Document>"
+    );
+    let other = report.replace(&order, "other").replace(&id, "other");
+    let (status, refusal) = world.upload("/stores/till/payouts/bank-statement", other).await;
+    assert!(status == 422 && refusal.to_string().contains("has refused `other`"), "{refusal}");
+    assert_eq!(world.bank_file(report).await, ["Pending, 88.50 open", "Refused, 88.50 open"]);
+
+    let sum = statement(&[("", "-88.50", "1")]);
+    let sum = sum.replace("<NtryDtls>", &format!("<NtryDtls><Btch><MsgId>{order}</MsgId></Btch>"));
+    assert_eq!(world.bank_file(sum).await, ["Paid, 0.00 open"]);
+    world.until_remittance(paid, "88.50 PHP arrived").await;
+    assert_eq!(world.cancel_payout(&paid_id, json!({ "bankRefused": true })).await.0, 409);
+    world.until_remittance(refused, "On its way").await;
+    assert_eq!(world.cancel_payout(&id, json!({ "bankRefused": true })).await.0, 200);
+    world.take_back(refused, "lncustomer").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_payout_in_a_report_a_notification_and_a_statement_counts_once() {
+    let world = World::with_lightning().await;
+    let (key, id) = world.paid_payout().await;
+    world.bank_order("").await;
+    let file = |reference, message, part: &str| {
+        let file = statement(&[(&id, "-88.50", reference)]).replace("BkToCstmrStmt", message);
+        file.replace("Stmt>", &format!("{part}>"))
+    };
+    let report = file("NONREF", "BkToCstmrAcctRpt", "Rpt");
+    assert_eq!(world.bank_file(report.replace("BOOK", "PDNG")).await, ["Pending, 88.50 open"]);
+    assert_eq!(world.bank_statement(&[("", "-88.50", "2")]).await, ["Unclear, 88.50 open"]);
+    world.until_remittance(key, "On its way").await;
+    assert_eq!(world.bank_file(report.clone()).await, ["Paid, 0.00 open"]);
+    let notification = file("1", "BkToCstmrDbtCdtNtfctn", "Ntfctn");
+    for again in [notification, statement(&[(&id, "-88.50", "2")]), report] {
+        assert_eq!(world.bank_file(again).await, Vec::<String>::new());
+    }
+    world.until_remittance(key, "88.50 PHP arrived").await;
+    assert_eq!(world.bank_statement(&[(&id, "-88.50", "3")]).await, ["PaidTooMuch, -88.50 open"]);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,0 +1,161 @@
+//! Tables as spreadsheets save them: with any of the usual separators and encodings, titles and empty rows.
+
+use std::borrow::Cow;
+
+use encoding_rs::{Encoding, WINDOWS_1252};
+
+use crate::text::bare_utf16;
+
+/// The largest table in bytes.
+const MAX_TABLE: usize = 256 << 20;
+/// The largest number of cells in a row, as in spreadsheets.
+const MAX_CELLS: usize = 16_384;
+/// The headings are within this number of rows that are not empty.
+const MAX_TITLES: usize = 20;
+const SEPARATORS: [u8; 4] = *b",;\t|";
+
+/// A file is no readable table.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum TableError {
+    /// The file has no cells.
+    #[error("the file is empty")]
+    Empty,
+    /// The file is larger than 256 MiB.
+    #[error("the file has {0} bytes, more than {MAX_TABLE}")]
+    TooLarge(usize),
+    /// The file is no text, but for example a workbook.
+    #[error("the file is a workbook or other binary data: save it as CSV")]
+    Binary,
+    /// The line with this number has an unknown encoding.
+    #[error("line {0} is not UTF-8, UTF-16 or Windows-1252: save the file as CSV with UTF-8")]
+    Encoding(usize),
+    /// A cell in the row with this number has swallowed other rows.
+    #[error("row {0}: a quotation mark is not closed")]
+    Quote(usize),
+    /// The row with this number has too many cells.
+    #[error("row {0} has more than {MAX_CELLS} cells")]
+    Wide(usize),
+}
+
+/// A row that is not empty.
+#[derive(Clone, Debug)]
+pub(crate) struct Row {
+    /// The number that a spreadsheet shows. The first row has 1.
+    pub(crate) number: usize,
+    /// The cells, without spaces around them.
+    pub(crate) cells: Vec<String>,
+}
+
+pub(crate) struct Table {
+    text: String,
+    pub(crate) separator: u8,
+    /// The row with the headings.
+    pub(crate) headings: Row,
+}
+
+impl Table {
+    /// Chooses the separator and the row that give the most known headings.
+    pub(crate) fn read(file: &[u8], is_heading: impl Fn(&str) -> bool) -> Result<Self, TableError> {
+        let mut text = decode(file)?.replace("\r\n", "\n").replace('\r', "\n");
+        let first = text.lines().next().unwrap_or_default().trim_matches(['"', ' ']).as_bytes();
+        let separators = match first {
+            [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', named, ..] if named.is_ascii() => {
+                let named = vec![*named];
+                text.replace_range(..text.find('\n').unwrap_or(text.len()), "");
+                named
+            }
+            _ => SEPARATORS.to_vec(),
+        };
+        let (mut best, mut problem) = (None::<(usize, u8, Row)>, TableError::Empty);
+        for separator in separators {
+            for row in rows(&text, separator).take(MAX_TITLES) {
+                let Ok(row) = row.map_err(|error| problem = error) else { break };
+                let known = row.cells.iter().filter(|cell| is_heading(cell)).count();
+                if best.as_ref().is_none_or(|(most, ..)| known > *most) {
+                    best = Some((known, separator, row));
+                }
+            }
+        }
+        let (_, separator, headings) = best.ok_or(problem)?;
+        Ok(Self { text, separator, headings })
+    }
+
+    /// All rows but the headings, also those above them.
+    pub(crate) fn rows(&self) -> impl Iterator<Item = Result<Row, TableError>> {
+        // The headings come again where two lists were joined.
+        let is_headings = |row: &Row| row.cells == self.headings.cells;
+        rows(&self.text, self.separator).filter(move |row| !row.as_ref().is_ok_and(is_headings))
+    }
+}
+
+fn rows(text: &str, separator: u8) -> impl Iterator<Item = Result<Row, TableError>> {
+    let mut builder = csv::ReaderBuilder::new();
+    builder.delimiter(separator).has_headers(false).flexible(true);
+    let mut inner_breaks = 0;
+    let row = move |record: csv::Result<csv::StringRecord>| {
+        // A text in memory has no errors of input or encoding.
+        let record = record.map_err(|_| TableError::Binary)?;
+        let (line, start) = record.position().map_or((1, 0), |it| (it.line(), it.byte()));
+        let [line, start] = [line, start].map(|it| usize::try_from(it).unwrap_or_default());
+        let rest = text.as_bytes().get(start..).unwrap_or_default();
+        let empty_lines = rest.iter().take_while(|it| **it == b'\n').count();
+        let number = (line + empty_lines).saturating_sub(inner_breaks);
+        if record.len() > MAX_CELLS {
+            return Err(TableError::Wide(number));
+        }
+        for line in record.iter().flat_map(|cell| cell.split('\n').skip(1)) {
+            inner_breaks += 1;
+            // A payment has at least four cells. It would get lost in the text of another one.
+            if line.bytes().filter(|it| *it == separator).count() >= 3 {
+                return Err(TableError::Quote(number));
+            }
+        }
+        Ok(Row { number, cells: record.iter().map(clean).collect() })
+    };
+    let rows = builder.from_reader(text.as_bytes()).into_records().map(row);
+    rows.filter(|row| !row.as_ref().is_ok_and(|row| row.cells.iter().all(String::is_empty)))
+}
+
+/// Removes spaces, invisible marks, and the `="…"` that keeps leading zeros in spreadsheets.
+fn clean(cell: &str) -> String {
+    let is_blank =
+        |it: char| it.is_whitespace() || matches!(it, '\u{200b}'..='\u{200f}' | '\u{feff}');
+    let text = cell.trim_matches(is_blank);
+    // A space after the separator hides the quotation marks from the reader.
+    let opening = if cell.starts_with(" \"") { "\"" } else { "=\"" };
+    text.strip_prefix(opening).and_then(|it| it.strip_suffix('"')).unwrap_or(text).to_owned()
+}
+
+fn decode(file: &[u8]) -> Result<Cow<'_, str>, TableError> {
+    if file.len() > MAX_TABLE {
+        return Err(TableError::TooLarge(file.len()));
+    }
+    if let Some(encoding) = Encoding::for_bom(file).map(|(it, _)| it).or(bare_utf16(file)) {
+        let (text, _, is_damaged) = encoding.decode(file);
+        let good = text.split('\u{fffd}').next().unwrap_or_default();
+        return match is_damaged || text.contains('\0') {
+            true => Err(TableError::Encoding(good.split('\n').count())),
+            false => Ok(text),
+        };
+    }
+    if file.contains(&0) || file.starts_with(b"%PDF") {
+        return Err(TableError::Binary);
+    }
+    // A list can have lines from several programs.
+    let mut text = String::new();
+    for (index, line) in file.split_inclusive(|it| *it == b'\n').enumerate() {
+        if let Ok(line) = str::from_utf8(line) {
+            text.push_str(line);
+            continue;
+        }
+        let (decoded, _) = WINDOWS_1252.decode_without_bom_handling(line);
+        // Western words have no four accents in a row, but Cyrillic or Greek ones look like that.
+        let is_other = line.windows(4).any(|bytes| bytes.iter().all(|it| !it.is_ascii()));
+        if is_other || decoded.contains(|it| ('\u{80}'..='\u{9f}').contains(&it)) {
+            return Err(TableError::Encoding(index + 1));
+        }
+        text.push_str(&decoded);
+    }
+    Ok(text.into())
+}

@@ -1,0 +1,154 @@
+//! Lists of payments as spreadsheets save them.
+
+use proptest::prelude::*;
+use rust_decimal::Decimal;
+use warpline_bank::{Currency, PaymentList};
+
+use crate::orders::GERMAN;
+
+const CLEAN: &str =
+    "id,name,account,amount,text\na,Ana Müller,IBAN,1200.50,\"May, June\"\nb,Bo,IBAN,7.00,\n";
+
+fn read(list: impl AsRef<[u8]>) -> Result<PaymentList, String> {
+    PaymentList::read(list.as_ref(), Currency::EUR).map_err(|error| error.to_string())
+}
+
+fn filled(list: &str) -> String {
+    list.replace("IBAN", GERMAN)
+}
+
+/// The bytes of a text in one of six encodings.
+fn encoded(text: &str, encoding: usize) -> Vec<u8> {
+    let marked = format!("\u{feff}{text}");
+    match encoding {
+        0 => text.into(),
+        1 => marked.into(),
+        2 => marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        3 => marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        4 => text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        _ => encoding_rs::WINDOWS_1252.encode(text).0.into_owned(),
+    }
+}
+
+#[test]
+fn ordinary_forms_give_the_clean_list() {
+    let clean = read(filled(CLEAN)).unwrap();
+    assert_eq!(clean.transfers.total(), Decimal::new(120_750, 2));
+    for list in [
+        "id;name;account;amount;text\r\na;Ana Müller;IBAN;1.200,50;May, June\r\n;;;;\r\nb;Bo;IBAN;7\r\n",
+        "sep=;\nID; Name ;Iban;Amount (EUR);Text;;\na;Ana Müller;IBAN;1 200,5;May, June;;\nb;Bo;IBAN;7 €;;;",
+        "text\tamount\tAccount Number\tname\tid\rMay, June\t€1,200.50\tIBAN\tAna Müller\ta\r\t7\tIBAN\tBo\tb",
+        "Salaries, May\n\nid|name|account|amount|text\na|Ana Müller|IBAN|1200.5|May, June\nb|Bo|IBAN|7|\nTotal|||1207.5",
+        "id,name,account,amount,text,currency,#date\na,Ana Müller,IBAN,\"1200,50\",\"May, June\",eur,1\nb,Bo,IBAN,7,,,2",
+        ",id,name,account,amount,text,fee\n0,a,Ana Müller,IBAN,1200.50,\"May, June\",\n# new\n1,b,Bo,IBAN,7,,",
+    ] {
+        for encoding in 0..6 {
+            assert_eq!(
+                read(encoded(&filled(list), encoding)),
+                Ok(clean.clone()),
+                "{encoding}: {list}"
+            );
+        }
+    }
+}
+
+#[test]
+fn an_unknown_column_is_reported() {
+    let list = read(filled("id,name,account,amount,Team,empty\na,Ana,IBAN,1,Sales,")).unwrap();
+    assert_eq!(list.unused_columns, ["Team"]);
+}
+
+#[test]
+fn a_refusal_names_the_row_and_the_cause() {
+    for (more, rows, expected) in [
+        (
+            ",currency",
+            "a,Ana,IBAN,5000.00,CZK",
+            "row 2: the currency is `CZK`, but the order is in EUR",
+        ),
+        ("", "a,Ana,IBAN,5 USD", "row 2: the currency is `USD`"),
+        (" (CHF)", "a,Ana,IBAN,5", "row 2: the currency is `CHF`"),
+        (",Währung", "a,Ana,IBAN,5,CZK", "the column `Währung` seems to concern the payments"),
+        (",Pay date", "a,Ana,IBAN,5,2026-02-01", "the column `Pay date` seems to concern"),
+        (",Amount", "a,Ana,IBAN,5,6", "the columns `amount` and `Amount` have the same meaning"),
+        (",iban", "a,Ana,IBAN,5,IBAN", "the columns `account` and `iban` have the same meaning"),
+        ("s", "a,Ana,IBAN,5", "`amount` is not among its headings: id, name, account, amounts"),
+        (
+            "",
+            "\n\n,,,\na,Ana,IBAN,\"1,200\"",
+            "row 5: the amount `1,200`: this can mean two amounts",
+        ),
+        (",text", "a,Ana,IBAN,1,\"x\ny\"\nb,Bo,IBAN,five,", "row 3: the amount `five`"),
+        ("", "a,Ana,IBAN,200,50", "row 2: `200,50` can be one amount or two cells"),
+        (",text,bic", "a,Ana,IBAN,1,200.50", "row 2: `1,200.50` can be one amount or two cells"),
+        (
+            ",text",
+            "a,Ana,IBAN,1.00,May, June",
+            "row 2: the cell `June` is in a column without a heading",
+        ),
+        (",text", "a,Ana,IBAN,1,\"May\nb,Bo,IBAN,2,", "row 2: a quotation mark is not closed"),
+        ("", "a,Ana,IBAN,1\nb,Bo,IBAN,1\na,Cy,IBAN,1", "row 4: row 2 has the identifier `a` too"),
+        (
+            "",
+            "a,Ana,IBAN,1\nTotal,,,3",
+            "row 3: the total is 3.00, but the payments above it add up to 1.00",
+        ),
+        ("", "a,Ana,DE00,1", "row 2: transfer `a`: `DE00` is no IBAN"),
+        (",town", "a,Ana,IBAN,1,Bern", "row 2: a postal address needs a town and a country"),
+        (",town,country", "a,Ana,IBAN,1,Bern,Swiss", "row 2: the country `Swiss` must be its code"),
+    ] {
+        let found = read(filled(&format!("id,name,account,amount{more}\n{rows}"))).unwrap_err();
+        assert!(found.contains(expected), "expected `{expected}`, found `{found}`");
+    }
+    let above = filled("a,Ana,IBAN,1\nid,name,account,amount\nb,Bo,IBAN,1");
+    for (file, expected) in [
+        (above.as_bytes(), "row 1: this row is above the headings"),
+        (b"", "the file is empty"),
+        (b"PK\x03\x04\x14\x00", "save it as CSV"),
+        (
+            b"id,name,account,amount\na,\xc8\xe2\xe0\xed,1,1",
+            "line 2 is not UTF-8, UTF-16 or Windows-1252",
+        ),
+    ] {
+        let found = read(file).unwrap_err();
+        assert!(found.contains(expected), "expected `{expected}`, found `{found}`");
+    }
+}
+
+proptest! {
+    #[test]
+    fn each_way_to_save_a_list_gives_the_same_payments(
+        rows in prop::collection::vec(("[A-ZÖ][a-z,;\"]{1,8}[aé]", 1..100_000_000_i64), 1..6),
+        order in Just(vec![0, 1, 2, 3]).prop_shuffle(),
+        separator in prop::sample::select(b",;\t".to_vec()),
+        mark in prop::sample::select(vec![".", ","]),
+        encoding in 0..6_usize,
+    ) {
+        let save = |order: &[usize], separator, mark, encoding| {
+            let mut table = csv::WriterBuilder::new().delimiter(separator).from_writer(Vec::new());
+            table.write_record(order.iter().map(|it| ["Id", "NAME", "account", "Amount "][*it])).unwrap();
+            for (id, (name, cents)) in rows.iter().enumerate() {
+                let amount = Decimal::new(*cents, 2).to_string().replace('.', mark);
+                let cells = [&id.to_string(), name, GERMAN, &amount];
+                table.write_record(order.iter().map(|it| cells[*it])).unwrap();
+            }
+            read(encoded(&String::from_utf8(table.into_inner().unwrap()).unwrap(), encoding))
+        };
+        let list = save(&order, separator, mark, encoding).unwrap();
+        let expected = rows.iter().map(|(_, cents)| Decimal::new(*cents, 2));
+        prop_assert!(list.transfers.amounts().map(|(_, amount)| amount).eq(expected));
+        prop_assert_eq!(Ok(list), save(&[0, 1, 2, 3], b',', ".", 0));
+    }
+
+    #[test]
+    fn a_stray_byte_loses_no_payment_silently(
+        at in any::<prop::sample::Index>(),
+        byte in prop_oneof![any::<u8>(), prop::sample::select(b",;\"\n\r#".to_vec())],
+    ) {
+        let mut file = filled(CLEAN).into_bytes();
+        file.insert(at.index(file.len()), byte);
+        if let Ok(list) = read(file) {
+            prop_assert_eq!(list.transfers.amounts().len(), 2);
+        }
+    }
+}

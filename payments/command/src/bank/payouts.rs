@@ -1,0 +1,100 @@
+//! Gives the files of a partner's bank to a running shop, and prints what has become of its remittances.
+
+use std::{
+    collections::BTreeSet,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+use warpline_limits::FileLimit;
+
+use super::terminal::{plain, say};
+use crate::{client::post_file, config::Access};
+
+/// Reads all files, also after one has failed. Fails if a payout needs the merchant's attention.
+pub(super) fn check(access: &Access, paths: &[PathBuf]) -> anyhow::Result<()> {
+    let mut answers: Vec<_> = paths.iter().map(|path| post(access, path)).collect();
+    // A later file can explain a sum in an earlier one, or book what was pending. So files with loose ends
+    // are read a second time, which counts nothing twice.
+    for (path, answer) in paths.iter().zip(&mut answers).filter(|_| paths.len() > 1) {
+        if answer.as_ref().is_ok_and(|news| news.iter().all(is_booked)) {
+            continue;
+        }
+        let booked = answer.iter().flatten().filter(|it| is_booked(it)).cloned();
+        match post(access, path) {
+            Ok(news) => *answer = Ok(booked.chain(news).collect()),
+            Err(error) if answer.is_err() => *answer = Err(error),
+            // The news of the first reading name the problem too.
+            Err(_) => {}
+        }
+    }
+    let (mut printed, mut problems) = (BTreeSet::new(), BTreeSet::new());
+    for (path, answer) in paths.iter().zip(&answers) {
+        problems.extend(answer.as_ref().err().map(|error| plain(format_args!("{error:#}"))));
+        if answer.as_ref().is_ok_and(Vec::is_empty) {
+            say(format_args!("{}: nothing new about remittances", path.display()));
+        }
+        for (line, problem) in answer.iter().flatten().map(describe) {
+            problems.extend(problem.map(str::to_owned));
+            if printed.insert(line.clone()) {
+                say(line);
+            }
+        }
+    }
+    ensure!(problems.is_empty(), "{}", Vec::from_iter(problems).join("\n"));
+    Ok(())
+}
+
+fn post(access: &Access, path: &Path) -> anyhow::Result<Vec<Value>> {
+    let name = || path.display().to_string();
+    let file = FileLimit::BANK.read(path).with_context(name)?;
+    let news =
+        post_file(access, "/stores/till/payouts/bank-statement", &file).with_context(name)?;
+    Ok(serde_json::from_value(news)?)
+}
+
+/// Whether the state of a payout follows from its bookings.
+fn is_booked(payout: &Value) -> bool {
+    !matches!(
+        payout["state"].as_str(),
+        Some("Pending" | "Refused" | "RefusedAsDuplicate" | "Unclear")
+    )
+}
+
+/// The line for a payout, and what the merchant must do.
+fn describe(payout: &Value) -> (String, Option<&'static str>) {
+    let text = |name: &str| payout[name].as_str().unwrap_or_default();
+    let (open, currency, reason) = (text("open"), text("currency"), text("reason"));
+    let state = match text("state") {
+        "Paid" => "paid".to_owned(),
+        "Returned" => "returned: the customer gets the money back".to_owned(),
+        "PartlyReturned" => format!("returned in part: the customer gets {open} {currency} back"),
+        "PaymentMissing" => {
+            "returned, but the payment is missing: check its statement, too".to_owned()
+        }
+        "PaidTooMuch" => format!("PAID TOO MUCH: {} {currency}", open.replace('-', "")),
+        "PaidTwice" => "PAID TWICE: to the receiver, and back to the customer".to_owned(),
+        "Pending" => "pending: the bank has the order, but has not booked it".to_owned(),
+        "Refused" => format!("refused by the bank: {reason}"),
+        "RefusedAsDuplicate" => format!("refused as a duplicate: {reason}"),
+        "Unclear" => format!("unclear: the booking of {reason} can contain it"),
+        _ => format!("partly paid: {open} {currency} are open"),
+    };
+    let problem = match text("state") {
+        "PaidTooMuch" | "PaidTwice" => {
+            Some("too much money was paid: ask your partner to get it back")
+        }
+        "Refused" => Some(
+            "the bank has refused payouts: let your partner pay them, or use `till transfers --cancel ID --bank-refused`",
+        ),
+        "RefusedAsDuplicate" => {
+            Some("the bank had the order before, and can have paid it: check a statement")
+        }
+        "Unclear" => Some(
+            "some bookings are unclear: ask the bank for their details (camt.054) before you cancel",
+        ),
+        _ => None,
+    };
+    (format!("{}  {} {currency} to {}  {state}", text("id"), text("amount"), text("name")), problem)
+}

@@ -1,0 +1,16 @@
+//! Prints texts that come from lists and from the files of banks.
+
+use std::fmt::Display;
+
+/// A text without control characters, which could change what a terminal shows.
+pub(super) fn plain(text: impl Display) -> String {
+    text.to_string().replace(char::is_control, " ")
+}
+
+pub(super) fn say(text: impl Display) {
+    anstream::println!("{}", plain(text));
+}
+
+pub(super) fn warn(text: impl Display) {
+    anstream::eprintln!("warning: {}", plain(text));
+}
