@@ -140,6 +140,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
             listen: args.lightning_listen,
             provider: args.lightning_provider.clone(),
             hub: args.lightning_hub.clone(),
+            ..LightningSettings::default()
         }),
         chain,
         policy: None,

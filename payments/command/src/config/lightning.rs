@@ -11,7 +11,7 @@ use super::{Server, Settings};
 use crate::folder::SETTINGS;
 
 /// How the shop takes Lightning payments.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct LightningSettings {
     #[serde(skip_serializing_if = "Option::is_none")]
