@@ -30,7 +30,7 @@ const DEADLINE: Duration = Duration::from_secs(600);
 #[derive(Args, Debug)]
 pub struct InvoiceArgs {
     /// The price, for example `12.50 EUR` or `5000 sat`.
-    #[arg(num_args = 2, value_names = ["AMOUNT", "CURRENCY"], required = true)]
+    #[arg(num_args = 1..=2, value_names = ["AMOUNT", "CURRENCY"], required = true)]
     price: Vec<String>,
     /// Your number for the order.
     #[arg(long, value_name = "TEXT")]
@@ -41,7 +41,7 @@ pub struct InvoiceArgs {
 }
 
 pub(crate) fn invoice(args: &InvoiceArgs) -> anyhow::Result<()> {
-    let price: Price = args.price.join(" ").parse()?;
+    let price = Price::read(&args.price.join(" "), None)?;
     let access = Access::read(&args.directory)?;
     let body = json!({
         "amount": price.amount().to_string(),

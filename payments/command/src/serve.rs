@@ -29,6 +29,7 @@ use warpline_voucher::Vouchers;
 use crate::{
     claim::Claimer,
     config::{Access, ChainSettings, RemittanceSettings, Settings, provider, seed},
+    init::public_url,
     limited::Limited,
     vouchers::VoucherArgs,
 };
@@ -46,7 +47,7 @@ const FIRST_LOOK: Duration = Duration::from_secs(10);
 #[derive(Args, Clone, Debug)]
 pub struct GateArgs {
     /// The price of a path, for example `5sat` or `"0.10 EUR"`.
-    #[arg(long)]
+    #[arg(long, value_parser = |text: &str| Price::read(text, None))]
     price: Price,
     /// The service to sell, for example `http://127.0.0.1:3000`.
     #[arg(long, value_name = "URL")]
@@ -55,7 +56,7 @@ pub struct GateArgs {
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9742")]
     listen: SocketAddr,
     /// The address at which payers reach the gate [default: the local address].
-    #[arg(long, value_name = "URL")]
+    #[arg(long, value_name = "URL", value_parser = public_url)]
     public_url: Option<String>,
     /// How long a payment opens its path, in minutes.
     #[arg(long, value_name = "MINUTES", default_value_t = 60)]
@@ -247,6 +248,7 @@ async fn admit(shop: &Shop, directory: &Path, address: SocketAddr) -> anyhow::Re
 }
 
 pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()> {
+    public_url(&Settings::read(&directory)?.public_url).context("till.toml: `public_url`")?;
     let opened = Opened::new(&directory).await?;
     let Opened { settings, shop, .. } = &opened;
     let is_first = shop.keys()?.iter().all(|key| key.label == OWN_KEY);

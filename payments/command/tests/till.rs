@@ -8,6 +8,8 @@ mod coins;
 mod issued_money;
 #[path = "till/remittances.rs"]
 mod remittances;
+#[path = "till/set_up.rs"]
+mod set_up;
 #[path = "till/upgrade/mod.rs"]
 mod upgrade;
 

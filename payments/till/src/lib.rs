@@ -62,7 +62,7 @@ pub use links::Links;
 pub use once::Once;
 pub use payout::{Payout, PayoutError};
 pub use policy::Policy;
-pub use rates::{MarketRate, RateSource, Rates, RatesError};
+pub use rates::{MarketRate, RateFeed, RateSource, Rates, RatesError};
 pub use record::{LightningRequest, Record};
 pub use remittances::{
     BankPayout, BankReceiver, Fee, Partner, Quote, QuoteError, Receiver, Remittance,

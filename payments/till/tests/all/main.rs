@@ -12,6 +12,7 @@ mod issued_payments;
 mod lightning_payments;
 mod node;
 mod notifications;
+mod pages;
 mod rates;
 mod refunds;
 mod remittances;
