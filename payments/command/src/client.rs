@@ -8,7 +8,7 @@ use std::{
 };
 
 use alloy_primitives::Address;
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use jiff::{civil::Date, tz::TimeZone};
 use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
@@ -115,7 +115,14 @@ pub(crate) fn print_file(text: &str) -> anyhow::Result<()> {
 #[derive(Args, Debug)]
 pub struct KeyArgs {
     /// A name by which you recognise the key.
-    label: String,
+    #[arg(required_unless_present = "list")]
+    label: Option<String>,
+    /// List the keys, without their secrets.
+    #[arg(long, conflicts_with_all = ["label", "revoke", "allow", "max_per_day"])]
+    list: bool,
+    /// Revoke the key with this name, or with this identifier from `--list`.
+    #[arg(long, conflicts_with_all = ["allow", "max_per_day"])]
+    revoke: bool,
     /// What the key allows: `sell` makes invoices, `view` sees them, `manage` changes them, `pay`
     /// sends money, and `release` decides about payments that your policy holds.
     #[arg(
@@ -130,17 +137,57 @@ pub struct KeyArgs {
     max_per_day: Option<u64>,
     /// The folder of the shop.
     #[arg(long, default_value = "till", value_name = "DIR")]
-    directory: PathBuf,
+    pub(crate) directory: PathBuf,
 }
 
-pub(crate) fn key(args: &KeyArgs) -> anyhow::Result<()> {
+pub(crate) fn key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
+    match &args.label {
+        None => list_keys(access),
+        Some(name) if args.revoke => revoke_key(name, access),
+        Some(_) => make_key(args, access),
+    }
+}
+
+fn list_keys(access: &Access) -> anyhow::Result<()> {
+    for key in call(access, "/api-keys", None)?.as_array().into_iter().flatten() {
+        let allows = key["allows"].as_array().into_iter().flatten().filter_map(Value::as_str);
+        let allows = allows.collect::<Vec<_>>().join(",");
+        let limit = key["maxPerDay"].as_u64().map(|sat| format!("  at most {sat} sat a day"));
+        // The name keeps its quotes and escapes, because a client of the API has chosen it.
+        let (id, name) = (key["id"].as_str().unwrap_or_default(), &key["label"]);
+        anstream::println!("{id}  {name}  {allows}{}", limit.unwrap_or_default());
+    }
+    Ok(())
+}
+
+fn revoke_key(name: &str, access: &Access) -> anyhow::Result<()> {
+    let keys = call(access, "/api-keys", None)?;
+    let is_named = |key: &&Value| key["label"] == name || key["id"] == name;
+    let mut named = keys.as_array().into_iter().flatten().filter(is_named);
+    // The text may be the secret itself, so the message does not repeat it.
+    let key = named.next().context("no key has this name or identifier: see `till key --list`")?;
+    ensure!(
+        named.next().is_none(),
+        "several keys have this name: give an identifier from `till key --list`"
+    );
+    ensure!(
+        key["id"] != call(access, "/api-keys/current", None)?["id"],
+        "the commands need this key. `till serve` replaces it at each start"
+    );
+    let path = format!("/api-keys/{}", key["id"].as_str().unwrap_or_default());
+    send(access, "DELETE", &path, None, None)?;
+    anstream::println!("The key {} is revoked.", key["label"]);
+    Ok(())
+}
+
+fn make_key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
     let permissions: Vec<_> = args.allow.iter().map(ToString::to_string).collect();
     let body = json!({
         "label": args.label,
         "permissions": permissions,
         "maxPerDay": args.max_per_day,
     });
-    let key = call(&Access::read(&args.directory)?, "/api-keys", Some(&body))?;
+    let key = call(access, "/api-keys", Some(&body))?;
     anstream::println!("{}", key["apiKey"].as_str().unwrap_or_default());
     Ok(())
 }

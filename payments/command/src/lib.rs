@@ -82,7 +82,7 @@ pub enum TillCommand {
     /// Pay bank accounts with a file for a bank, and check its statements.
     #[command(subcommand)]
     Bank(BankCommand),
-    /// Make another key for the API of a running shop.
+    /// Make, list or revoke keys for the API. The shop need not run.
     Key(KeyArgs),
     /// Send the money of a stopped shop to your own wallet: its coins through the peg of their chain, and
     /// the money of its Lightning channels, which this closes.
@@ -125,7 +125,9 @@ impl TillCommand {
                 }))
             }
             Self::Bank(command) => bank::run(&command),
-            Self::Key(args) => client::key(&args),
+            Self::Key(args) => block_on(serve::with_records(args.directory.clone(), move |shop| {
+                client::key(&args, shop)
+            })),
             Self::Contracts { issued_money } => {
                 vouchers::contracts(issued_money);
                 Ok(())

@@ -1,6 +1,10 @@
-//! Finds the wallets behind addresses such as `ana@example.org` (LUD-16).
+//! Finds the wallets behind addresses such as `ana@example.org`: in DNS (BIP 353), or else with
+//! HTTPS (LUD-16).
 //!
-//! Strangers name these servers, so the shop connects only to public ones.
+//! Strangers name these servers, so the shop connects only to public ones. This also holds for each
+//! target of a redirect.
+
+mod dns;
 
 use std::str::FromStr as _;
 
@@ -13,32 +17,36 @@ use bitcoin_payment_instructions::{
 };
 use ldk_node::lightning_invoice::Bolt11Invoice;
 use serde_json::Value;
+use url::Url;
 use warpline_http::{Client, Request, Settings};
 use warpline_till::http;
 
 /// The longest answer of a server in bytes.
 const MAX_ANSWER: u64 = 64 << 10;
 
-pub(crate) struct Names(Client);
+/// Addresses on a domain of their owner redirect to the service that keeps the wallet.
+const MAX_REDIRECTS: usize = 4;
+const NO_ANSWER: &str = "The server of this address does not answer.";
+
+pub(crate) struct Names {
+    client: Client,
+    network: Network,
+    pays_offers: bool,
+}
 
 impl Names {
-    /// On a local test network, the servers can have private addresses.
-    pub(crate) fn new(network: Network) -> Self {
+    /// On a local test network, the servers can have private addresses. `pays_offers` says whether
+    /// the payer can use an offer (BOLT 12).
+    pub(crate) fn new(network: Network, pays_offers: bool) -> Self {
         let settings = http::settings(network == Network::Regtest);
-        Self(Client::new(Settings { max_bytes: MAX_ANSWER, retries: 2, ..settings }))
+        let client = Client::new(Settings { max_bytes: MAX_ANSWER, retries: 2, ..settings });
+        Self { client, network, pays_offers }
     }
 
     async fn load(&self, url: String) -> Result<Value, &'static str> {
-        let client = self.0.clone();
-        let load = move || {
-            // A stranger sees the result, so only the log gets the cause.
-            let answer = client.send(&Request::get(&url));
-            let answer =
-                answer.inspect_err(|error| tracing::info!(%error, "cannot resolve an address"));
-            serde_json::from_slice::<Value>(&answer.ok()?.body).ok()
-        };
-        let answer = tokio::task::spawn_blocking(load).await.ok().flatten();
-        let answer = answer.ok_or("The server of this address does not answer.")?;
+        let client = self.client.clone();
+        let answer = tokio::task::spawn_blocking(move || follow(&client, url)).await;
+        let answer = answer.unwrap_or(Err(NO_ANSWER))?;
         match answer["status"] == "ERROR" {
             true => Err("The server of this address refuses the payment."),
             false => Ok(answer),
@@ -46,11 +54,55 @@ impl Names {
     }
 }
 
+/// Loads a JSON document, after some redirects.
+fn follow(client: &Client, mut url: String) -> Result<Value, &'static str> {
+    for _ in 0..=MAX_REDIRECTS {
+        // A stranger sees the result, so only the log gets the cause.
+        let answer = client.send(&Request::get(&url));
+        let answer =
+            answer.inspect_err(|error| tracing::info!(%error, "cannot resolve an address"));
+        let answer = answer.map_err(|_| NO_ANSWER)?;
+        let is_redirect = matches!(answer.status, 301..=303 | 307 | 308);
+        let Some(location) = answer.location.filter(|_| is_redirect) else {
+            return serde_json::from_slice(&answer.body).map_err(|_| NO_ANSWER);
+        };
+        url =
+            target(&url, &location).ok_or("The server of this address redirects without HTTPS.")?;
+    }
+    Err("The server of this address redirects too often.")
+}
+
+/// The target of a redirect, if others cannot change its answer (LUD-01). Without HTTPS, it must stay
+/// on a host that needed none.
+fn target(url: &str, location: &str) -> Option<String> {
+    let url = Url::parse(url).ok()?;
+    let target = url.join(location).ok()?;
+    let stays = (target.scheme(), target.host()) == (url.scheme(), url.host());
+    (target.scheme() == "https" || stays).then(|| target.into())
+}
+
+/// Whether a link (BIP 321) has a way to pay by Lightning that the payer can use.
+fn has_lightning(link: &str, pays_offers: bool) -> bool {
+    let link = link.to_ascii_lowercase();
+    let mut parameters = link.split(['?', '&']).map(|it| it.strip_prefix("req-").unwrap_or(it));
+    parameters.any(|it| it.starts_with("lightning=") || (pays_offers && it.starts_with("lno=")))
+}
+
 impl HrnResolver for Names {
     fn resolve_hrn<'a>(&'a self, name: &'a HumanReadableName) -> HrnResolutionFuture<'a> {
         Box::pin(async move {
+            let is_usable = |found: &HrnResolution| match found {
+                HrnResolution::DNSSEC { result, .. } => has_lightning(result, self.pays_offers),
+                HrnResolution::LNURLPay { .. } => false,
+            };
+            let in_dns = match dns::look_up(name, self.network).await {
+                Some(found) if is_usable(&found) => return Ok(found),
+                other => other,
+            };
             let (user, domain) = (name.user(), name.domain());
-            self.resolve_lnurl(&format!("https://{domain}/.well-known/lnurlp/{user}")).await
+            let url = format!("https://{domain}/.well-known/lnurlp/{user}");
+            // The caller explains why the instructions in DNS cannot be paid.
+            self.resolve_lnurl(&url).await.or_else(|problem| in_dns.ok_or(problem))
         })
     }
 
@@ -89,5 +141,53 @@ impl HrnResolver for Names {
             let invoice = answer["pr"].as_str().and_then(|it| Bolt11Invoice::from_str(it).ok());
             invoice.ok_or("The server of this address has sent no invoice.")
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::{Json, Router, extract::Path, response::Redirect, routing::get};
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_few_redirects_are_followed() {
+        warpline_testkit::set_deadline();
+        let hop = async |Path(left): Path<usize>| Redirect::temporary(&format!("{}", left - 1));
+        let routes = Router::new()
+            .route("/hops/0", get(async || Json(json!({ "tag": "payRequest" }))))
+            .route("/hops/{left}", get(hop));
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let url = format!("http://{}/hops", listener.local_addr().unwrap());
+        tokio::spawn(async move { axum::serve(listener, routes).await });
+
+        let local = Names::new(Network::Regtest, true);
+        assert_eq!(local.load(format!("{url}/4")).await.unwrap()["tag"], "payRequest");
+        assert!(local.load(format!("{url}/5")).await.unwrap_err().contains("too often"));
+        let public = Names::new(Network::Bitcoin, true);
+        assert_eq!(public.load(format!("{url}/0")).await, Err(NO_ANSWER));
+    }
+
+    #[test]
+    fn a_redirect_keeps_https() {
+        for (url, location, expected) in [
+            ("https://a.example/x/ana", "bo?c=1", Some("https://a.example/x/bo?c=1")),
+            ("https://a.example/x/ana", "//b.example/ana", Some("https://b.example/ana")),
+            ("http://a.onion/ana", "/bo", Some("http://a.onion/bo")),
+            ("http://a.onion/ana", "https://b.example", Some("https://b.example/")),
+            ("http://a.onion/ana", "http://b.example/ana", None),
+            ("https://a.example/ana", "http://a.example/ana", None),
+            ("https://a.example/ana", "ftp://a.example/ana", None),
+        ] {
+            assert_eq!(target(url, location).as_deref(), expected, "{location}");
+        }
+    }
+
+    #[test]
+    fn instructions_in_dns_count_only_if_the_payer_can_use_them() {
+        assert!(has_lightning("BITCOIN:?SP=SP1Q&LNO=LNO1PQ", true));
+        assert!(!has_lightning("bitcoin:?lno=lno1pq", false));
+        assert!(!has_lightning("bitcoin:?bc=bc1q&label=lno=", true));
     }
 }

@@ -84,7 +84,8 @@ pub async fn resolve(
     network: Network,
     own: Option<PublicKey>,
 ) -> Result<Order, String> {
-    let names = Names::new(network);
+    // A shop without a node of its own pays through a hub, which cannot pay offers.
+    let names = Names::new(network, own.is_some());
     let instructions = PaymentInstructions::parse(to.trim(), network, &names, false).await;
     let fixed = match instructions.map_err(|error| explain(&error))? {
         PaymentInstructions::FixedAmount(fixed) => fixed,

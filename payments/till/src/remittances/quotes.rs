@@ -11,7 +11,8 @@ use warpline_money::{Currency, Msat, Price, Split, Unit};
 use super::{BankPayout, Remittance};
 use crate::{
     CreateError, Later, MarketRate, NewInvoice, Order, QuoteId, RatesError, Record, Shop,
-    destination::destination, store::StoreError,
+    destination::{Destination, LinkError},
+    store::StoreError,
 };
 
 /// How long a quote is valid, in seconds.
@@ -174,8 +175,10 @@ impl Shop {
         };
         let (split, to, payout) = match to {
             Receiver::Wallet(to) => {
-                let to = destination(&to, true);
-                let sent = self.probe(&to, split.map(|split| split.sent)).await?.amount;
+                let refuse = |error: LinkError| QuoteError::Receiver(error.to_string());
+                let link = Destination::read(&to, true).map_err(refuse)?;
+                let amount = link.amount(split.map(|split| split.sent)).map_err(refuse)?;
+                let (sent, to) = (self.probe(&link.to, amount).await?.amount, link.to);
                 let split = split.or_else(|| config.margin.split_for(sent));
                 (split.ok_or(QuoteError::TooMuch)?, to, None)
             }
