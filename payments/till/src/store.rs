@@ -4,6 +4,7 @@
 //! share one wait for the disk, and changes cannot interfere.
 
 mod age;
+mod copy;
 mod version;
 
 use std::{
@@ -17,7 +18,10 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::sync::{oneshot, watch};
 use warpline_format::Newer;
 
-pub use self::version::check_version;
+pub use self::{
+    copy::{CopyError, forget_channels},
+    version::check_version,
+};
 
 /// The name of the database in the folder of a shop.
 pub const FILE: &str = "till.redb";
@@ -125,8 +129,10 @@ impl Store {
         let writer = Arc::clone(&database);
         // Without a handle, the thread ends with the last `Store`.
         thread::spawn(move || {
-            let _running = running;
             write_groups(&writer, &waiting);
+            // The file is free when `close` returns.
+            drop(writer);
+            drop(running);
         });
         let store = Self { database, path: path.into(), jobs, ended };
         let file = Arc::clone(&store.path);
@@ -152,6 +158,13 @@ impl Store {
     pub async fn failed(&self) {
         // An error means that the writer has ended.
         while self.ended.clone().changed().await.is_ok() {}
+    }
+
+    /// Waits until the file can be opened again. All clones must be dropped for that.
+    pub async fn close(self) {
+        let mut ended = self.ended.clone();
+        drop(self);
+        while ended.changed().await.is_ok() {}
     }
 
     /// Starts to read. The view does not change.

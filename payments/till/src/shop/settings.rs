@@ -1,13 +1,13 @@
 //! Values that a shop remembers.
 
-use redb::{TableDefinition, WriteTransaction};
+use redb::{ReadTransaction, TableDefinition, WriteTransaction};
 
 use crate::store::{self, StoreError};
 
 const SETTINGS_NAME: &str = "settings";
 const SETTINGS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new(SETTINGS_NAME);
 pub(super) const HEIGHT: &str = "height of the newest bitcoin block";
-const NEXT_ADDRESS: &str = "next address";
+pub(super) const NEXT_ADDRESS: &str = "next address";
 pub(super) const NEXT_ACCOUNT: &str = "next account";
 
 /// Reserves the number of an address.
@@ -27,6 +27,14 @@ pub(super) fn setting<T: serde::de::DeserializeOwned>(
     key: &'static str,
 ) -> Result<Option<T>, StoreError> {
     store::get(&transaction.open_table(SETTINGS)?, SETTINGS_NAME, key)
+}
+
+/// The same as [`setting`] for readers.
+pub(super) fn read<T: serde::de::DeserializeOwned>(
+    read: &ReadTransaction,
+    key: &'static str,
+) -> Result<Option<T>, StoreError> {
+    store::get(&read.open_table(SETTINGS)?, SETTINGS_NAME, key)
 }
 
 pub(super) fn set_setting(

@@ -1,0 +1,207 @@
+//! Makes the records of a backup safe to use.
+//!
+//! The shop went on after the backup, and the backup does not know how far. So the restored shop
+//! skips the addresses that it may have given out. And a person decides about all money of the
+//! backup's transfers and invoices, because that money may have left already.
+
+use redb::{ReadableTable as _, WriteTransaction};
+use serde_json::json;
+use warpline_money::{TransferState, TransferStep, Verdict};
+
+use super::settings::{self, NEXT_ACCOUNT, NEXT_ADDRESS, set_setting, setting};
+use crate::{
+    Purpose, Record, Shop, Transfer,
+    audit::{self, Cause},
+    coin_wallet::Outgoing,
+    record,
+    remittances::{self, bank},
+    store::{self, Store, StoreError},
+    transfers, webhooks,
+};
+
+/// The Unix time of the newest invoice or transfer that came from a backup.
+const RESTORED: &str = "newest restored record";
+/// Who holds transfers, in the audit log.
+const BY: &str = "till restore";
+const REASON: &str =
+    "the shop was restored from a backup, and may have paid this since. Ask the receiver first";
+/// Half of the gap limit that the manual asks for.
+const MIN_SKIPPED: u32 = 500;
+const DAY_S: u64 = 24 * 3_600;
+/// The time before a backup that shows how fast the shop uses addresses.
+const PACE_S: u64 = 30 * DAY_S;
+
+/// The indexes (BIP 32) that the next invoice gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct NextNumbers {
+    /// The index of its bitcoin address.
+    pub address: u32,
+    /// The index of its account on a Warpline chain.
+    pub account: u32,
+}
+
+/// What a restored shop contains.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Restored {
+    /// The number of invoices.
+    pub invoices: usize,
+    /// The number of open transfers that need the decision of a person now.
+    pub open_transfers: usize,
+    /// How many addresses and accounts the shop may have given out after the backup: 500, and twice
+    /// as many as it gave out in the same time before.
+    pub unknown_addresses: u32,
+}
+
+impl Store {
+    /// Lets the next invoice have at least these indexes, and returns the ones that it gets. An index
+    /// never goes down, so zeros change nothing.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn skip_to(&self, address: u32, account: u32) -> Result<NextNumbers, StoreError> {
+        let skip = move |transaction: &WriteTransaction| {
+            let raise = |key, least: u32| {
+                let next = setting::<u32>(transaction, key)?.unwrap_or_default().max(least);
+                set_setting(transaction, key, &next).map(|()| next)
+            };
+            // The account 0 belongs to the shop itself.
+            let account = raise(NEXT_ACCOUNT, account.max(1))?;
+            Ok(NextNumbers { address: raise(NEXT_ADDRESS, address)?, account })
+        };
+        self.write(skip).await
+    }
+
+    /// Holds all money that the records of a backup could send a second time. Call it before the shop
+    /// opens, and then [`skip_to`](Self::skip_to). `backup_at` and `now` are in Unix seconds.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn mark_restored(&self, backup_at: u64, now: u64) -> Result<Restored, StoreError> {
+        let tables = |transaction: &WriteTransaction| {
+            record::create_tables(transaction)?;
+            webhooks::create_tables(transaction)?;
+            remittances::create_tables(transaction)?;
+            transfers::create_tables(transaction)
+        };
+        self.write(tables).await?;
+        let records = record::since(&self.read()?, 0)?;
+        let mut newest = records.iter().map(|it| it.invoice.terms.created_at).max();
+        let mut open = Vec::new();
+        for entry in self.read()?.open_table(transfers::TRANSFERS)?.iter()? {
+            let transfer: Transfer = store::decode(entry?.1.value(), "transfers")?;
+            newest = newest.max(Some(transfer.created_at));
+            // A chain takes a signed transaction only once.
+            if can_leave(&transfer) && Outgoing::of(self, &transfer)?.is_none() {
+                open.push(transfer);
+            }
+        }
+        let hold_all = move |transaction: &WriteTransaction| {
+            set_setting(transaction, RESTORED, &newest)?;
+            audit::append(transaction, now, "backup restored", json!({ "by": BY }))?;
+            let mut held = 0;
+            for transfer in open {
+                // The bank has this order already, and its statement ends the payout.
+                if bank::objection(transaction, transfer.id, false)?.is_none() {
+                    hold(transaction, transfer, now)?;
+                    held += 1;
+                }
+            }
+            Ok(held)
+        };
+        Ok(Restored {
+            invoices: records.len(),
+            open_transfers: self.write(hold_all).await?,
+            unknown_addresses: unknown_addresses(&records, backup_at, now),
+        })
+    }
+}
+
+impl Shop {
+    /// Changes the policy's permission into a hold if the money belongs to a record from a backup. `by`
+    /// is the name of the decision's author in the audit log.
+    pub(crate) fn hold_if_restored(
+        &self,
+        transfer: &Transfer,
+        verdict: Verdict,
+        by: Option<String>,
+    ) -> Result<(Verdict, Option<String>), StoreError> {
+        let is_decided = transfer.background.released_by.is_some();
+        if is_decided || transfer.purpose == Purpose::Withdrawal {
+            return Ok((verdict, by));
+        }
+        let newest = settings::read::<Option<u64>>(&self.store().read()?, RESTORED)?.flatten();
+        let Some(newest) = newest else { return Ok((verdict, by)) };
+        let invoice = transfer.invoice().map(|id| self.get(id)).transpose()?.flatten();
+        let since = invoice.map_or(transfer.created_at, |it| it.invoice.terms.created_at);
+        Ok(match verdict {
+            Verdict::Allow if since <= newest => {
+                (Verdict::Hold { reason: REASON.to_owned() }, Some(BY.to_owned()))
+            }
+            Verdict::Hold { reason } if since <= newest => {
+                (Verdict::Hold { reason: format!("{reason}; {REASON}") }, by)
+            }
+            verdict => (verdict, by),
+        })
+    }
+}
+
+/// Whether the money can still go to another person.
+fn can_leave(transfer: &Transfer) -> bool {
+    let is_sent = matches!(transfer.state, TransferState::Sent { .. });
+    transfer.state.is_promised() && !is_sent && transfer.purpose != Purpose::Withdrawal
+}
+
+fn hold(
+    transaction: &WriteTransaction,
+    mut transfer: Transfer,
+    now: u64,
+) -> Result<(), StoreError> {
+    transfer.background.released_by = None;
+    let (to, reason) = match transfer.state.clone() {
+        TransferState::Held { to, reason } if reason.contains(REASON) => (to, reason),
+        TransferState::Held { to, reason } => (to, format!("{reason}; {REASON}")),
+        TransferState::Allowed { to }
+        | TransferState::ByHand { to }
+        | TransferState::Sending { to, .. } => (to, REASON.to_owned()),
+        // The policy has not decided yet, so `hold_if_restored` holds the transfer.
+        _ => return transfers::put(transaction, &transfer),
+    };
+    transfer.state = TransferState::Held { to: to.clone(), reason: reason.clone() };
+    transfers::put(transaction, &transfer)?;
+    let step = TransferStep::Judge { to, verdict: Verdict::Hold { reason } };
+    let cause = Cause { by: Some(BY.to_owned()), ..Cause::default() };
+    audit::transfer(transaction, now, &transfer, Some(&step), cause)?;
+    webhooks::enqueue_transfer(transaction, &transfer, now)
+}
+
+fn unknown_addresses(records: &[Record], backup_at: u64, now: u64) -> u32 {
+    let with_address = records.iter().filter(|it| it.address.is_some() || it.account.is_some());
+    let ages = with_address.map(|it| backup_at.saturating_sub(it.invoice.terms.created_at));
+    estimate(&ages.collect::<Vec<_>>(), now.saturating_sub(backup_at))
+}
+
+/// `ages_s` are the ages of the invoices at the time of the backup.
+fn estimate(ages_s: &[u64], since_s: u64) -> u32 {
+    let period_s = ages_s.iter().max().map_or(DAY_S, |&oldest| oldest.clamp(DAY_S, PACE_S));
+    let recent = ages_s.iter().filter(|&&age| age <= period_s).count() as u64;
+    let expected = recent.saturating_mul(since_s) / period_s;
+    u32::try_from(expected.saturating_mul(2)).unwrap_or(u32::MAX).saturating_add(MIN_SKIPPED)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_busy_shop_and_an_old_backup_skip_more_addresses() {
+        let each_hour = |days: u64| (1..=24 * days).map(|hour| hour * 3_600).collect::<Vec<_>>();
+        assert_eq!(estimate(&[], 365 * DAY_S), 500);
+        assert_eq!(estimate(&each_hour(90), 0), 500);
+        assert_eq!(estimate(&each_hour(90), 10 * DAY_S), 500 + 2 * 240);
+        assert_eq!(estimate(&each_hour(2), DAY_S), 500 + 2 * 24);
+        // The first minute of a shop says little about its days.
+        assert_eq!(estimate(&[60; 10], DAY_S), 500 + 2 * 10);
+    }
+}

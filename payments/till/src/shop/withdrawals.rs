@@ -1,0 +1,84 @@
+//! Books the transactions with which a Lightning node empties itself.
+//!
+//! The network can lose such a transaction. The node then sends the same coins with another one,
+//! and the books must contain the money once.
+
+use alloy_primitives::B256;
+use bitcoin::{Txid, hashes::Hash as _};
+use redb::WriteTransaction;
+use warpline_money::{Msat, TransferState, TransferStep};
+
+use crate::{
+    Purpose, Shop, Transfer,
+    audit::{self, Cause},
+    journal::{Kind, Line},
+    store::StoreError,
+    transfers::{self, WITHDRAW},
+};
+
+impl Shop {
+    /// Whether the books contain a withdrawal with this bitcoin transaction.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn has_withdrawal(&self, sent: Txid) -> Result<bool, StoreError> {
+        Ok(self.withdrawal(&[sent])?.is_some())
+    }
+
+    /// The same as [`record_withdrawal`](Self::record_withdrawal), for a transaction that pays `fee`
+    /// and takes the place of the `lost` ones. Money that the books do not explain, such as a reserve,
+    /// is booked as `difference`.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn book_withdrawal(
+        &self,
+        sent: Txid,
+        amount: Msat,
+        fee: Msat,
+        lost: &[Txid],
+    ) -> Result<(), StoreError> {
+        if self.has_withdrawal(sent)? {
+            return Ok(());
+        }
+        let (old, at) = (self.withdrawal(lost)?, self.now().time);
+        let returned = match old.as_ref().map(|it| (it.amount, &it.state)) {
+            Some((amount, TransferState::Sent { fee, .. })) => amount.plus(*fee),
+            _ => Msat::ZERO,
+        };
+        let expected = self.expected_in_lightning()? + i128::from(returned.get());
+        let missing = i128::from(amount.plus(fee).get()) - expected;
+        if let Ok(surplus @ 1..) = u64::try_from(missing) {
+            let (amount, document) = (Msat::new(surplus), "difference".to_owned());
+            let line = Line { kind: Kind::LightningSurplus, amount, at, document };
+            self.store().write(move |it| line.record(it, B256::new(sent.to_byte_array()))).await?;
+        }
+        let Some(old) = old else { return self.record_withdrawal(sent, amount).await };
+        let fee = Msat::new(u64::try_from(expected).unwrap_or_default()).minus(amount).max(fee);
+        let state = TransferState::Sent { to: sent.to_string(), at, fee, preimage: None };
+        let new = Transfer { amount, max_fee: fee, state, ..old };
+        let replace = move |transaction: &WriteTransaction| {
+            // The second attempt has asked the policy again.
+            if let Some(plan) = transfers::planned_withdrawal(transaction, WITHDRAW)? {
+                transfers::step(transaction, plan.id, at, TransferStep::Cancel { at })?;
+            }
+            transfers::put(transaction, &new)?;
+            let reason = Some("the network has lost the first transaction".to_owned());
+            let (end, cause) =
+                (TransferStep::PaidByHand { at }, Cause { reason, ..Cause::default() });
+            audit::transfer(transaction, at, &new, Some(&end), cause)
+        };
+        self.store().write(replace).await
+    }
+
+    /// The withdrawal with one of these transactions.
+    fn withdrawal(&self, transactions: &[Txid]) -> Result<Option<Transfer>, StoreError> {
+        let is_wanted = |transfer: &Transfer| match (&transfer.purpose, &transfer.state) {
+            (Purpose::Withdrawal, TransferState::Sent { to, .. }) => {
+                to.parse().is_ok_and(|sent| transactions.contains(&sent))
+            }
+            _ => false,
+        };
+        Ok(self.transfers()?.into_iter().find(is_wanted))
+    }
+}
