@@ -6,7 +6,7 @@ use warpline_money::Currency;
 
 use crate::text::short;
 
-/// Parts of headings that can change who gets how much, or when. An unknown column with one of them is refused.
+/// Parts of headings that can change the receiver, the amount or the day. An unknown column with one of them is refused.
 const WEIGHTY: [&str; 22] = [
     "account",
     "address",
