@@ -8,9 +8,9 @@ use std::{
     net::{Ipv4Addr, SocketAddr, TcpListener},
     path::Path,
     process::{Child, Command, Stdio},
-    sync::atomic::{AtomicU8, Ordering},
+    sync::atomic::{AtomicU8, AtomicU32, Ordering},
     thread::sleep,
-    time::{Duration, Instant},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use bitcoin::{
@@ -39,6 +39,8 @@ pub(crate) struct Bitcoind {
     coins: Mutex<Coins>,
     /// How often blocks were removed.
     removals: AtomicU8,
+    /// The seconds by which the node's clock is ahead of the machine's.
+    ahead_s: AtomicU32,
     /// Removed after the process has ended.
     _directory: TempDir,
 }
@@ -68,8 +70,9 @@ impl Bitcoind {
             .spawn()?;
         let config = Agent::config_builder().http_status_as_error(false).build();
         let (client, coins) = (config.into(), Mutex::default());
-        let removals = AtomicU8::new(0);
-        let node = Self { process, client, address, coins, removals, _directory: directory };
+        let (removals, ahead_s) = Default::default();
+        let node =
+            Self { process, client, address, coins, removals, ahead_s, _directory: directory };
         let start = Instant::now();
         while node.try_call("getblockcount", json!([])).is_none() {
             if start.elapsed() > PATIENCE {
@@ -176,16 +179,24 @@ impl Bitcoind {
         transaction.compute_txid()
     }
 
-    /// Replaces a payment by one to the payer (BIP 125).
-    pub(crate) fn forget(&self, id: Txid) -> bool {
+    /// Replaces a payment by one with a higher fee (BIP 125). `None` pays the coins back to the payer.
+    pub(crate) fn replace(&self, id: Txid, to: Option<(ScriptBuf, Amount)>) -> Option<Txid> {
         let mut coins = self.coins.lock();
-        let Some((coin, value)) = coins.paid.remove(&id) else { return false };
-        let (half, fee) = (value / 2, FEE * 10);
-        let transaction = payment([coin], &anyone_witness(), anyone(), half, value - half - fee);
-        let new = self.send(&transaction);
+        let (coin, value) = coins.paid.remove(&id)?;
+        let value = value - FEE * 10;
+        let (script, amount) = to.unwrap_or((anyone(), value / 2));
+        let new = self.send(&payment([coin], &anyone_witness(), script, amount, value - amount));
         coins.free.retain(|(output, _)| output.txid != id);
-        coins.free.push((OutPoint::new(new, 0), half));
-        true
+        coins.free.push((OutPoint::new(new, 1), value - amount));
+        coins.paid.insert(new, (coin, value));
+        Some(new)
+    }
+
+    /// Stops the node's clock `seconds` after its present time.
+    pub(crate) fn advance(&self, seconds: u32) {
+        let ahead_s = self.ahead_s.fetch_add(seconds, Ordering::Relaxed) + seconds;
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+        self.call("setmocktime", json!([now + u64::from(ahead_s)]));
     }
 
     pub(crate) fn remove(&self, blocks: u32) {

@@ -6,8 +6,8 @@ use std::{
 };
 
 use bitcoin::{
-    Amount, Block, BlockHash, FeeRate, Network, OutPoint, ScriptBuf, Sequence, Transaction, TxIn,
-    TxMerkleNode, TxOut, Txid, Witness, WitnessMerkleNode, Work,
+    Amount, Block, BlockHash, FeeRate, Network, OutPoint, Script, ScriptBuf, Sequence, Transaction,
+    TxIn, TxMerkleNode, TxOut, Txid, Witness, WitnessMerkleNode, Work,
     absolute::LockTime,
     block::{Header, Version},
     constants::genesis_block,
@@ -18,6 +18,8 @@ use bitcoin::{
 };
 
 const REWARD: Amount = Amount::from_int_btc(50);
+/// The fee that a replacement adds.
+const BUMP: Amount = Amount::from_sat(10_000);
 /// The marker of the output that commits to the witnesses (BIP 141).
 const WITNESS_MARKER: [u8; 4] = [0xaa, 0x21, 0xa9, 0xed];
 
@@ -44,8 +46,14 @@ pub(crate) struct Chain {
     coins: Vec<OutPoint>,
     /// All transactions that were ever sent.
     transactions: HashMap<Txid, Transaction>,
-    /// The height of the newest block when each transaction entered the mempool.
-    entered: HashMap<Txid, u32>,
+    /// The height of the newest block and the time when each transaction entered the mempool.
+    entered: HashMap<Txid, (u32, u32)>,
+    /// The blocks below this height are pruned.
+    pub(crate) first_block: u32,
+    /// The seconds by which the node's clock is ahead of the machine's.
+    pub(crate) ahead_s: u32,
+    /// The time of the start, in Unix seconds.
+    pub(crate) started_at: u32,
     /// The height, the header and the total work of each removed block.
     stale: HashMap<BlockHash, (usize, Header, Work)>,
     /// The lowest fee rate and the estimate that the node reports.
@@ -64,6 +72,9 @@ impl Chain {
             coins: Vec::new(),
             transactions: HashMap::new(),
             entered: HashMap::new(),
+            first_block: 0,
+            ahead_s: 0,
+            started_at: machine_time(),
             stale: HashMap::new(),
             fee_rates: (FeeRate::from_sat_per_vb_u32(1), Some(FeeRate::from_sat_per_vb_u32(2))),
             now: 0,
@@ -92,8 +103,54 @@ impl Chain {
         self.block(height).map(|(block, work)| (height, block.header, *work))
     }
 
-    pub(crate) fn entered(&self, id: &Txid) -> Option<u32> {
+    pub(crate) fn entered(&self, id: &Txid) -> Option<(u32, u32)> {
         self.entered.get(id).copied()
+    }
+
+    /// The node's time in Unix seconds.
+    pub(crate) fn time(&self) -> u32 {
+        machine_time().saturating_add(self.ahead_s)
+    }
+
+    /// All transactions with the heights of their blocks, the oldest first and the waiting ones last.
+    pub(crate) fn all(&self) -> impl DoubleEndedIterator<Item = (&Transaction, Option<usize>)> {
+        let blocks = self.blocks.iter().enumerate().skip(1);
+        let confirmed = blocks
+            .flat_map(|(height, (block, _))| block.txdata.iter().map(move |it| (it, Some(height))));
+        confirmed.chain(self.pool.iter().map(|it| (it, None)))
+    }
+
+    /// Those of [`all`](Self::all) that pay to or from a script for which `is_wanted` is true.
+    pub(crate) fn history(
+        &self,
+        is_wanted: impl Fn(&Script) -> bool,
+    ) -> Vec<(&Transaction, Option<usize>)> {
+        let spent = |input: &TxIn| {
+            let OutPoint { txid, vout } = input.previous_output;
+            self.transaction(&txid)?.output.get(vout as usize)
+        };
+        let touches = |(it, _): &(&Transaction, Option<usize>)| {
+            let is_wanted = |output: &TxOut| is_wanted(&output.script_pubkey);
+            it.output.iter().any(is_wanted) || it.input.iter().filter_map(spent).any(is_wanted)
+        };
+        self.all().filter(touches).collect()
+    }
+
+    /// The unspent outputs of such scripts, in blocks and in the mempool.
+    pub(crate) fn coins(
+        &self,
+        is_wanted: impl Fn(&Script) -> bool,
+    ) -> Vec<(OutPoint, Amount, Option<usize>)> {
+        let mut coins = Vec::new();
+        for (transaction, height) in self.history(&is_wanted) {
+            for (vout, output) in (0..).zip(&transaction.output) {
+                let place = OutPoint::new(transaction.compute_txid(), vout);
+                if is_wanted(&output.script_pubkey) && self.unspent.contains_key(&place) {
+                    coins.push((place, output.value, height));
+                }
+            }
+        }
+        coins
     }
 
     /// The waiting transactions that `is_root` selects and their descendants, parents first.
@@ -150,9 +207,8 @@ impl Chain {
     pub(crate) fn mine(&mut self) {
         let height = self.blocks.len();
         let (previous, _) = &self.blocks[height - 1];
-        let machine = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
         // Each block is later than the one before, also if many are mined in a second.
-        self.now = u32::try_from(machine).unwrap_or(u32::MAX).max(self.now + 1);
+        self.now = self.time().max(self.now + 1);
         let mut block = Block {
             header: Header {
                 version: Version::from_consensus(0x2000_0000),
@@ -219,7 +275,7 @@ impl Chain {
         let inputs: HashSet<OutPoint> =
             transaction.input.iter().map(|input| input.previous_output).collect();
         self.make_room(&transaction, &inputs)?;
-        self.entered.insert(id, self.height());
+        self.entered.insert(id, (self.height(), self.time()));
         inputs.iter().for_each(|input| drop(self.unspent.remove(input)));
         self.add_outputs(transaction.clone());
         self.pool.push(transaction);
@@ -275,15 +331,24 @@ impl Chain {
         coins.filter(|(output, _)| !is_waiting(output)).map(|(_, output)| output.value).sum()
     }
 
-    pub(crate) fn forget(&mut self, id: Txid) -> bool {
-        let transaction = self.take_back(id);
-        let inputs = transaction.iter().flat_map(|it| &it.input);
-        self.coins.extend(inputs.map(|input| input.previous_output));
-        transaction.is_some()
+    /// Replaces a waiting payment by one that spends the same coins. `None` pays them back to the payer.
+    pub(crate) fn replace(&mut self, id: Txid, to: Option<(ScriptBuf, Amount)>) -> Option<Txid> {
+        let old = self.pool.iter().find(|it| it.compute_txid() == id)?;
+        let value = old.output.iter().map(|it| it.value).sum::<Amount>().checked_sub(BUMP)?;
+        let (script, amount) = to.unwrap_or((anyone(), value / 2));
+        let coins = old.input.iter().map(|it| it.previous_output);
+        let new = payment(coins, &anyone_witness(), script, amount, value.checked_sub(amount)?);
+        self.family(|it| it.compute_txid() == id)
+            .into_iter()
+            .rev()
+            .for_each(|it| drop(self.take_back(it)));
+        let new = self.send(new).ok()?;
+        self.coins.push(OutPoint::new(new, 1));
+        Some(new)
     }
 
     /// Removes a waiting transaction. Its inputs are unspent again.
-    fn take_back(&mut self, id: Txid) -> Option<Transaction> {
+    pub(crate) fn take_back(&mut self, id: Txid) -> Option<Transaction> {
         let index = self.pool.iter().position(|it| it.compute_txid() == id)?;
         let transaction = self.pool.remove(index);
         self.transactions.remove(&id);
@@ -307,6 +372,11 @@ impl Chain {
             self.pool = transactions;
         }
     }
+}
+
+fn machine_time() -> u32 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    u32::try_from(now.as_secs()).unwrap_or(u32::MAX)
 }
 
 /// The script of coins that anybody can spend.

@@ -2,7 +2,7 @@
 //!
 //! The simulated node has real blocks with proof of work on the network `regtest`, a mempool, and
 //! the part of Bitcoin Core's JSON-RPC that wallets and Lightning nodes use. It does **not** check
-//! scripts and signatures. With the environment variable `BITCOIND_EXE`, a real Bitcoin Core takes
+//! scripts and signatures. [`Servers`] offers its blocks by the protocols of Esplora and Electrum. With the environment variable `BITCOIND_EXE`, a real Bitcoin Core takes
 //! its place.
 //!
 //! ```no_run
@@ -17,16 +17,20 @@
 mod bitcoind;
 mod chain;
 mod dev;
+mod electrum;
+mod esplora;
+mod faults;
 mod rpc;
+mod servers;
 
 use std::{fs, io, net::SocketAddr, path::Path, sync::Arc};
 
-use bitcoin::{Address, Amount, Block, FeeRate, Transaction, Txid, consensus};
+use bitcoin::{Address, Amount, Block, FeeRate, ScriptBuf, Transaction, Txid, consensus};
 use parking_lot::Mutex;
 use tokio::{net::TcpListener, task::JoinHandle};
 
-pub use self::dev::DevNode;
 use self::{bitcoind::Bitcoind, chain::Chain};
+pub use self::{dev::DevNode, faults::Faults, servers::Servers};
 
 /// A running network. It ends when it is dropped.
 #[derive(Debug)]
@@ -198,9 +202,60 @@ impl Regtest {
     /// Takes a waiting payment back: another transaction spends its coins. Returns whether that was
     /// possible.
     pub fn forget(&self, transaction: Txid) -> bool {
+        self.replace_by(transaction, None).is_some()
+    }
+
+    /// Replaces a waiting payment by one with a higher fee, which pays `amount` from the same coins.
+    /// `None` if the payment does not wait.
+    pub fn replace(&self, transaction: Txid, to: &Address, amount: Amount) -> Option<Txid> {
+        self.replace_by(transaction, Some((to.script_pubkey(), amount)))
+    }
+
+    fn replace_by(&self, transaction: Txid, to: Option<(ScriptBuf, Amount)>) -> Option<Txid> {
         match &self.node {
-            Node::Simulated(chain, _) => chain.lock().forget(transaction),
-            Node::Core(node) => node.forget(transaction),
+            Node::Simulated(chain, _) => chain.lock().replace(transaction, to),
+            Node::Core(node) => node.replace(transaction, to),
+        }
+    }
+
+    /// Drops a waiting transaction, as a full mempool does. Its coins stay unspent.
+    ///
+    /// # Errors
+    /// Fails if the transaction does not wait, or if the node is Bitcoin Core.
+    pub fn evict(&self, transaction: Txid) -> io::Result<Transaction> {
+        let evicted = self.simulated()?.lock().take_back(transaction);
+        evicted.ok_or_else(|| io::Error::other("the transaction is not in the mempool"))
+    }
+
+    /// Lets the node's JSON-RPC refuse the blocks below `height`.
+    ///
+    /// # Errors
+    /// Fails if the node is Bitcoin Core.
+    pub fn prune(&self, height: u32) -> io::Result<()> {
+        self.simulated()?.lock().first_block = height;
+        Ok(())
+    }
+
+    /// Puts the node's clock forward, for the times of blocks and of the mempool.
+    pub fn advance(&self, seconds: u32) {
+        match &self.node {
+            Node::Simulated(chain, _) => chain.lock().ahead_s += seconds,
+            Node::Core(node) => node.advance(seconds),
+        }
+    }
+
+    /// Starts servers for this network that can be slow, and can refuse requests.
+    ///
+    /// # Errors
+    /// Fails if there is no free port, or if the node is Bitcoin Core.
+    pub async fn servers(&self) -> io::Result<Servers> {
+        Servers::start(Arc::clone(self.simulated()?)).await
+    }
+
+    fn simulated(&self) -> io::Result<&Arc<Mutex<Chain>>> {
+        match &self.node {
+            Node::Simulated(chain, _) => Ok(chain),
+            Node::Core(_) => Err(io::Error::other("only a simulated node can do this")),
         }
     }
 

@@ -2,14 +2,9 @@
 
 use std::{str::FromStr, sync::Arc};
 
-use axum::{
-    Json, Router,
-    extract::{Path, State},
-    http::StatusCode,
-    routing::{get, post},
-};
+use axum::{Json, Router, extract::State, routing::post};
 use bitcoin::{
-    Address, Amount, Block, BlockHash, FeeRate, OutPoint, Transaction, TxIn, TxOut, Txid,
+    Amount, Block, BlockHash, FeeRate, OutPoint, ScriptBuf, Transaction, TxIn, TxOut, Txid,
     consensus::encode::{deserialize_hex, serialize_hex},
     hex::DisplayHex as _,
 };
@@ -18,7 +13,7 @@ use serde_json::{Value, json};
 
 use crate::chain::{Chain, Refusal};
 
-type Shared = Arc<Mutex<Chain>>;
+pub(crate) type Shared = Arc<Mutex<Chain>>;
 
 /// The codes of Bitcoin Core for unknown blocks and transactions, heights above the newest block,
 /// undecodable transactions, refused ones, and those in a block.
@@ -27,6 +22,7 @@ const OUT_OF_RANGE: i32 = -8;
 const UNREADABLE: i32 = -22;
 const REFUSED: i32 = -26;
 const IN_BLOCK: i32 = -27;
+const OTHER: i32 = -1;
 const NO_METHOD: i32 = -32601;
 
 /// The code and the message of an error.
@@ -38,52 +34,9 @@ pub(crate) fn routes(chain: Shared) -> Router {
     let limit = axum::extract::DefaultBodyLimit::max(16 << 20);
     Router::new()
         .route("/", post(answer))
-        .route(
-            "/blocks/tip/height",
-            get(async |State(chain): State<Shared>| chain.lock().height().to_string()),
-        )
-        .route("/address/{address}/txs", get(transactions))
-        .route("/tx/{transaction}/status", get(status))
+        .merge(crate::esplora::routes())
         .layer(limit)
         .with_state(chain)
-}
-
-/// The block of a transaction, as Esplora shows it.
-async fn status(
-    State(chain): State<Shared>,
-    Path(id): Path<String>,
-) -> Result<Json<Value>, StatusCode> {
-    let chain = chain.lock();
-    let id: Txid = id.parse().map_err(|_| StatusCode::BAD_REQUEST)?;
-    let is_in = |block: &Block| block.txdata.iter().any(|it| it.compute_txid() == id);
-    let height = (0..).map_while(|height| chain.block(height)).position(|(it, _)| is_in(it));
-    if height.is_none() && !chain.pool().iter().any(|it| it.compute_txid() == id) {
-        return Err(StatusCode::NOT_FOUND);
-    }
-    Ok(Json(json!({ "confirmed": height.is_some(), "block_height": height })))
-}
-
-/// The transactions that pay an address, as Esplora shows them.
-async fn transactions(State(chain): State<Shared>, Path(address): Path<String>) -> Json<Value> {
-    let chain = chain.lock();
-    let address = address.parse::<Address<_>>().map(Address::assume_checked);
-    let script = address.map(|address| address.script_pubkey()).unwrap_or_default();
-    let blocks = (0..).map_while(|height| Some((Some(height), chain.block(height)?)));
-    let in_blocks = blocks.flat_map(|(height, (block, _))| {
-        block.txdata.iter().map(move |it| (height, Some(block.header.time), it))
-    });
-    let all = in_blocks.chain(chain.pool().iter().map(|it| (None, None, it)));
-    let paying = all.filter(|(.., it)| it.output.iter().any(|it| it.script_pubkey == script));
-    let describe = |(height, time, it): (Option<usize>, Option<u32>, &Transaction)| {
-        let output =
-            |it: &TxOut| json!({ "scriptpubkey": it.script_pubkey, "value": it.value.to_sat() });
-        json!({
-            "txid": it.compute_txid(),
-            "vout": it.output.iter().map(output).collect::<Vec<_>>(),
-            "status": { "confirmed": height.is_some(), "block_height": height, "block_time": time },
-        })
-    };
-    Json(paying.map(describe).collect())
 }
 
 async fn answer(State(chain): State<Shared>, body: String) -> Json<Value> {
@@ -115,6 +68,8 @@ fn run(chain: &mut Chain, method: &str, params: &Value) -> Result<Value, Failure
             "blocks": newest,
             "headers": newest,
             "bestblockhash": hash_at(chain, newest)?,
+            "initialblockdownload": false,
+            "pruneheight": chain.first_block,
         })),
         "getblockcount" => Ok(json!(newest)),
         "getbestblockhash" => hash_at(chain, newest),
@@ -125,6 +80,9 @@ fn run(chain: &mut Chain, method: &str, params: &Value) -> Result<Value, Failure
         "getblockheader" => header(chain, parse(param)?, params[1] != false),
         "getblock" => {
             let height = find(chain, parse(param)?)?;
+            if height < chain.first_block as usize {
+                return Err((OTHER, "Block not available (pruned data)".to_owned()));
+            }
             let (block, _) = chain.block(height).ok_or_else(|| not_found("Block not found"))?;
             Ok(if params[1] == 3 { with_spent(chain, block) } else { json!(serialize_hex(block)) })
         }
@@ -163,6 +121,8 @@ fn run(chain: &mut Chain, method: &str, params: &Value) -> Result<Value, Failure
                 (code, refusal.to_string())
             })
         }
+        "scantxoutset" => Ok(scan(chain, &params[1])),
+        "uptime" => Ok(json!(chain.time().saturating_sub(chain.started_at))),
         "estimatesmartfee" => Ok(match chain.fee_rates.1 {
             Some(rate) => json!({ "feerate": btc_per_kvb(rate), "blocks": 2 }),
             None => json!({ "errors": ["Insufficient data or no feerate found"], "blocks": 0 }),
@@ -178,7 +138,31 @@ fn run(chain: &mut Chain, method: &str, params: &Value) -> Result<Value, Failure
     }
 }
 
-fn btc_per_kvb(rate: FeeRate) -> f64 {
+/// The confirmed unspent outputs of descriptors of the form `raw(HEX)`.
+fn scan(chain: &Chain, descriptors: &Value) -> Value {
+    let script = |it: &Value| {
+        ScriptBuf::from_hex(it.as_str()?.strip_prefix("raw(")?.strip_suffix(')')?).ok()
+    };
+    let scripts: Vec<_> = descriptors.as_array().into_iter().flatten().filter_map(script).collect();
+    let mut unspents = Vec::new();
+    for (transaction, height) in chain.history(|it| scripts.iter().any(|script| script == it)) {
+        for (vout, output) in (0..).zip(&transaction.output) {
+            let place = OutPoint::new(transaction.compute_txid(), vout);
+            if scripts.contains(&output.script_pubkey) && chain.output(&place, false).is_some() {
+                unspents.push(json!({
+                    "txid": place.txid,
+                    "vout": vout,
+                    "scriptPubKey": output.script_pubkey,
+                    "amount": output.value.to_btc(),
+                    "height": height,
+                }));
+            }
+        }
+    }
+    json!({ "success": true, "unspents": unspents })
+}
+
+pub(crate) fn btc_per_kvb(rate: FeeRate) -> f64 {
     Amount::from_sat(rate.to_sat_per_kwu().saturating_mul(4)).to_btc()
 }
 
@@ -189,8 +173,8 @@ fn entry(chain: &Chain, id: Txid) -> Option<Value> {
     let fees: Amount = family.iter().filter_map(|id| chain.fee(id)).sum();
     let sizes = family.iter().filter_map(|id| chain.transaction(id)).map(Transaction::vsize);
     Some(json!({
-        "time": chain.block(chain.height() as usize)?.0.header.time,
-        "height": chain.entered(&id)?.min(chain.height()),
+        "time": chain.entered(&id)?.1,
+        "height": chain.entered(&id)?.0.min(chain.height()),
         "weight": transaction.weight().to_wu(),
         "descendantsize": sizes.sum::<usize>(),
         "fees": { "base": chain.fee(&id).unwrap_or_default().to_btc(), "descendant": fees.to_btc() },

@@ -1,0 +1,48 @@
+//! Servers of a simulated network with faults of their own.
+
+use std::{io, net::SocketAddr, sync::Arc};
+
+use tokio::{net::TcpListener, task::JoinSet};
+
+use crate::{
+    Faults, electrum,
+    rpc::{self, Shared},
+};
+
+/// An HTTP server and an Electrum server. They end when this is dropped.
+#[derive(Debug)]
+pub struct Servers {
+    http: SocketAddr,
+    electrum: SocketAddr,
+    faults: Faults,
+    _tasks: JoinSet<()>,
+}
+
+impl Servers {
+    pub(crate) async fn start(chain: Shared) -> io::Result<Self> {
+        let listen = || TcpListener::bind(("127.0.0.1", 0));
+        let (for_http, for_electrum) = (listen().await?, listen().await?);
+        let (http, electrum) = (for_http.local_addr()?, for_electrum.local_addr()?);
+        let (faults, mut tasks) = (Faults::default(), JoinSet::new());
+        let routes = faults.apply(rpc::routes(Arc::clone(&chain)));
+        // `axum::serve` returns only if the listener breaks.
+        tasks.spawn(async move { drop(axum::serve(for_http, routes).await) });
+        tasks.spawn(electrum::serve(for_electrum, chain, faults.clone()));
+        Ok(Self { http, electrum, faults, _tasks: tasks })
+    }
+
+    /// The URL of Esplora's API, and of Bitcoin Core's JSON-RPC.
+    pub fn http(&self) -> String {
+        format!("http://{}", self.http)
+    }
+
+    /// The URL of the Electrum server.
+    pub fn electrum(&self) -> String {
+        format!("tcp://{}", self.electrum)
+    }
+
+    /// The faults of both servers.
+    pub const fn faults(&self) -> &Faults {
+        &self.faults
+    }
+}
