@@ -1,6 +1,7 @@
 //! A bitcoin node that speaks the JSON-RPC of Bitcoin Core.
 
 mod fees;
+mod scan;
 mod state;
 
 use std::{fmt, path::PathBuf, sync::Arc, time::Duration};
@@ -37,6 +38,8 @@ enum Login {
 #[derive(Clone)]
 pub struct BitcoinNode {
     rpc: Rpc,
+    /// For calls that take minutes.
+    patient: Rpc,
     login: Login,
 }
 
@@ -111,7 +114,10 @@ impl BitcoinNode {
     fn with_login(url: &str, login: Login) -> Self {
         let usual = Settings::within(Duration::from_secs(60));
         let settings = Settings { max_bytes: MAX_ANSWER, batch: MAX_BATCH, ..usual };
-        Self { rpc: Rpc::new(url, settings).always_batch(), login }
+        let hour = Duration::from_secs(3_600);
+        let patient = Settings { timeout: hour, deadline: hour, ..settings };
+        let rpc = |settings| Rpc::new(url, settings).always_batch();
+        Self { rpc: rpc(settings), patient: rpc(patient), login }
     }
 
     /// The height and the hash of the newest block.
