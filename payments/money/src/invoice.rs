@@ -229,7 +229,19 @@ impl Invoice {
         let (late, timely): (Vec<&Payment>, Vec<_>) =
             payments.iter().partition(|it| terms.is_late(it));
         let is_gone = |payment: &&Payment| payment.state == PaymentState::Gone;
-        let (gone, timely): (Vec<_>, Vec<_>) = timely.into_iter().partition(is_gone);
+        let (gone, timely): (Vec<&Payment>, Vec<&Payment>) = timely.into_iter().partition(is_gone);
+        // A replacement has the time of the payment that it replaces. Only one of them could arrive.
+        let replaces = |new: &Payment, old: &Payment| match (new.source, old.source) {
+            (PaymentSource::Bitcoin(a), PaymentSource::Bitcoin(b)) => {
+                a.txid != b.txid && new.received_at == old.received_at
+            }
+            _ => false,
+        };
+        let is_replaced = |index: usize, old: &Payment| {
+            timely.iter().chain(&gone[index + 1..]).any(|new| replaces(new, old))
+        };
+        let lost = gone.iter().enumerate().filter(|&(index, it)| !is_replaced(index, it));
+        let lost: Msat = lost.map(|(_, it)| it.amount).sum();
         let late: Vec<_> = late.into_iter().filter(|it| !is_gone(it)).collect();
         let sum = |payments: &[&Payment]| payments.iter().map(|it| it.amount).sum::<Msat>();
         let (paid, paid_late) = (sum(&timely), sum(&late));
@@ -242,7 +254,7 @@ impl Invoice {
             None if is_enough(sum(&certain)) => Status::Settled,
             None if is_enough(paid) => Status::Processing,
             None if now <= terms.last_second() => Status::New,
-            None if is_enough(paid.plus(sum(&gone))) => Status::Invalid,
+            None if is_enough(paid.plus(lost)) => Status::Invalid,
             None => Status::Expired,
         };
         let due = if is_enough(paid) { Msat::ZERO } else { terms.amount.minus(paid) };
@@ -316,6 +328,16 @@ mod tests {
         assert_eq!(after(&[part, rest], END), (Status::Processing, 0, 0, 0));
         let less = payment(2, 5_899, END, PaymentState::Unconfirmed);
         assert_eq!(after(&[part, less], END), (Status::New, 101, 0, 0));
+    }
+
+    #[test]
+    fn a_replaced_part_is_not_a_lost_payment() {
+        let half = |id, state| payment(id, 5_000, END, state);
+        let (old, new) = (half(1, PaymentState::Gone), half(2, PaymentState::InBlock(TIP)));
+        assert_eq!(after(&[old, new], u64::MAX), (Status::Expired, 5_000, 0, 0));
+        assert_eq!(after(&[old, half(2, PaymentState::Gone)], u64::MAX).0, Status::Expired);
+        let other = Payment { received_at: CREATED, ..old };
+        assert_eq!(after(&[other, new], u64::MAX).0, Status::Invalid);
     }
 
     #[test]
