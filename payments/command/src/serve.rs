@@ -22,7 +22,7 @@ use warpline_till::{
     gate::{self, GateConfig},
     open_store, pages,
     store::Store,
-    watch, watch_coins,
+    watch_coins,
 };
 use warpline_voucher::Vouchers;
 
@@ -119,7 +119,7 @@ impl Opened {
         let (mut cashier, mut coins) = (Cashier::new(shop.clone(), wallet), None);
         // These tasks end with the program.
         if settings.payout.is_some() || settings.lightning.is_some() {
-            tokio::spawn(watch(shop.clone(), settings.source()?));
+            tokio::spawn(settings.sources()?.watch(shop.clone()));
         }
         if let Some((node, accounts)) = chain {
             for &money in &shop.config().issued {
@@ -127,25 +127,10 @@ impl Opened {
             }
             if shop.config().coins.is_some() {
                 tokio::spawn(watch_coins(shop.clone(), node.clone(), accounts.clone()));
-                let wallet = CoinWallet::new(
-                    shop.clone(),
-                    node,
-                    accounts,
-                    SAT_ADDRESS,
-                    settings.source().ok(),
-                );
+                let wallet = CoinWallet::new(shop.clone(), node, accounts, SAT_ADDRESS, None)
+                    .with_sources(settings.sources().ok());
                 (cashier, coins) = (cashier.with_coins(wallet.clone()), Some(wallet));
             }
-        }
-        if shop.config().payout.is_some() && shop.height() == 0 {
-            // The first invoice needs to know the network.
-            let first_look = async {
-                while shop.height() == 0 {
-                    tokio::time::sleep(Duration::from_millis(20)).await;
-                }
-            };
-            // The log explains why it takes longer.
-            let _ = timeout(FIRST_LOOK, first_look).await;
         }
         let directory = directory.to_owned();
         Ok(Self {
@@ -251,6 +236,7 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
     public_url(&Settings::read(&directory)?.public_url).context("till.toml: `public_url`")?;
     let opened = Opened::new(&directory).await?;
     let Opened { settings, shop, .. } = &opened;
+    shop.first_look().await?;
     let is_first = shop.keys()?.iter().all(|key| key.label == OWN_KEY);
     let pages = listen(settings.pages).await?;
     let api = listen(settings.api).await?;

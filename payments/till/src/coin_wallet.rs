@@ -23,8 +23,8 @@ use warpline_money::Msat;
 pub(crate) use self::outgoing::Outgoing;
 pub use self::outgoing::PegRequest;
 use crate::{
-    BitcoinNodeError, BitcoinSource, EsploraError, Shop, coins::WatchError, store::StoreError,
-    waiting::blocking,
+    BitcoinNodeError, BitcoinSource, EsploraError, Shop, SourceError, Sources, coins::WatchError,
+    store::StoreError, waiting::blocking,
 };
 
 /// How long the wallet waits for a block.
@@ -41,7 +41,7 @@ pub struct CoinWallet {
     /// The first account.
     account: Address,
     token: Address,
-    bitcoin: Option<BitcoinSource>,
+    bitcoin: Option<Sources>,
     /// Held from the look at the balance until the block, so that two payments do not count on the same coins.
     spending: Arc<Mutex<()>>,
 }
@@ -86,9 +86,28 @@ pub enum CoinError {
     /// The Esplora server does not answer as expected.
     #[error(transparent)]
     Esplora(#[from] EsploraError),
+    /// Another failure of the shop's bitcoin source.
+    #[error(transparent)]
+    Source(SourceError),
     /// The database failed.
     #[error(transparent)]
     Store(#[from] StoreError),
+}
+
+impl From<SourceError> for CoinError {
+    fn from(error: SourceError) -> Self {
+        match error {
+            SourceError::Node(error) => error.into(),
+            SourceError::Format { url } if url.starts_with("http") => {
+                EsploraError::Format { url }.into()
+            }
+            SourceError::Unreachable(error) if error.url.starts_with("http") => {
+                let source = warpline_http::compat::error(error.failure);
+                EsploraError::Connection { url: error.url, source }.into()
+            }
+            error => Self::Source(error),
+        }
+    }
 }
 
 impl From<WatchError> for CoinError {
@@ -111,7 +130,14 @@ impl CoinWallet {
         bitcoin: Option<BitcoinSource>,
     ) -> Self {
         let (account, accounts) = (accounts.key(0).address, Arc::new(accounts));
+        let bitcoin = bitcoin.map(Sources::from);
         Self { shop, node, accounts, account, token, bitcoin, spending: Arc::default() }
+    }
+
+    /// Lets withdrawals see the bitcoin network through `sources`.
+    #[must_use]
+    pub fn with_sources(self, sources: Option<Sources>) -> Self {
+        Self { bitcoin: sources, ..self }
     }
 
     /// The shop's first account, which collects the coins and pays the gas.

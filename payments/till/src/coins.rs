@@ -126,8 +126,9 @@ pub async fn watch(shop: Shop, node: ChainNode, accounts: Accounts) {
     let mut watcher = Watcher::new(shop, node, accounts);
     let mut looks = Looks::new("payments on the chain", INTERVAL);
     loop {
-        let pause = looks.pause(&watcher.look(false).await);
-        sleep(pause).await;
+        let looked = watcher.look(false).await;
+        watcher.shop.sight().looked_for("payments on the chain", &looked);
+        sleep(looks.pause(&looked)).await;
     }
 }
 

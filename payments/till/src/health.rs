@@ -1,6 +1,23 @@
 //! Whether the shop sees the payments that it asks for.
 
-use crate::Shop;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::atomic::{AtomicU64, Ordering},
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{sync::watch, time::timeout};
+
+use crate::{OtherNetwork, Shop};
+
+/// How long a caller waits for the first look at the bitcoin network.
+const FIRST_LOOK: Duration = Duration::from_secs(15);
+/// A blind shop gives out addresses until this many seconds after its last look. No invoice expires
+/// unseen, so a short outage only delays the news of a payment.
+const BLIND_SALES_S: u64 = 600;
+/// A monitor counts as present for this many seconds after its request.
+const MONITOR_S: u64 = 10;
 
 /// What keeps a shop from working, and what soon will.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -8,22 +25,123 @@ use crate::Shop;
 pub struct Health {
     /// The ways to pay that do not work now, with the cause. One sentence each.
     pub problems: Vec<String>,
-    /// What the merchant should attend to soon. One sentence each.
+    /// What the merchant should attend to soon.
     pub warnings: Vec<String>,
+    /// The seconds since the last successful look at the bitcoin network; `None` before the first.
+    pub last_look_s: Option<u64>,
+}
+
+/// What the watchers have reported since the start of the shop.
+#[derive(Debug, Default)]
+pub(crate) struct Sight {
+    bitcoin: watch::Sender<Bitcoin>,
+    /// Why other networks are not visible, by the name of their payments.
+    others: Mutex<BTreeMap<String, String>>,
+    warnings: Mutex<BTreeSet<String>>,
+    /// When the health was last asked for, in Unix seconds.
+    asked_at: AtomicU64,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Bitcoin {
+    is_watched: bool,
+    /// The time of the last successful look, in Unix seconds.
+    seen_at: Option<u64>,
+    /// Why the last look has failed.
+    failure: Option<String>,
+    /// Present if no source follows the shop's network.
+    other_network: Option<OtherNetwork>,
+}
+
+impl Sight {
+    /// Notes that a watcher will look at the bitcoin network.
+    pub(crate) fn start(&self) {
+        self.bitcoin.send_replace(Bitcoin { is_watched: true, ..Bitcoin::default() });
+    }
+
+    /// Notes a successful look at the bitcoin network.
+    pub(crate) fn saw(&self, now: u64) {
+        let seen = Bitcoin { is_watched: true, seen_at: Some(now), ..Bitcoin::default() };
+        if self.bitcoin.send_replace(seen).failure.is_some() {
+            tracing::info!("bitcoin payments are visible again");
+        }
+    }
+
+    /// Notes a failed look. The log contains only the first failure in a row.
+    pub(crate) fn failed(&self, error: String, other_network: Option<OtherNetwork>) {
+        self.bitcoin.send_modify(|it| {
+            if it.failure.is_none() {
+                tracing::error!(%error, "cannot see bitcoin payments: trying again");
+            }
+            (it.failure, it.other_network) = (Some(error), other_network);
+        });
+    }
+
+    /// Notes the result of a look for other `payments`, such as `payments on the chain`.
+    pub(crate) fn looked_for(&self, payments: &str, looked: &Result<(), impl ToString>) {
+        let mut others = self.others.lock();
+        match looked {
+            Ok(()) => others.remove(payments),
+            Err(error) => others.insert(payments.to_owned(), error.to_string()),
+        };
+    }
+
+    /// Tells the merchant something in the log, and in the health until the next start.
+    pub(crate) fn warn(&self, warning: String) {
+        if self.warnings.lock().insert(warning.clone()) {
+            tracing::warn!("{warning}");
+        }
+    }
+
+    /// Whether a program wants to know about the shop's health now.
+    pub(crate) fn is_monitored(&self, now: u64) -> bool {
+        now.saturating_sub(self.asked_at.load(Ordering::Relaxed)) < MONITOR_S
+    }
 }
 
 impl Shop {
     /// What keeps the shop from working now.
     pub fn health(&self) -> Health {
-        let lightning = self.lightning();
-        Health {
-            problems: lightning.and_then(|it| it.problem()).into_iter().collect(),
-            warnings: lightning.map(|it| it.warnings()).unwrap_or_default(),
+        let (sight, now) = (self.sight(), self.now().time);
+        sight.asked_at.store(now, Ordering::Relaxed);
+        let Bitcoin { is_watched, seen_at, failure, .. } = sight.bitcoin.borrow().clone();
+        let is_starting = is_watched && seen_at.is_none();
+        let failure = failure.or(is_starting.then(|| "the first look is under way".to_owned()));
+        let blind =
+            |payments: &str, cause: &str| format!("The shop cannot see {payments}: {cause}");
+        let mut problems = Vec::from_iter(failure.map(|cause| blind("bitcoin payments", &cause)));
+        problems.extend(sight.others.lock().iter().map(|(payments, cause)| blind(payments, cause)));
+        let mut warnings = Vec::from_iter(sight.warnings.lock().iter().cloned());
+        if let Some(lightning) = self.lightning() {
+            problems.extend(lightning.problem());
+            warnings.extend(lightning.warnings());
         }
+        Health { problems, warnings, last_look_s: seen_at.map(|time| now.saturating_sub(time)) }
+    }
+
+    /// Waits for the result of the first look at the bitcoin network, for at most 15 seconds. Without
+    /// a [watcher](crate::Sources::watch), it returns at once.
+    ///
+    /// # Errors
+    /// Fails if all sources follow another network. [`health`](Self::health) names other failures.
+    pub async fn first_look(&self) -> Result<(), OtherNetwork> {
+        let mut bitcoin = self.sight().bitcoin.subscribe();
+        let is_over = |it: &Bitcoin| !it.is_watched || it.seen_at.is_some() || it.failure.is_some();
+        drop(timeout(FIRST_LOOK, bitcoin.wait_for(is_over)).await);
+        bitcoin.borrow().other_network.clone().map_or(Ok(()), Err)
     }
 
     /// Whether the shop would notice a payment to a new bitcoin address.
-    pub(crate) fn sees_bitcoin(&self) -> bool {
-        self.height() > 0
+    pub(crate) async fn sees_bitcoin(&self) -> bool {
+        if self.first_look().await.is_err() {
+            return false;
+        }
+        match &*self.sight().bitcoin.borrow() {
+            Bitcoin { is_watched: false, .. } => self.height() > 0,
+            Bitcoin { seen_at: None, .. } => false,
+            Bitcoin { seen_at: Some(time), failure, .. } => {
+                failure.is_none() || self.now().time.saturating_sub(*time) < BLIND_SALES_S
+            }
+        }
     }
 }

@@ -38,6 +38,7 @@ mod rates;
 mod record;
 mod remittances;
 mod shop;
+mod sources;
 pub mod store;
 mod transfers;
 mod waiting;
@@ -50,7 +51,7 @@ pub use cashier::{Background, Cashier, CashierError, Preview};
 pub use clock::Clock;
 pub use coin_wallet::{CoinError, CoinWallet, PegRequest};
 pub use coins::{Account as CoinAccount, CoinPayout, watch as watch_coins};
-pub use deposits::{BitcoinNode, BitcoinNodeError, BitcoinSource, Esplora, EsploraError, watch};
+pub use deposits::watch;
 pub use health::Health;
 pub use id::{InvalidId, InvoiceId, QuoteId, RefundKey, TransferId};
 pub use issued::{IssuedMoney, IssuedOffer, Returns, follow as follow_issued};
@@ -69,5 +70,9 @@ pub use remittances::{
     RemittanceConfig,
 };
 pub use shop::{CreateError, NewInvoice, SHOP_ID, Shop, ShopConfig, open_store};
+pub use sources::{
+    BitcoinNode, BitcoinNodeError, BitcoinSource, Esplora, EsploraError, OtherNetwork, SourceError,
+    Sources, Unspent,
+};
 pub use transfers::{Purpose, Transfer};
 pub use wallet::{Attempt, Balance, Later, Order, Outcome, Wallet};

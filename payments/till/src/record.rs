@@ -33,6 +33,8 @@ const TIMELINE: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("tim
 const WAKEUPS: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("wakeups");
 /// The invoices that change with the next bitcoin block.
 const CONFIRMING: TableDefinition<'_, u128, ()> = TableDefinition::new("confirming");
+/// The invoices whose address the shop has not looked at since their end, by their last second.
+const UNSEEN_ENDS: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("unseen ends");
 const PAYMENT_HASHES: TableDefinition<'_, [u8; 32], u128> = TableDefinition::new("payment hashes");
 
 /// A Lightning invoice that a payer can pay (BOLT 11).
@@ -86,6 +88,10 @@ pub struct Record {
     /// The height of the newest bitcoin block when the invoice was made. Payments in earlier blocks
     /// belong to something else.
     pub(crate) created_tip: u32,
+    /// Whether the invoice has an address that the shop has not looked at since its end. It cannot
+    /// expire then, because a timely payment may be waiting.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_end_unseen: bool,
     /// The time and the height of the last notifications.
     reported: (u64, u32),
 }
@@ -109,6 +115,7 @@ impl Record {
             remittance: None,
             description_hash: None,
             is_public: false,
+            is_end_unseen: false,
             options: InvoiceOptions::default(),
         }
     }
@@ -117,6 +124,17 @@ impl Record {
     /// notifications belong.
     pub(crate) const fn reported(&self) -> (u64, u32) {
         self.reported
+    }
+
+    fn moment(&self, Now { time, tip }: Now) -> Moment<'_> {
+        let end = if self.is_end_unseen { self.invoice.terms.last_second() } else { u64::MAX };
+        Moment { invoice: &self.invoice, now: time.min(end), tip }
+    }
+
+    /// The state of the invoice at a moment.
+    pub(crate) fn summary(&self, now: Now) -> Summary {
+        let Moment { invoice, now, tip } = self.moment(now);
+        invoice.summary(now, tip)
     }
 
     /// Whether the price has a value in bitcoin. Otherwise, only issued money can pay it, and the amounts of the
@@ -178,12 +196,14 @@ pub(crate) struct Now {
 pub(crate) fn insert(transaction: &WriteTransaction, record: &Record) -> Result<(), StoreError> {
     let terms = &record.invoice.terms;
     let id = record.id.0;
-    store::put(&mut transaction.open_table(INVOICES)?, NAME, id, record)?;
+    let stored = Record { is_end_unseen: record.address.is_some(), ..record.clone() };
+    store::put(&mut transaction.open_table(INVOICES)?, NAME, id, &stored)?;
     transaction.open_table(TIMELINE)?.insert((terms.created_at, id), ())?;
     transaction.open_table(WAKEUPS)?.insert((terms.last_second().saturating_add(1), id), ())?;
     if let Some(address) = &record.address {
         let script = address.assume_checked_ref().script_pubkey();
         transaction.open_table(SCRIPTS)?.insert(script.as_bytes(), id)?;
+        transaction.open_table(UNSEEN_ENDS)?.insert((terms.last_second(), id), ())?;
     }
     for request in &record.requests {
         insert_hash(transaction, request, record.id)?;
@@ -236,10 +256,7 @@ pub(crate) fn update(
         insert_hash(transaction, request, id)?;
     }
     let (time, tip) = before.reported;
-    let happened = changes(
-        Moment { invoice: &before.invoice, now: time, tip },
-        Moment { invoice: &record.invoice, now: now.time, tip: now.tip },
-    );
+    let happened = changes(before.moment(Now { time, tip }), record.moment(now));
     record.reported = (now.time, now.tip);
     for change in &happened {
         audit::received(transaction, now.time, &record, change)?;
@@ -260,7 +277,9 @@ pub(crate) fn update(
 }
 
 /// Reports a damaged record in the log, and continues without it.
-fn readable(record: Result<Option<Record>, StoreError>) -> Result<Option<Record>, StoreError> {
+pub(crate) fn readable(
+    record: Result<Option<Record>, StoreError>,
+) -> Result<Option<Record>, StoreError> {
     match record {
         Err(error @ StoreError::Damaged { .. }) => {
             tracing::error!(%error, "an invoice is left out");
@@ -285,6 +304,43 @@ pub(crate) fn wake_up(
         update(transaction, InvoiceId(id), now, |_| {})?;
     }
     Ok(due.into_iter().map(|(_, id)| InvoiceId(id)).collect())
+}
+
+/// Lets an invoice expire, because the shop has looked at its address after its end.
+pub(crate) fn see_end(
+    transaction: &WriteTransaction,
+    id: InvoiceId,
+    now: Now,
+) -> Result<(), StoreError> {
+    if let Some(record) = update(transaction, id, now, |record| record.is_end_unseen = false)? {
+        transaction.open_table(UNSEEN_ENDS)?.remove((record.invoice.terms.last_second(), id.0))?;
+    }
+    Ok(())
+}
+
+/// The same for all invoices whose last second was before `time`. Returns their identifiers.
+pub(crate) fn see_ends(
+    transaction: &WriteTransaction,
+    time: u64,
+    now: Now,
+) -> Result<Vec<InvoiceId>, StoreError> {
+    let mut unseen = transaction.open_table(UNSEEN_ENDS)?;
+    let ids = unseen.extract_from_if(..(time, 0), |_, ()| true)?;
+    let ids = ids.map(|entry| Ok(InvoiceId(entry?.0.value().1)));
+    let ids = ids.collect::<Result<Vec<_>, redb::StorageError>>()?;
+    drop(unseen);
+    ids.iter().try_for_each(|&id| see_end(transaction, id, now))?;
+    Ok(ids)
+}
+
+/// The earliest last second of the invoices whose end the shop has not seen.
+pub(crate) fn first_unseen_end(read: &ReadTransaction) -> Result<Option<u64>, StoreError> {
+    Ok(read.open_table(UNSEEN_ENDS)?.first()?.map(|(key, _)| key.value().0))
+}
+
+/// The invoices whose end the shop has not seen.
+pub(crate) fn unseen(read: &ReadTransaction) -> Result<Vec<InvoiceId>, StoreError> {
+    read.open_table(UNSEEN_ENDS)?.iter()?.map(|entry| Ok(InvoiceId(entry?.0.value().1))).collect()
 }
 
 /// Updates the invoices that wait for confirmations. Returns their identifiers.
@@ -355,6 +411,12 @@ pub(crate) fn since(read: &ReadTransaction, time: u64) -> Result<Vec<Record>, St
     Ok(found)
 }
 
+/// The identifiers of the invoices that were made since a time in Unix seconds.
+pub(crate) fn ids_since(read: &ReadTransaction, time: u64) -> Result<Vec<InvoiceId>, StoreError> {
+    let timeline = read.open_table(TIMELINE)?;
+    timeline.range((time, 0)..)?.map(|entry| Ok(InvoiceId(entry?.0.value().1))).collect()
+}
+
 /// Reads invoices, the newest first.
 pub(crate) fn list(
     read: &ReadTransaction,
@@ -388,6 +450,7 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
     transaction.open_table(INVOICES)?;
     transaction.open_table(TIMELINE)?;
     transaction.open_table(SCRIPTS)?;
+    transaction.open_table(UNSEEN_ENDS)?;
     transaction.open_table(PAYMENT_HASHES)?;
     Ok(())
 }

@@ -24,7 +24,9 @@ use warpline_money::{
 
 use crate::{
     Clock, InvoiceId, Lightning, LightningPayment, MarketRate, Rates, RatesError, Record,
-    TransferId, audit, coins, deposits, http,
+    TransferId, audit, coins, deposits,
+    health::Sight,
+    http,
     issued::{self, LastLooks},
     journal, keys, once,
     record::{self, Now},
@@ -35,7 +37,7 @@ use crate::{
     webhooks::{self, Courier},
 };
 
-use self::settings::{HEIGHT, set_setting, setting};
+use self::settings::{HEIGHT, NEXT_ADDRESS, set_setting, setting};
 pub use config::{CreateError, NewInvoice, ShopConfig};
 pub(crate) use settings::{height_in, next_address};
 
@@ -72,6 +74,7 @@ struct Inner {
     transfers: Notify,
     quotes: Quotes,
     issued_looks: LastLooks,
+    sight: Sight,
 }
 
 impl fmt::Debug for Shop {
@@ -128,6 +131,7 @@ impl Shop {
             transfers: Notify::new(),
             quotes: Quotes::default(),
             issued_looks: LastLooks::default(),
+            sight: Sight::default(),
         };
         let shop = Self { inner: Arc::new(inner) };
         shop.note_settings().await?;
@@ -234,6 +238,32 @@ impl Shop {
         &self.inner.issued_looks
     }
 
+    pub(crate) fn sight(&self) -> &Sight {
+        &self.inner.sight
+    }
+
+    /// The number of the address that the next invoice gets.
+    pub(crate) fn next_address_index(&self) -> Result<u32, StoreError> {
+        Ok(settings::read(&self.store().read()?, NEXT_ADDRESS)?.unwrap_or_default())
+    }
+
+    /// Gives out no address up to the number `index`, because the network has seen that one.
+    pub(crate) async fn skip_used_address(&self, index: u32) -> Result<(), StoreError> {
+        let skip = self.store().write(move |transaction| {
+            let next: u32 = setting(transaction, NEXT_ADDRESS)?.unwrap_or_default();
+            set_setting(transaction, NEXT_ADDRESS, &next.max(index.saturating_add(1)))?;
+            Ok(next <= index)
+        });
+        if skip.await? {
+            self.sight().warn(
+                "The wallet has payments to addresses that this database has not given out. The shop skips \
+                 them. If this folder is an old copy, read docs/backup.md. Two shops must not share one account."
+                    .to_owned(),
+            );
+        }
+        Ok(())
+    }
+
     /// Tells the cashier and the pages about a changed transfer.
     pub(crate) fn transfer_changed(&self, id: TransferId) {
         self.inner.waiting.notify(id.0);
@@ -314,8 +344,7 @@ impl Shop {
 
     /// The state of an invoice now.
     pub fn summary(&self, record: &Record) -> Summary {
-        let Now { time, tip } = self.now();
-        record.invoice.summary(time, tip)
+        record.summary(self.now())
     }
 
     /// Records a decision about an invoice. `by` is the label of the key of the request. `None` if

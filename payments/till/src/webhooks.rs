@@ -207,7 +207,7 @@ fn describe(record: &Record, change: Option<&Change>) -> Option<(&'static str, V
         })
     };
     let (time, tip) = record.reported();
-    let summary = record.invoice.summary(time, tip);
+    let summary = record.summary(crate::record::Now { time, tip });
     let has_overpaid = summary.overpaid > Msat::ZERO;
     let is_marked = record.invoice.decision.is_some();
     Some(match change {

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use serde::{Deserialize, Serialize};
 use warpline_limits::FileLimit;
-use warpline_till::{BitcoinNode, BitcoinSource, Esplora};
+use warpline_till::{BitcoinNode, BitcoinSource, Sources};
 
 use super::Settings;
 use crate::folder::SETTINGS;
@@ -25,6 +25,22 @@ pub(crate) enum Server {
     Esplora(String),
     /// `ssl://HOST:PORT` or `tcp://HOST:PORT`.
     Electrum(String),
+}
+
+impl Server {
+    /// The address, if it fits the kind of the server.
+    fn url(&self) -> anyhow::Result<&str> {
+        let (url, name, schemes, example) = match self {
+            Self::Esplora(url) => (url, "esplora", ["https://", "http://"], "https://HOST/api"),
+            Self::Electrum(url) => (url, "electrum", ["ssl://", "tcp://"], "ssl://HOST:50002"),
+        };
+        ensure!(
+            schemes.iter().any(|scheme| url.to_ascii_lowercase().starts_with(scheme)),
+            "`{name}` needs an address such as `{example}`, found `{}`",
+            warpline_http::shown(url)
+        );
+        Ok(url)
+    }
 }
 
 /// The bitcoin node that the shop asks.
@@ -71,21 +87,27 @@ impl Settings {
         electrum.chain(list(&self.esplora).into_iter().map(Server::Esplora)).collect()
     }
 
-    /// The source of news about the bitcoin network.
-    pub(crate) fn source(&self) -> anyhow::Result<BitcoinSource> {
+    /// The sources of news about the bitcoin network.
+    pub(crate) fn sources(&self) -> anyhow::Result<Sources> {
+        let servers = self.servers();
         let Some(node) = &self.node else {
-            return match self.servers().first() {
-                Some(Server::Esplora(url)) => Ok(BitcoinSource::Esplora(Esplora::new(url))),
-                Some(Server::Electrum(_)) | None => bail!("{SETTINGS}: add `esplora` or [node]"),
-            };
+            ensure!(!servers.is_empty(), "{SETTINGS}: add `esplora`, `electrum` or [node]");
+            let urls = servers.iter().map(Server::url).collect::<anyhow::Result<Vec<_>>>()?;
+            return Sources::servers(&urls).context(SETTINGS);
         };
+        if !servers.is_empty() {
+            tracing::warn!(
+                "{SETTINGS}: with [node], the shop asks no `esplora` or `electrum` server"
+            );
+        }
         let url = format!("http://{}:{}", node.host, node.port);
-        Ok(BitcoinSource::Node(match &node.cookie {
+        let node = match &node.cookie {
             Some(cookie) => BitcoinNode::with_cookie(&url, cookie.clone()),
             None => {
                 let (user, password) = node.login()?;
                 BitcoinNode::new(&url, &user, &password)
             }
-        }))
+        };
+        Ok(BitcoinSource::Node(node).into())
     }
 }

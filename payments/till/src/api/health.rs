@@ -19,5 +19,6 @@ pub(super) async fn server(_: Caller, State(shop): State<Shop>) -> Json<Value> {
         "fullySynched": health.problems.is_empty(),
         "problems": health.problems,
         "warnings": health.warnings,
+        "secondsSinceLastLook": health.last_look_s,
     }))
 }

@@ -15,7 +15,7 @@ use warpline_coin::{Block, ChainNodeError, Fate, SignedTransaction};
 use warpline_money::{Msat, TransferState, TransferStep};
 
 use super::{CoinError, CoinWallet, Outgoing, PATIENCE, PegRequest, payment::Progress};
-use crate::{BitcoinSource, Transfer, TransferId, audit::Cause, journal::Kind, transfers};
+use crate::{Sources, Transfer, TransferId, audit::Cause, journal::Kind, transfers};
 
 sol! {
     struct Request { address sender; uint64 amount; uint8 state; uint64 maxFee; bytes script; }
@@ -44,11 +44,7 @@ impl CoinWallet {
         self.on_chain(|it| {
             let named = BlockHash::from_byte_array(it.node.newest()?.parent_beacon_block_root.0);
             for hash in [genesis_block(it.shop.config().network).block_hash(), named] {
-                let is_known = match it.bitcoin()? {
-                    BitcoinSource::Node(node) => node.header(hash)?.is_some(),
-                    BitcoinSource::Esplora(server) => server.has_block(hash)?,
-                };
-                if !is_known {
+                if !it.bitcoin()?.has_block(hash)? {
                     return Err(CoinError::OtherNetwork);
                 }
             }
@@ -207,23 +203,25 @@ impl CoinWallet {
     ) -> Result<Option<(Txid, Msat)>, CoinError> {
         let to = self.receiver(transfer)?;
         let amounts = transfer.amount.minus(transfer.max_fee)..=transfer.amount;
-        let node = match self.bitcoin()? {
-            BitcoinSource::Node(node) => node,
-            BitcoinSource::Esplora(server) => {
-                return Ok(server.confirmed(&to)?.into_iter().find(|(_, it)| amounts.contains(it)));
-            }
-        };
         let script = to.script_pubkey();
-        for height in heights {
-            for transaction in node.block_at(height)?.txdata {
-                let outputs = transaction.output.iter().filter(|it| it.script_pubkey == script);
-                let mut values = outputs.map(|it| Msat::from_sat(it.value.to_sat()));
-                if let Some(paid) = values.find(|it| amounts.contains(it)) {
-                    return Ok(Some((transaction.compute_txid(), paid)));
+        let paid = |outputs: &[bitcoin::TxOut]| {
+            let outputs = outputs.iter().filter(|it| it.script_pubkey == script);
+            outputs.map(|it| Msat::from_sat(it.value.to_sat())).find(|it| amounts.contains(it))
+        };
+        let in_blocks = |node: &crate::BitcoinNode| {
+            for height in heights {
+                for transaction in node.block_at(height)?.txdata {
+                    if let Some(paid) = paid(&transaction.output) {
+                        return Ok(Some((transaction.compute_txid(), paid)));
+                    }
                 }
             }
-        }
-        Ok(None)
+            Ok(None)
+        };
+        Ok(self.bitcoin()?.ask(in_blocks, |server| {
+            let mut confirmed = server.history(&to, 0)?.into_iter().filter(|it| it.block.is_some());
+            Ok(confirmed.find_map(|it| Some((it.txid, paid(&it.outputs)?))))
+        })?)
     }
 
     fn receiver(&self, transfer: &Transfer) -> Result<bitcoin::Address, CoinError> {
@@ -236,14 +234,11 @@ impl CoinWallet {
             .map_err(|_| CoinError::OtherNetwork)
     }
 
-    fn bitcoin(&self) -> Result<&BitcoinSource, CoinError> {
+    fn bitcoin(&self) -> Result<&Sources, CoinError> {
         self.bitcoin.as_ref().ok_or(CoinError::NoBitcoinSource)
     }
 
     fn bitcoin_height(&self) -> Result<u32, CoinError> {
-        Ok(match self.bitcoin()? {
-            BitcoinSource::Node(node) => node.best_block()?.0,
-            BitcoinSource::Esplora(server) => server.height()?,
-        })
+        Ok(self.bitcoin()?.height()?)
     }
 }

@@ -94,6 +94,8 @@ pub async fn follow(shop: Shop, node: ChainNode, money: IssuedMoney) {
         let look = follower.look().await;
         let result = look.as_ref().map_err(FollowError::public).copied();
         follower.shop.issued_looks().set(&money, result);
+        let payments = format!("payments with the token {}", money.token);
+        follower.shop.sight().looked_for(&payments, &look);
         let pause = looks.pause(&look);
         sleep(pause).await;
     }

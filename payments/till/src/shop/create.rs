@@ -50,6 +50,7 @@ impl Shop {
         options: InvoiceOptions,
     ) -> Result<Record, CreateError> {
         let config = self.config();
+        let has_network = config.payout.is_some() && !new.is_public && self.sees_bitcoin().await;
         let Now { time, tip } = self.now();
         let (amount, rate) = match &new.quote {
             Some(quote) => {
@@ -70,7 +71,6 @@ impl Shop {
         record.options = options;
         let has_lightning = self.has_lightning() && record.takes_lightning();
         let min_bitcoin = if has_lightning { config.min_bitcoin } else { MIN_OUTPUT };
-        let has_network = self.sees_bitcoin();
         let payout = config.payout.clone().filter(|_| amount >= min_bitcoin && has_network);
         let takes = |it| !new.is_public && record.has_bitcoin_price() && record.options.allows(it);
         let payout = payout.filter(|_| takes(Method::Bitcoin));

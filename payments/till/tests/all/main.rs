@@ -19,4 +19,5 @@ mod rates;
 mod refunds;
 mod remittances;
 mod screening;
+mod sources;
 mod world;

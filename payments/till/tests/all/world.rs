@@ -18,12 +18,12 @@ use tempfile::TempDir;
 use tokio::{net::TcpListener, task::JoinHandle, time::sleep};
 use warpline_bank::BankAccount;
 use warpline_coin::ChainNode;
-use warpline_money::{Currency, Margin};
-use warpline_regtest::Regtest;
+use warpline_money::{Currency, Margin, Status};
+use warpline_regtest::{Regtest, Servers};
 use warpline_till::{
-    BitcoinNode, BitcoinSource, Cashier, Clock, Esplora, InvoiceId, IssuedMoney, KeyInfo,
-    Lightning, Partner, Payout, Permission, Policy, Rates, Record, RemittanceConfig, Shop,
-    ShopConfig, Wallet, api, follow_issued, open_store, pages, watch,
+    BitcoinNode, BitcoinSource, Cashier, Clock, InvoiceId, IssuedMoney, KeyInfo, Lightning,
+    Partner, Payout, Permission, Policy, Rates, Record, RemittanceConfig, Shop, ShopConfig,
+    Sources, Wallet, api, follow_issued, open_store, pages,
 };
 
 use crate::node::FakeNode;
@@ -35,9 +35,18 @@ pub(crate) const TPUB: &str = "tpubDC5FSnBiZDMmhiuCmWAYsLwgLYrrT9rAqvTySfuCCrgsW
 /// Tests wait at most this long for something that happens in the background.
 const PATIENCE: Duration = Duration::from_secs(60);
 
+/// How a shop sees the bitcoin network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Via {
+    Node,
+    Esplora,
+    Electrum,
+}
+
 pub(crate) struct World {
     pub(crate) bitcoin: Regtest,
-    has_esplora: bool,
+    /// The servers of a simulated network that the shop asks, with their protocols.
+    pub(crate) servers: Vec<(Servers, Via)>,
     pub(crate) shop: Shop,
     pub(crate) node: Option<Arc<FakeNode>>,
     chain: Option<ChainNode>,
@@ -59,11 +68,23 @@ impl World {
         Self::open(Regtest::start().await.unwrap(), node, |_, _| {}).await.started().await
     }
 
-    /// A shop that asks an Esplora server, and not a bitcoin node.
-    pub(crate) async fn with_esplora() -> Self {
-        let mut world = Self::open(Regtest::simulate().await.unwrap(), None, |_, _| {}).await;
-        world.has_esplora = true;
-        world.started().await
+    /// A shop whose clock agrees with the network's. Each of `ways` gets servers of its own. Without any,
+    /// the shop asks a node, which can be Bitcoin Core.
+    pub(crate) async fn watching(ways: &[Via]) -> Self {
+        let bitcoin = match ways {
+            [] => Regtest::start().await,
+            _ => Regtest::simulate().await,
+        };
+        let mut world = Self::open(bitcoin.unwrap(), None, |_, _| {}).await;
+        for &via in ways {
+            world.servers.push((world.bitcoin.servers().await.unwrap(), via));
+        }
+        // The simulated blocks of the start are a second apart, so they reach into the future.
+        world.bitcoin.advance(200);
+        let now = std::time::UNIX_EPOCH.elapsed().unwrap().as_secs() + 200;
+        world.clock = Arc::new(AtomicU64::new(now));
+        world.reopen(|_| {}, |_| {}).await;
+        world
     }
 
     /// A shop with Lightning that asks a command or a server about payments, for at most `time_limit`.
@@ -116,7 +137,7 @@ impl World {
         let key = shop.create_key(KeyInfo::new("test", &Permission::ALL)).await.unwrap();
         Self {
             bitcoin,
-            has_esplora: false,
+            servers: Vec::new(),
             shop,
             node,
             chain: None,
@@ -134,15 +155,25 @@ impl World {
         self
     }
 
-    async fn start(&mut self) {
-        let address = format!("http://{}", self.bitcoin.address());
-        let source = match self.has_esplora {
-            true => BitcoinSource::Esplora(Esplora::new(&address)),
-            false => BitcoinSource::Node(BitcoinNode::new(&address, "user", "password")),
+    pub(crate) fn sources(&self) -> Sources {
+        let node =
+            |url: &str| BitcoinSource::Node(BitcoinNode::new(url, "user", "password")).into();
+        let url = |(servers, via): &(Servers, Via)| match via {
+            Via::Electrum => servers.electrum(),
+            _ => servers.http(),
         };
+        match &self.servers[..] {
+            [] => node(&format!("http://{}", self.bitcoin.address())),
+            [(servers, Via::Node)] => node(&servers.http()),
+            all => Sources::servers(&all.iter().map(url).collect::<Vec<_>>()).unwrap(),
+        }
+    }
+
+    async fn start(&mut self) {
+        let sources = self.sources();
         let shop = self.shop.clone();
         self.tasks.push(tokio::spawn(async move { shop.run().await }));
-        self.tasks.push(tokio::spawn(watch(self.shop.clone(), source)));
+        self.tasks.push(tokio::spawn(sources.watch(self.shop.clone())));
         for money in self.shop.config().issued.clone() {
             let chain = self.chain.clone().unwrap();
             self.tasks.push(tokio::spawn(follow_issued(self.shop.clone(), chain, money)));
@@ -154,7 +185,9 @@ impl World {
         self.pages = self.serve(pages::routes(self.shop.clone())).await;
         // The watcher knows the network from here on.
         let height = self.bitcoin.height();
-        self.until("the shop sees the network", || self.shop.height() == height).await;
+        self.shop.first_look().await.unwrap();
+        let sees = || self.shop.height() == height && self.shop.health().last_look_s.is_some();
+        self.until("the shop sees the network", sees).await;
     }
 
     pub(crate) async fn serve(&mut self, routes: Router) -> String {
@@ -189,8 +222,25 @@ impl World {
         self.start().await;
     }
 
+    /// Puts the shop's clock forward, and waits until the shop has seen the invoices that end.
     pub(crate) fn advance(&self, seconds: u64) {
-        self.clock.fetch_add(seconds, Ordering::Relaxed);
+        let now = self.clock.fetch_add(seconds, Ordering::Relaxed) + seconds;
+        let is_unseen = |it: &Record| {
+            it.invoice.terms.last_second() < now && self.shop.summary(it).status == Status::New
+        };
+        warpline_testkit::wait_for("the ends of invoices", || {
+            self.shop.list(0, 1, is_unseen).unwrap().is_empty().then_some(())
+        });
+    }
+
+    /// Puts the clocks of the shop and of the network forward, without waiting.
+    pub(crate) fn skip(&self, seconds: u32) {
+        self.bitcoin.advance(seconds);
+        self.clock.fetch_add(seconds.into(), Ordering::Relaxed);
+    }
+
+    pub(crate) fn clock(&self) -> Arc<AtomicU64> {
+        Arc::clone(&self.clock)
     }
 
     /// Waits until `is_true`.

@@ -1,0 +1,258 @@
+//! The sources of news about the bitcoin network: a node, or Esplora and Electrum servers.
+//!
+//! A server sees the shop's addresses, and can hide or invent payments. All calls block.
+
+mod electrum;
+mod esplora;
+mod server;
+
+use std::{thread, time::Duration};
+
+use bitcoin::{BlockHash, FeeRate, Network, OutPoint, ScriptBuf, Transaction, TxOut, Txid};
+pub use warpline_bitcoind::{BitcoinNode, BitcoinNodeError};
+use warpline_http::{Failure, shown};
+
+pub use self::esplora::{Esplora, EsploraError};
+pub(crate) use self::{
+    electrum::Electrum,
+    server::{Listed, Server},
+};
+
+/// How often [`Sources::unspent`] asks the servers about the same scripts.
+const ATTEMPTS: u32 = 8;
+/// The scripts for which [`Sources::unspent`] asks one server before it may change to another.
+const SCRIPTS_AT_ONCE: usize = 10;
+
+/// The source of news about the bitcoin network.
+#[derive(Clone, Debug)]
+pub enum BitcoinSource {
+    /// A bitcoin node.
+    Node(BitcoinNode),
+    /// A server that speaks Esplora's protocol.
+    Esplora(Esplora),
+}
+
+/// A bitcoin node, or servers that stand in for each other. Cheap to clone.
+#[derive(Clone, Debug)]
+pub struct Sources(pub(crate) Kind);
+
+#[derive(Clone, Debug)]
+pub(crate) enum Kind {
+    Node(BitcoinNode),
+    /// At least one.
+    Servers(Vec<Server>),
+}
+
+/// An output that no transaction spends.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Unspent {
+    /// The transaction, and the number of the output.
+    pub outpoint: OutPoint,
+    /// The amount and the script.
+    pub output: TxOut,
+    /// The height of its block; `None` if it is in the mempool.
+    pub height: Option<u32>,
+}
+
+/// A source follows another network than the shop.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the shop uses the network {expected}, but {source_name} follows {}: correct the node or the server in \
+     till.toml",
+    found.map_or("an unknown network".to_owned(), |it| it.to_string())
+)]
+#[non_exhaustive]
+pub struct OtherNetwork {
+    /// The node or the server, without the secrets of its URL.
+    pub source_name: String,
+    /// The network of the shop.
+    pub expected: Network,
+    /// The network of the source.
+    pub found: Option<Network>,
+}
+
+/// A source cannot be used. No message contains the secrets of a URL.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum SourceError {
+    /// The bitcoin node does not answer as expected.
+    #[error(transparent)]
+    Node(#[from] BitcoinNodeError),
+    /// A server does not answer, or refuses all requests for now.
+    #[error(transparent)]
+    Unreachable(#[from] warpline_http::Error),
+    /// The connection to an Electrum server has broken, or the server is overloaded.
+    #[error("lost the connection to {url}: {reason}")]
+    Disconnected {
+        /// The server.
+        url: String,
+        /// The cause.
+        reason: String,
+    },
+    /// A server refuses one request, for example about an address with too many transactions.
+    #[error("{url} refuses the request: {reason}")]
+    Refused {
+        /// The server.
+        url: String,
+        /// The server's explanation.
+        reason: String,
+    },
+    /// The answer of a server does not follow its protocol.
+    #[error("the answer of {url} is incomprehensible: check the address of the server")]
+    Format {
+        /// The server.
+        url: String,
+    },
+    /// A text is not the address of a server.
+    #[error(
+        "expected a server such as `https://mempool.space/api`, `ssl://HOST:PORT` or `tcp://HOST:PORT`, found `{0}`"
+    )]
+    Url(String),
+    /// The source follows another network.
+    #[error(transparent)]
+    OtherNetwork(#[from] OtherNetwork),
+    /// The source lacks blocks.
+    #[error("{source_name} is at block {height} of {newest}: wait until it has caught up")]
+    Behind {
+        /// The node or the server.
+        source_name: String,
+        /// The height of its newest block.
+        height: u32,
+        /// The height of the newest block that the shop or the source knows of.
+        newest: u32,
+    },
+}
+
+impl SourceError {
+    /// The pause that the server asks for.
+    pub(crate) fn retry_after(&self) -> Option<Duration> {
+        match self {
+            Self::Unreachable(error) => match error.failure {
+                Failure::Status { retry_after, .. } => retry_after,
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+}
+
+impl From<BitcoinSource> for Sources {
+    fn from(source: BitcoinSource) -> Self {
+        Self(match source {
+            BitcoinSource::Node(node) => Kind::Node(node),
+            BitcoinSource::Esplora(server) => Kind::Servers(vec![Server::Esplora(server)]),
+        })
+    }
+}
+
+impl Sources {
+    /// Servers in the order in which the shop tries them: `https://` or `http://` for Esplora, and
+    /// `ssl://HOST:PORT` or `tcp://HOST:PORT` for Electrum. This call needs no network.
+    ///
+    /// # Errors
+    /// Fails if the list is empty, or if an address has another form.
+    pub fn servers(urls: &[impl AsRef<str>]) -> Result<Self, SourceError> {
+        let has_port = |host: &str| {
+            let split = host.trim_end_matches('/').rsplit_once(':');
+            split.is_some_and(|(host, port)| !host.is_empty() && port.parse::<u16>().is_ok())
+        };
+        let server = |url: &str| match url.to_ascii_lowercase().split_once("://") {
+            Some(("http" | "https", _)) => Ok(Server::Esplora(Esplora::new(url))),
+            Some(("tcp" | "ssl", host)) if has_port(host) => {
+                Ok(Server::Electrum(Electrum::new(&url.to_ascii_lowercase())))
+            }
+            _ => Err(SourceError::Url(shown(url))),
+        };
+        let servers = urls.iter().map(|url| server(url.as_ref())).collect::<Result<Vec<_>, _>>()?;
+        match servers.is_empty() {
+            true => Err(SourceError::Url(String::new())),
+            false => Ok(Self(Kind::Servers(servers))),
+        }
+    }
+
+    /// The height of the newest block.
+    ///
+    /// # Errors
+    /// Fails if no source answers.
+    pub fn height(&self) -> Result<u32, SourceError> {
+        self.ask(|node| Ok(node.best_block()?.0), Server::height)
+    }
+
+    /// The fee rate for a confirmation within `blocks`, and at least 1 sat/vB.
+    ///
+    /// # Errors
+    /// Fails if no source answers.
+    pub fn fee_rate(&self, blocks: u32) -> Result<FeeRate, SourceError> {
+        let rate = self.ask(|node| Ok(node.fee_rates(blocks)?.1), |it| it.fee_rate(blocks))?;
+        Ok(rate.max(FeeRate::from_sat_per_vb_u32(1)))
+    }
+
+    /// Sends a transaction to the network.
+    ///
+    /// # Errors
+    /// Fails if no source takes it. Sources also refuse a transaction that is in a block already.
+    pub fn broadcast(&self, transaction: &Transaction) -> Result<Txid, SourceError> {
+        self.ask(|node| node.send(transaction).map(drop), |it| it.broadcast(transaction))?;
+        Ok(transaction.compute_txid())
+    }
+
+    /// The unspent outputs of scripts, without those that a transaction in the mempool spends.
+    ///
+    /// A node finds only outputs in blocks, and needs minutes on the main network. A public Esplora
+    /// server gets one request a second, for one script.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer, or if all servers fail for about four minutes.
+    pub fn unspent(&self, scripts: &[ScriptBuf]) -> Result<Vec<Unspent>, SourceError> {
+        let servers = match &self.0 {
+            Kind::Servers(servers) => servers,
+            Kind::Node(node) => {
+                let mut unspent = Vec::new();
+                for (outpoint, output, height) in node.scan(scripts)? {
+                    if node.is_unspent(outpoint)? {
+                        unspent.push(Unspent { outpoint, output, height: Some(height) });
+                    }
+                }
+                return Ok(unspent);
+            }
+        };
+        let (mut unspent, mut turn) = (Vec::new(), 0);
+        for scripts in scripts.chunks(SCRIPTS_AT_ONCE) {
+            let mut failures = 0;
+            unspent.extend(loop {
+                let error = match servers[turn % servers.len()].unspent(scripts) {
+                    Ok(found) => break found,
+                    Err(error) => error,
+                };
+                (failures, turn) = (failures + 1, turn + 1);
+                if failures == ATTEMPTS {
+                    return Err(error);
+                }
+                tracing::warn!(%error, "trying again");
+                let pause = Duration::from_secs(1 << failures);
+                thread::sleep(pause.max(error.retry_after().unwrap_or_default().min(pause * 10)));
+            });
+        }
+        Ok(unspent)
+    }
+
+    /// Whether a source knows this block. An Electrum server knows only the first and the recent ones.
+    pub(crate) fn has_block(&self, hash: BlockHash) -> Result<bool, SourceError> {
+        self.ask(|node| Ok(node.header(hash)?.is_some()), |it| it.has_block(hash))
+    }
+
+    /// Asks the node, or the servers until one answers. The error is that of the first server.
+    pub(crate) fn ask<T>(
+        &self,
+        of_node: impl FnOnce(&BitcoinNode) -> Result<T, BitcoinNodeError>,
+        of_server: impl Fn(&Server) -> Result<T, SourceError>,
+    ) -> Result<T, SourceError> {
+        match &self.0 {
+            Kind::Node(node) => Ok(of_node(node)?),
+            Kind::Servers(servers) => of_server(&servers[0]).or_else(|first| {
+                servers[1..].iter().find_map(|it| of_server(it).ok()).ok_or(first)
+            }),
+        }
+    }
+}

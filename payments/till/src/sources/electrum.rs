@@ -1,0 +1,381 @@
+//! A client for version 1.4 of the Electrum protocol: JSON-RPC in lines, with notifications.
+
+use std::{
+    collections::HashSet,
+    fmt,
+    io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _},
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::{Duration, Instant},
+};
+
+use bitcoin::{
+    Address, Amount, BlockHash, OutPoint, Script, ScriptBuf, Transaction, TxOut, Txid,
+    block::Header,
+    consensus::{
+        Decodable,
+        encode::{deserialize_hex, serialize_hex},
+    },
+    hashes::{Hash as _, sha256},
+    hex::DisplayHex as _,
+};
+use parking_lot::Mutex;
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use warpline_http::{Connection, Request, shown};
+
+use super::{Listed, SourceError, Unspent};
+
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long the client listens for notifications in one call.
+const LISTEN: Duration = Duration::from_millis(50);
+/// The longest message in bytes. A transaction has at most 8 million hexadecimal digits.
+const MAX_LINE: u64 = 10 << 20;
+/// The most transactions of one address. No payer needs so many.
+const MAX_HISTORY: usize = 1_000;
+/// The blocks among which [`Electrum::has_block`] searches: the most in one answer.
+const RECENT_BLOCKS: u32 = 2_016;
+/// The codes with which ElectrumX tells a client to slow down.
+const OVERLOADED: [i64; 2] = [-101, -102];
+
+/// An Electrum server. Clones share one connection, which opens on demand.
+#[derive(Clone)]
+pub(crate) struct Electrum {
+    url: Arc<str>,
+    session: Arc<Mutex<Option<Session>>>,
+    requests: Arc<AtomicU64>,
+}
+
+struct Session {
+    connection: BufReader<Connection>,
+    /// The beginning of a message whose end has not arrived.
+    line: Vec<u8>,
+    last_id: u64,
+    /// The hashes of the scripts that the server reports on.
+    subscribed: HashSet<String>,
+    news: News,
+}
+
+/// What a server has reported since the last question.
+#[derive(Debug, Default)]
+pub(crate) struct News {
+    /// The connection is new, so the client has missed reports, and has no subscriptions.
+    pub(crate) is_new_connection: bool,
+    /// The height of a new block.
+    pub(crate) height: Option<u32>,
+    /// The [keys](Electrum::key) of the scripts whose history has changed.
+    pub(crate) changed: HashSet<String>,
+}
+
+#[derive(Deserialize)]
+struct Entry {
+    tx_hash: Txid,
+    /// Zero or -1 in the mempool.
+    height: i64,
+}
+
+#[derive(Deserialize)]
+struct Coin {
+    tx_hash: Txid,
+    tx_pos: u32,
+    height: i64,
+    value: u64,
+}
+
+#[derive(Deserialize)]
+struct Tip {
+    height: u32,
+}
+
+#[derive(Deserialize)]
+struct Headers {
+    hex: String,
+}
+
+fn in_block(height: i64) -> Option<u32> {
+    u32::try_from(height).ok().filter(|&height| height > 0)
+}
+
+impl fmt::Debug for Electrum {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Electrum").field("url", &self.name()).finish_non_exhaustive()
+    }
+}
+
+impl Session {
+    /// Sends requests without waiting between them, and returns the answers in their order.
+    fn exchange(&mut self, method: &str, params: &[Value]) -> io::Result<Vec<Value>> {
+        let (first, mut text) = (self.last_id + 1, String::new());
+        for params in params {
+            self.last_id += 1;
+            let call =
+                json!({ "jsonrpc": "2.0", "id": self.last_id, "method": method, "params": params });
+            text += &format!("{call}\n");
+        }
+        let connection = self.connection.get_mut();
+        connection.set_deadline(Instant::now() + TIMEOUT);
+        connection.write_all(text.as_bytes())?;
+        connection.flush()?;
+        let mut answers = vec![Value::Null; params.len()];
+        while answers.contains(&Value::Null) {
+            let message = self.next_message()?;
+            if message["error"]["code"].as_i64().is_some_and(|it| OVERLOADED.contains(&it)) {
+                return Err(io::Error::other("the server is overloaded, or limits this client"));
+            }
+            let index = message["id"].as_u64().and_then(|id| id.checked_sub(first));
+            if let Some(answer) = index.and_then(|it| answers.get_mut(usize::try_from(it).ok()?)) {
+                *answer = message;
+            }
+        }
+        Ok(answers)
+    }
+
+    /// Reads a message, and notes it if it is a notification.
+    fn next_message(&mut self) -> io::Result<Value> {
+        let room = MAX_LINE.saturating_sub(self.line.len() as u64);
+        (&mut self.connection).take(room).read_until(b'\n', &mut self.line)?;
+        if self.line.last() != Some(&b'\n') {
+            return Err(io::Error::other("the server has closed it, or a message is too long"));
+        }
+        let message = serde_json::from_slice::<Value>(&std::mem::take(&mut self.line));
+        let message = message.map_err(|_| io::Error::other("this is no Electrum server"))?;
+        let subject = &message["params"][0];
+        match message["method"].as_str() {
+            Some("blockchain.headers.subscribe") => {
+                self.news.height = Tip::deserialize(subject).ok().map(|tip| tip.height);
+            }
+            Some("blockchain.scripthash.subscribe") => {
+                let key = subject.as_str().and_then(|key| self.subscribed.get(key));
+                self.news.changed.extend(key.cloned());
+            }
+            _ => {}
+        }
+        Ok(message)
+    }
+}
+
+impl Electrum {
+    pub(super) fn new(url: &str) -> Self {
+        Self { url: url.into(), session: Arc::default(), requests: Arc::default() }
+    }
+
+    /// The name of a script in the protocol: its SHA-256 hash, reversed.
+    pub(crate) fn key(script: &Script) -> String {
+        let mut hash = sha256::Hash::hash(script.as_bytes()).to_byte_array();
+        hash.reverse();
+        hash.to_lower_hex_string()
+    }
+
+    pub(super) fn name(&self) -> String {
+        shown(&self.url)
+    }
+
+    pub(super) fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
+    }
+
+    /// Runs `work` on the connection, and closes the connection if that fails.
+    fn with_session<T>(
+        &self,
+        work: impl FnOnce(&mut Session) -> io::Result<T>,
+    ) -> Result<T, SourceError> {
+        let lost = |error: io::Error| SourceError::Disconnected {
+            url: self.name(),
+            reason: match error.kind() {
+                ErrorKind::TimedOut | ErrorKind::WouldBlock => "no answer in time".to_owned(),
+                _ => error.to_string(),
+            },
+        };
+        let mut kept = self.session.lock();
+        let mut session = match kept.take() {
+            Some(session) => session,
+            None => {
+                let connection = Connection::open(&self.url, Instant::now() + TIMEOUT)?;
+                let mut session = Session {
+                    connection: BufReader::new(connection),
+                    line: Vec::new(),
+                    last_id: 0,
+                    subscribed: HashSet::new(),
+                    news: News { is_new_connection: true, ..News::default() },
+                };
+                let hello = session.exchange("server.version", &[json!(["warpline", "1.4"])]);
+                hello
+                    .map_err(lost)?
+                    .into_iter()
+                    .try_for_each(|it| self.read::<Value>(it).map(drop))?;
+                session
+            }
+        };
+        let result = work(&mut session).map_err(lost)?;
+        *kept = Some(session);
+        Ok(result)
+    }
+
+    fn read<T: DeserializeOwned>(&self, mut answer: Value) -> Result<T, SourceError> {
+        let error = &answer["error"];
+        if !error.is_null() {
+            let reason = error["message"].as_str().or(error.as_str()).unwrap_or_default();
+            let reason = Request::get(&self.url).quote(reason);
+            return Err(SourceError::Refused { url: self.name(), reason });
+        }
+        serde_json::from_value(answer["result"].take()).map_err(|_| self.incomprehensible())
+    }
+
+    fn incomprehensible(&self) -> SourceError {
+        SourceError::Format { url: self.name() }
+    }
+
+    fn calls<T: DeserializeOwned>(
+        &self,
+        method: &str,
+        params: &[Value],
+    ) -> Result<Vec<T>, SourceError> {
+        self.requests.fetch_add(params.len() as u64, Ordering::Relaxed);
+        let answers = self.with_session(|session| session.exchange(method, params))?;
+        answers.into_iter().map(|answer| self.read(answer)).collect()
+    }
+
+    fn call<T: DeserializeOwned>(&self, method: &str, params: Value) -> Result<T, SourceError> {
+        self.calls(method, &[params])?.pop().ok_or_else(|| self.incomprehensible())
+    }
+
+    fn decoded<T: Decodable>(&self, method: &str, params: Value) -> Result<T, SourceError> {
+        deserialize_hex(&self.call::<String>(method, params)?).map_err(|_| self.incomprehensible())
+    }
+
+    /// Takes the server's notifications. It sends no request.
+    pub(crate) fn news(&self) -> Result<News, SourceError> {
+        self.with_session(|session| {
+            session.connection.get_ref().set_deadline(Instant::now() + LISTEN);
+            loop {
+                match session.next_message() {
+                    Err(it) if matches!(it.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) => {
+                        return Ok(std::mem::take(&mut session.news));
+                    }
+                    message => drop(message?),
+                }
+            }
+        })
+    }
+
+    /// Asks the server to report changes of a script in [`news`](Self::news). Returns false if the
+    /// script is known to have no history.
+    pub(crate) fn subscribe(&self, script: &Script) -> Result<bool, SourceError> {
+        let key = Self::key(script);
+        if !self.with_session(|session| Ok(session.subscribed.insert(key.clone())))? {
+            return Ok(true);
+        }
+        let status = self.call::<Option<String>>("blockchain.scripthash.subscribe", json!([key]));
+        if status.is_err()
+            && let Some(session) = &mut *self.session.lock()
+        {
+            session.subscribed.remove(&key);
+        }
+        Ok(status?.is_some())
+    }
+
+    pub(super) fn first_block(&self) -> Result<BlockHash, SourceError> {
+        Ok(self.header(0)?.block_hash())
+    }
+
+    fn header(&self, height: u32) -> Result<Header, SourceError> {
+        self.decoded("blockchain.block.header", json!([height]))
+    }
+
+    /// It also asks the server to report new blocks in [`news`](Self::news).
+    pub(super) fn height(&self) -> Result<u32, SourceError> {
+        Ok(self.call::<Tip>("blockchain.headers.subscribe", json!([]))?.height)
+    }
+
+    pub(super) fn has_block(&self, hash: BlockHash) -> Result<bool, SourceError> {
+        if self.first_block()? == hash {
+            return Ok(true);
+        }
+        let first = self.height()?.saturating_sub(RECENT_BLOCKS - 1);
+        let Headers { hex } =
+            self.call("blockchain.block.headers", json!([first, RECENT_BLOCKS]))?;
+        let headers = hex.as_bytes().chunks(2 * Header::SIZE).map(String::from_utf8_lossy);
+        let mut headers = headers.filter_map(|hex| deserialize_hex::<Header>(&hex).ok());
+        Ok(headers.any(|header| header.block_hash() == hash))
+    }
+
+    fn transaction(&self, txid: Txid) -> Result<Transaction, SourceError> {
+        let found: Transaction = self.decoded("blockchain.transaction.get", json!([txid]))?;
+        if found.compute_txid() == txid { Ok(found) } else { Err(self.incomprehensible()) }
+    }
+
+    fn entries(&self, script: &Script) -> Result<Vec<Entry>, SourceError> {
+        self.call("blockchain.scripthash.get_history", json!([Self::key(script)]))
+    }
+
+    pub(super) fn is_used(&self, address: &Address) -> Result<bool, SourceError> {
+        Ok(!self.entries(&address.script_pubkey())?.is_empty())
+    }
+
+    pub(super) fn history(
+        &self,
+        address: &Address,
+        after: u32,
+    ) -> Result<Vec<Listed>, SourceError> {
+        let mut entries = self.entries(&address.script_pubkey())?;
+        entries.retain(|it| in_block(it.height).is_none_or(|height| height > after));
+        if entries.len() > MAX_HISTORY {
+            let reason = format!("the address has more than {MAX_HISTORY} transactions");
+            return Err(SourceError::Refused { url: self.name(), reason });
+        }
+        let listed = |Entry { tx_hash: txid, height }| {
+            let Transaction { input, output, .. } = self.transaction(txid)?;
+            let time = |height| self.header(height).map(|it| (height, it.time.into()));
+            Ok(Listed {
+                txid,
+                inputs: input.iter().map(|it| it.previous_output).collect(),
+                outputs: output,
+                block: in_block(height).map(time).transpose()?,
+            })
+        };
+        entries.into_iter().map(listed).collect()
+    }
+
+    /// Whether `input` is lost to the transaction `of`.
+    pub(super) fn is_taken(&self, input: OutPoint, of: Txid) -> Result<bool, SourceError> {
+        let is_free = || {
+            let parent = self.transaction(input.txid)?;
+            let Some(output) = parent.output.get(input.vout as usize) else { return Ok(false) };
+            let unspent = self.unspent(std::slice::from_ref(&output.script_pubkey))?;
+            // The transaction may have come back in a block since the last question.
+            Ok(unspent.iter().any(|it| it.outpoint == input)
+                || self.entries(&output.script_pubkey)?.iter().any(|it| it.tx_hash == of))
+        };
+        match is_free() {
+            // The server does not know the parent, or cannot list the history of its script.
+            Err(SourceError::Refused { .. }) => Ok(true),
+            is_free => is_free.map(|is_free: bool| !is_free),
+        }
+    }
+
+    pub(super) fn unspent(&self, scripts: &[ScriptBuf]) -> Result<Vec<Unspent>, SourceError> {
+        let params: Vec<_> = scripts.iter().map(|script| json!([Self::key(script)])).collect();
+        let coins: Vec<Vec<Coin>> = self.calls("blockchain.scripthash.listunspent", &params)?;
+        let unspent = scripts.iter().zip(coins).flat_map(|(script, coins)| {
+            coins.into_iter().map(|it| Unspent {
+                outpoint: OutPoint::new(it.tx_hash, it.tx_pos),
+                output: TxOut { value: Amount::from_sat(it.value), script_pubkey: script.clone() },
+                height: in_block(it.height),
+            })
+        });
+        Ok(unspent.collect())
+    }
+
+    /// Negative if the server has no estimate.
+    pub(super) fn sat_per_vb(&self, blocks: u32) -> Result<f64, SourceError> {
+        let btc_per_kvb: f64 = self.call("blockchain.estimatefee", json!([blocks]))?;
+        Ok(btc_per_kvb * 100_000.0)
+    }
+
+    pub(super) fn broadcast(&self, transaction: &Transaction) -> Result<(), SourceError> {
+        let hex = serialize_hex(transaction);
+        self.call::<Txid>("blockchain.transaction.broadcast", json!([hex])).map(drop)
+    }
+}

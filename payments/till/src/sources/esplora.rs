@@ -1,0 +1,260 @@
+//! A client for the HTTP API of Esplora, as Blockstream's and mempool's electrs serve it.
+
+use std::{
+    collections::BTreeMap,
+    fmt,
+    net::IpAddr,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
+    thread,
+    time::Duration,
+};
+
+use axum::http::Uri;
+use bitcoin::{
+    Address, Amount, BlockHash, OutPoint, ScriptBuf, TxOut, Txid,
+    consensus::encode::serialize_hex,
+    hashes::{Hash as _, sha256},
+};
+use serde::{
+    Deserialize,
+    de::{DeserializeOwned, IgnoredAny},
+};
+use warpline_http::{Client, Failure, Reach, Request, Settings, compat, shown};
+
+use super::{Listed, SourceError, Unspent};
+
+/// The confirmed transactions on one page of a history.
+const PAGE: usize = 25;
+/// The most pages of a history. No payer needs so many transactions.
+const MAX_PAGES: usize = 40;
+/// The pause between two requests of a long search on a server elsewhere.
+const SEARCH_PAUSE: Duration = Duration::from_secs(1);
+
+/// A server that speaks Esplora's protocol. Cheap to clone.
+#[derive(Clone)]
+pub struct Esplora {
+    client: Client,
+    url: Arc<str>,
+    requests: Arc<AtomicU64>,
+}
+
+impl fmt::Debug for Esplora {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Esplora").field("url", &self.name()).finish_non_exhaustive()
+    }
+}
+
+/// An Esplora server does not answer as expected.
+#[derive(Debug, thiserror::Error)]
+pub enum EsploraError {
+    /// There is no answer, or an error.
+    #[error("{url} does not answer: {}", compat::message(source))]
+    Connection {
+        /// The URL of the server, without its secrets.
+        url: String,
+        /// The reason.
+        // With `r#`, thiserror does not report the reason a second time.
+        #[deprecated(note = "the type belongs to ureq: use the message of the error")]
+        r#source: Box<compat::Error>,
+    },
+    /// The answer is not in Esplora's format.
+    #[error("the answer of {url} is incomprehensible")]
+    Format {
+        /// The URL of the server, without its secrets.
+        url: String,
+    },
+}
+
+#[derive(Deserialize)]
+struct Transaction {
+    txid: Txid,
+    vin: Vec<Place>,
+    vout: Vec<Output>,
+    status: Confirmation,
+}
+
+#[derive(Deserialize)]
+struct Place {
+    txid: Txid,
+    vout: u32,
+}
+
+#[derive(Deserialize)]
+struct Output {
+    scriptpubkey: ScriptBuf,
+    value: u64,
+}
+
+#[derive(Deserialize)]
+struct Confirmation {
+    block_height: Option<u32>,
+    block_time: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Spender {
+    spent: bool,
+    txid: Option<Txid>,
+}
+
+#[derive(Deserialize)]
+struct Coin {
+    txid: Txid,
+    vout: u32,
+    value: u64,
+    status: Confirmation,
+}
+
+impl From<Transaction> for Listed {
+    fn from(Transaction { txid, vin, vout, status }: Transaction) -> Self {
+        let output = |it: Output| TxOut {
+            value: Amount::from_sat(it.value),
+            script_pubkey: it.scriptpubkey,
+        };
+        Self {
+            txid,
+            inputs: vin.iter().map(|it| OutPoint::new(it.txid, it.vout)).collect(),
+            outputs: vout.into_iter().map(output).collect(),
+            block: status.block_height.map(|it| (it, status.block_time.unwrap_or(u64::MAX))),
+        }
+    }
+}
+
+impl Esplora {
+    /// A server at `url`, for example `https://mempool.space/signet/api`.
+    pub fn new(url: &str) -> Self {
+        // One retry covers a single refusal. After two, the caller pauses or changes the server.
+        let settings = Settings {
+            reach: Reach::Redirected,
+            retries: 1,
+            first_delay: Duration::from_millis(250),
+            ..Settings::within(Duration::from_secs(10))
+        };
+        Self { client: Client::new(settings), url: url.into(), requests: Arc::default() }
+    }
+
+    pub(super) fn name(&self) -> String {
+        shown(&self.url)
+    }
+
+    pub(super) fn requests(&self) -> u64 {
+        self.requests.load(Ordering::Relaxed)
+    }
+
+    fn send(&self, request: Request, path: &str) -> Result<Vec<u8>, SourceError> {
+        self.requests.fetch_add(1, Ordering::Relaxed);
+        let answer = self.client.fetch(&request.path(path));
+        answer.map(|answer| answer.body).map_err(|error| match error.failure {
+            Failure::Status { status: 400 | 413 | 422, .. } | Failure::TooLong { .. } => {
+                SourceError::Refused { url: error.url, reason: error.failure.to_string() }
+            }
+            _ => error.into(),
+        })
+    }
+
+    fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, SourceError> {
+        let body = self.send(Request::get(&self.url), path)?;
+        serde_json::from_slice(&body).map_err(|_| SourceError::Format { url: self.name() })
+    }
+
+    fn exists(&self, path: &str) -> Result<bool, SourceError> {
+        match self.get::<IgnoredAny>(path) {
+            Err(SourceError::Unreachable(error)) if error.failure.status() == Some(404) => {
+                Ok(false)
+            }
+            answer => answer.map(|_| true),
+        }
+    }
+
+    pub(super) fn first_block(&self) -> Result<BlockHash, SourceError> {
+        let body = self.send(Request::get(&self.url), "/block-height/0")?;
+        let hash = String::from_utf8_lossy(&body).trim().parse();
+        hash.map_err(|_| SourceError::Format { url: self.name() })
+    }
+
+    pub(super) fn height(&self) -> Result<u32, SourceError> {
+        self.get("/blocks/tip/height")
+    }
+
+    pub(super) fn has_block(&self, hash: BlockHash) -> Result<bool, SourceError> {
+        self.exists(&format!("/block/{hash}"))
+    }
+
+    pub(super) fn is_used(&self, address: &Address) -> Result<bool, SourceError> {
+        Ok(!self.get::<Vec<IgnoredAny>>(&format!("/address/{address}/txs"))?.is_empty())
+    }
+
+    pub(super) fn history(
+        &self,
+        address: &Address,
+        after: u32,
+    ) -> Result<Vec<Listed>, SourceError> {
+        let (mut path, mut found) = (format!("/address/{address}/txs"), Vec::new());
+        for _ in 0..MAX_PAGES {
+            let page: Vec<Transaction> = self.get(&path)?;
+            // The newest come first. On mempool's first page, waiting transactions take the room of
+            // confirmed ones.
+            let oldest = page.iter().rev().find_map(|it| Some((it.txid, it.status.block_height?)));
+            let is_last = page.len() < PAGE || oldest.is_some_and(|(_, height)| height <= after);
+            let is_recent = |it: &Listed| it.block.is_none_or(|(height, _)| height > after);
+            found.extend(page.into_iter().map(Listed::from).filter(is_recent));
+            if is_last {
+                return Ok(found);
+            }
+            let cursor = oldest.map(|(txid, _)| format!("/{txid}")).unwrap_or_default();
+            path = format!("/address/{address}/txs/chain{cursor}");
+        }
+        let reason = format!("the address has more than {} transactions", PAGE * MAX_PAGES);
+        Err(SourceError::Refused { url: self.name(), reason })
+    }
+
+    /// Whether `input` is lost to the transaction `of`.
+    ///
+    /// The status of a transaction does not tell: it is `confirmed: false` also for an unknown one. And
+    /// the server still serves a transaction of a block that a reorganisation has removed.
+    pub(super) fn is_taken(&self, input: OutPoint, of: Txid) -> Result<bool, SourceError> {
+        let OutPoint { txid: parent, vout } = input;
+        match self.get(&format!("/tx/{parent}/outspend/{vout}"))? {
+            Spender { spent: true, txid } => Ok(txid != Some(of)),
+            // The outputs of an unknown transaction also count as unspent.
+            Spender { spent: false, .. } => Ok(!self.exists(&format!("/tx/{parent}"))?),
+        }
+    }
+
+    pub(super) fn unspent(&self, scripts: &[ScriptBuf]) -> Result<Vec<Unspent>, SourceError> {
+        let mut unspent = Vec::new();
+        for script in scripts {
+            let hash = sha256::Hash::hash(script.as_bytes());
+            let coins: Vec<Coin> = self.get(&format!("/scripthash/{hash}/utxo"))?;
+            unspent.extend(coins.into_iter().map(|it| Unspent {
+                outpoint: OutPoint::new(it.txid, it.vout),
+                output: TxOut { value: Amount::from_sat(it.value), script_pubkey: script.clone() },
+                height: it.status.block_height,
+            }));
+            if !self.is_on_this_machine() {
+                thread::sleep(SEARCH_PAUSE);
+            }
+        }
+        Ok(unspent)
+    }
+
+    fn is_on_this_machine(&self) -> bool {
+        let uri = self.url.parse::<Uri>().unwrap_or_default();
+        let host = uri.host().unwrap_or_default().trim_matches(['[', ']']);
+        host == "localhost" || host.parse::<IpAddr>().is_ok_and(|it| it.is_loopback())
+    }
+
+    /// Zero if the server has no estimate.
+    pub(super) fn sat_per_vb(&self, blocks: u32) -> Result<f64, SourceError> {
+        let by_target: BTreeMap<u32, f64> = self.get("/fee-estimates")?;
+        let nearest = by_target.range(..=blocks).next_back().or(by_target.first_key_value());
+        Ok(nearest.map_or(0.0, |(_, &rate)| rate))
+    }
+
+    pub(super) fn broadcast(&self, transaction: &bitcoin::Transaction) -> Result<(), SourceError> {
+        self.send(Request::new("POST", &self.url).body(serialize_hex(transaction)), "/tx").map(drop)
+    }
+}

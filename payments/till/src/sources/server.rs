@@ -1,0 +1,113 @@
+//! The questions that Esplora and Electrum servers both answer.
+
+use bitcoin::{
+    Address, BlockHash, FeeRate, Network, OutPoint, ScriptBuf, Transaction, TxOut, Txid,
+    constants::{ChainHash, genesis_block},
+    hashes::Hash as _,
+};
+
+use super::{Electrum, Esplora, OtherNetwork, SourceError, Unspent};
+
+/// The inputs of a missing transaction that the shop asks about. A wallet that replaces a transaction
+/// usually keeps all of them.
+const MAX_INPUTS: usize = 3;
+
+/// A server with an index of addresses.
+#[derive(Clone, Debug)]
+pub(crate) enum Server {
+    Esplora(Esplora),
+    Electrum(Electrum),
+}
+
+/// A transaction in the history of an address.
+#[derive(Clone, Debug)]
+pub(crate) struct Listed {
+    pub(crate) txid: Txid,
+    pub(crate) inputs: Vec<OutPoint>,
+    pub(crate) outputs: Vec<TxOut>,
+    /// The height of its block, and the block's time in Unix seconds.
+    pub(crate) block: Option<(u32, u64)>,
+}
+
+/// Calls the same method of either kind of server.
+macro_rules! either {
+    ($server:expr, $it:ident => $call:expr) => {
+        match $server {
+            Server::Esplora($it) => $call,
+            Server::Electrum($it) => $call,
+        }
+    };
+}
+
+impl Server {
+    /// The URL without its secrets.
+    pub(crate) fn name(&self) -> String {
+        either!(self, it => it.name())
+    }
+
+    /// The number of requests so far.
+    pub(crate) fn requests(&self) -> u64 {
+        either!(self, it => it.requests())
+    }
+
+    /// Compares the server's first block with that of the network.
+    pub(crate) fn check_network(&self, expected: Network) -> Result<(), SourceError> {
+        let first = either!(self, it => it.first_block())?;
+        if first == genesis_block(expected).block_hash() {
+            return Ok(());
+        }
+        let found = Network::from_chain_hash(ChainHash::from(first.to_byte_array()));
+        Err(OtherNetwork { source_name: self.name(), expected, found }.into())
+    }
+
+    pub(crate) fn height(&self) -> Result<u32, SourceError> {
+        either!(self, it => it.height())
+    }
+
+    pub(super) fn has_block(&self, hash: BlockHash) -> Result<bool, SourceError> {
+        either!(self, it => it.has_block(hash))
+    }
+
+    /// The transactions of an address in the mempool, and in blocks above the height `after`.
+    pub(crate) fn history(
+        &self,
+        address: &Address,
+        after: u32,
+    ) -> Result<Vec<Listed>, SourceError> {
+        either!(self, it => it.history(address, after))
+    }
+
+    /// Whether the address has any transaction.
+    pub(crate) fn is_used(&self, address: &Address) -> Result<bool, SourceError> {
+        either!(self, it => it.is_used(address))
+    }
+
+    /// Whether a transaction that is in no history any more cannot be confirmed, because another one
+    /// spends its coins. Otherwise the server's mempool has only dropped it, and miners may have it.
+    pub(crate) fn is_displaced(
+        &self,
+        txid: Txid,
+        inputs: &[OutPoint],
+    ) -> Result<bool, SourceError> {
+        for &input in inputs.iter().take(MAX_INPUTS) {
+            if either!(self, it => it.is_taken(input, txid))? {
+                return Ok(true);
+            }
+        }
+        Ok(inputs.is_empty())
+    }
+
+    pub(super) fn unspent(&self, scripts: &[ScriptBuf]) -> Result<Vec<Unspent>, SourceError> {
+        either!(self, it => it.unspent(scripts))
+    }
+
+    pub(super) fn fee_rate(&self, blocks: u32) -> Result<FeeRate, SourceError> {
+        let sat_per_vb = either!(self, it => it.sat_per_vb(blocks))?;
+        #[expect(clippy::cast_possible_truncation, reason = "the cast saturates")]
+        Ok(FeeRate::from_sat_per_kwu((sat_per_vb * 250.0).ceil() as u64))
+    }
+
+    pub(super) fn broadcast(&self, transaction: &Transaction) -> Result<(), SourceError> {
+        either!(self, it => it.broadcast(transaction))
+    }
+}
