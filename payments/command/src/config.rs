@@ -28,7 +28,7 @@ use bip39::Mnemonic;
 use bitcoin::Network;
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
-use warpline_bank::BankAccount;
+use warpline_bank::{BankAccount, PostalAddress};
 use warpline_coin::ChainNode;
 use warpline_limits::FileLimit;
 use warpline_money::{Currency, Margin, Price, Unit};
@@ -109,6 +109,19 @@ struct PartnerSettings {
     /// The largest payout, in the partner's currency.
     #[serde(default)]
     max: Option<f64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    address: Option<AddressSettings>,
+}
+
+/// The postal address of a partner.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct AddressSettings {
+    street: String,
+    building: String,
+    postcode: String,
+    town: String,
+    country: String,
 }
 
 impl RemittanceSettings {
@@ -117,7 +130,11 @@ impl RemittanceSettings {
         let context = || format!("{SETTINGS}: [remittance]");
         let partner = |it: &PartnerSettings| {
             let account = BankAccount::new(&it.name, &it.account, it.bic.as_deref());
-            let account = account.with_context(context)?;
+            let AddressSettings { street, building, postcode, town, country } =
+                it.address.clone().unwrap_or_default();
+            let address = PostalAddress::from_parts(&street, &building, &postcode, &town, &country);
+            let address = address.with_context(context)?.into_iter();
+            let account = address.fold(account.with_context(context)?, BankAccount::with_address);
             ensure!(it.fee >= 0.0, "{}: a fee cannot be negative", context());
             let fee = it.fee.try_into()?;
             let max = it.max.map(Decimal::try_from).transpose()?;

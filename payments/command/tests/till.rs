@@ -2,6 +2,8 @@
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test may panic")]
 
+#[path = "till/bank.rs"]
+mod bank;
 #[path = "till/coins/mod.rs"]
 mod coins;
 #[path = "till/issued_money.rs"]

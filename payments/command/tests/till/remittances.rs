@@ -63,6 +63,8 @@ impl Business {
 
             [[remittance.partner]]
             name = "Padala Bank"
+            address.town = "Makati"
+            address.country = "PH"
             currency = "PHP"
             fee = 50
             account = "10203040"
@@ -182,6 +184,7 @@ async fn a_worker_sends_pesos_to_a_bank_account() {
     let directory = &business.directory.clone();
     let order = printed(directory, &["bank", "pay"]);
     assert!(order.contains("<InstdAmt Ccy=\"PHP\">1132.00</InstdAmt>"), "{order}");
+    assert!(order.contains("<TwnNm>Makati</TwnNm>"), "{order}");
     let name = order.split("<MsgId>").nth(1).unwrap().split('<').next().unwrap();
     let list = printed(directory, &["transfers"]);
     assert!(list.contains(&format!("ordered from the bank in {name}")), "{list}");
@@ -202,7 +205,16 @@ async fn a_worker_sends_pesos_to_a_bank_account() {
          </Stmt></BkToCstmrStmt></Document>"
     );
     fs::write(directory.join("statement.xml"), &statement).unwrap();
-    let news = printed(directory, &["bank", "check", "statement.xml"]);
+    let refusal = format!(
+        "<Document><CstmrPmtStsRpt><OrgnlGrpInfAndSts><OrgnlMsgId>{name}</OrgnlMsgId><GrpSts>RJCT</GrpSts>\
+         <StsRsnInf><Rsn><Cd>AM04</Cd></Rsn></StsRsnInf></OrgnlGrpInfAndSts></CstmrPmtStsRpt></Document>"
+    );
+    fs::write(directory.join("refusal.xml"), refusal).unwrap();
+    let output = till(directory, &["bank", "check", "refusal.xml"]);
+    let news = String::from_utf8(output.stdout).unwrap();
+    assert!(!output.status.success() && news.contains("refused by the bank: AM04"), "{news}");
+    // The partner has paid after all.
+    let news = printed(directory, &["bank", "check", "refusal.xml", "statement.xml"]);
     assert!(news.contains("1132.00 PHP to Ana Santos  paid"), "{news}");
     until_page(&link, "1132.00 PHP arrived at Ana Santos, 12345678.");
     assert_eq!(business.balance("remittances"), Decimal::ZERO);
