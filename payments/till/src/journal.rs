@@ -28,6 +28,8 @@ pub(crate) enum Kind {
     /// The shop's accounts have more than the books explain.
     Surplus = 6,
     Shortfall = 7,
+    /// The Lightning node has more than the books explain, such as its reserve.
+    LightningSurplus = 8,
 }
 
 /// A booking.
@@ -52,6 +54,7 @@ impl Line {
             Kind::VouchersForMerchant => (Account::Customers, Account::Wallet),
             Kind::Surplus => (Account::Others, Account::Coins),
             Kind::Shortfall => (Account::Coins, Account::Others),
+            Kind::LightningSurplus => (Account::Others, Account::Lightning),
         };
         Booking { at: self.at, from, to, amount: self.amount }
     }

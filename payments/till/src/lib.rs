@@ -69,7 +69,9 @@ pub use remittances::{
     BankPayout, BankReceiver, Fee, Partner, Quote, QuoteError, Receiver, Remittance,
     RemittanceConfig,
 };
-pub use shop::{CreateError, NewInvoice, SHOP_ID, Shop, ShopConfig, open_store};
+pub use shop::{
+    CreateError, NewInvoice, NextNumbers, Restored, SHOP_ID, Shop, ShopConfig, open_store,
+};
 pub use sources::{
     BitcoinNode, BitcoinNodeError, BitcoinSource, Esplora, EsploraError, OtherNetwork, SourceError,
     Sources, Unspent,

@@ -3,7 +3,9 @@
 mod config;
 mod create;
 mod requests;
+mod restore;
 mod settings;
+mod withdrawals;
 
 use std::{
     fmt,
@@ -39,6 +41,7 @@ use crate::{
 
 use self::settings::{HEIGHT, NEXT_ADDRESS, set_setting, setting};
 pub use config::{CreateError, NewInvoice, ShopConfig};
+pub use restore::{NextNumbers, Restored};
 pub(crate) use settings::{height_in, next_address};
 
 /// The name of the shop in the API. BTCPay Server can have several shops, and its clients name one in

@@ -26,7 +26,7 @@ use crate::{
 };
 
 const NAME: &str = "transfers";
-const TRANSFERS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
+pub(crate) const TRANSFERS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
 /// The transfers in the order of their creation, by Unix time.
 const TIMELINE: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("transfers by time");
 /// The transfers that the cashier must look at.

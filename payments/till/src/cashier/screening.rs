@@ -46,6 +46,7 @@ impl Cashier {
             }
             None => (Verdict::Allow, None),
         };
+        let (verdict, by) = self.shop.hold_if_restored(transfer, verdict, by)?;
         let (id, now) = (transfer.id, self.shop.now().time);
         let step = TransferStep::Judge { to: to.clone(), verdict };
         let cause = Cause { by, ..Cause::default() };
