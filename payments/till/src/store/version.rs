@@ -27,7 +27,10 @@ use super::{StoreError, age};
 ///
 /// Version 2 has the journal, and signed transactions for payments with coins. An older program
 /// would not find such a transaction, and its hub client would pay again.
-pub(super) const STEPS: &[Step<StoreError>] = &[age::change_type];
+///
+/// Version 3 has payouts that wait for an approval, holds after a restore, and the options of invoices.
+/// An older program would ignore them, and pay.
+pub(super) const STEPS: &[Step<StoreError>] = &[age::change_type, |_| Ok(())];
 
 const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
 
