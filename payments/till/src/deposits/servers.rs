@@ -56,8 +56,7 @@ pub(super) async fn watch(shop: Shop, servers: Vec<Server>) {
         slots: servers.into_iter().map(Slot::new).collect(),
         current: 0,
         schedule: Schedule::default(),
-        loaded_at: None,
-        loaded: HashSet::new(),
+        loaded: None,
         height_asked_at: 0,
         paid_at: 0,
         idle_s,
@@ -111,12 +110,11 @@ struct Watcher {
     slots: Vec<Slot>,
     current: usize,
     schedule: Schedule,
-    /// The invoices of the last reading, also those without an address.
-    loaded: HashSet<InvoiceId>,
-    /// When the watcher last read new invoices. This time and the next two are Unix seconds.
-    loaded_at: Option<u64>,
+    /// The invoices that [`load`](Self::load) has last found.
+    loaded: Option<HashSet<InvoiceId>>,
+    /// When the watcher last asked for the height, in Unix seconds.
     height_asked_at: u64,
-    /// When a payment last got into a block.
+    /// When a payment last got into a block, in Unix seconds.
     paid_at: u64,
     idle_s: u64,
     ended: Budget,
@@ -323,21 +321,17 @@ impl Watcher {
     /// Adds the invoices that are new since the last call.
     fn load(&mut self, now: u64) -> Result<(), StoreError> {
         let read = self.shop.store().read()?;
-        let ids = match self.loaded_at {
-            // An invoice is stored some moments after its time.
-            Some(time) => record::ids_since(&read, time.saturating_sub(60))?,
-            None => {
-                let mut ids = record::ids_since(&read, now.saturating_sub(MAX_VALID_S + LATE_S))?;
-                ids.extend(record::unseen(&read)?);
-                ids.extend(ledger::deposits(&read)?.iter().map(|it| it.invoice));
-                ids
-            }
-        };
-        let ids: HashSet<_> = ids.into_iter().collect();
-        for id in ids.difference(&self.loaded).copied().collect::<Vec<_>>() {
+        // An invoice joins this list when it gets its address.
+        let mut ids: HashSet<_> = record::unseen(&read)?.into_iter().collect();
+        if self.loaded.is_none() {
+            ids.extend(record::ids_since(&read, now.saturating_sub(MAX_VALID_S + LATE_S))?);
+            ids.extend(ledger::deposits(&read)?.iter().map(|it| it.invoice));
+        }
+        let known = self.loaded.iter().flatten().copied().collect();
+        for id in ids.difference(&known).copied().collect::<Vec<_>>() {
             self.refresh(id)?;
         }
-        (self.loaded, self.loaded_at) = (ids, Some(now));
+        self.loaded = Some(ids);
         Ok(())
     }
 
