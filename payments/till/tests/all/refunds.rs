@@ -1,15 +1,17 @@
 //! Money that the shop sends.
 
+use std::{ops::RangeInclusive, sync::Arc};
+
 use alloy_primitives::Address;
 use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Value, json};
 use warpline_coin::Accounts;
 use warpline_money::Msat;
 use warpline_till::{
-    CoinPayout, InvoiceId, KeyInfo, LightningPayment, Outcome, Permission, RefundKey,
+    CoinPayout, InvoiceId, KeyInfo, LightningPayment, Outcome, Permission, RefundKey, Clock, Lightning, LightningWish, Rates, Requested, Shop, open_store, pages,
 };
 
-use crate::world::World;
+use crate::{gate::request, node::FakeNode, world::World};
 
 impl World {
     /// An invoice that was paid by Lightning.
@@ -308,6 +310,44 @@ async fn wallets_pay_and_withdraw_on_their_own() {
     assert_eq!(load(format!("{path}?k1={id}&pr=lnother")).await["status"], "ERROR");
     world.until_page(id, "The money was sent.").await;
     assert_eq!(world.payments(), [("lnwallet".to_owned(), Msat::from_sat(5_000))]);
+}
+
+/// A node that receives only some amounts.
+struct Narrow(RangeInclusive<Msat>);
+
+impl Lightning for Narrow {
+    fn request(&self, wish: LightningWish) -> Requested {
+        FakeNode::default().request(wish)
+    }
+
+    fn offer(&self) -> Option<String> {
+        None
+    }
+
+    fn receivable(&self) -> RangeInclusive<Msat> {
+        self.0.clone()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wallet_learns_the_amounts_that_the_node_can_receive() {
+    let mut world = World::new().await;
+    for (least, most, expected) in
+        [(10_000, 50_000, json!([10_000_000, 50_000_000, null])), (1, 0, json!([null, null, "ERROR"]))]
+    {
+        let directory = tempfile::tempdir().unwrap();
+        let (config, store) = (world.shop.config().clone(), open_store(directory.path()).unwrap());
+        let node = Arc::new(Narrow(Msat::from_sat(least)..=Msat::from_sat(most)));
+        let shop = Shop::open(config, store, Clock::system(), Rates::fixed(1.into()), Some(node));
+        let pages = world.serve(pages::routes(shop.await.unwrap())).await;
+        let load = async |query: &str| -> Value {
+            let url = format!("{pages}/.well-known/lnurlp/ana{query}");
+            request(url, vec![]).await.body().parse().unwrap()
+        };
+        let terms = load("").await;
+        assert_eq!(json!([terms["minSendable"], terms["maxSendable"], terms["status"]]), expected);
+        assert_eq!(load("?amount=1000000").await["status"], "ERROR");
+    }
 }
 
 /// Otherwise the customer could pay only the rest, and get everything for it.
