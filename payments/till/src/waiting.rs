@@ -62,6 +62,11 @@ impl Waiting {
         }
     }
 
+    /// The invoices and transfers that a page shows.
+    pub(crate) fn shown(&self) -> Vec<u128> {
+        self.pages.lock().keys().copied().collect()
+    }
+
     /// Forgets what no page shows any more.
     pub(crate) fn forget_closed(&self) {
         self.pages.lock().retain(|_, sender| sender.receiver_count() > 0);

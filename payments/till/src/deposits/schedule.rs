@@ -19,6 +19,8 @@ const ENDED_BURST: u64 = 5;
 const MIN_ENDED_S: u64 = 60;
 /// The shortest time between two looks at a confirmed payment that a reorganisation could remove.
 const CONFIRMED_S: u64 = 20;
+/// For this long after its page has closed, an old invoice gets as many looks as a new one.
+const AWAITED_S: u64 = 600;
 const HOUR_S: u64 = 3_600;
 
 /// Requests that are earned with time.
@@ -81,6 +83,8 @@ pub(super) struct Watched {
     /// The name of its script on Electrum servers.
     pub(super) key: String,
     pub(super) created_at: u64,
+    /// When a page last showed the invoice, or else when the watcher loaded it.
+    pub(super) awaited_at: u64,
     /// The last second of the invoice.
     pub(super) end: u64,
     /// Whether the invoice cannot expire before the next look.
@@ -111,6 +115,7 @@ impl Watched {
         match self.interest {
             Interest::Open if self.has_unconfirmed && looked_tip != tip => Some(1),
             Interest::Open if age < HOUR_S => Some((age / 4).clamp(2, 10)),
+            Interest::Open if now.saturating_sub(self.awaited_at) < AWAITED_S => Some(10),
             Interest::Open => Some((age / 120).min(300)),
             Interest::Confirmed => (looked_tip != tip).then_some(CONFIRMED_S),
             Interest::Ended => Some((now.saturating_sub(self.end) / 4).max(MIN_ENDED_S)),
@@ -159,6 +164,7 @@ mod tests {
             interest,
             key: String::new(),
             created_at,
+            awaited_at: created_at,
             end: created_at + 960,
             is_end_unseen: interest == Interest::Open,
             has_unconfirmed: false,
@@ -200,6 +206,15 @@ mod tests {
                 assert!(minute.count() <= 180);
             }
         }
+    }
+
+    #[test]
+    fn an_old_open_invoice_gets_few_looks_unless_a_payer_is_at_its_page() {
+        let mut schedule = Schedule::default();
+        let old = Watched { end: NOW + HOUR_S, ..watched(Interest::Open, NOW - 100 * HOUR_S) };
+        schedule.invoices.extend([(0, old.clone()), (1, Watched { awaited_at: NOW, ..old })]);
+        let looks = run(&mut schedule, NOW..NOW + 600);
+        assert_eq!([0, 1].map(|id| looks.iter().filter(|it| it.1 == id).count()), [2, 60]);
     }
 
     #[test]

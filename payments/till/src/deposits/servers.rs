@@ -318,7 +318,7 @@ impl Watcher {
         Ok((unused < GAP && search.asked < MAX_SEARCH).then_some(search))
     }
 
-    /// Adds the invoices that are new since the last call.
+    /// Adds the invoices that are new since the last call, and notes those whose page is open.
     fn load(&mut self, now: u64) -> Result<(), StoreError> {
         let read = self.shop.store().read()?;
         // An invoice joins this list when it gets its address.
@@ -332,6 +332,9 @@ impl Watcher {
             self.refresh(id)?;
         }
         self.loaded = Some(ids);
+        for id in self.shop.waiting().shown() {
+            self.schedule.invoices.entry(id).and_modify(|it| it.awaited_at = now);
+        }
         Ok(())
     }
 
@@ -364,6 +367,7 @@ impl Watcher {
             interest,
             key: Electrum::key(&address.assume_checked().script_pubkey()),
             created_at: terms.created_at,
+            awaited_at: old.as_ref().map_or(self.shop.now().time, |it| it.awaited_at),
             end: terms.last_second(),
             is_end_unseen: record.is_end_unseen && interest == Interest::Open,
             has_unconfirmed: payments().any(|it| it.state == PaymentState::Unconfirmed),
