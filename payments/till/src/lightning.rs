@@ -42,6 +42,12 @@ pub trait Lightning: Send + Sync + 'static {
     fn warnings(&self) -> Vec<String> {
         Vec::new()
     }
+
+    /// When one of its Lightning invoices ends, in Unix seconds. That can be earlier than the shop has
+    /// wished, and the shop then asks for another one. `None` if the node always follows the wish.
+    fn expires_at(&self, _request: &LightningRequest) -> Option<u64> {
+        None
+    }
 }
 
 /// The wishes for a Lightning invoice.

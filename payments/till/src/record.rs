@@ -196,19 +196,25 @@ pub(crate) struct Now {
 pub(crate) fn insert(transaction: &WriteTransaction, record: &Record) -> Result<(), StoreError> {
     let terms = &record.invoice.terms;
     let id = record.id.0;
-    let stored = Record { is_end_unseen: record.address.is_some(), ..record.clone() };
+    let mut stored = record.clone();
+    watch_address(transaction, &mut stored)?;
     store::put(&mut transaction.open_table(INVOICES)?, NAME, id, &stored)?;
     transaction.open_table(TIMELINE)?.insert((terms.created_at, id), ())?;
     transaction.open_table(WAKEUPS)?.insert((terms.last_second().saturating_add(1), id), ())?;
-    if let Some(address) = &record.address {
-        let script = address.assume_checked_ref().script_pubkey();
-        transaction.open_table(SCRIPTS)?.insert(script.as_bytes(), id)?;
-        transaction.open_table(UNSEEN_ENDS)?.insert((terms.last_second(), id), ())?;
-    }
     for request in &record.requests {
         insert_hash(transaction, request, record.id)?;
     }
     webhooks::enqueue(transaction, record, None)
+}
+
+/// Lets the watchers find the address of an invoice, if it has one.
+fn watch_address(transaction: &WriteTransaction, record: &mut Record) -> Result<(), StoreError> {
+    let Some(address) = &record.address else { return Ok(()) };
+    let (script, id) = (address.assume_checked_ref().script_pubkey(), record.id.0);
+    transaction.open_table(SCRIPTS)?.insert(script.as_bytes(), id)?;
+    transaction.open_table(UNSEEN_ENDS)?.insert((record.invoice.terms.last_second(), id), ())?;
+    record.is_end_unseen = true;
+    Ok(())
 }
 
 /// Adds an invoice for a Lightning payment that belongs to none, for example to an offer.
@@ -254,6 +260,9 @@ pub(crate) fn update(
     let is_changed = record != before;
     for request in record.requests.iter().filter(|it| !before.requests.contains(it)) {
         insert_hash(transaction, request, id)?;
+    }
+    if before.address.is_none() {
+        watch_address(transaction, &mut record)?;
     }
     let (time, tip) = before.reported;
     let happened = changes(before.moment(Now { time, tip }), record.moment(now));

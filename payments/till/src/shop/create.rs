@@ -19,7 +19,7 @@ use crate::{
 
 /// The account before belongs to the shop itself.
 const FIRST_ACCOUNT: u32 = 1;
-/// How long a new invoice waits for the Lightning node. The payer's page asks again.
+/// How long a new invoice waits for the Lightning node. A later answer is added to it.
 const PATIENCE: Duration = Duration::from_millis(15);
 
 impl Shop {
@@ -70,7 +70,8 @@ impl Shop {
         record.remittance = new.quote.map(|quote| quote.remittance);
         record.options = options;
         let has_lightning = self.has_lightning() && record.takes_lightning();
-        let min_bitcoin = if has_lightning { config.min_bitcoin } else { MIN_OUTPUT };
+        let is_cheaper = has_lightning && self.receives_by_lightning(amount);
+        let min_bitcoin = if is_cheaper { config.min_bitcoin } else { MIN_OUTPUT };
         let payout = config.payout.clone().filter(|_| amount >= min_bitcoin && has_network);
         let takes = |it| !new.is_public && record.has_bitcoin_price() && record.options.allows(it);
         let payout = payout.filter(|_| takes(Method::Bitcoin));
@@ -80,10 +81,7 @@ impl Shop {
         if payout.is_none() && !has_lightning && coins.is_none() && record.offers.is_empty() {
             return Err(self.why_unpayable(&record));
         }
-        match self.request(&record, amount, PATIENCE).await {
-            Ok(request) => record.requests.extend(request),
-            Err(error) => tracing::debug!(%error, "the payer's page will ask again"),
-        }
+        let asked = self.request_first(&mut record, new.once, PATIENCE).await?;
         let created = self.inner.store.write(move |transaction| {
             if let Some(once) = new.once {
                 match once::remember(transaction, once, record.id.0, time)? {
@@ -111,6 +109,7 @@ impl Shop {
             Ok(Some(record))
         });
         let record = created.await?.ok_or(CreateError::Reused)?;
+        self.keep_later(asked);
         self.deliver_soon();
         Ok(record)
     }

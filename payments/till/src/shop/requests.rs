@@ -1,34 +1,88 @@
 //! Lightning invoices for what payers owe.
+//!
+//! A request can order a channel from a provider, who allows few unpaid orders. So an invoice has one
+//! request under way at a time, and a late answer is kept.
 
-use std::time::Duration;
+use std::{future::ready, time::Duration};
 
-use tokio::time::timeout;
+use redb::WriteTransaction;
+use tokio::{
+    sync::OwnedMutexGuard,
+    time::{sleep, timeout},
+};
 use warpline_money::Msat;
 
-use super::{Inner, Shop};
+use super::{Inner, MIN_OUTPUT, Shop, settings::next_address};
 use crate::{
-    Description, InvoiceId, LightningError, LightningRequest, LightningWish, Record,
+    Description, InvoiceId, LightningError, LightningRequest, LightningWish, Record, Requested,
+    once::{self, Once, Seen},
+    options::Method,
+    record,
     store::StoreError,
 };
 
-/// How long the payer's page waits for the Lightning node.
+/// How long the payer's page waits for the Lightning node. After that, the next page asks again.
 const LONG_PATIENCE: Duration = Duration::from_secs(10);
+/// How much longer the shop waits for an answer that no page waits for.
+const LAST_PATIENCE: Duration = Duration::from_secs(60);
+
+/// A request whose answer is not in the record of its invoice yet.
+#[must_use = "the answer is lost unless the shop keeps it"]
+pub(super) struct Asked {
+    id: InvoiceId,
+    answer: Requested,
+    /// Keeps pages from asking again.
+    turn: OwnedMutexGuard<()>,
+}
 
 impl Shop {
-    /// Asks the Lightning node for an invoice over `amount`. `None` if there is no node, or no price in
-    /// bitcoin.
-    pub(super) async fn request(
+    /// Whether a payment of `amount` can arrive by Lightning now.
+    pub(super) fn receives_by_lightning(&self, amount: Msat) -> bool {
+        self.lightning().is_some_and(|it| it.receivable().contains(&amount))
+    }
+
+    /// Asks for the Lightning invoice of a new record, and adds it if it comes within `patience`.
+    /// Otherwise the caller passes the result to [`keep_later`](Self::keep_later) when the record is stored.
+    pub(super) async fn request_first(
         &self,
-        record: &Record,
-        amount: Msat,
+        record: &mut Record,
+        once: Option<Once>,
         patience: Duration,
-    ) -> Result<Option<LightningRequest>, LightningError> {
-        let Inner { config, lightning: Some(lightning), .. } = &*self.inner else {
+    ) -> Result<Option<Asked>, StoreError> {
+        if let Some(once) = once {
+            // A repeated request returns the first invoice, which has its order already.
+            let known = self.store().read()?.open_table(once::ONCE)?;
+            if !matches!(once::find(&known, once, self.now().time)?, Seen::New) {
+                return Ok(None);
+            }
+        }
+        let Some(mut answer) = self.request(record, record.invoice.terms.amount) else {
             return Ok(None);
         };
-        if !record.takes_lightning() {
-            return Ok(None);
+        match timeout(patience, &mut answer).await {
+            Ok(Ok(request)) => {
+                self.show_expiry(record, &request);
+                record.requests.push(request);
+                return Ok(None);
+            }
+            Ok(Err(error)) => answer = Box::pin(ready(Err(error))),
+            Err(_) => {}
         }
+        Ok(Some(Asked { id: record.id, answer, turn: self.inner.waiting.turn(record.id.0).await }))
+    }
+
+    /// Records the answer to a request when it comes.
+    pub(super) fn keep_later(&self, asked: Option<Asked>) {
+        if let Some(asked) = asked {
+            tokio::spawn(self.clone().keep(asked));
+        }
+    }
+
+    /// Asks the Lightning node for an invoice over `amount`. `None` if there is no node, or if the invoice
+    /// cannot be paid by Lightning.
+    fn request(&self, record: &Record, amount: Msat) -> Option<Requested> {
+        let Inner { config, lightning, .. } = &*self.inner;
+        let lightning = lightning.as_ref().filter(|_| record.takes_lightning())?;
         let description = match (record.description_hash, record.order_id()) {
             (Some(hash), _) => Description::Hash(hash),
             (None, Some(order)) => Description::Text(format!("{}: {order}", config.name)),
@@ -37,15 +91,93 @@ impl Shop {
         let terms = &record.invoice.terms;
         let valid_for_s = terms.expires_at.saturating_sub(self.now().time).max(1);
         let valid_for_s = u32::try_from(valid_for_s).unwrap_or(u32::MAX);
-        // A separate task, so that a late answer does not interrupt the node.
-        let is_public = record.is_public;
-        let wish = LightningWish { amount, description, valid_for_s, is_public };
-        let request = tokio::spawn(lightning.request(wish));
-        match timeout(patience, request).await {
-            Ok(Ok(request)) => request.map(Some),
-            Ok(Err(panic)) => Err(LightningError(panic.to_string())),
-            Err(_) => Err(LightningError(format!("no answer in {} ms", patience.as_millis()))),
+        let wish = LightningWish { amount, description, valid_for_s, is_public: record.is_public };
+        // A separate task, so that a caller who gives up does not interrupt the node.
+        let task = tokio::spawn(lightning.request(wish));
+        Some(Box::pin(async { task.await.map_err(|panic| LightningError(panic.to_string()))? }))
+    }
+
+    /// Waits for an answer, and records it. Returns after [`LONG_PATIENCE`] at the latest.
+    async fn keep(self, Asked { id, mut answer, turn }: Asked) {
+        if let Ok(answer) = timeout(LONG_PATIENCE, &mut answer).await {
+            self.record_answer(id, answer).await;
+        } else {
+            tracing::warn!(invoice = %id, "the Lightning node is slow to make an invoice");
+            tokio::spawn(async move {
+                if let Ok(answer) = timeout(LAST_PATIENCE, answer).await {
+                    self.record_answer(id, answer).await;
+                }
+            });
         }
+        drop(turn);
+    }
+
+    async fn record_answer(&self, id: InvoiceId, answer: Result<LightningRequest, LightningError>) {
+        let recorded = match answer {
+            Ok(request) => {
+                let added = request.clone();
+                let record = self.update(id, |record| record.requests.push(added)).await;
+                record.map(|record| record.iter().for_each(|it| self.show_expiry(it, &request)))
+            }
+            Err(error) => {
+                tracing::warn!(%error, invoice = %id, "the invoice cannot be paid by Lightning");
+                self.add_address(id).await
+            }
+        };
+        if let Err(error) = recorded {
+            tracing::error!(%error, invoice = %id, "cannot record the answer of the Lightning node");
+        }
+    }
+
+    /// Gives a bitcoin address to an invoice that got none because Lightning is cheaper for its amount.
+    async fn add_address(&self, id: InvoiceId) -> Result<(), StoreError> {
+        let lacks_address = |record: &Record| {
+            record.address.is_none()
+                && record.invoice.terms.amount >= MIN_OUTPUT
+                && record.options.allows(Method::Bitcoin)
+                && !record.is_public
+        };
+        let is_needed =
+            self.get(id)?.as_ref().is_some_and(lacks_address) && self.sees_bitcoin().await;
+        let Some(payout) = self.config().payout.clone().filter(|_| is_needed) else {
+            return Ok(());
+        };
+        let shop = self.clone();
+        let add = move |transaction: &WriteTransaction| {
+            if record::get_in(transaction, id)?.as_ref().is_some_and(lacks_address) {
+                let address = payout.address(next_address(transaction)?).into_unchecked();
+                let add = |record: &mut Record| record.address = Some(address);
+                record::update(transaction, id, shop.now_in(transaction)?, add)?;
+            }
+            Ok(())
+        };
+        self.store().write(add).await?;
+        self.announce(&[id]);
+        Ok(())
+    }
+
+    /// The end of a Lightning invoice in Unix seconds, if it comes before the end of the shop's invoice.
+    fn early_end(&self, record: &Record, request: &LightningRequest) -> Option<u64> {
+        self.lightning()?.expires_at(request).filter(|end| *end < record.invoice.terms.expires_at)
+    }
+
+    /// Lets open pages load again when a Lightning invoice ends early, so that they ask for a new one.
+    fn show_expiry(&self, record: &Record, request: &LightningRequest) {
+        if let Some(end) = self.early_end(record, request) {
+            let (shop, id) = (self.clone(), record.id);
+            tokio::spawn(async move {
+                sleep(Duration::from_secs(end.saturating_sub(shop.now().time) + 1)).await;
+                shop.inner.waiting.notify(id.0);
+            });
+        }
+    }
+
+    /// The missing amount of an open invoice, if it has no valid Lightning invoice for it.
+    fn unrequested(&self, record: &Record) -> Option<Msat> {
+        let (summary, now) = (self.summary(record), self.now().time);
+        let is_valid = |request| self.early_end(record, request).is_none_or(|end| now < end);
+        let is_open = summary.due > Msat::ZERO && now < record.invoice.terms.expires_at;
+        (is_open && !record.request_for(&summary).is_some_and(is_valid)).then_some(summary.due)
     }
 
     /// Returns an invoice that the payer can pay by Lightning, if the shop can do that. It asks the
@@ -55,9 +187,7 @@ impl Shop {
     /// Fails if the database fails.
     pub async fn get_with_lightning(&self, id: InvoiceId) -> Result<Option<Record>, StoreError> {
         let Some(record) = self.get(id)? else { return Ok(None) };
-        let summary = self.summary(&record);
-        let is_open = summary.due > Msat::ZERO && self.now().time < record.invoice.terms.expires_at;
-        if !is_open || record.request_for(&summary).is_some() {
+        if self.unrequested(&record).is_none() {
             return Ok(Some(record));
         }
         if record.address.is_some() && self.has_lightning() {
@@ -72,19 +202,14 @@ impl Shop {
     /// Asks the Lightning node for an invoice over the missing amount, if there is none.
     pub(crate) async fn add_request(&self, id: InvoiceId) -> Result<Option<Record>, StoreError> {
         // One request is enough if many pages show the invoice.
-        let _turn = self.inner.waiting.turn(id.0).await;
+        let turn = self.inner.waiting.turn(id.0).await;
         let Some(record) = self.get(id)? else { return Ok(None) };
-        let summary = self.summary(&record);
-        if summary.due == Msat::ZERO || record.request_for(&summary).is_some() {
+        let Some(answer) = self.unrequested(&record).and_then(|due| self.request(&record, due))
+        else {
             return Ok(Some(record));
-        }
-        match self.request(&record, summary.due, LONG_PATIENCE).await {
-            Ok(Some(request)) => self.update(id, |record| record.requests.push(request)).await,
-            Ok(None) => Ok(Some(record)),
-            Err(error) => {
-                tracing::warn!(%error, invoice = %id, "the invoice cannot be paid by Lightning");
-                Ok(Some(record))
-            }
-        }
+        };
+        // The task keeps the answer even if the payer closes the page. The log shows a panic.
+        let _ = tokio::spawn(self.clone().keep(Asked { id, answer, turn })).await;
+        self.get(id)
     }
 }

@@ -318,7 +318,13 @@ impl World {
             json!({ "amount": amount, "currency": currency, "metadata": { "orderId": "17" } });
         let (status, invoice) = self.call("POST", "/stores/till/invoices", body).await;
         assert_eq!(status, 200, "{invoice}");
-        invoice["id"].as_str().unwrap().parse().unwrap()
+        let id = invoice["id"].as_str().unwrap().parse().unwrap();
+        // The answer of the node can come after that of the API.
+        if self.node.as_ref().is_some_and(|node| !node.hangs.load(Ordering::Relaxed)) {
+            let is_complete = |it: Record| !it.has_bitcoin_price() || !it.requests.is_empty();
+            self.until("a Lightning invoice", || is_complete(self.record(id))).await;
+        }
+        id
     }
 
     pub(crate) fn record(&self, id: InvoiceId) -> Record {
