@@ -8,6 +8,8 @@ mod bank;
 mod coins;
 #[path = "till/issued_money.rs"]
 mod issued_money;
+#[path = "till/keys.rs"]
+mod keys;
 #[path = "till/remittances.rs"]
 mod remittances;
 #[path = "till/set_up.rs"]

@@ -186,7 +186,8 @@ async fn continue_shop(folder: &Path) {
 fn assert_old_contents(world: &World) {
     let answers: BTreeMap<String, Value> =
         serde_json::from_str(&world.read("answers.json")).unwrap();
-    for (path, expected) in answers {
+    for (path, mut expected) in answers {
+        correct(&mut expected);
         assert_contains(&world.get(&path), &expected, &path);
     }
     // The gate books the watcher's claim.
@@ -197,6 +198,18 @@ fn assert_old_contents(world: &World) {
     let checked = world.till("audit check --file audit.jsonl");
     let seal = checked.lines().last().unwrap();
     assert!(world.till(&format!("audit check {seal}")).contains("entries are unchanged"));
+}
+
+/// Corrects the ways to pay in an answer of 420feae. That release gave a price in satoshis the rate 1,
+/// and its payments no destination.
+fn correct(answer: &mut Value) {
+    for method in answer.as_array_mut().into_iter().flatten().filter(|it| it["rate"] == "1") {
+        method["rate"] = json!("100000000");
+        let destination = method["destination"].clone();
+        for payment in method["payments"].as_array_mut().unwrap() {
+            payment["destination"] = destination.clone();
+        }
+    }
 }
 
 /// Compares two answers of the API. A later release may add members.
