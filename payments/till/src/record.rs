@@ -126,7 +126,8 @@ impl Record {
         self.reported
     }
 
-    fn moment(&self, Now { time, tip }: Now) -> Moment<'_> {
+    /// The invoice at a moment. Its time stands still at an unseen end.
+    pub(crate) fn moment(&self, Now { time, tip }: Now) -> Moment<'_> {
         let end = if self.is_end_unseen { self.invoice.terms.last_second() } else { u64::MAX };
         Moment { invoice: &self.invoice, now: time.min(end), tip }
     }

@@ -80,7 +80,7 @@ pub(crate) fn follow(
     // A merchant can mark an invoice as settled, but that moves no money.
     let decision = record.invoice.decision.filter(|it| *it == Decision::Invalid);
     let invoice = Invoice { decision, ..record.invoice.clone() };
-    let status = record.summary(now).status;
+    let status = invoice.summary(record.moment(now).now, now.tip).status;
     if matches!(status, Status::New | Status::Processing) {
         return Ok(());
     }

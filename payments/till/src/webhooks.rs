@@ -15,6 +15,7 @@ use warpline_money::{Change, Msat, PaymentSource, Status};
 
 use crate::{
     InvoiceId, Record, SHOP_ID, Shop, Transfer, id,
+    record::Now,
     store::{self, StoreError},
 };
 
@@ -207,7 +208,7 @@ fn describe(record: &Record, change: Option<&Change>) -> Option<(&'static str, V
         })
     };
     let (time, tip) = record.reported();
-    let summary = record.summary(crate::record::Now { time, tip });
+    let summary = record.summary(Now { time, tip });
     let has_overpaid = summary.overpaid > Msat::ZERO;
     let is_marked = record.invoice.decision.is_some();
     Some(match change {
