@@ -141,7 +141,9 @@ async fn answer(
         && gate.is_settled_for(id, &path)?
     {
         // The browser comes from the page of its invoice. The address should not stay in its history.
-        let scope = if path.contains(';') { "/" } else { &path };
+        let public = gate.config.public_url.parse::<Uri>().unwrap_or_default();
+        let scope = format!("{}{path}", public.path().trim_end_matches('/'));
+        let scope = if scope.contains(';') { "/" } else { &scope };
         let cookie = format!("{PAID}={id}; Path={scope}; HttpOnly; SameSite=Lax");
         // Complete, because a path such as `//example.org` alone would lead to another server.
         let clean = format!("{}{path}{}", gate.config.public_url, other_query(request.uri()));

@@ -65,7 +65,7 @@ pub(crate) async fn start(
         price: "5 sat".parse().unwrap(),
         open_for_s: 3_600,
         upstream: service.parse().unwrap(),
-        public_url: "http://gate.example".to_owned(),
+        public_url: "http://gate.example/paid".to_owned(),
     };
     world.serve(gate::routes(world.shop.clone(), config, attached)).await
 }
@@ -185,10 +185,11 @@ async fn a_reader_buys_an_article_in_a_browser() {
     let payment = LightningPayment { payment_hash, amount: Msat::from_sat(5), fee: Msat::ZERO };
     world.shop.receive(payment).await.unwrap();
     let shown = world.page(&format!("/i/{id}")).await.1;
-    assert!(shown.contains(&format!("http://gate.example{back}")), "{shown}");
+    assert!(shown.contains(&format!("http://gate.example/paid{back}")), "{shown}");
     let answer = request(format!("{gate}{back}"), html.clone()).await;
-    assert_eq!(header(&answer, "location"), "http://gate.example/forecast");
+    assert_eq!(header(&answer, "location"), "http://gate.example/paid/forecast");
     let cookie = header(&answer, "set-cookie");
+    assert!(cookie.contains("; Path=/paid/forecast;"), "{cookie}");
     let cookie = cookie.split(';').next().unwrap().to_owned();
     let answer = request(format!("{gate}/forecast"), vec![("cookie", cookie)]).await;
     assert!(answer.body().starts_with("the forecast"));
