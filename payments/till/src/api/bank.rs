@@ -10,10 +10,9 @@ use axum::{
 use serde_json::{Value, json};
 use warpline_money::Currency;
 
-use super::{Caller, error::ApiError};
+use super::{Caller, error::ApiError, members::Members};
 use crate::{
     Permission, Shop,
-    pages::field,
     remittances::bank::{BankError, PayoutNews},
 };
 
@@ -24,10 +23,12 @@ pub(super) async fn order(
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
     caller.can(Permission::Pay)?;
-    let query = query.unwrap_or_default();
-    let code = field(query.as_bytes(), "currency");
-    let currency = code.and_then(|code| Currency::from_code(&code.to_uppercase()));
-    let again = field(query.as_bytes(), "again").filter(|order| !order.is_empty());
+    let mut query = Members::of_query(query);
+    let (code, again) = (query.get::<String>("currency")?, query.get("again")?);
+    query.end()?;
+    let unknown = || ApiError::invalid("currency", "expected a currency code such as `EUR`");
+    let currency = code.map(|it| Currency::from_code(&it.to_uppercase()).ok_or_else(unknown));
+    let currency = currency.transpose()?;
     let file = shop.order_payouts(currency, again).await.map_err(refuse)?;
     Ok(([(CONTENT_TYPE, "application/xml")], file).into_response())
 }
