@@ -189,6 +189,11 @@ fn make_key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
     });
     let key = call(access, "/api-keys", Some(&body))?;
     anstream::println!("{}", key["apiKey"].as_str().unwrap_or_default());
+    for id in key["othersWithLabel"].as_array().into_iter().flatten().filter_map(Value::as_str) {
+        anstream::eprintln!(
+            "warning: an older key with this name stays valid. To revoke it: till key --revoke {id}"
+        );
+    }
     Ok(())
 }
 

@@ -115,21 +115,14 @@ impl Shop {
         self.store().write(move |transaction| add(transaction, now, &info, None)).await
     }
 
-    /// Makes a key on request of the owner of the key with the label `by`. `None` if another key has
-    /// the new label: the audit log and the daily limit know a key only by its label.
+    /// Makes a key on request of the owner of the key with the label `by`.
     pub(crate) async fn create_key_by(
         &self,
         info: KeyInfo,
         by: String,
-    ) -> Result<Option<String>, StoreError> {
+    ) -> Result<String, StoreError> {
         let now = self.now().time;
-        let written = self.store().write(move |transaction| {
-            if all(&transaction.open_table(KEYS)?)?.iter().any(|(_, it)| it.label == info.label) {
-                return Ok(None);
-            }
-            add(transaction, now, &info, Some(&by)).map(Some)
-        });
-        written.await
+        self.store().write(move |transaction| add(transaction, now, &info, Some(&by))).await
     }
 
     /// Removes the key with this [identifier](key_id) on request of the key with the label `by`.

@@ -17,7 +17,10 @@ async fn a_merchant_lists_and_revokes_keys_while_the_shop_runs_or_not() {
     let secret = printed(folder, &["key", "refunds", "--allow", "pay", "--max-per-day", "500"]);
     let shop = Serving::start(folder);
     printed(folder, &["key", "web"]);
-    assert!(refusal(&["key", "web"]).contains("revoke it first"));
+    let warning = String::from_utf8(till(folder, &["key", "web"]).stderr).unwrap();
+    assert!(refusal(&["key", "web", "--revoke"]).contains("several keys have this name"));
+    let (_, older) = warning.split_once("till key --revoke ").unwrap();
+    printed(folder, &["key", "--revoke", older.trim()]);
     let list = printed(folder, &["key", "--list"]);
     let (id, rest) = list.lines().next().unwrap().split_once("  ").unwrap();
     assert_eq!(rest, "\"refunds\"  pay  at most 500 sat a day");

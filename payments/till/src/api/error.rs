@@ -20,8 +20,6 @@ pub(super) enum ApiError {
     NotFound(&'static str),
     #[error("{problem}")]
     Invalid { field: String, problem: String },
-    #[error("a key with the name `{0}` exists: revoke it first, or choose another name")]
-    KeyExists(String),
     #[error("the `Idempotency-Key` was used for another request")]
     Reused,
     #[error("send the header `Idempotency-Key`, so that the payment is made only once")]
@@ -47,9 +45,7 @@ impl ApiError {
             Self::Forbidden(_) => StatusCode::FORBIDDEN,
             Self::NotFound(_) => StatusCode::NOT_FOUND,
             Self::Invalid { .. } => StatusCode::UNPROCESSABLE_ENTITY,
-            Self::Reused | Self::KeyExists(_) | Self::Cashier(CashierError::WrongState(_)) => {
-                StatusCode::CONFLICT
-            }
+            Self::Reused | Self::Cashier(CashierError::WrongState(_)) => StatusCode::CONFLICT,
             Self::NoIdempotencyKey => StatusCode::BAD_REQUEST,
             Self::Cashier(CashierError::Limit { .. }) => StatusCode::FORBIDDEN,
             Self::Cashier(CashierError::Rate(_)) => StatusCode::SERVICE_UNAVAILABLE,
@@ -69,7 +65,6 @@ impl ApiError {
             Self::Forbidden(_) => "missing-permission",
             Self::NotFound(_) => "not-found",
             Self::Invalid { .. } => "invalid-request",
-            Self::KeyExists(_) => "key-exists",
             Self::Reused => "idempotency-key-reused",
             Self::NoIdempotencyKey => "idempotency-key-missing",
             Self::Create(_) => "invoice-not-created",

@@ -35,10 +35,13 @@ pub(super) async fn create(
         return Err(ApiError::Forbidden(Permission::Pay));
     }
     let info = KeyInfo { label, permissions, max_per_day };
-    match shop.create_key_by(info.clone(), caller.info.label).await? {
-        Some(key) => Ok(with_secret(&key, &info)),
-        None => Err(ApiError::KeyExists(info.label)),
-    }
+    // This member is ours too. The caller may believe that the new key replaces them.
+    let others = shop.keys_with_ids()?.into_iter().filter(|(_, it)| it.label == info.label);
+    let others: Vec<_> = others.map(|(id, _)| id).collect();
+    let mut document =
+        with_secret(&shop.create_key_by(info.clone(), caller.info.label).await?, &info);
+    document["othersWithLabel"] = json!(others);
+    Ok(document)
 }
 
 /// Reads our name of a permission, or one of BTCPay Server, which can end with the store.

@@ -222,7 +222,6 @@ async fn keys_are_listed_and_revoked() {
     let (payer, viewer) =
         (make("pay", json!(["pay"])).await.1, make("view", json!(["view"])).await.1);
     let seller = make("sell", json!(["sell"])).await.1;
-    assert_eq!(make("web", json!(["view"])).await.1["code"], "key-exists");
     assert_eq!(make("other", json!(["view", "veiw"])).await.0, 422);
 
     assert_eq!(call(&viewer, "GET", "").await.0, 403);
@@ -242,7 +241,8 @@ async fn keys_are_listed_and_revoked() {
     for key in [&payer, &viewer, &seller] {
         assert_eq!(call(key, "GET", "/current").await.0, 401);
     }
-    assert_eq!(make("view", json!(["view"])).await.0, 200, "the name is free again");
+    assert_eq!(make("view", json!(["view"])).await.1["othersWithLabel"], json!([]));
+    assert_eq!(make("web", json!(["view"])).await.1["othersWithLabel"], json!([web["id"]]));
     let log = world.call("GET", "/stores/till/audit.jsonl", Value::Null).await.1;
     let log = log.as_str().unwrap().lines().map(|line| line.parse::<Value>().unwrap());
     let revoked = log.filter(|entry| entry["event"] == "key revoked");

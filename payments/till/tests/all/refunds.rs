@@ -8,7 +8,8 @@ use serde_json::{Value, json};
 use warpline_coin::Accounts;
 use warpline_money::Msat;
 use warpline_till::{
-    CoinPayout, InvoiceId, KeyInfo, LightningPayment, Outcome, Permission, RefundKey, Clock, Lightning, LightningWish, Rates, Requested, Shop, open_store, pages,
+    Clock, CoinPayout, InvoiceId, KeyInfo, Lightning, LightningPayment, LightningWish, Outcome,
+    Permission, Rates, RefundKey, Requested, Shop, open_store, pages,
 };
 
 use crate::{gate::request, node::FakeNode, world::World};
@@ -332,9 +333,10 @@ impl Lightning for Narrow {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wallet_learns_the_amounts_that_the_node_can_receive() {
     let mut world = World::new().await;
-    for (least, most, expected) in
-        [(10_000, 50_000, json!([10_000_000, 50_000_000, null])), (1, 0, json!([null, null, "ERROR"]))]
-    {
+    for (least, most, expected) in [
+        (10_000, 50_000, json!([10_000_000, 50_000_000, null])),
+        (1, 0, json!([null, null, "ERROR"])),
+    ] {
         let directory = tempfile::tempdir().unwrap();
         let (config, store) = (world.shop.config().clone(), open_store(directory.path()).unwrap());
         let node = Arc::new(Narrow(Msat::from_sat(least)..=Msat::from_sat(most)));
