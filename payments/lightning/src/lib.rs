@@ -3,16 +3,31 @@
 //! The node keeps its data in the database of the shop. So a copy of that file cannot contain a
 //! payment without the channel that received it.
 
+mod capacity;
+mod chain;
 mod hold;
+mod invoices;
 mod logs;
 mod names;
 mod network;
 mod node;
+mod options;
+mod provider;
+mod relay;
+mod start;
 mod store;
+mod upkeep;
+mod upstream;
 mod wallet;
 
 pub use hold::HeldPayment;
 pub use ldk_node;
 pub use network::{LocalNetwork, LocalNetworkError};
-pub use node::{Backend, LightningConfig, LightningNode, News, Provider, StartError, StopOnDrop};
+pub use node::{LightningNode, News, StopOnDrop};
+pub use options::{
+    Backend, ChainSource, LightningConfig, Login, NodeOptions, Provider, ProviderOptions,
+    RESERVE_SAT,
+};
+pub use start::{OpenError, StartError};
+pub use upstream::SourceError;
 pub use wallet::{SendLimits, resolve};

@@ -1,13 +1,29 @@
-//! Passes the log of LDK on without secrets. LDK prints the URL of a failed request to Esplora.
+//! Passes the log of LDK on without secrets. LDK prints the URL of a failed request, and the token of a
+//! provider.
+
+use std::sync::Arc;
 
 use ldk_node::logger::{LogLevel, LogRecord, LogWriter};
 use log::Level;
 use warpline_http::Secrets;
 
-pub(crate) struct Logs(pub(crate) Secrets);
+use crate::provider::Offers;
+
+pub(crate) struct Logs {
+    pub(crate) urls: Vec<Secrets>,
+    pub(crate) token: Option<String>,
+    pub(crate) offers: Arc<Offers>,
+}
 
 impl LogWriter for Logs {
     fn log(&self, record: LogRecord<'_>) {
+        let target = record.module_path;
+        if record.level == LogLevel::Trace
+            && self.offers.is_ordering()
+            && target.ends_with("peer_handler")
+        {
+            self.offers.read(&record.args.to_string());
+        }
         let level = match record.level {
             LogLevel::Gossip | LogLevel::Trace => Level::Trace,
             LogLevel::Debug => Level::Debug,
@@ -15,6 +31,15 @@ impl LogWriter for Logs {
             LogLevel::Warn => Level::Warn,
             LogLevel::Error => Level::Error,
         };
-        log::log!(target: record.module_path, level, "{}", self.0.hide(&record.args.to_string()));
+        if !log::log_enabled!(target: target, level) {
+            return;
+        }
+        let mut text = self.urls.iter().fold(record.args.to_string(), |text, it| it.hide(&text));
+        if let Some(token) = self.token.as_ref().filter(|it| !it.is_empty()) {
+            text = text.replace(token, "…");
+        }
+        // A node with LDK's provider role reports this for each channel that it has not sold.
+        let is_noise = text.starts_with("LSPS2 service failed to handle");
+        log::log!(target: target, if is_noise { Level::Debug } else { level }, "{text}");
     }
 }

@@ -2,122 +2,42 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    net::SocketAddr,
-    path::PathBuf,
+    ops::RangeInclusive,
     sync::Arc,
+    thread,
     time::{Duration, Instant},
 };
 
-use bitcoin::{
-    Network,
-    hashes::{Hash as _, sha256},
-    secp256k1::{PublicKey, SecretKey},
-};
-use ldk_node::{
-    BuildError, Builder, Event, Node, NodeError,
-    config::{AnchorChannelsConfig, Config},
-    lightning::{ln::msgs::SocketAddress, routing::gossip::NodeAlias},
-    lightning_invoice::{self, Bolt11InvoiceDescription},
-    liquidity::LSPS2ServiceConfig,
-    payment::PaymentKind,
-};
+use bitcoin::hashes::{Hash as _, sha256};
+use ldk_node::{Event, Node, liquidity::LSPS2ServiceConfig, payment::PaymentKind};
 use parking_lot::Mutex;
-use warpline_http::Secrets;
 use warpline_money::Msat;
 use warpline_till::{
-    Description, Lightning, LightningError, LightningPayment, LightningRequest, LightningWish,
-    Outcome, Requested, Shop,
+    Lightning, LightningError, LightningPayment, LightningRequest, LightningWish, Outcome,
+    Requested, Shop,
     store::{Store, StoreError},
 };
 
 use crate::{
-    hold::{self, HeldPayment},
-    logs::Logs,
-    store::LdkStore,
+    capacity,
+    hold::HeldPayment,
+    invoices::{self, MIN_FIRST},
+    options::{LightningConfig, NodeOptions},
+    start::{self, OpenError, StartError},
+    upkeep::Parts,
     wallet,
 };
 
-/// The longest description in a Lightning invoice, in bytes (BOLT 11).
-const MAX_DESCRIPTION: usize = 639;
-/// The smallest payment for which a provider opens a channel. In a smaller channel, the reserve
-/// that both sides keep leaves no room for the payment.
-const MIN_FIRST: Msat = Msat::from_sat(10_000);
-/// The most open invoices of strangers for which a provider would open a channel. Providers limit
-/// all such requests of a shop, LDK's to ten.
-const MAX_PUBLIC_CHANNELS: usize = 3;
 /// The time between two attempts to record a payment.
 const RETRY: Duration = Duration::from_secs(1);
-
-/// Where the node learns about the bitcoin network.
-#[derive(Clone)]
-pub enum Backend {
-    /// The JSON-RPC of Bitcoin Core.
-    BitcoinCore {
-        /// The host name or address.
-        host: String,
-        /// The port.
-        port: u16,
-        /// The user name.
-        user: String,
-        /// The password.
-        password: String,
-    },
-    /// A server that speaks Esplora's protocol.
-    Esplora(String),
-}
-
-/// A provider that opens a channel when the first payment arrives (LSPS2). Without channels, a node
-/// can receive nothing.
-#[derive(Clone, Debug)]
-pub struct Provider {
-    /// The node of the provider.
-    pub node: PublicKey,
-    /// Its address.
-    pub address: SocketAddr,
-}
-
-/// How to start a node.
-#[derive(Clone)]
-pub struct LightningConfig {
-    /// The bitcoin network.
-    pub network: Network,
-    /// The folder for logs.
-    pub directory: PathBuf,
-    /// The secret from which all keys of the node follow.
-    pub seed: [u8; 64],
-    /// Where the node learns about the bitcoin network.
-    pub backend: Backend,
-    /// Where other nodes can connect; `None` for a node that only connects to others.
-    pub listen: Option<SocketAddr>,
-    /// The name that other nodes see.
-    pub alias: String,
-    /// The node that opens channels to this one.
-    pub provider: Option<Provider>,
-}
-
-/// Why a node does not start.
-#[derive(Debug, thiserror::Error)]
-pub enum StartError {
-    /// The settings do not fit together, or the stored data is unusable.
-    #[error("the Lightning node cannot be set up: {0}")]
-    Build(#[from] BuildError),
-    /// The bitcoin node does not answer, or a port is in use.
-    #[error("the Lightning node cannot start: {0}")]
-    Start(#[from] NodeError),
-    /// The database failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-}
+/// For this time after a start, an invoice waits for the peers of the channels.
+const RECONNECT: Duration = Duration::from_secs(8);
 
 /// A running Lightning node. Cheap to clone.
 #[derive(Clone)]
 pub struct LightningNode {
     node: Arc<Node>,
-    has_provider: bool,
-    /// The key that signs invoices; `None` if LDK Node derives it in an unknown way.
-    pub(crate) identity: Option<SecretKey>,
-    /// The open Lightning invoices by payment hash.
-    open: Arc<Mutex<HashMap<sha256::Hash, Open>>>,
+    pub(crate) parts: Arc<Parts>,
     /// The orders that this process has started to pay.
     pub(crate) started: Arc<Mutex<HashSet<sha256::Hash>>>,
     /// The orders from before the last start without news, and when this process first looked for them.
@@ -140,16 +60,6 @@ pub enum News {
     },
 }
 
-/// A Lightning invoice that can still be paid.
-struct Open {
-    end: Instant,
-    amount: Msat,
-    /// Whether a stranger has asked for it.
-    is_public: bool,
-    /// Whether the provider opens a channel when it is paid.
-    needs_channel: bool,
-}
-
 impl LightningNode {
     /// Starts a node that keeps its data in `store`. Call it on a thread that can wait, within a
     /// tokio runtime.
@@ -160,64 +70,33 @@ impl LightningNode {
         Self::start_with(config, store, None)
     }
 
-    /// The same, for a node that can itself be a [`Provider`] on the terms in `service`.
+    /// The same as [`start`](Self::start), with more choices. It waits some seconds for the newest block.
+    ///
+    /// # Errors
+    /// Fails if the options are wrong, or if no source of blocks works. After a
+    /// [temporary](OpenError::is_temporary) failure, the caller can try again.
+    pub fn open(options: &NodeOptions, store: &Store) -> Result<Self, OpenError> {
+        start::start(options, store, None).map(Self::new)
+    }
+
+    /// Starts a node that can itself be a provider on the terms in `service`.
     pub(crate) fn start_with(
         config: LightningConfig,
         store: Store,
         service: Option<LSPS2ServiceConfig>,
     ) -> Result<Self, StartError> {
-        let address = |address: SocketAddr| match address {
-            SocketAddr::V4(address) => {
-                SocketAddress::TcpIpV4 { addr: address.ip().octets(), port: address.port() }
-            }
-            SocketAddr::V6(address) => {
-                SocketAddress::TcpIpV6 { addr: address.ip().octets(), port: address.port() }
-            }
-        };
-        let mut alias = [0; 32];
-        let name = &config.alias.as_bytes()[..config.alias.floor_char_boundary(32)];
-        alias[..name.len()].copy_from_slice(name);
-        // A new node has no coins to keep in reserve. Otherwise it would refuse all channels.
-        let anchors =
-            AnchorChannelsConfig { per_channel_reserve_sats: 0, ..AnchorChannelsConfig::default() };
-        let settings = Config {
-            storage_dir_path: config.directory.to_string_lossy().into_owned(),
-            network: config.network,
-            listening_addresses: config.listen.map(|listen| vec![address(listen)]),
-            node_alias: config.listen.map(|_| NodeAlias(alias)),
-            anchor_channels_config: Some(anchors),
-            ..Config::default()
-        };
-        let mut builder = Builder::from_config(settings);
-        builder.set_entropy_seed_bytes(config.seed);
-        builder.set_log_facade_logger();
-        match config.backend {
-            Backend::BitcoinCore { host, port, user, password } => {
-                builder.set_chain_source_bitcoind_rpc(host, port, user, password);
-            }
-            Backend::Esplora(url) => {
-                builder.set_custom_logger(Arc::new(Logs(Secrets::of(&url))));
-                builder.set_chain_source_esplora(url, None);
-            }
-        }
-        if let Some(provider) = &config.provider {
-            builder.set_liquidity_source_lsps2(provider.node, address(provider.address), None);
-        }
-        if let Some(service) = service {
-            builder.set_liquidity_provider_lsps2(service);
-        }
-        let node = Arc::new(builder.build_with_store(Arc::new(LdkStore::new(store)?))?);
-        node.start()?;
-        let has_provider = config.provider.is_some();
-        let identity = hold::identity(&config.seed, config.network, node.node_id());
-        Ok(Self {
-            node,
-            has_provider,
-            identity,
-            open: Arc::default(),
-            started: Arc::default(),
-            silent: Arc::default(),
-        })
+        let started = start::start(&config.into(), &store, service.as_ref());
+        started.map(Self::new).map_err(OpenError::simplified)
+    }
+
+    fn new((node, parts): (Arc<Node>, Arc<Parts>)) -> Self {
+        Self { node, parts, started: Arc::default(), silent: Arc::default() }
+    }
+
+    /// The largest payment that the channels can receive, in parts and with all peers online. `None` if
+    /// the node has no open channel.
+    pub fn max_receivable(&self) -> Option<Msat> {
+        capacity::ceiling(&self.node.list_channels())
     }
 
     /// How other nodes find this one: `KEY@ADDRESS:PORT`. `None` if they cannot connect.
@@ -286,7 +165,7 @@ impl LightningNode {
                     _ => Msat::ZERO,
                 };
                 let payment_hash = sha256::Hash::from_byte_array(payment_hash.0);
-                self.open.lock().remove(&payment_hash);
+                self.parts.invoices.paid(payment_hash);
                 let amount = Msat::new(*amount_msat).plus(fee);
                 return Some(News::Received(LightningPayment { payment_hash, amount, fee }));
             }
@@ -326,67 +205,21 @@ impl LightningNode {
     }
 
     fn invoice(&self, wish: LightningWish) -> Result<LightningRequest, LightningError> {
-        let LightningWish { amount, description, valid_for_s, is_public } = wish;
-        let error = |error: &dyn std::fmt::Display| LightningError(error.to_string());
-        let description = describe(description)?;
-        let channels = self.node.list_channels();
-        let capacity = channels.iter().filter(|channel| channel.is_usable);
-        // Most payers use one path, so only the largest channel counts. The provider keeps a part
-        // of it for fees.
-        let capacity = capacity.map(|it| it.inbound_capacity_msat / 20 * 19).max();
-        let capacity = Msat::new(capacity.unwrap_or_default());
-        // All open invoices can be paid at the same time. Strangers could make many without paying,
-        // so theirs do not count.
-        let (promised, strangers) = {
-            let mut open = self.open.lock();
-            open.retain(|_, it| it.end > Instant::now());
-            let promised = open.values().filter(|it| !it.is_public).map(|it| it.amount);
-            let strangers = open.values().filter(|it| it.is_public && it.needs_channel).count();
-            (promised.sum::<Msat>(), strangers)
-        };
-        // No provider opens a channel for a small payment, so it may use capacity that
-        // other open invoices count on.
-        let can_receive =
-            capacity >= promised.plus(amount) || (amount < MIN_FIRST && capacity >= amount);
-        let payments = self.node.bolt11_payment();
-        if !can_receive && self.has_provider && amount < MIN_FIRST {
-            return Err(LightningError(format!(
-                "the first payment must be at least {MIN_FIRST}, so that the provider opens a channel"
-            )));
+        let Parts { chain, invoices, started_at, .. } = &*self.parts;
+        // Without this wait, the node would buy a channel although an old one has room.
+        let reconnects =
+            || self.node.list_channels().iter().any(|it| it.is_channel_ready && !it.is_usable);
+        while started_at.elapsed() < RECONNECT
+            && reconnects()
+            && !invoices.has_room(&self.node, wish.amount)
+        {
+            thread::sleep(Duration::from_millis(20));
         }
-        let needs_channel = !can_receive && self.has_provider;
-        if needs_channel && is_public && strangers >= MAX_PUBLIC_CHANNELS {
-            return Err(LightningError("strangers have too many open invoices".to_owned()));
+        match chain.problem() {
+            Some(problem) => Err(LightningError(problem)),
+            None => invoices.make(&self.node, wish),
         }
-        let invoice = if !needs_channel {
-            payments.receive(amount.get(), &description, valid_for_s)
-        } else {
-            payments.receive_via_jit_channel(amount.get(), &description, valid_for_s, None)
-        };
-        let invoice = invoice.map_err(|it| error(&it))?;
-        let end = Instant::now() + Duration::from_secs(valid_for_s.into());
-        let open = Open { end, amount, is_public, needs_channel };
-        self.open.lock().insert(*invoice.payment_hash(), open);
-        Ok(LightningRequest {
-            bolt11: invoice.to_string(),
-            payment_hash: *invoice.payment_hash(),
-            amount,
-        })
     }
-}
-
-/// The description of an invoice, in the form of LDK.
-pub(crate) fn describe(
-    description: Description,
-) -> Result<Bolt11InvoiceDescription, LightningError> {
-    Ok(match description {
-        Description::Text(mut text) => {
-            text.truncate(text.floor_char_boundary(MAX_DESCRIPTION));
-            let text = lightning_invoice::Description::new(text);
-            Bolt11InvoiceDescription::Direct(text.map_err(|it| LightningError(it.to_string()))?)
-        }
-        Description::Hash(hash) => Bolt11InvoiceDescription::Hash(lightning_invoice::Sha256(hash)),
-    })
 }
 
 /// Tells the operator about channels, because they contain money.
@@ -412,6 +245,7 @@ pub struct StopOnDrop(pub LightningNode);
 
 impl Drop for StopOnDrop {
     fn drop(&mut self) {
+        self.0.parts.chain.stop();
         if let Err(error) = self.0.node.stop() {
             tracing::warn!(%error, "the Lightning node was not stopped");
         }
@@ -432,8 +266,78 @@ impl Lightning for LightningNode {
     fn offer(&self) -> Option<String> {
         let channels = self.node.list_channels();
         let can_receive = channels.iter().any(|it| it.is_usable && it.inbound_capacity_msat > 0);
-        let payments = can_receive.then(|| self.node.bolt12_payment())?;
+        let is_offered = can_receive && self.problem().is_none();
+        let payments = is_offered.then(|| self.node.bolt12_payment())?;
         let alias = self.node.node_alias().map(|alias| alias.to_string()).unwrap_or_default();
         payments.receive_variable_amount(&alias, None).ok().map(|offer| offer.to_string())
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.parts.chain.problem()
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.parts.warnings(&self.node)
+    }
+
+    fn receivable(&self) -> RangeInclusive<Msat> {
+        let (invoices, least) = (&self.parts.invoices, Msat::new(1));
+        match invoices.supplier {
+            _ if self.problem().is_some() => least..=Msat::ZERO,
+            Some(_) if invoices.has_room(&self.node, MIN_FIRST.minus(least)) => {
+                least..=Msat::MAX_MONEY
+            }
+            Some(_) => MIN_FIRST..=Msat::MAX_MONEY,
+            None => least..=self.max_receivable().unwrap_or_default(),
+        }
+    }
+
+    fn expires_at(&self, request: &LightningRequest) -> Option<u64> {
+        request.bolt11.parse().ok().map(|invoice| invoices::end(&invoice))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bitcoin::Network;
+    use warpline_regtest::Regtest;
+    use warpline_till::{Description, open_store};
+
+    use super::*;
+    use crate::{ChainSource, Login, chain::now};
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn unpaid_invoices_leave_the_list_when_nobody_can_pay_them() {
+        const DAY_S: u32 = 24 * 3_600;
+        warpline_testkit::set_deadline();
+        let (bitcoin, directory) =
+            (Regtest::simulate().await.unwrap(), tempfile::tempdir().unwrap());
+        let (host, port) = ("127.0.0.1".to_owned(), bitcoin.address().port());
+        let login = Login::Password(String::new(), String::new());
+        let sources = vec![ChainSource::BitcoinCore { host, port, login }];
+        let options = NodeOptions::new(Network::Regtest, directory.path().into(), [9; 64], sources);
+        let node = StopOnDrop(
+            LightningNode::open(&options, &open_store(directory.path()).unwrap()).unwrap(),
+        );
+        let LightningNode { node: ldk, parts, .. } = &node.0;
+        let description = || Description::Text("tea".to_owned());
+        let wish = |valid_for_s| LightningWish {
+            amount: Msat::from_sat(5),
+            description: description(),
+            valid_for_s,
+            is_public: false,
+        };
+        for valid_for_s in [900, 2 * DAY_S] {
+            parts.invoices.make(ldk, wish(valid_for_s)).unwrap();
+        }
+        // An invoice from before the last start, and one for a held payment.
+        ldk.bolt11_payment()
+            .receive(5_000, &invoices::describe(description()).unwrap(), 900)
+            .unwrap();
+        node.0.hold(sha256::Hash::hash(b"held"), wish(900), 144).unwrap();
+        for (days, left) in [(0, 4), (1, 3), (3, 2), (32, 1)] {
+            parts.forget_unpaid(ldk, now() + u64::from(days * DAY_S));
+            assert_eq!(ldk.list_payments().len(), left, "after {days} days");
+        }
     }
 }

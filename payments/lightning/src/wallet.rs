@@ -136,6 +136,11 @@ impl LightningNode {
         if !is_new {
             return self.look_up(order, limits);
         }
+        self.parts.chain.catch_up(self.ldk());
+        if self.parts.chain.problem().is_some() {
+            let problem = "The shop's Lightning node cannot send at the moment. Try again later.";
+            return Attempt::Ended(Outcome::Failed { problem: problem.to_owned() });
+        }
         self.started.lock().insert(order.id);
         self.start_payment(order, limits)
     }
@@ -167,7 +172,7 @@ impl LightningNode {
             _ => {}
         }
         let silent_since = *self.silent.lock().entry(order.id).or_insert_with(Instant::now);
-        if !is_invoice || silent_since.elapsed() < SILENCE {
+        if !is_invoice || silent_since.elapsed() < SILENCE || self.parts.chain.problem().is_some() {
             return Attempt::Pending;
         }
         self.silent.lock().remove(&order.id);

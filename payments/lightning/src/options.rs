@@ -1,0 +1,169 @@
+//! How to start a node.
+
+use std::{net::SocketAddr, path::PathBuf};
+
+use bitcoin::{Network, secp256k1::PublicKey};
+use ldk_node::lightning::ln::msgs::SocketAddress;
+
+/// The coins that should stay in a node's wallet for each channel, in satoshis. They raise the fee of a
+/// forced close. This is the default of LDK Node.
+pub const RESERVE_SAT: u64 = 25_000;
+
+/// Where the node learns about the bitcoin network. [`ChainSource`] has more choices.
+#[derive(Clone)]
+pub enum Backend {
+    /// The JSON-RPC of Bitcoin Core.
+    BitcoinCore {
+        /// The host name or address.
+        host: String,
+        /// The port.
+        port: u16,
+        /// The user name.
+        user: String,
+        /// The password.
+        password: String,
+    },
+    /// A server that speaks Esplora's protocol.
+    Esplora(String),
+}
+
+/// A provider that opens a channel when the first payment arrives (LSPS2). Without channels, a node
+/// can receive nothing.
+#[derive(Clone, Debug)]
+pub struct Provider {
+    /// The node of the provider.
+    pub node: PublicKey,
+    /// Its address.
+    pub address: SocketAddr,
+}
+
+/// How to start a node. [`NodeOptions`] has more choices.
+#[derive(Clone)]
+pub struct LightningConfig {
+    /// The bitcoin network.
+    pub network: Network,
+    /// The folder for logs.
+    pub directory: PathBuf,
+    /// The secret from which all keys of the node follow.
+    pub seed: [u8; 64],
+    /// Where the node learns about the bitcoin network.
+    pub backend: Backend,
+    /// Where other nodes can connect; `None` for a node that only connects to others.
+    pub listen: Option<SocketAddr>,
+    /// The name that other nodes see.
+    pub alias: String,
+    /// The node that opens channels to this one.
+    pub provider: Option<Provider>,
+}
+
+/// Where the node learns about the bitcoin network.
+#[derive(Clone)]
+#[non_exhaustive]
+pub enum ChainSource {
+    /// The JSON-RPC of Bitcoin Core.
+    BitcoinCore {
+        /// The host name or address.
+        host: String,
+        /// The port.
+        port: u16,
+        /// How the node logs in.
+        login: Login,
+    },
+    /// The URLs of Esplora servers. A running node moves to the next server if one fails.
+    Esplora(Vec<String>),
+    /// An Electrum server: `ssl://HOST:PORT` or `tcp://HOST:PORT`.
+    Electrum(String),
+}
+
+/// How to log in to Bitcoin Core.
+#[derive(Clone)]
+#[non_exhaustive]
+pub enum Login {
+    /// A user name and a password.
+    Password(String, String),
+    /// The file into which Bitcoin Core writes a new password at every start.
+    Cookie(PathBuf),
+}
+
+/// A provider of channels (LSPS2, bLIP 52), and the terms that the node accepts.
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct ProviderOptions {
+    /// The node of the provider.
+    pub node: PublicKey,
+    /// Its address. A host name is looked up for each connection.
+    pub address: SocketAddress,
+    /// The access token or coupon that the provider has given out.
+    pub token: Option<String>,
+    /// The highest fee for a channel, in millionths of the payment that opens it. `None` allows 2% or
+    /// 5,000 satoshis, whichever is more, but never more than 10%.
+    pub max_fee_ppm: Option<u32>,
+}
+
+/// How to start a node with [`LightningNode::open`](crate::LightningNode::open).
+#[derive(Clone)]
+#[non_exhaustive]
+pub struct NodeOptions {
+    /// The bitcoin network.
+    pub network: Network,
+    /// The folder for logs.
+    pub directory: PathBuf,
+    /// The secret from which all keys of the node follow.
+    pub seed: [u8; 64],
+    /// The node starts with the first of these sources that works.
+    pub sources: Vec<ChainSource>,
+    /// Where other nodes can connect; `None` for a node that only connects to others.
+    pub listen: Option<SocketAddr>,
+    /// The name that other nodes see.
+    pub alias: String,
+    /// The node that opens channels to this one.
+    pub provider: Option<ProviderOptions>,
+    /// The URL of a server for rapid gossip sync. With `None`, the node learns routes from its peers.
+    pub rapid_gossip_sync: Option<String>,
+    /// The node refuses a new channel with anchor outputs unless its wallet has this many satoshis for
+    /// each such channel. A new node has no coins, so the default is 0. See [`RESERVE_SAT`].
+    pub per_channel_reserve_sats: u64,
+}
+
+impl ProviderOptions {
+    /// A provider without a token, and with the default limit for its fee.
+    pub const fn new(node: PublicKey, address: SocketAddress) -> Self {
+        Self { node, address, token: None, max_fee_ppm: None }
+    }
+}
+
+impl NodeOptions {
+    /// A node without a provider that only connects to others.
+    pub const fn new(
+        network: Network,
+        directory: PathBuf,
+        seed: [u8; 64],
+        sources: Vec<ChainSource>,
+    ) -> Self {
+        Self {
+            network,
+            directory,
+            seed,
+            sources,
+            listen: None,
+            alias: String::new(),
+            provider: None,
+            rapid_gossip_sync: None,
+            per_channel_reserve_sats: 0,
+        }
+    }
+}
+
+impl From<LightningConfig> for NodeOptions {
+    fn from(config: LightningConfig) -> Self {
+        let LightningConfig { network, directory, seed, backend, listen, alias, provider } = config;
+        let source = match backend {
+            Backend::BitcoinCore { host, port, user, password } => {
+                ChainSource::BitcoinCore { host, port, login: Login::Password(user, password) }
+            }
+            Backend::Esplora(url) => ChainSource::Esplora(vec![url]),
+        };
+        let provider = provider.map(|it| ProviderOptions::new(it.node, it.address.into()));
+        Self { listen, alias, provider, ..Self::new(network, directory, seed, vec![source]) }
+    }
+}

@@ -1,0 +1,122 @@
+//! A server on loopback that passes LDK's requests on to the source of blocks.
+//!
+//! LDK Node fixes its server and its password when it is built. Behind the relay, the cookie of Bitcoin
+//! Core can change, and another Esplora server can take over. A random password keeps other programs
+//! on the machine away from the bitcoin node.
+
+use std::{
+    io,
+    net::{Ipv4Addr, TcpListener},
+    sync::Arc,
+    thread,
+};
+
+use axum::{
+    Router,
+    body::Bytes,
+    extract::State,
+    http::{HeaderMap, Method, StatusCode, Uri, header::AUTHORIZATION},
+};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bitcoin::{
+    hashes::{Hash as _, sha256},
+    hex::DisplayHex as _,
+};
+use tokio::sync::oneshot;
+use warpline_http::Response;
+
+use crate::upstream::SourceError;
+
+/// The user name that goes with the password of a relay.
+pub(crate) const USER: &str = "ldk";
+
+/// Answers a request for a path. Only a POST request has a body.
+type Forward = dyn Fn(&str, Option<&[u8]>) -> Result<Response, SourceError> + Send + Sync;
+
+/// A running relay. It stops when it is dropped.
+pub(crate) struct Relay {
+    pub(crate) port: u16,
+    pub(crate) password: String,
+    _stop: oneshot::Sender<()>,
+}
+
+impl Relay {
+    /// Starts a relay on a thread of its own, because LDK blocks threads of the shop's runtime while it
+    /// waits for answers.
+    pub(crate) fn start(forward: Arc<Forward>) -> io::Result<Self> {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
+        listener.set_nonblocking(true)?;
+        let (_stop, stopped) = oneshot::channel();
+        let password = rand::random::<[u8; 32]>().to_lower_hex_string();
+        let relay = Self { port: listener.local_addr()?.port(), password, _stop };
+        let login = sha256::Hash::hash(relay.authorization().as_bytes());
+        let routes = Router::new().fallback(answer).with_state((forward, login));
+        let serve = async move {
+            let server = axum::serve(tokio::net::TcpListener::from_std(listener)?, routes);
+            tokio::spawn(server.into_future());
+            // The sender only ever disappears.
+            let _ = stopped.await;
+            io::Result::Ok(())
+        };
+        thread::Builder::new().name("lightning relay".to_owned()).spawn(move || {
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+            if let Err(error) = runtime.and_then(|runtime| runtime.block_on(serve)) {
+                tracing::error!(%error, "the Lightning node cannot reach the bitcoin network");
+            }
+        })?;
+        Ok(relay)
+    }
+
+    /// The value of the header `Authorization` that the relay accepts.
+    pub(crate) fn authorization(&self) -> String {
+        format!("Basic {}", STANDARD.encode(format!("{USER}:{}", self.password)))
+    }
+}
+
+async fn answer(
+    State((forward, login)): State<(Arc<Forward>, sha256::Hash)>,
+    method: Method,
+    uri: Uri,
+    headers: HeaderMap,
+    body: Bytes,
+) -> (StatusCode, Vec<u8>) {
+    // The time that a comparison of hashes takes tells nothing about the password.
+    if headers.get(AUTHORIZATION).map(|it| sha256::Hash::hash(it.as_bytes())) != Some(login) {
+        return (StatusCode::UNAUTHORIZED, b"wrong password".to_vec());
+    }
+    let send = move || forward(uri.path(), (method == Method::POST).then_some(&body[..]));
+    // LDK repeats a request six times after the status 429, 500 or 503, but not after 502. After an empty
+    // answer of Bitcoin Core it pauses for five minutes, so each failure has a text.
+    let failure = |text: String| (StatusCode::BAD_GATEWAY, text.into_bytes());
+    match tokio::task::spawn_blocking(send).await {
+        Ok(Ok(Response { status, body, .. })) => match StatusCode::from_u16(status) {
+            Ok(status) if status.is_success() || !body.is_empty() => (status, body),
+            Ok(status) => (status, status.to_string().into_bytes()),
+            Err(error) => failure(error.to_string()),
+        },
+        Ok(Err(error)) => failure(error.to_string()),
+        Err(panic) => failure(panic.to_string()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use warpline_http::{Client, Header, Request, Settings};
+
+    use super::*;
+
+    #[test]
+    fn only_requests_with_the_password_are_passed_on() {
+        warpline_testkit::set_deadline();
+        let relay = Relay::start(Arc::new(|_, _| Err(SourceError::Missing))).unwrap();
+        let usual = Settings::within(std::time::Duration::from_secs(120));
+        let client = Client::new(Settings { retries: 0, ..usual });
+        let request = || Request::post(&format!("http://127.0.0.1:{}", relay.port), "{}");
+        let with = |password: &str| request().header(Header::basic(format!("{USER}:{password}")));
+        for (request, status) in
+            [(request(), 401), (with("guess"), 401), (with(&relay.password), 502)]
+        {
+            assert_eq!(client.send(&request).unwrap().status, status);
+        }
+    }
+}

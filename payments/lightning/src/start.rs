@@ -1,0 +1,289 @@
+//! Builds LDK's node from the options, and starts it.
+
+use std::{
+    collections::HashMap,
+    env, io,
+    net::{Ipv4Addr, SocketAddr, TcpListener},
+    sync::{Arc, atomic::Ordering::Relaxed},
+    thread,
+    time::{Duration, Instant},
+};
+
+use bitcoin::{
+    Network,
+    bip32::Xpriv,
+    hex::DisplayHex as _,
+    secp256k1::{PublicKey, Secp256k1, SecretKey},
+};
+use ldk_node::{
+    BuildError, Builder, Node, NodeError,
+    config::{
+        AnchorChannelsConfig, BackgroundSyncConfig, Config, ElectrumSyncConfig, EsploraSyncConfig,
+    },
+    lightning::{routing::gossip::NodeAlias, sign::KeysManager},
+    liquidity::LSPS2ServiceConfig,
+};
+use warpline_http::Secrets;
+use warpline_till::store::{Store, StoreError};
+
+use crate::{
+    chain::{Chain, Source},
+    invoices::Invoices,
+    logs::Logs,
+    options::{ChainSource, NodeOptions},
+    provider::{Offers, Supplier},
+    relay::{self, Relay},
+    store::LdkStore,
+    upkeep::Parts,
+    upstream::{Core, Esplora, SourceError},
+};
+
+/// How long a start waits for the node to reach the newest block.
+const FIRST_LOOK: Duration = Duration::from_secs(5);
+/// With Esplora, [`Chain`] decides when LDK syncs.
+const ON_DEMAND: Option<EsploraSyncConfig> =
+    Some(EsploraSyncConfig { background_sync_config: None });
+/// An Electrum server answers over one open connection, so frequent looks cost little.
+const ELECTRUM: BackgroundSyncConfig = BackgroundSyncConfig {
+    lightning_wallet_sync_interval_secs: 10,
+    onchain_wallet_sync_interval_secs: 30,
+    fee_rate_cache_update_interval_secs: 600,
+};
+
+/// Why a node does not start.
+#[derive(Debug, thiserror::Error)]
+pub enum StartError {
+    /// The settings do not fit together, or the stored data is unusable.
+    #[error("the Lightning node cannot be set up: {0}")]
+    Build(#[from] BuildError),
+    /// The bitcoin node does not answer, or a port is in use.
+    #[error("the Lightning node cannot start: {0}")]
+    Start(#[from] NodeError),
+    /// The database failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+/// Why [`LightningNode::open`](crate::LightningNode::open) fails.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum OpenError {
+    /// LDK or the database refuses.
+    #[error(transparent)]
+    Start(#[from] StartError),
+    /// No source of blocks can be used. This is the failure of the last one.
+    #[error("the Lightning node cannot start: {0}")]
+    Source(SourceError),
+    /// The address for other nodes is in use.
+    #[error("the Lightning node cannot listen at {0}: {1}")]
+    Listen(SocketAddr, io::Error),
+    /// The system has no thread or port left.
+    #[error("the Lightning node cannot start: {0}")]
+    System(io::Error),
+}
+
+impl OpenError {
+    /// Whether a later attempt with the same options can succeed.
+    pub const fn is_temporary(&self) -> bool {
+        match self {
+            Self::Start(StartError::Start(error)) => matches!(
+                error,
+                NodeError::ConnectionFailed
+                    | NodeError::FeerateEstimationUpdateFailed
+                    | NodeError::FeerateEstimationUpdateTimeout
+            ),
+            Self::Start(_)
+            | Self::Source(SourceError::Missing | SourceError::Network { .. })
+            | Self::System(_) => false,
+            Self::Source(_) | Self::Listen(..) => true,
+        }
+    }
+
+    /// The nearest [`StartError`]. The log gets what that cannot say.
+    pub(crate) fn simplified(self) -> StartError {
+        let nearest = match self {
+            Self::Start(error) => return error,
+            Self::Listen(..) => NodeError::InvalidSocketAddress,
+            Self::Source(_) | Self::System(_) => NodeError::ConnectionFailed,
+        };
+        tracing::error!("{self}");
+        nearest.into()
+    }
+}
+
+/// Starts a node with the first source that works. With `service`, the node is a provider itself.
+pub(crate) fn start(
+    options: &NodeOptions,
+    store: &Store,
+    service: Option<&LSPS2ServiceConfig>,
+) -> Result<(Arc<Node>, Arc<Parts>), OpenError> {
+    if let Some(address) = options.listen {
+        // LDK binds only after it has begun to sync. That sync could go on writing to the store while
+        // the next attempt reads it.
+        TcpListener::bind(address).map_err(|error| OpenError::Listen(address, error))?;
+    }
+    let mut failure = None::<OpenError>;
+    for source in &options.sources {
+        match start_with(source, options, store, service) {
+            Err(error) if error.is_temporary() || matches!(error, OpenError::Source(_)) => {
+                // One source of another network must not hide that the others can come back.
+                if error.is_temporary() || failure.as_ref().is_none_or(|it| !it.is_temporary()) {
+                    failure = Some(error);
+                }
+            }
+            result => return result,
+        }
+    }
+    Err(failure.unwrap_or(OpenError::Source(SourceError::Missing)))
+}
+
+fn start_with(
+    source: &ChainSource,
+    options: &NodeOptions,
+    store: &Store,
+    service: Option<&LSPS2ServiceConfig>,
+) -> Result<(Arc<Node>, Arc<Parts>), OpenError> {
+    let offers = Arc::<Offers>::default();
+    let mut builder = builder(options, Arc::clone(&offers));
+    if let Some(service) = service.cloned().or_else(|| options.listen.map(|_| closed_service())) {
+        builder.set_liquidity_provider_lsps2(service);
+    }
+    let (source, relay) = connect(&mut builder, source, options.network)?;
+    let store = Arc::new(LdkStore::new(store.clone()).map_err(StartError::from)?);
+    let node = Arc::new(builder.build_with_store(store).map_err(StartError::from)?);
+    if let Source::Esplora(esplora) = &source {
+        esplora.height.store(node.status().current_best_block.height, Relaxed);
+        esplora.choose().map_err(OpenError::Source)?;
+    }
+    node.start().map_err(StartError::from)?;
+    let supplier = options.provider.clone().map(|provider| Supplier::new(provider, offers));
+    let parts = Arc::new(Parts {
+        chain: Chain::new(source, options.network),
+        invoices: Invoices::new(supplier, identity(&options.seed, options.network, node.node_id())),
+        has_rapid_gossip: options.rapid_gossip_sync.is_some(),
+        per_channel_reserve_sats: options.per_channel_reserve_sats,
+        started_at: Instant::now(),
+        _relay: relay,
+    });
+    parts.keep_up(&node).map_err(OpenError::System)?;
+    while !parts.chain.has_looked() && parts.started_at.elapsed() < FIRST_LOOK {
+        thread::sleep(Duration::from_millis(5));
+    }
+    Ok((node, parts))
+}
+
+/// A builder with everything but the source of blocks.
+fn builder(options: &NodeOptions, offers: Arc<Offers>) -> Builder {
+    let mut alias = [0; 32];
+    let name = &options.alias.as_bytes()[..options.alias.floor_char_boundary(32)];
+    alias[..name.len()].copy_from_slice(name);
+    let anchors = AnchorChannelsConfig {
+        per_channel_reserve_sats: options.per_channel_reserve_sats,
+        ..AnchorChannelsConfig::default()
+    };
+    let mut builder = Builder::from_config(Config {
+        storage_dir_path: options.directory.to_string_lossy().into_owned(),
+        network: options.network,
+        listening_addresses: options.listen.map(|listen| vec![listen.into()]),
+        node_alias: options.listen.map(|_| NodeAlias(alias)),
+        anchor_channels_config: Some(anchors),
+        ..Config::default()
+    });
+    builder.set_entropy_seed_bytes(options.seed);
+    let servers = options.sources.iter().flat_map(|source| match source {
+        ChainSource::Esplora(urls) => urls.as_slice(),
+        ChainSource::BitcoinCore { .. } | ChainSource::Electrum(_) => &[],
+    });
+    let urls = servers.chain(&options.rapid_gossip_sync).map(|it| Secrets::of(it)).collect();
+    let token = options.provider.as_ref().and_then(|it| it.token.clone());
+    builder.set_custom_logger(Arc::new(Logs { urls, token: token.clone(), offers }));
+    if let Some(provider) = &options.provider {
+        builder.set_liquidity_source_lsps2(provider.node, provider.address.clone(), token);
+    }
+    if let Some(url) = &options.rapid_gossip_sync {
+        builder.set_gossip_source_rgs(url.trim_end_matches('/').to_owned());
+    }
+    builder
+}
+
+/// Tells the builder where the node gets its blocks.
+fn connect(
+    builder: &mut Builder,
+    source: &ChainSource,
+    network: Network,
+) -> Result<(Source, Option<Relay>), OpenError> {
+    let loopback = Ipv4Addr::LOCALHOST.to_string();
+    match source {
+        ChainSource::BitcoinCore { host, port, login } => {
+            let core = Arc::new(Core::new(host, *port, login.clone(), network));
+            // Without an answer, a new node would store the first block as its start, and read all blocks.
+            core.blocks().map_err(OpenError::Source)?;
+            let upstream = Arc::clone(&core);
+            let relay =
+                Relay::start(Arc::new(move |_, body| upstream.send(body.unwrap_or_default())));
+            let relay = relay.map_err(OpenError::System)?;
+            let (user, password) = (relay::USER.to_owned(), relay.password.clone());
+            builder.set_chain_source_bitcoind_rpc(loopback, relay.port, user, password);
+            Ok((Source::Core(core), Some(relay)))
+        }
+        ChainSource::Esplora(urls) => {
+            let esplora = Arc::new(Esplora::new(urls.clone(), network));
+            if is_loopback_proxied() {
+                let url = esplora.choose().map_err(OpenError::Source)?.to_owned();
+                builder.set_chain_source_esplora(url.clone(), ON_DEMAND);
+                return Ok((Source::Esplora(Arc::new(Esplora::new(vec![url], network))), None));
+            }
+            let upstream = Arc::clone(&esplora);
+            let relay = Relay::start(Arc::new(move |path, body| upstream.send(path, body)));
+            let relay = relay.map_err(OpenError::System)?;
+            let headers = HashMap::from([("Authorization".to_owned(), relay.authorization())]);
+            let url = format!("http://{loopback}:{}", relay.port);
+            builder.set_chain_source_esplora_with_headers(url, headers, ON_DEMAND);
+            Ok((Source::Esplora(esplora), Some(relay)))
+        }
+        ChainSource::Electrum(url) => {
+            let sync = ElectrumSyncConfig { background_sync_config: Some(ELECTRUM) };
+            builder.set_chain_source_electrum(url.clone(), Some(sync));
+            Ok((Source::Electrum, None))
+        }
+    }
+}
+
+/// Whether LDK's client for Esplora would send its requests for the relay to a proxy.
+fn is_loopback_proxied() -> bool {
+    let variable = |name: &str| {
+        let value = env::var(name).or_else(|_| env::var(name.to_lowercase()));
+        value.ok().filter(|it| !it.is_empty())
+    };
+    let is_loopback = |host: &str| matches!(host.trim(), "*" | "127.0.0.1" | "127.0.0.0/8");
+    variable("HTTP_PROXY").or_else(|| variable("ALL_PROXY")).is_some()
+        && !variable("NO_PROXY").is_some_and(|hosts| hosts.split(',').any(is_loopback))
+}
+
+/// The role of a provider that sells to nobody, because nobody knows its token.
+///
+/// LDK limits the payments under way in a channel to a tenth of its size. LDK Node lifts that limit for
+/// channels that strangers open only if the node has this role.
+fn closed_service() -> LSPS2ServiceConfig {
+    LSPS2ServiceConfig {
+        require_token: Some(rand::random::<[u8; 32]>().to_lower_hex_string()),
+        advertise_service: false,
+        channel_opening_fee_ppm: 1_000_000,
+        channel_over_provisioning_ppm: 0,
+        min_channel_opening_fee_msat: 0,
+        min_channel_lifetime: 0,
+        max_client_to_self_delay: 0,
+        min_payment_size_msat: 0,
+        max_payment_size_msat: 0,
+        client_trusts_lsp: false,
+    }
+}
+
+/// The key of a node with this seed. `None` if the node `id` has another one, because a later version of LDK
+/// Node derives it differently.
+fn identity(seed: &[u8; 64], network: Network, id: PublicKey) -> Option<SecretKey> {
+    let master = Xpriv::new_master(network, seed).ok()?;
+    let key =
+        KeysManager::new(&master.private_key.secret_bytes(), 0, 0, true).get_node_secret_key();
+    (key.public_key(&Secp256k1::new()) == id).then_some(key)
+}
