@@ -99,6 +99,8 @@ struct Inner {
     /// All preimages follow from it.
     secret: [u8; 32],
     info: Mutex<Option<Info>>,
+    /// Why the last question for payments got no answer.
+    failure: Mutex<Option<String>>,
     claims: Claims,
     orders: Orders,
 }
@@ -131,6 +133,7 @@ impl HubClient {
             key,
             secret,
             info: Mutex::default(),
+            failure: Mutex::default(),
         };
         Ok(Self { inner: Arc::new(inner) })
     }
@@ -142,6 +145,8 @@ impl HubClient {
             loop {
                 let client = self.clone();
                 let listened = spawn_blocking(move || client.listen()).await;
+                let failure = listened.as_ref().ok().and_then(|it| it.as_ref().err());
+                *self.inner.failure.lock() = failure.map(ToString::to_string);
                 let pause = match listened {
                     Ok(Ok(true)) => Duration::ZERO,
                     Ok(Ok(false)) => PAUSES[0],
@@ -292,5 +297,14 @@ impl Lightning for HubClient {
     fn offer(&self) -> Option<String> {
         // The hub needs the hash of a preimage before each payment.
         None
+    }
+
+    fn problem(&self) -> Option<String> {
+        let failure = self.inner.failure.lock().clone()?;
+        Some(format!("The shop takes no Lightning payments, because {failure}."))
+    }
+
+    fn expires_at(&self, request: &LightningRequest) -> Option<u64> {
+        Some(request.bolt11.parse::<Bolt11Invoice>().ok()?.expires_at()?.as_secs())
     }
 }

@@ -20,7 +20,7 @@ use warpline_lightning::{
 use warpline_money::Msat;
 use warpline_primitives::Key;
 use warpline_till::{
-    Attempt, Description, LightningError, LightningPayment, LightningWish,
+    Attempt, Description, Lightning as _, LightningError, LightningPayment, LightningWish,
     store::{Store, StoreError},
 };
 
@@ -196,8 +196,10 @@ impl Hub {
     pub async fn receive(&self, wish: Wish) -> Result<Bolt11Invoice, HubError> {
         let Wish { hash, account, amount, share, salt, .. } = wish;
         let info = self.info().await?;
-        if amount > info.max {
-            return Err(HubError::TooLarge { max: info.max });
+        self.check_lightning()?;
+        let max = self.lightning.max_receivable().map_or(info.max, |it| it.min(info.max));
+        if amount > max {
+            return Err(HubError::TooLarge { max });
         }
         let (node, own) = (self.node.clone(), info.account);
         let can_claim = blocking(move || Ok(swap::can_claim(&node, account)?)).await?;
@@ -293,8 +295,9 @@ impl Hub {
             return Ok(());
         }
         if !deadlines.contains(&send.terms.deadline_s()) {
-            return Err(HubError::Refused("the coins must be locked for 48 hours"));
+            return Err(HubError::Refused("the coins must be locked for 2 to 10 days"));
         }
+        self.check_lightning()?;
         if self.lightning.ldk().payment(&PaymentId(hash.0)).is_some() {
             return Err(HubError::Refused("this invoice was paid before, or is being paid"));
         }
@@ -302,6 +305,11 @@ impl Hub {
             true => Ok(()),
             false => Err(HubError::Refused("another payment to this invoice is under way")),
         }
+    }
+
+    /// Fails while the Lightning node may lack blocks.
+    fn check_lightning(&self) -> Result<(), HubError> {
+        self.lightning.problem().map_or(Ok(()), |problem| Err(LightningError(problem).into()))
     }
 
     /// Forgets what the Lightning node knows about an unpaid invoice.

@@ -13,14 +13,18 @@ use crate::{
 };
 
 /// How long the payer locks the coins, in seconds.
-pub(crate) const LOCK_S: u64 = 48 * 3_600;
+pub(crate) const LOCK_S: u64 = 10 * 24 * 3_600;
+/// The lock of older shops, and the only one that older hubs take, in seconds.
+pub(crate) const SHORT_LOCK_S: u64 = 48 * 3_600;
 /// The least time that must be left when the hub pays, in seconds.
 pub(crate) const MIN_LOCK_S: u64 = 47 * 3_600;
 /// The least time that must be left when the hub tries again, because it has stopped before it could pay.
 const LATEST_START_S: u64 = 46 * 3_600;
-/// The number of bitcoin blocks after which the Lightning payment has certainly ended. They take 33 hours on
-/// average, which leaves 13 hours to claim the coins.
-pub(crate) const MAX_BLOCKS: u32 = 200;
+/// The most bitcoin blocks that a Lightning payment may take. This is LDK's default.
+const MAX_BLOCKS: u32 = 1_008;
+/// The time of the lock that each of these blocks needs, in seconds. A block takes 600 on average. The rest
+/// is for slow blocks, and for the claim of the coins.
+const BLOCK_S: u64 = 828;
 /// How long the hub waits for a promised lock, in seconds.
 const PATIENCE_S: u64 = 600;
 
@@ -108,6 +112,13 @@ impl Send {
         }
     }
 
+    /// The number of bitcoin blocks after which a Lightning payment must have ended, if it starts at `time`
+    /// in Unix seconds. A longer lock allows a route with more hops.
+    pub fn max_blocks(&self, time: u64) -> u32 {
+        let blocks = self.terms.deadline_s().saturating_sub(time) / BLOCK_S;
+        u32::try_from(blocks).unwrap_or(u32::MAX).min(MAX_BLOCKS)
+    }
+
     /// Whether the payment has ended for the hub.
     pub fn is_over(&self, facts: &Facts) -> bool {
         match (self.state, facts.lock) {
@@ -116,5 +127,25 @@ impl Send {
             }
             (_, lock) => matches!(lock, Lock::Refunded | Lock::Claimed(_)),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_primitives::{Address, U256};
+
+    use super::*;
+
+    #[test]
+    fn a_route_may_be_as_long_as_the_rest_of_the_lock_allows() {
+        let (hash, account, wei) = (B256::ZERO, Address::ZERO, U256::ZERO);
+        let deadline = U256::from(LOCK_S);
+        let terms =
+            Terms { hash, payer: account, claimant: account, amount: wei, tip: wei, deadline };
+        let (amount, max_fee, state) = (Msat::ZERO, Msat::ZERO, SendState::Paying);
+        let send = Send { terms, bolt11: String::new(), amount, max_fee, asked_at: 0, state };
+        let blocks = |left_s| send.max_blocks(LOCK_S - left_s);
+        assert_eq!([LOCK_S, LOCK_S - 3_600].map(blocks), [1_008, 1_008]);
+        assert_eq!([SHORT_LOCK_S, LATEST_START_S, 0].map(blocks), [208, 200, 0]);
     }
 }

@@ -13,14 +13,14 @@ use warpline_coin::{Block, ChainNode, ChainNodeError};
 use warpline_lightning::{LightningNode, SendLimits};
 use warpline_money::Msat;
 use warpline_primitives::Key;
-use warpline_till::{Order, store::StoreError};
+use warpline_till::{Lightning as _, Order, store::StoreError};
 
 use crate::{
     Hub, HubError, Receive, ReceiveState, Send, SendState,
     book::Book,
     hub::end,
     receive::{Duty, Facts, Offer},
-    send::{MAX_BLOCKS, SendDuty},
+    send::SendDuty,
     swap::{self, Lock},
 };
 
@@ -155,7 +155,9 @@ impl Worker {
                 && let Some(duty) = send.duty(&facts(Some(terms.id())))
             {
                 let task = Task::Send(duty.clone());
-                self.act(terms.hash, task, |worker| worker.do_send(&send, duty));
+                self.act(terms.hash, task, |worker| {
+                    worker.do_send(&send, duty, block.timestamp.to())
+                });
             }
         }
         Ok(self.book.save()?)
@@ -182,7 +184,8 @@ impl Worker {
     ) -> Result<(), HubError> {
         let has_new = receives.iter().any(|it| matches!(it.state, ReceiveState::Held(_)));
         let mut free = U256::ZERO;
-        if has_new {
+        // With an old block, the hub cannot know how long Lightning holds a payment. It locks nothing then.
+        if has_new && self.lightning.problem().is_none() {
             let reserved = receives.iter().map(|it| it.reserved(facts(it.lock()).lock));
             let reserved = reserved.fold(U256::ZERO, U256::saturating_add);
             // Some coins stay for the gas of locks and refunds.
@@ -275,13 +278,14 @@ impl Worker {
         Ok(())
     }
 
-    fn do_send(&mut self, send: &Send, duty: SendDuty) -> Result<(), HubError> {
+    fn do_send(&mut self, send: &Send, duty: SendDuty, time: u64) -> Result<(), HubError> {
         let Send { terms, bolt11, amount, max_fee, .. } = send;
         match duty {
             SendDuty::Pay => {
                 let id = terms.payment_hash();
                 let order = Order { id, request: bolt11.clone(), amount: *amount };
-                let limits = SendLimits { max_fee: *max_fee, max_blocks: Some(MAX_BLOCKS) };
+                let limits =
+                    SendLimits { max_fee: *max_fee, max_blocks: Some(send.max_blocks(time)) };
                 let is_new = self.new.remove(&terms.hash);
                 let attempt = self.lightning.pay_within(&order, limits, is_new);
                 end(&mut self.book, terms.hash, &attempt);

@@ -10,7 +10,7 @@ use std::{
 use alloy_primitives::{Address, Bytes, U256};
 use bitcoin::hashes::{Hash as _, sha256};
 use parking_lot::Mutex;
-use redb::TableDefinition;
+use redb::{ReadableTable as _, TableDefinition};
 use serde::{Deserialize, Serialize};
 use tokio::{task::spawn_blocking, time::sleep};
 use warpline_coin::{ChainNodeError, SignedTransaction};
@@ -24,7 +24,7 @@ use warpline_till::{
 use super::{HubClient, HubClientError, Inner};
 use crate::{
     api,
-    send::LOCK_S,
+    send::{LOCK_S, SHORT_LOCK_S},
     swap::{self, Lock, Terms, in_msat, in_wei},
 };
 
@@ -37,6 +37,8 @@ const LOOK: Duration = Duration::from_millis(100);
 const BALANCE: Duration = Duration::from_secs(2);
 /// The time after which a transaction without a block is sent again.
 const REPEAT: Duration = Duration::from_secs(10);
+/// The answer of an older hub to a long lock.
+const ONLY_SHORT_LOCKS: &str = "must be locked for 48 hours";
 
 /// How the shop pays an order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -67,6 +69,18 @@ impl Orders {
 
     fn plan(&self, id: sha256::Hash) -> Result<Option<Plan>, StoreError> {
         store::get(&self.store.read()?.open_table(PLANS)?, NAME, id.to_byte_array())
+    }
+
+    /// Whether another order has this transaction.
+    fn has(&self, transaction: &SignedTransaction) -> Result<bool, StoreError> {
+        for entry in self.store.read()?.open_table(PLANS)?.iter()? {
+            if let Ok(Plan::Direct(known)) = store::decode(entry?.1.value(), NAME)
+                && known.hash == transaction.hash
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
     }
 
     /// Writes a plan down, or removes it.
@@ -151,6 +165,13 @@ impl HubClient {
                 return failed(format!("The chain asks for a fee of {fee}."));
             }
             let note = |transaction: &SignedTransaction| {
+                // If the transaction of an equal order was lost, this one gets the same nonce and hash, and
+                // one receipt would end both orders. The other order goes first, and this one starts again.
+                if orders.has(transaction)? {
+                    node.submit(transaction)?;
+                    let message = "an equal payment goes first".to_owned();
+                    return Err(HubClientError::Refused(message));
+                }
                 orders.set(order.id, Some(Plan::Direct(transaction.clone())))?;
                 Ok::<_, HubClientError>(())
             };
@@ -169,17 +190,23 @@ impl HubClient {
         if fee > max_fee {
             return failed(format!("The hub asks for a fee of {fee}."));
         }
-        let deadline = node.newest()?.timestamp.to::<u64>().saturating_add(LOCK_S);
+        let time = node.newest()?.timestamp.to::<u64>();
+        let deadline = |lock_s| U256::from(time.saturating_add(lock_s));
         let terms = Terms {
             hash: order.id.to_byte_array().into(),
             payer: key.address,
             claimant: info.account,
             amount: in_wei(order.amount.plus(fee)),
             tip: U256::ZERO,
-            deadline: U256::from(deadline),
+            deadline: deadline(LOCK_S),
         };
-        let promise = api::Order { bolt11: order.request.clone(), terms };
-        match self.post::<()>("/v1/send", &promise) {
+        let mut promise = api::Order { bolt11: order.request.clone(), terms };
+        let mut answer = self.post::<()>("/v1/send", &promise);
+        if matches!(&answer, Err(HubClientError::Refused(it)) if it.contains(ONLY_SHORT_LOCKS)) {
+            promise.terms.deadline = deadline(SHORT_LOCK_S);
+            answer = self.post("/v1/send", &promise);
+        }
+        match answer {
             Err(HubClientError::Refused(problem)) => return failed(problem),
             answer => answer?,
         }

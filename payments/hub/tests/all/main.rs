@@ -4,6 +4,7 @@
 
 mod contract;
 mod interface;
+mod orders;
 mod simulation;
 mod stories;
 mod world;

@@ -11,7 +11,7 @@ use warpline_lightning::ldk_node::{
     lightning_invoice::{Bolt11InvoiceDescription, Currency, Description, InvoiceBuilder},
 };
 use warpline_money::{Msat, PaymentSource, TransferState};
-use warpline_till::{Attempt, Outcome, Receiver, Wallet as _};
+use warpline_till::{Attempt, LightningWish, Outcome, Receiver, Wallet as _};
 
 use crate::world::{World, key, until};
 
@@ -89,6 +89,31 @@ async fn a_customer_sends_coins_to_an_account() {
     let state = || world.shop.transfers_of(record.id).unwrap().pop().map(|it| it.state);
     until("the coins", || matches!(state(), Some(TransferState::Sent { .. }))).await;
     assert_eq!(world.coins(ana).await, Msat::from_sat(19_800));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_hub_pays_over_a_route_with_long_delays() {
+    let world = World::new().await;
+    let float = world.invoice("50000 sat").await;
+    world.network.pay(&float.requests[0].bolt11).await.unwrap();
+    world.until_settled(float.id).await;
+    // The receiver asks for as many blocks as eight hops of LND would.
+    let (customer, preimage, amount) = (world.network.customer(), [8; 32], Msat::from_sat(10_000));
+    let description = warpline_till::Description::Text("tea".to_owned());
+    let wish = LightningWish { amount, description, valid_for_s: 3_600, is_public: false };
+    let invoice = customer.hold(sha256::Hash::hash(&preimage), wish, 8 * 80).unwrap().to_string();
+    let take = async {
+        loop {
+            // This fails after the payment is taken.
+            let _ = customer.take(preimage, amount);
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    let end = tokio::select! {
+        end = pay(&world, &invoice) => end,
+        end = take => end,
+    };
+    assert!(matches!(end, Outcome::Paid { preimage: it, .. } if it == preimage), "{end:?}");
 }
 
 /// Pays an invoice with the shop's coins, and waits for the end.

@@ -186,6 +186,12 @@ pub(crate) async fn until(what: &str, is_true: impl Fn() -> bool) {
 
 /// Starts a chain on which the hub and the customer have a bitcoin.
 pub(crate) async fn start_chain() -> (oneshot::Sender<()>, ChainNode) {
+    let (stop, node, _) = start_chain_at().await;
+    (stop, node)
+}
+
+/// The same, with the URL of the node.
+pub(crate) async fn start_chain_at() -> (oneshot::Sender<()>, ChainNode, String) {
     warpline_testkit::set_deadline();
     let operator = Keypair::from_seckey_slice(&Secp256k1::new(), &[1; 32]).unwrap();
     let group = Group::new(1, vec![operator.x_only_public_key().0]).unwrap();
@@ -222,7 +228,8 @@ pub(crate) async fn start_chain() -> (oneshot::Sender<()>, ChainNode) {
         service::run(chain, config, started, async { _ = stopped.await }).await.unwrap();
     });
     let address = address.await.unwrap().unwrap();
-    let node = ChainNode::new(&format!("http://{address}"));
+    let url = format!("http://{address}");
+    let node = ChainNode::new(&url);
     let first = node.clone();
     // The time of the genesis block is 0.
     let is_started = move || first.newest().unwrap().number.to::<u64>() > 0;
@@ -232,7 +239,7 @@ pub(crate) async fn start_chain() -> (oneshot::Sender<()>, ChainNode) {
         }
     };
     run(wait).await;
-    (stop, node)
+    (stop, node, url)
 }
 
 /// Starts the hub's Lightning node, which has a channel with the customer's provider.

@@ -1,0 +1,108 @@
+//! Orders of a shop whose transactions get lost, or whose hub is of an older release.
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use axum::{
+    Json, Router,
+    http::StatusCode,
+    routing::{get, post},
+};
+use bitcoin::{
+    Network,
+    hashes::{Hash as _, sha256},
+};
+use serde_json::json;
+use tokio::{net::TcpListener, sync::mpsc};
+use warpline_coin::ChainNode;
+use warpline_http::{Client, Request};
+use warpline_hub::{HubClient, Info};
+use warpline_money::Msat;
+use warpline_till::{Attempt, Order, Outcome, Wallet as _, http, open_store};
+
+use crate::world::{CHAIN, CUSTOMER, HUB, key, run, start_chain, start_chain_at};
+
+const MAX_FEE: Msat = Msat::from_sat(100);
+
+async fn serve(routes: Router) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(axum::serve(listener, routes).into_future());
+    url
+}
+
+fn order(name: &str, request: String) -> Order {
+    Order { id: sha256::Hash::hash(name.as_bytes()), request, amount: Msat::from_sat(5_000) }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn two_equal_orders_never_share_a_transaction() {
+    let (_stop, node, chain) = start_chain_at().await;
+    let loses = Arc::new(AtomicBool::new(true));
+    let is_losing = Arc::clone(&loses);
+    let forward = async move |body: String| {
+        if body.contains("eth_sendRawTransaction") && is_losing.load(Relaxed) {
+            return Err(StatusCode::FORBIDDEN);
+        }
+        let request = Request::post(&chain, body);
+        Ok(run(move || Client::new(http::settings(true)).send(&request).unwrap().body).await)
+    };
+    let url = serve(Router::new().route("/", post(forward))).await;
+    let directory = tempfile::tempdir().unwrap();
+    let (lossy, store) = (ChainNode::new(&url), open_store(directory.path()).unwrap());
+    let client = HubClient::new(&url, Network::Regtest, lossy, key(CUSTOMER), store).unwrap();
+    let ana = key(83).address;
+    let orders = ["first", "second"].map(|name| order(name, ana.to_string()));
+
+    assert_eq!(client.pay(&orders[0], MAX_FEE, true).await, Attempt::Pending);
+    loses.store(false, Relaxed);
+    // With other fees, the second transaction differs, and makes the first one void.
+    let mut paid = 0;
+    for order in orders.iter().rev() {
+        loop {
+            match client.pay(order, MAX_FEE, false).await {
+                Attempt::Pending => tokio::time::sleep(Duration::from_millis(50)).await,
+                Attempt::Ended(outcome) => {
+                    paid += u64::from(matches!(outcome, Outcome::Paid { .. }));
+                    break;
+                }
+            }
+        }
+    }
+    assert!(paid > 0);
+    assert_eq!(run(move || node.balance(ana).unwrap()).await.to_sat(), paid * 5_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hub_of_an_older_release_gets_a_short_lock() {
+    let (_stop, node) = start_chain().await;
+    let (fee, account) = (Msat::ZERO, key(HUB).address);
+    let max = Msat::from_sat(1_000_000);
+    let info = Info { chain_id: CHAIN, account, fee_ppm: 0, base_fee: fee, first_fee: fee, max };
+    let ((sender, mut locks), chain) = (mpsc::unbounded_channel(), node.clone());
+    let send = async move |Json(order): Json<warpline_hub::Order>| {
+        let now = run(move || chain.newest().unwrap().timestamp.to::<u64>()).await;
+        let hours = (order.terms.deadline_s() - now).div_ceil(3_600);
+        sender.send(hours).unwrap();
+        match hours {
+            48 => (StatusCode::OK, Json(json!(null))),
+            _ => (
+                StatusCode::BAD_REQUEST,
+                Json(json!({ "error": "the coins must be locked for 48 hours" })),
+            ),
+        }
+    };
+    let hub =
+        Router::new().route("/v1", get(async move || Json(info))).route("/v1/send", post(send));
+    let directory = tempfile::tempdir().unwrap();
+    let (url, store) = (serve(hub).await, open_store(directory.path()).unwrap());
+    let client = HubClient::new(&url, Network::Regtest, node, key(CUSTOMER), store).unwrap();
+    let attempt = client.pay(&order("tea", "lnbcrt1".to_owned()), MAX_FEE, true).await;
+    assert_eq!(attempt, Attempt::Pending);
+    assert_eq!([locks.try_recv(), locks.try_recv()], [Ok(240), Ok(48)]);
+}
