@@ -3,17 +3,18 @@
 use std::{net::SocketAddr, path::PathBuf};
 
 use anyhow::{Context as _, ensure};
+use bitcoin::Network;
 use clap::Args;
 use warpline_coin::Accounts;
 use warpline_hub::{Hub, HubConfig, Info, routes};
-use warpline_lightning::{LightningNode, StopOnDrop};
+use warpline_lightning::{LightningNode, RESERVE_SAT, StopOnDrop};
 use warpline_money::Msat;
 use warpline_till::open_store;
 
 use crate::{
     config::{Settings, seed},
     limited::Limited,
-    serve::{lightning, listen},
+    serve::{listen, node::start},
 };
 
 /// The most connections at the same time. Each shop keeps one open.
@@ -45,7 +46,14 @@ pub(crate) async fn run(args: HubArgs) -> anyhow::Result<()> {
     let chain = settings.chain()?;
     let store = open_store(&directory)?;
     let key = Accounts::new(&seed(&directory)?).key(0);
-    let node = lightning(&settings, &directory, store.clone()).await?;
+    let mut options = settings.node_options(&directory)?;
+    let has_own_reserve =
+        settings.lightning.as_ref().is_some_and(|it| it.channel_reserve_sat.is_some());
+    // A hub loses a payment if its close misses a deadline. On a test network, the log only warns.
+    if settings.network == Network::Bitcoin && !has_own_reserve {
+        options.per_channel_reserve_sats = RESERVE_SAT;
+    }
+    let node = start(options, store.clone(), |_| true).await?;
     let _stop = StopOnDrop(node.clone());
     let config = HubConfig { key, fee_ppm, max: Msat::from_sat(max) };
     let (opened, coins) = (node.clone(), chain.clone());

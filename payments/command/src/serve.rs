@@ -1,5 +1,7 @@
 //! `till serve`: runs a shop.
 
+pub(crate) mod node;
+
 use std::{
     net::{Ipv4Addr, SocketAddr},
     path::{Path, PathBuf},
@@ -14,7 +16,7 @@ use tokio::{net::TcpListener, time::timeout};
 use warpline_coin::{Accounts, ChainNode};
 use warpline_contracts::SAT_ADDRESS;
 use warpline_hub::HubClient;
-use warpline_lightning::{LightningConfig, LightningNode, Provider, StopOnDrop};
+use warpline_lightning::LightningNode;
 use warpline_money::Price;
 use warpline_till::{
     Cashier, Clock, CoinPayout, CoinWallet, KeyInfo, Lightning, Payout, Permission, Policy, Shop,
@@ -26,9 +28,10 @@ use warpline_till::{
 };
 use warpline_voucher::Vouchers;
 
+use self::node::Owner;
 use crate::{
     claim::Claimer,
-    config::{Access, ChainSettings, RemittanceSettings, Settings, provider, seed},
+    config::{Access, ChainSettings, RemittanceSettings, Settings, seed},
     init::public_url,
     limited::Limited,
     vouchers::VoucherArgs,
@@ -77,21 +80,24 @@ pub(crate) struct Opened {
     node: Option<ChainNode>,
     pub(crate) coins: Option<CoinWallet>,
     pub(crate) cashier: Cashier,
+    /// The Lightning node, if it ran when the shop opened. After [`new`](Self::new), it does.
     pub(crate) lightning: Option<LightningNode>,
     hub: Option<HubClient>,
-    _stop: Option<StopOnDrop>,
+    owner: Option<Owner>,
 }
 
 impl Opened {
+    /// Opens a shop for a command. Fails if its Lightning node does not start.
     pub(crate) async fn new(directory: &Path) -> anyhow::Result<Self> {
+        Self::open(directory, false).await
+    }
+
+    /// Opens a shop. If it `serves` payers, its Lightning node can start later.
+    async fn open(directory: &Path, serves: bool) -> anyhow::Result<Self> {
         let settings = Settings::read(directory)?;
         let store = open_store(directory)?;
-        let lightning = match &settings.lightning {
-            Some(it) if it.hub.is_none() => {
-                Some(lightning(&settings, directory, store.clone()).await?)
-            }
-            _ => None,
-        };
+        let owner = own_node(&settings, directory, &store, serves).await?;
+        let slot = owner.as_ref().map(|owner| &owner.slot);
         let chain = match &settings.chain {
             Some(chain) => {
                 let node = settings.chain()?;
@@ -102,17 +108,16 @@ impl Opened {
         };
         let node = chain.as_ref().map(|(node, _)| node.clone());
         let hub = hub(&settings, directory, node.clone(), &store)?;
-        let stop = lightning.clone().map(StopOnDrop);
         let config = config(&settings, directory)?;
-        let receiver = match (&lightning, &hub) {
-            (Some(node), _) => Some(Arc::new(node.clone()) as Arc<dyn Lightning>),
+        let receiver = match (slot, &hub) {
+            (Some(slot), _) => Some(Arc::clone(slot) as Arc<dyn Lightning>),
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Lightning>),
             (None, None) => None,
         };
         let shop =
             Shop::open(config, store.clone(), Clock::system(), settings.rates(), receiver).await?;
-        let wallet = match (&lightning, &hub) {
-            (Some(node), _) => Some(Arc::new(node.clone()) as Arc<dyn Wallet>),
+        let wallet = match (slot, &hub) {
+            (Some(slot), _) => Some(Arc::clone(slot) as Arc<dyn Wallet>),
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Wallet>),
             (None, None) => None,
         };
@@ -132,19 +137,8 @@ impl Opened {
                 (cashier, coins) = (cashier.with_coins(wallet.clone()), Some(wallet));
             }
         }
-        let directory = directory.to_owned();
-        Ok(Self {
-            directory,
-            settings,
-            shop,
-            store,
-            node,
-            coins,
-            cashier,
-            lightning,
-            hub,
-            _stop: stop,
-        })
+        let (directory, lightning) = (directory.to_owned(), slot.and_then(|it| it.node().cloned()));
+        Ok(Self { directory, settings, shop, store, node, coins, cashier, lightning, hub, owner })
     }
 
     /// Does the work of a shop, and serves its API, until something fails.
@@ -159,20 +153,44 @@ impl Opened {
         let routes = api::routes(self.cashier.clone())
             .merge(Claimer { directory, store, node, gate }.route(access));
         let report = async {
-            match (&self.lightning, &self.hub) {
-                (Some(node), _) => node.report_to(self.shop.clone()).await,
+            match (&self.owner, &self.hub) {
+                (Some(owner), _) => {
+                    let node = owner.slot.started().await?;
+                    if let Some(address) = node.address().filter(|_| self.lightning.is_none()) {
+                        anstream::println!("node   {address}");
+                    }
+                    node.report_to(self.shop.clone()).await;
+                }
                 (None, Some(hub)) => hub.report_to(self.shop.clone()).await,
                 (None, None) => std::future::pending().await,
             }
+            anyhow::Ok(())
         };
         tokio::select! {
             result = async { axum::serve(api, routes).await } => result?,
             () = self.shop.run() => bail!("the database failed: see the log, and start the shop again"),
             () = self.cashier.run() => {}
-            () = report => {}
+            result = report => result?,
         }
         Ok(())
     }
+}
+
+/// Starts the shop's Lightning node, if it has one.
+async fn own_node(
+    settings: &Settings,
+    directory: &Path,
+    store: &Store,
+    can_be_late: bool,
+) -> anyhow::Result<Option<Owner>> {
+    Ok(match &settings.lightning {
+        None => None,
+        Some(it) if it.hub.is_some() => it.check().map(|()| None)?,
+        Some(_) if can_be_late => {
+            Some(Owner::keep_trying(settings.node_options(directory)?, store.clone()).await?)
+        }
+        Some(_) => Some(Owner::of(lightning(settings, directory, store.clone()).await?)),
+    })
 }
 
 /// The client of the shop's hub, if it has one. Making it needs no network.
@@ -234,7 +252,7 @@ async fn admit(shop: &Shop, directory: &Path, address: SocketAddr) -> anyhow::Re
 
 pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()> {
     public_url(&Settings::read(&directory)?.public_url).context("till.toml: `public_url`")?;
-    let opened = Opened::new(&directory).await?;
+    let opened = Opened::open(&directory, true).await?;
     let Opened { settings, shop, .. } = &opened;
     shop.first_look().await?;
     let is_first = shop.keys()?.iter().all(|key| key.label == OWN_KEY);
@@ -372,22 +390,11 @@ pub(crate) async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {
     TcpListener::bind(address).await.with_context(|| format!("cannot listen at {address}"))
 }
 
+/// Starts the Lightning node for a command.
 pub(crate) async fn lightning(
     settings: &Settings,
     directory: &Path,
     store: Store,
 ) -> anyhow::Result<LightningNode> {
-    let lightning = settings.lightning.as_ref();
-    let provider = lightning.and_then(|it| it.provider.as_deref()).map(provider).transpose()?;
-    let config = LightningConfig {
-        network: settings.network,
-        directory: directory.to_owned(),
-        seed: seed(directory)?,
-        backend: settings.backend()?,
-        listen: lightning.and_then(|it| it.listen),
-        alias: settings.name.clone(),
-        provider: provider.map(|(node, address)| Provider { node, address }),
-    };
-    let start = move || LightningNode::start(config, store);
-    Ok(tokio::task::spawn_blocking(start).await??)
+    node::start_soon(settings.node_options(directory)?, store).await
 }

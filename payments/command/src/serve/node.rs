@@ -1,0 +1,216 @@
+//! Starts the Lightning node, again and again if necessary. A shop sells by bitcoin meanwhile.
+
+use std::{
+    future::ready,
+    ops::RangeInclusive,
+    sync::{Arc, OnceLock},
+    time::Duration,
+};
+
+use tokio::{
+    sync::watch,
+    task::{JoinHandle, spawn_blocking},
+    time::{sleep, timeout},
+};
+use warpline_lightning::{LightningNode, NodeOptions, StopOnDrop};
+use warpline_money::Msat;
+use warpline_till::{
+    Attempt, Balance, Later, Lightning, LightningError, LightningRequest, LightningWish, Order,
+    Outcome, Requested, Wallet, store::Store,
+};
+
+/// The pause after the first failed start. It doubles up to [`MAX_PAUSE`].
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+const MAX_PAUSE: Duration = Duration::from_secs(300);
+/// How long a shop waits for the first attempt before it opens without Lightning.
+const FIRST_ATTEMPT: Duration = Duration::from_secs(15);
+/// The attempts of a command that needs the node.
+const ATTEMPTS: usize = 3;
+/// What the receiver of a payment reads while the node does not run.
+const NOT_RUNNING: &str = "The shop's Lightning node cannot send at the moment. Try again later.";
+
+/// Starts a node for a command, which should not wait for long.
+pub(crate) async fn start_soon(
+    options: NodeOptions,
+    store: Store,
+) -> anyhow::Result<LightningNode> {
+    let mut failures = 0;
+    let goes_on = |_: &str| {
+        failures += 1;
+        failures < ATTEMPTS
+    };
+    start(options, store, goes_on).await
+}
+
+/// Starts a node. After each temporary failure, `goes_on` gets the cause and decides about another attempt.
+pub(crate) async fn start(
+    options: NodeOptions,
+    store: Store,
+    mut goes_on: impl FnMut(&str) -> bool,
+) -> anyhow::Result<LightningNode> {
+    let mut pause = FIRST_PAUSE;
+    loop {
+        let (options, store) = (options.clone(), store.clone());
+        match spawn_blocking(move || LightningNode::open(&options, &store)).await? {
+            Err(error) if error.is_temporary() && goes_on(&error.to_string()) => {
+                tracing::warn!("{error}. Trying again in {} s", pause.as_secs());
+            }
+            // The messages contain their causes.
+            result => return result.map_err(|error| anyhow::anyhow!("{error}")),
+        }
+        sleep(pause).await;
+        pause = (pause * 2).min(MAX_PAUSE);
+    }
+}
+
+/// The place of a shop's Lightning node, which can be empty at first.
+pub(super) struct Slot {
+    node: OnceLock<LightningNode>,
+    state: watch::Sender<State>,
+}
+
+/// ```text
+///  Starting ──▶ Retrying ──▶ Running, or Failed
+/// ```
+#[derive(Clone)]
+enum State {
+    Starting,
+    /// The last attempt has failed for this cause.
+    Retrying(String),
+    Running,
+    /// No attempt can succeed, for this cause.
+    Failed(String),
+}
+
+/// Owns the node in a [`Slot`]. Dropping it stops the node, or the attempts to start it.
+pub(super) struct Owner {
+    pub(super) slot: Arc<Slot>,
+    attempts: Option<JoinHandle<()>>,
+}
+
+impl Owner {
+    /// Owns a node that runs.
+    pub(super) fn of(node: LightningNode) -> Self {
+        let slot = Slot { node: node.into(), state: watch::Sender::new(State::Running) };
+        Self { slot: Arc::new(slot), attempts: None }
+    }
+
+    /// Makes a first attempt to start a node. If that fails, the attempts go on in the background.
+    pub(super) async fn keep_trying(options: NodeOptions, store: Store) -> anyhow::Result<Self> {
+        let slot =
+            Arc::new(Slot { node: OnceLock::new(), state: watch::Sender::new(State::Starting) });
+        let (filled, mut state) = (Arc::clone(&slot), slot.state.subscribe());
+        let attempts = tokio::spawn(async move {
+            let note = |cause: &str| {
+                filled.state.send_replace(State::Retrying(cause.to_owned()));
+                true
+            };
+            let end = match start(options, store, note).await {
+                Ok(node) => {
+                    filled.node.get_or_init(|| node);
+                    State::Running
+                }
+                Err(error) => State::Failed(error.to_string()),
+            };
+            filled.state.send_replace(end);
+        });
+        let owner = Self { slot, attempts: Some(attempts) };
+        // A server that hangs must not keep the shop closed.
+        let _ = timeout(FIRST_ATTEMPT, state.changed()).await;
+        if let State::Failed(cause) = &*state.borrow() {
+            anyhow::bail!("{cause}");
+        }
+        Ok(owner)
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        self.attempts.iter().for_each(JoinHandle::abort);
+        drop(self.slot.node().cloned().map(StopOnDrop));
+    }
+}
+
+impl Slot {
+    /// The node, if it runs.
+    pub(super) fn node(&self) -> Option<&LightningNode> {
+        self.node.get()
+    }
+
+    /// Waits until the node runs. Fails if it never will.
+    pub(super) async fn started(&self) -> anyhow::Result<&LightningNode> {
+        let mut state = self.state.subscribe();
+        loop {
+            let seen = state.borrow_and_update().clone();
+            match (self.node(), seen) {
+                (Some(node), _) => return Ok(node),
+                (None, State::Failed(cause)) => anyhow::bail!("{cause}"),
+                (None, _) => state.changed().await?,
+            }
+        }
+    }
+
+    fn absence(&self) -> String {
+        match &*self.state.borrow() {
+            State::Retrying(cause) | State::Failed(cause) => {
+                format!("The shop takes no Lightning payments, because {cause}.")
+            }
+            State::Starting | State::Running => "The Lightning node is starting.".to_owned(),
+        }
+    }
+}
+
+impl Lightning for Slot {
+    fn request(&self, wish: LightningWish) -> Requested {
+        match self.node() {
+            Some(node) => node.request(wish),
+            None => Box::pin(ready(Err(LightningError(self.absence())))),
+        }
+    }
+
+    fn offer(&self) -> Option<String> {
+        self.node()?.offer()
+    }
+
+    fn receivable(&self) -> RangeInclusive<Msat> {
+        self.node().map_or(Msat::new(1)..=Msat::ZERO, Lightning::receivable)
+    }
+
+    fn problem(&self) -> Option<String> {
+        self.node().map_or_else(|| Some(self.absence()), Lightning::problem)
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        self.node().map(Lightning::warnings).unwrap_or_default()
+    }
+
+    fn expires_at(&self, request: &LightningRequest) -> Option<u64> {
+        self.node()?.expires_at(request)
+    }
+}
+
+impl Wallet for Slot {
+    fn balance(&self) -> Balance {
+        self.node().map(Wallet::balance).unwrap_or_default()
+    }
+
+    fn resolve<'a>(
+        &'a self,
+        to: &'a str,
+        amount: Option<Msat>,
+    ) -> Later<'a, Result<Order, String>> {
+        match self.node() {
+            Some(node) => node.resolve(to, amount),
+            None => Box::pin(ready(Err(NOT_RUNNING.to_owned()))),
+        }
+    }
+
+    fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt> {
+        let failed = Attempt::Ended(Outcome::Failed { problem: NOT_RUNNING.to_owned() });
+        match self.node() {
+            Some(node) => node.pay(order, max_fee, is_new),
+            // Only the node knows what has become of an order from before the last start.
+            None => Box::pin(ready(if is_new { failed } else { Attempt::Pending })),
+        }
+    }
+}
