@@ -43,7 +43,8 @@ const MAX_BLOCK_AGE_S: u64 = 3 * HOUR_S;
 pub(crate) enum Source {
     Core(Arc<Core>),
     Esplora(Arc<Esplora>),
-    Electrum,
+    /// The URL of the server.
+    Electrum(String),
 }
 
 /// What a node knows about the bitcoin network.
@@ -120,7 +121,7 @@ impl Chain {
                     self.sync(esplora, node, &mut schedule);
                 }
             }
-            Source::Electrum => {
+            Source::Electrum(_) => {
                 let synced = node.status().latest_lightning_wallet_sync_timestamp;
                 self.sight.lock().good_until = synced.map_or(0, |it| it + SERVER_GRACE_S);
             }

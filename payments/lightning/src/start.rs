@@ -35,7 +35,7 @@ use crate::{
     relay::{self, Relay},
     store::LdkStore,
     upkeep::Parts,
-    upstream::{Core, Esplora, SourceError},
+    upstream::{Core, Esplora, SourceError, check_electrum},
 };
 
 /// How long a start waits for the node to reach the newest block.
@@ -151,10 +151,16 @@ fn start_with(
     let (source, relay) = connect(&mut builder, source, options.network)?;
     let store = Arc::new(LdkStore::new(store.clone()).map_err(StartError::from)?);
     let node = Arc::new(builder.build_with_store(store).map_err(StartError::from)?);
-    if let Source::Esplora(esplora) = &source {
-        esplora.height.store(node.status().current_best_block.height, Relaxed);
-        esplora.choose().map_err(OpenError::Source)?;
-    }
+    let height = node.status().current_best_block.height;
+    let checked = match &source {
+        Source::Core(_) => Ok(()),
+        Source::Esplora(esplora) => {
+            esplora.height.store(height, Relaxed);
+            esplora.choose().map(drop)
+        }
+        Source::Electrum(url) => check_electrum(url, options.network, height),
+    };
+    checked.map_err(OpenError::Source)?;
     node.start().map_err(StartError::from)?;
     let supplier = options.provider.clone().map(|provider| Supplier::new(provider, offers));
     let parts = Arc::new(Parts {
@@ -244,7 +250,7 @@ fn connect(
         ChainSource::Electrum(url) => {
             let sync = ElectrumSyncConfig { background_sync_config: Some(ELECTRUM) };
             builder.set_chain_source_electrum(url.clone(), Some(sync));
-            Ok((Source::Electrum, None))
+            Ok((Source::Electrum(url.clone()), None))
         }
     }
 }

@@ -1,26 +1,28 @@
-//! Sends requests to Bitcoin Core or to Esplora servers, for LDK and for our own checks.
+//! Sends requests to Bitcoin Core or to Esplora servers for LDK, and checks each source of blocks.
 
 use std::{
     collections::HashSet,
+    io::{BufRead as _, BufReader, Read as _, Write as _},
     sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
     thread,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use bitcoin::{
     BlockHash, Network,
+    consensus::encode::serialize_hex,
     constants::genesis_block,
     hashes::{Hash as _, sha256},
 };
 use parking_lot::Mutex;
 use serde_json::{Value, json};
-use warpline_http::{Client, Header, Reach, Request, Response, Settings, shown};
+use warpline_http::{Client, Connection, Header, Reach, Request, Response, Settings, shown};
 use warpline_limits::FileLimit;
 
 use crate::options::Login;
 
-/// The time for one request to an Esplora server, with its retries. LDK waits for 10 seconds.
-const ESPLORA_TIME: Duration = Duration::from_secs(8);
+/// The time for one request to a public server, with its retries. LDK waits for 10 seconds.
+const SERVER_TIME: Duration = Duration::from_secs(8);
 /// The longest answer in bytes. Bitcoin Core lists its whole mempool in one.
 const MAX_ANSWER: u64 = 1 << 28;
 /// The most transactions that are remembered as sent.
@@ -160,7 +162,7 @@ pub(crate) struct Esplora {
 
 impl Esplora {
     pub(crate) fn new(urls: Vec<String>, network: Network) -> Self {
-        let usual = Settings::within(ESPLORA_TIME);
+        let usual = Settings::within(SERVER_TIME);
         let client = Client::new(Settings { retries: 2, reach: Reach::Redirected, ..usual });
         Self {
             client,
@@ -253,6 +255,34 @@ impl Esplora {
             return Ok(answer);
         }
         Err(SourceError::Refused { url: shown(url), status: answer.status })
+    }
+}
+
+/// Refuses an Electrum server of another network, or one that lacks the block at `height`.
+pub(crate) fn check_electrum(url: &str, network: Network, height: u32) -> Result<(), SourceError> {
+    /// The longest answer of an Electrum server to these questions, in bytes.
+    const MAX_LINE: u64 = 1 << 16;
+    let connection = Connection::open(url, Instant::now() + SERVER_TIME).map_err(Box::new)?;
+    let (mut connection, url) = (BufReader::new(connection), shown(url));
+    let mut ask = |method: &str, params: Value| {
+        let call = json!({ "jsonrpc": "2.0", "id": 0, "method": method, "params": params });
+        connection.get_mut().write_all(format!("{call}\n").as_bytes()).ok()?;
+        let mut line = String::new();
+        connection.by_ref().take(MAX_LINE).read_line(&mut line).ok()?;
+        Some(serde_json::from_str::<Value>(&line).ok()?.get_mut("result")?.take())
+    };
+    let found = ask("server.version", json!(["warpline", "1.4"])).and_then(|_| {
+        let first = ask("blockchain.block.header", json!([0]))?.as_str()?.to_owned();
+        let tip = ask("blockchain.headers.subscribe", json!([]))?.get("height")?.as_u64()?;
+        Some((first, u32::try_from(tip).ok()?))
+    });
+    match found {
+        None => Err(SourceError::Format(url)),
+        Some((first, _)) if first != serialize_hex(&genesis_block(network).header) => {
+            Err(SourceError::Network { url, expected: network })
+        }
+        Some((_, tip)) if tip < height => Err(SourceError::Behind { url, height: tip }),
+        Some(_) => Ok(()),
     }
 }
 

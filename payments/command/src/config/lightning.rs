@@ -2,7 +2,7 @@
 
 use std::{net::SocketAddr, path::Path};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use serde::{Deserialize, Serialize};
 use warpline_lightning::{
@@ -116,6 +116,8 @@ impl Settings {
                 login,
             }]);
         }
+        // This refuses a missing server, and an address of the wrong kind.
+        self.sources()?;
         let mut sources = Vec::new();
         for server in self.servers() {
             match (server, sources.last_mut()) {
@@ -123,9 +125,6 @@ impl Settings {
                 (Server::Esplora(url), _) => sources.push(ChainSource::Esplora(vec![url])),
                 (Server::Electrum(url), _) => sources.push(ChainSource::Electrum(url)),
             }
-        }
-        if sources.is_empty() {
-            bail!("{SETTINGS}: add `esplora`, `electrum` or [node]");
         }
         Ok(sources)
     }
