@@ -20,8 +20,8 @@ use parking_lot::Mutex;
 
 use crate::upstream::{Core, Esplora};
 
-/// The requests that an idle node sends to Esplora in an hour. Retries can add a tenth.
-const BUDGET: u64 = 72;
+/// The requests that an idle node sends to Esplora in an average hour, without retries.
+const BUDGET: u64 = 60;
 const HOUR_S: u64 = 3_600;
 /// The shortest pause between two regular syncs with Esplora, in seconds.
 const MIN_PAUSE_S: u64 = 300;
@@ -265,7 +265,7 @@ mod tests {
         for requests in 1..=BUDGET {
             assert!(requests * HOUR_S / pause_s(requests, 0) <= BUDGET, "{requests}");
         }
-        assert_eq!([pause_s(12, 0), pause_s(500, 0)], [600, HOUR_S]);
+        assert_eq!([pause_s(12, 0), pause_s(500, 0)], [720, HOUR_S]);
         assert_eq!([1, 2, 3, 99].map(|failures| pause_s(1, failures)), [2, 4, 8, 600]);
     }
 
