@@ -214,3 +214,41 @@ impl Wallet for Slot {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use bitcoin::{
+        Network,
+        hashes::{Hash as _, sha256},
+    };
+    use warpline_lightning::{ChainSource, Login};
+    use warpline_regtest::Regtest;
+    use warpline_till::open_store;
+
+    use super::*;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn the_node_starts_when_its_source_comes_back() {
+        warpline_testkit::set_deadline();
+        let (bitcoin, folder) = (Regtest::simulate().await.unwrap(), tempfile::tempdir().unwrap());
+        let (port, cookie) = (bitcoin.address().port(), folder.path().join(".cookie"));
+        let (host, login) = ("127.0.0.1".to_owned(), Login::Cookie(cookie.clone()));
+        let sources = vec![ChainSource::BitcoinCore { host, port, login }];
+        let options = NodeOptions::new(Network::Regtest, folder.path().into(), [9; 64], sources);
+        let owner = Owner::keep_trying(options, open_store(folder.path()).unwrap()).await.unwrap();
+        let slot = &owner.slot;
+        assert!(slot.problem().is_some() && slot.receivable().is_empty());
+        let order =
+            Order { id: sha256::Hash::all_zeros(), request: String::new(), amount: Msat::ZERO };
+        assert_eq!(slot.pay(&order, Msat::ZERO, false).await, Attempt::Pending);
+        assert!(
+            matches!(slot.pay(&order, Msat::ZERO, true).await, Attempt::Ended(it) if it.is_failure())
+        );
+
+        std::fs::write(cookie, "__cookie__:new").unwrap();
+        slot.started().await.unwrap();
+        while slot.problem().is_some() {
+            sleep(Duration::from_millis(20)).await;
+        }
+    }
+}
