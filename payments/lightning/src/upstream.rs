@@ -47,7 +47,7 @@ pub enum SourceError {
         status: u16,
     },
     /// The cookie of Bitcoin Core cannot be read.
-    #[error("cannot read {path}: {reason}. Is the bitcoin node running?")]
+    #[error("cannot read {path}, so the bitcoin node may be stopped: {reason}")]
     Cookie {
         /// The file.
         path: String,
