@@ -1,0 +1,198 @@
+//! `till restore` makes a shop from a backup, and `till next-address` lets a shop skip addresses.
+
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, ensure};
+use clap::{Args, value_parser};
+use serde::{Deserialize, Serialize};
+use warpline_limits::FileLimit;
+use warpline_till::{
+    Clock, Payout, Restored, open_store,
+    store::{self, forget_channels},
+};
+use zip::{CompressionMethod, ZipArchive};
+
+use super::{ABOUT, About, RECORDS, VERSION, is_kept, sync_folder};
+use crate::{
+    config::Settings,
+    errands::{self, Errand},
+    folder::{SETTINGS, check_json},
+};
+
+/// Higher indexes are hardened (BIP 32). The rest is left for later invoices.
+const MAX_INDEX: u32 = 2_000_000_000;
+/// The unpaid invoices in a row for which a wallet's gap limit should have room.
+const UNPAID: u32 = 500;
+
+/// The arguments of `till restore`.
+#[derive(Args, Debug)]
+pub(crate) struct RestoreArgs {
+    /// The file that `till backup` has written.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The new folder of the shop. It must be missing or empty.
+    #[arg(long, default_value = "till", value_name = "DIR")]
+    directory: PathBuf,
+}
+
+/// The arguments of `till next-address`.
+#[derive(Args, Debug)]
+pub(crate) struct NextAddressArgs {
+    /// The index of the next address. The first address has the index 0. It can only go up.
+    #[arg(value_name = "INDEX", value_parser = value_parser!(u32).range(..=i64::from(MAX_INDEX)))]
+    index: Option<u32>,
+    /// The folder of the shop.
+    #[arg(long, default_value = "till", value_name = "DIR")]
+    directory: PathBuf,
+}
+
+/// Where the last shop from a backup has started. A second restore must not start there again.
+#[derive(Clone, Copy, Default, Serialize, Deserialize)]
+struct Start {
+    address: u32,
+    account: u32,
+}
+
+/// The file with the [`Start`] of a backup.
+pub(super) fn note_of(backup: &Path) -> PathBuf {
+    backup.with_added_extension("restored")
+}
+
+pub(crate) async fn run(args: RestoreArgs) -> anyhow::Result<()> {
+    let RestoreArgs { file, directory } = &args;
+    let archive = File::open(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let damaged = || format!("{} is damaged, or no file of `till backup`", file.display());
+    let mut archive = ZipArchive::new(archive).with_context(damaged)?;
+    let about = FileLimit::KEY.read_from(archive.by_name(ABOUT).with_context(damaged)?);
+    let about = String::from_utf8(about.with_context(damaged)?).with_context(damaged)?;
+    check_json(file, &about, VERSION)?;
+    let about: About = serde_json::from_str(&about).with_context(damaged)?;
+    let shown = directory.display();
+    fs::create_dir_all(directory).with_context(|| format!("cannot create {shown}"))?;
+    ensure!(
+        fs::read_dir(directory)?.all(|entry| entry.is_ok_and(|it| it.file_name() == "lost+found")),
+        "{shown} is not empty. If its shop still starts, use it: it is newer. Otherwise move it away, or choose \
+         another --directory"
+    );
+    #[cfg(unix)]
+    fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
+    let work = tempfile::tempdir_in(directory)?;
+    unpack(&mut archive, work.path()).with_context(damaged)?;
+    let settings = Settings::read(work.path())?;
+    forget_channels(&work.path().join(store::FILE))?;
+    let store = open_store(work.path())?;
+    let restored = store.mark_restored(about.time, Clock::system().now()).await?;
+    let (old, note) = (store.skip_to(0, 0).await?, note_of(file));
+    let last = FileLimit::KEY.read(&note).ok().and_then(|it| serde_json::from_slice(&it).ok());
+    let last: Start = last.unwrap_or_default();
+    let skip = |index: u32| index.saturating_add(restored.unknown_addresses).min(MAX_INDEX);
+    let next =
+        store.skip_to(skip(old.address.max(last.address)), skip(old.account.max(last.account)));
+    let next = next.await?;
+    store.close().await;
+    let start = Start { address: next.address, account: next.account };
+    if let Err(error) = fs::write(&note, serde_json::to_vec(&start)?) {
+        anstream::eprintln!(
+            "warning: cannot write {}: {error}. A second restore of this backup would give out the same addresses",
+            note.display()
+        );
+    }
+    // Without its settings, an interrupted restore is no shop.
+    let mut names: Vec<_> =
+        fs::read_dir(work.path())?.map(|it| Ok(it?.file_name())).collect::<io::Result<_>>()?;
+    names.sort_by_key(|name| name == SETTINGS);
+    for name in names {
+        fs::rename(work.path().join(&name), directory.join(name))?;
+        sync_folder(directory)?;
+    }
+    let time = jiff::Timestamp::from_second(about.time.try_into()?)?;
+    anstream::println!("The shop of {time} is in {shown}. Invoices in it: {}.", restored.invoices);
+    advise(&settings, &restored, (old.address, next.address), directory);
+    Ok(())
+}
+
+fn unpack(archive: &mut ZipArchive<File>, to: &Path) -> anyhow::Result<()> {
+    ensure!(archive.index_for_name(RECORDS).is_some(), "it has no {RECORDS}");
+    for index in 0..archive.len() {
+        let mut entry = archive.by_index(index)?;
+        let name = match entry.name() {
+            ABOUT => continue,
+            RECORDS => store::FILE,
+            name => name,
+        };
+        // Without compression, the files are no larger than the backup.
+        let is_stored = entry.compression() == CompressionMethod::Stored;
+        ensure!(is_stored, "another program has packed {name:?}");
+        ensure!(entry.name() == RECORDS || is_kept(name), "it contains {name:?}");
+        let mut options = File::options();
+        options.write(true).create_new(true);
+        #[cfg(unix)]
+        {
+            let mode = 0o600 | (entry.unix_mode().unwrap_or(0) & 0o100);
+            std::os::unix::fs::OpenOptionsExt::mode(&mut options, mode);
+        }
+        let mut file = options.open(to.join(name))?;
+        io::copy(&mut entry, &mut file)?;
+        file.sync_all()?;
+    }
+    Ok(())
+}
+
+/// Tells the merchant what is left to do.
+fn advise(settings: &Settings, restored: &Restored, (old, next): (u32, u32), directory: &Path) {
+    anstream::println!(
+        "Later invoices and payments are missing, and keys that you have revoked since work again."
+    );
+    if settings.payout.is_some() {
+        anstream::println!(
+            "The next address has the index {next} instead of {old}. Set the gap limit of your wallet to at least {}. \
+             If the lost shop may have come further, raise the index with `till next-address`.",
+            (next - old).saturating_add(UNPAID)
+        );
+    }
+    if restored.open_transfers > 0 {
+        anstream::println!(
+            "Refunds and payments that were open: {}. The lost shop may have paid them, so each waits for your \
+             decision in `till transfers`.",
+            restored.open_transfers
+        );
+    }
+    if settings.lightning.as_ref().is_some_and(|it| it.hub.is_none()) {
+        anstream::println!(
+            "A backup has no Lightning channels. Get their money back before you start the shop: till recover {}",
+            directory.display()
+        );
+    } else if settings.chain.as_ref().is_some_and(|it| it.coins) {
+        anstream::println!(
+            "Get the coins of later invoices with: till recover {}",
+            directory.display()
+        );
+    }
+    anstream::println!("Make a new backup after the start.");
+}
+
+pub(crate) async fn next_address(args: NextAddressArgs) -> anyhow::Result<()> {
+    let settings = Settings::read(&args.directory)?;
+    let payout =
+        settings.payout.as_deref().context("this shop has no `payout`, and so no addresses")?;
+    let payout = Payout::parse(payout, settings.network)?;
+    let errand = Errand::NextAddress(args.index.unwrap_or(0));
+    let next: u32 = serde_json::from_value(errands::with_records(&args.directory, errand).await?)?;
+    if let Some(index) = args.index {
+        ensure!(
+            next == index,
+            "the shop may have given out all addresses below {next}, so the index cannot go down"
+        );
+    }
+    anstream::println!("The next address has the index {next}: {}", payout.address(next));
+    if args.index.is_some() {
+        anstream::println!(
+            "Your wallet shows its payments only if the gap limit reaches it from the last used address."
+        );
+    }
+    Ok(())
+}
