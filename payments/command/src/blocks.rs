@@ -1,0 +1,54 @@
+//! Notices new bitcoin blocks for a command that can wait for days.
+
+use std::time::{Duration, Instant};
+
+use tokio::task::spawn_blocking;
+use warpline_lightning::{LightningNode, ldk_node::NodeError};
+use warpline_till::Sources;
+
+const FIRST_PAUSE: Duration = Duration::from_secs(1);
+/// Public servers allow only some hundred requests in an hour.
+const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+
+/// Asks for the height, less often the longer it stays the same.
+pub(crate) struct Blocks {
+    sources: Sources,
+    height: Option<u32>,
+    changed_at: Instant,
+    next: Instant,
+}
+
+impl Blocks {
+    pub(crate) fn new(sources: Sources) -> Self {
+        Self { sources, height: None, changed_at: Instant::now(), next: Instant::now() }
+    }
+
+    /// The height, if it has changed since the last call. A failure goes to the log.
+    pub(crate) async fn news(&mut self) -> anyhow::Result<Option<u32>> {
+        if Instant::now() < self.next {
+            return Ok(None);
+        }
+        let sources = self.sources.clone();
+        let height = spawn_blocking(move || sources.height()).await?;
+        let height = height.inspect_err(|error| tracing::warn!(%error, "cannot see new blocks"));
+        let new = height.ok().filter(|height| self.height != Some(*height));
+        if new.is_some() {
+            (self.height, self.changed_at) = (new, Instant::now());
+        }
+        self.next =
+            Instant::now() + (self.changed_at.elapsed() / 4).clamp(FIRST_PAUSE, LONGEST_PAUSE);
+        Ok(new)
+    }
+
+    /// Reports the height again after a pause, because the work for this block has failed.
+    pub(crate) fn repeat(&mut self) {
+        (self.height, self.next) = (None, Instant::now() + 10 * FIRST_PAUSE);
+    }
+}
+
+/// Lets `node` read the network now. With a server, it would wait for half a minute or more.
+///
+/// LDK's client for Electrum servers can stall if its own sync runs at the same moment. So this tries twice.
+pub(crate) fn sync(node: &LightningNode) -> Result<(), NodeError> {
+    node.ldk().sync_wallets().or_else(|_| node.ldk().sync_wallets())
+}

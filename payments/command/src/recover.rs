@@ -1,0 +1,223 @@
+//! `till recover`: brings back the money of a shop from its words.
+//!
+//! The command asks the peers to close the lost channels, and searches for their outputs. It also
+//! searches the accounts on a chain. Then it continues as `till withdraw`.
+
+mod accounts;
+
+use std::{
+    path::PathBuf,
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, ensure};
+use bitcoin::{Amount, secp256k1::PublicKey};
+use clap::{Args, value_parser};
+use tokio::{
+    task::{JoinSet, spawn_blocking},
+    time::sleep,
+};
+use warpline_lightning::{Closer, Found, Recovery, RecoveryError};
+use warpline_till::{Sources, open_store};
+
+use crate::{blocks::Blocks, config::Settings, loss, serve::Opened, withdraw};
+
+const LOOK: Duration = Duration::from_secs(1);
+/// The time after which the command asks its peers again.
+const ASK_AGAIN: Duration = Duration::from_secs(300);
+/// The pauses between failed searches double up to this one.
+const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+/// The number of blocks that the command waits for more channels, once it has found money.
+const MORE_BLOCKS: u32 = 6;
+/// The same if it has found none: a day.
+const MAX_BLOCKS: u32 = 144;
+
+/// The arguments of `till recover`.
+#[derive(Args, Debug)]
+pub(crate) struct RecoverArgs {
+    /// The folder of the shop. If it is lost, `till init --words` or `till restore` makes a new one.
+    #[arg(default_value = "till", value_name = "DIR")]
+    directory: PathBuf,
+    /// A node that had a channel with the shop, besides the provider in till.toml. Repeat this for each.
+    #[arg(long, value_name = "KEY@HOST:PORT", value_parser = peer)]
+    peer: Vec<Peer>,
+    /// Wait until a channel is closed, also if no peer has one now. Use this if the peer connects to the shop, or
+    /// closes the channel by hand.
+    #[arg(long)]
+    wait: bool,
+    /// How many empty addresses and accounts in a row end the search.
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        default_value_t = Recovery::ADDRESSES,
+        value_parser = value_parser!(u32).range(1..=100_000)
+    )]
+    gap_limit: u32,
+}
+
+/// A Lightning node. Its name is looked up for each connection.
+#[derive(Clone, Debug)]
+struct Peer {
+    key: PublicKey,
+    host: String,
+}
+
+fn peer(text: &str) -> anyhow::Result<Peer> {
+    const EXPECTED: &str = "expected a node such as `02ab…@example.org:9735`";
+    let (key, host) = text.trim().split_once('@').context(EXPECTED)?;
+    ensure!(host.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok()), EXPECTED);
+    Ok(Peer { key: key.parse().ok().context(EXPECTED)?, host: host.to_owned() })
+}
+
+pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
+    let settings = Settings::read(&args.directory)?;
+    let has_node = settings.lightning.as_ref().is_some_and(|it| it.hub.is_none());
+    ensure!(
+        has_node || (settings.chain.is_some() && args.peer.is_empty() && !args.wait),
+        "this shop has no Lightning node. If the lost one had, add the line `[lightning]` to till.toml, and its \
+         `provider` or `listen`"
+    );
+    ensure!(settings.payout.is_some() || !has_node, withdraw::NO_PAYOUT);
+    let has_money = has_node && close_channels(&args, &settings).await?;
+    let nothing = "the words have no money on the bitcoin network, and no peer has closed a channel. Name each peer with \
+                   --peer. If a peer connects to the shop, or its close still needs a block, add --wait";
+    let opened = Opened::new(&args.directory).await?;
+    let has_money = has_money || opened.lightning.as_ref().is_some_and(withdraw::is_under_way);
+    ensure!(has_money || opened.coins.is_some(), nothing);
+    if opened.coins.is_some() {
+        match accounts::collect(&opened, args.gap_limit).await {
+            // A chain that is away must not lock the money of the channels.
+            Err(error) if has_money => {
+                anstream::eprintln!("warning: the coins of the chain: {error:#}")
+            }
+            collected => collected?,
+        }
+    }
+    withdraw::withdraw(&opened, false).await?;
+    if has_node {
+        anstream::println!("If another peer closes its channel later, run `till recover` again.");
+    }
+    Ok(())
+}
+
+/// Returns whether the words have money on the bitcoin network. The node does not run meanwhile.
+async fn close_channels(args: &RecoverArgs, settings: &Settings) -> anyhow::Result<bool> {
+    let lightning = settings.lightning.as_ref().context("the shop has no Lightning node")?;
+    let provider = lightning.provider.as_deref().map(peer).transpose().context("`provider`")?;
+    let peers: Vec<_> = provider.into_iter().chain(args.peer.iter().cloned()).collect();
+    let (sources, store) = (settings.sources()?, open_store(&args.directory)?);
+    let recovery = loss::recovery(settings, &args.directory, &store).await?;
+    // The start of the node would ask for another search.
+    recovery.begin().and_then(|()| recovery.note_start())?;
+    let mut closer = recovery.closer()?;
+    if let Some(address) = lightning.listen {
+        closer.listen(address).with_context(|| format!("cannot listen at {address}"))?;
+        anstream::println!(
+            "Peers can connect to {address}, and are then asked to close their channels."
+        );
+    }
+    let found = Search { args, peers, closer: Arc::new(closer), recovery, sources }.run().await?;
+    store.close().await;
+    let sum = found.iter().map(|it| it.amount).sum::<Amount>();
+    if sum > Amount::ZERO {
+        let channels = found.iter().filter(|it| it.is_channel).count();
+        anstream::println!(
+            "Found {} sat. Channels that their peers have closed: {channels}.",
+            sum.to_sat()
+        );
+    }
+    Ok(sum > Amount::ZERO)
+}
+
+struct Search<'a> {
+    args: &'a RecoverArgs,
+    peers: Vec<Peer>,
+    closer: Arc<Closer>,
+    recovery: Recovery,
+    sources: Sources,
+}
+
+impl Search<'_> {
+    /// Searches until each channel that a peer has named has an output. A channel without money has none.
+    async fn run(self) -> anyhow::Result<Vec<Found>> {
+        let sources = self.sources.clone();
+        let mut height = spawn_blocking(move || sources.height()).await??;
+        let (first_height, mut blocks) = (height, Blocks::new(self.sources.clone()));
+        self.ask_peers().await?;
+        anstream::println!("{}", loss::SEARCHING);
+        let (mut asked, mut asked_at, mut asked_height) = (None, Instant::now(), height);
+        loop {
+            let named = self.closer.asked();
+            if asked.replace(named) != Some(named) {
+                // The next blocks are the likely ones again.
+                self.recovery.begin()?;
+                asked_height = height;
+                if named > 0 || self.args.wait {
+                    anstream::println!(
+                        "Waiting for closes in bitcoin blocks. Channels that peers were asked to close: {named}. You \
+                         can interrupt this, and continue with `till recover --wait`."
+                    );
+                }
+            }
+            height = blocks.news().await?.unwrap_or(height);
+            if self.recovery.is_due(height)? {
+                let found = self.search().await?;
+                let is_new = |it: &&Found| it.height.is_none_or(|it| it > first_height);
+                let closed = found.iter().filter(|it| it.is_channel);
+                let is_complete = match named {
+                    0 => !self.args.wait || closed.count() > 0,
+                    _ => closed.filter(is_new).count() >= named,
+                };
+                let patience = if found.is_empty() { MAX_BLOCKS } else { MORE_BLOCKS };
+                let can_give_up = !(found.is_empty() && self.args.wait);
+                if is_complete || (can_give_up && height >= asked_height + patience) {
+                    return Ok(found);
+                }
+                if !self.recovery.is_due(u32::MAX)? {
+                    self.recovery.begin()?;
+                }
+            }
+            if asked_at.elapsed() >= ASK_AGAIN {
+                self.ask_peers().await?;
+                asked_at = Instant::now();
+            }
+            sleep(LOOK).await;
+        }
+    }
+
+    /// Bitcoin Core refuses a scan during another one, for example that of an interrupted command.
+    async fn search(&self) -> anyhow::Result<Vec<Found>> {
+        let mut pause = LOOK;
+        loop {
+            let (recovery, sources) = (self.recovery.clone(), self.sources.clone());
+            let gap_limit = self.args.gap_limit;
+            match spawn_blocking(move || recovery.search(&sources, gap_limit, None)).await? {
+                Err(error @ RecoveryError::Source(_)) if pause < LONGEST_PAUSE => {
+                    anstream::eprintln!("warning: the search has failed, and is repeated: {error}");
+                }
+                found => return found.context("the search has failed: run the command again"),
+            }
+            sleep(pause).await;
+            pause *= 2;
+        }
+    }
+
+    async fn ask_peers(&self) -> anyhow::Result<()> {
+        let mut questions = JoinSet::new();
+        for Peer { key, host } in self.peers.clone() {
+            let closer = Arc::clone(&self.closer);
+            questions.spawn_blocking(move || match closer.ask(key, &host) {
+                Ok(0) => anstream::println!("{key}@{host} names no further open channel."),
+                Ok(count) => anstream::println!("{key}@{host} was asked to close its channels: {count}."),
+                Err(error) => anstream::eprintln!(
+                    "warning: cannot reach {key}@{host}: {error}. Its channels come back only when it closes them"
+                ),
+            });
+        }
+        while let Some(answered) = questions.join_next().await {
+            answered?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,84 @@
+//! Closes the channels of a node: by agreement if the peer answers, and otherwise by force.
+//!
+//! A forced close costs more, and the peer's delay holds its money back. So it needs `--force`, or a
+//! week of waiting.
+
+use std::{
+    collections::HashSet,
+    time::{Duration, Instant},
+};
+
+use bitcoin::secp256k1::PublicKey;
+use warpline_lightning::ldk_node::{ChannelDetails, Node};
+
+/// The time that a peer gets to connect after the start of the node.
+const RECONNECTION: Duration = Duration::from_secs(15);
+/// The time that a connected peer gets to agree.
+const AGREEMENT: Duration = Duration::from_secs(120);
+/// The number of blocks after which the command waits no longer for a peer: a week.
+const MAX_WAIT_BLOCKS: u32 = 1_008;
+
+/// The closing of all channels, from the start of the command.
+pub(super) struct Closing {
+    is_forced: bool,
+    started_at: Instant,
+    first_height: u32,
+    /// The peers about which the merchant knows.
+    named: HashSet<PublicKey>,
+}
+
+impl Closing {
+    /// `height` is that of the newest block.
+    pub(super) fn new(is_forced: bool, height: u32) -> Self {
+        Self { is_forced, started_at: Instant::now(), first_height: height, named: HashSet::new() }
+    }
+
+    /// Takes the next step for each channel.
+    pub(super) fn step(&mut self, node: &Node) -> anyhow::Result<()> {
+        let peers = node.list_peers();
+        let blocks = node.status().current_best_block.height.saturating_sub(self.first_height);
+        for channel in node.list_channels() {
+            let (id, peer) = (channel.user_channel_id, channel.counterparty_node_id);
+            if channel.is_usable {
+                // LDK refuses while it writes the channel, and the next step asks again.
+                let _ = node.close_channel(&id, peer);
+            }
+            let is_connected = peers.iter().any(|it| it.node_id == peer && it.is_connected);
+            let (patience, cause) = match is_connected {
+                true => (AGREEMENT, "has not agreed to close its channel"),
+                false => {
+                    (RECONNECTION, "is not connected, so its channel cannot be closed by agreement")
+                }
+            };
+            if self.started_at.elapsed() < patience {
+                continue;
+            }
+            if self.is_forced || blocks >= MAX_WAIT_BLOCKS {
+                force(node, &channel, cause)?;
+            } else if self.named.insert(peer) {
+                anstream::println!(
+                    "The peer {peer} {cause}. `till withdraw --force` closes it without the peer. Otherwise, this \
+                     command waits for {MAX_WAIT_BLOCKS} blocks, about a week, before it does the same."
+                );
+            }
+        }
+        Ok(())
+    }
+}
+
+fn force(node: &Node, channel: &ChannelDetails, cause: &str) -> anyhow::Result<()> {
+    let peer = channel.counterparty_node_id;
+    let reason = "the merchant withdraws all money".to_owned();
+    node.force_close_channel(&channel.user_channel_id, peer, Some(reason))?;
+    let delay = channel.force_close_spend_delay.unwrap_or_default();
+    anstream::println!(
+        "The peer {peer} {cause}. Closing it by force: the money is free {delay} blocks after the close."
+    );
+    if node.list_balances().total_onchain_balance_sats == 0 {
+        anstream::println!(
+            "The node has no coins to raise the fee of this close. If it gets no block, interrupt this command, add \
+             coins with `till reserve`, and start it again."
+        );
+    }
+    Ok(())
+}

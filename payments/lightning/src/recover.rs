@@ -1,0 +1,387 @@
+//! Brings back the money of a node whose database is lost.
+//!
+//! ```text
+//!  channel ── the peer closes it ─▶ output ── search ─▶ found ── collect ─▶ the node's wallet
+//! ```
+//!
+//! The seed gives the keys of all outputs to which a peer can close a channel, and of the node's wallet.
+//! These outputs have no deadline, so found money can stay where it is. The seed cannot bring back
+//! payments that were in flight, or a channel that the lost node itself has closed by force.
+
+mod keys;
+
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
+
+use bitcoin::{
+    Address, Amount, Network, Transaction, Txid, address::NetworkUnchecked, bip32,
+    hashes::Hash as _,
+};
+use ldk_node::{
+    LightningBalance, Node, NodeError, PendingSweepBalance,
+    lightning::{
+        io,
+        ln::{channelmanager::PaymentId, types::ChannelId},
+        util::persist::{
+            CHANNEL_MANAGER_PERSISTENCE_KEY, CHANNEL_MONITOR_PERSISTENCE_PRIMARY_NAMESPACE,
+            KVStoreSync,
+        },
+    },
+    payment::{ConfirmationStatus, PaymentKind},
+};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
+use warpline_till::{
+    SourceError, Sources,
+    store::{Store, StoreError},
+};
+
+use self::keys::{Coin, Keys, Owner};
+use crate::{Closer, LightningNode, store::LdkStore};
+
+/// The entries of this module are among LDK's, so a backup drops them together.
+const NAMESPACE: &str = "recovery";
+const LOSS: &str = "loss";
+const RESERVE: &str = "reserve";
+const STARTED: &str = "started";
+/// Each attempt to open a channel uses two addresses of the wallet, and only some closes use a change address.
+const ADDRESSES_PER_CHANGE: u32 = 5;
+/// The number of blocks after a loss in which searches are due: four weeks.
+const SEARCH_BLOCKS: u32 = 4_032;
+/// The number of blocks in which collected coins should be confirmed.
+const TARGET_BLOCKS: u32 = 6;
+
+/// Finds and spends outputs that a node has forgotten. All methods block.
+#[derive(Clone)]
+pub struct Recovery {
+    data: Arc<LdkStore>,
+    keys: Arc<Keys>,
+    network: Network,
+}
+
+/// An output that a search has found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Found {
+    /// Its value.
+    pub amount: Amount,
+    /// The height of its block; `None` in the mempool.
+    pub height: Option<u32>,
+    /// Whether a peer has closed a channel to it by force.
+    pub is_channel: bool,
+}
+
+/// Why a step of a recovery has failed. It can be repeated.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum RecoveryError {
+    /// The bitcoin node or server does not answer, or refuses a transaction.
+    #[error(transparent)]
+    Source(#[from] SourceError),
+    /// The Lightning node refuses.
+    #[error(transparent)]
+    Node(#[from] NodeError),
+    /// The database cannot be opened.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+    /// An entry cannot be read or written.
+    #[error("database: {0}")]
+    Entry(#[from] io::Error),
+    /// An entry is damaged.
+    #[error("damaged entry about a recovery: {0}")]
+    Damaged(#[from] serde_json::Error),
+    /// The seed gives no key, or an index is too high.
+    #[error("cannot derive a key: {0}")]
+    Key(#[from] bip32::Error),
+}
+
+/// What is known since a loss.
+#[derive(Default, Serialize, Deserialize)]
+struct Loss {
+    /// The heights of the first and of the last search.
+    searched: Option<(u32, u32)>,
+    coins: Vec<Coin>,
+    /// The transaction that moves coins to the wallet, until it is in a block.
+    collecting: Option<Transaction>,
+}
+
+impl Loss {
+    fn is_collecting(&self, coin: &Coin) -> bool {
+        let mut inputs = self.collecting.iter().flat_map(|it| &it.input);
+        inputs.any(|input| input.previous_output == coin.outpoint)
+    }
+
+    /// The pauses between searches double, because each costs thousands of requests or minutes of a node.
+    fn is_due(&self, height: u32) -> bool {
+        self.searched.is_none_or(|(first, last)| {
+            let age = last.saturating_sub(first);
+            age < SEARCH_BLOCKS && height >= last + age.max(1)
+        })
+    }
+}
+
+impl Recovery {
+    /// The number of the wallet's addresses that a search usually tries after the last one with coins.
+    pub const ADDRESSES: u32 = 500;
+
+    /// The recovery of the node that has this `seed`, and keeps its data in `store`.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn new(store: Store, seed: &[u8; 64], network: Network) -> Result<Self, RecoveryError> {
+        let (data, keys) = (LdkStore::new(store)?, Keys::new(seed, network)?);
+        Ok(Self { data: Arc::new(data), keys: Arc::new(keys), network })
+    }
+
+    /// Whether no node has ever tried to start with this database.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn is_fresh(&self) -> Result<bool, RecoveryError> {
+        let keys = KVStoreSync::list(&*self.data, "", "")?;
+        let has_node = keys.iter().any(|key| key == CHANNEL_MANAGER_PERSISTENCE_KEY);
+        Ok(!has_node && read::<bool>(&self.data, STARTED)?.is_none())
+    }
+
+    /// Makes [`is_fresh`](Self::is_fresh) false. LDK writes nothing if its start fails.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn note_start(&self) -> Result<(), RecoveryError> {
+        self.write(STARTED, &true)
+    }
+
+    /// Notes that the seed may have money that the node does not know. A search is due then.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn begin(&self) -> Result<(), RecoveryError> {
+        let loss = read(&self.data, LOSS)?.unwrap_or_default();
+        self.write(LOSS, &Loss { searched: None, ..loss })
+    }
+
+    /// Whether a search is due at this height: at once after [`begin`](Self::begin), and then after 1, 2, 4, …
+    /// blocks, for four weeks. With `u32::MAX`, this tells whether a search will ever be due.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn is_due(&self, height: u32) -> Result<bool, RecoveryError> {
+        Ok(read::<Loss>(&self.data, LOSS)?.is_some_and(|loss| loss.is_due(height)))
+    }
+
+    /// A way to ask peers to close the channels that the database does not know.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn closer(&self) -> Result<Closer, RecoveryError> {
+        let monitors =
+            KVStoreSync::list(&*self.data, CHANNEL_MONITOR_PERSISTENCE_PRIMARY_NAMESPACE, "")?;
+        let known = monitors.iter().filter_map(|key| {
+            let (funding, output) = key.split_once('_')?;
+            let funding = funding.parse::<Txid>().ok()?;
+            Some(ChannelId::v1_from_funding_txid(funding.as_byte_array(), output.parse().ok()?))
+        });
+        Ok(Closer::new(&self.keys.ldk_seed, self.network, known.collect()))
+    }
+
+    /// Looks for the outputs of closed channels, and for coins of the wallet up to `addresses` after the last
+    /// one with coins. The node's balance then contains them. If the node runs, pass it: the channels that it
+    /// knows would count twice otherwise.
+    ///
+    /// # Errors
+    /// Fails if the sources or the database fail.
+    pub fn search(
+        &self,
+        sources: &Sources,
+        addresses: u32,
+        node: Option<&LightningNode>,
+    ) -> Result<Vec<Found>, RecoveryError> {
+        let height = sources.height()?;
+        let change = addresses.div_ceil(ADDRESSES_PER_CHANGE);
+        let (mut owners, mut coins) = (Owner::of_channels().collect::<Vec<_>>(), Vec::new());
+        let (mut tried, mut ends) = ((0, 0), (addresses, change));
+        while tried != ends {
+            owners.extend((tried.0..ends.0).map(Owner::Address));
+            owners.extend((tried.1..ends.1).map(Owner::Change));
+            tried = ends;
+            for coin in self.unspent(sources, std::mem::take(&mut owners))? {
+                match coin.owner {
+                    Owner::Address(index) => ends.0 = ends.0.max(past(index, addresses)),
+                    Owner::Change(index) => ends.1 = ends.1.max(past(index, change)),
+                    Owner::Channel(_) | Owner::AnchorChannel(_) => {}
+                }
+                coins.push(coin);
+            }
+        }
+        for amount in node.map(|node| closed_channels(node.ldk())).unwrap_or_default() {
+            let same = coins.iter().position(|it| it.owner.is_channel() && it.amount == amount);
+            same.map(|index| coins.swap_remove(index));
+        }
+        let old: Loss = read(&self.data, LOSS)?.unwrap_or_default();
+        // Servers hide outputs that the mempool spends, but the mempool can still lose that transaction.
+        coins.retain(|coin| !old.is_collecting(coin));
+        coins.extend(old.coins.iter().filter(|coin| old.is_collecting(coin)).cloned());
+        let found = |it: &Coin| Found {
+            amount: it.amount,
+            height: it.height,
+            is_channel: it.owner.is_channel(),
+        };
+        let found = coins.iter().map(found).collect();
+        let searched = Some((old.searched.map_or(height, |(first, _)| first), height));
+        self.write(LOSS, &Loss { searched, coins, ..old })?;
+        Ok(found)
+    }
+
+    /// Moves the found coins to the wallet of `node`, and sends that transaction again if it is lost. Call it
+    /// after each block until it returns zero, which is the amount that has not arrived yet. Coins that are
+    /// worth less than their fee are forgotten.
+    ///
+    /// # Errors
+    /// Fails if the sources or the database fail.
+    pub fn collect(
+        &self,
+        sources: &Sources,
+        node: &LightningNode,
+    ) -> Result<Amount, RecoveryError> {
+        let Some(mut loss) = read::<Loss>(&self.data, LOSS)? else { return Ok(Amount::ZERO) };
+        let sum = |coins: &[Coin]| coins.iter().map(|coin| coin.amount).sum();
+        let to = loss.collecting.as_ref().map(|it| it.output[0].script_pubkey.clone());
+        if let Some(sent) = &loss.collecting {
+            if is_confirmed(node.ldk(), sent.compute_txid()) == Some(true) {
+                loss.coins =
+                    loss.coins.iter().filter(|it| !loss.is_collecting(it)).cloned().collect();
+            } else if sources.broadcast(sent).is_ok() {
+                return Ok(sum(&loss.coins));
+            } else if is_confirmed(node.ldk(), sent.compute_txid()).is_some()
+                && !sources.unspent(&[sent.output[0].script_pubkey.clone()])?.is_empty()
+            {
+                // Some servers refuse a transaction that they have.
+                return Ok(sum(&loss.coins));
+            }
+        }
+        // Another wallet with the same words may have spent coins since the search.
+        let is_unknown = |coin: &Coin| !is_in_wallet(node.ldk(), coin);
+        let owners = loss.coins.iter().filter(|it| is_unknown(it)).map(|it| it.owner).collect();
+        loss.coins = self.unspent(sources, owners)?.into_iter().filter(is_unknown).collect();
+        let ready: Vec<_> = loss.coins.iter().filter(|it| it.height.is_some()).cloned().collect();
+        loss.collecting = None;
+        if !ready.is_empty() {
+            let new = || node.ldk().onchain_payment().new_address().map(|it| it.script_pubkey());
+            let rate = sources.fee_rate(TARGET_BLOCKS)?;
+            loss.collecting = self.keys.sweep(&ready, to.map_or_else(new, Ok)?, rate)?;
+            let stays = |coin: &&Coin| coin.height.is_none() || loss.is_collecting(coin);
+            loss.coins = loss.coins.iter().filter(stays).cloned().collect();
+        }
+        self.write(LOSS, &loss)?;
+        if let Some(sweep) = &loss.collecting {
+            sources.broadcast(sweep)?;
+        }
+        Ok(sum(&loss.coins))
+    }
+
+    /// The address to which the merchant pays the reserve for the fees of closes. It is always the same.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn reserve_address(&self, node: &LightningNode) -> Result<Address, RecoveryError> {
+        if let Some(address) = read::<Address<NetworkUnchecked>>(&self.data, RESERVE)? {
+            return Ok(address.assume_checked());
+        }
+        let address = node.ldk().onchain_payment().new_address()?;
+        self.write(RESERVE, &address)?;
+        Ok(address)
+    }
+
+    fn unspent(&self, sources: &Sources, owners: Vec<Owner>) -> Result<Vec<Coin>, RecoveryError> {
+        let (mut scripts, mut by_script) = (Vec::new(), HashMap::new());
+        for owner in owners {
+            let script = self.keys.script(owner)?;
+            if by_script.insert(script.clone(), owner).is_none() {
+                scripts.push(script);
+            }
+        }
+        let found = if scripts.is_empty() { Vec::new() } else { sources.unspent(&scripts)? };
+        let mut seen = HashSet::new();
+        let coins = found.into_iter().filter(|it| seen.insert(it.outpoint)).filter_map(|it| {
+            let owner = *by_script.get(&it.output.script_pubkey)?;
+            Some(Coin { outpoint: it.outpoint, amount: it.output.value, height: it.height, owner })
+        });
+        Ok(coins.collect())
+    }
+
+    fn write(&self, key: &str, entry: &impl Serialize) -> Result<(), RecoveryError> {
+        Ok(KVStoreSync::write(&*self.data, NAMESPACE, "", key, serde_json::to_vec(entry)?)?)
+    }
+}
+
+/// The found money that no balance of LDK contains, in satoshis.
+pub(crate) fn found_sat(data: &LdkStore, node: &Node) -> u64 {
+    let loss = read::<Loss>(data, LOSS).unwrap_or_else(|error| {
+        tracing::error!(%error, "the balance lacks recovered money");
+        None
+    });
+    let Some(loss) = loss else { return 0 };
+    let has_moved =
+        loss.collecting.as_ref().is_some_and(|it| is_confirmed(node, it.compute_txid()).is_some());
+    let counts = |it: &&Coin| !(is_in_wallet(node, it) || has_moved && loss.is_collecting(it));
+    loss.coins.iter().filter(counts).map(|coin| coin.amount.to_sat()).sum()
+}
+
+fn read<T: DeserializeOwned>(data: &LdkStore, key: &str) -> Result<Option<T>, RecoveryError> {
+    match KVStoreSync::read(data, NAMESPACE, "", key) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        entry => Ok(Some(serde_json::from_slice(&entry?)?)),
+    }
+}
+
+/// The end of a search that tries `more` indexes after `index`.
+fn past(index: u32, more: u32) -> u32 {
+    index.saturating_add(1).saturating_add(more)
+}
+
+/// Whether a transaction is in a block; `None` if the node's wallet does not know it.
+fn is_confirmed(node: &Node, id: Txid) -> Option<bool> {
+    let kind = node.payment(&PaymentId(id.to_byte_array()))?.kind;
+    Some(matches!(kind, PaymentKind::Onchain { status: ConfirmationStatus::Confirmed { .. }, .. }))
+}
+
+fn is_in_wallet(node: &Node, coin: &Coin) -> bool {
+    !coin.owner.is_channel() && is_confirmed(node, coin.outpoint.txid).is_some()
+}
+
+/// The outputs of closed channels that the node spends by itself. LDK Node names only their amounts.
+fn closed_channels(node: &Node) -> Vec<Amount> {
+    let balances = node.list_balances();
+    let young = balances.lightning_balances.iter().filter_map(|it| match it {
+        LightningBalance::ClaimableAwaitingConfirmations { amount_satoshis, .. } => {
+            Some(*amount_satoshis)
+        }
+        _ => None,
+    });
+    let swept = balances.pending_balances_from_channel_closures.iter().filter_map(|it| match it {
+        PendingSweepBalance::PendingBroadcast { amount_satoshis, .. }
+        | PendingSweepBalance::BroadcastAwaitingConfirmation { amount_satoshis, .. } => {
+            Some(*amount_satoshis)
+        }
+        PendingSweepBalance::AwaitingThresholdConfirmations { .. } => None,
+    });
+    young.chain(swept).map(Amount::from_sat).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_pauses_between_searches_double_and_end() {
+        let (mut loss, mut searches) = (Loss::default(), Vec::new());
+        for height in 100..20_000 {
+            if loss.is_due(height) {
+                loss.searched = Some((100, height));
+                searches.push(height - 100);
+            }
+        }
+        assert_eq!(searches, [0, 1, 2, 4, 8, 16, 32, 64, 128, 256, 512, 1_024, 2_048, 4_096]);
+    }
+}
