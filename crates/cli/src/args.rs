@@ -122,7 +122,7 @@ pub(crate) enum Command {
     Till {
         /// The action.
         #[command(subcommand)]
-        command: warpline_payments::TillCommand,
+        command: warpline_payments::TillCommands,
     },
     /// Print a completion script for a shell.
     #[command(after_help = examples::COMPLETIONS_EXAMPLES)]

@@ -13,6 +13,8 @@ use warpline_voucher::Claims;
 
 pub(crate) const SETTINGS: &str = "till.toml";
 pub(crate) const WORDS: &str = "words";
+/// Says that no Lightning node has used the words yet.
+pub(crate) const NEW_WORDS: &str = "words.new";
 pub(crate) const CLAIMS: &str = "claims.json";
 pub(crate) const API: &str = "api.json";
 

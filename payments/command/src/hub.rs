@@ -1,6 +1,6 @@
 //! `till hub`: runs a hub for other shops.
 
-use std::{net::SocketAddr, path::PathBuf};
+use std::{net::SocketAddr, path::PathBuf, sync::Arc};
 
 use anyhow::{Context as _, ensure};
 use bitcoin::Network;
@@ -13,7 +13,9 @@ use warpline_till::open_store;
 
 use crate::{
     config::{Settings, seed},
+    errands::Errands,
     limited::Limited,
+    loss,
     serve::{listen, node::start},
 };
 
@@ -53,8 +55,13 @@ pub(crate) async fn run(args: HubArgs) -> anyhow::Result<()> {
     if settings.network == Network::Bitcoin && !has_own_reserve {
         options.per_channel_reserve_sats = RESERVE_SAT;
     }
+    loss::notice(&settings, &directory, &store).await?;
     let node = start(options, store.clone(), |_| true).await?;
     let _stop = StopOnDrop(node.clone());
+    loss::follow(&settings, &directory, &store, &node).await?;
+    let running = node.clone();
+    let running = Arc::new(move || Some(running.clone()));
+    Errands { directory, settings, store: store.clone(), node: running }.serve().await?;
     let config = HubConfig { key, fee_ppm, max: Msat::from_sat(max) };
     let (opened, coins) = (node.clone(), chain.clone());
     let hub = tokio::task::spawn_blocking(move || Hub::open(config, opened, coins, store));

@@ -22,6 +22,7 @@ use crate::{
         write_secret,
     },
     folder::{SETTINGS, SETTINGS_VERSION, WORDS, check_versions},
+    loss, words,
 };
 
 const PAGES_PORT: u16 = 9740;
@@ -87,6 +88,9 @@ pub struct InitArgs {
     /// a node of the chain.
     #[arg(long, value_name = "URL")]
     chain: Option<String>,
+    /// Take the 12 words of a lost shop from this file, for `till recover`. With `-`, type them.
+    #[arg(long, value_name = "FILE")]
+    words: Option<PathBuf>,
 }
 
 pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
@@ -147,13 +151,19 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         remittance: None,
         rates: Vec::new(),
     };
+    let words = match &args.words {
+        Some(path) => words::read(path)?,
+        None => Mnemonic::generate(12)?,
+    };
     fs::create_dir_all(directory)
         .with_context(|| format!("cannot create {}", directory.display()))?;
     #[cfg(unix)]
     fs::set_permissions(directory, std::os::unix::fs::PermissionsExt::from_mode(0o700))?;
-    let words = Mnemonic::generate(12)?;
     // The words come first and are never overwritten. After an interruption, use another folder.
     write_secret(&directory.join(WORDS), &words.to_string())?;
+    if args.words.is_none() {
+        loss::note_new_words(directory, &words)?;
+    }
     write_secret(&directory.join(SETTINGS), &toml::to_string(&settings)?)?;
     report(args, &settings, payout.as_ref(), has_node, &words);
     Ok(())
@@ -188,7 +198,13 @@ fn report(
         (false, Some(_)) => Some("on the chain"),
         (false, None) => None,
     };
-    if let Some(place) = place {
+    if args.words.is_some() {
+        anstream::println!(
+            "Get the money of the words first: till recover {}\nIf the lost shop had the same wallet, raise the next \
+             address with `till next-address` before you sell.",
+            directory.display()
+        );
+    } else if let Some(place) = place {
         anstream::println!(
             "\nWrite these words on paper. They are the key to the money {place}:\n\n  {words}\n"
         );

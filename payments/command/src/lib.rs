@@ -1,40 +1,143 @@
 //! The commands of a shop that takes bitcoin: `warpline till …`.
 
 mod audit;
+mod backup;
 mod bank;
+mod blocks;
 mod claim;
 mod client;
 mod config;
 mod demo;
+mod errands;
 mod folder;
 mod hub;
 mod init;
 mod limited;
+mod loss;
 mod peg_out;
+mod recover;
 mod report;
+mod reserve;
 mod serve;
 mod transfers;
 mod unreported;
 mod vouchers;
 mod withdraw;
+mod withdrawals;
+mod words;
 
 use std::{panic, path::PathBuf, process};
 
-use clap::Subcommand;
+use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, Subcommand};
 use tracing_subscriber::EnvFilter;
 
 use self::{
     audit::AuditCommand,
+    backup::{
+        BackupArgs,
+        restore::{self, NextAddressArgs, RestoreArgs},
+    },
     bank::BankCommand,
     claim::ClaimArgs,
     client::{BooksArgs, InvoiceArgs, KeyArgs},
     demo::DemoArgs,
     hub::HubArgs,
     init::InitArgs,
+    recover::RecoverArgs,
     report::ReportArgs,
     serve::GateArgs,
     transfers::{ReceiveArgs, RefundArgs, SendArgs, TransfersArgs},
 };
+
+const LOG: &str =
+    "warn,warpline_till=info,warpline_lightning=info,warpline_hub=info,warpline_voucher=info";
+
+/// All commands of a shop, as subcommands for clap.
+///
+/// Programs match on [`TillCommand`], so that enum cannot grow. This type has its commands, and those for
+/// backups and recovery.
+#[derive(Debug)]
+pub struct TillCommands(Choice);
+
+#[derive(Debug, Subcommand)]
+enum Choice {
+    #[command(flatten)]
+    Shop(TillCommand),
+    #[command(skip)]
+    ForcedWithdrawal(PathBuf),
+    /// Show the coins with which the Lightning node of a shop or a hub raises the fee of a close, and the
+    /// address that adds to them.
+    Reserve {
+        /// The folder of the shop or the hub.
+        #[arg(default_value = "till", value_name = "DIR")]
+        directory: PathBuf,
+    },
+    /// Write the invoices, the books, the settings and the words into one file. The shop can run meanwhile.
+    Backup(BackupArgs),
+    /// Make a shop from a backup. It uses no address twice, and pays nothing twice without your decision.
+    Restore(RestoreArgs),
+    /// Bring back the money of a lost database: let the peers close their channels, and send all money of
+    /// the words to your own wallet.
+    Recover(RecoverArgs),
+    /// Show or raise the index of the next bitcoin address.
+    NextAddress(NextAddressArgs),
+}
+
+impl TillCommands {
+    /// Runs the command until it is done, or until SIGINT or SIGTERM.
+    ///
+    /// # Errors
+    /// Fails with an explanation for the user.
+    pub fn run(self) -> anyhow::Result<()> {
+        if !matches!(self.0, Choice::Shop(_)) {
+            prepare(LOG)?;
+        }
+        match self.0 {
+            Choice::Shop(command) => command.run(),
+            Choice::ForcedWithdrawal(directory) => block_on(withdraw::run(&directory, true)),
+            Choice::Reserve { directory } => block_on(reserve::run(&directory)),
+            Choice::Backup(args) => block_on(backup::run(args)),
+            Choice::Restore(args) => block_on(restore::run(args)),
+            Choice::Recover(args) => block_on(recover::run(args)),
+            Choice::NextAddress(args) => block_on(restore::next_address(args)),
+        }
+    }
+}
+
+impl Subcommand for TillCommands {
+    fn augment_subcommands(command: clap::Command) -> clap::Command {
+        let help = "Close channels without their peers if these do not answer. That costs more, and the money is \
+                    free only after a delay, often 144 blocks";
+        let force = Arg::new("force").long("force").action(ArgAction::SetTrue).help(help);
+        Choice::augment_subcommands(command).mut_subcommand("withdraw", |it| it.arg(force))
+    }
+
+    fn augment_subcommands_for_update(command: clap::Command) -> clap::Command {
+        Self::augment_subcommands(command)
+    }
+
+    fn has_subcommand(name: &str) -> bool {
+        Choice::has_subcommand(name)
+    }
+}
+
+impl FromArgMatches for TillCommands {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let is_forced =
+            matches!(matches.subcommand(), Some(("withdraw", it)) if it.get_flag("force"));
+        Ok(Self(match Choice::from_arg_matches(matches)? {
+            Choice::Shop(TillCommand::Withdraw { directory }) if is_forced => {
+                Choice::ForcedWithdrawal(directory)
+            }
+            choice => choice,
+        }))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        *self = Self::from_arg_matches(matches)?;
+        Ok(())
+    }
+}
 
 /// What a shop can do.
 #[derive(Debug, Subcommand)]
@@ -99,23 +202,11 @@ impl TillCommand {
     /// # Errors
     /// Fails with an explanation for the user.
     pub fn run(self) -> anyhow::Result<()> {
-        let default = match self {
+        prepare(match self {
             // The customer's Lightning nodes have nothing to tell.
             Self::Demo(_) => "error,ldk_node=off,lightning=off",
-            _ => {
-                "warn,warpline_till=info,warpline_lightning=info,warpline_hub=info,warpline_voucher=info"
-            }
-        };
-        let filter = EnvFilter::try_from_env("WARPLINE_LOG");
-        let filter = filter.unwrap_or_else(|_| EnvFilter::new(default));
-        // ureq logs whole requests, with their keys.
-        let filter = filter.add_directive("ureq=off".parse()?);
-        // A program that embeds this command may have its own log already.
-        let _ = tracing_subscriber::fmt()
-            .with_writer(std::io::stderr)
-            .with_env_filter(filter)
-            .try_init();
-        end_when_lightning_stops();
+            _ => LOG,
+        })?;
         match self {
             Self::Init(args) => init::run(&args),
             Self::Invoice(args) => client::invoice(&args),
@@ -149,13 +240,26 @@ impl TillCommand {
             Self::Send(args) => block_on(serve::with_shop(args.directory.clone(), move |shop| {
                 transfers::send(&args, shop)
             })),
-            Self::Withdraw { directory } => block_on(withdraw::run(directory)),
+            Self::Withdraw { directory } => block_on(withdraw::run(&directory, false)),
             Self::Demo(args) => block_on(demo::run(args)),
             Self::Hub(args) => block_on(hub::run(args)),
             Self::Serve { directory } => block_on(serve::run(directory, None)),
             Self::Gate(args) => block_on(serve::run(args.directory.clone(), Some(args))),
         }
     }
+}
+
+/// Sets up the log, with the filter `default` unless `WARPLINE_LOG` has one.
+fn prepare(default: &str) -> anyhow::Result<()> {
+    let filter = EnvFilter::try_from_env("WARPLINE_LOG");
+    let filter = filter.unwrap_or_else(|_| EnvFilter::new(default));
+    // ureq logs whole requests, with their keys.
+    let filter = filter.add_directive("ureq=off".parse()?);
+    // A program that embeds this command may have its own log already.
+    let _ =
+        tracing_subscriber::fmt().with_writer(std::io::stderr).with_env_filter(filter).try_init();
+    end_when_lightning_stops();
+    Ok(())
 }
 
 /// LDK panics if going on could cost money, for example after someone has used a copy of the shop. Its node does

@@ -3,14 +3,14 @@
 use std::process::ExitCode;
 
 use clap::Parser;
-use warpline_payments::TillCommand;
+use warpline_payments::TillCommands;
 
 /// A shop that takes bitcoin and Lightning payments.
 #[derive(Debug, Parser)]
 #[command(name = "till", version = env!("WARPLINE_VERSION"), max_term_width = 100)]
 struct Cli {
     #[command(subcommand)]
-    command: TillCommand,
+    command: TillCommands,
 }
 
 fn main() -> ExitCode {

@@ -32,9 +32,12 @@ use self::node::Owner;
 use crate::{
     claim::Claimer,
     config::{Access, ChainSettings, RemittanceSettings, Settings, seed},
+    errands::Errands,
     init::public_url,
     limited::Limited,
+    loss,
     vouchers::VoucherArgs,
+    withdrawals,
 };
 
 /// The label of the key for the commands on this machine.
@@ -141,6 +144,16 @@ impl Opened {
         Ok(Self { directory, settings, shop, store, node, coins, cashier, lightning, hub, owner })
     }
 
+    /// Searches for the money of a lost database, and books withdrawals. Returns only after a failure.
+    async fn follow_wallet(&self) -> anyhow::Result<()> {
+        if let Some(owner) = &self.owner {
+            let node = owner.slot.started().await?;
+            loss::follow(&self.settings, &self.directory, &self.store, node).await?;
+            withdrawals::follow(self.shop.clone(), node.clone()).await;
+        }
+        std::future::pending().await
+    }
+
     /// Does the work of a shop, and serves its API, until something fails.
     async fn work(
         &self,
@@ -150,7 +163,15 @@ impl Opened {
     ) -> anyhow::Result<()> {
         let (directory, store, node) =
             (self.directory.clone(), self.store.clone(), self.node.clone());
+        let slot = self.owner.as_ref().map(|owner| Arc::clone(&owner.slot));
+        let errands = Errands {
+            directory: directory.clone(),
+            settings: self.settings.clone(),
+            store: store.clone(),
+            node: Arc::new(move || slot.as_ref()?.node().cloned()),
+        };
         let routes = api::routes(self.cashier.clone())
+            .merge(errands.route(access))
             .merge(Claimer { directory, store, node, gate }.route(access));
         let report = async {
             match (&self.owner, &self.hub) {
@@ -187,6 +208,7 @@ async fn own_node(
         None => None,
         Some(it) if it.hub.is_some() => it.check().map(|()| None)?,
         Some(_) if can_be_late => {
+            loss::notice(settings, directory, store).await?;
             Some(Owner::keep_trying(settings.node_options(directory)?, store.clone()).await?)
         }
         Some(_) => Some(Owner::of(lightning(settings, directory, store.clone()).await?)),
@@ -298,6 +320,7 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
     tokio::select! {
         result = async { axum::serve(pages, pages::routes(shop.clone())).await } => result?,
         result = sell => result?,
+        result = opened.follow_wallet() => result?,
         result = opened.work(api, &access, vouchers) => result?,
     }
     Ok(())
@@ -396,5 +419,6 @@ pub(crate) async fn lightning(
     directory: &Path,
     store: Store,
 ) -> anyhow::Result<LightningNode> {
+    loss::notice(settings, directory, &store).await?;
     node::start_soon(settings.node_options(directory)?, store).await
 }

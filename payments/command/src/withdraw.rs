@@ -1,56 +1,85 @@
 //! `till withdraw`: sends the shop's money to the merchant's own wallet. Coins go through the peg of
 //! their chain, and the Lightning channels are closed.
+//!
+//! ```text
+//!  channels ── close ──▶ the node's wallet ── one transaction ─▶ the merchant's wallet
+//!  outputs of a lost node ── collect ──┘
+//! ```
 
-use std::{path::PathBuf, time::Duration};
+mod channels;
+
+use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, ensure};
-use bitcoin::Address;
-use tokio::time::sleep;
+use bitcoin::{Address, Amount};
+use tokio::{task::spawn_blocking, time::sleep};
 use warpline_lightning::{
-    LightningNode,
-    ldk_node::{
-        PendingSweepBalance,
-        payment::{PaymentDetails, PaymentDirection, PaymentKind, PaymentStatus},
-    },
+    LightningNode, Recovery,
+    ldk_node::{BalanceDetails, PendingSweepBalance},
 };
 use warpline_money::Msat;
-use warpline_till::{Payout, Shop, Wallet as _};
+use warpline_till::{Payout, Shop, Sources, Wallet as _};
 
-use crate::{peg_out, serve::Opened, transfers::allowed_receiver};
+use self::channels::Closing;
+use crate::{
+    blocks::{self, Blocks},
+    loss, peg_out,
+    serve::Opened,
+    transfers::allowed_receiver,
+    withdrawals::{self, Sending},
+};
 
 const LOOK: Duration = Duration::from_secs(1);
-const NO_MONEY: &str = "there is no money in the Lightning node";
+const NO_MONEY: &str = "there is no money in the Lightning node. After the loss of its database, `till recover` \
+                        searches for its channels";
+pub(crate) const NO_PAYOUT: &str = "set `payout` in till.toml first: the public key (xpub) of the wallet that gets the \
+                                    money. The shop then also needs `esplora`, `electrum` or [node]";
 
-pub(crate) async fn run(directory: PathBuf) -> anyhow::Result<()> {
-    let opened = Opened::new(&directory).await?;
-    let payout = opened.shop.config().payout.as_ref().context(
-        "set `payout` in till.toml first: the public key (xpub) of the wallet that gets the money. The shop then also \
-         needs `esplora` or [node]",
-    )?;
+pub(crate) async fn run(directory: &Path, is_forced: bool) -> anyhow::Result<()> {
+    let opened = Opened::new(directory).await?;
+    ensure!(opened.shop.config().payout.is_some(), NO_PAYOUT);
+    if let Some(node) = opened.lightning.clone() {
+        let sources = opened.settings.sources()?;
+        let recovery = loss::recovery(&opened.settings, directory, &opened.store).await?;
+        let search = move || {
+            if recovery.is_due(u32::MAX)? && recovery.is_due(sources.height()?)? {
+                anstream::println!("{}", loss::SEARCHING);
+                recovery.search(&sources, Recovery::ADDRESSES, Some(&node))?;
+            }
+            anyhow::Ok(())
+        };
+        // The known money must not depend on the search.
+        if let Err(error) = spawn_blocking(search).await? {
+            anstream::eprintln!(
+                "warning: cannot search for the money of a lost database: {error:#}"
+            );
+        }
+    }
+    withdraw(&opened, is_forced).await
+}
+
+/// Whether the last withdrawal of `node` still needs blocks.
+pub(crate) fn is_under_way(node: &LightningNode) -> bool {
+    withdrawals::is_waiting(&withdrawals::list(node.ldk()))
+}
+
+/// Sends all money. With `is_forced`, it waits for no peer that is away.
+pub(crate) async fn withdraw(opened: &Opened, is_forced: bool) -> anyhow::Result<()> {
+    let payout = opened.shop.config().payout.as_ref().context(NO_PAYOUT)?;
     let Some(node) = &opened.lightning else {
         let coins = opened
             .coins
             .as_ref()
             .context("this shop has no Lightning node, and no coins of a chain")?;
-        peg_out::run(&opened, coins, payout).await?;
+        ensure!(!is_forced, "--force closes Lightning channels, but this shop has none");
+        peg_out::run(opened, coins, payout).await?;
         return show_promised(&opened.shop);
     };
-    // The last run may have been interrupted before it recorded its transaction.
-    for payment in transactions(node) {
-        record(&opened.shop, &payment).await?;
-    }
-    if let Some(coins) = &opened.coins {
-        match peg_out::run(&opened, coins, payout).await {
-            Ok(()) if node.balance().total == Msat::ZERO => return Ok(()),
-            Ok(()) => {}
-            // A chain that is away must not lock the money in the channels.
-            Err(error) => anstream::eprintln!("warning: the coins of the chain: {error:#}"),
-        }
-    }
-    let to = allowed(&opened, node, payout).await?;
-    show_promised(&opened.shop)?;
+    let sources = opened.settings.sources()?;
+    let recovery = loss::recovery(&opened.settings, &opened.directory, &opened.store).await?;
+    let withdrawal = Withdrawal { opened, node, payout, sources, recovery };
     tokio::select! {
-        result = withdraw(&opened.shop, node, &to) => result,
+        result = withdrawal.run(is_forced) => result,
         () = node.report_to(opened.shop.clone()) => Ok(()),
     }
 }
@@ -66,81 +95,156 @@ fn show_promised(shop: &Shop) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Asks the policy whether the money can leave, and returns the address to which it goes.
-async fn allowed(
-    opened: &Opened,
-    node: &LightningNode,
-    payout: &Payout,
-) -> anyhow::Result<Address> {
-    let amount = node.balance().total;
-    ensure!(amount > Msat::ZERO, NO_MONEY);
-    let to = payout.unused_address(&opened.shop).await?;
-    let planned = opened.cashier.plan_withdrawal(amount, &to).await?;
-    allowed_receiver(&planned, opened.shop.config().network)
+/// The withdrawal of a shop with a Lightning node.
+struct Withdrawal<'a> {
+    opened: &'a Opened,
+    node: &'a LightningNode,
+    payout: &'a Payout,
+    sources: Sources,
+    recovery: Recovery,
 }
 
-/// The transactions with which the node has paid. Nothing else makes any.
-fn transactions(node: &LightningNode) -> Vec<PaymentDetails> {
-    node.ldk().list_payments_with_filter(|payment| {
-        payment.direction == PaymentDirection::Outbound
-            && matches!(payment.kind, PaymentKind::Onchain { .. })
-    })
-}
-
-async fn record(shop: &Shop, payment: &PaymentDetails) -> anyhow::Result<Msat> {
-    let amount = Msat::new(payment.amount_msat.unwrap_or_default());
-    if let PaymentKind::Onchain { txid, .. } = payment.kind {
-        shop.record_withdrawal(txid, amount).await?;
-    }
-    Ok(amount)
-}
-
-async fn withdraw(shop: &Shop, node: &LightningNode, to: &Address) -> anyhow::Result<()> {
-    let ldk = node.ldk();
-    let mut shown = None;
-    loop {
-        for channel in ldk.list_channels().iter().filter(|channel| channel.is_usable) {
-            // A channel that is closing already refuses, and stays in the list for a while.
-            let _ = ldk.close_channel(&channel.user_channel_id, channel.counterparty_node_id);
-        }
-        let balances = ldk.list_balances();
-        let closed = balances.pending_balances_from_channel_closures.iter().map(|it| match it {
-            PendingSweepBalance::PendingBroadcast { amount_satoshis, .. }
-            | PendingSweepBalance::BroadcastAwaitingConfirmation { amount_satoshis, .. } => {
-                *amount_satoshis
+impl Withdrawal<'_> {
+    async fn run(&self, is_forced: bool) -> anyhow::Result<()> {
+        let Self { opened, node, payout, .. } = *self;
+        self.sync().await?;
+        // The last run may have been interrupted before it recorded its transaction.
+        withdrawals::book(&opened.shop, node, &withdrawals::list(node.ldk())).await?;
+        let is_empty = || node.balance().total == Msat::ZERO && !is_under_way(node);
+        if let Some(coins) = &opened.coins {
+            match peg_out::run(opened, coins, payout).await {
+                Ok(()) if is_empty() => return Ok(()),
+                Ok(()) => {}
+                // A chain that is away must not lock the money in the channels.
+                Err(error) => anstream::eprintln!("warning: the coins of the chain: {error:#}"),
             }
-            // The wallet has these coins.
-            PendingSweepBalance::AwaitingThresholdConfirmations { .. } => 0,
-        });
-        let waiting = balances.total_lightning_balance_sats + closed.sum::<u64>();
-        if ldk.list_channels().is_empty() && waiting == 0 {
-            break;
         }
-        if shown != Some(waiting) {
-            anstream::println!(
-                "Closing the channels. {waiting} sat wait for bitcoin blocks. You can interrupt this and \
-                 start it again."
-            );
-            shown = Some(waiting);
-        }
-        sleep(LOOK).await;
+        ensure!(!is_empty(), NO_MONEY);
+        let total = node.balance().total;
+        let plan = if total > Msat::ZERO { Some(self.plan(total).await?) } else { None };
+        show_promised(&opened.shop)?;
+        let height = node.ldk().status().current_best_block.height;
+        self.empty(Closing::new(is_forced, height), plan).await
     }
-    ensure!(ldk.list_balances().spendable_onchain_balance_sats > 0, NO_MONEY);
-    let id = ldk.onchain_payment().send_all_to_address(to, false, None)?;
-    let is_sent = |payment: &PaymentDetails| matches!(payment.kind, PaymentKind::Onchain { txid, .. } if txid == id);
-    let find = || transactions(node).into_iter().find(is_sent);
-    let payment = loop {
-        match find() {
-            Some(payment) => break payment,
-            None => sleep(LOOK).await,
-        }
-    };
-    let amount = record(shop, &payment).await?;
-    anstream::println!("{amount} are on their way to {to}: transaction {id}");
-    anstream::println!("Waiting for a bitcoin block with this transaction.");
-    // The node sends the transaction in the background, and again if it gets lost.
-    while !find().is_some_and(|it| it.status == PaymentStatus::Succeeded) {
-        sleep(LOOK).await;
+
+    /// Asks the policy whether `amount` can leave, and returns it with the address to which it goes.
+    async fn plan(&self, amount: Msat) -> anyhow::Result<(Msat, Address)> {
+        let Opened { shop, cashier, .. } = self.opened;
+        let to = self.payout.unused_address(shop).await?;
+        let planned = cashier.plan_withdrawal(amount, &to).await?;
+        Ok((planned.amount, allowed_receiver(&planned, shop.config().network)?))
     }
-    Ok(())
+
+    async fn sync(&self) -> anyhow::Result<()> {
+        let node = self.node.clone();
+        if let Err(error) = spawn_blocking(move || blocks::sync(&node)).await? {
+            tracing::warn!(%error, "the Lightning node does not know the newest block yet");
+        }
+        Ok(())
+    }
+
+    /// Works until the last transaction is final.
+    async fn empty(
+        &self,
+        mut closing: Closing,
+        mut plan: Option<(Msat, Address)>,
+    ) -> anyhow::Result<()> {
+        let (shop, ldk) = (&self.opened.shop, self.node.ldk());
+        let (mut blocks, mut sending) = (Blocks::new(self.sources.clone()), Sending::new());
+        // `None` while it is unknown.
+        let (mut collecting, mut shown, mut booked) = (None, String::new(), Vec::new());
+        let mut was_empty = false;
+        loop {
+            closing.step(ldk)?;
+            if blocks.news().await?.is_some() {
+                self.sync().await?;
+                if collecting != Some(Amount::ZERO) {
+                    collecting = self.collect(&mut blocks).await?;
+                }
+            }
+            let sent = withdrawals::list(ldk);
+            if sent != booked {
+                withdrawals::book(shop, self.node, &sent).await?;
+                booked = sent;
+            }
+            let balances = ldk.list_balances();
+            let waiting = waiting_sat(&balances) + collecting.unwrap_or(Amount::ZERO).to_sat();
+            let news = if waiting > 0 || collecting.is_none() || !ldk.list_channels().is_empty() {
+                format!("Closing the channels. {waiting} sat wait for bitcoin blocks.")
+            } else if balances.spendable_onchain_balance_sats > 0 {
+                if sending.is_due() {
+                    self.send(&mut sending, &mut plan).await?;
+                }
+                shown.clone()
+            } else if withdrawals::is_waiting(&booked) {
+                "Waiting for 6 bitcoin blocks with this transaction.".to_owned()
+            } else if sending.is_unlisted(&booked) {
+                "The transaction waits for a block.".to_owned()
+            } else if !was_empty {
+                // For a moment, the output of a close is in none of the node's sums.
+                sleep(LOOK).await;
+                self.sync().await?;
+                was_empty = true;
+                continue;
+            } else {
+                ensure!(!booked.is_empty(), "the money in the Lightning node is less than its fee");
+                anstream::println!("The money is in your wallet.");
+                return Ok(());
+            };
+            was_empty = false;
+            if news != shown {
+                anstream::println!("{news} You can interrupt this and start it again.");
+                shown = news;
+            }
+            sleep(LOOK).await;
+        }
+    }
+
+    /// Sends the coins of the wallet. The policy decides again if they are more than it has allowed.
+    async fn send(
+        &self,
+        sending: &mut Sending,
+        plan: &mut Option<(Msat, Address)>,
+    ) -> anyhow::Result<()> {
+        // The wallet may not have seen the last transaction yet.
+        self.sync().await?;
+        let amount = Msat::from_sat(self.node.ldk().list_balances().spendable_onchain_balance_sats);
+        if amount == Msat::ZERO {
+            return Ok(());
+        }
+        let (_, to) = match plan.take().filter(|(allowed, _)| amount <= *allowed) {
+            Some(allowed) => plan.insert(allowed),
+            None => plan.insert(self.plan(amount).await?),
+        };
+        sending.send(self.node.ldk(), amount, to)
+    }
+
+    /// Returns the recovered money that is not in the node's wallet yet; `None` after a failure.
+    async fn collect(&self, blocks: &mut Blocks) -> anyhow::Result<Option<Amount>> {
+        let (recovery, sources, node) =
+            (self.recovery.clone(), self.sources.clone(), self.node.clone());
+        match spawn_blocking(move || recovery.collect(&sources, &node)).await? {
+            Ok(amount) => Ok(Some(amount)),
+            Err(error) => {
+                tracing::warn!(%error, "cannot move the recovered money: trying again");
+                blocks.repeat();
+                Ok(None)
+            }
+        }
+    }
+}
+
+/// The money that the wallet gets with later blocks, in satoshis.
+fn waiting_sat(balances: &BalanceDetails) -> u64 {
+    let closed = balances.pending_balances_from_channel_closures.iter().map(|it| match it {
+        PendingSweepBalance::PendingBroadcast { amount_satoshis, .. }
+        | PendingSweepBalance::BroadcastAwaitingConfirmation { amount_satoshis, .. } => {
+            *amount_satoshis
+        }
+        // The wallet has these coins.
+        PendingSweepBalance::AwaitingThresholdConfirmations { .. } => 0,
+    });
+    let unconfirmed =
+        balances.total_onchain_balance_sats.saturating_sub(balances.spendable_onchain_balance_sats);
+    balances.total_lightning_balance_sats + unconfirmed.max(closed.sum())
 }

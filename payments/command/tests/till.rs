@@ -10,6 +10,8 @@ mod coins;
 mod issued_money;
 #[path = "till/keys.rs"]
 mod keys;
+#[path = "till/recovery.rs"]
+mod recovery;
 #[path = "till/remittances.rs"]
 mod remittances;
 #[path = "till/set_up.rs"]

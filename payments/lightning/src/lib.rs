@@ -5,6 +5,7 @@
 
 mod capacity;
 mod chain;
+mod closer;
 mod hold;
 mod invoices;
 mod logs;
@@ -13,6 +14,7 @@ mod network;
 mod node;
 mod options;
 mod provider;
+mod recover;
 mod relay;
 mod start;
 mod store;
@@ -20,6 +22,7 @@ mod upkeep;
 mod upstream;
 mod wallet;
 
+pub use closer::Closer;
 pub use hold::HeldPayment;
 pub use ldk_node;
 pub use network::{LocalNetwork, LocalNetworkError};
@@ -28,6 +31,7 @@ pub use options::{
     Backend, ChainSource, LightningConfig, Login, NodeOptions, Provider, ProviderOptions,
     RESERVE_SAT,
 };
+pub use recover::{Found, Recovery, RecoveryError};
 pub use start::{OpenError, StartError};
 pub use upstream::SourceError;
 pub use wallet::{SendLimits, resolve};

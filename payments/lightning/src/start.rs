@@ -149,8 +149,9 @@ fn start_with(
         builder.set_liquidity_provider_lsps2(service);
     }
     let (source, relay) = connect(&mut builder, source, options.network)?;
-    let store = Arc::new(LdkStore::new(store.clone()).map_err(StartError::from)?);
-    let node = Arc::new(builder.build_with_store(store).map_err(StartError::from)?);
+    let data = Arc::new(LdkStore::new(store.clone()).map_err(StartError::from)?);
+    let node =
+        Arc::new(builder.build_with_store(Arc::clone(&data) as _).map_err(StartError::from)?);
     let height = node.status().current_best_block.height;
     let checked = match &source {
         Source::Core(_) => Ok(()),
@@ -169,6 +170,7 @@ fn start_with(
         has_rapid_gossip: options.rapid_gossip_sync.is_some(),
         per_channel_reserve_sats: options.per_channel_reserve_sats,
         started_at: Instant::now(),
+        data,
         _relay: relay,
     });
     parts.keep_up(&node).map_err(OpenError::System)?;

@@ -17,6 +17,7 @@ use crate::{
     invoices::{Invoices, MIN_FIRST},
     options::RESERVE_SAT,
     relay::Relay,
+    store::LdkStore,
 };
 
 const TICK: Duration = Duration::from_secs(1);
@@ -38,6 +39,7 @@ pub(crate) struct Parts {
     pub(crate) has_rapid_gossip: bool,
     pub(crate) per_channel_reserve_sats: u64,
     pub(crate) started_at: Instant,
+    pub(crate) data: Arc<LdkStore>,
     pub(crate) _relay: Option<Relay>,
 }
 

@@ -40,7 +40,8 @@ impl Wallet for LightningNode {
         });
         let sat = balances.total_lightning_balance_sats
             + balances.total_onchain_balance_sats
-            + closed.sum::<u64>();
+            + closed.sum::<u64>()
+            + crate::recover::found_sat(&self.parts.data, self.ldk());
         let channels = self.ldk().list_channels();
         let usable = channels.iter().filter(|channel| channel.is_usable);
         Balance {

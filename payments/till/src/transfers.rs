@@ -457,8 +457,17 @@ impl Shop {
     /// Fails if the database fails.
     pub async fn record_withdrawal(&self, sent: Txid, amount: Msat) -> Result<(), StoreError> {
         let expected = u64::try_from(self.expected_in_lightning()?).unwrap_or_default();
-        let (at, fee) = (self.now().time, Msat::new(expected).minus(amount));
-        let order = sent.to_byte_array();
+        self.record_withdrawal_with(sent, amount, Msat::new(expected).minus(amount)).await
+    }
+
+    /// The same with a known `fee`.
+    pub(crate) async fn record_withdrawal_with(
+        &self,
+        sent: Txid,
+        amount: Msat,
+        fee: Msat,
+    ) -> Result<(), StoreError> {
+        let (at, order) = (self.now().time, sent.to_byte_array());
         let mut id = [0; 16];
         id.copy_from_slice(&order[..16]);
         let new = Transfer {

@@ -26,8 +26,8 @@ impl Shop {
     }
 
     /// The same as [`record_withdrawal`](Self::record_withdrawal), for a transaction that pays `fee`
-    /// and takes the place of the `lost` ones. Money that the books do not explain, such as a reserve,
-    /// is booked as `difference`.
+    /// and takes the place of the `lost` ones. The node still has `remaining`. Money that the books do not
+    /// explain, such as a reserve, is booked as `difference`.
     ///
     /// # Errors
     /// Fails if the database fails.
@@ -36,6 +36,7 @@ impl Shop {
         sent: Txid,
         amount: Msat,
         fee: Msat,
+        remaining: Msat,
         lost: &[Txid],
     ) -> Result<(), StoreError> {
         if self.has_withdrawal(sent)? {
@@ -46,15 +47,16 @@ impl Shop {
             Some((amount, TransferState::Sent { fee, .. })) => amount.plus(*fee),
             _ => Msat::ZERO,
         };
-        let expected = self.expected_in_lightning()? + i128::from(returned.get());
+        let expected = self.expected_in_lightning()? + i128::from(returned.get())
+            - i128::from(remaining.get());
         let missing = i128::from(amount.plus(fee).get()) - expected;
         if let Ok(surplus @ 1..) = u64::try_from(missing) {
             let (amount, document) = (Msat::new(surplus), "difference".to_owned());
             let line = Line { kind: Kind::LightningSurplus, amount, at, document };
             self.store().write(move |it| line.record(it, B256::new(sent.to_byte_array()))).await?;
         }
-        let Some(old) = old else { return self.record_withdrawal(sent, amount).await };
         let fee = Msat::new(u64::try_from(expected).unwrap_or_default()).minus(amount).max(fee);
+        let Some(old) = old else { return self.record_withdrawal_with(sent, amount, fee).await };
         let state = TransferState::Sent { to: sent.to_string(), at, fee, preimage: None };
         let new = Transfer { amount, max_fee: fee, state, ..old };
         let replace = move |transaction: &WriteTransaction| {

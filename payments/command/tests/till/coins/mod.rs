@@ -212,3 +212,26 @@ async fn each_voucher_is_claimed_booked_and_withdrawn_once() {
     assert_eq!((payer.seller_msat(), world.booked("customers")), (0, (-25).into()));
     world.assert_books_agree();
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_restored_shop_skips_accounts_and_recovers_their_coins() {
+    let world = World::new().await;
+    world.set_payout();
+    let shop = world.serve();
+    world.till("backup shop.zip");
+    world.sell(50_000);
+    drop(shop);
+    fs::remove_dir_all(world.path().join("till")).unwrap();
+    world.says("restore shop.zip", "till recover");
+    let shop = world.serve();
+    world.sell(40_000);
+    assert_eq!(
+        [1, 501].map(|index| world.sat(world.account(index))),
+        [50_000, 40_000].map(Into::into)
+    );
+    drop(shop);
+    world.says("recover", "has collected: 1");
+    assert_eq!([1, 501].map(|index| world.sat(world.account(index))), [Decimal::ZERO; 2]);
+    assert!(world.sat(CoinWallet::PEG) > 89_900.into());
+    world.assert_books_agree();
+}
