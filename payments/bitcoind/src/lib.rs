@@ -39,7 +39,7 @@ enum Login {
 pub struct BitcoinNode {
     rpc: Rpc,
     /// For calls that take minutes.
-    patient: Rpc,
+    patient: Arc<Rpc>,
     login: Login,
 }
 
@@ -117,7 +117,7 @@ impl BitcoinNode {
         let hour = Duration::from_secs(3_600);
         let patient = Settings { timeout: hour, deadline: hour, ..settings };
         let rpc = |settings| Rpc::new(url, settings).always_batch();
-        Self { rpc: rpc(settings), patient: rpc(patient), login }
+        Self { rpc: rpc(settings), patient: Arc::new(rpc(patient)), login }
     }
 
     /// The height and the hash of the newest block.

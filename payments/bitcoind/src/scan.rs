@@ -35,7 +35,7 @@ impl BitcoinNode {
     ) -> Result<Vec<(OutPoint, TxOut, u32)>, BitcoinNodeError> {
         const METHOD: &str = "scantxoutset";
         let descriptors: Vec<_> = scripts.iter().map(|it| format!("raw({it:x})")).collect();
-        let node = Self { rpc: self.patient.clone(), ..self.clone() };
+        let node = Self { rpc: (*self.patient).clone(), ..self.clone() };
         let Scan { success: true, unspents } = node.call(METHOD, json!(["start", descriptors]))?
         else {
             return Err(BitcoinNodeError::Format(METHOD));

@@ -42,7 +42,7 @@ pub struct Regtest {
 #[derive(Debug)]
 enum Node {
     Simulated(Arc<Mutex<Chain>>, JoinHandle<()>),
-    Core(Bitcoind),
+    Core(Box<Bitcoind>),
 }
 
 impl Regtest {
@@ -115,7 +115,7 @@ impl Regtest {
     /// Fails if the program does not start.
     pub fn start_core(executable: &Path) -> io::Result<Self> {
         let node = Bitcoind::start(executable)?;
-        Ok(Self { address: node.address(), node: Node::Core(node) })
+        Ok(Self { address: node.address(), node: Node::Core(Box::new(node)) })
     }
 
     /// Where the node answers. The user name is `user` and the password is `password`.

@@ -113,7 +113,7 @@ pub enum SourceError {
     #[error(transparent)]
     OtherNetwork(#[from] OtherNetwork),
     /// The source lacks blocks.
-    #[error("{source_name} is at block {height} of {newest}: wait until it has caught up")]
+    #[error("{source_name} is at block {height} of {newest}: wait until it has caught up. If this shop has used another network, set up a new one")]
     Behind {
         /// The node or the server.
         source_name: String,
