@@ -26,6 +26,8 @@ const SCRIPT: &str = "blockchain.scripthash.subscribe";
 /// The time between two checks for changes.
 const REFRESH: Duration = Duration::from_millis(50);
 const BAD_REQUEST: i32 = 1;
+const BUSY: i32 = -102;
+/// The server closes the connection after this error.
 const EXCESSIVE_USAGE: i32 = -101;
 
 pub(crate) async fn serve(listener: TcpListener, chain: Shared, faults: Faults) {
@@ -56,7 +58,8 @@ async fn session(stream: TcpStream, chain: Shared, faults: Faults) -> io::Result
                 let is_admitted = faults.admit().await;
                 let answer = match is_admitted {
                     true => subscriptions.run(&mut chain.lock(), &call).map_err(|it| (BAD_REQUEST, it)),
-                    false => Err((EXCESSIVE_USAGE, "excessive resource usage".to_owned())),
+                    false if faults.refuses_all() => Err((EXCESSIVE_USAGE, "excessive resource usage".to_owned())),
+                    false => Err((BUSY, "server busy - request timed out".to_owned())),
                 };
                 let answer = match answer {
                     Ok(result) => json!({ "id": call["id"], "result": result }),
@@ -64,7 +67,7 @@ async fn session(stream: TcpStream, chain: Shared, faults: Faults) -> io::Result
                         json!({ "id": call["id"], "error": { "code": code, "message": message } })
                     }
                 };
-                (vec![answer], !is_admitted)
+                (vec![answer], faults.refuses_all())
             }
             _ = refresh.tick() => (subscriptions.changes(&chain.lock()), faults.refuses_all()),
         };
