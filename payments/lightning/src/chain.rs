@@ -1,6 +1,6 @@
 //! Keeps the node at the newest block, and knows when it is not there.
 //!
-//! LDK polls Bitcoin Core and Electrum servers by itself. With Esplora, this module decides when LDK
+//! LDK polls Bitcoin Core by itself. With servers, this module decides when LDK
 //! syncs, because public servers ban clients that ask often.
 
 use std::{
@@ -18,12 +18,12 @@ use ldk_node::{
 };
 use parking_lot::Mutex;
 
-use crate::upstream::{Core, Esplora};
+use crate::{servers::Servers, upstream::Core};
 
-/// The requests that an idle node sends to Esplora in an average hour, without retries.
+/// The requests that an idle node sends to a server in an average hour, without retries.
 const BUDGET: u64 = 60;
 const HOUR_S: u64 = 3_600;
-/// The shortest pause between two regular syncs with Esplora, in seconds.
+/// The shortest pause between two regular syncs with a server, in seconds.
 const MIN_PAUSE_S: u64 = 300;
 /// The first pause after a failed sync, in seconds. It doubles up to [`MAX_RETRY_S`].
 const RETRY_S: u64 = 2;
@@ -34,7 +34,7 @@ const PEEK_S: u64 = 10;
 const CORE_S: u64 = 2;
 /// The node counts as behind if a look at Bitcoin Core is this late, in seconds.
 const CORE_GRACE_S: u64 = 60;
-/// The same for Esplora and Electrum servers.
+/// The same for servers.
 const SERVER_GRACE_S: u64 = 300;
 /// A source of the main network that shows no new block for this time has lost its peers, in seconds.
 const MAX_BLOCK_AGE_S: u64 = 3 * HOUR_S;
@@ -42,9 +42,7 @@ const MAX_BLOCK_AGE_S: u64 = 3 * HOUR_S;
 /// Where a running node gets its blocks.
 pub(crate) enum Source {
     Core(Arc<Core>),
-    Esplora(Arc<Esplora>),
-    /// The URL of the server.
-    Electrum(String),
+    Servers(Arc<Servers>),
 }
 
 /// What a node knows about the bitcoin network.
@@ -116,14 +114,10 @@ impl Chain {
         match &self.source {
             Source::Core(core) if now() >= schedule.next => self.ask(core, node, &mut schedule),
             Source::Core(_) => {}
-            Source::Esplora(esplora) => {
-                if schedule.is_due(esplora, node) {
-                    self.sync(esplora, node, &mut schedule);
+            Source::Servers(servers) => {
+                if schedule.is_due(servers, node) {
+                    self.sync(servers, node, &mut schedule);
                 }
-            }
-            Source::Electrum(_) => {
-                let synced = node.status().latest_lightning_wallet_sync_timestamp;
-                self.sight.lock().good_until = synced.map_or(0, |it| it + SERVER_GRACE_S);
             }
         }
         let hash = node.status().current_best_block.block_hash;
@@ -136,10 +130,10 @@ impl Chain {
     /// Fetches new blocks before a payment. Other nodes refuse a payment whose deadline was counted
     /// from an old block.
     pub(crate) fn catch_up(&self, node: &Node) {
-        if let Source::Esplora(esplora) = &self.source
-            && has_new_block(esplora, node)
+        if let Source::Servers(servers) = &self.source
+            && has_new_block(servers, node)
         {
-            self.sync(esplora, node, &mut self.schedule.lock());
+            self.sync(servers, node, &mut self.schedule.lock());
         }
     }
 
@@ -158,13 +152,13 @@ impl Chain {
         schedule.next = now() + CORE_S;
     }
 
-    fn sync(&self, esplora: &Esplora, node: &Node, schedule: &mut Schedule) {
-        let (start, before) = (now(), esplora.requests.load(Relaxed));
-        schedule.broadcasts = esplora.broadcasts.load(Relaxed);
+    fn sync(&self, servers: &Servers, node: &Node, schedule: &mut Schedule) {
+        let (start, before) = (now(), servers.requests.load(Relaxed));
+        schedule.broadcasts = servers.broadcasts.load(Relaxed);
         let synced = node.sync_wallets();
         let status = node.status();
-        esplora.height.store(status.current_best_block.height, Relaxed);
-        let requests = match esplora.requests.load(Relaxed) - before {
+        servers.height.store(status.current_best_block.height, Relaxed);
+        let requests = match servers.requests.load(Relaxed) - before {
             // Behind a proxy, LDK asks the server directly.
             0 => 8 + 4 * node.list_channels().len() as u64,
             counted => counted,
@@ -172,7 +166,7 @@ impl Chain {
         schedule.failures = if synced.is_ok() { 0 } else { schedule.failures.saturating_add(1) };
         schedule.next = now() + pause_s(requests, schedule.failures);
         let mut sight = self.sight.lock();
-        let cause = || esplora.failure.lock().clone();
+        let cause = || servers.failure.lock().clone();
         sight.failure = synced.err().map(|error| cause().unwrap_or_else(|| error.to_string()));
         // The channels are safe even if the sync of the wallet, which comes last, has failed.
         if status.latest_lightning_wallet_sync_timestamp.is_some_and(|it| it >= start) {
@@ -196,7 +190,7 @@ impl Sight {
 }
 
 impl Schedule {
-    fn is_due(&mut self, esplora: &Esplora, node: &Node) -> bool {
+    fn is_due(&mut self, servers: &Servers, node: &Node) -> bool {
         let now = now();
         if now >= self.next {
             return true;
@@ -212,13 +206,13 @@ impl Schedule {
         // A forced close waits for days. The regular syncs are enough for that.
         let is_urgent = waiting != [0; 4] && now < self.waiting.1 + HOUR_S;
         // The wallet learns of its own transaction only from the server.
-        esplora.broadcasts.load(Relaxed) != self.broadcasts
-            || (is_urgent && has_new_block(esplora, node))
+        servers.broadcasts.load(Relaxed) != self.broadcasts
+            || (is_urgent && has_new_block(servers, node))
     }
 }
 
-fn has_new_block(esplora: &Esplora, node: &Node) -> bool {
-    esplora.tip().is_ok_and(|tip| tip != node.status().current_best_block.block_hash)
+fn has_new_block(servers: &Servers, node: &Node) -> bool {
+    servers.tip().is_ok_and(|tip| tip != node.status().current_best_block.block_hash)
 }
 
 /// What waits for blocks: channels that open or close, claims of closed channels, sweeps, and

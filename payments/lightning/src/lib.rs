@@ -16,6 +16,7 @@ mod options;
 mod provider;
 mod recover;
 mod relay;
+mod servers;
 mod start;
 mod store;
 mod upkeep;

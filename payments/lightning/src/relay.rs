@@ -1,8 +1,10 @@
 //! A server on loopback that passes LDK's requests on to the source of blocks.
 //!
 //! LDK Node fixes its server and its password when it is built. Behind the relay, the cookie of Bitcoin
-//! Core can change, and another Esplora server can take over. A random password keeps other programs
+//! Core can change, and another server can take over. A random password keeps other programs
 //! on the machine away from the bitcoin node.
+
+mod electrum;
 
 use std::{
     io,
@@ -25,7 +27,7 @@ use bitcoin::{
 use tokio::sync::oneshot;
 use warpline_http::Response;
 
-use crate::upstream::SourceError;
+use crate::{servers::Servers, upstream::SourceError};
 
 /// The user name that goes with the password of a relay.
 pub(crate) const USER: &str = "ldk";
@@ -44,21 +46,33 @@ impl Relay {
     /// Starts a relay on a thread of its own, because LDK blocks threads of the shop's runtime while it
     /// waits for answers.
     pub(crate) fn start(forward: Arc<Forward>) -> io::Result<Self> {
+        let password = rand::random::<[u8; 32]>().to_lower_hex_string();
+        let login = sha256::Hash::hash(authorization(&password).as_bytes());
+        let routes = Router::new().fallback(answer).with_state((forward, login));
+        Self::spawn(password, |listener| axum::serve(listener, routes).into_future())
+    }
+
+    /// Starts a relay for the Electrum protocol, which has no password. It reaches only public data.
+    pub(crate) fn start_electrum(servers: Arc<Servers>) -> io::Result<Self> {
+        Self::spawn(String::new(), |listener| electrum::serve(listener, servers))
+    }
+
+    fn spawn<F: Future<Output = io::Result<()>>>(
+        password: String,
+        serve: impl FnOnce(tokio::net::TcpListener) -> F + Send + 'static,
+    ) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
         listener.set_nonblocking(true)?;
         let (_stop, stopped) = oneshot::channel();
-        let password = rand::random::<[u8; 32]>().to_lower_hex_string();
         let relay = Self { port: listener.local_addr()?.port(), password, _stop };
-        let login = sha256::Hash::hash(relay.authorization().as_bytes());
-        let routes = Router::new().fallback(answer).with_state((forward, login));
-        let serve = async move {
-            let server = axum::serve(tokio::net::TcpListener::from_std(listener)?, routes);
-            tokio::spawn(server.into_future());
-            // The sender only ever disappears.
-            let _ = stopped.await;
-            io::Result::Ok(())
-        };
         thread::Builder::new().name("lightning relay".to_owned()).spawn(move || {
+            let serve = async move {
+                tokio::select! {
+                    served = serve(tokio::net::TcpListener::from_std(listener)?) => served,
+                    // The sender only ever disappears.
+                    _ = stopped => Ok(()),
+                }
+            };
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             if let Err(error) = runtime.and_then(|runtime| runtime.block_on(serve)) {
                 tracing::error!(%error, "the Lightning node cannot reach the bitcoin network");
@@ -69,8 +83,12 @@ impl Relay {
 
     /// The value of the header `Authorization` that the relay accepts.
     pub(crate) fn authorization(&self) -> String {
-        format!("Basic {}", STANDARD.encode(format!("{USER}:{}", self.password)))
+        authorization(&self.password)
     }
+}
+
+fn authorization(password: &str) -> String {
+    format!("Basic {}", STANDARD.encode(format!("{USER}:{password}")))
 }
 
 async fn answer(

@@ -17,9 +17,7 @@ use bitcoin::{
 };
 use ldk_node::{
     BuildError, Builder, Node, NodeError,
-    config::{
-        AnchorChannelsConfig, BackgroundSyncConfig, Config, ElectrumSyncConfig, EsploraSyncConfig,
-    },
+    config::{AnchorChannelsConfig, Config, ElectrumSyncConfig, EsploraSyncConfig},
     lightning::{routing::gossip::NodeAlias, sign::KeysManager},
     liquidity::LSPS2ServiceConfig,
 };
@@ -33,22 +31,17 @@ use crate::{
     options::{ChainSource, NodeOptions},
     provider::{Offers, Supplier},
     relay::{self, Relay},
+    servers::Servers,
     store::LdkStore,
     upkeep::Parts,
-    upstream::{Core, Esplora, SourceError, check_electrum},
+    upstream::{Core, SourceError},
 };
 
 /// How long a start waits for the node to reach the newest block.
 const FIRST_LOOK: Duration = Duration::from_secs(5);
-/// With Esplora, [`Chain`] decides when LDK syncs.
+/// With servers, [`Chain`] decides when LDK syncs.
 const ON_DEMAND: Option<EsploraSyncConfig> =
     Some(EsploraSyncConfig { background_sync_config: None });
-/// An Electrum server answers over one open connection, so frequent looks cost little.
-const ELECTRUM: BackgroundSyncConfig = BackgroundSyncConfig {
-    lightning_wallet_sync_interval_secs: 10,
-    onchain_wallet_sync_interval_secs: 30,
-    fee_rate_cache_update_interval_secs: 600,
-};
 
 /// Why a node does not start.
 #[derive(Debug, thiserror::Error)]
@@ -148,18 +141,17 @@ fn start_with(
     if let Some(service) = service.cloned().or_else(|| options.listen.map(|_| closed_service())) {
         builder.set_liquidity_provider_lsps2(service);
     }
-    let (source, relay) = connect(&mut builder, source, options.network)?;
+    let (source, relay) = connect(&mut builder, source, options)?;
     let data = Arc::new(LdkStore::new(store.clone()).map_err(StartError::from)?);
     let node =
         Arc::new(builder.build_with_store(Arc::clone(&data) as _).map_err(StartError::from)?);
     let height = node.status().current_best_block.height;
     let checked = match &source {
         Source::Core(_) => Ok(()),
-        Source::Esplora(esplora) => {
-            esplora.height.store(height, Relaxed);
-            esplora.choose().map(drop)
+        Source::Servers(servers) => {
+            servers.height.store(height, Relaxed);
+            servers.choose().map(drop)
         }
-        Source::Electrum(url) => check_electrum(url, options.network, height),
     };
     checked.map_err(OpenError::Source)?;
     node.start().map_err(StartError::from)?;
@@ -218,9 +210,9 @@ fn builder(options: &NodeOptions, offers: Arc<Offers>) -> Builder {
 fn connect(
     builder: &mut Builder,
     source: &ChainSource,
-    network: Network,
+    options: &NodeOptions,
 ) -> Result<(Source, Option<Relay>), OpenError> {
-    let loopback = Ipv4Addr::LOCALHOST.to_string();
+    let (loopback, network) = (Ipv4Addr::LOCALHOST.to_string(), options.network);
     match source {
         ChainSource::BitcoinCore { host, port, login } => {
             let core = Arc::new(Core::new(host, *port, login.clone(), network));
@@ -235,11 +227,11 @@ fn connect(
             Ok((Source::Core(core), Some(relay)))
         }
         ChainSource::Esplora(urls) => {
-            let esplora = Arc::new(Esplora::new(urls.clone(), network));
+            let esplora = Arc::new(Servers::esplora(urls.clone(), network));
             if is_loopback_proxied() {
                 let url = esplora.choose().map_err(OpenError::Source)?.to_owned();
                 builder.set_chain_source_esplora(url.clone(), ON_DEMAND);
-                return Ok((Source::Esplora(Arc::new(Esplora::new(vec![url], network))), None));
+                return Ok((Source::Servers(Arc::new(Servers::esplora(vec![url], network))), None));
             }
             let upstream = Arc::clone(&esplora);
             let relay = Relay::start(Arc::new(move |path, body| upstream.send(path, body)));
@@ -247,12 +239,21 @@ fn connect(
             let headers = HashMap::from([("Authorization".to_owned(), relay.authorization())]);
             let url = format!("http://{loopback}:{}", relay.port);
             builder.set_chain_source_esplora_with_headers(url, headers, ON_DEMAND);
-            Ok((Source::Esplora(esplora), Some(relay)))
+            Ok((Source::Servers(esplora), Some(relay)))
         }
         ChainSource::Electrum(url) => {
-            let sync = ElectrumSyncConfig { background_sync_config: Some(ELECTRUM) };
-            builder.set_chain_source_electrum(url.clone(), Some(sync));
-            Ok((Source::Electrum(url.clone()), None))
+            // The later Electrum servers stand in for this one.
+            let urls = options.sources.iter().filter_map(|source| match source {
+                ChainSource::Electrum(url) => Some(url.clone()),
+                _ => None,
+            });
+            let servers =
+                Arc::new(Servers::electrum(urls.skip_while(|it| it != url).collect(), network));
+            let relay = Relay::start_electrum(Arc::clone(&servers)).map_err(OpenError::System)?;
+            let on_demand = Some(ElectrumSyncConfig { background_sync_config: None });
+            builder
+                .set_chain_source_electrum(format!("tcp://{loopback}:{}", relay.port), on_demand);
+            Ok((Source::Servers(servers), Some(relay)))
         }
     }
 }

@@ -1,32 +1,16 @@
-//! Sends requests to Bitcoin Core or to Esplora servers for LDK, and checks each source of blocks.
+//! Sends requests to Bitcoin Core for LDK, and names the failures of all sources of blocks.
 
-use std::{
-    collections::HashSet,
-    io::{BufRead as _, BufReader, Read as _, Write as _},
-    sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
-    thread,
-    time::{Duration, Instant},
-};
+use std::{thread, time::Duration};
 
-use bitcoin::{
-    BlockHash, Network,
-    consensus::encode::serialize_hex,
-    constants::genesis_block,
-    hashes::{Hash as _, sha256},
-};
-use parking_lot::Mutex;
+use bitcoin::Network;
 use serde_json::{Value, json};
-use warpline_http::{Client, Connection, Header, Reach, Request, Response, Settings, shown};
+use warpline_http::{Client, Header, Request, Response, Settings, shown};
 use warpline_limits::FileLimit;
 
 use crate::options::Login;
 
-/// The time for one request to a public server, with its retries. LDK waits for 10 seconds.
-const SERVER_TIME: Duration = Duration::from_secs(8);
 /// The longest answer in bytes. Bitcoin Core lists its whole mempool in one.
 const MAX_ANSWER: u64 = 1 << 28;
-/// The most transactions that are remembered as sent.
-const MAX_SENT: usize = 1_000;
 
 /// Why a source of news about the bitcoin network cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -38,6 +22,9 @@ pub enum SourceError {
     /// The source does not answer.
     #[error(transparent)]
     Request(#[from] Box<warpline_http::Error>),
+    /// An Electrum server does not answer.
+    #[error(transparent)]
+    Electrum(#[from] Box<warpline_till::SourceError>),
     /// The source refuses the request, for example because it gets too many.
     #[error("{url} answers with the status {status}")]
     Refused {
@@ -141,153 +128,8 @@ impl Core {
     }
 }
 
-/// Esplora servers, of which one is in use.
-pub(crate) struct Esplora {
-    client: Client,
-    urls: Vec<String>,
-    network: Network,
-    /// The position of the server in use, which has passed [`check`](Self::check).
-    current: Mutex<Option<usize>>,
-    /// The height of LDK's newest block.
-    pub(crate) height: AtomicU32,
-    /// The number of requests so far. Retries after a refusal do not count.
-    pub(crate) requests: AtomicU64,
-    /// The number of different transactions that were sent.
-    pub(crate) broadcasts: AtomicU64,
-    /// The hashes of these transactions. LDK repeats some of them twice a minute.
-    sent: Mutex<HashSet<sha256::Hash>>,
-    /// Why no server has answered the last request.
-    pub(crate) failure: Mutex<Option<String>>,
-}
-
-impl Esplora {
-    pub(crate) fn new(urls: Vec<String>, network: Network) -> Self {
-        let usual = Settings::within(SERVER_TIME);
-        let client = Client::new(Settings { retries: 2, reach: Reach::Redirected, ..usual });
-        Self {
-            client,
-            urls,
-            network,
-            current: Mutex::default(),
-            height: AtomicU32::default(),
-            requests: AtomicU64::default(),
-            broadcasts: AtomicU64::default(),
-            sent: Mutex::default(),
-            failure: Mutex::default(),
-        }
-    }
-
-    /// The hash of the newest block.
-    pub(crate) fn tip(&self) -> Result<BlockHash, SourceError> {
-        let answer = self.send("/blocks/tip/hash", None)?;
-        answer.text().trim().parse().map_err(|_| SourceError::Format("Esplora".to_owned()))
-    }
-
-    /// Sends a GET request, or posts a transaction, to the first server that answers.
-    pub(crate) fn send(&self, path: &str, body: Option<&[u8]>) -> Result<Response, SourceError> {
-        let current = *self.current.lock();
-        let mut result = Err(SourceError::Missing);
-        for step in 0..self.urls.len() {
-            let position = (current.unwrap_or(0) + step) % self.urls.len();
-            let url = &self.urls[position];
-            let checked = if current == Some(position) { Ok(()) } else { self.check(url) };
-            result = checked.and_then(|()| self.ask(url, path, body));
-            if result.is_ok() {
-                *self.current.lock() = Some(position);
-                break;
-            }
-        }
-        *self.failure.lock() = result.as_ref().err().map(ToString::to_string);
-        if let (Some(body), Ok(_)) = (body, &result) {
-            let mut sent = self.sent.lock();
-            if sent.len() >= MAX_SENT {
-                sent.clear();
-            }
-            self.broadcasts.fetch_add(sent.insert(sha256::Hash::hash(body)).into(), Relaxed);
-        }
-        result
-    }
-
-    /// The URL of the first server that can be used.
-    pub(crate) fn choose(&self) -> Result<&str, SourceError> {
-        let mut error = SourceError::Missing;
-        for (position, url) in self.urls.iter().enumerate() {
-            match self.check(url) {
-                Ok(()) => {
-                    *self.current.lock() = Some(position);
-                    return Ok(url);
-                }
-                // One server of another network must not hide that the others can come back.
-                Err(SourceError::Network { .. }) if position > 0 => {}
-                Err(failure) => error = failure,
-            }
-        }
-        Err(error)
-    }
-
-    /// Refuses a server of another network, or one that lags. LDK would take its answers for a
-    /// reorganisation, and close channels.
-    fn check(&self, url: &str) -> Result<(), SourceError> {
-        let text = |path| Ok::<_, SourceError>(self.ask(url, path, None)?.text().trim().to_owned());
-        let format = || SourceError::Format(shown(url));
-        let first: BlockHash = text("/block-height/0")?.parse().map_err(|_| format())?;
-        if first != genesis_block(self.network).block_hash() {
-            return Err(SourceError::Network { url: shown(url), expected: self.network });
-        }
-        let height: u32 = text("/blocks/tip/height")?.parse().map_err(|_| format())?;
-        match height < self.height.load(Relaxed) {
-            true => Err(SourceError::Behind { url: shown(url), height }),
-            false => Ok(()),
-        }
-    }
-
-    fn ask(&self, url: &str, path: &str, body: Option<&[u8]>) -> Result<Response, SourceError> {
-        let request =
-            body.map_or_else(|| Request::get(url), |it| Request::new("POST", url).body(it));
-        let request = request.path(path);
-        self.requests.fetch_add(1, Relaxed);
-        let answer = match body {
-            Some(_) => post(&self.client, &request)?,
-            None => self.client.send(&request).map_err(Box::new)?,
-        };
-        // A refused transaction and an unknown one are answers. All else is a failure of the server.
-        if answer.is_success() || matches!(answer.status, 400 | 404) {
-            return Ok(answer);
-        }
-        Err(SourceError::Refused { url: shown(url), status: answer.status })
-    }
-}
-
-/// Refuses an Electrum server of another network, or one that lacks the block at `height`.
-pub(crate) fn check_electrum(url: &str, network: Network, height: u32) -> Result<(), SourceError> {
-    /// The longest answer of an Electrum server to these questions, in bytes.
-    const MAX_LINE: u64 = 1 << 16;
-    let connection = Connection::open(url, Instant::now() + SERVER_TIME).map_err(Box::new)?;
-    let (mut connection, url) = (BufReader::new(connection), shown(url));
-    let mut ask = |method: &str, params: Value| {
-        let call = json!({ "jsonrpc": "2.0", "id": 0, "method": method, "params": params });
-        connection.get_mut().write_all(format!("{call}\n").as_bytes()).ok()?;
-        let mut line = String::new();
-        connection.by_ref().take(MAX_LINE).read_line(&mut line).ok()?;
-        Some(serde_json::from_str::<Value>(&line).ok()?.get_mut("result")?.take())
-    };
-    let found = ask("server.version", json!(["warpline", "1.4"])).and_then(|_| {
-        let first = ask("blockchain.block.header", json!([0]))?.as_str()?.to_owned();
-        let tip = ask("blockchain.headers.subscribe", json!([]))?.get("height")?.as_u64()?;
-        Some((first, u32::try_from(tip).ok()?))
-    });
-    match found {
-        None => Err(SourceError::Format(url)),
-        Some((first, _)) if first != serialize_hex(&genesis_block(network).header) => {
-            Err(SourceError::Network { url, expected: network })
-        }
-        Some((_, tip)) if tip < height => Err(SourceError::Behind { url, height: tip }),
-        Some(_) => Ok(()),
-    }
-}
-
 /// Sends a POST request, and repeats it if the server is busy. All requests of LDK can be repeated.
-fn post(client: &Client, request: &Request) -> Result<Response, SourceError> {
+pub(crate) fn post(client: &Client, request: &Request) -> Result<Response, SourceError> {
     let send = || client.send(request).map_err(|error| Box::new(error).into());
     for _ in 0..2 {
         match send() {

@@ -73,8 +73,8 @@ pub use shop::{
     CreateError, NewInvoice, NextNumbers, Restored, SHOP_ID, Shop, ShopConfig, open_store,
 };
 pub use sources::{
-    BitcoinNode, BitcoinNodeError, BitcoinSource, Esplora, EsploraError, OtherNetwork, SourceError,
-    Sources, Unspent,
+    BitcoinNode, BitcoinNodeError, BitcoinSource, Electrum, Esplora, EsploraError, OtherNetwork,
+    SourceError, Sources, Unspent,
 };
 pub use transfers::{Purpose, Transfer};
 pub use wallet::{Attempt, Balance, Later, Order, Outcome, Wallet};

@@ -12,10 +12,10 @@ use bitcoin::{BlockHash, FeeRate, Network, OutPoint, ScriptBuf, Transaction, TxO
 pub use warpline_bitcoind::{BitcoinNode, BitcoinNodeError};
 use warpline_http::{Failure, shown};
 
-pub use self::esplora::{Esplora, EsploraError};
-pub(crate) use self::{
+pub(crate) use self::server::{Listed, Server};
+pub use self::{
     electrum::Electrum,
-    server::{Listed, Server},
+    esplora::{Esplora, EsploraError},
 };
 
 /// How often [`Sources::unspent`] asks the servers about the same scripts.
@@ -113,7 +113,9 @@ pub enum SourceError {
     #[error(transparent)]
     OtherNetwork(#[from] OtherNetwork),
     /// The source lacks blocks.
-    #[error("{source_name} is at block {height} of {newest}: wait until it has caught up. If this shop has used another network, set up a new one")]
+    #[error(
+        "{source_name} is at block {height} of {newest}: wait until it has caught up. If this shop has used another network, set up a new one"
+    )]
     Behind {
         /// The node or the server.
         source_name: String,

@@ -225,3 +225,19 @@ async fn the_node_moves_to_the_next_server_of_its_network() {
     assert!(last.requests.load(Relaxed) > 0);
     assert_eq!(node.0.ldk().status().current_best_block.height, 0);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_node_follows_busy_electrum_servers() {
+    let bitcoin = Regtest::simulate().await.unwrap();
+    let servers = [bitcoin.servers().await.unwrap(), bitcoin.servers().await.unwrap()];
+    servers.iter().for_each(|it| it.faults().refuse_each(10));
+    let (_directory, options) =
+        options(servers.iter().map(|it| ChainSource::Electrum(it.electrum())).collect());
+    let node = open(options).await.unwrap();
+    assert_eq!(servers[1].faults().requests(), 0);
+
+    servers[0].faults().refuse_each(1);
+    bitcoin.mine(3);
+    tokio::task::block_in_place(|| node.0.ldk().sync_wallets()).unwrap();
+    assert_eq!(node.0.ldk().status().current_best_block.height, bitcoin.height());
+}

@@ -1,13 +1,14 @@
 //! A client for version 1.4 of the Electrum protocol: JSON-RPC in lines, with notifications.
 
 use std::{
-    collections::HashSet,
+    collections::{HashMap, HashSet},
     fmt,
     io::{self, BufRead as _, BufReader, ErrorKind, Read as _, Write as _},
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering},
     },
+    thread,
     time::{Duration, Instant},
 };
 
@@ -29,6 +30,9 @@ use warpline_http::{Connection, Request, shown};
 use super::{Listed, SourceError, Unspent};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
+/// How often a call is sent to an overloaded server, and the pause that each repetition adds.
+const ATTEMPTS: u32 = 3;
+const RETRY: Duration = Duration::from_millis(250);
 /// How long the client listens for notifications in one call.
 const LISTEN: Duration = Duration::from_millis(50);
 /// The longest message in bytes. A transaction has at most 8 million hexadecimal digits.
@@ -42,7 +46,7 @@ const OVERLOADED: [i64; 2] = [-101, -102];
 
 /// An Electrum server. Clones share one connection, which opens on demand.
 #[derive(Clone)]
-pub(crate) struct Electrum {
+pub struct Electrum {
     url: Arc<str>,
     session: Arc<Mutex<Option<Session>>>,
     requests: Arc<AtomicU64>,
@@ -105,31 +109,45 @@ impl fmt::Debug for Electrum {
 }
 
 impl Session {
-    /// Sends requests without waiting between them, and returns the answers in their order.
-    fn exchange(&mut self, method: &str, params: &[Value]) -> io::Result<Vec<Value>> {
-        let (first, mut text) = (self.last_id + 1, String::new());
-        for params in params {
+    /// Sends calls, and repeats those that an overloaded server refuses. The answers have their order.
+    fn exchange(&mut self, calls: &[(&str, &Value)]) -> io::Result<Vec<Value>> {
+        let mut answers = vec![Value::Null; calls.len()];
+        for attempt in 0..ATTEMPTS {
+            thread::sleep(RETRY * attempt);
+            self.send(calls, &mut answers)?;
+            for answer in &mut answers {
+                if answer["error"]["code"].as_i64().is_some_and(|it| OVERLOADED.contains(&it)) {
+                    *answer = Value::Null;
+                }
+            }
+            if !answers.contains(&Value::Null) {
+                return Ok(answers);
+            }
+        }
+        Err(io::Error::other("the server is overloaded, or limits this client"))
+    }
+
+    /// Sends the calls whose answer is null, without waiting between them, and fills in their answers.
+    fn send(&mut self, calls: &[(&str, &Value)], answers: &mut [Value]) -> io::Result<()> {
+        let (mut open, mut text) = (HashMap::new(), String::new());
+        for ((method, params), answer) in calls.iter().zip(answers).filter(|(_, it)| it.is_null()) {
             self.last_id += 1;
             let call =
                 json!({ "jsonrpc": "2.0", "id": self.last_id, "method": method, "params": params });
             text += &format!("{call}\n");
+            open.insert(self.last_id, answer);
         }
         let connection = self.connection.get_mut();
         connection.set_deadline(Instant::now() + TIMEOUT);
         connection.write_all(text.as_bytes())?;
         connection.flush()?;
-        let mut answers = vec![Value::Null; params.len()];
-        while answers.contains(&Value::Null) {
+        while !open.is_empty() {
             let message = self.next_message()?;
-            if message["error"]["code"].as_i64().is_some_and(|it| OVERLOADED.contains(&it)) {
-                return Err(io::Error::other("the server is overloaded, or limits this client"));
-            }
-            let index = message["id"].as_u64().and_then(|id| id.checked_sub(first));
-            if let Some(answer) = index.and_then(|it| answers.get_mut(usize::try_from(it).ok()?)) {
+            if let Some(answer) = message["id"].as_u64().and_then(|id| open.remove(&id)) {
                 *answer = message;
             }
         }
-        Ok(answers)
+        Ok(())
     }
 
     /// Reads a message, and notes it if it is a notification.
@@ -157,7 +175,8 @@ impl Session {
 }
 
 impl Electrum {
-    pub(super) fn new(url: &str) -> Self {
+    /// A server at `ssl://HOST:PORT` or `tcp://HOST:PORT`.
+    pub fn new(url: &str) -> Self {
         Self { url: url.into(), session: Arc::default(), requests: Arc::default() }
     }
 
@@ -200,7 +219,7 @@ impl Electrum {
                     subscribed: HashSet::new(),
                     news: News { is_new_connection: true, ..News::default() },
                 };
-                let hello = session.exchange("server.version", &[json!(["warpline", "1.4"])]);
+                let hello = session.exchange(&[("server.version", &json!(["warpline", "1.4"]))]);
                 hello
                     .map_err(lost)?
                     .into_iter()
@@ -232,9 +251,18 @@ impl Electrum {
         method: &str,
         params: &[Value],
     ) -> Result<Vec<T>, SourceError> {
-        self.requests.fetch_add(params.len() as u64, Ordering::Relaxed);
-        let answers = self.with_session(|session| session.exchange(method, params))?;
-        answers.into_iter().map(|answer| self.read(answer)).collect()
+        let calls: Vec<_> = params.iter().map(|params| (method, params)).collect();
+        self.send(&calls)?.into_iter().map(|answer| self.read(answer)).collect()
+    }
+
+    /// Sends calls, each a method with its parameters, and blocks. Returns the server's answers in the same
+    /// order: objects with `result` or `error`. The client has sent `server.version` already.
+    ///
+    /// # Errors
+    /// Fails if the connection fails, or if the server stays overloaded. The next call connects again.
+    pub fn send(&self, calls: &[(&str, &Value)]) -> Result<Vec<Value>, SourceError> {
+        self.requests.fetch_add(calls.len() as u64, Ordering::Relaxed);
+        self.with_session(|session| session.exchange(calls))
     }
 
     fn call<T: DeserializeOwned>(&self, method: &str, params: Value) -> Result<T, SourceError> {

@@ -1,0 +1,219 @@
+//! Sends LDK's requests to Esplora or Electrum servers, and changes the server when one fails.
+
+use std::{
+    collections::HashSet,
+    sync::atomic::{AtomicU32, AtomicU64, Ordering::Relaxed},
+    time::Duration,
+};
+
+use bitcoin::{
+    BlockHash, Network,
+    block::Header,
+    consensus::encode::deserialize_hex,
+    constants::genesis_block,
+    hashes::{Hash as _, sha256},
+};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use warpline_http::{Client, Reach, Request, Response, Settings, shown};
+use warpline_till::Electrum;
+
+use crate::upstream::{SourceError, post};
+
+/// The time for one request to an Esplora server, with its retries. LDK waits for 10 seconds.
+const SERVER_TIME: Duration = Duration::from_secs(8);
+/// The most transactions that are remembered as sent.
+const MAX_SENT: usize = 1_000;
+const TIP: &str = "blockchain.headers.subscribe";
+
+/// Servers of one protocol, of which one is in use.
+pub(crate) struct Servers {
+    urls: Vec<String>,
+    http: Client,
+    /// One for each URL; empty for Esplora servers.
+    electrum: Vec<Electrum>,
+    network: Network,
+    /// The position of the server in use, which has passed [`check`](Self::check).
+    current: Mutex<Option<usize>>,
+    /// The height of LDK's newest block.
+    pub(crate) height: AtomicU32,
+    /// The number of requests so far. Retries after a refusal do not count.
+    pub(crate) requests: AtomicU64,
+    /// The number of different transactions that were sent.
+    pub(crate) broadcasts: AtomicU64,
+    /// The hashes of these transactions. LDK repeats some of them twice a minute.
+    sent: Mutex<HashSet<sha256::Hash>>,
+    /// Why no server has answered the last request.
+    pub(crate) failure: Mutex<Option<String>>,
+}
+
+impl Servers {
+    pub(crate) fn esplora(urls: Vec<String>, network: Network) -> Self {
+        let usual = Settings::within(SERVER_TIME);
+        Self {
+            urls,
+            http: Client::new(Settings { retries: 2, reach: Reach::Redirected, ..usual }),
+            electrum: Vec::new(),
+            network,
+            current: Mutex::default(),
+            height: AtomicU32::default(),
+            requests: AtomicU64::default(),
+            broadcasts: AtomicU64::default(),
+            sent: Mutex::default(),
+            failure: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn electrum(urls: Vec<String>, network: Network) -> Self {
+        let electrum = urls.iter().map(|url| Electrum::new(url)).collect();
+        Self { electrum, ..Self::esplora(urls, network) }
+    }
+
+    /// The hash of the newest block.
+    pub(crate) fn tip(&self) -> Result<BlockHash, SourceError> {
+        self.with_server(|position| {
+            let hash = match self.electrum.is_empty() {
+                true => self.text(position, "/blocks/tip/hash")?.parse().ok(),
+                false => hash_of(&self.result(position, TIP, json!([]))?["hex"]),
+            };
+            hash.ok_or_else(|| self.incomprehensible(position))
+        })
+    }
+
+    /// Sends a GET request, or posts a transaction, to the first Esplora server that answers.
+    pub(crate) fn send(&self, path: &str, body: Option<&[u8]>) -> Result<Response, SourceError> {
+        let answer = self.with_server(|position| self.ask(position, path, body))?;
+        body.into_iter().for_each(|transaction| self.note_sent(transaction));
+        Ok(answer)
+    }
+
+    /// Sends calls to the first Electrum server that answers. Returns its answers in their order.
+    pub(crate) fn call(&self, calls: &[(&str, &Value)]) -> Result<Vec<Value>, SourceError> {
+        let answers = self.with_server(|position| self.exchange(position, calls))?;
+        for (_, params) in calls.iter().filter(|(method, _)| method.ends_with(".broadcast")) {
+            self.note_sent(params.to_string().as_bytes());
+        }
+        Ok(answers)
+    }
+
+    fn note_sent(&self, transaction: &[u8]) {
+        let mut sent = self.sent.lock();
+        if sent.len() >= MAX_SENT {
+            sent.clear();
+        }
+        self.broadcasts.fetch_add(sent.insert(sha256::Hash::hash(transaction)).into(), Relaxed);
+    }
+
+    /// Runs `ask` with the position of the server in use, and then with the others until one answers.
+    fn with_server<T>(
+        &self,
+        ask: impl Fn(usize) -> Result<T, SourceError>,
+    ) -> Result<T, SourceError> {
+        let current = *self.current.lock();
+        let mut result = Err(SourceError::Missing);
+        for step in 0..self.urls.len() {
+            let position = (current.unwrap_or(0) + step) % self.urls.len();
+            let checked = if current == Some(position) { Ok(()) } else { self.check(position) };
+            result = checked.and_then(|()| ask(position));
+            if result.is_ok() {
+                *self.current.lock() = Some(position);
+                break;
+            }
+        }
+        *self.failure.lock() = result.as_ref().err().map(ToString::to_string);
+        result
+    }
+
+    /// The URL of the first server that can be used.
+    pub(crate) fn choose(&self) -> Result<&str, SourceError> {
+        let mut error = SourceError::Missing;
+        for (position, url) in self.urls.iter().enumerate() {
+            match self.check(position) {
+                Ok(()) => {
+                    *self.current.lock() = Some(position);
+                    return Ok(url);
+                }
+                // One server of another network must not hide that the others can come back.
+                Err(SourceError::Network { .. }) if position > 0 => {}
+                Err(failure) => error = failure,
+            }
+        }
+        Err(error)
+    }
+
+    /// Refuses a server of another network, or one that lags. LDK would take its answers for a
+    /// reorganisation, and close channels.
+    fn check(&self, position: usize) -> Result<(), SourceError> {
+        let (url, is_esplora) = (shown(&self.urls[position]), self.electrum.is_empty());
+        let first = match is_esplora {
+            true => self.text(position, "/block-height/0")?.parse().ok(),
+            false => hash_of(&self.result(position, "blockchain.block.header", json!([0]))?),
+        };
+        if first.ok_or_else(|| self.incomprehensible(position))?
+            != genesis_block(self.network).block_hash()
+        {
+            return Err(SourceError::Network { url, expected: self.network });
+        }
+        let height = match is_esplora {
+            true => self.text(position, "/blocks/tip/height")?,
+            false => self.result(position, TIP, json!([]))?["height"].to_string(),
+        };
+        let height: u32 = height.parse().map_err(|_| self.incomprehensible(position))?;
+        match height < self.height.load(Relaxed) {
+            true => Err(SourceError::Behind { url, height }),
+            false => Ok(()),
+        }
+    }
+
+    fn incomprehensible(&self, position: usize) -> SourceError {
+        SourceError::Format(shown(&self.urls[position]))
+    }
+
+    fn text(&self, position: usize, path: &str) -> Result<String, SourceError> {
+        Ok(self.ask(position, path, None)?.text().trim().to_owned())
+    }
+
+    fn ask(
+        &self,
+        position: usize,
+        path: &str,
+        body: Option<&[u8]>,
+    ) -> Result<Response, SourceError> {
+        let url = &self.urls[position];
+        let request =
+            body.map_or_else(|| Request::get(url), |it| Request::new("POST", url).body(it));
+        let request = request.path(path);
+        self.requests.fetch_add(1, Relaxed);
+        let answer = match body {
+            Some(_) => post(&self.http, &request)?,
+            None => self.http.send(&request).map_err(Box::new)?,
+        };
+        // A refused transaction and an unknown one are answers. All else is a failure of the server.
+        if answer.is_success() || matches!(answer.status, 400 | 404) {
+            return Ok(answer);
+        }
+        Err(SourceError::Refused { url: shown(url), status: answer.status })
+    }
+
+    /// The result of one call; null if the server refuses it.
+    fn result(&self, position: usize, method: &str, params: Value) -> Result<Value, SourceError> {
+        let answers = self.exchange(position, &[(method, &params)])?;
+        Ok(answers.first().map(|answer| answer["result"].clone()).unwrap_or_default())
+    }
+
+    fn exchange(
+        &self,
+        position: usize,
+        calls: &[(&str, &Value)],
+    ) -> Result<Vec<Value>, SourceError> {
+        self.requests.fetch_add(calls.len() as u64, Relaxed);
+        let send = || self.electrum[position].send(calls);
+        // Servers close a connection that is idle between two syncs.
+        Ok(send().or_else(|_| send()).map_err(Box::new)?)
+    }
+}
+
+/// The hash of a block whose header is in hexadecimal digits.
+fn hash_of(header: &Value) -> Option<BlockHash> {
+    Some(deserialize_hex::<Header>(header.as_str()?).ok()?.block_hash())
+}
