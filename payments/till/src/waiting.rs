@@ -3,12 +3,19 @@
 use std::{collections::HashMap, fmt, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::sync::{Mutex as Turn, OwnedMutexGuard, watch};
+use tokio::{
+    sync::{Mutex as Turn, OwnedMutexGuard, watch},
+    task::JoinError,
+};
 
 /// Runs a function on a thread that can wait.
 pub(crate) async fn blocking<T: Send + 'static>(run: impl FnOnce() -> T + Send + 'static) -> T {
-    let result = tokio::task::spawn_blocking(run).await;
-    result.unwrap_or_else(|panic| std::panic::resume_unwind(panic.into_panic()))
+    match tokio::task::spawn_blocking(run).await.map_err(JoinError::try_into_panic) {
+        Ok(result) => result,
+        Err(Ok(panic)) => std::panic::resume_unwind(panic),
+        // The runtime is shutting down, and drops the caller too.
+        Err(Err(_)) => std::future::pending().await,
+    }
 }
 
 /// The time between a failure and the next attempt.
@@ -77,5 +84,24 @@ impl Waiting {
     pub(crate) async fn turn(&self, id: u128) -> OwnedMutexGuard<()> {
         let turn = Arc::clone(self.turns.lock().entry(id).or_default());
         turn.lock_owned().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        pin::pin,
+        task::{Context, Waker},
+    };
+
+    use super::*;
+
+    #[test]
+    fn work_that_a_shutdown_cancels_is_no_panic() {
+        let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+        let handle = runtime.handle().clone();
+        drop(runtime);
+        let _context = handle.enter();
+        assert!(pin!(blocking(|| ())).poll(&mut Context::from_waker(Waker::noop())).is_pending());
     }
 }
