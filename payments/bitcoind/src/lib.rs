@@ -69,7 +69,7 @@ pub enum BitcoinNodeError {
         url: Arc<str>,
     },
     /// The file with the password cannot be read.
-    #[error("cannot read {}: {source}", .path.display())]
+    #[error("cannot read {}, so the bitcoin node may be stopped: {source}", .path.display())]
     Cookie {
         /// The file.
         path: PathBuf,

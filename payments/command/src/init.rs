@@ -151,6 +151,9 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         remittance: None,
         rates: Vec::new(),
     };
+    if !settings.servers().is_empty() {
+        settings.sources()?;
+    }
     let words = match &args.words {
         Some(path) => words::read(path)?,
         None => Mnemonic::generate(12)?,
@@ -307,6 +310,11 @@ fn esplora(args: &InitArgs) -> anyhow::Result<Option<String>> {
 
 fn node(address: &str, args: &InitArgs) -> anyhow::Result<NodeSettings> {
     const EXPECTED: &str = "--node: expected HOST:PORT";
+    let address = address.strip_prefix("http://").unwrap_or(address).trim_end_matches('/');
+    ensure!(
+        !address.contains(['/', '@']),
+        "{EXPECTED}, without TLS or a path. Give a password with --node-login"
+    );
     let (host, port) = address.rsplit_once(':').context(EXPECTED)?;
     let (host, port) = (host.to_owned(), port.parse().context(EXPECTED)?);
     if let Some(login) = &args.node_login {

@@ -99,7 +99,9 @@ pub enum SourceError {
         reason: String,
     },
     /// The answer of a server does not follow its protocol.
-    #[error("the answer of {url} is incomprehensible: check the address of the server")]
+    #[error(
+        "the answer of {url} is incomprehensible: check its address. That of an Esplora server often ends with /api"
+    )]
     Format {
         /// The server.
         url: String,

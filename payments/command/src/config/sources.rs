@@ -36,10 +36,20 @@ impl Server {
         };
         ensure!(
             schemes.iter().any(|scheme| url.to_ascii_lowercase().starts_with(scheme)),
-            "`{name}` needs an address such as `{example}`, found `{}`",
-            warpline_http::shown(url)
+            "`{name}` needs an address that starts with {} or {}, such as `{example}`",
+            schemes[0],
+            schemes[1]
         );
         Ok(url)
+    }
+}
+
+/// Electrum's wallet writes `HOST:PORT:s` for a server with TLS, and `HOST:PORT:t` for one without.
+fn with_scheme(server: String) -> String {
+    match server.trim().rsplit_once(':').filter(|_| !server.contains("://")) {
+        Some((address, "s")) => format!("ssl://{address}"),
+        Some((address, "t")) => format!("tcp://{address}"),
+        _ => server,
     }
 }
 
@@ -83,7 +93,7 @@ impl Settings {
             Some(Urls::One(url)) => vec![url],
             Some(Urls::Several(urls)) => urls,
         };
-        let electrum = list(&self.electrum).into_iter().map(Server::Electrum);
+        let electrum = list(&self.electrum).into_iter().map(with_scheme).map(Server::Electrum);
         electrum.chain(list(&self.esplora).into_iter().map(Server::Esplora)).collect()
     }
 

@@ -66,3 +66,26 @@ fn a_shop_does_not_start_with_unusable_settings() {
         assert!(error.contains(expected), "{error}");
     }
 }
+
+#[test]
+fn sources_are_read_as_other_programs_write_them() {
+    let init = |source: &[&str]| {
+        let directory = tempfile::tempdir().unwrap();
+        let output = till(directory.path(), &[&INIT[..3], &["--payout", TPUB], source].concat());
+        let settings = fs::read_to_string(directory.path().join("till/till.toml"));
+        let printed = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
+        (settings.is_ok(), printed + &settings.unwrap_or_default())
+    };
+    for (source, is_taken, expected) in [
+        (["--electrum", "127.0.0.1:1:s"], true, "ssl://127.0.0.1:1 tells"),
+        (["--electrum", "127.0.0.1:1:t"], true, "tcp://127.0.0.1:1 tells"),
+        (["--node", "http://127.0.0.1:1/"], true, "host = \"127.0.0.1\""),
+        (["--electrum", "127.0.0.1:1"], false, "starts with ssl:// or tcp://"),
+        (["--electrum", "ssl://localhost"], false, "HOST:PORT"),
+        (["--esplora", "tcp://127.0.0.1:1"], false, "starts with https:// or http://"),
+        (["--node", "http://me:secret@127.0.0.1:1"], false, "--node-login"),
+    ] {
+        let (has_shop, text) = init(&source);
+        assert!(has_shop == is_taken && text.contains(expected), "{source:?}: {text}");
+    }
+}

@@ -158,7 +158,7 @@ pub enum CreateError {
     #[error("the shop takes no Lightning payments")]
     NoLightning,
     /// The shop has not seen the bitcoin network or the chain yet.
-    #[error("the shop has not reached its network yet: see its log, and try again")]
+    #[error("the shop cannot see its network now: see its log, and try again")]
     NoNetwork,
     /// The shop does not see payments with issued money, and has no other way to be paid.
     #[error("the shop takes no issued money now: {0}")]

@@ -155,7 +155,12 @@ impl Session {
         let room = MAX_LINE.saturating_sub(self.line.len() as u64);
         (&mut self.connection).take(room).read_until(b'\n', &mut self.line)?;
         if self.line.last() != Some(&b'\n') {
-            return Err(io::Error::other("the server has closed it, or a message is too long"));
+            let is_cut = (self.line.len() as u64) < MAX_LINE;
+            return Err(io::Error::other(match (is_cut, self.last_id) {
+                (true, 1) => "the server has closed it at once. A port with TLS needs ssl://",
+                (true, _) => "the server has closed it",
+                (false, _) => "a message is too long",
+            }));
         }
         let message = serde_json::from_slice::<Value>(&std::mem::take(&mut self.line));
         let message = message.map_err(|_| io::Error::other("this is no Electrum server"))?;

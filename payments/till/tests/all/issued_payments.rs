@@ -383,7 +383,7 @@ async fn a_shop_with_issued_money_alone_needs_no_price_of_bitcoin_but_its_chain(
     let shop = Shop::open(config, store, clock, rates, None).await.unwrap();
     let create = || shop.create(NewInvoice::new("12.50 EUR".parse().unwrap()));
     let error = create().await.unwrap_err().to_string();
-    assert!(error.contains("has not reached its network yet"), "{error}");
+    assert!(error.contains("cannot see its network now"), "{error}");
     chain.allow_merchant();
     let following = tokio::spawn(follow_issued(shop.clone(), chain.node.clone(), chain.money));
     let record = loop {
