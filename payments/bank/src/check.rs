@@ -6,6 +6,7 @@
 mod findings;
 mod index;
 mod progress;
+mod receiver;
 
 use std::collections::BTreeMap;
 
@@ -156,8 +157,16 @@ impl<'a> Checker<'a> {
             self.progress[*payment].doubt(unclear(report, booking, shares.order.clone()));
         }
         let is_sum = self.index.is_sum(booking);
+        let mut others = receiver::other_accounts(booking, shares, self.payments);
+        // In a return, the receiver is the payer. Some banks name the payer's account in a debit too.
+        others.retain(|_, account| {
+            booking.movement.amount < Decimal::ZERO && !is_same_account(account, &report.account)
+        });
         let count = |(payment, amount): &(usize, Decimal)| {
             let sighting = sighting(report, booking, *amount, is_sum);
+            if let Some(account) = others.get(payment) {
+                self.progress[*payment].misdirect(account, &sighting);
+            }
             self.progress[*payment].count(&report.account, sighting, &booking.movement.reason)
         };
         let urgency = |outcome: &Outcome| match outcome {

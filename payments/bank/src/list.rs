@@ -1,6 +1,7 @@
 //! A table of payments, such as salaries. Each column is obeyed, refused, or reported as unused.
 
 mod columns;
+mod spelling;
 
 use std::{collections::BTreeMap, io};
 
@@ -12,7 +13,7 @@ use self::columns::{Column, Columns};
 use crate::{
     address::{AddressError, PostalAddress},
     table::{Row, Table, TableError},
-    text::short,
+    text::{latin, short},
     transfers::{BankTransfer, BankTransfers, Checked, TransferError, check},
 };
 
@@ -24,6 +25,10 @@ pub struct PaymentList {
     pub transfers: BankTransfers,
     /// The headings of the unknown columns that have content. Tell the user that the order lacks them.
     pub unused_columns: Vec<String>,
+    /// `Some` if the file is not Unicode, and was read as Windows-1252. It has the names, texts and parts of
+    /// addresses that depend on this guess: the number of the row, and the cell as the order has it. Show
+    /// them to the user.
+    pub guessed_cells: Option<Vec<(usize, String)>>,
 }
 
 /// A table of payments has a mistake.
@@ -63,9 +68,14 @@ pub enum RowError {
     Surplus(String),
     /// A comma in an amount can also separate two cells.
     #[error(
-        "`{0}` can be one amount or two cells: put the amount in quotation marks, or use a point"
+        "`{0}` can be one amount or two cells: the comma also separates the columns. Write the amount with a decimal point and no comma, such as 1200.50 or 200.00, or put it in quotation marks"
     )]
     Split(String),
+    /// The file is not Unicode, and this name makes no sense in Windows-1252.
+    #[error(
+        "the file is not UTF-8, and as Windows-1252 the name reads `{0}`: save the file as CSV with UTF-8"
+    )]
+    Garbled(String),
     /// The column with this name needs a value.
     #[error("the cell in the column `{0}` is empty")]
     Missing(&'static str),
@@ -122,6 +132,7 @@ impl PaymentList {
         let columns = Columns::new(&table.headings.cells)?;
         let mut reader = Reader { table: &table, columns, currency, sum: Decimal::ZERO };
         let (mut list, mut rows) = (Vec::new(), BTreeMap::new());
+        let mut guessed_cells = table.has_guesses().then(Vec::new);
         for row in table.rows() {
             let row = row?;
             let at = |problem| ListError::Row { row: row.number, problem };
@@ -130,6 +141,9 @@ impl PaymentList {
             if let Some(first) = rows.insert(transfer.id.clone(), row.number) {
                 return Err(at(RowError::Repeated { id: transfer.id, first }));
             }
+            if let Some(cells) = guessed_cells.as_mut().filter(|_| table.is_guessed(&row)) {
+                cells.extend(reader.guessed_cells(&row));
+            }
             reader.sum += transfer.amount;
             list.push(transfer);
         }
@@ -137,7 +151,7 @@ impl PaymentList {
             return Err(ListError::Empty);
         }
         let unused_columns = reader.columns.unused();
-        Ok(Self { transfers: BankTransfers { currency, list }, unused_columns })
+        Ok(Self { transfers: BankTransfers { currency, list }, unused_columns, guessed_cells })
     }
 }
 
@@ -159,7 +173,7 @@ impl Reader<'_> {
         if filled == 1 && row.cells[0].starts_with('#') {
             return Ok(None);
         }
-        self.check_shape(&row.cells)?;
+        self.check_shape(row)?;
         let cell = |column| self.columns.cell(&row.cells, column);
         let [id, name, account] = [Column::Id, Column::Name, Column::Account].map(cell);
         let is_label = |text: &str| matches!(&*columns::key(text), "" | "total" | "sum");
@@ -173,6 +187,9 @@ impl Reader<'_> {
         }
         if let Some(column) = Column::NEEDED.into_iter().find(|it| cell(*it).is_empty()) {
             return Err(RowError::Missing(column.name()));
+        }
+        if self.table.is_guessed(row) && spelling::is_garbled(&short(name)) {
+            return Err(RowError::Garbled(short(name)));
         }
         let transfer = BankTransfer {
             id: short(id),
@@ -188,21 +205,26 @@ impl Reader<'_> {
         Ok(Some(transfer))
     }
 
+    /// The cells of a payment that another encoding would change, as the order has them.
+    fn guessed_cells(&self, row: &Row) -> impl Iterator<Item = (usize, String)> {
+        let columns = [Column::Name, Column::Text].into_iter().chain(Column::ADDRESS);
+        let cells = columns.map(|column| self.columns.cell(&row.cells, column));
+        cells.filter(|cell| !cell.is_ascii()).map(|cell| (row.number, latin(&short(cell))))
+    }
+
     /// Finds separators within cells. They move the later cells into other columns.
-    fn check_shape(&self, cells: &[String]) -> Result<(), RowError> {
-        let headings = &self.table.headings.cells;
-        let from_amount = cells.get(self.columns.position(Column::Amount).unwrap_or_default()..);
-        let is_digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit() || it == b'.');
-        if let Some([whole, next, ..]) = from_amount
+    fn check_shape(&self, row: &Row) -> Result<(), RowError> {
+        let (headings, cells) = (&self.table.headings.cells, &row.cells);
+        let amount = self.columns.position(Column::Amount).unwrap_or_default();
+        // The number of cells proves nothing, because a row can leave out its last ones.
+        if let Some([whole, next, ..]) = cells.get(amount..)
+            && let Some([false, false, ..]) = row.quoted.get(amount..)
             && self.table.separator == b','
-            && cells.len() != headings.len()
-            && whole.ends_with(|it: char| it.is_ascii_digit())
-            && is_digits(next)
-            && (1..=3).contains(&next.split('.').next().unwrap_or_default().len())
-            && whole.rsplit_once('.').is_none_or(|(_, decimals)| decimals.len() == 3)
+            && spelling::is_split_amount(whole, &short(next), self.currency)
         {
             return Err(RowError::Split(short(&format!("{whole},{next}"))));
         }
+        let is_digits = |text: &str| text.bytes().all(|it| it.is_ascii_digit() || it == b'.');
         let is_surplus = |(at, cell): &(usize, &String)| {
             // Some programs number the rows in a first column without a heading.
             let is_number = *at == 0 && is_digits(cell);

@@ -61,6 +61,8 @@ pub(crate) struct Booking {
     pub(crate) instructed: Option<Money>,
     /// The number of the receiver's account.
     pub(crate) receiver: Option<String>,
+    /// The receivers of the payments that are no movements of their own, with the payments' identifiers.
+    pub(crate) receivers: Vec<(Option<String>, String)>,
     /// The identifiers of the order, as [`Entry::orders`] gives them.
     pub(crate) orders: Vec<String>,
     /// The movement contains several payments.
@@ -78,6 +80,7 @@ impl From<Movement> for Booking {
             has_reference: false,
             instructed: None,
             receiver: None,
+            receivers: Vec::new(),
             orders: movement.order.iter().cloned().collect(),
             is_batch: false,
             unpriced: Vec::new(),
@@ -309,7 +312,12 @@ impl Amounts<'_> {
             let texts =
                 unpriced.iter().map(|(id, _)| id.as_str()).chain(given(Some(&whole.movement.text)));
             let text = texts.collect::<Vec<_>>().join(" ");
+            let single: BTreeSet<_> = bookings.iter().map(|it| &it.movement.payment).collect();
+            let receiver = |it: &Details| Some((it.payment().map(short), short(it.receiver()?)));
+            let receivers = entry.details().filter_map(receiver);
+            let receivers = receivers.filter(|(id, _)| !single.contains(id)).collect();
             bookings.push(Booking {
+                receivers,
                 movement: Movement { amount: rest, order, text, ..whole.movement },
                 instructed: whole.instructed.filter(|_| is_whole),
                 receiver: whole.receiver.filter(|_| is_whole),

@@ -1,6 +1,6 @@
 //! Tables as spreadsheets save them: with any of the usual separators and encodings, titles and empty rows.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeSet, ops::RangeInclusive};
 
 use encoding_rs::{Encoding, WINDOWS_1252};
 
@@ -45,10 +45,16 @@ pub(crate) struct Row {
     pub(crate) number: usize,
     /// The cells, without spaces around them.
     pub(crate) cells: Vec<String>,
+    /// For each cell, whether it has quotation marks in the file.
+    pub(crate) quoted: Vec<bool>,
+    /// The numbers of its lines in the file.
+    lines: RangeInclusive<usize>,
 }
 
 pub(crate) struct Table {
     text: String,
+    /// The numbers of the lines that are not UTF-8, and were read as Windows-1252.
+    guessed: BTreeSet<usize>,
     pub(crate) separator: u8,
     /// The row with the headings.
     pub(crate) headings: Row,
@@ -57,7 +63,8 @@ pub(crate) struct Table {
 impl Table {
     /// Chooses the separator and the row that give the most known headings.
     pub(crate) fn read(file: &[u8], is_heading: impl Fn(&str) -> bool) -> Result<Self, TableError> {
-        let mut text = decode(file)?.replace("\r\n", "\n").replace('\r', "\n");
+        let mut guessed = BTreeSet::new();
+        let mut text = decode(file, &mut guessed)?.replace("\r\n", "\n").replace('\r', "\n");
         let first = text.lines().next().unwrap_or_default().trim_matches(['"', ' ']).as_bytes();
         let separators = match first {
             [b's' | b'S', b'e' | b'E', b'p' | b'P', b'=', named, ..] if named.is_ascii() => {
@@ -78,7 +85,17 @@ impl Table {
             }
         }
         let (_, separator, headings) = best.ok_or(problem)?;
-        Ok(Self { text, separator, headings })
+        Ok(Self { text, guessed, separator, headings })
+    }
+
+    /// Whether the encoding of any line is a guess.
+    pub(crate) fn has_guesses(&self) -> bool {
+        !self.guessed.is_empty()
+    }
+
+    /// Whether the encoding of a row is a guess.
+    pub(crate) fn is_guessed(&self, row: &Row) -> bool {
+        self.guessed.range(row.lines.clone()).next().is_some()
     }
 
     /// All rows but the headings, also those above them.
@@ -111,10 +128,26 @@ fn rows(text: &str, separator: u8) -> impl Iterator<Item = Result<Row, TableErro
                 return Err(TableError::Quote(number));
             }
         }
-        Ok(Row { number, cells: record.iter().map(clean).collect() })
+        let lines = line + empty_lines..=number + inner_breaks;
+        let quoted = quoted(&rest[empty_lines..], &record, separator);
+        Ok(Row { number, cells: record.iter().map(clean).collect(), quoted, lines })
     };
     let rows = builder.from_reader(text.as_bytes()).into_records().map(row);
     rows.filter(|row| !row.as_ref().is_ok_and(|row| row.cells.iter().all(String::is_empty)))
+}
+
+/// Which cells have quotation marks. The reader does not tell. `raw` starts with the text of the record.
+fn quoted(mut raw: &[u8], record: &csv::StringRecord, separator: u8) -> Vec<bool> {
+    // Without this bound, each row without a separator would search the rest of the file.
+    raw = raw.get(..2 * record.as_slice().len() + 3 * record.len()).unwrap_or(raw);
+    let is_quoted = |cell: &str| {
+        let is_quoted = raw.starts_with(b"\"") || cell.contains('"');
+        // The cell ends at the first separator that is not part of its content.
+        let inner = cell.bytes().filter(|it| *it == separator).count();
+        raw = raw.splitn(inner + 2, |it| *it == separator).nth(inner + 1).unwrap_or_default();
+        is_quoted
+    };
+    record.iter().map(is_quoted).collect()
 }
 
 /// Removes spaces, invisible marks, and the `="…"` that keeps leading zeros in spreadsheets.
@@ -127,7 +160,8 @@ fn clean(cell: &str) -> String {
     text.strip_prefix(opening).and_then(|it| it.strip_suffix('"')).unwrap_or(text).to_owned()
 }
 
-fn decode(file: &[u8]) -> Result<Cow<'_, str>, TableError> {
+/// Adds the numbers of the lines that it reads as Windows-1252 to `guessed`.
+fn decode<'f>(file: &'f [u8], guessed: &mut BTreeSet<usize>) -> Result<Cow<'f, str>, TableError> {
     if file.len() > MAX_TABLE {
         return Err(TableError::TooLarge(file.len()));
     }
@@ -143,8 +177,9 @@ fn decode(file: &[u8]) -> Result<Cow<'_, str>, TableError> {
         return Err(TableError::Binary);
     }
     // A list can have lines from several programs.
-    let mut text = String::new();
-    for (index, line) in file.split_inclusive(|it| *it == b'\n').enumerate() {
+    let (mut text, mut number) = (String::new(), 0);
+    for line in file.split_inclusive(|it| matches!(it, b'\n' | b'\r')) {
+        number += usize::from(line != b"\n" || !text.ends_with('\r'));
         if let Ok(line) = str::from_utf8(line) {
             text.push_str(line);
             continue;
@@ -153,8 +188,9 @@ fn decode(file: &[u8]) -> Result<Cow<'_, str>, TableError> {
         // Western words have no four accents in a row, but Cyrillic or Greek ones look like that.
         let is_other = line.windows(4).any(|bytes| bytes.iter().all(|it| !it.is_ascii()));
         if is_other || decoded.contains(|it| ('\u{80}'..='\u{9f}').contains(&it)) {
-            return Err(TableError::Encoding(index + 1));
+            return Err(TableError::Encoding(number));
         }
+        guessed.insert(number);
         text.push_str(&decoded);
     }
     Ok(text.into())

@@ -119,6 +119,15 @@ impl PaymentArgs {
                 name()
             ));
         }
+        if let Some(cells) = &list.guessed_cells {
+            warn(format_args!(
+                "{}: the file is not UTF-8, and was read as Windows-1252. If a name or a text is wrong, save the file as CSV with UTF-8",
+                name()
+            ));
+            for (row, cell) in cells {
+                warn(format_args!("{}: row {row}: the order has `{cell}`", name()));
+            }
+        }
         Ok(Some(list.transfers))
     }
 }
@@ -171,8 +180,15 @@ fn print_order(list: &BankTransfers, from: &BankAccount, on: Option<Date>) -> an
         };
         warn(format_args!("{missing}. {remedy}"));
     }
+    let today = Zoned::now().date();
+    // This is no error, because a script needs the old date to repeat an order under its name.
+    if let Some(on) = on.filter(|on| *on < today) {
+        warn(format_args!(
+            "--on {on} is in the past: the bank can refuse the order, or pay it at once. Check the date"
+        ));
+    }
     // Without a date, the order of tomorrow is the same one, so that the bank finds the repetition.
-    let (id, on) = (list.order_id(from, on), on.unwrap_or_else(|| Zoned::now().date()));
+    let (id, on) = (list.order_id(from, on), on.unwrap_or(today));
     let mut order = Vec::new();
     list.write_as(&id, from, Timestamp::now(), on, &mut order)?;
     print_file(&String::from_utf8(order)?)

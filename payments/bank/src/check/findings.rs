@@ -116,6 +116,9 @@ pub struct Finding {
     pub sightings: Vec<Sighting>,
     /// The code of the reason if the payment has come back.
     pub reason: Option<String>,
+    /// The account that has got the money, if it is not the ordered one and the money has not come back.
+    /// The booking still counts in `change`, because the bank has paid.
+    pub other_account: Option<String>,
     /// Why the bookings are not the whole truth.
     pub note: Option<Note>,
 }

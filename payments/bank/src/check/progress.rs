@@ -29,6 +29,16 @@ impl Notice<'_> {
     }
 }
 
+/// The debits of a payment that went to another account than the ordered one.
+#[derive(Default)]
+struct Misdirected {
+    account: String,
+    tally: Tally,
+    amount: Decimal,
+    /// The day of the first debit. An earlier return belongs to another debit.
+    day: String,
+}
+
 pub(super) struct Progress<'a> {
     payment: &'a Ordered,
     pub(super) tally: Tally,
@@ -41,6 +51,9 @@ pub(super) struct Progress<'a> {
     doubts: [Option<Note>; 2],
     /// A debit without identifiers whose amount fits.
     pub(super) suspicion: Option<Note>,
+    misdirected: Option<Misdirected>,
+    /// The day and the amount of each return.
+    returns: Vec<(String, Decimal)>,
     finding: Finding,
 }
 
@@ -48,7 +61,9 @@ impl<'a> Progress<'a> {
     pub(super) fn new(payment: &'a Ordered) -> Self {
         let mut tally = Tally::default();
         let counted = payment.sightings.iter().filter(|it| tally.add(it) == Novelty::New);
-        let open = payment.amount + counted.map(|it| it.amount).sum::<Decimal>();
+        let mut returns: Vec<_> = counted.map(|it| (it.day.clone(), it.amount)).collect();
+        let open = payment.amount + returns.iter().map(|(_, amount)| amount).sum::<Decimal>();
+        returns.retain(|(_, amount)| *amount > Decimal::ZERO);
         Self {
             payment,
             tally,
@@ -57,6 +72,8 @@ impl<'a> Progress<'a> {
             notices: Vec::new(),
             doubts: [None, None],
             suspicion: None,
+            misdirected: None,
+            returns,
             finding: Finding::default(),
         }
     }
@@ -79,6 +96,9 @@ impl<'a> Progress<'a> {
         }
         self.finding.is_booked = true;
         let novelty = self.tally.add(&sighting);
+        if novelty == Novelty::New && amount > Decimal::ZERO {
+            self.returns.push((sighting.day.clone(), amount));
+        }
         if novelty != Novelty::Known {
             self.finding.sightings.push(sighting);
             self.finding.reason = reason.clone().or(self.finding.reason.take());
@@ -89,6 +109,17 @@ impl<'a> Progress<'a> {
         self.finding.is_new = true;
         self.finding.change += amount;
         Some(Outcome::of(amount, &mut self.open))
+    }
+
+    /// Notes that a debit went to another account than the ordered one.
+    pub(super) fn misdirect(&mut self, account: &str, sighting: &Sighting) {
+        let first = || Misdirected { day: sighting.day.clone(), ..Misdirected::default() };
+        let debits = self.misdirected.get_or_insert_with(first);
+        if debits.tally.add(sighting) == Novelty::New {
+            debits.amount -= sighting.amount;
+            debits.day = sighting.day.as_str().min(&debits.day).to_owned();
+            account.clone_into(&mut debits.account);
+        }
     }
 
     pub(super) fn doubt(&mut self, note: Note) {
@@ -116,7 +147,11 @@ impl<'a> Progress<'a> {
             },
             false => credit,
         };
-        Finding { note, ..self.finding }
+        let misdirected = self.misdirected.filter(|debits| {
+            let later = self.returns.iter().filter(|(day, _)| day.is_empty() || *day >= debits.day);
+            later.map(|(_, amount)| amount).sum::<Decimal>() < debits.amount
+        });
+        Finding { note, other_account: misdirected.map(|it| it.account), ..self.finding }
     }
 
     /// The bank's last word about a payment that is not paid completely.

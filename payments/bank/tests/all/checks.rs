@@ -70,6 +70,7 @@ fn states_in(currency: Currency, files: &[String]) -> String {
     }
     let states = list.amounts().zip(all.check(&list.ordered()).payments).map(
         |((_, amount), found)| match (found.note, (amount + found.change).normalize()) {
+            _ if found.other_account.is_some() => "other account".to_owned(),
             (None, open) if open.is_zero() => "paid".to_owned(),
             (None, open) => format!("{open} open"),
             (Some(Note::Refused { reason }), _) => format!("refused {reason}"),
@@ -87,6 +88,34 @@ fn expect(files: &[String], expected: &str) {
     assert_eq!(states_in(Currency::EUR, files), expected, "{files:#?}");
     let reversed: Vec<_> = files.iter().rev().cloned().collect();
     assert_eq!(states_in(Currency::EUR, &reversed), expected, "{reversed:#?}");
+}
+
+#[test]
+fn a_payment_to_another_account_is_reported_until_it_comes_back() {
+    let other = "FR1420041010050500013M02606";
+    let to = |id: &str, amount: &str, iban: &str| {
+        let receiver = format!(
+            "<RltdPties><CdtrAcct><Id><IBAN>{iban}</IBAN></Id></CdtrAcct></RltdPties></TxDtls>"
+        );
+        payment(id, amount).replace("</TxDtls>", &receiver)
+    };
+    for details in [
+        to("a", "200", other) + &to("b", "50", TURKISH),
+        to("a", "", other) + &to("b", "", TURKISH),
+        batch("ORDER") + &to("", "", other) + &to("", "", TURKISH),
+    ] {
+        expect(&[camt(53, &[entry("-250", "1", &details)])], "other account, paid");
+        let right = details.replace(other, GERMAN);
+        expect(&[camt(53, &[entry("-250", "1", &right)])], "paid, paid");
+    }
+    let wrong = entry("-200", "1", &to("a", "", other));
+    let sum = camt(53, &[entry("-250", "0", &batch("ORDER"))]);
+    expect(&[sum, camt(54, std::slice::from_ref(&wrong))], "other account, paid");
+    let (back, right) =
+        (entry("200", "2", &to("a", "", DUTCH)), entry("-200", "3", &to("a", "", GERMAN)));
+    expect(&[camt(53, &[wrong.clone(), back.clone(), right.clone()])], "paid, 50 open");
+    let later = wrong.replace("2026-01-05", "2026-01-06");
+    expect(&[camt(53, &[right, back, later])], "other account, 50 open");
 }
 
 /// Entries that pay both transfers.

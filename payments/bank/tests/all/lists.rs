@@ -44,8 +44,8 @@ fn ordinary_forms_give_the_clean_list() {
     ] {
         for encoding in 0..6 {
             assert_eq!(
-                read(encoded(&filled(list), encoding)),
-                Ok(clean.clone()),
+                read(encoded(&filled(list), encoding)).map(|it| (it.transfers, it.unused_columns)),
+                Ok((clean.transfers.clone(), Vec::new())),
                 "{encoding}: {list}"
             );
         }
@@ -115,6 +115,78 @@ fn a_refusal_names_the_row_and_the_cause() {
     }
 }
 
+#[test]
+fn a_comma_that_can_be_part_of_an_amount_is_refused() {
+    let list = |column: &str, cells: &str| {
+        read(filled(&format!("id,name,account,amount,{column}\n\na,\"A, \"\"B\"\"\",IBAN,{cells}")))
+    };
+    for column in ["text", "#note", "team", "building", "text,#note"] {
+        for cells in [
+            "1,200.50",
+            "200,50",
+            "200,5",
+            "1,200",
+            "1.200,50",
+            "1 200,50",
+            "€1,200.50",
+            "200,50 €",
+            "200,50 EUR",
+            "200,50 Euro",
+            "1,200,000.50",
+            "1,200.50,",
+        ] {
+            let found = list(column, cells).unwrap_err();
+            assert!(found.contains("can be one amount or two cells"), "{column} {cells}: {found}");
+        }
+    }
+    for cells in [
+        "\"200\",50",
+        "200,\"50\"",
+        "200.00,50",
+        "200.0,123",
+        "\"200,00\",50",
+        "200 €,50",
+        "200,2026",
+        "200,12 months",
+        "200,1.2.2026",
+        "200,",
+    ] {
+        let total = list("text", cells).map(|it| it.transfers.total());
+        assert_eq!(total, Ok(Decimal::from(200)), "{cells}");
+    }
+}
+
+#[test]
+fn a_name_in_another_encoding_is_refused_or_shown() {
+    use encoding_rs::{MACINTOSH, WINDOWS_1250, WINDOWS_1252};
+    for end in ["\n", "\r\n", "\r"] {
+        let list = |encoding: &'static encoding_rs::Encoding, name: &str| {
+            let unicode = filled(&format!("id,name,account,amount{end}{end}a,£Ÿ,IBAN,1{end}"));
+            let row = filled(&format!("b,{name},IBAN,1{end}"));
+            read([unicode.as_bytes(), &encoding.encode(&row).0].concat())
+        };
+        for (encoding, name) in [
+            (MACINTOSH, "Müller"),
+            (MACINTOSH, "José"),
+            (MACINTOSH, "Muñoz"),
+            (WINDOWS_1250, "Łukasz Dvořák"),
+            (WINDOWS_1250, "Michał"),
+        ] {
+            let found = list(encoding, name).unwrap_err();
+            assert!(found.starts_with("row 4: the file is not UTF-8"), "{name}: {found}");
+        }
+        for (encoding, name, shown) in [
+            (WINDOWS_1250, "Dvořák", "Dvooak"),
+            (WINDOWS_1252, "Éva O’Neill-MÜLLER", "Eva O'Neill-MULLER"),
+            (WINDOWS_1252, "Mª Groß", "Ma Gross"),
+        ] {
+            let found = list(encoding, name).unwrap().guessed_cells;
+            assert_eq!(found, Some(vec![(4, shown.to_owned())]));
+        }
+        assert_eq!(list(encoding_rs::UTF_8, "Łukasz").unwrap().guessed_cells, None);
+    }
+}
+
 proptest! {
     #[test]
     fn each_way_to_save_a_list_gives_the_same_payments(
@@ -137,7 +209,7 @@ proptest! {
         let list = save(&order, separator, mark, encoding).unwrap();
         let expected = rows.iter().map(|(_, cents)| Decimal::new(*cents, 2));
         prop_assert!(list.transfers.amounts().map(|(_, amount)| amount).eq(expected));
-        prop_assert_eq!(Ok(list), save(&[0, 1, 2, 3], b',', ".", 0));
+        prop_assert_eq!(list.transfers, save(&[0, 1, 2, 3], b',', ".", 0).unwrap().transfers);
     }
 
     #[test]

@@ -49,6 +49,12 @@ pub(super) fn check(transfers: &BankTransfers, paths: &[PathBuf]) -> anyhow::Res
         if finding.note == Some(Note::Settled) {
             say(format_args!("{}: paid, according to a status report of the bank", payment.id));
         }
+        if let Some(other) = &finding.other_account {
+            problems.push(plain(format_args!(
+                "{}: PAID TO ANOTHER ACCOUNT: the bank has paid to {other}, but the list has {}. Ask the bank before you pay again",
+                payment.id, payment.account
+            )));
+        }
         problems.extend(problem(payment, finding).map(|it| plain(format!("{}: {it}", payment.id))));
     }
     ensure!(problems.is_empty(), "some transfers need your attention:\n{}", problems.join("\n"));

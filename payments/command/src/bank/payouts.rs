@@ -58,7 +58,7 @@ fn post(access: &Access, path: &Path) -> anyhow::Result<Vec<Value>> {
 fn is_booked(payout: &Value) -> bool {
     !matches!(
         payout["state"].as_str(),
-        Some("Pending" | "Refused" | "RefusedAsDuplicate" | "Unclear")
+        Some("Pending" | "Refused" | "RefusedAsDuplicate" | "Unclear" | "PaidToOtherAccount")
     )
 }
 
@@ -75,6 +75,9 @@ fn describe(payout: &Value) -> (String, Option<&'static str>) {
         }
         "PaidTooMuch" => format!("PAID TOO MUCH: {} {currency}", open.replace('-', "")),
         "PaidTwice" => "PAID TWICE: to the receiver, and back to the customer".to_owned(),
+        "PaidToOtherAccount" => {
+            format!("PAID TO ANOTHER ACCOUNT: {reason}, not {}", text("account"))
+        }
         "Pending" => "pending: the bank has the order, but has not booked it".to_owned(),
         "Refused" => format!("refused by the bank: {reason}"),
         "RefusedAsDuplicate" => format!("refused as a duplicate: {reason}"),
@@ -84,6 +87,9 @@ fn describe(payout: &Value) -> (String, Option<&'static str>) {
     let problem = match text("state") {
         "PaidTooMuch" | "PaidTwice" => {
             Some("too much money was paid: ask your partner to get it back")
+        }
+        "PaidToOtherAccount" => {
+            Some("the bank has paid to another account: ask your partner where the money is")
         }
         "Refused" => Some(
             "the bank has refused payouts: let your partner pay them, or use `till transfers --cancel ID --bank-refused`",

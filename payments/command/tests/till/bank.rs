@@ -24,6 +24,17 @@ fn a_list_is_ordered_and_found_in_the_files_of_the_bank() {
     let (_, order, warnings) = run(&format!("{pay} --town Amsterdam --country NL"));
     assert!(order.contains("<TwnNm>Amsterdam<") && !warnings.contains("address"), "{warnings}");
 
+    assert!(!warnings.contains("UTF-8") && !warnings.contains("past"), "{warnings}");
+    for (day, is_past) in [("2020-01-01", true), ("9999-01-01", false)] {
+        let (is_written, _, warnings) = run(&format!("{pay} --on {day}"));
+        assert!(is_written && warnings.contains("is in the past") == is_past, "{warnings}");
+    }
+    let old = b"id,name,account,amount\na,M\xfcller,DE89370400440532013000,1";
+    fs::write(directory.path().join("old.csv"), old).unwrap();
+    let (is_written, _, warnings) = run(&pay.replace("list.csv", "old.csv"));
+    assert!(is_written && warnings.contains("is not UTF-8"), "{warnings}");
+    assert!(warnings.contains("row 2: the order has `Muller`"), "{warnings}");
+
     let id = order.split("<MsgId>").nth(1).unwrap().split('<').next().unwrap();
     let statement = |amount: &str| {
         format!(
@@ -34,6 +45,9 @@ fn a_list_is_ordered_and_found_in_the_files_of_the_bank() {
     };
     save("all.xml", &statement("250.50"));
     save("part.xml", &statement("200.50"));
+    let stranger = "<TxDtls><Refs><EndToEndId>a</EndToEndId></Refs><RltdPties><CdtrAcct><Id>\
+         <IBAN>GB33BUKB20201555555555</IBAN></Id></CdtrAcct></RltdPties></TxDtls></NtryDtls>";
+    save("stranger.xml", &statement("200.50").replace("</NtryDtls>", stranger));
     save("other.xml", &statement("9.00"));
     save(
         "status.xml",
@@ -45,6 +59,7 @@ fn a_list_is_ordered_and_found_in_the_files_of_the_bank() {
     assert!(is_paid && lines.matches("-250.50").count() == 1, "{lines}");
     for (files, expected) in [
         ("part.xml status.xml", "attention:\nb: the bank has refused 50.00 EUR (AC01)\n"),
+        ("stranger.xml", "attention:\na: PAID TO ANOTHER ACCOUNT: the bank has paid to GB33"),
         ("status.xml", "a: 200.50 EUR are open\n"),
         ("other.xml", "a: perhaps paid with the booking of -9.00 EUR."),
     ] {

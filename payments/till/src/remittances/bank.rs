@@ -146,6 +146,8 @@ pub(crate) enum PayoutState {
     PaidTooMuch,
     /// The bank has paid, but the customer has the money back, too.
     PaidTwice,
+    /// The bank has paid, but to another account than the receiver's.
+    PaidToOtherAccount,
     /// The bank has accepted the payout, but has not booked it yet.
     Pending,
     /// The bank has refused the payout. The partner can still pay it, so only the merchant cancels it.
@@ -164,7 +166,7 @@ pub(crate) struct PayoutNews {
     pub(crate) state: PayoutState,
     /// What the receiver still has to get. It is negative if the bank has paid too much.
     pub(crate) open: Decimal,
-    /// The bank's reason for a refusal or a return, or the booking that is unclear.
+    /// The bank's reason for a refusal or a return, the booking that is unclear, or the other account.
     pub(crate) reason: Option<String>,
 }
 

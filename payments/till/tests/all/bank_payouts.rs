@@ -183,6 +183,22 @@ async fn a_refund_follows_what_the_bank_does() {
     assert_eq!(world.balances("remittances").await, 0);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_payout_to_another_account_is_reported_and_not_refunded() {
+    let world = World::with_lightning().await;
+    let (key, id) = world.paid_payout().await;
+    world.bank_order("").await;
+    let to = "</Refs><RltdPties><CdtrAcct><Id><Othr><Id>87654321</Id></Othr></Id></CdtrAcct></RltdPties>";
+    let file = statement(&[(&id, "-88.50", "1")]).replace("</Refs>", to);
+    for _ in 0..2 {
+        assert_eq!(world.bank_file(file.clone()).await, ["PaidToOtherAccount, 0.00 open"]);
+    }
+    assert_eq!(world.cancel_payout(&id, json!({ "bankRefused": true })).await.0, 409);
+    assert_eq!(world.bank_statement(&[(&id, "88.50", "2")]).await, ["Returned, 88.50 open"]);
+    assert_eq!(world.bank_file(file).await, Vec::<String>::new());
+    world.until_remittance(key, "The bank has returned the money.").await;
+}
+
 /// There, a payout looks as if it had come back.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_statement_of_a_receiver_is_refused() {

@@ -75,7 +75,8 @@ fn read(
     }
     let mut news = Vec::new();
     for ((id, mut known), finding) in all.into_iter().zip(findings.payments) {
-        let Finding { change, is_booked, is_new, sightings, reason, note, .. } = finding;
+        let Finding { change, is_booked, is_new, sightings, reason, note, other_account, .. } =
+            finding;
         let is_refused = matches!(note, Some(Note::Refused { .. }));
         if is_refused || !sightings.is_empty() {
             known.open += change;
@@ -85,7 +86,14 @@ fn read(
             store::put(&mut transaction.open_table(PAYOUTS)?, NAME, id.0, &known)?;
         }
         if is_booked {
-            news.extend(follow(transaction, id, &known, is_new, now)?);
+            let booked = follow(transaction, id, &known, is_new, now)?;
+            let is_paid = |state| matches!(state, PayoutState::Paid | PayoutState::PartlyPaid);
+            news.extend(booked.filter(|it| other_account.is_none() || !is_paid(it.state)));
+        }
+        // The money has left, so the payout counts as paid. Otherwise the merchant could refund it too.
+        if other_account.is_some() {
+            let (payout, state) = (known.payout.clone(), PayoutState::PaidToOtherAccount);
+            news.push(PayoutNews { id, payout, state, open: known.open, reason: other_account });
         }
         if let Some(note) = note {
             news.extend(tell(transaction, id, known, note)?);
