@@ -51,7 +51,7 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
     let BackupArgs { file, directory } = &args;
     Settings::read(directory)?;
     let shown = file.display();
-    let folder = file.parent().filter(|it| *it != "").unwrap_or(Path::new("."));
+    let folder = file.parent().filter(|it| !it.as_os_str().is_empty()).unwrap_or(Path::new("."));
     let folder = folder.canonicalize().with_context(|| format!("cannot write {shown}"))?;
     ensure!(
         !folder.starts_with(directory.canonicalize()?),

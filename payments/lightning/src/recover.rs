@@ -216,7 +216,9 @@ impl Recovery {
         }
         for amount in node.map(|node| closed_channels(node.ldk())).unwrap_or_default() {
             let same = coins.iter().position(|it| it.owner.is_channel() && it.amount == amount);
-            same.map(|index| coins.swap_remove(index));
+            if let Some(index) = same {
+                coins.swap_remove(index);
+            }
         }
         let old: Loss = read(&self.data, LOSS)?.unwrap_or_default();
         // Servers hide outputs that the mempool spends, but the mempool can still lose that transaction.

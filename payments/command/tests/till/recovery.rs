@@ -282,3 +282,29 @@ async fn a_withdrawal_that_the_network_forgets_is_replaced_and_booked_once() {
     let transfers = run(directory, "transfers");
     assert!(transfers.contains("paid to") && !transfers.contains(&first.unwrap()), "{transfers}");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_esplora_server_finds_coins_beyond_the_gap_of_the_wallet() {
+    let folder = tempfile::tempdir().unwrap();
+    // Bitcoin Core does not speak Esplora's protocol.
+    let (directory, bitcoin) = (folder.path(), Regtest::simulate().await.unwrap());
+    // The account of these words (BIP 84) is the wallet of the node.
+    let of_node = "tpubDC8msFGeGuwnKG9Upg7DM2b4DaRqg3CUZa5g8v2SRQ6K4NSkxUgd7HsL2XVWbVm39yBA4LAxysQAm397zwQSQoQgewGiYZqrA9DsP4zbQ1M";
+    let of_node = Payout::parse(of_node, Network::Regtest).unwrap();
+    fs::write(directory.join("paper"), format!("{}about", "abandon ".repeat(11))).unwrap();
+    for index in [450, 900] {
+        bitcoin.pay(&of_node.address(index), Amount::from_sat(40_000));
+    }
+    bitcoin.mine(1);
+    let (server, port) = (bitcoin.address(), free_port());
+    let options =
+        format!("--esplora http://{server} --lightning-listen 127.0.0.1:{port} --words paper");
+    assert!(
+        !run(directory, &format!("init --network regtest --payout {TPUB} {options}"))
+            .contains("abandon")
+    );
+    let output =
+        with_blocks(directory, &bitcoin, "recover", |output| output.contains("Found 80000 sat"));
+    let sat = bitcoin.coins_at(&address(0)).to_sat();
+    assert!((78_000..80_000).contains(&sat), "{sat}: {output}");
+}
