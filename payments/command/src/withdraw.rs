@@ -30,6 +30,7 @@ use crate::{
 };
 
 const LOOK: Duration = Duration::from_secs(1);
+const AFTER_FAILURE: Duration = Duration::from_secs(5);
 const NO_MONEY: &str = "there is no money in the Lightning node. After the loss of its database, `till recover` \
                         searches for its channels";
 pub(crate) const NO_PAYOUT: &str = "set `payout` in till.toml first: the public key (xpub) of the wallet that gets the \
@@ -107,10 +108,10 @@ struct Withdrawal<'a> {
 impl Withdrawal<'_> {
     async fn run(&self, is_forced: bool) -> anyhow::Result<()> {
         let Self { opened, node, payout, .. } = *self;
-        self.sync().await?;
+        let is_current = self.sync().await?;
         // The last run may have been interrupted before it recorded its transaction.
         withdrawals::book(&opened.shop, node, &withdrawals::list(node.ldk())).await?;
-        let is_empty = || node.balance().total == Msat::ZERO && !is_under_way(node);
+        let is_empty = || is_current && node.balance().total == Msat::ZERO && !is_under_way(node);
         if let Some(coins) = &opened.coins {
             match peg_out::run(opened, coins, payout).await {
                 Ok(()) if is_empty() => return Ok(()),
@@ -135,12 +136,15 @@ impl Withdrawal<'_> {
         Ok((planned.amount, allowed_receiver(&planned, shop.config().network)?))
     }
 
-    async fn sync(&self) -> anyhow::Result<()> {
+    /// Returns whether the node knows the newest block now. A failure ends with a pause.
+    async fn sync(&self) -> anyhow::Result<bool> {
         let node = self.node.clone();
-        if let Err(error) = spawn_blocking(move || blocks::sync(&node)).await? {
-            tracing::warn!(%error, "the Lightning node does not know the newest block yet");
-        }
-        Ok(())
+        let Err(error) = spawn_blocking(move || blocks::sync(&node)).await? else {
+            return Ok(true);
+        };
+        tracing::warn!(%error, "the Lightning node does not know the newest block yet");
+        sleep(AFTER_FAILURE).await;
+        Ok(false)
     }
 
     /// Works until the last transaction is final.
@@ -183,8 +187,7 @@ impl Withdrawal<'_> {
             } else if !was_empty {
                 // For a moment, the output of a close is in none of the node's sums.
                 sleep(LOOK).await;
-                self.sync().await?;
-                was_empty = true;
+                was_empty = self.sync().await?;
                 continue;
             } else {
                 ensure!(!booked.is_empty(), "the money in the Lightning node is less than its fee");

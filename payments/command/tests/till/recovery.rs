@@ -11,7 +11,7 @@ use bitcoin::{Address, Amount, Network};
 use serde_json::{Value, json};
 use warpline_lightning::LocalNetwork;
 use warpline_regtest::Regtest;
-use warpline_testkit::free_port;
+use warpline_testkit::{Service, free_port};
 use warpline_till::Payout;
 
 use crate::{Serving, TPUB, call, init, init_lightning, lightning_request, printed, till, until};
@@ -303,8 +303,19 @@ async fn an_esplora_server_finds_coins_beyond_the_gap_of_the_wallet() {
         !run(directory, &format!("init --network regtest --payout {TPUB} {options}"))
             .contains("abandon")
     );
-    let output =
-        with_blocks(directory, &bitcoin, "recover", |output| output.contains("Found 80000 sat"));
+    let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
+    let mut recover = Service::start(command.current_dir(directory).arg("recover")).unwrap();
+    assert!(recover.announced("Found").contains("80000"));
+    until("the transaction that collects them", || !bitcoin.is_pool_empty());
+    drop(recover);
+    // The simulated server lacks requests of LDK, so a node takes over.
+    let settings = directory.join("till/till.toml");
+    let node = format!(
+        "[node]\nhost = \"127.0.0.1\"\nport = {}\nuser = \"a\"\npassword = \"b\"\n",
+        server.port()
+    );
+    fs::write(&settings, fs::read_to_string(&settings).unwrap() + &node).unwrap();
+    let output = with_blocks(directory, &bitcoin, "recover", |output| output.contains("Found"));
     let sat = bitcoin.coins_at(&address(0)).to_sat();
     assert!((78_000..80_000).contains(&sat), "{sat}: {output}");
 }
