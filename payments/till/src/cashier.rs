@@ -6,6 +6,7 @@
 
 mod approval;
 mod coins;
+mod cover;
 mod refunds;
 mod screening;
 
@@ -22,8 +23,8 @@ use tokio::{
 };
 use warpline_money::{MAX_FLIGHT_S, Msat, Price, RefundError, TransferState, TransferStep, Unit};
 
-pub(crate) use self::refunds::RefundOptions;
 pub use self::screening::Background;
+pub(crate) use self::{cover::hold_uncovered, refunds::RefundOptions};
 use crate::{
     Attempt, Balance, CoinWallet, KeyInfo, MarketRate, Once, Order, Purpose, RatesError, Returns,
     Shop, Transfer, TransferId, Wallet,
@@ -272,19 +273,12 @@ impl Cashier {
         id: TransferId,
         by: &KeyInfo,
     ) -> Result<Transfer, CashierError> {
-        let step = TransferStep::PaidByHand { at: self.shop.now().time };
-        self.step(id, step, Cause::key(&by.label)).await
-    }
-
-    async fn step(
-        &self,
-        id: TransferId,
-        step: TransferStep,
-        cause: Cause,
-    ) -> Result<Transfer, CashierError> {
-        let now = self.shop.now().time;
-        let step = move |it: &WriteTransaction| transfers::step_by(it, id, now, step, cause);
-        self.changed(id, self.shop.store().write(step).await?)
+        let (at, cause) = (self.shop.now().time, Cause::key(&by.label));
+        let paid = move |transaction: &WriteTransaction| {
+            cover::admit_paid(transaction, id)?;
+            transfers::step_by(transaction, id, at, TransferStep::PaidByHand { at }, cause)
+        };
+        self.changed(id, self.shop.store().write(paid).await?)
     }
 
     /// The result of a step. It is `None` if the step was impossible.

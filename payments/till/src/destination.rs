@@ -4,6 +4,7 @@
 //! when it reads the text. So the policy decides about the receiver that gets the money, and its list needs each
 //! address only once.
 
+mod check;
 mod link;
 
 use std::str::FromStr as _;
@@ -13,7 +14,7 @@ use bitcoin::{Address, address::NetworkUnchecked};
 use warpline_money::Msat;
 
 use self::link::Link;
-pub(crate) use self::link::LinkError;
+pub(crate) use self::{check::Payable, link::LinkError};
 use crate::options::Method;
 
 /// The longest text in bytes. Offers are long.

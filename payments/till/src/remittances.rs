@@ -76,6 +76,7 @@ pub(crate) fn follow(
     record: &Record,
     now: Now,
 ) -> Result<(), StoreError> {
+    cashier::hold_uncovered(transaction, record, now)?;
     let Some(remittance) = &record.remittance else { return Ok(()) };
     // A merchant can mark an invoice as settled, but that moves no money.
     let decision = record.invoice.decision.filter(|it| *it == Decision::Invalid);

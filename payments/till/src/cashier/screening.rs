@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warpline_money::{Msat, TransferState, TransferStep, Unit, Verdict};
 
-use super::{Cashier, CashierError};
+use super::{Cashier, CashierError, cover};
 use crate::{
     KeyInfo, Purpose, Record, Transfer, TransferId,
     audit::{self, Cause},
@@ -91,7 +91,7 @@ impl Cashier {
     /// request. If the transfer only waits for an approval, the policy decides about it next.
     ///
     /// # Errors
-    /// Fails unless the transfer is held.
+    /// Fails unless the transfer is held, and the final payments of its invoice cover it.
     pub async fn release(
         &self,
         id: TransferId,
@@ -99,10 +99,17 @@ impl Cashier {
         reason: &str,
         by: &KeyInfo,
     ) -> Result<Transfer, CashierError> {
-        match self.awaits_approval(id)? {
-            true => self.approve_for(id, cause(name, reason, by)).await,
-            false => self.step(id, TransferStep::Release, cause(name, reason, by)).await,
+        let (now, cause) = (self.shop.now().time, cause(name, reason, by));
+        if self.awaits_approval(id)? {
+            return self.approve_for(id, cause).await;
         }
+        let release = move |transaction: &WriteTransaction| {
+            if cover::must_stay(transaction, id)? {
+                return Ok(Err(CashierError::WrongState(cover::OBJECTION)));
+            }
+            transfers::step_by(transaction, id, now, TransferStep::Release, cause).map(Ok)
+        };
+        self.changed(id, self.shop.store().write(release).await??)
     }
 
     /// Decides that the money of a transfer does not leave. `name` and `reason` can be empty. After an

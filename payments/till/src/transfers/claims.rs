@@ -7,7 +7,7 @@ use warpline_money::{TransferState, TransferStep};
 use super::{TransferOptions, get_in, put, step};
 use crate::{
     Background, RefundKey, Shop, Transfer,
-    destination::{self, Destination, UNREADABLE},
+    destination::{self, Destination, Payable, UNREADABLE},
     options::Method,
     store::StoreError,
 };
@@ -30,10 +30,16 @@ impl Shop {
     ) -> Result<bool, StoreError> {
         let Some(Transfer { id, .. }) = self.refund(key)? else { return Ok(false) };
         let (text, has_lightning, now) = (to.to_owned(), self.has_lightning(), self.now().time);
+        let payable = Payable {
+            network: self.config().network,
+            // A cashier can have a wallet although the shop receives nothing by Lightning.
+            has_lightning: has_lightning || self.quotes().probe.get().is_some(),
+            has_accounts: self.config().coins.is_some(),
+        };
         let named = move |transaction: &WriteTransaction| {
             let Some(transfer) = get_in(transaction, id)? else { return Ok(false) };
             let options = TransferOptions::of(transaction, id)?;
-            let (to, problem) = match choose(&text, has_lightning, &options) {
+            let (to, problem) = match choose(&text, has_lightning, payable, &options) {
                 Ok(to) => (to, None),
                 Err(problem) => (UNREADABLE.to_owned(), Some(problem)),
             };
@@ -63,9 +69,17 @@ impl Shop {
 
 /// The receiver in a customer's `text`, or a sentence that says why the refund cannot go there.
 /// The customer has seen the amount of the refund, so that of a link does not count.
-fn choose(text: &str, has_lightning: bool, options: &TransferOptions) -> Result<String, String> {
+fn choose(
+    text: &str,
+    has_lightning: bool,
+    payable: Payable,
+    options: &TransferOptions,
+) -> Result<String, String> {
     let by_lightning = has_lightning && options.allows(Method::Lightning);
     let destination = Destination::read(text, by_lightning).map_err(|it| it.to_string())?;
+    if !destination.to.is_empty() {
+        payable.check(text, &destination.to)?;
+    }
     if options.allows(destination.method()) {
         return Ok(destination.to);
     }

@@ -66,7 +66,7 @@ async fn a_customer_takes_a_refund_once() {
     let path = format!("/refund/{id}");
     let page = world.post(&path, "to=nonsense").await.1;
     assert!(page.contains("5\u{202f}000 sat"), "{page}");
-    world.until_page(id, "This is not a Lightning invoice.").await;
+    world.until_page(id, "This is not an address that the shop can read.").await;
     world.post(&path, "to=lnfail").await;
     world.until_page(id, "There is no way to this node.").await;
     // The customer opens the page twice, and sends both forms.
@@ -393,4 +393,68 @@ async fn requests_and_forms_with_too_many_values_are_refused() {
         assert!(answer.to_string().contains("too many JSON values"), "{path}: {answer}");
     }
     assert_eq!(world.post("/refund/a", &("a&".repeat(32 << 10) + "a")).await.0, 413);
+}
+
+const ADDRESS: &str = "bcrt1qw508d6qejxtdg4y5r3zarvary0c5xw7kygt080";
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_refund_does_not_outlive_its_payment() {
+    let world = World::with_lightning().await;
+    let invoice = world.invoice("100", "EUR").await;
+    let payment = world.pay(invoice, 200_000);
+    world.bitcoin.mine(1);
+    world.until_status(invoice, "Settled").await;
+    let part =
+        json!({ "refundVariant": "Custom", "customAmount": 50_000, "customCurrency": "sat" });
+    let (by_hand, open) =
+        (world.refund(invoice, part.clone()).await.1, world.refund(invoice, part).await.1);
+    world.post(&format!("/refund/{}", key(&by_hand)), &format!("to={ADDRESS}")).await;
+    world.until_page(key(&by_hand), "The shop will send the money").await;
+
+    world.bitcoin.remove_blocks(1);
+    assert!(world.bitcoin.forget(payment));
+    world.bitcoin.mine_empty(2);
+    let is_lost = || world.record(invoice).invoice.final_payments(world.shop.height()).count() == 0;
+    world.until_later("a lost payment", is_lost).await;
+    world.post(&format!("/refund/{}", key(&open)), "to=lncustomer").await;
+    let path =
+        |refund: &Value, action| format!("/payouts/{}{action}", refund["id"].as_str().unwrap());
+    let decision = json!({ "name": "Ana", "reason": "checked" });
+    for refund in [&by_hand, &open] {
+        world.until_page(key(refund), "has to confirm the payment").await;
+        let held = world.call("GET", &path(refund, ""), Value::Null).await.1;
+        assert!(held["problem"].as_str().unwrap().contains("no longer cover"), "{held}");
+        let (status, error) = world.call("POST", &path(refund, "/release"), decision.clone()).await;
+        assert!(status == 409 && error.to_string().contains("no longer cover"), "{error}");
+    }
+    assert_eq!(world.payments(), []);
+    // The merchant can have paid only the first one before the hold.
+    assert_eq!(world.call("POST", &path(&open, "/mark-paid"), Value::Null).await.0, 409);
+    assert_eq!(world.call("POST", &path(&by_hand, "/mark-paid"), Value::Null).await.0, 200);
+
+    world.pay(invoice, 200_000);
+    world.bitcoin.mine(1);
+    world.until_later("a new payment", || !is_lost()).await;
+    assert_eq!(world.call("POST", &path(&open, "/release"), decision).await.0, 200);
+    world.until_page(key(&open), "The money was sent.").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_customer_learns_at_once_what_is_wrong_with_an_address() {
+    let mut world = World::with_lightning().await;
+    let coins = CoinPayout { addresses: Accounts::new(&[7; 64]).addresses(), chain_id: 1 };
+    world.reopen(|_| {}, |config| config.coins = Some(coins)).await;
+    let path = format!("/refund/{}", world.open_refund(5_000).await);
+    for (to, cause) in [
+        ("hello", "not an address that the shop can read"),
+        (&ADDRESS.replace("080", "08q"), "bitcoin address has a typing error"),
+        ("bc1qw508d6qejxtdg4y5r3zarvary0c5xw7kv8f3t4", "another network"),
+        ("1BoatSLRHtKNngkdXEeobR76b53LETtpyt", "bitcoin address has a typing error"),
+        ("0x5aAeb6053F3E94C9b9A09f33669435E7Ef1BeAee", "account has a typing error"),
+    ] {
+        let page = world.post(&path, &format!("to={to}")).await.1;
+        assert!(page.contains(cause), "{to}: {page}");
+    }
+    let log = world.call("GET", "/stores/till/audit.csv", Value::Null).await.1.to_string();
+    assert!(log.contains("refund failed") && !log.contains("refund allowed"), "{log}");
 }

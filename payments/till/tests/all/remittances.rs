@@ -338,3 +338,27 @@ async fn all_money_arrives_or_comes_back() {
     let left = received - paid.iter().map(|(_, amount)| amount.get() + 7).sum::<u64>();
     assert_eq!(world.balances("lightning").await, i64::try_from(left).unwrap());
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_remittance_does_not_leave_after_its_payment_is_lost() {
+    let world = World::with_policy("echo hold", std::time::Duration::from_secs(60)).await;
+    let (key, record) = world.remittance("lnana").await;
+    world.pay(record.id, 200_000);
+    world.bitcoin.mine(1);
+    let onward = || world.shop.transfers_of(record.id).unwrap().pop();
+    let is_held = |it: warpline_till::Transfer| {
+        matches!(it.state, warpline_money::TransferState::Held { .. })
+    };
+    world.until("a hold", || onward().is_some_and(is_held)).await;
+    let release = format!("/payouts/{}/release", onward().unwrap().id);
+    let decision = json!({ "name": "Ana", "reason": "checked" });
+    world.bitcoin.remove_blocks(1);
+    world.bitcoin.mine_empty(2);
+    world.until_status(record.id, "Processing").await;
+    let (status, error) = world.call("POST", &release, decision.clone()).await;
+    assert!(status == 409 && error.to_string().contains("no longer cover"), "{error}");
+    world.bitcoin.mine(1);
+    world.until_status(record.id, "Settled").await;
+    assert_eq!(world.call("POST", &release, decision).await.0, 200);
+    world.until_remittance(key, "arrived at lnana.").await;
+}

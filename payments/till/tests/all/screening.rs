@@ -180,7 +180,7 @@ async fn a_customer_cannot_name_destinations_without_end() {
     let world = World::with_lightning().await;
     let refund = world.open_refund(5_000).await;
     let mut attempts = 0;
-    while world.shop.take_refund(refund, "nonsense", Map::new()).await.unwrap() {
+    while world.shop.take_refund(refund, "lnfail", Map::new()).await.unwrap() {
         attempts += 1;
         let state = || world.shop.refund(refund).unwrap().unwrap().state;
         world.until("the end", || matches!(state(), TransferState::Open { .. })).await;

@@ -1,0 +1,62 @@
+//! Finds the mistakes in a receiver that the shop can see without a wallet.
+
+use bitcoin::{Address, Network, address::NetworkUnchecked};
+
+/// The receivers that a shop can pay.
+#[derive(Clone, Copy)]
+pub(crate) struct Payable {
+    /// The network of bitcoin addresses.
+    pub(crate) network: Network,
+    pub(crate) has_lightning: bool,
+    /// Whether the shop has coins of a chain.
+    pub(crate) has_accounts: bool,
+}
+
+impl Payable {
+    /// Checks the receiver `to` that the shop has read in `text`. The error is a sentence for its author.
+    pub(crate) fn check(self, text: &str, to: &str) -> Result<(), String> {
+        if let Ok(address) = to.parse::<Address<NetworkUnchecked>>() {
+            return match address.is_valid_for_network(self.network) {
+                true => Ok(()),
+                false => Err(format!(
+                    "This address belongs to another network. The shop pays on the network `{}`.",
+                    self.network
+                )),
+            };
+        }
+        let ways = match (self.has_lightning, self.has_accounts) {
+            (false, false) => "bitcoin addresses",
+            (false, true) => "bitcoin addresses and accounts on its chain",
+            (true, false) => "Lightning wallets and bitcoin addresses",
+            (true, true) => "Lightning wallets, bitcoin addresses and accounts on its chain",
+        };
+        let only = format!("This shop pays only to {ways}.");
+        let mistake =
+            |what| format!("This {what} has a typing error. Copy it from your wallet again.");
+        match () {
+            () if to.starts_with("ln") || to.contains('@') => {
+                self.has_lightning.then_some(()).ok_or(only)
+            }
+            () if to.starts_with("0x") && !self.has_accounts => Err(only),
+            () if to.starts_with("0x") => {
+                is_account(text.trim(), to).then_some(()).ok_or_else(|| mistake("account"))
+            }
+            () if resembles_address(to) => Err(mistake("bitcoin address")),
+            () => Err(format!("This is not an address that the shop can read. It pays to {ways}.")),
+        }
+    }
+}
+
+/// Whether `to` is an account. If its `text` has small and capital letters, they are a checksum (EIP-55).
+fn is_account(text: &str, to: &str) -> bool {
+    let Ok(account) = to.parse::<alloy_primitives::Address>() else { return false };
+    let Some(digits) = text.strip_prefix("0x") else { return true };
+    let is_mixed = digits.contains(char::is_lowercase) && digits.contains(char::is_uppercase);
+    !is_mixed || account.to_checksum(None) == text
+}
+
+/// Whether a text in small letters starts like a SegWit address, or has the form of an older one.
+fn resembles_address(to: &str) -> bool {
+    ["bc1", "tb1", "bcrt1"].iter().any(|start| to.starts_with(start))
+        || (to.starts_with(['1', '2', '3', 'm', 'n']) && (25..=36).contains(&to.len()))
+}
