@@ -12,10 +12,9 @@ use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use jiff::{civil::Date, tz::TimeZone};
 use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
-use rust_decimal::Decimal;
 use serde_json::{Value, json};
 use warpline_http::{Client, Failure, Header, Request, Settings};
-use warpline_money::Price;
+use warpline_money::{Price, Unit};
 use warpline_till::{Links, Permission};
 
 use crate::config::Access;
@@ -215,7 +214,7 @@ pub struct BooksArgs {
     currency: Option<String>,
     /// The price of one bitcoin, for bookings whose price the shop does not know.
     #[arg(long, value_name = "PRICE", requires = "currency")]
-    rate: Option<Decimal>,
+    rate: Option<String>,
     /// Write a statement of your account with this issued money instead, for bank formats.
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["currency", "rate"])]
     token: Option<Address>,
@@ -232,8 +231,8 @@ pub(crate) fn books(args: &BooksArgs, access: &Access) -> anyhow::Result<()> {
     if let Some(currency) = &args.currency {
         query.append_pair("currency", currency);
     }
-    if let Some(rate) = args.rate {
-        query.append_pair("rate", &rate.to_string());
+    if let Some((rate, currency)) = args.rate.as_ref().zip(args.currency.as_ref()) {
+        query.append_pair("rate", &read_rate(rate, currency)?.amount().to_string());
     }
     if let Some(token) = args.token {
         query.append_pair("token", &token.to_string());
@@ -248,11 +247,27 @@ pub(crate) fn books(args: &BooksArgs, access: &Access) -> anyhow::Result<()> {
     print_file(&send(access, "GET", &path, None, None)?)
 }
 
+/// Reads the price of one bitcoin as a person types it.
+fn read_rate(text: &str, currency: &str) -> anyhow::Result<Price> {
+    let unit: Unit = currency.parse().context("cannot read --currency")?;
+    let rate = Price::read(text, Some(unit)).context("cannot read --rate")?;
+    ensure!(
+        rate.unit() == unit,
+        "--rate is in {}, but --currency is {}",
+        rate.unit().code(),
+        unit.code()
+    );
+    Ok(rate)
+}
+
 /// The query for a period, whose last day belongs to it.
 pub(crate) fn period(
     since: Option<Date>,
     until: Option<Date>,
 ) -> anyhow::Result<form_urlencoded::Serializer<'static, String>> {
+    if let Some((since, until)) = since.zip(until) {
+        ensure!(since <= until, "--since {since} is later than --until {until}");
+    }
     let start =
         |date: Date| Ok::<_, jiff::Error>(date.to_zoned(TimeZone::UTC)?.timestamp().as_second());
     let mut query = form_urlencoded::Serializer::new(String::new());
@@ -344,4 +359,31 @@ fn send_bytes(
         message: message.unwrap_or("the shop refuses the request").to_owned(),
     }
     .into())
+}
+
+#[cfg(test)]
+mod tests {
+    use jiff::civil::date;
+
+    use super::*;
+
+    #[test]
+    fn a_rate_has_one_meaning() {
+        for text in ["81250", "81,250.00", "81.250,00 €", "81 250"] {
+            assert_eq!(read_rate(text, "EUR").unwrap().amount(), 81_250.into(), "{text}");
+        }
+        for (text, cause) in [("81.250", "81250"), ("81,250", "81250"), ("81250 USD", "is in USD")]
+        {
+            let error = format!("{:#}", read_rate(text, "EUR").unwrap_err());
+            assert!(error.contains(cause), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_period_does_not_end_before_its_start() {
+        let (first, second) = (Some(date(2026, 1, 1)), Some(date(2026, 1, 2)));
+        assert!(period(first, first).is_ok());
+        let error = period(second, first).err().unwrap().to_string();
+        assert_eq!(error, "--since 2026-01-02 is later than --until 2026-01-01");
+    }
 }

@@ -13,6 +13,7 @@ mod invoices;
 mod keys;
 mod members;
 mod payouts;
+mod period;
 mod quotes;
 mod refunds;
 mod search;

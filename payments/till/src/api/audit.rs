@@ -8,7 +8,7 @@ use axum::{
 };
 use serde_json::{Value, json};
 
-use super::{Caller, error::ApiError, members::Members};
+use super::{Caller, error::ApiError, members::Members, period};
 use crate::{
     Permission, Shop,
     audit::{Format, Selection},
@@ -55,10 +55,11 @@ async fn export(
 ) -> Result<String, ApiError> {
     caller.can(Permission::View)?;
     let mut query = Members::of_query(query);
+    let period = period::read(&mut query)?;
     let selection = Selection {
         about: query.get("about")?,
-        since: query.get("startDate")?.unwrap_or(0),
-        until: query.get("endDate")?.unwrap_or(u64::MAX),
+        since: period.since.unwrap_or(0),
+        until: period.until,
     };
     query.end()?;
     Ok(shop.export_audit_log(&selection, format, &caller.info.label).await?)

@@ -10,20 +10,15 @@ use jiff::Timestamp;
 use rust_decimal::Decimal;
 use warpline_money::{Currency, Price, Rate, Unit};
 
-use super::{Caller, error::ApiError, members::Members};
+use super::{Caller, error::ApiError, members::Members, period};
 use crate::{
     Permission, Shop,
-    books::{Entry, Period, StatementError, Valuation},
+    books::{Entry, StatementError, Valuation},
     issued::IssuedEntry,
 };
 
 /// The longest number of an account in ISO 20022.
 const MAX_ACCOUNT: usize = 34;
-
-fn period(query: &mut Members) -> Result<Period, ApiError> {
-    let until = query.get("endDate")?.unwrap_or(u64::MAX);
-    Ok(Period { since: query.get("startDate")?, until })
-}
 
 /// Bitcoin valued in a currency.
 fn valuation(unit: Unit, rate: Option<Decimal>) -> Result<Valuation, ApiError> {
@@ -42,7 +37,7 @@ pub(super) async fn table(
 ) -> Result<Response, ApiError> {
     caller.can(Permission::View)?;
     let mut query = Members::of_query(query);
-    let (period, rate) = (period(&mut query)?, query.number("rate")?);
+    let (period, rate) = (period::read(&mut query)?, query.number("rate")?);
     let unit = query.get("currency")?.or_else(|| rate.map(|_| shop.config().currency));
     let valuation = unit.map(|unit| valuation(unit, rate)).transpose()?;
     query.refuse("token", "the table has all money: choose a bank format for one token")?;
@@ -79,7 +74,7 @@ pub(super) async fn statement(
 ) -> Result<Response, ApiError> {
     caller.can(Permission::View)?;
     let mut query = Members::of_query(query);
-    let (period, format) = (period(&mut query)?, query.get::<String>("format")?);
+    let (period, format) = (period::read(&mut query)?, query.get::<String>("format")?);
     let (token, currency) = (query.get::<Address>("token")?, query.get("currency")?);
     let rate = query.number("rate")?;
     let account = query.get("account")?.unwrap_or_else(|| "till".to_owned());

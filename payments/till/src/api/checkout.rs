@@ -4,7 +4,10 @@ use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use serde_json::{Value, json};
 use warpline_money::Msat;
 
-use super::{error::ApiError, members::Members};
+use super::{
+    error::ApiError,
+    members::{Members, Topic},
+};
 use crate::{
     Record, Shop,
     options::{InvoiceOptions, Method},
@@ -35,6 +38,19 @@ const MONITORING: &str = "checkout.monitoringMinutes";
 /// The members that concern money. They are an error outside `checkout`.
 pub(super) const PATHS: [&str; 6] =
     [SPEED, TOLERANCE, METHODS, FIRST_METHOD, EXPIRATION, MONITORING];
+/// The subjects of an invoice that no unknown member may concern. The first one that fits counts.
+pub(super) const TOPICS: [Topic; 10] = [
+    (&["toleran", "underpa"], TOLERANCE),
+    (&["currenc", "denomination"], "currency"),
+    (&["amount", "price", "total"], "amount"),
+    (&["unit", "sats", "satoshi", "fiat"], "currency"),
+    (&["expir", "ttl", "timeout", "validfor", "validuntil", "validity", "lifetime"], EXPIRATION),
+    (&["monitoring"], MONITORING),
+    (&["confirmations", "confs", "minconf", "speed"], SPEED),
+    (&["defaultpayment", "defaultmethod"], FIRST_METHOD),
+    (&["method", "paymenttype", "paymentoption"], METHODS),
+    (&["order"], "metadata.orderId"),
+];
 
 /// What a request chooses.
 pub(super) struct Checkout {
@@ -64,7 +80,7 @@ impl Checkout {
         };
         members.refuse("checkout.explicitRateScript", "the shop uses its own sources of rates")?;
         members.skip(&["checkout.lazyPaymentMethods"]);
-        members.end_with_extras(&["amount", "currency"])?;
+        members.end_with_topics(&["amount", "currency"], &TOPICS)?;
         check_methods(&options, &shop.methods())?;
         Ok(Self { valid_for_s, redirect_url, options })
     }

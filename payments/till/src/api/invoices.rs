@@ -5,7 +5,7 @@ use axum::{
     extract::{Path, RawQuery, State},
     http::HeaderMap,
 };
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 use warpline_money::{Decision, Price, Unit};
 
 use super::{
@@ -41,7 +41,11 @@ pub(super) async fn create(
     if request.get::<String>("type")?.is_some_and(|it| it.eq_ignore_ascii_case("TopUp")) {
         return Err(ApiError::invalid("type", NO_AMOUNT));
     }
-    request.end_with_extras(&checkout::PATHS)?;
+    // A member that only repeats the metadata loses nothing.
+    request.skip_unchanged(
+        &json!({ "orderId": metadata.get("orderId"), "orderUrl": metadata.get("orderUrl") }),
+    );
+    request.end_with_topics(&checkout::PATHS, &checkout::TOPICS)?;
     let amount = amount.ok_or_else(|| ApiError::invalid("amount", NO_AMOUNT))?;
     let unit = match &currency {
         Some(code) => code.trim().parse().map_err(|error| ApiError::invalid("currency", error))?,

@@ -18,6 +18,9 @@ use super::error::ApiError;
 /// Longer names are cut, because errors repeat them.
 const MAX_NAME: usize = 64;
 
+/// The starts of the words for a subject, in small letters, and the path of the member for it.
+pub(super) type Topic = (&'static [&'static str], &'static str);
+
 /// The members that a handler has not read yet. Each method takes the path of a member for its
 /// errors, such as `checkout.speedPolicy`.
 #[derive(Default)]
@@ -176,10 +179,25 @@ impl Members {
     /// Refuses the unread members that look like a typing error, or like one of the paths
     /// `elsewhere`. Clients send others that only their own server knows.
     pub(super) fn end_with_extras(self, elsewhere: &[&'static str]) -> Result<(), ApiError> {
-        for (name, _) in &self.left {
+        self.end_with_topics(elsewhere, &[])
+    }
+
+    /// The same, and refuses the unread members whose names concern one of the `topics`.
+    pub(super) fn end_with_topics(
+        self,
+        elsewhere: &[&'static str],
+        topics: &[Topic],
+    ) -> Result<(), ApiError> {
+        for (name, value) in &self.left {
             let mut paths = self.known.iter().chain(elsewhere);
             if let Some(path) = paths.find(|path| resembles(name, last(path))) {
                 return Err(ApiError::invalid(name, format!("write `{path}` for `{name}`")));
+            }
+            let is_empty = value == "" || value.as_array().is_some_and(Vec::is_empty);
+            let topic = topics.iter().find(|(stems, _)| stems.iter().any(|it| mentions(name, it)));
+            if let Some((_, path)) = topic.filter(|_| !is_empty) {
+                let problem = format!("the shop cannot obey `{name}` here: use `{path}`");
+                return Err(ApiError::invalid(name, problem));
             }
         }
         Ok(())
@@ -241,4 +259,16 @@ fn resembles(name: &str, known: &str) -> bool {
     let (name, known) = (plain(name), plain(known));
     let errors = if known.len() > 8 { 2 } else { 1 };
     name.len().abs_diff(known.len()) <= errors && strsim::osa_distance(&name, &known) <= errors
+}
+
+/// Whether a word of `name` starts with `stem`. So `priceUnit` mentions `unit`, and `community` does not.
+/// A long stem counts anywhere, as in `totalamount`.
+fn mentions(name: &str, stem: &str) -> bool {
+    let mut previous = '_';
+    let mut words = name.char_indices().filter(|&(_, letter)| {
+        let before = std::mem::replace(&mut previous, letter);
+        !before.is_alphabetic() || (before.is_lowercase() && letter.is_uppercase())
+    });
+    (stem.len() > 5 && plain(name).contains(stem))
+        || words.any(|(start, _)| plain(&name[start..]).starts_with(stem))
 }

@@ -9,7 +9,7 @@ use axum::{
 use serde_json::Value;
 use warpline_money::Status;
 
-use super::{Caller, error::ApiError, format, members::Members};
+use super::{Caller, error::ApiError, format, members::Members, period};
 use crate::{Permission, Record, Shop};
 
 /// The most invoices in one answer.
@@ -46,17 +46,14 @@ struct Filter {
 
 impl Filter {
     fn read(query: &mut Members) -> Result<Self, ApiError> {
-        let filter = Self {
+        let period = period::read(query)?;
+        Ok(Self {
             orders: query.list("orderId")?,
             statuses: query.list("status")?,
             text: query.get::<String>("textSearch")?.map(|text| text.trim().to_lowercase()),
-            from: time(query, "startDate")?.unwrap_or(0),
-            until: time(query, "endDate")?.unwrap_or(u64::MAX),
-        };
-        match filter.from <= filter.until {
-            true => Ok(filter),
-            false => Err(ApiError::invalid("startDate", "`startDate` is after `endDate`")),
-        }
+            from: period.since.unwrap_or(0),
+            until: period.until,
+        })
     }
 
     fn accepts(&self, shop: &Shop, record: &Record) -> bool {
@@ -69,11 +66,6 @@ impl Filter {
             && (self.statuses.is_empty() || self.statuses.iter().any(has_status))
             && self.text.as_ref().is_none_or(has_text)
     }
-}
-
-fn time(query: &mut Members, name: &'static str) -> Result<Option<u64>, ApiError> {
-    let time = query.get::<String>(name)?.map(|text| text.parse()).transpose();
-    time.map_err(|_| ApiError::invalid(name, "expected a time in Unix seconds"))
 }
 
 /// The texts by whose start `textSearch` finds an invoice.

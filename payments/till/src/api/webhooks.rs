@@ -6,7 +6,11 @@ use axum::{
 };
 use serde_json::{Value, json};
 
-use super::{Caller, error::ApiError, members::Members};
+use super::{
+    Caller,
+    error::ApiError,
+    members::{Members, Topic},
+};
 use crate::{
     Permission, Shop, id,
     webhooks::{self, Delivery, Webhook},
@@ -17,6 +21,12 @@ const MAX_DELIVERIES: usize = 1_000;
 const DEFAULT_DELIVERIES: usize = 20;
 const WEBHOOK: &str = "webhook";
 const SPECIFIC: &str = "authorizedEvents.specificEvents";
+/// The subjects of a webhook that no unknown member may concern.
+const TOPICS: [Topic; 3] = [
+    (&["event", "types", "topic"], SPECIFIC),
+    (&["everything"], "authorizedEvents.everything"),
+    (&["secret"], "secret"),
+];
 /// The other types of BTCPay Server. Plugins name them beside those that the shop sends.
 const UNSENT: [&str; 8] = [
     "InvoiceRefund",
@@ -44,13 +54,13 @@ fn read(mut request: Members, id: String, old: Option<Webhook>) -> Result<Webhoo
         is_retried: request.flag("automaticRedelivery")?.unwrap_or(true),
         types: types(request.inner("authorizedEvents")?)?,
     };
-    request.end_with_extras(&[SPECIFIC]).map(|()| webhook)
+    request.end_with_topics(&[SPECIFIC], &TOPICS).map(|()| webhook)
 }
 
 /// The wanted types; `None` for all. A misspelt type would never be sent, and orders would wait.
 fn types(mut events: Members) -> Result<Option<Vec<String>>, ApiError> {
     let (everything, names) = (events.flag("authorizedEvents.everything")?, events.list(SPECIFIC)?);
-    events.end_with_extras(&[])?;
+    events.end_with_topics(&[], &TOPICS)?;
     if everything.unwrap_or(names.is_empty()) {
         return Ok(None);
     }

@@ -209,6 +209,10 @@ async fn a_search_obeys_or_refuses_each_filter() {
         ("invoices?itemCode=tea", "itemCode"),
         ("invoices?startDate=2026-01-01", "startDate"),
         ("invoices?startDate=2&endDate=1", "startDate"),
+        ("invoices?startDate=1790000000000", "startDate"),
+        ("books.csv?endDate=1790000000000", "endDate"),
+        ("books.xml?startDate=2&endDate=1", "startDate"),
+        ("audit.csv?startDate=1790000000000", "startDate"),
         ("books.csv?since=1", "since"),
         ("audit.csv?order=1042", "order"),
     ] {
@@ -218,4 +222,42 @@ async fn a_search_obeys_or_refuses_each_filter() {
     world.pay_part(&world.record(id), Msat::from_sat(100_000).get()).await;
     let books = get(&world, "/stores/till/books.csv").await;
     assert!(books.as_str().unwrap().contains(&format!("{id},1042,")), "{books}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_unknown_member_about_money_is_refused_with_the_right_name() {
+    let world = World::new().await;
+    for (name, right) in [
+        ("currencyCode", "currency"),
+        ("unit", "currency"),
+        ("unit_price", "amount"),
+        ("totalamount", "amount"),
+        ("orderId", "metadata.orderId"),
+        ("expiration", "checkout.expirationMinutes"),
+        ("expiryMinutes", "checkout.expirationMinutes"),
+        ("confirmations", "checkout.speedPolicy"),
+        ("tolerance", "checkout.paymentTolerance"),
+        ("allowedMethods", "checkout.paymentMethods"),
+    ] {
+        for body in [json!({ "amount": 10, name: "6" }), with(json!({ name: 6 }))] {
+            let (status, error) = world.call("POST", INVOICES, body).await;
+            assert_eq!((status, &error[0]["path"]), (422, &json!(name)), "{error}");
+            assert!(error.to_string().contains(&format!("use `{right}`")), "{error}");
+        }
+    }
+    let hook = json!({ "url": "http://127.0.0.1:1/", "events": ["InvoiceSettled"] });
+    let (status, error) = world.call("POST", "/stores/till/webhooks", hook).await;
+    assert!(status == 422 && error.to_string().contains("specificEvents"), "{error}");
+
+    let mut body = with(json!({
+        "lazyPaymentMethods": true,
+        "requiresRefundEmail": false,
+        "redirectAutomatically": true,
+        "defaultLanguage": "en",
+        "checkoutType": "V2",
+    }));
+    body["receipt"] = json!({ "enabled": true, "showPayments": true });
+    (body["community"], body["border"], body["unit"]) = (json!(1), json!(1), json!(""));
+    (body["orderId"], body["metadata"]) = (json!("7"), json!({ "orderId": "7" }));
+    make(&world, body).await;
 }
