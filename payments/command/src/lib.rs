@@ -60,6 +60,7 @@ const LOG: &str =
 pub struct TillCommands(Choice);
 
 #[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a program has one command")]
 enum Choice {
     #[command(flatten)]
     Shop(TillCommand),
