@@ -172,7 +172,7 @@ impl Withdrawal<'_> {
                 booked = sent;
             }
             let balances = ldk.list_balances();
-            let waiting = waiting_sat(&balances) + collecting.unwrap_or(Amount::ZERO).to_sat();
+            let waiting = waiting_sat(&balances, collecting.unwrap_or(Amount::ZERO));
             let news = if waiting > 0 || collecting.is_none() || !ldk.list_channels().is_empty() {
                 format!("Closing the channels. {waiting} sat wait for bitcoin blocks.")
             } else if balances.spendable_onchain_balance_sats > 0 {
@@ -238,7 +238,7 @@ impl Withdrawal<'_> {
 }
 
 /// The money that the wallet gets with later blocks, in satoshis.
-fn waiting_sat(balances: &BalanceDetails) -> u64 {
+fn waiting_sat(balances: &BalanceDetails, collecting: Amount) -> u64 {
     let closed = balances.pending_balances_from_channel_closures.iter().map(|it| match it {
         PendingSweepBalance::PendingBroadcast { amount_satoshis, .. }
         | PendingSweepBalance::BroadcastAwaitingConfirmation { amount_satoshis, .. } => {
@@ -249,5 +249,7 @@ fn waiting_sat(balances: &BalanceDetails) -> u64 {
     });
     let unconfirmed =
         balances.total_onchain_balance_sats.saturating_sub(balances.spendable_onchain_balance_sats);
-    balances.total_lightning_balance_sats + unconfirmed.max(closed.sum())
+    // The wallet sees the transactions of the other sums before these sums end.
+    unconfirmed
+        .max(balances.total_lightning_balance_sats + closed.sum::<u64>() + collecting.to_sat())
 }
