@@ -116,7 +116,7 @@ impl Errands {
                 let reserve = spawn_blocking(move || {
                     blocks::sync(&node).context("cannot read the bitcoin network")?;
                     anyhow::Ok(Reserve {
-                        address: recovery.reserve_address(&node)?.to_string(),
+                        address: recovery.reserve_address(node.ldk())?.to_string(),
                         sat: node.ldk().list_balances().total_onchain_balance_sats,
                         channels: node.ldk().list_channels().len() as u64,
                     })

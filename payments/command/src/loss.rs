@@ -91,7 +91,7 @@ async fn search(recovery: Recovery, sources: Sources, node: LightningNode) {
         }
         let (start, (recovery, sources, node)) =
             (Instant::now(), (recovery.clone(), sources.clone(), node.clone()));
-        let search = move || recovery.search(&sources, Recovery::ADDRESSES, Some(&node));
+        let search = move || recovery.search(&sources, Recovery::ADDRESSES, Some(node.ldk()));
         let Ok(found) = spawn_blocking(search).await else { return };
         match found.map(|found| found.iter().map(|it| it.amount).sum::<Amount>().to_sat()) {
             Ok(0) => {}

@@ -45,7 +45,7 @@ pub(crate) async fn run(directory: &Path, is_forced: bool) -> anyhow::Result<()>
         let search = move || {
             if recovery.is_due(u32::MAX)? && recovery.is_due(sources.height()?)? {
                 anstream::println!("{}", loss::SEARCHING);
-                recovery.search(&sources, Recovery::ADDRESSES, Some(&node))?;
+                recovery.search(&sources, Recovery::ADDRESSES, Some(node.ldk()))?;
             }
             anyhow::Ok(())
         };
@@ -226,7 +226,7 @@ impl Withdrawal<'_> {
     async fn collect(&self, blocks: &mut Blocks) -> anyhow::Result<Option<Amount>> {
         let (recovery, sources, node) =
             (self.recovery.clone(), self.sources.clone(), self.node.clone());
-        match spawn_blocking(move || recovery.collect(&sources, &node)).await? {
+        match spawn_blocking(move || recovery.collect(&sources, node.ldk())).await? {
             Ok(amount) => Ok(Some(amount)),
             Err(error) => {
                 tracing::warn!(%error, "cannot move the recovered money: trying again");

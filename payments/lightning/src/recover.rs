@@ -38,7 +38,7 @@ use warpline_till::{
 };
 
 use self::keys::{Coin, Keys, Owner};
-use crate::{Closer, LightningNode, store::LdkStore};
+use crate::{Closer, store::LdkStore};
 
 /// The entries of this module are among LDK's, so a backup drops them together.
 const NAMESPACE: &str = "recovery";
@@ -195,7 +195,7 @@ impl Recovery {
         &self,
         sources: &Sources,
         addresses: u32,
-        node: Option<&LightningNode>,
+        node: Option<&Node>,
     ) -> Result<Vec<Found>, RecoveryError> {
         let height = sources.height()?;
         let change = addresses.div_ceil(ADDRESSES_PER_CHANGE);
@@ -214,7 +214,7 @@ impl Recovery {
                 coins.push(coin);
             }
         }
-        for amount in node.map(|node| closed_channels(node.ldk())).unwrap_or_default() {
+        for amount in node.map(closed_channels).unwrap_or_default() {
             let same = coins.iter().position(|it| it.owner.is_channel() && it.amount == amount);
             if let Some(index) = same {
                 coins.swap_remove(index);
@@ -241,21 +241,17 @@ impl Recovery {
     ///
     /// # Errors
     /// Fails if the sources or the database fail.
-    pub fn collect(
-        &self,
-        sources: &Sources,
-        node: &LightningNode,
-    ) -> Result<Amount, RecoveryError> {
+    pub fn collect(&self, sources: &Sources, node: &Node) -> Result<Amount, RecoveryError> {
         let Some(mut loss) = read::<Loss>(&self.data, LOSS)? else { return Ok(Amount::ZERO) };
         let sum = |coins: &[Coin]| coins.iter().map(|coin| coin.amount).sum();
         let to = loss.collecting.as_ref().map(|it| it.output[0].script_pubkey.clone());
         if let Some(sent) = &loss.collecting {
-            if is_confirmed(node.ldk(), sent.compute_txid()) == Some(true) {
+            if is_confirmed(node, sent.compute_txid()) == Some(true) {
                 loss.coins =
                     loss.coins.iter().filter(|it| !loss.is_collecting(it)).cloned().collect();
             } else if sources.broadcast(sent).is_ok() {
                 return Ok(sum(&loss.coins));
-            } else if is_confirmed(node.ldk(), sent.compute_txid()).is_some()
+            } else if is_confirmed(node, sent.compute_txid()).is_some()
                 && !sources.unspent(&[sent.output[0].script_pubkey.clone()])?.is_empty()
             {
                 // Some servers refuse a transaction that they have.
@@ -263,13 +259,13 @@ impl Recovery {
             }
         }
         // Another wallet with the same words may have spent coins since the search.
-        let is_unknown = |coin: &Coin| !is_in_wallet(node.ldk(), coin);
+        let is_unknown = |coin: &Coin| !is_in_wallet(node, coin);
         let owners = loss.coins.iter().filter(|it| is_unknown(it)).map(|it| it.owner).collect();
         loss.coins = self.unspent(sources, owners)?.into_iter().filter(is_unknown).collect();
         let ready: Vec<_> = loss.coins.iter().filter(|it| it.height.is_some()).cloned().collect();
         loss.collecting = None;
         if !ready.is_empty() {
-            let new = || node.ldk().onchain_payment().new_address().map(|it| it.script_pubkey());
+            let new = || node.onchain_payment().new_address().map(|it| it.script_pubkey());
             let rate = sources.fee_rate(TARGET_BLOCKS)?;
             loss.collecting = self.keys.sweep(&ready, to.map_or_else(new, Ok)?, rate)?;
             let stays = |coin: &&Coin| coin.height.is_none() || loss.is_collecting(coin);
@@ -286,11 +282,11 @@ impl Recovery {
     ///
     /// # Errors
     /// Fails if the database fails.
-    pub fn reserve_address(&self, node: &LightningNode) -> Result<Address, RecoveryError> {
+    pub fn reserve_address(&self, node: &Node) -> Result<Address, RecoveryError> {
         if let Some(address) = read::<Address<NetworkUnchecked>>(&self.data, RESERVE)? {
             return Ok(address.assume_checked());
         }
-        let address = node.ldk().onchain_payment().new_address()?;
+        let address = node.onchain_payment().new_address()?;
         self.write(RESERVE, &address)?;
         Ok(address)
     }

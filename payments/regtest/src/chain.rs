@@ -2,6 +2,7 @@
 
 use std::{
     collections::{HashMap, HashSet},
+    sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -16,6 +17,7 @@ use bitcoin::{
     script::{Builder, PushBytesBuf},
     transaction,
 };
+use parking_lot::Mutex;
 
 const REWARD: Amount = Amount::from_int_btc(50);
 /// The fee that a replacement adds.
@@ -35,6 +37,8 @@ pub(crate) enum Refusal {
     #[error("insufficient fee, rejecting replacement")]
     Replacement,
 }
+
+pub(crate) type Shared = Arc<Mutex<Chain>>;
 
 #[derive(Debug)]
 pub(crate) struct Chain {

@@ -17,8 +17,8 @@ use tokio::{
 
 use crate::{
     Faults,
-    chain::Chain,
-    rpc::{Shared, btc_per_kvb},
+    chain::{Chain, Shared},
+    rpc::btc_per_kvb,
 };
 
 const HEADERS: &str = "blockchain.headers.subscribe";

@@ -14,7 +14,7 @@ use bitcoin::{
 };
 use serde_json::{Value, json};
 
-use crate::{chain::Chain, rpc::Shared};
+use crate::chain::{Chain, Shared};
 
 const MEMPOOL_PAGE: usize = 50;
 const CHAIN_PAGE: usize = 25;

@@ -1,6 +1,6 @@
 //! The part of Bitcoin Core's JSON-RPC that wallets and Lightning nodes use.
 
-use std::{str::FromStr, sync::Arc};
+use std::str::FromStr;
 
 use axum::{Json, Router, extract::State, routing::post};
 use bitcoin::{
@@ -8,12 +8,9 @@ use bitcoin::{
     consensus::encode::{deserialize_hex, serialize_hex},
     hex::DisplayHex as _,
 };
-use parking_lot::Mutex;
 use serde_json::{Value, json};
 
-use crate::chain::{Chain, Refusal};
-
-pub(crate) type Shared = Arc<Mutex<Chain>>;
+use crate::chain::{Chain, Refusal, Shared};
 
 /// The codes of Bitcoin Core for unknown blocks and transactions, heights above the newest block,
 /// undecodable transactions, refused ones, and those in a block.

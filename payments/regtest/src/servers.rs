@@ -4,10 +4,7 @@ use std::{io, net::SocketAddr, sync::Arc};
 
 use tokio::{net::TcpListener, task::JoinSet};
 
-use crate::{
-    Faults, electrum,
-    rpc::{self, Shared},
-};
+use crate::{Faults, chain::Shared, electrum, rpc};
 
 /// An HTTP server and an Electrum server. They end when this is dropped.
 #[derive(Debug)]

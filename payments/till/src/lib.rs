@@ -19,7 +19,6 @@ mod coins;
 mod deposits;
 mod destination;
 pub mod gate;
-mod health;
 pub mod http;
 mod id;
 mod issued;
@@ -38,6 +37,7 @@ mod rates;
 mod record;
 mod remittances;
 mod shop;
+mod sight;
 mod sources;
 pub mod store;
 mod transfers;
@@ -52,7 +52,6 @@ pub use clock::Clock;
 pub use coin_wallet::{CoinError, CoinWallet, PegRequest};
 pub use coins::{Account as CoinAccount, CoinPayout, watch as watch_coins};
 pub use deposits::watch;
-pub use health::Health;
 pub use id::{InvalidId, InvoiceId, QuoteId, RefundKey, TransferId};
 pub use issued::{IssuedMoney, IssuedOffer, Returns, follow as follow_issued};
 pub use keys::{KeyInfo, Permission, UnknownPermission};
@@ -72,6 +71,7 @@ pub use remittances::{
 pub use shop::{
     CreateError, NewInvoice, NextNumbers, Restored, SHOP_ID, Shop, ShopConfig, open_store,
 };
+pub use sight::Health;
 pub use sources::{
     BitcoinNode, BitcoinNodeError, BitcoinSource, Electrum, Esplora, EsploraError, OtherNetwork,
     SourceError, Sources, Unspent,

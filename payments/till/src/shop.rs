@@ -2,6 +2,7 @@
 
 mod config;
 mod create;
+mod health;
 mod requests;
 mod restore;
 mod settings;
@@ -26,13 +27,12 @@ use warpline_money::{
 
 use crate::{
     Clock, InvoiceId, Lightning, LightningPayment, MarketRate, Rates, RatesError, Record,
-    TransferId, audit, coins, deposits,
-    health::Sight,
-    http,
+    TransferId, audit, coins, deposits, http,
     issued::{self, LastLooks},
     journal, keys, once,
     record::{self, Now},
     remittances::{self, Quotes},
+    sight::Sight,
     store::{Store, StoreError},
     transfers,
     waiting::Waiting,
@@ -250,7 +250,7 @@ impl Shop {
         Ok(settings::read(&self.store().read()?, NEXT_ADDRESS)?.unwrap_or_default())
     }
 
-    /// Gives out no address up to the number `index`, because the network has seen that one.
+    /// Skips all addresses up to the number `index`, because the network has seen a payment to it.
     pub(crate) async fn skip_used_address(&self, index: u32) -> Result<(), StoreError> {
         let skip = self.store().write(move |transaction| {
             let next: u32 = setting(transaction, NEXT_ADDRESS)?.unwrap_or_default();

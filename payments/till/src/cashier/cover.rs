@@ -17,7 +17,7 @@ use crate::{
     transfers, webhooks,
 };
 
-/// Who holds transfers, in the audit log.
+/// The author of a hold in the audit log.
 const BY: &str = "the shop";
 const REASON: &str = "the invoice's final payments no longer cover it";
 /// The reason for a transfer that the merchant was told to pay.

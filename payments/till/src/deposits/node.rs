@@ -34,7 +34,7 @@ const RETRY: Duration = Duration::from_secs(3);
 /// The list of a mempool with 100,000 transactions has 7 MB. For each transaction, the watcher pauses
 /// this long before it fetches the list again.
 const PAUSE_PER_TRANSACTION: Duration = Duration::from_micros(50);
-/// The pause is so many times as long while no payer is waiting.
+/// The factor for that pause while no payer is waiting.
 const IDLE_FACTOR: u32 = 12;
 /// The addresses after the last invoice's that the watcher recognises.
 const LOOK_AHEAD: u32 = 200;

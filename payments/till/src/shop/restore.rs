@@ -21,7 +21,7 @@ use crate::{
 
 /// The Unix time of the newest invoice or transfer that came from a backup.
 const RESTORED: &str = "newest restored record";
-/// Who holds transfers, in the audit log.
+/// The author of a hold in the audit log.
 const BY: &str = "till restore";
 const REASON: &str =
     "the shop was restored from a backup, and may have paid this since. Ask the receiver first";

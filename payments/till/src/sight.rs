@@ -1,4 +1,4 @@
-//! Whether the shop sees the payments that it asks for.
+//! What the watchers see, and since when they have not.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,7 +9,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::timeout};
 
-use crate::{OtherNetwork, Shop};
+use crate::OtherNetwork;
 
 /// How long a caller waits for the first look at the bitcoin network.
 const FIRST_LOOK: Duration = Duration::from_secs(15);
@@ -97,51 +97,33 @@ impl Sight {
     pub(crate) fn is_monitored(&self, now: u64) -> bool {
         now.saturating_sub(self.asked_at.load(Ordering::Relaxed)) < MONITOR_S
     }
-}
 
-impl Shop {
-    /// What keeps the shop from working now.
-    pub fn health(&self) -> Health {
-        let (sight, now) = (self.sight(), self.now().time);
-        sight.asked_at.store(now, Ordering::Relaxed);
-        let Bitcoin { is_watched, seen_at, failure, .. } = sight.bitcoin.borrow().clone();
+    /// What the watchers cannot see at the time `now`.
+    pub(crate) fn health(&self, now: u64) -> Health {
+        self.asked_at.store(now, Ordering::Relaxed);
+        let Bitcoin { is_watched, seen_at, failure, .. } = self.bitcoin.borrow().clone();
         let is_starting = is_watched && seen_at.is_none();
         let failure = failure.or(is_starting.then(|| "the first look is under way".to_owned()));
         let blind =
             |payments: &str, cause: &str| format!("The shop cannot see {payments}: {cause}");
         let mut problems = Vec::from_iter(failure.map(|cause| blind("bitcoin payments", &cause)));
-        problems.extend(sight.others.lock().iter().map(|(payments, cause)| blind(payments, cause)));
-        let mut warnings = Vec::from_iter(sight.warnings.lock().iter().cloned());
-        if let Some(lightning) = self.lightning() {
-            problems.extend(lightning.problem());
-            warnings.extend(lightning.warnings());
-        }
+        problems.extend(self.others.lock().iter().map(|(payments, cause)| blind(payments, cause)));
+        let warnings = Vec::from_iter(self.warnings.lock().iter().cloned());
         Health { problems, warnings, last_look_s: seen_at.map(|time| now.saturating_sub(time)) }
     }
 
-    /// Waits for the result of the first look at the bitcoin network, for at most 15 seconds. Without
-    /// a [watcher](crate::Sources::watch), it returns at once.
-    ///
-    /// # Errors
-    /// Fails if all sources follow another network. [`health`](Self::health) names other failures.
-    pub async fn first_look(&self) -> Result<(), OtherNetwork> {
-        let mut bitcoin = self.sight().bitcoin.subscribe();
+    /// Waits for the result of the first look at the bitcoin network, but not for long.
+    pub(crate) async fn first_look(&self) -> Result<(), OtherNetwork> {
+        let mut bitcoin = self.bitcoin.subscribe();
         let is_over = |it: &Bitcoin| !it.is_watched || it.seen_at.is_some() || it.failure.is_some();
         drop(timeout(FIRST_LOOK, bitcoin.wait_for(is_over)).await);
         bitcoin.borrow().other_network.clone().map_or(Ok(()), Err)
     }
 
-    /// Whether the shop would notice a payment to a new bitcoin address.
-    pub(crate) async fn sees_bitcoin(&self) -> bool {
-        if self.first_look().await.is_err() {
-            return false;
-        }
-        match &*self.sight().bitcoin.borrow() {
-            Bitcoin { is_watched: false, .. } => self.height() > 0,
-            Bitcoin { seen_at: None, .. } => false,
-            Bitcoin { seen_at: Some(time), failure, .. } => {
-                failure.is_none() || self.now().time.saturating_sub(*time) < BLIND_SALES_S
-            }
-        }
+    /// Whether the shop may give out an address at the time `now`; `None` without a watcher.
+    pub(crate) fn allows_sales(&self, now: u64) -> Option<bool> {
+        let Bitcoin { is_watched, seen_at, failure, .. } = &*self.bitcoin.borrow();
+        let is_recent = |time| failure.is_none() || now.saturating_sub(time) < BLIND_SALES_S;
+        is_watched.then(|| seen_at.is_some_and(is_recent))
     }
 }
