@@ -227,7 +227,8 @@ fn report(
             "Only this machine can open the shop's pages. For customers elsewhere, set `public_url` in {SETTINGS}."
         );
     }
-    anstream::println!("Start the shop with: till serve {}", directory.display());
+    let start = if args.words.is_some() { "After the recovery, start" } else { "Start" };
+    anstream::println!("{start} the shop with: till serve {}", directory.display());
 }
 
 fn network(name: &str) -> anyhow::Result<Network> {

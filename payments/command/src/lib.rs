@@ -26,7 +26,12 @@ mod withdraw;
 mod withdrawals;
 mod words;
 
-use std::{panic, path::PathBuf, process};
+use std::{
+    panic,
+    path::PathBuf,
+    process,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, Subcommand};
 use tracing_subscriber::EnvFilter;
@@ -51,6 +56,9 @@ use self::{
 
 const LOG: &str =
     "warn,warpline_till=info,warpline_lightning=info,warpline_hub=info,warpline_voucher=info";
+
+/// Whether the runtime of a command is shutting down.
+static IS_ENDING: AtomicBool = AtomicBool::new(false);
 
 /// All commands of a shop, as subcommands for clap.
 ///
@@ -99,7 +107,12 @@ impl TillCommands {
             Choice::Reserve { directory } => block_on(reserve::run(&directory)),
             Choice::Backup(args) => block_on(backup::run(args)),
             Choice::Restore(args) => block_on(restore::run(args)),
-            Choice::Recover(args) => block_on(recover::run(args)),
+            Choice::Recover(args) => {
+                let mut is_over = false;
+                block_on(async { recover::run(args).await.map(|()| is_over = true) })?;
+                anyhow::ensure!(is_over, "interrupted: run the command again to continue");
+                Ok(())
+            }
             Choice::NextAddress(args) => block_on(restore::next_address(args)),
         }
     }
@@ -268,6 +281,10 @@ fn prepare(default: &str) -> anyhow::Result<()> {
 fn end_when_lightning_stops() {
     let report = panic::take_hook();
     panic::set_hook(Box::new(move |panic| {
+        // Threads of LDK lose their runtime when the program ends.
+        if IS_ENDING.load(Ordering::Relaxed) {
+            return;
+        }
         report(panic);
         let file = panic.location().map(|it| it.file()).unwrap_or_default();
         if ["lightning-", "ldk-node-"].iter().any(|name| file.contains(name)) {
@@ -289,7 +306,9 @@ fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result
         }
     });
     // Connections of payers would keep the program alive.
+    IS_ENDING.store(true, Ordering::Relaxed);
     runtime.shutdown_timeout(std::time::Duration::from_secs(5));
+    IS_ENDING.store(false, Ordering::Relaxed);
     result
 }
 

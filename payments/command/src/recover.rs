@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use bitcoin::{Amount, secp256k1::PublicKey};
 use clap::{Args, value_parser};
 use tokio::{
@@ -19,7 +19,7 @@ use tokio::{
     time::sleep,
 };
 use warpline_lightning::{Closer, Found, Recovery, RecoveryError};
-use warpline_till::{Sources, open_store};
+use warpline_till::{SourceError, Sources, open_store};
 
 use crate::{blocks::Blocks, config::Settings, loss, serve::Opened, withdraw};
 
@@ -79,9 +79,13 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
          `provider` or `listen`"
     );
     ensure!(settings.payout.is_some() || !has_node, withdraw::NO_PAYOUT);
-    let has_money = has_node && close_channels(&args, &settings).await?;
-    let nothing = "the words have no money on the bitcoin network, and no peer has closed a channel. Name each peer with \
-                   --peer. If a peer connects to the shop, or its close still needs a block, add --wait";
+    let Searched { has_money, missing } = match has_node {
+        true => close_channels(&args, &settings).await?,
+        false => Searched::default(),
+    };
+    let nothing = "the words have no money on the bitcoin network, and no peer has closed a channel. Unless an earlier \
+                   run has recovered all, check the words, and name each peer with --peer. If a peer connects to the \
+                   shop, or its close still needs a block, add --wait";
     let opened = Opened::new(&args.directory).await?;
     let has_money = has_money || opened.lightning.as_ref().is_some_and(withdraw::is_under_way);
     ensure!(has_money || opened.coins.is_some(), nothing);
@@ -95,14 +99,25 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
         }
     }
     withdraw::withdraw(&opened, false).await?;
-    if has_node {
-        anstream::println!("If another peer closes its channel later, run `till recover` again.");
-    }
+    ensure!(
+        missing.is_empty(),
+        "the recovery is not complete, because {}. Run `till recover` again later",
+        missing.join(", and ")
+    );
     Ok(())
 }
 
-/// Returns whether the words have money on the bitcoin network. The node does not run meanwhile.
-async fn close_channels(args: &RecoverArgs, settings: &Settings) -> anyhow::Result<bool> {
+/// The result of the search on the bitcoin network.
+#[derive(Default)]
+struct Searched {
+    /// Whether the words have money, or a withdrawal of it is unfinished.
+    has_money: bool,
+    /// Why channels may be missing.
+    missing: Vec<String>,
+}
+
+/// Lets the peers close their channels, and finds the money. The node does not run meanwhile.
+async fn close_channels(args: &RecoverArgs, settings: &Settings) -> anyhow::Result<Searched> {
     let lightning = settings.lightning.as_ref().context("the shop has no Lightning node")?;
     let provider = lightning.provider.as_deref().map(peer).transpose().context("`provider`")?;
     let peers: Vec<_> = provider.into_iter().chain(args.peer.iter().cloned()).collect();
@@ -117,7 +132,11 @@ async fn close_channels(args: &RecoverArgs, settings: &Settings) -> anyhow::Resu
             "Peers can connect to {address}, and are then asked to close their channels."
         );
     }
-    let found = Search { args, peers, closer: Arc::new(closer), recovery, sources }.run().await?;
+    // The close for which an interrupted run has waited is spent already.
+    let is_unfinished = recovery.is_unfinished()?;
+    let (waits, closer) = (args.wait && !is_unfinished, Arc::new(closer));
+    let search = Search { waits, gap_limit: args.gap_limit, peers, closer, recovery, sources };
+    let (found, missing) = search.run().await?;
     store.close().await;
     let sum = found.iter().map(|it| it.amount).sum::<Amount>();
     if sum > Amount::ZERO {
@@ -127,24 +146,27 @@ async fn close_channels(args: &RecoverArgs, settings: &Settings) -> anyhow::Resu
             sum.to_sat()
         );
     }
-    Ok(sum > Amount::ZERO)
+    Ok(Searched { has_money: sum > Amount::ZERO || is_unfinished, missing })
 }
 
-struct Search<'a> {
-    args: &'a RecoverArgs,
+struct Search {
+    /// Whether the search waits for a close that no peer has announced.
+    waits: bool,
+    gap_limit: u32,
     peers: Vec<Peer>,
     closer: Arc<Closer>,
     recovery: Recovery,
     sources: Sources,
 }
 
-impl Search<'_> {
+impl Search {
     /// Searches until each channel that a peer has named has an output. A channel without money has none.
-    async fn run(self) -> anyhow::Result<Vec<Found>> {
+    /// Returns the outputs, and why some may be missing.
+    async fn run(self) -> anyhow::Result<(Vec<Found>, Vec<String>)> {
         let sources = self.sources.clone();
         let mut height = spawn_blocking(move || sources.height()).await??;
         let (first_height, mut blocks) = (height, Blocks::new(self.sources.clone()));
-        self.ask_peers().await?;
+        let mut missing = self.ask_peers().await?;
         anstream::println!("{}", loss::SEARCHING);
         let (mut asked, mut asked_at, mut asked_height) = (None, Instant::now(), height);
         loop {
@@ -153,7 +175,7 @@ impl Search<'_> {
                 // The next blocks are the likely ones again.
                 self.recovery.begin()?;
                 asked_height = height;
-                if named > 0 || self.args.wait {
+                if named > 0 || self.waits {
                     anstream::println!(
                         "Waiting for closes in bitcoin blocks. Channels that peers were asked to close: {named}. You \
                          can interrupt this, and continue with `till recover --wait`."
@@ -166,20 +188,22 @@ impl Search<'_> {
                 let is_new = |it: &&Found| it.height.is_none_or(|it| it > first_height);
                 let closed = found.iter().filter(|it| it.is_channel);
                 let is_complete = match named {
-                    0 => !self.args.wait || closed.count() > 0,
+                    0 => !self.waits || closed.count() > 0,
                     _ => closed.filter(is_new).count() >= named,
                 };
                 let patience = if found.is_empty() { MAX_BLOCKS } else { MORE_BLOCKS };
-                let can_give_up = !(found.is_empty() && self.args.wait);
+                let can_give_up = !(found.is_empty() && self.waits);
                 if is_complete || (can_give_up && height >= asked_height + patience) {
-                    return Ok(found);
+                    let open = "a peer has not closed its channel yet, or the channel has no money of yours";
+                    missing.extend((!is_complete).then(|| open.to_owned()));
+                    return Ok((found, missing));
                 }
                 if !self.recovery.is_due(u32::MAX)? {
                     self.recovery.begin()?;
                 }
             }
             if asked_at.elapsed() >= ASK_AGAIN {
-                self.ask_peers().await?;
+                missing = self.ask_peers().await?;
                 asked_at = Instant::now();
             }
             sleep(LOOK).await;
@@ -191,8 +215,9 @@ impl Search<'_> {
         let mut pause = LOOK;
         loop {
             let (recovery, sources) = (self.recovery.clone(), self.sources.clone());
-            let gap_limit = self.args.gap_limit;
+            let gap_limit = self.gap_limit;
             match spawn_blocking(move || recovery.search(&sources, gap_limit, None)).await? {
+                Err(RecoveryError::Source(SourceError::OtherNetwork(other))) => bail!(other),
                 Err(error @ RecoveryError::Source(_)) if pause < LONGEST_PAUSE => {
                     anstream::eprintln!("warning: the search has failed, and is repeated: {error}");
                 }
@@ -203,21 +228,28 @@ impl Search<'_> {
         }
     }
 
-    async fn ask_peers(&self) -> anyhow::Result<()> {
+    /// Returns a clause for each peer that does not answer.
+    async fn ask_peers(&self) -> anyhow::Result<Vec<String>> {
         let mut questions = JoinSet::new();
         for Peer { key, host } in self.peers.clone() {
             let closer = Arc::clone(&self.closer);
-            questions.spawn_blocking(move || match closer.ask(key, &host) {
-                Ok(0) => anstream::println!("{key}@{host} names no further open channel."),
-                Ok(count) => anstream::println!("{key}@{host} was asked to close its channels: {count}."),
-                Err(error) => anstream::eprintln!(
-                    "warning: cannot reach {key}@{host}: {error}. Its channels come back only when it closes them"
-                ),
-            });
+            questions.spawn_blocking(move || (format!("{key}@{host}"), closer.ask(key, &host)));
         }
+        let mut silent = Vec::new();
         while let Some(answered) = questions.join_next().await {
-            answered?;
+            match answered? {
+                (peer, Ok(0)) => anstream::println!("{peer} names no further open channel."),
+                (peer, Ok(count)) => {
+                    anstream::println!("{peer} was asked to close its channels: {count}.");
+                }
+                (peer, Err(error)) => {
+                    anstream::eprintln!(
+                        "warning: cannot reach {peer}: {error}. Its channels come back only when it closes them"
+                    );
+                    silent.push(format!("{peer} does not answer, and may still have a channel"));
+                }
+            }
         }
-        Ok(())
+        Ok(silent)
     }
 }

@@ -10,7 +10,7 @@ mod channels;
 
 use std::{path::Path, time::Duration};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use bitcoin::{Address, Amount};
 use tokio::{task::spawn_blocking, time::sleep};
 use warpline_lightning::{
@@ -120,12 +120,28 @@ impl Withdrawal<'_> {
                 Err(error) => anstream::eprintln!("warning: the coins of the chain: {error:#}"),
             }
         }
+        if is_empty() && self.recovery.is_unfinished()? {
+            return self.finish();
+        }
         ensure!(!is_empty(), NO_MONEY);
         let total = node.balance().total;
         let plan = if total > Msat::ZERO { Some(self.plan(total).await?) } else { None };
         show_promised(&opened.shop)?;
         let height = node.ldk().status().current_best_block.height;
+        self.recovery.set_unfinished(true)?;
         self.empty(Closing::new(is_forced, height), plan).await
+    }
+
+    fn finish(&self) -> anyhow::Result<()> {
+        self.recovery.set_unfinished(false)?;
+        anstream::println!("The money is in your wallet.");
+        if self.recovery.is_due(u32::MAX)? {
+            anstream::println!(
+                "A channel from before the loss of the database comes back only when its peer closes it. For each \
+                 one that is still open, run `till recover --peer KEY@HOST:PORT`."
+            );
+        }
+        Ok(())
     }
 
     /// Asks the policy whether `amount` can leave, and returns it with the address to which it goes.
@@ -190,9 +206,11 @@ impl Withdrawal<'_> {
                 was_empty = self.sync().await?;
                 continue;
             } else {
-                ensure!(!booked.is_empty(), "the money in the Lightning node is less than its fee");
-                anstream::println!("The money is in your wallet.");
-                return Ok(());
+                if booked.is_empty() {
+                    self.recovery.set_unfinished(false)?;
+                    bail!(withdrawals::TOO_LITTLE);
+                }
+                return self.finish();
             };
             was_empty = false;
             if news != shown {
@@ -237,7 +255,7 @@ impl Withdrawal<'_> {
     }
 }
 
-/// The money that the wallet gets with later blocks, in satoshis.
+/// The money that the wallet gets with later blocks, in satoshis. `collecting` is recovered money on its way there.
 fn waiting_sat(balances: &BalanceDetails, collecting: Amount) -> u64 {
     let closed = balances.pending_balances_from_channel_closures.iter().map(|it| match it {
         PendingSweepBalance::PendingBroadcast { amount_satoshis, .. }

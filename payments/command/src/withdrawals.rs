@@ -9,7 +9,7 @@ use bitcoin::{Address, Txid};
 use warpline_lightning::{
     LightningNode,
     ldk_node::{
-        Node,
+        Node, NodeError,
         payment::{
             ConfirmationStatus, PaymentDetails, PaymentDirection, PaymentKind, PaymentStatus,
         },
@@ -18,6 +18,8 @@ use warpline_lightning::{
 use warpline_money::Msat;
 use warpline_till::{Shop, Wallet as _};
 
+pub(crate) const TOO_LITTLE: &str =
+    "the money in the Lightning node is less than the fee for sending it";
 /// The time between two looks of a running shop.
 const LOOK: Duration = Duration::from_secs(30);
 const FIRST_RETRY: Duration = Duration::from_secs(15);
@@ -50,7 +52,10 @@ impl Sending {
             anstream::println!("The network does not have the transaction. Sending it again.");
             self.pause = (2 * self.pause).min(LONGEST_RETRY);
         }
-        let id = node.onchain_payment().send_all_to_address(to, false, None)?;
+        let id = match node.onchain_payment().send_all_to_address(to, false, None) {
+            Err(NodeError::InsufficientFunds) => anyhow::bail!(TOO_LITTLE),
+            sent => sent?,
+        };
         anstream::println!("{amount}, less the fee, are on their way to {to}: transaction {id}");
         self.last = Some(Instant::now());
         self.sent.push(id);

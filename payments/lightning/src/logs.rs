@@ -38,8 +38,10 @@ impl LogWriter for Logs {
         if let Some(token) = self.token.as_ref().filter(|it| !it.is_empty()) {
             text = text.replace(token, "…");
         }
-        // A node with LDK's provider role reports this for each channel that it has not sold.
-        let is_noise = text.starts_with("LSPS2 service failed to handle");
+        // A node with LDK's provider role reports this for each channel that it has not sold. A close by
+        // agreement is no error either.
+        let is_noise =
+            text.starts_with("LSPS2 service failed to handle") || text.ends_with("Coop Closed");
         log::log!(target: target, if is_noise { Level::Debug } else { level }, "{text}");
     }
 }

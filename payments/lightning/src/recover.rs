@@ -45,6 +45,7 @@ const NAMESPACE: &str = "recovery";
 const LOSS: &str = "loss";
 const RESERVE: &str = "reserve";
 const STARTED: &str = "started";
+const UNFINISHED: &str = "unfinished";
 /// Each attempt to open a channel uses two addresses of the wallet, and only some closes use a change address.
 const ADDRESSES_PER_CHANGE: u32 = 5;
 /// The number of blocks after a loss in which searches are due: four weeks.
@@ -152,6 +153,22 @@ impl Recovery {
         self.write(STARTED, &true)
     }
 
+    /// Whether a withdrawal has begun, and the merchant has not heard of its end.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn is_unfinished(&self) -> Result<bool, RecoveryError> {
+        Ok(read(&self.data, UNFINISHED)?.unwrap_or(false))
+    }
+
+    /// Sets the answer of [`is_unfinished`](Self::is_unfinished).
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn set_unfinished(&self, is_unfinished: bool) -> Result<(), RecoveryError> {
+        self.write(UNFINISHED, &is_unfinished)
+    }
+
     /// Notes that the seed may have money that the node does not know. A search is due then.
     ///
     /// # Errors
@@ -197,6 +214,7 @@ impl Recovery {
         addresses: u32,
         node: Option<&Node>,
     ) -> Result<Vec<Found>, RecoveryError> {
+        sources.check_network(self.network)?;
         let height = sources.height()?;
         let change = addresses.div_ceil(ADDRESSES_PER_CHANGE);
         let (mut owners, mut coins) = (Owner::of_channels().collect::<Vec<_>>(), Vec::new());

@@ -72,6 +72,14 @@ pub struct OtherNetwork {
     pub found: Option<Network>,
 }
 
+impl OtherNetwork {
+    /// The error for a bitcoin node of the network `found`, unless that is the expected one.
+    pub(crate) fn of_node(found: Network, expected: Network) -> Option<Self> {
+        let source_name = "the bitcoin node".to_owned();
+        (found != expected).then_some(Self { source_name, expected, found: Some(found) })
+    }
+}
+
 /// A source cannot be used. No message contains the secrets of a URL.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -173,6 +181,23 @@ impl Sources {
             true => Err(SourceError::Url(String::new())),
             false => Ok(Self(Kind::Servers(servers))),
         }
+    }
+
+    /// Checks that the node, or each server that answers, follows the network `expected`.
+    ///
+    /// # Errors
+    /// Fails if one follows another network, or if the node does not answer.
+    pub fn check_network(&self, expected: Network) -> Result<(), SourceError> {
+        let other = match &self.0 {
+            Kind::Node(node) => OtherNetwork::of_node(node.state()?.network, expected),
+            Kind::Servers(servers) => {
+                servers.iter().find_map(|it| match it.check_network(expected) {
+                    Err(SourceError::OtherNetwork(other)) => Some(other),
+                    _ => None,
+                })
+            }
+        };
+        other.map_or(Ok(()), |other| Err(other.into()))
     }
 
     /// The height of the newest block.

@@ -166,19 +166,29 @@ fn with_blocks(
     directory: &Path,
     bitcoin: &Regtest,
     name: &str,
-    mut look: impl FnMut(&str) -> bool,
+    look: impl FnMut(&str) -> bool,
 ) -> String {
+    let (is_success, output) = try_with_blocks(directory, bitcoin, name, look);
+    assert!(is_success, "{output}");
+    output
+}
+
+fn try_with_blocks(
+    directory: &Path,
+    bitcoin: &Regtest,
+    line: &str,
+    mut look: impl FnMut(&str) -> bool,
+) -> (bool, String) {
     let log = directory.join("output");
     let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
-    let command = command.current_dir(directory).arg(name).stdin(Stdio::null());
+    let command = command.current_dir(directory).args(line.split(' ')).stdin(Stdio::null());
     let child = command.stdout(fs::File::create(&log).unwrap()).spawn().unwrap();
     let mut running = Serving { child, node: None };
     let output = || fs::read_to_string(&log).unwrap();
     // The deadline of the test ends this loop.
     loop {
         if let Some(status) = running.child.try_wait().unwrap() {
-            assert!(status.success(), "{}", output());
-            return output();
+            return (status.success(), output());
         }
         if look(&output()) {
             bitcoin.mine(1);
@@ -315,7 +325,23 @@ async fn an_esplora_server_finds_coins_beyond_the_gap_of_the_wallet() {
         server.port()
     );
     fs::write(&settings, fs::read_to_string(&settings).unwrap() + &node).unwrap();
-    let output = with_blocks(directory, &bitcoin, "recover", |output| output.contains("Found"));
+    // An interrupted run waits for no further close.
+    let output =
+        with_blocks(directory, &bitcoin, "recover --wait", |output| output.contains("Found"));
     let sat = bitcoin.coins_at(&address(0)).to_sat();
     assert!((78_000..80_000).contains(&sat), "{sat}: {output}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_recovery_fails_while_a_peer_does_not_answer() {
+    let folder = tempfile::tempdir().unwrap();
+    let (directory, bitcoin) = (folder.path(), Regtest::start().await.unwrap());
+    init(directory, &bitcoin, &["--lightning-listen", &format!("127.0.0.1:{}", free_port())]);
+    bitcoin.pay(&reserve_address(directory), Amount::from_sat(25_000));
+    bitcoin.mine(1);
+    let key = "0279be667ef9dcbbac55a06295ce870b07029bfcdb2dce28d959f2815b16f81798";
+    let line = format!("recover --peer {key}@127.0.0.1:{}", free_port());
+    let (is_success, output) = try_with_blocks(directory, &bitcoin, &line, |_| true);
+    assert!(!is_success && output.contains("The money is in your wallet"), "{output}");
+    assert!(bitcoin.coins_at(&address(0)).to_sat() > 24_000, "{output}");
 }

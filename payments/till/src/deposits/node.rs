@@ -130,9 +130,8 @@ impl Watcher {
     fn check(&mut self, state: &NodeState) -> Result<(), WatchError> {
         let (expected, height, source_name) =
             (self.shop.config().network, state.height, NODE.to_owned());
-        if state.network != expected {
-            let found = Some(state.network);
-            return Err(SourceError::from(OtherNetwork { source_name, expected, found }).into());
+        if let Some(other) = OtherNetwork::of_node(state.network, expected) {
+            return Err(SourceError::from(other).into());
         }
         // Developers replace their chain, and leave it without blocks for days.
         let newest = state.headers.max(self.shop.height());
