@@ -133,8 +133,12 @@ fn read(config: &Object<'_>, dialect: &Dialect) -> Result<ChainSpec, GenesisErro
     }
     let mut schedule = OpSchedule::new([]);
     for fork in &OpFork::ALL[1..] {
-        let of_base = azul.filter(|_| *fork == OpFork::Azul);
-        let Some(time) = of_base.or(config.u64(&field(fork.name()))?) else { continue };
+        let name = field(fork.name());
+        let (own, of_base) = (config.u64(&name)?, azul.filter(|_| *fork == OpFork::Azul));
+        if own.zip(of_base).is_some_and(|(own, of_base)| own != of_base) {
+            return Err(config.fail(&name, FieldProblem::Duplicate));
+        }
+        let Some(time) = of_base.or(own) else { continue };
         if let Some((earlier, earlier_at)) =
             schedule.forks.last_key_value().filter(|(_, at)| **at > time)
         {

@@ -39,6 +39,10 @@ fn a_genesis_file_and_a_rollup_configuration_give_the_same_schedule() {
 fn a_rollup_configuration_can_have_the_forms_of_base_and_of_a_late_start() {
     let mut file = json!({"l2_chain_id": 1, "genesis": {"l2_time": 5}, "regolith_time": 5, "base": {"azul": 9}});
     assert_eq!(read(&file), Ok(Some((OpSchedule::new([(OpFork::Azul, 9)]), Vec::new()))));
+    file["azul_time"] = json!(9);
+    assert!(read(&file).is_ok());
+    file["azul_time"] = json!(8);
+    assert!(read(&file).unwrap_err().contains("azul_time: listed twice"));
     file["fjordTime"] = json!(7);
     assert!(read(&file).unwrap_err().contains("fjordTime: unknown fork"));
 }
