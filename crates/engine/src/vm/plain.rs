@@ -14,6 +14,7 @@ use revm::{
         journaled_state::account::JournaledAccountTr,
         result::{EVMError, ExecutionResult, HaltReason, ResultAndState, ResultGas},
     },
+    context_interface::context::take_error,
     handler::{
         EthFrame, FrameResult, Handler, MainnetHandler, PrecompileProvider,
         instructions::EthInstructions, post_execution, pre_execution, validation,
@@ -151,6 +152,9 @@ impl<C: Charges> Steps<C> {
         ctx: &mut EthEvmContext<DB>,
         result: &FrameResult,
     ) -> Result<Option<u64>, Failure<DB>> {
+        // revm keeps a failed read of the first frame until the fees are paid. If their reads failed too,
+        // the first error would stay, and fail the next transaction.
+        take_error::<Failure<DB>, _>(ctx.error())?;
         let used = result.gas().used().saturating_sub(result.gas().reservoir());
         self.charges.borrow_mut().0.after(ctx, used)?;
         Ok((!self.is_forced.0).then_some(used))
@@ -165,6 +169,8 @@ impl<C: Charges> Steps<C> {
         DB: Database,
         P: PrecompileProvider<EthEvmContext<DB>, Output = InterpreterResult>,
     {
+        // No error may outlast its transaction, and the earlier one is the cause.
+        let error = take_error(evm.ctx.error()).err().unwrap_or(error);
         let undone = MainnetHandler::<_, _, EthFrame>::default().catch_error(evm, error);
         let Err(EVMError::Transaction(invalid)) = undone else { return undone };
         let reason = self.charges.borrow_mut().0.instead(&mut evm.ctx, invalid)?;

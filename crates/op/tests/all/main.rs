@@ -2,6 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
+mod failed_reads;
 mod fees;
 mod fetched;
 mod headers;
