@@ -22,6 +22,7 @@ mod serve;
 mod transfers;
 mod unreported;
 mod vouchers;
+mod wakeups;
 mod withdraw;
 mod withdrawals;
 mod words;
@@ -299,12 +300,12 @@ fn end_when_lightning_stops() {
 
 fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
-    let result = runtime.block_on(async {
+    let result = runtime.block_on(wakeups::keep(async {
         tokio::select! {
             result = command => result,
             stopped = stopped() => stopped.map_err(Into::into),
         }
-    });
+    }));
     // Connections of payers would keep the program alive.
     IS_ENDING.store(true, Ordering::Relaxed);
     runtime.shutdown_timeout(std::time::Duration::from_secs(5));
