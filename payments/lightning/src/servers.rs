@@ -141,7 +141,7 @@ impl Servers {
         Err(error)
     }
 
-    /// Refuses a server of another network, or one that lags. LDK would take its answers for a
+    /// Refuses a server that lags or has another network. LDK would take the server's answers for a
     /// reorganisation, and close channels.
     fn check(&self, position: usize) -> Result<(), SourceError> {
         let (url, is_esplora) = (shown(&self.urls[position]), self.electrum.is_empty());

@@ -335,7 +335,7 @@ impl Chain {
         coins.filter(|(output, _)| !is_waiting(output)).map(|(_, output)| output.value).sum()
     }
 
-    /// Replaces a waiting payment by one that spends the same coins. `None` pays them back to the payer.
+    /// Replaces a payment in the mempool by a transaction with the same inputs. Without `to`, the payer gets the coins back.
     pub(crate) fn replace(&mut self, id: Txid, to: Option<(ScriptBuf, Amount)>) -> Option<Txid> {
         let old = self.pool.iter().find(|it| it.compute_txid() == id)?;
         let value = old.output.iter().map(|it| it.value).sum::<Amount>().checked_sub(BUMP)?;

@@ -110,7 +110,7 @@ impl Rates {
         Self::from_feeds(sources.into_iter().map(RateFeed::from).collect())
     }
 
-    /// The median of `feeds` if three of them agree. Otherwise, the price of the first trusted one that has a price.
+    /// Uses the median of `feeds` if three feeds agree. Otherwise, the first trusted feed with a price decides.
     pub fn from_feeds(feeds: Vec<RateFeed>) -> Self {
         let client = Client::new(Settings {
             retries: 1,

@@ -28,7 +28,7 @@ use super::{Listed, SourceError, Unspent};
 
 /// The confirmed transactions on one page of a history.
 const PAGE: usize = 25;
-/// The most pages of a history. No payer needs so many transactions.
+/// The limit for the pages of one address's history. A longer history is an error.
 const MAX_PAGES: usize = 40;
 /// The pause between two requests of a long search on a server elsewhere.
 const SEARCH_PAUSE: Duration = Duration::from_secs(1);
