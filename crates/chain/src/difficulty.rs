@@ -31,10 +31,10 @@ const BOMB_DELAYS: [(EthereumHardfork, u64); 6] = [
 
 impl ChainSpec {
     /// The required difficulty of a child of `parent` with this timestamp. It is zero after the
-    /// merge (Yellow Paper 4.4.4, EIP-2, EIP-100, EIP-3675).
+    /// merge (Yellow Paper 4.4.4, EIP-2, EIP-100, EIP-3675), and with [`DevRules`](crate::DevRules).
     pub fn next_difficulty(&self, parent: &Header, timestamp: u64) -> U256 {
         let number = parent.number.saturating_add(1);
-        if self.is_merged(number) {
+        if self.is_merged(number) || self.dev_rules().is_some() {
             return U256::ZERO;
         }
         let seconds = timestamp.saturating_sub(parent.timestamp);

@@ -233,7 +233,8 @@ impl ChainSpec {
             return Err(HeaderError::Number { parent: parent.number, found: header.number });
         }
         let is_equal = header.timestamp == parent.timestamp;
-        if header.timestamp < parent.timestamp || (is_equal && !self.allows_equal_timestamps()) {
+        let is_earlier = header.timestamp < parent.timestamp && self.dev_rules().is_none();
+        if is_earlier || (is_equal && !self.allows_equal_timestamps()) {
             let (parent, found) = (parent.timestamp, header.timestamp);
             return Err(HeaderError::Timestamp { parent, found });
         }
@@ -333,7 +334,8 @@ impl ChainSpec {
 
     fn validate_gas(&self, header: &Header, parent: &Header) -> Result<(), HeaderError> {
         let found = header.gas_limit;
-        Self::validate_gas_limit(found)?;
+        let highest = if self.dev_rules().is_some() { MAX_GAS_LIMIT } else { u64::MAX };
+        Self::validate_gas_limit(found.min(highest))?;
         if header.gas_used > found {
             return Err(HeaderError::GasUsed { limit: found, used: header.gas_used });
         }

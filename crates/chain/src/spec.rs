@@ -7,7 +7,7 @@ use alloy_eips::eip6110::MAINNET_DEPOSIT_CONTRACT_ADDRESS;
 use alloy_hardforks::{EthereumChainHardforks, EthereumHardfork, EthereumHardforks, ForkCondition};
 use alloy_primitives::Address;
 
-use crate::{BlobParams, BlobSchedule, OpSchedule, blob::BlobTimeline, fee, network};
+use crate::{BlobParams, BlobSchedule, DevRules, OpSchedule, blob::BlobTimeline, fee, network};
 
 /// The rules of a chain: its id, the activation of its forks, and its blob parameters.
 ///
@@ -34,6 +34,7 @@ pub struct ChainSpec {
     refused_dao: Option<u64>,
     allows_equal_timestamps: bool,
     is_for_development: bool,
+    dev_rules: Option<DevRules>,
     op_stack: Option<OpSchedule>,
 }
 
@@ -90,6 +91,7 @@ impl ChainSpec {
             refused_dao: None,
             allows_equal_timestamps: false,
             is_for_development: false,
+            dev_rules: None,
             op_stack: None,
         }
     }
@@ -164,6 +166,26 @@ impl ChainSpec {
     /// Whether the [rules for development](Self::for_development) apply.
     pub const fn is_for_development(&self) -> bool {
         self.is_for_development
+    }
+
+    /// Makes this the chain of a development node. With an [`op_fork`](DevRules::op_fork), it becomes a rollup that has
+    /// this fork from its start.
+    #[must_use]
+    pub fn with_dev_rules(self, rules: DevRules) -> Self {
+        let op_stack = rules.op_fork.map(|fork| OpSchedule::new([(fork, 0)]));
+        Self { dev_rules: Some(rules), op_stack, ..self.for_development() }
+    }
+
+    /// The rules of a development node's chain; `None` for other chains.
+    pub const fn dev_rules(&self) -> Option<&DevRules> {
+        self.dev_rules.as_ref()
+    }
+
+    /// Replaces the chain id (EIP-155).
+    #[must_use]
+    pub const fn with_chain_id(mut self, chain_id: u64) -> Self {
+        self.chain_id = chain_id;
+        self
     }
 
     /// The first block of the DAO fork, if this chain does not follow it.

@@ -52,7 +52,8 @@ pub fn estimate_gas<S: StateSource>(
         let (caller, mut tx) =
             Caller::begin(engine, header, source, options, request, NoOpInspector {})?;
         tx.gas_limit = request.gas.unwrap_or_default();
-        let has_cap = !engine.vm().spec().is_for_development();
+        let has_cap = !engine.vm().spec().is_for_development()
+            || engine.vm().spec().dev_rules().is_some_and(|rules| rules.caps_transaction_gas);
         Search { caller, tx, has_cap }.run(options.gas_cap)
     })
 }

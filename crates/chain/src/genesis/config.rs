@@ -10,7 +10,8 @@ use super::{
     json::Object,
 };
 use crate::{
-    BlobCounts, BlobSchedule, ChainSpec, EthereumHardfork, ForkCondition, chain_config::NOT_REACHED,
+    BlobCounts, BlobSchedule, ChainSpec, DevRules, EthereumHardfork, ForkCondition, OpFork,
+    chain_config::NOT_REACHED,
 };
 
 /// A field of `config` that contains an activation block or time.
@@ -129,8 +130,25 @@ pub(super) fn chain(
     if config.boolean("development")? == Some(true) {
         spec = spec.for_development();
     }
+    if let Some(rules) = config.object(DevRules::FIELD)? {
+        spec = spec.with_dev_rules(dev_rules(&rules)?);
+    }
     // As in geth, a chain without this field has no deposit contract.
     Ok(spec.with_deposit_contract(config.address("depositContractAddress")?.unwrap_or_default()))
+}
+
+fn dev_rules(rules: &Object<'_>) -> Result<DevRules, GenesisError> {
+    let op_fork = OpFork::ALL.iter().copied().find(|fork| rules.is_text("opFork", fork.name()));
+    if op_fork.is_none() && rules.has("opFork") {
+        return Err(GenesisError::UnknownFork { path: rules.path("opFork") });
+    }
+    Ok(DevRules {
+        code_size_limit: rules.u64("codeSizeLimit")?,
+        memory_limit: rules.u64("memoryLimit")?,
+        caps_transaction_gas: rules.boolean("capsTransactionGas")? == Some(true),
+        number_lag: rules.u64("numberLag")?.unwrap_or_default(),
+        op_fork,
+    })
 }
 
 /// Rejects fields that end in `Block` or `Time`, like the fields of forks, but are unknown.

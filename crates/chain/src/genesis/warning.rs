@@ -5,7 +5,7 @@
 use std::{collections::BTreeSet, fmt};
 
 use super::{FieldPath, config, foreign, json::Object};
-use crate::{ChainSpec, EthereumHardfork};
+use crate::{ChainSpec, DevRules, EthereumHardfork};
 
 /// The fields at the top of a file that this program reads or checks.
 const OF_FILE: [&str; 17] = [
@@ -29,12 +29,13 @@ const OF_FILE: [&str; 17] = [
 ];
 
 /// The fields of `config` besides forks that this program reads, or that do not affect blocks.
-const OF_CONFIG: [&str; 12] = [
+const OF_CONFIG: [&str; 13] = [
     "chainId",
     "blobSchedule",
     "daoForkSupport",
     "depositContractAddress",
     "development",
+    DevRules::FIELD,
     "equalTimestamps",
     "ethash",
     "terminalTotalDifficulty",

@@ -167,6 +167,10 @@ impl BlockVm for Ethereum {
         block: &RecoveredBlock,
         receipts: &[Receipt],
     ) -> Result<Requests, BlockExecutionError> {
+        // Before the merge, this step only pays rewards.
+        if self.spec.dev_rules().is_some() && !self.spec.is_merged(block.number()) {
+            return Ok(Requests::default());
+        }
         let logs = receipts.iter().flat_map(|receipt| receipt.logs());
         post_block(&ExecutorSpec(Arc::clone(&self.spec)), evm, block, logs)
     }
@@ -310,7 +314,18 @@ pub fn env_of_header(spec: &ChainSpec, header: &Header) -> EvmEnv {
     }
     if spec.is_for_development() {
         env.cfg_env.disable_eip3607 = true;
-        env.cfg_env.tx_gas_limit_cap = Some(u64::MAX);
+        let is_capped = spec.dev_rules().is_some_and(|rules| rules.caps_transaction_gas);
+        if !is_capped {
+            env.cfg_env.tx_gas_limit_cap = Some(u64::MAX);
+        }
+    }
+    // revm's default would be a limit that Ethereum does not have.
+    env.cfg_env.memory_limit = u64::MAX;
+    if let Some(rules) = spec.dev_rules() {
+        let to_size = |bytes| usize::try_from(bytes).unwrap_or(usize::MAX);
+        env.cfg_env.limit_contract_code_size = rules.code_size_limit.map(to_size);
+        env.cfg_env.memory_limit = rules.memory_limit.unwrap_or(u64::MAX);
+        env.block_env.number = U256::from(header.number.saturating_sub(rules.number_lag));
     }
     env
 }
