@@ -4,9 +4,10 @@
 mod fork;
 mod genesis;
 mod mnemonic;
+mod state;
 
 use std::{
-    ffi::OsString,
+    ffi::{OsStr, OsString},
     fmt::Write as _,
     net::{IpAddr, Ipv4Addr},
     path::{Path, PathBuf},
@@ -18,10 +19,10 @@ use alloy_primitives::{U256, utils::format_ether};
 use anyhow::{Context as _, ensure};
 use bip39::Mnemonic;
 use clap::{Args, ValueEnum};
+use warpline_chain::DevRules;
 use warpline_engine::EngineConfig;
-use warpline_limits::FileLimit;
 use warpline_node::{
-    Chain, ChainOptions, Clock, DevAccounts, Mining, SequencerConfig, StateDump,
+    Chain, ChainOptions, Clock, DevAccounts, DevOptions, Mining, SequencerConfig,
     abi::Abis,
     config::{HttpConfig, Namespace, RpcConfig, RpcLimits, WsConfig},
     fork::Forker,
@@ -73,15 +74,6 @@ pub(crate) struct DevArgs {
     /// Keep the chain in this directory, and continue it at the next start [default: in memory].
     #[arg(long, value_name = "DIR")]
     datadir: Option<PathBuf>,
-    /// Add the accounts in this file to the state. It has the format of anvil.
-    #[arg(long, value_name = "FILE")]
-    load_state: Option<PathBuf>,
-    /// Write the accounts that the chain has changed to this file at the end.
-    #[arg(long, value_name = "FILE")]
-    dump_state: Option<PathBuf>,
-    /// Load the accounts in this file, if it exists, and write them back at the end.
-    #[arg(long, value_name = "FILE", conflicts_with_all = ["load_state", "dump_state", "datadir"])]
-    state: Option<PathBuf>,
     /// Names for the page at `/`: a folder with artefacts of foundry or Hardhat, such as `out`.
     #[arg(long, value_name = "DIR")]
     abi: Vec<PathBuf>,
@@ -97,6 +89,8 @@ pub(crate) struct DevArgs {
     accounts: AccountArgs,
     #[command(flatten)]
     chain: ChainArgs,
+    #[command(flatten)]
+    state: state::StateArgs,
     #[command(flatten)]
     fork: fork::ForkArgs,
     #[command(flatten)]
@@ -204,11 +198,19 @@ fn phrase(text: &str) -> Result<Mnemonic, String> {
 
 /// Inserts the command `dev` if the program was started by the name `anvil`.
 pub(crate) fn arguments(mut arguments: Vec<OsString>) -> Vec<OsString> {
-    let program = arguments.first().and_then(|program| Path::new(program).file_stem());
-    if program.is_some_and(|program| program == "anvil") {
+    if arguments.first().is_some_and(|program| is_anvil(program)) {
         arguments.insert(1, "dev".into());
     }
     arguments
+}
+
+fn is_anvil(program: &OsStr) -> bool {
+    Path::new(program).file_stem().is_some_and(|name| name == "anvil")
+}
+
+/// Whether the program was started by the name `anvil`.
+fn follows_anvil() -> bool {
+    std::env::args_os().next().is_some_and(|program| is_anvil(&program))
 }
 
 impl DevArgs {
@@ -298,6 +300,7 @@ impl DevArgs {
             timestamp: timestamp.unwrap_or_else(|| Clock::default().now()),
             gas_limit,
             base_fee,
+            rules: DevRules::default(),
             accounts: keys.iter().map(|key| key.address).collect(),
             balance: ether(self.accounts.balance),
         }
@@ -311,35 +314,18 @@ impl DevArgs {
         if continues { Clock::at(head) } else { clock }
     }
 
-    /// The accounts to add to the state.
-    fn loaded(&self) -> anyhow::Result<Option<StateDump>> {
-        let existing = self.state.as_ref().filter(|path| path.exists());
-        let Some(path) = self.load_state.as_ref().or(existing) else { return Ok(None) };
-        let load = || {
-            anyhow::Ok(StateDump::parse(&warpline_limits::without_bom(
-                FileLimit::STATE_DUMP.read(path)?,
-            ))?)
-        };
-        load().map(Some).with_context(|| format!("cannot load the state in {}", path.display()))
-    }
-
     fn sequencer(&self, chain: &Chain, keys: &[Key]) -> anyhow::Result<SequencerConfig> {
-        let dump_to = self.dump_state.clone().or_else(|| self.state.clone());
-        if let Some(path) = &dump_to {
-            let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
-            let exists = folder.is_none_or(|folder| folder.is_dir());
-            ensure!(exists, "the folder of {} does not exist", path.display());
-        }
-        self.dump_state.as_deref().map_or(Ok(()), StateDump::check_replaced)?;
-        let accounts = DevAccounts::new(keys.to_vec());
+        let mut options = DevOptions::default();
+        options.follows_anvil = follows_anvil();
+        let accounts = DevAccounts::new(keys.to_vec()).with_options(options);
         accounts.impersonate_all(self.accounts.auto_impersonate);
         let order = match self.mining.order {
             TransactionOrder::Fees => Order::Fees,
             TransactionOrder::Fifo => Order::Fifo,
         };
         Ok(SequencerConfig {
-            load: self.loaded()?,
-            dump_to,
+            dump_to: self.state.target()?,
+            load: self.state.loaded()?,
             mining: match self.mining.block_time {
                 Some(interval) => Mining::Interval(interval),
                 None if self.mining.no_mining => Mining::Manual,

@@ -31,6 +31,7 @@ mod peg;
 mod prefetch;
 mod promised;
 mod recent;
+mod rules;
 mod side;
 mod view;
 mod writer;
@@ -41,7 +42,7 @@ use std::{
 };
 
 use alloy_primitives::B256;
-use warpline_chain::{ChainConfig, Ethash, Tip};
+use warpline_chain::{ChainConfig, ChainSpec, Ethash, Tip};
 use warpline_engine::{Engine, Ethereum, Strategy};
 use warpline_primitives::{RecoveredBlock, StateDiff};
 use warpline_replay::Rejection;
@@ -214,6 +215,18 @@ impl Chain {
     /// The chain's rules, for blocks on any branch.
     pub const fn config(&self) -> &ChainConfig {
         &self.config
+    }
+
+    /// Gives later blocks another chain id. The database keeps its own.
+    pub fn set_chain_id(&mut self, chain_id: u64) {
+        self.config =
+            ChainSpec::clone(self.config.rules_at_genesis()).with_chain_id(chain_id).into();
+        self.publish_rules();
+    }
+
+    /// Tells readers that the blocks after the head have the current rules.
+    fn publish_rules(&self) {
+        self.writer.set_rules(self.head().header.number + 1, self.config.clone());
     }
 
     /// The engine that executes new blocks.

@@ -21,7 +21,6 @@ use tokio::{
     task::spawn_blocking,
 };
 use warpline_calls::{InspectOptions, TracerOutput};
-use warpline_engine::Ethereum;
 use warpline_primitives::RecoveredBlock;
 
 use crate::{
@@ -120,10 +119,11 @@ impl Journal {
     fn trace(&self, block: &RecoveredBlock, index: usize) -> Option<CallFrame> {
         let view = self.context.reader.view();
         let parent = view.header(block.header.number.checked_sub(1)?).ok()??;
-        let rules = self.context.chain.rules_after(parent.header.number, parent.total_difficulty);
+        let rules = self.context.rules_of_block(block.header.number);
+        let rules = rules.rules_after(parent.header.number, parent.total_difficulty);
         let state = view.state_at(parent.header.number).ok()?;
         let state = state.expecting(|| Expected::block(block, &rules));
-        let engine = self.context.engine.with_vm(Ethereum::new(rules));
+        let engine = self.context.engine.with_vm(crate::vm::ethereum(rules));
         let tracer = GethDebugTracingOptions::call_tracer(CallConfig::default());
         let limits = InspectOptions::default();
         let trace =

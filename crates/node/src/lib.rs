@@ -22,6 +22,7 @@ pub mod rpc;
 mod sequencer;
 pub mod service;
 mod upstream;
+mod vm;
 
 pub use chain::{
     Adopted, BlockAttributes, BlockOnParent, BuildError, Chain, ChainOptions, ChainReader,
@@ -33,7 +34,7 @@ pub use import::{
     ImportFileError, ImportProgress, encode_block, header_of, import_file, import_file_durably,
 };
 pub use sequencer::{
-    Accepted, AddError, Builder, ChooseError, Chosen, Clock, DevAccounts, DumpError, ForkChoice,
-    Mining, NextBlock, Outcome, Sequencer, SequencerConfig, SequencerThread, StateDump, Stopped,
-    Verdict,
+    Accepted, AddError, Builder, ChooseError, Chosen, Clock, DevAccounts, DevOptions, DumpError,
+    ForkChoice, Mining, NextBlock, Outcome, Sequencer, SequencerConfig, SequencerThread, StateDump,
+    Stopped, Verdict,
 };

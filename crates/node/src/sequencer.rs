@@ -15,6 +15,7 @@ mod clock;
 mod consensus;
 mod dev;
 mod dump;
+mod options;
 mod snapshots;
 
 use std::{
@@ -55,6 +56,7 @@ pub use self::{
     consensus::{ChooseError, Chosen, ForkChoice},
     dev::DevAccounts,
     dump::{DumpError, StateDump},
+    options::DevOptions,
 };
 use self::{dump::Touched, snapshots::Snapshots};
 
@@ -300,7 +302,7 @@ impl Sequencer {
     /// The rules of the next block for transactions.
     pub fn rules(&self) -> Rules {
         let head = self.shared.reader.view().head().header.clone();
-        let vm = Ethereum::new(self.shared.chain.rules_for(&head));
+        let vm = Ethereum::new(self.shared.reader.rules_or(&self.shared.chain).rules_for(&head));
         // A transaction above the next limit can wait for a later block.
         let gas_limit = self.with_pool(|pool| pool.head_fees().gas_limit).max(head.gas_limit);
         Rules::new(&vm, &Header { number: head.number + 1, gas_limit, ..head })

@@ -11,7 +11,7 @@ use alloy_eips::{
 use alloy_primitives::{Address, Bytes, U256, address, bytes, keccak256};
 use clap::ValueEnum;
 use serde_json::{Map, Value, json};
-use warpline_chain::{ChainSpec, EthereumHardfork, REQUEST_CONTRACTS};
+use warpline_chain::{ChainSpec, DevRules, EthereumHardfork, REQUEST_CONTRACTS};
 use warpline_node::ChainSource;
 
 /// The contract that deploys others to the same address on every chain. forge and many scripts
@@ -80,6 +80,7 @@ pub(super) struct Genesis {
     pub(super) timestamp: u64,
     pub(super) gas_limit: u64,
     pub(super) base_fee: u64,
+    pub(super) rules: DevRules,
     /// The funded accounts, and the balance of each in wei.
     pub(super) accounts: Vec<Address>,
     pub(super) balance: U256,
@@ -119,6 +120,7 @@ impl Genesis {
             "equalTimestamps": true,
             "development": true,
         });
+        config[DevRules::FIELD] = self.rules.to_json();
         for fork in [
             "homestead",
             "eip150",

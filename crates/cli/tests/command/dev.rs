@@ -3,6 +3,7 @@
 use std::{
     io::{self, BufRead, BufReader, Read, Write},
     net::TcpStream,
+    os::unix::process::CommandExt as _,
     path::Path,
     process::{Child, Command, Stdio},
     thread,
@@ -23,13 +24,19 @@ const CREATE_REVERTING: &str = "0x6460006000fd6000526005601bf3";
 pub(crate) struct Dev {
     child: Child,
     /// Everything up to the address.
-    printed: String,
+    pub(crate) printed: String,
     pub(crate) address: String,
 }
 
 impl Dev {
     pub(crate) fn start(arguments: &[&str]) -> Self {
         Self::start_program(crate::program(), &[&["dev"], arguments].concat())
+    }
+
+    /// Starts the program by the name `anvil`.
+    pub(crate) fn start_as_anvil(arguments: &[&str]) -> Self {
+        let mut command = Command::new(crate::program());
+        Self::start_command(command.arg0("anvil").args(arguments))
     }
 
     fn start_program(program: &Path, arguments: &[&str]) -> Self {
@@ -129,7 +136,7 @@ impl Dev {
         std::iter::from_fn(pay).collect()
     }
 
-    fn signal(&self, signal: &str) {
+    pub(crate) fn signal(&self, signal: &str) {
         let id = self.child.id().to_string();
         assert!(Command::new("kill").args([signal, &id]).status().unwrap().success());
     }

@@ -17,8 +17,14 @@ mod conformance;
 mod consensus;
 mod convert;
 mod dev;
+mod dev_behaviour;
+mod dev_long;
+mod dev_methods;
 #[cfg(feature = "rpc")]
 mod dev_node;
+mod dev_optimism;
+mod dev_options;
+mod dev_state;
 mod explorer;
 mod fixtures;
 #[cfg(feature = "rpc")]

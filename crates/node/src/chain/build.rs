@@ -14,7 +14,7 @@ use alloy_eips::{eip4895::Withdrawal, eip7685::Requests};
 use alloy_primitives::{Address, B256, Bloom, Bytes};
 use alloy_rlp::Encodable;
 use warpline_chain::{ChainSpec, EthereumHardforks as _, HeaderError, MAX_BLOCK_RLP_LEN, Tip};
-use warpline_engine::{Budget, BuiltBlock, Ethereum, ExecuteOptions, ExecutionError, Skipped};
+use warpline_engine::{Budget, BuiltBlock, ExecuteOptions, ExecutionError, Skipped};
 use warpline_primitives::{BlockOutput, CommitObserver, Receipt, RecoveredBlock, Transaction};
 use warpline_storage::{StorageError, StoredHeader};
 use warpline_trie::{StateTrie, list_root};
@@ -228,7 +228,7 @@ impl Chain {
         budget: Budget,
         trie: StateTrie,
     ) -> (Result<BuiltBlock<Receipt>, BuildError>, StateTrie) {
-        let engine = self.engine.with_vm(Ethereum::new(Arc::clone(rules)));
+        let engine = self.engine.with_vm(crate::vm::ethereum(Arc::clone(rules)));
         let state = self.view.state().expecting(|| Expected::block(draft, rules));
         let build = |observer: Option<&mut Prefetcher>| {
             let mut options = ExecuteOptions::from(self.strategy);
@@ -257,7 +257,7 @@ fn draft(
     candidates: Vec<Recovered<Transaction>>,
 ) -> Result<RecoveredBlock, BuildError> {
     let number = parent.header.number + 1;
-    if !rules.is_merged(number) {
+    if !rules.is_merged(number) && rules.dev_rules().is_none() {
         return Err(BuildError::ProofOfWork);
     }
     let BlockAttributes { timestamp, beneficiary, gas_limit, prev_randao, .. } = attributes;

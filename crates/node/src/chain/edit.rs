@@ -121,6 +121,7 @@ impl Chain {
         }
         self.view = self.writer.set_edits(snapshot.edits.clone());
         self.edited = snapshot.edited.clone();
+        self.publish_rules();
         if !removed.is_empty() {
             self.announce(removed, Vec::new());
         }

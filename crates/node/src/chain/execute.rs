@@ -7,7 +7,7 @@ use alloy_eip7928::BlockAccessList;
 use alloy_primitives::B256;
 use alloy_rlp::Encodable;
 use warpline_chain::{ChainSpec, EthereumHardforks, Tip};
-use warpline_engine::{AccessListMode, Ethereum, ExecuteOptions, ExecutionError};
+use warpline_engine::{AccessListMode, ExecuteOptions, ExecutionError};
 use warpline_primitives::{
     BlockOutput, CommitObserver, Receipt, RecoveredBlock, StateDiff, StateSource,
 };
@@ -139,7 +139,7 @@ impl Chain {
         trie: StateTrie,
         roots: Option<&mut TransactionRoots>,
     ) -> (Result<BlockOutput, ImportError>, StateTrie) {
-        let engine = self.engine.with_vm(Ethereum::new(Arc::clone(rules)));
+        let engine = self.engine.with_vm(crate::vm::ethereum(Arc::clone(rules)));
         let execute = |observer: Option<&mut dyn CommitObserver>| {
             let mut options = ExecuteOptions::from(self.strategy);
             if let Some(list) = list {

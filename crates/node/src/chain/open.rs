@@ -279,6 +279,7 @@ impl Chain {
         fork: Option<Arc<Fork>>,
     ) -> Result<Self, StorageError> {
         let writer = Writer::start(database, options.keep_states, fork)?;
+        writer.set_rules(0, config.clone());
         let mut chain = Self {
             view: writer.reader().view(),
             writer,

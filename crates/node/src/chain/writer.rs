@@ -22,6 +22,7 @@ use std::{
 };
 
 use parking_lot::{Condvar, Mutex, MutexGuard, RwLock};
+use warpline_chain::ChainConfig;
 use warpline_storage::{Database, Durability, StorageError, View};
 
 use super::{
@@ -31,6 +32,7 @@ use super::{
     log::{BlockLog, MAX_WRITE_TIME},
     metrics::{Phase, timed},
     recent::RecentBlock,
+    rules::RuleHistory,
     view::ChainView,
 };
 use crate::health::{Concern, Health};
@@ -60,6 +62,7 @@ pub struct ChainReader {
 struct Shared {
     database: Database,
     health: Health,
+    rules: RuleHistory,
     state: Mutex<State>,
     /// Contains all blocks that the database may lack. `None` if the node can get them again.
     /// Locked before `state`.
@@ -107,7 +110,9 @@ impl ChainReader {
         };
         let (state, log, changed) = (Mutex::new(state), Mutex::default(), Condvar::new());
         let health = Health::default();
-        let shared = Arc::new(Shared { database, health: health.clone(), state, log, changed });
+        let rules = RuleHistory::default();
+        let shared =
+            Arc::new(Shared { database, health: health.clone(), rules, state, log, changed });
         Ok(Self { shared: Arc::new(RwLock::new(shared)), health })
     }
 
@@ -123,6 +128,16 @@ impl ChainReader {
     /// Switches this reader and its clones to the chain of `other`.
     pub(crate) fn move_to(&self, other: &Self) {
         *self.shared.write() = other.shared();
+    }
+
+    /// The rules of block `number`, or `first` if no [`Chain`](super::Chain) owns the database.
+    pub(crate) fn rules_of_block_or(&self, number: u64, first: &ChainConfig) -> ChainConfig {
+        self.shared.read().rules.of_block(number).unwrap_or_else(|| first.clone())
+    }
+
+    /// The rules of the next block: see [`rules_of_block_or`](Self::rules_of_block_or).
+    pub(crate) fn rules_or(&self, first: &ChainConfig) -> ChainConfig {
+        self.rules_of_block_or(u64::MAX, first)
     }
 
     /// The newest view of the chain.
@@ -212,6 +227,11 @@ impl Writer {
 
     pub(super) const fn reader(&self) -> &ChainReader {
         &self.reader
+    }
+
+    /// Tells readers the rules of the blocks from `first` on.
+    pub(super) fn set_rules(&self, first: u64, rules: ChainConfig) {
+        self.shared.rules.set(first, rules);
     }
 
     /// Logs all later blocks.

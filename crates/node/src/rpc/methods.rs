@@ -16,6 +16,7 @@ mod engine;
 mod error;
 mod execution;
 mod explain;
+mod fault;
 mod fees;
 mod filters;
 mod forked;
@@ -41,7 +42,6 @@ use std::{io, sync::Arc};
 use jsonrpsee::{
     RpcModule,
     server::{Methods, RegisterMethodError},
-    types::ErrorObjectOwned,
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -52,6 +52,7 @@ use context::Call;
 pub use context::RpcContext;
 pub use engine::{EngineError, EngineFork};
 pub use error::{Inconsistency, RpcError};
+use fault::Fault;
 use pool::{Deadline, Weight};
 pub(super) use {context::Node, filters::maintain, sending::send_all};
 
@@ -109,28 +110,28 @@ struct Registry {
 
 impl Registry {
     /// Adds a method that needs only a few reads.
-    fn light<A: Arguments + 'static, R: Serialize + 'static>(
+    fn light<A: Arguments + 'static, R: Serialize + 'static, E: Into<Fault> + 'static>(
         &mut self,
         name: &'static str,
-        run: fn(&Call, A) -> Result<R, RpcError>,
+        run: fn(&Call, A) -> Result<R, E>,
     ) -> &mut Self {
         self.method(name, Weight::Light, run)
     }
 
     /// Adds a method that may need many reads, or that executes transactions.
-    fn heavy<A: Arguments + 'static, R: Serialize + 'static>(
+    fn heavy<A: Arguments + 'static, R: Serialize + 'static, E: Into<Fault> + 'static>(
         &mut self,
         name: &'static str,
-        run: fn(&Call, A) -> Result<R, RpcError>,
+        run: fn(&Call, A) -> Result<R, E>,
     ) -> &mut Self {
         self.method(name, Weight::Heavy, run)
     }
 
-    fn method<A: Arguments + 'static, R: Serialize + 'static>(
+    fn method<A: Arguments + 'static, R: Serialize + 'static, E: Into<Fault> + 'static>(
         &mut self,
         name: &'static str,
         weight: Weight,
-        run: fn(&Call, A) -> Result<R, RpcError>,
+        run: fn(&Call, A) -> Result<R, E>,
     ) -> &mut Self {
         self.add(|module| {
             let added = module.register_async_method(name, move |params, node, _| async move {
@@ -138,32 +139,41 @@ impl Registry {
                 let call = Call { node: Arc::clone(&node), deadline };
                 let max_bytes = node.limits.response_bytes() as usize;
                 let work = move || {
-                    forked::run(&call, name, params.as_str(), |params| {
-                        to_json(&run(&call, A::parse(params)?)?, max_bytes)
-                    })
+                    Ok(forked::run(&call, name, params.as_str(), |params| {
+                        let answer = run(&call, A::parse(params)?).map_err(E::into)?;
+                        Ok(to_json(&answer, max_bytes)?)
+                    }))
                 };
                 let result = node.pool.run(weight, deadline, work).await;
-                result.map_err(|error| error_response(name, error))
+                result
+                    .unwrap_or_else(|error| Err(error.into()))
+                    .map_err(|fault| fault.respond(name))
             });
             added.map(drop)
         })
     }
 
     /// Adds an asynchronous method. It occupies no thread of the pool while it waits.
-    fn asynchronous<A, R, F>(&mut self, name: &'static str, run: fn(Arc<Node>, A) -> F) -> &mut Self
+    fn asynchronous<A, R, E, F>(
+        &mut self,
+        name: &'static str,
+        run: fn(Arc<Node>, A) -> F,
+    ) -> &mut Self
     where
         A: Arguments + Send + 'static,
         R: Serialize + 'static,
-        F: Future<Output = Result<R, RpcError>> + Send + 'static,
+        E: Into<Fault>,
+        F: Future<Output = Result<R, E>> + Send + 'static,
     {
         self.add(|module| {
             let added = module.register_async_method(name, move |params, node, _| async move {
                 let answer = async {
                     let max_bytes = node.limits.response_bytes() as usize;
                     let arguments = A::parse(params.as_str())?;
-                    to_json(&run(Arc::clone(&node), arguments).await?, max_bytes)
+                    let answer = run(Arc::clone(&node), arguments).await.map_err(E::into)?;
+                    Ok(to_json(&answer, max_bytes)?)
                 };
-                answer.await.map_err(|error| error_response(name, error))
+                answer.await.map_err(|fault: Fault| fault.respond(name))
             });
             added.map(drop)
         })
@@ -178,14 +188,6 @@ impl Registry {
         self.failure = self.failure.take().or(added.err());
         self
     }
-}
-
-/// Converts an error for the client, and logs it if the node is at fault.
-fn error_response(method: &'static str, error: RpcError) -> ErrorObjectOwned {
-    if error.is_internal() {
-        tracing::error!(method, %error, "call failed");
-    }
-    error.into()
 }
 
 /// A buffer with a maximum size.

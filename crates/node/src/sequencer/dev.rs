@@ -4,10 +4,13 @@ use alloy_primitives::{Address, map::AddressSet};
 use parking_lot::Mutex;
 use warpline_primitives::Key;
 
+use super::DevOptions;
+
 /// The accounts of a development node.
 #[derive(Debug)]
 pub struct DevAccounts {
     keys: Vec<Key>,
+    options: DevOptions,
     impersonated: Mutex<Impersonated>,
     /// Held between the choice of a nonce and the arrival in the pool. Otherwise two transactions
     /// could get the same nonce.
@@ -27,10 +30,22 @@ impl DevAccounts {
     pub fn new(keys: Vec<Key>) -> Self {
         Self {
             keys,
+            options: DevOptions::default(),
             impersonated: Mutex::default(),
             nonces: tokio::sync::Mutex::default(),
             reorganising: tokio::sync::Mutex::default(),
         }
+    }
+
+    /// Replaces the options of the node.
+    #[must_use]
+    pub fn with_options(self, options: DevOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    /// How the node behaves.
+    pub const fn options(&self) -> &DevOptions {
+        &self.options
     }
 
     /// The addresses that can send, those with a key first.

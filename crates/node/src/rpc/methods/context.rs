@@ -27,7 +27,7 @@ use crate::{
 pub struct RpcContext {
     /// The blocks of the chain and their states.
     pub reader: ChainReader,
-    /// The rules of the chain.
+    /// The rules of the chain at the start.
     pub chain: ChainConfig,
     /// Executes calls and traces.
     pub engine: Engine,
@@ -45,6 +45,18 @@ pub struct RpcContext {
     pub forker: Option<Forker>,
     /// The answer of `web3_clientVersion`.
     pub client_version: String,
+}
+
+impl RpcContext {
+    /// The rules of the next block and of calls. Clients of a development node can change them.
+    pub(crate) fn rules(&self) -> ChainConfig {
+        self.reader.rules_or(&self.chain)
+    }
+
+    /// The rules with which block `number` was executed.
+    pub(crate) fn rules_of_block(&self, number: u64) -> ChainConfig {
+        self.reader.rules_of_block_or(number, &self.chain)
+    }
 }
 
 /// Memory of all tracers together, as a multiple of the largest response. A tracer needs about six

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use alloy_consensus::Header;
 use alloy_eips::BlockId;
 use alloy_primitives::{Address, B256, Bytes, U256};
-use warpline_engine::{Engine, Ethereum};
+use warpline_chain::ChainConfig;
+use warpline_engine::Engine;
 use warpline_primitives::{Account, RecoveredBlock, StateSource};
 use warpline_storage::{StorageError, StoredHeader};
 
@@ -14,7 +15,7 @@ use super::{
     blocks::{self, resolve},
     context::{Call, RpcContext},
 };
-use crate::{ChainState, ChainView, fork::Expected};
+use crate::{ChainState, ChainView, fork::Expected, vm};
 
 /// Everything that a call after the transactions of a block needs.
 #[derive(Debug)]
@@ -42,12 +43,13 @@ impl CallContext {
     ) -> Result<Self, RpcError> {
         let number = resolve(view, id)?;
         let StoredHeader { header, total_difficulty, .. } = blocks::header(view, number)?;
+        let (context, rules) = (call.context(), call.context().rules());
         let engine = match number.checked_sub(1) {
             Some(parent) => {
                 let total_difficulty = total_difficulty.saturating_sub(header.difficulty);
-                engine_after(call.context(), parent, total_difficulty)
+                engine_after(context, &rules, parent, total_difficulty)
             }
-            None => call.context().engine.clone(),
+            None => context.engine.with_vm(vm::ethereum(Arc::clone(rules.rules_at_genesis()))),
         };
         let state = view.state_at(number)?.until(call.deadline.at());
         let state = StateInBlock { state, number };
@@ -56,7 +58,7 @@ impl CallContext {
 
     /// Returns an engine for the next block.
     pub(super) fn engine_of_children(&self, context: &RpcContext) -> Engine {
-        engine_after(context, self.header.number, self.total_difficulty)
+        engine_after(context, &context.rules(), self.header.number, self.total_difficulty)
     }
 }
 
@@ -77,7 +79,8 @@ impl Parent {
         let number = block.number.checked_sub(1).ok_or(RpcError::NoParent)?;
         let header = view.header(number)?.filter(|parent| parent.hash == block.parent_hash);
         let header = header.ok_or_else(|| RpcError::unknown_hash(block.parent_hash))?;
-        let engine = engine_after(call.context(), number, header.total_difficulty);
+        let rules = call.context().rules_of_block(block.number);
+        let engine = engine_after(call.context(), &rules, number, header.total_difficulty);
         Ok(Self { state: view.state_at(number)?.until(call.deadline.at()), engine })
     }
 }
@@ -95,8 +98,13 @@ pub(super) fn block_with_parent(
 
 /// Returns an engine for a child of block `parent`. On a chain that merges at a total difficulty,
 /// the rules depend on the total difficulty of the parent.
-fn engine_after(context: &RpcContext, parent: u64, total_difficulty: U256) -> Engine {
-    context.engine.with_vm(Ethereum::new(context.chain.rules_after(parent, total_difficulty)))
+fn engine_after(
+    context: &RpcContext,
+    rules: &ChainConfig,
+    parent: u64,
+    total_difficulty: U256,
+) -> Engine {
+    context.engine.with_vm(vm::ethereum(rules.rules_after(parent, total_difficulty)))
 }
 
 /// The state of a call in block `number`, which sees only the hashes of earlier blocks.

@@ -67,7 +67,7 @@ fn minimum_tip(call: &Call) -> u128 {
 fn base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
     let view = call.view();
     let head = &view.head().header;
-    let fee = call.context().chain.rules_for(head).next_base_fee(head);
+    let fee = call.context().rules().rules_for(head).next_base_fee(head);
     Ok(fee.map(U256::from))
 }
 
@@ -77,7 +77,7 @@ fn blob_base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
 
 /// Returns the blob base fee of the block after `parent`, or `None` before Cancun.
 pub(super) fn next_blob_fee(call: &Call, parent: &Header) -> Option<u128> {
-    let rules = call.context().chain.rules_for(parent);
+    let rules = call.context().rules().rules_for(parent);
     let params = rules.blob_params_at(parent.timestamp)?;
     let excess = rules.next_excess_blob_gas(parent, parent.timestamp)?;
     Some(params.calc_blob_fee(excess))
@@ -194,7 +194,7 @@ fn fee_history(
     for number in oldest..=newest {
         call.deadline.check()?;
         let header = blocks::header(&view, number)?.header;
-        let rules = call.context().chain.rules_for(&header);
+        let rules = call.context().rules().rules_for(&header);
         history.base_fee_per_gas.push(header.base_fee_per_gas.unwrap_or_default().into());
         history.gas_used_ratio.push(ratio(header.gas_used, header.gas_limit));
         history.base_fee_per_blob_gas.push(rules.blob_base_fee(&header).unwrap_or_default());

@@ -3,7 +3,7 @@
 use alloy_primitives::U64;
 use serde_json::{Value, json, value::RawValue};
 
-use super::{RpcError, args::check_costly, context::Call, to_json};
+use super::{Fault, RpcError, args::check_costly, context::Call, to_json};
 use crate::fork::{ForkError, RemoteState};
 
 /// The methods about the content of a block, whose first argument names the block.
@@ -63,8 +63,8 @@ pub(super) fn run(
     call: &Call,
     method: &'static str,
     params: Option<&str>,
-    run: impl FnOnce(Option<&str>) -> Result<Box<RawValue>, RpcError>,
-) -> Result<Box<RawValue>, RpcError> {
+    run: impl FnOnce(Option<&str>) -> Result<Box<RawValue>, Fault>,
+) -> Result<Box<RawValue>, Fault> {
     let view = call.view();
     let Some(state) = view.fork().map(|fork| fork.state()) else { return run(params) };
     let arguments = || -> Result<Value, RpcError> {
@@ -87,7 +87,7 @@ pub(super) fn run(
         // A hash can belong to either chain.
         return match run(params) {
             Ok(answer) if answer.get() == "null" => forward(call, state, method, arguments),
-            Err(RpcError::UnknownBlock(_) | RpcError::UnknownTransaction(_)) => {
+            Err(Fault::Rpc(RpcError::UnknownBlock(_) | RpcError::UnknownTransaction(_))) => {
                 forward(call, state, method, arguments)
             }
             answer => answer,
@@ -125,7 +125,7 @@ fn forward(
     state: &RemoteState,
     method: &'static str,
     params: Value,
-) -> Result<Box<RawValue>, RpcError> {
+) -> Result<Box<RawValue>, Fault> {
     let answer: Result<Value, ForkError> = state.forward(method, params);
     let mut answer = answer?;
     let item = answer.get(0).unwrap_or(&answer);
@@ -138,7 +138,7 @@ fn forward(
     if is_later {
         answer = Value::Null;
     }
-    to_json(&answer, call.limits().response_bytes() as usize)
+    Ok(to_json(&answer, call.limits().response_bytes() as usize)?)
 }
 
 /// Returns the logs of both chains.
@@ -147,15 +147,17 @@ fn logs(
     state: &RemoteState,
     head: u64,
     mut params: Value,
-    run: impl FnOnce(Option<&str>) -> Result<Box<RawValue>, RpcError>,
-) -> Result<Box<RawValue>, RpcError> {
+    run: impl FnOnce(Option<&str>) -> Result<Box<RawValue>, Fault>,
+) -> Result<Box<RawValue>, Fault> {
     let fork = state.number();
     let filter = &params[0];
     let (from, to) = (number(&filter["fromBlock"], head), number(&filter["toBlock"], head));
     let (Some(from), Some(to)) = (from, to) else { return run(Some(&params.to_string())) };
     if !filter["blockHash"].is_null() {
         return match run(Some(&params.to_string())) {
-            Err(RpcError::UnknownBlock(_)) => forward(call, state, "eth_getLogs", params),
+            Err(Fault::Rpc(RpcError::UnknownBlock(_))) => {
+                forward(call, state, "eth_getLogs", params)
+            }
             answer => answer,
         };
     }
@@ -174,5 +176,5 @@ fn logs(
         let own = run(Some(&params.to_string()))?;
         logs.extend(serde_json::from_str::<Vec<Value>>(own.get()).map_err(RpcError::Serialize)?);
     }
-    to_json(&logs, call.limits().response_bytes() as usize)
+    Ok(to_json(&logs, call.limits().response_bytes() as usize)?)
 }

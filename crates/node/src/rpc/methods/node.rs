@@ -23,7 +23,7 @@ pub(super) fn register(methods: &mut Registry) {
 }
 
 fn chain_id(call: &Call, (): ()) -> Result<U64, RpcError> {
-    Ok(U64::from(call.context().chain.chain_id()))
+    Ok(U64::from(call.context().rules().chain_id()))
 }
 
 fn syncing(call: &Call, (): ()) -> Result<Value, RpcError> {
@@ -46,7 +46,7 @@ pub(super) fn accounts(call: &Call, (): ()) -> Result<Vec<Address>, RpcError> {
 }
 
 fn network(call: &Call, (): ()) -> Result<String, RpcError> {
-    Ok(call.context().chain.chain_id().to_string())
+    Ok(call.context().rules().chain_id().to_string())
 }
 
 /// Libraries call this to find out whether the node works.
@@ -71,7 +71,7 @@ fn config(call: &Call, (): ()) -> Result<ForkConfigs, RpcError> {
     let view = call.view();
     let genesis = blocks::header(&view, 0)?.header;
     let head = &view.head().header;
-    Ok(call.context().chain.rules_for(head).fork_configs(&genesis, head.timestamp))
+    Ok(call.context().rules().rules_for(head).fork_configs(&genesis, head.timestamp))
 }
 
 /// The oldest block for which the node has each kind of data.

@@ -34,7 +34,7 @@ const MAX_PAGE: usize = 1_000;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
-        .light("ots_getApiLevel", |_, (): ()| Ok(8))
+        .light("ots_getApiLevel", |_, (): ()| Ok::<_, RpcError>(8))
         .light("ots_hasCode", has_code)
         .light("ots_getBlockDetails", block_details)
         .light("ots_getBlockDetailsByHash", block_details_by_hash)
@@ -89,7 +89,7 @@ fn details(call: &Call, id: BlockId) -> Result<Option<BlockDetails<rpc::Header>>
     let view = call.view();
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let block = blocks::block(&view, number)?;
-    let rules = call.context().chain.rules_for(&block.header);
+    let rules = call.context().rules().rules_for(&block.header);
     let fees = rpc_receipts(&rules, &block, &receipts_of(&view, &block)?);
     let fee =
         |it: &rpc::TransactionReceipt| U256::from(it.gas_used) * U256::from(it.effective_gas_price);
@@ -109,7 +109,7 @@ fn with_receipts(
     indices: impl Iterator<Item = usize>,
     time: Option<u64>,
 ) -> Result<Vec<(RpcTransaction, OtsTransactionReceipt)>, RpcError> {
-    let rules = call.context().chain.rules_for(&block.header().header);
+    let rules = call.context().rules().rules_for(&block.header().header);
     let read = |index| {
         let mined = Mined::read(block, index)?;
         let receipt = with_time(mined.read_receipt(&rules, block)?, time);

@@ -91,7 +91,7 @@ pub(super) fn frames_of(
             frames.extend(traced.result);
         }
     }
-    for (author, value, kind) in rewards(&block, &call.context().chain.rules_for(&block.header)) {
+    for (author, value, kind) in rewards(&block, &call.context().rules().rules_for(&block.header)) {
         frames.push(json!({
             "action": { "author": author, "rewardType": kind, "value": value },
             "blockHash": block.hash,

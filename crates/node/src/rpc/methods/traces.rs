@@ -203,7 +203,7 @@ fn trace_block_by_hash(call: &Call, (hash, options): (B256, Options)) -> Result<
 /// be valid: otherwise the client could give the block any amount of gas.
 fn trace_block(call: &Call, (rlp, options): (Bytes, Options)) -> Result<Traces, RpcError> {
     let invalid = |problem| RpcError::Argument { index: 0, problem };
-    let block = decode_block(&rlp, call.context().chain.rules_at_genesis());
+    let block = decode_block(&rlp, call.context().rules().rules_at_genesis());
     let block = block.map_err(|problem| invalid(problem.into()))?;
     let view = call.view();
     let parent = Parent::of(call, &view, &block.header)?;

@@ -329,7 +329,7 @@ pub(super) fn receipt(
 ) -> Result<Option<rpc::TransactionReceipt>, RpcError> {
     let view = call.view();
     let Some((block, index)) = find_by_hash(&view, hash)? else { return Ok(None) };
-    let rules = call.context().chain.rules_for(&block.header().header);
+    let rules = call.context().rules().rules_for(&block.header().header);
     Mined::read(&block, index)?.read_receipt(&rules, &block).map(Some)
 }
 
@@ -341,6 +341,6 @@ fn block_receipts(
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let block = blocks::block(&view, number)?;
     let receipts = receipts_of(&view, &block)?;
-    let rules = call.context().chain.rules_for(&block.header);
+    let rules = call.context().rules().rules_for(&block.header);
     Ok(Some(rpc_receipts(&rules, &block, &receipts)))
 }

@@ -32,7 +32,7 @@ pub(super) fn fill(
 ) -> Result<TransactionRequest, RpcError> {
     request.normalize_input();
     request.to.get_or_insert(TxKind::Create);
-    request.chain_id.get_or_insert_with(|| call.context().chain.chain_id());
+    request.chain_id.get_or_insert_with(|| call.context().rules().chain_id());
     fill_fees(call, &mut request)?;
     if request.gas.is_none() {
         let estimate = calls::estimate_gas(call, (Json(request.clone()), None, None, None));

@@ -53,7 +53,7 @@ struct ForkConfig {
 fn node_info(call: &Call, (): ()) -> Result<NodeInfo, RpcError> {
     let view = call.view();
     let head = view.head();
-    let rules = call.context().chain.rules_for(&head.header);
+    let rules = call.context().rules().rules_for(&head.header);
     let order = call.node.sequencer()?.with_pool(|pool| pool.order());
     let base_fee = rules.next_base_fee(&head.header).unwrap_or_default();
     let gas_price = suggested_tip(call, &view)?.saturating_add(base_fee.into());
@@ -126,7 +126,7 @@ async fn metadata(node: Arc<Node>, (): ()) -> Result<Metadata, RpcError> {
     });
     Ok(Metadata {
         client_version: node.context.client_version.clone(),
-        chain_id: node.context.chain.chain_id(),
+        chain_id: node.context.rules().chain_id(),
         instance_id,
         latest_block_number: view.head().header.number,
         latest_block_hash: view.head().hash,

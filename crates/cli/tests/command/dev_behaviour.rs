@@ -1,0 +1,1 @@
+//! Time, fees and the pool of the development node.

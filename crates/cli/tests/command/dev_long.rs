@@ -1,0 +1,1 @@
+//! Searches in long chains of the development node.

@@ -1,0 +1,1 @@
+//! The methods that the development node shares with anvil.

@@ -1,0 +1,1 @@
+//! The development node as an OP Stack rollup.

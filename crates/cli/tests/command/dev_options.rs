@@ -1,0 +1,1 @@
+//! The options that the development node shares with anvil.
