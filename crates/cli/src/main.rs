@@ -47,6 +47,10 @@ use clap_complete::Shell;
 use warpline_crypto::Simd;
 
 use args::{Cli, Command};
+use dev::{
+    DevArgs,
+    anvil::{self, Anvil, AnvilCommand},
+};
 
 /// Each block allocates and frees much memory on several threads. The system's allocator would
 /// return it to the kernel and fault it in again for the next block.
@@ -62,14 +66,21 @@ const UNUSABLE: u8 = 2;
 
 fn main() -> ExitCode {
     warpline_crypto::install();
-    let command = match select_simd().and_then(|()| command()) {
-        Ok(command) => command,
+    let start = || if anvil::is_the_name() { run_as_anvil() } else { run(command()?) };
+    match select_simd().and_then(|()| start()) {
+        Ok(code) => code.into(),
+        // The reader closed the pipe, as `head` does. This is not an error.
+        Err(error) if table::is_broken_pipe(&error) => SUCCESS.into(),
         Err(error) => {
             table::complain(&error);
-            return UNUSABLE.into();
+            UNUSABLE.into()
         }
-    };
-    let result = match command {
+    }
+}
+
+/// Runs the command and returns the exit status.
+fn run(command: Command) -> anyhow::Result<u8> {
+    match command {
         Command::Replay(args) => replay::run(&args),
         Command::Audit(args) => audit::run(&args),
         Command::AuditWorker { task } => audit::worker::run(&task),
@@ -98,14 +109,16 @@ fn main() -> ExitCode {
         #[cfg(feature = "payments")]
         Command::Till { command } => command.run().map(|()| SUCCESS),
         Command::Completions { shell } => print_completions(shell),
-    };
-    match result {
-        Ok(code) => code.into(),
-        // The reader closed the pipe, as `head` does. This is not an error.
-        Err(error) if table::is_broken_pipe(&error) => SUCCESS.into(),
-        Err(error) => {
-            table::complain(&error);
-            UNUSABLE.into()
+    }
+}
+
+fn run_as_anvil() -> anyhow::Result<u8> {
+    let Anvil::<DevArgs> { node, command } = Anvil::read();
+    match command {
+        None => chain::guarded(|| dev::run(&node)),
+        Some(AnvilCommand::Completions { shell }) => {
+            Anvil::<DevArgs>::print_completions(shell)?;
+            Ok(SUCCESS)
         }
     }
 }
@@ -120,7 +133,7 @@ fn select_simd() -> anyhow::Result<()> {
 
 /// Reads the command line. clap ends the process after help and after most mistakes.
 fn command() -> anyhow::Result<Command> {
-    match Cli::try_parse_from(dev::arguments(node::arguments()?)) {
+    match Cli::try_parse_from(node::arguments()?) {
         Ok(cli) => Ok(cli.command),
         Err(error) => Err(features::lacking(&error).unwrap_or_else(|| error.exit())),
     }

@@ -1,18 +1,17 @@
 //! The genesis file of a development chain.
 
-use std::time::SystemTime;
+use std::{collections::BTreeMap, sync::Arc, time::SystemTime};
 
-use alloy_consensus::Header;
 use alloy_eips::{
     eip2935::{HISTORY_STORAGE_ADDRESS, HISTORY_STORAGE_CODE},
     eip4788::{BEACON_ROOTS_ADDRESS, BEACON_ROOTS_CODE},
-    eip7840::BlobParams,
 };
-use alloy_primitives::{Address, Bytes, U256, address, bytes, keccak256};
-use clap::ValueEnum;
+use alloy_primitives::{Address, B256, Bytes, U256, address, bytes, keccak256};
 use serde_json::{Map, Value, json};
-use warpline_chain::{ChainSpec, DevRules, EthereumHardfork, REQUEST_CONTRACTS};
+use warpline_chain::{DevRules, GenesisAccount};
 use warpline_node::ChainSource;
+
+pub(super) use super::hardfork::Hardfork;
 
 /// The contract that deploys others to the same address on every chain. forge and many scripts
 /// require it.
@@ -22,56 +21,6 @@ static DEPLOYER_CODE: Bytes = bytes!(
      8015156039578182fd5b8082525050506014600cf3"
 );
 
-/// The rules of the chain. All forks up to this one are active.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
-pub(super) enum Hardfork {
-    #[value(alias = "merge")]
-    Paris,
-    Shanghai,
-    Cancun,
-    Prague,
-    #[value(alias = "latest")]
-    Osaka,
-    Amsterdam,
-}
-
-impl Hardfork {
-    /// The system contracts that each block calls at its end, with their code. Older forks get those of Prague too.
-    pub(super) fn request_contracts(self) -> impl Iterator<Item = (Address, &'static Bytes)> {
-        let contracts = REQUEST_CONTRACTS.iter();
-        let contracts = contracts
-            .filter(move |it| it.fork < EthereumHardfork::Amsterdam || self >= Self::Amsterdam);
-        contracts.map(|it| (it.address, it.code))
-    }
-
-    /// The rules of a block of another chain. For chains other than mainnet, they follow from the fields of
-    /// the header.
-    pub(super) fn of(chain_id: u64, header: &Header) -> Self {
-        if header.slot_number.is_some() {
-            return Self::Amsterdam;
-        }
-        let mainnet = ChainSpec::mainnet();
-        if chain_id == mainnet.chain_id() {
-            return match mainnet.fork_at(header.number, header.timestamp) {
-                fork if fork >= EthereumHardfork::Osaka => Self::Osaka,
-                EthereumHardfork::Prague => Self::Prague,
-                EthereumHardfork::Cancun => Self::Cancun,
-                EthereumHardfork::Shanghai => Self::Shanghai,
-                _ => Self::Paris,
-            };
-        }
-        if header.requests_hash.is_some() {
-            Self::Osaka
-        } else if header.blob_gas_used.is_some() {
-            Self::Cancun
-        } else if header.withdrawals_root.is_some() {
-            Self::Shanghai
-        } else {
-            Self::Paris
-        }
-    }
-}
-
 /// The values of the first block.
 #[derive(Clone, Debug)]
 pub(super) struct Genesis {
@@ -80,80 +29,100 @@ pub(super) struct Genesis {
     pub(super) timestamp: u64,
     pub(super) gas_limit: u64,
     pub(super) base_fee: u64,
+    /// Which of these values are no defaults.
+    pub(super) given: Given,
+    pub(super) coinbase: Address,
+    pub(super) excess_blob_gas: u64,
     pub(super) rules: DevRules,
     /// The funded accounts, and the balance of each in wei.
     pub(super) accounts: Vec<Address>,
     pub(super) balance: U256,
+    /// The accounts of `--init`. They replace funded ones.
+    pub(super) alloc: Arc<BTreeMap<Address, GenesisAccount>>,
+    /// Whether the chain has the CREATE2 deployer.
+    pub(super) has_deployer: bool,
+    /// Whether the program runs under the name `anvil`.
+    pub(super) follows_anvil: bool,
+    /// Remarks for the start-up output.
+    pub(super) notes: Vec<String>,
+}
+
+/// The values that the user chose, by an option or in the file of `--init`. A fork takes the others from its chain.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Given {
+    pub(super) chain_id: Option<u64>,
+    pub(super) hardfork: Option<Hardfork>,
+    pub(super) timestamp: Option<u64>,
+    pub(super) gas_limit: Option<u64>,
+    pub(super) base_fee: Option<u64>,
+    /// The number of the first block.
+    pub(super) number: Option<u64>,
 }
 
 impl Genesis {
     pub(super) fn source(&self) -> ChainSource {
-        let mut alloc = Map::new();
-        for address in &self.accounts {
-            alloc.insert(address.to_string(), json!({"balance": self.balance}));
-        }
-        let contracts = [
-            (DEPLOYER, &DEPLOYER_CODE),
-            (BEACON_ROOTS_ADDRESS, &BEACON_ROOTS_CODE),
-            (HISTORY_STORAGE_ADDRESS, &HISTORY_STORAGE_CODE),
-        ];
-        for (address, code) in contracts.into_iter().chain(self.hardfork.request_contracts()) {
-            alloc.insert(address.to_string(), json!({"nonce": 1, "code": code}));
-        }
+        let account = |(address, account): (Address, GenesisAccount)| {
+            let GenesisAccount { balance, nonce, code, storage } = account;
+            let words =
+                storage.into_iter().map(|(slot, value)| (B256::from(slot), B256::from(value)));
+            let storage: BTreeMap<_, _> = words.collect();
+            let account =
+                json!({"balance": balance, "nonce": nonce, "code": code, "storage": storage});
+            (address.to_string(), account)
+        };
+        // Tools remember deployments by the hash of the genesis block, so no two may be equal.
+        let unique = || keccak256(format!("{:?} {}", SystemTime::now(), std::process::id()));
         let genesis = json!({
             "config": self.config(),
             "timestamp": self.timestamp,
             "gasLimit": self.gas_limit,
             "baseFeePerGas": self.base_fee,
+            "coinbase": self.coinbase,
+            "excessBlobGas": self.excess_blob_gas,
             "difficulty": 0,
-            // Tools remember deployments by the hash of the genesis block, so no two may be equal.
-            "mixHash": keccak256(format!("{:?} {}", SystemTime::now(), std::process::id())),
-            "alloc": alloc,
+            "mixHash": if self.follows_anvil { B256::ZERO } else { unique() },
+            "alloc": self.state().into_iter().map(account).collect::<Map<_, _>>(),
         });
         ChainSource::Json(genesis.to_string().into())
     }
 
-    fn config(&self) -> Value {
-        let mut config = json!({
-            "chainId": self.chain_id,
-            "terminalTotalDifficulty": 0,
-            "equalTimestamps": true,
-            "development": true,
-        });
-        config[DevRules::FIELD] = self.rules.to_json();
-        for fork in [
-            "homestead",
-            "eip150",
-            "eip155",
-            "eip158",
-            "byzantium",
-            "constantinople",
-            "petersburg",
-            "istanbul",
-            "berlin",
-            "london",
-        ] {
-            config[format!("{fork}Block")] = 0.into();
-        }
-        for (fork, name) in [
-            (Hardfork::Shanghai, "shanghaiTime"),
-            (Hardfork::Cancun, "cancunTime"),
-            (Hardfork::Prague, "pragueTime"),
-            (Hardfork::Osaka, "osakaTime"),
-            (Hardfork::Amsterdam, "amsterdamTime"),
-        ] {
-            if fork <= self.hardfork {
-                config[name] = 0.into();
+    /// All accounts of the first block.
+    fn state(&self) -> BTreeMap<Address, GenesisAccount> {
+        let funded = GenesisAccount { balance: self.balance, ..GenesisAccount::default() };
+        let mut state: BTreeMap<_, _> =
+            self.accounts.iter().map(|it| (*it, funded.clone())).collect();
+        state.extend(self.alloc.iter().map(|(address, account)| (*address, account.clone())));
+        for (address, code) in self.contracts() {
+            let nonce = u64::from(!self.follows_anvil);
+            let account =
+                state.entry(address).or_insert(GenesisAccount { nonce, ..Default::default() });
+            if account.code.is_empty() || address == DEPLOYER {
+                account.code = code.clone();
             }
         }
-        if self.hardfork >= Hardfork::Amsterdam {
-            // Public chains raise the counts twice between Osaka and Amsterdam (EIP-7892).
-            config["blobSchedule"] = json!({
-                "cancun": BlobParams::cancun(),
-                "prague": BlobParams::prague(),
-                "amsterdam": BlobParams::bpo2(),
-            });
+        state
+    }
+
+    /// The deployer and the system contracts. anvil has fewer, but blocks from Prague on are invalid without the
+    /// contracts for requests.
+    fn contracts(&self) -> Vec<(Address, &'static Bytes)> {
+        let mut contracts = Vec::from_iter(self.has_deployer.then_some((DEPLOYER, &DEPLOYER_CODE)));
+        if !self.follows_anvil {
+            contracts.push((BEACON_ROOTS_ADDRESS, &BEACON_ROOTS_CODE));
         }
+        if !self.follows_anvil || self.hardfork >= Hardfork::Prague {
+            contracts.push((HISTORY_STORAGE_ADDRESS, &HISTORY_STORAGE_CODE));
+            contracts.extend(self.hardfork.request_contracts());
+        }
+        contracts
+    }
+
+    fn config(&self) -> Value {
+        let mut config = self.hardfork.config(self.follows_anvil);
+        config["chainId"] = self.chain_id.into();
+        config["equalTimestamps"] = true.into();
+        config["development"] = true.into();
+        config[DevRules::FIELD] = self.rules.to_json();
         config
     }
 }

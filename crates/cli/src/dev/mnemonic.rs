@@ -1,15 +1,45 @@
 //! Derives keys from a mnemonic phrase (BIP-39), as wallets do (BIP-32).
 
+use std::{fmt, str::FromStr};
+
 use alloy_primitives::B256;
 use bip39::Mnemonic;
 use bitcoin_hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha512};
+use rand::{RngCore as _, SeedableRng as _, rngs::StdRng};
 use secp256k1::{PublicKey, SECP256K1, Scalar, SecretKey};
 use warpline_workloads::Key;
 
 /// Marks a child that only the secret key can derive.
 const HARDENED: u32 = 1 << 31;
-/// The steps of `m/44'/60'/0'/0`, the path of Ethereum's accounts.
-const ACCOUNTS: [u32; 4] = [44 | HARDENED, 60 | HARDENED, HARDENED, 0];
+
+/// The steps from the root to the parent of the accounts, such as `m/44'/60'/0'/0/`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct DerivationPath(Vec<u32>);
+
+impl FromStr for DerivationPath {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let step = |step: &str| {
+            let (digits, mark) =
+                step.strip_suffix(['\'', 'h']).map_or((step, 0), |it| (it, HARDENED));
+            let index = digits.parse::<u32>().ok().and_then(|index| index.checked_add(mark));
+            index.ok_or_else(|| format!("`{step}` is no step of a path such as m/44'/60'/0'/0/"))
+        };
+        let mut steps = text.strip_suffix('/').unwrap_or(text).split('/').peekable();
+        steps.next_if_eq(&"m");
+        steps.map(step).collect::<Result<_, _>>().map(Self)
+    }
+}
+
+impl fmt::Display for DerivationPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("m/")?;
+        self.0.iter().try_for_each(|step| {
+            write!(f, "{}{}/", step & !HARDENED, if step & HARDENED == 0 { "" } else { "'" })
+        })
+    }
+}
 
 /// A secret key with the chain code that derives its children.
 #[derive(Clone, Copy)]
@@ -18,12 +48,29 @@ struct Node {
     chain_code: [u8; 32],
 }
 
+/// Returns a new phrase. Three words hold four bytes.
+pub(super) fn random(words: usize) -> Result<Mnemonic, bip39::Error> {
+    let mut entropy = vec![0; words / 3 * 4];
+    rand::fill(&mut entropy[..]);
+    Mnemonic::from_entropy(&entropy)
+}
+
+/// Returns anvil's phrase for `seed`: the lowest byte of each of 16 numbers from ChaCha12.
+pub(super) fn seeded(seed: u64) -> Result<Mnemonic, bip39::Error> {
+    let mut numbers = StdRng::seed_from_u64(seed);
+    Mnemonic::from_entropy(&[(); 16].map(|()| numbers.next_u32().to_le_bytes()[0]))
+}
+
 /// Returns the keys of the first `count` accounts.
-pub(super) fn keys(phrase: &Mnemonic, count: u32) -> Result<Vec<Key>, secp256k1::Error> {
+pub(super) fn keys(
+    phrase: &Mnemonic,
+    path: &DerivationPath,
+    count: u32,
+) -> Result<Vec<Key>, secp256k1::Error> {
     let seed = phrase.to_seed_normalized("");
     let (secret, chain_code) = halves(b"Bitcoin seed", &[&seed]);
     let root = Node { secret: SecretKey::from_slice(&secret)?, chain_code };
-    let accounts = ACCOUNTS.into_iter().try_fold(root, |node, index| node.child(index))?;
+    let accounts = path.0.iter().try_fold(root, |node, index| node.child(*index))?;
     (0..count)
         .map(|index| {
             let secret = B256::from(accounts.child(index)?.secret.secret_bytes());
@@ -64,7 +111,8 @@ mod tests {
     #[test]
     fn accounts_are_those_of_other_tools() {
         let phrase = "test test test test test test test test test test test junk";
-        let keys = keys(&Mnemonic::parse_normalized(phrase).unwrap(), 10).unwrap();
+        let path = "m/44'/60'/0'/0".parse().unwrap();
+        let keys = keys(&Mnemonic::parse_normalized(phrase).unwrap(), &path, 10).unwrap();
         let addresses: Vec<_> = keys.iter().map(|key| key.address.to_string()).collect();
         assert_eq!(addresses[0], "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266");
         assert_eq!(addresses[9], "0xa0Ee7A142d267C1f36714E4a8F75612F20a79720");

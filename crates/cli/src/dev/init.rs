@@ -1,0 +1,74 @@
+//! The genesis file of `--init`.
+//!
+//! As in anvil, the file gives the accounts, the chain id and a few values of the header. The options give the rules,
+//! so the files of rollups and of chains with other seals work too.
+
+use std::{collections::BTreeMap, path::Path, sync::Arc};
+
+use alloy_primitives::{Address, U64};
+use anyhow::Context as _;
+use serde::Deserialize;
+use serde_json::{json, value::RawValue};
+use warpline_chain::{Genesis, GenesisAccount};
+use warpline_limits::{FileLimit, without_bom};
+
+/// The parts of a genesis file that apply.
+#[derive(Debug)]
+pub(super) struct Init {
+    pub(super) chain_id: u64,
+    pub(super) timestamp: u64,
+    pub(super) base_fee: Option<u64>,
+    pub(super) number: Option<u64>,
+    pub(super) coinbase: Address,
+    pub(super) excess_blob_gas: u64,
+    pub(super) alloc: Arc<BTreeMap<Address, GenesisAccount>>,
+    /// Does not apply. The node says so if it differs from the limit of the chain.
+    pub(super) gas_limit: Option<u64>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase", expecting = "a genesis file")]
+struct File {
+    config: Config,
+    timestamp: U64,
+    base_fee_per_gas: Option<U64>,
+    number: Option<U64>,
+    coinbase: Address,
+    excess_blob_gas: Option<U64>,
+    gas_limit: Option<U64>,
+    alloc: Option<Box<RawValue>>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+struct Config {
+    chain_id: Option<U64>,
+}
+
+impl Init {
+    pub(super) fn read(path: &Path) -> anyhow::Result<Self> {
+        let read = || Self::parse(&without_bom(FileLimit::GENESIS.read(path)?));
+        read().with_context(|| format!("--init {}", path.display()))
+    }
+
+    fn parse(json: &[u8]) -> anyhow::Result<Self> {
+        let file: File = serde_json::from_slice(json)?;
+        let chain_id = file.config.chain_id.map_or(1, |id| id.to());
+        // The reader of `warpline init` knows all spellings of accounts.
+        let config = json!({"chainId": chain_id});
+        let alloc = file.alloc.as_deref().map_or("{}", RawValue::get);
+        let accounts = format!(r#"{{"config": {config}, "alloc": {alloc}}}"#);
+        let alloc = Arc::new(Genesis::from_json(accounts.as_bytes())?.alloc().clone());
+        let number = |value: Option<U64>| value.map(|it| it.to());
+        Ok(Self {
+            chain_id,
+            timestamp: file.timestamp.to(),
+            base_fee: number(file.base_fee_per_gas),
+            number: number(file.number),
+            coinbase: file.coinbase,
+            excess_blob_gas: number(file.excess_blob_gas).unwrap_or_default(),
+            alloc,
+            gas_limit: number(file.gas_limit),
+        })
+    }
+}

@@ -1,0 +1,40 @@
+//! Options of anvil that `warpline dev` takes, but does not need.
+
+use std::path::PathBuf;
+
+use clap::Args;
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Options of anvil without effect")]
+pub(super) struct UnusedArgs {
+    /// The node can trace the steps of any transaction.
+    #[arg(long, visible_alias = "tracing")]
+    steps_tracing: bool,
+    /// The node keeps all states.
+    #[arg(long, value_name = "N", num_args = 0..=1)]
+    prune_history: Option<Option<u64>>,
+    /// The node keeps the transactions of all blocks.
+    #[arg(long, value_name = "N")]
+    transaction_block_keeper: Option<u64>,
+    /// The node moves no states to the disk.
+    #[arg(long, value_name = "N")]
+    max_persisted_states: Option<u64>,
+    /// The node moves no states to the disk.
+    #[arg(long, value_name = "DIR")]
+    cache_path: Option<PathBuf>,
+
+    #[arg(long, hide = true)]
+    no_rate_limit: bool,
+    #[arg(long, hide = true)]
+    compute_units_per_second: Option<u64>,
+}
+
+impl UnusedArgs {
+    /// A remark if anvil would forget history that this node keeps.
+    pub(super) fn note(&self) -> Option<String> {
+        let forgets = self.prune_history.is_some()
+            || self.transaction_block_keeper.is_some()
+            || self.max_persisted_states.is_some();
+        forgets.then(|| "This node keeps all states and transactions.".to_owned())
+    }
+}
