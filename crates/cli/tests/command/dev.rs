@@ -175,7 +175,7 @@ fn tools_for_anvil_understand_the_output() {
         ["-m", phrase, "--chain-id", "7", "-b", "1.5", "-a", "3", "--hardfork", "Prague"];
     let dev = Dev::start_program(&anvil, &arguments);
     assert_eq!(keys(&dev.printed).len(), 3);
-    assert!(dev.printed.contains("Chain ID:   7\n"), "{}", dev.printed);
+    assert!(dev.printed.contains("Chain ID\n==================\n\n7\n"), "{}", dev.printed);
     assert_eq!(dev.call("eth_chainId", json!([])), "0x7");
     assert_eq!(dev.call("eth_accounts", json!([])).as_array().unwrap().len(), 3);
     assert_eq!(dev.call("anvil_nodeInfo", json!([]))["hardFork"], "prague");
