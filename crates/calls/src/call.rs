@@ -14,6 +14,7 @@ mod error;
 mod estimate;
 pub(crate) mod overrides;
 pub(crate) mod request;
+mod style;
 
 use std::time::Instant;
 
@@ -41,6 +42,7 @@ pub use db::CallDb;
 pub(crate) use db::{CallOverlay, Unfinished};
 pub use error::{CallError, CallRefusal, CallRule};
 pub use estimate::{GasEstimate, estimate_gas};
+pub use style::CallStyle;
 
 use crate::{
     TraceMemory,
@@ -95,11 +97,28 @@ pub fn call<S: StateSource>(
     request: &TransactionRequest,
     options: CallOptions<'_>,
 ) -> Result<Called, CallError<S::Error>> {
-    on_source(source, |source| {
-        let (mut caller, tx) =
-            Caller::begin(engine, header, source, options, request, NoOpInspector {})?;
-        Ok(caller.execute(tx)?.result.into())
-    })
+    CallStyle::Geth.call(engine, header, source, request, options)
+}
+
+impl CallStyle {
+    /// Executes a call in this style.
+    ///
+    /// # Errors
+    /// As [`call`].
+    pub fn call<S: StateSource>(
+        self,
+        engine: &Engine,
+        header: &Header,
+        source: &S,
+        request: &TransactionRequest,
+        options: CallOptions<'_>,
+    ) -> Result<Called, CallError<S::Error>> {
+        on_source(source, |source| {
+            let (mut caller, tx) =
+                Caller::begin(engine, header, source, options, (request, self), NoOpInspector {})?;
+            Ok(caller.execute(tx)?.result.into())
+        })
+    }
 }
 
 /// The database for calls in the block of `header`.
@@ -139,20 +158,31 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> Caller<'d, I> {
         header: &Header,
         source: &'d &'d DynSource<'d>,
         options: CallOptions<'d>,
-        request: &TransactionRequest,
+        request: (&TransactionRequest, CallStyle),
         inspector: I,
     ) -> Result<(Self, TxEnv), CallError<SourceError>> {
         let db = call_db(engine, header, source, options);
-        Self::over(engine, header, db, options, request, inspector)
+        Self::in_style(engine, header, db, options, request, inspector)
     }
 
     /// A caller for `request` on the present state of `db`, with the transaction to execute.
     pub(crate) fn over(
         engine: &'d Engine,
         header: &Header,
-        mut db: CallDb<'d>,
+        db: CallDb<'d>,
         options: CallOptions<'d>,
         request: &TransactionRequest,
+        inspector: I,
+    ) -> Result<(Self, TxEnv), CallError<SourceError>> {
+        Self::in_style(engine, header, db, options, (request, CallStyle::Geth), inspector)
+    }
+
+    fn in_style(
+        engine: &'d Engine,
+        header: &Header,
+        mut db: CallDb<'d>,
+        options: CallOptions<'d>,
+        (request, style): (&TransactionRequest, CallStyle),
         inspector: I,
     ) -> Result<(Self, TxEnv), CallError<SourceError>> {
         let vm = engine.vm();
@@ -167,8 +197,8 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> Caller<'d, I> {
         if let Some(state) = options.state {
             overrides::apply(state, db.overlay(), &mut precompiles)?;
         }
-        let tx = request::transaction(request, &env, options.gas_cap)?;
-        request::lower_prices(&tx, &mut env);
+        let mut tx = request::transaction(request, &env, options.gas_cap)?;
+        style.adjust(request, &mut tx, &mut env);
         let (block, spec) = (env.block_env.clone(), env.cfg_env.spec);
         let max_initcode = env.cfg_env.max_initcode_size();
         let evm = CallEvm::new(vm.factory(), db, env, inspector, precompiles);

@@ -10,7 +10,7 @@ use revm_inspectors::access_list::AccessListInspector;
 use warpline_engine::Engine;
 use warpline_primitives::StateSource;
 
-use super::{CallError, CallOptions, Called, Caller, on_source};
+use super::{CallError, CallOptions, CallStyle, Called, Caller, on_source};
 
 /// A call with its access list.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -33,23 +33,40 @@ pub fn create_access_list<S: StateSource>(
     request: &TransactionRequest,
     options: CallOptions<'_>,
 ) -> Result<ListedCall, CallError<S::Error>> {
-    let given = request.access_list.clone().unwrap_or_default();
-    let request = TransactionRequest { access_list: Some(given.clone()), ..request.clone() };
-    on_source(source, |source| {
-        let inspector = AccessListInspector::new(given);
-        let (mut caller, mut tx) =
-            Caller::begin(engine, header, source, options, &request, inspector)?;
-        loop {
-            let called = Called::from(caller.inspect(tx.clone())?.result);
-            let inspector = caller.parts().1;
-            let access_list = inspector.access_list();
-            // The loop ends: each round starts with the previous list, so the list only grows, and
-            // gas bounds its length.
-            if access_list == tx.access_list {
-                return Ok(ListedCall { access_list, called });
+    CallStyle::Geth.create_access_list(engine, header, source, request, options)
+}
+
+impl CallStyle {
+    /// Finds the access list of a call in this style.
+    ///
+    /// # Errors
+    /// As [`call`](super::call).
+    pub fn create_access_list<S: StateSource>(
+        self,
+        engine: &Engine,
+        header: &Header,
+        source: &S,
+        request: &TransactionRequest,
+        options: CallOptions<'_>,
+    ) -> Result<ListedCall, CallError<S::Error>> {
+        let given = request.access_list.clone().unwrap_or_default();
+        let request = TransactionRequest { access_list: Some(given.clone()), ..request.clone() };
+        on_source(source, |source| {
+            let inspector = AccessListInspector::new(given);
+            let (mut caller, mut tx) =
+                Caller::begin(engine, header, source, options, (&request, self), inspector)?;
+            loop {
+                let called = Called::from(caller.inspect(tx.clone())?.result);
+                let inspector = caller.parts().1;
+                let access_list = inspector.access_list();
+                // The loop ends: each round starts with the previous list, so the list only grows, and
+                // gas bounds its length.
+                if access_list == tx.access_list {
+                    return Ok(ListedCall { access_list, called });
+                }
+                *inspector = AccessListInspector::new(access_list.clone());
+                tx.access_list = access_list;
             }
-            *inspector = AccessListInspector::new(access_list.clone());
-            tx.access_list = access_list;
-        }
-    })
+        })
+    }
 }

@@ -1,7 +1,10 @@
 //! The result of a call, and Geth's messages for it.
 
 use alloy_primitives::{Address, Bytes, Log, U256};
-use revm::context::result::{ExecutionResult, HaltReason, Output};
+use revm::{
+    context::result::{ExecutionResult, HaltReason, Output},
+    interpreter::InstructionResult,
+};
 
 /// The result of a call.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,6 +41,14 @@ pub enum CallEnd {
         /// The reason. [`halt_message`] translates it.
         reason: HaltReason,
     },
+}
+
+impl CallEnd {
+    /// revm's name for the reason of a halt, such as `MemoryOOG`; `None` for other ends. anvil reports it.
+    pub fn halt_name(&self) -> Option<String> {
+        let Self::Halt { reason } = self else { return None };
+        Some(format!("{:?}", InstructionResult::from(reason.clone())))
+    }
 }
 
 impl Called {

@@ -2,6 +2,9 @@
 //!
 //! The search follows Geth's step by step, so that the answers are the same: the order of the
 //! limits it tries, the precision, and the errors that count as too little gas.
+//!
+//! anvil's answer is the lowest limit that suffices. Its search halves the whole range, which takes about
+//! 18 executions. [`CallStyle::Anvil`] starts at the gas that the call has used, and mostly needs three.
 
 use alloy_consensus::Header;
 use alloy_eips::{eip4844::DATA_GAS_PER_BLOB, eip7825::MAX_TX_GAS_LIMIT_OSAKA};
@@ -18,12 +21,18 @@ use revm::{
 use warpline_engine::{Engine, ExecutionError, SourceError};
 use warpline_primitives::StateSource;
 
-use super::{CallEnd, CallError, CallOptions, CallRefusal, CallRule, Called, Caller, on_source};
+use super::{
+    CallEnd, CallError, CallOptions, CallRefusal, CallRule, CallStyle, Called, Caller, on_source,
+};
 
 /// The gas of a plain payment, and the lowest gas limit of a call.
 const PAYMENT: u64 = 21_000;
 /// The gas that a callee gets in addition, with a payment.
 const STIPEND: u64 = 2_300;
+/// The lowest gas limit of a creation.
+const CREATION: u64 = 53_000;
+/// The gas that a transaction needs for each delegation (EIP-7702).
+const DELEGATION: u64 = 25_000;
 
 /// The result of [`estimate_gas`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -48,14 +57,35 @@ pub fn estimate_gas<S: StateSource>(
     request: &TransactionRequest,
     options: CallOptions<'_>,
 ) -> Result<GasEstimate, CallError<S::Error>> {
-    on_source(source, |source| {
-        let (caller, mut tx) =
-            Caller::begin(engine, header, source, options, request, NoOpInspector {})?;
-        tx.gas_limit = request.gas.unwrap_or_default();
-        let has_cap = !engine.vm().spec().is_for_development()
-            || engine.vm().spec().dev_rules().is_some_and(|rules| rules.caps_transaction_gas);
-        Search { caller, tx, has_cap }.run(options.gas_cap)
-    })
+    CallStyle::Geth.estimate_gas(engine, header, source, request, options)
+}
+
+impl CallStyle {
+    /// Finds the gas that a call needs in this style.
+    ///
+    /// # Errors
+    /// As [`estimate_gas`].
+    pub fn estimate_gas<S: StateSource>(
+        self,
+        engine: &Engine,
+        header: &Header,
+        source: &S,
+        request: &TransactionRequest,
+        options: CallOptions<'_>,
+    ) -> Result<GasEstimate, CallError<S::Error>> {
+        on_source(source, |source| {
+            let (caller, mut tx) =
+                Caller::begin(engine, header, source, options, (request, self), NoOpInspector {})?;
+            tx.gas_limit = request.gas.unwrap_or_default();
+            let has_cap = !engine.vm().spec().is_for_development()
+                || engine.vm().spec().dev_rules().is_some_and(|rules| rules.caps_transaction_gas);
+            let search = Search { caller, tx, has_cap };
+            match self {
+                Self::Geth | Self::Development => search.run(options.gas_cap),
+                Self::Anvil => search.run_exactly(request, options.gas_cap),
+            }
+        })
+    }
 }
 
 /// The search for the gas limit of a call.
@@ -72,16 +102,9 @@ impl Search<'_> {
         if self.is_payment()? && self.succeeds_with(PAYMENT).is_ok_and(|succeeds| succeeds) {
             return Ok(GasEstimate::Enough(PAYMENT));
         }
-        let Some(first) = self.execute(high)? else {
-            return Err(CallRefusal::Allowance(high).into());
-        };
-        let first = Called::from(first);
-        match first.end {
-            CallEnd::Success { .. } => {}
-            CallEnd::Halt { reason: HaltReason::OutOfGas(_) } => {
-                return Err(CallRefusal::Allowance(high).into());
-            }
-            end => return Ok(GasEstimate::Fails(end)),
+        let first = self.execute_with_all(high)?;
+        if !first.is_success() {
+            return Ok(GasEstimate::Fails(first.end));
         }
         // The gas used can be less than the gas needed: some is refunded, and some is only held
         // ready for callees.
@@ -96,6 +119,52 @@ impl Search<'_> {
             if self.succeeds_with(middle)? { high = middle } else { low = middle }
         }
         Ok(GasEstimate::Enough(high))
+    }
+
+    /// Finds the lowest limit with which the call succeeds, within anvil's bounds.
+    fn run_exactly(
+        mut self,
+        request: &TransactionRequest,
+        gas_cap: u64,
+    ) -> Result<GasEstimate, CallError<SourceError>> {
+        let has_lists = request.access_list.is_some()
+            || request.authorization_list.is_some()
+            || request.blob_versioned_hashes.is_some();
+        // anvil does not ask whether the sender can pay. Since Amsterdam, the gas of payments varies.
+        let has_fixed_gas = !self.caller.spec().is_enabled_in(SpecId::AMSTERDAM);
+        if !has_lists && has_fixed_gas && self.is_payment()? {
+            return Ok(GasEstimate::Enough(PAYMENT));
+        }
+        let mut high = self.highest()?.min(gas_cap).min(request.gas.unwrap_or(u64::MAX));
+        let first = self.execute_with_all(high)?;
+        if !first.is_success() {
+            return Ok(GasEstimate::Fails(first.end));
+        }
+        // anvil takes this limit for too low, and never tries it.
+        let mut low = match self.tx.kind.is_create() {
+            _ if !has_fixed_gas => 0,
+            true => CREATION,
+            false => PAYMENT + DELEGATION * self.tx.authorization_list.len() as u64,
+        };
+        // Most calls need exactly what they use. Others hold some gas ready for a callee or a store.
+        let used = first.max_gas_used;
+        let with_reserve = (used + STIPEND).saturating_mul(64) / 63;
+        let mut guesses = [used, used.saturating_sub(1), with_reserve].into_iter();
+        while low + 1 < high {
+            let guess = guesses.find(|guess| low < *guess && *guess < high);
+            let middle = (low + (high - low) / 2).min(low.max(PAYMENT).saturating_mul(2));
+            let limit = guess.unwrap_or(middle);
+            if self.succeeds_with(limit)? { high = limit } else { low = limit }
+        }
+        Ok(GasEstimate::Enough(high))
+    }
+
+    /// Executes the call with its highest gas limit. Fails if that is too little.
+    fn execute_with_all(&mut self, gas_limit: u64) -> Result<Called, CallError<SourceError>> {
+        let called = self.execute(gas_limit)?.map(Called::from);
+        let has_enough =
+            |it: &Called| !matches!(it.end, CallEnd::Halt { reason: HaltReason::OutOfGas(_) });
+        Ok(called.filter(has_enough).ok_or(CallRefusal::Allowance(gas_limit))?)
     }
 
     /// The highest possible gas limit of the call.
