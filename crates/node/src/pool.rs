@@ -16,6 +16,7 @@ mod delegations;
 mod error;
 mod eviction;
 mod limits;
+mod policy;
 mod rules;
 mod sender;
 #[cfg(test)]
@@ -39,6 +40,7 @@ use warpline_calls::CallRule;
 pub use error::{PoolError, Price};
 use eviction::Victim;
 pub use limits::{Order, PoolLimits};
+pub(crate) use policy::DevPolicy;
 pub use rules::{MAX_TRANSACTION_LEN, Rules};
 use sender::{Entry, Sender};
 pub use sender::{SenderAccount, SenderCode};
@@ -96,6 +98,9 @@ pub struct Contents {
     pub queued: Vec<Arc<PooledTransaction>>,
 }
 
+/// The gas of a plain payment. Hardly any transaction uses less.
+const PAYMENT_GAS: u64 = 21_000;
+
 /// The transactions that wait for a block.
 #[derive(Debug)]
 pub struct Pool {
@@ -117,6 +122,8 @@ pub struct Pool {
     victims: BinaryHeap<Victim>,
     /// Why the pool takes no transactions.
     closed: Option<Arc<str>>,
+    /// `None` unless the node is a development node.
+    policy: Option<DevPolicy>,
 }
 
 impl Pool {
@@ -135,6 +142,7 @@ impl Pool {
             arrivals: 0,
             victims: BinaryHeap::new(),
             closed: None,
+            policy: None,
         }
     }
 
@@ -169,7 +177,7 @@ impl Pool {
             return Err(PoolError::AlreadyKnown);
         }
         let (address, nonce) = (transaction.sender(), transaction.nonce());
-        let new = Sender::new(account.unwrap_or_default());
+        let new = Sender::new(account.unwrap_or_default(), self.policy.is_none());
         let sender = self.senders.get(&address).unwrap_or(&new);
         self.check(sender, &transaction)?;
         let account = sender.account;
@@ -204,8 +212,13 @@ impl Pool {
         if nonce < account.nonce {
             return Err(CallRule::NonceTooLow { address, tx: nonce, state: account.nonce }.into());
         }
+        self.check_policy(account, transaction)?;
         if let Some(old) = sender.get(nonce) {
-            self.limits.check_replacement(old.transaction.bid(), transaction.bid())?;
+            let mut old = *old.transaction.bid();
+            if self.follows_anvil() {
+                (old.tip_cap, old.blob_fee_cap) = (0, None);
+            }
+            self.limits.check_replacement(&old, transaction.bid())?;
         } else if sender.len() >= self.limits.per_sender
             // A missing nonce pushes out the last transaction.
             && sender.last().is_none_or(|last| last.transaction.nonce() < nonce)
@@ -213,7 +226,7 @@ impl Pool {
             return Err(PoolError::SenderFull { sender: address, max: self.limits.per_sender });
         }
         let want = sender.cost_before(nonce).saturating_add(transaction.max_cost());
-        if want > account.balance {
+        if want > sender.funds() {
             return Err(CallRule::Funds { address, have: account.balance, want }.into());
         }
         self.check_blobs(sender, transaction)?;
@@ -268,7 +281,8 @@ impl Pool {
         used.iter().for_each(|entry| self.forget(&entry.transaction));
         if self.head != *head {
             self.head = *head;
-            self.ready = self.senders.values().filter(|sender| is_ready(sender, head)).count();
+            let demands = self.demands();
+            self.ready = self.senders.values().filter(|sender| is_ready(sender, &demands)).count();
             self.victims.clear();
         }
     }
@@ -290,6 +304,9 @@ impl Pool {
 
     /// The best transactions for the next block, until their gas limits add up to `gas`. Those of
     /// each sender are in order of their nonces.
+    ///
+    /// Development tools often send the gas limit of a whole block. So on a development node, each transaction
+    /// counts as a plain payment.
     pub fn candidates(&self, gas: u64) -> Vec<Arc<PooledTransaction>> {
         // One entry a sender: the rank of its next transaction.
         let next = self.senders.iter().filter_map(|(address, sender)| {
@@ -298,13 +315,14 @@ impl Pool {
         });
         let mut best: BinaryHeap<_> = next.collect();
         let (mut found, mut left) = (Vec::new(), gas);
+        let most = if self.policy.is_some() { PAYMENT_GAS } else { u64::MAX };
         while left > 0
             && let Some(mut top) = best.peek_mut()
         {
             let (_, address, nonce) = *top;
             let mut run = self.senders[&address].run_from(nonce);
             if let Some(entry) = run.next() {
-                left = left.saturating_sub(entry.transaction.bid().gas_limit);
+                left = left.saturating_sub(entry.transaction.bid().gas_limit.min(most));
                 found.push(Arc::clone(&entry.transaction));
             }
             let next = run.next().and_then(|next| self.rank(next.transaction.bid(), next.arrival));
@@ -318,9 +336,13 @@ impl Pool {
 
     /// The place of a transaction in the next block, higher ones first; `None` if it does not fit.
     fn rank(&self, bid: &Bid, arrival: u64) -> Option<(u128, Reverse<u64>)> {
-        let tip = bid.tip_in(&self.head)?;
-        let tip = if self.limits.order == Order::Fifo { 0 } else { tip };
-        Some((tip, Reverse(arrival)))
+        let tip = bid.tip_in(&self.demands())?;
+        let price = match self.limits.order {
+            Order::Fifo => 0,
+            Order::Fees if self.follows_anvil() => bid.fee_cap,
+            Order::Fees => tip,
+        };
+        Some((price, Reverse(arrival)))
     }
 
     /// Whether [`candidates`](Self::candidates) returns any.
@@ -338,21 +360,25 @@ impl Pool {
 
     /// Removes transactions that have waited too long for a nonce or for funds.
     pub fn remove_expired(&mut self, now: Instant) {
-        if self.pending == self.hashes.len() {
-            return;
-        }
-        let waited = |entry: &&Entry| now.saturating_duration_since(entry.transaction.received);
-        let expired = self.senders.values().flat_map(Sender::queued);
-        let expired = expired.filter(|entry| waited(entry) > self.limits.queue_time);
-        let hashes: Vec<_> = expired.map(|entry| *entry.transaction.hash()).collect();
-        for hash in hashes {
+        for hash in self.expired(now) {
             self.remove(&hash);
         }
     }
 
+    /// The transactions that have waited too long for a nonce or for funds.
+    pub(crate) fn expired(&self, now: Instant) -> Vec<B256> {
+        if self.pending == self.hashes.len() {
+            return Vec::new();
+        }
+        let waited = |entry: &&Entry| now.saturating_duration_since(entry.transaction.received);
+        let expired = self.senders.values().flat_map(Sender::queued);
+        let expired = expired.filter(|entry| waited(entry) > self.limits.queue_time);
+        expired.map(|entry| *entry.transaction.hash()).collect()
+    }
+
     /// Removes all transactions.
     pub fn clear(&mut self) {
-        *self = Self { head: self.head, ..Self::new(self.limits.clone()) };
+        *self = Self { head: self.head, policy: self.policy, ..Self::new(self.limits.clone()) };
     }
 
     /// All transactions, those of each sender in order of their nonces.
@@ -400,7 +426,7 @@ impl Pool {
         self.bytes += transaction.encoded_len();
         self.blob_bytes += transaction.sidecar_len();
         self.count_authorities(transaction);
-        self.senders.entry(address).or_insert_with(|| Sender::new(account));
+        self.senders.entry(address).or_insert_with(|| Sender::new(account, self.policy.is_none()));
         let replaced = self.change(address, |sender| sender.insert(entry));
         replaced.iter().for_each(|entry| self.forget(&entry.transaction));
         replaced
@@ -416,12 +442,13 @@ impl Pool {
 
     /// Changes a sender, if the pool knows it, and updates the counts of the pool.
     fn change<T: Default>(&mut self, address: Address, change: impl FnOnce(&mut Sender) -> T) -> T {
+        let demands = self.demands();
         let Some(sender) = self.senders.get_mut(&address) else { return T::default() };
         self.pending -= sender.run_len();
-        self.ready -= usize::from(is_ready(sender, &self.head));
+        self.ready -= usize::from(is_ready(sender, &demands));
         let result = change(sender);
         self.pending += sender.run_len();
-        self.ready += usize::from(is_ready(sender, &self.head));
+        self.ready += usize::from(is_ready(sender, &demands));
         if sender.len() == 0 {
             self.senders.remove(&address);
         }
@@ -436,7 +463,7 @@ impl Pool {
             let has_next = sender.get(end).is_some();
             return Some(if has_next { WaitsFor::Funds } else { WaitsFor::Nonce(end) });
         }
-        let fits = sender.get(nonce)?.transaction.bid().tip_in(&self.head).is_some();
+        let fits = sender.get(nonce)?.transaction.bid().tip_in(&self.demands()).is_some();
         (!fits).then_some(WaitsFor::Block)
     }
 }

@@ -178,7 +178,7 @@ fn tools_for_anvil_understand_the_output() {
     assert!(dev.printed.contains("Chain ID\n==================\n\n7\n"), "{}", dev.printed);
     assert_eq!(dev.call("eth_chainId", json!([])), "0x7");
     assert_eq!(dev.call("eth_accounts", json!([])).as_array().unwrap().len(), 3);
-    assert_eq!(dev.call("anvil_nodeInfo", json!([]))["hardFork"], "prague");
+    assert_eq!(dev.call("anvil_nodeInfo", json!([]))["hardFork"], "Prague");
     let version = dev.call("web3_clientVersion", json!([]));
     assert!(version.as_str().unwrap().starts_with("anvil/"), "{version}");
 
@@ -364,7 +364,7 @@ fn clients_control_blocks_and_time() {
 }
 
 #[test]
-fn calls_see_a_new_time_before_the_next_block() {
+fn only_pending_calls_see_a_new_time_before_the_next_block() {
     let dev = Dev::start(&["--timestamp", "1000"]);
     // Returns the timestamp of the block.
     let code = "0x4260005260206000f3";
@@ -374,7 +374,7 @@ fn calls_see_a_new_time_before_the_next_block() {
     };
     dev.call("evm_mine", json!([]));
     dev.call("evm_setNextBlockTimestamp", json!([5000]));
-    assert_eq!((time("latest"), time("pending"), time("earliest")), (5000, 5000, 1000));
+    assert_eq!((time("latest"), time("pending"), time("earliest")), (dev.time(), 5000, 1000));
 }
 
 #[test]

@@ -63,15 +63,22 @@ pub(super) struct Sender {
     entries: BTreeMap<u64, Entry>,
     /// The first nonce after the run.
     end: u64,
-    /// The highest cost of the run in wei. At most the balance.
+    /// The highest cost of the run in wei. At most [`funds`](Self::funds).
     run_cost: U256,
     next: Option<Next>,
+    /// Whether the balance limits the run. It does not on a development node.
+    reserves_funds: bool,
 }
 
 impl Sender {
     /// A sender without transactions.
-    pub(super) fn new(account: SenderAccount) -> Self {
-        Self { account, end: account.nonce, ..Self::default() }
+    pub(super) fn new(account: SenderAccount, reserves_funds: bool) -> Self {
+        Self { account, end: account.nonce, reserves_funds, ..Self::default() }
+    }
+
+    /// The most that the run may cost, in wei.
+    pub(super) const fn funds(&self) -> U256 {
+        if self.reserves_funds { self.account.balance } else { U256::MAX }
     }
 
     /// Adds a transaction, and returns the one with the same nonce. The nonce must not be used.
@@ -119,13 +126,13 @@ impl Sender {
 
     /// Moves the end of the run to where the balance or a gap ends it.
     fn settle(&mut self) {
-        while self.run_cost > self.account.balance {
+        while self.run_cost > self.funds() {
             self.end -= 1;
             self.run_cost -= self.entries[&self.end].transaction.max_cost();
         }
         while let Some(entry) = self.entries.get(&self.end)
             && let Some(cost) = self.run_cost.checked_add(entry.transaction.max_cost())
-            && cost <= self.account.balance
+            && cost <= self.funds()
         {
             self.end += 1;
             self.run_cost = cost;

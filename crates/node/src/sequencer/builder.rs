@@ -20,6 +20,7 @@ use warpline_storage::{StorageError, StoredHeader};
 
 use super::{
     Clock, Message, Mining, Outcome, Shared, dump::Touched, sender_account, snapshots::Snapshots,
+    waiting::Watch,
 };
 use crate::{
     BlockAttributes, BuildError, Chain, ChainState, ChainView, Concern, Edit, NewBlock, Publish,
@@ -42,6 +43,8 @@ const CLOCK_CHECK: Duration = Duration::from_millis(20);
 const CREDIT_CHECK: Duration = Duration::from_secs(1);
 /// The gas limit may change by less than the parent's limit divided by this number.
 const GAS_LIMIT_BOUND_DIVISOR: u64 = 1024;
+/// The highest gas limit of a block on public chains.
+const MAX_GAS_LIMIT: u64 = i64::MAX.unsigned_abs();
 
 /// Makes blocks. Lives on the sequencer's thread.
 #[derive(Debug)]
@@ -123,20 +126,41 @@ impl Builder {
 
     /// Changes when the node makes blocks.
     pub fn set_mining(&mut self, mining: Mining) {
+        self.set_mixed_mining(mining, mining == Mining::Automatic);
+    }
+
+    /// As [`set_mining`](Self::set_mining). With `at_once`, new transactions lead to a block in any case.
+    pub(crate) fn set_mixed_mining(&mut self, mining: Mining, at_once: bool) {
         // The first interval begins now.
         self.last = Instant::now();
         self.mining = mining;
-        self.shared.mines_at_once.store(mining == Mining::Automatic, Ordering::Relaxed);
+        self.shared.mines_at_once.store(at_once, Ordering::Relaxed);
+        self.set_pool_policy();
+    }
+
+    /// Whether new transactions lead to a block.
+    pub(crate) fn mines_at_once(&self) -> bool {
+        self.shared.mines_at_once.load(Ordering::Relaxed)
+    }
+
+    /// Prepares the pool, before it gets a transaction.
+    pub(super) fn begin(&mut self) {
+        let mixes = self.shared.dev.as_ref().is_some_and(|dev| dev.options().mixes_mining);
+        let is_mixed = mixes && matches!(self.mining, Mining::Interval(_));
+        self.set_mixed_mining(self.mining, is_mixed || self.mining == Mining::Automatic);
+        self.update_fees();
     }
 
     pub(super) fn run(mut self, messages: &Receiver<Message>) -> Chain {
+        let mut watch = Watch::default();
         loop {
             let time = self.time_to_next_block();
             // Before any message, because new ones may arrive faster than this thread reads them.
             if time.is_some_and(|time| time.is_zero()) {
                 self.mine_or_report();
+                watch.notice(&self.shared);
             }
-            let message = match time {
+            let message = match time.into_iter().chain(watch.tend(&self.shared)).min() {
                 None => messages.recv().map_err(|_| RecvTimeoutError::Disconnected),
                 Some(time) => messages.recv_timeout(time),
             };
@@ -150,8 +174,9 @@ impl Builder {
                     self.write_dump();
                     return self.chain;
                 }
-                Err(RecvTimeoutError::Timeout) => {}
+                Err(RecvTimeoutError::Timeout) => continue,
             }
+            watch.notice(&self.shared);
         }
     }
 
@@ -169,6 +194,11 @@ impl Builder {
             Mining::Automatic => {
                 health.clear(Concern::Mining);
                 (self.credits.is_some() || self.chain.peg().is_some()).then_some(CREDIT_CHECK)
+            }
+            Mining::Interval(_)
+                if self.mines_at_once() && self.shared.pool.lock().has_candidates() =>
+            {
+                Some(Duration::ZERO)
             }
             Mining::Interval(interval) => Some(interval.saturating_sub(self.last.elapsed())),
             Mining::Manual => None,
@@ -193,12 +223,18 @@ impl Builder {
         if self.awaits_agreement {
             return self.propose_or_report();
         }
-        let publish = match self.mining {
-            Mining::Automatic if !self.has_credits() => Publish::UnlessEmpty,
-            _ => Publish::Always,
+        let is_due = match self.mining {
+            Mining::Automatic => self.has_credits(),
+            Mining::Interval(interval) => !self.mines_at_once() || self.last.elapsed() >= interval,
+            Mining::Manual => true,
         };
-        self.last = Instant::now();
-        match self.mine(publish) {
+        let mined = if is_due {
+            self.last = Instant::now();
+            self.mine(Publish::Always)
+        } else {
+            self.mine_waiting()
+        };
+        match mined {
             // The pool would offer the same transactions again at once.
             Ok(new) if new.has_only_temporary_skips() => thread::sleep(RETRY),
             Ok(_) => {}
@@ -228,7 +264,9 @@ impl Builder {
     /// # Errors
     /// Fails if no block can have this limit.
     pub fn set_gas_limit(&mut self, gas_limit: u64) -> Result<(), HeaderError> {
-        ChainSpec::validate_gas_limit(gas_limit)?;
+        let has_maximum = self.chain.config().rules_at_genesis().dev_rules().is_none();
+        let checked = if has_maximum { gas_limit } else { gas_limit.min(MAX_GAS_LIMIT) };
+        ChainSpec::validate_gas_limit(checked)?;
         self.gas_limit = Some(gas_limit);
         self.update_fees();
         Ok(())
@@ -279,28 +317,22 @@ impl Builder {
     }
 
     /// The time of the next block in seconds.
-    fn next_time(&self) -> u64 {
-        let after_head = |interval| self.head().header.timestamp.saturating_add(interval);
-        let chosen = self.clock.chosen().or_else(|| self.timestamp_interval.map(after_head));
-        chosen.unwrap_or_else(|| self.clock.now())
+    pub(super) fn next_time(&self) -> u64 {
+        let parent = self.head().header.timestamp;
+        self.clock.time_after(parent, self.timestamp_interval, self.shared.pace())
     }
 
     /// The values of the next block from the pool.
     pub(super) fn attributes(&self) -> BlockAttributes {
         let (parent, next) = (self.head(), self.next_block);
-        // Contracts under test may divide by the time between two blocks. A client can still choose the
-        // same time for both.
-        let can_be_equal = (self.shared.dev.is_none() || self.clock.chosen().is_some())
-            && self.chain.config().rules_at_genesis().allows_equal_timestamps();
-        let earliest = parent.header.timestamp + u64::from(!can_be_equal);
         let Credits { withdrawals, up_to } = self.next_credits();
         BlockAttributes {
-            timestamp: self.next_time().max(earliest),
+            timestamp: self.next_time(),
             beneficiary: self.beneficiary,
             gas_limit: self.next_gas_limit(),
             // Anybody can predict this value, as on every chain with a single builder.
             prev_randao: next.prev_randao.unwrap_or_else(|| keccak256(parent.hash)),
-            base_fee: next.base_fee,
+            base_fee: self.chosen_base_fee(),
             extra_data: self.extra_data.clone(),
             parent_beacon_block_root: up_to,
             withdrawals,
@@ -329,21 +361,40 @@ impl Builder {
     /// # Errors
     /// The chain and the pool do not change if the block cannot be built.
     pub fn mine(&mut self, publish: Publish) -> Result<NewBlock, BuildError> {
-        let new = self.build(self.attributes(), &self.candidates(), publish)?;
+        self.mine_from(&self.candidates(), publish)
+    }
+
+    /// Makes a block because there are transactions.
+    pub(crate) fn mine_waiting(&mut self) -> Result<NewBlock, BuildError> {
+        let mut candidates = self.candidates();
+        let max = self.shared.dev.as_ref().and_then(|dev| dev.options().max_transactions);
+        candidates.truncate(max.unwrap_or(usize::MAX).max(1));
+        // anvil also publishes a block that has dropped all its candidates.
+        let is_wanted = self.shared.follows_anvil() && !candidates.is_empty();
+        self.mine_from(&candidates, if is_wanted { Publish::Always } else { Publish::UnlessEmpty })
+    }
+
+    fn mine_from(
+        &mut self,
+        candidates: &[Arc<PooledTransaction>],
+        publish: Publish,
+    ) -> Result<NewBlock, BuildError> {
+        let new = self.build(self.attributes(), candidates, publish)?;
         if self.head().hash == new.block.hash {
             self.clock.follow(new.block.header.timestamp);
         }
         Ok(new)
     }
 
-    /// Makes a block with these transactions of the pool, and no others.
+    /// Makes a block with these transactions of the pool in this order, and no others.
     ///
     /// # Errors
     /// The chain and the pool do not change if the block cannot be built.
     pub fn mine_only(&mut self, hashes: &[B256]) -> Result<NewBlock, BuildError> {
-        let mut candidates = self.candidates();
-        candidates.retain(|transaction| hashes.contains(transaction.hash()));
-        self.build(self.attributes(), &candidates, Publish::Always)
+        let pool = self.shared.pool.lock();
+        let candidates: Vec<_> = hashes.iter().filter_map(|hash| pool.get(hash).cloned()).collect();
+        drop(pool);
+        self.mine_from(&candidates, Publish::Always)
     }
 
     /// Builds a child of the head from `candidates`, in this order. Updates the pool if the block
@@ -358,6 +409,7 @@ impl Builder {
         publish: Publish,
     ) -> Result<NewBlock, BuildError> {
         let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
+        let before = self.shared.dev.is_some().then(|| self.chain.snapshot());
         let new = self.chain.build(attributes, transactions, Budget::default(), publish)?;
         if publish == Publish::Never {
             return Ok(new);
@@ -367,6 +419,7 @@ impl Builder {
         let block = Some(&*new.block).filter(|block| self.head().hash == block.hash);
         if block.is_some() {
             self.next_block = NextBlock::default();
+            before.into_iter().for_each(|before| self.snapshots.keep_edits(before));
             if let (Some(touched), Some(changes)) = (&mut self.touched, self.chain.head_changes()) {
                 touched.add(changes);
             }
@@ -381,7 +434,7 @@ impl Builder {
         let mut pool = self.shared.pool.lock();
         dropped.iter().for_each(|(hash, _)| _ = pool.remove(hash));
         drop(pool);
-        self.shared.tell(dropped.into_iter().map(|(hash, why)| (hash, Outcome::Dropped(why))));
+        self.shared.tell_dropped(dropped);
     }
 
     /// Updates the pool after a change of the chain, and sends outcomes to waiting clients.
@@ -391,8 +444,9 @@ impl Builder {
     pub(super) fn follow_head(
         &self,
         new: Option<&RecoveredBlock>,
-        dropped: Vec<(B256, String)>,
+        mut dropped: Vec<(B256, String)>,
     ) -> Result<(), StorageError> {
+        self.announce();
         let state = self.chain.reader().view().state();
         let mut pool = self.shared.pool.lock();
         let senders: Vec<_> = match new.and(self.chain.head_changes()) {
@@ -404,18 +458,25 @@ impl Builder {
         };
         let read = |sender| Ok((sender, sender_account(&state, sender)?));
         let accounts: Result<Vec<_>, StorageError> = senders.into_iter().map(read).collect();
-        for (hash, _) in &dropped {
-            pool.remove(hash);
+        for index in 0..dropped.len() {
+            let hash = dropped[index].0;
+            for later in pool.leaving_with(&hash) {
+                pool.remove(&later);
+                dropped.push((later, format!("it needs the nonce of transaction {hash}")));
+            }
+            pool.remove(&hash);
         }
         pool.update(&self.head_fees(), accounts?);
         if self.head().header.number.is_multiple_of(CLEAN_UP_EVERY) {
-            pool.remove_expired(Instant::now());
+            for hash in pool.expired(Instant::now()) {
+                pool.remove(&hash);
+                dropped.push((hash, "it has waited too long for a nonce or for funds".to_owned()));
+            }
         }
         drop(pool);
         let included = new.into_iter().flat_map(|block| &block.transactions);
-        let included = included.map(|tx| (*tx.tx_hash(), Outcome::Included));
-        let dropped = dropped.into_iter().map(|(hash, reason)| (hash, Outcome::Dropped(reason)));
-        self.shared.tell(included.chain(dropped));
+        self.shared.tell(included.map(|tx| (*tx.tx_hash(), Outcome::Included)));
+        self.shared.tell_dropped(dropped);
         if self.head().header.number.is_multiple_of(CLEAN_UP_EVERY) {
             let mut waiting = self.shared.waiting.lock();
             waiting.retain(|_, clients| clients.iter().any(|client| !client.is_closed()));
@@ -430,7 +491,7 @@ impl Builder {
             .next_excess_blob_gas(head, head.timestamp)
             .and_then(|excess| Some(rules.blob_params_at(head.timestamp)?.calc_blob_fee(excess)));
         HeadFees {
-            base_fee: self.next_block.base_fee.or_else(|| rules.next_base_fee(head)).unwrap_or(0),
+            base_fee: self.chosen_base_fee().or_else(|| rules.next_base_fee(head)).unwrap_or(0),
             blob_base_fee: blob_base_fee.unwrap_or_default(),
             gas_limit: self.next_gas_limit(),
         }
@@ -439,6 +500,7 @@ impl Builder {
     pub(super) fn update_fees(&mut self) {
         let fees = self.head_fees();
         self.shared.pool.lock().update(&fees, []);
+        self.announce();
     }
 }
 

@@ -17,6 +17,23 @@ struct Times {
     offset: i64,
     /// The time of the next block, if a client has set it.
     next: Option<u64>,
+    /// The time that a client has set since the last block. It takes the place of the head's timestamp, which
+    /// may be later.
+    floor: Option<u64>,
+}
+
+/// What happens if the clock is not ahead of the head.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Pace {
+    /// The next block has the time of the head.
+    Steady,
+    /// The next block is a second later than the head.
+    Rising,
+    /// As `Rising`, unless a client has chosen the time. Contracts under test may divide by the time between
+    /// two blocks.
+    RisingUnlessChosen,
+    /// As `Steady`, but as `Rising` if the clock is behind the head.
+    Anvil,
 }
 
 /// The state of a clock in a snapshot.
@@ -24,6 +41,7 @@ struct Times {
 pub(super) struct Shown {
     time: u64,
     next: Option<u64>,
+    floor: Option<u64>,
 }
 
 impl Times {
@@ -61,9 +79,33 @@ impl Clock {
         times.offset
     }
 
-    /// The time of the next block, if a client has set it.
-    pub(super) fn chosen(&self) -> Option<u64> {
-        self.0.lock().next
+    /// Sets the time, and forgets a time that a client has chosen for the next block. With `is_floor`, the next
+    /// block may be earlier than the head.
+    pub(super) fn restart_at(&self, time: u64, is_floor: bool) {
+        let times = &mut self.0.lock();
+        times.set(time);
+        (times.next, times.floor) = (None, is_floor.then_some(time));
+    }
+
+    /// The earliest time that a client can choose for the child of a block with the timestamp `parent`.
+    pub(super) fn earliest(&self, parent: u64) -> u64 {
+        self.0.lock().floor.unwrap_or(parent)
+    }
+
+    /// The timestamp for the child of a block with the timestamp `parent`. An `interval` in seconds takes the
+    /// place of the clock.
+    pub(super) fn time_after(&self, parent: u64, interval: Option<u64>, pace: Pace) -> u64 {
+        let times = self.0.lock();
+        let last = times.floor.unwrap_or(parent);
+        let after_interval = interval.map(|interval| last.saturating_add(interval));
+        let wanted = times.next.or(after_interval).unwrap_or_else(|| times.now());
+        let rises = match pace {
+            Pace::Steady => false,
+            Pace::Rising => true,
+            Pace::RisingUnlessChosen => times.next.or(times.floor).is_none(),
+            Pace::Anvil => wanted < last,
+        };
+        wanted.max(last.saturating_add(rises.into()))
     }
 
     /// The time of the next block, if it is made now.
@@ -79,14 +121,14 @@ impl Clock {
 
     pub(super) fn shown(&self) -> Shown {
         let times = self.0.lock();
-        Shown { time: times.now(), next: times.next }
+        Shown { time: times.now(), next: times.next, floor: times.floor }
     }
 
     /// Lets the clock continue from a snapshot.
-    pub(super) fn restore(&self, Shown { time, next }: Shown) {
+    pub(super) fn restore(&self, Shown { time, next, floor }: Shown) {
         let times = &mut self.0.lock();
         times.set(time);
-        times.next = next;
+        (times.next, times.floor) = (next, floor);
     }
 
     /// Whether the clock differs from that of the machine.
@@ -106,6 +148,7 @@ impl Clock {
     /// Continues from the time of a new block, if a client has chosen it.
     pub(super) fn follow(&self, time: u64) {
         let times = &mut self.0.lock();
+        times.floor = None;
         if times.next.take().is_some() {
             times.set(time);
         }

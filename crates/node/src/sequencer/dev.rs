@@ -1,10 +1,13 @@
 //! The accounts of a development node: it has their keys, or lets them send without a key.
 
-use alloy_primitives::{Address, map::AddressSet};
+use alloy_primitives::{Address, B256, map::AddressSet};
 use parking_lot::Mutex;
 use warpline_primitives::Key;
 
 use super::DevOptions;
+
+/// anvil's gas price before London.
+const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
 
 /// The accounts of a development node.
 #[derive(Debug)]
@@ -12,11 +15,23 @@ pub struct DevAccounts {
     keys: Vec<Key>,
     options: DevOptions,
     impersonated: Mutex<Impersonated>,
+    pub(super) choices: Mutex<Choices>,
+    /// The gas price before London in wei, if a client has set it.
+    gas_price: Mutex<Option<u128>>,
     /// Held between the choice of a nonce and the arrival in the pool. Otherwise two transactions
     /// could get the same nonce.
     pub(crate) nonces: tokio::sync::Mutex<()>,
     /// Held during a reorganisation, so that only one at a time changes when the node makes blocks.
     pub(crate) reorganising: tokio::sync::Mutex<()>,
+}
+
+/// What the builder has announced for the next block.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Choices {
+    pub(super) beneficiary: Address,
+    pub(super) prev_randao: Option<B256>,
+    /// The seconds between two timestamps.
+    pub(super) interval: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -32,6 +47,8 @@ impl DevAccounts {
             keys,
             options: DevOptions::default(),
             impersonated: Mutex::default(),
+            choices: Mutex::default(),
+            gas_price: Mutex::default(),
             nonces: tokio::sync::Mutex::default(),
             reorganising: tokio::sync::Mutex::default(),
         }
@@ -46,6 +63,15 @@ impl DevAccounts {
     /// How the node behaves.
     pub const fn options(&self) -> &DevOptions {
         &self.options
+    }
+
+    /// The suggested gas price before London, in wei.
+    pub(crate) fn gas_price(&self) -> u128 {
+        self.gas_price.lock().or(self.options.gas_price).unwrap_or(DEFAULT_GAS_PRICE_WEI)
+    }
+
+    pub(crate) fn set_gas_price(&self, price: u128) {
+        *self.gas_price.lock() = Some(price);
     }
 
     /// The addresses that can send, those with a key first.

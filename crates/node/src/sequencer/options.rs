@@ -14,7 +14,7 @@ pub struct DevOptions {
     pub has_min_tip: bool,
     /// Whether a node that makes blocks at an interval also makes one for each new transaction.
     pub mixes_mining: bool,
-    /// Maximum number of transactions in a block.
+    /// Maximum number of transactions in a block that new transactions cause. Other blocks take all, as in anvil.
     pub max_transactions: Option<usize>,
     /// Number of blocks between the head and the safe block, and between that and the final one. With `None`, the
     /// head is final.

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use alloy_primitives::B256;
 use warpline_storage::StorageError;
 
-use super::{Builder, Outcome, clock::Shown, dump::Touched, sender_account};
+use super::{Builder, NextBlock, Outcome, clock::Shown, dump::Touched, sender_account};
 use crate::{Chain, chain::Snapshot, pool::PooledTransaction};
 
 /// Maximum number of snapshots. A further one replaces the oldest.
@@ -14,30 +14,51 @@ const MAX_SNAPSHOTS: usize = 4096;
 /// The snapshots of a chain, by their numbers.
 #[derive(Debug, Default)]
 pub(super) struct Snapshots {
-    last: u64,
+    taken: u64,
     points: BTreeMap<u64, Point>,
+    /// The blocks after which clients have edited accounts, by number. A rollback keeps the edits of its target.
+    edited: BTreeMap<u64, Snapshot>,
+}
+
+impl Snapshots {
+    /// Remembers the edits of a block that has just got a child.
+    pub(super) fn keep_edits(&mut self, parent: Snapshot) {
+        self.edited.split_off(&parent.number);
+        if parent.has_edits() {
+            self.edited.insert(parent.number, parent);
+        }
+    }
 }
 
 #[derive(Debug)]
 struct Point {
     chain: Snapshot,
     clock: Shown,
+    next_block: NextBlock,
+    gas_limit: Option<u64>,
     pool: Vec<Arc<PooledTransaction>>,
 }
 
 impl Builder {
-    /// Remembers the chain, the clock and the pool. Returns the number of the snapshot, which is
-    /// never used again.
+    /// Remembers the chain, the clock, the pool and the values of the next block. Returns the number
+    /// of the snapshot, which is never used again.
     pub fn take_snapshot(&mut self) -> u64 {
-        let pool = self.shared.pool.lock().transactions();
-        let point = Point { chain: self.chain.snapshot(), clock: self.clock.shown(), pool };
-        let Snapshots { last, points } = &mut self.snapshots;
-        *last += 1;
-        points.insert(*last, point);
+        let point = Point {
+            chain: self.chain.snapshot(),
+            clock: self.clock.shown(),
+            next_block: self.next_block,
+            gas_limit: self.gas_limit,
+            pool: self.shared.pool.lock().in_order_of_arrival(),
+        };
+        let Snapshots { taken, points, .. } = &mut self.snapshots;
+        // anvil counts from 0, and Hardhat from 1.
+        let number = *taken + u64::from(!self.shared.follows_anvil());
+        *taken += 1;
+        points.insert(number, point);
         if points.len() > MAX_SNAPSHOTS {
             points.pop_first();
         }
-        *last
+        number
     }
 
     /// Returns to a snapshot, and forgets it and all later ones. Returns `false` if there is no
@@ -46,15 +67,14 @@ impl Builder {
     /// # Errors
     /// Fails if the database fails. The chain is then as before.
     pub fn return_to_snapshot(&mut self, number: u64) -> Result<bool, StorageError> {
-        let Some(Point { chain, clock, pool }) = self.snapshots.points.remove(&number) else {
-            return Ok(false);
-        };
+        let Some(point) = self.snapshots.points.remove(&number) else { return Ok(false) };
         self.snapshots.points.split_off(&number);
-        if !self.chain.restore(&chain)? {
+        if !self.chain.restore(&point.chain)? {
             return Ok(false);
         }
-        self.clock.restore(clock);
-        self.replace_pool(pool)?;
+        self.clock.restore(point.clock);
+        (self.next_block, self.gas_limit) = (point.next_block, point.gas_limit);
+        self.replace_pool(point.pool)?;
         Ok(true)
     }
 
@@ -63,8 +83,8 @@ impl Builder {
         self.head().header.number - self.chain.reader().view().first_block()
     }
 
-    /// Removes the newest `depth` blocks, and the edits since the head. Returns `false`, and changes
-    /// nothing, if the chain is shorter.
+    /// Removes the newest `depth` blocks, and the edits after each of them. The clock and the gas limit
+    /// continue from the new head. Returns `false`, and changes nothing, if the chain is shorter.
     ///
     /// # Errors
     /// Fails if the database fails.
@@ -80,7 +100,11 @@ impl Builder {
         };
         self.preview = None;
         self.next_block = Default::default();
-        self.chain.restore(&Snapshot::without_edits(&target))?;
+        let edited = self.snapshots.edited.get(&target.header.number);
+        let edited = edited.filter(|edited| edited.hash == target.hash).cloned();
+        self.chain.restore(&edited.unwrap_or_else(|| Snapshot::without_edits(&target)))?;
+        self.clock.restart_at(target.header.timestamp, false);
+        self.gas_limit = None;
         self.follow_head(None, Vec::new())?;
         Ok(true)
     }
@@ -96,7 +120,10 @@ impl Builder {
         }
         self.resets += 1;
         self.snapshots.points.clear();
-        self.clock.reset(self.initial_time);
+        self.snapshots.edited.clear();
+        let first = self.shared.follows_anvil().then(|| self.head().header.timestamp);
+        self.clock.reset(first.or(self.initial_time));
+        self.next_block = NextBlock::default();
         self.replace_pool(Vec::new())
     }
 
@@ -131,7 +158,7 @@ impl Builder {
         &mut self,
         transactions: Vec<Arc<PooledTransaction>>,
     ) -> Result<(), StorageError> {
-        self.next_block = Default::default();
+        self.announce();
         let state = self.chain.reader().view().state();
         let mut pool = self.shared.pool.lock();
         let before = pool.transactions();
@@ -140,7 +167,7 @@ impl Builder {
         for transaction in transactions {
             let account = sender_account(&state, transaction.sender())?;
             // The pool had room for these transactions before.
-            let _ = pool.insert(transaction, account);
+            let _ = pool.put_back(transaction, account);
         }
         let is_removed = |it: &&Arc<PooledTransaction>| pool.get(it.hash()).is_none();
         let removed: Vec<_> = before.iter().filter(is_removed).map(|it| *it.hash()).collect();

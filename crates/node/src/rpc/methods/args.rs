@@ -22,7 +22,8 @@ use warpline_chain::HeaderError;
 use warpline_limits::JsonLimit;
 use warpline_replay::BlockDecodeError;
 
-use super::RpcError;
+use super::{RpcError, fault::Fault};
+use crate::DevOptions;
 pub(super) use overrides::Overrides;
 
 /// Stops the parser early if a client sends a huge list. No method takes so many arguments.
@@ -277,6 +278,40 @@ pub(super) struct Slot {
     pub(super) is_hash: bool,
 }
 
+/// A [`Slot`] that anvil may read as another one: it takes digits without `0x` for decimal.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct DevSlot {
+    hexadecimal: Option<U256>,
+    decimal: Option<U256>,
+}
+
+impl Argument for DevSlot {
+    fn parse(json: &str) -> Result<Self, ArgumentError> {
+        let digits = json.trim().trim_matches('"');
+        let is_decimal = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
+        let decimal = U256::from_str_radix(digits, 10).ok().filter(|_| is_decimal);
+        match Slot::parse(json) {
+            Ok(slot) => Ok(Self { hexadecimal: Some(slot.number), decimal }),
+            Err(_) if decimal.is_some() => Ok(Self { hexadecimal: None, decimal }),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl DevSlot {
+    /// The slot as a node with these options reads it. `None` stands for a node that is not for development.
+    pub(super) fn number(self, options: Option<&DevOptions>) -> Result<U256, RpcError> {
+        let number = match options {
+            Some(options) if options.follows_anvil => self.decimal.or(self.hexadecimal),
+            Some(_) => self.hexadecimal.or(self.decimal),
+            None => self.hexadecimal,
+        };
+        let problem =
+            || serde_json::Error::custom("expected a string of at most 32 hexadecimal bytes");
+        number.ok_or_else(|| RpcError::Argument { index: 1, problem: problem().into() })
+    }
+}
+
 impl<'de> Deserialize<'de> for Slot {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let text = <std::borrow::Cow<'de, str>>::deserialize(deserializer)?;
@@ -340,6 +375,24 @@ fn values(params: Option<&str>, max: usize) -> Result<Vec<&RawValue>, RpcError> 
         return Err(RpcError::TooManyArguments { max });
     }
     Ok(values)
+}
+
+/// Runs a method. With `is_allowed`, a JSON number may stand for a hexadecimal string, as development tools
+/// write block numbers.
+pub(super) fn with_plain_numbers<T>(
+    is_allowed: bool,
+    params: Option<&str>,
+    run: impl Fn(Option<&str>) -> Result<T, Fault>,
+) -> Result<T, Fault> {
+    let answer = run(params);
+    let Err(Fault::Rpc(RpcError::Argument { index, .. })) = answer else { return answer };
+    let values = values(params, MAX_ARGUMENTS)?;
+    let number = values.get(index).and_then(|value| value.get().parse::<u64>().ok());
+    let Some(number) = number.filter(|_| is_allowed) else { return answer };
+    let text = format!("\"{number:#x}\"");
+    let mut values: Vec<_> = values.into_iter().map(RawValue::get).collect();
+    values[index] = &text;
+    run(Some(&format!("[{}]", values.join(","))))
 }
 
 fn argument<T: Argument>(values: &[&RawValue], index: usize) -> Result<T, RpcError> {

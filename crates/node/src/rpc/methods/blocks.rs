@@ -111,14 +111,14 @@ fn block_by_hash(
     call: &Call,
     (hash, is_full): (B256, Option<bool>),
 ) -> Result<Option<RpcBlock>, RpcError> {
-    map_block(call, hash.into(), |block| rpc_block(block, is_full.unwrap_or_default()))
+    find_block(call, hash.into(), is_full.unwrap_or_default())
 }
 
 fn block_by_number(
     call: &Call,
     (NumberOrTag(number), is_full): (NumberOrTag, Option<bool>),
 ) -> Result<Option<RpcBlock>, RpcError> {
-    map_block(call, number.into(), |block| rpc_block(block, is_full.unwrap_or_default()))
+    find_block(call, number.into(), is_full.unwrap_or_default())
 }
 
 /// Converts a header for a response. It lacks the size, which needs the whole block.
@@ -144,15 +144,20 @@ pub(super) fn header_by_number(
     find_header(call, number.into())
 }
 
-/// Reads the block with this id and applies `map` to it. `None` if the chain has no such block.
-fn map_block<T>(
+/// Reads the block with this id for a response. `None` if the chain has no such block.
+pub(super) fn find_block(
     call: &Call,
     id: BlockId,
-    map: impl FnOnce(&RecoveredBlock) -> T,
-) -> Result<Option<T>, RpcError> {
+    is_full: bool,
+) -> Result<Option<RpcBlock>, RpcError> {
     let view = call.view_of(Some(id));
-    let number = find(&view, id)?;
-    number.map(|number| block(&view, number).map(|block| map(&block))).transpose()
+    let Some(number) = find(&view, id)? else { return Ok(None) };
+    let mut found = rpc_block(&*block(&view, number)?, is_full);
+    // Geth has dropped this member, but anvil and Hardhat have it.
+    if call.node.dev().is_ok() {
+        found.header.total_difficulty = Some(header(&view, number)?.total_difficulty);
+    }
+    Ok(Some(found))
 }
 
 /// Opens the block with this id and applies `read` to it. `None` if the chain has no such block.

@@ -4,9 +4,11 @@
 use alloy_eips::{BlockId, eip2930::AccessList};
 use alloy_primitives::{Bytes, U64, U256};
 use alloy_rpc_types_eth::{BlockOverrides, TransactionRequest, state::StateOverride};
+use jsonrpsee::types::ErrorCode;
 use serde::Serialize;
 use warpline_calls::{
-    CallEnd, CallError, CallOptions, GasEstimate, ListedCall, halt_message, revert_message,
+    CallEnd, CallError, CallOptions, CallStyle, GasEstimate, ListedCall, halt_message,
+    revert_message,
 };
 use warpline_storage::StorageError;
 
@@ -15,9 +17,14 @@ use super::{
     args::{Costly, Json, Overrides},
     context::Call,
     execution::CallContext,
+    fault::Fault,
     pool::Deadline,
 };
 use crate::{fork::Expected, pool::Pool};
+
+/// The most gas that a call may ask for under the name `anvil`, which itself has no limit. It pays for less than
+/// 1 GB of memory.
+const ANVIL_GAS_CAP: u64 = 1 << 40;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -41,14 +48,39 @@ pub(super) fn options<'c>(
     state_overrides: Option<&'c StateOverride>,
     block_overrides: Option<&'c BlockOverrides>,
 ) -> CallOptions<'c> {
-    let (gas_cap, deadline) = (call.limits().gascap, Some(deadline.at()));
+    let (gas_cap, deadline) = (gas_cap(call), Some(deadline.at()));
     let (state, block) = (state_overrides, block_overrides);
     CallOptions { state, block, gas_cap, deadline, ..CallOptions::default() }
+}
+
+/// The most gas of a call. On a development node, it is at least the gas limit of the next block.
+pub(super) fn gas_cap(call: &Call) -> u64 {
+    let sequencer = call.node.dev().and_then(|_| call.node.sequencer());
+    let of_block = sequencer.map(|it| it.with_pool(|pool| pool.head_fees().gas_limit));
+    call.limits().gascap.max(of_block.unwrap_or_default())
+}
+
+fn style(call: &Call) -> CallStyle {
+    match call.node.dev() {
+        Ok(dev) if dev.options().follows_anvil => CallStyle::Anvil,
+        Ok(_) => CallStyle::Development,
+        Err(_) => CallStyle::Geth,
+    }
+}
+
+/// The block in which a call runs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Place {
+    /// The block that the arguments name.
+    Named,
+    /// The next block of a development node, without transactions. This saves building the pending block.
+    Next,
 }
 
 /// Runs `execute` on the requested state, with the overrides and limits.
 fn execute<T>(
     call: &Call,
+    place: Place,
     (Json(request), block, state_overrides, block_overrides): Arguments,
     execute: impl FnOnce(
         &CallContext,
@@ -56,67 +88,74 @@ fn execute<T>(
         CallOptions<'_>,
     ) -> Result<T, CallError<StorageError>>,
 ) -> Result<T, RpcError> {
-    let mut context = CallContext::after(call, block)?;
+    let view = call.view_of(block);
+    let mut context = CallContext::in_view(call, &view, block)?;
     let deadline = call.deadline.within(call.limits().evm_time());
     let state_overrides = state_overrides.as_ref().map(|Costly(overrides)| overrides);
     context.state = context.state.expecting(|| Expected::call(&request, state_overrides));
     let mut block_overrides =
         block_overrides.map(|Json(overrides)| overrides.for_call()).transpose()?;
-    if let Some((time, base_fee)) = next_block(call, &context) {
+    let head = view.head();
+    let follows_anvil = call.node.follows_anvil();
+    let is_after_head =
+        place == Place::Next || (follows_anvil && context.header.number == head.header.number);
+    if is_after_head && let Some(next) = call.node.sequencer()?.upcoming(head) {
+        // anvil applies these two values also to calls in the latest block.
         let overrides = block_overrides.get_or_insert_default();
-        overrides.time.get_or_insert(time);
-        overrides.base_fee.get_or_insert(base_fee);
+        overrides.gas_limit.get_or_insert(next.fees.gas_limit);
+        overrides.coinbase.get_or_insert(next.beneficiary);
+        if place == Place::Next {
+            context.state.number += 1;
+            overrides.number.get_or_insert(U256::from(context.state.number));
+            overrides.time.get_or_insert(next.timestamp);
+            overrides.random.get_or_insert(next.prev_randao);
+            overrides.base_fee.get_or_insert(U256::from(next.fees.base_fee));
+            if head.header.excess_blob_gas.is_some() {
+                overrides.blob_base_fee.get_or_insert(U256::from(next.fees.blob_base_fee));
+            }
+        }
     }
-    let options = options(call, deadline, state_overrides, block_overrides.as_ref());
+    let mut options = options(call, deadline, state_overrides, block_overrides.as_ref());
+    if follows_anvil {
+        options.gas_cap = options.gas_cap.max(ANVIL_GAS_CAP);
+    }
     execute(&context, &request, options).map_err(|error| RpcError::of_call(error, deadline))
 }
 
-/// Returns the timestamp and base fee for a call after the head of a development node: those of the
-/// next block. So a client that has moved the clock sees the new time before there is a block with it,
-/// and can offer the base fee of the pending block.
-fn next_block(call: &Call, context: &CallContext) -> Option<(u64, U256)> {
-    call.node.dev().ok()?;
-    let sequencer = call.node.sequencer().ok()?;
-    let is_head = context.header.number == call.view().head().header.number;
-    let base_fee = || sequencer.with_pool(|pool| pool.head_fees().base_fee);
-    let time = sequencer.clock().next();
-    is_head.then(|| (time.max(context.header.timestamp), U256::from(base_fee())))
-}
-
-/// Returns the output of a successful call, and otherwise [`RpcError::Reverted`] or
-/// [`RpcError::Halted`].
-fn output(end: CallEnd) -> Result<Bytes, RpcError> {
+/// Returns the output of a successful call, and otherwise why it has reverted or halted.
+fn output(call: &Call, end: CallEnd) -> Result<Bytes, Fault> {
+    if let Some(name) = end.halt_name().filter(|_| call.node.follows_anvil()) {
+        return Err(Fault::new(ErrorCode::InternalError.code(), format_args!("EVM error {name}")));
+    }
     match end {
         CallEnd::Success { output, .. } => Ok(output),
-        CallEnd::Revert { output } => Err(RpcError::reverted(output)),
-        CallEnd::Halt { reason } => Err(RpcError::Halted(halt_message(&reason))),
+        CallEnd::Revert { output } => Err(RpcError::reverted(output).into()),
+        CallEnd::Halt { reason } => Err(RpcError::Halted(halt_message(&reason)).into()),
     }
 }
 
-fn call(call: &Call, arguments: Arguments) -> Result<Bytes, RpcError> {
-    let called = execute(call, arguments, |context, request, options| {
-        warpline_calls::call(&context.engine, &context.header, &context.state, request, options)
+fn call(call: &Call, arguments: Arguments) -> Result<Bytes, Fault> {
+    let called = execute(call, Place::Named, arguments, |context, request, options| {
+        style(call).call(&context.engine, &context.header, &context.state, request, options)
     });
-    output(called?.end)
+    output(call, called?.end)
 }
 
-pub(super) fn estimate_gas(call: &Call, mut arguments: Arguments) -> Result<U64, RpcError> {
-    // On a development node, the call may depend on transactions that no block contains yet.
-    if call.node.dev().is_ok() && call.node.sequencer()?.with_pool(Pool::has_candidates) {
-        arguments.1.get_or_insert(BlockId::pending());
+pub(super) fn estimate_gas(call: &Call, mut arguments: Arguments) -> Result<U64, Fault> {
+    let mut place = Place::Named;
+    // On a development node, the call may depend on a moved clock, and on transactions in the pool.
+    if call.node.dev().is_ok() && arguments.1.is_none_or(|block| block.is_pending()) {
+        (place, arguments.1) = match call.node.sequencer()?.with_pool(Pool::has_candidates) {
+            true => (Place::Named, Some(BlockId::pending())),
+            false => (Place::Next, None),
+        };
     }
-    let estimate = execute(call, arguments, |context, request, options| {
-        warpline_calls::estimate_gas(
-            &context.engine,
-            &context.header,
-            &context.state,
-            request,
-            options,
-        )
+    let estimate = execute(call, place, arguments, |context, request, options| {
+        style(call).estimate_gas(&context.engine, &context.header, &context.state, request, options)
     });
     match estimate? {
         GasEstimate::Enough(gas) => Ok(U64::from(gas)),
-        GasEstimate::Fails(end) => output(end).map(|_| U64::ZERO),
+        GasEstimate::Fails(end) => output(call, end).map(|_| U64::ZERO),
     }
 }
 
@@ -131,17 +170,22 @@ struct CreatedAccessList {
     error: Option<String>,
 }
 
-fn create_access_list(call: &Call, arguments: Arguments) -> Result<CreatedAccessList, RpcError> {
-    let listed = execute(call, arguments, |context, request, options| {
-        warpline_calls::create_access_list(
-            &context.engine,
-            &context.header,
-            &context.state,
-            request,
-            options,
-        )
+fn create_access_list(call: &Call, mut arguments: Arguments) -> Result<CreatedAccessList, Fault> {
+    let follows_anvil = call.node.follows_anvil();
+    if follows_anvil {
+        // anvil finds the list for a sender that cannot pay the fees.
+        let Json(request) = &mut arguments.0;
+        (request.gas_price, request.max_fee_per_gas) = (None, None);
+        request.max_priority_fee_per_gas = None;
+    }
+    let listed = execute(call, Place::Named, arguments, |context, request, options| {
+        let CallContext { engine, header, state, .. } = context;
+        style(call).create_access_list(engine, header, state, request, options)
     });
     let ListedCall { access_list, called } = listed?;
+    if follows_anvil {
+        output(call, called.end.clone())?;
+    }
     let error = match called.end {
         CallEnd::Success { .. } => None,
         CallEnd::Revert { output } => Some(revert_message(&output)),

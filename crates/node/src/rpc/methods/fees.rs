@@ -32,7 +32,7 @@ const SUGGESTED_PERCENTILE: usize = 60;
 /// Lower tips are ignored: they are typical of transactions that the block's builder added itself.
 const MIN_SAMPLED_TIP_WEI: u128 = 2;
 /// Suggestion of a development node without such transactions: 1 gwei, as on other ones.
-const DEV_TIP_WEI: u128 = 1_000_000_000;
+pub(super) const DEV_TIP_WEI: u128 = 1_000_000_000;
 /// Maximum suggestion: 500 gwei.
 const MAX_SUGGESTED_TIP_WEI: u128 = 500_000_000_000;
 
@@ -67,8 +67,14 @@ fn minimum_tip(call: &Call) -> u128 {
 fn base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
     let view = call.view();
     let head = &view.head().header;
-    let fee = call.context().rules().rules_for(head).next_base_fee(head);
-    Ok(fee.map(U256::from))
+    Ok(next_base_fee(call, head).map(U256::from))
+}
+
+/// Returns the base fee of the block after `head` in wei, or `None` before London.
+pub(super) fn next_base_fee(call: &Call, head: &Header) -> Option<u64> {
+    let by_rule = call.context().rules().rules_for(head).next_base_fee(head)?;
+    let sequencer = call.node.dev().and_then(|_| call.node.sequencer());
+    Some(sequencer.map_or(by_rule, |it| it.with_pool(|pool| pool.head_fees().base_fee)))
 }
 
 fn blob_base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
@@ -84,9 +90,17 @@ pub(super) fn next_blob_fee(call: &Call, parent: &Header) -> Option<u128> {
 }
 
 fn gas_price(call: &Call, (): ()) -> Result<U256, RpcError> {
-    let view = call.view();
-    let base_fee = base_fee_to_pay(call, &view.head().header);
-    Ok(U256::from(suggested_tip(call, &view)?.saturating_add(base_fee)))
+    Ok(U256::from(suggested_price(call, &call.view())?))
+}
+
+/// Suggests a gas price in wei.
+pub(super) fn suggested_price(call: &Call, view: &ChainView) -> Result<u128, RpcError> {
+    let head = &view.head().header;
+    match call.node.dev() {
+        Ok(dev) if head.base_fee_per_gas.is_none() => Ok(dev.gas_price()),
+        Ok(dev) if !dev.options().has_min_tip => Ok(base_fee_to_pay(call, head)),
+        _ => Ok(suggested_tip(call, view)?.saturating_add(base_fee_to_pay(call, head))),
+    }
 }
 
 /// Returns the base fee that a new transaction should expect. The clients of a development node can
@@ -95,7 +109,8 @@ pub(super) fn base_fee_to_pay(call: &Call, head: &Header) -> u128 {
     let of_head = head.base_fee_per_gas.unwrap_or_default();
     let sequencer = call.node.dev().and_then(|_| call.node.sequencer());
     let next = sequencer.map(|sequencer| sequencer.with_pool(|pool| pool.head_fees().base_fee));
-    of_head.max(next.unwrap_or_default()).into()
+    let next = next.unwrap_or_default();
+    if call.node.follows_anvil() { next.into() } else { of_head.max(next).into() }
 }
 
 fn max_priority_fee(call: &Call, (): ()) -> Result<U256, RpcError> {
@@ -104,6 +119,9 @@ fn max_priority_fee(call: &Call, (): ()) -> Result<U256, RpcError> {
 
 /// Suggests a tip above most of the lowest tips in the latest blocks.
 pub(super) fn suggested_tip(call: &Call, view: &ChainView) -> Result<u128, RpcError> {
+    if call.node.follows_anvil() {
+        return lowest_tip_of_head(call, view);
+    }
     let StoredHeader { header: head, hash, .. } = view.head();
     // While blocks have room, a higher tip than the lowest has no use. Wallets that pay one anyway must not raise
     // the suggestion for all others.
@@ -134,10 +152,26 @@ pub(super) fn suggested_tip(call: &Call, view: &ChainView) -> Result<u128, RpcEr
     tips.sort_unstable();
     let index = tips.len().saturating_sub(1) * SUGGESTED_PERCENTILE / 100;
     let previous = cached.map(|(_, tip)| tip);
-    let default = if call.node.dev().is_ok() { DEV_TIP_WEI } else { 0 };
+    let default =
+        if call.node.dev().is_ok_and(|it| it.options().has_min_tip) { DEV_TIP_WEI } else { 0 };
     let tip = tips.get(index).copied().or(previous).unwrap_or(default).min(MAX_SUGGESTED_TIP_WEI);
     call.node.tip.lock().sampled = Some((*hash, tip));
     Ok(tip.max(min))
+}
+
+/// anvil's suggestion: the lowest tip in the head, but at least 1 gwei.
+fn lowest_tip_of_head(call: &Call, view: &ChainView) -> Result<u128, RpcError> {
+    let StoredHeader { header: head, hash, .. } = view.head();
+    let cached = call.node.tip.lock().sampled;
+    if let Some((_, tip)) = cached.filter(|(of, _)| of == hash) {
+        return Ok(tip);
+    }
+    let (block, base_fee) = (blocks::block(view, head.number)?, head.base_fee_per_gas);
+    let tips = block.transactions.iter();
+    let lowest = tips.filter_map(|tx| tx.effective_tip_per_gas(base_fee.unwrap_or_default())).min();
+    let tip = lowest.unwrap_or_default().max(DEV_TIP_WEI);
+    call.node.tip.lock().sampled = Some((*hash, tip));
+    Ok(tip)
 }
 
 #[derive(Debug, Default)]
@@ -189,6 +223,7 @@ fn fee_history(
     }
     let oldest = newest + 1 - count;
     let mut history = FeeHistory { oldest_block: oldest, ..FeeHistory::default() };
+    history.reward = call.node.follows_anvil().then(Vec::new);
     // Wallets take their tip from the rewards. After empty blocks, cast would offer 1 wei.
     let min = if percentiles.is_empty() { 0 } else { minimum_tip(call) };
     for number in oldest..=newest {
@@ -208,8 +243,12 @@ fn fee_history(
             history.reward.get_or_insert_default().push(rewards);
         }
         if number == newest {
-            let next = rules.next_base_fee(&header).unwrap_or_default();
-            history.base_fee_per_gas.push(next.into());
+            // The clients of a development node can choose the base fee.
+            let next = match number < head {
+                true => blocks::header(&view, number + 1)?.header.base_fee_per_gas,
+                false => next_base_fee(call, &header),
+            };
+            history.base_fee_per_gas.push(next.unwrap_or_default().into());
             let next = next_blob_fee(call, &header).unwrap_or_default();
             history.base_fee_per_blob_gas.push(next);
         }

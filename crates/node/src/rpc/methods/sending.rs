@@ -3,9 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use alloy_primitives::{B256, Bytes};
-use alloy_rpc_types_eth as rpc;
 use jsonrpsee::types::ErrorObjectOwned;
+use serde::Serialize;
 use serde_json::json;
+use tokio::sync::oneshot;
 use warpline_replay::{RpcAnswer, RpcRequest};
 
 use super::{
@@ -66,7 +67,9 @@ pub(in crate::rpc) fn send_all(node: &Arc<Node>) -> SendAll {
                 parsed?;
                 sent.next().ok_or(RpcError::Panicked)?
             };
-            parsed.into_iter().map(|parsed| Ok(result(parsed)?)).collect()
+            let respond =
+                |error: RpcError| node.reworded(error.into()).respond("eth_sendRawTransaction");
+            parsed.into_iter().map(|parsed| result(parsed).map_err(respond)).collect()
         })
     })
 }
@@ -129,25 +132,39 @@ pub(super) async fn send(node: Arc<Node>, (raw,): (Bytes,)) -> Result<B256, RpcE
 async fn send_and_wait(
     node: Arc<Node>,
     (raw, milliseconds): (Bytes, Option<Quantity>),
-) -> Result<rpc::TransactionReceipt, RpcError> {
+) -> Result<impl Serialize, RpcError> {
     let sequencer = node.sequencer()?;
     let time = milliseconds.map(|Quantity(time)| Duration::from_millis(time));
     let time = time.filter(|time| !time.is_zero() && *time <= node.limits.call_time());
-    let time = time.unwrap_or(DEFAULT_SYNC_TIME);
+    // anvil waits longer, and also for a transaction whose predecessor has not arrived yet.
+    let is_patient = node.follows_anvil();
+    let time = time.unwrap_or(if is_patient { node.limits.call_time() } else { DEFAULT_SYNC_TIME });
     let added = add(&node, sequencer, vec![raw], true).await?.pop();
     let Accepted { hash, waits_for, outcome } = added.ok_or(RpcError::Panicked)??;
-    if let Some(waits_for) = waits_for {
+    if let Some(waits_for) = waits_for.filter(|_| !is_patient) {
         return Err(RpcError::Queued { hash, waits_for });
     }
-    let outcome = outcome.ok_or(RpcError::Panicked)?;
-    match tokio::time::timeout(time, outcome).await {
-        Ok(Ok(Outcome::Included)) => {}
-        Ok(Ok(Outcome::Dropped(reason))) => return Err(RpcError::Dropped { hash, reason }),
-        Ok(Err(_)) | Err(_) => return Err(RpcError::NoReceipt { hash, time }),
+    let outcome = outcome.or_else(|| sequencer.outcome_of(hash));
+    wait_for_receipt(node, hash, outcome, time).await
+}
+
+/// Waits up to `time` for the receipt of a transaction. Without an `outcome`, the transaction has left the pool.
+pub(super) async fn wait_for_receipt(
+    node: Arc<Node>,
+    hash: B256,
+    outcome: Option<oneshot::Receiver<Outcome>>,
+    time: Duration,
+) -> Result<impl Serialize, RpcError> {
+    if let Some(outcome) = outcome {
+        match tokio::time::timeout(time, outcome).await {
+            Ok(Ok(Outcome::Included)) => {}
+            Ok(Ok(Outcome::Dropped(reason))) => return Err(RpcError::Dropped { hash, reason }),
+            Ok(Err(_)) | Err(_) => return Err(RpcError::NoReceipt { hash, time }),
+        }
     }
     let deadline = Deadline::after(node.limits.call_time());
     let call = Call { node: Arc::clone(&node), deadline };
-    let read =
-        move || transactions::receipt(&call, (hash,))?.ok_or(RpcError::NoReceipt { hash, time });
+    let gone = move || RpcError::Dropped { hash, reason: "no block contains it".to_owned() };
+    let read = move || transactions::receipt(&call, (hash,))?.ok_or_else(gone);
     node.pool.run(Weight::Light, deadline, read).await
 }

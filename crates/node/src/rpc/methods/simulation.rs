@@ -88,7 +88,7 @@ fn simulate(
         Expected::simulation(&payload.block_state_calls, &context.header, engine.vm().spec())
     });
     let deadline = call.deadline.within(call.limits().evm_time());
-    let gas_cap = call.limits().gascap;
+    let gas_cap = super::calls::gas_cap(call);
     let options = SimulateOptions {
         gas_cap,
         deadline: Some(deadline.at()),

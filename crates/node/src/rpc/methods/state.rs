@@ -8,12 +8,12 @@ use warpline_primitives::{Account, StateSource as _};
 
 use super::{
     Registry, RpcError,
-    args::{Argument, ArgumentError, Json, Prefixed, Slot},
+    args::{Argument, ArgumentError, DevSlot, Json, Prefixed, Slot},
     blocks::resolve,
     context::Call,
     pending,
 };
-use crate::ChainState;
+use crate::{ChainState, DevAccounts};
 
 /// Maximum number of slots in one call.
 const MAX_SLOTS: usize = 1024;
@@ -71,9 +71,10 @@ fn code(call: &Call, (address, block): (Address, Option<BlockId>)) -> Result<Byt
 
 fn storage_at(
     call: &Call,
-    (address, slot, block): (Address, Slot, Option<BlockId>),
+    (address, slot, block): (Address, DevSlot, Option<BlockId>),
 ) -> Result<B256, RpcError> {
-    Ok(state(call, block)?.storage(address, slot.number)?.into())
+    let slot = slot.number(call.node.dev().ok().map(DevAccounts::options))?;
+    Ok(state(call, block)?.storage(address, slot)?.into())
 }
 
 /// Slots of several accounts.

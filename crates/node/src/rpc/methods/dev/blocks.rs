@@ -1,21 +1,26 @@
 //! Controls when the node makes blocks, and their values.
 
+mod detailed;
+
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 
-use alloy_primitives::{Address, B256, U256};
+use alloy_primitives::{Address, B256, U256, map::B256Set};
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::{
     super::{
         Registry, RpcError,
         args::{Argument, ArgumentError, Json},
         context::{Call, Node},
+        fault::Fault,
+        pool::{Deadline, Weight},
     },
     Number, at_most,
-    time::set_next,
+    time::{MAX_TIME, set_next},
 };
 use crate::{BuildError, Builder, Mining, Publish};
 
@@ -30,16 +35,19 @@ pub(super) fn register(methods: &mut Registry) {
     methods
         .asynchronous("evm_mine", evm_mine)
         .asynchronous("anvil_mine", mine)
+        .asynchronous("hardhat_mine", hardhat_mine)
+        .asynchronous("anvil_mine_detailed", mine_detailed)
         .asynchronous("evm_setAutomine", set_automine)
-        .light("anvil_getAutomine", automine)
+        .asynchronous("anvil_getAutomine", automine)
         .asynchronous("evm_setIntervalMining", set_interval)
         .asynchronous("anvil_getIntervalMining", interval)
         .asynchronous("anvil_setCoinbase", set_coinbase)
         .asynchronous("eth_coinbase", coinbase)
         .asynchronous("anvil_setNextBlockBaseFeePerGas", set_base_fee)
+        .light("anvil_setMinGasPrice", set_gas_price)
         .asynchronous("evm_setBlockGasLimit", set_gas_limit)
         .asynchronous("anvil_setPrevRandao", set_prev_randao)
-        .light("anvil_dropTransaction", drop_transaction)
+        .asynchronous("anvil_dropTransaction", drop_transaction)
         .light("anvil_dropAllTransactions", drop_all)
         .light("anvil_removePoolTransactions", drop_from)
         .light("anvil_setLoggingEnabled", set_logging);
@@ -53,46 +61,78 @@ pub(super) async fn with_builder<T: Send + 'static>(
     node.sequencer()?.run(task).await.map_err(|_| RpcError::NoPool)
 }
 
+/// Runs a `task` that chooses a value of the next block.
+pub(super) async fn choose<T: Send + 'static>(
+    node: &Node,
+    task: impl FnOnce(&mut Builder) -> T + Send + 'static,
+) -> Result<T, RpcError> {
+    with_builder(node, |builder| {
+        let result = task(builder);
+        builder.announce();
+        result
+    })
+    .await
+}
+
+/// How the time passes between the blocks of an order.
+#[derive(Clone, Copy, Debug)]
+enum Spacing {
+    /// The clock decides.
+    Clock,
+    /// The clock moves by these seconds before each block, as in anvil.
+    BeforeEach(u64),
+    /// Each block but the first is these seconds after its parent, as in Hardhat.
+    Between(u64),
+}
+
 /// The blocks that a client wants to be mined.
 #[derive(Clone, Copy, Debug)]
 struct Order {
     blocks: u64,
     /// The time of the first block.
     timestamp: Option<U256>,
-    /// The time between two blocks in seconds. Without it, the clock decides.
-    interval: Option<u64>,
+    spacing: Spacing,
 }
 
-/// Mines in several turns, so that a long order does not block other clients. Fails at the time
-/// limit.
-async fn mine_all(node: &Node, order: Order) -> Result<(), RpcError> {
-    let Order { blocks: wanted, timestamp, interval } = order;
+/// Mines in several turns, so that a long order does not block other clients. Returns the hashes of the
+/// blocks. Fails at the time limit.
+async fn mine_all(node: &Node, order: Order) -> Result<Vec<B256>, RpcError> {
     let time = node.limits.call_time();
     let deadline = Instant::now() + time;
-    let mut mined = 0;
-    while mined < wanted {
+    let mut hashes = Vec::new();
+    loop {
+        hashes = with_builder(node, move |builder| mine_turn(builder, order, hashes)).await??;
+        let (mined, wanted) = (hashes.len() as u64, order.blocks);
+        if mined == wanted {
+            return Ok(hashes);
+        }
         if Instant::now() > deadline {
             return Err(RpcError::MinedPartly { mined, wanted, time });
         }
-        let turn = move |builder: &mut Builder| {
-            let start = Instant::now();
-            let mut mined = mined;
-            while mined < wanted && start.elapsed() < TURN {
-                // The first block has the time that a client has set, or that of the clock.
-                if let Some(time) = timestamp.filter(|_| mined == 0) {
-                    set_next(builder, time)?;
-                } else if let Some(interval) = interval.filter(|_| mined > 0) {
-                    let head = builder.head().header.timestamp;
-                    builder.clock.set_next(head.saturating_add(interval));
-                }
-                builder.mine(Publish::Always)?;
-                mined += 1;
-            }
-            Ok::<_, RpcError>(mined)
-        };
-        mined = with_builder(node, turn).await??;
     }
-    Ok(())
+}
+
+/// Continues an order that has made the blocks with these hashes.
+fn mine_turn(
+    builder: &mut Builder,
+    order: Order,
+    mut hashes: Vec<B256>,
+) -> Result<Vec<B256>, RpcError> {
+    let start = Instant::now();
+    if let Some(time) = order.timestamp.filter(|_| hashes.is_empty()) {
+        set_next(builder, time)?;
+    }
+    while (hashes.len() as u64) < order.blocks && start.elapsed() < TURN {
+        match order.spacing {
+            Spacing::BeforeEach(seconds) => _ = builder.increase_time(seconds),
+            Spacing::Between(seconds) if !hashes.is_empty() => {
+                builder.clock.set_next(builder.head().header.timestamp.saturating_add(seconds));
+            }
+            Spacing::Between(_) | Spacing::Clock => {}
+        }
+        hashes.push(builder.mine(Publish::Always)?.block.hash);
+    }
+    Ok(hashes)
 }
 
 /// The argument of `evm_mine`: the time of the first block, or an object.
@@ -109,29 +149,55 @@ impl Argument for Options {
     }
 }
 
+impl Order {
+    fn of_options(options: Option<Options>) -> Result<Self, RpcError> {
+        let (timestamp, blocks) = match options {
+            None => (None, None),
+            Some(Options::Time(time)) => (Some(time), None),
+            Some(Options::Object { timestamp, blocks }) => (timestamp, blocks),
+        };
+        let blocks = blocks.map_or(Ok(1), |blocks| at_most(MAX_BLOCKS, Json(blocks)))?;
+        Ok(Self { blocks, timestamp, spacing: Spacing::Clock })
+    }
+
+    fn spaced((blocks, interval): Series, spacing: fn(u64) -> Spacing) -> Result<Self, RpcError> {
+        let blocks = blocks.map_or(Ok(1), |blocks| at_most(MAX_BLOCKS, blocks))?;
+        let interval = interval.map(|interval| at_most(MAX_TIME, interval)).transpose()?;
+        Ok(Self { blocks, timestamp: None, spacing: interval.map_or(Spacing::Clock, spacing) })
+    }
+}
+
 /// Mines a block, or several. The answer has no meaning, but clients expect it.
 async fn evm_mine(
     node: Arc<Node>,
     (options,): (Option<Options>,),
 ) -> Result<&'static str, RpcError> {
-    let (timestamp, blocks) = match options {
-        None => (None, None),
-        Some(Options::Time(time)) => (Some(time), None),
-        Some(Options::Object { timestamp, blocks }) => (timestamp, blocks),
-    };
-    let blocks = blocks.map_or(Ok(1), |blocks| at_most(MAX_BLOCKS, Json(blocks)))?;
-    mine_all(&node, Order { blocks, timestamp, interval: None }).await?;
+    mine_all(&node, Order::of_options(options)?).await?;
     Ok("0x0")
 }
 
-/// Mines a number of blocks, with an interval in seconds between their times.
-async fn mine(
+/// Like `evm_mine`, but returns the blocks with the outputs of their transactions.
+async fn mine_detailed(
     node: Arc<Node>,
-    (blocks, interval): (Option<Number>, Option<Number>),
-) -> Result<(), RpcError> {
-    let blocks = blocks.map_or(Ok(1), |blocks| at_most(MAX_BLOCKS, blocks))?;
-    let interval = interval.map(|interval| at_most(MAX_INTERVAL, interval)).transpose()?;
-    mine_all(&node, Order { blocks, timestamp: None, interval }).await
+    (options,): (Option<Options>,),
+) -> Result<Vec<Value>, RpcError> {
+    let hashes = mine_all(&node, Order::of_options(options)?).await?;
+    let deadline = Deadline::after(node.limits.call_time());
+    let call = Call { node: Arc::clone(&node), deadline };
+    node.pool.run(Weight::Heavy, deadline, move || detailed::blocks(&call, &hashes)).await
+}
+
+/// A number of blocks, and an interval in seconds.
+type Series = (Option<Number>, Option<Number>);
+
+async fn mine(node: Arc<Node>, series: Series) -> Result<(), RpcError> {
+    mine_all(&node, Order::spaced(series, Spacing::BeforeEach)?).await.map(drop)
+}
+
+/// anvil takes this name for `anvil_mine`.
+async fn hardhat_mine(node: Arc<Node>, series: Series) -> Result<(), RpcError> {
+    let spacing = if node.follows_anvil() { Spacing::BeforeEach } else { Spacing::Between };
+    mine_all(&node, Order::spaced(series, spacing)?).await.map(drop)
 }
 
 /// Switches automatic mining on or off. Switching it on first mines a block of waiting
@@ -141,7 +207,7 @@ async fn set_automine(node: Arc<Node>, (is_on,): (bool,)) -> Result<(), RpcError
         match (is_on, builder.mining()) {
             (true, _) => {
                 builder.set_mining(Mining::Automatic);
-                builder.mine(Publish::UnlessEmpty)?;
+                builder.mine_waiting()?;
             }
             (false, Mining::Automatic) => builder.set_mining(Mining::Manual),
             (false, _) => {}
@@ -151,8 +217,8 @@ async fn set_automine(node: Arc<Node>, (is_on,): (bool,)) -> Result<(), RpcError
     with_builder(&node, set).await?
 }
 
-fn automine(call: &Call, (): ()) -> Result<bool, RpcError> {
-    Ok(call.node.sequencer()?.mines_at_once())
+async fn automine(node: Arc<Node>, (): ()) -> Result<bool, RpcError> {
+    with_builder(&node, |builder| builder.mining() == Mining::Automatic).await
 }
 
 /// Makes a block every few seconds; with 0, only on request.
@@ -164,17 +230,17 @@ async fn set_interval(node: Arc<Node>, (seconds,): (Number,)) -> Result<(), RpcE
     with_builder(&node, move |builder| builder.set_mining(mining)).await
 }
 
-/// Returns the interval in seconds, if the node makes blocks at an interval.
+/// Returns the interval in seconds, if the node makes blocks only at an interval.
 async fn interval(node: Arc<Node>, (): ()) -> Result<Option<u64>, RpcError> {
     with_builder(&node, |builder| match builder.mining() {
-        Mining::Interval(interval) => Some(interval.as_secs()),
-        Mining::Automatic | Mining::Manual => None,
+        Mining::Interval(interval) if !builder.mines_at_once() => Some(interval.as_secs()),
+        _ => None,
     })
     .await
 }
 
 async fn set_coinbase(node: Arc<Node>, (address,): (Address,)) -> Result<(), RpcError> {
-    with_builder(&node, move |builder| builder.beneficiary = address).await
+    choose(&node, move |builder| builder.beneficiary = address).await
 }
 
 async fn coinbase(node: Arc<Node>, (): ()) -> Result<Address, RpcError> {
@@ -182,9 +248,28 @@ async fn coinbase(node: Arc<Node>, (): ()) -> Result<Address, RpcError> {
 }
 
 /// Sets the base fee of the next block in wei.
-async fn set_base_fee(node: Arc<Node>, (base_fee,): (Number,)) -> Result<(), RpcError> {
+async fn set_base_fee(node: Arc<Node>, (base_fee,): (Number,)) -> Result<(), Fault> {
+    if !has_base_fee(&node) {
+        let why = "anvil_setNextBlockBaseFeePerGas is only supported when EIP-1559 is active";
+        return Err(Fault::invalid(why));
+    }
     let base_fee = at_most(u64::MAX, base_fee)?;
-    with_builder(&node, move |builder| builder.set_next_base_fee(base_fee)).await
+    Ok(with_builder(&node, move |builder| builder.set_next_base_fee(base_fee)).await?)
+}
+
+/// Sets the gas price in wei that the node suggests before London.
+fn set_gas_price(call: &Call, (price,): (Number,)) -> Result<(), Fault> {
+    if has_base_fee(&call.node) {
+        return Err(Fault::invalid(
+            "anvil_setMinGasPrice is not supported when EIP-1559 is active",
+        ));
+    }
+    call.node.dev()?.set_gas_price(at_most(u64::MAX, price)?.into());
+    Ok(())
+}
+
+fn has_base_fee(node: &Node) -> bool {
+    node.context.reader.view().head().header.base_fee_per_gas.is_some()
 }
 
 /// Sets the gas limit of all later blocks. The answer has no meaning, but clients expect it.
@@ -197,7 +282,7 @@ async fn set_gas_limit(node: Arc<Node>, (limit,): (Number,)) -> Result<bool, Rpc
 
 /// Sets the random value of the next block.
 async fn set_prev_randao(node: Arc<Node>, (value,): (B256,)) -> Result<(), RpcError> {
-    with_builder(&node, move |builder| builder.next_block.prev_randao = Some(value)).await
+    choose(&node, move |builder| builder.next_block.prev_randao = Some(value)).await
 }
 
 /// Does nothing: the options of the program decide what it prints.
@@ -218,8 +303,14 @@ fn drop_from(call: &Call, (sender,): (Address,)) -> Result<(), RpcError> {
 }
 
 /// Removes a transaction from the pool, and returns its hash if the pool had it.
-fn drop_transaction(call: &Call, (hash,): (B256,)) -> Result<Option<B256>, RpcError> {
-    let dropped =
-        call.node.sequencer()?.drop_transactions(|transaction| *transaction.hash() == hash);
-    Ok((dropped > 0).then_some(hash))
+async fn drop_transaction(node: Arc<Node>, (hash,): (B256,)) -> Result<Option<B256>, RpcError> {
+    let sequencer = node.sequencer()?.clone();
+    // After a task, the sequencer reports the transactions that now wait for this nonce.
+    let dropped = with_builder(&node, move |_| {
+        let mut hashes: B256Set =
+            sequencer.with_pool(|pool| pool.leaving_with(&hash)).into_iter().collect();
+        hashes.insert(hash);
+        sequencer.drop_transactions(|transaction| hashes.contains(transaction.hash()))
+    });
+    Ok((dropped.await? > 0).then_some(hash))
 }

@@ -11,7 +11,8 @@ use super::super::{
     args::Json,
     calls,
     context::{Call, Node},
-    fees::{base_fee_to_pay, next_blob_fee, suggested_tip},
+    fault::Fault,
+    fees::{DEV_TIP_WEI, base_fee_to_pay, next_blob_fee, suggested_price, suggested_tip},
     state,
 };
 
@@ -29,13 +30,16 @@ pub(super) fn fill(
     call: &Call,
     mut request: TransactionRequest,
     failing: Failing,
-) -> Result<TransactionRequest, RpcError> {
+) -> Result<TransactionRequest, Fault> {
     request.normalize_input();
     request.to.get_or_insert(TxKind::Create);
     request.chain_id.get_or_insert_with(|| call.context().rules().chain_id());
+    // anvil estimates the gas before it adds the fees.
+    let as_sent = (call.node.follows_anvil() && request.gas.is_none()).then(|| request.clone());
     fill_fees(call, &mut request)?;
     if request.gas.is_none() {
-        let estimate = calls::estimate_gas(call, (Json(request.clone()), None, None, None));
+        let estimated = Json(as_sent.unwrap_or_else(|| request.clone()));
+        let estimate = calls::estimate_gas(call, (estimated, None, None, None));
         request.gas = Some(match (estimate, failing) {
             (Ok(gas), _) => gas.to(),
             (Err(_), Failing::Accept) => affordable_gas(call, &request)?,
@@ -45,9 +49,13 @@ pub(super) fn fill(
     Ok(request)
 }
 
-/// Returns the gas limit of the next block, or less if the sender cannot pay so much.
+/// Returns the gas limit of the next block, or less if the sender cannot pay so much. Under the name `anvil`, the
+/// pool then refuses the transaction.
 fn affordable_gas(call: &Call, request: &TransactionRequest) -> Result<u64, RpcError> {
     let limit = call.node.sequencer()?.with_pool(|pool| pool.head_fees().gas_limit);
+    if call.node.follows_anvil() {
+        return Ok(limit);
+    }
     let account = call.view().state().account(request.from.unwrap_or_default())?;
     let funds = account.unwrap_or_default().balance;
     let funds = funds.saturating_sub(request.value.unwrap_or_default());
@@ -56,26 +64,37 @@ fn affordable_gas(call: &Call, request: &TransactionRequest) -> Result<u64, RpcE
     Ok(affordable.saturating_to::<u64>().min(limit))
 }
 
-/// Adds fees that the next blocks accept even if the base fee rises.
+/// Adds fees that the next blocks accept even if the base fee rises. anvil's fees leave less room.
 fn fill_fees(call: &Call, request: &mut TransactionRequest) -> Result<(), RpcError> {
     let view = call.view();
     let head = &view.head().header;
+    let follows_anvil = call.node.follows_anvil();
+    let room = if follows_anvil { 1 } else { 2 };
     if request.sidecar.is_some() && request.max_fee_per_blob_gas.is_none() {
-        request.max_fee_per_blob_gas = next_blob_fee(call, head).map(|fee| fee.saturating_mul(2));
+        request.max_fee_per_blob_gas =
+            next_blob_fee(call, head).map(|fee| fee.saturating_mul(room));
     }
     if request.gas_price.is_some() {
         return Ok(());
     }
-    let base_fee = base_fee_to_pay(call, head);
-    let tip = suggested_tip(call, &view)?;
+    let base_fee = room * base_fee_to_pay(call, head);
+    let has_base_fee = head.base_fee_per_gas.is_some();
+    let (price, tip) = match follows_anvil || !has_base_fee {
+        true => (suggested_price(call, &view)?, DEV_TIP_WEI),
+        false => suggested_tip(call, &view).map(|tip| (base_fee + tip, tip))?,
+    };
     // Types 0 and 1 have a single price.
-    if request.transaction_type.is_some_and(|kind| kind < 2) {
-        request.gas_price = Some(2 * base_fee + tip);
+    let is_early = !has_base_fee && !request.has_eip1559_fields();
+    if request.transaction_type.map_or(is_early, |kind| kind < 2) {
+        request.gas_price = Some(price);
         return Ok(());
     }
-    let tip = request.max_priority_fee_per_gas.unwrap_or(tip);
-    let max_fee = *request.max_fee_per_gas.get_or_insert(2 * base_fee + tip);
-    request.max_priority_fee_per_gas.get_or_insert(tip.min(max_fee));
+    let default_cap = match request.max_priority_fee_per_gas {
+        Some(tip) if !follows_anvil || tip > price => base_fee.saturating_add(tip),
+        _ => price,
+    };
+    let cap = *request.max_fee_per_gas.get_or_insert(default_cap);
+    request.max_priority_fee_per_gas.get_or_insert(tip.min(cap));
     Ok(())
 }
 

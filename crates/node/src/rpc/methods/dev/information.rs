@@ -9,7 +9,7 @@ use super::{
     super::{
         Registry, RpcError, blocks,
         context::{Call, Node},
-        fees::suggested_tip,
+        fees::suggested_price,
     },
     blocks::with_builder,
 };
@@ -54,23 +54,22 @@ fn node_info(call: &Call, (): ()) -> Result<NodeInfo, RpcError> {
     let view = call.view();
     let head = view.head();
     let rules = call.context().rules().rules_for(&head.header);
-    let order = call.node.sequencer()?.with_pool(|pool| pool.order());
-    let base_fee = rules.next_base_fee(&head.header).unwrap_or_default();
-    let gas_price = suggested_tip(call, &view)?.saturating_add(base_fee.into());
+    let (order, next) = call.node.sequencer()?.with_pool(|pool| (pool.order(), *pool.head_fees()));
+    let fork = rules.fork_name_at(head.header.number, head.header.timestamp);
     Ok(NodeInfo {
         current_block_number: U64::from(head.header.number),
         current_block_timestamp: head.header.timestamp,
         current_block_hash: head.hash,
-        hard_fork: rules.fork_name_at(head.header.number, head.header.timestamp).to_lowercase(),
+        hard_fork: if call.node.follows_anvil() { fork.to_string() } else { fork.to_lowercase() },
         transaction_order: match order {
             Order::Fees => "fees",
             Order::Fifo => "fifo",
         },
         environment: Environment {
-            base_fee: U256::from(base_fee),
+            base_fee: U256::from(next.base_fee),
             chain_id: rules.chain_id(),
-            gas_limit: U64::from(head.header.gas_limit),
-            gas_price: U256::from(gas_price),
+            gas_limit: U64::from(next.gas_limit),
+            gas_price: U256::from(suggested_price(call, &view)?),
         },
         fork_config: ForkConfig {
             fork_block_number: view.fork().map(|fork| fork.state().number()),

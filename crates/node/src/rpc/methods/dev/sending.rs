@@ -17,8 +17,9 @@ use super::{
         Registry, RpcError,
         args::Json,
         context::{Call, Node},
+        fault::Fault,
         pool::{Deadline, Weight},
-        sending::wait_for_receipts,
+        sending::{wait_for_receipt, wait_for_receipts},
         state,
     },
     filling::{Failing, build, fill, fill_nonce, sender},
@@ -28,6 +29,7 @@ use crate::pool::PooledTransaction;
 pub(super) fn register(methods: &mut Registry) {
     methods
         .asynchronous("eth_sendTransaction", send)
+        .asynchronous("eth_sendTransactionSync", send_and_wait)
         .asynchronous("eth_sendUnsignedTransaction", send_unsigned)
         .heavy("eth_signTransaction", sign)
         .heavy("eth_fillTransaction", fill_transaction)
@@ -55,20 +57,30 @@ struct Signed {
 async fn send(
     node: Arc<Node>,
     (Json(mut request),): (Json<TransactionRequest>,),
-) -> Result<B256, RpcError> {
+) -> Result<B256, Fault> {
     let sender = sender(&node, &mut request)?;
     let dev = node.dev()?;
     if dev.key(&sender).is_none() && !dev.is_impersonated(&sender) {
-        return Err(RpcError::NoKey(sender));
+        return Err(RpcError::NoKey(sender).into());
     }
     send_from(node, sender, request).await
+}
+
+/// Like `eth_sendTransaction`, but returns the receipt.
+async fn send_and_wait(
+    node: Arc<Node>,
+    request: (Json<TransactionRequest>,),
+) -> Result<impl Serialize, Fault> {
+    let hash = send(Arc::clone(&node), request).await?;
+    let (outcome, time) = (node.sequencer()?.outcome_of(hash), node.limits.call_time());
+    Ok(wait_for_receipt(node, hash, outcome, time).await?)
 }
 
 /// Like `eth_sendTransaction`, from any address.
 pub(super) async fn send_unsigned(
     node: Arc<Node>,
     (Json(mut request),): (Json<TransactionRequest>,),
-) -> Result<B256, RpcError> {
+) -> Result<B256, Fault> {
     let sender = sender(&node, &mut request)?;
     send_from(node, sender, request).await
 }
@@ -77,12 +89,12 @@ async fn send_from(
     node: Arc<Node>,
     sender: Address,
     request: TransactionRequest,
-) -> Result<B256, RpcError> {
+) -> Result<B256, Fault> {
     let (dev, sequencer) = (node.dev()?, node.sequencer()?);
     let call = Call { node: Arc::clone(&node), deadline: Deadline::after(node.limits.call_time()) };
     let filling = call.clone();
-    let fill = move || fill(&filling, request, Failing::Accept);
-    let mut request = node.pool.run(Weight::Heavy, call.deadline, fill).await?;
+    let fill = move || Ok(fill(&filling, request, Failing::Accept));
+    let mut request = node.pool.run(Weight::Heavy, call.deadline, fill).await??;
 
     let order = dev.nonces.lock().await;
     let wants_outcome = sequencer.mines_at_once();
@@ -107,10 +119,10 @@ async fn send_from(
 }
 
 /// Returns a signed transaction without sending it.
-fn sign(call: &Call, (Json(mut request),): (Json<TransactionRequest>,)) -> Result<Bytes, RpcError> {
+fn sign(call: &Call, (Json(mut request),): (Json<TransactionRequest>,)) -> Result<Bytes, Fault> {
     let sender = sender(&call.node, &mut request)?;
     if call.node.dev()?.key(&sender).is_none() {
-        return Err(RpcError::NoKey(sender));
+        return Err(RpcError::NoKey(sender).into());
     }
     let mut request = fill(call, request, Failing::Refuse)?;
     fill_nonce(call, &mut request, sender)?;
@@ -128,7 +140,7 @@ struct Filled {
 fn fill_transaction(
     call: &Call,
     (Json(mut request),): (Json<TransactionRequest>,),
-) -> Result<Filled, RpcError> {
+) -> Result<Filled, Fault> {
     let sender = sender(&call.node, &mut request)?;
     let mut request = fill(call, request, Failing::Refuse)?;
     fill_nonce(call, &mut request, sender)?;

@@ -12,6 +12,7 @@ use super::{
         Registry, RpcError,
         args::{Argument, ArgumentError, Costly, Json},
         context::Node,
+        fault::Fault,
         pool::{Deadline, Weight},
     },
     Number,
@@ -69,11 +70,11 @@ type Placed = Vec<(NewTransaction, U256)>;
 async fn reorganise(
     node: Arc<Node>,
     (depth, transactions): (Number, Option<Costly<Placed>>),
-) -> Result<(), RpcError> {
+) -> Result<(), Fault> {
     let transactions = transactions.map_or_else(Vec::new, |Costly(transactions)| transactions);
     if let Some((_, found)) = transactions.iter().find(|(_, index)| *index >= depth.0) {
         let max = depth.0.saturating_to::<u64>().saturating_sub(1);
-        return Err(RpcError::TooLarge { found: *found, max });
+        return Err(RpcError::TooLarge { found: *found, max }.into());
     }
     // Before any block is removed.
     for (transaction, _) in &transactions {
@@ -87,22 +88,23 @@ async fn reorganise(
         let _only = node.dev()?.reorganising.lock().await;
         // Automatic mining would put each transaction into a block of its own.
         let pause = |builder: &mut Builder| {
-            let mining = builder.mining();
+            let mining = (builder.mining(), builder.mines_at_once());
             builder.set_mining(Mining::Manual);
             mining
         };
-        let mining = with_builder(&node, pause).await?;
-        let mut result = roll_back(Arc::clone(&node), (Some(Json(depth.0)),)).await;
+        let (mining, at_once) = with_builder(&node, pause).await?;
+        let mut result =
+            roll_back(Arc::clone(&node), (Some(Json(depth.0)),)).await.map_err(Fault::from);
         if result.is_ok() {
             result = make_branch(&node, depth.0.saturating_to(), transactions).await;
         }
-        with_builder(&node, move |builder| builder.set_mining(mining)).await?;
+        with_builder(&node, move |builder| builder.set_mixed_mining(mining, at_once)).await?;
         result
     };
     tokio::spawn(reorganise).await.map_err(|_| RpcError::Panicked)?
 }
 
-async fn make_branch(node: &Arc<Node>, length: u64, transactions: Placed) -> Result<(), RpcError> {
+async fn make_branch(node: &Arc<Node>, length: u64, transactions: Placed) -> Result<(), Fault> {
     for index in 0..length {
         let mut hashes = Vec::new();
         for (transaction, _) in transactions.iter().filter(|(_, at)| *at == U256::from(index)) {

@@ -8,7 +8,7 @@ use warpline_primitives::StateSource as _;
 use super::{
     super::{
         Registry, RpcError,
-        args::{Json, Slot},
+        args::{DevSlot, Json},
         context::Node,
     },
     Number, at_most,
@@ -59,8 +59,9 @@ async fn set_code(node: Arc<Node>, (address, code): (Address, Bytes)) -> Result<
 /// Sets a storage slot. The answer has no meaning, but clients expect it.
 async fn set_slot(
     node: Arc<Node>,
-    (address, Json(slot), value): (Address, Json<Slot>, B256),
+    (address, slot, value): (Address, DevSlot, B256),
 ) -> Result<bool, RpcError> {
-    edit(&node, address, Edit::Slot(slot.number, U256::from_be_bytes(value.0))).await?;
+    let slot = slot.number(Some(node.dev()?.options()))?;
+    edit(&node, address, Edit::Slot(slot, U256::from_be_bytes(value.0))).await?;
     Ok(true)
 }
