@@ -40,7 +40,7 @@ mod rules;
 mod simulate;
 
 pub use call::{
-    CallDb, CallEnd, CallError, CallOptions, CallRefusal, CallRule, Called, GasEstimate,
+    CallDb, CallEnd, CallError, CallOptions, CallRefusal, CallRule, CallStyle, Called, GasEstimate,
     ListedCall, call, create_access_list, estimate_gas, halt_message, revert_message,
     revert_reason,
 };

@@ -17,6 +17,8 @@ mod dev;
 mod dump;
 mod options;
 mod snapshots;
+mod upcoming;
+mod waiting;
 
 use std::{
     io,
@@ -249,7 +251,7 @@ impl Sequencer {
             touched,
             dump_to: config.dump_to,
         };
-        builder.update_fees();
+        builder.begin();
         if let Some(dump) = config.load {
             builder.load(dump).map_err(io::Error::other)?;
         }
@@ -344,8 +346,7 @@ impl Sequencer {
         };
         let added: Vec<_> = transactions.into_iter().map(add).collect();
         drop(pool);
-        let outcome = |reason: &str| Outcome::Dropped(reason.to_owned());
-        self.shared.tell(dropped.into_iter().map(|(hash, reason)| (hash, outcome(reason))));
+        self.shared.tell_dropped(dropped.into_iter().map(|(it, why)| (it, why.into())).collect());
         if self.shared.arrivals.receiver_count() > 0 {
             let ready = added.iter().flatten().filter(|accepted| accepted.waits_for.is_none());
             // This fails only if the last receiver has just gone.

@@ -50,6 +50,11 @@ impl Snapshot {
         let (number, hash) = (header.header.number, header.hash);
         Self { number, hash, edited: StateDiff::default(), edits: Layers::default() }
     }
+
+    /// Whether accounts were edited after the head.
+    pub(crate) fn has_edits(&self) -> bool {
+        !self.edited.is_empty()
+    }
 }
 
 impl Chain {

@@ -4,6 +4,7 @@
 //! [`ThreadPool`](pool::ThreadPool), where it may block. To add a method, write the function and
 //! list it in the `register` function of its file.
 
+mod anvil;
 mod args;
 mod blocks;
 mod building;
@@ -139,15 +140,17 @@ impl Registry {
                 let call = Call { node: Arc::clone(&node), deadline };
                 let max_bytes = node.limits.response_bytes() as usize;
                 let work = move || {
-                    Ok(forked::run(&call, name, params.as_str(), |params| {
+                    let run = |params: Option<&str>| {
                         let answer = run(&call, A::parse(params)?).map_err(E::into)?;
                         Ok(to_json(&answer, max_bytes)?)
-                    }))
+                    };
+                    let run = |params: Option<&str>| forked::run(&call, name, params, run);
+                    Ok(args::with_plain_numbers(call.node.dev().is_ok(), params.as_str(), run))
                 };
                 let result = node.pool.run(weight, deadline, work).await;
                 result
                     .unwrap_or_else(|error| Err(error.into()))
-                    .map_err(|fault| fault.respond(name))
+                    .map_err(|fault| node.reworded(fault).respond(name))
             });
             added.map(drop)
         })
@@ -173,7 +176,7 @@ impl Registry {
                     let answer = run(Arc::clone(&node), arguments).await.map_err(E::into)?;
                     Ok(to_json(&answer, max_bytes)?)
                 };
-                answer.await.map_err(|fault: Fault| fault.respond(name))
+                answer.await.map_err(|fault| node.reworded(fault).respond(name))
             });
             added.map(drop)
         })

@@ -48,7 +48,6 @@ const ALIASES: &[(&str, &str)] = &[
     ("hardhat_dropTransaction", "anvil_dropTransaction"),
     ("hardhat_getAutomine", "anvil_getAutomine"),
     ("hardhat_impersonateAccount", "anvil_impersonateAccount"),
-    ("hardhat_mine", "anvil_mine"),
     ("hardhat_reset", "anvil_reset"),
     ("hardhat_setBalance", "anvil_setBalance"),
     ("hardhat_setCode", "anvil_setCode"),
