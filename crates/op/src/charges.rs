@@ -23,6 +23,8 @@ use crate::prices::{OperatorPrice, is_new_price, l1_fee};
 pub struct OpTx {
     base: TxEnv,
     kind: Kind,
+    /// Whether the transaction may change the prices in `L1Block` although it is signed.
+    pub(crate) may_set_prices: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -37,7 +39,11 @@ enum Kind {
 
 impl FromRecoveredTx<OpTxEnvelope> for OpTx {
     fn from_recovered_tx(tx: &OpTxEnvelope, sender: Address) -> Self {
-        let signed = |base| Self { base, kind: Kind::Signed(tx.encoded_2718().into()) };
+        let signed = |base| Self {
+            base,
+            kind: Kind::Signed(tx.encoded_2718().into()),
+            may_set_prices: false,
+        };
         let unsigned = |kind| {
             let base = TxEnv {
                 tx_type: tx.ty(),
@@ -49,7 +55,7 @@ impl FromRecoveredTx<OpTxEnvelope> for OpTx {
                 chain_id: None,
                 ..TxEnv::default()
             };
-            Self { base, kind }
+            Self { base, kind, may_set_prices: false }
         };
         match tx {
             OpTxEnvelope::Legacy(tx) => signed(TxEnv::from_recovered_tx(tx.tx(), sender)),
@@ -74,8 +80,9 @@ impl IntoTxEnv<Self> for OpTx {
 impl OpTx {
     /// The transaction for Ethereum's EVM, and the steps around it in a block of `fork`.
     pub(crate) fn split(self, fork: OpFork) -> (TxEnv, OpCharges) {
-        let Self { base, kind } = self;
-        (base, OpCharges { fork, kind, l1_fee: U256::ZERO, operator: OperatorPrice::default() })
+        let Self { base, kind, may_set_prices } = self;
+        let (l1_fee, operator) = Default::default();
+        (base, OpCharges { fork, kind, may_set_prices, l1_fee, operator })
     }
 }
 
@@ -84,6 +91,7 @@ impl OpTx {
 pub struct OpCharges {
     fork: OpFork,
     kind: Kind,
+    may_set_prices: bool,
     /// The last two are known after [`Charges::before`].
     l1_fee: U256,
     operator: OperatorPrice,
@@ -117,8 +125,9 @@ impl Charges for OpCharges {
             Kind::Signed(encoded) => {
                 // revm's databases expect a read of the account before that of a slot.
                 journal.database.basic(OpSchedule::L1_BLOCK)?;
-                self.l1_fee = l1_fee(&mut journal.database, self.fork, encoded)?;
-                self.operator = OperatorPrice::read(&mut journal.database, self.fork)?;
+                let mut read = |slot| journal.database.storage(OpSchedule::L1_BLOCK, slot);
+                self.l1_fee = l1_fee(&mut read, self.fork, encoded)?;
+                self.operator = OperatorPrice::read(&mut read, self.fork)?;
                 let fees = self.l1_fee.saturating_add(self.operator.fee(tx.gas_limit));
                 let mut sender = journal.load_account_mut(tx.caller)?;
                 let balance = *sender.balance();
@@ -144,7 +153,7 @@ impl Charges for OpCharges {
             slots
                 .any(|(slot, value)| is_new_price(*slot, value.original_value, value.present_value))
         });
-        if has_new_prices {
+        if has_new_prices && !self.may_set_prices {
             let reason = "only a deposit can change the prices in L1Block: Warpline cannot execute this block";
             return Err(InvalidTransaction::from(reason).into());
         }

@@ -145,15 +145,22 @@ fn next_base_fee(schedule: &OpSchedule, parent: &Header, fork: OpFork) -> Result
     let base_fee = parent.base_fee_per_gas.unwrap_or_default();
     // Before Jovian, the blob gas is 0.
     let used = parent.gas_used.max(parent.blob_gas_used.unwrap_or_default());
-    let target = u128::from(parent.gas_limit) / parameters.elasticity_multiplier;
+    Ok(base_fee_after(used, parent.gas_limit, base_fee, parameters).max(least))
+}
+
+/// The base fee after a block with `base_fee` that has used `used` of its `gas_limit`, in wei per gas (EIP-1559).
+///
+/// # Panics
+/// If a parameter is 0.
+pub fn base_fee_after(used: u64, gas_limit: u64, base_fee: u64, parameters: BaseFeeParams) -> u64 {
+    let target = u128::from(gas_limit) / parameters.elasticity_multiplier;
     let change = (u128::from(base_fee) * u128::from(used).abs_diff(target))
         .checked_div(target)
         .unwrap_or_default();
     let change = u64::try_from(change / parameters.max_change_denominator).unwrap_or(u64::MAX);
-    let next = if u128::from(used) > target {
+    if u128::from(used) > target {
         base_fee.saturating_add(change.max(1))
     } else {
         base_fee.saturating_sub(change)
-    };
-    Ok(next.max(least))
+    }
 }

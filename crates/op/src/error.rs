@@ -1,7 +1,9 @@
 //! The rules that a block of a rollup can break.
 
+use alloy_evm::block::BlockValidationError;
 use alloy_primitives::Bytes;
 use warpline_chain::{BodyError, HeaderError, OpFork};
+use warpline_engine::InvalidBlock;
 use warpline_replay::VerifyError;
 
 /// A block breaks a rule of the rollup, or its output does not match its header.
@@ -40,6 +42,12 @@ pub enum OpError {
         /// The index of the deposit.
         index: usize,
     },
+    /// A transaction has blobs.
+    #[error("transaction {index} has blobs, which a rollup does not take")]
+    Blobs {
+        /// The index of the transaction.
+        index: usize,
+    },
     /// The header's blob gas is not the [DA footprint](crate::da_footprint) of the transactions.
     #[error("DA footprint: expected {expected}, found {found}")]
     DaFootprint {
@@ -64,6 +72,12 @@ pub enum OpError {
         /// The first difference.
         error: VerifyError,
     },
+}
+
+impl From<OpError> for InvalidBlock {
+    fn from(error: OpError) -> Self {
+        Self::System(BlockValidationError::other(error).into())
+    }
 }
 
 const fn advice(fork: OpFork) -> &'static str {

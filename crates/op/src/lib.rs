@@ -35,8 +35,10 @@ mod vm;
 
 pub use block::{OpBlock, OpInput, OpOutput, decode_block, input_of, senders_of};
 pub use charges::{OpCharges, OpTx};
-pub use check::{check, check_withdrawals_root, da_footprint, verify};
+pub use check::{base_fee_after, check, check_withdrawals_root, da_footprint, verify};
 pub use error::OpError;
 pub use evm::{OpEvm, OpEvmFactory};
-pub use op_alloy_consensus::{OpReceiptEnvelope, OpTxEnvelope, TxDeposit};
+pub use op_alloy_consensus::{OpDepositReceipt, OpReceiptEnvelope, OpTxEnvelope, TxDeposit};
+pub use precompiles::factory_of;
+pub use prices::upfront_fees;
 pub use vm::{OpStack, execute_reference};

@@ -43,7 +43,7 @@ macro_rules! factory {
 }
 
 /// The factory of Ethereum's EVM with the precompiles of `fork`.
-pub(crate) fn factory_of(fork: OpFork) -> DeferringEvmFactory {
+pub fn factory_of(fork: OpFork) -> DeferringEvmFactory {
     match fork {
         OpFork::Regolith | OpFork::Canyon | OpFork::Ecotone => DeferringEvmFactory::default(),
         OpFork::Fjord => factory!(Precompiles::cancun(), [secp256r1::P256VERIFY]),

@@ -2,8 +2,8 @@
 
 use alloy_primitives::U256;
 use op_alloy_flz::{NON_ZERO_BYTE_COST, ZERO_BYTE_COST, tx_estimated_size_fjord};
-use revm::Database;
 use warpline_chain::{OpFork, OpSchedule};
+use warpline_primitives::StateSource;
 
 // The slots of `L1Block`.
 const BASE_FEE: u8 = 1;
@@ -16,15 +16,31 @@ const OPERATOR: u8 = 8;
 /// Scalars and sizes have six decimals.
 const MILLION: u64 = 1_000_000;
 
-/// The L1 fee of the transaction `encoded` (EIP-2718), in wei.
+/// The wei that the signed transaction `encoded` (EIP-2718) needs besides its gas and its value: the L1 fee, and the
+/// operator fee for `gas_limit`. The prices are those in `state`.
+///
+/// # Errors
+/// If the prices cannot be read.
+pub fn upfront_fees<S: StateSource>(
+    fork: OpFork,
+    state: &S,
+    encoded: &[u8],
+    gas_limit: u64,
+) -> Result<U256, S::Error> {
+    let read = |slot| state.storage(OpSchedule::L1_BLOCK, slot);
+    let operator = OperatorPrice::read(read, fork)?;
+    Ok(l1_fee(read, fork, encoded)?.saturating_add(operator.fee(gas_limit)))
+}
+
+/// The L1 fee of the transaction `encoded` (EIP-2718), in wei. `read` returns a slot of `L1Block`.
 ///
 /// The function reads only the slots that the fork needs, because a witness lacks the others.
-pub(crate) fn l1_fee<DB: Database>(
-    db: &mut DB,
+pub(crate) fn l1_fee<E>(
+    mut read: impl FnMut(U256) -> Result<U256, E>,
     fork: OpFork,
     encoded: &[u8],
-) -> Result<U256, DB::Error> {
-    let mut slot = |slot: u8| db.storage(OpSchedule::L1_BLOCK, U256::from(slot));
+) -> Result<U256, E> {
+    let mut slot = |slot: u8| read(U256::from(slot));
     let base_fee = slot(BASE_FEE)?;
     if fork >= OpFork::Ecotone {
         let (scalars, blob_base_fee) = (slot(SCALARS)?, slot(BLOB_BASE_FEE)?);
@@ -56,11 +72,14 @@ pub(crate) struct OperatorPrice {
 }
 
 impl OperatorPrice {
-    pub(crate) fn read<DB: Database>(db: &mut DB, fork: OpFork) -> Result<Self, DB::Error> {
+    pub(crate) fn read<E>(
+        read: impl FnOnce(U256) -> Result<U256, E>,
+        fork: OpFork,
+    ) -> Result<Self, E> {
         if fork < OpFork::Isthmus {
             return Ok(Self::default());
         }
-        let word = db.storage(OpSchedule::L1_BLOCK, U256::from(OPERATOR))?;
+        let word = read(U256::from(OPERATOR))?;
         let unit = if fork >= OpFork::Jovian { 100 * MILLION } else { 1 };
         Ok(Self {
             per_gas: bytes_of(word, 20..24) * U256::from(unit),

@@ -38,6 +38,10 @@ const BLOCK_SECONDS: u64 = 2;
 /// An OP Stack rollup: the virtual machine for an [`Engine`].
 ///
 /// [`Engine::build`] does not limit the [DA footprint](crate::da_footprint).
+///
+/// A [development chain](ChainSpec::for_development) has no L1, so its clients play that part. There, a deposit may
+/// follow a signed transaction, a signed transaction may change the prices, and the receipt of a deposit has the nonce
+/// in every fork.
 #[derive(Clone, Debug)]
 pub struct OpStack {
     spec: Arc<ChainSpec>,
@@ -93,7 +97,9 @@ impl BlockVm for OpStack {
     }
 
     fn tx_env(&self, tx: &Recovered<OpTxEnvelope>) -> OpTx {
-        OpTx::from_recovered_tx(tx.inner(), tx.signer())
+        let mut tx = OpTx::from_recovered_tx(tx.inner(), tx.signer());
+        tx.may_set_prices = self.spec.is_for_development();
+        tx
     }
 
     fn transact<DB: Database>(
@@ -152,7 +158,7 @@ impl BlockVm for OpStack {
         receipt: &mut OpReceiptEnvelope,
     ) {
         if let OpReceiptEnvelope::Deposit(ReceiptWithBloom { receipt, .. }) = receipt
-            && self.factory.fork_of(env) >= OpFork::Canyon
+            && (self.factory.fork_of(env) >= OpFork::Canyon || self.spec.is_for_development())
         {
             receipt.deposit_nonce =
                 state.get(&tx.signer()).map(|sender| sender.original_info().nonce);
@@ -182,7 +188,9 @@ impl BlockVm for OpStack {
         block: &OpBlock,
     ) -> Result<(), BlockExecutionError> {
         let signed = block.transactions.iter().enumerate().skip_while(|(_, tx)| tx.is_deposit());
-        if let Some((index, _)) = { signed }.find(|(_, tx)| tx.is_deposit()) {
+        if let Some((index, _)) = { signed }.find(|(_, tx)| tx.is_deposit())
+            && !self.spec.is_for_development()
+        {
             return Err(BlockValidationError::other(OpError::LateDeposit { index }).into());
         }
         ethereum::pre_block(&*self.spec, &mut evm.base, block)?;
