@@ -36,7 +36,7 @@ pub use flat::FlatTrace;
 pub use memory::{HeldTrace, TraceMemory};
 pub use tracer::{
     TracedTransaction, trace_block, trace_block_of, trace_block_with, trace_call,
-    trace_call_within, trace_transaction, trace_transaction_of,
+    trace_call_within, trace_call_within_of, trace_transaction, trace_transaction_of,
 };
 pub use tracers::TracerOutput;
 

@@ -177,6 +177,22 @@ pub fn trace_call_within<S: StateSource>(
     tracing: &GethDebugTracingOptions,
     options: CallOptions<'_>,
 ) -> Result<HeldTrace, TraceError<S::Error>> {
+    let position = (engine.vm(), block, index);
+    trace_call_within_of(engine, position, source, request, tracing, options)
+}
+
+/// As [`trace_call_within`], in a block of the chain `vm`. The call itself runs on `engine`.
+///
+/// # Errors
+/// As [`trace_call_within`].
+pub fn trace_call_within_of<V: BlockVm, S: StateSource>(
+    engine: &Engine,
+    (vm, block, index): (&V, &RecoveredBlock<V::Transaction>, usize),
+    source: &S,
+    request: &TransactionRequest,
+    tracing: &GethDebugTracingOptions,
+    options: CallOptions<'_>,
+) -> Result<HeldTrace, TraceError<S::Error>> {
     Tracers::new(tracing)?;
     let transactions = block.transactions.len();
     if index > transactions {
@@ -184,7 +200,7 @@ pub fn trace_call_within<S: StateSource>(
     }
     let traced = on_source(source, |source| {
         let db = call_db(engine, &block.header, source, options);
-        let db = execute_prefix(engine.vm(), block, index, db)?;
+        let db = execute_prefix(vm, block, index, db)?;
         trace_call_on(engine, db, &block.header, request, tracing, options)
     });
     known(index, traced?)
