@@ -17,7 +17,7 @@ use warpline_chain::{ChainSpec, EthereumHardforks as _, HeaderError, MAX_BLOCK_R
 use warpline_engine::{Budget, BuiltBlock, ExecuteOptions, ExecutionError, Skipped};
 use warpline_primitives::{BlockOutput, CommitObserver, Receipt, RecoveredBlock, Transaction};
 use warpline_storage::{StorageError, StoredHeader};
-use warpline_trie::{StateTrie, list_root};
+use warpline_trie::StateTrie;
 
 use super::{
     Chain, ChainView,
@@ -26,7 +26,7 @@ use super::{
     prefetch::{self, Prefetcher},
     recent::RecentBlock,
 };
-use crate::fork::Expected;
+use crate::{fork::Expected, rollup};
 
 /// The values of a new block that do not follow from its parent and its transactions.
 #[derive(Clone, Debug, Default)]
@@ -194,10 +194,10 @@ impl Chain {
     ) -> Result<Sealed, BuildError> {
         let parent = self.view.head().clone();
         let rules = self.rules_after(&parent);
-        let draft = draft(&rules, &parent, attributes, candidates)?;
+        let mut draft = draft(&rules, &parent, attributes, candidates)?;
         budget.bytes = budget.bytes.min(max_bytes(&draft));
         let trie = self.take_trie()?;
-        let (built, mut trie) = self.execute_draft(&rules, &draft, budget, trie);
+        let (built, mut trie) = self.execute_draft(&rules, &mut draft, budget, trie);
         let BuiltBlock { included, skipped, mut output, .. } = built?;
         if !self.edited.is_empty() {
             let mut state = self.edited.clone();
@@ -224,28 +224,26 @@ impl Chain {
     fn execute_draft(
         &self,
         rules: &Arc<ChainSpec>,
-        draft: &RecoveredBlock,
+        draft: &mut RecoveredBlock,
         budget: Budget,
         trie: StateTrie,
     ) -> (Result<BuiltBlock<Receipt>, BuildError>, StateTrie) {
         let engine = self.engine.with_vm(crate::vm::ethereum(Arc::clone(rules)));
         let state = self.view.state().expecting(|| Expected::block(draft, rules));
-        let build = |observer: Option<&mut Prefetcher>| {
+        let is_large = prefetch::is_worthwhile(draft.transactions.len());
+        let mut build = |observer: Option<&mut Prefetcher>| {
             let mut options = ExecuteOptions::from(self.strategy);
             if let Some(observer) = observer {
                 options = options.observed_by(observer as &mut dyn CommitObserver);
             }
-            let built = timed(Phase::Execute, || engine.build(draft, &state, budget, options));
+            let built =
+                timed(Phase::Execute, || rollup::build(&engine, draft, &state, budget, options));
             built.map_err(|error| match error {
                 ExecutionError::StateRead(error) => BuildError::Storage(error),
                 error => BuildError::Failed(Box::new(error)),
             })
         };
-        if prefetch::is_worthwhile(draft.transactions.len()) {
-            prefetch::prefetch_during(trie, build)
-        } else {
-            (build(None), trie)
-        }
+        if is_large { prefetch::prefetch_during(trie, build) } else { (build(None), trie) }
     }
 }
 
@@ -264,6 +262,10 @@ fn draft(
     let has_withdrawals = rules.is_shanghai_active_at_timestamp(timestamp);
     let withdrawals = has_withdrawals.then_some(attributes.withdrawals);
     let has_beacon_root = rules.is_cancun_active_at_timestamp(timestamp);
+    // A rollup has no blobs. Its first header can have another quantity in their place.
+    let excess_blob_gas = rules.next_excess_blob_gas(&parent.header, timestamp);
+    let excess_blob_gas =
+        excess_blob_gas.map(|gas| if rules.op_stack().is_some() { 0 } else { gas });
     let header = Header {
         parent_hash: parent.hash,
         ommers_hash: EMPTY_OMMER_ROOT_HASH,
@@ -273,10 +275,12 @@ fn draft(
         timestamp,
         mix_hash: prev_randao,
         extra_data: attributes.extra_data,
-        base_fee_per_gas: attributes.base_fee.or_else(|| rules.next_base_fee(&parent.header)),
+        base_fee_per_gas: attributes
+            .base_fee
+            .or_else(|| rollup::next_base_fee(rules, &parent.header)),
         withdrawals_root: withdrawals.as_deref().map(calculate_withdrawals_root),
         blob_gas_used: has_beacon_root.then_some(0),
-        excess_blob_gas: rules.next_excess_blob_gas(&parent.header, timestamp),
+        excess_blob_gas,
         parent_beacon_block_root: has_beacon_root.then_some(attributes.parent_beacon_block_root),
         requests_hash: rules.is_prague_active_at_timestamp(timestamp).then_some(B256::ZERO),
         block_access_list_hash: rules.block_access_lists_at(timestamp).then_some(B256::ZERO),
@@ -326,7 +330,7 @@ fn seal(
     let BlockOutput { receipts, state, requests, gas_used, blob_gas_used, access_list, .. } =
         output;
     let transactions = &block.transactions;
-    let roots = || (list_root(transactions.iter().map(|tx| tx.inner())), list_root(&receipts));
+    let roots = || rollup::roots(transactions, &receipts);
     let mut commit = || {
         *trie = std::mem::take(trie).applied(&state)?;
         Ok(trie.commit())

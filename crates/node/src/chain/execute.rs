@@ -22,6 +22,7 @@ use super::{
     metrics::{self, Phase, timed},
     prefetch::{self, Prefetcher},
 };
+use crate::rollup;
 
 /// An ommer's parent is at most this many generations before the block.
 const OMMER_GENERATIONS: usize = 7;
@@ -148,7 +149,7 @@ impl Chain {
             if let Some(observer) = observer {
                 options = options.observed_by(observer);
             }
-            let output = timed(Phase::Execute, || engine.execute_with(block, state, options));
+            let output = timed(Phase::Execute, || rollup::execute(&engine, block, state, options));
             output.map_err(|error| match error {
                 ExecutionError::InvalidBlock(error) => {
                     ImportError::Rejected(Rejection::Execution(Box::new(error)))

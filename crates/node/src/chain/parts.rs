@@ -9,6 +9,7 @@ use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_storage::{PlacedReceipt, StorageError, StoredBlock, StoredHeader};
 
 use super::recent::RecentBlock;
+use crate::rollup::Encoded;
 
 /// A block of the chain. The time to read one of its transactions or receipts does not depend on the
 /// size of the block.
@@ -130,7 +131,7 @@ impl<'v> BlockParts<'v> {
             Source::Stored(block) => return block.encoded_len(),
         };
         let list = |payload_length| alloy_rlp::Header { list: true, payload_length };
-        let transactions = list(block.transactions.iter().map(|tx| tx.inner().length()).sum());
+        let transactions = list(block.transactions.iter().map(|tx| Encoded(tx).length()).sum());
         let withdrawals = block.withdrawals.as_ref().map_or(0, |all| all.length());
         let body = transactions.length_with_payload() + block.ommers.length() + withdrawals;
         Ok(list(block.header.length() + body).length_with_payload())

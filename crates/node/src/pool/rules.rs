@@ -2,20 +2,25 @@
 
 use std::sync::Arc;
 
-use alloy_consensus::{Header, transaction::Recovered};
+use alloy_consensus::{Header, Transaction as _, transaction::Recovered};
 use alloy_eips::{
     eip4844::{BYTES_PER_BLOB, BYTES_PER_COMMITMENT},
     eip7594::CELLS_PER_EXT_BLOB,
 };
-use warpline_calls::TransactionRules;
-use warpline_chain::{ChainSpec, EthereumHardforks};
+use warpline_calls::{CallRule, TransactionRules};
+use warpline_chain::{ChainSpec, EthereumHardforks, MAX_BLOCK_RLP_LEN};
 use warpline_engine::Ethereum;
 use warpline_primitives::Transaction;
 
 use super::PoolError;
+use crate::rollup;
 
 /// The highest length of a transaction without its blobs, in bytes. Geth and Reth have the same.
 pub const MAX_TRANSACTION_LEN: usize = 128 << 10;
+/// The same on a development chain: a block has room for one such transaction.
+const MAX_DEV_TRANSACTION_LEN: usize = MAX_BLOCK_RLP_LEN - 4096;
+/// The lowest gas limit of a deposit. The portal on L1 takes no lower one.
+const MIN_DEPOSIT_GAS: u64 = 21_000;
 
 /// The RLP-encoded length of a blob with its commitment and cell proofs. Each string has a header
 /// of up to four bytes.
@@ -28,6 +33,7 @@ pub struct Rules {
     spec: Arc<ChainSpec>,
     number: u64,
     timestamp: u64,
+    gas_limit: u64,
     transactions: TransactionRules,
 }
 
@@ -39,6 +45,7 @@ impl Rules {
             spec: Arc::clone(vm.spec()),
             number: header.number,
             timestamp: header.timestamp,
+            gas_limit: header.gas_limit,
             transactions: TransactionRules::new(vm, header),
         }
     }
@@ -48,8 +55,39 @@ impl Rules {
     /// # Errors
     /// The first broken rule.
     pub fn check(&self, transaction: &Recovered<Transaction>) -> Result<(), PoolError> {
+        if rollup::is_deposit(transaction) {
+            return Ok(self.check_deposit(transaction.gas_limit())?);
+        }
+        if transaction.is_eip4844() && rollup::fork_of(&self.spec).is_some() {
+            let reason = "transaction type not supported: an OP Stack rollup takes no blobs";
+            return Err(CallRule::Other(reason.into()).into());
+        }
         self.spec.validate_transaction(transaction, self.number, self.timestamp)?;
         Ok(self.transactions.check(transaction)?)
+    }
+
+    /// A block includes a deposit that breaks any other rule, and the deposit fails there.
+    fn check_deposit(&self, have: u64) -> Result<(), CallRule> {
+        if rollup::fork_of(&self.spec).is_none() {
+            return Err(CallRule::Other(rollup::NO_DEPOSITS.into()));
+        }
+        if have < MIN_DEPOSIT_GAS {
+            return Err(CallRule::IntrinsicGas { have, want: MIN_DEPOSIT_GAS });
+        }
+        if have > self.gas_limit {
+            return Err(CallRule::BlockGasLimit { have, limit: self.gas_limit });
+        }
+        Ok(())
+    }
+
+    /// Whether the chain is that of a development node.
+    pub(super) fn is_for_development(&self) -> bool {
+        self.spec.is_for_development()
+    }
+
+    /// The highest length of a transaction without its blobs, in bytes.
+    pub(super) fn max_len_without_blobs(&self) -> usize {
+        if self.is_for_development() { MAX_DEV_TRANSACTION_LEN } else { MAX_TRANSACTION_LEN }
     }
 
     /// The highest length of a transaction with `type_byte`, in bytes.
@@ -58,7 +96,7 @@ impl Rules {
         let blobs = params.filter(|_| type_byte == Some(alloy_consensus::TxType::Eip4844 as u8));
         let blobs = blobs.map_or(0, |params| params.max_blobs_per_tx);
         let blobs = usize::try_from(blobs).unwrap_or(usize::MAX);
-        MAX_TRANSACTION_LEN.saturating_add(blobs.saturating_mul(MAX_BLOB_LEN))
+        self.max_len_without_blobs().saturating_add(blobs.saturating_mul(MAX_BLOB_LEN))
     }
 
     /// The version of blob sidecars: 1 since Osaka (EIP-7594).

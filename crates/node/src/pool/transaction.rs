@@ -14,17 +14,23 @@ use alloy_eips::{
 };
 use alloy_primitives::{Address, B256, Bytes, U256};
 use rayon::prelude::*;
+use warpline_op::TxDeposit;
 use warpline_primitives::Transaction;
 use warpline_replay::{SENDERS_PER_PART, SignatureRange, senders_of};
 
 use super::{HeadFees, MAX_TRANSACTION_LEN, PoolError, Rules};
+use crate::rollup::{self, DEPOSIT_TYPE, Encoded};
 
 /// A transaction that the pool can take.
+///
+/// A deposit of a rollup has no nonce and no price. For the pool, it is the only transaction of an account of its own,
+/// costs nothing, and offers any base fee without a tip.
 #[derive(Debug)]
 pub struct PooledTransaction {
     transaction: Recovered<Transaction>,
     /// Computed early, because the pool needs it while its caller holds a lock.
     hash: B256,
+    sender: Address,
     sidecar: Option<BlobTransactionSidecarVariant>,
     /// The accounts that the transaction delegates (EIP-7702).
     pub(super) authorities: Vec<Address>,
@@ -48,6 +54,11 @@ pub struct Bid {
 }
 
 impl Bid {
+    /// The fee cap for ordering transactions. A deposit takes any base fee, but pays nothing.
+    pub(super) const fn offered_cap(&self) -> u128 {
+        if self.fee_cap == u128::MAX && self.tip_cap == 0 { 0 } else { self.fee_cap }
+    }
+
     /// The tip in the next block, in wei per gas; `None` if the transaction cannot be in that
     /// block.
     pub fn tip_in(&self, head: &HeadFees) -> Option<u128> {
@@ -68,7 +79,7 @@ impl PooledTransaction {
     /// The first broken rule.
     pub fn decode(raw: &[u8], rules: &Rules) -> Result<Self, PoolError> {
         let (transaction, sidecar) = unpack(raw, rules)?;
-        let sender = transaction.recover_signer().map_err(PoolError::Sender)?;
+        let sender = transaction.recover_signer();
         Self::with_sender((transaction, sidecar), sender, rules)
     }
 
@@ -80,16 +91,20 @@ impl PooledTransaction {
         let pooled = unpacked.into_iter().map(|unpacked| {
             let unpacked = unpacked?;
             let sender = senders.next().unwrap_or_else(|| Err(RecoveryError::new()));
-            Self::with_sender(unpacked, sender.map_err(PoolError::Sender)?, rules)
+            Self::with_sender(unpacked, sender, rules)
         });
         pooled.collect()
     }
 
     fn with_sender(
         (transaction, sidecar): Unpacked,
-        sender: Address,
+        signer: Result<Address, RecoveryError>,
         rules: &Rules,
     ) -> Result<Self, PoolError> {
+        let sender = match rollup::deposit_of(&transaction) {
+            Some(deposit) => deposit.from,
+            None => signer.map_err(PoolError::Sender)?,
+        };
         let transaction = Recovered::new_unchecked(transaction, sender);
         let mut pooled = Self::new(transaction, rules)?;
         if let Some(sidecar) = sidecar {
@@ -111,11 +126,15 @@ impl PooledTransaction {
     }
 
     fn new(transaction: Recovered<Transaction>, rules: &Rules) -> Result<Self, PoolError> {
-        let encoded_len = transaction.encode_2718_len();
-        if encoded_len > MAX_TRANSACTION_LEN {
-            return Err(PoolError::Size { max: MAX_TRANSACTION_LEN, found: encoded_len });
+        let (max, encoded_len) =
+            (rules.max_len_without_blobs(), Encoded(&transaction).encode_2718_len());
+        if encoded_len > max {
+            return Err(PoolError::Size { max, found: encoded_len });
         }
         rules.check(&transaction)?;
+        if let Some(deposit) = rollup::deposit_of(&transaction) {
+            return Ok(Self::deposit(deposit, encoded_len));
+        }
         let fee_cap = transaction.max_fee_per_gas();
         let bid = Bid {
             fee_cap,
@@ -125,6 +144,7 @@ impl PooledTransaction {
         };
         Ok(Self {
             hash: *transaction.tx_hash(),
+            sender: transaction.signer(),
             sidecar: None,
             authorities: authorities(&transaction),
             received: Instant::now(),
@@ -135,14 +155,32 @@ impl PooledTransaction {
         })
     }
 
+    fn deposit(deposit: TxDeposit, encoded_len: usize) -> Self {
+        let gas_limit = deposit.gas_limit;
+        let transaction = rollup::envelope_of(deposit, 0);
+        let hash = *transaction.tx_hash();
+        Self {
+            transaction,
+            hash,
+            sender: Address::from_word(hash),
+            sidecar: None,
+            authorities: Vec::new(),
+            received: Instant::now(),
+            encoded_len,
+            max_cost: U256::ZERO,
+            bid: Bid { fee_cap: u128::MAX, tip_cap: 0, blob_fee_cap: None, gas_limit },
+        }
+    }
+
     /// The transaction's hash.
     pub const fn hash(&self) -> &B256 {
         &self.hash
     }
 
-    /// The sender.
+    /// The sender. For a deposit, this is an address that follows from its hash, and only
+    /// [`transaction`](Self::transaction) has the true sender.
     pub const fn sender(&self) -> Address {
-        self.transaction.signer()
+        self.sender
     }
 
     /// The sender's nonce.
@@ -169,7 +207,7 @@ impl PooledTransaction {
                     TxEip4844WithSidecar::from_tx_and_sidecar(signed.tx().clone(), sidecar.clone());
                 Signed::new_unchecked(with, signature, hash).encoded_2718().into()
             }
-            (_, transaction) => transaction.encoded_2718().into(),
+            (_, transaction) => Encoded(transaction).encoded_2718().into(),
         }
     }
 
@@ -223,7 +261,8 @@ fn check_sidecar(
     rules: &Rules,
 ) -> Result<(), PoolError> {
     let (expected, found) = (rules.sidecar_version(), sidecar.is_eip7594().into());
-    if expected != found {
+    // Libraries send either version, and no other node gets the blobs of a development chain.
+    if expected != found && !rules.is_for_development() {
         return Err(PoolError::SidecarVersion { expected, found });
     }
     let hashes = transaction.blob_versioned_hashes().unwrap_or_default();
@@ -238,7 +277,16 @@ fn unpack(raw: &[u8], rules: &Rules) -> Result<Unpacked, PoolError> {
     if found > max {
         return Err(PoolError::Size { max, found });
     }
-    split(TxEnvelope::decode_2718_exact(raw).map_err(PoolError::Malformed)?)
+    if raw.first() == Some(&DEPOSIT_TYPE) && rules.is_for_development() {
+        let deposit = TxDeposit::decode_2718_exact(raw).map_err(PoolError::Malformed)?;
+        return Ok((rollup::envelope_of(deposit, 0).into_inner(), None));
+    }
+    let unpacked = split(TxEnvelope::decode_2718_exact(raw).map_err(PoolError::Malformed)?)?;
+    // Only the node may make the envelope of a deposit, whose signature is invalid.
+    if rollup::is_deposit(&unpacked.0) {
+        return Err(PoolError::Sender(RecoveryError::new()));
+    }
+    Ok(unpacked)
 }
 
 fn max_cost(transaction: &Transaction, bid: &Bid) -> U256 {

@@ -16,7 +16,6 @@ use serde_json::value::RawValue;
 use warpline_calls::{BadTracer, CallOptions, HeldTrace, InspectOptions, TraceError};
 use warpline_engine::Cancellation;
 use warpline_primitives::RecoveredBlock;
-use warpline_replay::decode_block;
 use warpline_storage::StorageError;
 
 use super::{
@@ -30,7 +29,7 @@ use super::{
     to_json,
     transactions::find_for_trace,
 };
-use crate::fork::Expected;
+use crate::{fork::Expected, rollup};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -114,7 +113,7 @@ pub(super) fn trace_transaction(
     let Parent { state, engine, .. } = Parent::of(call, &view, &block.header)?;
     let memory = Some(&call.node.trace_memory);
     let limits = InspectOptions { deadline: Some(deadline.at()), cancellation: None, memory };
-    let trace = warpline_calls::trace_transaction(&engine, &block, &state, index, &options, limits);
+    let trace = rollup::trace_transaction(&engine, &block, &state, index, &options, limits);
     trace_response(call, trace, &options, deadline)
 }
 
@@ -170,7 +169,7 @@ pub(super) fn trace_call(
             let (block, parent) = block_with_parent(call, block.unwrap_or_default())?;
             let position = (&*block, usize::try_from(index).unwrap_or(usize::MAX));
             let state = StateInBlock { state: parent.state, number: block.header.number };
-            warpline_calls::trace_call_within(
+            rollup::trace_call_within(
                 &parent.engine,
                 position,
                 &state,
@@ -203,7 +202,7 @@ fn trace_block_by_hash(call: &Call, (hash, options): (B256, Options)) -> Result<
 /// be valid: otherwise the client could give the block any amount of gas.
 fn trace_block(call: &Call, (rlp, options): (Bytes, Options)) -> Result<Traces, RpcError> {
     let invalid = |problem| RpcError::Argument { index: 0, problem };
-    let block = decode_block(&rlp, call.context().rules().rules_at_genesis());
+    let block = rollup::decode_block(&rlp, call.context().rules().rules_at_genesis());
     let block = block.map_err(|problem| invalid(problem.into()))?;
     let view = call.view();
     let parent = Parent::of(call, &view, &block.header)?;
@@ -229,7 +228,7 @@ pub(super) fn traces(
         cancellation: Some(&response.cancellation),
         memory: Some(&call.node.trace_memory),
     };
-    let traces = warpline_calls::trace_block_with(
+    let traces = rollup::trace_block_with(
         &parent.engine,
         block,
         &parent.state,

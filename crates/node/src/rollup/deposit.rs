@@ -1,0 +1,64 @@
+//! A deposit in the envelope of EIP-1559.
+//!
+//! | Field of the envelope | Content |
+//! |---|---|
+//! | receiver, value, gas limit, input | those of the deposit |
+//! | chain id and fees | 0 |
+//! | nonce | the sender's nonce before the deposit; 0 until a block contains the deposit |
+//! | access list | the sender, with the source hash, the mint and the system flag as keys |
+//! | signature | the deposit's hash as `r`, and 0 as `s` |
+//!
+//! No key gives a signature whose `s` is 0. The database knows this form too, and takes the hash from `r`.
+
+use alloy_consensus::{Signed, TxEip1559, transaction::Recovered};
+use alloy_eips::eip2930::{AccessList, AccessListItem};
+use alloy_primitives::{B256, Signature, U256};
+use warpline_op::TxDeposit;
+use warpline_primitives::Transaction;
+
+/// The type of a deposit (EIP-2718).
+pub(crate) const DEPOSIT_TYPE: u8 = 0x7e;
+/// Why a development node that is no rollup refuses a deposit. Tools look for the first sentence, which is anvil's.
+pub(crate) const NO_DEPOSITS: &str =
+    "op-stack deposit tx received but is not supported. Start the node with --optimism";
+
+/// Puts `deposit` into an envelope. `nonce` is that of its sender before it.
+pub(crate) fn envelope_of(deposit: TxDeposit, nonce: u64) -> Recovered<Transaction> {
+    let hash = deposit.tx_hash();
+    let TxDeposit { source_hash, from, to, mint, value, gas_limit, is_system_transaction, input } =
+        deposit;
+    let is_system = B256::with_last_byte(is_system_transaction.into());
+    let storage_keys = vec![source_hash, U256::from(mint).into(), is_system];
+    let access_list = AccessList(vec![AccessListItem { address: from, storage_keys }]);
+    let fields =
+        TxEip1559 { nonce, gas_limit, to, value, access_list, input, ..TxEip1559::default() };
+    let signature = Signature::new(hash.into(), U256::ZERO, false);
+    Recovered::new_unchecked(Signed::new_unchecked(fields, signature, hash).into(), from)
+}
+
+/// Whether `transaction` is the envelope of a deposit.
+pub(crate) fn is_deposit(transaction: &Transaction) -> bool {
+    fields_of(transaction).is_some()
+}
+
+/// The deposit in an envelope; `None` for a signed transaction.
+pub(crate) fn deposit_of(transaction: &Transaction) -> Option<TxDeposit> {
+    let fields = fields_of(transaction)?;
+    let AccessListItem { address, storage_keys } = fields.access_list.first()?;
+    let [source_hash, mint, is_system] = *storage_keys.as_slice() else { return None };
+    Some(TxDeposit {
+        source_hash,
+        from: *address,
+        to: fields.to,
+        mint: U256::from_be_bytes(mint.0).saturating_to(),
+        value: fields.value,
+        gas_limit: fields.gas_limit,
+        is_system_transaction: !is_system.is_zero(),
+        input: fields.input.clone(),
+    })
+}
+
+fn fields_of(transaction: &Transaction) -> Option<&TxEip1559> {
+    let signed = transaction.as_eip1559()?;
+    (signed.tx().chain_id == 0 && signed.signature().s().is_zero()).then(|| signed.tx())
+}

@@ -1,0 +1,171 @@
+//! Executes and traces a block with the virtual machine of its chain.
+//!
+//! Each function takes the node's engine for Ethereum. If the rules of that engine are those of a rollup, the function
+//! converts the block, and runs it on `OpStack` with the same workers.
+
+use std::sync::Arc;
+
+use alloy_consensus::{ReceiptWithBloom, Sealed, transaction::Recovered};
+use alloy_rpc_types_eth::TransactionRequest;
+use alloy_rpc_types_trace::geth::GethDebugTracingOptions;
+use warpline_calls::{CallOptions, HeldTrace, InspectOptions, TraceError, TracedTransaction};
+use warpline_engine::{
+    Budget, BuiltBlock, Engine, ExecuteOptions, ExecutionError, InvalidBlock, TracedBlock,
+};
+use warpline_op::{OpBlock, OpError, OpOutput, OpReceiptEnvelope, OpStack, OpTxEnvelope};
+use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, StateSource, Transaction};
+
+use super::deposit::{deposit_of, envelope_of};
+
+/// The engine and the block for a rollup; `None` for other chains.
+fn converted<E>(
+    engine: &Engine,
+    block: &RecoveredBlock,
+) -> Result<Option<(Engine<OpStack>, OpBlock)>, ExecutionError<E>> {
+    let rules = engine.vm().spec();
+    if rules.op_stack().is_none() {
+        return Ok(None);
+    }
+    let vm = OpStack::new(Arc::clone(rules)).map_err(InvalidBlock::from)?;
+    let convert = |(index, transaction): (usize, &Recovered<Transaction>)| {
+        let converted = op_transaction(transaction).ok_or(OpError::Blobs { index })?;
+        Ok(Recovered::new_unchecked(converted, transaction.signer()))
+    };
+    let transactions: Result<_, OpError> =
+        block.transactions.iter().enumerate().map(convert).collect();
+    let block = OpBlock {
+        header: block.header.clone(),
+        hash: block.hash,
+        transactions: transactions.map_err(InvalidBlock::from)?,
+        ommers: block.ommers.clone(),
+        withdrawals: block.withdrawals.clone(),
+    };
+    Ok(Some((engine.with_vm(vm), block)))
+}
+
+/// `None` for a transaction with blobs.
+fn op_transaction(transaction: &Transaction) -> Option<OpTxEnvelope> {
+    if let Some(deposit) = deposit_of(transaction) {
+        let hash = *transaction.tx_hash();
+        return Some(OpTxEnvelope::Deposit(Sealed::new_unchecked(deposit, hash)));
+    }
+    Some(match transaction.clone() {
+        Transaction::Legacy(signed) => OpTxEnvelope::Legacy(signed),
+        Transaction::Eip2930(signed) => OpTxEnvelope::Eip2930(signed),
+        Transaction::Eip1559(signed) => OpTxEnvelope::Eip1559(signed),
+        Transaction::Eip7702(signed) => OpTxEnvelope::Eip7702(signed),
+        Transaction::Eip4844(_) => return None,
+    })
+}
+
+/// The receipt of a deposit gets the type of the deposit's envelope.
+fn ethereum_output(output: OpOutput) -> BlockOutput {
+    let convert = |receipt| match receipt {
+        OpReceiptEnvelope::Legacy(it) => Receipt::Legacy(it),
+        OpReceiptEnvelope::Eip2930(it) => Receipt::Eip2930(it),
+        OpReceiptEnvelope::Eip1559(it) | OpReceiptEnvelope::PostExec(it) => Receipt::Eip1559(it),
+        OpReceiptEnvelope::Eip7702(it) => Receipt::Eip7702(it),
+        OpReceiptEnvelope::Deposit(ReceiptWithBloom { receipt, logs_bloom }) => {
+            Receipt::Eip1559(ReceiptWithBloom { receipt: receipt.inner, logs_bloom })
+        }
+    };
+    let BlockOutput { receipts, state, requests, gas_used, blob_gas_used, access_list, work } =
+        output;
+    let receipts = receipts.into_iter().map(convert).collect();
+    BlockOutput { receipts, state, requests, gas_used, blob_gas_used, access_list, work }
+}
+
+/// As [`Engine::build`]. Each included deposit of `draft` gets the nonce that its sender had before it.
+pub(crate) fn build<S: StateSource>(
+    engine: &Engine,
+    draft: &mut RecoveredBlock,
+    state: &S,
+    budget: Budget,
+    options: ExecuteOptions<'_>,
+) -> Result<BuiltBlock<Receipt>, ExecutionError<S::Error>> {
+    let Some((engine, block)) = converted(engine, draft)? else {
+        return engine.build(draft, state, budget, options);
+    };
+    let BuiltBlock { included, skipped, end, output } =
+        engine.build(&block, state, budget, options)?;
+    for (index, receipt) in included.iter().zip(&output.receipts) {
+        let transaction = &mut draft.transactions[*index];
+        if let (Some(deposit), Some(nonce)) = (deposit_of(transaction), receipt.deposit_nonce()) {
+            *transaction = envelope_of(deposit, nonce);
+        }
+    }
+    Ok(BuiltBlock { included, skipped, end, output: ethereum_output(output) })
+}
+
+/// As [`Engine::execute_with`].
+pub(crate) fn execute<'o, S: StateSource>(
+    engine: &Engine,
+    block: &RecoveredBlock,
+    state: &S,
+    options: impl Into<ExecuteOptions<'o>>,
+) -> Result<BlockOutput, ExecutionError<S::Error>> {
+    match converted(engine, block)? {
+        Some((engine, block)) => engine.execute_with(&block, state, options).map(ethereum_output),
+        None => engine.execute_with(block, state, options),
+    }
+}
+
+/// As [`Engine::trace`].
+pub(crate) fn trace<S: StateSource>(
+    engine: &Engine,
+    block: &RecoveredBlock,
+    state: &S,
+) -> Result<TracedBlock<Receipt>, ExecutionError<S::Error>> {
+    let Some((engine, block)) = converted(engine, block)? else {
+        return engine.trace(block, state);
+    };
+    let (output, traces) = engine.trace(&block, state)?;
+    Ok((ethereum_output(output), traces))
+}
+
+/// As [`warpline_calls::trace_transaction`].
+pub(crate) fn trace_transaction<S: StateSource>(
+    engine: &Engine,
+    block: &RecoveredBlock,
+    state: &S,
+    index: usize,
+    tracing: &GethDebugTracingOptions,
+    options: InspectOptions<'_>,
+) -> Result<HeldTrace, TraceError<S::Error>> {
+    let Some((engine, block)) = converted(engine, block)? else {
+        return warpline_calls::trace_transaction(engine, block, state, index, tracing, options);
+    };
+    warpline_calls::trace_transaction_of(&engine, &block, state, index, tracing, options)
+}
+
+/// As [`warpline_calls::trace_block_with`].
+pub(crate) fn trace_block_with<S: StateSource, T: Send>(
+    engine: &Engine,
+    block: &RecoveredBlock,
+    state: &S,
+    tracing: &GethDebugTracingOptions,
+    options: InspectOptions<'_>,
+    each: impl Fn(usize, TracedTransaction) -> T + Sync,
+) -> Result<Vec<T>, TraceError<S::Error>> {
+    let Some((engine, block)) = converted(engine, block)? else {
+        return warpline_calls::trace_block_with(engine, block, state, tracing, options, each);
+    };
+    warpline_calls::trace_block_of(&engine, &block, state, tracing, options, each)
+}
+
+/// As [`warpline_calls::trace_call_within`].
+pub(crate) fn trace_call_within<S: StateSource>(
+    engine: &Engine,
+    (block, index): (&RecoveredBlock, usize),
+    state: &S,
+    request: &TransactionRequest,
+    tracing: &GethDebugTracingOptions,
+    options: CallOptions<'_>,
+) -> Result<HeldTrace, TraceError<S::Error>> {
+    let Some((rollup, block)) = converted(engine, block)? else {
+        let place = (block, index);
+        return warpline_calls::trace_call_within(engine, place, state, request, tracing, options);
+    };
+    let place = (rollup.vm(), &block, index);
+    warpline_calls::trace_call_within_of(engine, place, state, request, tracing, options)
+}

@@ -1,0 +1,67 @@
+//! Deposits and their receipts in JSON, with the members that anvil gives them.
+
+use std::ops::Deref;
+
+use alloy_consensus::{ReceiptEnvelope, Transaction as _};
+use alloy_primitives::{B256, U8};
+use serde::{Serialize, Serializer};
+use warpline_op::TxDeposit;
+use warpline_primitives::Transaction;
+
+use super::{
+    deposit::{DEPOSIT_TYPE, deposit_of, is_deposit},
+    encoding::deposit_receipt,
+};
+
+/// A deposit without its place in the chain, as a state file has it.
+#[derive(Debug, Serialize)]
+pub(crate) struct DepositJson {
+    r#type: U8,
+    hash: B256,
+    #[serde(flatten)]
+    deposit: TxDeposit,
+}
+
+impl DepositJson {
+    /// `None` for a signed transaction.
+    pub(crate) fn of(transaction: &Transaction) -> Option<Self> {
+        let deposit = deposit_of(transaction)?;
+        Some(Self { r#type: U8::from(DEPOSIT_TYPE), hash: *transaction.tx_hash(), deposit })
+    }
+}
+
+/// The type, the status, the gas and the logs of a receipt. That of a deposit also has the sender's nonce.
+#[derive(Clone, Debug)]
+pub(crate) struct ReceiptJson<L> {
+    receipt: ReceiptEnvelope<L>,
+    deposit_nonce: Option<u64>,
+}
+
+impl<L> ReceiptJson<L> {
+    /// The `receipt` of `transaction`.
+    pub(crate) fn new(transaction: &Transaction, receipt: ReceiptEnvelope<L>) -> Self {
+        Self { receipt, deposit_nonce: is_deposit(transaction).then(|| transaction.nonce()) }
+    }
+
+    /// The type of the transaction (EIP-2718).
+    pub(crate) fn tx_type(&self) -> u8 {
+        if self.deposit_nonce.is_some() { DEPOSIT_TYPE } else { self.receipt.tx_type().into() }
+    }
+}
+
+impl<L> Deref for ReceiptJson<L> {
+    type Target = ReceiptEnvelope<L>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.receipt
+    }
+}
+
+impl<L: Clone + Serialize> Serialize for ReceiptJson<L> {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        match self.deposit_nonce {
+            Some(nonce) => deposit_receipt(&self.receipt, nonce).serialize(serializer),
+            None => self.receipt.serialize(serializer),
+        }
+    }
+}
