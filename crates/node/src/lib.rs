@@ -18,6 +18,7 @@ pub mod journal;
 pub mod metrics;
 pub mod peg;
 pub mod pool;
+mod rollup;
 pub mod rpc;
 mod sequencer;
 pub mod service;

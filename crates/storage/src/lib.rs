@@ -10,6 +10,7 @@ mod block;
 mod check;
 mod codec;
 mod database;
+mod deposit;
 mod deprecated;
 mod dump;
 mod error;

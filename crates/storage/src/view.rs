@@ -165,7 +165,7 @@ impl View {
         if senders.len() != body.transactions.len() {
             return Err(damaged("senders", number, alloy_rlp::Error::UnexpectedLength));
         }
-        let transactions = body.transactions.into_iter().zip(senders);
+        let transactions = body.transactions.into_iter().map(crate::deposit::rehashed).zip(senders);
         let transactions = transactions.map(|(tx, from)| Recovered::new_unchecked(tx, from));
         Ok(Some(RecoveredBlock {
             header,

@@ -74,7 +74,7 @@ impl Writer {
             .map_err(|error| damaged("bodies", number, error))?;
         tables.open_table(tables::SENDERS)?.remove(number)?;
         let mut positions = tables.open_table(tables::TRANSACTIONS)?;
-        for transaction in &body.transactions {
+        for transaction in body.transactions.into_iter().map(crate::deposit::rehashed) {
             positions.remove(&transaction.tx_hash().0)?;
         }
 
