@@ -1,11 +1,17 @@
 //! The virtual machine with which the node executes blocks and calls.
 
+pub(crate) mod signatures;
+
 use std::sync::Arc;
 
 use warpline_chain::ChainSpec;
-use warpline_engine::Ethereum;
+use warpline_engine::{DeferringEvmFactory, Ethereum};
 
 /// The virtual machine for `rules`.
 pub(crate) fn ethereum(rules: Arc<ChainSpec>) -> Ethereum {
+    if !rules.is_for_development() || signatures::is_empty() {
+        return Ethereum::new(rules);
+    }
     Ethereum::new(rules)
+        .with_factory(DeferringEvmFactory::with_precompiles(signatures::precompiles))
 }

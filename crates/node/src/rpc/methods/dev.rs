@@ -4,21 +4,29 @@
 //! The names and meanings are those of anvil and Hardhat. If these two differ, the node follows
 //! anvil.
 
+mod accounts;
+mod blobs;
 mod blocks;
 mod filling;
 mod impersonation;
 mod information;
+mod network;
 mod sending;
 mod signing;
 mod snapshots;
 mod state;
 mod time;
+mod tokens;
 
 use alloy_primitives::U256;
 
 use super::{Registry, RpcError, args::Json};
 
 pub(super) fn register(methods: &mut Registry) {
+    accounts::register(methods);
+    blobs::register(methods);
+    network::register(methods);
+    tokens::register(methods);
     signing::register(methods);
     sending::register(methods);
     blocks::register(methods);
@@ -39,15 +47,21 @@ const ALIASES: &[(&str, &str)] = &[
     ("anvil_revert", "evm_revert"),
     ("anvil_setAutomine", "evm_setAutomine"),
     ("anvil_setBlockGasLimit", "evm_setBlockGasLimit"),
+    ("anvil_setERC20Balance", "anvil_dealERC20"),
     ("anvil_setIntervalMining", "evm_setIntervalMining"),
     ("anvil_setNextBlockTimestamp", "evm_setNextBlockTimestamp"),
     ("anvil_setTime", "evm_setTime"),
     ("anvil_snapshot", "evm_snapshot"),
+    ("evm_setAccountNonce", "anvil_setNonce"),
     ("hardhat_addBalance", "anvil_addBalance"),
     ("hardhat_autoImpersonateAccount", "anvil_autoImpersonateAccount"),
+    ("hardhat_dealERC20", "anvil_dealERC20"),
+    ("hardhat_dropAllTransactions", "anvil_dropAllTransactions"),
     ("hardhat_dropTransaction", "anvil_dropTransaction"),
+    ("hardhat_dumpState", "anvil_dumpState"),
     ("hardhat_getAutomine", "anvil_getAutomine"),
     ("hardhat_impersonateAccount", "anvil_impersonateAccount"),
+    ("hardhat_loadState", "anvil_loadState"),
     ("hardhat_reset", "anvil_reset"),
     ("hardhat_setBalance", "anvil_setBalance"),
     ("hardhat_setCode", "anvil_setCode"),

@@ -45,7 +45,7 @@ pub(super) fn accounts(call: &Call, (): ()) -> Result<Vec<Address>, RpcError> {
     Ok(call.node.dev().map(DevAccounts::addresses).unwrap_or_default())
 }
 
-fn network(call: &Call, (): ()) -> Result<String, RpcError> {
+pub(super) fn network(call: &Call, (): ()) -> Result<String, RpcError> {
     Ok(call.context().rules().chain_id().to_string())
 }
 

@@ -5,13 +5,14 @@ use alloy_primitives::Address;
 use alloy_rpc_types_eth::{EIP1186AccountProofResponse, EIP1186StorageProof};
 use alloy_serde::JsonStorageKey;
 use warpline_storage::StorageError;
-use warpline_trie::{AccountProof, SlotProof};
+use warpline_trie::{AccountProof, SlotProof, StateTrie};
 
 use super::{
     Registry, RpcError,
     args::{Argument, ArgumentError, Json, Slot},
     blocks::resolve,
     context::Call,
+    state,
 };
 
 /// Maximum number of slots in one call.
@@ -35,14 +36,22 @@ impl Argument for Slots {
     }
 }
 
+/// Returns the trie after a block. Under the name `anvil`, it has the edits since the block,
+/// although proofs then lead to another root than the block's.
+fn trie(call: &Call, block: Option<BlockId>) -> Result<StateTrie, RpcError> {
+    let view = call.written_view()?;
+    if call.node.dev().is_ok_and(|dev| dev.options().follows_anvil) {
+        return Ok(state::state(call, block)?.edited_trie()?);
+    }
+    Ok(view.stored().state_at(resolve(&view, block)?)?.until(call.deadline.at()).trie())
+}
+
 fn proof(
     call: &Call,
     (address, Slots(requested), block): (Address, Slots, Option<BlockId>),
 ) -> Result<EIP1186AccountProofResponse, RpcError> {
-    let view = call.written_view()?;
-    let state = view.stored().state_at(resolve(&view, block)?)?.until(call.deadline.at());
     let numbers: Vec<_> = requested.iter().map(|slot| slot.number).collect();
-    let proof = state.trie().proof(address, &numbers).map_err(StorageError::from)?;
+    let proof = trie(call, block)?.proof(address, &numbers).map_err(StorageError::from)?;
     let AccountProof { address, account, storage_root, nodes, slots } = proof;
     let account = account.unwrap_or_default();
     let storage_proof = requested.iter().zip(slots).map(|(requested, proof)| {

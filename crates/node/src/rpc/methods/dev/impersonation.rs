@@ -1,14 +1,27 @@
-//! Lets accounts send transactions although the node has no key for them.
+//! Lets accounts send transactions although the node has no key for them, and lets
+//! signatures pass as theirs.
 
-use alloy_primitives::Address;
+use std::sync::Arc;
 
-use super::super::{Registry, RpcError, context::Call};
+use alloy_primitives::{Address, Bytes};
+use serde_json::value::RawValue;
+
+use super::{
+    super::{
+        Fault, Registry, RpcError,
+        args::{Argument, ArgumentError, Arguments},
+        context::{Call, Node},
+    },
+    blocks::with_builder,
+};
+use crate::vm::signatures::{self, RawSignature};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
         .light("anvil_impersonateAccount", start)
         .light("anvil_stopImpersonatingAccount", stop)
-        .light("anvil_autoImpersonateAccount", all);
+        .light("anvil_autoImpersonateAccount", all)
+        .asynchronous("anvil_impersonateSignature", signature);
 }
 
 fn start(call: &Call, (address,): (Address,)) -> Result<(), RpcError> {
@@ -24,4 +37,33 @@ fn stop(call: &Call, (address,): (Address,)) -> Result<(), RpcError> {
 fn all(call: &Call, (is_allowed,): (bool,)) -> Result<(), RpcError> {
     call.node.dev()?.impersonate_all(is_allowed);
     Ok(())
+}
+
+impl Argument for RawSignature {
+    fn parse(json: &str) -> Result<Self, ArgumentError> {
+        let bytes = Bytes::parse(json)?;
+        let wrong_length =
+            |_| serde::de::Error::invalid_length(bytes.len(), &"65 bytes: r, s and v");
+        Self::try_from(&bytes[..]).map_err(wrong_length).map_err(ArgumentError::Json)
+    }
+}
+
+/// A signature and its signer. anvil wants both in a list of their own. The node also takes them
+/// as two arguments.
+struct Signed(RawSignature, Address);
+
+impl Arguments for Signed {
+    fn parse(params: Option<&str>) -> Result<Self, RpcError> {
+        let inner = params.and_then(|params| serde_json::from_str::<[&RawValue; 1]>(params).ok());
+        let inner = inner.map(|[list]| list.get()).filter(|list| list.starts_with('['));
+        Arguments::parse(inner.or(params)).map(|(signature, signer)| Self(signature, signer))
+    }
+}
+
+/// Lets `ecrecover` and authorizations (EIP-7702) take a signature for that of `signer`.
+async fn signature(node: Arc<Node>, Signed(signature, signer): Signed) -> Result<(), Fault> {
+    let impersonate = move |builder: &mut crate::Builder| {
+        builder.change_chain(|_| signatures::impersonate(signature, signer))
+    };
+    with_builder(&node, impersonate).await?.map_err(Fault::invalid)
 }

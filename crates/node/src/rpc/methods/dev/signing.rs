@@ -16,6 +16,7 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_sign", sign)
         .light("personal_sign", personal_sign)
         .light("eth_signTypedData", sign_typed_data)
+        .light("eth_signTypedData_v3", sign_typed_data)
         .light("eth_signTypedData_v4", sign_typed_data);
 }
 
