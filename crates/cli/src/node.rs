@@ -425,7 +425,9 @@ pub(crate) fn serve(
     peers: Vec<Connection>,
     announce: impl FnOnce(Listening),
 ) -> anyhow::Result<u8> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    // A request's blobs pass through the stack in copies of 128 KiB, which can exceed the default 2 MiB.
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    let runtime = runtime.thread_stack_size(8 << 20).enable_all().build()?;
     let served = runtime.block_on(async {
         // Listen before the servers start, so that no signal is missed.
         let signal = signals::first()?;

@@ -10,6 +10,7 @@
 //! new transactions gather in the pool. The next block takes them.
 
 mod agreed;
+mod blobs;
 mod builder;
 mod clock;
 mod consensus;
@@ -158,6 +159,7 @@ struct Shared {
     /// The block that the node needs to follow its consensus client.
     missing: Mutex<Option<B256>>,
     dev: Option<Arc<DevAccounts>>,
+    blobs: blobs::Blobs,
     clock: Clock,
 }
 
@@ -223,6 +225,7 @@ impl Sequencer {
             mines_at_once: AtomicBool::new(config.mining == Mining::Automatic),
             missing: Mutex::default(),
             dev: config.dev,
+            blobs: blobs::Blobs::default(),
             clock: config.clock.clone(),
         });
         // A dump needs every changed account. Only a new chain has recorded them all.
@@ -331,6 +334,9 @@ impl Sequencer {
                 false => sender_account(&state, sender)?,
             };
             let inserted = pool.insert(Arc::clone(&transaction), account)?;
+            if self.shared.dev.is_some() {
+                self.shared.blobs.keep(&transaction);
+            }
             if let Some(relay) = self.shared.relay.get() {
                 // This fails only if the receiver is gone.
                 let _ = relay.send(transaction);

@@ -4,6 +4,8 @@
 //! one. So a read looks at few layers, however many blocks are in memory. Layers never change, and
 //! views of older blocks keep theirs.
 
+mod diff;
+
 use std::sync::Arc;
 
 use alloy_consensus::constants::KECCAK_EMPTY;

@@ -353,6 +353,12 @@ impl ChainState {
         first.unwrap_or_else(|| self.stored.trie())
     }
 
+    /// The trie with the edits and the blocks in memory. On a fork, it has only the changes since.
+    pub(crate) fn edited_trie(&self) -> Result<StateTrie, StorageError> {
+        let trie = if self.view.fork.is_some() { StateTrie::default() } else { self.stored.trie() };
+        Ok(trie.applied(&self.layers.to_diff())?)
+    }
+
     /// Sets a deadline for long searches: see [`StateView::until`].
     #[must_use]
     pub fn until(self, deadline: Instant) -> Self {
