@@ -6,6 +6,7 @@
 //! [`StateSource`](warpline_primitives::StateSource) for the engine and a
 //! [`NodeSource`](warpline_trie::NodeSource) for tries.
 
+mod addresses;
 mod block;
 mod check;
 mod codec;
@@ -27,6 +28,7 @@ mod tables;
 mod view;
 mod write;
 
+pub use addresses::{AddressIndex, AddressTerm, IndexPart};
 pub use block::{PlacedReceipt, StoredBlock};
 pub use check::{CheckError, CheckReport};
 pub use codec::{StoredAccount, StoredHeader};
@@ -34,7 +36,7 @@ pub use database::{Database, DatabaseOptions, Durability};
 pub use dump::{EntryVisitor, TableSize};
 pub use error::StorageError;
 pub use genesis::GenesisBlock;
-pub use logs::LogQuery;
+pub use logs::{LogQuery, LogSearch};
 pub use snapshot::{ReadLock, SnapshotError};
 pub use state::StateView;
 pub use tables::SCHEMA_VERSION;

@@ -1,13 +1,23 @@
 //! The index of logs: finds blocks by contract and topic.
 
-use std::{collections::BTreeSet, ops::RangeInclusive};
+use std::{cmp::Reverse, collections::BinaryHeap, ops::RangeInclusive};
 
 use alloy_primitives::{Address, B256};
 
 use crate::{
     StorageError, View,
+    codec::Malformed,
     tables::{LogTerm, log_key, version_of},
 };
+
+/// The work of a lookup from the root of the index, as a multiple of a step to the next entry.
+const LOOKUP_WORK: u64 = 8;
+/// A cursor takes this many steps towards a block before it looks the block up.
+const MAX_STEPS: usize = 3;
+/// A search without conditions lists the contracts if it has more blocks than this.
+const SHORT_RANGE: u64 = 4096;
+/// Upper bound on the contracts that such a search lists.
+const MAX_CONTRACTS: usize = 1000;
 
 /// Conditions for logs. An empty list allows everything.
 #[derive(Clone, Debug, Default)]
@@ -29,7 +39,104 @@ impl LogQuery {
     }
 }
 
+/// Finds the blocks that may have matching logs, in ascending order.
+///
+/// The conditions take turns: each skips to its first block at or after that of the one before. So the rarest
+/// condition decides the work, and the length of the range does not.
+pub struct LogSearch<'v> {
+    view: &'v View,
+    last: u64,
+    conditions: Vec<Condition<'v>>,
+    work: u64,
+}
+
+/// The terms of which a log needs one.
+struct Condition<'v> {
+    cursors: Vec<(LogTerm, Entries<'v>)>,
+    /// The next block of each cursor that has one, with the cursor's index.
+    next: BinaryHeap<Reverse<(u64, usize)>>,
+}
+
+type Entries<'v> = redb::Range<'v, &'static [u8], ()>;
+
+fn next_block(entries: &mut Entries<'_>) -> Result<Option<u64>, StorageError> {
+    Ok(entries.next().transpose()?.map(|(key, _)| version_of(key.value())))
+}
+
+impl LogSearch<'_> {
+    /// Skips blocks from `number` on that have no matching logs, and returns the next one. If that is `number`
+    /// itself, it has a log for each condition. `None` if no block of the range is left.
+    ///
+    /// `number` must not decrease between calls.
+    ///
+    /// # Errors
+    /// Fails if the index cannot be read.
+    pub fn skip(&mut self, mut number: u64) -> Result<Option<u64>, StorageError> {
+        if number > self.last {
+            return Ok(None);
+        }
+        for Condition { cursors, next } in &mut self.conditions {
+            while let Some(&Reverse((block, index))) = next.peek()
+                && block < number
+            {
+                next.pop();
+                let (term, entries) = &mut cursors[index];
+                let (mut found, mut steps) = (Some(block), 0);
+                while found.is_some_and(|found| found < number) {
+                    if steps == MAX_STEPS {
+                        *entries = self.view.log_entries(*term, number..=self.last)?;
+                        self.work += LOOKUP_WORK;
+                    }
+                    found = next_block(entries)?;
+                    steps += 1;
+                    self.work += 1;
+                }
+                next.extend(found.map(|block| Reverse((block, index))));
+            }
+            let Some(&Reverse((block, _))) = next.peek() else { return Ok(None) };
+            number = block;
+        }
+        Ok(Some(number))
+    }
+
+    /// The work so far. A step to the next entry of the index counts 1, and a lookup 8.
+    pub const fn work(&self) -> u64 {
+        self.work
+    }
+}
+
 impl View {
+    /// Starts a search in the blocks of `range`, up to the head.
+    ///
+    /// # Errors
+    /// Fails if the index cannot be read.
+    pub fn search_logs(
+        &self,
+        query: &LogQuery,
+        range: RangeInclusive<u64>,
+    ) -> Result<LogSearch<'_>, StorageError> {
+        let (first, last) = (*range.start(), self.head().header.number.min(*range.end()));
+        let mut search = LogSearch { view: self, last, conditions: Vec::new(), work: 0 };
+        if first > last {
+            return Ok(search);
+        }
+        let mut conditions = query.conditions();
+        if conditions.is_empty() && last - first > SHORT_RANGE {
+            conditions.extend(self.contracts_with_logs()?);
+        }
+        for terms in conditions {
+            let (mut cursors, mut next) = (Vec::new(), BinaryHeap::new());
+            for (index, term) in terms.into_iter().enumerate() {
+                let mut entries = self.log_entries(term, first..=last)?;
+                next.extend(next_block(&mut entries)?.map(|block| Reverse((block, index))));
+                cursors.push((term, entries));
+                search.work += LOOKUP_WORK;
+            }
+            search.conditions.push(Condition { cursors, next });
+        }
+        Ok(search)
+    }
+
     /// Returns the blocks of `range` that may have matching logs, in order.
     ///
     /// Each returned block has a log for each condition, but not necessarily a single log for all
@@ -42,24 +149,46 @@ impl View {
         query: &LogQuery,
         range: RangeInclusive<u64>,
     ) -> Result<Vec<u64>, StorageError> {
-        let range = *range.start()..=*range.end().min(&self.head().header.number);
-        let mut found: Option<BTreeSet<u64>> = None;
-        for terms in query.conditions() {
-            let mut blocks = BTreeSet::new();
-            for term in terms {
-                let (first, last) = (log_key(term, *range.start()), log_key(term, *range.end()));
-                if first > last {
-                    continue;
-                }
-                for entry in self.logs.range::<&[u8]>(&*first..=&*last)? {
-                    blocks.insert(version_of(entry?.0.value()));
-                }
-            }
-            if let Some(found) = &found {
-                blocks.retain(|block| found.contains(block));
-            }
-            found = Some(blocks);
+        let mut number = *range.start();
+        let mut search = self.search_logs(query, range)?;
+        let mut found = Vec::new();
+        while let Some(next) = search.skip(number)? {
+            found.extend((next == number).then_some(number));
+            number = next.max(number + 1);
         }
-        Ok(found.map_or_else(|| range.collect(), |found| found.into_iter().collect()))
+        Ok(found)
+    }
+
+    fn log_entries(
+        &self,
+        term: LogTerm,
+        range: RangeInclusive<u64>,
+    ) -> Result<Entries<'_>, StorageError> {
+        let (first, last) = (log_key(term, *range.start()), log_key(term, *range.end()));
+        Ok(self.logs.range::<&[u8]>(&*first..=&*last)?)
+    }
+
+    /// Lists all contracts that have logs. `None` if there are more than [`MAX_CONTRACTS`].
+    fn contracts_with_logs(&self) -> Result<Option<Vec<LogTerm>>, StorageError> {
+        let mut contracts = Vec::new();
+        // The entries of contracts are the last ones of the table.
+        let mut start = log_key(LogTerm::Address(Address::ZERO), 0);
+        while let Some((key, _)) = self.logs.range::<&[u8]>(&*start..)?.next().transpose()? {
+            let address = key.value().get(1..=Address::len_bytes()).map(Address::from_slice);
+            let damaged = || StorageError::damaged("logs", key.value(), Malformed::InputTooShort);
+            let term = LogTerm::Address(address.ok_or_else(damaged)?);
+            if contracts.len() == MAX_CONTRACTS {
+                return Ok(None);
+            }
+            contracts.push(term);
+            start = log_key(term, u64::MAX);
+        }
+        Ok(Some(contracts))
+    }
+}
+
+impl std::fmt::Debug for LogSearch<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("LogSearch").field("work", &self.work).finish_non_exhaustive()
     }
 }

@@ -1,6 +1,6 @@
 //! Reads a snapshot of the database.
 
-use std::sync::Arc;
+use std::{ops::RangeInclusive, sync::Arc};
 
 use alloy_consensus::transaction::Recovered;
 use alloy_primitives::{B256, Bytes, U256};
@@ -173,6 +173,21 @@ impl View {
             transactions: transactions.collect(),
             ommers: body.ommers,
             withdrawals: body.withdrawals,
+        }))
+    }
+
+    /// Lists the blocks of `range` that have transactions, without decoding any block.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    pub fn blocks_with_transactions(
+        &self,
+        range: RangeInclusive<u64>,
+    ) -> Result<impl DoubleEndedIterator<Item = Result<u64, StorageError>> + '_, StorageError> {
+        let entries = (!range.is_empty()).then(|| self.senders.range(range)).transpose()?;
+        Ok(entries.into_iter().flatten().filter_map(|entry| match entry {
+            Ok((number, senders)) => (!senders.value().is_empty()).then(|| Ok(number.value())),
+            Err(error) => Some(Err(error.into())),
         }))
     }
 
