@@ -18,8 +18,9 @@ use tokio::sync::broadcast::{
 };
 
 use super::{
-    Registry, RpcError,
+    Fault, Registry, RpcError,
     args::Json,
+    blocks::resolve,
     context::{Call, Node},
     logs::{self, LogFilter, Scope},
     position::{self, Position, Report, ReportLimits},
@@ -31,7 +32,7 @@ use crate::{metrics, rpc::random_id::random_id};
 /// Time without a poll after which a filter expires.
 const LIFETIME: Duration = Duration::from_secs(5 * 60);
 
-/// Maximum number of blocks that one poll covers.
+/// Maximum number of blocks whose hashes one poll reports.
 const MAX_BLOCKS_PER_POLL: u64 = 4096;
 
 pub(super) fn register(methods: &mut Registry) {
@@ -50,7 +51,8 @@ type Arrivals = broadcast::Receiver<Arc<[B256]>>;
 /// What a filter reports.
 #[derive(Clone, Debug)]
 enum Kind {
-    Logs(Arc<StoredFilter>),
+    /// With the logs of a fork's earlier blocks, until a poll has reported them.
+    Logs(Arc<StoredFilter>, Arc<Mutex<Vec<rpc::Log>>>),
     Blocks,
     /// Receives new transactions. `None` if the node only reads.
     PendingTransactions(Option<Arc<Mutex<Arrivals>>>),
@@ -145,16 +147,22 @@ fn add(call: &Call, kind: Kind) -> Result<String, RpcError> {
 }
 
 fn new_log_filter(call: &Call, (filter,): (LogFilter,)) -> Result<String, RpcError> {
-    if let Scope::Block(_) = filter.scope {
-        return Err(RpcError::FilterOfOneBlock);
-    }
-    if let Scope::Range(Some(from), Some(to)) = filter.scope {
-        let (from, to) = (from.as_number(), to.as_number());
-        if let Some((from, to)) = from.zip(to).filter(|(from, to)| from > to) {
-            return Err(RpcError::ReversedRange { from, to });
-        }
-    }
-    add(call, Kind::Logs(StoredFilter::new(filter, &call.node.filter_budget)?))
+    let is_dev = call.node.dev().is_ok();
+    let (from, to) = filter.bounds().into_inner();
+    let first = match filter.scope {
+        // As in anvil and Hardhat, the first poll also reports the blocks since the first one of the filter.
+        Scope::Range(Some(tag), _) if is_dev => match tag.as_number() {
+            Some(number) => number,
+            None => resolve(&call.view(), Some(tag.into()))?,
+        },
+        Scope::Block(_) if !is_dev => return Err(RpcError::FilterOfOneBlock),
+        Scope::Range(..) if from > to => return Err(RpcError::ReversedRange { from, to }),
+        Scope::Block(_) | Scope::Range(..) => u64::MAX,
+    };
+    let earlier = logs::before_fork(&call.view(), &filter, first..=to)?;
+    let filter = StoredFilter::new(filter, &call.node.filter_budget)?;
+    let kind = Kind::Logs(filter, Arc::new(Mutex::new(earlier)));
+    call.node.filters.add(kind, Position::before(call, first)?)
 }
 
 fn new_block_filter(call: &Call, (): ()) -> Result<String, RpcError> {
@@ -174,10 +182,10 @@ fn uninstall(call: &Call, (id,): (String,)) -> Result<bool, RpcError> {
     Ok(call.node.filters.remove(&id))
 }
 
-fn all_logs(call: &Call, (id,): (String,)) -> Result<Vec<rpc::Log>, RpcError> {
+fn all_logs(call: &Call, (id,): (String,)) -> Result<Vec<rpc::Log>, Fault> {
     match call.node.filters.get(&id)?.0 {
-        Kind::Logs(filter) => logs::all(call, filter.filter()),
-        Kind::Blocks | Kind::PendingTransactions(_) => Err(RpcError::NotALogFilter),
+        Kind::Logs(filter, _) => logs::all(call, filter.filter()),
+        Kind::Blocks | Kind::PendingTransactions(_) => Err(RpcError::NotALogFilter.into()),
     }
 }
 
@@ -206,7 +214,8 @@ fn poll(call: &Call, (id,): (String,)) -> Result<Box<RawValue>, RpcError> {
     let mut position = position.try_lock().ok_or(RpcError::FilterBusy)?;
     let max_bytes = call.limits().response_bytes() as usize;
     let logs = logs::max_logs(call.limits());
-    let mut limits = ReportLimits { blocks: MAX_BLOCKS_PER_POLL, logs };
+    let blocks = if matches!(kind, Kind::Logs(..)) { u64::MAX } else { MAX_BLOCKS_PER_POLL };
+    let mut limits = ReportLimits { blocks, logs };
     loop {
         let report = report(call, &kind, &position, limits)?;
         match to_json(&report.changes, max_bytes) {
@@ -214,11 +223,17 @@ fn poll(call: &Call, (id,): (String,)) -> Result<Box<RawValue>, RpcError> {
                 // The configured limit may be much higher than the number of logs.
                 limits.logs = limits.logs.min(report.changes.len());
                 limits = limits.halved();
+                if limits.logs <= 1 {
+                    limits.blocks = limits.blocks.min(MAX_BLOCKS_PER_POLL);
+                }
             }
             json => {
                 let json = json?;
                 call.deadline.check()?;
                 *position = report.position;
+                if let Kind::Logs(_, earlier) = &kind {
+                    *earlier.lock() = Vec::new();
+                }
                 return Ok(json);
             }
         }
@@ -254,9 +269,10 @@ fn report(
             let hashes = changes.into_iter().map(|header| header.hash).collect();
             Report { changes: Changes::Hashes(hashes), position }
         }
-        Kind::Logs(filter) => {
+        Kind::Logs(filter, earlier) => {
             let Report { changes, position } =
                 position::new_logs(call, position, filter.filter(), limits)?;
+            let changes = earlier.lock().iter().cloned().chain(changes).collect();
             Report { changes: Changes::Logs(changes), position }
         }
     })

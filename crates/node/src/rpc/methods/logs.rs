@@ -10,19 +10,32 @@ use warpline_primitives::{Receipt, RecoveredBlock};
 use warpline_storage::LogQuery;
 
 use super::{
-    Registry, RpcError,
+    Fault, Registry, RpcError,
     args::{Argument, ArgumentError, Prefixed},
     blocks::{self, resolve},
     context::Call,
     error::Inconsistency,
     transactions::RpcLogs,
+    work,
 };
-use crate::{ChainView, config::RpcLimits};
+use crate::{
+    ChainView,
+    config::RpcLimits,
+    metrics::{self, SearchWork},
+};
 
 /// Maximum number of addresses, or of topics at one position, in a filter.
 const MAX_ALTERNATIVES: usize = 1000;
 
-/// Blocks that are looked up in the index between two checks of the deadline.
+/// Upper bound on the work of a search that leads to no log, in steps from one entry of the index to the next.
+const MAX_WORK: u64 = 50_000_000;
+/// The work to read the receipts of a block, and the work for each of its receipts and logs.
+const BLOCK_WORK: u64 = 8;
+const ITEM_WORK: u64 = 8;
+/// Work between two checks of the deadline.
+const WORK_PER_CHECK: u64 = 1024;
+
+/// Blocks that are counted in the index between two checks of the deadline.
 const BLOCKS_PER_LOOKUP: u16 = 4096;
 
 pub(super) fn register(methods: &mut Registry) {
@@ -151,16 +164,20 @@ impl LogFilter {
         found
     }
 
+    /// The blocks to which the numbers of the filter limit it. Tags are no limit.
+    pub(super) fn bounds(&self) -> RangeInclusive<u64> {
+        let Scope::Range(from, to) = self.scope else { return RangeInclusive::new(1, 0) };
+        let number_of = |tag: Option<BlockNumberOrTag>| tag.and_then(|tag| tag.as_number());
+        number_of(from).unwrap_or(0)..=number_of(to).unwrap_or(u64::MAX)
+    }
+
     /// Whether the range of the filter contains block `number`.
     pub(super) fn covers(&self, number: u64) -> bool {
-        let Scope::Range(from, to) = self.scope else { return false };
-        let number_of = |tag: Option<BlockNumberOrTag>| tag.and_then(|tag| tag.as_number());
-        number_of(from).is_none_or(|from| from <= number)
-            && number_of(to).is_none_or(|to| number <= to)
+        self.bounds().contains(&number)
     }
 
     /// Returns the numbers of the blocks to search, or an error if they do not exist or are too
-    /// many.
+    /// many. On a development node, as in anvil, only the first block must exist.
     pub(super) fn range(
         &self,
         call: &Call,
@@ -179,7 +196,12 @@ impl LogFilter {
             tag => resolve(view, Some(tag.into())),
         };
         let (from, to) = (number(from)?, number(to)?);
+        let is_dev = call.node.dev().is_ok();
+        let to = if is_dev && from <= head { to.min(head) } else { to };
         if from > to {
+            if is_dev && from <= head {
+                return Ok(from..=to);
+            }
             return Err(RpcError::ReversedRange { from, to });
         }
         if to > head {
@@ -236,8 +258,16 @@ fn lookups(range: RangeInclusive<u64>) -> impl Iterator<Item = RangeInclusive<u6
 #[derive(Debug, Default)]
 pub(super) struct Found {
     pub(super) logs: Vec<rpc::Log>,
-    /// The last block that was searched, if the next one has too many logs.
-    pub(super) stopped_after: Option<u64>,
+    /// The last block that was searched, if the search has reached a limit.
+    pub(super) stopped_after: Option<(u64, Limit)>,
+}
+
+/// Why a search stops before the end of its range.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Limit {
+    Logs,
+    Work,
+    Time,
 }
 
 /// Searches for at most `max` matching logs in `range`, in order. It returns all logs of a block or
@@ -249,19 +279,41 @@ pub(super) fn search(
     range: RangeInclusive<u64>,
     max: usize,
 ) -> Result<Found, RpcError> {
-    let mut logs = Vec::new();
-    for lookup in lookups(range) {
-        call.deadline.check()?;
-        for number in view.blocks_with_logs(&filter.query, lookup)? {
-            call.deadline.check()?;
-            let more = logs_of_block(view, filter, number)?;
-            if !logs.is_empty() && logs.len() + more.len() > max {
-                return Ok(Found { logs, stopped_after: Some(number - 1) });
-            }
-            logs.extend(more);
+    let deadline = work::with_spare_time(call).deadline;
+    let first = view.first_block().max(*range.start());
+    let last = view.head().header.number.min(*range.end());
+    let written = view.stored().head().header.number;
+    let mut index = view.stored().search_logs(&filter.query, first..=last)?;
+    let (mut found, mut number) = (Found::default(), first);
+    let (mut blocks, mut block_work, mut next_check) = (0, 0, 0);
+    while number <= last {
+        let work = index.work() + block_work;
+        let is_due = work >= next_check || !found.logs.is_empty();
+        if number > first && (work > MAX_WORK || is_due && deadline.check().is_err()) {
+            let limit = if work > MAX_WORK { Limit::Work } else { Limit::Time };
+            found.stopped_after = Some((number - 1, limit));
+            break;
         }
+        next_check = if is_due { work + WORK_PER_CHECK } else { next_check };
+        // The index lacks the blocks in memory.
+        let next =
+            if number > written { number } else { index.skip(number)?.unwrap_or(written + 1) };
+        if next > number {
+            number = next;
+            continue;
+        }
+        let (more, work) = logs_of_block(view, filter, number)?;
+        (blocks, block_work) = (blocks + u64::from(number <= written), block_work + work);
+        if !found.logs.is_empty() && found.logs.len() + more.len() > max {
+            found.stopped_after = Some((number - 1, Limit::Logs));
+            break;
+        }
+        found.logs.extend(more);
+        number += 1;
     }
-    Ok(Found { logs, stopped_after: None })
+    metrics::searched(SearchWork::Lookups, index.work());
+    metrics::searched(SearchWork::ReadBlocks, blocks);
+    Ok(found)
 }
 
 /// Returns the maximum number of logs in one response.
@@ -272,16 +324,18 @@ pub(super) fn max_logs(limits: &RpcLimits) -> usize {
     }
 }
 
+/// Returns the matching logs of a block. If it has none, also returns the work that was in vain.
 fn logs_of_block(
     view: &ChainView,
     filter: &LogFilter,
     number: u64,
-) -> Result<Vec<rpc::Log>, RpcError> {
+) -> Result<(Vec<rpc::Log>, u64), RpcError> {
     let receipts = view.receipts(number)?.ok_or_else(|| blocks::missing(number))?;
     let mut logs = receipts.iter().flat_map(|receipt| receipt.logs());
     if !logs.any(|log| filter.matches(log)) {
         // Avoids reading the transactions.
-        return Ok(Vec::new());
+        let items: usize = receipts.iter().map(|receipt| 1 + receipt.logs().len()).sum();
+        return Ok((Vec::new(), BLOCK_WORK + ITEM_WORK * items as u64));
     }
     let block = blocks::block(view, number)?;
     if block.transactions.len() != receipts.len() {
@@ -289,22 +343,50 @@ fn logs_of_block(
         let problem = Inconsistency::Receipts { transactions, receipts };
         return Err(RpcError::Inconsistent { number, problem });
     }
-    Ok(filter.logs_of(&block, &receipts, false))
+    Ok((filter.logs_of(&block, &receipts, false), 0))
 }
 
-/// Returns all logs that match `filter`, or [`RpcError::TooManyLogs`].
-pub(super) fn all(call: &Call, filter: &LogFilter) -> Result<Vec<rpc::Log>, RpcError> {
+/// Returns all logs that match `filter`. After a limit, the error names a range that stays below it.
+pub(super) fn all(call: &Call, filter: &LogFilter) -> Result<Vec<rpc::Log>, Fault> {
     let view = call.view();
     let range = filter.range(call, &view)?;
     let (from, max) = (*range.start(), max_logs(call.limits()));
-    let found = search(call, &view, filter, range, max)?;
+    let found = search(call, &view, filter, range.clone(), max)?;
     match found.stopped_after {
-        Some(last) => Err(RpcError::TooManyLogs { max, from, last }),
-        None => Ok(found.logs),
+        None => {
+            Ok([before_fork(&view, filter, range)?, found.logs].into_iter().flatten().collect())
+        }
+        Some((last, Limit::Logs)) => Err(RpcError::TooManyLogs { max, from, last }.into()),
+        Some((last, Limit::Work)) => Err(work::too_much("the work limit", from, last)),
+        // With half of the blocks, the next attempt also succeeds on a busier machine.
+        Some((last, Limit::Time)) => {
+            Err(work::too_much("the time limit", from, from.midpoint(last)))
+        }
     }
 }
 
-fn logs(call: &Call, (filter,): (LogFilter,)) -> Result<Vec<rpc::Log>, RpcError> {
+/// Asks the node of the chain that this one continues for its part of the logs in `range`.
+pub(super) fn before_fork(
+    view: &ChainView,
+    filter: &LogFilter,
+    range: RangeInclusive<u64>,
+) -> Result<Vec<rpc::Log>, RpcError> {
+    let Some(fork) = view.fork() else { return Ok(Vec::new()) };
+    let (from, to) = (*range.start(), view.first_block().min(*range.end()));
+    if from > to {
+        return Ok(Vec::new());
+    }
+    let LogQuery { addresses, topics } = &filter.query;
+    let positions = topics.iter().rposition(|it| !it.is_empty()).map_or(0, |last| last + 1);
+    let topics: Vec<_> =
+        topics[..positions].iter().map(|it| (!it.is_empty()).then_some(it)).collect();
+    let (from, to) = (BlockNumberOrTag::Number(from), BlockNumberOrTag::Number(to));
+    let params = serde_json::json!([{ "fromBlock": from, "toBlock": to, "address": addresses, "topics": topics }]);
+    serde_json::from_value(fork.state().forward("eth_getLogs", params)?)
+        .map_err(RpcError::Serialize)
+}
+
+fn logs(call: &Call, (filter,): (LogFilter,)) -> Result<Vec<rpc::Log>, Fault> {
     all(call, &filter)
 }
 

@@ -1,17 +1,17 @@
 //! The methods of the block explorer Otterscan, level 8 of its interface.
 
-use std::cmp::Reverse;
+mod anvil;
+mod receipts;
+mod search;
 
-use alloy_consensus::{Transaction as _, TxReceipt as _};
 use alloy_eips::{BlockId, BlockNumberOrTag};
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_rpc_types_eth::{self as rpc, BlockTransactions};
 use alloy_rpc_types_trace::{
     geth::{CallConfig, CallFrame, GethDebugTracingOptions, GethTrace},
     otterscan::{
-        BlockDetails, ContractCreator, InternalIssuance, InternalOperation, OperationType,
-        OtsBlock, OtsBlockTransactions, OtsReceipt, OtsTransactionReceipt,
-        TransactionsWithReceipts,
+        BlockDetails, InternalIssuance, InternalOperation, OperationType, OtsBlock,
+        OtsBlockTransactions,
     },
 };
 use serde_json::{Value, json};
@@ -19,18 +19,15 @@ use warpline_calls::{InspectOptions, TracerOutput};
 use warpline_primitives::StateSource as _;
 
 use super::{
-    Registry, RpcError,
+    Fault, Registry, RpcError,
     args::{Argument, ArgumentError, Quantity},
     blocks::{self, NumberOrTag, RpcBlock, find},
     context::Call,
     execution::Parent,
-    parity::{frames_of, rewards},
-    transactions::{self, Mined, RpcTransaction, find_for_trace, receipts_of, rpc_receipts},
+    parity::rewards,
+    transactions::{RpcTransaction, find_for_trace, receipts_of, rpc_receipts},
 };
-use crate::{ChainView, chain::BlockParts};
-
-/// Transactions on one page of a search, at most.
-const MAX_PAGE: usize = 1_000;
+use receipts::with_receipts;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -42,13 +39,11 @@ pub(super) fn register(methods: &mut Registry) {
         .heavy("ots_getInternalOperations", internal_operations)
         .heavy("ots_getTransactionError", transaction_error)
         .heavy("ots_traceTransaction", trace)
-        .heavy("ots_searchTransactionsBefore", search_before)
-        .heavy("ots_searchTransactionsAfter", search_after)
-        .heavy("ots_getTransactionBySenderAndNonce", by_sender_and_nonce)
-        .heavy("ots_getContractCreator", creator)
-        .light("erigon_getHeaderByNumber", |call, (block,): (Block,)| {
-            blocks::header_by_number(call, (NumberOrTag(block.0),))
-        });
+        .heavy("ots_searchTransactionsBefore", search::before)
+        .heavy("ots_searchTransactionsAfter", search::after)
+        .heavy("ots_getTransactionBySenderAndNonce", search::by_sender_and_nonce)
+        .heavy("ots_getContractCreator", search::creator)
+        .light("erigon_getHeaderByNumber", header);
 }
 
 /// A block as Otterscan names it: by a JSON number, or as in other methods.
@@ -64,9 +59,19 @@ impl Argument for Block {
     }
 }
 
-fn has_code(call: &Call, (address, block): (Address, Block)) -> Result<bool, RpcError> {
+/// Returns the header of a block. anvil returns the block with the hashes of its transactions.
+fn header(call: &Call, (Block(id),): (Block,)) -> Result<Value, RpcError> {
+    if !anvil::is_followed(call) {
+        return Ok(json!(blocks::header_by_number(call, (NumberOrTag(id),))?));
+    }
     let view = call.view();
-    let number = blocks::resolve(&view, Some(block.0.into()))?;
+    let block = find(&view, id.into())?.map(|number| blocks::block(&view, number)).transpose()?;
+    Ok(json!(block.map(|block| blocks::rpc_block(&block, false))))
+}
+
+fn has_code(call: &Call, (address, block): (Address, Option<Block>)) -> Result<bool, RpcError> {
+    let view = call.view();
+    let number = blocks::resolve(&view, block.map(|block| block.0.into()))?;
     let account = view.state_at(number)?.account(address)?;
     Ok(account.is_some_and(|account| account.has_code()))
 }
@@ -74,15 +79,15 @@ fn has_code(call: &Call, (address, block): (Address, Block)) -> Result<bool, Rpc
 fn block_details(
     call: &Call,
     (block,): (Block,),
-) -> Result<Option<BlockDetails<rpc::Header>>, RpcError> {
-    details(call, block.0.into())
+) -> Result<Option<BlockDetails<rpc::Header>>, Fault> {
+    anvil::known_block(call, details(call, block.0.into())?)
 }
 
 fn block_details_by_hash(
     call: &Call,
     (hash,): (B256,),
-) -> Result<Option<BlockDetails<rpc::Header>>, RpcError> {
-    details(call, hash.into())
+) -> Result<Option<BlockDetails<rpc::Header>>, Fault> {
+    anvil::known_block(call, details(call, hash.into())?)
 }
 
 fn details(call: &Call, id: BlockId) -> Result<Option<BlockDetails<rpc::Header>>, RpcError> {
@@ -102,48 +107,24 @@ fn details(call: &Call, id: BlockId) -> Result<Option<BlockDetails<rpc::Header>>
     Ok(Some(BlockDetails::new(block, issuance, fees.iter().map(fee).sum())))
 }
 
-/// Reads the transactions at `indices` of a block, with their receipts.
-fn with_receipts(
-    call: &Call,
-    block: &BlockParts<'_>,
-    indices: impl Iterator<Item = usize>,
-    time: Option<u64>,
-) -> Result<Vec<(RpcTransaction, OtsTransactionReceipt)>, RpcError> {
-    let rules = call.context().rules().rules_for(&block.header().header);
-    let read = |index| {
-        let mined = Mined::read(block, index)?;
-        let receipt = with_time(mined.read_receipt(&rules, block)?, time);
-        Ok((mined.into_rpc(), receipt))
-    };
-    indices.map(read).collect()
-}
-
-/// A receipt as Otterscan reads it. Lists of transactions do not need the logs.
-fn with_time(receipt: rpc::TransactionReceipt, time: Option<u64>) -> OtsTransactionReceipt {
-    let receipt = receipt.map_inner(|inner| OtsReceipt {
-        status: inner.status(),
-        cumulative_gas_used: inner.cumulative_gas_used(),
-        logs: time.map(|_| Vec::new()),
-        logs_bloom: time.map(|_| inner.bloom()),
-        r#type: inner.tx_type() as u8,
-    });
-    OtsTransactionReceipt { receipt, timestamp: time }
-}
-
-/// Returns a page of a block's transactions. The last ones are on page 0.
+/// Returns a page of a block's transactions. The last ones are on page 0, and in anvil the first ones.
 fn block_transactions(
     call: &Call,
     (id, Quantity(page), Quantity(size)): (Block, Quantity, Quantity),
-) -> Result<Option<OtsBlockTransactions<RpcTransaction, rpc::Header>>, RpcError> {
+) -> Result<Option<OtsBlockTransactions<RpcTransaction, rpc::Header>>, Fault> {
     let view = call.view();
-    let Some(number) = find(&view, id.0.into())? else { return Ok(None) };
+    let Some(number) = find(&view, id.0.into())? else { return anvil::known_block(call, None) };
     let block = blocks::parts(&view, number)?;
     let count = block.transaction_count();
     let skipped = usize::try_from(page.saturating_mul(size)).unwrap_or(usize::MAX);
     let end = count.saturating_sub(skipped);
     let start = end.saturating_sub(usize::try_from(size).unwrap_or(usize::MAX));
-    let (transactions, receipts) =
-        with_receipts(call, &block, start..end, None)?.into_iter().unzip();
+    let (indices, count) = match anvil::is_followed(call) {
+        true => (count - end..count - start, end - start),
+        false => (start..end, count),
+    };
+    let time = call.node.dev().is_ok().then(|| block.header().header.timestamp);
+    let (transactions, receipts) = with_receipts(call, &block, indices, time)?.into_iter().unzip();
     let mut full = blocks::rpc_block(&block.without_transactions()?, true);
     full.header.size = Some(U256::from(block.encoded_len()?));
     full.transactions = BlockTransactions::Full(transactions);
@@ -181,7 +162,10 @@ fn visit_all(root: &CallFrame, mut visit: impl FnMut(&CallFrame, usize)) {
 fn internal_operations(
     call: &Call,
     (hash,): (B256,),
-) -> Result<Option<Vec<InternalOperation>>, RpcError> {
+) -> Result<Option<Vec<InternalOperation>>, Fault> {
+    if anvil::is_followed(call) {
+        return anvil::internal_operations(call, hash).map(Some);
+    }
     let Some(root) = frame(call, hash)? else { return Ok(None) };
     let mut operations = Vec::new();
     visit_all(&root, |frame, depth| {
@@ -205,10 +189,13 @@ fn internal_operations(
 fn transaction_error(call: &Call, (hash,): (B256,)) -> Result<Option<Bytes>, RpcError> {
     let output =
         |root: CallFrame| root.error.is_some().then_some(root.output).flatten().unwrap_or_default();
-    Ok(frame(call, hash)?.map(output))
+    Ok(frame(call, hash)?.map(output).or_else(|| anvil::is_followed(call).then(Bytes::new)))
 }
 
 fn trace(call: &Call, (hash,): (B256,)) -> Result<Option<Vec<Value>>, RpcError> {
+    if anvil::is_followed(call) {
+        return Ok(Some(anvil::trace(call, hash)?.iter().map(|entry| json!(entry)).collect()));
+    }
     let Some(root) = frame(call, hash)? else { return Ok(None) };
     let mut entries = Vec::new();
     visit_all(&root, |frame, depth| {
@@ -223,113 +210,4 @@ fn trace(call: &Call, (hash,): (B256,)) -> Result<Option<Vec<Value>>, RpcError> 
         }));
     });
     Ok(Some(entries))
-}
-
-type Found = TransactionsWithReceipts<RpcTransaction>;
-
-/// The address, a block, and the size of the page.
-type Search = (Address, Quantity, Quantity);
-
-/// Returns transactions of an address before a block, the newest first. Block 0 stands for the end of the
-/// chain.
-fn search_before(
-    call: &Call,
-    (address, Quantity(before), Quantity(size)): Search,
-) -> Result<Found, RpcError> {
-    let view = call.view();
-    let (first, head) = (view.first_block(), view.head().header.number);
-    let last = if before == 0 { head } else { head.min(before - 1) };
-    let (mut found, reached_end) = search(call, &view, address, (first..=last).rev(), size)?;
-    found.first_page = before == 0 || before > head;
-    found.last_page = reached_end;
-    Ok(found)
-}
-
-/// Returns transactions of an address after a block, the newest first.
-fn search_after(
-    call: &Call,
-    (address, Quantity(after), Quantity(size)): Search,
-) -> Result<Found, RpcError> {
-    let view = call.view();
-    let first = if after == 0 { 0 } else { after.saturating_add(1) }.max(view.first_block());
-    let blocks = first..=view.head().header.number;
-    let (mut found, reached_end) = search(call, &view, address, blocks, size)?;
-    found.first_page = reached_end;
-    found.last_page = after == 0;
-    Ok(found)
-}
-
-/// Searches the blocks `numbers`, in this order, for transactions that the address has sent or received,
-/// or that have created it. A page can be longer than `size`, because it never splits a
-/// block. Also returns whether all blocks were searched.
-fn search(
-    call: &Call,
-    view: &ChainView,
-    address: Address,
-    numbers: impl Iterator<Item = u64>,
-    size: u64,
-) -> Result<(Found, bool), RpcError> {
-    let size = usize::try_from(size).unwrap_or(MAX_PAGE).min(MAX_PAGE);
-    let (mut pages, mut count, mut reached_end) = (Vec::new(), 0, true);
-    for number in numbers {
-        if count >= size {
-            reached_end = false;
-            break;
-        }
-        call.deadline.check()?;
-        let block = blocks::block(view, number)?;
-        let is_of = |index: usize| {
-            let transaction = &block.transactions[index];
-            let sender = transaction.signer();
-            let creates = || transaction.is_create().then(|| sender.create(transaction.nonce()));
-            sender == address || transaction.to().or_else(creates) == Some(address)
-        };
-        let indices: Vec<_> = (0..block.transactions.len()).filter(|index| is_of(*index)).collect();
-        if indices.is_empty() {
-            continue;
-        }
-        count += indices.len();
-        let (parts, time) = (blocks::parts(view, number)?, Some(block.header.timestamp));
-        let page = with_receipts(call, &parts, indices.into_iter().rev(), time)?;
-        pages.push((number, page));
-    }
-    pages.sort_unstable_by_key(|(number, _)| Reverse(*number));
-    let (txs, receipts) = pages.into_iter().flat_map(|(_, page)| page).unzip();
-    Ok((Found { txs, receipts, first_page: false, last_page: false }, reached_end))
-}
-
-fn by_sender_and_nonce(
-    call: &Call,
-    (sender, nonce): (Address, Quantity),
-) -> Result<Option<B256>, RpcError> {
-    let found = transactions::by_sender_and_nonce(call, (sender, nonce))?;
-    Ok(found.map(|transaction| *transaction.inner.tx_hash()))
-}
-
-/// Finds the transaction that has created a contract. `None` if the contract does not exist, or was there
-/// before the earliest available state.
-fn creator(call: &Call, (address,): (Address,)) -> Result<Option<ContractCreator>, RpcError> {
-    let view = call.view();
-    let exists = |number| {
-        let account = view.state_at(number)?.until(call.deadline.at()).account(address)?;
-        Ok::<_, RpcError>(account.is_some_and(|account| account.has_code()))
-    };
-    let earliest = view.earliest_state().max(view.first_block());
-    let (mut first, mut last) = (earliest, view.head().header.number);
-    if !exists(last)? || exists(first)? {
-        return Ok(None);
-    }
-    while first < last {
-        let middle = first.midpoint(last);
-        if exists(middle)? { last = middle } else { first = middle + 1 }
-    }
-    let created = frames_of(call, &view, first)?
-        .into_iter()
-        .find(|frame| frame["type"] == "create" && frame["result"]["address"] == json!(address));
-    let creator = created.and_then(|frame| {
-        let hash = serde_json::from_value(frame["transactionHash"].clone()).ok()?;
-        let creator = serde_json::from_value(frame["action"]["from"].clone()).ok()?;
-        Some(ContractCreator { hash, creator })
-    });
-    Ok(creator)
 }

@@ -70,11 +70,17 @@ impl Position {
 
     /// Returns the position at the head.
     pub(super) fn at_head(call: &Call) -> Result<Self, RpcError> {
+        Self::before(call, u64::MAX)
+    }
+
+    /// Returns the position before block `number`, or the nearest one that the chain has.
+    pub(super) fn before(call: &Call, number: u64) -> Result<Self, RpcError> {
         // Read before the view is opened: a later loss may concern the head of this view.
         let losses = call.node.removed_blocks.losses();
         let view = call.view();
-        let head = view.head();
-        Ok(Self::new(BlockRef { number: head.header.number, hash: head.hash }, losses))
+        let number = number.saturating_sub(1).clamp(view.first_block(), view.head().header.number);
+        let hash = view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
+        Ok(Self::new(BlockRef { number, hash }, losses))
     }
 
     /// Returns the last block after `event`, or `None` if the event does not start at this
@@ -247,10 +253,11 @@ pub(super) fn new_logs(
     }
     let last = way.last_block(limits);
     let max_logs = limits.logs - changes.len();
-    let found = logs::search(call, &way.view, filter, way.common.number + 1..=last, max_logs)?;
-    let is_covered = |log: &rpc::Log| log.block_number.is_none_or(|number| filter.covers(number));
-    changes.extend(found.logs.into_iter().filter(is_covered));
-    let number = found.stopped_after.unwrap_or(last);
+    let bounds = filter.bounds();
+    let range = (way.common.number + 1).max(*bounds.start())..=last.min(*bounds.end());
+    let found = logs::search(call, &way.view, filter, range, max_logs)?;
+    changes.extend(found.logs);
+    let number = found.stopped_after.map_or(last, |(number, _)| number);
     let hash = way.view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
     Ok(Report { changes, position: Position::new(BlockRef { number, hash }, way.losses) })
 }

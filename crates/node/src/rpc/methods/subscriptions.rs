@@ -35,6 +35,8 @@ use crate::{Sequencer, event::ChainEvent, metrics, rpc::transport::FlowControl};
 
 /// Changes that are read at a time. They stay in memory until the client reads them.
 const REPORT_LIMITS: ReportLimits = ReportLimits { blocks: 256, logs: 1000 };
+/// A report of logs skips blocks without them, so it needs no limit of blocks.
+const LOG_LIMITS: ReportLimits = ReportLimits { blocks: u64::MAX, ..REPORT_LIMITS };
 /// The time between two checks whether a sync has started or ended.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -187,7 +189,7 @@ impl Topic {
                 Ok(Report { changes: to_json(headers)?, position: report.position })
             }
             Self::Logs(filter) => {
-                let report = position::new_logs(call, position, filter.filter(), REPORT_LIMITS)?;
+                let report = position::new_logs(call, position, filter.filter(), LOG_LIMITS)?;
                 Ok(Report { changes: to_json(report.changes)?, position: report.position })
             }
         }

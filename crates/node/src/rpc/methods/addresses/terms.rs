@@ -1,0 +1,208 @@
+//! The entries of a block in the index of addresses.
+//!
+//! The calls within a transaction are known only from its trace. A block needs none if the code of its recipients
+//! cannot make calls. If a block cannot be executed again, its transactions still have senders and recipients.
+
+use std::sync::Arc;
+
+use alloy_consensus::Transaction as _;
+use alloy_primitives::{Address, map::B256Map};
+use alloy_rpc_types_trace::{
+    common::TraceResult,
+    geth::{CallConfig, CallFrame, GethDebugTracingOptions, GethTrace},
+};
+use warpline_calls::{InspectOptions, TracerOutput};
+use warpline_primitives::{RecoveredBlock, StateSource as _};
+use warpline_storage::{AddressTerm, TransactionPlace};
+
+use super::super::{RpcError, context::Call, execution::Parent};
+use crate::{
+    ChainView,
+    metrics::{self, SearchWork},
+};
+
+/// The term of the transaction of `sender` with this nonce. 255 others share it.
+pub(in super::super) const fn sender_term(sender: Address, nonce: u64) -> AddressTerm {
+    AddressTerm::Sender(sender, nonce >> 8)
+}
+
+/// Collects the entries of blocks.
+#[derive(Debug, Default)]
+pub(super) struct Collector {
+    pub(super) entries: Vec<(AddressTerm, TransactionPlace)>,
+    /// The results of [`can_call`], by the hash of the code.
+    codes: B256Map<bool>,
+}
+
+impl Collector {
+    pub(super) fn add(
+        &mut self,
+        call: &Call,
+        view: &Arc<ChainView>,
+        block: &RecoveredBlock,
+    ) -> Result<(), RpcError> {
+        let traced = match self.inner_terms(call, view, block) {
+            Ok(traced) => Some(traced),
+            Err(RpcError::Pruned { .. } | RpcError::UnknownBlock(_)) => None,
+            Err(error @ (RpcError::Call(_) | RpcError::Trace(_))) => {
+                let number = block.header.number;
+                tracing::warn!(number, %error, "searches will miss the inner calls of a block");
+                None
+            }
+            Err(error) => return Err(error),
+        };
+        for (index, transaction) in block.transactions.iter().enumerate() {
+            let (from, nonce) = (transaction.signer(), transaction.nonce());
+            let to = transaction.to().unwrap_or_else(|| from.create(nonce));
+            let outer = [
+                AddressTerm::Any,
+                sender_term(from, nonce),
+                AddressTerm::From(from),
+                AddressTerm::To(to),
+                AddressTerm::Pair(from, to),
+            ];
+            let inner = match &traced {
+                Some(traced) => traced.get(index).map_or(&[][..], Vec::as_slice),
+                None if transaction.is_create() => {
+                    &[AddressTerm::Untraced, AddressTerm::Created(to)]
+                }
+                None => &[AddressTerm::Untraced],
+            };
+            let place = TransactionPlace { block: block.header.number, index };
+            self.entries.extend(outer.iter().chain(inner).map(|term| (*term, place)));
+        }
+        metrics::searched(SearchWork::IndexedBlocks, 1);
+        Ok(())
+    }
+
+    /// The terms of the calls within each transaction. Empty if no transaction can make calls.
+    fn inner_terms(
+        &mut self,
+        call: &Call,
+        view: &Arc<ChainView>,
+        block: &RecoveredBlock,
+    ) -> Result<Vec<Vec<AddressTerm>>, RpcError> {
+        if !self.can_call(view, block)? {
+            return Ok(Vec::new());
+        }
+        metrics::searched(SearchWork::ExecutedBlocks, 1);
+        let Parent { state, engine, .. } = Parent::of(call, view, &block.header)?;
+        let tracer = GethDebugTracingOptions::call_tracer(CallConfig::default());
+        let (deadline, memory) = (Some(call.deadline.at()), Some(&call.node.trace_memory));
+        let limits = InspectOptions { deadline, cancellation: None, memory };
+        // `trace_block_with` executes each transaction twice.
+        let traced = if block.transactions.len() == 1 {
+            warpline_calls::trace_transaction(&engine, block, &state, 0, &tracer, limits)
+                .map(|trace| vec![terms_of(&trace)])
+        } else {
+            warpline_calls::trace_block_with(
+                &engine,
+                block,
+                &state,
+                &tracer,
+                limits,
+                |_, traced| match traced {
+                    TraceResult::Success { result, .. } => terms_of(&result),
+                    TraceResult::Error { .. } => vec![AddressTerm::Untraced],
+                },
+            )
+        };
+        traced.map_err(|error| RpcError::of_trace(error, call.deadline))
+    }
+
+    /// Whether a transaction of `block` may run code that makes calls. If none can, none changes any code, so
+    /// the code before the block decides for all of them.
+    fn can_call(
+        &mut self,
+        view: &Arc<ChainView>,
+        block: &RecoveredBlock,
+    ) -> Result<bool, RpcError> {
+        let state = view.state_at(block.header.number.saturating_sub(1))?;
+        for transaction in &block.transactions {
+            let to = transaction.to().filter(|_| transaction.authorization_list().is_none());
+            let Some(to) = to else { return Ok(true) };
+            let Some(account) = state.account(to)?.filter(|it| it.has_code()) else { continue };
+            let calls = match self.codes.get(&account.code_hash) {
+                Some(calls) => *calls,
+                None => can_call(&state.code(account.code_hash)?),
+            };
+            self.codes.insert(account.code_hash, calls);
+            if calls {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+}
+
+/// Whether `code` is a delegation (EIP-7702), or may reach an instruction that starts a frame.
+fn can_call(code: &[u8]) -> bool {
+    let (mut at, mut is_reachable) = (0, true);
+    while let Some(&opcode) = code.get(at) {
+        match opcode {
+            0xef if at == 0 => return true,
+            // CREATE, CALL, CALLCODE, DELEGATECALL, CREATE2, STATICCALL, SELFDESTRUCT
+            0xf0..=0xf2 | 0xf4 | 0xf5 | 0xfa | 0xff if is_reachable => return true,
+            // STOP, JUMP, RETURN, REVERT, INVALID: Solidity puts data after these.
+            0x00 | 0x56 | 0xf3 | 0xfd | 0xfe => is_reachable = false,
+            // JUMPDEST. The instructions of EIP-8024 have an operand, which may look like STOP.
+            0x5b => is_reachable = true,
+            0xe6..=0xe8 if is_reachable => return true,
+            // PUSH1 to PUSH32
+            0x60..=0x7f => at += usize::from(opcode - 0x5f),
+            _ => {}
+        }
+        at += 1;
+    }
+    false
+}
+
+fn terms_of(trace: &TracerOutput) -> Vec<AddressTerm> {
+    let TracerOutput::Geth(GethTrace::CallTracer(root)) = trace else {
+        return vec![AddressTerm::Untraced];
+    };
+    let mut terms = Vec::new();
+    let mut open: Vec<(&CallFrame, bool)> = vec![(root, true)];
+    while let Some((frame, is_kept)) = open.pop() {
+        let is_kept = is_kept && frame.error.is_none();
+        open.extend(frame.calls.iter().map(|call| (call, is_kept)));
+        let is_inner = !std::ptr::eq(frame, root);
+        terms.extend(is_inner.then_some(AddressTerm::From(frame.from)));
+        let Some(to) = frame.to else { continue };
+        if is_kept && frame.typ.starts_with("CREATE") {
+            terms.push(AddressTerm::Created(to));
+        }
+        if is_inner {
+            let is_heir = frame.typ == "SELFDESTRUCT";
+            terms.push(if is_heir { AddressTerm::Heir(to) } else { AddressTerm::To(to) });
+            terms.push(AddressTerm::Pair(frame.from, to));
+        }
+    }
+    terms.sort_unstable();
+    terms.dedup();
+    terms
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_primitives::hex;
+
+    use super::*;
+
+    #[test]
+    fn only_reachable_instructions_can_call() {
+        for (code, calls) in [
+            ("5f5fa000", false),
+            ("60f1", false),
+            ("5ffef1ff", false),
+            ("00605bf1", false),
+            ("5ff1", true),
+            ("005bfa", true),
+            ("5f5f57f4", true),
+            ("e600f1", true),
+            ("ef0100", true),
+        ] {
+            assert_eq!(can_call(&hex::decode(code).unwrap()), calls, "{code}");
+        }
+    }
+}

@@ -1,0 +1,229 @@
+//! Otterscan's searches for the transactions of an address.
+
+use std::{ops::RangeInclusive, sync::Arc};
+
+use alloy_consensus::Transaction as _;
+use alloy_primitives::{Address, B256};
+use alloy_rpc_types_trace::otterscan::{ContractCreator, TransactionsWithReceipts};
+use serde_json::json;
+use warpline_primitives::StateSource as _;
+use warpline_storage::AddressTerm;
+
+use super::{
+    super::{
+        Fault, RpcError,
+        addresses::{Order, Search, sender_term},
+        args::Quantity,
+        blocks,
+        context::Call,
+        parity::frames_of,
+        transactions::{self, RpcTransaction},
+        work,
+    },
+    anvil,
+    receipts::with_receipts,
+};
+use crate::{
+    ChainView,
+    metrics::{self, SearchWork},
+};
+
+/// Transactions on one page of a search, at most.
+const MAX_PAGE: usize = 1_000;
+
+type Found = TransactionsWithReceipts<RpcTransaction>;
+
+/// The address, a block, and the size of the page.
+type Query = (Address, Quantity, Quantity);
+
+/// Returns transactions of an address before a block, the newest first. Block 0 stands for the end of the
+/// chain.
+pub(super) fn before(
+    call: &Call,
+    (address, Quantity(before), Quantity(size)): Query,
+) -> Result<Found, Fault> {
+    let view = call.view();
+    let (first, head) = (view.first_block() + 1, view.head().header.number);
+    let last = if before == 0 { head } else { head.min(before - 1) };
+    let page = |call: &Call| page(call, &view, address, (first..=last, Order::NewestFirst), size);
+    let (mut found, reached_end) = work::indexing(call, page)?;
+    found.first_page = before == 0 || before > head;
+    found.last_page = reached_end && !(anvil::is_followed(call) && first > last);
+    Ok(found)
+}
+
+/// Returns transactions of an address after a block, the newest first.
+pub(super) fn after(
+    call: &Call,
+    (address, Quantity(after), Quantity(size)): Query,
+) -> Result<Found, Fault> {
+    let view = call.view();
+    let (first, head) =
+        (after.max(view.first_block()).saturating_add(1), view.head().header.number);
+    let page = |call: &Call| page(call, &view, address, (first..=head, Order::OldestFirst), size);
+    let (mut found, reached_end) = work::indexing(call, page)?;
+    found.first_page = reached_end;
+    found.last_page = after == 0;
+    if anvil::is_followed(call) {
+        found.first_page |= first >= head;
+        found.last_page = after <= view.first_block() && first <= head;
+    }
+    Ok(found)
+}
+
+/// Finds the next transactions in which the address makes or gets a call. A page can be longer than `size`, because
+/// it never splits a block. Also returns whether all blocks were searched.
+fn page(
+    call: &Call,
+    view: &Arc<ChainView>,
+    address: Address,
+    (range, order): (RangeInclusive<u64>, Order),
+    size: u64,
+) -> Result<(Found, bool), RpcError> {
+    let size = usize::try_from(size).unwrap_or(MAX_PAGE).min(MAX_PAGE);
+    let follows_anvil = anvil::is_followed(call);
+    let mut terms = vec![AddressTerm::From(address), AddressTerm::To(address)];
+    terms.extend((!follows_anvil).then_some(AddressTerm::Heir(address)));
+    let end = *if order == Order::OldestFirst { range.end() } else { range.start() };
+    let (mut pages, mut count, mut reached_end) = (Vec::new(), 0, range.is_empty());
+    let mut search = Search::new(call, view, terms, range, order);
+    while count < size && !reached_end {
+        let hit = search.next_hit()?;
+        reached_end = hit.as_ref().is_none_or(|(number, _)| *number == end);
+        let Some((number, mut indices)) = hit else { break };
+        count += indices.len();
+        // In this direction, anvil lists the transactions of a block oldest first.
+        if !follows_anvil || order == Order::NewestFirst {
+            indices.reverse();
+        }
+        metrics::searched(SearchWork::ReadBlocks, 1);
+        let block = blocks::parts(view, number)?;
+        let time = Some(block.header().header.timestamp);
+        pages.push(with_receipts(call, &block, indices.into_iter(), time)?);
+    }
+    if order == Order::OldestFirst {
+        pages.reverse();
+    }
+    let (txs, receipts) = pages.into_iter().flatten().unzip();
+    Ok((Found { txs, receipts, first_page: false, last_page: false }, reached_end))
+}
+
+/// Whether the states of the blocks may not show what the transactions did: some are pruned, or clients have
+/// edited accounts.
+fn needs_index(call: &Call, view: &ChainView) -> bool {
+    call.node.dev().is_ok() || view.earliest_state() > view.first_block()
+}
+
+fn newest_with<'c>(call: &'c Call, view: &'c Arc<ChainView>, term: AddressTerm) -> Search<'c> {
+    Search::new(call, view, vec![term], 0..=u64::MAX, Order::NewestFirst)
+}
+
+pub(super) fn by_sender_and_nonce(
+    call: &Call,
+    (sender, Quantity(nonce)): (Address, Quantity),
+) -> Result<Option<B256>, Fault> {
+    let view = call.view();
+    let found = match transactions::by_sender_and_nonce(call, (sender, Quantity(nonce))) {
+        Err(RpcError::Pruned { .. }) => None,
+        found => found?.filter(|it| it.block_number.is_some() || !anvil::is_followed(call)),
+    };
+    if found.is_some() || !needs_index(call, &view) {
+        return Ok(found.map(|transaction| *transaction.inner.tx_hash()));
+    }
+    work::indexing(call, |call| {
+        let mut search = newest_with(call, &view, sender_term(sender, nonce));
+        while let Some((number, _)) = search.next_hit()? {
+            call.deadline.check()?;
+            metrics::searched(SearchWork::ReadBlocks, 1);
+            let block = blocks::parts(&view, number)?;
+            if let Some(index) = block.index_of_nonce(sender, nonce)? {
+                return Ok(block.transaction(index)?.map(|it| *it.tx_hash()));
+            }
+        }
+        Ok(None)
+    })
+}
+
+/// Finds the transaction that has created a contract. `None` if no transaction has. Only a development node finds
+/// contracts that no longer exist.
+pub(super) fn creator(
+    call: &Call,
+    (address,): (Address,),
+) -> Result<Option<ContractCreator>, Fault> {
+    let (view, is_dev) = (call.view(), call.node.dev().is_ok());
+    let exists = view.state().account(address)?.is_some_and(|account| account.has_code());
+    // Before Cancun an address can get a second contract (EIP-6780), and anvil names the last creation.
+    let is_unique = view.head().header.parent_beacon_block_root.is_some();
+    if exists
+        && (is_unique || !is_dev)
+        && let Some(number) = first_with_code(call, &view, address)?
+        && let Some(creator) = creator_in(call, &view, number, address)?
+    {
+        return Ok(Some(creator));
+    }
+    if !needs_index(call, &view) || !exists && !is_dev {
+        return Ok(None);
+    }
+    work::indexing(call, |call| {
+        let hit = newest_with(call, &view, AddressTerm::Created(address)).next_hit()?;
+        let Some((number, indices)) = hit else { return Ok(None) };
+        let block = blocks::parts(&view, number)?;
+        let transaction = indices.last().map(|index| block.transaction(*index)).transpose()?;
+        match transaction.flatten() {
+            // This needs no state.
+            Some(it) if it.signer().create(it.nonce()) == address => {
+                Ok(Some(ContractCreator { hash: *it.tx_hash(), creator: it.signer() }))
+            }
+            _ => creator_in(call, &view, number, address),
+        }
+    })
+}
+
+/// Bisects the states for the block that has given the address its code. `None` if that state is not available.
+fn first_with_code(
+    call: &Call,
+    view: &Arc<ChainView>,
+    address: Address,
+) -> Result<Option<u64>, RpcError> {
+    let has_code = |number| {
+        metrics::searched(SearchWork::Lookups, 1);
+        let account = view.state_at(number)?.until(call.deadline.at()).account(address)?;
+        Ok::<_, RpcError>(account.is_some_and(|account| account.has_code()))
+    };
+    let bisect = || {
+        let earliest = view.earliest_state().max(view.first_block());
+        let (mut first, mut last) = (earliest, view.head().header.number);
+        if has_code(first)? {
+            return Ok(None);
+        }
+        while first < last {
+            let middle = first.midpoint(last);
+            if has_code(middle)? { last = middle } else { first = middle + 1 }
+        }
+        Ok(Some(first))
+    };
+    bisect().or_else(|error| match error {
+        RpcError::Pruned { .. } => Ok(None),
+        error => Err(error),
+    })
+}
+
+/// Finds the last creation of a contract in block `number`.
+fn creator_in(
+    call: &Call,
+    view: &Arc<ChainView>,
+    number: u64,
+    address: Address,
+) -> Result<Option<ContractCreator>, RpcError> {
+    let address = json!(address);
+    let created = frames_of(call, view, number)?.into_iter().rfind(|frame| {
+        frame["type"] == "create"
+            && frame["result"]["address"] == address
+            && frame["error"].is_null()
+    });
+    Ok(created.and_then(|frame| {
+        let hash = serde_json::from_value(frame["transactionHash"].clone()).ok()?;
+        let creator = serde_json::from_value(frame["action"]["from"].clone()).ok()?;
+        Some(ContractCreator { hash, creator })
+    }))
+}

@@ -1,0 +1,270 @@
+//! `trace_filter`: executes only those blocks that have matching frames.
+
+use std::{ops::RangeInclusive, sync::Arc};
+
+use alloy_eips::BlockNumberOrTag;
+use alloy_primitives::{Address, U256};
+use serde::Deserialize;
+use serde_json::{
+    Value,
+    value::{RawValue, to_raw_value},
+};
+use warpline_storage::AddressTerm;
+
+use super::{
+    super::{
+        Fault, RpcError,
+        addresses::{Order, Search, with_transactions},
+        args::{Argument, ArgumentError},
+        blocks::{self, resolve},
+        context::Call,
+        work,
+    },
+    frames::{frames_of, rewards},
+};
+use crate::ChainView;
+
+/// Upper bound on the blocks that one query executes.
+const MAX_BLOCKS: usize = 20_000;
+/// Upper bound on the pairs of addresses that a query looks up. With more, it looks up the callers.
+const MAX_PAIRS: usize = 4096;
+
+/// Which frames `trace_filter` returns.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(super) struct Filter {
+    from_block: Option<End>,
+    to_block: Option<End>,
+    from_address: Option<Vec<Address>>,
+    to_address: Option<Vec<Address>>,
+    mode: Mode,
+    after: Option<U256>,
+    count: Option<U256>,
+}
+
+/// An end of the range.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(untagged, expecting = "a block number or a tag")]
+enum End {
+    Number(u64),
+    Named(BlockNumberOrTag),
+}
+
+/// Whether a frame must match one of the two lists of addresses, or both.
+#[derive(Clone, Copy, Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+enum Mode {
+    #[default]
+    Union,
+    Intersection,
+}
+
+impl Argument for Filter {
+    fn parse(json: &str) -> Result<Self, ArgumentError> {
+        let mut filter: Self = serde_json::from_str(json)?;
+        for list in [&mut filter.from_address, &mut filter.to_address].into_iter().flatten() {
+            list.sort_unstable();
+            list.dedup();
+        }
+        Ok(filter)
+    }
+}
+
+impl Filter {
+    /// The wanted callers and recipients, sorted. An empty list is no condition.
+    fn lists(&self) -> [&[Address]; 2] {
+        [&self.from_address, &self.to_address].map(|list| list.as_deref().unwrap_or_default())
+    }
+
+    fn matches(&self, frame: &Value) -> bool {
+        let (action, result) = (&frame["action"], &frame["result"]);
+        let found = [
+            [&action["from"], &action["address"], &Value::Null],
+            [&action["to"], &result["address"], &action["refundAddress"]],
+        ];
+        let lists = self.lists().into_iter().zip(found).filter(|(wanted, _)| !wanted.is_empty());
+        let mut matches = lists
+            .map(|(wanted, found)| {
+                let mut found = found.into_iter().filter_map(|value| value.as_str()?.parse().ok());
+                found.any(|address| wanted.binary_search(&address).is_ok())
+            })
+            .peekable();
+        match self.mode {
+            Mode::Union => matches.peek().is_none() || matches.any(|it| it),
+            Mode::Intersection => matches.all(|it| it),
+        }
+    }
+
+    /// Each transaction with a matching frame has one of these terms.
+    fn terms(&self) -> Vec<AddressTerm> {
+        let [from, to] = self.lists();
+        let callers = from.iter().copied().map(AddressTerm::From);
+        let recipients = to.iter().flat_map(|to| [AddressTerm::To(*to), AddressTerm::Heir(*to)]);
+        let pairs = from.iter().flat_map(|from| to.iter().map(|to| AddressTerm::Pair(*from, *to)));
+        let mut terms: Vec<_> = match (self.mode, from.len().saturating_mul(to.len())) {
+            _ if from.is_empty() && to.is_empty() => return vec![AddressTerm::Any],
+            (Mode::Union, _) | (_, 0) => callers.chain(recipients).collect(),
+            (Mode::Intersection, ..=MAX_PAIRS) => pairs.collect(),
+            (Mode::Intersection, _) => callers.collect(),
+        };
+        // Such a block fails the query, whose answer would otherwise lack frames.
+        terms.push(AddressTerm::Untraced);
+        terms
+    }
+
+    /// The blocks of the query. On a development node, as in anvil, they start at block 0 by default, and the
+    /// range may extend beyond the head.
+    fn range(&self, call: &Call, view: &ChainView) -> Result<RangeInclusive<u64>, RpcError> {
+        let is_dev = call.node.dev().is_ok();
+        let number = |end: Option<End>, default| {
+            let tag = match end {
+                None => default,
+                Some(End::Number(number)) => number.into(),
+                Some(End::Named(tag)) => tag,
+            };
+            tag.as_number().filter(|_| is_dev).map_or_else(|| resolve(view, Some(tag.into())), Ok)
+        };
+        let latest = BlockNumberOrTag::Latest;
+        let from = number(self.from_block, if is_dev { 0.into() } else { latest })?;
+        let to = number(self.to_block, latest)?;
+        if is_dev && from > to {
+            return Err(RpcError::ReversedRange { from, to });
+        }
+        // A forked chain has no transactions of its first block.
+        let first = view.first_block() + u64::from(view.fork().is_some());
+        Ok(from.max(first)..=to.min(view.head().header.number))
+    }
+}
+
+pub(super) fn filter(call: &Call, (filter,): (Filter,)) -> Result<Vec<Box<RawValue>>, Fault> {
+    let (call, view) = (&work::with_spare_time(call), call.view());
+    let range = filter.range(call, &view)?;
+    let from = *range.start();
+    let mut skipped: usize = filter.after.unwrap_or_default().saturating_to();
+    let count = filter.count.map_or(usize::MAX, |count| count.saturating_to());
+    let too_many =
+        |next: u64| work::too_much(&format!("{MAX_BLOCKS} blocks to trace"), from, next - 1);
+    let mut blocks = Candidates::new(call, &view, &filter, range);
+    // A query that its count does not end early is refused before it executes anything.
+    if skipped.saturating_add(count) > MAX_BLOCKS
+        && let Some(next) = blocks.look_ahead(MAX_BLOCKS)?
+    {
+        return Err(too_many(next));
+    }
+    let (mut found, mut bytes) = (Vec::new(), 0);
+    let max_bytes = call.limits().response_bytes() as usize;
+    while found.len() < count
+        && let Some(number) = blocks.look_ahead(blocks.taken)?
+    {
+        if blocks.taken == MAX_BLOCKS {
+            return Err(too_many(number));
+        }
+        let frames = match call.deadline.check().and_then(|()| frames_of(call, &view, number)) {
+            // With half of the blocks, the next attempt also succeeds on a busier machine.
+            Err(error) if work::is_late(&error) && blocks.taken > 0 => {
+                return Err(work::too_much("the time limit", from, blocks.known[blocks.taken / 2]));
+            }
+            frames => frames?,
+        };
+        blocks.taken += 1;
+        for frame in frames.iter().filter(|frame| filter.matches(frame)) {
+            if skipped > 0 {
+                skipped -= 1;
+            } else if found.len() < count {
+                let frame = to_raw_value(frame).map_err(RpcError::Serialize)?;
+                bytes += frame.get().len() + 1;
+                found.push(frame);
+            }
+        }
+        match bytes + ENVELOPE_BYTES > max_bytes {
+            true if blocks.taken == 1 => return Err(RpcError::ResponseTooBig { max_bytes }.into()),
+            true => return Err(too_big(max_bytes, from, number - 1)),
+            false => {}
+        }
+    }
+    Ok(found)
+}
+
+/// Room for the members of a response besides its result.
+const ENVELOPE_BYTES: usize = 256;
+
+fn too_big(max_bytes: usize, from: u64, last: u64) -> Fault {
+    let error = RpcError::ResponseTooBig { max_bytes };
+    Fault::new(error.code(), format!("{error}, retry with the range {from}-{last}"))
+}
+
+/// The blocks that may have matching frames, in ascending order.
+struct Candidates<'c> {
+    call: &'c Call,
+    view: &'c Arc<ChainView>,
+    range: RangeInclusive<u64>,
+    /// Finds the blocks in the index. `None` if the query wants all frames of a short range, which is not worth
+    /// an index.
+    search: Option<Search<'c>>,
+    /// Whether the next block may have rewards that the query wants.
+    wants_rewards: bool,
+    known: Vec<u64>,
+    /// How many of `known` the query has executed.
+    taken: usize,
+}
+
+impl<'c> Candidates<'c> {
+    fn new(
+        call: &'c Call,
+        view: &'c Arc<ChainView>,
+        filter: &Filter,
+        range: RangeInclusive<u64>,
+    ) -> Self {
+        let terms = filter.terms();
+        let wants_all = terms == [AddressTerm::Any];
+        let is_short = range.end().saturating_sub(*range.start()) < MAX_BLOCKS as u64;
+        let search = (!wants_all || !is_short)
+            .then(|| Search::new(call, view, terms, range.clone(), Order::OldestFirst));
+        Self { call, view, range, search, wants_rewards: wants_all, known: Vec::new(), taken: 0 }
+    }
+
+    /// Returns the block after the first `count` ones.
+    fn look_ahead(&mut self, count: usize) -> Result<Option<u64>, Fault> {
+        while self.known.len() <= count {
+            let from = *self.range.start();
+            match (self.find_next(), &self.search) {
+                (Ok(Some(number)), _) => self.known.push(number),
+                (Ok(None), _) => return Ok(None),
+                (Err(error), Some(search)) if work::is_late(&error) => {
+                    let last = search.left().start().checked_sub(1).filter(|last| *last >= from);
+                    let limit = "the time limit while the node indexes addresses";
+                    return Err(last.map_or(error.into(), |last| work::too_much(limit, from, last)));
+                }
+                (Err(error), _) => return Err(error.into()),
+            }
+        }
+        Ok(self.known.get(count).copied())
+    }
+
+    fn find_next(&mut self) -> Result<Option<u64>, RpcError> {
+        let first = self.known.last().map_or((*self.range.start()).max(1), |last| last + 1);
+        if first > *self.range.end() {
+            return Ok(None);
+        }
+        // All blocks before the merge have rewards, and no later one.
+        if self.wants_rewards {
+            let block = blocks::parts(self.view, first)?.without_transactions()?;
+            let rules = self.call.context().rules().rules_for(&block.header);
+            if !rewards(&block, &rules).is_empty() {
+                return Ok(Some(first));
+            }
+            self.wants_rewards = false;
+        }
+        let Some(search) = &mut self.search else {
+            return Ok(with_transactions(self.view, first..=*self.range.end())?
+                .next()
+                .transpose()?);
+        };
+        while let Some((number, _)) = search.next_hit()? {
+            if number >= first {
+                return Ok(Some(number));
+            }
+        }
+        Ok(None)
+    }
+}
