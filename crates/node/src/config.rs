@@ -252,7 +252,7 @@ impl Default for RpcLimits {
             max_connections: 500,
             max_subscriptions_per_connection: 1024,
             max_logs_per_response: 20_000,
-            max_blocks_per_filter: 100_000,
+            max_blocks_per_filter: 0,
             max_filters: 10_000,
             max_batch: 1_000,
             gascap: 50_000_000,

@@ -33,6 +33,7 @@ const BATCH_SIZE: &str = "warpline_rpc_batch_calls";
 const SUBSCRIPTIONS: &str = "warpline_rpc_subscriptions";
 const READY: &str = "warpline_ready";
 const FILTERS: &str = "warpline_rpc_filters";
+const SEARCH_WORK: &str = "warpline_rpc_search_work_total";
 
 /// Upper bounds of the buckets of all histograms of seconds.
 const BUCKETS: [f64; 12] =
@@ -64,6 +65,25 @@ pub(crate) fn batched(calls: usize) {
 #[expect(clippy::cast_precision_loss, reason = "the number of filters is limited")]
 pub(crate) fn filters(count: usize) {
     gauge!(FILTERS).set(count as f64);
+}
+
+/// The kinds of work in searches for logs, traces and transactions.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum SearchWork {
+    Lookups,
+    ReadBlocks,
+    ExecutedBlocks,
+    IndexedBlocks,
+}
+
+pub(crate) fn searched(work: SearchWork, count: u64) {
+    let kind = match work {
+        SearchWork::Lookups => "lookups",
+        SearchWork::ReadBlocks => "read_blocks",
+        SearchWork::ExecutedBlocks => "executed_blocks",
+        SearchWork::IndexedBlocks => "indexed_blocks",
+    };
+    counter!(SEARCH_WORK, "kind" => kind).increment(count);
 }
 
 /// Increments a gauge while it exists.
@@ -104,6 +124,7 @@ pub fn install() -> Result<PrometheusHandle, BuildError> {
     describe_histogram!(BATCH_SIZE, "calls in a batch");
     describe_gauge!(SUBSCRIPTIONS, "active subscriptions");
     describe_gauge!(FILTERS, "filters for clients that poll");
+    describe_counter!(SEARCH_WORK, "work of searches for logs, traces and transactions, by kind");
     describe_gauge!(READY, "1 while /ready succeeds, otherwise 0");
     Ok(handle)
 }

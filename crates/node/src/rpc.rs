@@ -63,6 +63,7 @@ impl RpcServer {
             None
         };
         tokio::spawn(review_health(reader, stopped.clone().shutdown()));
+        methods::index_while_idle(Arc::clone(&node), stopped.clone());
         methods::maintain(node, stopped);
         Ok(Self { stop, addresses, authrpc })
     }

@@ -87,8 +87,12 @@ enum Kind {
     PreState {
         includes_empty: bool,
     },
-    /// The format of OpenEthereum's `trace_replayTransaction`, with these parts.
-    Parity(HashSet<TraceType>),
+    /// The format of OpenEthereum's `trace_replayTransaction`, with these parts. Raw frames are those of anvil: they
+    /// include calls of precompiles, and the outer one has only the gas of its execution.
+    Parity {
+        types: HashSet<TraceType>,
+        is_raw: bool,
+    },
     Other,
 }
 
@@ -225,9 +229,11 @@ fn parity(config: GethDebugTracerConfig) -> Result<Tracer, BadTracer> {
     let takes = "types, a list with trace, vmTrace and stateDiff";
     let bad = BadTracer::Config { tracer: PARITY_TRACER, takes };
     let types = parity_types(&config).ok_or(bad)?;
-    let config = TracingInspectorConfig::from_parity_config(&types);
+    let is_raw = config.0["rawFrames"] == true;
+    let config =
+        TracingInspectorConfig::from_parity_config(&types).set_exclude_precompile_calls(!is_raw);
     let inspector = DebugInspector::FlatCallTracer(TracingInspector::new(config));
-    Ok(Tracer { inspector, kind: Kind::Parity(types) })
+    Ok(Tracer { inspector, kind: Kind::Parity { types, is_raw } })
 }
 
 fn made(
@@ -253,11 +259,13 @@ impl Tracer {
         before: &mut StateBefore<'_, '_>,
     ) -> Result<TracerOutput, ReadFailed> {
         let Traced { place, tx, block, result, precompiles } = *traced;
-        if let (Kind::Parity(types), DebugInspector::FlatCallTracer(inspector)) =
+        if let (Kind::Parity { types, is_raw }, DebugInspector::FlatCallTracer(inspector)) =
             (&self.kind, &mut self.inspector)
         {
-            let traces = mem::take(inspector).into_parity_builder();
-            let traces = traces.with_transaction_gas_used(result.result.tx_gas_used());
+            let mut traces = mem::take(inspector).into_parity_builder();
+            if !is_raw {
+                traces.set_transaction_gas_used(result.result.tx_gas_used());
+            }
             let results = traces.into_trace_results_with_state(result, types, &*before)?;
             return Ok(TracerOutput::Parity(Box::new(results)));
         }

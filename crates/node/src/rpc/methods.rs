@@ -4,6 +4,7 @@
 //! [`ThreadPool`](pool::ThreadPool), where it may block. To add a method, write the function and
 //! list it in the `register` function of its file.
 
+mod addresses;
 mod anvil;
 mod args;
 mod blocks;
@@ -37,6 +38,7 @@ mod subscriptions;
 mod traces;
 mod transactions;
 mod witness;
+mod work;
 
 use std::{io, sync::Arc};
 
@@ -55,7 +57,7 @@ pub use engine::{EngineError, EngineFork};
 pub use error::{Inconsistency, RpcError};
 use fault::Fault;
 use pool::{Deadline, Weight};
-pub(super) use {context::Node, filters::maintain, sending::send_all};
+pub(super) use {addresses::index_while_idle, context::Node, filters::maintain, sending::send_all};
 
 use crate::Finality;
 

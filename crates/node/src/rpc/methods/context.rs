@@ -10,6 +10,7 @@ use warpline_engine::Engine;
 
 use super::{
     RpcError,
+    addresses::Addresses,
     engine::Consensus,
     fees::TipCache,
     filters::Filters,
@@ -69,6 +70,7 @@ pub(in crate::rpc) struct Node {
     pub(super) context: RpcContext,
     pub(super) limits: RpcLimits,
     pub(super) pool: ThreadPool,
+    pub(super) addresses: Addresses,
     pub(super) filters: Filters,
     pub(super) filter_budget: FilterBudget,
     pub(super) removed_blocks: RemovedBlocks,
@@ -94,6 +96,7 @@ impl Node {
         Self {
             pool: ThreadPool::new(threads, limits.max_waiting),
             filters: Filters::new(limits.max_filters),
+            addresses: Addresses::default(),
             filter_budget: FilterBudget::default(),
             removed_blocks: RemovedBlocks::default(),
             tip: Mutex::default(),
