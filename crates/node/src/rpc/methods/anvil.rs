@@ -7,9 +7,14 @@ use alloy_primitives::hex;
 use alloy_sol_types::{Panic, Revert, SolError as _, SolValue as _};
 use jsonrpsee::types::{ErrorCode, ErrorObjectOwned};
 use warpline_calls::{CallError, CallRefusal, CallRule};
-use warpline_chain::TransactionError;
+use warpline_chain::{EthereumHardfork, TransactionError};
 
-use super::{RpcError, context::Node, fault::Fault};
+use super::{
+    RpcError,
+    args::{Arguments, spelling},
+    context::Node,
+    fault::Fault,
+};
 use crate::{pool::PoolError, rpc::codes::SERVER_ERROR};
 
 /// The transaction is refused (EIP-1474).
@@ -24,6 +29,21 @@ impl Node {
     /// Whether this is a development node that follows anvil where anvil and Hardhat differ.
     pub(super) fn follows_anvil(&self) -> bool {
         self.dev().is_ok_and(|dev| dev.options().follows_anvil)
+    }
+
+    /// Calls `run` with `params`. If they have a spelling that only a development node accepts, calls it again
+    /// with their strict form.
+    pub(super) fn leniently<A: Arguments, T>(
+        &self,
+        params: Option<&str>,
+        run: impl Fn(Option<&str>) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        let answer = run(params);
+        let strict = match &answer {
+            Err(Fault::Rpc(error)) if self.dev().is_ok() => spelling::after::<A>(error, params),
+            _ => None,
+        };
+        strict.map_or(answer, |strict| run(Some(&strict)))
     }
 
     /// Returns the failure as anvil reports it, if the node follows anvil.
@@ -72,7 +92,7 @@ fn of_refusal(error: &PoolError) -> Option<Fault> {
         }
         PoolError::Malformed(_) => (INVALID, "Failed to decode transaction".into()),
         PoolError::Chain(TransactionError::ChainId { .. }) => (REJECTED, OTHER_CHAIN.into()),
-        PoolError::Chain(TransactionError::Type { .. }) => (INVALID, error.to_string()),
+        PoolError::Chain(TransactionError::Type { fork, .. }) => (INVALID, too_new(*fork)?),
         PoolError::Rule(CallRule::IntrinsicGas { .. } | CallRule::FloorDataGas { .. }) => {
             (SERVER_ERROR, "intrinsic gas too low".into())
         }
@@ -86,6 +106,25 @@ fn of_refusal(error: &PoolError) -> Option<Fault> {
         _ => return None,
     };
     Some(Fault::new(code, message))
+}
+
+/// The message for a type of transaction that only `fork` introduces.
+fn too_new(fork: EthereumHardfork) -> Option<String> {
+    let (what, pronoun) = match fork {
+        EthereumHardfork::Berlin => ("Access list received but is", "it"),
+        EthereumHardfork::London => (
+            "EIP-1559 style fee params (maxFeePerGas or maxPriorityFeePerGas) received but they are",
+            "them",
+        ),
+        EthereumHardfork::Cancun => ("EIP-4844 fields received but is", "it"),
+        EthereumHardfork::Prague => ("EIP-7702 fields received but is", "it"),
+        _ => return None,
+    };
+    Some(format!(
+        "{what} not supported by the current hardfork.\n\nYou can use {pronoun} by running anvil with \
+         '--hardfork {}' or later.",
+        fork.name().to_lowercase()
+    ))
 }
 
 /// The error for a call that cannot be executed.

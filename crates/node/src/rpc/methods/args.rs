@@ -5,6 +5,7 @@
 //! missing at the end.
 
 mod overrides;
+pub(super) mod spelling;
 
 use std::{
     fmt,
@@ -22,8 +23,7 @@ use warpline_chain::HeaderError;
 use warpline_limits::JsonLimit;
 use warpline_replay::BlockDecodeError;
 
-use super::{RpcError, fault::Fault};
-use crate::DevOptions;
+use super::RpcError;
 pub(super) use overrides::Overrides;
 
 /// Stops the parser early if a client sends a huge list. No method takes so many arguments.
@@ -127,12 +127,22 @@ pub(super) trait Argument: Sized {
     fn default_value() -> Option<Self> {
         None
     }
+
+    /// Returns the strict form of a [spelling] that only development nodes accept.
+    fn respelled(_json: &str) -> Option<String> {
+        None
+    }
 }
 
 /// The list of all arguments of a method.
 pub(super) trait Arguments: Sized {
     /// Fails if an argument is missing or invalid, or if there are too many.
     fn parse(params: Option<&str>) -> Result<Self, RpcError>;
+
+    /// Returns the list with the [strict forms](Argument::respelled) of its arguments.
+    fn respelled(_params: Option<&str>) -> Option<String> {
+        None
+    }
 }
 
 impl<T: Argument> Argument for Option<T> {
@@ -142,6 +152,10 @@ impl<T: Argument> Argument for Option<T> {
 
     fn default_value() -> Option<Self> {
         Some(None)
+    }
+
+    fn respelled(json: &str) -> Option<String> {
+        T::respelled(json)
     }
 }
 
@@ -182,7 +196,17 @@ macro_rules! arguments_as_deserialized {
     )+};
 }
 
-arguments_as_deserialized!(bool, String, Quantity, Slot);
+arguments_as_deserialized!(bool, String, Slot);
+
+impl Argument for Quantity {
+    fn parse(json: &str) -> Result<Self, ArgumentError> {
+        Ok(serde_json::from_str(json)?)
+    }
+
+    fn respelled(json: &str) -> Option<String> {
+        spelling::number(json)
+    }
+}
 
 /// The object form of a block id (EIP-1898). Members may be `null`.
 #[derive(Deserialize)]
@@ -209,6 +233,10 @@ impl Argument for BlockId {
             (None, None) => Err(ArgumentError::NeitherHashNorNumber),
         }
     }
+
+    fn respelled(json: &str) -> Option<String> {
+        spelling::number(json)
+    }
 }
 
 macro_rules! arguments_with_prefix {
@@ -216,6 +244,10 @@ macro_rules! arguments_with_prefix {
         impl Argument for $type {
             fn parse(json: &str) -> Result<Self, ArgumentError> {
                 Ok(serde_json::from_str::<Prefixed<Self>>(json)?.0)
+            }
+
+            fn respelled(json: &str) -> Option<String> {
+                spelling::bytes(json)
             }
         }
     )+};
@@ -276,40 +308,6 @@ pub(super) struct Slot {
     pub(super) number: U256,
     /// Whether the client wrote all 32 bytes. Responses then use the same form.
     pub(super) is_hash: bool,
-}
-
-/// A [`Slot`] that anvil may read as another one: it takes digits without `0x` for decimal.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct DevSlot {
-    hexadecimal: Option<U256>,
-    decimal: Option<U256>,
-}
-
-impl Argument for DevSlot {
-    fn parse(json: &str) -> Result<Self, ArgumentError> {
-        let digits = json.trim().trim_matches('"');
-        let is_decimal = !digits.is_empty() && digits.bytes().all(|digit| digit.is_ascii_digit());
-        let decimal = U256::from_str_radix(digits, 10).ok().filter(|_| is_decimal);
-        match Slot::parse(json) {
-            Ok(slot) => Ok(Self { hexadecimal: Some(slot.number), decimal }),
-            Err(_) if decimal.is_some() => Ok(Self { hexadecimal: None, decimal }),
-            Err(error) => Err(error),
-        }
-    }
-}
-
-impl DevSlot {
-    /// The slot as a node with these options reads it. `None` stands for a node that is not for development.
-    pub(super) fn number(self, options: Option<&DevOptions>) -> Result<U256, RpcError> {
-        let number = match options {
-            Some(options) if options.follows_anvil => self.decimal.or(self.hexadecimal),
-            Some(_) => self.hexadecimal.or(self.decimal),
-            None => self.hexadecimal,
-        };
-        let problem =
-            || serde_json::Error::custom("expected a string of at most 32 hexadecimal bytes");
-        number.ok_or_else(|| RpcError::Argument { index: 1, problem: problem().into() })
-    }
 }
 
 impl<'de> Deserialize<'de> for Slot {
@@ -377,24 +375,6 @@ fn values(params: Option<&str>, max: usize) -> Result<Vec<&RawValue>, RpcError> 
     Ok(values)
 }
 
-/// Runs a method. With `is_allowed`, a JSON number may stand for a hexadecimal string, as development tools
-/// write block numbers.
-pub(super) fn with_plain_numbers<T>(
-    is_allowed: bool,
-    params: Option<&str>,
-    run: impl Fn(Option<&str>) -> Result<T, Fault>,
-) -> Result<T, Fault> {
-    let answer = run(params);
-    let Err(Fault::Rpc(RpcError::Argument { index, .. })) = answer else { return answer };
-    let values = values(params, MAX_ARGUMENTS)?;
-    let number = values.get(index).and_then(|value| value.get().parse::<u64>().ok());
-    let Some(number) = number.filter(|_| is_allowed) else { return answer };
-    let text = format!("\"{number:#x}\"");
-    let mut values: Vec<_> = values.into_iter().map(RawValue::get).collect();
-    values[index] = &text;
-    run(Some(&format!("[{}]", values.join(","))))
-}
-
 fn argument<T: Argument>(values: &[&RawValue], index: usize) -> Result<T, RpcError> {
     let parsed = match values.get(index) {
         Some(json) => T::parse(json.get()),
@@ -409,6 +389,11 @@ macro_rules! arguments {
             fn parse(params: Option<&str>) -> Result<Self, RpcError> {
                 let values = values(params, $max)?;
                 Ok(($(argument::<$type>(&values, $index)?,)+))
+            }
+
+            fn respelled(params: Option<&str>) -> Option<String> {
+                let values = values(params, $max).ok()?;
+                Some(spelling::list(&values, &[$($type::respelled),+]))
             }
         }
     };

@@ -12,7 +12,7 @@ use warpline_storage::{StorageError, StoredHeader};
 
 use super::{
     Registry, RpcError,
-    args::{Argument, ArgumentError, Quantity},
+    args::{Argument, ArgumentError, Quantity, spelling},
     context::Call,
     error::Inconsistency,
     transactions,
@@ -245,5 +245,9 @@ pub(super) struct NumberOrTag(pub(super) BlockNumberOrTag);
 impl Argument for NumberOrTag {
     fn parse(json: &str) -> Result<Self, ArgumentError> {
         Ok(Self(serde_json::from_str(json)?))
+    }
+
+    fn respelled(json: &str) -> Option<String> {
+        spelling::number(json)
     }
 }

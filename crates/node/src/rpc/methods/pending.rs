@@ -3,8 +3,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use alloy_consensus::{Transaction as _, transaction::TransactionInfo};
-use alloy_primitives::{Address, B256, U64};
-use alloy_rpc_types_txpool::{TxpoolInspect, TxpoolInspectSummary};
+use alloy_primitives::{Address, B256, Bytes, U64};
+use alloy_rpc_types_txpool::TxpoolInspectSummary;
 use serde::Serialize;
 
 use super::{Registry, RpcError, context::Call, transactions::RpcTransaction};
@@ -24,6 +24,12 @@ pub(super) fn transaction(call: &Call, hash: &B256) -> Option<RpcTransaction> {
     let sequencer = call.context().sequencer.as_ref()?;
     let found = sequencer.with_pool(|pool| pool.get(hash).cloned());
     found.map(|transaction| rpc_transaction(&transaction))
+}
+
+/// Returns the encoding of the transaction with this hash, if it is in the pool of a development node.
+pub(super) fn raw_of_dev(call: &Call, hash: &B256) -> Option<Bytes> {
+    let sequencer = call.node.dev().and_then(|_| call.node.sequencer()).ok()?;
+    Some(sequencer.with_pool(|pool| pool.get(hash).cloned())?.encode())
 }
 
 /// Returns the transaction of `sender` with this nonce, if it is in the pool.
@@ -74,21 +80,28 @@ fn by_nonce(transactions: &[Arc<PooledTransaction>]) -> ByNonce<RpcTransaction> 
     transactions.iter().map(entry).collect()
 }
 
-fn by_sender(transactions: &[Arc<PooledTransaction>]) -> BTreeMap<String, ByNonce<RpcTransaction>> {
-    let mut senders: BTreeMap<String, ByNonce<_>> = BTreeMap::new();
-    for transaction in transactions {
-        let of_sender = senders.entry(transaction.sender().to_checksum(None)).or_default();
-        of_sender.insert(transaction.nonce().to_string(), rpc_transaction(transaction));
-    }
-    senders
+/// Transactions by sender and nonce.
+type BySender<T> = BTreeMap<String, ByNonce<T>>;
+
+/// Describes each transaction of the pool. anvil writes the senders in lower case, and Geth with a checksum.
+fn by_sender<T>(call: &Call, describe: fn(&PooledTransaction) -> T) -> Parts<BySender<T>> {
+    let is_lower_case = call.node.follows_anvil();
+    let group = |transactions: Vec<Arc<PooledTransaction>>| {
+        let mut senders = BySender::new();
+        for transaction in transactions {
+            let sender = transaction.sender();
+            let key = if is_lower_case { format!("{sender:#x}") } else { sender.to_checksum(None) };
+            let of_sender = senders.entry(key).or_default();
+            of_sender.insert(transaction.nonce().to_string(), describe(&transaction));
+        }
+        senders
+    };
+    let Contents { pending, queued } = contents(call);
+    Parts { pending: group(pending), queued: group(queued) }
 }
 
-fn content(
-    call: &Call,
-    (): (),
-) -> Result<Parts<BTreeMap<String, ByNonce<RpcTransaction>>>, RpcError> {
-    let Contents { pending, queued } = contents(call);
-    Ok(Parts { pending: by_sender(&pending), queued: by_sender(&queued) })
+fn content(call: &Call, (): ()) -> Result<Parts<BySender<RpcTransaction>>, RpcError> {
+    Ok(by_sender(call, rpc_transaction))
 }
 
 fn content_from(
@@ -101,23 +114,12 @@ fn content_from(
     Ok(Parts { pending: by_nonce(&pending), queued: by_nonce(&queued) })
 }
 
-fn summaries(
-    transactions: &[Arc<PooledTransaction>],
-) -> BTreeMap<Address, ByNonce<TxpoolInspectSummary>> {
-    let mut senders: BTreeMap<Address, ByNonce<_>> = BTreeMap::new();
-    for pooled in transactions {
+fn inspect(call: &Call, (): ()) -> Result<Parts<BySender<TxpoolInspectSummary>>, RpcError> {
+    Ok(by_sender(call, |pooled| {
         let tx = pooled.transaction();
         let (to, value, gas) = (tx.to(), tx.value(), tx.gas_limit());
-        let summary = TxpoolInspectSummary { to, value, gas, gas_price: tx.max_fee_per_gas() };
-        let of_sender = senders.entry(pooled.sender()).or_default();
-        of_sender.insert(pooled.nonce().to_string(), summary);
-    }
-    senders
-}
-
-fn inspect(call: &Call, (): ()) -> Result<TxpoolInspect, RpcError> {
-    let Contents { pending, queued } = contents(call);
-    Ok(TxpoolInspect { pending: summaries(&pending), queued: summaries(&queued) })
+        TxpoolInspectSummary { to, value, gas, gas_price: tx.max_fee_per_gas() }
+    }))
 }
 
 fn transactions(call: &Call, (): ()) -> Result<Vec<RpcTransaction>, RpcError> {

@@ -13,6 +13,7 @@ use super::{
     Registry, RpcError,
     args::{Arguments as _, Quantity},
     context::{Call, Node},
+    fault::Fault,
     pool::{Deadline, Weight},
     transactions,
 };
@@ -53,7 +54,8 @@ pub(in crate::rpc) fn send_all(node: &Arc<Node>) -> SendAll {
     Arc::new(move |parameters| {
         let node = Arc::clone(&node);
         Box::pin(async move {
-            let parse = |parameters: Option<String>| <(Bytes,)>::parse(parameters.as_deref());
+            let strictly = |parameters: Option<&str>| Ok(<(Bytes,)>::parse(parameters)?);
+            let parse = |it: Option<String>| node.leniently::<(Bytes,), _>(it.as_deref(), strictly);
             let parsed: Vec<_> = parameters.into_iter().map(parse).collect();
             let raw = parsed.iter().flatten().map(|(raw,)| raw.clone()).collect();
             let mut sent = match send_together(&node, raw).await {
@@ -63,12 +65,11 @@ pub(in crate::rpc) fn send_all(node: &Arc<Node>) -> SendAll {
                     return parsed.iter().map(|_| Err(error.clone())).collect();
                 }
             };
-            let mut result = |parsed: Result<(Bytes,), RpcError>| {
+            let mut result = |parsed: Result<(Bytes,), Fault>| {
                 parsed?;
-                sent.next().ok_or(RpcError::Panicked)?
+                Ok(sent.next().ok_or(RpcError::Panicked)??)
             };
-            let respond =
-                |error: RpcError| node.reworded(error.into()).respond("eth_sendRawTransaction");
+            let respond = |fault| node.reworded(fault).respond("eth_sendRawTransaction");
             parsed.into_iter().map(|parsed| result(parsed).map_err(respond)).collect()
         })
     })

@@ -8,7 +8,7 @@ use warpline_primitives::{Account, StateSource as _};
 
 use super::{
     Registry, RpcError,
-    args::{Argument, ArgumentError, DevSlot, Json, Prefixed, Slot},
+    args::{Argument, ArgumentError, Json, Prefixed, Slot, spelling::DevSlot},
     blocks::resolve,
     context::Call,
     pending,

@@ -4,6 +4,7 @@ use alloy_consensus::TypedTransaction;
 use alloy_eips::BlockId;
 use alloy_primitives::{Address, TxKind, U256};
 use alloy_rpc_types_eth::TransactionRequest;
+use warpline_chain::EthereumHardforks as _;
 use warpline_primitives::StateSource as _;
 
 use super::super::{
@@ -33,13 +34,21 @@ pub(super) fn fill(
 ) -> Result<TransactionRequest, Fault> {
     request.normalize_input();
     request.to.get_or_insert(TxKind::Create);
-    request.chain_id.get_or_insert_with(|| call.context().rules().chain_id());
+    let rules = call.context().rules();
+    // Earlier transactions have no chain id (EIP-155).
+    if rules.rules_at_genesis().is_spurious_dragon_active_at_block(call.view().head().header.number)
+    {
+        request.chain_id.get_or_insert(rules.chain_id());
+    }
     // anvil estimates the gas before it adds the fees.
     let as_sent = (call.node.follows_anvil() && request.gas.is_none()).then(|| request.clone());
     fill_fees(call, &mut request)?;
     if request.gas.is_none() {
         let estimated = Json(as_sent.unwrap_or_else(|| request.clone()));
-        let estimate = calls::estimate_gas(call, (estimated, None, None, None));
+        // To send or to sign, anvil estimates in the latest block.
+        let is_latest = call.node.follows_anvil() && failing == Failing::Accept;
+        let block = is_latest.then(BlockId::latest);
+        let estimate = calls::estimate_gas(call, (estimated, block, None, None));
         request.gas = Some(match (estimate, failing) {
             (Ok(gas), _) => gas.to(),
             (Err(_), Failing::Accept) => affordable_gas(call, &request)?,

@@ -55,12 +55,16 @@ fn node_info(call: &Call, (): ()) -> Result<NodeInfo, RpcError> {
     let head = view.head();
     let rules = call.context().rules().rules_for(&head.header);
     let (order, next) = call.node.sequencer()?.with_pool(|pool| (pool.order(), *pool.head_fees()));
-    let fork = rules.fork_name_at(head.header.number, head.header.timestamp);
+    let (number, time) = (head.header.number, head.header.timestamp);
+    let hard_fork = match call.node.follows_anvil() {
+        true => format!("{:?}", rules.fork_at(number, time)),
+        false => rules.fork_name_at(number, time).to_lowercase(),
+    };
     Ok(NodeInfo {
         current_block_number: U64::from(head.header.number),
         current_block_timestamp: head.header.timestamp,
         current_block_hash: head.hash,
-        hard_fork: if call.node.follows_anvil() { fork.to_string() } else { fork.to_lowercase() },
+        hard_fork,
         transaction_order: match order {
             Order::Fees => "fees",
             Order::Fifo => "fifo",
@@ -89,8 +93,9 @@ struct Metadata {
     latest_block_hash: B256,
     /// The number and hash of the head of each snapshot.
     snapshots: BTreeMap<U256, (u64, B256)>,
+    /// Without a fork, anvil has `null` here, and Hardhat omits the member.
     #[serde(skip_serializing_if = "Option::is_none")]
-    forked_network: Option<ForkedNetwork>,
+    forked_network: Option<Option<ForkedNetwork>>,
 }
 
 /// The block that the chain continues.
@@ -130,6 +135,6 @@ async fn metadata(node: Arc<Node>, (): ()) -> Result<Metadata, RpcError> {
         latest_block_number: view.head().header.number,
         latest_block_hash: view.head().hash,
         snapshots,
-        forked_network,
+        forked_network: Some(forked_network).filter(|it| it.is_some() || node.follows_anvil()),
     })
 }

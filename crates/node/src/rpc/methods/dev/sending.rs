@@ -63,7 +63,21 @@ async fn send(
     if dev.key(&sender).is_none() && !dev.is_impersonated(&sender) {
         return Err(RpcError::NoKey(sender).into());
     }
+    if !dev.is_impersonated(&sender) {
+        check_chain(&node, &request)?;
+    }
     send_from(node, sender, request).await
+}
+
+/// Refuses to sign for another chain, as anvil does.
+fn check_chain(node: &Node, request: &TransactionRequest) -> Result<(), Fault> {
+    let own = node.context.rules().chain_id();
+    match request.chain_id.filter(|id| *id != own && node.follows_anvil()) {
+        Some(other) => Err(Fault::invalid(format_args!(
+            "transaction-provided chain ID ({other}) does not match the signer's chain ID ({own})"
+        ))),
+        None => Ok(()),
+    }
 }
 
 /// Like `eth_sendTransaction`, but returns the receipt.
@@ -124,7 +138,9 @@ fn sign(call: &Call, (Json(mut request),): (Json<TransactionRequest>,)) -> Resul
     if call.node.dev()?.key(&sender).is_none() {
         return Err(RpcError::NoKey(sender).into());
     }
-    let mut request = fill(call, request, Failing::Refuse)?;
+    check_chain(&call.node, &request)?;
+    let failing = if call.node.follows_anvil() { Failing::Accept } else { Failing::Refuse };
+    let mut request = fill(call, request, failing)?;
     fill_nonce(call, &mut request, sender)?;
     Ok(signed(call, build(request)?, sender).envelope.encoded_2718().into())
 }

@@ -45,12 +45,16 @@ async fn revert(node: Arc<Node>, (Json(number),): (Number,)) -> Result<bool, Rpc
 }
 
 /// Removes the newest blocks, by default one.
-async fn roll_back(node: Arc<Node>, (depth,): (Option<Number>,)) -> Result<(), RpcError> {
+async fn roll_back(node: Arc<Node>, (depth,): (Option<Number>,)) -> Result<(), Fault> {
     let depth = depth.map_or(U256::ONE, |Json(depth)| depth);
     let roll_back = move |builder: &mut Builder| {
         let max = builder.removable_blocks();
         let is_done = builder.roll_back(depth.saturating_to())?;
-        if is_done { Ok(()) } else { Err(RpcError::TooLarge { found: depth, max }) }
+        // The words are anvil's.
+        let too_deep = format_args!(
+            "Rollback depth must not exceed current chain height: current height {max}, depth {depth}"
+        );
+        if is_done { Ok(()) } else { Err(Fault::invalid(too_deep)) }
     };
     with_builder(&node, roll_back).await?
 }
@@ -93,8 +97,7 @@ async fn reorganise(
             mining
         };
         let (mining, at_once) = with_builder(&node, pause).await?;
-        let mut result =
-            roll_back(Arc::clone(&node), (Some(Json(depth.0)),)).await.map_err(Fault::from);
+        let mut result = roll_back(Arc::clone(&node), (Some(Json(depth.0)),)).await;
         if result.is_ok() {
             result = make_branch(&node, depth.0.saturating_to(), transactions).await;
         }

@@ -8,7 +8,7 @@ use warpline_primitives::StateSource as _;
 use super::{
     super::{
         Registry, RpcError,
-        args::{DevSlot, Json},
+        args::{Json, spelling::DevSlot},
         context::Node,
     },
     Number, at_most,
