@@ -147,7 +147,7 @@ impl Registry {
                         Ok(to_json(&answer, max_bytes)?)
                     };
                     let run = |params: Option<&str>| forked::run(&call, name, params, run);
-                    Ok(args::with_plain_numbers(call.node.dev().is_ok(), params.as_str(), run))
+                    Ok(call.node.leniently::<A, _>(params.as_str(), run))
                 };
                 let result = node.pool.run(weight, deadline, work).await;
                 result
@@ -174,7 +174,8 @@ impl Registry {
             let added = module.register_async_method(name, move |params, node, _| async move {
                 let answer = async {
                     let max_bytes = node.limits.response_bytes() as usize;
-                    let arguments = A::parse(params.as_str())?;
+                    let arguments =
+                        node.leniently::<A, _>(params.as_str(), |it| Ok(A::parse(it)?))?;
                     let answer = run(Arc::clone(&node), arguments).await.map_err(E::into)?;
                     Ok(to_json(&answer, max_bytes)?)
                 };

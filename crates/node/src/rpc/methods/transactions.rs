@@ -225,7 +225,8 @@ fn by_block_number(
 
 /// Returns the encoded transaction with this hash.
 pub(super) fn raw_by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<Bytes>, RpcError> {
-    find_by_hash(&call.view(), hash)?.map(encoded).transpose()
+    let waiting = super::pending::raw_of_dev(call, &hash);
+    Ok(find_by_hash(&call.view(), hash)?.map(encoded).transpose()?.or(waiting))
 }
 
 fn raw_by_block_hash(
