@@ -112,6 +112,27 @@ where
     Ok(InspectedBlock { output, transactions })
 }
 
+/// As [`inspect_block`], for any chain that runs Ethereum's EVM. Returns only the results of `done`.
+///
+/// # Errors
+/// As [`inspect_block`].
+pub fn inspect_block_of<V, S, I, T>(
+    engine: &Engine<V>,
+    block: &RecoveredBlock<V::Transaction>,
+    source: &S,
+    options: InspectOptions<'_>,
+    make: impl Fn(usize) -> I + Sync,
+    done: impl Fn(Inspected<'_, '_, I>) -> T + Sync,
+) -> Result<Vec<T>, ExecutionError<S::Error>>
+where
+    V: ChargedVm,
+    S: StateSource,
+    I: for<'d> Inspector<EthEvmContext<CallDb<'d>>>,
+    T: Send,
+{
+    Ok(inspect_all(engine, block, source, options, make, done)?.1)
+}
+
 /// The output of a block of the chain `V`, and a result for each transaction.
 type All<V, T> = (BlockOutput<<V as BlockVm>::Receipt>, Vec<T>);
 
