@@ -23,8 +23,11 @@ use warpline_engine::DeferringEvmFactory;
 
 pub(crate) use self::{
     deposit::{DEPOSIT_TYPE, NO_DEPOSITS, deposit_of, envelope_of, is_deposit},
-    encoding::{Encoded, decode_block, encode_receipt, roots},
-    execution::{build, execute, trace, trace_block_with, trace_call_within, trace_transaction},
+    encoding::{Encoded, block_of, decode_block, encode_receipt, roots},
+    execution::{
+        build, converted, execute, on_its_vm, trace, trace_block_with, trace_call_within,
+        trace_transaction,
+    },
     json::{DepositJson, ReceiptJson},
 };
 

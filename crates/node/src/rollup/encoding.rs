@@ -1,7 +1,7 @@
 //! The encodings that hashes, roots and the raw methods cover.
 
 use alloy_consensus::{
-    ReceiptEnvelope, ReceiptWithBloom, Transaction as _, transaction::Recovered,
+    Block, BlockBody, ReceiptEnvelope, ReceiptWithBloom, Transaction as _, transaction::Recovered,
 };
 use alloy_eips::{Encodable2718, Typed2718};
 use alloy_primitives::B256;
@@ -45,6 +45,13 @@ impl Encodable for Encoded<'_> {
     fn length(&self) -> usize {
         self.network_len()
     }
+}
+
+/// `block` in the form that other nodes encode.
+pub(crate) fn block_of(block: &RecoveredBlock) -> Block<Encoded<'_>> {
+    let transactions = block.transactions.iter().map(|it| Encoded(it)).collect();
+    let (ommers, withdrawals) = (block.ommers.clone(), block.withdrawals.clone());
+    BlockBody { transactions, ommers, withdrawals }.into_block(block.header.clone())
 }
 
 /// Decodes the RLP of a block, and recovers its senders. Deposits get the nonce 0.

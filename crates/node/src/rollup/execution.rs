@@ -17,16 +17,28 @@ use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, StateSource, Tra
 
 use super::deposit::{deposit_of, envelope_of};
 
+/// Evaluates `$run` with `$engine` and `$block` in the types of their chain, for a function that takes any chain.
+macro_rules! on_its_vm {
+    (|$engine:ident, $block:ident| $run:expr) => {
+        match $crate::rollup::converted($engine, $block) {
+            Ok(Some((ref $engine, ref $block))) => $run,
+            Ok(None) => $run,
+            Err(error) => Err(warpline_engine::ExecutionError::from(error)),
+        }
+    };
+}
+pub(crate) use on_its_vm;
+
 /// The engine and the block for a rollup; `None` for other chains.
-fn converted<E>(
+pub(crate) fn converted(
     engine: &Engine,
     block: &RecoveredBlock,
-) -> Result<Option<(Engine<OpStack>, OpBlock)>, ExecutionError<E>> {
+) -> Result<Option<(Engine<OpStack>, OpBlock)>, InvalidBlock> {
     let rules = engine.vm().spec();
     if rules.op_stack().is_none() {
         return Ok(None);
     }
-    let vm = OpStack::new(Arc::clone(rules)).map_err(InvalidBlock::from)?;
+    let vm = OpStack::new(Arc::clone(rules))?;
     let convert = |(index, transaction): (usize, &Recovered<Transaction>)| {
         let converted = op_transaction(transaction).ok_or(OpError::Blobs { index })?;
         Ok(Recovered::new_unchecked(converted, transaction.signer()))
@@ -36,7 +48,7 @@ fn converted<E>(
     let block = OpBlock {
         header: block.header.clone(),
         hash: block.hash,
-        transactions: transactions.map_err(InvalidBlock::from)?,
+        transactions: transactions?,
         ommers: block.ommers.clone(),
         withdrawals: block.withdrawals.clone(),
     };
@@ -132,7 +144,7 @@ pub(crate) fn trace_transaction<S: StateSource>(
     tracing: &GethDebugTracingOptions,
     options: InspectOptions<'_>,
 ) -> Result<HeldTrace, TraceError<S::Error>> {
-    let Some((engine, block)) = converted(engine, block)? else {
+    let Some((engine, block)) = converted(engine, block).map_err(ExecutionError::from)? else {
         return warpline_calls::trace_transaction(engine, block, state, index, tracing, options);
     };
     warpline_calls::trace_transaction_of(&engine, &block, state, index, tracing, options)
@@ -147,7 +159,7 @@ pub(crate) fn trace_block_with<S: StateSource, T: Send>(
     options: InspectOptions<'_>,
     each: impl Fn(usize, TracedTransaction) -> T + Sync,
 ) -> Result<Vec<T>, TraceError<S::Error>> {
-    let Some((engine, block)) = converted(engine, block)? else {
+    let Some((engine, block)) = converted(engine, block).map_err(ExecutionError::from)? else {
         return warpline_calls::trace_block_with(engine, block, state, tracing, options, each);
     };
     warpline_calls::trace_block_of(&engine, &block, state, tracing, options, each)
@@ -162,7 +174,7 @@ pub(crate) fn trace_call_within<S: StateSource>(
     tracing: &GethDebugTracingOptions,
     options: CallOptions<'_>,
 ) -> Result<HeldTrace, TraceError<S::Error>> {
-    let Some((rollup, block)) = converted(engine, block)? else {
+    let Some((rollup, block)) = converted(engine, block).map_err(ExecutionError::from)? else {
         let place = (block, index);
         return warpline_calls::trace_call_within(engine, place, state, request, tracing, options);
     };

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use alloy_eips::BlockId;
 use alloy_primitives::{B256, Bytes};
-use alloy_rpc_types_eth::{TransactionRequest, state::StateOverride};
+use alloy_rpc_types_eth::state::StateOverride;
 use alloy_rpc_types_trace::geth::GethDebugTracingOptions;
 use parking_lot::Mutex;
 use serde::Deserialize;
@@ -20,12 +20,13 @@ use warpline_storage::StorageError;
 
 use super::{
     Registry, RpcError,
-    args::{ArgumentError, Costly, Json, Overrides},
+    args::{ArgumentError, Costly, Overrides},
     blocks::{self, NumberOrTag},
     calls,
     context::Call,
     execution::{CallContext, Parent, StateInBlock, block_with_parent},
     pool::Deadline,
+    request::Request,
     to_json,
     transactions::find_for_trace,
 };
@@ -145,38 +146,32 @@ fn trace_error(
 
 pub(super) fn trace_call(
     call: &Call,
-    (Json(request), block, options): (
-        Json<TransactionRequest>,
-        Option<BlockId>,
-        Option<Costly<CallTraceOptions>>,
-    ),
+    (request, block, options): (Request, Option<BlockId>, Option<Costly<CallTraceOptions>>),
 ) -> Result<Box<RawValue>, RpcError> {
     let options = options.map_or_else(Default::default, |Costly(options)| options);
-    let CallTraceOptions { options, state_overrides, block_overrides, tx_index } = options;
+    let CallTraceOptions { options, mut state_overrides, block_overrides, tx_index } = options;
     let block_overrides = block_overrides.map(Overrides::for_call).transpose()?;
     let deadline = deadline(call, &options, 2, call.limits().evm_time())?;
-    let (state, overrides) = (state_overrides.as_ref(), block_overrides.as_ref());
-    let memory = Some(&call.node.trace_memory);
-    let call_options = calls::options(call, deadline, state, overrides);
-    let call_options = CallOptions { memory, ..call_options };
+    let call_options = |state| CallOptions {
+        memory: Some(&call.node.trace_memory),
+        ..calls::options(call, deadline, state, block_overrides.as_ref())
+    };
     let trace = match tx_index {
         None => {
             let CallContext { header, state, engine, .. } = CallContext::after(call, block)?;
+            let request = request.for_call(&call.node, &state, &mut state_overrides)?;
             let state = state.expecting(|| Expected::call(&request, state_overrides.as_ref()));
+            let call_options = call_options(state_overrides.as_ref());
             warpline_calls::trace_call(&engine, &header, &state, &request, &options, call_options)
         }
         Some(index) => {
-            let (block, parent) = block_with_parent(call, block.unwrap_or_default())?;
+            let request = request.without_mint(&call.node)?;
+            let (block, Parent { state, engine }) =
+                block_with_parent(call, block.unwrap_or_default())?;
             let position = (&*block, usize::try_from(index).unwrap_or(usize::MAX));
-            let state = StateInBlock { state: parent.state, number: block.header.number };
-            rollup::trace_call_within(
-                &parent.engine,
-                position,
-                &state,
-                &request,
-                &options,
-                call_options,
-            )
+            let state = StateInBlock { state, number: block.header.number };
+            let call_options = call_options(state_overrides.as_ref());
+            rollup::trace_call_within(&engine, position, &state, &request, &options, call_options)
         }
     };
     trace_response(call, trace, &options, deadline)

@@ -1,14 +1,15 @@
 //! Transactions and receipts.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, ops::Deref, sync::Arc};
 
 use alloy_consensus::{
     Header, Transaction as _,
     transaction::{Recovered, TransactionInfo},
 };
 use alloy_eips::{BlockId, Encodable2718 as _};
-use alloy_primitives::{Address, B256, Bytes};
+use alloy_primitives::{Address, B256, Bytes, U64};
 use alloy_rpc_types_eth as rpc;
+use serde::{Serialize, Serializer};
 use warpline_chain::ChainSpec;
 use warpline_primitives::{Receipt, RecoveredBlock, StateSource as _, Transaction};
 use warpline_storage::{PlacedReceipt, StoredHeader};
@@ -21,9 +22,67 @@ use super::{
     error::Inconsistency,
     pending,
 };
-use crate::{ChainView, chain::BlockParts};
+use crate::{
+    ChainView,
+    chain::BlockParts,
+    rollup::{DepositJson, Encoded, ReceiptJson},
+};
 
-pub(super) type RpcTransaction = rpc::Transaction<Transaction>;
+/// A transaction in a response.
+#[derive(Clone, Debug)]
+pub(super) struct RpcTransaction(rpc::Transaction<Transaction>);
+
+impl RpcTransaction {
+    pub(super) fn from_transaction(tx: Recovered<Transaction>, info: TransactionInfo) -> Self {
+        Self(rpc::Transaction::from_transaction(tx, info))
+    }
+}
+
+impl Deref for RpcTransaction {
+    type Target = rpc::Transaction<Transaction>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.0
+    }
+}
+
+impl Serialize for RpcTransaction {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        /// Libraries expect a nonce and a signature in every transaction. anvil gives zeros.
+        #[derive(Serialize)]
+        #[serde(rename_all = "camelCase")]
+        struct Deposit {
+            #[serde(flatten)]
+            deposit: DepositJson,
+            nonce: U64,
+            v: U64,
+            r: B256,
+            s: B256,
+            block_hash: Option<B256>,
+            block_number: Option<U64>,
+            transaction_index: Option<U64>,
+            #[serde(skip_serializing_if = "Option::is_none")]
+            block_timestamp: Option<U64>,
+        }
+        let Self(it) = self;
+        let Some(deposit) = DepositJson::of(&it.inner) else { return it.serialize(serializer) };
+        let deposit = Deposit {
+            deposit,
+            nonce: U64::ZERO,
+            v: U64::ZERO,
+            r: B256::ZERO,
+            s: B256::ZERO,
+            block_hash: it.block_hash,
+            block_number: it.block_number.map(U64::from),
+            transaction_index: it.transaction_index.map(U64::from),
+            block_timestamp: it.block_timestamp.map(U64::from),
+        };
+        deposit.serialize(serializer)
+    }
+}
+
+/// A receipt in a response.
+pub(super) type RpcReceipt = rpc::TransactionReceipt<ReceiptJson<rpc::Log>>;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -79,13 +138,13 @@ impl<'b> Mined<'b> {
         &self,
         chain: &ChainSpec,
         block: &BlockParts<'_>,
-    ) -> Result<rpc::TransactionReceipt, RpcError> {
+    ) -> Result<RpcReceipt, RpcError> {
         check_receipts(self.header.number, block.transaction_count(), block.receipt_count()?)?;
         let receipt = block.receipt(self.index)?.ok_or_else(|| missing(block, self.index))?;
         Ok(self.rpc_receipt(chain, receipt))
     }
 
-    fn rpc_receipt(&self, chain: &ChainSpec, placed: PlacedReceipt) -> rpc::TransactionReceipt {
+    fn rpc_receipt(&self, chain: &ChainSpec, placed: PlacedReceipt) -> RpcReceipt {
         let PlacedReceipt { receipt, gas_before, logs_before, .. } = placed;
         let (transaction, header) = (&*self.transaction, self.header);
         let from = transaction.signer();
@@ -93,7 +152,7 @@ impl<'b> Mined<'b> {
         let blob_gas_used = transaction.blob_gas_used();
         let mut rpc_logs = self.logs(logs_before);
         rpc::TransactionReceipt {
-            inner: receipt.map_logs(|log| rpc_logs.next(log)),
+            inner: ReceiptJson::new(transaction, receipt.map_logs(|log| rpc_logs.next(log))),
             transaction_hash: *transaction.tx_hash(),
             transaction_index: Some(self.index as u64),
             block_hash: Some(self.block_hash),
@@ -199,7 +258,7 @@ fn into_rpc((block, index): Place<'_>) -> Result<RpcTransaction, RpcError> {
 }
 
 fn encoded((block, index): Place<'_>) -> Result<Bytes, RpcError> {
-    Ok(Mined::read(&block, index)?.transaction.encoded_2718().into())
+    Ok(Encoded(&Mined::read(&block, index)?.transaction).encoded_2718().into())
 }
 
 fn by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<RpcTransaction>, RpcError> {
@@ -268,7 +327,7 @@ pub(super) fn rpc_receipts(
     chain: &ChainSpec,
     block: &RecoveredBlock,
     receipts: &[Receipt],
-) -> Vec<rpc::TransactionReceipt> {
+) -> Vec<RpcReceipt> {
     let (mut gas, mut logs) = (0, 0);
     let convert = |(index, receipt): (usize, &Receipt)| {
         let placed = PlacedReceipt::new(receipt.clone(), gas, logs);
@@ -323,25 +382,39 @@ impl RpcLogs {
     }
 }
 
+/// A receipt with the members that anvil adds, if the node follows anvil.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ShownReceipt {
+    #[serde(flatten)]
+    receipt: RpcReceipt,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    block_timestamp: Option<u64>,
+}
+
+fn shown(call: &Call, rules: &ChainSpec, header: &Header, mut receipt: RpcReceipt) -> ShownReceipt {
+    let block_timestamp = call.node.follows_anvil().then_some(header.timestamp);
+    if block_timestamp.is_some() {
+        receipt.blob_gas_price = rules.blob_base_fee(header);
+    }
+    ShownReceipt { receipt, block_timestamp }
+}
+
 /// Returns the receipt of the transaction with this hash. `None` if it is not part of the chain.
-pub(super) fn receipt(
-    call: &Call,
-    (hash,): (B256,),
-) -> Result<Option<rpc::TransactionReceipt>, RpcError> {
+pub(super) fn receipt(call: &Call, (hash,): (B256,)) -> Result<Option<ShownReceipt>, RpcError> {
     let view = call.view();
     let Some((block, index)) = find_by_hash(&view, hash)? else { return Ok(None) };
     let rules = call.context().rules().rules_for(&block.header().header);
-    Mined::read(&block, index)?.read_receipt(&rules, &block).map(Some)
+    let receipt = Mined::read(&block, index)?.read_receipt(&rules, &block)?;
+    Ok(Some(shown(call, &rules, &block.header().header, receipt)))
 }
 
-fn block_receipts(
-    call: &Call,
-    (id,): (BlockId,),
-) -> Result<Option<Vec<rpc::TransactionReceipt>>, RpcError> {
+fn block_receipts(call: &Call, (id,): (BlockId,)) -> Result<Option<Vec<ShownReceipt>>, RpcError> {
     let view = call.view();
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let block = blocks::block(&view, number)?;
     let receipts = receipts_of(&view, &block)?;
     let rules = call.context().rules().rules_for(&block.header);
-    Ok(Some(rpc_receipts(&rules, &block, &receipts)))
+    let receipts = rpc_receipts(&rules, &block, &receipts).into_iter();
+    Ok(Some(receipts.map(|receipt| shown(call, &rules, &block.header, receipt)).collect()))
 }
