@@ -11,6 +11,7 @@ mod hardfork;
 mod init;
 mod mining;
 mod mnemonic;
+mod network;
 mod open;
 mod server;
 mod state;

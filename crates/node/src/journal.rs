@@ -127,7 +127,7 @@ impl Journal {
         let tracer = GethDebugTracingOptions::call_tracer(CallConfig::default());
         let limits = InspectOptions::default();
         let trace =
-            warpline_calls::trace_transaction(&engine, block, &state, index, &tracer, limits);
+            crate::rollup::trace_transaction(&engine, block, &state, index, &tracer, limits);
         match &*trace.ok()? {
             TracerOutput::Geth(GethTrace::CallTracer(frame)) => Some(frame.clone()),
             _ => None,

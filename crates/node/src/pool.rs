@@ -339,7 +339,7 @@ impl Pool {
         let tip = bid.tip_in(&self.demands())?;
         let price = match self.limits.order {
             Order::Fifo => 0,
-            Order::Fees if self.follows_anvil() => bid.fee_cap,
+            Order::Fees if self.follows_anvil() => bid.offered_cap(),
             Order::Fees => tip,
         };
         Some((price, Reverse(arrival)))

@@ -14,6 +14,7 @@ mod blobs;
 mod builder;
 mod clock;
 mod consensus;
+mod costs;
 mod dev;
 mod dump;
 mod options;
@@ -320,13 +321,14 @@ impl Sequencer {
         wants_outcomes: bool,
     ) -> Vec<Result<Accepted, AddError>> {
         // Before the pool is locked, because the node of a forked chain may be slow.
+        let transactions = self.check_rollup_costs(transactions);
         let senders = transactions.iter().flatten().map(PooledTransaction::sender);
         self.shared.reader.view().read_accounts(senders);
         // One lock for all. The sequencer takes it only between blocks.
         let mut pool = self.shared.pool.lock();
         let state = self.shared.reader.view().state();
         let mut dropped = Vec::new();
-        let add = |transaction: Result<PooledTransaction, PoolError>| {
+        let add = |transaction: Result<PooledTransaction, AddError>| {
             let transaction = Arc::new(transaction?);
             let (hash, sender) = (*transaction.hash(), transaction.sender());
             let account = match pool.is_known(&sender) {

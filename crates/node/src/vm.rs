@@ -9,6 +9,9 @@ use warpline_engine::{DeferringEvmFactory, Ethereum};
 
 /// The virtual machine for `rules`.
 pub(crate) fn ethereum(rules: Arc<ChainSpec>) -> Ethereum {
+    if let Some(factory) = crate::rollup::factory(&rules) {
+        return Ethereum::new(rules).with_factory(factory);
+    }
     if !rules.is_for_development() || signatures::is_empty() {
         return Ethereum::new(rules);
     }

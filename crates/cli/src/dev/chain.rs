@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use warpline_chain::DevRules;
+use warpline_chain::{DevRules, OpFork};
 use warpline_node::Clock;
 
 use super::{
@@ -11,6 +11,7 @@ use super::{
     genesis::{Genesis, Given},
     hardfork::Hardfork,
     init::Init,
+    network::{ForkName, NetworkArgs},
 };
 
 const CHAIN_ID: u64 = 31_337;
@@ -29,9 +30,11 @@ pub(super) struct ChainArgs {
     /// Chain id, or the name of a public chain such as `sepolia` [default: 31337].
     #[arg(long, alias = "chain", value_name = "ID", value_parser = chain_id)]
     chain_id: Option<u64>,
-    /// Rules of the chain [default: osaka; in a fork, those of the other chain].
+    /// Rules of the chain [default: osaka, or isthmus for a rollup; in a fork, those of the other chain].
     #[arg(long, value_enum, ignore_case = true)]
-    hardfork: Option<Hardfork>,
+    hardfork: Option<ForkName>,
+    #[command(flatten)]
+    network: NetworkArgs,
     /// Take the accounts, the chain id, the time, the base fee and the coinbase from this genesis file.
     #[arg(long, value_name = "FILE", conflicts_with_all = ["state", "load_state", "dump_state"])]
     init: Option<PathBuf>,
@@ -70,9 +73,10 @@ impl ChainArgs {
     pub(super) fn genesis(&self, wallet: &Wallet, follows_anvil: bool) -> anyhow::Result<Genesis> {
         let init = self.init.as_deref().map(Init::read).transpose()?;
         let init = init.as_ref();
+        let forks = self.network.forks(self.hardfork)?;
         let given = Given {
             chain_id: self.chain_id.or(init.map(|it| it.chain_id)),
-            hardfork: self.hardfork,
+            hardfork: forks.given,
             timestamp: self.timestamp.or(init.map(|it| it.timestamp)),
             gas_limit: self.gas_limit.or(self.disable_block_gas_limit.then_some(u64::MAX)),
             base_fee: self.base_fee.or(init.and_then(|it| it.base_fee)),
@@ -87,14 +91,14 @@ impl ChainArgs {
         let newest = if follows_anvil { Hardfork::Bpo1 } else { Hardfork::Osaka };
         Ok(Genesis {
             chain_id: given.chain_id.unwrap_or(CHAIN_ID),
-            hardfork: given.hardfork.unwrap_or(newest),
+            hardfork: forks.rollup.map(|(_, evm)| evm).or(given.hardfork).unwrap_or(newest),
             timestamp: given.timestamp.unwrap_or_else(|| Clock::default().now()),
             gas_limit,
             base_fee: given.base_fee.unwrap_or(BASE_FEE),
             given,
             coinbase: init.map(|it| it.coinbase).unwrap_or_default(),
             excess_blob_gas: init.map_or(0, |it| it.excess_blob_gas),
-            rules: self.rules(gas_limit),
+            rules: self.rules(gas_limit, forks.rollup.map(|(fork, _)| fork)),
             accounts: wallet.keys.iter().map(|key| key.address).collect(),
             balance: wallet.balance,
             alloc: init.map(|it| it.alloc.clone()).unwrap_or_default(),
@@ -104,8 +108,9 @@ impl ChainArgs {
         })
     }
 
-    fn rules(&self, gas_limit: u64) -> DevRules {
+    fn rules(&self, gas_limit: u64, op_fork: Option<OpFork>) -> DevRules {
         let mut rules = DevRules::default();
+        rules.op_fork = op_fork;
         rules.code_size_limit =
             self.code_size_limit.or(self.disable_code_size_limit.then_some(u64::MAX));
         // Otherwise one instruction could ask for terabytes.

@@ -44,6 +44,10 @@ pub(super) fn chain(
 }
 
 fn database(datadir: Option<&Path>, genesis: &Genesis) -> anyhow::Result<Database> {
+    ensure!(
+        datadir.is_none() || genesis.rules.op_fork.is_none(),
+        "--datadir cannot keep the chain of --optimism: use --state instead"
+    );
     let options = DatabaseOptions::default();
     if let Some(directory) = datadir.filter(|path| Database::exists(path)) {
         return Ok(Database::open(directory, options)?);

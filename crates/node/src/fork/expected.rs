@@ -77,7 +77,8 @@ impl Expected {
 
     /// A new block with the transactions of `draft`.
     pub(crate) fn block(draft: &RecoveredBlock, rules: &ChainSpec) -> Self {
-        let transactions = draft.transactions.iter().cloned();
+        let transactions =
+            draft.transactions.iter().filter(|it| !crate::rollup::is_deposit(it)).cloned();
         let calls = transactions.map(TransactionRequest::from_recovered_transaction).collect();
         let Keys { accounts, slots: overwritten } = system_keys(&draft.header, rules);
         let keys = Keys { accounts, ..Keys::default() };

@@ -30,6 +30,7 @@ mod pending;
 mod pool;
 mod position;
 mod proofs;
+mod request;
 mod sending;
 mod simulation;
 mod state;

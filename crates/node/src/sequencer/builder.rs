@@ -25,6 +25,7 @@ use super::{
 use crate::{
     BlockAttributes, BuildError, Chain, ChainState, ChainView, Concern, Edit, NewBlock, Publish,
     pool::{HeadFees, PooledTransaction},
+    rollup,
 };
 
 /// Pause after an attempt that made no block. Without it, automatic mining would try again at once
@@ -466,6 +467,9 @@ impl Builder {
             }
             pool.remove(&hash);
         }
+        // A deposit has no nonce that the block could use up.
+        let mined = new.into_iter().flat_map(|block| &block.transactions);
+        mined.filter(|it| rollup::is_deposit(it)).for_each(|it| _ = pool.remove(it.tx_hash()));
         pool.update(&self.head_fees(), accounts?);
         if self.head().header.number.is_multiple_of(CLEAN_UP_EVERY) {
             for hash in pool.expired(Instant::now()) {
@@ -491,7 +495,10 @@ impl Builder {
             .next_excess_blob_gas(head, head.timestamp)
             .and_then(|excess| Some(rules.blob_params_at(head.timestamp)?.calc_blob_fee(excess)));
         HeadFees {
-            base_fee: self.chosen_base_fee().or_else(|| rules.next_base_fee(head)).unwrap_or(0),
+            base_fee: self
+                .chosen_base_fee()
+                .or_else(|| rollup::next_base_fee(&rules, head))
+                .unwrap_or(0),
             blob_base_fee: blob_base_fee.unwrap_or_default(),
             gas_limit: self.next_gas_limit(),
         }

@@ -57,7 +57,8 @@ fn line(transaction: &PooledTransaction, why: WaitsFor, fees: &HeadFees) -> Stri
         }
         why => why.to_string(),
     };
-    let (hash, sender, nonce) = (transaction.hash(), transaction.sender(), transaction.nonce());
+    let (hash, sender, nonce) =
+        (transaction.hash(), transaction.transaction().signer(), transaction.nonce());
     format!("transaction {hash} from {sender} with nonce {nonce} waits: {reason}")
 }
 

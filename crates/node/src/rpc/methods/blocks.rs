@@ -7,7 +7,7 @@ use alloy_eip7928::AccountChanges;
 use alloy_eips::{BlockId, BlockNumberOrTag};
 use alloy_primitives::{B256, Bytes, Sealed, U64, U256};
 use alloy_rpc_types_eth::{self as rpc, BlockTransactions};
-use warpline_primitives::{RecoveredBlock, Transaction};
+use warpline_primitives::RecoveredBlock;
 use warpline_storage::{StorageError, StoredHeader};
 
 use super::{
@@ -17,9 +17,9 @@ use super::{
     error::Inconsistency,
     transactions,
 };
-use crate::{ChainView, chain::BlockParts, import::plain_block};
+use crate::{ChainView, chain::BlockParts, rollup};
 
-pub(super) type RpcBlock = rpc::Block<rpc::Transaction<Transaction>>;
+pub(super) type RpcBlock = rpc::Block<transactions::RpcTransaction>;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -100,7 +100,7 @@ pub(super) fn rpc_block(block: &RecoveredBlock, has_full_transactions: bool) -> 
         BlockTransactions::Hashes(hashes.collect())
     };
     let withdrawals = block.withdrawals.clone();
-    let (hash, plain) = (block.hash, plain_block(block));
+    let (hash, plain) = (block.hash, rollup::block_of(block));
     let size = U256::from(alloy_rlp::Encodable::length(&plain));
     let sealed = Sealed::new_unchecked(plain.header, hash);
     let header = rpc::Header::from_consensus(sealed, None, Some(size));

@@ -19,6 +19,7 @@ use super::{
     execution::CallContext,
     fault::Fault,
     pool::Deadline,
+    request::Request,
 };
 use crate::{fork::Expected, pool::Pool};
 
@@ -34,12 +35,7 @@ pub(super) fn register(methods: &mut Registry) {
 }
 
 /// The call, the block after which it runs, state overrides and block overrides.
-type Arguments = (
-    Json<TransactionRequest>,
-    Option<BlockId>,
-    Option<Costly<StateOverride>>,
-    Option<Json<Overrides>>,
-);
+type Arguments = (Request, Option<BlockId>, Option<Costly<StateOverride>>, Option<Json<Overrides>>);
 
 /// Returns the options of a call that must end at `deadline`.
 pub(super) fn options<'c>(
@@ -81,7 +77,7 @@ enum Place {
 fn execute<T>(
     call: &Call,
     place: Place,
-    (Json(request), block, state_overrides, block_overrides): Arguments,
+    (request, block, state_overrides, block_overrides): Arguments,
     execute: impl FnOnce(
         &CallContext,
         &TransactionRequest,
@@ -91,7 +87,9 @@ fn execute<T>(
     let view = call.view_of(block);
     let mut context = CallContext::in_view(call, &view, block)?;
     let deadline = call.deadline.within(call.limits().evm_time());
-    let state_overrides = state_overrides.as_ref().map(|Costly(overrides)| overrides);
+    let mut state_overrides = state_overrides.map(|Costly(overrides)| overrides);
+    let request = request.for_call(&call.node, &context.state, &mut state_overrides)?;
+    let state_overrides = state_overrides.as_ref();
     context.state = context.state.expecting(|| Expected::call(&request, state_overrides));
     let mut block_overrides =
         block_overrides.map(|Json(overrides)| overrides.for_call()).transpose()?;
@@ -174,7 +172,7 @@ fn create_access_list(call: &Call, mut arguments: Arguments) -> Result<CreatedAc
     let follows_anvil = call.node.follows_anvil();
     if follows_anvil {
         // anvil finds the list for a sender that cannot pay the fees.
-        let Json(request) = &mut arguments.0;
+        let request = &mut arguments.0.request;
         (request.gas_price, request.max_fee_per_gas) = (None, None);
         request.max_priority_fee_per_gas = None;
     }

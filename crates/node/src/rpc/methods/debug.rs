@@ -1,6 +1,6 @@
 //! `debug_getRaw*`: blocks, headers, receipts and transactions in the encoding of Ethereum.
 
-use alloy_eips::{BlockId, Encodable2718 as _};
+use alloy_eips::BlockId;
 use alloy_primitives::{B256, Bytes};
 
 use super::{
@@ -9,7 +9,7 @@ use super::{
     context::Call,
     transactions::{raw_by_hash, receipts_of},
 };
-use crate::import::plain_block;
+use crate::rollup;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -23,7 +23,7 @@ pub(super) fn register(methods: &mut Registry) {
 fn raw_block(call: &Call, (id,): (BlockId,)) -> Result<Bytes, RpcError> {
     let view = call.view();
     let block = blocks::block(&view, resolve(&view, Some(id))?)?;
-    Ok(alloy_rlp::encode(plain_block(&block)).into())
+    Ok(alloy_rlp::encode(rollup::block_of(&block)).into())
 }
 
 fn raw_header(call: &Call, (id,): (BlockId,)) -> Result<Bytes, RpcError> {
@@ -36,7 +36,8 @@ fn raw_receipts(call: &Call, (id,): (BlockId,)) -> Result<Vec<Bytes>, RpcError> 
     let view = call.view();
     let block = blocks::block(&view, resolve(&view, Some(id))?)?;
     let receipts = receipts_of(&view, &block)?;
-    Ok(receipts.iter().map(|receipt| receipt.encoded_2718().into()).collect())
+    let pairs = block.transactions.iter().zip(&*receipts);
+    Ok(pairs.map(|(tx, receipt)| rollup::encode_receipt(tx, receipt).into()).collect())
 }
 
 fn raw_transaction(call: &Call, (hash,): (B256,)) -> Result<Option<Bytes>, RpcError> {

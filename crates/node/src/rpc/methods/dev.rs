@@ -7,6 +7,7 @@
 mod accounts;
 mod blobs;
 mod blocks;
+mod deposits;
 mod filling;
 mod impersonation;
 mod information;

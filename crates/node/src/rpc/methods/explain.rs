@@ -105,17 +105,17 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
     let state = state.expecting(|| Expected::block(&block, engine.vm().spec()));
     let failed = |error| RpcError::of_call(CallError::Execution(error), call.deadline);
     // Also reads the state, so that the next executions find it in memory.
-    let (_, traces) = engine.trace(&block, &state).map_err(failed)?;
+    let (_, traces) = crate::rollup::trace(&engine, &block, &state).map_err(failed)?;
     let (mut one_by_one, mut at_once) = (Vec::new(), Vec::new());
     for _ in 0..ROUNDS {
         call.deadline.check()?;
         let start = Instant::now();
-        engine.execute_with(&block, &state, Strategy::Sequential).map_err(failed)?;
+        crate::rollup::execute(&engine, &block, &state, Strategy::Sequential).map_err(failed)?;
         one_by_one.push(start.elapsed());
         let log = ActivityLog::default();
         let options = ExecuteOptions::from(Strategy::Parallel(engine.threads())).logged_to(&log);
         let start = Instant::now();
-        engine.execute_with(&block, &state, options).map_err(failed)?;
+        crate::rollup::execute(&engine, &block, &state, options).map_err(failed)?;
         at_once.push((start.elapsed(), log.into_activities()));
     }
     one_by_one.sort();

@@ -72,7 +72,7 @@ fn base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
 
 /// Returns the base fee of the block after `head` in wei, or `None` before London.
 pub(super) fn next_base_fee(call: &Call, head: &Header) -> Option<u64> {
-    let by_rule = call.context().rules().rules_for(head).next_base_fee(head)?;
+    let by_rule = crate::rollup::next_base_fee(&call.context().rules().rules_for(head), head)?;
     let sequencer = call.node.dev().and_then(|_| call.node.sequencer());
     Some(sequencer.map_or(by_rule, |it| it.with_pool(|pool| pool.head_fees().base_fee)))
 }

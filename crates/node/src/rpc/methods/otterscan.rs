@@ -96,8 +96,9 @@ fn details(call: &Call, id: BlockId) -> Result<Option<BlockDetails<rpc::Header>>
     let block = blocks::block(&view, number)?;
     let rules = call.context().rules().rules_for(&block.header);
     let fees = rpc_receipts(&rules, &block, &receipts_of(&view, &block)?);
-    let fee =
-        |it: &rpc::TransactionReceipt| U256::from(it.gas_used) * U256::from(it.effective_gas_price);
+    let fee = |it: &super::transactions::RpcReceipt| {
+        U256::from(it.gas_used) * U256::from(it.effective_gas_price)
+    };
     let rewards = rewards(&block, &rules);
     let sum = |kind| rewards.iter().filter(|it| it.2 == kind).map(|it| it.1).sum::<U256>();
     let (block_reward, uncle_reward) = (sum("block"), sum("uncle"));
@@ -126,7 +127,11 @@ fn block_transactions(
     let time = call.node.dev().is_ok().then(|| block.header().header.timestamp);
     let (transactions, receipts) = with_receipts(call, &block, indices, time)?.into_iter().unzip();
     let mut full = blocks::rpc_block(&block.without_transactions()?, true);
-    full.header.size = Some(U256::from(block.encoded_len()?));
+    // The database keeps a deposit in a longer form.
+    full.header.size = match call.context().rules().rules_at_genesis().op_stack() {
+        Some(_) => blocks::rpc_block(&*blocks::block(&view, number)?, false).header.size,
+        None => Some(U256::from(block.encoded_len()?)),
+    };
     full.transactions = BlockTransactions::Full(transactions);
     let mut fullblock: OtsBlock<_, _> = full.into();
     fullblock.transaction_count = count;
@@ -142,7 +147,7 @@ fn frame(call: &Call, hash: B256) -> Result<Option<CallFrame>, RpcError> {
     let deadline = call.deadline.within(call.limits().evm_time());
     let memory = Some(&call.node.trace_memory);
     let limits = InspectOptions { deadline: Some(deadline.at()), cancellation: None, memory };
-    let trace = warpline_calls::trace_transaction(&engine, &block, &state, index, &tracer, limits);
+    let trace = crate::rollup::trace_transaction(&engine, &block, &state, index, &tracer, limits);
     match &*trace.map_err(|error| RpcError::of_trace(error, deadline))? {
         TracerOutput::Geth(GethTrace::CallTracer(frame)) => Ok(Some(frame.clone())),
         _ => Ok(None),

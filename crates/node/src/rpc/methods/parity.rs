@@ -5,7 +5,6 @@ mod frames;
 
 use alloy_eips::BlockId;
 use alloy_primitives::{B256, U256};
-use alloy_rpc_types_eth::TransactionRequest;
 use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
@@ -68,7 +67,7 @@ fn block(call: &Call, (Block(id),): (Block,)) -> Result<Option<Vec<Value>>, RpcE
 
 fn call_(
     call: &Call,
-    (request, Costly(types), block): (Json<TransactionRequest>, Costly<Value>, Option<BlockId>),
+    (request, Costly(types), block): (super::request::Request, Costly<Value>, Option<BlockId>),
 ) -> Result<Box<RawValue>, RpcError> {
     let options = CallTraceOptions { options: parts(types), ..CallTraceOptions::default() };
     trace_call(call, (request, block, Some(Costly(options))))

@@ -89,7 +89,7 @@ fn by_sender<T>(call: &Call, describe: fn(&PooledTransaction) -> T) -> Parts<ByS
     let group = |transactions: Vec<Arc<PooledTransaction>>| {
         let mut senders = BySender::new();
         for transaction in transactions {
-            let sender = transaction.sender();
+            let sender = transaction.transaction().signer();
             let key = if is_lower_case { format!("{sender:#x}") } else { sender.to_checksum(None) };
             let of_sender = senders.entry(key).or_default();
             of_sender.insert(transaction.nonce().to_string(), describe(&transaction));
@@ -110,7 +110,12 @@ fn content_from(
 ) -> Result<Parts<ByNonce<RpcTransaction>>, RpcError> {
     let sequencer = call.context().sequencer.as_ref();
     let found = sequencer.map(|sequencer| sequencer.with_pool(|pool| pool.content_of(&sender)));
-    let Contents { pending, queued } = found.unwrap_or_default();
+    let Contents { mut pending, queued } = found.unwrap_or_default();
+    if call.context().rules().rules_at_genesis().op_stack().is_some() {
+        // The pool does not keep a deposit under its sender.
+        pending = contents(call).pending;
+        pending.retain(|pooled| pooled.transaction().signer() == sender);
+    }
     Ok(Parts { pending: by_nonce(&pending), queued: by_nonce(&queued) })
 }
 

@@ -81,6 +81,10 @@ fn simulate(
     let (payload, withdrawals) = simulation.into_parts();
     // Only the database has tries.
     let view = call.context().reader.written(Some(call.deadline.at()))?;
+    if call.node.dev().is_ok() {
+        let mut calls = payload.block_state_calls.iter().flat_map(|block| &block.calls);
+        calls.try_for_each(super::request::check_type)?;
+    }
     let mut context = CallContext::in_view(call, &view, block)?;
     let trie = context.state.state.trie();
     let engine = context.engine_of_children(call.context());

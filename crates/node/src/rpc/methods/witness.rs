@@ -29,6 +29,7 @@ use super::{
     context::Call,
     error::Inconsistency,
     execution::Parent,
+    fault::Fault,
     pool::Deadline,
 };
 use crate::{BlockOnParent, ChainView, encode_block};
@@ -39,7 +40,10 @@ pub(super) fn register(methods: &mut Registry) {
         .heavy("debug_executionWitnessByBlockHash", execution_witness_by_hash);
 }
 
-fn execution_witness(call: &Call, (id,): (BlockId,)) -> Result<ExecutionWitness, RpcError> {
+fn execution_witness(call: &Call, (id,): (BlockId,)) -> Result<ExecutionWitness, Fault> {
+    if call.context().rules().rules_at_genesis().op_stack().is_some() {
+        return Err(Fault::invalid("a node with --optimism makes no witnesses"));
+    }
     let view = call.written_view()?;
     let block = blocks::block(&view, resolve(&view, Some(id))?)?;
     let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
@@ -55,11 +59,11 @@ fn execution_witness(call: &Call, (id,): (BlockId,)) -> Result<ExecutionWitness,
             _ => false,
         };
         let is_edited = is_different && call.node.dev().is_ok();
-        if is_edited { RpcError::Edited(block.number()) } else { error }
+        Fault::from(if is_edited { RpcError::Edited(block.number()) } else { error })
     })
 }
 
-fn execution_witness_by_hash(call: &Call, (hash,): (B256,)) -> Result<ExecutionWitness, RpcError> {
+fn execution_witness_by_hash(call: &Call, (hash,): (B256,)) -> Result<ExecutionWitness, Fault> {
     execution_witness(call, (hash.into(),))
 }
 

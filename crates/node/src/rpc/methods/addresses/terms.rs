@@ -92,20 +92,15 @@ impl Collector {
         let limits = InspectOptions { deadline, cancellation: None, memory };
         // `trace_block_with` executes each transaction twice.
         let traced = if block.transactions.len() == 1 {
-            warpline_calls::trace_transaction(&engine, block, &state, 0, &tracer, limits)
+            crate::rollup::trace_transaction(&engine, block, &state, 0, &tracer, limits)
                 .map(|trace| vec![terms_of(&trace)])
         } else {
-            warpline_calls::trace_block_with(
-                &engine,
-                block,
-                &state,
-                &tracer,
-                limits,
-                |_, traced| match traced {
+            crate::rollup::trace_block_with(&engine, block, &state, &tracer, limits, |_, traced| {
+                match traced {
                     TraceResult::Success { result, .. } => terms_of(&result),
                     TraceResult::Error { .. } => vec![AddressTerm::Untraced],
-                },
-            )
+                }
+            })
         };
         traced.map_err(|error| RpcError::of_trace(error, call.deadline))
     }

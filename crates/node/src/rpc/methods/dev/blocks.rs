@@ -298,7 +298,9 @@ fn drop_all(call: &Call, (): ()) -> Result<(), RpcError> {
 
 /// Removes the transactions of a sender from the pool.
 fn drop_from(call: &Call, (sender,): (Address,)) -> Result<(), RpcError> {
-    call.node.sequencer()?.drop_transactions(|transaction| transaction.sender() == sender);
+    call.node
+        .sequencer()?
+        .drop_transactions(|transaction| transaction.transaction().signer() == sender);
     Ok(())
 }
 

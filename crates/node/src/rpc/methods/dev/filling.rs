@@ -8,9 +8,7 @@ use warpline_chain::EthereumHardforks as _;
 use warpline_primitives::StateSource as _;
 
 use super::super::{
-    RpcError,
-    args::Json,
-    calls,
+    RpcError, calls,
     context::{Call, Node},
     fault::Fault,
     fees::{DEV_TIP_WEI, base_fee_to_pay, next_blob_fee, suggested_price, suggested_tip},
@@ -44,7 +42,7 @@ pub(super) fn fill(
     let as_sent = (call.node.follows_anvil() && request.gas.is_none()).then(|| request.clone());
     fill_fees(call, &mut request)?;
     if request.gas.is_none() {
-        let estimated = Json(as_sent.unwrap_or_else(|| request.clone()));
+        let estimated = as_sent.unwrap_or_else(|| request.clone()).into();
         // To send or to sign, anvil estimates in the latest block.
         let is_latest = call.node.follows_anvil() && failing == Failing::Accept;
         let block = is_latest.then(BlockId::latest);

@@ -62,6 +62,9 @@ impl Arguments for Signed {
 
 /// Lets `ecrecover` and authorizations (EIP-7702) take a signature for that of `signer`.
 async fn signature(node: Arc<Node>, Signed(signature, signer): Signed) -> Result<(), Fault> {
+    if node.context.rules().rules_at_genesis().op_stack().is_some() {
+        return Err(Fault::invalid("a node with --optimism cannot impersonate signatures"));
+    }
     let impersonate = move |builder: &mut crate::Builder| {
         builder.change_chain(|_| signatures::impersonate(signature, signer))
     };

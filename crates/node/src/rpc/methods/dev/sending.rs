@@ -15,13 +15,14 @@ use warpline_primitives::{Account, StateSource as _};
 use super::{
     super::{
         Registry, RpcError,
-        args::Json,
         context::{Call, Node},
         fault::Fault,
         pool::{Deadline, Weight},
+        request::Request,
         sending::{wait_for_receipt, wait_for_receipts},
         state,
     },
+    deposits,
     filling::{Failing, build, fill, fill_nonce, sender},
 };
 use crate::pool::PooledTransaction;
@@ -54,10 +55,11 @@ struct Signed {
 
 /// Sends a transaction from an account of the node, and returns its hash. If the node makes blocks
 /// at once, the transaction usually has its receipt by then.
-async fn send(
-    node: Arc<Node>,
-    (Json(mut request),): (Json<TransactionRequest>,),
-) -> Result<B256, Fault> {
+async fn send(node: Arc<Node>, (request,): (Request,)) -> Result<B256, Fault> {
+    let (mut request, source) = request.split(&node)?;
+    if let Some(source) = source {
+        return deposits::send(node, request, source).await;
+    }
     let sender = sender(&node, &mut request)?;
     let dev = node.dev()?;
     if dev.key(&sender).is_none() && !dev.is_impersonated(&sender) {
@@ -81,20 +83,18 @@ fn check_chain(node: &Node, request: &TransactionRequest) -> Result<(), Fault> {
 }
 
 /// Like `eth_sendTransaction`, but returns the receipt.
-async fn send_and_wait(
-    node: Arc<Node>,
-    request: (Json<TransactionRequest>,),
-) -> Result<impl Serialize, Fault> {
+async fn send_and_wait(node: Arc<Node>, request: (Request,)) -> Result<impl Serialize, Fault> {
     let hash = send(Arc::clone(&node), request).await?;
     let (outcome, time) = (node.sequencer()?.outcome_of(hash), node.limits.call_time());
     Ok(wait_for_receipt(node, hash, outcome, time).await?)
 }
 
 /// Like `eth_sendTransaction`, from any address.
-pub(super) async fn send_unsigned(
-    node: Arc<Node>,
-    (Json(mut request),): (Json<TransactionRequest>,),
-) -> Result<B256, Fault> {
+pub(super) async fn send_unsigned(node: Arc<Node>, (request,): (Request,)) -> Result<B256, Fault> {
+    let (mut request, source) = request.split(&node)?;
+    if let Some(source) = source {
+        return deposits::send(node, request, source).await;
+    }
     let sender = sender(&node, &mut request)?;
     send_from(node, sender, request).await
 }
@@ -133,7 +133,11 @@ async fn send_from(
 }
 
 /// Returns a signed transaction without sending it.
-fn sign(call: &Call, (Json(mut request),): (Json<TransactionRequest>,)) -> Result<Bytes, Fault> {
+fn sign(call: &Call, (request,): (Request,)) -> Result<Bytes, Fault> {
+    let (mut request, source) = request.split(&call.node)?;
+    if let Some(source) = source {
+        return Ok(deposits::fill(call, request, source, Failing::Refuse)?.encoded_2718().into());
+    }
     let sender = sender(&call.node, &mut request)?;
     if call.node.dev()?.key(&sender).is_none() {
         return Err(RpcError::NoKey(sender).into());
@@ -149,14 +153,16 @@ fn sign(call: &Call, (Json(mut request),): (Json<TransactionRequest>,)) -> Resul
 #[derive(Debug, Serialize)]
 struct Filled {
     raw: Bytes,
-    tx: RpcTransaction,
+    tx: serde_json::Value,
 }
 
 /// Returns a transaction with the values that a wallet would add.
-fn fill_transaction(
-    call: &Call,
-    (Json(mut request),): (Json<TransactionRequest>,),
-) -> Result<Filled, Fault> {
+fn fill_transaction(call: &Call, (request,): (Request,)) -> Result<Filled, Fault> {
+    let (mut request, source) = request.split(&call.node)?;
+    if let Some(source) = source {
+        let deposit = deposits::fill(call, request, source, Failing::Refuse)?;
+        return Ok(Filled { raw: deposit.encoded_2718().into(), tx: deposits::shown(deposit) });
+    }
     let sender = sender(&call.node, &mut request)?;
     let mut request = fill(call, request, Failing::Refuse)?;
     fill_nonce(call, &mut request, sender)?;
@@ -165,7 +171,7 @@ fn fill_transaction(
     let raw = envelope.encoded_2718().into();
     let info = TransactionInfo { hash: Some(*envelope.tx_hash()), ..TransactionInfo::default() };
     let transaction = Recovered::new_unchecked(envelope, sender);
-    Ok(Filled { raw, tx: RpcTransaction::from_transaction(transaction, info) })
+    Ok(Filled { raw, tx: serde_json::json!(RpcTransaction::from_transaction(transaction, info)) })
 }
 
 #[derive(Debug, Serialize)]

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use alloy_primitives::{Bytes, U256};
-use alloy_rpc_types_eth::TransactionRequest;
 use serde::Deserialize;
 use serde_json::json;
 
@@ -14,6 +13,7 @@ use super::{
         context::Node,
         fault::Fault,
         pool::{Deadline, Weight},
+        request::Request,
     },
     Number,
     blocks::with_builder,
@@ -64,7 +64,7 @@ async fn roll_back(node: Arc<Node>, (depth,): (Option<Number>,)) -> Result<(), F
 #[serde(untagged)]
 enum NewTransaction {
     Raw(Bytes),
-    Request(Box<TransactionRequest>),
+    Request(Box<Request>),
 }
 
 /// Transactions, each with the index of its new block.
@@ -82,9 +82,12 @@ async fn reorganise(
     }
     // Before any block is removed.
     for (transaction, _) in &transactions {
-        if let NewTransaction::Raw(raw) = transaction {
-            let decoded = node.sequencer()?.decode(std::slice::from_ref(raw)).pop();
-            decoded.transpose().map_err(AddError::from)?;
+        match transaction {
+            NewTransaction::Raw(raw) => {
+                let decoded = node.sequencer()?.decode(std::slice::from_ref(raw)).pop();
+                decoded.transpose().map_err(AddError::from)?;
+            }
+            NewTransaction::Request(request) => _ = request.clone().split(&node)?,
         }
     }
     // A task of its own ends also if the client disconnects.
@@ -114,7 +117,7 @@ async fn make_branch(node: &Arc<Node>, length: u64, transactions: Placed) -> Res
             let node = Arc::clone(node);
             hashes.push(match transaction.clone() {
                 NewTransaction::Raw(raw) => super::super::sending::send(node, (raw,)).await?,
-                NewTransaction::Request(request) => send_unsigned(node, (Json(*request),)).await?,
+                NewTransaction::Request(request) => send_unsigned(node, (*request,)).await?,
             });
         }
         with_builder(node, move |builder| builder.mine_only(&hashes)).await??;

@@ -1,13 +1,12 @@
 //! Transactions with receipts, as Otterscan lists them.
 
 use alloy_consensus::TxReceipt as _;
-use alloy_rpc_types_eth as rpc;
 use alloy_rpc_types_trace::otterscan::{OtsReceipt, OtsTransactionReceipt};
 
 use super::super::{
     RpcError,
     context::Call,
-    transactions::{Mined, RpcTransaction},
+    transactions::{Mined, RpcReceipt, RpcTransaction},
 };
 use crate::chain::BlockParts;
 
@@ -29,17 +28,13 @@ pub(super) fn with_receipts(
 }
 
 /// A receipt as Otterscan reads it. Otterscan does not need the logs, but anvil has them.
-fn with_time(
-    receipt: rpc::TransactionReceipt,
-    time: Option<u64>,
-    has_logs: bool,
-) -> OtsTransactionReceipt {
+fn with_time(receipt: RpcReceipt, time: Option<u64>, has_logs: bool) -> OtsTransactionReceipt {
     let receipt = receipt.map_inner(|inner| OtsReceipt {
         status: inner.status(),
         cumulative_gas_used: inner.cumulative_gas_used(),
         logs: time.map(|_| if has_logs { inner.logs().to_vec() } else { Vec::new() }),
         logs_bloom: time.map(|_| inner.bloom()),
-        r#type: inner.tx_type() as u8,
+        r#type: inner.tx_type(),
     });
     OtsTransactionReceipt { receipt, timestamp: time }
 }
