@@ -104,6 +104,7 @@ impl DevArgs {
     fn options(&self, genesis: &Genesis) -> DevOptions {
         let mut options = DevOptions::default();
         options.follows_anvil = genesis.follows_anvil;
+        self.server.apply(&mut options);
         self.mining.apply(&mut options);
         self.display.apply(&mut options);
         options
@@ -116,6 +117,7 @@ impl DevArgs {
         wallet: &Wallet,
     ) -> anyhow::Result<SequencerConfig> {
         let accounts = DevAccounts::new(wallet.keys.clone()).with_options(self.options(genesis));
+        genesis.alloc.values().for_each(|account| accounts.announce_code(&account.code));
         accounts.impersonate_all(self.accounts.auto_impersonate);
         Ok(SequencerConfig {
             dump_to: self.state.target()?,
@@ -133,6 +135,7 @@ impl DevArgs {
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
     args.display.start_logs()?;
+    server::allow_many_connections();
     let wallet = args.accounts.wallet()?;
     let genesis = args.chain.genesis(&wallet, anvil::is_the_name())?;
     let (chain, forker) =
@@ -163,7 +166,7 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
     let announcement = args.display.announcement(&summary)?;
     serve(chain, config, Vec::new(), |listening| {
         if let Some(address) = listening.http {
-            announcement.make(&args.server.addresses(address));
+            announcement.make(&args.server.addresses(address.port()));
         }
     })
 }

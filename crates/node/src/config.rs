@@ -201,6 +201,31 @@ pub struct RpcLimits {
     pub max_waiting: usize,
 }
 
+/// The parts of a server that only a development node has.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct DevServer {
+    /// Further IP addresses of the HTTP server. All have the same port.
+    pub more_addresses: Vec<IpAddr>,
+    /// The path of a Unix socket that offers the methods and subscriptions of the WebSocket server.
+    pub ipc: Option<PathBuf>,
+    /// Which web pages a browser lets read the answers.
+    pub cors: Cors,
+}
+
+/// The value of the header `Access-Control-Allow-Origin`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Cors {
+    /// The origin of the request, if [`HttpConfig::corsdomain`] has it.
+    #[default]
+    Listed,
+    /// This text.
+    Fixed(String),
+    /// The server sends no such header.
+    Off,
+}
+
 /// The limits count in units of 2^20 bytes.
 const MB: u32 = 1 << 20;
 

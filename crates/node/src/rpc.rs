@@ -22,7 +22,7 @@ use jsonrpsee::server::{ServerHandle, stop_channel};
 pub use methods::{ArgumentError, EngineError, EngineFork, Inconsistency, RpcContext, RpcError};
 pub use transport::{RpcServerError, SecretError};
 
-use crate::{ChainReader, Concern, Health, config::RpcConfig};
+use crate::{ChainReader, Concern, Health, Sequencer, config::RpcConfig};
 
 /// The time between two reviews of the node's health for the log.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -49,15 +49,17 @@ impl RpcServer {
         }
         // Notes the head at which the first sync starts.
         reader.health().sync_progress(reader.view().head().header.number);
+        let dev = context.sequencer.as_ref().and_then(Sequencer::dev);
+        let dev = dev.map(|dev| dev.options().clone());
         let node = Arc::new(methods::Node::new(context, config.rpc.clone()));
         let methods = methods::all(Arc::clone(&node))?;
         let (stopped, stop) = stop_channel();
+        let send_all = methods::send_all(&node);
         let addresses =
-            transport::listen(config, &methods, &methods::send_all(&node), &stopped).await?;
+            transport::listen(config, dev.as_ref(), &methods, &send_all, &stopped).await?;
         let authrpc = if config.authrpc.enabled {
             let mut methods = methods;
             methods.merge(methods::for_consensus(Arc::clone(&node))?)?;
-            let send_all = methods::send_all(&node);
             Some(transport::listen_for_consensus(config, &methods, &send_all, &stopped).await?)
         } else {
             None

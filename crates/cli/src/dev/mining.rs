@@ -11,6 +11,10 @@ use warpline_node::{
 /// anvil's default for `--slots-in-an-epoch`, which is Ethereum's.
 const SLOTS_IN_AN_EPOCH: u64 = 32;
 
+/// With a shorter block time, anvil keeps [`STATES_OF_FAST_CHAIN`] states whatever number `--prune-history` has.
+const FAST_BLOCK_TIME: Duration = Duration::from_secs(3);
+const STATES_OF_FAST_CHAIN: u64 = 1_500;
+
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Making blocks")]
 pub(super) struct MiningArgs {
@@ -26,13 +30,16 @@ pub(super) struct MiningArgs {
     /// Which transactions come first: those with the highest tips, or the oldest.
     #[arg(long, value_enum, ignore_case = true, default_value_t = TransactionOrder::Fees)]
     order: TransactionOrder,
-    /// Maximum number of transactions in a block.
+    /// Maximum number of transactions in a block that new transactions cause.
     #[arg(long, value_name = "N")]
     max_transactions: Option<usize>,
     /// The safe block is this many blocks before the head, and the final one twice as many [default: 0; under the
     /// name anvil, 32].
     #[arg(long, value_name = "N")]
     slots_in_an_epoch: Option<u64>,
+    /// Answer questions about the states of only this many blocks before the head [default: 0].
+    #[arg(long, value_name = "N", num_args = 0..=1, default_missing_value = "0")]
+    prune_history: Option<u64>,
     /// Gas price before London, in wei. From London on, the base fee sets the price.
     #[arg(long, value_name = "WEI")]
     pub(super) gas_price: Option<u128>,
@@ -72,6 +79,10 @@ impl MiningArgs {
         options.max_transactions = self.max_transactions;
         options.slots_in_an_epoch =
             self.slots_in_an_epoch.or(options.follows_anvil.then_some(SLOTS_IN_AN_EPOCH));
+        let is_fast = self.block_time.is_some_and(|time| time < FAST_BLOCK_TIME);
+        options.earlier_states = self.prune_history.map(|count| {
+            if is_fast && count > 0 { count.max(STATES_OF_FAST_CHAIN) } else { count }
+        });
         options.gas_price = self.gas_price;
         options.has_min_tip = !self.disable_min_priority_fee;
         options.checks_balances = !self.disable_pool_balance_checks;

@@ -10,9 +10,6 @@ pub(super) struct UnusedArgs {
     /// The node can trace the steps of any transaction.
     #[arg(long, visible_alias = "tracing")]
     steps_tracing: bool,
-    /// The node keeps all states.
-    #[arg(long, value_name = "N", num_args = 0..=1)]
-    prune_history: Option<Option<u64>>,
     /// The node keeps the transactions of all blocks.
     #[arg(long, value_name = "N")]
     transaction_block_keeper: Option<u64>,
@@ -32,9 +29,8 @@ pub(super) struct UnusedArgs {
 impl UnusedArgs {
     /// A remark if anvil would forget history that this node keeps.
     pub(super) fn note(&self) -> Option<String> {
-        let forgets = self.prune_history.is_some()
-            || self.transaction_block_keeper.is_some()
-            || self.max_persisted_states.is_some();
-        forgets.then(|| "This node keeps all states and transactions.".to_owned())
+        let forgets =
+            self.transaction_block_keeper.is_some() || self.max_persisted_states.is_some();
+        forgets.then(|| "This node keeps all history: --transaction-block-keeper and --max-persisted-states have no effect.".to_owned())
     }
 }

@@ -21,12 +21,16 @@
 //!   twice.
 //! - `flow_control` and `stream`: jsonrpsee starts every call that a WebSocket sends, and keeps all
 //!   responses in memory until the client reads them.
+//! - `ipc` and `beacon`: a development node also has a Unix socket, and two routes of a consensus client.
 
 mod access;
+mod beacon;
 mod body;
 mod calls;
 mod endpoint;
 mod flow_control;
+#[cfg(unix)]
+mod ipc;
 mod listener;
 mod messages;
 mod refusal;

@@ -32,12 +32,22 @@ const SEND: &str = "eth_sendRawTransaction";
 /// of time series.
 const UNKNOWN: &str = "unknown";
 
+/// The kind of node, which decides on the options that a message may advise.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Node,
+    Dev,
+    /// A development node under the name `anvil`.
+    Anvil,
+}
+
 /// Adds this middleware to jsonrpsee.
 #[derive(Clone)]
 pub(super) struct CallLayer {
     methods: Methods,
     send_all: SendAll,
     limits: RpcLimits,
+    kind: Kind,
 }
 
 #[derive(Clone)]
@@ -46,11 +56,17 @@ pub(super) struct CallService<S> {
     methods: Methods,
     send_all: SendAll,
     limits: RpcLimits,
+    kind: Kind,
 }
 
 impl CallLayer {
-    pub(super) const fn new(methods: Methods, send_all: SendAll, limits: RpcLimits) -> Self {
-        Self { methods, send_all, limits }
+    pub(super) const fn new(
+        methods: Methods,
+        send_all: SendAll,
+        limits: RpcLimits,
+        kind: Kind,
+    ) -> Self {
+        Self { methods, send_all, limits, kind }
     }
 }
 
@@ -64,8 +80,8 @@ impl<S> Layer<S> for CallLayer {
     type Service = CallService<S>;
 
     fn layer(&self, jsonrpsee: S) -> CallService<S> {
-        let Self { methods, send_all, limits } = self.clone();
-        CallService { jsonrpsee, methods, send_all, limits }
+        let Self { methods, send_all, limits, kind } = self.clone();
+        CallService { jsonrpsee, methods, send_all, limits, kind }
     }
 }
 
@@ -85,7 +101,7 @@ where
         } else if let Some(error) = Refused::error_in(&request) {
             MethodResponse::error(request.id(), error)
         } else {
-            MethodResponse::error(request.id(), unknown_method(request.method_name()))
+            MethodResponse::error(request.id(), unknown_method(request.method_name(), self.kind))
         };
         drop(running);
         let (method, code) = (known.unwrap_or(UNKNOWN), response.as_error_code());
@@ -263,12 +279,21 @@ where
 
 /// The error for a method that does not exist or is not offered. It repeats a long name only in
 /// part.
-fn unknown_method(name: &str) -> ErrorObjectOwned {
+fn unknown_method(name: &str, kind: Kind) -> ErrorObjectOwned {
     const MAX_CHARS: usize = 64;
     let name: String = name.chars().take(MAX_CHARS).collect();
-    let message = format!(
-        "the method {name} does not exist, or its namespace is not in --http.api (--ws.api) of `warpline node`"
-    );
+    let message = match kind {
+        Kind::Node => format!(
+            "the method {name} does not exist, or its namespace is not in --http.api (--ws.api) of `warpline node`"
+        ),
+        Kind::Dev if name.ends_with("subscribe") => {
+            format!(
+                "the method {name} does not exist here: eth_subscribe needs a WebSocket or --ipc"
+            )
+        }
+        Kind::Dev => format!("the method {name} does not exist"),
+        Kind::Anvil => ErrorCode::MethodNotFound.message().to_owned(),
+    };
     ErrorObjectOwned::owned(ErrorCode::MethodNotFound.code(), message, None::<()>)
 }
 

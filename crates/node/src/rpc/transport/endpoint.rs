@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use hyper::body::Incoming;
+use hyper::{body::Incoming, header::HeaderValue};
 use jsonrpsee::{
     RpcModule,
     server::{
@@ -21,15 +21,15 @@ use tower_http::cors::{AllowOrigin, Any, CorsLayer};
 
 use super::{
     access::{Access, allows_origin},
-    body,
-    calls::{CallLayer, SendAll},
+    beacon, body,
+    calls::{CallLayer, Kind, SendAll},
     flow_control::FlowControl,
     refusal::Refusal,
     screen::Screen,
     token::Secret,
 };
 use crate::{
-    config::{Namespace, RpcConfig, RpcLimits},
+    config::{Cors, Namespace, RpcConfig, RpcLimits},
     rpc::{page, random_id::RandomIds},
 };
 
@@ -40,7 +40,7 @@ const MAX_UNREAD_MESSAGES: u32 = 64;
 #[derive(Debug)]
 pub(super) struct Endpoint {
     access: Access,
-    cors: CorsLayer,
+    cors: Option<CorsLayer>,
     http: Option<Offer>,
     ws: Option<Offer>,
     pub(super) screen: Screen,
@@ -48,6 +48,7 @@ pub(super) struct Endpoint {
     has_page: bool,
     /// The secret of the consensus client; `None` if all clients may send requests.
     secret: Option<Secret>,
+    is_for_development: bool,
 }
 
 impl Endpoint {
@@ -58,13 +59,27 @@ impl Endpoint {
         });
         Self {
             access: Access::new(config),
-            cors: CorsLayer::new().allow_origin(allows).allow_methods(Any).allow_headers(Any),
+            cors: Some(cors_layer(allows)),
             http,
             ws,
             screen: Screen::new(&config.rpc),
             has_page: config.http.page,
             secret: None,
+            is_for_development: false,
         }
+    }
+
+    /// Makes this the endpoint of a development node.
+    pub(super) fn for_development(self, cors: &Cors) -> Self {
+        let cors = match cors {
+            Cors::Listed => self.cors,
+            // No origin has characters that a header cannot have.
+            Cors::Fixed(origin) => {
+                HeaderValue::from_str(origin).ok().map(AllowOrigin::exact).map(cors_layer)
+            }
+            Cors::Off => None,
+        };
+        Self { cors, is_for_development: true, ..self }
     }
 
     /// Serves only clients that know the secret, whatever host they name.
@@ -87,8 +102,13 @@ impl Endpoint {
             Some(secret) => secret.check(&request).map_err(Refusal::Unauthorized),
             None => self.access.check(&request),
         };
-        if let Err(refusal) = access {
-            return Ok(refusal.response());
+        match access {
+            Ok(()) => {}
+            Err(Refusal::Host) if self.is_for_development => return Ok(Refusal::DevHost.response()),
+            Err(Refusal::Origin) if self.is_for_development => {
+                return Ok(Refusal::DevOrigin.response());
+            }
+            Err(refusal) => return Ok(refusal.response()),
         }
         if self.has_page
             && !ws::is_upgrade_request(&request)
@@ -107,6 +127,9 @@ impl Endpoint {
                 Ok(request) => request,
                 Err(refusal) => return Ok(refusal.response()),
             };
+            if self.is_for_development && beacon::is_asked_by(&request) {
+                return Ok(Box::pin(beacon::respond(&request, &http.methods)).await);
+            }
             if let Some(refused) = self.screen.refuse(request.body()) {
                 return Ok(refused.http_response());
             }
@@ -115,8 +138,15 @@ impl Endpoint {
             }
             http.service().call(request.map(HttpBody::from)).await
         });
-        self.cors.layer(respond).oneshot(request).await
+        match &self.cors {
+            Some(cors) => cors.layer(respond).oneshot(request).await,
+            None => respond.oneshot(request).await,
+        }
     }
+}
+
+fn cors_layer(origins: AllowOrigin) -> CorsLayer {
+    CorsLayer::new().allow_origin(origins).allow_methods(Any).allow_headers(Any)
 }
 
 type Middleware = Stack<CallLayer, Identity>;
@@ -129,49 +159,47 @@ pub(super) struct Offer {
     stopped: StopHandle,
 }
 
-impl Offer {
+/// The parts from which a node makes its offers.
+#[derive(Clone, Copy)]
+pub(super) struct Offers<'a> {
+    pub(super) config: &'a RpcConfig,
+    pub(super) methods: &'a Methods,
+    pub(super) send_all: &'a SendAll,
+    pub(super) stopped: &'a StopHandle,
+    pub(super) kind: Kind,
+}
+
+impl Offers<'_> {
     /// The methods of the configured namespaces without subscriptions, for HTTP.
-    pub(super) fn http(
-        config: &RpcConfig,
-        methods: &Methods,
-        send_all: &SendAll,
-        stopped: &StopHandle,
-    ) -> Result<Self, RegisterMethodError> {
-        let offered = select(methods, &config.http.api, false)?;
-        Ok(Self::new(
-            server_config(&config.rpc).http_only(),
-            offered,
-            send_all,
-            &config.rpc,
-            stopped,
-        ))
+    pub(super) fn http(self) -> Result<Offer, RegisterMethodError> {
+        let offered = select(self.methods, &self.config.http.api, false)?;
+        Ok(self.offer(server_config(&self.config.rpc).http_only(), offered))
     }
 
     /// The methods of the configured namespaces, for WebSockets.
-    pub(super) fn ws(
-        config: &RpcConfig,
-        methods: &Methods,
-        send_all: &SendAll,
-        stopped: &StopHandle,
-    ) -> Result<Self, RegisterMethodError> {
-        let offered = select(methods, &config.ws.api, true)?;
-        Ok(Self::new(server_config(&config.rpc).ws_only(), offered, send_all, &config.rpc, stopped))
+    pub(super) fn ws(self) -> Result<Offer, RegisterMethodError> {
+        let offered = select(self.methods, &self.config.ws.api, true)?;
+        Ok(self.offer(server_config(&self.config.rpc).ws_only(), offered))
     }
 
-    fn new(
-        config: ServerConfigBuilder,
-        methods: Methods,
-        send_all: &SendAll,
-        limits: &RpcLimits,
-        stopped: &StopHandle,
-    ) -> Self {
-        let calls = CallLayer::new(methods.clone(), Arc::clone(send_all), limits.clone());
-        let builder = ServerBuilder::with_config(config.build())
+    /// As [`ws`](Self::ws), without pings. A Unix socket reports a lost client itself.
+    #[cfg(unix)]
+    pub(super) fn ipc(self) -> Result<Offer, RegisterMethodError> {
+        let offered = select(self.methods, &self.config.ws.api, true)?;
+        Ok(self.offer(server_config(&self.config.rpc).ws_only().disable_ws_ping(), offered))
+    }
+
+    fn offer(self, server: ServerConfigBuilder, methods: Methods) -> Offer {
+        let (send_all, limits) = (Arc::clone(self.send_all), self.config.rpc.clone());
+        let calls = CallLayer::new(methods.clone(), send_all, limits, self.kind);
+        let builder = ServerBuilder::with_config(server.build())
             .set_rpc_middleware(RpcServiceBuilder::new().layer(calls))
             .to_service_builder();
-        Self { builder, methods, stopped: stopped.clone() }
+        Offer { builder, methods, stopped: self.stopped.clone() }
     }
+}
 
+impl Offer {
     /// Returns a service with a new connection id. A client can end only the subscriptions that
     /// have the id of its own WebSocket.
     fn service(&self) -> TowerService<Middleware, Identity> {

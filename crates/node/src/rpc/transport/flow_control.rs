@@ -139,6 +139,12 @@ impl FlowControl {
         PendingResponse { state: Arc::clone(&self.0), bytes: 0 }
     }
 
+    /// The number of calls and batches that are received but not answered.
+    #[cfg(any(unix, test))]
+    pub(super) fn open_calls(&self) -> usize {
+        self.0.open_calls.load(Ordering::Relaxed)
+    }
+
     /// Records that `bytes` were sent.
     pub(super) fn sent(&self, bytes: usize) {
         let was_blocked = self.0.is_blocked.swap(false, Ordering::Relaxed);
@@ -222,12 +228,5 @@ impl Drop for PendingResponse {
         if self.state.unsent.remove(self.bytes) {
             self.state.progress.notify_waiters();
         }
-    }
-}
-
-#[cfg(test)]
-impl FlowControl {
-    pub(super) fn open_calls(&self) -> usize {
-        self.0.open_calls.load(Ordering::Relaxed)
     }
 }

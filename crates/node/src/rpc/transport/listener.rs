@@ -10,16 +10,21 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
 };
 
+#[cfg(unix)]
+use super::ipc;
 use super::{
-    calls::SendAll,
-    endpoint::{Endpoint, Offer},
+    calls::{Kind, SendAll},
+    endpoint::{Endpoint, Offers},
     flow_control::FlowControl,
     refusal::Refusal,
     stream::Stream,
     token::{Secret, SecretError},
     unsent::ServerUnsent,
 };
-use crate::config::{Namespace, RpcConfig, RpcLimits};
+use crate::{
+    DevOptions,
+    config::{DevServer, Namespace, RpcConfig, RpcLimits},
+};
 
 /// Maximum number of connections above the limit that wait for an error response. The server closes
 /// further ones without a response.
@@ -67,6 +72,7 @@ pub(in crate::rpc) struct Addresses {
 /// Starts the servers that `config` enables. They run until `stopped`.
 pub(in crate::rpc) async fn listen(
     config: &RpcConfig,
+    dev: Option<&DevOptions>,
     methods: &Methods,
     send_all: &SendAll,
     stopped: &StopHandle,
@@ -74,29 +80,66 @@ pub(in crate::rpc) async fn listen(
     let (http, ws) = (&config.http, &config.ws);
     let http_address = http.enabled.then(|| http.socket());
     let ws_address = ws.enabled.then(|| if ws.with_http { http.socket() } else { ws.socket() });
-    let http_offer = Offer::http(config, methods, send_all, stopped)?;
-    let ws_offer = Offer::ws(config, methods, send_all, stopped)?;
+    let kind =
+        dev.map_or(Kind::Node, |dev| if dev.follows_anvil { Kind::Anvil } else { Kind::Dev });
+    let offers = Offers { config, methods, send_all, stopped, kind };
+    let endpoint = |http, ws| {
+        let endpoint = Endpoint::new(config, http, ws);
+        Arc::new(match dev {
+            Some(dev) => endpoint.for_development(&dev.server.cors),
+            None => endpoint,
+        })
+    };
 
     // With port 0 each server gets a port of its own, unless they must share one.
     let can_share = |at: &SocketAddr| at.port() != 0 || ws.with_http;
-    if let Some(address) = http_address.filter(|at| Some(*at) == ws_address && can_share(at)) {
-        if BTreeSet::from_iter(&http.api) != BTreeSet::from_iter(&ws.api) {
-            return Err(RpcServerError::DifferentMethods { address });
-        }
-        let endpoint = Endpoint::new(config, Some(http_offer), Some(ws_offer));
-        let bound = Some(bind(address, endpoint, config, stopped).await?);
-        return Ok(Addresses { http: bound, ws: bound });
+    let shared = http_address.filter(|at| Some(*at) == ws_address && can_share(at));
+    if let Some(address) = shared
+        && BTreeSet::from_iter(&http.api) != BTreeSet::from_iter(&ws.api)
+    {
+        return Err(RpcServerError::DifferentMethods { address });
     }
     let mut bound = Addresses::default();
     if let Some(address) = http_address {
-        let endpoint = Endpoint::new(config, Some(http_offer), None);
-        bound.http = Some(bind(address, endpoint, config, stopped).await?);
+        let endpoint = endpoint(Some(offers.http()?), shared.map(|_| offers.ws()).transpose()?);
+        let address = bind(address, Arc::clone(&endpoint), config, stopped).await?;
+        if let Some(dev) = dev {
+            listen_further(&dev.server, address, &endpoint, offers).await?;
+        }
+        bound = Addresses { http: Some(address), ws: shared.map(|_| address) };
     }
-    if let Some(address) = ws_address {
-        let endpoint = Endpoint::new(config, None, Some(ws_offer));
-        bound.ws = Some(bind(address, endpoint, config, stopped).await?);
+    if let Some(address) = ws_address.filter(|_| shared.is_none()) {
+        bound.ws = Some(bind(address, endpoint(None, Some(offers.ws()?)), config, stopped).await?);
     }
     Ok(bound)
+}
+
+/// Listens at the other addresses of a development node whose HTTP server has the address `first`.
+async fn listen_further(
+    server: &DevServer,
+    first: SocketAddr,
+    endpoint: &Arc<Endpoint>,
+    offers: Offers<'_>,
+) -> Result<(), RpcServerError> {
+    let Offers { config, stopped, .. } = offers;
+    for ip in &server.more_addresses {
+        bind(SocketAddr::new(*ip, first.port()), Arc::clone(endpoint), config, stopped).await?;
+    }
+    let Some(path) = &server.ipc else { return Ok(()) };
+    let failed = |error: io::Error| {
+        let message = format!("the IPC socket {}: {error}", path.display());
+        RpcServerError::Listen { address: first, source: io::Error::new(error.kind(), message) }
+    };
+    #[cfg(unix)]
+    {
+        let endpoint = Arc::new(Endpoint::new(config, None, Some(offers.ipc()?)));
+        let socket = ipc::Listener::bind(path).map_err(failed)?;
+        let places = Places::new(config.rpc.max_connections);
+        tokio::spawn(accept_ipc(socket, places, endpoint, stopped.clone()));
+        Ok(())
+    }
+    #[cfg(not(unix))]
+    Err(failed(io::ErrorKind::Unsupported.into()))
 }
 
 /// Starts the server of the Engine API, which also offers the usual methods. It runs until `stopped`.
@@ -115,15 +158,15 @@ pub(in crate::rpc) async fn listen_for_consensus(
     config.http.page = false;
     let max_request_size = config.rpc.max_request_size.max(MAX_REQUEST_SIZE);
     config.rpc = RpcLimits { max_request_size, ..config.rpc };
-    let http = Offer::http(&config, methods, send_all, stopped)?;
-    let ws = Offer::ws(&config, methods, send_all, stopped)?;
-    let endpoint = Endpoint::new(&config, Some(http), Some(ws)).only_for(secret);
-    bind(config.authrpc.socket(), endpoint, &config, stopped).await
+    let offers = Offers { config: &config, methods, send_all, stopped, kind: Kind::Node };
+    let endpoint =
+        Endpoint::new(&config, Some(offers.http()?), Some(offers.ws()?)).only_for(secret);
+    bind(config.authrpc.socket(), Arc::new(endpoint), &config, stopped).await
 }
 
 async fn bind(
     address: SocketAddr,
-    endpoint: Endpoint,
+    endpoint: Arc<Endpoint>,
     config: &RpcConfig,
     stopped: &StopHandle,
 ) -> Result<SocketAddr, RpcServerError> {
@@ -133,7 +176,7 @@ async fn bind(
     let (http, ws) = endpoint.protocols();
     tracing::info!(%address, http, ws, "listening");
     let places = Places::new(config.rpc.max_connections);
-    tokio::spawn(accept(listener, places, Arc::new(endpoint), stopped.clone()));
+    tokio::spawn(accept(listener, places, endpoint, stopped.clone()));
     Ok(address)
 }
 
@@ -190,6 +233,40 @@ async fn accept(
         let endpoint = is_served.then(|| Arc::clone(&endpoint));
         tokio::spawn(serve(stream, flow_control, endpoint, IDLE_TIMEOUT, stopped.clone()));
     }
+}
+
+/// Serves each client of the Unix socket as a WebSocket in memory, so the same limits apply.
+#[cfg(unix)]
+async fn accept_ipc(
+    socket: ipc::Listener,
+    places: Places,
+    endpoint: Arc<Endpoint>,
+    stopped: StopHandle,
+) {
+    let unsent = ServerUnsent::default();
+    let mut stop = pin!(stopped.clone().shutdown());
+    loop {
+        let accepted = tokio::select! {
+            accepted = socket.accept() => accepted,
+            () = &mut stop => break,
+        };
+        let client = match accepted {
+            Ok(client) => client,
+            Err(error) => {
+                tracing::warn!(%error, "cannot accept a connection");
+                tokio::time::sleep(ACCEPT_PAUSE).await;
+                continue;
+            }
+        };
+        let Some((place, true)) = places.take() else { continue };
+        let flow_control = FlowControl::new(unsent.clone());
+        let socket = ipc::translate(client, endpoint.screen, flow_control.clone());
+        let stream = Stream::new(socket, flow_control.clone(), place);
+        let endpoint = Some(Arc::clone(&endpoint));
+        tokio::spawn(serve(stream, flow_control, endpoint, IDLE_TIMEOUT, stopped.clone()));
+    }
+    // The process may end as soon as `stopped` is dropped.
+    drop(socket);
 }
 
 /// Serves a connection until it is closed or becomes a WebSocket. Without an `endpoint`, every

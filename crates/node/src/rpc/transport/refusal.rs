@@ -19,6 +19,10 @@ use crate::rpc::codes::{LIMIT_EXCEEDED, SERVER_ERROR};
 pub(super) enum Refusal {
     Host,
     Origin,
+    /// As [`Host`](Self::Host), with the options of a development node.
+    DevHost,
+    /// As [`Origin`](Self::Origin), with the options of a development node.
+    DevOrigin,
     HttpNotServed,
     WsNotServed,
     TooManyConnections,
@@ -37,9 +41,12 @@ pub(super) enum Refusal {
 impl Refusal {
     const fn status(self) -> StatusCode {
         match self {
-            Self::Host | Self::Origin | Self::HttpNotServed | Self::WsNotServed => {
-                StatusCode::FORBIDDEN
-            }
+            Self::Host
+            | Self::Origin
+            | Self::DevHost
+            | Self::DevOrigin
+            | Self::HttpNotServed
+            | Self::WsNotServed => StatusCode::FORBIDDEN,
             Self::Unauthorized(_) => StatusCode::UNAUTHORIZED,
             Self::TooManyConnections => StatusCode::SERVICE_UNAVAILABLE,
             Self::BodyTimeout => StatusCode::REQUEST_TIMEOUT,
@@ -60,6 +67,11 @@ impl Refusal {
                 SERVER_ERROR,
                 "origin not allowed, see --http.corsdomain and --ws.origins (`node`) or --allow-origin (`dev`)",
             ),
+            Self::DevHost => (
+                SERVER_ERROR,
+                "host not allowed: use localhost or an IP address, or serve other machines with --host",
+            ),
+            Self::DevOrigin => (SERVER_ERROR, "origin not allowed: add it with --allow-origin"),
             Self::HttpNotServed => (SERVER_ERROR, "this address serves WebSockets only"),
             Self::WsNotServed => (SERVER_ERROR, "this address does not serve WebSockets"),
             Self::TooManyConnections => (LIMIT_EXCEEDED, "too many connections, try again later"),

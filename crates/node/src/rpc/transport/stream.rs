@@ -1,6 +1,7 @@
-//! The TCP stream of a connection, with flow control and a time limit for writes.
+//! The stream of a connection, with flow control and a time limit for writes.
 
 use std::{
+    fmt::Debug,
     io,
     pin::Pin,
     sync::{Arc, OnceLock},
@@ -10,7 +11,6 @@ use std::{
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    net::TcpStream,
     sync::OwnedSemaphorePermit,
     time::{Sleep, sleep},
 };
@@ -20,10 +20,18 @@ use super::{flow_control::FlowControl, messages::Messages, screen::Screen};
 /// Time after which a client that reads nothing is disconnected.
 pub(super) const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
+/// A TCP stream, or the stream in memory that stands for a client of the Unix socket.
+pub(super) trait Socket:
+    AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin + 'static
+{
+}
+
+impl<S: AsyncRead + AsyncWrite + Debug + Send + Sync + Unpin + 'static> Socket for S {}
+
 /// A connection that occupies one of the server's places, also after it became a WebSocket.
 #[derive(Debug)]
 pub(super) struct Stream {
-    tcp: TcpStream,
+    socket: Box<dyn Socket>,
     flow_control: FlowControl,
     write_timeout: Duration,
     /// Runs while a write waits for the client to read.
@@ -35,13 +43,13 @@ pub(super) struct Stream {
 
 impl Stream {
     pub(super) fn new(
-        tcp: TcpStream,
+        socket: impl Socket,
         flow_control: FlowControl,
         place: OwnedSemaphorePermit,
     ) -> Self {
         let write_timeout = WRITE_TIMEOUT;
         Self {
-            tcp,
+            socket: Box::new(socket),
             flow_control,
             write_timeout,
             write_timer: None,
@@ -56,8 +64,8 @@ impl Stream {
         Arc::clone(&self.upgrade)
     }
 
-    fn tcp(self: Pin<&mut Self>) -> Pin<&mut TcpStream> {
-        Pin::new(&mut self.get_mut().tcp)
+    fn socket(self: Pin<&mut Self>) -> Pin<&mut dyn Socket> {
+        Pin::new(&mut *self.get_mut().socket)
     }
 
     /// Reports the outcome of a write to the flow control, and fails if the client read nothing for
@@ -89,9 +97,9 @@ impl AsyncRead for Stream {
             return Poll::Pending;
         }
         let Some(&screen) = self.upgrade.get() else {
-            return self.tcp().poll_read(context, buffer);
+            return self.socket().poll_read(context, buffer);
         };
-        let Self { tcp, messages, .. } = self.get_mut();
+        let Self { socket, messages, .. } = self.get_mut();
         let messages = messages.get_or_insert_with(|| Messages::new(screen));
         loop {
             let pulled = messages.pull(buffer.initialize_unfilled())?;
@@ -100,7 +108,7 @@ impl AsyncRead for Stream {
                 return Poll::Ready(Ok(()));
             }
             let mut received = ReadBuf::new(buffer.initialize_unfilled());
-            ready!(Pin::new(&mut *tcp).poll_read(context, &mut received))?;
+            ready!(Pin::new(&mut *socket).poll_read(context, &mut received))?;
             if received.filled().is_empty() {
                 return Poll::Ready(Ok(()));
             }
@@ -115,7 +123,7 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let written = self.as_mut().tcp().poll_write(context, bytes);
+        let written = self.as_mut().socket().poll_write(context, bytes);
         self.after_write(context, written)
     }
 
@@ -124,20 +132,20 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        let written = self.as_mut().tcp().poll_write_vectored(context, slices);
+        let written = self.as_mut().socket().poll_write_vectored(context, slices);
         self.after_write(context, written)
     }
 
     fn is_write_vectored(&self) -> bool {
-        self.tcp.is_write_vectored()
+        self.socket.is_write_vectored()
     }
 
     fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.tcp().poll_flush(context)
+        self.socket().poll_flush(context)
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.tcp().poll_shutdown(context)
+        self.socket().poll_shutdown(context)
     }
 }
 
@@ -145,7 +153,7 @@ impl AsyncWrite for Stream {
 pub(super) mod tests {
     use tokio::{
         io::{AsyncReadExt as _, AsyncWriteExt as _},
-        net::TcpListener,
+        net::{TcpListener, TcpStream},
         sync::Semaphore,
         time::timeout,
     };

@@ -3,13 +3,20 @@
 //! The function does not exist: contracts call an address without code, and development tools look
 //! at the input. <https://hardhat.org/hardhat-network/docs/reference#console.log> lists the types.
 
-use std::{collections::HashMap, sync::LazyLock};
+use std::{
+    collections::HashMap,
+    sync::{
+        LazyLock,
+        atomic::{AtomicBool, Ordering},
+    },
+};
 
 use alloy_dyn_abi::{DynSolType, DynSolValue};
-use alloy_primitives::{Address, Selector, address, keccak256};
+use alloy_primitives::{Address, B256, Bytes, Selector, U256, address, keccak256};
 use alloy_rpc_types_trace::geth::CallFrame;
+use warpline_primitives::{Account, StateSource};
 
-const CONSOLE: Address = address!("000000000000000000636F6e736F6c652e6c6f67");
+pub(super) const CONSOLE: Address = address!("000000000000000000636F6e736F6c652e6c6f67");
 /// The address without its leading zeros. Compilers leave them out.
 const NAME: &[u8] = b"console.log";
 /// Most functions take up to this many arguments of [`TYPES`].
@@ -18,6 +25,50 @@ const TYPES: [&str; 4] = ["string", "uint256", "bool", "address"];
 
 /// The types of the arguments, by the selector of the function.
 static FUNCTIONS: LazyLock<HashMap<Selector, Vec<DynSolType>>> = LazyLock::new(functions);
+
+/// A state that notes whether an execution reads the account of the console. Each call of the function does.
+pub(crate) struct Watched<'s, S> {
+    state: &'s S,
+    /// Relaxed, because the reader has waited for the execution.
+    was_called: AtomicBool,
+}
+
+impl<'s, S> Watched<'s, S> {
+    pub(crate) const fn new(state: &'s S) -> Self {
+        Self { state, was_called: AtomicBool::new(false) }
+    }
+
+    pub(crate) fn was_called(&self) -> bool {
+        self.was_called.load(Ordering::Relaxed)
+    }
+}
+
+impl<S: StateSource> StateSource for Watched<'_, S> {
+    type Error = S::Error;
+
+    fn account(&self, address: Address) -> Result<Option<Account>, S::Error> {
+        if address == CONSOLE {
+            self.was_called.store(true, Ordering::Relaxed);
+        }
+        self.state.account(address)
+    }
+
+    fn storage(&self, address: Address, slot: U256) -> Result<U256, S::Error> {
+        self.state.storage(address, slot)
+    }
+
+    fn has_storage(&self, address: Address) -> Result<bool, S::Error> {
+        self.state.has_storage(address)
+    }
+
+    fn code(&self, code_hash: B256) -> Result<Bytes, S::Error> {
+        self.state.code(code_hash)
+    }
+
+    fn block_hash(&self, number: u64) -> Result<B256, S::Error> {
+        self.state.block_hash(number)
+    }
+}
 
 fn functions() -> HashMap<Selector, Vec<DynSolType>> {
     let mut lists = vec![Vec::new()];
