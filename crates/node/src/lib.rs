@@ -22,6 +22,7 @@ mod rollup;
 pub mod rpc;
 mod sequencer;
 pub mod service;
+mod terminal;
 mod upstream;
 mod vm;
 

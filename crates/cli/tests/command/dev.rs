@@ -5,7 +5,7 @@ use std::{
     net::TcpStream,
     os::unix::process::CommandExt as _,
     path::Path,
-    process::{Child, Command, Stdio},
+    process::{Child, ChildStdout, Command, Stdio},
     thread,
     time::Duration,
 };
@@ -44,6 +44,11 @@ impl Dev {
     }
 
     pub(crate) fn start_command(command: &mut Command) -> Self {
+        Self::start_with_output(command).0
+    }
+
+    /// Also returns the output after the address.
+    pub(crate) fn start_with_output(command: &mut Command) -> (Self, BufReader<ChildStdout>) {
         warpline_testkit::set_deadline();
         let command = command.args(["-p", "0"]).stdout(Stdio::piped());
         let child = command.spawn().unwrap();
@@ -53,10 +58,10 @@ impl Dev {
             let start = dev.printed.len();
             assert!(output.read_line(&mut dev.printed).unwrap() > 0, "{}", dev.printed);
             if let Some(address) = dev.printed[start..].strip_prefix("Listening on ") {
-                dev.address = address.trim().to_owned();
+                dev.address = address.trim().split(',').next().unwrap().to_owned();
             }
         }
-        dev
+        (dev, output)
     }
 
     /// Sends a request from a page of `origin`. Returns the status and the answer.

@@ -22,6 +22,7 @@ mod fault;
 mod fees;
 mod filters;
 mod forked;
+mod history;
 mod logs;
 mod node;
 mod otterscan;

@@ -290,6 +290,9 @@ impl Builder {
     /// Fails if the account cannot be read.
     pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), StorageError> {
         self.touch(address, &edit);
+        if let (Edit::Code(code), Some(dev)) = (&edit, &self.shared.dev) {
+            dev.announce_code(code);
+        }
         self.chain.edit(address, edit)?;
         let account = sender_account(&self.state(), address)?;
         self.shared.pool.lock().update(&self.head_fees(), [(address, account)]);

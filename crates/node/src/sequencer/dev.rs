@@ -5,6 +5,7 @@ use parking_lot::Mutex;
 use warpline_primitives::Key;
 
 use super::DevOptions;
+use crate::terminal::Terminal;
 
 /// anvil's gas price before London.
 const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
@@ -14,6 +15,7 @@ const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
 pub struct DevAccounts {
     keys: Vec<Key>,
     options: DevOptions,
+    pub(crate) terminal: Terminal,
     impersonated: Mutex<Impersonated>,
     pub(super) choices: Mutex<Choices>,
     /// The gas price before London in wei, if a client has set it.
@@ -46,6 +48,7 @@ impl DevAccounts {
         Self {
             keys,
             options: DevOptions::default(),
+            terminal: Terminal::default(),
             impersonated: Mutex::default(),
             choices: Mutex::default(),
             gas_price: Mutex::default(),
@@ -58,6 +61,11 @@ impl DevAccounts {
     #[must_use]
     pub fn with_options(self, options: DevOptions) -> Self {
         Self { options, ..self }
+    }
+
+    /// Names code that the chain gets without a transaction. The journal then shows its calls of `console.log`.
+    pub fn announce_code(&self, code: &[u8]) {
+        self.terminal.inspect(code);
     }
 
     /// How the node behaves.

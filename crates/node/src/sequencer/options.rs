@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use crate::config::DevServer;
+
 /// How a development node behaves. The names follow the options of anvil.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -29,6 +31,10 @@ pub struct DevOptions {
     pub prints_traces: bool,
     /// Whether the journal shows the output of `console.log`.
     pub prints_console: bool,
+    /// Number of blocks before the head about whose states clients may ask; `None` for all.
+    pub earlier_states: Option<u64>,
+    /// Further addresses of the server, and its headers for browsers.
+    pub server: DevServer,
 }
 
 impl Default for DevOptions {
@@ -45,6 +51,8 @@ impl Default for DevOptions {
             dumps_earlier_states: false,
             prints_traces: false,
             prints_console: true,
+            earlier_states: None,
+            server: DevServer::default(),
         }
     }
 }

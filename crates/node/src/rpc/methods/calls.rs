@@ -1,6 +1,8 @@
 //! Single calls on a past or current state: `eth_call`, `eth_estimateGas` and
 //! `eth_createAccessList`.
 
+mod printing;
+
 use alloy_eips::{BlockId, eip2930::AccessList};
 use alloy_primitives::{Bytes, U64, U256};
 use alloy_rpc_types_eth::{BlockOverrides, TransactionRequest, state::StateOverride};
@@ -21,7 +23,7 @@ use super::{
     pool::Deadline,
     request::Request,
 };
-use crate::{fork::Expected, pool::Pool};
+use crate::{fork::Expected, pool::Pool, terminal::console::Watched};
 
 /// The most gas that a call may ask for under the name `anvil`, which itself has no limit. It pays for less than
 /// 1 GB of memory.
@@ -134,7 +136,10 @@ fn output(call: &Call, end: CallEnd) -> Result<Bytes, Fault> {
 
 fn call(call: &Call, arguments: Arguments) -> Result<Bytes, Fault> {
     let called = execute(call, Place::Named, arguments, |context, request, options| {
-        style(call).call(&context.engine, &context.header, &context.state, request, options)
+        let state = Watched::new(&context.state);
+        let called = style(call).call(&context.engine, &context.header, &state, request, options);
+        printing::print(call, context, (request, options), state.was_called());
+        called
     });
     output(call, called?.end)
 }

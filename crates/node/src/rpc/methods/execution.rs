@@ -42,6 +42,7 @@ impl CallContext {
         id: Option<BlockId>,
     ) -> Result<Self, RpcError> {
         let number = resolve(view, id)?;
+        call.check_history(view, number)?;
         let StoredHeader { header, total_difficulty, .. } = blocks::header(view, number)?;
         let (context, rules) = (call.context(), call.context().rules());
         let engine = match number.checked_sub(1) {

@@ -32,6 +32,7 @@ pub(super) fn register(methods: &mut Registry) {
 pub(super) fn state(call: &Call, id: Option<BlockId>) -> Result<ChainState, RpcError> {
     let view = call.view_of(id);
     let number = resolve(&view, id)?;
+    call.check_history(&view, number)?;
     Ok(view.state_at(number)?.until(call.deadline.at()))
 }
 

@@ -50,7 +50,7 @@ pub(super) fn register(methods: &mut Registry) {
         .asynchronous("anvil_dropTransaction", drop_transaction)
         .light("anvil_dropAllTransactions", drop_all)
         .light("anvil_removePoolTransactions", drop_from)
-        .light("anvil_setLoggingEnabled", set_logging);
+        .asynchronous("anvil_setLoggingEnabled", set_logging);
 }
 
 /// Runs `task` on the thread that owns the chain.
@@ -285,8 +285,9 @@ async fn set_prev_randao(node: Arc<Node>, (value,): (B256,)) -> Result<(), RpcEr
     choose(&node, move |builder| builder.next_block.prev_randao = Some(value)).await
 }
 
-/// Does nothing: the options of the program decide what it prints.
-fn set_logging(_: &Call, (_,): (bool,)) -> Result<(), RpcError> {
+/// Switches the descriptions of blocks and calls on or off.
+async fn set_logging(node: Arc<Node>, (is_on,): (bool,)) -> Result<(), RpcError> {
+    node.dev()?.terminal.switch(is_on).await;
     Ok(())
 }
 
