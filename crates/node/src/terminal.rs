@@ -1,6 +1,6 @@
 //! What a development node prints about calls, and whether it prints at all.
 //!
-//! Only the [journal](crate::journal) prints. Methods hand their texts to it, so a terminal that nobody reads delays
+//! Only the [journal](crate::journal) prints. Methods hand their texts to it, so a full output pipe delays
 //! no client.
 
 pub(crate) mod console;
