@@ -37,6 +37,11 @@ impl Backoff {
         self.settings.timeout.min(self.left()).clamp(Duration::from_millis(1), LONGEST_ATTEMPT)
     }
 
+    /// Makes the next delay at least `delay`, as far as delays grow.
+    pub(crate) fn at_least(&mut self, delay: Duration) {
+        self.delay = self.delay.max(delay.min(LONGEST_DELAY));
+    }
+
     fn left(&self) -> Duration {
         self.settings.deadline.saturating_sub(self.start.elapsed())
     }
@@ -104,6 +109,15 @@ mod tests {
         assert_eq!(delays_ms, [100, 200, 30_000, 800, 1_600, 3_200, 6_400, 10_000]);
         let minute = Duration::from_secs(60);
         assert_eq!(Backoff::new(Settings::within(minute)).next_delay(minute), None);
+    }
+
+    #[test]
+    fn a_rate_limit_lengthens_the_delay_up_to_the_longest() {
+        let mut backoff = Backoff::new(Settings::within(Duration::MAX));
+        for (least_ms, expected_ms) in [(50, 100), (700, 700), (60_000, 10_000)] {
+            backoff.at_least(Duration::from_millis(least_ms));
+            assert_eq!(backoff.next_delay(Duration::ZERO).unwrap().as_millis(), expected_ms);
+        }
     }
 
     #[test]

@@ -32,6 +32,8 @@ pub struct Rpc {
     /// Each request, without its body.
     request: Request,
     is_always_batch: bool,
+    /// The share of the provider's rate limit that one call takes.
+    time_per_call: Duration,
     shared: Arc<Shared>,
 }
 
@@ -61,7 +63,12 @@ impl Rpc {
             batch: AtomicUsize::new(settings.batch.max(1)),
         };
         let request = Request::post(&format!("{prefix}{url}"), []);
-        Self { request, is_always_batch: false, shared: Arc::new(shared) }
+        Self {
+            request,
+            is_always_batch: false,
+            time_per_call: Duration::ZERO,
+            shared: Arc::new(shared),
+        }
     }
 
     /// Adds a header to each HTTP request, and to each WebSocket handshake.
@@ -73,6 +80,11 @@ impl Rpc {
     /// ordinary errors the status 500.
     pub fn always_batch(self) -> Self {
         Self { is_always_batch: true, ..self }
+    }
+
+    /// After the provider's rate limit has refused calls, waits at least `time` for each of them.
+    pub fn time_per_call(self, time: Duration) -> Self {
+        Self { time_per_call: time, ..self }
     }
 
     /// Checks the URL and the headers without a connection.
@@ -120,6 +132,9 @@ impl Rpc {
                     if backoff.attempts > 1 {
                         most = size.div_ceil(2);
                     }
+                    if failure.status() == Some(429) {
+                        backoff.at_least(self.time_of(size));
+                    }
                     if !backoff.wait_after(&failure, is_read) {
                         return Err(self.request.error(failure, backoff.attempts));
                     }
@@ -144,6 +159,9 @@ impl Rpc {
             let Some(delay) = refused.iter().map(|(_, fault)| fault.retry_after).max() else {
                 continue;
             };
+            if limit.is_some() {
+                backoff.at_least(self.time_of(refused.len()));
+            }
             if backoff.wait(delay) {
                 refused.iter().rev().for_each(|(index, _)| open.push_front(*index));
             } else if let Some((_, fault)) = limit {
@@ -152,6 +170,10 @@ impl Rpc {
             }
         }
         Ok(answers.into_iter().flatten().collect())
+    }
+
+    fn time_of(&self, calls: usize) -> Duration {
+        self.time_per_call.saturating_mul(u32::try_from(calls).unwrap_or(u32::MAX))
     }
 
     /// Sends `calls` once, as one request.
