@@ -12,6 +12,7 @@
 
 mod cache;
 mod expected;
+mod header;
 mod requests;
 mod values;
 
@@ -22,11 +23,12 @@ use std::{
         Arc, Once,
         atomic::{AtomicBool, AtomicU32},
     },
+    time::Duration,
 };
 
 use alloy_consensus::Header;
 use alloy_primitives::{Address, B256, Bytes, U64, U256, map::AddressMap};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use serde_json::{Value, json};
 use warpline_primitives::{Account, StateSource};
 use warpline_replay::{FetchError, ask};
@@ -50,8 +52,11 @@ pub enum ForkError {
     /// The node has no such block.
     #[error("the forked node has no block {0}")]
     NoBlock(String),
-    /// The hash of the block does not follow from its header.
-    #[error("block {0} of the forked node is not a block of Ethereum: its header has other fields")]
+    /// The fork must verify a block whose hash does not follow from Ethereum's fields of the header.
+    #[error(
+        "--fork-verify cannot verify the state root of block {0}, because the hash of this block does not \
+         follow from the fields that Ethereum's headers have: remove the option to trust the forked node"
+    )]
     OtherHeader(String),
     /// An answer lacks a value.
     #[error("the forked node has not sent all values")]
@@ -108,6 +113,27 @@ impl fmt::Debug for Forker {
     }
 }
 
+/// What a running fork needs from the program that has started it.
+pub trait ForkHost: Send + Sync {
+    /// Connects to the node at `url`, which a client has named.
+    ///
+    /// # Errors
+    /// Fails if the URL is malformed.
+    fn connect(&self, url: &str) -> Result<Connection, Box<dyn Error + Send + Sync>>;
+
+    /// Makes a chain with the id and the rules of the fork, which continues no other chain.
+    ///
+    /// # Errors
+    /// Fails if the chain cannot be created.
+    fn new_chain(&self) -> Result<Chain, Box<dyn Error + Send + Sync>>;
+
+    /// The form of `url` that clients may see.
+    fn shown(&self, url: &str) -> String;
+
+    /// The delay before the first retry of a request.
+    fn retry_delay(&self) -> Duration;
+}
+
 /// The block from which a chain continues.
 #[derive(Clone, Debug)]
 pub struct ForkPoint {
@@ -121,11 +147,14 @@ pub struct ForkPoint {
 
 /// The state of another chain after one block. It remembers all answers.
 pub struct RemoteState {
-    url: String,
-    connection: Connection,
+    /// The URL of the node, and the connection to it.
+    node: RwLock<(String, Connection)>,
+    host: Option<Arc<dyn ForkHost>>,
     chain_id: u64,
     header: Header,
     hash: B256,
+    l1_number: Option<u64>,
+    is_development: bool,
     verify: bool,
     values: Mutex<Values>,
     /// The keys that an earlier fork has read.
@@ -135,6 +164,8 @@ pub struct RemoteState {
     refused_traces: AtomicU32,
     /// Whether the node accepts state overrides in `eth_createAccessList`.
     takes_changes: AtomicBool,
+    /// Whether the node accepts the hash of a block in place of its number (EIP-1898).
+    takes_hashes: AtomicBool,
 }
 
 impl RemoteState {
@@ -146,20 +177,38 @@ impl RemoteState {
         connection: Connection,
         options: ForkOptions,
     ) -> Result<(ForkPoint, Self), ForkError> {
+        Self::open_chain(connection, options, None)
+    }
+
+    /// As [`open`](Self::open). With a `chain_id`, the fork does not depend on the node's answer about it, and starts
+    /// without a request if the cache has the block, however new it is.
+    ///
+    /// # Errors
+    /// Those of [`open`](Self::open).
+    pub fn open_chain(
+        connection: Connection,
+        options: ForkOptions,
+        chain_id: Option<u64>,
+    ) -> Result<(ForkPoint, Self), ForkError> {
         let ForkOptions { url, block, accounts, cache, verify } = options;
         let load = |number| cache.as_ref().and_then(|cache| cache.load(number, verify));
         let is_complete = |start: &Start| {
-            start.is_final && (verify || accounts.iter().all(|it| start.nonces.contains_key(it)))
+            (start.is_final || chain_id.is_some())
+                && (verify || accounts.iter().all(|it| start.nonces.contains_key(it)))
         };
         let saved = block.and_then(load).filter(|(start, _)| is_complete(start));
-        let mut last_keys = Keys::default();
+        let (mut last_keys, mut is_development) = (Keys::default(), false);
         let (mut start, values) = match saved {
             Some(saved) => saved,
             None => {
                 let accounts = if verify { &[][..] } else { &accounts };
-                let (start, is_development) = ask_start(&connection, block, accounts)?;
+                let start;
+                (start, is_development) = ask_start(&connection, block, accounts, chain_id)?;
                 let number = start.header.number;
-                let saved = load(number).filter(|(saved, _)| saved.header == start.header);
+                if verify && start.other_hash.is_some() {
+                    return Err(ForkError::OtherHeader(number.to_string()));
+                }
+                let saved = load(number).filter(|(saved, _)| saved.hash() == start.hash());
                 let values = match (saved, &cache) {
                     (Some((_, values)), _) => values,
                     // A development node can change its state without a block, and have other blocks after
@@ -174,10 +223,12 @@ impl RemoteState {
             }
         };
         let state = Self {
-            url,
-            connection,
-            chain_id: start.chain_id,
-            hash: start.header.hash_slow(),
+            node: RwLock::new((url, connection)),
+            host: None,
+            chain_id: chain_id.unwrap_or(start.chain_id),
+            hash: start.hash(),
+            l1_number: start.l1_number,
+            is_development,
             header: start.header.clone(),
             verify,
             values: Mutex::new(values),
@@ -185,6 +236,7 @@ impl RemoteState {
             has_last_keys: Once::new(),
             refused_traces: AtomicU32::new(0),
             takes_changes: AtomicBool::new(true),
+            takes_hashes: AtomicBool::new(true),
         };
         if verify {
             let mut keys = state.last_keys.clone();
@@ -196,14 +248,62 @@ impl RemoteState {
                 start.nonces.insert(address, nonce);
             }
         }
-        state.values.lock().save(&[Record::Start(Box::new(start.clone()))]);
-        let Start { chain_id, header, nonces, .. } = start;
-        Ok((ForkPoint { chain_id, header, nonces }, state))
+        state.values.lock().save(&[Record::of_start(start.clone())]);
+        let Start { header, nonces, .. } = start;
+        Ok((ForkPoint { chain_id: state.chain_id, header, nonces }, state))
+    }
+
+    /// Lets clients change the URL, and leave the fork.
+    #[must_use]
+    pub fn with_host(self, host: Arc<dyn ForkHost>) -> Self {
+        Self { host: Some(host), ..self }
+    }
+
+    pub(crate) fn host(&self) -> Option<&Arc<dyn ForkHost>> {
+        self.host.as_ref()
     }
 
     /// The URL of the other node.
-    pub(crate) fn url(&self) -> &str {
-        &self.url
+    pub(crate) fn url(&self) -> String {
+        self.node.read().0.clone()
+    }
+
+    fn connection(&self) -> Connection {
+        Arc::clone(&self.node.read().1)
+    }
+
+    /// Sends all later requests to another node of the same chain.
+    pub(crate) fn move_to(&self, url: String, connection: Connection) {
+        if url != self.url() {
+            // The file belongs to the first URL, so it takes no values of another node.
+            self.values.lock().save_in(None);
+        }
+        *self.node.write() = (url, connection);
+    }
+
+    /// The member `l1BlockNumber` of the block, which Arbitrum's nodes send.
+    pub const fn l1_number(&self) -> Option<u64> {
+        self.l1_number
+    }
+
+    /// Whether the other node calls itself a development node, such as anvil.
+    pub const fn is_development(&self) -> bool {
+        self.is_development
+    }
+
+    /// Returns the account and the code of each address. One request reads all of them.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer, or refuses a request.
+    pub fn accounts(&self, addresses: &[Address]) -> Result<Vec<(Account, Bytes)>, ForkError> {
+        self.read(&Keys { accounts: addresses.iter().copied().collect(), ..Keys::default() })?;
+        let reader = ForkReader { state: self, expected: None };
+        let read = |address: &Address| {
+            let account = reader.account(*address)?.unwrap_or_default();
+            let code = account.has_code().then(|| reader.code(account.code_hash)).transpose()?;
+            Ok((account, code.unwrap_or_default()))
+        };
+        addresses.iter().map(read).collect()
     }
 
     /// The number of the block.
@@ -231,7 +331,7 @@ impl RemoteState {
                 *param = json!(U64::from(self.number()));
             }
         }
-        Ok(ask(&self.connection, method, params)?)
+        Ok(ask(&self.connection(), method, params)?)
     }
 
     /// Reads the keys of the last fork, once. Failures do not matter, because missing values are read later.

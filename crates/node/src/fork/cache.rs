@@ -11,10 +11,13 @@ use std::{
 };
 
 use alloy_consensus::Header;
-use alloy_primitives::{hex, keccak256, map::AddressMap};
+use alloy_primitives::{B256, hex, keccak256, map::AddressMap};
 use serde::{Deserialize, Serialize};
 
-use super::values::{Keys, Record, Values};
+use super::{
+    header::RemoteHeader,
+    values::{Keys, Record, Values},
+};
 
 /// Upper bound on the size of all files. The oldest ones are deleted first.
 const MAX_BYTES: u64 = 1 << 30;
@@ -51,7 +54,7 @@ impl ForkCache {
         let (mut start, mut values) = (None, Values::default());
         for record in records(&path) {
             match record {
-                Record::Start(it) => start = Some(*it),
+                Record::Start(it) | Record::HashedStart(it) => start = Some(*it),
                 record => values.load(record),
             }
         }
@@ -101,7 +104,7 @@ impl ForkCache {
             match record {
                 Record::Account(address, _) => drop(keys.accounts.insert(address)),
                 Record::Slot(address, slot, _) => drop(keys.slots.insert((address, slot))),
-                Record::Start(_) | Record::Code(_) | Record::Hash(..) => {}
+                Record::Start(_) | Record::HashedStart(_) | Record::Code(_) | Record::Hash(..) => {}
             }
         }
         keys
@@ -144,16 +147,27 @@ fn remove_old(folder: &Path) -> io::Result<()> {
 pub(super) struct Start {
     pub(super) chain_id: u64,
     pub(super) header: Header,
+    /// The hash of the block, if it does not follow from `header`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) other_hash: Option<B256>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) l1_number: Option<u64>,
     pub(super) nonces: AddressMap<u64>,
     /// Whether the block was so old that it is certainly still part of the chain.
     pub(super) is_final: bool,
 }
 
 impl Start {
-    pub(super) fn new(chain_id: u64, header: Header, nonces: AddressMap<u64>) -> Self {
+    pub(super) fn new(chain_id: u64, block: &RemoteHeader, nonces: AddressMap<u64>) -> Self {
+        let header = block.header();
+        let other_hash = block.hash().filter(|hash| *hash != header.hash_slow());
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let age = now.saturating_sub(Duration::from_secs(header.timestamp));
         let is_final = age > FINAL_AGE;
-        Self { chain_id, header, nonces, is_final }
+        Self { chain_id, header, other_hash, l1_number: block.l1_number(), nonces, is_final }
+    }
+
+    pub(super) fn hash(&self) -> B256 {
+        self.other_hash.unwrap_or_else(|| self.header.hash_slow())
     }
 }

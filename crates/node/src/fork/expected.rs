@@ -195,6 +195,10 @@ impl Calls<'_> {
                     let refused = if fault.is_method_missing() { MAX_REFUSED } else { 1 };
                     state.refused_traces.fetch_add(refused, Ordering::Relaxed);
                 }
+                // The node has sent the result of another tracer.
+                Err(ForkError::Fetch(FetchError::Answer { .. })) => {
+                    state.refused_traces.fetch_add(MAX_REFUSED, Ordering::Relaxed);
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -239,7 +243,7 @@ impl Calls<'_> {
         let keys = state.values.lock().unknown(keys);
         let requests = self.calls.iter().map(|call| RpcRequest { method, params: params(call) });
         let requests: Vec<_> = requests.chain(state.requests(&keys)).collect();
-        let mut answers = ask_all(&state.connection, &requests)?;
+        let mut answers = ask_all(&state.connection(), &requests)?;
         let results: Vec<_> = self.calls.iter().map(|_| answers.next(method)).collect();
         state.learn(&keys, &mut answers)?;
         let (found, failed): (Vec<_>, Vec<_>) = results.into_iter().partition(Result::is_ok);

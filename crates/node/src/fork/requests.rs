@@ -1,16 +1,15 @@
 //! Requests to the forked node for many values at once, and their proofs.
 
-use std::{collections::BTreeMap, thread};
+use std::{collections::BTreeMap, sync::atomic::Ordering, thread};
 
-use alloy_consensus::Header;
 use alloy_eips::BlockNumberOrTag;
 use alloy_primitives::{Address, B256, Bytes, U64, keccak256, map::AddressMap};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use warpline_replay::{FetchError, RpcAnswer, RpcRequest, decode};
+use warpline_replay::{FetchError, RpcAnswer, RpcRequest, ask, decode};
 use warpline_trie::StateTrie;
 
-use super::{ForkError, RemoteState, cache::Start, values::Keys};
+use super::{ForkError, RemoteState, cache::Start, header::RemoteHeader, values::Keys};
 use crate::follow::Connection;
 
 /// Number of requests per thread. Most nodes accept 100 in a batch.
@@ -19,6 +18,9 @@ const REQUESTS_PER_THREAD: usize = 100;
 const MAX_THREADS: usize = 8;
 /// Slots in one proof. Nodes refuse more than 1,024.
 const SLOTS_PER_PROOF: usize = 256;
+
+/// The codes with which providers refuse too many requests.
+const RATE_LIMITS: [i64; 4] = [429, -32005, -32007, -32016];
 
 /// How the versions of development nodes begin.
 const DEVELOPMENT_NODES: [&str; 4] = ["anvil", "hardhat", "ganache", "ethereumjs"];
@@ -63,11 +65,12 @@ impl Answers {
 }
 
 /// Asks for the block from which a chain continues, and for the nonces of `accounts`. Also returns whether the
-/// other node is a development node.
+/// other node is a development node. `known_id` replaces a chain id that the node does not tell.
 pub(super) fn ask_start(
     connection: &Connection,
     block: Option<u64>,
     accounts: &[Address],
+    known_id: Option<u64>,
 ) -> Result<(Start, bool), ForkError> {
     let tag = block.map_or(BlockNumberOrTag::Latest, BlockNumberOrTag::Number);
     let mut requests = vec![
@@ -80,8 +83,20 @@ pub(super) fn ask_start(
         params: json!([address, tag]),
     }));
     let mut answers = ask_all(connection, &requests)?;
-    let chain_id: U64 = answers.next("eth_chainId")?;
-    let header = checked(answers.next("eth_getBlockByNumber")?, block)?;
+    let chain_id = answers.next::<U64>("eth_chainId").map(|id| id.to());
+    let chain_id = chain_id.or_else(|error| known_id.ok_or(error))?;
+    let header = match answers.next::<Option<RemoteHeader>>("eth_getBlockByNumber")? {
+        Some(header) if header.hash().is_some() => header,
+        // Some nodes call a block the latest one before it has a hash.
+        Some(header) if block.is_none() => {
+            let parent = header.number().saturating_sub(1);
+            return ask_start(connection, Some(parent), accounts, known_id);
+        }
+        _ => {
+            let name = block.map_or_else(|| "latest".to_owned(), |it| it.to_string());
+            return Err(ForkError::NoBlock(name));
+        }
+    };
     let version = answers.next::<String>("web3_clientVersion").unwrap_or_default().to_lowercase();
     let is_development = DEVELOPMENT_NODES.iter().any(|name| version.starts_with(name));
     let mut nonces = AddressMap::default();
@@ -89,20 +104,7 @@ pub(super) fn ask_start(
         let nonce: U64 = answers.next("eth_getTransactionCount")?;
         nonces.insert(*address, nonce.to());
     }
-    Ok((Start::new(chain_id.to(), header, nonces), is_development))
-}
-
-/// The header, if its hash follows from its fields.
-fn checked(
-    header: Option<alloy_rpc_types_eth::Header>,
-    block: impl Into<Option<u64>>,
-) -> Result<Header, ForkError> {
-    let name = || block.into().map_or_else(|| "latest".to_owned(), |it| it.to_string());
-    let Some(header) = header else { return Err(ForkError::NoBlock(name())) };
-    if header.inner.hash_slow() != header.hash {
-        return Err(ForkError::OtherHeader(name()));
-    }
-    Ok(header.inner)
+    Ok((Start::new(chain_id, &header, nonces), is_development))
 }
 
 /// An answer to `eth_getProof`.
@@ -119,9 +121,12 @@ struct SlotProof {
 }
 
 impl RemoteState {
-    /// The block in the form that state methods take (EIP-1898).
+    /// The block in the form that state methods take. A hash (EIP-1898) names it even after a reorganisation.
     pub(super) fn block(&self) -> Value {
-        json!({ "blockHash": self.hash })
+        match self.takes_hashes.load(Ordering::Relaxed) {
+            true => json!({ "blockHash": self.hash }),
+            false => json!(U64::from(self.number())),
+        }
     }
 
     /// Reads the unknown values of `keys` in one round trip, and remembers them.
@@ -130,8 +135,27 @@ impl RemoteState {
         if keys.accounts.is_empty() && keys.slots.is_empty() {
             return Ok(());
         }
-        let mut answers = ask_all(&self.connection, &self.requests(keys))?;
-        self.learn(keys, &mut answers)
+        let read = || self.learn(keys, &mut ask_all(&self.connection(), &self.requests(keys))?);
+        let by_hash = self.takes_hashes.load(Ordering::Relaxed);
+        match read() {
+            Err(ForkError::Fetch(FetchError::Refused { fault, .. }))
+                if by_hash && !RATE_LIMITS.contains(&fault.code) && self.needs_numbers() =>
+            {
+                self.takes_hashes.store(false, Ordering::Relaxed);
+                read()
+            }
+            result => result,
+        }
+    }
+
+    /// Whether the node refuses the hash of the block in state methods, although the block is part of its chain.
+    fn needs_numbers(&self) -> bool {
+        let (connection, number) = (self.connection(), U64::from(self.number()));
+        let by_hash = json!([Address::ZERO, { "blockHash": self.hash }]);
+        let balance = ask::<Value>(&connection, "eth_getBalance", by_hash);
+        matches!(balance, Err(FetchError::Refused { .. }))
+            && ask::<RemoteHeader>(&connection, "eth_getBlockByNumber", json!([number, false]))
+                .is_ok_and(|block| block.hash() == Some(self.hash))
     }
 
     /// The requests for the values of `keys`.
@@ -241,11 +265,13 @@ impl RemoteState {
                 params: json!([U64::from(number), false]),
             })
             .collect();
-        let mut answers = ask_all(&self.connection, &requests)?;
+        let mut answers = ask_all(&self.connection(), &requests)?;
         let (mut hashes, mut parents) = (Vec::new(), Vec::new());
         for number in number..last {
-            let header = checked(answers.next("eth_getBlockByNumber")?, number)?;
-            hashes.push(header.hash_slow());
+            let block: Option<RemoteHeader> = answers.next("eth_getBlockByNumber")?;
+            let block = block.and_then(|block| Some((block.hash()?, block.header())));
+            let (hash, header) = block.ok_or_else(|| ForkError::NoBlock(number.to_string()))?;
+            hashes.push(if self.verify { header.hash_slow() } else { hash });
             parents.push(header.parent_hash);
         }
         if self.verify {

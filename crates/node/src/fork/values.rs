@@ -48,10 +48,19 @@ struct Value<T> {
 #[derive(Debug, Deserialize, Serialize)]
 pub(super) enum Record {
     Start(Box<Start>),
+    /// A start with a hash of its own. Releases that would compute the hash cannot read this line.
+    HashedStart(Box<Start>),
     Account(Address, Option<(U256, u64, B256)>),
     Code(Bytes),
     Slot(Address, U256, U256),
     Hash(u64, B256),
+}
+
+impl Record {
+    pub(super) fn of_start(start: Start) -> Self {
+        let record = if start.other_hash.is_some() { Self::HashedStart } else { Self::Start };
+        record(Box::new(start))
+    }
 }
 
 impl Values {
@@ -63,7 +72,7 @@ impl Values {
     /// Adds the value of a line that the file has.
     pub(super) fn load(&mut self, record: Record) {
         match record {
-            Record::Start(_) => {}
+            Record::Start(_) | Record::HashedStart(_) => {}
             Record::Account(address, account) => {
                 let account = account.map(|(balance, nonce, code_hash)| Account {
                     balance,

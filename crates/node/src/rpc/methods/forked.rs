@@ -1,180 +1,222 @@
 //! Requests about blocks that a forked chain does not have. The other node answers them.
+//!
+//! The database has the state after the fork's block, but not the block: its stored header has the values with
+//! which calls run. So the other node also answers requests about the content of this block.
 
-use alloy_primitives::U64;
+mod earlier;
+mod ranges;
+
+use alloy_eips::BlockNumberOrTag;
+use alloy_primitives::{B256, U64};
+use serde::Deserialize as _;
 use serde_json::{Value, json, value::RawValue};
 
-use super::{Fault, RpcError, args::check_costly, context::Call, to_json};
-use crate::fork::{ForkError, RemoteState};
+use super::{RpcError, args::check_costly, blocks, context::Call, fault::Fault, to_json};
+use crate::{ChainView, fork::RemoteState};
 
-/// The methods about the content of a block, whose first argument names the block.
-const BY_NUMBER: [&str; 15] = [
-    "eth_getBlockByNumber",
-    "eth_getHeaderByNumber",
-    "eth_getBlockTransactionCountByNumber",
-    "eth_getUncleCountByBlockNumber",
-    "eth_getUncleByBlockNumberAndIndex",
-    "eth_getTransactionByBlockNumberAndIndex",
-    "eth_getBlockReceipts",
-    "debug_traceBlockByNumber",
-    "debug_getRawBlock",
-    "debug_getRawHeader",
-    "trace_block",
-    "trace_replayBlockTransactions",
-    "ots_getBlockDetails",
-    "ots_getBlockTransactions",
-    "erigon_getHeaderByNumber",
-];
-/// The methods about the state after a block, and the position of that block in their arguments.
-const STATES: [(&str, usize); 10] = [
-    ("eth_getBalance", 1),
-    ("eth_getTransactionCount", 1),
-    ("eth_getCode", 1),
-    ("ots_hasCode", 1),
-    ("eth_getStorageAt", 2),
-    ("eth_getStorageValues", 1),
-    ("eth_call", 1),
-    ("eth_estimateGas", 1),
-    ("eth_createAccessList", 1),
-    ("eth_simulateV1", 1),
-];
-/// The methods whose first argument is a hash.
-const BY_HASH: [&str; 17] = [
-    "eth_getBlockByHash",
-    "eth_getHeaderByHash",
-    "eth_getBlockTransactionCountByHash",
-    "eth_getUncleCountByBlockHash",
-    "eth_getUncleByBlockHashAndIndex",
-    "eth_getTransactionByBlockHashAndIndex",
-    "eth_getTransactionByHash",
-    "eth_getTransactionReceipt",
-    "debug_traceTransaction",
-    "debug_traceBlockByHash",
-    "trace_transaction",
-    "trace_get",
-    "trace_replayTransaction",
-    "ots_getBlockDetailsByHash",
-    "ots_getInternalOperations",
-    "ots_getTransactionError",
-    "ots_traceTransaction",
-];
+type Answer = Result<Box<RawValue>, Fault>;
+
+/// What a method is about.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Subject {
+    /// The content of the block, or the transaction, that the first argument names.
+    Content,
+    /// The state after the block in the argument with this index.
+    State(usize),
+    /// As `State`, but the answer needs the tries, which only the other node has.
+    Tries(usize),
+}
+
+fn subject(method: &str) -> Option<Subject> {
+    Some(match method {
+        "debug_executionWitness"
+        | "debug_executionWitnessByBlockHash"
+        | "debug_getRawBlock"
+        | "debug_getRawBlockAccessList"
+        | "debug_getRawHeader"
+        | "debug_getRawReceipts"
+        | "debug_getRawTransaction"
+        | "debug_traceBlockByHash"
+        | "debug_traceBlockByNumber"
+        | "debug_traceTransaction"
+        | "erigon_getHeaderByNumber"
+        | "eth_getBlockAccessList"
+        | "eth_getBlockByHash"
+        | "eth_getBlockByNumber"
+        | "eth_getBlockReceipts"
+        | "eth_getBlockTransactionCountByHash"
+        | "eth_getBlockTransactionCountByNumber"
+        | "eth_getHeaderByHash"
+        | "eth_getHeaderByNumber"
+        | "eth_getRawTransactionByBlockHashAndIndex"
+        | "eth_getRawTransactionByBlockNumberAndIndex"
+        | "eth_getRawTransactionByHash"
+        | "eth_getTransactionByBlockHashAndIndex"
+        | "eth_getTransactionByBlockNumberAndIndex"
+        | "eth_getTransactionByHash"
+        | "eth_getTransactionReceipt"
+        | "eth_getUncleByBlockHashAndIndex"
+        | "eth_getUncleByBlockNumberAndIndex"
+        | "eth_getUncleCountByBlockHash"
+        | "eth_getUncleCountByBlockNumber"
+        | "ots_getBlockDetails"
+        | "ots_getBlockDetailsByHash"
+        | "ots_getBlockTransactions"
+        | "ots_getInternalOperations"
+        | "ots_getTransactionError"
+        | "ots_traceTransaction"
+        | "trace_block"
+        | "trace_get"
+        | "trace_replayBlockTransactions"
+        | "trace_replayTransaction"
+        | "trace_transaction" => Subject::Content,
+        "debug_traceCall"
+        | "eth_call"
+        | "eth_createAccessList"
+        | "eth_estimateGas"
+        | "eth_getAccount"
+        | "eth_getAccountInfo"
+        | "eth_getBalance"
+        | "eth_getCode"
+        | "eth_getStorageValues"
+        | "eth_getTransactionCount"
+        | "eth_simulateV1"
+        | "ots_hasCode" => Subject::State(1),
+        "eth_getStorageAt" | "trace_call" => Subject::State(2),
+        "eth_getProof" => Subject::Tries(2),
+        _ => return None,
+    })
+}
 
 /// Runs a method. If it is about a block before the fork, the other node answers.
 pub(super) fn run(
     call: &Call,
     method: &'static str,
     params: Option<&str>,
-    run: impl FnOnce(Option<&str>) -> Result<Box<RawValue>, Fault>,
-) -> Result<Box<RawValue>, Fault> {
+    run: impl FnOnce(Option<&str>) -> Answer,
+) -> Answer {
     let view = call.view();
     let Some(state) = view.fork().map(|fork| fork.state()) else { return run(params) };
-    let arguments = || -> Result<Value, RpcError> {
-        let params = params.unwrap_or("[]");
-        check_costly(params).map_err(|problem| RpcError::Argument { index: 0, problem })?;
-        Ok(serde_json::from_str(params).unwrap_or(json!([])))
-    };
-    let head = view.head().header.number;
-    if method == "eth_getLogs" {
-        return logs(call, state, head, arguments()?, run);
-    }
-    let is_state = STATES.iter().find(|(name, _)| *name == method);
-    let index = match is_state {
-        Some((_, index)) => *index,
-        None if BY_NUMBER.contains(&method) || BY_HASH.contains(&method) => 0,
-        None => return run(params),
-    };
-    let mut arguments = arguments()?;
-    let Some(number) = number(&arguments[index], head) else {
-        // A hash can belong to either chain.
-        return match run(params) {
-            Ok(answer) if answer.get() == "null" => forward(call, state, method, arguments),
-            Err(Fault::Rpc(RpcError::UnknownBlock(_) | RpcError::UnknownTransaction(_))) => {
-                forward(call, state, method, arguments)
-            }
-            answer => answer,
-        };
-    };
-    // The database has the state after the fork's block, but only the header of the block.
-    let is_earlier = number < state.number() || number == state.number() && is_state.is_none();
-    if !is_earlier {
-        drop(arguments);
+    let has_range = matches!(method, "eth_getLogs" | "trace_filter" | "eth_feeHistory");
+    if !has_range && subject(method).is_none() {
         return run(params);
     }
-    if number == state.number() && method == "eth_getBlockByNumber" {
-        // The other chain may have replaced this block.
-        arguments[0] = json!(state.hash());
-        return forward(call, state, "eth_getBlockByHash", arguments);
-    }
-    forward(call, state, method, arguments)
-}
-
-/// The number of a block in the arguments; `None` for a hash. Without a block, a method means the head.
-fn number(block: &Value, head: u64) -> Option<u64> {
-    match block {
-        Value::Null => Some(head),
-        Value::String(tag) if tag == "earliest" => Some(0),
-        Value::String(tag) if tag == "pending" => Some(head + 1),
-        Value::String(tag) if !tag.starts_with("0x") => Some(head),
-        Value::Object(block) => number(block.get("blockNumber")?, head),
-        number => serde_json::from_value::<U64>(number.clone()).ok().map(|number| number.to()),
+    let text = params.unwrap_or("[]");
+    check_costly(text).map_err(|problem| RpcError::Argument { index: 0, problem })?;
+    let Ok(arguments @ Value::Array(_)) = serde_json::from_str(text) else { return run(params) };
+    let request = Request { call, view: &view, state, method, arguments };
+    match subject(method) {
+        Some(subject) => request.about_block(subject, || run(params)),
+        None => ranges::run(request, |changed| run(changed.or(params))),
     }
 }
 
-/// Lets the other node answer. Its blocks after the fork do not exist here.
-fn forward(
-    call: &Call,
-    state: &RemoteState,
+/// A request to a node whose chain continues another one.
+struct Request<'r> {
+    call: &'r Call,
+    view: &'r ChainView,
+    state: &'r RemoteState,
     method: &'static str,
-    params: Value,
-) -> Result<Box<RawValue>, Fault> {
-    let answer: Result<Value, ForkError> = state.forward(method, params);
-    let mut answer = answer?;
-    let item = answer.get(0).unwrap_or(&answer);
-    // A block names its number, and a transaction, receipt or trace that of its block.
-    let number = item.get("blockNumber").or_else(|| item.get("number")).cloned();
-    let is_later = number.is_some_and(|number| {
-        let number = serde_json::from_value::<U64>(number).ok();
-        number.is_none_or(|number| number > U64::from(state.number()))
-    });
-    if is_later {
-        answer = Value::Null;
-    }
-    Ok(to_json(&answer, call.limits().response_bytes() as usize)?)
+    /// Always a list.
+    arguments: Value,
 }
 
-/// Returns the logs of both chains.
-fn logs(
-    call: &Call,
-    state: &RemoteState,
-    head: u64,
-    mut params: Value,
-    run: impl FnOnce(Option<&str>) -> Result<Box<RawValue>, Fault>,
-) -> Result<Box<RawValue>, Fault> {
-    let fork = state.number();
-    let filter = &params[0];
-    let (from, to) = (number(&filter["fromBlock"], head), number(&filter["toBlock"], head));
-    let (Some(from), Some(to)) = (from, to) else { return run(Some(&params.to_string())) };
-    if !filter["blockHash"].is_null() {
-        return match run(Some(&params.to_string())) {
-            Err(Fault::Rpc(RpcError::UnknownBlock(_))) => {
-                forward(call, state, "eth_getLogs", params)
-            }
-            answer => answer,
+impl Request<'_> {
+    fn about_block(mut self, subject: Subject, run: impl FnOnce() -> Answer) -> Answer {
+        let index = match subject {
+            Subject::Content => 0,
+            Subject::State(index) | Subject::Tries(index) => index,
         };
+        let (block, fork) = (&self.arguments[index], self.state.number());
+        let hash = B256::deserialize(block.get("blockHash").unwrap_or(block)).ok();
+        let number = match hash {
+            Some(hash) => self.view.number(hash)?,
+            None => self.number(block),
+        };
+        let is_state = matches!(subject, Subject::State(_));
+        match (number, hash) {
+            (Some(number), _) if number > fork || number == fork && is_state => {
+                self.with_l1_number(run()?)
+            }
+            (Some(number), None) => {
+                if let Some(block) = self.arguments.get_mut(index).filter(|it| !it.is_u64()) {
+                    *block = json!(U64::from(number));
+                }
+                if number == fork && self.method == "eth_getBlockByNumber" {
+                    // The other chain may have replaced this block.
+                    self.method = "eth_getBlockByHash";
+                    self.set(0, json!(self.state.hash()));
+                } else if self.arguments[index].is_null() {
+                    self.set(index, json!(U64::from(number)));
+                }
+                self.forward()
+            }
+            (Some(_), Some(_)) => self.forward(),
+            // The hash can belong to a transaction of either chain, or to an earlier block.
+            (None, Some(_)) if subject == Subject::Content => match run() {
+                Ok(answer) if answer.get() == "null" => self.forward(),
+                Err(Fault::Rpc(
+                    RpcError::UnknownBlock(_)
+                    | RpcError::UnknownTransaction(_)
+                    | RpcError::ForkHasNoTries,
+                )) => self.forward(),
+                answer => answer,
+            },
+            (None, Some(hash)) => {
+                let block = earlier::ask(self.state, "eth_getBlockByHash", json!([hash, false]))?;
+                if block.is_null() { run() } else { self.forward() }
+            }
+            (None, None) => run(),
+        }
     }
-    if from > fork {
-        return run(Some(&params.to_string()));
+
+    /// The number of a block in the arguments; `None` if it is malformed. Without a block, a method means the head.
+    fn number(&self, block: &Value) -> Option<u64> {
+        let head = self.view.head().header.number;
+        let tag = match block.get("blockNumber").unwrap_or(block) {
+            Value::Null => return Some(head),
+            Value::Number(number) => return number.as_u64(),
+            tag => BlockNumberOrTag::deserialize(tag).ok()?,
+        };
+        match tag {
+            BlockNumberOrTag::Number(number) => Some(number),
+            BlockNumberOrTag::Earliest => Some(0),
+            BlockNumberOrTag::Pending => Some(head.saturating_add(1)),
+            tag => blocks::find(self.view, tag.into()).ok().flatten(),
+        }
     }
-    params[0]["fromBlock"] = json!(U64::from(from));
-    params[0]["toBlock"] = json!(U64::from(to.min(fork)));
-    let mut logs: Vec<Value> = match state.forward("eth_getLogs", params.clone())? {
-        Value::Array(logs) => logs,
-        _ => Vec::new(),
-    };
-    if to > fork {
-        params[0]["fromBlock"] = json!(U64::from(fork + 1));
-        params[0]["toBlock"] = json!(U64::from(to));
-        let own = run(Some(&params.to_string()))?;
-        logs.extend(serde_json::from_str::<Vec<Value>>(own.get()).map_err(RpcError::Serialize)?);
+
+    /// Sets an argument. Missing ones before it become `null`.
+    fn set(&mut self, index: usize, value: Value) {
+        if let Some(arguments) = self.arguments.as_array_mut() {
+            arguments.resize(arguments.len().max(index + 1), Value::Null);
+            arguments[index] = value;
+        }
     }
-    Ok(to_json(&logs, call.limits().response_bytes() as usize)?)
+
+    fn forward(self) -> Answer {
+        let answer = earlier::answer(self.state, self.method, self.arguments.clone())?;
+        self.answer(&answer)
+    }
+
+    fn answer(&self, answer: &impl serde::Serialize) -> Answer {
+        Ok(to_json(answer, self.call.limits().response_bytes() as usize)?)
+    }
+
+    /// Adds the member in which clients of Arbitrum find the value of `block.number` to an own block.
+    fn with_l1_number(&self, answer: Box<RawValue>) -> Answer {
+        if !matches!(self.method, "eth_getBlockByNumber" | "eth_getBlockByHash") {
+            return Ok(answer);
+        }
+        let rules = self.call.context().rules();
+        let lag = rules.rules_at_genesis().dev_rules().map_or(0, |rules| rules.number_lag);
+        if lag == 0 {
+            return Ok(answer);
+        }
+        let mut block: Value = serde_json::from_str(answer.get()).map_err(RpcError::Serialize)?;
+        if let Ok(number) = U64::deserialize(&block["number"]) {
+            block["l1BlockNumber"] = json!(number.saturating_sub(U64::from(lag)));
+        }
+        self.answer(&block)
+    }
 }
