@@ -9,6 +9,7 @@ pub(crate) mod cache;
 #[cfg(feature = "rpc")]
 pub(crate) mod http;
 pub(crate) mod range;
+pub(crate) mod rotation;
 pub(crate) mod sink;
 mod state;
 
@@ -40,7 +41,7 @@ use self::{
 };
 use crate::{block_chain::Named, family::AnyBlock};
 
-type Connection = Arc<dyn JsonRpc + Send + Sync>;
+pub(crate) type Connection = Arc<dyn JsonRpc + Send + Sync>;
 
 /// Connects to another node.
 ///
@@ -54,6 +55,17 @@ pub(crate) fn connect(url: &str, link: &Link) -> anyhow::Result<Connection> {
 #[cfg(not(feature = "rpc"))]
 pub(crate) fn connect(_: &str, _: &Link) -> anyhow::Result<Connection> {
     anyhow::bail!("this build cannot connect to nodes: build it with the feature `rpc`")
+}
+
+/// The URL without its secrets.
+#[cfg(feature = "rpc")]
+pub(crate) fn shown(url: &str) -> String {
+    http::shown(url)
+}
+
+#[cfg(not(feature = "rpc"))]
+pub(crate) fn shown(_: &str) -> String {
+    "…".to_owned()
 }
 
 /// Connects to the node of `--follow`, if there is one. The follower itself waits for a node that is down.

@@ -1,164 +1,178 @@
 //! `warpline dev --fork-url`: a development chain that continues another one.
 
-use std::time::Duration;
+mod endpoints;
+mod rules;
+mod start;
+mod transaction;
 
-use alloy_primitives::keccak256;
-use anyhow::{Context as _, ensure};
+use std::{str::FromStr, time::Duration};
+
+use alloy_primitives::{B256, U128};
+use anyhow::ensure;
 use clap::Args;
+use serde_json::json;
 use warpline_engine::EngineConfig;
-use warpline_node::{
-    Chain, ChainOptions,
-    fork::{ForkCache, ForkOptions, RemoteState},
-};
-use warpline_primitives::{Account, AccountDiff, StateDiff};
-use warpline_storage::GenesisBlock;
+use warpline_node::Chain;
+use warpline_replay::ask;
 
-use super::genesis::{Genesis, Hardfork};
-use crate::remote::{args::Link, cache::users_cache, connect};
+pub(super) use self::start::Forks;
+use self::start::{Point, Reading};
+use super::{chain::chain_id, genesis::Genesis, hardfork::Hardfork};
+use crate::remote::args::Link;
 
 /// Public nodes refuse requests when they are busy. The delays before these retries add up to 13 seconds.
 const RETRIES: u32 = 7;
 /// A refused connection usually means a wrong URL. These retries take three seconds.
 const RECONNECTS: u32 = 5;
+/// The same number for the longer delays of anvil.
+const RECONNECTS_AS_ANVIL: u32 = 2;
+/// The compute units that anvil expects an average call to cost.
+const UNITS_PER_CALL: u64 = 20;
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Continuing another chain")]
 pub(super) struct ForkArgs {
     /// Continue the chain of the node with this JSON-RPC URL, on a copy that only this node has. `URL@BLOCK`
-    /// names a block [default: the newest].
+    /// names a block [default: the newest]. Also takes a name from `rpc_endpoints` in foundry.toml. Several nodes
+    /// take turns.
     #[arg(long, short, visible_alias = "rpc-url", value_name = "URL", conflicts_with = "datadir")]
-    fork_url: Option<String>,
-    /// The last block of the other chain.
-    #[arg(long, value_name = "BLOCK", requires = "fork_url")]
-    fork_block_number: Option<u64>,
+    fork_url: Vec<String>,
+    /// The last block of the other chain. A negative number counts back from the newest block.
+    #[arg(long, value_name = "BLOCK", requires = "fork_url", allow_negative_numbers = true)]
+    fork_block_number: Option<BlockNumber>,
+    /// Continue after this transaction. The node executes its block up to it.
+    #[arg(long, value_name = "HASH", requires = "fork_url", conflicts_with = "fork_block_number")]
+    fork_transaction_hash: Option<B256>,
+    /// The id or name of the other chain. The node then starts without a request if the cache has the block.
+    #[arg(long, value_name = "ID", requires = "fork_url", value_parser = chain_id)]
+    fork_chain_id: Option<u64>,
     /// Let the other node prove all values against the state root of the block (`eth_getProof`).
     #[arg(long, requires = "fork_url")]
-    pub(super) fork_verify: bool,
+    fork_verify: bool,
     /// Do not cache values of the other chain on disk.
     #[arg(long, requires = "fork_url")]
-    pub(super) no_storage_caching: bool,
+    no_storage_caching: bool,
     /// A header for the requests to --fork-url, such as `X-Api-Key: VALUE`. Can be repeated.
     #[arg(long, value_name = "HEADER", requires = "fork_url")]
     fork_header: Vec<String>,
-    /// Maximum time for an answer of the other node, in milliseconds; 0 for no limit.
-    #[arg(long, value_name = "MS", default_value_t = 30_000)]
-    timeout: u64,
+    /// Maximum time for an answer of the other node, in milliseconds; 0 for no limit [default: 30000; as anvil,
+    /// 45000].
+    #[arg(long, value_name = "MS")]
+    timeout: Option<u64>,
     /// Number of retries if the other node is busy or fails [default: 7].
     #[arg(long, value_name = "N")]
     retries: Option<u32>,
-    /// Delay before the first retry, in milliseconds. It doubles up to 10 seconds.
-    #[arg(long, value_name = "MS", default_value_t = 100)]
-    fork_retry_backoff: u64,
+    /// Delay before the first retry, in milliseconds. It doubles up to 10 seconds [default: 100; as anvil, 1000].
+    #[arg(long, value_name = "MS")]
+    fork_retry_backoff: Option<u64>,
+    /// The rate limit of the provider. After a refusal, the node waits until it allows 20 units for each refused
+    /// call.
+    #[arg(long, alias = "cups", value_name = "UNITS")]
+    compute_units_per_second: Option<u64>,
+    /// Do not apply --compute-units-per-second.
+    #[arg(long, visible_alias = "no-rpc-rate-limit")]
+    no_rate_limit: bool,
+}
+
+/// A value of `--fork-block-number`.
+#[derive(Clone, Copy, Debug)]
+struct BlockNumber(Point);
+
+impl FromStr for BlockNumber {
+    type Err = &'static str;
+
+    fn from_str(text: &str) -> Result<Self, Self::Err> {
+        let number = |digits: &str| digits.parse().map_err(|_| "expected a decimal number");
+        Ok(Self(match text.strip_prefix('-') {
+            Some(digits) => Point::BeforeNewest(number(digits)?),
+            None => Point::Block(number(text)?),
+        }))
+    }
 }
 
 impl ForkArgs {
     /// Whether the chain continues another one.
     pub(super) const fn is_used(&self) -> bool {
-        self.fork_url.is_some()
+        !self.fork_url.is_empty()
+    }
+
+    /// The URL of the first node.
+    pub(super) fn url(&self) -> anyhow::Result<Option<String>> {
+        Ok(endpoints::resolve(&self.fork_url)?.0.into_iter().next())
     }
 
     /// The seconds that a call may take beyond its usual limit, so that it outlasts the retries.
     pub(super) fn patience_s(&self) -> u64 {
         const MAX_S: u64 = 24 * 3_600;
         let retries = self.retries.unwrap_or(if self.is_used() { RETRIES } else { 0 });
-        let longest_delay_s = self.fork_retry_backoff.div_ceil(1_000).max(10);
+        let longest_delay_s = self.fork_retry_backoff.unwrap_or(0).div_ceil(1_000).max(10);
         longest_delay_s.saturating_mul(retries.into()).min(MAX_S)
     }
 
+    /// Returns the maker of forks, and the first fork if the options ask for one. Adds remarks and the
+    /// gas price of the other chain to `genesis`.
+    pub(super) fn start(
+        &self,
+        genesis: &mut Genesis,
+        engine: EngineConfig,
+    ) -> anyhow::Result<(Forks, Option<Chain>)> {
+        let (urls, named) = endpoints::resolve(&self.fork_url)?;
+        let point = self.point(named, genesis)?;
+        let reading = Reading {
+            link: self.link(genesis.follows_anvil),
+            urls,
+            chain_id: self.fork_chain_id,
+            verify: self.fork_verify,
+            uses_cache: !self.no_storage_caching,
+        };
+        let first_url = reading.urls.first().cloned();
+        if let Some(url) = &first_url
+            && genesis.given.hardfork.is_some_and(|fork| fork < Hardfork::London)
+        {
+            let price = ask::<U128>(&reading.connect(url)?, "eth_gasPrice", json!([]));
+            genesis.gas_price = price.ok().map(|price| price.to());
+        }
+        let forks = Forks::new(genesis.clone(), reading, engine);
+        let chain =
+            first_url.map(|url| forks.start(&url, point, &mut genesis.notes)).transpose()?;
+        if chain.is_some() && genesis.follows_anvil && genesis.given.timestamp.is_some() {
+            let note = "As in anvil, --timestamp does not apply: the clock continues from the fork's block.";
+            genesis.notes.push(note.to_owned());
+        }
+        Ok((forks, chain))
+    }
+
+    /// Where the fork starts. `named` is the block after the URL.
+    fn point(&self, named: Option<u64>, genesis: &mut Genesis) -> anyhow::Result<Point> {
+        let named = named.map(Point::Block);
+        let number = self.fork_block_number.map(|BlockNumber(point)| point);
+        let chosen = number.or(self.fork_transaction_hash.map(Point::Transaction));
+        if chosen.zip(named).is_some_and(|(chosen, named)| chosen != named) {
+            let option =
+                if number.is_some() { "--fork-block-number" } else { "--fork-transaction-hash" };
+            ensure!(genesis.follows_anvil, "--fork-url names a block already: remove {option}");
+            genesis.notes.push(format!("{option} replaces the block that --fork-url names."));
+        }
+        Ok(chosen.or(named).unwrap_or(Point::Newest))
+    }
+
     /// How to connect to the other node.
-    pub(super) fn link(&self) -> Link {
+    fn link(&self, follows_anvil: bool) -> Link {
+        let (timeout_ms, delay_ms, reconnects) = match follows_anvil {
+            true => (45_000, 1_000, RECONNECTS_AS_ANVIL),
+            false => (30_000, 100, RECONNECTS),
+        };
+        let timeout_ms = self.timeout.unwrap_or(timeout_ms);
+        let units = self.compute_units_per_second.filter(|_| !self.no_rate_limit);
+        let call_us = units.and_then(|units| (UNITS_PER_CALL * 1_000_000).checked_div(units));
         Link {
             url_option: "--fork-url",
             header_option: "--fork-header",
-            timeout: Duration::from_millis(if self.timeout == 0 { u64::MAX } else { self.timeout }),
-            reconnects: self.retries.unwrap_or(RECONNECTS),
-            first_delay: Duration::from_millis(self.fork_retry_backoff),
+            timeout: Duration::from_millis(if timeout_ms == 0 { u64::MAX } else { timeout_ms }),
+            reconnects: self.retries.unwrap_or(reconnects),
+            first_delay: Duration::from_millis(self.fork_retry_backoff.unwrap_or(delay_ms)),
+            time_per_call: Duration::from_micros(call_us.unwrap_or_default()),
             ..Link::new(&self.fork_header, self.retries.unwrap_or(RETRIES))
         }
-    }
-
-    /// The URL of the other node, and the last block of its chain.
-    pub(super) fn target(&self) -> anyhow::Result<Option<(&str, Option<u64>)>> {
-        let Some(url) = &self.fork_url else { return Ok(None) };
-        let (url, named) = match url.rsplit_once('@') {
-            Some((url, block)) if block.bytes().all(|it| it.is_ascii_digit()) => {
-                (url, Some(block.parse().context("--fork-url: the number of the block")?))
-            }
-            _ => (url.as_str(), None),
-        };
-        ensure!(
-            named.is_none() || self.fork_block_number.is_none(),
-            "--fork-url names a block already: remove --fork-block-number"
-        );
-        Ok(Some((url, named.or(self.fork_block_number))))
-    }
-}
-
-/// Makes chains that continue others.
-#[derive(Clone)]
-pub(super) struct Forks {
-    /// The accounts and the other values of a new chain.
-    pub(super) genesis: Genesis,
-    /// `None` for the id of the other chain.
-    pub(super) chain_id: Option<u64>,
-    /// `None` for the rules of the other chain.
-    pub(super) hardfork: Option<Hardfork>,
-    pub(super) verify: bool,
-    pub(super) uses_cache: bool,
-    pub(super) link: Link,
-    /// The value of `--fork-url`.
-    pub(super) first_url: Option<String>,
-}
-
-impl Forks {
-    /// Starts a chain after `block` of the node at `url`. All later ones get the same id and rules.
-    pub(super) fn start(&mut self, url: &str, block: Option<u64>) -> anyhow::Result<Chain> {
-        let cache = users_cache("forks").filter(|_| self.uses_cache);
-        let options = ForkOptions {
-            url: url.to_owned(),
-            block,
-            accounts: self.genesis.accounts.clone(),
-            cache: cache.map(|folder| ForkCache::new(folder, url)),
-            verify: self.verify,
-        };
-        let mut link = self.link.clone();
-        // A client can name any server in `anvil_reset`, which must not get the keys.
-        if self.first_url.as_deref() != Some(url) {
-            link.headers.clear();
-        }
-        let (point, state) = RemoteState::open(connect(url, &link)?, options)?;
-        let hardfork = || Hardfork::of(point.chain_id, &point.header);
-        self.genesis.chain_id = *self.chain_id.get_or_insert(point.chain_id);
-        self.genesis.hardfork = *self.hardfork.get_or_insert_with(hardfork);
-        let config = self.genesis.source().genesis_block()?.config;
-        let mut changes = StateDiff::default();
-        let mut insert = |address, account, storage_wiped| {
-            let account = Some(account);
-            changes.insert_account(
-                address,
-                AccountDiff { account, storage_wiped, ..AccountDiff::default() },
-            );
-        };
-        for address in &self.genesis.accounts {
-            let account = Account {
-                balance: self.genesis.balance,
-                nonce: point.nonces.get(address).copied().unwrap_or_default(),
-                // On public chains, thieves have put code into these accounts, whose keys are known.
-                code_hash: keccak256([]),
-            };
-            insert(*address, account, false);
-        }
-        for (address, code) in self.genesis.hardfork.request_contracts() {
-            // Chains on top of Ethereum lack them. Their queues start empty.
-            let account = Account { nonce: 1, code_hash: keccak256(code), ..Account::default() };
-            insert(address, account, true);
-        }
-        for (_, code) in self.genesis.hardfork.request_contracts() {
-            changes.insert_code(keccak256(code), code.clone());
-        }
-        let genesis =
-            GenesisBlock { config, header: point.header, state: changes, is_forked: true };
-        let (engine, options) = (EngineConfig::default(), ChainOptions::default());
-        Ok(Chain::forked(&genesis, state, engine, options)?)
     }
 }

@@ -124,6 +124,8 @@ pub(crate) struct Link {
     pub(crate) retries: u32,
     pub(crate) reconnects: u32,
     pub(crate) first_delay: Duration,
+    /// The least delay after a rate limit, for each refused call.
+    pub(crate) time_per_call: Duration,
     pub(crate) batch: usize,
     pub(crate) max_bytes: u64,
 }
@@ -141,6 +143,7 @@ impl Link {
             retries,
             reconnects: retries,
             first_delay: Duration::from_millis(100),
+            time_per_call: Duration::ZERO,
             batch: 100,
             max_bytes: 64 << 20,
         }

@@ -23,7 +23,7 @@ impl Http {
         let usual = Settings::within(link.deadline);
         let settings =
             Settings { timeout, retries, reconnects, first_delay, batch, max_bytes, ..usual };
-        let mut rpc = Rpc::new(url, settings);
+        let mut rpc = Rpc::new(url, settings).time_per_call(link.time_per_call);
         for header in &link.headers {
             rpc = rpc.header(header.parse().context(link.header_option)?);
         }
@@ -54,7 +54,11 @@ impl JsonRpc for Http {
     fn send(&self, requests: &[RpcRequest]) -> Result<Vec<RpcAnswer>, TransportError> {
         let calls: Vec<_> = requests.iter().map(|it| (it.method, &it.params)).collect();
         let answers = self.rpc.send(&calls).map_err(|error| self.with_advice(error))?;
-        let fault = |Fault { code, message, .. }| RpcFault { code, message };
+        let fault = |Fault { code, message, data, .. }| match data {
+            // A fork passes the output of a reverted call on to its client.
+            Some(data) if code == 3 => RpcFault { code, message: format!("{message}: {data}") },
+            _ => RpcFault { code, message },
+        };
         Ok(answers.into_iter().map(|answer| answer.map_err(fault)).collect())
     }
 }

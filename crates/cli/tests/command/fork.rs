@@ -1,5 +1,9 @@
 //! `warpline dev --fork-url`: a chain that continues that of another node.
 
+mod chains;
+mod earlier;
+mod options;
+
 use std::{
     io::{self, BufRead as _, BufReader, Read as _, Write as _},
     net::{TcpListener, TcpStream},
@@ -33,6 +37,8 @@ struct Wire {
     has_pause: bool,
     /// Slots, balances and proofs have other values.
     is_lying: bool,
+    /// Changes the answer to a request, as a node of another chain would give it.
+    change: Option<fn(&Value, &mut Value)>,
 }
 
 /// A connection to a node that counts the requests.
@@ -124,6 +130,7 @@ impl Wire {
         if self.is_lying {
             lie(method, &mut answer["result"]);
         }
+        self.change.inspect(|change| change(request, &mut answer));
         Ok(answer)
     }
 }
@@ -152,6 +159,22 @@ impl Proxy {
 fn fork(cache: &TempDir, arguments: &[&str]) -> Dev {
     let mut command = Command::new(crate::program());
     Dev::start_command(command.arg("dev").args(arguments).env("XDG_CACHE_HOME", cache.path()))
+}
+
+/// Starts a fork under the name anvil, without a cache.
+fn anvil_fork(url: &str, arguments: &[&str]) -> Dev {
+    Dev::start_as_anvil(&[&["-f", url, "--no-storage-caching"], arguments].concat())
+}
+
+/// Runs `code` in a call, and returns the top of its stack.
+fn evaluate(dev: &Dev, code: &str) -> Result<u64, String> {
+    let answer = dev.answer("eth_call", &json!([{ "data": format!("0x{code}60005260206000f3") }]));
+    let word = serde_json::from_value::<U256>(answer["result"].clone());
+    word.map(|word| word.to()).map_err(|_| answer["error"].to_string())
+}
+
+fn head(dev: &Dev) -> Value {
+    dev.call("eth_getBlockByNumber", json!(["latest", false]))
 }
 
 fn pool(index: u8) -> Address {
