@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use alloy_primitives::U256;
-use serde::{Deserialize, Serialize};
+use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
@@ -17,31 +17,10 @@ use super::{
     blocks::with_builder,
     information::instance_id,
 };
-use crate::{Chain, ChainView, fork::RemoteState};
+use crate::{Chain, fork::RemoteState};
 
 pub(super) fn register(methods: &mut Registry) {
     methods.asynchronous("anvil_reset", reset).asynchronous("anvil_setRpcUrl", set_url);
-}
-
-/// The chain that this one continues, in `anvil_nodeInfo`.
-#[derive(Debug, Default, Serialize)]
-#[serde(rename_all = "camelCase")]
-pub(super) struct ForkConfig {
-    fork_url: Option<String>,
-    fork_block_number: Option<u64>,
-    /// In milliseconds.
-    fork_retry_backoff: Option<u128>,
-}
-
-impl ForkConfig {
-    pub(super) fn of(view: &ChainView) -> Self {
-        let Some(state) = view.fork().map(|fork| fork.state()) else { return Self::default() };
-        Self {
-            fork_url: state.host().map(|host| host.shown(&state.url())),
-            fork_block_number: Some(state.number()),
-            fork_retry_backoff: state.host().map(|host| host.retry_delay().as_millis()),
-        }
-    }
 }
 
 /// The argument of `anvil_reset`. anvil also takes the members of `forking` without it.

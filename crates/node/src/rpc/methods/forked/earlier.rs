@@ -3,14 +3,17 @@
 //! Providers lack many methods that development nodes have. So these answers are made from those of the
 //! methods that every node has.
 
+use std::collections::BTreeMap;
+
 use alloy_eips::Encodable2718 as _;
 use alloy_primitives::{Bytes, U64, keccak256};
+use jsonrpsee::types::ErrorObjectOwned;
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
 use warpline_primitives::Transaction;
 use warpline_replay::FetchError;
 
-use super::super::{RpcError, fault::Fault};
+use super::super::fault::Fault;
 use crate::fork::{ForkError, RemoteState};
 
 /// Upper bound on the slots of one `eth_getStorageValues`. Each costs a request.
@@ -77,9 +80,12 @@ pub(super) fn ask(
 fn refusal(error: ForkError) -> Fault {
     let ForkError::Fetch(FetchError::Refused { fault, .. }) = &error else { return error.into() };
     // The connection appends the member `data` to the message.
-    let output = fault.message.rsplit_once(": 0x").and_then(|(_, hex)| hex.parse::<Bytes>().ok());
+    let output = fault.message.rsplit_once(": 0x");
+    let output = output.and_then(|(message, hex)| Some((message, hex.parse::<Bytes>().ok()?)));
     match (output, i32::try_from(fault.code)) {
-        (Some(output), _) if fault.code == 3 => RpcError::reverted(output).into(),
+        (Some((message, output)), Ok(code @ 3)) => {
+            Fault::Other(ErrorObjectOwned::owned(code, message, Some(output)))
+        }
         (_, Ok(code)) if code != 0 => Fault::new(code, &error),
         _ => error.into(),
     }
@@ -115,7 +121,7 @@ fn raw_transaction(
 }
 
 fn storage_values(state: &RemoteState, wanted: &Value, block: &Value) -> Result<Value, Fault> {
-    let wanted = std::collections::BTreeMap::<String, Vec<Value>>::deserialize(wanted);
+    let wanted = BTreeMap::<String, Vec<Value>>::deserialize(wanted);
     let wanted = wanted.map_err(Fault::invalid)?;
     if wanted.values().map(Vec::len).sum::<usize>() > MAX_SLOTS {
         return Err(Fault::invalid(format_args!("at most {MAX_SLOTS} slots are allowed")));
