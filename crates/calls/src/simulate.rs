@@ -100,16 +100,21 @@ pub fn simulate<S: StateSource>(
     }
     let blocks = (payload.block_state_calls.as_slice(), options.withdrawals);
     let plans = headers::plan(engine.vm().spec(), base, blocks)?;
+    // The hash of a forked block need not follow from its stored header.
+    let stored = engine.vm().spec().dev_rules().and_then(|_| source.block_hash(base.number).ok());
+    let base_hash = stored.filter(|hash| !hash.is_zero()).unwrap_or_else(|| base.hash_slow());
     let simulated = on_source(source, |source| {
         let rules = engine.vm().rules(&env_of_header(engine.vm().spec(), base));
         let SimulateOptions { deadline, cancellation, gas_cap, .. } = options;
         let early_end = EarlyEnd { cancellation, deadline };
         let mut db = CallDb::new(engine, source, &rules, early_end);
-        db.override_hashes([(base.number, base.hash_slow())]);
+        db.override_hashes([(base.number, base_hash)]);
         let mut simulation = Simulation::new(engine, db, payload, gas_cap);
         let mut parent = base.clone();
         let mut blocks = Vec::with_capacity(plans.len());
-        for plan in plans {
+        for mut plan in plans {
+            let before = blocks.last().map(|it: &SimulatedBlock| it.block.hash);
+            plan.header.parent_hash = before.unwrap_or(base_hash);
             let block = match simulation.run(&parent, plan, &mut root) {
                 Ok(block) => block,
                 Err(error) => return Ok(Err(error)),

@@ -106,6 +106,7 @@ impl DevArgs {
         options.follows_anvil = genesis.follows_anvil;
         self.server.apply(&mut options);
         self.mining.apply(&mut options);
+        options.gas_price = options.gas_price.or(genesis.gas_price);
         self.display.apply(&mut options);
         options
     }
@@ -137,9 +138,9 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
     args.display.start_logs()?;
     server::allow_many_connections();
     let wallet = args.accounts.wallet()?;
-    let genesis = args.chain.genesis(&wallet, anvil::is_the_name())?;
+    let mut genesis = args.chain.genesis(&wallet, anvil::is_the_name())?;
     let (chain, forker) =
-        open::chain(args.datadir.as_deref(), &args.fork, &genesis, args.engine())?;
+        open::chain(args.datadir.as_deref(), &args.fork, &mut genesis, args.engine())?;
     ensure!(chain.peg().is_none(), warpline_node::peg::Refusal::Development);
     let config = ServiceConfig {
         min_tip: 0,
@@ -159,8 +160,8 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
         rules: chain.config().clone(),
         wallet: &wallet,
         genesis: &genesis,
-        gas_price: args.mining.gas_price,
-        fork_url: args.fork.target()?.map(|(url, _)| url.to_owned()),
+        gas_price: args.mining.gas_price.or(genesis.gas_price),
+        fork_url: args.fork.url()?,
         notes: genesis.notes.iter().cloned().chain(args.unused.note()).collect(),
     };
     let announcement = args.display.announcement(&summary)?;

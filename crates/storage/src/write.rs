@@ -1,6 +1,7 @@
 //! Writes blocks, with their states and indices.
 
 mod blocks;
+mod forked;
 mod history;
 mod nodes;
 mod prune;

@@ -136,7 +136,6 @@ impl<'d> Simulation<'d> {
     /// Completes the header with the fields that follow from the parent.
     fn begin(&self, parent: &Header, mut header: Header) -> Header {
         let spec = self.engine.vm().spec();
-        header.parent_hash = parent.hash_slow();
         if spec.is_london_active_at_block(header.number) && header.base_fee_per_gas.is_none() {
             // Without validation calls need not pay a base fee, so contracts should not see one.
             let base_fee = if self.validates { spec.next_base_fee(parent) } else { None };

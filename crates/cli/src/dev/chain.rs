@@ -95,6 +95,7 @@ impl ChainArgs {
             timestamp: given.timestamp.unwrap_or_else(|| Clock::default().now()),
             gas_limit,
             base_fee: given.base_fee.unwrap_or(BASE_FEE),
+            gas_price: None,
             given,
             coinbase: init.map(|it| it.coinbase).unwrap_or_default(),
             excess_blob_gas: init.map_or(0, |it| it.excess_blob_gas),

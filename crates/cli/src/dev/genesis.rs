@@ -29,6 +29,8 @@ pub(super) struct Genesis {
     pub(super) timestamp: u64,
     pub(super) gas_limit: u64,
     pub(super) base_fee: u64,
+    /// The gas price of a forked chain before London, in wei.
+    pub(super) gas_price: Option<u128>,
     /// Which of these values are no defaults.
     pub(super) given: Given,
     pub(super) coinbase: Address,

@@ -1,11 +1,10 @@
 //! The forks of Ethereum that a development chain can have.
 
-use alloy_consensus::Header;
 use alloy_eips::eip7840::BlobParams;
 use alloy_primitives::{Address, Bytes};
 use clap::ValueEnum;
 use serde_json::{Value, json};
-use warpline_chain::{ChainSpec, EthereumHardfork, REQUEST_CONTRACTS};
+use warpline_chain::{EthereumHardfork, REQUEST_CONTRACTS};
 
 /// The rules of the chain. All forks up to this one are active.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
@@ -100,32 +99,5 @@ impl Hardfork {
         let contracts = contracts
             .filter(move |it| it.fork < EthereumHardfork::Amsterdam || self >= Self::Amsterdam);
         contracts.map(|it| (it.address, it.code))
-    }
-
-    /// The rules of a block of another chain. For chains other than mainnet, they follow from the fields of
-    /// the header.
-    pub(super) fn of(chain_id: u64, header: &Header) -> Self {
-        if header.slot_number.is_some() {
-            return Self::Amsterdam;
-        }
-        let mainnet = ChainSpec::mainnet();
-        if chain_id == mainnet.chain_id() {
-            return match mainnet.fork_at(header.number, header.timestamp) {
-                fork if fork >= EthereumHardfork::Osaka => Self::Osaka,
-                EthereumHardfork::Prague => Self::Prague,
-                EthereumHardfork::Cancun => Self::Cancun,
-                EthereumHardfork::Shanghai => Self::Shanghai,
-                _ => Self::Paris,
-            };
-        }
-        if header.requests_hash.is_some() {
-            Self::Osaka
-        } else if header.blob_gas_used.is_some() {
-            Self::Cancun
-        } else if header.withdrawals_root.is_some() {
-            Self::Shanghai
-        } else {
-            Self::Paris
-        }
     }
 }

@@ -1,35 +1,24 @@
 //! Opens the chain of `warpline dev`: a new one, the one in `--datadir`, or a fork.
 
-use std::{path::Path, sync::Arc};
+use std::path::Path;
 
 use anyhow::ensure;
 use warpline_engine::EngineConfig;
 use warpline_node::{Chain, ChainOptions, fork::Forker};
 use warpline_storage::{Database, DatabaseOptions};
 
-use super::{
-    fork::{ForkArgs, Forks},
-    genesis::Genesis,
-};
+use super::{fork::ForkArgs, genesis::Genesis};
 
 /// Opens the chain, or creates it from `genesis`. Also returns how clients can continue other chains.
 pub(super) fn chain(
     datadir: Option<&Path>,
     fork: &ForkArgs,
-    genesis: &Genesis,
+    genesis: &mut Genesis,
     engine: EngineConfig,
 ) -> anyhow::Result<(Chain, Forker)> {
-    let mut forks = Forks {
-        genesis: genesis.clone(),
-        chain_id: genesis.given.chain_id,
-        hardfork: genesis.given.hardfork,
-        verify: fork.fork_verify,
-        uses_cache: !fork.no_storage_caching,
-        link: fork.link(),
-        first_url: fork.target()?.map(|(url, _)| url.to_owned()),
-    };
-    let chain = match fork.target()? {
-        Some((url, block)) => forks.start(url, block)?,
+    let (forks, forked) = fork.start(genesis, engine)?;
+    let chain = match forked {
+        Some(chain) => chain,
         None => Chain::in_database(database(datadir, genesis)?, engine, ChainOptions::default())?,
     };
     let found = chain.config().chain_id();
@@ -37,10 +26,8 @@ pub(super) fn chain(
         genesis.given.chain_id.is_none_or(|id| id == found),
         "the chain in --datadir has the id {found}: remove --chain-id and --init, or choose another directory"
     );
-    forks.chain_id = Some(found);
-    forks.hardfork.get_or_insert(genesis.hardfork);
-    let start = move |url: &str, block| Ok(forks.clone().start(url, block)?);
-    Ok((chain, Forker(Arc::new(start))))
+    let forker = forks.after(&chain);
+    Ok((chain, forker))
 }
 
 fn database(datadir: Option<&Path>, genesis: &Genesis) -> anyhow::Result<Database> {

@@ -19,11 +19,6 @@ pub(super) struct UnusedArgs {
     /// The node moves no states to the disk.
     #[arg(long, value_name = "DIR")]
     cache_path: Option<PathBuf>,
-
-    #[arg(long, hide = true)]
-    no_rate_limit: bool,
-    #[arg(long, hide = true)]
-    compute_units_per_second: Option<u64>,
 }
 
 impl UnusedArgs {

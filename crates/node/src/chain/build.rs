@@ -287,7 +287,11 @@ fn draft(
         slot_number: slot.or_else(|| rules.next_slot_number(&parent.header, timestamp)),
         ..Header::default()
     };
-    rules.validate_header(&header, &parent.header)?;
+    match rules.validate_header(&header, &parent.header) {
+        // This check is the last one. The hash of a forked block need not follow from its stored header.
+        Err(HeaderError::ParentHash { .. }) => {}
+        checked => checked?,
+    }
     Ok(RecoveredBlock {
         header,
         hash: B256::ZERO,

@@ -252,7 +252,9 @@ impl Chain {
         let config = stored_genesis(&genesis.config)?.chain().clone();
         let engine = Engine::new(Ethereum::new(Arc::clone(config.rules_at_genesis())), engine)?;
         let database = Database::in_memory(genesis)?;
-        let hash = database.view()?.head().hash;
+        let (hash, mut writer) = (state.hash(), database.writer()?);
+        writer.set_forked_hash(&writer.head()?, hash)?;
+        writer.commit(Durability::Durable)?;
         let fork = Fork::new(state, hash, &genesis.state).map_err(StorageError::Trie)?;
         let fork = Arc::new(fork);
         Ok(Self::start(database, config, engine, options, Some(fork))?)

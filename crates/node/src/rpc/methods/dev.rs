@@ -9,6 +9,7 @@ mod blobs;
 mod blocks;
 mod deposits;
 mod filling;
+mod forking;
 mod impersonation;
 mod information;
 mod network;
@@ -36,6 +37,7 @@ pub(super) fn register(methods: &mut Registry) {
     information::register(methods);
     state::register(methods);
     snapshots::register(methods);
+    forking::register(methods);
     for (alias, method) in ALIASES {
         methods.add(|module| module.register_alias(alias, method));
     }

@@ -86,6 +86,8 @@ fn simulate(
         calls.try_for_each(super::request::check_type)?;
     }
     let mut context = CallContext::in_view(call, &view, block)?;
+    // The simulated blocks are children of this one, so they see its hash.
+    context.state.number += 1;
     let trie = context.state.state.trie();
     let engine = context.engine_of_children(call.context());
     context.state = context.state.expecting(|| {

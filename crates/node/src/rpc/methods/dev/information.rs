@@ -13,7 +13,7 @@ use super::{
     },
     blocks::with_builder,
 };
-use crate::{Builder, pool::Order};
+use crate::{Builder, fork::RemoteState, pool::Order};
 
 pub(super) fn register(methods: &mut Registry) {
     methods.heavy("anvil_nodeInfo", node_info).asynchronous("hardhat_metadata", metadata);
@@ -47,7 +47,18 @@ struct Environment {
 struct ForkConfig {
     fork_url: Option<String>,
     fork_block_number: Option<u64>,
-    fork_retry_backoff: Option<u64>,
+    /// In milliseconds.
+    fork_retry_backoff: Option<u128>,
+}
+
+impl ForkConfig {
+    fn of(state: &RemoteState) -> Self {
+        Self {
+            fork_url: state.host().map(|host| host.shown(&state.url())),
+            fork_block_number: Some(state.number()),
+            fork_retry_backoff: state.host().map(|host| host.retry_delay().as_millis()),
+        }
+    }
 }
 
 fn node_info(call: &Call, (): ()) -> Result<NodeInfo, RpcError> {
@@ -75,10 +86,7 @@ fn node_info(call: &Call, (): ()) -> Result<NodeInfo, RpcError> {
             gas_limit: U64::from(next.gas_limit),
             gas_price: U256::from(suggested_price(call, &view)?),
         },
-        fork_config: ForkConfig {
-            fork_block_number: view.fork().map(|fork| fork.state().number()),
-            ..ForkConfig::default()
-        },
+        fork_config: view.fork().map(|fork| ForkConfig::of(fork.state())).unwrap_or_default(),
     })
 }
 

@@ -4,12 +4,11 @@ use std::sync::Arc;
 
 use alloy_primitives::{Bytes, U256};
 use serde::Deserialize;
-use serde_json::json;
 
 use super::{
     super::{
         Registry, RpcError,
-        args::{Argument, ArgumentError, Costly, Json},
+        args::{Costly, Json},
         context::Node,
         fault::Fault,
         pool::{Deadline, Weight},
@@ -17,7 +16,6 @@ use super::{
     },
     Number,
     blocks::with_builder,
-    information::instance_id,
     sending::send_unsigned,
 };
 use crate::{AddError, Builder, Mining, StateDump};
@@ -28,7 +26,6 @@ pub(super) fn register(methods: &mut Registry) {
         .asynchronous("evm_revert", revert)
         .asynchronous("anvil_rollback", roll_back)
         .asynchronous("anvil_reorg", reorganise)
-        .asynchronous("anvil_reset", reset)
         .asynchronous("anvil_dumpState", dump)
         .asynchronous("anvil_loadState", load);
 }
@@ -139,53 +136,4 @@ async fn load(node: Arc<Node>, (dump,): (Bytes,)) -> Result<bool, RpcError> {
     let dump = node.pool.run(Weight::Heavy, deadline, parse).await?;
     with_builder(&node, |builder| builder.load(dump)).await??;
     Ok(true)
-}
-
-/// The argument of `anvil_reset`.
-#[derive(Debug, Deserialize)]
-struct Target {
-    forking: Option<Forking>,
-}
-
-#[derive(Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct Forking {
-    json_rpc_url: Option<String>,
-    block_number: Option<U256>,
-}
-
-impl Argument for Target {
-    fn parse(json: &str) -> Result<Self, ArgumentError> {
-        Ok(serde_json::from_str(json)?)
-    }
-}
-
-/// Returns to the first block, or continues another chain. The default URL is that of the last fork.
-async fn reset(node: Arc<Node>, (target,): (Option<Target>,)) -> Result<(), RpcError> {
-    let Some(Forking { json_rpc_url: url, block_number }) =
-        target.and_then(|target| target.forking)
-    else {
-        return Ok(with_builder(&node, |builder| builder.reset()).await??);
-    };
-    let on_disk = || RpcError::NotForked("the chain in --datadir would be lost".into());
-    let forker = node.context.forker.clone().ok_or_else(on_disk)?;
-    let block = block_number.map(|number| number.saturating_to());
-    let deadline = Deadline::after(node.limits.call_time());
-    let view = node.context.reader.view();
-    let last_url = || view.fork().map(|fork| fork.state().url().to_owned());
-    let unnamed = || RpcError::NotForked("name its node in `jsonRpcUrl`".into());
-    let url = url.or_else(last_url).ok_or_else(unnamed)?;
-    let instance = json!(instance_id(&node).await?);
-    let fork = move || {
-        let chain = (forker.0)(&url, block).map_err(RpcError::NotForked)?;
-        let view = chain.reader().view();
-        let metadata = view.fork().map(|it| it.state().forward("hardhat_metadata", json!([])));
-        // Otherwise, each read of the state would wait for itself.
-        if matches!(metadata, Some(Ok(remote)) if remote["instanceId"] == instance) {
-            return Err(RpcError::NotForked("the URL is that of this node".into()));
-        }
-        Ok(chain)
-    };
-    let chain = node.pool.run(Weight::Heavy, deadline, fork).await?;
-    Ok(with_builder(&node, |builder| builder.restart(chain)).await??)
 }
