@@ -1,5 +1,7 @@
 //! The methods that the development node shares with anvil.
 
+use std::{fs, os::unix::process::CommandExt as _, process::Command};
+
 use alloy_consensus::constants::KECCAK_EMPTY;
 use alloy_eips::{
     eip4844::{BYTES_PER_BLOB, kzg_to_versioned_hash},
@@ -8,7 +10,7 @@ use alloy_eips::{
 use alloy_primitives::{B256, hex, keccak256};
 use serde_json::{Value, json};
 
-use crate::dev::{ALICE, BOB, Dev};
+use crate::dev::{ALICE, BOB, Dev, ETHER};
 
 /// The methods of anvil 1.7.1, without subscriptions.
 const METHODS: &str = "\
@@ -274,4 +276,33 @@ fn blobs_are_available_while_the_chain_has_their_transaction() {
     assert!(found() == (transaction["blobs"][0].clone(), transaction["blobs"].clone()));
     dev.call("evm_revert", json!([snapshot]));
     assert!(found() == (Value::Null, Value::Null));
+}
+
+#[test]
+fn an_impersonated_sender_may_leave_out_its_blobs() {
+    let dev = Dev::start_as_anvil(&[]);
+    dev.call("anvil_setBalance", json!([OTHER, ETHER]));
+    dev.call("anvil_impersonateAccount", json!([OTHER]));
+    let blobs_of = |transaction| {
+        let receipt = dev.send(transaction);
+        assert_eq!(receipt["type"], "0x3");
+        dev.call("anvil_getBlobsByTransactionHash", json!([receipt["transactionHash"]]))
+    };
+    let (transaction, hash) = with_blob(OTHER, ("proofs", 1));
+    let bare = |from| json!({"from": from, "to": BOB, "blobVersionedHashes": [hash]});
+    assert_eq!(blobs_of(bare(OTHER)), Value::Null);
+    assert!(blobs_of(transaction.clone()) == transaction["blobs"]);
+    dev.error("eth_sendTransaction", json!([bare(ALICE)]));
+}
+
+#[test]
+fn under_the_name_anvil_no_log_reaches_standard_error() {
+    for (name, arguments) in [("anvil", &[][..]), ("warpline", &["dev"])] {
+        let log = tempfile::NamedTempFile::new().unwrap();
+        let mut command = Command::new(crate::program());
+        command.arg0(name).args(arguments).env("RUST_LOG", "info").stderr(log.reopen().unwrap());
+        Dev::start_command(&mut command).stop();
+        let logged = fs::read_to_string(log.path()).unwrap();
+        assert_eq!(logged.is_empty(), name == "anvil", "{logged}");
+    }
 }
