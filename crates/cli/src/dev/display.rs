@@ -52,7 +52,7 @@ pub(super) struct Announcement {
 }
 
 impl DisplayArgs {
-    /// Chooses the colours, and starts the logs on standard error.
+    /// Chooses the colours, and starts the logs.
     pub(super) fn start_logs(&self) -> anyhow::Result<()> {
         match self.color.or(self.json.then_some(clap::ColorChoice::Never)) {
             Some(clap::ColorChoice::Always) => ColorChoice::Always.write_global(),
@@ -61,7 +61,8 @@ impl DisplayArgs {
         }
         // Clients see errors themselves. Only a transaction that waits for others needs an explanation.
         let filter = "warn,warpline_node::rpc::methods::sending=info";
-        logs::init_with(if self.quiet { "error" } else { filter })
+        // prool, which starts anvil for the tests of viem and wagmi, kills it at the first byte on standard error.
+        logs::init_with(if self.quiet { "error" } else { filter }, super::anvil::is_the_name())
     }
 
     pub(super) const fn apply(&self, options: &mut DevOptions) {

@@ -1,8 +1,10 @@
 //! Logs of a node, on standard error.
 
+use std::io::{stderr, stdout};
+
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
-use tracing_subscriber::EnvFilter;
+use tracing_subscriber::{EnvFilter, fmt::writer::BoxMakeWriter};
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Logs on standard error")]
@@ -33,20 +35,25 @@ enum Format {
 pub(crate) fn init(args: &LogArgs) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&args.filter)
         .with_context(|| format!("--log.stdout.filter {}", args.filter))?;
-    begin(args.format, filter)
+    begin(args.format, filter, false)
 }
 
 /// Starts logging as text. `filter` applies if `RUST_LOG` is not set.
-pub(crate) fn init_with(filter: &str) -> anyhow::Result<()> {
+pub(crate) fn init_with(filter: &str, on_stdout: bool) -> anyhow::Result<()> {
     let chosen = EnvFilter::try_from_default_env();
-    begin(Format::Terminal, chosen.unwrap_or_else(|_| EnvFilter::new(filter)))
+    begin(Format::Terminal, chosen.unwrap_or_else(|_| EnvFilter::new(filter)), on_stdout)
 }
 
-fn begin(format: Format, filter: EnvFilter) -> anyhow::Result<()> {
+fn begin(format: Format, filter: EnvFilter, on_stdout: bool) -> anyhow::Result<()> {
     // ureq logs whole requests, with their keys.
     let filter = filter.add_directive("ureq=off".parse()?);
-    let colours = anstream::AutoStream::choice(&std::io::stderr()) != anstream::ColorChoice::Never;
-    let logs = tracing_subscriber::fmt().with_writer(std::io::stderr).with_env_filter(filter);
+    let (writer, choice) = match on_stdout {
+        true => (BoxMakeWriter::new(stdout), anstream::AutoStream::choice(&stdout())),
+        false => (BoxMakeWriter::new(stderr), anstream::AutoStream::choice(&stderr())),
+    };
+    let colours = choice != anstream::ColorChoice::Never;
+    let logs = tracing_subscriber::fmt().log_internal_errors(!on_stdout);
+    let logs = logs.with_writer(writer).with_env_filter(filter);
     let begun = match format {
         Format::Terminal => logs.with_ansi(colours).try_init(),
         Format::Json => logs.json().try_init(),

@@ -125,6 +125,17 @@ impl PooledTransaction {
         Self::new(transaction, rules)
     }
 
+    /// A transaction whose signature is not checked. It may lack its blobs.
+    pub(crate) fn impersonated(
+        envelope: TxEnvelope,
+        sender: Address,
+        rules: &Rules,
+    ) -> Result<Self, PoolError> {
+        let has_blobs = envelope.as_eip4844().is_some_and(|it| it.tx().sidecar().is_some());
+        let unpacked = if has_blobs { split(envelope)? } else { (envelope.into(), None) };
+        Self::with_sender(unpacked, Ok(sender), rules)
+    }
+
     fn new(transaction: Recovered<Transaction>, rules: &Rules) -> Result<Self, PoolError> {
         let (max, encoded_len) =
             (rules.max_len_without_blobs(), Encoded(&transaction).encode_2718_len());

@@ -77,7 +77,7 @@ fn fill_fees(call: &Call, request: &mut TransactionRequest) -> Result<(), RpcErr
     let head = &view.head().header;
     let follows_anvil = call.node.follows_anvil();
     let room = if follows_anvil { 1 } else { 2 };
-    if request.sidecar.is_some() && request.max_fee_per_blob_gas.is_none() {
+    if request.has_eip4844_fields() && request.max_fee_per_blob_gas.is_none() {
         request.max_fee_per_blob_gas =
             next_blob_fee(call, head).map(|fee| fee.saturating_mul(room));
     }
@@ -127,6 +127,13 @@ pub(super) fn fill_nonce(
 
 /// Converts a complete request.
 pub(super) fn build(request: TransactionRequest) -> Result<TypedTransaction, RpcError> {
+    // The pool takes the hashes without their blobs, but only from an impersonated sender.
+    if request.sidecar.is_none()
+        && request.blob_versioned_hashes.is_some()
+        && let Ok(transaction) = request.clone().build_4844_without_sidecar()
+    {
+        return Ok(transaction.into());
+    }
     request
         .build_typed_tx()
         .map_err(|request| RpcError::Incomplete(request.missing_keys().err().unwrap_or_default().1))

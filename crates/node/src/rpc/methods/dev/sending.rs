@@ -117,11 +117,10 @@ async fn send_from(
         let (call, sequencer) = adding;
         fill_nonce(&call, &mut request, sender)?;
         let Signed { envelope, has_key } = signed(&call, build(request)?, sender);
-        let mut added = if has_key {
+        let mut added = if has_key && !call.node.dev()?.is_impersonated(&sender) {
             sequencer.add_encoded(&[envelope.encoded_2718().into()], wants_outcome)
         } else {
-            let transaction = Recovered::new_unchecked(envelope.into(), sender);
-            let transaction = PooledTransaction::recovered(transaction, &sequencer.rules());
+            let transaction = PooledTransaction::impersonated(envelope, sender, &sequencer.rules());
             sequencer.add(vec![transaction], wants_outcome)
         };
         Ok(added.pop().ok_or(RpcError::Panicked)??)
