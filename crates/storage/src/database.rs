@@ -9,10 +9,11 @@ use std::{
 use redb::{Builder, DatabaseError, ReadableDatabase};
 
 use crate::{
-    StorageError, View, Writer,
+    SnapshotError, StorageError, View, Writer,
     genesis::GenesisBlock,
     offsets::OffsetCache,
     schema::{self, SCHEMA, WITHOUT_PEG},
+    snapshot,
     tables::FILE_NAME,
 };
 
@@ -132,12 +133,7 @@ impl Database {
         backend: impl redb::StorageBackend,
         genesis: &GenesisBlock,
     ) -> Result<Self, StorageError> {
-        let path = PathBuf::new();
-        let options = DatabaseOptions { cache_bytes: 16 << 20, ..DatabaseOptions::default() };
-        let redb = builder(options)
-            .create_with_backend(backend)
-            .map_err(|error| open_error(&path, error))?;
-        let database = Self::new(redb, path);
+        let database = Self::without_file(backend)?;
         let is_new = database.inner.redb.begin_read()?.list_tables()?.next().is_none();
         if is_new {
             database.create_tables(genesis)?;
@@ -155,10 +151,35 @@ impl Database {
         Self::on_backend(redb::backends::InMemoryBackend::new(), genesis)
     }
 
+    /// Creates a database in memory with the contents of `view`.
+    ///
+    /// # Errors
+    /// Fails if the view cannot be read.
+    pub fn copy_of(view: &View) -> Result<Self, StorageError> {
+        let database = Self::without_file(redb::backends::InMemoryBackend::new())?;
+        snapshot::copy(view, &database.inner.redb).map_err(|error| match error {
+            SnapshotError::Storage(error) => error,
+            error => StorageError::Io { path: PathBuf::new(), source: io::Error::other(error) },
+        })?;
+        Ok(database)
+    }
+
+    fn without_file(backend: impl redb::StorageBackend) -> Result<Self, StorageError> {
+        let path = PathBuf::new();
+        let options = DatabaseOptions { cache_bytes: 16 << 20, ..DatabaseOptions::default() };
+        let redb = builder(options)
+            .create_with_backend(backend)
+            .map_err(|error| open_error(&path, error))?;
+        Ok(Self::new(redb, path))
+    }
+
     fn create_tables(&self, genesis: &GenesisBlock) -> Result<(), StorageError> {
         let mut writer = Writer::begin(self, &self.inner.redb)?;
         writer.put_meta(SCHEMA, &WITHOUT_PEG.to_be_bytes())?;
         writer.put_genesis(genesis)?;
+        if !genesis.is_forked && genesis.header.number > 0 {
+            writer.start_at(genesis.header.number)?;
+        }
         writer.commit(Durability::Durable)
     }
 
