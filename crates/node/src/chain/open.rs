@@ -273,7 +273,7 @@ impl Chain {
         Self::start(database, config, engine, options, None)
     }
 
-    fn start(
+    pub(super) fn start(
         database: Database,
         config: ChainConfig,
         engine: Engine<Ethereum>,

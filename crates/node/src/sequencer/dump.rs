@@ -1,32 +1,47 @@
-//! The accounts that a development chain has changed, as a file in anvil's format.
+//! A development chain as a file in anvil's format: accounts, blocks, receipts, traces and earlier states.
 //!
-//! The database sorts its state by hashes, from which no address follows. So the builder remembers which
-//! accounts and slots blocks and edits have changed.
+//! ```text
+//! file ─▶ StateDump ─▶ Builder::load ─▶ a copy of the chain, with the blocks of the file ─▶ Capture ─▶ file
+//!             │                                                                              ▲
+//!             └────────────── Kept: the text of the file's blocks and unknown members ───────┘
+//! ```
+//!
+//! The node does not execute loaded blocks, and writes them back as they came. ADR 0060 has the reasons.
+
+mod accounts;
+mod blocks;
+mod capture;
+mod contents;
+mod file;
+mod kept;
+mod load;
+mod older;
+mod states;
+mod touched;
+mod traces;
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs,
     io::{self, Write as _},
     path::Path,
+    sync::Arc,
 };
 
-use alloy_primitives::{Address, B256, Bytes, U256};
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
-use serde::{Deserialize, Deserializer, Serialize};
-use serde_json::json;
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use warpline_format::Newer;
 use warpline_limits::FileLimit;
-use warpline_primitives::{Account, StateDiff, StateSource as _};
-use warpline_storage::StorageError;
 
-use super::{Builder, DevAccounts};
-use crate::Edit;
-
-/// The version of the format, in the member `warpline_version`. anvil ignores this member.
-const VERSION: u32 = 1;
-
-/// Maximum size of an unpacked dump in MiB, because a short file can unpack to any length.
-const MAX_MIB: u64 = 256;
+use self::{
+    blocks::History,
+    contents::{Contents, MAX_MIB, VERSION},
+    kept::Kept,
+    states::EarlierStates,
+};
+pub(crate) use self::{capture::Extent, file::StateFile};
+pub(super) use self::{
+    load::{Loads, Mark},
+    touched::Touched,
+};
 
 /// Why a dump cannot be read or compressed.
 #[derive(Debug, thiserror::Error)]
@@ -45,50 +60,12 @@ pub enum DumpError {
     Json(#[from] serde_json::Error),
 }
 
-/// The accounts and slots that have ever changed.
+/// Accounts with their storage, and the blocks that have led to them. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Touched(BTreeMap<Address, BTreeSet<U256>>);
-
-/// Accounts with their storage.
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
 pub struct StateDump {
-    accounts: BTreeMap<Address, DumpedAccount>,
-}
-
-#[derive(Clone, Debug, Default, Deserialize, Serialize)]
-struct DumpedAccount {
-    #[serde(default, deserialize_with = "number")]
-    nonce: u64,
-    #[serde(default)]
-    balance: U256,
-    #[serde(default)]
-    code: Bytes,
-    #[serde(default)]
-    storage: BTreeMap<B256, B256>,
-}
-
-/// Reads a JSON number, or a text with one.
-fn number<'de, D: Deserializer<'de>>(deserializer: D) -> Result<u64, D::Error> {
-    let number = U256::deserialize(deserializer)?;
-    u64::try_from(number).map_err(serde::de::Error::custom)
-}
-
-impl Touched {
-    pub(super) fn add(&mut self, changes: &StateDiff) {
-        for (address, change) in changes.accounts() {
-            let slots = change.storage.iter().map(|(slot, _)| *slot);
-            self.0.entry(*address).or_default().extend(slots);
-        }
-    }
-
-    /// The accounts that a new chain has.
-    pub(super) fn of(dev: &DevAccounts) -> Self {
-        Self(dev.addresses().iter().map(|address| (*address, BTreeSet::new())).collect())
-    }
-
-    fn add_slot(&mut self, address: Address, slot: U256) {
-        self.0.entry(address).or_default().insert(slot);
-    }
+    kept: Arc<Kept>,
+    history: Arc<History>,
+    states: Arc<EarlierStates>,
 }
 
 impl StateDump {
@@ -111,8 +88,16 @@ impl StateDump {
     /// Reads the version first, because the accounts of a newer dump may have another form.
     fn from_json(json: &[u8]) -> Result<Self, DumpError> {
         let known = Newer::check(Path::new("the dump"), Self::version(json)?, VERSION);
-        known.map_err(<serde_json::Error as serde::de::Error>::custom)?;
-        Ok(serde_json::from_slice(json)?)
+        known.map_err(serde_json::Error::custom)?;
+        Ok(Self::of(serde_json::from_slice(json)?)?)
+    }
+
+    fn of(mut contents: Contents) -> serde_json::Result<Self> {
+        older::upgrade(&mut contents);
+        let (history, places) = History::read(&contents)?;
+        let kept = Kept::new(contents, places)?;
+        let states = EarlierStates::read(&kept, &history);
+        Ok(Self { kept: Arc::new(kept), history: Arc::new(history), states: Arc::new(states) })
     }
 
     fn version(json: &[u8]) -> serde_json::Result<u32> {
@@ -134,18 +119,21 @@ impl StateDump {
         Newer::check(path, found.unwrap_or(1), VERSION)
     }
 
+    /// The number of the dump's head; `None` if the dump has only accounts.
+    pub fn height(&self) -> Option<u64> {
+        self.history.height
+    }
+
+    /// Number of blocks whose transactions have no receipts or an unknown type. After a load, clients see these
+    /// blocks as empty. Later dumps still have the transactions.
+    pub fn emptied_blocks(&self) -> usize {
+        self.history.emptied
+    }
+
     /// The dump as anvil reads it.
     pub fn to_json(&self) -> String {
-        let Self { accounts } = self;
-        json!({
-            "accounts": accounts,
-            "block": null,
-            "best_block_number": null,
-            "blocks": [],
-            "transactions": [],
-            "warpline_version": VERSION,
-        })
-        .to_string()
+        // Only keys that are no strings could fail.
+        serde_json::to_string(self).unwrap_or_default()
     }
 
     /// The dump in gzip's format.
@@ -157,77 +145,17 @@ impl StateDump {
         encoder.write_all(self.to_json().as_bytes())?;
         Ok(encoder.finish()?)
     }
+}
 
-    /// Replaces the file at `path`.
-    pub(super) fn write(&self, path: &Path) -> io::Result<()> {
-        let temporary = path.with_extension("tmp");
-        fs::write(&temporary, self.to_json())?;
-        fs::rename(temporary, path)
+impl Serialize for StateDump {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.kept.contents.serialize(serializer)
     }
 }
 
-impl Builder {
-    /// Returns the accounts that the chain has changed. `None` if an earlier process has made blocks of it.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
-    pub fn dump(&self) -> Result<Option<StateDump>, StorageError> {
-        let Some(Touched(keys)) = &self.touched else { return Ok(None) };
-        let state = self.state();
-        let mut dump = StateDump::default();
-        for (address, slots) in keys {
-            let Some(account) = state.account(*address)? else { continue };
-            let Account { nonce, balance, code_hash } = account;
-            let code = if account.has_code() { state.code(code_hash)? } else { Bytes::new() };
-            let mut storage = BTreeMap::new();
-            for slot in slots {
-                let value = state.storage(*address, *slot)?;
-                if !value.is_zero() {
-                    storage.insert(B256::from(*slot), B256::from(value));
-                }
-            }
-            dump.accounts.insert(*address, DumpedAccount { nonce, balance, code, storage });
-        }
-        Ok(Some(dump))
-    }
-
-    /// Adds the accounts of a dump to the state. Accounts with the same address keep the slots that the dump
-    /// does not have.
-    ///
-    /// # Errors
-    /// Fails if the state cannot be read.
-    pub fn load(&mut self, dump: StateDump) -> Result<(), StorageError> {
-        self.chain.reader().view().read_accounts(dump.accounts.keys().copied());
-        for (address, account) in dump.accounts {
-            let DumpedAccount { nonce, balance, code, storage } = account;
-            self.edit(address, Edit::Balance(balance))?;
-            self.edit(address, Edit::Nonce(nonce))?;
-            self.edit(address, Edit::Code(code))?;
-            for (slot, value) in storage {
-                self.edit(address, Edit::Slot(slot.into(), value.into()))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Remembers what an edit changes.
-    pub(super) fn touch(&mut self, address: Address, edit: &Edit) {
-        let Some(touched) = &mut self.touched else { return };
-        match edit {
-            Edit::Slot(slot, _) => touched.add_slot(address, *slot),
-            _ => drop(touched.0.entry(address).or_default()),
-        }
-    }
-
-    /// Writes the dump that the configuration asks for.
-    pub(super) fn write_dump(&self) {
-        let Some(path) = &self.dump_to else { return };
-        let unknown = || io::Error::other("an earlier process made a part of this chain");
-        let dump = self.dump().map_err(io::Error::other);
-        let written = dump.and_then(|dump| dump.ok_or_else(unknown)?.write(path));
-        if let Err(error) = written {
-            tracing::error!(%error, path = %path.display(), "the state is not saved");
-        }
+impl<'de> Deserialize<'de> for StateDump {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::of(Contents::deserialize(deserializer)?).map_err(D::Error::custom)
     }
 }
 
@@ -243,5 +171,13 @@ mod tests {
         }
         let error = StateDump::parse(&encoder.finish().unwrap()).unwrap_err();
         assert_eq!(error.to_string(), "it unpacks to more than 256 MiB");
+    }
+
+    #[test]
+    fn a_dump_keeps_its_members_when_it_is_written_again() {
+        let json = r#"{"accounts":{},"blocks":[],"comment":[1.50,340282366920938463463374607431768211455]}"#;
+        let written = StateDump::parse(json.as_bytes()).unwrap().to_json();
+        assert!(written.contains("[1.50,340282366920938463463374607431768211455]"), "{written}");
+        assert_eq!(StateDump::parse(written.as_bytes()).unwrap().to_json(), written);
     }
 }

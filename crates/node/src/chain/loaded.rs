@@ -1,0 +1,158 @@
+//! Copies of a development chain that have blocks and states from a file.
+//!
+//! The database sorts its state by hashes, so only a copy of its tables can carry the state over. The chain itself
+//! stays as it is.
+
+use std::sync::Arc;
+
+use alloy_eip7928::BlockAccessList;
+use alloy_primitives::U256;
+use warpline_primitives::{Receipt, RecoveredBlock, StateDiff};
+use warpline_storage::{Database, Durability, ExecutedBlock, StorageError};
+use warpline_trie::TrieUpdates;
+
+use super::{Chain, ChainReader, ChainView};
+
+/// A block that the node takes without executing it.
+#[derive(Debug)]
+pub(crate) struct LoadedBlock {
+    pub(crate) block: RecoveredBlock,
+    pub(crate) receipts: Vec<Receipt>,
+}
+
+/// How a copy gets its new blocks.
+#[derive(Clone, Copy)]
+enum Joint {
+    /// They follow this block, and all states up to it stay.
+    After(u64),
+    /// They replace the blocks from this one on, and no earlier state stays.
+    Replacing(u64),
+}
+
+impl Chain {
+    /// Returns a copy whose head is block `number`. `state` must set all values that have changed since the parent of
+    /// this block.
+    pub(crate) fn copy_until(
+        &mut self,
+        number: u64,
+        state: StateDiff,
+    ) -> Result<Self, StorageError> {
+        self.finish()?;
+        let (view, head) = (Arc::clone(&self.view), self.head().header.number);
+        let block = loaded(&view, number)?.ok_or(StorageError::Ahead { number, head })?;
+        let has_parent = number > view.earliest_state().max(view.first_block());
+        let joint = if has_parent { Joint::After(number - 1) } else { Joint::Replacing(number) };
+        self.copy(joint, &[&block], &[state])
+    }
+
+    /// Returns a copy that has only the consecutive `blocks`. `states` are the changes of the last ones, the first of
+    /// them relative to the state after the current head.
+    pub(crate) fn copy_with(
+        &mut self,
+        blocks: &[LoadedBlock],
+        mut states: Vec<StateDiff>,
+    ) -> Result<Self, StorageError> {
+        self.finish()?;
+        // A fork keeps its own block, if the others follow it.
+        let first = self.view.fork().map(|fork| fork.state().number());
+        let follows = |first: &u64| blocks.first().is_some_and(|it| it.block.number() == first + 1);
+        let first = first.filter(follows).map(|it| loaded(&self.view, it)).transpose()?.flatten();
+        let is_parent = |it: &LoadedBlock| it.block.hash == blocks[0].block.header.parent_hash;
+        let with_state = blocks.len() + usize::from(first.as_ref().is_some_and(is_parent));
+        if states.len() > with_state {
+            let later = states.split_off(states.len() - with_state + 1);
+            let mut oldest = StateDiff::default();
+            states.into_iter().for_each(|changes| oldest.append(changes));
+            states = [oldest].into_iter().chain(later).collect();
+        }
+        let blocks: Vec<_> = first.iter().chain(blocks).collect();
+        self.copy(Joint::Replacing(0), &blocks, &states)
+    }
+
+    fn copy(
+        &self,
+        joint: Joint,
+        blocks: &[&LoadedBlock],
+        states: &[StateDiff],
+    ) -> Result<Self, StorageError> {
+        let view = &self.view;
+        let base =
+            if let Joint::After(number) = joint { number } else { self.head().header.number };
+        let base_hash = view.hash(base)?.unwrap_or_default();
+        let mut trie = view.state_at(base)?.trie();
+        let commit = |state| trie.apply(state).map(|()| trie.commit());
+        let updates: Vec<_> = states.iter().map(commit).collect::<Result<_, _>>()?;
+        let stateless = blocks.len() - states.len();
+
+        let database = Database::copy_of(view.stored())?;
+        let mut writer = database.writer()?;
+        let (no_state, no_updates) = (StateDiff::default(), TrieUpdates::default());
+        let changes = (0..stateless).map(|_| (&no_state, &no_updates));
+        let changes = changes.chain(states.iter().zip(&updates));
+        let own: Vec<_> = blocks.iter().map(|it| own_values(view, it)).collect::<Result<_, _>>()?;
+        let executed =
+            blocks.iter().zip(&own).zip(changes).map(|((loaded, own), (state, trie))| {
+                let (LoadedBlock { block, receipts }, access_list) = (*loaded, own.1.as_ref());
+                ExecutedBlock { block, total_difficulty: own.0, receipts, state, trie, access_list }
+            });
+        let executed: Vec<_> = executed.collect();
+        match joint {
+            Joint::After(number) => {
+                writer.revert_to(number)?;
+                writer.append_loaded(&executed)?;
+            }
+            Joint::Replacing(from) => {
+                writer.replace_blocks(from, &executed[..=stateless])?;
+                writer.append_loaded(&executed[stateless + 1..])?;
+            }
+        }
+        writer.commit(Durability::Durable)?;
+
+        let fork = view.fork().map(|fork| {
+            let copy = fork.for_copy(matches!(joint, Joint::After(_)));
+            let mut layers = fork.changes_until(base_hash);
+            for ExecutedBlock { block, state, trie, .. } in &executed[stateless..] {
+                // A layer of block 0 would count as stored.
+                layers = layers.with(block.number().max(1), (state, trie), 0);
+                copy.remember(block.hash, &layers);
+            }
+            Arc::new(copy)
+        });
+        let engine = self.engine.clone();
+        let mut copy = Self::start(database, self.config.clone(), engine, self.options, fork)?;
+        (copy.events, copy.strategy) = (self.events.clone(), self.strategy);
+        if let Joint::After(number) = joint {
+            copy.writer.take_edits(view, number);
+        }
+        Ok(copy)
+    }
+
+    /// All accounts and slots that a forked chain has changed; `None` for other chains.
+    pub(crate) fn changes_of_fork(&self) -> Option<StateDiff> {
+        let view = self.reader().view();
+        view.fork().map(|_| view.layers().to_diff())
+    }
+
+    /// Lets `reader` and its clones read this chain.
+    pub(crate) fn take_over(&mut self, reader: &ChainReader) {
+        self.writer.take_readers(reader);
+        self.view = self.reader().view();
+    }
+}
+
+fn loaded(view: &ChainView, number: u64) -> Result<Option<LoadedBlock>, StorageError> {
+    let Some(block) = view.block(number)? else { return Ok(None) };
+    let receipts = view.receipts(number)?.unwrap_or_default();
+    Ok(Some(LoadedBlock { block: Arc::unwrap_or_clone(block), receipts: receipts.to_vec() }))
+}
+
+/// The total difficulty and the access list of a block, if `view` has it. A file has neither.
+fn own_values(
+    view: &ChainView,
+    loaded: &LoadedBlock,
+) -> Result<(U256, Option<BlockAccessList>), StorageError> {
+    let own = view.header(loaded.block.number())?.filter(|own| own.hash == loaded.block.hash);
+    let Some(own) = own else { return Ok((view.head().total_difficulty, None)) };
+    let list = view.access_list(own.header.number)?;
+    Ok((own.total_difficulty, list.and_then(|list| alloy_rlp::decode_exact(list).ok())))
+}

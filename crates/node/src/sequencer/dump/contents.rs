@@ -1,0 +1,119 @@
+//! The members of a state file. anvil's `SerializableState` defines them.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt,
+};
+
+use alloy_primitives::{Address, B256, U64, U256};
+use serde::{
+    Deserialize, Deserializer, Serialize, Serializer,
+    de::{Error as _, IgnoredAny, MapAccess, Visitor},
+    ser::SerializeMap as _,
+};
+use serde_json::{Map, Value, value::RawValue};
+
+use super::accounts::Accounts;
+
+/// The version of the format, in the member `warpline_version`. anvil ignores this member.
+pub(super) const VERSION: u32 = 1;
+
+/// Maximum size of an unpacked dump in MiB, because a short file can unpack to any length.
+pub(super) const MAX_MIB: u64 = 256;
+
+/// JSON that stays as it came.
+pub(super) type Text = Box<RawValue>;
+
+/// A state file. Only the accounts are required.
+#[derive(Debug, Default)]
+pub(super) struct Contents {
+    pub(super) accounts: Accounts,
+    pub(super) block: Option<Environment>,
+    pub(super) best_block_number: Option<u64>,
+    /// In any order, with side branches.
+    pub(super) blocks: Vec<Text>,
+    /// The sender, the receipt and the trace of each transaction.
+    pub(super) transactions: Vec<Text>,
+    /// Pairs of a block hash and the whole state after that block.
+    pub(super) historical_states: Option<Vec<Text>>,
+    pub(super) unknown: BTreeMap<String, Text>,
+}
+
+/// The block environment of the head.
+#[derive(Clone, Debug, Default, Deserialize, Serialize)]
+pub(super) struct Environment {
+    /// On Arbitrum, this is the number of a block of Ethereum.
+    pub(super) number: Option<U64>,
+    #[serde(alias = "coinbase")]
+    pub(super) beneficiary: Option<Address>,
+    pub(super) timestamp: Option<U64>,
+    #[serde(serialize_with = "as_number")]
+    pub(super) gas_limit: Option<U256>,
+    #[serde(serialize_with = "as_number")]
+    pub(super) basefee: Option<U256>,
+    pub(super) difficulty: Option<U256>,
+    pub(super) prevrandao: Option<B256>,
+    #[serde(flatten)]
+    pub(super) other: Map<String, Value>,
+}
+
+#[expect(clippy::ref_option, reason = "serde passes a reference")]
+fn as_number<S: Serializer>(value: &Option<U256>, serializer: S) -> Result<S::Ok, S::Error> {
+    value.map(|value| value.saturating_to::<u64>()).serialize(serializer)
+}
+
+impl Serialize for Contents {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let mut map = serializer.serialize_map(None)?;
+        map.serialize_entry("warpline_version", &VERSION)?;
+        map.serialize_entry("block", &self.block)?;
+        map.serialize_entry("accounts", &self.accounts)?;
+        map.serialize_entry("best_block_number", &self.best_block_number)?;
+        map.serialize_entry("blocks", &self.blocks)?;
+        map.serialize_entry("transactions", &self.transactions)?;
+        map.serialize_entry("historical_states", &self.historical_states)?;
+        self.unknown.iter().try_for_each(|(name, text)| map.serialize_entry(name, text))?;
+        map.end()
+    }
+}
+
+/// serde's `flatten` cannot keep the text of unknown members.
+impl<'de> Deserialize<'de> for Contents {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        deserializer.deserialize_map(Members)
+    }
+}
+
+struct Members;
+
+impl<'de> Visitor<'de> for Members {
+    type Value = Contents;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("a state dump")
+    }
+
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Contents, A::Error> {
+        let mut all = Contents::default();
+        let mut names = BTreeSet::new();
+        while let Some(name) = map.next_key::<String>()? {
+            if !names.insert(name.clone()) {
+                return Err(A::Error::custom(format_args!("duplicate field `{name}`")));
+            }
+            let list = |map: &mut A| map.next_value::<Option<Vec<Text>>>();
+            match name.as_str() {
+                "accounts" => all.accounts = map.next_value()?,
+                "block" => all.block = map.next_value()?,
+                "best_block_number" => {
+                    all.best_block_number = map.next_value::<Option<U64>>()?.map(|it| it.to());
+                }
+                "blocks" => all.blocks = list(&mut map)?.unwrap_or_default(),
+                "transactions" => all.transactions = list(&mut map)?.unwrap_or_default(),
+                "historical_states" => all.historical_states = list(&mut map)?,
+                "warpline_version" => _ = map.next_value::<IgnoredAny>()?,
+                _ => _ = all.unknown.insert(name, map.next_value()?),
+            }
+        }
+        if names.contains("accounts") { Ok(all) } else { Err(A::Error::missing_field("accounts")) }
+    }
+}
