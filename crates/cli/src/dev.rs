@@ -108,6 +108,7 @@ impl DevArgs {
         self.mining.apply(&mut options);
         options.gas_price = options.gas_price.or(genesis.gas_price);
         self.display.apply(&mut options);
+        self.state.apply(&mut options);
         options
     }
 
@@ -117,8 +118,10 @@ impl DevArgs {
         genesis: &Genesis,
         wallet: &Wallet,
     ) -> anyhow::Result<SequencerConfig> {
-        let accounts = DevAccounts::new(wallet.keys.clone()).with_options(self.options(genesis));
+        let mut accounts =
+            DevAccounts::new(wallet.keys.clone()).with_options(self.options(genesis));
         genesis.alloc.values().for_each(|account| accounts.announce_code(&account.code));
+        state::add_alloc(&mut accounts, genesis);
         accounts.impersonate_all(self.accounts.auto_impersonate);
         Ok(SequencerConfig {
             dump_to: self.state.target()?,
@@ -139,6 +142,7 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
     server::allow_many_connections();
     let wallet = args.accounts.wallet()?;
     let mut genesis = args.chain.genesis(&wallet, anvil::is_the_name())?;
+    genesis.given.number = args.state.number.or(genesis.given.number);
     let (chain, forker) =
         open::chain(args.datadir.as_deref(), &args.fork, &mut genesis, args.engine())?;
     ensure!(chain.peg().is_none(), warpline_node::peg::Refusal::Development);
@@ -155,6 +159,8 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
         journal: args.display.journal(),
         ..ServiceConfig::default()
     };
+    let loaded = config.sequencer.as_ref().and_then(|it| it.load.as_ref());
+    genesis.notes.extend(state::note(loaded, args.datadir.is_some()));
     let summary = Summary {
         reader: chain.reader().clone(),
         rules: chain.config().clone(),

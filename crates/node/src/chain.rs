@@ -23,6 +23,7 @@ mod finality;
 mod fork;
 mod layers;
 mod left;
+mod loaded;
 mod log;
 pub(crate) mod metrics;
 pub(crate) mod open;
@@ -68,7 +69,7 @@ use self::{
     side::{Branch, SideBlock, SideBlocks},
     writer::Writer,
 };
-pub(crate) use self::{layers::Layers, parts::BlockParts};
+pub(crate) use self::{layers::Layers, loaded::LoadedBlock, parts::BlockParts};
 use crate::event::{ChainEvent, EventBlock, EventSender};
 
 /// A chain, and the engine that executes new blocks.

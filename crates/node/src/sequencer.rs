@@ -53,6 +53,7 @@ use crate::{
     },
 };
 
+pub(crate) use self::dump::{Extent, StateFile};
 pub use self::{
     agreed::Verdict,
     builder::{Builder, NextBlock},
@@ -62,7 +63,10 @@ pub use self::{
     dump::{DumpError, StateDump},
     options::DevOptions,
 };
-use self::{dump::Touched, snapshots::Snapshots};
+use self::{
+    dump::{Loads, Touched},
+    snapshots::Snapshots,
+};
 
 /// Maximum number of announcements that wait for a slow receiver. Each has the hashes of one batch.
 const MAX_WAITING_ARRIVALS: usize = 1024;
@@ -229,10 +233,7 @@ impl Sequencer {
             blobs: blobs::Blobs::default(),
             clock: config.clock.clone(),
         });
-        // A dump needs every changed account. Only a new chain has recorded them all.
-        let view = chain.reader().view();
-        let is_new = view.head().header.number == view.first_block();
-        let touched = shared.dev.as_ref().filter(|_| is_new).map(|dev| Touched::of(dev));
+        let touched = shared.dev.as_ref().and_then(|dev| Touched::at_start(dev, &chain));
         let initial_time = config.clock.is_shifted().then(|| config.clock.now());
         let mut builder = Builder {
             chain,
@@ -253,6 +254,7 @@ impl Sequencer {
             last: Instant::now(),
             preview: None,
             touched,
+            loads: Loads::default(),
             dump_to: config.dump_to,
         };
         builder.begin();

@@ -41,6 +41,7 @@ use crate::{
     metrics::{self, MetricsServer},
     peg::Refusal,
     rpc::{RpcContext, RpcServer, RpcServerError},
+    sequencer::StateFile,
 };
 
 /// Events that wait for a slow receiver. They contain whole blocks. A receiver that misses events
@@ -208,6 +209,7 @@ pub async fn run_with_peers(
     sequencer_config.credits.clone_from(&config.credits);
     sequencer_config.pool.min_tip = config.min_tip;
     sequencer_config.awaits_agreement = config.agreement.is_some();
+    let state_file = StateFile::take(&mut sequencer_config, &chain, &engine)?;
     let (sequencer, mut thread) =
         Sequencer::start(chain, sequencer_config).map_err(ServiceError::Thread)?;
     let context = RpcContext {
@@ -251,6 +253,7 @@ pub async fn run_with_peers(
     tokio::select! {
         () = &mut shutdown => {}
         () = thread.ended() => {}
+        () = state_file.save_regularly(&sequencer) => {}
         _ = change => {}
         _ = peg::watch(&sequencer, &health, mines), if checks_peg => {}
         ended = agree => agreed = ended,
@@ -259,6 +262,7 @@ pub async fn run_with_peers(
     // This fails only if the import has ended.
     let _ = stop.send(true);
     servers.stop().await;
+    let saved = state_file.save(&sequencer).await;
     let chain = tokio::time::timeout(GRACE, spawn_blocking(|| thread.stop())).await;
     if chain.is_err() {
         // For example because a named pipe has no writer.
@@ -267,6 +271,7 @@ pub async fn run_with_peers(
     let written = spawn_blocking(move || reader.written(None)).await??;
     info!(head = written.head().header.number, "stopped");
     chain.ok().transpose()?;
+    saved?;
     agreed.map_err(ServiceError::Agreement)
 }
 

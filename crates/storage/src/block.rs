@@ -94,9 +94,9 @@ impl StoredBlock<'_> {
         let Some(sender) = self.sender_bytes().get(index) else { return Ok(None) };
         let (body, offsets) = self.list(List::Transactions)?;
         let rlp = offsets.item(body, index).ok_or(Malformed::InputTooShort);
-        let transaction = rlp.and_then(alloy_rlp::decode_exact).map(crate::deposit::rehashed);
+        let transaction = rlp.and_then(alloy_rlp::decode_exact);
         let transaction = transaction.map_err(|error| self.damaged("bodies", error))?;
-        Ok(Some(Recovered::new_unchecked(transaction, sender.into())))
+        Ok(Some(crate::with_sender(transaction, sender.into())))
     }
 
     /// Returns receipt `index`, or `None` after the last receipt.

@@ -113,6 +113,15 @@ impl Database {
     }
 }
 
+/// Copies all tables of `view` into an empty database.
+pub(crate) fn copy(view: &View, redb: &redb::Database) -> Result<(), SnapshotError> {
+    TABLES.iter().try_for_each(|table| {
+        let mut stream = Vec::new();
+        (table.send)(view, &mut stream)?;
+        (table.receive)(&mut &stream[..], redb)
+    })
+}
+
 /// Both directions for one table.
 struct Transfer {
     send: fn(&View, &mut dyn Write) -> Result<(), SnapshotError>,

@@ -2,7 +2,6 @@
 
 use std::{ops::RangeInclusive, sync::Arc};
 
-use alloy_consensus::transaction::Recovered;
 use alloy_primitives::{B256, Bytes, U256};
 use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable};
 use warpline_primitives::{Receipt, RecoveredBlock};
@@ -12,7 +11,7 @@ use crate::{
     codec::{self, StoredBody},
     offsets::OffsetCache,
     tables,
-    write::Changed,
+    write::{Changed, loaded},
 };
 
 /// A snapshot of the database, which any number of threads can read.
@@ -41,6 +40,10 @@ pub struct View {
     pub(crate) offsets: Arc<OffsetCache>,
     head: StoredHeader,
     earliest_state: u64,
+    /// The first block, if the database has [`loaded`] blocks or does not begin with block 0.
+    pub(crate) loaded_from: Option<u64>,
+    /// The root of the state after the head.
+    head_root: B256,
 }
 
 /// The position of a transaction in the chain.
@@ -62,6 +65,8 @@ impl View {
         let meta = transaction.open_table(tables::META)?;
         let head = last_header(&headers)?;
         let earliest_state = earliest_state(&meta)?;
+        let loaded_from = loaded::first_block(&meta)?;
+        let head_root = loaded::root(&meta, head.header.number)?.unwrap_or(head.header.state_root);
         Ok(Self {
             meta,
             headers,
@@ -84,12 +89,19 @@ impl View {
             offsets,
             head,
             earliest_state,
+            loaded_from,
+            head_root,
         })
     }
 
     /// The last block of the chain.
     pub const fn head(&self) -> &StoredHeader {
         &self.head
+    }
+
+    /// The number of the first block. It is 0 unless a development node has chosen another one.
+    pub fn first_block(&self) -> u64 {
+        self.loaded_from.unwrap_or(0)
     }
 
     /// The first block whose state is available. The blocks themselves are always available.
@@ -165,8 +177,8 @@ impl View {
         if senders.len() != body.transactions.len() {
             return Err(damaged("senders", number, alloy_rlp::Error::UnexpectedLength));
         }
-        let transactions = body.transactions.into_iter().map(crate::deposit::rehashed).zip(senders);
-        let transactions = transactions.map(|(tx, from)| Recovered::new_unchecked(tx, from));
+        let transactions = body.transactions.into_iter().zip(senders);
+        let transactions = transactions.map(|(tx, from)| crate::with_sender(tx, from));
         Ok(Some(RecoveredBlock {
             header,
             hash,
@@ -237,7 +249,8 @@ impl View {
             return Err(StorageError::Pruned { number, earliest: self.earliest_state });
         }
         let header = self.header(number)?.ok_or_else(|| missing("headers", number))?.header;
-        Ok(StateView::new(Arc::clone(self), number, header.state_root))
+        let root = self.loaded_from.map_or(Ok(None), |_| loaded::root(&self.meta, number))?;
+        Ok(StateView::new(Arc::clone(self), number, root.unwrap_or(header.state_root)))
     }
 
     /// Returns the keys that block `number` changed.
@@ -249,8 +262,7 @@ impl View {
 
     /// Returns the state after the head.
     pub fn state(self: &Arc<Self>) -> StateView {
-        let head = &self.head.header;
-        StateView::new(Arc::clone(self), head.number, head.state_root)
+        StateView::new(Arc::clone(self), self.head.header.number, self.head_root)
     }
 }
 

@@ -3,6 +3,7 @@
 mod blocks;
 mod forked;
 mod history;
+pub(crate) mod loaded;
 mod nodes;
 mod prune;
 mod revert;

@@ -62,6 +62,13 @@ pub(super) struct Given {
 }
 
 impl Genesis {
+    /// The first block of a new chain.
+    pub(super) fn block(&self) -> anyhow::Result<warpline_storage::GenesisBlock> {
+        let mut block = self.source().genesis_block()?;
+        block.header.number = self.given.number.unwrap_or_default();
+        Ok(block)
+    }
+
     pub(super) fn source(&self) -> ChainSource {
         let account = |(address, account): (Address, GenesisAccount)| {
             let GenesisAccount { balance, nonce, code, storage } = account;

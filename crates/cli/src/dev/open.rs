@@ -35,12 +35,15 @@ fn database(datadir: Option<&Path>, genesis: &Genesis) -> anyhow::Result<Databas
         datadir.is_none() || genesis.rules.op_fork.is_none(),
         "--datadir cannot keep the chain of --optimism: use --state instead"
     );
+    ensure!(
+        datadir.is_none() || genesis.given.number.is_none_or(|it| it == 0),
+        "a chain in --datadir begins with block 0: remove --number or the `number` of --init, or use --state"
+    );
     let options = DatabaseOptions::default();
     if let Some(directory) = datadir.filter(|path| Database::exists(path)) {
         return Ok(Database::open(directory, options)?);
     }
-    ensure!(genesis.given.number.is_none_or(|it| it == 0), "--init: `number` must be 0");
-    let genesis = genesis.source().genesis_block()?;
+    let genesis = genesis.block()?;
     Ok(match datadir {
         Some(directory) => Database::create(directory, &genesis, options)?,
         None => Database::in_memory(&genesis)?,

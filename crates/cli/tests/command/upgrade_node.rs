@@ -208,7 +208,7 @@ fn old_state_dumps_keep_all_accounts() {
         let packed = alloy_primitives::hex::decode(packed.as_str().unwrap()).unwrap();
         let new: Value =
             serde_json::from_reader(flate2::read::GzDecoder::new(&packed[..])).unwrap();
-        assert!(extends(&new, &old), "old: {old}\nnew: {new}");
+        assert!(extends(&new["accounts"], &old["accounts"]), "old: {old}\nnew: {new}");
         assert_eq!(new["warpline_version"], 1);
         let hash = dev.call("eth_sendRawTransaction", json!([text("next.hex")]));
         let receipt = dev.call("eth_getTransactionReceipt", json!([hash]));

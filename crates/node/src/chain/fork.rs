@@ -4,6 +4,8 @@
 //! block has deleted looks like one of the other chain. So all changes stay in memory, and all other values
 //! come from the other node.
 
+use std::sync::Arc;
+
 use alloy_primitives::{B256, map::B256Map};
 use parking_lot::RwLock;
 use warpline_primitives::StateDiff;
@@ -15,9 +17,10 @@ use crate::fork::RemoteState;
 /// The chain that another one continues.
 #[derive(Debug)]
 pub(crate) struct Fork {
-    state: RemoteState,
+    state: Arc<RemoteState>,
     /// The trie of the changes in that block. Its header has the state root of the other chain.
-    trie: StateTrie,
+    /// `None` if a loaded state has replaced these changes.
+    trie: Option<StateTrie>,
     /// All changes up to each block that the database has.
     changes: RwLock<B256Map<Layers>>,
 }
@@ -35,15 +38,22 @@ impl Fork {
         trie.apply(changes)?;
         trie.commit();
         let changes = RwLock::new(B256Map::from_iter([(hash, layers)]));
-        Ok(Self { state, trie, changes })
+        Ok(Self { state: Arc::new(state), trie: Some(trie), changes })
+    }
+
+    /// This fork for a copy of the chain, which may have another state after its first block.
+    pub(super) fn for_copy(&self, keeps_first_state: bool) -> Self {
+        let trie = self.trie.clone().filter(|_| keeps_first_state);
+        let changes = RwLock::new(self.changes.read().clone());
+        Self { state: Arc::clone(&self.state), trie, changes }
     }
 
     /// The trie after block `number`, if the new chain starts there.
     pub(super) fn first_trie(&self, number: u64) -> Option<StateTrie> {
-        (number == self.state.number()).then(|| self.trie.clone())
+        (number == self.state.number()).then(|| self.trie.clone()).flatten()
     }
 
-    pub(crate) const fn state(&self) -> &RemoteState {
+    pub(crate) fn state(&self) -> &RemoteState {
         &self.state
     }
 

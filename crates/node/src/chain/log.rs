@@ -29,7 +29,7 @@ use std::{
     time::Duration,
 };
 
-use alloy_consensus::{Block, transaction::Recovered};
+use alloy_consensus::Block;
 use alloy_primitives::Address;
 use alloy_rlp::{Decodable, Encodable, RlpDecodable, RlpEncodable};
 use parking_lot::{Condvar, Mutex};
@@ -264,7 +264,8 @@ impl Payload {
     fn into_block(self) -> RecoveredBlock {
         let Self { block, senders } = self;
         let transactions = block.body.transactions.into_iter().zip(senders);
-        let transactions = transactions.map(|(tx, sender)| Recovered::new_unchecked(tx, sender));
+        let transactions =
+            transactions.map(|(tx, sender)| warpline_storage::with_sender(tx, sender));
         RecoveredBlock {
             hash: block.header.hash_slow(),
             header: block.header,

@@ -9,7 +9,7 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Instant};
 
-use alloy_primitives::{Address, B256, Bytes, U256};
+use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use warpline_primitives::{Account, Receipt, RecoveredBlock, StateSource};
 use warpline_storage::{LogQuery, StateView, StorageError, StoredHeader, TransactionPlace, View};
 use warpline_trie::StateTrie;
@@ -60,7 +60,7 @@ impl ChainView {
 
     /// The first block whose header is available.
     pub(crate) fn first_block(&self) -> u64 {
-        self.fork.as_ref().map_or(0, |fork| fork.state().number())
+        self.fork.as_ref().map_or(0, |fork| fork.state().number()).max(self.stored.first_block())
     }
 
     /// The other chain that this one continues.
@@ -92,6 +92,12 @@ impl ChainView {
         all.insert(head, edits);
         let recent = self.recent.iter().map(Arc::clone).collect();
         Self { edits: Arc::new(all), ..self.with(&self.stored, recent) }
+    }
+
+    /// This view with the edits that `other` has up to block `last`.
+    pub(super) fn with_edits_of(&self, other: &Self, last: u64) -> Self {
+        let edits = other.edits.range(..=last).map(|(number, edits)| (*number, edits.clone()));
+        Self { edits: Arc::new(edits.collect()), ..self.with(&self.stored, self.recent.clone()) }
     }
 
     /// The edits after the head.
@@ -405,6 +411,8 @@ impl StateSource for ChainState {
             Some(fork) if number < fork.state().number() => {
                 self.read(|it| it.block_hash(number), |it| it.block_hash(number))
             }
+            // A block before the first one does not exist. anvil gives it this hash.
+            _ if number < self.view.first_block() => Ok(keccak256(number.to_string())),
             _ => self.stored.block_hash(number),
         }
     }

@@ -58,8 +58,18 @@ pub struct ChainReader {
     health: Health,
 }
 
+/// A switch of the readers to another chain, after a reset or a load.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Move {
+    /// Number of switches up to this one.
+    pub(crate) count: u64,
+    /// The head of the new chain at that time.
+    pub(crate) head: u64,
+}
+
 #[derive(Debug)]
 struct Shared {
+    last_move: Mutex<Move>,
     database: Database,
     health: Health,
     rules: RuleHistory,
@@ -111,8 +121,15 @@ impl ChainReader {
         let (state, log, changed) = (Mutex::new(state), Mutex::default(), Condvar::new());
         let health = Health::default();
         let rules = RuleHistory::default();
-        let shared =
-            Arc::new(Shared { database, health: health.clone(), rules, state, log, changed });
+        let shared = Arc::new(Shared {
+            last_move: Mutex::default(),
+            database,
+            health: health.clone(),
+            rules,
+            state,
+            log,
+            changed,
+        });
         Ok(Self { shared: Arc::new(RwLock::new(shared)), health })
     }
 
@@ -127,7 +144,16 @@ impl ChainReader {
 
     /// Switches this reader and its clones to the chain of `other`.
     pub(crate) fn move_to(&self, other: &Self) {
-        *self.shared.write() = other.shared();
+        let (target, mut current) = (other.shared(), self.shared.write());
+        let head = target.state.lock().view.head().header.number;
+        let count = current.last_move.lock().count + 1;
+        *target.last_move.lock() = Move { count, head };
+        *current = target;
+    }
+
+    /// The last switch to another chain.
+    pub(crate) fn last_move(&self) -> Move {
+        *self.shared.read().last_move.lock()
     }
 
     /// The rules of block `number`, or `first` if no [`Chain`](super::Chain) owns the database.
@@ -272,6 +298,19 @@ impl Writer {
             shared.changed.notify_all();
         }
         Ok(Arc::clone(&state.view))
+    }
+
+    /// Takes the edits of `other` up to block `last`.
+    pub(super) fn take_edits(&self, other: &ChainView, last: u64) {
+        let mut state = self.shared.state.lock();
+        state.view = Arc::new(state.view.with_edits_of(other, last));
+    }
+
+    /// Lets `reader`, and the writer's own reader, read this chain. The latter may have moved to another one.
+    pub(super) fn take_readers(&self, reader: &ChainReader) {
+        let own = Arc::new(RwLock::new(Arc::clone(&self.shared)));
+        reader.move_to(&ChainReader { shared: own, health: self.reader.health.clone() });
+        *self.reader.shared.write() = Arc::clone(&self.shared);
     }
 
     /// Replaces the edits after the head.

@@ -132,8 +132,10 @@ impl PooledTransaction {
         rules: &Rules,
     ) -> Result<Self, PoolError> {
         let has_blobs = envelope.as_eip4844().is_some_and(|it| it.tx().sidecar().is_some());
-        let unpacked = if has_blobs { split(envelope)? } else { (envelope.into(), None) };
-        Self::with_sender(unpacked, Ok(sender), rules)
+        let (transaction, blobs) =
+            if has_blobs { split(envelope)? } else { (envelope.into(), None) };
+        let transaction = warpline_storage::with_sender(transaction, sender).into_inner();
+        Self::with_sender((transaction, blobs), Ok(sender), rules)
     }
 
     fn new(transaction: Recovered<Transaction>, rules: &Rules) -> Result<Self, PoolError> {

@@ -19,7 +19,10 @@ use warpline_primitives::RecoveredBlock;
 use warpline_storage::{StorageError, StoredHeader};
 
 use super::{
-    Clock, Message, Mining, Outcome, Shared, dump::Touched, sender_account, snapshots::Snapshots,
+    Clock, Message, Mining, Outcome, Shared,
+    dump::{Loads, Touched},
+    sender_account,
+    snapshots::Snapshots,
     waiting::Watch,
 };
 use crate::{
@@ -79,6 +82,7 @@ pub struct Builder {
     pub(super) preview: Option<(Instant, Arc<ChainView>)>,
     /// Accounts and slots that the chain has changed. `None` if an earlier process made some of its blocks.
     pub(super) touched: Option<Touched>,
+    pub(super) loads: Loads,
     pub(super) dump_to: Option<PathBuf>,
 }
 
@@ -425,7 +429,7 @@ impl Builder {
             self.next_block = NextBlock::default();
             before.into_iter().for_each(|before| self.snapshots.keep_edits(before));
             if let (Some(touched), Some(changes)) = (&mut self.touched, self.chain.head_changes()) {
-                touched.add(changes);
+                touched.add(new.block.number(), changes);
             }
         }
         self.follow_head(block, dropped)?;

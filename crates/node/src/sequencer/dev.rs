@@ -1,6 +1,6 @@
 //! The accounts of a development node: it has their keys, or lets them send without a key.
 
-use alloy_primitives::{Address, B256, map::AddressSet};
+use alloy_primitives::{Address, B256, U256, map::AddressSet};
 use parking_lot::Mutex;
 use warpline_primitives::Key;
 
@@ -16,6 +16,8 @@ pub struct DevAccounts {
     keys: Vec<Key>,
     options: DevOptions,
     pub(crate) terminal: Terminal,
+    /// Further accounts and slots of the first block that a dump contains.
+    pub(super) first_keys: Vec<(Address, Option<U256>)>,
     impersonated: Mutex<Impersonated>,
     pub(super) choices: Mutex<Choices>,
     /// The gas price before London in wei, if a client has set it.
@@ -49,6 +51,7 @@ impl DevAccounts {
             keys,
             options: DevOptions::default(),
             terminal: Terminal::default(),
+            first_keys: Vec::new(),
             impersonated: Mutex::default(),
             choices: Mutex::default(),
             gas_price: Mutex::default(),
@@ -66,6 +69,12 @@ impl DevAccounts {
     /// Names code that the chain gets without a transaction. The journal then shows its calls of `console.log`.
     pub fn announce_code(&self, code: &[u8]) {
         self.terminal.inspect(code);
+    }
+
+    /// Names an account of the first block and its slots, so that dumps contain them.
+    pub fn add_to_dumps(&mut self, address: Address, slots: impl IntoIterator<Item = U256>) {
+        self.first_keys.push((address, None));
+        self.first_keys.extend(slots.into_iter().map(|slot| (address, Some(slot))));
     }
 
     /// How the node behaves.

@@ -5,7 +5,12 @@ use std::{collections::BTreeMap, sync::Arc};
 use alloy_primitives::B256;
 use warpline_storage::StorageError;
 
-use super::{Builder, NextBlock, Outcome, clock::Shown, dump::Touched, sender_account};
+use super::{
+    Builder, NextBlock, Outcome,
+    clock::Shown,
+    dump::{Loads, Mark},
+    sender_account,
+};
 use crate::{Chain, chain::Snapshot, pool::PooledTransaction};
 
 /// Maximum number of snapshots. A further one replaces the oldest.
@@ -33,6 +38,7 @@ impl Snapshots {
 #[derive(Debug)]
 struct Point {
     chain: Snapshot,
+    mark: Mark,
     clock: Shown,
     next_block: NextBlock,
     gas_limit: Option<u64>,
@@ -45,6 +51,7 @@ impl Builder {
     pub fn take_snapshot(&mut self) -> u64 {
         let point = Point {
             chain: self.chain.snapshot(),
+            mark: self.mark(),
             clock: self.clock.shown(),
             next_block: self.next_block,
             gas_limit: self.gas_limit,
@@ -69,7 +76,7 @@ impl Builder {
     pub fn return_to_snapshot(&mut self, number: u64) -> Result<bool, StorageError> {
         let Some(point) = self.snapshots.points.remove(&number) else { return Ok(false) };
         self.snapshots.points.split_off(&number);
-        if !self.chain.restore(&point.chain)? {
+        if !self.restore(&point.chain, &point.mark)? {
             return Ok(false);
         }
         self.clock.restore(point.clock);
@@ -114,6 +121,7 @@ impl Builder {
     /// # Errors
     /// Fails if the database fails.
     pub fn reset(&mut self) -> Result<(), StorageError> {
+        self.unload();
         let view = self.chain.reader().view();
         if let Some(first) = view.header(view.first_block())? {
             self.chain.restore(&Snapshot::without_edits(&first))?;
@@ -139,7 +147,7 @@ impl Builder {
         self.shared.reader.move_to(chain.reader());
         self.initial_time = Some(chain.head().header.timestamp);
         self.chain = chain;
-        self.touched = self.shared.dev.as_ref().map(|dev| Touched::of(dev));
+        self.loads = Loads::default();
         self.reset()
     }
 

@@ -72,10 +72,12 @@ impl Writer {
         let body = bodies.remove(number)?.ok_or_else(|| missing("bodies", number))?;
         let body: StoredBody = alloy_rlp::decode_exact(body.value())
             .map_err(|error| damaged("bodies", number, error))?;
-        tables.open_table(tables::SENDERS)?.remove(number)?;
+        let mut senders = tables.open_table(tables::SENDERS)?;
+        let senders = senders.remove(number)?.ok_or_else(|| missing("senders", number))?;
         let mut positions = tables.open_table(tables::TRANSACTIONS)?;
-        for transaction in body.transactions.into_iter().map(crate::deposit::rehashed) {
-            positions.remove(&transaction.tx_hash().0)?;
+        let senders = senders.value().as_chunks::<20>().0;
+        for (transaction, sender) in body.transactions.into_iter().zip(senders) {
+            positions.remove(&crate::with_sender(transaction, sender.into()).tx_hash().0)?;
         }
 
         let mut receipts = tables.open_table(tables::RECEIPTS)?;

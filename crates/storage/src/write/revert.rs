@@ -37,6 +37,9 @@ impl Writer {
     pub fn revert_to(&mut self, number: u64) -> Result<(), StorageError> {
         let view = self.database.view()?;
         let state = view.state_at(number)?;
+        if view.loaded_from.is_some() {
+            self.remove_roots_from(number + 1)?;
+        }
         let mut divided = None;
         for block in (number + 1..=view.head().header.number).rev() {
             let changed = self.take_changes(block)?;

@@ -180,7 +180,7 @@ impl ForkHost for Shared {
         if genesis.rules.op_fork.is_none() {
             genesis.hardfork = kept.hardfork.unwrap_or(genesis.hardfork);
         }
-        let database = Database::in_memory(&genesis.source().genesis_block()?)?;
+        let database = Database::in_memory(&genesis.block()?)?;
         Ok(Chain::in_database(database, self.engine, ChainOptions::default())?)
     }
 

@@ -43,19 +43,21 @@ pub(super) fn register(methods: &mut Registry) {
 /// `pending` is the head of [`Call::view_of`].
 pub(super) fn find(view: &ChainView, id: BlockId) -> Result<Option<u64>, RpcError> {
     let head = view.head().header.number;
+    // The other node of a fork has the earlier blocks.
+    let first = if view.fork().is_some() { 0 } else { view.first_block() };
     Ok(match id {
         // The database has only canonical blocks, so `require_canonical` changes nothing.
         BlockId::Hash(hash) => view.number(hash.block_hash)?,
         BlockId::Number(tag) => match tag {
             BlockNumberOrTag::Latest | BlockNumberOrTag::Pending => Some(head),
             BlockNumberOrTag::Safe => {
-                Some(view.finality().safe(head).ok_or(RpcError::NotFinal(tag))?)
+                Some(view.finality().safe(head).ok_or(RpcError::NotFinal(tag))?.max(first))
             }
             BlockNumberOrTag::Finalized => {
-                Some(view.finality().finalized(head).ok_or(RpcError::NotFinal(tag))?)
+                Some(view.finality().finalized(head).ok_or(RpcError::NotFinal(tag))?.max(first))
             }
-            BlockNumberOrTag::Earliest => Some(0),
-            BlockNumberOrTag::Number(number) => (number <= head).then_some(number),
+            BlockNumberOrTag::Earliest => Some(first),
+            BlockNumberOrTag::Number(number) => (first..=head).contains(&number).then_some(number),
         },
     })
 }

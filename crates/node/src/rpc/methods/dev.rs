@@ -8,6 +8,7 @@ mod accounts;
 mod blobs;
 mod blocks;
 mod deposits;
+mod dump;
 mod filling;
 mod forking;
 mod impersonation;
@@ -38,6 +39,7 @@ pub(super) fn register(methods: &mut Registry) {
     state::register(methods);
     snapshots::register(methods);
     forking::register(methods);
+    dump::register(methods);
     for (alias, method) in ALIASES {
         methods.add(|module| module.register_alias(alias, method));
     }

@@ -61,11 +61,13 @@ pub(super) struct Position {
     pub(super) last: BlockRef,
     /// The value of [`RemovedBlocks::losses`] when `last` was part of the chain.
     losses: u64,
+    /// How often the node had moved to another chain by then.
+    moves: u64,
 }
 
 impl Position {
     pub(super) const fn new(last: BlockRef, losses: u64) -> Self {
-        Self { last, losses }
+        Self { last, losses, moves: 0 }
     }
 
     /// Returns the position at the head.
@@ -77,10 +79,11 @@ impl Position {
     pub(super) fn before(call: &Call, number: u64) -> Result<Self, RpcError> {
         // Read before the view is opened: a later loss may concern the head of this view.
         let losses = call.node.removed_blocks.losses();
+        let moves = call.context().reader.last_move().count;
         let view = call.view();
         let number = number.saturating_sub(1).clamp(view.first_block(), view.head().header.number);
         let hash = view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
-        Ok(Self::new(BlockRef { number, hash }, losses))
+        Ok(Self { moves, ..Self::new(BlockRef { number, hash }, losses) })
     }
 
     /// Returns the last block after `event`, or `None` if the event does not start at this
@@ -161,14 +164,22 @@ struct WayBack {
     /// The last block on the way that is still part of the chain.
     common: BlockRef,
     losses: u64,
+    moves: u64,
 }
 
 impl WayBack {
     /// Finds the way back from `position`. `None` if a removed block is not known yet.
     fn find(call: &Call, position: &Position) -> Result<Option<Self>, RpcError> {
         let losses = call.node.removed_blocks.losses();
+        let last_move = call.context().reader.last_move();
         let view = call.view();
         let mut common = position.last;
+        // After a reset or a load, no way leads back. The client gets the blocks that the node has made since.
+        if last_move.count != position.moves && view.hash(common.number)? != Some(common.hash) {
+            let number = last_move.head.clamp(view.first_block(), view.head().header.number);
+            let hash = view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
+            common = BlockRef { number, hash };
+        }
         let mut removed = Vec::new();
         while view.hash(common.number)? != Some(common.hash) {
             let block = call.node.removed_blocks.find(common.hash, position.losses)?;
@@ -176,7 +187,12 @@ impl WayBack {
             common = BlockRef::parent_of(&block).ok_or(RpcError::UnknownFilter)?;
             removed.push(block);
         }
-        Ok(Some(Self { view, removed, common, losses }))
+        Ok(Some(Self { view, removed, common, losses, moves: last_move.count }))
+    }
+
+    /// The position after block `last` of this way's view.
+    const fn position(&self, last: BlockRef) -> Position {
+        Position { last, losses: self.losses, moves: self.moves }
     }
 
     /// The last block that a report with `limits` may cover.
@@ -226,7 +242,7 @@ pub(super) fn new_headers(
     let headers = numbers.map(|number| blocks::header(&way.view, number));
     let changes = headers.collect::<Result<Vec<_>, _>>()?;
     let last = changes.last().map(|last| BlockRef { number: last.header.number, hash: last.hash });
-    let position = Position::new(last.unwrap_or(way.common), way.losses);
+    let position = way.position(last.unwrap_or(way.common));
     Ok(Report { changes, position })
 }
 
@@ -259,7 +275,7 @@ pub(super) fn new_logs(
     changes.extend(found.logs);
     let number = found.stopped_after.map_or(last, |(number, _)| number);
     let hash = way.view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
-    Ok(Report { changes, position: Position::new(BlockRef { number, hash }, way.losses) })
+    Ok(Report { changes, position: way.position(BlockRef { number, hash }) })
 }
 
 #[cfg(test)]

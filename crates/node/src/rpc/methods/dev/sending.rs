@@ -37,13 +37,12 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_getAccountInfo", account_info);
 }
 
-/// Signs a transaction with the key of its sender. Without a key, the signature is a placeholder:
-/// it contains the sender, so that the hashes of different senders differ.
+/// Signs a transaction with the key of its sender. Without a key, the signature is anvil's placeholder.
 fn signed(call: &Call, transaction: TypedTransaction, sender: Address) -> Signed {
     let key = call.node.dev().ok().and_then(|dev| dev.key(&sender));
     let signature = match key {
         Some(key) => key.sign_hash(transaction.signature_hash()),
-        None => Signature::new(sender.into_word().into(), U256::ONE, false),
+        None => Signature::new(U256::ZERO, U256::ZERO, false),
     };
     Signed { envelope: transaction.into_signed(signature).into(), has_key: key.is_some() }
 }

@@ -11,23 +11,20 @@ use super::{
         args::{Costly, Json},
         context::Node,
         fault::Fault,
-        pool::{Deadline, Weight},
         request::Request,
     },
     Number,
     blocks::with_builder,
     sending::send_unsigned,
 };
-use crate::{AddError, Builder, Mining, StateDump};
+use crate::{AddError, Builder, Mining};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
         .asynchronous("evm_snapshot", snapshot)
         .asynchronous("evm_revert", revert)
         .asynchronous("anvil_rollback", roll_back)
-        .asynchronous("anvil_reorg", reorganise)
-        .asynchronous("anvil_dumpState", dump)
-        .asynchronous("anvil_loadState", load);
+        .asynchronous("anvil_reorg", reorganise);
 }
 
 /// Takes a snapshot and returns its number.
@@ -120,20 +117,4 @@ async fn make_branch(node: &Arc<Node>, length: u64, transactions: Placed) -> Res
         with_builder(node, move |builder| builder.mine_only(&hashes)).await??;
     }
     Ok(())
-}
-
-/// Returns the accounts that the chain has changed, as compressed JSON.
-async fn dump(node: Arc<Node>, (): ()) -> Result<Bytes, RpcError> {
-    let dump = with_builder(&node, |builder| builder.dump()).await??;
-    let dump = dump.ok_or(RpcError::NoDump)?;
-    Ok(dump.compressed()?.into())
-}
-
-/// Adds the accounts of a dump to the state.
-async fn load(node: Arc<Node>, (dump,): (Bytes,)) -> Result<bool, RpcError> {
-    let deadline = Deadline::after(node.limits.call_time());
-    let parse = move || Ok(StateDump::parse(&dump)?);
-    let dump = node.pool.run(Weight::Heavy, deadline, parse).await?;
-    with_builder(&node, |builder| builder.load(dump)).await??;
-    Ok(true)
 }
