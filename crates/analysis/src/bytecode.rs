@@ -25,7 +25,9 @@
 //! [`Budget`]. Block execution never relies on these results.
 
 mod code;
+mod coincide;
 mod conflict;
+mod decided;
 mod effect;
 mod explore;
 mod function;
@@ -33,7 +35,9 @@ mod machine;
 mod memory;
 mod opcode;
 mod operator;
+mod place;
 mod proxy;
+mod reach;
 mod segment;
 mod selector;
 mod simplify;
@@ -54,7 +58,7 @@ pub use operator::Operator;
 pub use proxy::{Convention, Proxy};
 pub use segment::{Opener, Segment};
 pub use template::{BlockInputs, Expr, Inputs, MAX_PREIMAGE, MAX_SIZE, Template, Value};
-pub use words::{Names, Signature, Variable};
+pub use words::{Names, Signature, Variable, Wording};
 
 use code::Code;
 use explore::explore;

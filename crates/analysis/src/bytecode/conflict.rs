@@ -7,6 +7,7 @@ use alloy_primitives::U256;
 
 use super::{
     Contract,
+    coincide::{has_key_of_call, may_coincide, separates_callers},
     function::{Access, AccessKind, Entry, Function, WriteValue},
     operator::Operator,
     simplify::NEIGHBOURS,
@@ -133,17 +134,7 @@ impl Contract {
     /// The slots that `function` accesses and any function of the contract may write, in the order
     /// of the code.
     pub fn touches(&self, function: &Function) -> Vec<Touch> {
-        let mut slots: Vec<&Template> = Vec::new();
-        for access in &function.accesses {
-            if !slots.contains(&&access.slot) {
-                slots.push(&access.slot);
-            }
-        }
-        // A loop over an array first accesses known slots and then unknown ones. Only the unknown
-        // ones are kept.
-        let arrays: Vec<_> = slots.iter().filter_map(|slot| array_base(slot)).collect();
-        slots.retain(|slot| !arrays.iter().any(|array| is_near(slot, array)));
-        let touches = slots.into_iter().filter_map(|slot| {
+        let touches = slots_of(function).into_iter().filter_map(|slot| {
             let writers = self.writers_of(slot);
             let here = function.accesses.iter().filter(|access| access.slot == *slot);
             (!writers.is_empty()).then(|| Touch {
@@ -160,18 +151,13 @@ impl Contract {
     /// The slots that `function` reads and no function of the contract writes, in the order of the
     /// code.
     pub fn constants(&self, function: &Function) -> Vec<Template> {
-        let mut slots: Vec<Template> = Vec::new();
-        for access in &function.accesses {
-            if !slots.contains(&access.slot) && self.writers_of(&access.slot).is_empty() {
-                slots.push(access.slot.clone());
-            }
-        }
-        slots
+        let slots = slots_of(function).into_iter();
+        slots.filter(|slot| self.writers_of(slot).is_empty()).cloned().collect()
     }
 
     fn writers_of(&self, slot: &Template) -> Vec<Entry> {
         let may_write = |function: &&Function| {
-            let mut writes = function.accesses.iter().filter(|access| access.is_write());
+            let mut writes = function.accesses.iter().filter(|access| access.may_change());
             writes.any(|access| may_coincide(&access.slot, slot))
         };
         self.functions.iter().filter(may_write).map(|function| function.entry).collect()
@@ -189,7 +175,8 @@ impl Contract {
         }
         for one in &left.accesses {
             for other in &right.accesses {
-                if (one.is_write() || other.is_write()) && may_coincide(&one.slot, &other.slot) {
+                if (one.may_change() || other.may_change()) && may_coincide(&one.slot, &other.slot)
+                {
                     relation = relation.max(pair_relation(&one.slot, &other.slot));
                 }
             }
@@ -202,8 +189,9 @@ impl Contract {
     pub fn relation_of_callers(&self, function: &Function) -> Relation {
         let relation = self.relation(function, function);
         let is_shared = |one: &Access, other: &Access| {
-            let is_own = one.slot == other.slot && Scope::of(&one.slot).caller;
-            one.is_write() && !is_own && may_coincide(&one.slot, &other.slot)
+            one.may_change()
+                && may_coincide(&one.slot, &other.slot)
+                && !separates_callers(&one.slot, &other.slot)
         };
         let mut accesses = function.accesses.iter();
         let is_shared = accesses.any(|one| function.accesses.iter().any(|it| is_shared(one, it)));
@@ -211,11 +199,26 @@ impl Contract {
     }
 }
 
+/// The slots that a function accesses, in the order of the code.
+fn slots_of(function: &Function) -> Vec<&Template> {
+    let mut slots: Vec<&Template> = Vec::new();
+    for access in &function.accesses {
+        if !slots.contains(&&access.slot) {
+            slots.push(&access.slot);
+        }
+    }
+    // A loop over an array first accesses known slots and then unknown ones. Only the unknown
+    // ones are kept.
+    let arrays: Vec<_> = slots.iter().filter_map(|slot| array_base(slot)).collect();
+    slots.retain(|slot| !arrays.iter().any(|array| is_near(slot, array)));
+    slots
+}
+
 /// The relation of two functions that access these slots.
 fn pair_relation(one: &Template, other: &Template) -> Relation {
     if *one == *other && Scope::of(one).is_shared_by_all() {
         Relation::Always
-    } else if one.is_known() && other.is_known() {
+    } else if [one, other].iter().all(|slot| slot.is_known() || has_key_of_call(slot)) {
         Relation::Depends
     } else {
         Relation::Unknown
@@ -228,6 +231,7 @@ impl Action {
         for kind in kinds {
             match kind {
                 AccessKind::Read => is_read = true,
+                AccessKind::Write(WriteValue::Reverted) => {}
                 AccessKind::Write(value) => {
                     let next = Self::of_write(value);
                     written =
@@ -256,6 +260,7 @@ impl Action {
             WriteValue::FieldIncrement { bits, increment } => add(*bits, increment),
             WriteValue::Field { bits } => Self::WriteBits(*bits),
             WriteValue::Derived | WriteValue::Unknown => Self::Update,
+            WriteValue::Reverted => Self::Read,
         }
     }
 }
@@ -287,27 +292,6 @@ fn join(one: &Action, other: &Action) -> Action {
     }
 }
 
-/// Whether two calls, of the same function or not, may use the same slot. `false` assumes that
-/// hashes do not collide and that no hash is a small number.
-pub(super) fn may_coincide(left: &Template, right: &Template) -> bool {
-    let (left_base, left_offset) = split(left);
-    let (right_base, right_offset) = split(right);
-    let are_small = left_offset.bit_len() <= 64 && right_offset.bit_len() <= 64;
-    match (left_base.map(Template::expr), right_base.map(Template::expr)) {
-        (None, None) => left_offset == right_offset,
-        (None, Some(Expr::Keccak { .. })) | (Some(Expr::Keccak { .. }), None) => !are_small,
-        (
-            Some(Expr::Keccak { words: left, length: left_length }),
-            Some(Expr::Keccak { words: right, length: right_length }),
-        ) if are_small => {
-            left_offset == right_offset
-                && left_length == right_length
-                && left.iter().zip(right).all(|(left, right)| may_coincide(left, right))
-        }
-        _ => true,
-    }
-}
-
 /// The base, if `slot` is an array element with an unknown index.
 fn array_base(slot: &Template) -> Option<&Template> {
     match slot.expr() {
@@ -325,7 +309,7 @@ fn is_near(slot: &Template, base: &Template) -> bool {
 }
 
 /// Splits a template into a base and a constant offset.
-pub(super) fn split(template: &Template) -> (Option<&Template>, U256) {
+fn split(template: &Template) -> (Option<&Template>, U256) {
     match template.expr() {
         Expr::Constant(number) => (None, *number),
         Expr::Apply(Operator::Add, base, offset) => match offset.as_constant() {

@@ -3,6 +3,9 @@
 //! A *node* is a basic block together with a state. Paths that reach a block in the same state
 //! share a node.
 //!
+//! A path remembers the conditions of its branches, and takes no branch that contradicts them. See
+//! [`Decided`] and [`Reach`].
+//!
 //! A loop reaches its first block again and again, each time in a new state. After eight states the
 //! block is *widened*: everything that differs between the states becomes unknown, until new states
 //! add nothing. So loops end, but the values that they count are unknown. The [`Budget`] cuts off
@@ -16,11 +19,13 @@ use smallvec::SmallVec;
 
 use super::{
     code::Code,
+    decided::Decided,
     effect::Effect,
     function::Incomplete,
     machine::{Flow, Machine, Use},
     memory::Memory,
     opcode,
+    reach::Reach,
     state::State,
     term::{Facts, TermId, Terms},
 };
@@ -35,6 +40,11 @@ const APPLICATIONS: u64 = 4;
 const MAX_NODES: usize = 8_000;
 /// Maximum number of effects of a function.
 const MAX_EFFECTS: usize = 2_000;
+
+/// Conditions may cost this many inspected comparisons for each step. Beyond it, paths forget them.
+const COMPARISONS_PER_STEP: u64 = 64;
+/// Conditions may cost as much as this many further steps, so that short functions keep theirs.
+const FREE_STEPS: u64 = 2_000;
 
 /// Limits the work of an analysis.
 ///
@@ -103,8 +113,14 @@ pub(crate) fn explore(code: &Code<'_>, terms: Terms, reserved: u32, steps: u64) 
         conditions: HashSet::default(),
         uses: HashSet::default(),
         fresh: 0,
+        junctions: Vec::new(),
+        travelling: Vec::new(),
+        comparisons: 0,
     };
-    explorer.arrive(None, 0, State::new(reserved));
+    if let Target::Node { node, .. } = explorer.arrive(0, State::new(reserved)) {
+        let decided = Decided::at_start(&mut explorer.explored.terms);
+        explorer.junctions[node as usize].reach.add(decided);
+    }
     while let Some((node, state)) = explorer.waiting.pop() {
         if explorer.explored.steps >= explorer.budget {
             explorer.give_up(Incomplete::Budget);
@@ -166,6 +182,38 @@ struct Widening {
     widened: Option<(Rc<State>, u32)>,
 }
 
+/// The paths into a node and out of it.
+#[derive(Debug, Default)]
+struct Junction {
+    reach: Reach,
+    /// Empty until the node has run.
+    exits: Vec<Exit>,
+}
+
+/// A way out of a node.
+#[derive(Debug)]
+struct Exit {
+    /// The condition of the branch, and whether this exit needs it to be non-zero.
+    branch: Option<(TermId, bool)>,
+    target: Target,
+}
+
+/// Where an [`Exit`] leads.
+#[derive(Debug)]
+enum Target {
+    /// No path has taken the exit yet. It leads to the block at `pc`.
+    Closed {
+        pc: u32,
+        state: Box<State>,
+    },
+    Node {
+        node: u32,
+        is_widened: bool,
+    },
+    /// The budget allowed no further node.
+    GivenUp,
+}
+
 /// Number of instructions in which [`reserved_memory`] looks for the pointer. Solidity needs three,
 /// sometimes after a few others.
 const PROLOGUE: usize = 16;
@@ -182,6 +230,12 @@ struct Explorer<'a, 'c> {
     conditions: HashSet<TermId, RandomState>,
     uses: HashSet<Use, RandomState>,
     fresh: u32,
+    /// One for each node.
+    junctions: Vec<Junction>,
+    /// Conditions that have reached a node, but not yet the nodes after it.
+    travelling: Vec<(u32, Decided)>,
+    /// The work for conditions so far, in inspected comparisons.
+    comparisons: u64,
 }
 
 impl Explorer<'_, '_> {
@@ -214,24 +268,36 @@ impl Explorer<'_, '_> {
             }
         };
         let Machine { state, effects, conditions, uses, .. } = machine;
+        let condition = conditions.last().copied();
         self.record(node, effects, conditions);
         // A reverted path may use old values in its error data. This has no effect.
         if flow != Flow::Failed {
             let is_new = |it: &Use| self.uses.insert(*it);
             self.explored.uses.extend(uses.into_iter().filter(is_new));
         }
-        match flow {
-            Flow::Next => self.arrive(Some(node), pc, state),
-            Flow::To(target) => self.arrive(Some(node), target, state),
+        let mut exit = |pc, state: State, holds| {
+            let branch = condition.zip(holds);
+            let state = match branch {
+                Some((it, holds)) => state.after_branch(&mut self.explored.terms, it, holds),
+                None => state,
+            };
+            Exit { branch, target: Target::Closed { pc, state: Box::new(state) } }
+        };
+        let exits = match flow {
+            Flow::Next => vec![exit(pc, state, None)],
+            Flow::To(target) => vec![exit(target, state, None)],
             Flow::Fork(target) => {
-                self.arrive(Some(node), target, state.clone());
-                self.arrive(Some(node), pc, state);
+                vec![exit(target, state.clone(), Some(true)), exit(pc, state, Some(false))]
             }
-            Flow::Done => self.explored.nodes[node as usize].is_done = true,
-            Flow::Failed => {}
-            Flow::UnknownJump => self.give_up(Incomplete::Jump),
-            Flow::OutOfBudget => self.give_up(Incomplete::Budget),
-        }
+            Flow::Done => {
+                self.explored.nodes[node as usize].is_done = true;
+                return;
+            }
+            Flow::Failed => return,
+            Flow::UnknownJump => return self.give_up(Incomplete::Jump),
+            Flow::OutOfBudget => return self.give_up(Incomplete::Budget),
+        };
+        self.leave(node, exits);
     }
 
     fn give_up(&mut self, reason: Incomplete) {
@@ -258,25 +324,72 @@ impl Explorer<'_, '_> {
         }
     }
 
-    /// Continues a path from node `from` at the block at `pc`.
-    fn arrive(&mut self, from: Option<u32>, pc: u32, state: State) {
-        self.explored.steps += 1 + state.weight() as u64 / 8;
-        let state = Rc::new(state);
-        let known = self.seen.get(&(pc, Rc::clone(&state))).copied();
-        let node = known.or_else(|| self.add_state(pc, state));
-        if let (Some(from), Some(node)) = (from, node) {
-            self.explored.nodes[from as usize].next.push(node);
+    /// Gives a node its exits, and sends all paths that have reached the node through them.
+    fn leave(&mut self, node: u32, exits: Vec<Exit>) {
+        let junction = &mut self.junctions[node as usize];
+        junction.exits = exits;
+        self.travelling.extend(junction.reach.alternatives().iter().map(|it| (node, it.clone())));
+        while let Some((node, decided)) = self.travelling.pop() {
+            let mut exits = std::mem::take(&mut self.junctions[node as usize].exits);
+            for exit in &mut exits {
+                self.take(node, exit, &decided);
+            }
+            self.junctions[node as usize].exits = exits;
         }
     }
 
-    /// The node for a new state of the block at `pc`, after widening if necessary.
-    fn add_state(&mut self, pc: u32, state: Rc<State>) -> Option<u32> {
+    /// Continues a path through an exit of the node `from`, unless the path has ruled it out.
+    fn take(&mut self, from: u32, exit: &mut Exit, decided: &Decided) {
+        self.comparisons += 1 + decided.weight();
+        let decided = match exit.branch {
+            // An empty set covers all others, so each node changes at most once more.
+            _ if self.comparisons / COMPARISONS_PER_STEP > self.explored.steps + FREE_STEPS => {
+                Some(Decided::default())
+            }
+            Some(branch) => decided.after(&mut self.explored.terms, branch, &mut self.comparisons),
+            None => Some(decided.clone()),
+        };
+        let Some(decided) = decided else { return };
+        exit.target = match std::mem::replace(&mut exit.target, Target::GivenUp) {
+            Target::Closed { pc, state } => {
+                let target = self.arrive(pc, *state);
+                if let Target::Node { node, .. } = target {
+                    self.explored.nodes[from as usize].next.push(node);
+                }
+                target
+            }
+            open => open,
+        };
+        let Target::Node { node, is_widened } = exit.target else { return };
+        let decided =
+            if is_widened { decided.for_any_round(&self.explored.terms) } else { decided };
+        let junction = &mut self.junctions[node as usize];
+        // A node that has not run sends its paths on later. The exits of `from` are borrowed.
+        if let Some(news) = junction.reach.add(decided)
+            && (node == from || !junction.exits.is_empty())
+        {
+            self.travelling.push((node, news));
+        }
+    }
+
+    /// The node for the block at `pc` in `state`.
+    fn arrive(&mut self, pc: u32, state: State) -> Target {
+        self.explored.steps += 1 + state.weight() as u64 / 8;
+        let state = Rc::new(state);
+        if let Some(node) = self.seen.get(&(pc, Rc::clone(&state))) {
+            return Target::Node { node: *node, is_widened: false };
+        }
         let shape = self.shape(pc, &state);
         let widening = self.widenings.entry(shape.clone()).or_default();
         widening.states += 1;
-        if widening.states <= DISTINCT_STATES {
-            return self.node(pc, state);
-        }
+        let is_widened = widening.states > DISTINCT_STATES;
+        let node = if is_widened { self.widen(&shape, state) } else { self.node(pc, state) };
+        node.map_or(Target::GivenUp, |node| Target::Node { node, is_widened })
+    }
+
+    /// The node whose state covers `state` and the earlier widened states of its shape.
+    fn widen(&mut self, shape: &Shape, state: Rc<State>) -> Option<u32> {
+        let (pc, widening) = (shape.pc, self.widenings.get_mut(shape)?);
         let wider = match &widening.widened {
             None => state,
             Some((widened, node)) => {
@@ -300,7 +413,7 @@ impl Explorer<'_, '_> {
             Some(node) => *node,
             None => self.node(pc, Rc::clone(&wider))?,
         };
-        if let Some(widening) = self.widenings.get_mut(&shape) {
+        if let Some(widening) = self.widenings.get_mut(shape) {
             widening.widened = Some((wider, node));
         }
         Some(node)
@@ -314,6 +427,7 @@ impl Explorer<'_, '_> {
         let node = u32::try_from(self.explored.nodes.len()).ok()?;
         let (effects, next) = (Vec::new(), Vec::new());
         self.explored.nodes.push(Node { pc, effects, next, is_done: false });
+        self.junctions.push(Junction::default());
         self.seen.insert((pc, Rc::clone(&state)), node);
         self.waiting.push((node, state));
         Some(node)

@@ -93,6 +93,8 @@ pub enum WriteValue {
     Derived,
     /// Not known.
     Unknown,
+    /// Every path with this write reverts afterwards, so no other call sees the value.
+    Reverted,
 }
 
 /// An addition to a slot.
@@ -207,6 +209,11 @@ impl Access {
     pub const fn is_write(&self) -> bool {
         matches!(self.kind, AccessKind::Write(_))
     }
+
+    /// Whether the access is a write that can outlast the call.
+    pub const fn may_change(&self) -> bool {
+        self.is_write() && !matches!(self.kind, AccessKind::Write(WriteValue::Reverted))
+    }
 }
 
 impl WriteValue {
@@ -214,6 +221,7 @@ impl WriteValue {
     pub(crate) fn join(&self, other: &Self) -> Self {
         match (self, other) {
             (one, other) if one == other => one.clone(),
+            (Self::Reverted, it) | (it, Self::Reverted) => it.clone(),
             (Self::Unknown, _) | (_, Self::Unknown) => Self::Unknown,
             (Self::Constant(_) | Self::Value(_), Self::Constant(_) | Self::Value(_)) => {
                 Self::Value(Template::new(Expr::Unknown))

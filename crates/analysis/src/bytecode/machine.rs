@@ -354,7 +354,9 @@ impl Machine<'_, '_> {
         let length = self.terms.as_offset(output_length);
         self.state.memory.forget(Memory::place(self.terms, output), length);
         self.state.has_called = true;
-        self.push(FOREIGN);
+        let name = self.fresh();
+        let outcome = self.terms.outcome(name);
+        self.push(outcome);
     }
 
     fn input(&mut self, offset: TermId, length: TermId) -> InputEffect {

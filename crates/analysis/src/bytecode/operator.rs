@@ -103,7 +103,7 @@ impl Operator {
             return left.text.clone();
         }
         if let (Self::Add, Some(offset)) = (self, right.number.filter(|number| number.bit(255))) {
-            return format!("{} - {}", left.text, super::template::number(offset.wrapping_neg()));
+            return format!("{} - {}", left.text, crate::layout::number(offset.wrapping_neg()));
         }
         let (plain, nested) = (&left.text, left.nested());
         let sign = match self {

@@ -15,7 +15,7 @@ use hashbrown::HashMap;
 
 use super::{
     code::{Block, Code, instructions},
-    conflict::may_coincide,
+    coincide::may_coincide,
     function::{Access, Function},
     opcode,
     template::Template,
@@ -54,7 +54,7 @@ pub(super) fn divide(functions: &mut [Function], code: &Code<'_>) {
     let incomplete = functions.iter().any(|function| function.incomplete.is_some());
     let accesses = functions.iter().flat_map(|function| &function.accesses);
     let written: BTreeSet<Template> =
-        accesses.filter(|access| access.is_write()).map(|access| access.slot.clone()).collect();
+        accesses.filter(|access| access.may_change()).map(|access| access.slot.clone()).collect();
     let mut answers: BTreeMap<Template, bool> = BTreeMap::new();
     let mut may_be_written = |access: &Access| {
         if incomplete || answers.len().saturating_mul(written.len()) > MAX_COMPARISONS {

@@ -132,9 +132,12 @@ impl Terms {
     }
 
     fn masked(&mut self, left: TermId, mask: U256) -> Option<TermId> {
-        let low = low_bits(self.width(left));
-        if mask & low == low {
+        let bits = self.bits(left);
+        if mask & bits == bits {
             return Some(left);
+        }
+        if (mask & bits).is_zero() {
+            return Some(ZERO);
         }
         if let Some((inner, before)) = self.same_operation(Operator::And, left) {
             let mask = self.constant(before & mask);
@@ -181,12 +184,12 @@ impl Terms {
                 Some(mask) => (word, mask),
                 None => (id, U256::MAX),
             },
-            _ => (id, low_bits(self.width(id))),
+            _ => (id, U256::MAX),
         }
     }
 
     fn equal_to(&mut self, left: TermId, number: U256) -> Option<TermId> {
-        if bit_len(number) > self.width(left) {
+        if !(number & !self.bits(left)).is_zero() {
             return Some(ZERO);
         }
         if let Facts::Other(listed) = self.facts()
@@ -313,13 +316,23 @@ impl Terms {
     }
 
     /// A term that covers two different words. It keeps the base if both are elements of the same
-    /// array.
+    /// array, and the common keys if both are entries of mappings.
     pub(crate) fn either(&mut self, one: TermId, other: TermId) -> TermId {
         let index = self.unknown_from(&[one, other]);
-        let (hash, other) = (self.nearby_hash(one), self.nearby_hash(other));
-        match hash {
-            Some(hash) if other == Some(hash) => {
+        let (hash, other_hash) = (self.nearby_hash(one), self.nearby_hash(other));
+        match (hash, self.get(one).clone(), self.get(other).clone()) {
+            (Some(hash), ..) if other_hash == Some(hash) => {
                 self.intern(Term::Apply(Operator::Add, hash, index))
+            }
+            (_, Term::Keccak { words, length }, Term::Keccak { words: others, length: other })
+                if length == other =>
+            {
+                let join = |(one, other): (&TermId, &TermId)| match one == other {
+                    true => *one,
+                    false => self.either(*one, *other),
+                };
+                let words = words.iter().zip(&others).map(join).collect();
+                self.intern(Term::Keccak { words, length })
             }
             _ => index,
         }
@@ -410,8 +423,4 @@ impl Terms {
 /// A number with the low `width` bits set.
 fn low_bits(width: u16) -> U256 {
     if width >= 256 { U256::MAX } else { (U256::from(1) << width) - U256::from(1) }
-}
-
-fn bit_len(value: U256) -> u16 {
-    u16::try_from(value.bit_len()).unwrap_or(256)
 }

@@ -73,6 +73,28 @@ impl State {
         }
     }
 
+    /// The state after a branch that found `condition` non-zero (`holds`) or zero.
+    ///
+    /// If the branch tested the outcome of a call, the copies on the stack become constants, which
+    /// survive widening. Solidity's `try` tests the outcome twice, with different stacks in between.
+    /// A path that took the second branch differently would jump to a word that is no address.
+    pub(crate) fn after_branch(
+        mut self,
+        terms: &mut Terms,
+        condition: TermId,
+        holds: bool,
+    ) -> Self {
+        let (tested, is_one) = match *terms.get(condition) {
+            Term::Apply(Operator::Eq, inner, super::term::ZERO) => (inner, !holds),
+            _ => (condition, holds),
+        };
+        if let Term::Outcome(_) = terms.get(tested) {
+            let value = terms.number(is_one.into());
+            self.stack.iter_mut().filter(|word| **word == tested).for_each(|word| *word = value);
+        }
+        self
+    }
+
     /// Size, as a measure for the cost of copying and comparing.
     pub(crate) fn weight(&self) -> usize {
         self.stack.len() + self.memory.weight() + self.storage.written.len()

@@ -40,7 +40,7 @@ pub(crate) fn summarize(entry: function::Entry, explored: &Explored) -> Function
         segments: Vec::new(),
     };
     let mut groups = Groups::default();
-    for effect in &explored.effects {
+    for (effect, may_last) in explored.effects.iter().zip(lasting_effects(explored)) {
         let (pc, always) = (effect.pc(), false);
         match effect {
             Effect::Read { slot, .. } => {
@@ -48,7 +48,8 @@ pub(crate) fn summarize(entry: function::Entry, explored: &Explored) -> Function
                 groups.access(Access { pc, slot, kind: AccessKind::Read, always });
             }
             Effect::Write { slot, written, .. } => {
-                let kind = AccessKind::Write(writer.write_value(*slot, *written));
+                let value = writer.write_value(*slot, *written);
+                let kind = AccessKind::Write(if may_last { value } else { WriteValue::Reverted });
                 let slot = writer.templates.of(*slot);
                 groups.access(Access { pc, slot, kind, always });
             }
@@ -72,6 +73,28 @@ pub(crate) fn summarize(entry: function::Entry, explored: &Explored) -> Function
         .flat_map(|node| node.next.iter().map(|next| (node.pc, explored.nodes[*next as usize].pc)));
     function.edges = sorted(edges.collect());
     function
+}
+
+/// For each effect, whether a path with it may end successfully.
+fn lasting_effects(explored: &Explored) -> Vec<bool> {
+    let nodes = &explored.nodes;
+    let mut lasting = vec![explored.incomplete.is_some(); explored.effects.len()];
+    let edges = nodes
+        .iter()
+        .enumerate()
+        .flat_map(|(from, node)| node.next.iter().map(move |to| (*to as usize, from)));
+    let edges = sorted(edges.collect());
+    let mut waiting: Vec<_> = (0..nodes.len()).filter(|node| nodes[*node].is_done).collect();
+    let mut is_reached = vec![false; nodes.len()];
+    while let Some(node) = waiting.pop() {
+        if std::mem::replace(&mut is_reached[node], true) {
+            continue;
+        }
+        nodes[node].effects.iter().for_each(|effect| lasting[*effect as usize] = true);
+        let into = edges[edges.partition_point(|(to, _)| *to < node)..].iter();
+        waiting.extend(into.take_while(|(to, _)| *to == node).map(|(_, from)| *from));
+    }
+    lasting
 }
 
 fn sorted<T: Ord>(mut list: Vec<T>) -> Vec<T> {

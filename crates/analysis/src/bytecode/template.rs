@@ -10,6 +10,7 @@ use alloy_primitives::{Address, U256, keccak256};
 use smallvec::SmallVec;
 
 use super::operator::{Operand, Operator};
+use crate::layout::number;
 
 /// Maximum number of nodes in a template. Shared nodes count each time that they occur.
 pub const MAX_SIZE: u32 = 96;
@@ -233,11 +234,6 @@ impl Value {
 pub(crate) fn argument_at(offset: &Template) -> Option<usize> {
     let offset = usize::try_from(offset.as_constant()?).ok()?.checked_sub(4)?;
     (offset % 32 == 0 && offset / 32 < 64).then_some(offset / 32)
-}
-
-/// Formats small numbers in decimal, large ones in hexadecimal.
-pub(crate) fn number(value: U256) -> String {
-    if value < U256::from(1_000_000) { format!("{value}") } else { format!("{value:#x}") }
 }
 
 impl fmt::Display for Template {

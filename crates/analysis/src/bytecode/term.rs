@@ -34,6 +34,8 @@ pub(crate) enum Term {
     Foreign,
     /// A specific word with an unknown value.
     Opaque(u32),
+    /// Whether a specific call of another contract has succeeded: one or zero.
+    Outcome(u32),
     Constant(U256),
     Value(Value),
     Calldata(TermId),
@@ -65,14 +67,16 @@ pub(crate) enum Facts {
 struct Meta {
     /// Number of nodes in the tree.
     size: u32,
-    /// Number of low bits that may be non-zero.
-    width: u16,
+    /// The bits that may be non-zero.
+    bits: U256,
     /// Whether it contains no `UNKNOWN` and no `FOREIGN`.
     exact: bool,
     /// Whether a template for it can be filled in.
     known: bool,
     /// Whether it may depend on storage.
     loads: bool,
+    /// Whether it contains a [`Term::Opaque`].
+    opaque: bool,
 }
 
 /// All terms of one function.
@@ -102,8 +106,8 @@ impl Terms {
         &self.terms[id.0 as usize]
     }
 
-    fn meta(&self, id: TermId) -> Meta {
-        self.metas[id.0 as usize]
+    fn meta(&self, id: TermId) -> &Meta {
+        &self.metas[id.0 as usize]
     }
 
     /// Whether the term always equals itself.
@@ -113,7 +117,23 @@ impl Terms {
 
     /// Number of low bits that may be non-zero.
     pub(crate) fn width(&self, id: TermId) -> u16 {
-        self.meta(id).width
+        u16::try_from(self.bits(id).bit_len()).unwrap_or(256)
+    }
+
+    /// The bits that may be non-zero. As a number, they are an upper bound of the word.
+    pub(crate) fn bits(&self, id: TermId) -> U256 {
+        self.meta(id).bits
+    }
+
+    /// Whether the term has one value until the path is widened, so that a path can remember its
+    /// comparisons.
+    pub(crate) fn is_stable(&self, id: TermId) -> bool {
+        self.meta(id).exact && !self.meta(id).opaque
+    }
+
+    /// Whether the call and the storage at its start determine the term.
+    pub(crate) fn is_known(&self, id: TermId) -> bool {
+        self.meta(id).known
     }
 
     pub(crate) fn as_constant(&self, id: TermId) -> Option<U256> {
@@ -138,6 +158,10 @@ impl Terms {
 
     pub(crate) fn opaque(&mut self, name: u32) -> TermId {
         self.intern(Term::Opaque(name))
+    }
+
+    pub(crate) fn outcome(&mut self, name: u32) -> TermId {
+        self.intern(Term::Outcome(name))
     }
 
     pub(crate) fn value(&mut self, value: Value) -> TermId {
@@ -221,6 +245,7 @@ impl Terms {
             Term::Unknown
             | Term::Foreign
             | Term::Opaque(_)
+            | Term::Outcome(_)
             | Term::Constant(_)
             | Term::Value(_) => {}
         }
@@ -234,7 +259,7 @@ impl Terms {
         }
         let (left_base, left_offset) = self.split(left);
         let (right_base, right_offset) = self.split(right);
-        let is_small = |offset: U256| offset.bit_len() <= 64;
+        let is_small = |offset: U256| offset.bit_len() <= 128;
         let keccak = |base: Option<TermId>| match self.get(base?) {
             Term::Keccak { words, length } => Some((words, *length)),
             _ => None,
@@ -313,29 +338,38 @@ impl Terms {
     }
 
     fn meta_of(&self, term: &Term) -> Meta {
-        let leaf = Meta { size: 1, width: 256, exact: true, known: true, loads: false };
+        let leaf = Meta {
+            size: 1,
+            bits: U256::MAX,
+            exact: true,
+            known: true,
+            loads: false,
+            opaque: false,
+        };
         let over = |ids: &[TermId]| {
             ids.iter().fold(leaf, |all, id| {
                 let meta = self.meta(*id);
                 Meta {
                     size: all.size.saturating_add(meta.size),
-                    width: 256,
+                    bits: U256::MAX,
                     exact: all.exact && meta.exact,
                     known: all.known && meta.known,
                     loads: all.loads || meta.loads,
+                    opaque: all.opaque || meta.opaque,
                 }
             })
         };
         match term {
             Term::Unknown => Meta { exact: false, known: false, loads: true, ..leaf },
             Term::Foreign => Meta { exact: false, known: false, ..leaf },
-            Term::Opaque(_) => Meta { known: false, loads: true, ..leaf },
-            Term::Constant(value) => Meta { width: bits(*value), ..leaf },
+            Term::Opaque(_) => Meta { known: false, loads: true, opaque: true, ..leaf },
+            Term::Outcome(_) => Meta { known: false, bits: U256::from(1), ..leaf },
+            Term::Constant(value) => Meta { bits: *value, ..leaf },
             Term::Value(Value::This | Value::Caller | Value::Origin | Value::Coinbase) => {
-                Meta { width: 160, ..leaf }
+                Meta { bits: U256::MAX >> 96, ..leaf }
             }
             Term::Value(Value::CalldataSize | Value::Timestamp | Value::Number) => {
-                Meta { width: 64, ..leaf }
+                Meta { bits: U256::from(u64::MAX), ..leaf }
             }
             Term::Value(_) => leaf,
             Term::Calldata(offset) => over(&[*offset]),
@@ -345,32 +379,24 @@ impl Terms {
             }
             Term::Keccak { words, .. } => over(words),
             Term::Apply(operator, left, right) => {
-                Meta { width: self.width_of(*operator, *left, *right), ..over(&[*left, *right]) }
+                Meta { bits: self.bits_of(*operator, *left, *right), ..over(&[*left, *right]) }
             }
         }
     }
 
-    fn width_of(&self, operator: Operator, left: TermId, right: TermId) -> u16 {
-        let (wide, narrow) = {
-            let (left, right) = (self.width(left), self.width(right));
-            (left.max(right), left.min(right))
-        };
-        let shift = self.as_constant(left).and_then(|bits| u16::try_from(bits).ok());
-        match (operator, shift) {
-            (Operator::Lt | Operator::Gt | Operator::Slt | Operator::Sgt | Operator::Eq, _) => 1,
-            (Operator::And, _) => narrow,
-            (Operator::Or | Operator::Xor, _) => wide,
-            (Operator::Add, _) => (wide + 1).min(256),
-            (Operator::Shr, Some(bits)) => self.width(right).saturating_sub(bits),
-            (Operator::Shl, Some(bits)) => self.width(right).saturating_add(bits).min(256),
-            _ => 256,
+    fn bits_of(&self, operator: Operator, left: TermId, right: TermId) -> U256 {
+        let (one, other) = (self.bits(left), self.bits(right));
+        match (operator, self.as_constant(left)) {
+            (Operator::Lt | Operator::Gt | Operator::Slt | Operator::Sgt | Operator::Eq, _) => {
+                U256::from(1)
+            }
+            (Operator::And, _) => one & other,
+            (Operator::Or | Operator::Xor, _) => one | other,
+            (Operator::Add, _) => U256::MAX >> (one | other).leading_zeros().saturating_sub(1),
+            (Operator::Shr | Operator::Shl, Some(by)) => operator.apply(by, other),
+            _ => U256::MAX,
         }
     }
-}
-
-/// Number of significant bits.
-fn bits(value: U256) -> u16 {
-    u16::try_from(value.bit_len()).unwrap_or(256)
 }
 
 /// Converts terms into templates.
@@ -387,9 +413,11 @@ impl Templates<'_> {
             return template.clone();
         }
         let expr = match self.terms.get(id) {
-            Term::Unknown | Term::Foreign | Term::Opaque(_) | Term::Load { version: 1.., .. } => {
-                Expr::Unknown
-            }
+            Term::Unknown
+            | Term::Foreign
+            | Term::Opaque(_)
+            | Term::Outcome(_)
+            | Term::Load { version: 1.., .. } => Expr::Unknown,
             Term::Constant(value) => Expr::Constant(*value),
             Term::Value(value) => Expr::Value(*value),
             Term::Calldata(offset) => Expr::Calldata(self.of(*offset)),

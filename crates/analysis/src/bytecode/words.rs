@@ -1,20 +1,21 @@
 //! Describes functions and slots in words, with the names from the source code.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     fmt::Write as _,
-    sync::LazyLock,
 };
 
-use alloy_primitives::{Address, U256, keccak256};
+use alloy_primitives::{Address, U256};
 
 use super::{
-    conflict::{Action, Scope, Touch, split},
+    conflict::{Action, Scope, Touch},
     function::{Entry, Function},
     operator::{Operand, Operator},
-    simplify::NEIGHBOURS,
-    template::{Expr, Template, argument_at, number},
+    place::path_of,
+    template::{Expr, Template, argument_at},
 };
+use crate::layout::{Layout, Path, number};
 
 /// Length of the data that CREATE2 hashes to derive an address (EIP-1014).
 const CREATE2_PREIMAGE: u32 = 85;
@@ -50,20 +51,12 @@ pub struct Variable {
     pub bytes: u32,
 }
 
-/// First slots of the arrays that are declared at slots 0 to 63.
-static ARRAYS: LazyLock<Vec<U256>> = LazyLock::new(|| {
-    let begin = |slot: u64| keccak256(U256::from(slot).to_be_bytes::<32>()).into();
-    (0..64).map(begin).collect()
-});
-
-/// Slots of key zero in the mappings that are declared at slots 0 to 63.
-static ZERO_ENTRIES: LazyLock<Vec<U256>> = LazyLock::new(|| {
-    let entry = |slot: u64| keccak256([[0; 32], U256::from(slot).to_be_bytes::<32>()].concat());
-    (0..64).map(|slot| entry(slot).into()).collect()
-});
-
-/// The key zero.
-static ZERO: LazyLock<Template> = LazyLock::new(|| Template::constant(U256::ZERO));
+/// Describes accesses with the names of functions and with a storage layout.
+#[derive(Clone, Debug)]
+pub struct Wording<'a> {
+    names: &'a Names,
+    layout: Cow<'a, Layout>,
+}
 
 impl Names {
     /// The name of an entry point, or its selector if the name is unknown.
@@ -90,6 +83,42 @@ impl Names {
         format!("{}({})", signature.name, arguments.join(", "))
     }
 
+    /// Describes slots with `layout` in place of [`variables`](Self::variables). A layout also names
+    /// the members of structs and the elements of arrays.
+    pub const fn with_layout<'a>(&'a self, layout: &'a Layout) -> Wording<'a> {
+        Wording { names: self, layout: Cow::Borrowed(layout) }
+    }
+
+    /// As [`Wording::touch`].
+    pub fn touch(&self, function: &Function, touch: &Touch) -> String {
+        self.wording().touch(function, touch)
+    }
+
+    /// As [`Wording::action`].
+    pub fn action(&self, function: &Function, touch: &Touch) -> String {
+        self.wording().action(function, touch)
+    }
+
+    /// As [`Wording::slot`].
+    pub fn slot(&self, function: &Function, slot: &Template) -> String {
+        self.wording().slot(function, slot)
+    }
+
+    /// As [`Wording::template`].
+    pub fn template(&self, function: &Function, template: &Template) -> String {
+        self.wording().template(function, template)
+    }
+
+    fn wording(&self) -> Wording<'_> {
+        let mut layout = Layout::default();
+        for Variable { label, slot, offset, bytes } in &self.variables {
+            layout.add_variable(label, *slot, *offset as usize, *bytes);
+        }
+        Wording { names: self, layout: Cow::Owned(layout) }
+    }
+}
+
+impl Wording<'_> {
     /// Describes an access and the calls that it conflicts with, such as `increments slot 7: every
     /// call conflicts`.
     pub fn touch(&self, function: &Function, touch: &Touch) -> String {
@@ -169,7 +198,7 @@ impl Names {
     }
 
     fn writers(&self, touch: &Touch) -> String {
-        let names: Vec<_> = touch.writers.iter().map(|entry| self.entry(*entry)).collect();
+        let names: Vec<_> = touch.writers.iter().map(|entry| self.names.entry(*entry)).collect();
         let shown = names.len().min(4);
         let mut text = format!("written by {}", names[..shown].join(", "));
         if names.len() > shown {
@@ -186,60 +215,30 @@ impl Names {
 
     /// Describes a slot, and tells whether the description covers exactly these bits.
     fn bits_of_slot(&self, function: &Function, slot: &Template, bits: U256) -> (String, bool) {
-        let place = Place::of(slot);
-        let Some(place) = place else {
+        let path = path_of(slot, &|key| self.template(function, key));
+        let found = path.map(|path| (self.layout.locate(&path, bits), path));
+        // Without a hash or a variable, a sum says no more than its template.
+        let found = found.filter(|(located, path)| {
+            located.is_named || !path.hops.is_empty() || path.root.indices.is_empty()
+        });
+        let Some((located, path)) = found else {
             let text = self.template(function, slot);
             let is_known = slot.is_known();
             return (format!("{}slot {text}", if is_known { "" } else { "an unknown " }), false);
         };
-        let bits = if place.is_root() { bits } else { U256::MAX };
-        let (labels, is_exact) = self.variables(place.root, bits);
-        let keys = place.keys.iter().map(|key| format!("[{}]", self.template(function, key)));
-        let keys: String = keys.collect();
-        let root = match labels.as_slice() {
-            [label] if !place.is_root() => format!("`{label}{keys}`"),
-            [] => format!("slot {}{keys}", number(place.root)),
-            labels => {
-                let labels: Vec<_> = labels.iter().map(|label| format!("`{label}`")).collect();
-                format!("slot {}{keys} ({})", number(place.root), labels.join(", "))
-            }
+        let labels: Vec<_> = located.labels().iter().map(|label| format!("`{label}`")).collect();
+        let root = number(path.root.offset);
+        let text = match (path.hops.is_empty() && path.root.indices.is_empty(), &labels[..]) {
+            (true, []) => format!("slot {root}"),
+            (true, labels) => format!("slot {root} ({})", labels.join(", ")),
+            (false, _) => located.text("`"),
         };
-        let text = match (place.is_data, place.offset) {
-            (true, Some(offset)) => format!("the data of {root} + {}", number(offset)),
-            (true, None) => format!("an unknown part of {root}"),
-            (false, None) => format!("an unknown slot after {root}"),
-            (false, Some(U256::ZERO)) => root,
-            (false, Some(offset)) => format!("{root} + {}", number(offset)),
-        };
-        (text, is_exact && place.is_root())
-    }
-
-    /// The variables that share bits with `bits` of a slot, and whether they cover exactly these
-    /// bits.
-    fn variables(&self, slot: U256, bits: U256) -> (Vec<&str>, bool) {
-        let (mut labels, mut covered) = (Vec::new(), U256::ZERO);
-        for variable in &self.variables {
-            let slots = U256::from(variable.bytes.div_ceil(32).max(1));
-            if slot < variable.slot || slot - variable.slot >= slots {
-                continue;
-            }
-            let mask = if variable.bytes >= 32 {
-                U256::MAX
-            } else {
-                ((U256::from(1) << (8 * variable.bytes)) - U256::from(1)) << (8 * variable.offset)
-            };
-            if !(mask & bits).is_zero() {
-                labels.push(variable.label.as_str());
-                covered |= mask;
-            }
-        }
-        let exact = !labels.is_empty() && covered == bits;
-        (labels, exact)
+        (text, located.bits() == bits)
     }
 
     fn argument(&self, function: &Function, index: usize) -> String {
         let Entry::Selector(selector) = function.entry else { return format!("arg{index}") };
-        let signature = self.functions.get(&selector);
+        let signature = self.names.functions.get(&selector);
         let named = signature.and_then(|signature| signature.arguments.get(index));
         // After an argument of several words, the index of a word is not the index of its argument.
         let is_one_word = |kind: &str| {
@@ -256,10 +255,11 @@ impl Names {
 
     /// Describes the value of a slot within an expression: the variable's name, or `slot 7`.
     fn content(&self, function: &Function, slot: &Template) -> String {
-        let root = slot.as_constant().map(|root| (root, self.variables(root, U256::MAX).0));
-        match root.as_ref().map(|(root, labels)| (root, labels.as_slice())) {
-            Some((_, [label])) => (*label).to_owned(),
-            Some((root, _)) if root.bit_len() <= 64 => format!("slot {}", number(*root)),
+        let root = slot.as_constant().filter(|root| root.bit_len() <= 64);
+        let found = root.map(|root| (root, self.layout.locate(&Path::root(root), U256::MAX)));
+        match found {
+            Some((_, located)) if located.labels().len() == 1 => located.text(""),
+            Some((root, _)) => format!("slot {}", number(root)),
             _ => self.slot(function, slot).replace('`', ""),
         }
     }
@@ -314,84 +314,6 @@ fn arguments_in(template: &Template, found: &mut BTreeSet<usize>) {
             arguments_in(right, found);
         }
         _ => {}
-    }
-}
-
-/// The role of a slot in the storage layout of Solidity and Vyper.
-struct Place<'a> {
-    root: U256,
-    keys: Vec<&'a Template>,
-    /// Number of slots after the beginning of the variable or element; `None` if unknown.
-    offset: Option<U256>,
-    /// Whether it belongs to the data of an array or a long string, which is stored separately.
-    is_data: bool,
-}
-
-impl<'a> Place<'a> {
-    fn of(slot: &'a Template) -> Option<Self> {
-        if let Expr::Apply(Operator::Add, base, index) = slot.expr()
-            && !index.is_known()
-        {
-            return match base.as_constant() {
-                Some(number) => Self::near(number),
-                None => Self::of(base).map(|place| Self { offset: None, ..place }),
-            };
-        }
-        let (base, offset) = split(slot);
-        let Some(base) = base else { return Some(Self::of_number(offset)) };
-        let Expr::Keccak { words, length } = base.expr() else { return None };
-        if let ([array], 32) = (&**words, length) {
-            let place = Self::of(array).filter(|place| place.is_element())?;
-            return Some(Self { offset: Some(offset), is_data: true, ..place });
-        }
-        let ([first, second], 64) = (&**words, length) else { return None };
-        // Solidity hashes the key before the slot, Vyper the slot before the key.
-        for (key, slot) in [(first, second), (second, first)] {
-            let is_slot = match slot.expr() {
-                Expr::Constant(number) => number.bit_len() <= 64,
-                Expr::Keccak { .. } => true,
-                _ => false,
-            };
-            if is_slot && let Some(mut place) = Self::of(slot).filter(Self::is_element) {
-                place.keys.push(key);
-                place.offset = Some(offset);
-                return Some(place);
-            }
-        }
-        None
-    }
-
-    /// Whether it is the first slot of a variable or element.
-    fn is_element(&self) -> bool {
-        self.offset == Some(U256::ZERO) && !self.is_data
-    }
-
-    fn of_number(slot: U256) -> Self {
-        let is_in = |begin: &U256| slot >= *begin && (slot - begin).bit_len() <= NEIGHBOURS;
-        let array = (0u64..).zip(ARRAYS.iter()).find(|(_, begin)| is_in(begin));
-        if let Some((root, _)) =
-            (0u64..).zip(ZERO_ENTRIES.iter()).find(|(_, entry)| **entry == slot)
-        {
-            let (keys, offset) = (vec![&*ZERO], Some(U256::ZERO));
-            return Self { root: U256::from(root), keys, offset, is_data: false };
-        }
-        let (root, offset) = match array {
-            Some((root, begin)) => (U256::from(root), slot - begin),
-            None => (slot, U256::ZERO),
-        };
-        Self { root, keys: Vec::new(), offset: Some(offset), is_data: array.is_some() }
-    }
-
-    /// An unknown element of the array that begins near `number`.
-    fn near(number: U256) -> Option<Self> {
-        let is_near = |begin: &U256| number >> NEIGHBOURS == *begin >> NEIGHBOURS;
-        let (root, _) = (0u64..).zip(ARRAYS.iter()).find(|(_, begin)| is_near(begin))?;
-        Some(Self { root: U256::from(root), keys: Vec::new(), offset: None, is_data: true })
-    }
-
-    /// Whether it is the slot of a variable itself, not of an element.
-    fn is_root(&self) -> bool {
-        self.keys.is_empty() && self.is_element()
     }
 }
 

@@ -157,7 +157,7 @@ impl<S: StateSource> Expansion<'_, S> {
         for (site, access) in accesses.iter().enumerate() {
             if let Some(slot) = self.fill(frame, &access.slot, load) {
                 let location = Location::Slot(frame.this, slot);
-                touch(site, access.always, location, access.is_write());
+                touch(site, access.always, location, access.may_change());
             }
         }
     }

@@ -81,7 +81,7 @@ fn the_analysis_holds_for_real_blocks() {
         execute(Arc::clone(&input.chain), &input.block, &input.parent, &mut watch);
         println!("{}: {} frames", input.number(), watch.counts.frames - before);
     }
-    println!("{:?}", watch.counts);
+    println!("{}; {:?}", watch.summary(), watch.counts);
     assert!(watch.counts.known > 0);
     assert!(watch.faults.is_empty(), "{:#?}", watch.faults);
 }

@@ -99,6 +99,18 @@ impl Given {
 }
 
 impl Watch {
+    /// The numbers of analysed contracts and functions, for the manual.
+    pub(crate) fn summary(&self) -> String {
+        let functions = || self.contracts.values().flat_map(|contract| &contract.functions);
+        format!(
+            "{} contracts, {} functions, {} known, {} incomplete",
+            self.contracts.len(),
+            functions().count(),
+            functions().filter(|function| function.is_known()).count(),
+            functions().filter(|function| function.incomplete.is_some()).count(),
+        )
+    }
+
     /// Begins a call that may run code.
     fn enter(&mut self) {
         self.frames.push(None);
@@ -241,13 +253,20 @@ impl Watch {
         }
     }
 
-    /// Ends a call. A successful call must have had all accesses that are marked as `always`.
+    /// Ends a call. A successful call must have had all accesses that are marked as `always`,
+    /// and no write that the analysis expects to be reverted.
     fn leave(&mut self, is_ok: bool) {
         let Some(Some(frame)) = self.frames.pop() else { return };
         if !is_ok {
             return;
         }
         let function = frame.function();
+        for (pc, _) in &frame.touched {
+            let here = || function.accesses.iter().filter(|access| access.pc as usize == *pc);
+            if here().any(Access::is_write) && !here().any(Access::may_change) {
+                self.fault(|| format!("{}: the write at {pc:#x} was not reverted", frame.name()));
+            }
+        }
         for (access, slot) in function.accesses.iter().zip(&frame.slots) {
             let is_done = |(pc, key): &(usize, U256)| {
                 *pc == access.pc as usize && slot.is_none_or(|(slot, _)| slot == *key)
