@@ -81,6 +81,21 @@ pub fn conflicts(
     conflicts
 }
 
+/// The time of the transactions that wait because of `cause`, and the part after their first
+/// conflicting read.
+#[cfg(feature = "report")]
+pub(crate) fn waiting_time(
+    cause: &Cause,
+    traces: &[TransactionTrace],
+    timeline: &Timeline<'_>,
+) -> (Duration, Duration) {
+    let mut waiting = Waiting::default();
+    for (tx, need) in timeline.dependencies.iter().filter(|(_, need)| cause.explains(need)) {
+        waiting.add(tx, need, &traces[tx], timeline.times[tx]);
+    }
+    (waiting.time, waiting.time_after_read)
+}
+
 /// The causes that link the transactions of the critical path.
 fn critical_causes(timeline: &Timeline<'_>) -> BTreeSet<Cause> {
     let path = timeline.critical_path(Granularity::Transactions).transactions;
@@ -154,6 +169,17 @@ impl Cause {
             Self::Place(place) => need.place == *place,
             Self::Function(function) => need.at.function == Some(*function),
             Self::Contract(address) => need.place.account() == *address,
+        }
+    }
+
+    /// `slot`, `balance`, `account`, `function` or `contract`.
+    pub(crate) const fn kind(&self) -> &'static str {
+        match self {
+            Self::Place(Place::Balance(_)) => "balance",
+            Self::Place(Place::Account(_)) => "account",
+            Self::Place(Place::Slot(..)) => "slot",
+            Self::Function(_) => "function",
+            Self::Contract(_) => "contract",
         }
     }
 

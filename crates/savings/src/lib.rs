@@ -9,6 +9,7 @@
 //!   bound for any number of cores, and in-order schedules.
 //! - [`simulate`] models the engine's scheduler.
 //! - [`conflicts`] computes how much faster the block would be without a given dependency.
+//! - [`MainCauses`] ranks the causes of a block's dependencies, with the same result in every run.
 //! - [`timed_by_gas`] replaces times by gas, for results that are equal on every machine.
 
 mod analysis;
@@ -18,6 +19,7 @@ mod dependencies;
 mod deprecated;
 mod fees;
 mod gas;
+mod main_causes;
 mod names;
 mod record;
 #[cfg(feature = "report")]
@@ -33,6 +35,7 @@ pub use dependencies::{BalanceRule, Dependencies, Need, Place};
 pub use deprecated::{CORES_OF_CONFLICTS, Notion, speedup_at_worst, without};
 pub use fees::{FeePoint, Market, capacity, worst_case_speedup};
 pub use gas::timed_by_gas;
+pub use main_causes::MainCauses;
 pub use names::Names;
 pub use record::{BlockRecord, Measured, Sample, Variant, median_traces};
 pub use simulation::{Call, simulate};

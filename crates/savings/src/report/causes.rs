@@ -1,16 +1,18 @@
 //! The causes of dependencies, summed over all blocks.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{cmp::Ordering, collections::BTreeMap, time::Duration};
 
 use alloy_primitives::hex;
 use serde::Serialize;
 
-use super::{ms, ratio};
-use crate::{BlockAnalysis, CONFLICT_CORES, CORES, Cause, Names, Place, names::hex_of};
+use super::{gas_time, ms, ratio};
+use crate::{
+    BlockAnalysis, Cause, MainCauses, Names, Place, conflicts::waiting_time, names::hex_of,
+};
 
 /// A cause of dependencies, summed over the blocks in which it is among the most expensive ones or
-/// on the critical path. Speed-ups are relative to sequential execution of these blocks. Times are
-/// in milliseconds.
+/// on the critical path. Speed-ups are relative to sequential execution of these blocks, and assume that
+/// time is proportional to gas. So the same blocks always give the same rows. Times are in milliseconds.
 #[derive(Clone, Debug, Serialize)]
 pub struct CauseRow {
     /// `slot`, `balance`, `account` (nonce, code or existence), `function` or `contract`.
@@ -41,7 +43,8 @@ pub struct CauseRow {
     /// The part of [`ms`](Self::ms) after the first conflicting read.
     #[serde(flatten, serialize_with = "super::aliases::ms_after_read")]
     pub ms_after_read: f64,
-    /// Time that the in-order schedule on eight cores would save without this cause.
+    /// Time that the in-order schedule on eight cores would save without this cause: the
+    /// [saved gas](MainCauses::gain), at the average speed of all blocks.
     pub gained_ms: f64,
     /// Speed-up of the in-order schedule on eight cores.
     pub speedup: f64,
@@ -68,6 +71,7 @@ pub(super) struct Sum {
     pub(super) total: Duration,
     pub(super) makespan: Duration,
     pub(super) makespan_without: Duration,
+    pub(super) gain: Duration,
     pub(super) critical: Duration,
     pub(super) critical_without: Duration,
 }
@@ -75,34 +79,42 @@ pub(super) struct Sum {
 /// The rows of all blocks, grouped by kind, the most expensive cause first.
 pub(super) fn rows(analyses: &[BlockAnalysis<'_>], names: &Names) -> Vec<CauseRow> {
     let mut sums: BTreeMap<Cause, Sum> = BTreeMap::new();
-    let eight = CORES.iter().position(|cores| *cores == CONFLICT_CORES);
     for block in analyses {
-        let makespan =
-            eight.and_then(|at| block.cores.get(at)).map_or(Duration::ZERO, |it| it.in_order);
-        for conflict in &block.conflicts {
+        let traces = &block.record.traces;
+        let main = MainCauses::new(traces, block.record.beneficiary);
+        for conflict in &main.conflicts {
+            let (time, time_after_read) = waiting_time(&conflict.cause, traces, &block.timeline());
             let sum = sums.entry(conflict.cause).or_default();
             sum.blocks += 1;
             sum.transactions += conflict.transactions;
             sum.gas += conflict.gas;
             sum.gas_after_read += conflict.gas_after_read;
-            sum.time += conflict.time;
-            sum.time_after_read += conflict.time_after_read;
-            sum.total += block.total();
-            sum.makespan += makespan;
+            sum.time += time;
+            sum.time_after_read += time_after_read;
+            sum.total += main.total;
+            sum.makespan += main.makespan;
             sum.makespan_without += conflict.makespan;
-            sum.critical += block.critical.length;
+            sum.gain += main.gain(conflict);
+            sum.critical += main.critical_path;
             sum.critical_without += conflict.critical_path;
         }
     }
-    sorted(sums.iter().map(|(cause, sum)| row(cause, sum, names)).collect())
+    let traces = analyses.iter().flat_map(|block| &block.record.traces);
+    let gas = gas_time(traces.map(|trace| trace.gas_used).sum());
+    let time_per_gas = ratio(ms(analyses.iter().map(BlockAnalysis::total).sum()), ms(gas));
+    let mut rows = sorted(sums.iter().map(|(cause, sum)| row(cause, sum, names)).collect());
+    rows.iter_mut().for_each(|row| row.gained_ms *= time_per_gas);
+    rows
+}
+
+/// The order of [`MainCauses::conflicts`], for rows.
+pub(super) fn by_cost(one: &CauseRow, other: &CauseRow) -> Ordering {
+    other.gained_ms.total_cmp(&one.gained_ms).then(other.transactions.cmp(&one.transactions))
 }
 
 /// Groups the rows by kind, the most expensive cause first, and keeps [`MAX_ROWS`] of each kind.
 pub(super) fn sorted(mut rows: Vec<CauseRow>) -> Vec<CauseRow> {
-    let by_gain = |one: &CauseRow, other: &CauseRow| {
-        one.kind.cmp(other.kind).then(other.gained_ms.total_cmp(&one.gained_ms))
-    };
-    rows.sort_by(by_gain);
+    rows.sort_by(|one, other| one.kind.cmp(other.kind).then(by_cost(one, other)));
     let mut kept = 0;
     let mut kind = "";
     rows.retain(|row| {
@@ -111,17 +123,6 @@ pub(super) fn sorted(mut rows: Vec<CauseRow>) -> Vec<CauseRow> {
         kept <= MAX_ROWS
     });
     rows
-}
-
-/// The [kind](CauseRow::kind) of a cause.
-pub(super) const fn kind(cause: &Cause) -> &'static str {
-    match cause {
-        Cause::Place(Place::Balance(_)) => "balance",
-        Cause::Place(Place::Account(_)) => "account",
-        Cause::Place(Place::Slot(..)) => "slot",
-        Cause::Function(_) => "function",
-        Cause::Contract(_) => "contract",
-    }
 }
 
 pub(super) fn row(cause: &Cause, sum: &Sum, names: &Names) -> CauseRow {
@@ -140,7 +141,7 @@ pub(super) fn row(cause: &Cause, sum: &Sum, names: &Names) -> CauseRow {
     };
     let speedup = |time| ratio(ms(sum.total), ms(time));
     CauseRow {
-        kind: kind(cause),
+        kind: cause.kind(),
         address: address.to_string(),
         slot,
         selector,
@@ -152,8 +153,7 @@ pub(super) fn row(cause: &Cause, sum: &Sum, names: &Names) -> CauseRow {
         gas_after_read: sum.gas_after_read,
         ms: ms(sum.time),
         ms_after_read: ms(sum.time_after_read),
-        // The in-order schedule can become longer when a dependency disappears.
-        gained_ms: ms(sum.makespan.saturating_sub(sum.makespan_without)),
+        gained_ms: ms(sum.gain),
         speedup: speedup(sum.makespan),
         speedup_without: speedup(sum.makespan_without),
         bound: speedup(sum.critical),

@@ -140,7 +140,7 @@ fn steps(block: &BlockAnalysis<'_>, names: &Names) -> Vec<Step> {
         let call = &block.record.calls[*tx];
         let trace = &block.record.traces[*tx];
         let needs = block.dependencies.needs(*tx).iter();
-        let first = needs.filter(|need| Some(need.on) == before).min_by_key(|need| need.at.time);
+        let first = needs.filter(|need| Some(need.on) == before).min_by_key(|need| need.at.gas);
         Step {
             transaction: trace.index,
             call: match call.to {

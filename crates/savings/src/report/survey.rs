@@ -83,7 +83,7 @@ impl Ranking {
         all.sort_by_key(|(cause, gained)| (std::cmp::Reverse(*gained), *cause));
         let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
         let is_first = |cause: &Cause| {
-            let count = counts.entry(causes::kind(cause)).or_default();
+            let count = counts.entry(cause.kind()).or_default();
             *count += 1;
             *count <= CAUSES
         };
@@ -153,6 +153,8 @@ impl SurveyReport {
         sum.total += gas_time(block.gas);
         sum.makespan += gas_time(block.makespan());
         sum.makespan_without += gas_time(conflict.makespan_without);
+        // The in-order schedule can become longer when a dependency disappears.
+        sum.gain = sum.makespan.saturating_sub(sum.makespan_without);
         sum.critical += gas_time(block.critical);
         sum.critical_without += gas_time(conflict.critical_without);
     }

@@ -122,6 +122,22 @@ fn totals_are_sums_over_the_blocks() {
 }
 
 #[test]
+fn the_causes_do_not_depend_on_measured_times() {
+    let causes = |record: &BlockRecord| -> Vec<_> {
+        let rows = report(std::slice::from_ref(record), &settings()).conflicts.into_iter();
+        rows.map(|row| (row.name, row.transactions, row.speedup_without.to_bits())).collect()
+    };
+    let mut record = record(Workload::SwapsHot, 40);
+    let expected = causes(&record);
+    assert!(expected.len() > 3, "{expected:?}");
+    // A thread loses its core during one transaction.
+    for slow in [0, 17, 39] {
+        record.traces[slow].took += Duration::from_millis(50);
+        assert_eq!(causes(&record), expected);
+    }
+}
+
+#[test]
 fn the_page_needs_no_external_resources() {
     let report = report(&[record(Workload::Mixed, 120)], &settings());
     let page = report.to_html().unwrap();

@@ -211,25 +211,16 @@ pub(super) fn conflicts(rows: &[CauseRow], unit: Unit) -> Result<Markup, PlotErr
     let of_kinds = |kinds: &'static [&'static str]| {
         let mut rows: Vec<&CauseRow> =
             rows.iter().filter(|row| kinds.contains(&row.kind)).collect();
-        rows.sort_by(|one, other| other.gained_ms.total_cmp(&one.gained_ms));
+        rows.sort_by(|one, other| crate::report::causes::by_cost(one, other));
         rows.truncate(LISTED);
         rows
     };
     let places = of_kinds(&["slot", "balance", "account"]);
     let functions = of_kinds(&["function"]);
-    let (map, quantity) = match unit {
-        Unit::Time => {
-            (plots::heat_map(rows, |row| row.ms, |row| format!("{:.2} ms", row.ms))?, "time")
-        }
-        Unit::Gas => (
-            plots::heat_map(rows, |row| row.gas as f64, |row| format!("{} gas", megagas(row.gas)))?,
-            "gas",
-        ),
-    };
-    let see = format!(
-        "Each cell is a storage slot. The darker the cell, the more {quantity} is spent in transactions that \
-         depend on changes of this slot. A dark cell shows where a change of the contract helps most."
-    );
+    let map =
+        plots::heat_map(rows, |row| row.gas as f64, |row| format!("{} gas", megagas(row.gas)))?;
+    let see = "Each cell is a storage slot. The darker the cell, the more gas is spent in transactions that \
+         depend on changes of this slot. A dark cell shows where a change of the contract helps most.";
     Ok(html! {
         section {
             h2 { "What limits the speed-up" }
@@ -239,7 +230,7 @@ pub(super) fn conflicts(rows: &[CauseRow], unit: Unit) -> Result<Markup, PlotErr
                 @for row in places.iter().take(DESCRIBED).filter(|row| row.gained_ms > 0.0) {
                     p { (description(row)) }
                 }
-                @if let Some(map) = map { (figure(&map, &see, &[])) }
+                @if let Some(map) = map { (figure(&map, see, &[])) }
                 h3 { "By part of the state" }
                 (causes(&places, unit))
                 @if !functions.is_empty() {
@@ -251,7 +242,7 @@ pub(super) fn conflicts(rows: &[CauseRow], unit: Unit) -> Result<Markup, PlotErr
                      their gas" @if unit == Unit::Time { " and time" } ". “After the read” is the part after the first conflicting read. The part \
                      before it does not depend on other transactions, so it can run earlier. Each row covers the blocks in which its \
                      cause is among the most expensive ones or on the critical path. The speed-ups are those of the \
-                     in-order schedule on " (CONFLICT_CORES) " cores for these blocks."
+                     in-order schedule on " (CONFLICT_CORES) " cores for these blocks, if time is proportional to gas."
                 }
             }
         }
