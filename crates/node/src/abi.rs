@@ -1,107 +1,128 @@
-//! Describes calls, events and errors with the names from contracts' ABIs.
+//! Describes calls, events, errors and slots with the names from a project's artefacts.
 
-use std::{collections::BTreeMap, fmt::Write as _, fs, io, path::Path};
+mod artefact;
+mod table;
 
-use alloy_dyn_abi::{DynSolValue, EventExt as _, JsonAbiExt as _};
-use alloy_json_abi::{Error, Event, Function, JsonAbi, Param};
-use alloy_primitives::{B256, Bytes, hex};
-use serde::Deserialize;
-use serde_json::{Value, json};
-use warpline_analysis::bytecode::{Names, Signature};
+use std::{
+    fs, io,
+    path::{Path, PathBuf},
+};
+
+use alloy_json_abi::Function;
+use alloy_primitives::{B256, Bytes, U256};
+use warpline_analysis::{
+    bytecode::Names,
+    layout::{Layout, Preimages},
+};
 use warpline_limits::{FileLimit, without_bom};
-use warpline_primitives::signatures;
+
+use artefact::{Artefact, Code};
+use table::Table;
 
 /// Folders below this depth are not read.
 const MAX_DEPTH: usize = 8;
-/// Longer texts are cut.
-const MAX_TEXT: usize = 4_000;
-/// Longer data is not decoded. Its parts can overlap, so that a text would be much longer than the data.
-const MAX_DATA: usize = 32 << 10;
 
-/// Names of contracts, functions, events and errors. By default those that many contracts share.
+/// Names of contracts, functions, events, errors and variables. By default those that many
+/// contracts share.
 #[derive(Clone, Debug)]
 pub struct Abis {
-    functions: BTreeMap<[u8; 4], Function>,
-    errors: BTreeMap<[u8; 4], Error>,
-    /// Events with the same topic can differ in what is indexed.
-    events: BTreeMap<B256, Vec<Event>>,
+    common: Table,
+    /// The items of all artefacts.
+    project: Table,
     contracts: Vec<Contract>,
+    /// For contracts without an artefact.
+    no_layout: Layout,
+    warnings: Vec<String>,
 }
 
 /// A contract of a project.
 #[derive(Clone, Debug)]
 struct Contract {
     name: String,
-    code: Vec<u8>,
-    /// The parts of the code that are known only after the deployment.
-    gaps: Vec<(usize, usize)>,
-}
-
-/// The code in an artefact of foundry or Hardhat.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct Code {
-    object: String,
-    immutable_references: BTreeMap<String, Vec<Gap>>,
-    link_references: BTreeMap<String, BTreeMap<String, Vec<Gap>>>,
-}
-
-#[derive(Clone, Copy, Debug, Deserialize)]
-struct Gap {
-    start: usize,
-    length: usize,
+    code: Code,
+    table: Table,
+    layout: Layout,
 }
 
 impl Default for Abis {
     fn default() -> Self {
-        let mut abis = Self {
-            functions: BTreeMap::new(),
-            errors: BTreeMap::new(),
-            events: BTreeMap::new(),
+        Self {
+            common: Table::common(),
+            project: Table::default(),
             contracts: Vec::new(),
-        };
-        let parse = |kind: &str, text: &str| JsonAbi::parse([&*format!("{kind} {text}")]);
-        for (kind, texts) in [
-            ("function", signatures::FUNCTIONS),
-            ("event", signatures::EVENTS),
-            ("error", signatures::ERRORS),
-        ] {
-            texts.iter().filter_map(|text| parse(kind, text).ok()).for_each(|abi| abis.add(abi));
+            no_layout: Layout::default(),
+            warnings: Vec::new(),
         }
-        abis
     }
 }
 
 impl Abis {
-    /// Adds the artefacts of foundry or Hardhat in a folder, such as `out` or `artifacts`.
+    /// Adds the artefacts of foundry or Hardhat in a folder, such as `out` or `artifacts`, with its
+    /// `build-info`. `path` can also be one artefact, or a file with the output of solc.
     ///
     /// # Errors
-    /// Fails if the folder cannot be read, or has a JSON file above 64 MiB.
-    /// Files without an ABI are ignored.
-    pub fn read(&mut self, folder: &Path) -> io::Result<()> {
-        let mut folders = vec![(folder.to_owned(), 0)];
-        while let Some((folder, depth)) = folders.pop() {
-            for entry in fs::read_dir(folder)? {
-                let path = entry?.path();
-                let name = path.file_stem().unwrap_or_default().to_string_lossy();
-                if path.is_dir() {
-                    // This folder has the compiler's input and output of the whole project.
-                    if depth < MAX_DEPTH && name != "build-info" {
-                        folders.push((path, depth + 1));
-                    }
-                } else if path.extension().is_some_and(|ending| ending == "json") {
-                    match FileLimit::CONTRACT.read(&path) {
-                        Ok(json) => self.add_artefact(&name, &without_bom(json)),
-                        Err(error) if error.kind() == io::ErrorKind::FileTooLarge => {
-                            let message = format!("{}: {error}", path.display());
-                            return Err(io::Error::new(error.kind(), message));
-                        }
-                        Err(error) => tracing::warn!(path = %path.display(), %error, "skipped"),
-                    }
+    /// Fails if `path` cannot be read, is a file without valid JSON, or has an artefact above
+    /// 64 MiB. Files without an ABI are ignored.
+    pub fn read(&mut self, path: &Path) -> io::Result<()> {
+        let name =
+            |path: &Path| path.file_stem().unwrap_or_default().to_string_lossy().into_owned();
+        if !path.is_dir() {
+            return self.add_json(&name(path), &without_bom(FileLimit::CONTRACT.read(path)?));
+        }
+        for path in json_files(path)? {
+            match FileLimit::CONTRACT.read(&path) {
+                // A folder may hold JSON files of any other kind.
+                Ok(json) => drop(self.add_json(&name(&path), &without_bom(json))),
+                Err(error)
+                    if error.kind() == io::ErrorKind::FileTooLarge && !is_build_info(&path) =>
+                {
+                    let message = format!("{}: {error}", path.display());
+                    return Err(io::Error::new(error.kind(), message));
                 }
+                Err(error) => self.warn(format!("{} is skipped: {error}", path.display())),
             }
         }
         Ok(())
+    }
+
+    /// Adds the contracts in the content of one file. An artefact of a single contract gets `name`.
+    ///
+    /// # Errors
+    /// Fails if `json` is not a JSON object.
+    pub fn add_json(&mut self, name: &str, json: &[u8]) -> io::Result<()> {
+        for Artefact { name, abi, code, layout } in artefact::read(name, json)? {
+            let layout = layout.unwrap_or_else(|error| {
+                self.warn(format!("the variables of {name} have no names: {error}"));
+                Layout::default()
+            });
+            if !code.bytes.is_empty() {
+                let mut table = Table::default();
+                table.add(abi.clone());
+                self.add_contract(Contract { name, code, table, layout });
+            }
+            self.project.add(abi);
+        }
+        Ok(())
+    }
+
+    /// Adds a contract. Its artefact and its entry in `build-info` become one.
+    fn add_contract(&mut self, new: Contract) {
+        let is_same = |it: &&mut Contract| it.name == new.name && it.code.bytes == new.code.bytes;
+        match self.contracts.iter_mut().find(is_same) {
+            Some(known) if known.layout.is_empty() => *known = new,
+            Some(_) => {}
+            None => self.contracts.push(new),
+        }
+    }
+
+    fn warn(&mut self, warning: String) {
+        tracing::warn!("{warning}");
+        self.warnings.push(warning);
+    }
+
+    /// The files and storage layouts that could not be read, each with the reason.
+    pub fn warnings(&self) -> &[String] {
+        &self.warnings
     }
 
     /// The number of contracts from artefacts.
@@ -109,187 +130,121 @@ impl Abis {
         self.contracts.len()
     }
 
-    fn add_artefact(&mut self, name: &str, json: &[u8]) {
-        let Ok(mut artefact) = serde_json::from_slice::<Value>(json) else { return };
-        let Ok(abi) = serde_json::from_value(artefact["abi"].take()) else { return };
-        self.add(abi);
-        // Hardhat writes the code as a text, and its gaps beside it.
-        let code = match &artefact["deployedBytecode"] {
-            Value::String(object) => json_object(object, &artefact),
-            code => code.clone(),
-        };
-        let Code { object, immutable_references, link_references } =
-            serde_json::from_value(code).unwrap_or_default();
-        let linked = link_references.into_values().flat_map(BTreeMap::into_values);
-        let gaps: Vec<_> = immutable_references.into_values().chain(linked).flatten().collect();
-        let gaps = gaps.iter().map(|gap| (gap.start, gap.start + gap.length)).collect();
-        // Names of libraries stand where their addresses will be.
-        let object = object.replace(|c: char| !c.is_ascii_hexdigit() && c != 'x', "0");
-        if let Ok(code) = hex::decode(&object)
-            && !code.is_empty()
-        {
-            self.contracts.push(Contract { name: name.to_owned(), code, gaps });
-        }
-    }
-
-    /// Adds the functions, events and errors of a contract. They replace others with the same selector.
-    fn add(&mut self, abi: JsonAbi) {
-        for function in abi.functions.into_values().flatten() {
-            self.functions.insert(function.selector().0, function);
-        }
-        for error in abi.errors.into_values().flatten() {
-            self.errors.insert(error.selector().0, error);
-        }
-        for event in abi.events.into_values().flatten() {
-            self.events.entry(event.selector()).or_default().insert(0, event);
-        }
+    /// The name and the code of each contract from artefacts.
+    pub fn codes(&self) -> impl Iterator<Item = (&str, &[u8])> {
+        self.contracts.iter().map(|contract| (&*contract.name, &*contract.code.bytes))
     }
 
     /// The signatures of all functions.
     pub fn functions(&self) -> impl Iterator<Item = String> {
-        self.functions.values().map(Function::signature)
-    }
-
-    /// The names of the functions and their arguments.
-    pub(crate) fn names(&self) -> Names {
-        let signature = |function: &Function| {
-            let inputs = function.inputs.iter();
-            let arguments = inputs.map(|it| (it.name.clone(), it.selector_type().into_owned()));
-            Signature { name: function.name.clone(), arguments: arguments.collect() }
-        };
-        let functions = self.functions.iter().map(|(selector, it)| (*selector, signature(it)));
-        Names { functions: functions.collect(), ..Names::default() }
+        let common = self.common.functions.iter();
+        let common = common.filter(|(selector, _)| !self.project.functions.contains_key(*selector));
+        common.chain(&self.project.functions).map(|(_, function)| Function::signature(function))
     }
 
     /// The name of the contract with this code.
     pub fn contract(&self, code: &[u8]) -> Option<&str> {
-        let found = self.contracts.iter().find(|contract| contract.has(code));
-        found.map(|contract| &*contract.name)
+        self.find(code).map(|contract| &*contract.name)
+    }
+
+    /// The names of functions and arguments for the contract with this code, and its storage
+    /// layout. The layout is empty if no artefact has it.
+    pub fn names(&self, code: &[u8]) -> (Names, &Layout) {
+        let contract = self.find(code);
+        let tables = [&self.project, &self.common].into_iter().chain(contract.map(|it| &it.table));
+        let mut names = Names::default();
+        // A later table replaces the names of an earlier one.
+        names.functions.extend(tables.flat_map(Table::signatures));
+        (names, contract.map_or(&self.no_layout, |contract| &contract.layout))
+    }
+
+    /// The layout that has a variable at `slot`, among those of the `codes` that use one account's
+    /// storage. Otherwise an empty layout.
+    pub fn layout(&self, codes: &[Bytes], slot: U256, preimages: &Preimages) -> &Layout {
+        let mut layouts = codes.iter().filter_map(|code| Some(&self.find(code)?.layout));
+        layouts.find(|layout| layout.has(slot, preimages)).unwrap_or(&self.no_layout)
+    }
+
+    /// The ABIs for an account that runs `codes`, in the order of their precedence. Its own names
+    /// come first. Standard names come before those of other contracts: `approve` has an amount in
+    /// an ERC-20, but the id of a token in an ERC-721.
+    pub(crate) fn tables(&self, codes: &[Bytes]) -> impl Iterator<Item = &Table> {
+        let own = codes.iter().filter_map(|code| Some(&self.find(code)?.table));
+        own.chain([&self.common, &self.project])
+    }
+
+    /// The contract with this code. Of several, one with a layout is preferred.
+    fn find(&self, code: &[u8]) -> Option<&Contract> {
+        let matching = self.contracts.iter().filter(|contract| contract.code.matches(code));
+        matching.min_by_key(|contract| contract.layout.is_empty())
     }
 
     /// Describes a call, such as `transfer(to: 0x…, amount: 5)`.
     pub fn call(&self, input: &[u8]) -> Option<String> {
-        let (selector, data) = split(input)?;
-        let function = self.functions.get(selector)?;
-        let values = function.abi_decode_input(data).ok()?;
-        Some(described(&function.name, &function.inputs, &values))
+        self.of_any(|table| table.call(input))
     }
 
     /// Describes the output of a call with this input.
     pub fn output(&self, input: &[u8], output: &[u8]) -> Option<String> {
-        use alloy_dyn_abi::FunctionExt as _;
-        let function = self.functions.get(input.first_chunk::<4>()?)?;
-        let output = Some(output).filter(|output| output.len() <= MAX_DATA)?;
-        let values = function.abi_decode_output(output).ok()?;
-        (!values.is_empty()).then(|| cut(values.iter().map(text).collect::<Vec<_>>().join(", ")))
+        self.of_any(|table| table.output(input, output))
     }
 
     /// Describes the output of a reverted call.
     pub fn error(&self, output: &[u8]) -> Option<String> {
-        let (selector, data) = split(output)?;
-        let error = self.errors.get(selector)?;
-        let values = error.abi_decode_input(data).ok()?;
-        match (&*error.name, &values[..]) {
-            ("Error", [DynSolValue::String(reason)]) => Some(cut(reason.clone())),
-            _ => Some(described(&error.name, &error.inputs, &values)),
-        }
+        self.of_any(|table| table.error(output))
     }
 
     /// Describes an event.
     pub fn event(&self, topics: &[B256], data: &Bytes) -> Option<String> {
-        let data = Some(data).filter(|data| data.len() <= MAX_DATA)?;
-        let decode = |event: &Event| {
-            let decoded = event.decode_log_parts(topics.iter().copied(), data).ok()?;
-            let (mut indexed, mut body) = (decoded.indexed.into_iter(), decoded.body.into_iter());
-            let next = |input: &alloy_json_abi::EventParam| {
-                if input.indexed { indexed.next() } else { body.next() }
-            };
-            let values: Vec<_> = event.inputs.iter().filter_map(next).collect();
-            let names = event.inputs.iter().map(|input| &*input.name);
-            Some(cut(listed(&event.name, names, &values)))
-        };
-        self.events.get(topics.first()?)?.iter().find_map(decode)
+        self.of_any(|table| table.event(topics, data))
+    }
+
+    fn of_any(&self, describe: impl Fn(&Table) -> Option<String>) -> Option<String> {
+        describe(&self.project).or_else(|| describe(&self.common))
     }
 }
 
-/// The parts of Hardhat's artefact in foundry's form.
-fn json_object(object: &str, artefact: &Value) -> Value {
-    let part = |name| artefact.get(name).filter(|it| it.is_object()).cloned();
-    json!({
-        "object": object,
-        "immutableReferences": part("immutableReferences").unwrap_or_else(|| json!({})),
-        "linkReferences": part("deployedLinkReferences").unwrap_or_else(|| json!({})),
-    })
-}
-
-impl Contract {
-    fn has(&self, code: &[u8]) -> bool {
-        if self.code.len() != code.len() {
-            return false;
-        }
-        let is_gap = |at: &usize| self.gaps.iter().any(|(start, end)| (start..end).contains(&at));
-        let mut differences = (0..code.len()).filter(|at| self.code[*at] != code[*at]);
-        differences.all(|at| is_gap(&at))
-    }
-}
-
-/// The selector and the data after it.
-fn split(input: &[u8]) -> Option<(&[u8; 4], &[u8])> {
-    input.split_first_chunk().filter(|(_, data)| data.len() <= MAX_DATA)
-}
-
-fn described(name: &str, inputs: &[Param], values: &[DynSolValue]) -> String {
-    cut(listed(name, inputs.iter().map(|input| &*input.name), values))
-}
-
-fn listed<'n>(name: &str, names: impl Iterator<Item = &'n str>, values: &[DynSolValue]) -> String {
-    let named = names.zip(values).map(|(name, value)| match name {
-        "" => text(value),
-        name => format!("{name}: {}", text(value)),
-    });
-    format!("{name}({})", named.collect::<Vec<_>>().join(", "))
-}
-
-fn text(value: &DynSolValue) -> String {
-    match value {
-        DynSolValue::Bool(value) => value.to_string(),
-        DynSolValue::Int(value, _) => value.to_string(),
-        DynSolValue::Uint(value, _) => value.to_string(),
-        DynSolValue::FixedBytes(word, size) => hex::encode_prefixed(&word[..*size]),
-        DynSolValue::Address(address) => address.to_string(),
-        DynSolValue::Function(function) => hex::encode_prefixed(function),
-        DynSolValue::Bytes(bytes) => hex::encode_prefixed(bytes),
-        DynSolValue::String(text) => format!("{text:?}"),
-        DynSolValue::Array(values) | DynSolValue::FixedArray(values) => {
-            format!("[{}]", values.iter().map(self::text).collect::<Vec<_>>().join(", "))
-        }
-        DynSolValue::Tuple(values) | DynSolValue::CustomStruct { tuple: values, .. } => {
-            format!("({})", values.iter().map(self::text).collect::<Vec<_>>().join(", "))
+/// The JSON files below a folder, in an order that is the same on every machine. Those of
+/// `build-info` come last, because they also have the contracts of earlier builds.
+fn json_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
+    let (mut files, mut folders) = (Vec::new(), vec![(folder.to_owned(), 0)]);
+    while let Some((folder, depth)) = folders.pop() {
+        for entry in fs::read_dir(folder)? {
+            let path = entry?.path();
+            if path.is_dir() {
+                folders.extend((depth < MAX_DEPTH).then_some((path, depth + 1)));
+            } else if path.extension().is_some_and(|ending| ending == "json") {
+                files.push(path);
+            }
         }
     }
+    files.sort_by_cached_key(|path| (is_build_info(path), path.clone()));
+    Ok(files)
 }
 
-fn cut(mut text: String) -> String {
-    if let Some((end, _)) = text.char_indices().nth(MAX_TEXT) {
-        let rest = text.len() - end;
-        text.truncate(end);
-        let _ = write!(text, "… ({rest} more)");
-    }
-    text
+/// Whether a file has the compiler's input and output for a whole project.
+fn is_build_info(file: &Path) -> bool {
+    file.parent().is_some_and(|folder| folder.ends_with("build-info"))
 }
 
 #[cfg(test)]
 mod tests {
-    use alloy_primitives::{Address, U256, keccak256};
+    use alloy_dyn_abi::{DynSolValue, JsonAbiExt as _};
+    use alloy_json_abi::Error;
+    use alloy_primitives::{Address, hex, keccak256};
+    use warpline_primitives::signatures;
 
     use super::*;
 
     #[test]
     fn known_calls_events_and_errors_are_described() {
         let abis = Abis::default();
-        assert_eq!(abis.functions.len(), signatures::FUNCTIONS.len());
-        assert_eq!(abis.errors.len(), signatures::ERRORS.len());
-        assert_eq!(abis.events.values().map(Vec::len).sum::<usize>(), signatures::EVENTS.len());
+        assert_eq!(abis.common.functions.len(), signatures::FUNCTIONS.len());
+        assert_eq!(abis.common.errors.len(), signatures::ERRORS.len());
+        assert_eq!(
+            abis.common.events.values().map(Vec::len).sum::<usize>(),
+            signatures::EVENTS.len()
+        );
         let (to, amount) = (Address::repeat_byte(1).into_word(), B256::from(U256::from(5)));
         let input = [&keccak256("transfer(address,uint256)")[..4], &to[..], &amount[..]].concat();
         let address = "0x0101010101010101010101010101010101010101";
@@ -315,9 +270,9 @@ mod tests {
         let foundry = br#"{"abi": [{"type": "function", "name": "f", "inputs": [], "outputs": [],
             "stateMutability": "view"}], "deployedBytecode": {"object": "0x6001000000ff",
             "immutableReferences": {"7": [{"start": 2, "length": 3}]}}}"#;
-        abis.add_artefact("Token", foundry);
-        abis.add_artefact("Other", br#"{"abi": [], "deployedBytecode": "0x60026003"}"#);
-        abis.add_artefact("cache", b"{}");
+        abis.add_json("Token", foundry).unwrap();
+        abis.add_json("Other", br#"{"abi": [], "deployedBytecode": "0x60026003"}"#).unwrap();
+        abis.add_json("cache", b"{}").unwrap();
         assert_eq!(abis.contract(&hex!("6001aabbccff")), Some("Token"));
         assert_eq!(abis.contract(&hex!("6001aabbccfe")), None);
         assert_eq!(abis.contract(&hex!("60026003")), Some("Other"));

@@ -1,5 +1,7 @@
 //! Describes which storage the functions of a contract access. The page of a development node shows it.
 
+use std::collections::BTreeSet;
+
 use alloy_primitives::{Address, Bytes, FixedBytes};
 use serde::Serialize;
 use warpline_analysis::bytecode::{Contract, Entry, Function, Relation};
@@ -34,17 +36,19 @@ fn explain(call: &Call, (address,): (Address,)) -> Result<ContractExplanation, R
     let state = call.view().state();
     let account = state.account(address)?.filter(|account| account.has_code());
     let code = account.map_or(Ok(Bytes::new()), |account| state.code(account.code_hash))?;
-    let (contract, names) = (Contract::analyze(&code), call.context().abis.names());
+    let (contract, (names, layout)) = (Contract::analyze(&code), call.context().abis.names(&code));
+    let words = names.with_layout(layout);
     let explain = |function: &Function| {
         let touches = contract.touches(function);
-        let changing = touches.iter().map(|touch| names.action(function, touch));
+        let changing = touches.iter().map(|touch| words.action(function, touch));
         let constants = contract.constants(function);
-        let constant = constants.iter().map(|slot| format!("reads {}", names.slot(function, slot)));
+        let constant = constants.iter().map(|slot| format!("reads {}", words.slot(function, slot)));
         let is_open = function.incomplete.is_some() || function.delegates();
         let unknown = is_open.then(|| "may access other slots".to_owned());
         let mut accesses: Vec<_> = changing.chain(constant).chain(unknown).collect();
         // Different paths can lead to the same description.
-        accesses.dedup();
+        let mut seen = BTreeSet::new();
+        accesses.retain(|it| seen.insert(it.clone()));
         FunctionExplanation {
             selector: match function.entry {
                 Entry::Selector(selector) => Some(selector.into()),

@@ -2,21 +2,22 @@
 //! node shows the answers.
 
 use std::{
-    cmp::Reverse,
     collections::BTreeSet,
     time::{Duration, Instant},
 };
 
 use alloy_dyn_abi::{DynSolType, DynSolValue};
 use alloy_eips::BlockId;
-use alloy_primitives::{Address, B256, Bytes, keccak256};
+use alloy_primitives::{Address, B256, Bytes, U256, b256, hex, keccak256};
 use alloy_rpc_types_eth::TransactionRequest;
 use serde::{Deserialize, Serialize};
-use warpline_calls::{CallEnd, CallError, CallOptions, Called};
-use warpline_engine::{ActivityLog, ExecuteOptions, Function, Strategy};
-use warpline_primitives::StateSource as _;
+use warpline_calls::{
+    CallEnd, CallError, CallOptions, Called, InspectOptions, SlotKeys, slot_keys,
+};
+use warpline_engine::{ActivityLog, Engine, ExecuteOptions, Function, Strategy};
+use warpline_primitives::{RecoveredBlock, StateSource as _};
 use warpline_savings::{
-    BalanceRule, Cause, Conflict, Dependencies, Names, Place, Timeline, conflicts,
+    BalanceRule, CONFLICT_CORES, Cause, Conflict, Dependencies, MainCauses, Names, Place,
 };
 
 use super::{
@@ -25,11 +26,10 @@ use super::{
     calls,
     context::Call,
     execution::{CallContext, Parent, block_with_parent},
+    transactions::find_for_trace,
 };
 use crate::{ChainState, fork::Expected};
 
-/// The number of cores that the speed-ups assume. With two cores, most conflicts would cost nothing.
-const CORES: usize = 8;
 /// Conflicts in an answer, at most.
 const MAX_CONFLICTS: usize = 5;
 /// Runs per strategy. The answer has the median time.
@@ -38,9 +38,15 @@ const ROUNDS: usize = 3;
 const GAS_FOR_NAME: u64 = 100_000;
 /// Maximum length of a contract's name, in characters.
 const MAX_NAME: usize = 40;
+/// The slot of a proxy with the address of its implementation (ERC-1967).
+const IMPLEMENTATION: B256 =
+    b256!("360894a13ba1a3210667c828492db98dca3e2076cc3735a920a3ca505d382bbc");
+/// The code of a minimal proxy before the address of its implementation (ERC-1167).
+const CLONE: [u8; 10] = hex!("363d3d373d3d3d363d73");
 
 pub(super) fn register(methods: &mut Registry) {
     methods.heavy("warpline_explainBlock", explain).heavy("warpline_describe", describe);
+    methods.heavy("warpline_explainTransaction", explain_transaction);
 }
 
 /// How a block runs in parallel. Times are in milliseconds.
@@ -131,25 +137,12 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
         is_wasted: !it.counts,
     });
 
-    let times: Vec<_> = traces.iter().map(|trace| trace.took).collect();
     let beneficiary = block.header.beneficiary;
     let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
-    let timeline = Timeline::new(&times, &dependencies);
-    let total: Duration = times.iter().sum();
-    let speedup = |makespan: Duration| match makespan.is_zero() {
-        true => 1.0,
-        false => (100.0 * total.as_secs_f64() / makespan.as_secs_f64()).round() / 100.0,
-    };
-    let makespan = timeline.in_order(CORES).makespan;
-    let mut found = conflicts(&traces, &timeline, CORES);
-    found.retain(|conflict| matches!(conflict.cause, Cause::Place(_)));
-    found.sort_by_key(|conflict| (conflict.makespan, Reverse(conflict.time)));
-    // Removing any other conflict saves less than 2 %.
-    let is_relevant = |it: &Conflict| it.makespan.as_secs_f64() < 0.98 * makespan.as_secs_f64();
-    let relevant = found.iter().take_while(|conflict| is_relevant(conflict)).count();
-    found.truncate(relevant.clamp(1, MAX_CONFLICTS));
-
-    let mut names = Known::new(call, state.clone());
+    let main = MainCauses::new(&traces, beneficiary);
+    let keys = keys_of(call, &engine, &block, &state)?;
+    let mut names = Known::new(call, state.clone(), SlotKeys::merged(keys));
+    let conflicts = reasons(&main, &dependencies, &mut names)?;
     let mut waits = Vec::new();
     for transaction in 0..dependencies.len() {
         if let Some(need) = dependencies.needs(transaction).last() {
@@ -159,9 +152,53 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
             waits.push(Wait { transaction, on: need.on, place, function });
         }
     }
+    Ok(Explanation {
+        number: block.header.number,
+        threads: engine.threads(),
+        sequential_ms: ms(sequential),
+        parallel_ms: ms(parallel),
+        executions: executions.collect(),
+        waits,
+        cores: CONFLICT_CORES,
+        speedup: speedup(&main, main.makespan),
+        conflicts,
+    })
+}
+
+/// Executes a block again, to learn how each transaction computes its slots.
+fn keys_of(
+    call: &Call,
+    engine: &Engine,
+    block: &RecoveredBlock,
+    state: &ChainState,
+) -> Result<Vec<SlotKeys>, RpcError> {
+    let options =
+        InspectOptions { deadline: Some(call.deadline.at()), ..InspectOptions::default() };
+    crate::rollup::on_its_vm!(|engine, block| slot_keys(engine, block, state, options))
+        .map_err(|error| RpcError::of_call(CallError::Execution(error), call.deadline))
+}
+
+/// The speed-up of a schedule of this length, rounded to two digits.
+fn speedup(main: &MainCauses, makespan: Duration) -> f64 {
+    match makespan.is_zero() {
+        true => 1.0,
+        false => (100.0 * main.total.as_secs_f64() / makespan.as_secs_f64()).round() / 100.0,
+    }
+}
+
+/// The main cause of a block's dependencies, and the others whose removal would make it faster.
+fn reasons(
+    main: &MainCauses,
+    dependencies: &Dependencies,
+    names: &mut Known<'_>,
+) -> Result<Vec<Reason>, RpcError> {
     let mut reasons = Vec::new();
-    for Conflict { cause, transactions, makespan, .. } in found {
+    for conflict @ &Conflict { cause, transactions, makespan, .. } in &main.conflicts {
         let Cause::Place(place) = cause else { continue };
+        if reasons.len() == MAX_CONFLICTS || (!reasons.is_empty() && main.gain(conflict).is_zero())
+        {
+            break;
+        }
         let readers = dependencies.iter().filter(|(_, need)| need.place == place);
         let readers: BTreeSet<_> = readers.filter_map(|(_, need)| need.at.function).collect();
         let functions =
@@ -171,43 +208,72 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
             address: place.account(),
             functions,
             transactions,
-            speedup_without: speedup(makespan),
+            speedup_without: speedup(main, makespan),
         });
     }
-    Ok(Explanation {
-        number: block.header.number,
-        threads: engine.threads(),
-        sequential_ms: ms(sequential),
-        parallel_ms: ms(parallel),
-        executions: executions.collect(),
-        waits,
-        cores: CORES,
-        speedup: speedup(makespan),
-        conflicts: reasons,
-    })
+    Ok(reasons)
 }
 
-/// Finds the names of contracts.
+/// The variables that a transaction has changed.
+#[derive(Debug, Serialize)]
+struct Changes {
+    storage: Vec<Change>,
+}
+
+/// A changed variable. Packed variables have the same slot.
+#[derive(Debug, Serialize)]
+struct Change {
+    address: Address,
+    slot: B256,
+    name: String,
+    before: String,
+    after: String,
+}
+
+/// Executes a transaction again, and names the variables that it changes.
+fn explain_transaction(call: &Call, (hash,): (B256,)) -> Result<Changes, RpcError> {
+    let view = call.view();
+    let (block, index) = find_for_trace(&view, hash)?.ok_or(RpcError::UnknownTransaction(hash))?;
+    let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
+    let state = state.expecting(|| Expected::block(&block, engine.vm().spec()));
+    let keys = keys_of(call, &engine, &block, &state)?;
+    let keys = keys.into_iter().nth(index).unwrap_or_default();
+    let mut storage = Vec::new();
+    for (&(address, slot), values) in &keys.changes {
+        let layout = call.context().abis.layout(keys.codes_of(address), slot, &keys.preimages);
+        storage.extend(layout.changes(slot, *values, &keys.preimages).into_iter().map(|it| {
+            Change { address, slot: slot.into(), name: it.name, before: it.before, after: it.after }
+        }));
+    }
+    Ok(Changes { storage })
+}
+
+/// Finds the names of contracts and slots.
 struct Known<'c> {
     call: &'c Call,
     names: Names,
     state: ChainState,
+    keys: SlotKeys,
     asked: BTreeSet<Address>,
 }
 
 impl<'c> Known<'c> {
-    fn new(call: &'c Call, state: ChainState) -> Self {
+    fn new(call: &'c Call, state: ChainState, keys: SlotKeys) -> Self {
         let abis = &call.context().abis;
         let mut names = Names::default();
         abis.functions().for_each(|signature| names.name_function(&signature));
-        Self { call, names, state, asked: BTreeSet::new() }
+        Self { call, names, state, keys, asked: BTreeSet::new() }
     }
 
     fn learn(&mut self, address: Address) -> Result<(), RpcError> {
         if !self.asked.insert(address) {
             return Ok(());
         }
-        if let Some(name) = name_of(self.call, &self.state, address)? {
+        // The state before the block lacks the contracts that the block creates.
+        let codes = self.keys.codes_of(address);
+        let own = codes.iter().find_map(|code| self.call.context().abis.contract(code));
+        let name = name_of(self.call, &self.state, address)?;
+        if let Some(name) = name.or_else(|| own.map(str::to_owned)) {
             self.names.name_contract(address, name);
         }
         Ok(())
@@ -215,6 +281,11 @@ impl<'c> Known<'c> {
 
     fn place(&mut self, place: Place) -> Result<String, RpcError> {
         self.learn(place.account())?;
+        if let Place::Slot(address, slot) = place {
+            let (codes, preimages) = (self.keys.codes_of(address), &self.keys.preimages);
+            let layout = self.call.context().abis.layout(codes, slot, preimages);
+            self.names.name_slot(address, slot, layout.name(slot, preimages));
+        }
         Ok(self.names.place(place))
     }
 
@@ -249,13 +320,31 @@ fn name_of(call: &Call, state: &ChainState, address: Address) -> Result<Option<S
     Ok((!name.trim().is_empty()).then_some(name))
 }
 
-/// An item that `warpline_describe` puts into words.
+/// The code of an account, and that of its implementation if it is a proxy.
+fn codes_of(state: &ChainState, address: Address) -> Result<Vec<Bytes>, RpcError> {
+    let code_of = |address| -> Result<Option<Bytes>, RpcError> {
+        let account = state.account(address)?.filter(|account| account.has_code());
+        Ok(account.map(|account| state.code(account.code_hash)).transpose()?)
+    };
+    let Some(code) = code_of(address)? else { return Ok(Vec::new()) };
+    let implementation = match code.strip_prefix(&CLONE).and_then(<[u8]>::first_chunk::<20>) {
+        Some(target) => code_of(Address::from(*target))?,
+        None if code.windows(32).any(|bytes| bytes == IMPLEMENTATION.as_slice()) => {
+            let word = state.storage(address, U256::from_be_bytes(IMPLEMENTATION.0))?;
+            code_of(Address::from_word(word.into()))?
+        }
+        None => None,
+    };
+    Ok([code].into_iter().chain(implementation).collect())
+}
+
+/// An item that `warpline_describe` puts into words. `address` is the contract that it belongs to.
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase", untagged)]
 enum Item {
-    Event { topics: Vec<B256>, data: Bytes },
-    Error { error: Bytes },
-    Call { input: Bytes, output: Option<Bytes> },
+    Event { topics: Vec<B256>, data: Bytes, address: Option<Address> },
+    Error { error: Bytes, address: Option<Address> },
+    Call { input: Bytes, output: Option<Bytes>, address: Option<Address> },
     Contract { address: Address },
 }
 
@@ -268,17 +357,25 @@ fn describe(
     let view = call.view();
     let contract = |item: &Item| match item {
         Item::Contract { address } => Some(*address),
-        _ => None,
+        Item::Event { address, .. } | Item::Error { address, .. } | Item::Call { address, .. } => {
+            // Without artefacts the code changes no name, and a forked chain would have to fetch it.
+            address.filter(|_| abis.contracts() > 0)
+        }
     };
     view.read_accounts(items.iter().filter_map(contract));
     let state = view.state();
     let describe = |item| {
         call.deadline.check()?;
+        let owner = contract(&item).filter(|_| !matches!(item, Item::Contract { .. }));
+        let codes = owner.map_or(Ok(Vec::new()), |it| codes_of(&state, it))?;
+        let mut tables = abis.tables(&codes);
         Ok(match item {
-            Item::Event { topics, data } => abis.event(&topics, &data),
-            Item::Error { error } => abis.error(&error),
-            Item::Call { input, output: None } => abis.call(&input),
-            Item::Call { input, output: Some(output) } => abis.output(&input, &output),
+            Item::Event { topics, data, .. } => tables.find_map(|it| it.event(&topics, &data)),
+            Item::Error { error, .. } => tables.find_map(|it| it.error(&error)),
+            Item::Call { input, output: None, .. } => tables.find_map(|it| it.call(&input)),
+            Item::Call { input, output: Some(output), .. } => {
+                tables.find_map(|it| it.output(&input, &output))
+            }
             Item::Contract { address } => name_of(call, &state, address)?,
         })
     };

@@ -61,7 +61,7 @@ function addressLink(address, isFull = false) {
   if (!address) return element("span", { class: "faint" }, "new contract");
   const name = names.get(address.toLowerCase());
   const text = isFull ? address : (name ?? short(address));
-  return element("a", { href: `#/address/${address}`, class: "mono", title: address }, text);
+  return element("a", { href: `#/address/${address}`, class: isFull ? "mono" : "mono name", title: address }, text);
 }
 const transactionLink = (hash, isFull = false) =>
   element("a", { href: `#/tx/${hash}`, class: "mono", title: hash }, isFull ? hash : short(hash));
@@ -113,7 +113,7 @@ function verdict({ threads, sequentialMs, parallelMs, waits, conflicts, cores, s
   return [
     `${waits.length} of ${count} transactions waited for an earlier one, mostly because of `,
     element("b", {}, worst?.place ?? waits[0].place), `. ${times}`,
-    worst && worst.speedupWithout > speedup * 1.02 &&
+    worst && worst.speedupWithout > speedup * 1.05 &&
       ` On ${cores} cores, the block could run ${speedup.toFixed(1)} times as fast as on one; without this conflict, ${worst.speedupWithout.toFixed(1)} times.`,
   ];
 }
@@ -128,8 +128,9 @@ function execution(explained, count) {
       explained.executions.some((it) => it.isWasted) && [element("i", { class: "wasted" }), "in vain, because it had read an old value"]),
     causes.length > 0 && table(["Conflict", "Read by", "#Transactions", `#Without it`],
       causes.map((it) => [
-        element("a", { href: `#/address/${it.address}` }, it.place), it.functions.join(", ") || "payments",
-          number(it.transactions), `${it.speedupWithout.toFixed(1)}x on ${explained.cores} cores`,
+        element("div", { class: "wrap" }, element("a", { href: `#/address/${it.address}` }, it.place)),
+        element("div", { class: "wrap" }, it.functions.join(", ") || "payments"),
+        number(it.transactions), `${it.speedupWithout.toFixed(1)}x on ${explained.cores} cores`,
       ])));
 }
 
@@ -148,9 +149,9 @@ async function transactions(block, explained) {
     const hasFailed = receipts[index].status === "0x0";
     const what = calls[index]?.replace(/\(.*/s, "") ?? (it.input === "0x" ? "payment" : it.to ? it.input.slice(0, 10) : "creation");
     return [
-      String(index), transactionLink(it.hash), [what, hasFailed && element("span", { class: "bad" }, " failed")],
+      String(index), transactionLink(it.hash), [element("span", { class: "name", title: what }, what), hasFailed && element("div", { class: "bad" }, "failed")],
       addressLink(it.from), addressLink(it.to), number(receipts[index].gasUsed),
-      wait ? `for ${wait.on}: ${wait.place}` : element("span", { class: "faint" }, "–"),
+      wait ? element("div", { class: "wrap" }, `for ${wait.on}: ${wait.place}`) : element("span", { class: "faint" }, "–"),
     ];
   });
   const more = block.transactions.length - all.length;
@@ -207,9 +208,9 @@ async function home() {
   return [
     element("div", { class: "strip" }, strip),
     element("div", { class: "columns" },
-      element("div", {}, title, explained && block.transactions.length > 0 && execution(explained, block.transactions.length),
-        await transactions(block, explained)),
+      element("div", {}, title, explained && block.transactions.length > 0 && execution(explained, block.transactions.length)),
       element("div", {}, await development())),
+    await transactions(block, explained),
   ];
 }
 
@@ -259,7 +260,7 @@ async function development() {
       element("button", { click: run("evm_mine") }, "Make a block"),
       element("button", { click: later(3600) }, "+ 1 hour"), element("button", { click: later(86400) }, "+ 1 day"),
       element("button", { click: act }, snapshot === null ? "Take a snapshot" : RETURN))),
-    element("section", {}, element("h2", {}, "Accounts"),
+    element("section", { class: "accounts" }, element("h2", {}, "Accounts"),
       table(["Address", "#Balance"], balances.map((wei, index) => [addressLink(accounts[index]), ether(wei).replace(/(\.\d{4})\d+/, "$1")]))),
   ];
 }
@@ -273,7 +274,10 @@ async function callTree(root) {
   })(root);
   const listed = all.slice(0, 500);
   await learn(listed.map((it) => it.to));
-  const items = listed.flatMap((it) => [{ input: it.input }, it.error ? { error: it.output ?? "0x" } : { input: it.input, output: it.output ?? "0x" }]);
+  const items = listed.flatMap((it) => [
+    { address: it.to, input: it.input },
+    { address: it.to, ...(it.error ? { error: it.output ?? "0x" } : { input: it.input, output: it.output ?? "0x" }) },
+  ]);
   const words = await ask("warpline_describe", items);
   const place = new Map(listed.map((frame, index) => [frame, index]));
   const branch = (frame) => {
@@ -290,18 +294,23 @@ async function callTree(root) {
   return element("ul", { class: "tree" }, branch(root));
 }
 
-/** The balances, nonces and slots that a transaction changed. */
-function changes({ pre, post }) {
+/** The value of a variable: a number with separators, or shortened if it is long. */
+function stored(value) {
+  const text = /^-?\d{1,27}$/.test(value) ? BigInt(value).toLocaleString("en") : short(value);
+  return element("span", { title: value }, text);
+}
+
+/** The balances, nonces and variables that a transaction changed. */
+function changes({ pre, post }, storage) {
   const rows = Object.entries(post).flatMap(([address, after]) => {
     const before = pre[address] ?? {};
     const one = (what, from, to) => [addressLink(address), what, from, to];
-    const slots = new Set([...Object.keys(before.storage ?? {}), ...Object.keys(after.storage ?? {})]);
-    const value = (word) => (word === undefined ? "0" : BigInt(word) < 10n ** 24n ? BigInt(word).toLocaleString("en") : short(word));
+    const variables = storage.filter((it) => it.address.toLowerCase() === address.toLowerCase());
     return [
       after.balance && one("balance", ether(before.balance ?? 0), ether(after.balance)),
       after.nonce && one("nonce", String(before.nonce ?? 0), String(after.nonce)),
       after.code && one("code", "", `${(after.code.length - 2) / 2} bytes`),
-      ...[...slots].map((slot) => one(`slot ${value(slot)}`, value(before.storage?.[slot]), value(after.storage?.[slot]))),
+      ...variables.map((it) => one(element("div", { class: "wrap", title: it.slot }, it.name), stored(it.before), stored(it.after))),
     ].filter(Boolean);
   });
   return table(["Account", "Value", "#Before", "#After"], rows);
@@ -309,15 +318,16 @@ function changes({ pre, post }) {
 
 async function transactionPage(hash) {
   const tracer = (name, tracerConfig) => ["debug_traceTransaction", hash, { tracer: name, tracerConfig }];
-  const [transaction, receipt, root, diff] = await askAll([
+  const [transaction, receipt, root, diff, explained] = await askAll([
     ["eth_getTransactionByHash", hash], ["eth_getTransactionReceipt", hash],
-    tracer("callTracer"), tracer("prestateTracer", { diffMode: true }),
+    tracer("callTracer"), tracer("prestateTracer", { diffMode: true }), ["warpline_explainTransaction", hash],
   ], true);
   if (!transaction) throw new RpcError("There is no such transaction.");
   const events = receipt?.logs ?? [];
   await learn([transaction.from, transaction.to, ...events.map((it) => it.address), ...Object.keys(diff?.post ?? {})]);
   const words = await ask("warpline_describe", [
-    { input: transaction.input }, { error: root?.output ?? "0x" }, ...events.map(({ topics, data }) => ({ topics, data })),
+    { address: transaction.to, input: transaction.input }, { address: transaction.to, error: root?.output ?? "0x" },
+    ...events.map(({ address, topics, data }) => ({ address, topics, data })),
   ]);
   const [call, reason] = words;
   const status = !receipt ? element("b", {}, "waits for a block")
@@ -337,7 +347,8 @@ async function transactionPage(hash) {
     root && element("section", {}, element("h2", {}, "Calls"), await callTree(root)),
     events.length > 0 && element("section", {}, element("h2", {}, "Events"), table(["Contract", "Event"], events.map((it, index) =>
       [addressLink(it.address), element("span", { class: "mono" }, words[index + 2] ?? [...it.topics, it.data].join(" "))]))),
-    diff && element("section", {}, element("h2", {}, "Changes"), changes(diff)),
+    diff && element("section", {}, element("h2", {}, "Changes"), changes(diff, explained?.storage ?? []),
+      !explained && element("p", { class: "bad" }, "The node could not list the changes of storage.")),
   ];
 }
 
@@ -351,6 +362,9 @@ const CONFLICTS = {
 /** Accesses of a function that are listed. */
 const MAX_ACCESSES = 6;
 
+/** Shows the parts of a text between backticks as code. */
+const quoted = (text) => text.split("`").map((part, index) => (index % 2 ? element("span", { class: "mono" }, part) : part));
+
 function functionTable({ proxy, functions }) {
   const order = Object.keys(CONFLICTS);
   functions.sort((one, other) => order.indexOf(one.conflict) - order.indexOf(other.conflict));
@@ -359,7 +373,7 @@ function functionTable({ proxy, functions }) {
     return [
       [element("div", { class: "mono" }, name), selector !== name && element("div", { class: "mono faint" }, selector)],
       element("span", { class: CONFLICTS[conflict][0] }, CONFLICTS[conflict][1]),
-      [accesses.slice(0, MAX_ACCESSES).map((it) => element("div", { class: "wrap" }, it)), more > 0 && element("div", { class: "faint" }, `and ${more} more`)],
+      [accesses.slice(0, MAX_ACCESSES).map((it) => element("div", { class: "wrap" }, quoted(it))), more > 0 && element("div", { class: "faint" }, `and ${more} more`)],
     ];
   });
   return element("section", {}, element("h2", {}, "Functions"), proxy && element("p", {}, `This is a proxy: ${proxy}.`),
@@ -388,7 +402,7 @@ async function addressPage(address) {
       ])),
     analysis?.functions.length > 0 && functionTable(analysis),
     element("section", {}, element("h2", {}, "Last transactions"),
-      rows.length > 0 ? table(["Block", "Hash", "Call", "From", "To", "#Value"], rows) : element("p", { class: "faint" }, "None.")),
+      rows.length > 0 ? table(["Block", "Hash", "Call", "From", "To", "#Value"], rows) : element("p", { class: "faint" }, found ? "None." : "The search has not ended. Reload the page.")),
   ];
 }
 
@@ -427,7 +441,7 @@ async function follow() {
   const label = document.getElementById("head");
   try {
     const [head, chain] = await askAll([["eth_getBlockByNumber", "latest", false], ["eth_chainId"]]);
-    label.textContent = `Chain ${number(chain)} · block ${number(head.number)}`;
+    label.textContent = `Chain ${BigInt(chain)} · block ${number(head.number)}`;
     // After a reset, an address can have another contract.
     if (Number(head.number) < Number(last.number)) names.clear();
     if (head.hash !== last.hash && !location.hash.split("/")[1]) await show();
