@@ -23,6 +23,8 @@ pub(crate) enum AnalyzeCommand {
 const CONTRACT_EXAMPLES: &str = "Examples:
   warpline analyze contract Token.json                    an artefact of solc or foundry
   warpline analyze contract code.hex --abi Token.json     names from another file
+  warpline analyze contract code.hex --abi artifacts      names from a project of Hardhat
+  warpline analyze contract solc.json --contract Token    one contract of solc's output
   warpline analyze contract code.hex --dot graph.dot      the control flow, for Graphviz
   warpline analyze contract 0xC02a...6Cc2 --rpc http://127.0.0.1:8545
                                                           a deployed contract
@@ -51,8 +53,11 @@ pub(crate) struct ContractArgs {
     /// A header for the request to the node, such as `X-Api-Key: VALUE`. Can be repeated.
     #[arg(long, value_name = "HEADER", requires = "rpc")]
     rpc_header: Vec<String>,
+    /// The contract to analyse, if the file is the output of solc or a `build-info` file.
+    #[arg(long, value_name = "NAME")]
+    contract: Option<String>,
     /// Read names of functions from this JSON ABI or artefact, and names of variables from its
-    /// storage layout.
+    /// storage layout. In a folder such as `out` or `artifacts`, the contract is found by its code.
     #[arg(long, value_name = "FILE")]
     abi: Option<PathBuf>,
     /// Write the control flow to a Graphviz file.

@@ -8,7 +8,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use indicatif::{ProgressBar, ProgressStyle};
+use warpline_calls::{InspectOptions, SlotKeys, slot_keys};
 use warpline_engine::{Engine, EngineConfig, Ethereum};
+use warpline_node::abi::Abis;
 use warpline_savings::{
     BlockAnalysis, BlockRecord, CorePrice, Market, Names, Variant,
     report::{Report, Settings, WholeBlocks, WholeTimes},
@@ -40,6 +42,7 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
     }
     let mut session = Session::new(&args.threads, args.repeat, true)?;
     session.without.clone_from(&args.without);
+    session.take_names(names::read(&args.abi)?)?;
     let prices = Prices::new(&args.price)?;
     let files = Files::create(&args.out, None)?;
     session.heading()?;
@@ -81,6 +84,7 @@ fn survey(folder: &Path, args: &ReportArgs) -> anyhow::Result<u8> {
             "--without, --threads and --workload need files with blocks, not the answers of a survey"
         );
     }
+    anyhow::ensure!(args.abi.is_empty(), "--abi needs files with blocks: a survey has no code");
     let page = Planned::new(&args.out)?;
     let report = warpline_survey::report(folder)?;
     if report.blocks() == 0 {
@@ -149,6 +153,7 @@ struct Session {
     validator: Validator,
     whole: Vec<WholeTimes>,
     names: Names,
+    abis: Abis,
     /// Numbers of the blocks to leave out.
     without: Vec<u64>,
     /// Numbers of the blocks that were left out.
@@ -185,12 +190,20 @@ impl Session {
             progress,
             records: Vec::new(),
             names: Names::default(),
+            abis: Abis::default(),
             without: Vec::new(),
             left_out: Vec::new(),
             failed: 0,
             unusable: 0,
             is_companion: false,
         })
+    }
+
+    /// Uses the names of the user's artefacts.
+    fn take_names(&mut self, abis: Abis) -> std::io::Result<()> {
+        abis.functions().for_each(|signature| self.names.name_function(&signature));
+        self.abis = abis;
+        self.abis.warnings().iter().try_for_each(|warning| self.print(Styled(FAINT, warning)))
     }
 
     fn print(&self, line: impl std::fmt::Display) -> std::io::Result<()> {
@@ -251,7 +264,7 @@ impl Session {
                 Err(error) => return self.fail(&input.origin, &*error),
             }
         }
-        self.take(record, &subject)
+        self.take(&engines[0], record, &subject)
     }
 
     /// Generates and measures a block.
@@ -281,13 +294,14 @@ impl Session {
             block: &generated.block,
             state: &generated.state,
         };
-        self.take(record::record(&engines, &subject, &output, self.repeat), &subject)
+        self.take(&engines[0], record::record(&engines, &subject, &output, self.repeat), &subject)
     }
 
-    fn take<S: warpline_primitives::StateSource, T>(
+    fn take<V: Family, S: warpline_primitives::StateSource>(
         &mut self,
+        engine: &Engine<V>,
         record: Result<BlockRecord, record::RecordError<S::Error>>,
-        subject: &Subject<'_, S, T>,
+        subject: &Subject<'_, S, V::Transaction>,
     ) -> anyhow::Result<()>
     where
         S::Error: std::error::Error + 'static,
@@ -296,7 +310,10 @@ impl Session {
             Ok(record) => record,
             Err(error) => return self.fail(&subject.source, &error),
         };
-        names::add(&mut self.names, &record, subject.state);
+        match slot_keys(engine, subject.block, subject.state, InspectOptions::default()) {
+            Ok(keys) => names::add(&mut self.names, &self.abis, &record, &SlotKeys::merged(keys)),
+            Err(error) => return self.fail(&subject.source, &error),
+        }
         let ms = |duration: std::time::Duration| duration.as_secs_f64() * 1e3;
         let sequential = ms(record.sequential.took);
         let mut line = format!(

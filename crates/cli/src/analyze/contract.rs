@@ -8,7 +8,10 @@ mod report;
 mod rpc;
 mod text;
 
-use warpline_analysis::bytecode::{Contract, Names};
+use warpline_analysis::{
+    bytecode::{Contract, Names, Wording},
+    layout::Layout,
+};
 
 use super::ContractArgs;
 use crate::{SUCCESS, json::Target, output::Planned, table::Printer};
@@ -19,20 +22,28 @@ struct Subject {
     source: String,
     contract: Contract,
     names: Names,
+    layout: Layout,
+}
+
+impl Subject {
+    const fn words(&self) -> Wording<'_> {
+        self.names.with_layout(&self.layout)
+    }
 }
 
 /// Runs the command and returns the exit status.
 pub(super) fn run(args: &ContractArgs) -> anyhow::Result<u8> {
     let given = input::read(args)?;
-    let names = match &args.abi {
-        Some(path) => names::read(path)?,
-        None => given.names,
-    };
+    let mut source = given.names;
+    if let Some(path) = &args.abi {
+        source.extend(names::read(path, &given.code)?);
+    }
     let target = Target::open(args.json.as_deref())?;
     let subject = Subject {
         source: given.source,
         contract: Contract::analyze(&given.code),
-        names: names::with_common(names),
+        names: names::with_common(source.names),
+        layout: source.layout,
     };
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
     text::print(&printer, &subject)?;

@@ -1,28 +1,61 @@
-//! Names of Warpline's own contracts in reports, recognised by their code.
+//! Names of contracts, functions and slots in reports. Contracts are recognised by their code.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, path::PathBuf};
 
-use alloy_primitives::{Address, U256};
-use warpline_primitives::StateSource;
-use warpline_savings::{BlockRecord, Names};
+use alloy_primitives::{Address, U256, keccak256};
+use anyhow::{Context as _, ensure};
+use serde_json::{Value, json};
+use warpline_analysis::layout::Layout;
+use warpline_calls::SlotKeys;
+use warpline_node::abi::Abis;
+use warpline_savings::{BalanceRule, BlockRecord, Dependencies, Names, Place};
 use warpline_workloads::artifact::Artifact;
 
-/// Adds the names of known contracts that the block accessed, and of their functions and variables.
-pub(super) fn add<S: StateSource>(names: &mut Names, record: &BlockRecord, state: &S) {
-    let met = record.traces.iter().flat_map(|trace| &trace.slots).map(|slot| slot.address);
-    for address in met.collect::<BTreeSet<Address>>() {
-        let Ok(Some(account)) = state.account(address) else { continue };
-        let known = Artifact::all().find(|artifact| artifact.code_hash == account.code_hash);
-        let Some(artifact) = known else { continue };
-        let place = address.to_string();
-        names.name_contract(address, format!("{} {}…", artifact.contract, &place[..6]));
-        for signature in artifact.signatures() {
+/// Reads the artefacts that `--abi` names.
+pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Abis> {
+    let mut abis = Abis::default();
+    for path in paths {
+        abis.read(path).with_context(|| format!("--abi: cannot read {}", path.display()))?;
+    }
+    ensure!(
+        paths.is_empty() || abis.contracts() > 0,
+        "--abi: no artefacts there. Compile the project first, or name another folder"
+    );
+    Ok(abis)
+}
+
+/// Adds the names of the known contracts that a block ran, and of the slots that its transactions
+/// waited for. The user's artefacts come before those of Warpline's own workloads.
+pub(super) fn add(names: &mut Names, abis: &Abis, record: &BlockRecord, keys: &SlotKeys) {
+    let dependencies =
+        Dependencies::new(&record.traces, record.beneficiary, BalanceRule::CreditsCommute);
+    let places: BTreeSet<Place> = dependencies.iter().map(|(_, need)| need.place).collect();
+    for (&address, codes) in &keys.codes {
+        let given = codes.iter().find_map(|code| abis.contract(code));
+        let own = codes.first().filter(|_| given.is_none()).map(keccak256);
+        let own = own.and_then(|hash| Artifact::all().find(|it| it.code_hash == hash));
+        if let Some(name) = given.or(own.map(|artifact| &*artifact.contract)) {
+            names.name_contract(address, format!("{name} {}…", &address.to_string()[..6]));
+        }
+        for signature in own.iter().flat_map(|artifact| artifact.signatures()) {
             names.name_function(&signature);
         }
-        // Small variables share slots.
-        for in_slot in artifact.storage_layout.chunk_by(|one, other| one.slot == other.slot) {
-            let labels: Vec<_> = in_slot.iter().map(|variable| variable.label.as_str()).collect();
-            names.name_slot(address, U256::from(in_slot[0].slot), labels.join("/"));
+        let own = own.map(layout_of);
+        for slot in slots_of(&places, address) {
+            let layout = own.as_ref().unwrap_or_else(|| abis.layout(codes, slot, &keys.preimages));
+            names.name_slot(address, slot, layout.name(slot, &keys.preimages));
         }
     }
+}
+
+fn slots_of(places: &BTreeSet<Place>, address: Address) -> impl Iterator<Item = U256> {
+    let places = places.range(Place::Slot(address, U256::ZERO)..=Place::Slot(address, U256::MAX));
+    places.filter_map(|place| if let Place::Slot(_, slot) = place { Some(*slot) } else { None })
+}
+
+fn layout_of(artifact: &Artifact) -> Layout {
+    let variables = artifact.storage_layout.iter().map(
+        |it| json!({ "label": it.label, "slot": it.slot, "offset": it.offset, "type": it.kind }),
+    );
+    Layout::from_json(&variables.collect::<Value>()).unwrap_or_default()
 }

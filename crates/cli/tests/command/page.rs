@@ -13,6 +13,8 @@ use serde_json::{Value, json};
 
 use crate::dev::{ALICE, BOB, Dev};
 
+mod names;
+
 /// The time to start, and to show a change.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
 

@@ -26,7 +26,7 @@ pub(super) fn graph(subject: &Subject) -> String {
         }
         for segment in &function.segments {
             let (Opener::Access(pc) | Opener::Call(pc)) = segment.opener else { continue };
-            let words = describe_opener(&subject.names, function, segment);
+            let words = describe_opener(subject, function, segment);
             openers.entry(pc).or_default().insert(words);
         }
     }

@@ -3,30 +3,75 @@
 use std::{collections::BTreeMap, path::Path};
 
 use alloy_json_abi::Function;
-use alloy_primitives::U256;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use serde::Deserialize as _;
 use serde_json::Value;
-use warpline_analysis::bytecode::{Names, Signature, Variable};
+use warpline_analysis::{
+    bytecode::{Names, Signature},
+    layout::{Layout, printable},
+};
 use warpline_limits::FileLimit;
+use warpline_node::abi::Abis;
 use warpline_primitives::signatures;
 
-/// Reads the names in a file.
-pub(super) fn read(path: &Path) -> anyhow::Result<Names> {
-    let name = || path.display().to_string();
-    let text =
-        FileLimit::CONTRACT.read_text(path).with_context(|| format!("cannot read {}", name()))?;
-    let json: Value =
-        serde_json::from_str(&text).with_context(|| format!("{} is not valid JSON", name()))?;
-    let names = of_artefact(&json).with_context(name)?;
-    if names == Names::default() {
-        bail!("{}: neither an ABI nor a storage layout", name());
-    }
-    Ok(names)
+/// The names from a contract's source code.
+#[derive(Default, PartialEq)]
+pub(super) struct SourceNames {
+    pub(super) names: Names,
+    pub(super) layout: Layout,
 }
 
-/// The names in an ABI or an artefact. Empty if there are none.
-pub(super) fn of_artefact(json: &Value) -> anyhow::Result<Names> {
+impl SourceNames {
+    /// Adds names, which take precedence.
+    pub(super) fn extend(&mut self, other: Self) {
+        self.names.functions.extend(other.names.functions);
+        if !other.layout.is_empty() {
+            self.layout = other.layout;
+        }
+    }
+}
+
+/// Reads the names for `code` from a file or a folder.
+pub(super) fn read(path: &Path, code: &[u8]) -> anyhow::Result<SourceNames> {
+    let name = || path.display().to_string();
+    if !path.is_dir() {
+        let text = FileLimit::CONTRACT.read_text(path);
+        let text = text.with_context(|| format!("cannot read {}", name()))?;
+        let json: Value =
+            serde_json::from_str(&text).with_context(|| format!("{} is not valid JSON", name()))?;
+        if !has_many_contracts(&json) {
+            let names = of_artefact(&json).with_context(name)?;
+            if names == SourceNames::default() {
+                bail!("{}: neither an ABI nor a storage layout", name());
+            }
+            return Ok(names);
+        }
+    }
+    let mut abis = Abis::default();
+    abis.read(path).with_context(|| format!("cannot read {}", name()))?;
+    of_project(&abis, code).with_context(name)
+}
+
+/// Whether a file is the output of solc, or a `build-info` file.
+pub(super) fn has_many_contracts(json: &Value) -> bool {
+    json["contracts"].is_object() || json["output"]["contracts"].is_object()
+}
+
+/// The names of the contract with this code.
+pub(super) fn of_project(abis: &Abis, code: &[u8]) -> anyhow::Result<SourceNames> {
+    ensure!(
+        abis.contract(code).is_some(),
+        "no contract there has this code. Compile the project again, or name one artefact"
+    );
+    let (names, layout) = abis.names(code);
+    if let Some(warning) = abis.warnings().first().filter(|_| layout.is_empty()) {
+        bail!("{warning}");
+    }
+    Ok(SourceNames { names, layout: layout.clone() })
+}
+
+/// The names in an ABI, a storage layout or an artefact. Empty if there are none.
+pub(super) fn of_artefact(json: &Value) -> anyhow::Result<SourceNames> {
     let mut names = Names::default();
     let abi = json.as_array().or_else(|| json.get("abi").and_then(Value::as_array));
     for item in abi.into_iter().flatten() {
@@ -36,14 +81,13 @@ pub(super) fn of_artefact(json: &Value) -> anyhow::Result<Names> {
             names.functions.insert(function.selector().0, signature(function));
         }
     }
-    let layout = json.get("storageLayout");
-    // solc nests the list in an object, together with the types.
-    let list = layout.and_then(|it| it.as_array().or_else(|| it.get("storage")?.as_array()));
-    let types = layout.and_then(|it| it.get("types"));
-    for item in list.into_iter().flatten() {
-        names.variables.push(variable(item, types).context("a variable of the storage layout")?);
-    }
-    Ok(names)
+    let layout = match &json["storageLayout"] {
+        Value::Null if json["storage"].is_null() => Layout::default(),
+        // `forge inspect` prints the layout alone.
+        Value::Null => Layout::from_json(json)?,
+        layout => Layout::from_json(layout)?,
+    };
+    Ok(SourceNames { names, layout })
 }
 
 /// The functions that many contracts share, and those in `given`, which take precedence.
@@ -59,49 +103,5 @@ pub(super) fn with_common(given: Names) -> Names {
 fn signature(function: Function) -> Signature {
     let inputs = function.inputs.into_iter();
     let arguments = inputs.map(|input| (input.name.clone(), input.selector_type().into_owned()));
-    Signature { name: function.name, arguments: arguments.collect() }
-}
-
-fn variable(item: &Value, types: Option<&Value>) -> anyhow::Result<Variable> {
-    let kind = text(item, "type")?;
-    let described = types.and_then(|types| types.get(kind));
-    let bytes = match described.and_then(|it| it.get("numberOfBytes")) {
-        Some(bytes) => u32::try_from(number(bytes)?).unwrap_or(u32::MAX),
-        None => bytes_of(kind),
-    };
-    let offset = item.get("offset").map_or(Ok(U256::ZERO), number)?;
-    Ok(Variable {
-        label: text(item, "label")?.to_owned(),
-        slot: number(item.get("slot").context("no `slot`")?)?,
-        offset: u32::try_from(offset).context("an `offset` beyond the slot")?,
-        bytes,
-    })
-}
-
-/// Size of an elementary type in bytes; 32 for an unknown type.
-fn bytes_of(kind: &str) -> u32 {
-    let bits = |prefix| kind.strip_prefix(prefix).and_then(|bits: &str| bits.parse::<u32>().ok());
-    match kind {
-        "bool" => 1,
-        "address" | "address payable" => 20,
-        _ => match (bits("uint").or_else(|| bits("int")), bits("bytes")) {
-            (Some(bits), _) => bits / 8,
-            (_, Some(bytes)) => bytes,
-            _ if kind.starts_with("contract ") => 20,
-            _ => 32,
-        },
-    }
-}
-
-fn text<'v>(item: &'v Value, member: &str) -> anyhow::Result<&'v str> {
-    item.get(member).and_then(Value::as_str).with_context(|| format!("no `{member}`"))
-}
-
-/// A number, written as a JSON number or a string.
-fn number(value: &Value) -> anyhow::Result<U256> {
-    match value {
-        Value::Number(number) => Ok(U256::from(number.as_u64().context("not a natural number")?)),
-        Value::String(digits) => digits.parse().context("not a number"),
-        _ => bail!("not a number"),
-    }
+    Signature { name: printable(&function.name), arguments: arguments.collect() }
 }

@@ -70,7 +70,8 @@ struct AccessReport {
 /// The value of a write.
 #[derive(Debug, Serialize)]
 struct ValueReport {
-    /// `constant`, `value`, `increment`, `field`, `field-increment`, `derived` or `unknown`.
+    /// `constant`, `value`, `increment`, `field`, `field-increment`, `derived`, `reverted` or
+    /// `unknown`.
     kind: &'static str,
     /// The value, or the added amount.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -175,7 +176,7 @@ fn function(subject: &Subject, function: &Function) -> FunctionReport {
         calls: function.calls.iter().map(call).collect(),
         creates: function.creates,
         self_destructs: function.self_destructs,
-        conflicts: touches.iter().map(|it| subject.names.touch(function, it)).collect(),
+        conflicts: touches.iter().map(|it| subject.words().touch(function, it)).collect(),
         segments: function
             .segments
             .iter()
@@ -211,6 +212,7 @@ fn written(value: &WriteValue) -> ValueReport {
             let by = increment.by.to_string();
             ("field-increment", Some(by), Some(bits), Some(increment))
         }
+        WriteValue::Reverted => ("reverted", None, None, None),
         WriteValue::Derived => ("derived", None, None, None),
         _ => ("unknown", None, None, None),
     };

@@ -2,9 +2,7 @@
 
 use std::io;
 
-use warpline_analysis::bytecode::{
-    Call, CallInput, Entry, Function, Names, Opener, Relation, Segment,
-};
+use warpline_analysis::bytecode::{Call, CallInput, Entry, Function, Opener, Relation, Segment};
 
 use super::Subject;
 use crate::table::{FAINT, GOOD, Printer, STRONG, Styled, counted};
@@ -55,7 +53,7 @@ fn print_function(printer: &Printer, subject: &Subject, function: &Function) -> 
     let touches = contract.touches(function);
     for touch in &touches {
         let rarely = if touch.always { "" } else { "on some paths " };
-        printer.line(format_args!("  {rarely}{}", names.touch(function, touch)))?;
+        printer.line(format_args!("  {rarely}{}", subject.words().touch(function, touch)))?;
     }
     if let Some(line) = constants(subject, function) {
         printer.line(format_args!("  {}", Styled(FAINT, line)))?;
@@ -63,7 +61,7 @@ fn print_function(printer: &Printer, subject: &Subject, function: &Function) -> 
     // Different paths can lead to the same description.
     let mut calls = Vec::new();
     for call in &function.calls {
-        let text = describe_call(names, function, call);
+        let text = describe_call(subject, function, call);
         if !calls.contains(&text) {
             printer.line(format_args!("  {text}"))?;
             calls.push(text);
@@ -76,7 +74,7 @@ fn print_function(printer: &Printer, subject: &Subject, function: &Function) -> 
         printer.line("  may destroy the contract")?;
     }
     print_relations(printer, subject, function)?;
-    print_segments(printer, names, function)
+    print_segments(printer, subject, function)
 }
 
 /// Explains what the analysis does not know about a function.
@@ -101,7 +99,7 @@ pub(super) fn unknowns(function: &Function) -> Vec<String> {
 /// The slots that the function reads and no function writes.
 fn constants(subject: &Subject, function: &Function) -> Option<String> {
     let slots = subject.contract.constants(function);
-    let names: Vec<_> = slots.iter().map(|slot| subject.names.slot(function, slot)).collect();
+    let names: Vec<_> = slots.iter().map(|slot| subject.words().slot(function, slot)).collect();
     (!names.is_empty()).then(|| format!("reads {}, which no function writes", listed(&names)))
 }
 
@@ -112,17 +110,18 @@ fn listed(names: &[String]) -> String {
     if rest == 0 { text } else { format!("{text} and {rest} more") }
 }
 
-fn describe_call(names: &Names, function: &Function, call: &Call) -> String {
-    let target = names.template(function, &call.target);
+fn describe_call(subject: &Subject, function: &Function, call: &Call) -> String {
+    let target = subject.words().template(function, &call.target);
     let selector = |selector: &Option<[u8; 4]>| {
-        selector.map_or_else(|| "?".to_owned(), |it| names.entry(Entry::Selector(it)))
+        selector.map_or_else(|| "?".to_owned(), |it| subject.names.entry(Entry::Selector(it)))
     };
     let input = match &call.input {
         CallInput::Forwarded => "with its own call data".to_owned(),
         CallInput::Unknown { selector: it } => format!("{}, with ?", selector(it)),
         CallInput::Words { length: 0, .. } => "without data".to_owned(),
         CallInput::Words { selector: it, words, .. } => {
-            let words: Vec<_> = words.iter().map(|word| names.template(function, word)).collect();
+            let words: Vec<_> =
+                words.iter().map(|word| subject.words().template(function, word)).collect();
             format!(
                 "{}, with {}",
                 selector(it),
@@ -133,7 +132,7 @@ fn describe_call(names: &Names, function: &Function, call: &Call) -> String {
     let rarely = if call.always { "" } else { "on some paths " };
     let pays = match call.value.as_constant() {
         Some(value) if value.is_zero() => String::new(),
-        _ => format!(", paying {}", names.template(function, &call.value)),
+        _ => format!(", paying {}", subject.words().template(function, &call.value)),
     };
     format!("{rarely}{}s {target}: {input}{pays}", call.kind.name())
 }
@@ -167,7 +166,7 @@ fn is_named(function: &Function) -> bool {
     matches!(function.entry, Entry::Selector(_)) || function.does_anything()
 }
 
-fn print_segments(printer: &Printer, names: &Names, function: &Function) -> io::Result<()> {
+fn print_segments(printer: &Printer, subject: &Subject, function: &Function) -> io::Result<()> {
     let (met, own): (Vec<_>, Vec<_>) =
         function.segments.iter().partition(|segment| matches!(segment.opener, Opener::Join(_)));
     if own.len() < 2 {
@@ -175,7 +174,7 @@ fn print_segments(printer: &Printer, names: &Names, function: &Function) -> io::
     }
     printer.line(format_args!("  {} segments", function.segments.len()))?;
     for segment in own.iter().take(MAX_SEGMENTS) {
-        let opener = describe_opener(names, function, segment);
+        let opener = describe_opener(subject, function, segment);
         printer.line(Styled(FAINT, format!("    {:>6} gas  {opener}", segment.gas)))?;
     }
     let rest: Vec<_> = own.iter().skip(MAX_SEGMENTS).chain(&met).collect();
@@ -188,14 +187,16 @@ fn print_segments(printer: &Printer, names: &Names, function: &Function) -> io::
 }
 
 /// Explains where a segment starts.
-pub(super) fn describe_opener(names: &Names, function: &Function, segment: &Segment) -> String {
+pub(super) fn describe_opener(subject: &Subject, function: &Function, segment: &Segment) -> String {
     match segment.opener {
         Opener::Entry => "from the start".to_owned(),
         Opener::Access(pc) => {
             let access = function.accesses.iter().find(|access| access.pc == pc);
             let what = access
                 .map_or("the access", |it| if it.is_write() { "the write" } else { "the read" });
-            let slot = access.map(|access| names.slot(function, &access.slot)).unwrap_or_default();
+            let slot = access
+                .map(|access| subject.words().slot(function, &access.slot))
+                .unwrap_or_default();
             format!("from {what} of {slot} at {pc:#x}")
         }
         Opener::Call(pc) => format!("from the call at {pc:#x}"),
