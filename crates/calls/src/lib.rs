@@ -46,10 +46,10 @@ pub use call::{
 };
 pub use deprecated::*;
 pub use inspect::{
-    BadTracer, FlatTrace, HeldTrace, InspectOptions, Inspected, InspectedBlock, StateBefore,
-    TraceError, TraceMemory, TracedTransaction, TracerOutput, inspect_block, inspect_block_of,
-    trace_block, trace_block_of, trace_block_with, trace_call, trace_call_within,
-    trace_call_within_of, trace_transaction, trace_transaction_of,
+    BadTracer, FlatTrace, HeldTrace, InspectOptions, Inspected, InspectedBlock, SlotKeys,
+    StateBefore, TraceError, TraceMemory, TracedTransaction, TracerOutput, inspect_block,
+    inspect_block_of, slot_keys, trace_block, trace_block_of, trace_block_with, trace_call,
+    trace_call_within, trace_call_within_of, trace_transaction, trace_transaction_of,
 };
 pub use rules::TransactionRules;
 pub use simulate::{

@@ -255,6 +255,10 @@ pub(crate) struct ReportArgs {
     /// File for the page. Figures are written to files beside it.
     #[arg(short, long, value_name = "FILE", default_value = "report.html")]
     pub(crate) out: PathBuf,
+    /// Take the names of contracts, functions and variables from the artefacts in this folder, such as
+    /// `out` or `artifacts`, or from a file of solc. Can be given several times.
+    #[arg(long, value_name = "PATH")]
+    pub(crate) abi: Vec<PathBuf>,
     /// Leave out the blocks with these numbers. One long block can dominate all totals.
     #[arg(long, value_name = "NUMBER,...", value_delimiter = ',')]
     pub(crate) without: Vec<u64>,

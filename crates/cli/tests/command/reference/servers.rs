@@ -123,17 +123,18 @@ fn the_development_node_keeps_its_interface() {
     let counter = format!("0x{}", "c0".repeat(20));
     // The code adds one to slot 7, so two calls conflict.
     dev.call("anvil_setCode", json!([counter, "0x60075460010160075500"]));
-    for sender in [ALICE, BOB] {
+    let [hash, _] = [ALICE, BOB].map(|sender| {
         dev.call(
             "eth_sendTransaction",
             json!([{ "from": sender, "to": counter, "gas": "0x20000" }]),
-        );
-    }
+        )
+    });
     dev.call("evm_mine", json!([]));
     let mut interface = Interface::default();
     for (method, params) in [
         ("warpline_explainBlock", json!(["latest"])),
         ("warpline_explainContract", json!([counter])),
+        ("warpline_explainTransaction", json!([hash])),
         ("anvil_nodeInfo", json!([])),
         ("hardhat_metadata", json!([])),
     ] {
