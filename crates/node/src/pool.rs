@@ -174,6 +174,8 @@ impl Pool {
             return Err(PoolError::Closed(Arc::clone(reason)));
         }
         if self.hashes.contains_key(transaction.hash()) {
+            // A client that repeats a transaction learns why no block takes it.
+            self.check_policy(&self.senders[&transaction.sender()].account, &transaction)?;
             return Err(PoolError::AlreadyKnown);
         }
         let (address, nonce) = (transaction.sender(), transaction.nonce());

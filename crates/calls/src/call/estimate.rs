@@ -135,7 +135,16 @@ impl Search<'_> {
         if !has_lists && has_fixed_gas && self.is_payment()? {
             return Ok(GasEstimate::Enough(PAYMENT));
         }
-        let mut high = self.highest()?.min(gas_cap).min(request.gas.unwrap_or(u64::MAX));
+        let highest = match self.highest() {
+            // For anvil, a sender with exactly the value lacks only gas.
+            Err(CallError::Refused(CallRefusal::FundsForTransfer))
+                if self.balance()? == self.tx.value =>
+            {
+                0
+            }
+            highest => highest?,
+        };
+        let mut high = highest.min(gas_cap).min(request.gas.unwrap_or(u64::MAX));
         let first = self.execute_with_all(high)?;
         if !first.is_success() {
             return Ok(GasEstimate::Fails(first.end));
@@ -179,13 +188,18 @@ impl Search<'_> {
         Ok(if is_capped { most.min(MAX_TX_GAS_LIMIT_OSAKA) } else { most })
     }
 
+    /// The balance of the sender in wei.
+    fn balance(&mut self) -> Result<U256, CallError<SourceError>> {
+        let sender = self.caller.parts().0.overlay().account(self.tx.caller);
+        Ok(sender.map_err(ExecutionError::StateRead)?.unwrap_or_default().balance)
+    }
+
     /// The gas that the sender can pay.
     fn affordable(&mut self) -> Result<u64, CallError<SourceError>> {
         if self.tx.gas_price == 0 {
             return Ok(u64::MAX);
         }
-        let sender = self.caller.parts().0.overlay().account(self.tx.caller);
-        let have = sender.map_err(ExecutionError::StateRead)?.unwrap_or_default().balance;
+        let have = self.balance()?;
         let left = have.checked_sub(self.tx.value).filter(|left| !left.is_zero());
         let mut left = left.ok_or(CallRefusal::FundsForTransfer)?;
         if !self.tx.blob_hashes.is_empty() {

@@ -37,8 +37,7 @@ def set_mining(world: World) -> None:
         world.mines_at_once = False
         world.change("evm_setIntervalMining", world.random.choice([0, 86400]))
     elif world.mines_at_once or not is_crowded(world):
-        world.mines_at_once = world.chance(0.4)
-        world.change("evm_setAutomine", world.mines_at_once)
+        world.set_automine(world.chance(0.4))
 
 
 def move_time(world: World) -> None:
@@ -88,7 +87,7 @@ def edit(world: World) -> None:
         case 2 if not (world.in_pool(address) and allow(Difference.QUEUED)):
             world.change("anvil_setNonce", address, number(world, random.randrange(100, 110)))
         case 3:
-            code = random.choice(["", *CODE.values()])
+            code = random.choice(["", CODE[world.receiver(random.choice(list(CODE)))]])
             world.change("anvil_setCode", ACCOUNTS[-1], "0x" + code)
         case _:
             slot = random.choice([0, 1, "0x2", "0x" + word(1)])
@@ -147,7 +146,7 @@ def roll_back(world: World) -> None:
         placed = []
         for sender in random.sample(SIGNERS, random.randrange(3)):
             if int(pair.call("eth_getBalance", sender, hex(target)), 16) > 10**20:
-                request = {"from": sender, "to": STORE, "data": slot_and_value(random)}
+                request = {"from": sender, "to": world.receiver(STORE), "data": slot_and_value(random)}
                 request |= {"gas": hex(SMALL_GAS), "gasPrice": hex(random.randint(200, 203) * GWEI)}
                 placed.append([request, random.randrange(depth)])
         pair.call("anvil_reorg", depth, placed)

@@ -27,6 +27,12 @@ class Setup:
     patience_s: float
 
 
+def wait(pause_s: float) -> float:
+    """Sleeps, and returns the next pause."""
+    time.sleep(pause_s)
+    return min(2 * pause_s, 0.1)
+
+
 class Pair:
     """Both nodes. The caller sees only anvil's hashes: the pair translates ours."""
 
@@ -142,11 +148,15 @@ class Pair:
         if has_fee_history:
             requests += [("eth_gasPrice", []), ("eth_feeHistory", ["0x1", "latest", [0, 50, 100]])]
         known = int(self.head["number"], 16) if self.head else -1
-        deadline, pause = time.monotonic() + self.setup.patience_s, 0.0005
+        deadline, pause = time.monotonic() + self.setup.patience_s, 0.001
         while True:
             anvil, text = self.exchange(requests)
-            self.link_blocks(anvil[:1], json.dumps(json.loads(text)[:1]))
             head, pool = anvil[0].get("result"), anvil[1]["result"]
+            # anvil answers with parts of two states while it mines.
+            if mines_at_once and pool["pending"] and time.monotonic() < deadline:
+                pause = wait(pause)
+                continue
+            self.link_blocks(anvil, text)
             between = range(known + 1, int(head["number"], 16) if head else 0)
             earlier: list[Request] = [("eth_getBlockByNumber", [hex(it), True]) for it in between]
             earlier += [("eth_getBlockReceipts", [hex(it)]) for it in between]
@@ -162,8 +172,7 @@ class Pair:
                 break
             if time.monotonic() > deadline:
                 raise Mismatch("\n".join(found))
-            time.sleep(pause)
-            pause = min(2 * pause, 0.1)
+            pause = wait(pause)
         self.answers += len(requests) + len(earlier)
         self.head, self.pool = head, pool
         self.gas_price = int(anvil[3]["result"], 16) if has_fee_history else 0

@@ -1,6 +1,6 @@
 """Steps that only ask: calls, estimates, blocks, accounts, fees, logs and filters."""
 
-from contracts import BLOCK, CODE, FEES, STORE, action, word
+from contracts import BLOCK, CODE, FEES, STORE, word
 from differences import Difference, allow
 from nodes import Json, Request
 from world import ACCOUNTS, GWEI, SIGNERS, World
@@ -21,7 +21,9 @@ def block_of_state(world: World) -> Json:
 def call(world: World) -> Request:
     random = world.random
     method = random.choice(["eth_call"] * 4 + ["eth_estimateGas"] * 4 + ["eth_createAccessList"])
-    request = action(random, ACCOUNTS, world.head("timestamp"))
+    if method == "eth_createAccessList" and not world.has_fork("berlin") and allow(Difference.EARLY_GAS):
+        method = "eth_call"
+    request = world.action()
     if request.get("to") == FEES and world.returned_to == world.pair.head["hash"]:
         allow(Difference.ROLLBACKS)
         request["to"] = BLOCK

@@ -1,9 +1,9 @@
 """Steps that send transactions, or remove them from the pool."""
 
-from contracts import BLOCK, HALTS, STORE, action, slot_and_value, word
+from contracts import BLOCK, HALTS, STORE, slot_and_value, word
 from differences import Difference, allow
 from nodes import Json
-from world import ACCOUNTS, AUTHORITY, GWEI, SIGNERS, STRANGER, World
+from world import AUTHORITY, GWEI, SIGNERS, STRANGER, World
 
 # The order of secp256k1, and the x coordinate of its generator.
 ORDER = 0xFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFFEBAAEDCE6AF48A03BBFD25E8CD0364141
@@ -40,9 +40,11 @@ def fees(world: World) -> Json:
 
 def transaction(world: World, sender: str) -> Json:
     """A request that the nodes accept, unless its type is too new."""
-    request = {"from": sender, **action(world.random, ACCOUNTS, world.head("timestamp")), **fees(world)}
+    request = {"from": sender, **world.action(), **fees(world)}
     if world.chance(0.15):
         request["accessList"] = [{"address": STORE, "storageKeys": ["0x" + word(1)]}]
+        if not world.has_fork("berlin") and allow(Difference.EARLY_GAS):
+            request["gas"] = hex(SMALL_GAS)
     can_delegate = "to" in request and "gasPrice" not in request and world.has_fork("london")
     if can_delegate and world.chance(0.1 if world.has_fork("prague") else 0.01):
         request["authorizationList"] = [delegation(world)]
@@ -63,8 +65,8 @@ def submit(world: World, request: Json, is_signed: bool = False) -> None:
         is_impersonated = sender == STRANGER or "--auto-impersonate" in pair.options
     if is_signed:
         raw = pair.call("eth_signTransaction", request)
-        world.signed += [raw] if raw else []
         sent = raw and pair.call("eth_sendRawTransaction", raw)
+        world.signed += [raw] if sent else []
     elif is_impersonated:
         sent, ours = pair.create(method, request)
         if sent:
@@ -102,7 +104,12 @@ def send(world: World, gap: int = 0) -> None:
         if any(it["nonce"] == nonce for it in world.in_pool(sender)) and allow(Difference.QUEUED):
             return
         request["nonce"] = nonce
+    pauses = is_behind and world.mines_at_once and allow(Difference.FILLED_GAPS)
+    if pauses:
+        world.set_automine(False)
     submit(world, request, is_behind or (sender != STRANGER and world.chance(0.3)))
+    if pauses:
+        world.set_automine(True)
 
 
 def send_after_gap(world: World) -> None:

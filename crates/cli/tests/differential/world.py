@@ -3,7 +3,7 @@
 from dataclasses import dataclass, field
 from random import Random
 
-from contracts import CODE
+from contracts import BLOCK, CODE, DESTROY, FORWARD, STORE, action
 from differences import Difference, allow
 from nodes import START_TIME, Json
 from pair import Pair
@@ -90,6 +90,17 @@ class World:
     def in_pool(self, sender: str | None = None) -> list[Json]:
         return self.waiting("pending", sender) + self.waiting("queued", sender)
 
+    def receiver(self, wanted: str) -> str:
+        """Avoids stores and refunds before London."""
+        is_costly = wanted in (STORE, FORWARD, DESTROY) and not self.has_fork("london")
+        return BLOCK if is_costly and allow(Difference.EARLY_GAS) else wanted
+
+    def action(self) -> Json:
+        chosen = action(self.random, ACCOUNTS, self.head("timestamp"))
+        if chosen.get("data") == "0x" + CODE[DESTROY]:
+            chosen["data"] = "0x" + CODE[self.receiver(DESTROY)]
+        return chosen | ({"to": self.receiver(chosen["to"])} if "to" in chosen else {})
+
     def settle(self) -> None:
         self.pair.settle(self.mines_at_once)
 
@@ -97,6 +108,10 @@ class World:
         result = self.pair.call(method, *params)
         self.settle()
         return result
+
+    def set_automine(self, is_on: bool) -> None:
+        self.mines_at_once = is_on
+        self.change("evm_setAutomine", is_on)
 
     def next_block(self) -> Json:
         """The base fee and the gas limit of the next block."""

@@ -22,8 +22,11 @@ pub(super) fn register(methods: &mut Registry) {
 /// Returns the transaction with this hash, if it is in the pool.
 pub(super) fn transaction(call: &Call, hash: &B256) -> Option<RpcTransaction> {
     let sequencer = call.context().sequencer.as_ref()?;
-    let found = sequencer.with_pool(|pool| pool.get(hash).cloned());
-    found.map(|transaction| rpc_transaction(&transaction))
+    let (found, fees) = sequencer.with_pool(|pool| (pool.get(hash).cloned(), *pool.head_fees()));
+    // Geth gives the highest price, and anvil that in the next block.
+    let base_fee = call.node.follows_anvil().then_some(fees.base_fee);
+    let info = TransactionInfo { hash: Some(*hash), base_fee, ..TransactionInfo::default() };
+    Some(RpcTransaction::from_transaction(found?.transaction().clone(), info))
 }
 
 /// Returns the encoding of the transaction with this hash, if it is in the pool of a development node.
