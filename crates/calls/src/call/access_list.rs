@@ -61,7 +61,9 @@ impl CallStyle {
                 let access_list = inspector.access_list();
                 // The loop ends: each round starts with the previous list, so the list only grows, and
                 // gas bounds its length.
-                if access_list == tx.access_list {
+                // anvil stops at the first failure.
+                let gives_up = self == Self::Anvil && !called.is_success();
+                if access_list == tx.access_list || gives_up {
                     return Ok(ListedCall { access_list, called });
                 }
                 *inspector = AccessListInspector::new(access_list.clone());

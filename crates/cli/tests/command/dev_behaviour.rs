@@ -222,6 +222,55 @@ fn clients_get_receipts_and_outputs_with_one_request() {
 }
 
 #[test]
+fn mixed_mining_makes_a_block_for_each_transaction() {
+    let dev = Dev::start(&["--block-time", "86400", "--mixed-mining"]);
+    let receipt = dev.call("eth_sendTransactionSync", json!([payment(GWEI)]));
+    assert_eq!(receipt["blockNumber"], "0x1");
+    assert_eq!(dev.call("anvil_getAutomine", json!([])), false);
+}
+
+#[test]
+fn automatic_blocks_have_a_maximum_of_transactions() {
+    let dev = Dev::start(&["--no-mining", "--max-transactions", "2"]);
+    (0..4).for_each(|_| drop(dev.call("eth_sendTransaction", json!([payment(GWEI)]))));
+    dev.call("evm_setAutomine", json!([true]));
+    let receipt = dev.call("eth_sendTransactionSync", json!([payment(GWEI)]));
+    assert_eq!([&receipt["blockNumber"], &receipt["transactionIndex"]].map(quantity), [3, 0]);
+}
+
+#[test]
+fn without_balance_checks_an_earlier_transaction_brings_the_funds() {
+    let arguments = ["--no-mining", "--auto-impersonate", "--disable-pool-balance-checks"];
+    let spend = json!([{"from": CONTRACT, "to": BOB, "gas": "0x5208", "gasPrice": "0x3b9aca00"}]);
+    let said = Dev::start(&arguments[..2]).error("eth_sendTransaction", spend.clone());
+    assert!(said.starts_with("insufficient funds"), "{said}");
+    let dev = Dev::start(&arguments);
+    dev.call("eth_sendTransaction", json!([{"from": ALICE, "to": CONTRACT, "value": ETHER}]));
+    dev.call("eth_sendTransaction", spend);
+    dev.call("evm_mine", json!([]));
+    assert_eq!(quantity(&block(&dev, "latest")["gasUsed"]), 42_000);
+}
+
+#[test]
+fn final_blocks_lag_only_under_the_name_anvil() {
+    for (dev, expected) in both(&[]).into_iter().zip([[70, 70], [38, 6]]) {
+        dev.call("anvil_mine", json!([70]));
+        assert_eq!(
+            ["safe", "finalized"].map(|tag| quantity(&block(&dev, tag)["number"])),
+            expected
+        );
+    }
+}
+
+#[test]
+fn without_a_lowest_tip_transactions_can_be_free() {
+    for dev in both(&["--base-fee", "0", "--disable-min-priority-fee"]) {
+        assert_eq!(dev.call("eth_gasPrice", json!([])), "0x0");
+        assert_eq!(dev.send(json!({"from": ALICE, "to": BOB}))["effectiveGasPrice"], "0x0");
+    }
+}
+
+#[test]
 fn the_manual_lists_the_differences_that_the_differential_test_allows() {
     let manual = include_str!("../../../../docs/dev-anvil.md");
     let (_, section) = manual.split_once("## Differences from anvil").unwrap();

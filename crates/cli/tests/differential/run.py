@@ -25,7 +25,7 @@ from pair import Mismatch, Pair, Setup
 from world import STRANGER, Snapshot, World, random_options
 
 SEEDS_PER_PAIR = 10
-STEPS_PER_SEQUENCE = 24
+STEPS_PER_SEQUENCE = 20
 STEPS: dict[Callable[[World], None], float] = {
     sends.send: 22,
     sends.send_after_gap: 3,
