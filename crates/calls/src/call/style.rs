@@ -4,6 +4,9 @@ use alloy_evm::EvmEnv;
 use alloy_rpc_types_eth::TransactionRequest;
 use revm::context::TxEnv;
 
+/// anvil's limit for the memory of a call, unless the chain has its own.
+const ANVIL_MEMORY_BYTES: u64 = u32::MAX as u64;
+
 /// Which node a call imitates. The plain functions, such as [`call`](crate::call), imitate Geth.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
@@ -28,6 +31,9 @@ impl CallStyle {
             return;
         }
         env.block_env.basefee = base_fee;
+        if env.cfg_env.memory_limit == u64::MAX {
+            env.cfg_env.memory_limit = ANVIL_MEMORY_BYTES;
+        }
         if request.gas.is_none() {
             tx.gas_limit = tx.gas_limit.min(env.block_env.gas_limit);
         }
