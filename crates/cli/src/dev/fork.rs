@@ -7,17 +7,15 @@ mod transaction;
 
 use std::{str::FromStr, time::Duration};
 
-use alloy_primitives::{B256, U128};
+use alloy_primitives::B256;
 use anyhow::ensure;
 use clap::Args;
-use serde_json::json;
 use warpline_engine::EngineConfig;
 use warpline_node::Chain;
-use warpline_replay::ask;
 
 pub(super) use self::start::Forks;
 use self::start::{Point, Reading};
-use super::{chain::chain_id, genesis::Genesis, hardfork::Hardfork};
+use super::{chain::chain_id, genesis::Genesis};
 use crate::remote::args::Link;
 
 /// Public nodes refuse requests when they are busy. The delays before these retries add up to 13 seconds.
@@ -126,20 +124,17 @@ impl ForkArgs {
             uses_cache: !self.no_storage_caching,
         };
         let first_url = reading.urls.first().cloned();
-        if let Some(url) = &first_url
-            && genesis.given.hardfork.is_some_and(|fork| fork < Hardfork::London)
-        {
-            let price = ask::<U128>(&reading.connect(url)?, "eth_gasPrice", json!([]));
-            genesis.gas_price = price.ok().map(|price| price.to());
-        }
         let forks = Forks::new(genesis.clone(), reading, engine);
-        let chain =
-            first_url.map(|url| forks.start(&url, point, &mut genesis.notes)).transpose()?;
-        if chain.is_some() && genesis.follows_anvil && genesis.given.timestamp.is_some() {
+        let Some(url) = first_url else { return Ok((forks, None)) };
+        let chain = forks.start(&url, point, &mut genesis.notes)?;
+        if chain.head().header.base_fee_per_gas.is_none() && self.fork_chain_id.is_none() {
+            genesis.gas_price = forks.gas_price(&url);
+        }
+        if genesis.follows_anvil && genesis.given.timestamp.is_some() {
             let note = "As in anvil, --timestamp does not apply: the clock continues from the fork's block.";
             genesis.notes.push(note.to_owned());
         }
-        Ok((forks, chain))
+        Ok((forks, Some(chain)))
     }
 
     /// Where the fork starts. `named` is the block after the URL.

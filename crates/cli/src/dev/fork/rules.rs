@@ -9,7 +9,7 @@ use alloy_chains::{Chain, NamedChain};
 use alloy_consensus::Header;
 use alloy_primitives::U256;
 use clap::ValueEnum as _;
-use warpline_chain::{ChainSpec, EthereumHardfork, OpFork};
+use warpline_chain::{ChainSpec, EthereumHardfork, OpFork, OpSchedule};
 
 use crate::dev::{genesis::Genesis, hardfork::Hardfork};
 
@@ -85,14 +85,15 @@ pub(super) fn first_header(
     let usable = if remote.gas_limit < MIN_GAS_LIMIT { u64::MAX } else { remote.gas_limit };
     let gas_limit = given.gas_limit.unwrap_or(usable);
     let keeps_base_fee = given.base_fee.is_none() && remote.base_fee_per_gas.is_some();
+    let elasticity = genesis.rules.op_fork.map_or(2, |_| OpSchedule::new([]).elasticity.get());
     let is_bnb = matches!(
         Chain::from_id(chain_id).named(),
         Some(NamedChain::BinanceSmartChain | NamedChain::BinanceSmartChainTestnet)
     );
     Header {
         gas_limit,
-        // After a half-full block, the next one has the same base fee (EIP-1559).
-        gas_used: if keeps_base_fee { remote.gas_used } else { gas_limit / 2 },
+        // After a block that uses the gas target, the next one has the same base fee (EIP-1559).
+        gas_used: if keeps_base_fee { remote.gas_used } else { gas_limit / u64::from(elasticity) },
         base_fee_per_gas: field(given.base_fee.or(remote.base_fee_per_gas), own.base_fee_per_gas),
         timestamp: given.timestamp.filter(|_| !genesis.follows_anvil).unwrap_or(remote.timestamp),
         beneficiary: if genesis.follows_anvil { genesis.coinbase } else { remote.beneficiary },

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use alloy_primitives::{Address, B256, Bytes, U64, keccak256};
+use alloy_primitives::{Address, B256, Bytes, U64, U128, keccak256};
 use anyhow::Context as _;
 use serde_json::json;
 use warpline_chain::GenesisAccount;
@@ -84,6 +84,12 @@ impl Forks {
             Ok(self.start(url, block.map_or(Point::Newest, Point::Block), &mut Vec::new())?)
         };
         Forker(Arc::new(start))
+    }
+
+    /// The gas price of the node at `url` in wei, if it tells one.
+    pub(super) fn gas_price(&self, url: &str) -> Option<u128> {
+        let price = ask::<U128>(&self.0.reading.connect(url).ok()?, "eth_gasPrice", json!([]));
+        price.ok().map(|price| price.to())
     }
 
     /// Starts a chain at a `point` of the chain of the node at `url`. `notes` gets a remark for each transaction that
@@ -200,7 +206,7 @@ impl Reading {
         self.urls.iter().any(|named| named == url)
     }
 
-    pub(super) fn connect(&self, url: &str) -> anyhow::Result<Connection> {
+    fn connect(&self, url: &str) -> anyhow::Result<Connection> {
         if !self.has(url) {
             // A client can name any server, which must not get the keys.
             return connect(url, &Link { headers: Vec::new(), ..self.link.clone() });

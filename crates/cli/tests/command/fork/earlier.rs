@@ -17,7 +17,7 @@ fn remote() -> (Dev, Vec<Value>) {
 #[test]
 fn a_fork_answers_about_earlier_blocks_as_the_other_node() {
     let (remote, receipts) = remote();
-    let fork = anvil_fork(&format!("{}@2", remote.address), &[]);
+    let fork = Dev::start(&["-f", &format!("{}@2", remote.address)]);
     fork.send(json!({"from": BOB, "to": pool(1)}));
     for receipt in &receipts[..2] {
         let [hash, block, number] =
@@ -71,6 +71,24 @@ fn a_range_covers_both_chains() {
         found("trace_filter", json!({"fromBlock": "0x1", "after": 1, "count": 2})),
         logs[1..]
     );
+}
+
+#[test]
+fn the_final_block_of_a_fork_can_belong_to_the_other_chain() {
+    let (remote, _) = remote();
+    let fork = anvil_fork(&remote.address, &["--slots-in-an-epoch", "1"]);
+    let number = |tag| fork.call("eth_getBlockByNumber", json!([tag, false]))["number"].take();
+    assert_eq!(["safe", "finalized"].map(number), ["0x2", "0x1"]);
+    assert_eq!(fork.number("eth_getTransactionCount", json!([ALICE, "finalized"])), 1);
+}
+
+#[test]
+fn a_search_by_nonce_covers_the_own_blocks() {
+    let (remote, _) = remote();
+    let fork = anvil_fork(&remote.address, &[]);
+    let own = fork.send(json!({"from": ALICE, "to": BOB}));
+    let find = |nonce| fork.call("ots_getTransactionBySenderAndNonce", json!([ALICE, nonce]));
+    assert_eq!([find(0), find(3)], [Value::Null, own["transactionHash"].clone()]);
 }
 
 #[test]

@@ -24,6 +24,10 @@ fn options_replace_the_values_of_the_other_chain() {
     fork.call("evm_mine", json!([]));
     assert_eq!([&head(&fork)["baseFeePerGas"], &head(&fork)["gasLimit"]], ["0x7", "0xdbba0"]);
 
+    let rollup = anvil_fork(&remote.address, &["--optimism", "--base-fee", "7000000"]);
+    rollup.call("evm_mine", json!([]));
+    assert_eq!(head(&rollup)["baseFeePerGas"], "0x6acfc0");
+
     let berlin = anvil_fork(&remote.address, &["--hardfork", "berlin"]);
     assert_eq!(berlin.call("eth_gasPrice", json!([])), remote.call("eth_gasPrice", json!([])));
 

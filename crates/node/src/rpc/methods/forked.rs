@@ -178,7 +178,13 @@ impl Request<'_> {
             Value::Number(number) => return number.as_u64(),
             tag => BlockNumberOrTag::deserialize(tag).ok()?,
         };
+        let epoch = self.call.node.dev().ok().and_then(|dev| dev.options().slots_in_an_epoch);
         match tag {
+            // The view's own final blocks do not reach back to the other chain.
+            BlockNumberOrTag::Safe | BlockNumberOrTag::Finalized if epoch.is_some() => {
+                let epochs = if tag.is_safe() { 1 } else { 2 };
+                epoch.map(|blocks| head.saturating_sub(blocks.saturating_mul(epochs)))
+            }
             BlockNumberOrTag::Number(number) => Some(number),
             BlockNumberOrTag::Earliest => Some(0),
             BlockNumberOrTag::Pending => Some(head.saturating_add(1)),
@@ -194,7 +200,12 @@ impl Request<'_> {
         }
     }
 
-    fn forward(self) -> Answer {
+    fn forward(mut self) -> Answer {
+        let follows_anvil = self.call.node.dev().is_ok_and(|dev| dev.options().follows_anvil);
+        if follows_anvil && self.method == "erigon_getHeaderByNumber" {
+            // anvil returns the whole block.
+            self.method = "eth_getBlockByNumber";
+        }
         let answer = earlier::answer(self.state, self.method, self.arguments.clone())?;
         self.answer(&answer)
     }
