@@ -203,7 +203,8 @@ pub(super) fn by_sender_and_nonce(
         let account = view.state_at(number)?.until(call.deadline.at()).account(sender)?;
         Ok::<_, RpcError>(account.unwrap_or_default().nonce > nonce)
     };
-    let (mut first, mut last) = (view.earliest_state(), view.head().header.number);
+    let mut first = view.earliest_state().max(view.first_block());
+    let mut last = view.head().header.number;
     if !is_after(last)? {
         return Ok(pending::with_nonce(call, &sender, nonce));
     }
