@@ -21,6 +21,7 @@ use alloy_eips::eip1559::BaseFeeParams;
 use warpline_chain::{ChainSpec, OpFork};
 use warpline_engine::DeferringEvmFactory;
 
+pub use self::json::deposit_from_json;
 pub(crate) use self::{
     deposit::{DEPOSIT_TYPE, NO_DEPOSITS, deposit_of, envelope_of, is_deposit},
     encoding::{Encoded, block_of, decode_block, encode_receipt, roots},

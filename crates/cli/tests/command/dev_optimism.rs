@@ -98,7 +98,10 @@ fn a_deposit_has_its_own_hash_encoding_and_receipt() {
         let bytes: Bytes = serde_json::from_value(rlp.clone()).unwrap();
         let decoded = warpline_op::decode_block(&bytes).unwrap();
         let Header { transactions_root, receipts_root, .. } = decoded.header;
-        assert_eq!([transactions_root, receipts_root], [root(&[raw.clone()]), root(&receipts)]);
+        assert_eq!(
+            [transactions_root, receipts_root],
+            [root(std::slice::from_ref(&raw)), root(&receipts)]
+        );
         assert_eq!((receipts[0][0], &block["size"]), (0x7e, &json!(U256::from(bytes.len()))));
         let traces = dev.call("debug_traceBlock", json!([rlp, {"tracer": "callTracer"}]));
         assert_eq!(traces[0]["txHash"], json!(hash));
@@ -221,6 +224,38 @@ fn calls_have_the_mint_and_the_precompiles_of_the_fork() {
 }
 
 #[test]
+fn a_state_file_keeps_deposits() {
+    let (first, second) = (Dev::start(&["--optimism"]), Dev::start(&["--optimism"]));
+    first.send(deposit(1, json!({"isSystemTx": true})));
+    let receipt = first.send(deposit(2, json!({"to": null, "input": CREATE_LOGGING})));
+    second.call("anvil_loadState", json!([first.call("anvil_dumpState", json!([]))]));
+    let hash = json!([receipt["transactionHash"]]);
+    assert_eq!(second.call("eth_getTransactionReceipt", hash), receipt);
+    for number in ["0x1", "0x2"] {
+        let block = |dev: &Dev| dev.call("eth_getBlockByNumber", json!([number, true]));
+        assert_eq!(block(&second), block(&first));
+    }
+}
+
+#[test]
+#[cfg(feature = "rpc")]
+fn a_fork_has_the_rules_the_prices_and_the_deposits_of_its_chain() {
+    // At this time, OP Mainnet had the rules of Holocene, without an operator fee.
+    let origin = Dev::start(&["--optimism", "--chain-id", "10", "--timestamp", "1740000000"]);
+    set_prices(&origin);
+    let hash = origin.send(deposit(1, json!({})))["transactionHash"].clone();
+    let url = format!("http://{}", origin.address);
+    let place = ["--fork-url", &url, "--fork-transaction-hash", hash.as_str().unwrap()];
+    let fork = Dev::start(&[&place[..], &["--optimism", "--no-storage-caching"]].concat());
+    assert_eq!(fork.call("anvil_nodeInfo", json!([]))["hardFork"], "holocene");
+    assert_eq!(fork.call("eth_getTransactionReceipt", json!([hash]))["type"], "0x7e");
+    fork.send(deposit(2, json!({})));
+    assert_eq!(balance(&fork, RECEIVER), U256::from(0x80));
+    fork.send(json!({"from": ALICE, "to": BOB}));
+    assert_eq!(vaults(&fork)[1..], [U256::from(1_600_000_000_000_u64), U256::ZERO]);
+}
+
+#[test]
 fn transactions_that_the_chain_cannot_take_are_refused() {
     let (plain, rollup) = (Dev::start(&["--chain-id", "10"]), Dev::start(&["--optimism"]));
     let typed = |kind| json!({"from": ALICE, "to": BOB, "type": kind});
@@ -315,9 +350,22 @@ fn transcript(dev: &Dev) -> Vec<Value> {
 #[ignore = "needs anvil"]
 fn deposits_and_fees_equal_those_of_anvil() {
     let (arguments, home) = (["--optimism", "--no-mining"], tempfile::tempdir().unwrap());
-    let anvil = Dev::start_command(Command::new("anvil").env("HOME", home.path()).args(arguments));
-    let ours = transcript(&Dev::start_as_anvil(&arguments));
-    for (index, (ours, theirs)) in ours.iter().zip(transcript(&anvil)).enumerate() {
-        assert_eq!(*ours, theirs, "request {}", index / 4);
+    let anvil =
+        || Dev::start_command(Command::new("anvil").env("HOME", home.path()).args(arguments));
+    let (ours, theirs) = (Dev::start_as_anvil(&arguments), anvil());
+    for (index, (ours, theirs)) in
+        transcript(&ours).into_iter().zip(transcript(&theirs)).enumerate()
+    {
+        assert_eq!(ours, theirs, "request {}", index / 4);
+    }
+    let hash = json!([keccak256(raw_deposit(1))]);
+    for (from, to) in [(ours, anvil()), (theirs, Dev::start_as_anvil(&arguments))] {
+        to.call("anvil_loadState", json!([from.call("anvil_dumpState", json!([]))]));
+        let deposit = |dev: &Dev| dev.call("eth_getTransactionByHash", hash.clone());
+        assert_eq!(deposit(&to), deposit(&from));
+        assert_eq!(
+            to.call("eth_getTransactionReceipt", hash.clone())["depositReceiptVersion"],
+            "0x1"
+        );
     }
 }

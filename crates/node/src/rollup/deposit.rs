@@ -60,5 +60,7 @@ pub(crate) fn deposit_of(transaction: &Transaction) -> Option<TxDeposit> {
 
 fn fields_of(transaction: &Transaction) -> Option<&TxEip1559> {
     let signed = transaction.as_eip1559()?;
-    (signed.tx().chain_id == 0 && signed.signature().s().is_zero()).then(|| signed.tx())
+    let (fields, signature) = (signed.tx(), signed.signature());
+    // An impersonated or simulated transaction has two zeros.
+    (fields.chain_id == 0 && signature.s().is_zero() && !signature.r().is_zero()).then_some(fields)
 }

@@ -2,14 +2,15 @@
 
 use std::ops::Deref;
 
-use alloy_consensus::{ReceiptEnvelope, Transaction as _};
+use alloy_consensus::{ReceiptEnvelope, Transaction as _, transaction::Recovered};
 use alloy_primitives::{B256, U8};
 use serde::{Serialize, Serializer};
+use serde_json::Value;
 use warpline_op::TxDeposit;
 use warpline_primitives::Transaction;
 
 use super::{
-    deposit::{DEPOSIT_TYPE, deposit_of, is_deposit},
+    deposit::{DEPOSIT_TYPE, deposit_of, envelope_of, is_deposit},
     encoding::deposit_receipt,
 };
 
@@ -28,6 +29,24 @@ impl DepositJson {
         let deposit = deposit_of(transaction)?;
         Some(Self { r#type: U8::from(DEPOSIT_TYPE), hash: *transaction.tx_hash(), deposit })
     }
+}
+
+/// Reads a deposit in the JSON of a rollup's node, as a candidate for [`Chain::build`](crate::Chain::build) on a
+/// development rollup. The result has the deposit's hash and sender, in an envelope that only this node understands.
+///
+/// # Errors
+/// If a member is missing or invalid.
+pub fn deposit_from_json(mut json: Value) -> serde_json::Result<Recovered<Transaction>> {
+    if let Some(members) = json.as_object_mut() {
+        members.retain(|_, value| !value.is_null());
+        // op-geth writes a boolean, and op-alloy reads a quantity.
+        if let Some(flag) = members.get_mut("isSystemTx")
+            && let Some(is_system) = flag.as_bool()
+        {
+            *flag = if is_system { "0x1" } else { "0x0" }.into();
+        }
+    }
+    Ok(envelope_of(serde_json::from_value(json)?, 0))
 }
 
 /// The type, the status, the gas and the logs of a receipt. That of a deposit also has the sender's nonce.

@@ -56,7 +56,7 @@ impl PartialBlock {
     ) -> anyhow::Result<Vec<String>> {
         let (mut candidates, mut notes) = (Vec::new(), Vec::new());
         for (index, json) in self.transactions.iter().enumerate() {
-            match decode(json) {
+            match decode(json, genesis) {
                 Ok(transaction) => candidates.push(transaction),
                 Err(error) if index + 1 == self.transactions.len() => return Err(error),
                 Err(error) => notes.push(format!("The fork lacks a transaction: {error}.")),
@@ -87,11 +87,16 @@ impl PartialBlock {
     }
 }
 
-fn decode(json: &Value) -> anyhow::Result<Recovered<Transaction>> {
+fn decode(json: &Value, genesis: &Genesis) -> anyhow::Result<Recovered<Transaction>> {
+    let (hash, kind) = (&json["hash"], &json["type"]);
+    if kind == "0x7e" {
+        ensure!(genesis.rules.op_fork.is_some(), "{hash} is a deposit, which needs --optimism");
+        return warpline_node::deposit_from_json(json.clone())
+            .with_context(|| format!("deposit {hash}"));
+    }
     let decode = || {
         let sender = Address::deserialize(&json["from"])?;
         serde_json::Result::Ok(Recovered::new_unchecked(Transaction::deserialize(json)?, sender))
     };
-    let (hash, kind) = (&json["hash"], &json["type"]);
     decode().with_context(|| format!("{hash} of the type {kind} is no transaction of Ethereum"))
 }
