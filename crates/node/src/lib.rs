@@ -35,6 +35,7 @@ pub use health::{Concern, Condition, Health};
 pub use import::{
     ImportFileError, ImportProgress, encode_block, header_of, import_file, import_file_durably,
 };
+pub use rollup::deposit_from_json;
 pub use sequencer::{
     Accepted, AddError, Builder, ChooseError, Chosen, Clock, DevAccounts, DevOptions, DumpError,
     ForkChoice, Mining, NextBlock, Outcome, Sequencer, SequencerConfig, SequencerThread, StateDump,

@@ -17,7 +17,7 @@ use alloy_rpc_types_eth::{
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use warpline_calls::SIMULATED_BLOCK_SECONDS;
-use warpline_chain::ChainSpec;
+use warpline_chain::{ChainSpec, OpSchedule};
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::{FetchError, RpcRequest, system_contracts};
 
@@ -80,8 +80,11 @@ impl Expected {
         let transactions =
             draft.transactions.iter().filter(|it| !crate::rollup::is_deposit(it)).cloned();
         let calls = transactions.map(TransactionRequest::from_recovered_transaction).collect();
-        let Keys { accounts, slots: overwritten } = system_keys(&draft.header, rules);
-        let keys = Keys { accounts, ..Keys::default() };
+        let Keys { accounts, slots } = system_keys(&draft.header, rules);
+        // No deposit from L1 starts the block of a development rollup, so the old prices apply.
+        let (slots, overwritten) =
+            slots.into_iter().partition(|(contract, _)| *contract == OpSchedule::L1_BLOCK);
+        let keys = Keys { accounts, slots };
         Self { calls, keys, overwritten, ..Self::default() }
     }
 
