@@ -6,10 +6,10 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use warpline_limits::FileLimit;
-use warpline_node::{DevAccounts, DevOptions, StateDump};
+use warpline_node::{DevAccounts, DevOptions, DumpError, StateDump};
 
 use super::genesis::Genesis;
 
@@ -56,7 +56,13 @@ impl StateArgs {
         let Some(path) = self.load_state.as_deref().map(file).or(existing) else { return Ok(None) };
         let load = || {
             let bytes = warpline_limits::without_bom(FileLimit::STATE_DUMP.read(&path)?);
-            anyhow::Ok(StateDump::parse(&bytes)?)
+            ensure!(!bytes.is_empty(), "the file is empty");
+            match StateDump::parse(&bytes) {
+                Err(DumpError::Json(error)) if error.is_syntax() || error.is_eof() => {
+                    bail!("the file is not valid JSON: {error}")
+                }
+                parsed => Ok(parsed?),
+            }
         };
         load().map(Some).with_context(|| format!("cannot load the state in {}", path.display()))
     }

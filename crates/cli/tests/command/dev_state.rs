@@ -167,6 +167,8 @@ fn a_restart_continues_the_chain() {
     let (file, before) = saved(&[]);
     let dev = Dev::start(&["--state", &file.1]);
     assert_eq!(seen(&dev), before);
+    let sent = dev.call("eth_getTransactionBySenderAndNonce", json!([ALICE, "0x1"]));
+    assert_eq!(sent["blockNumber"], "0x2");
     let parent = head(&dev);
     assert_eq!(log(&dev)["blockNumber"], "0x7");
     let child = head(&dev);
@@ -311,7 +313,7 @@ fn a_fork_keeps_cleared_slots_and_its_blocks() {
     dev.stop();
 
     let dev = start();
-    assert_eq!((height(&dev), slot(&dev, "latest"), slot(&dev, "0x2")), (5, 0, 1000));
+    assert_eq!((height(&dev), slot(&dev, "latest"), slot(&dev, "0x3")), (5, 0, 1000));
     assert_eq!(dev.number("eth_getStorageAt", json!([LOGGER, "0x1", "latest"])), 1000);
     assert_eq!(dev.call("eth_getTransactionReceipt", json!([last["transactionHash"]])), last);
     log(&dev);
@@ -326,6 +328,31 @@ fn a_fork_keeps_cleared_slots_and_its_blocks() {
     assert_eq!(log(&dev)["blockNumber"], "0xb");
     dev.stop();
     assert_eq!(file.json()["transactions"].as_array().unwrap().len(), 3);
+}
+
+#[test]
+fn a_fork_loads_the_state_of_its_own_block_and_blocks_after_a_gap() {
+    let (remote, file) = (Dev::start(&[]), File::new());
+    remote.call("anvil_mine", json!([3]));
+    let url = format!("http://{}", remote.address);
+    let start = |block: &str, options: &[&str]| {
+        let fork = ["--fork-url", &url, "--fork-block-number", block, "--no-storage-caching"];
+        Dev::start(&[&fork, options].concat())
+    };
+    let dev = start("3", &["--dump-state", &file.1, "--preserve-historical-states"]);
+    let hashes = fill(&dev);
+    dev.stop();
+
+    let dev = start("3", &["--load-state", &file.1]);
+    let trace = dev.call("debug_traceTransaction", json!([hashes[0], {"tracer": "callTracer"}]));
+    assert_eq!(trace["calls"][0]["to"], REVERTER);
+    dev.call("anvil_rollback", json!([HEIGHT]));
+    assert_eq!(log(&dev)["logs"][0]["blockNumber"], "0x4");
+
+    let dev = start("1", &["--load-state", &file.1]);
+    let number = |it: &str| dev.call("eth_getBlockByNumber", json!([it, false]))["number"].clone();
+    assert_eq!(json!(["0x1", "0x2", "0x4"].map(number)), json!(["0x1", null, "0x4"]));
+    assert_eq!((slot(&dev, "0x4"), slot(&dev, "latest")), (4, 9));
 }
 
 #[test]
@@ -444,6 +471,8 @@ fn a_damaged_file_stays_as_it_is() {
     let file = File::with(&json);
     assert!(refusal(&["--state", &file.1]).contains("blocks[2]"));
     assert_eq!(file.json(), json);
+    fs::write(&file.1, &json.to_string()[..1000]).unwrap();
+    assert!(refusal(&["--state", &file.1]).contains("not valid JSON"));
 }
 
 #[test]

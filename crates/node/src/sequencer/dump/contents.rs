@@ -57,7 +57,6 @@ pub(super) struct Environment {
     pub(super) other: Map<String, Value>,
 }
 
-#[expect(clippy::ref_option, reason = "serde passes a reference")]
 fn as_number<S: Serializer>(value: &Option<U256>, serializer: S) -> Result<S::Ok, S::Error> {
     value.map(|value| value.saturating_to::<u64>()).serialize(serializer)
 }

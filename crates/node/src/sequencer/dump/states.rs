@@ -50,9 +50,10 @@ impl EarlierStates {
     /// Reads the states from the parent of the head backwards, until one is missing or has an unknown form.
     pub(super) fn read(kept: &Kept, history: &History) -> Self {
         let mut states = Self::default();
-        for pair in history.blocks.windows(2).rev() {
-            let (parent, child) = (&pair[0].block, &pair[1].block);
-            let text = kept.state(&parent.hash).filter(|_| child.header.parent_hash == parent.hash);
+        for (index, child) in history.blocks.iter().enumerate().rev() {
+            // The parent of the first block is not in the file. It can be the block of a fork.
+            let (hash, parent) = (child.block.header.parent_hash, history.blocks[..index].last());
+            let text = kept.state(&hash).filter(|_| parent.is_none_or(|it| it.block.hash == hash));
             let Some(state) = text.and_then(accounts) else { break };
             match &mut states.ends {
                 None => states.ends = Some((state.clone(), state)),
