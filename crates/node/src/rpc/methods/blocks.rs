@@ -43,8 +43,9 @@ pub(super) fn register(methods: &mut Registry) {
 /// `pending` is the head of [`Call::view_of`].
 pub(super) fn find(view: &ChainView, id: BlockId) -> Result<Option<u64>, RpcError> {
     let head = view.head().header.number;
-    // The other node of a fork has the earlier blocks.
-    let first = if view.fork().is_some() { 0 } else { view.first_block() };
+    // The other node of a fork has the earlier blocks, unless a loaded chain begins after a gap.
+    let follows_fork = view.fork().is_some_and(|fork| fork.state().number() == view.first_block());
+    let first = if follows_fork { 0 } else { view.first_block() };
     Ok(match id {
         // The database has only canonical blocks, so `require_canonical` changes nothing.
         BlockId::Hash(hash) => view.number(hash.block_hash)?,

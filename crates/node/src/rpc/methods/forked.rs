@@ -133,7 +133,8 @@ impl Request<'_> {
             Some(hash) => self.view.number(hash)?,
             None => self.number(block),
         };
-        let is_state = matches!(subject, Subject::State(_));
+        // After a load, only the other node may have the state of the fork's block.
+        let is_state = matches!(subject, Subject::State(_)) && self.view.earliest_state() <= fork;
         match (number, hash) {
             (Some(number), _) if number > fork || number == fork && is_state => {
                 self.with_l1_number(run()?)

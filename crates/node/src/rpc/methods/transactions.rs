@@ -192,8 +192,8 @@ pub(super) fn of_block(block: &RecoveredBlock) -> Vec<RpcTransaction> {
     (0..block.transactions.len()).map(|index| Mined::of(block, index).into_rpc()).collect()
 }
 
-/// Returns the transaction of an account with this nonce. `None` if there is none, or if its block
-/// is before the earliest available state.
+/// Returns the transaction of an account with this nonce. `None` if there is none, or if a node
+/// has pruned the state before its block.
 pub(super) fn by_sender_and_nonce(
     call: &Call,
     (sender, Quantity(nonce)): (Address, Quantity),
@@ -213,9 +213,16 @@ pub(super) fn by_sender_and_nonce(
         let middle = first.midpoint(last);
         if is_after(middle)? { last = middle } else { first = middle + 1 }
     }
-    let block = blocks::parts(&view, first)?;
-    let index = block.index_of_nonce(sender, nonce)?;
-    index.map(|index| into_rpc((block, index))).transpose()
+    // The loaded blocks of a development chain have no states to search in.
+    let is_loaded = first == view.earliest_state() && call.node.dev().is_ok();
+    for number in (if is_loaded { view.first_block().min(first) } else { first }..=first).rev() {
+        call.deadline.check()?;
+        let block = blocks::parts(&view, number)?;
+        if let Some(index) = block.index_of_nonce(sender, nonce)? {
+            return into_rpc((block, index)).map(Some);
+        }
+    }
+    Ok(None)
 }
 
 /// A block, and the index of one of its transactions.
