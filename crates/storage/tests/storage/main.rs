@@ -9,3 +9,4 @@ mod migration;
 mod nodes;
 mod opening;
 mod power_loss;
+mod searches;
