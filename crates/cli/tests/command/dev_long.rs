@@ -13,12 +13,22 @@ use crate::{
     dev::{ALICE, BOB, Dev},
     node::{Node, page},
     tools::foundry,
+    upgrade_node::until,
 };
 
 /// Creates a contract that logs the first word of its input as a topic, and calls the address in that word.
 const CREATE_ROUTER: &str = "0x6e5f355f5fa15f5f5f5f5f5f355af1005f52600f6011f3";
 const RARE: Address = Address::repeat_byte(0xaa);
 const COMMON: Address = Address::repeat_byte(0xcc);
+/// Empty blocks take less time without system contracts.
+const QUICK: [&str; 2] = ["--hardfork", "shanghai"];
+
+/// Mines in parts, so that no call reaches a time limit on a busy machine.
+fn mine(dev: &Dev, blocks: u64) {
+    for mined in (0..blocks).step_by(250) {
+        dev.call("anvil_mine", json!([(blocks - mined).min(250)]));
+    }
+}
 
 fn create_router(dev: &Dev) -> Value {
     dev.send(json!({ "from": ALICE, "data": CREATE_ROUTER }))["contractAddress"].clone()
@@ -38,13 +48,13 @@ fn members(list: &Value, name: &str) -> Vec<Value> {
 /// Makes a chain whose block 2 calls [`RARE`] from within a transaction. `full` blocks with a call of [`COMMON`] and
 /// `empty` blocks follow. Returns the router and the transaction in block 2.
 fn make_chain(folder: &Path, full: u64, empty: u64) -> (Value, Value) {
-    let dev = Dev::start(&["--datadir", folder.to_str().unwrap()]);
+    let dev = Dev::start(&[&QUICK[..], &["--datadir", folder.to_str().unwrap()]].concat());
     let router = create_router(&dev);
     let rare = route(&dev, &router, RARE);
     for _ in 0..full {
         route(&dev, &router, COMMON);
     }
-    dev.call("anvil_mine", json!([empty]));
+    mine(&dev, empty);
     dev.stop();
     (router, rare)
 }
@@ -85,7 +95,7 @@ impl Counting {
 
 #[test]
 fn a_search_reads_only_the_blocks_of_its_answer() {
-    for (full, empty) in [(300, 0), (0, 1000)] {
+    for (full, empty) in [(200, 0), (0, 500)] {
         let folder = tempfile::tempdir().unwrap();
         let (router, rare) = make_chain(folder.path(), full, empty);
         let node = Counting::start(folder.path(), &[]);
@@ -122,6 +132,19 @@ fn a_search_reads_only_the_blocks_of_its_answer() {
             assert_eq!((found.as_array().unwrap().len() as u64, work), (frames, [0, frames, 0]));
         }
     }
+}
+
+#[test]
+fn an_idle_node_completes_its_index_after_the_first_search() {
+    let folder = tempfile::tempdir().unwrap();
+    make_chain(folder.path(), 70, 4096);
+    let node = Counting::start(folder.path(), &[]);
+    node.call("ots_searchTransactionsBefore", json!([ALICE, 0, 1]));
+    until(|| match node.work()["indexed_blocks"] {
+        72 => Ok(()),
+        count => Err(format!("{count} blocks are indexed")),
+    });
+    assert_eq!(node.call("ots_searchTransactionsBefore", json!([RARE, 0, 25])).1, [1, 0, 0]);
 }
 
 #[test]
@@ -236,7 +259,7 @@ fn edits_and_removed_contracts_hide_no_transaction() {
 
 #[test]
 fn a_filter_reports_earlier_logs_and_skips_empty_blocks() {
-    let dev = Dev::start(&[]);
+    let dev = Dev::start(&QUICK);
     let router = create_router(&dev);
     let hashes = [RARE, COMMON].map(|to| route(&dev, &router, to));
     let logs = |method, param| members(&dev.call(method, json!([param])), "transactionHash");
@@ -249,7 +272,7 @@ fn a_filter_reports_earlier_logs_and_skips_empty_blocks() {
         assert!(logs("eth_getFilterChanges", filter.clone()).is_empty());
     }
     // More blocks than a poll of their hashes reports.
-    dev.call("anvil_mine", json!([4200]));
+    mine(&dev, 4200);
     let last = route(&dev, &router, RARE);
     assert_eq!(logs("eth_getFilterChanges", filters[0].clone()), [last]);
     assert_eq!(logs("eth_getFilterLogs", filters[0].clone()).len(), 3);

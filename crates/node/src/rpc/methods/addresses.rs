@@ -44,6 +44,9 @@ const BLOCKS_PER_THREAD: usize = 256;
 
 /// An idle node extends its index if the chain has grown by this many blocks.
 const MAX_LAG: u64 = 4096;
+/// A development node also does so while blocks arrive, if the index lacks more than this many. The first search
+/// then ends within the time limit of a call.
+const MAX_BUSY_LAG: u64 = 1 << 17;
 /// A node is idle after this time without a new block.
 const IDLE_TIME: Duration = Duration::from_millis(500);
 /// Time limit for a step of an idle node.
@@ -237,20 +240,17 @@ pub(super) fn with_transactions(
     let written = view.stored().head().header.number;
     let stored = view.stored().blocks_with_transactions(first..=last.min(written))?;
     let recent = first.max(written + 1)..=last.min(view.head().header.number);
-    Ok(stored.chain(recent.filter_map(|number| {
-        let is_wanted = |parts: Option<_>| {
-            parts
-                .filter(|it: &crate::chain::BlockParts<'_>| it.transaction_count() > 0)
-                .map(|_| number)
-        };
-        view.parts(number).map(is_wanted).transpose()
+    Ok(stored.chain(recent.filter_map(|number| match view.parts(number) {
+        Ok(block) => (block?.transaction_count() > 0).then_some(Ok(number)),
+        Err(error) => Some(Err(error)),
     })))
 }
 
 /// Starts a task that extends the index on one thread while no blocks arrive, until the servers stop. It does so
-/// on a development node, and on other nodes once a client has searched.
+/// on a development node, and on other nodes once a client has searched. See also [`MAX_BUSY_LAG`].
 pub(in crate::rpc) fn index_while_idle(node: Arc<Node>, stopped: StopHandle) {
-    let is_wanted = node.dev().is_ok() || AddressIndex::exists(&node.context.reader.database());
+    let is_dev = node.dev().is_ok();
+    let is_wanted = is_dev || AddressIndex::exists(&node.context.reader.database());
     let head_of = |node: &Node| node.context.reader.view().head().header.number;
     let index = async move {
         let mut next = 0;
@@ -262,7 +262,7 @@ pub(in crate::rpc) fn index_while_idle(node: Arc<Node>, stopped: StopHandle) {
             if !is_wanted || head.saturating_sub(next) < MAX_LAG {
                 continue;
             }
-            while next <= head && head_of(&node) == head {
+            while next <= head && (head_of(&node) == head || is_dev && head - next > MAX_BUSY_LAG) {
                 let call =
                     Call { node: Arc::clone(&node), deadline: Deadline::after(IDLE_STEP_TIME) };
                 match tokio::task::spawn_blocking(move || idle_step(&call, next..=head)).await {
