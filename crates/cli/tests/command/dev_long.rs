@@ -278,6 +278,29 @@ fn a_filter_reports_earlier_logs_and_skips_empty_blocks() {
     assert_eq!(logs("eth_getFilterLogs", filters[0].clone()).len(), 3);
 }
 
+#[test]
+fn searches_work_in_forks_and_loaded_chains() {
+    let dev = Dev::start(&[]);
+    let router = create_router(&dev);
+    let earlier = route(&dev, &router, RARE);
+    mine(&dev, 20);
+    let fork =
+        Dev::start(&["--no-storage-caching", "--fork-url", &format!("http://{}", dev.address)]);
+    let loaded = Dev::start(&[]);
+    loaded.call("anvil_loadState", json!([dev.call("anvil_dumpState", json!([]))]));
+    for (node, own) in [(fork, 1), (loaded, 3)] {
+        let later = route(&node, &router, RARE);
+        let filter = node.call("eth_newFilter", json!([{ "fromBlock": "0x0", "address": router }]));
+        for method in ["eth_getFilterChanges", "eth_getFilterLogs"] {
+            let logs = node.call(method, json!([filter]));
+            assert_eq!(members(&logs, "transactionHash"), [earlier.clone(), later.clone()]);
+        }
+        let found = node.call("ots_searchTransactionsAfter", json!([router, 0, 25]));
+        assert_eq!(members(&found["txs"], "hash").len(), own);
+        assert_eq!(node.call("ots_getTransactionBySenderAndNonce", json!([ALICE, 2])), later);
+    }
+}
+
 /// The queries about a short chain whose answers are equal in anvil, without the members that depend on the
 /// time or on the header.
 fn explore(dev: &Dev) -> Vec<Value> {

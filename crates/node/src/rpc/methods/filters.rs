@@ -51,7 +51,7 @@ type Arrivals = broadcast::Receiver<Arc<[B256]>>;
 /// What a filter reports.
 #[derive(Clone, Debug)]
 enum Kind {
-    /// With the logs of a fork's earlier blocks, until a poll has reported them.
+    /// With the logs up to the first block of the chain, until a poll has reported them.
     Logs(Arc<StoredFilter>, Arc<Mutex<Vec<rpc::Log>>>),
     Blocks,
     /// Receives new transactions. `None` if the node only reads.
@@ -159,7 +159,14 @@ fn new_log_filter(call: &Call, (filter,): (LogFilter,)) -> Result<String, RpcErr
         Scope::Range(..) if from > to => return Err(RpcError::ReversedRange { from, to }),
         Scope::Block(_) | Scope::Range(..) => u64::MAX,
     };
-    let earlier = logs::before_fork(&call.view(), &filter, first..=to)?;
+    // No position lies before the first block of the chain.
+    let view = call.view();
+    let range = first..=to.min(view.first_block());
+    let mut earlier = Vec::new();
+    if !range.is_empty() {
+        earlier = logs::before_fork(&view, &filter, range.clone())?;
+        earlier.extend(logs::search(call, &view, &filter, range, usize::MAX)?.logs);
+    }
     let filter = StoredFilter::new(filter, &call.node.filter_budget)?;
     let kind = Kind::Logs(filter, Arc::new(Mutex::new(earlier)));
     call.node.filters.add(kind, Position::before(call, first)?)

@@ -43,7 +43,7 @@ pub(super) fn before(
     (address, Quantity(before), Quantity(size)): Query,
 ) -> Result<Found, Fault> {
     let view = call.view();
-    let (first, head) = (view.first_block() + 1, view.head().header.number);
+    let (first, head) = (first_own(&view), view.head().header.number);
     let last = if before == 0 { head } else { head.min(before - 1) };
     let page = |call: &Call| page(call, &view, address, (first..=last, Order::NewestFirst), size);
     let (mut found, reached_end) = work::indexing(call, page)?;
@@ -58,17 +58,21 @@ pub(super) fn after(
     (address, Quantity(after), Quantity(size)): Query,
 ) -> Result<Found, Fault> {
     let view = call.view();
-    let (first, head) =
-        (after.max(view.first_block()).saturating_add(1), view.head().header.number);
+    let (first, head) = (after.saturating_add(1).max(first_own(&view)), view.head().header.number);
     let page = |call: &Call| page(call, &view, address, (first..=head, Order::OldestFirst), size);
     let (mut found, reached_end) = work::indexing(call, page)?;
     found.first_page = reached_end;
     found.last_page = after == 0;
     if anvil::is_followed(call) {
         found.first_page |= first >= head;
-        found.last_page = after <= view.first_block() && first <= head;
+        found.last_page = after < first_own(&view) && first <= head;
     }
     Ok(found)
+}
+
+/// The first block that can have transactions. A loaded chain may start with such a block.
+fn first_own(view: &ChainView) -> u64 {
+    (view.first_block() + u64::from(view.fork().is_some())).max(1)
 }
 
 /// Finds the next transactions in which the address makes or gets a call. A page can be longer than `size`, because
