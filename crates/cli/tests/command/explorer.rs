@@ -187,5 +187,5 @@ fn blocks_are_replaced_and_their_logs_removed() {
     });
     // The node mines again at once.
     dev.send(json!({ "from": BOB, "to": ALICE }));
-    assert!(dev.error("anvil_rollback", json!([9])).contains("at most 5"));
+    assert!(dev.error("anvil_rollback", json!([9])).contains("current height 5"));
 }

@@ -31,7 +31,8 @@ fn the_rarest_condition_decides_the_work() {
     let mut query = LogQuery { addresses: vec![address(1)], ..LogQuery::default() };
     query.topics[0] = vec![B256::repeat_byte(2)];
     let work = [20, 5000].map(|blocks| {
-        let view = with_logs(blocks).view().unwrap();
+        let database = with_logs(blocks);
+        let view = database.view().unwrap();
         assert_eq!(view.blocks_with_logs(&query, 0..=u64::MAX).unwrap(), [7]);
         let all = view.blocks_with_logs(&LogQuery::default(), 1..=u64::MAX).unwrap();
         assert!(all.into_iter().eq(1..=blocks));
