@@ -7,13 +7,10 @@ use alloy_primitives::U256;
 
 use super::{
     operator::Operator,
-    simplify::NEIGHBOURS,
     template::{Expr, Template, Value},
 };
 use crate::layout::folded;
 
-/// Numbers up to this many bits are no hashes.
-const SMALL_BITS: usize = 128;
 /// The bits of an address.
 const ADDRESS: U256 = U256::from_limbs([u64::MAX, u64::MAX, 0xffff_ffff, 0]);
 
@@ -40,6 +37,7 @@ impl<'t> Sum<'t> {
                 self.add(left);
                 self.add(right);
             }
+            Expr::Constant(value) if self.constant.is_zero() => self.constant = *value,
             Expr::Constant(value) => self.constant = self.constant.wrapping_add(*value),
             Expr::Keccak { words, length } if self.hash.is_none() => {
                 self.hash = Some((words, *length));
@@ -48,16 +46,24 @@ impl<'t> Sum<'t> {
         }
     }
 
-    /// Whether the constant is small, or the negative of a small number.
+    /// Whether the constant or its negative has at most 128 bits, which no hash has.
     fn has_small_constant(&self) -> bool {
-        self.constant.min(self.constant.wrapping_neg()).bit_len() <= SMALL_BITS
+        matches!(self.constant.as_limbs(), [.., 0, 0] | [.., u64::MAX, u64::MAX])
     }
 }
 
 /// Whether two calls, of the same function or not, may compute the same word.
 pub(super) fn may_coincide(left: &Template, right: &Template) -> bool {
-    if let (Some(left), Some(right)) = (left.as_constant(), right.as_constant()) {
-        return left == right;
+    // Most pairs are of these kinds, and a contract can have millions of pairs.
+    match (left.expr(), right.expr()) {
+        (Expr::Constant(left), Expr::Constant(right)) => return left == right,
+        (Expr::Constant(number), Expr::Keccak { .. })
+        | (Expr::Keccak { .. }, Expr::Constant(number))
+            if matches!(number.as_limbs(), [.., 0, 0]) =>
+        {
+            return false;
+        }
+        _ => {}
     }
     let (one, other) = (Sum::of(left), Sum::of(right));
     match (one.hash, other.hash) {
@@ -66,14 +72,25 @@ pub(super) fn may_coincide(left: &Template, right: &Template) -> bool {
             !(one.has_small_constant() && other.has_small_constant())
                 || ((has_index || one.constant == other.constant)
                     && length == other_length
-                    && words.iter().zip(other_words).all(|(one, other)| may_coincide(one, other)))
+                    && words
+                        .iter()
+                        .zip(other_words)
+                        .rev()
+                        .all(|(one, other)| may_coincide(one, other)))
         }
         (Some(hash), None) => !one.has_small_constant() || may_be_near(hash, &other),
         (None, Some(hash)) => !other.has_small_constant() || may_be_near(hash, &one),
-        (None, None) => {
-            let ((zeros, ones), (other_zeros, other_ones)) = (fixed_bits(left), fixed_bits(right));
-            ((zeros & other_ones) | (ones & other_zeros)).is_zero() && !are_apart(&one, &other)
-        }
+        (None, None) => !(differ_in_a_bit(left, right) || are_apart(&one, &other)),
+    }
+}
+
+/// Whether a bit is always set in one word and never in the other.
+fn differ_in_a_bit(left: &Template, right: &Template) -> bool {
+    let sets_bits =
+        |it: &Template| matches!(it.expr(), Expr::Constant(_) | Expr::Apply(Operator::Or, ..));
+    (sets_bits(left) || sets_bits(right)) && {
+        let ((zeros, ones), (other_zeros, other_ones)) = (fixed_bits(left), fixed_bits(right));
+        !((zeros & other_ones) | (ones & other_zeros)).is_zero()
     }
 }
 
@@ -84,13 +101,18 @@ fn may_be_near((words, length): (&[Template], u32), sum: &Sum<'_>) -> bool {
     }
     // The compiler or the analysis may have computed a hash of constants.
     if let Some((_, preimage)) = folded(sum.constant) {
-        let constants = preimage.chunks(32).map(|it| Template::constant(U256::from_be_slice(it)));
+        let may_be = |(word, bytes): (&Template, &[u8])| match word.expr() {
+            Expr::Constant(value) => value.to_be_bytes::<32>() == bytes,
+            // The preimages have only small numbers.
+            Expr::Keccak { .. } => false,
+            _ => true,
+        };
         return preimage.len() == length as usize
-            && words.iter().zip(constants).all(|(word, it)| may_coincide(word, &it));
+            && words.iter().zip(preimage.chunks(32)).all(may_be);
     }
     // The variables of a namespace (ERC-7201) are neighbours, and no hash is near its own input.
     let is_neighbour = |expr: &Expr| match expr {
-        Expr::Constant(value) => value.abs_diff(sum.constant).bit_len() <= NEIGHBOURS,
+        Expr::Constant(value) => value.as_limbs()[1..] == sum.constant.as_limbs()[1..],
         _ => false,
     };
     !words.iter().any(|word| word.any(&mut |expr| is_neighbour(expr)))

@@ -3,6 +3,8 @@
 //! Two calls conflict if one writes a slot that the other reads or writes. Whether they use the
 //! same slot can depend on the caller, on arguments and on the contents of storage.
 
+use std::collections::BTreeMap;
+
 use alloy_primitives::U256;
 
 use super::{
@@ -173,11 +175,11 @@ impl Contract {
         {
             relation = Relation::Unknown;
         }
-        for one in &left.accesses {
-            for other in &right.accesses {
-                if (one.may_change() || other.may_change()) && may_coincide(&one.slot, &other.slot)
-                {
-                    relation = relation.max(pair_relation(&one.slot, &other.slot));
+        let others = changes_of(right);
+        for (one, changes) in changes_of(left) {
+            for (other, other_changes) in &others {
+                if (changes || *other_changes) && may_coincide(one, other) {
+                    relation = relation.max(pair_relation(one, other));
                 }
             }
         }
@@ -197,6 +199,15 @@ impl Contract {
         let is_shared = accesses.any(|one| function.accesses.iter().any(|it| is_shared(one, it)));
         if relation == Relation::Depends && !is_shared { Relation::Never } else { relation }
     }
+}
+
+/// The distinct slots of a function, each with whether the function may change it.
+fn changes_of(function: &Function) -> BTreeMap<&Template, bool> {
+    let mut slots = BTreeMap::new();
+    for access in &function.accesses {
+        *slots.entry(&access.slot).or_default() |= access.may_change();
+    }
+    slots
 }
 
 /// The slots that a function accesses, in the order of the code.

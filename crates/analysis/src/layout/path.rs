@@ -19,21 +19,24 @@ const FOLDED_BITS: usize = 33;
 
 /// Hashes that optimizers compute in advance: the data of the arrays at the first 512 slots, and
 /// the first four keys of the mappings at the first 128 slots.
-static FOLDED: LazyLock<Preimages> = LazyLock::new(|| {
+/// They are sorted by their highest 64 bits, because each comparison of two slots may search them.
+static FOLDED: LazyLock<Vec<(u64, U256, Vec<u8>)>> = LazyLock::new(|| {
     let word = |number: u64| U256::from(number).to_be_bytes::<32>();
     let arrays = (0..512).map(|slot| word(slot).to_vec());
     let entries = (0..128).flat_map(|slot| (0..4).map(move |key| [word(key), word(slot)].concat()));
-    arrays.chain(entries).map(|bytes| (keccak256(&bytes).into(), bytes)).collect()
+    let hashes =
+        arrays.chain(entries).map(|bytes| (U256::from_be_bytes(keccak256(&bytes).0), bytes));
+    let mut hashes: Vec<_> =
+        hashes.map(|(hash, bytes)| (hash.as_limbs()[3], hash, bytes)).collect();
+    hashes.sort_unstable_by_key(|(high, ..)| *high);
+    hashes
 });
 
 /// The hash of small constants that lies just before or after `slot`, with its preimage.
 pub(crate) fn folded(slot: U256) -> Option<(U256, &'static [u8])> {
-    if slot.bit_len() <= 128 {
-        return None;
-    }
-    let distance = U256::from(1) << FOLDED_BITS;
-    let mut near = FOLDED.range(slot - distance..=slot.saturating_add(distance));
-    near.next().map(|(hash, bytes)| (*hash, &bytes[..]))
+    let high = Some(slot.as_limbs()[3]).filter(|high| *high != 0)?;
+    let (_, hash, bytes) = &FOLDED[FOLDED.binary_search_by_key(&high, |(high, ..)| *high).ok()?];
+    (hash.abs_diff(slot).bit_len() <= FOLDED_BITS).then_some((*hash, bytes))
 }
 
 /// A slot, as the number of a variable's slot and the hops from there.
