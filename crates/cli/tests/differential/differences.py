@@ -16,7 +16,6 @@ class Difference(Enum):
     EARLY_BLOBS = "Blob gas before Cancun"
     EARLY_GAS = "Gas before London"
     FIRST_TIME = "Time in block 0"
-    IMPERSONATED = "Impersonated transactions"
     RECEIPT_MEMBERS = "Members of receipts"
     SNAPSHOTS = "Snapshots"
     ROLLBACKS = "Rollbacks"
@@ -41,24 +40,19 @@ def allow(difference: Difference) -> bool:
     return True
 
 
-def is_impersonated(transaction: Json) -> bool:
-    return isinstance(transaction, dict) and transaction.get("r") == "0x0"
-
-
-def may_differ(member: str, anvil: Json, ours: Json, impersonated: set[str]) -> bool:
+def may_differ(member: str, anvil: Json, ours: Json) -> bool:
     """Whether this member of two objects has a listed difference."""
     if "parentHash" in anvil:
         if member in ("stateRoot", "mixHash") and member in ours:
             return allow(Difference.BLOCK_HASHES)
-        hashes = (it if isinstance(it, str) else it["hash"] for it in anvil["transactions"])
-        if member in ("size", "transactionsRoot") and not impersonated.isdisjoint(hashes):
-            return allow(Difference.IMPERSONATED)
+        # Warpline completes such a header when it loads it, because RLP has no gaps.
+        is_filled = member not in anvil and "blobGasUsed" in ours
+        if is_filled and member in ("baseFeePerGas", "withdrawals", "withdrawalsRoot"):
+            return "parentBeaconBlockRoot" not in anvil and allow(Difference.EARLY_BLOBS)
         if member in ("blobGasUsed", "excessBlobGas", "size") and "parentBeaconBlockRoot" not in anvil:
             return allow(Difference.EARLY_BLOBS)
         if member == "size" and "withdrawals" in anvil:
             return int(ours[member], 16) == int(anvil[member], 16) + 1 and allow(Difference.BLOCK_SIZE)
-    if member in ("r", "s", "v", "yParity") and is_impersonated(anvil):
-        return allow(Difference.IMPERSONATED)
     if member == "baseFeePerBlobGas" and set(ours.get(member, [])) == {"0x0"}:
         return allow(Difference.EARLY_BLOBS)
     if "cumulativeGasUsed" in anvil and member not in ours:
@@ -67,19 +61,19 @@ def may_differ(member: str, anvil: Json, ours: Json, impersonated: set[str]) -> 
     return False
 
 
-def compare(anvil: Json, ours: Json, impersonated: set[str], path: str = "") -> list[str]:
-    """Describes each unlisted difference. `impersonated` has the hashes of such transactions."""
+def compare(anvil: Json, ours: Json, path: str = "") -> list[str]:
+    """Describes each unlisted difference."""
     if anvil == ours:
         return []
     found = []
     if isinstance(anvil, dict) and isinstance(ours, dict):
         for member in sorted(anvil.keys() | ours.keys()):
             left, right = anvil.get(member, "(missing)"), ours.get(member, "(missing)")
-            if left != right and not may_differ(member, anvil, ours, impersonated):
-                found += compare(left, right, impersonated, f"{path}.{member}")
+            if left != right and not may_differ(member, anvil, ours):
+                found += compare(left, right, f"{path}.{member}")
     elif isinstance(anvil, list) and isinstance(ours, list) and len(anvil) == len(ours):
         for index, (left, right) in enumerate(zip(anvil, ours, strict=True)):
-            found += compare(left, right, impersonated, f"{path}[{index}]")
+            found += compare(left, right, f"{path}[{index}]")
     else:
         found.append(f"{path}: anvil {anvil!r:.400}, we {ours!r:.400}")
     return found

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from differences import Difference, allow, compare, is_impersonated
+from differences import Difference, allow, compare
 from nodes import Json, Node, Request, WallClock, decode, encode
 
 HASH = re.compile(r'"0x[0-9a-f]{64}"')
@@ -42,7 +42,6 @@ class Pair:
         self.answers = 0
         self.to_anvil: dict[str, str] = {}
         self.to_ours: dict[str, str] = {}
-        self.impersonated: set[str] = set()
         self.head: Json = None
         self.pool: Json = None
         self.gas_price = 0
@@ -77,21 +76,12 @@ class Pair:
                 if all(isinstance(it, dict) and "parentHash" in it for it in blocks):
                     allow(Difference.BLOCK_HASHES)
                     self.link(blocks[0]["hash"], blocks[1]["hash"])
-                    both = zip(blocks[0]["transactions"], blocks[1]["transactions"], strict=False)
-                    for theirs, ours in both:
-                        if is_impersonated(theirs):
-                            self.link_impersonated(theirs["hash"], ours["hash"])
-
-    def link_impersonated(self, anvil: str, ours: str) -> None:
-        allow(Difference.IMPERSONATED)
-        self.impersonated.add(anvil)
-        self.link(anvil, ours)
 
     def differences(self, requests: Sequence[Request], anvil: list[Json], text: str) -> list[str]:
         ours = decode(HASH.sub(lambda it: self.to_anvil.get(it[0], it[0]), text))
         found = []
         for (method, _), left, right in zip(requests, anvil, ours, strict=True):
-            found += compare(left, right, self.impersonated, method)
+            found += compare(left, right, method)
         return found
 
     def check(self, requests: Sequence[Request], anvil: list[Json], text: str) -> list[Json]:

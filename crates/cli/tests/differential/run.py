@@ -19,7 +19,7 @@ from random import Random
 import controls
 import reads
 import sends
-from differences import Difference, uses
+from differences import Difference, allow, uses
 from nodes import START_TIME, WallClock
 from pair import Mismatch, Pair, Setup
 from world import STRANGER, Snapshot, World, random_options
@@ -123,10 +123,13 @@ class Runner:
         world = self.new_world(random, pair.options, files)
         if not has_files:
             world.pair.call_with("anvil_loadState", dumps)
-        world.pair.impersonated = pair.impersonated
         world.pair.settle(world.mines_at_once, has_fee_history=False)
         world.loaded = world.head("number")
-        world.pair.call("evm_setTime", world.head("timestamp"))
+        allow(Difference.LOADED_HISTORY)
+        world.pair.create("evm_setTime", world.head("timestamp"))
+        if world.loaded == 0 and world.has_fork("london"):
+            fee = world.pair.head["baseFeePerGas"]
+            world.pair.correct_anvil(Difference.LOADED_HISTORY, "anvil_setNextBlockBaseFeePerGas", fee)
         world.change("evm_mine")
         return world
 

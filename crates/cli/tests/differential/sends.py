@@ -58,21 +58,14 @@ def transaction(world: World, sender: str) -> Json:
 
 def submit(world: World, request: Json, is_signed: bool = False) -> None:
     pair, sender = world.pair, request["from"]
-    if sender == STRANGER and world.chance(0.3):
-        method, is_impersonated = "eth_sendUnsignedTransaction", True
-    else:
-        method = "eth_sendTransaction"
-        is_impersonated = sender == STRANGER or "--auto-impersonate" in pair.options
     if is_signed:
         raw = pair.call("eth_signTransaction", request)
         sent = raw and pair.call("eth_sendRawTransaction", raw)
         world.signed += [raw] if sent else []
-    elif is_impersonated:
-        sent, ours = pair.create(method, request)
-        if sent:
-            pair.link_impersonated(sent, ours)
+    elif world.chance(0.3 if sender == STRANGER else 0.05):
+        sent = pair.call("eth_sendUnsignedTransaction", request)
     else:
-        sent = pair.call(method, request)
+        sent = pair.call("eth_sendTransaction", request)
     world.hashes += [sent] if sent else []
     world.settle()
 
@@ -190,6 +183,5 @@ def drop(world: World) -> None:
 
 
 def impersonate(world: World) -> None:
-    world.impersonates_stranger = world.chance(0.8)
-    verb = "impersonate" if world.impersonates_stranger else "stopImpersonating"
+    verb = "impersonate" if world.chance(0.8) else "stopImpersonating"
     world.pair.call(f"{world.random.choice(['anvil', 'hardhat'])}_{verb}Account", STRANGER)

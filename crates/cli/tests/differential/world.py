@@ -56,7 +56,6 @@ class World:
     pair: Pair
     random: Random
     mines_at_once: bool = True
-    impersonates_stranger: bool = False
     # The hash of the head while a client's choice of the next time is in force.
     time_chosen_at: str = ""
     # The hash of the head while anvil's calls see the base fee of a removed block.

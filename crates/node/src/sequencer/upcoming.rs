@@ -90,7 +90,10 @@ impl Builder {
 
     /// The base fee of the next block in wei, if it does not follow from EIP-1559.
     pub(super) fn chosen_base_fee(&self) -> Option<u64> {
-        let Header { base_fee_per_gas, parent_hash, .. } = self.head().header;
+        let head = &self.head().header;
+        // A block from anvil's state file can have a base fee before London.
+        self.chain.config().rules_for(head).next_base_fee(head)?;
+        let Header { base_fee_per_gas, parent_hash, .. } = *head;
         let of_head = base_fee_per_gas?;
         // Free transactions must stay free after a full block.
         let stays_zero = of_head == 0 && self.shared.dev.is_some();

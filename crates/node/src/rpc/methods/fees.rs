@@ -15,7 +15,7 @@ use super::{
     Registry, RpcError,
     args::{Argument, ArgumentError, Json, Quantity},
     blocks::{self, NumberOrTag, resolve},
-    context::Call,
+    context::{Call, Node},
     transactions::receipts_of,
 };
 use crate::ChainView;
@@ -93,11 +93,16 @@ fn gas_price(call: &Call, (): ()) -> Result<U256, RpcError> {
     Ok(U256::from(suggested_price(call, &call.view())?))
 }
 
+/// Whether the block after `head` has a base fee. The header of a loaded block can have one before London.
+pub(super) fn has_base_fee(node: &Node, head: &Header) -> bool {
+    node.context.rules().rules_for(head).next_base_fee(head).is_some()
+}
+
 /// Suggests a gas price in wei.
 pub(super) fn suggested_price(call: &Call, view: &ChainView) -> Result<u128, RpcError> {
     let head = &view.head().header;
     match call.node.dev() {
-        Ok(dev) if head.base_fee_per_gas.is_none() => Ok(dev.gas_price()),
+        Ok(dev) if !has_base_fee(&call.node, head) => Ok(dev.gas_price()),
         Ok(dev) if !dev.options().has_min_tip => Ok(base_fee_to_pay(call, head)),
         _ => Ok(suggested_tip(call, view)?.saturating_add(base_fee_to_pay(call, head))),
     }

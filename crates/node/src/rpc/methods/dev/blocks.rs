@@ -17,6 +17,7 @@ use super::{
         args::{Argument, ArgumentError, Json},
         context::{Call, Node},
         fault::Fault,
+        fees,
         pool::{Deadline, Weight},
     },
     Number, at_most,
@@ -269,7 +270,7 @@ fn set_gas_price(call: &Call, (price,): (Number,)) -> Result<(), Fault> {
 }
 
 fn has_base_fee(node: &Node) -> bool {
-    node.context.reader.view().head().header.base_fee_per_gas.is_some()
+    fees::has_base_fee(node, &node.context.reader.view().head().header)
 }
 
 /// Sets the gas limit of all later blocks. The answer has no meaning, but clients expect it.

@@ -11,7 +11,9 @@ use super::super::{
     RpcError, calls,
     context::{Call, Node},
     fault::Fault,
-    fees::{DEV_TIP_WEI, base_fee_to_pay, next_blob_fee, suggested_price, suggested_tip},
+    fees::{
+        DEV_TIP_WEI, base_fee_to_pay, has_base_fee, next_blob_fee, suggested_price, suggested_tip,
+    },
     state,
 };
 
@@ -85,7 +87,7 @@ fn fill_fees(call: &Call, request: &mut TransactionRequest) -> Result<(), RpcErr
         return Ok(());
     }
     let base_fee = room * base_fee_to_pay(call, head);
-    let has_base_fee = head.base_fee_per_gas.is_some();
+    let has_base_fee = has_base_fee(&call.node, head);
     let (price, tip) = match follows_anvil || !has_base_fee {
         true => (suggested_price(call, &view)?, DEV_TIP_WEI),
         false => suggested_tip(call, &view).map(|tip| (base_fee + tip, tip))?,

@@ -10,7 +10,7 @@ use alloy_eips::{BlockId, Encodable2718 as _};
 use alloy_primitives::{Address, B256, Bytes, Signature, U64, U256};
 use alloy_rpc_types_eth::{Transaction as RpcTransaction, TransactionRequest};
 use serde::Serialize;
-use warpline_primitives::{Account, StateSource as _};
+use warpline_primitives::{Account, Key, StateSource as _};
 
 use super::{
     super::{
@@ -38,8 +38,7 @@ pub(super) fn register(methods: &mut Registry) {
 }
 
 /// Signs a transaction with the key of its sender. Without a key, the signature is anvil's placeholder.
-fn signed(call: &Call, transaction: TypedTransaction, sender: Address) -> Signed {
-    let key = call.node.dev().ok().and_then(|dev| dev.key(&sender));
+fn signed(key: Option<&Key>, transaction: TypedTransaction) -> Signed {
     let signature = match key {
         Some(key) => key.sign_hash(transaction.signature_hash()),
         None => Signature::new(U256::ZERO, U256::ZERO, false),
@@ -67,7 +66,7 @@ async fn send(node: Arc<Node>, (request,): (Request,)) -> Result<B256, Fault> {
     if !dev.is_impersonated(&sender) {
         check_chain(&node, &request)?;
     }
-    send_from(node, sender, request).await
+    send_from(node, sender, request, true).await
 }
 
 /// Refuses to sign for another chain, as anvil does.
@@ -89,19 +88,30 @@ async fn send_and_wait(node: Arc<Node>, request: (Request,)) -> Result<impl Seri
 }
 
 /// Like `eth_sendTransaction`, from any address.
-pub(super) async fn send_unsigned(node: Arc<Node>, (request,): (Request,)) -> Result<B256, Fault> {
+async fn send_unsigned(node: Arc<Node>, (request,): (Request,)) -> Result<B256, Fault> {
+    let may_sign = !node.follows_anvil();
+    send_as_anybody(node, request, may_sign).await
+}
+
+/// Sends from any address. With `may_sign`, the node uses the key of a sender that is not impersonated.
+pub(super) async fn send_as_anybody(
+    node: Arc<Node>,
+    request: Request,
+    may_sign: bool,
+) -> Result<B256, Fault> {
     let (mut request, source) = request.split(&node)?;
     if let Some(source) = source {
         return deposits::send(node, request, source).await;
     }
     let sender = sender(&node, &mut request)?;
-    send_from(node, sender, request).await
+    send_from(node, sender, request, may_sign).await
 }
 
 async fn send_from(
     node: Arc<Node>,
     sender: Address,
     request: TransactionRequest,
+    may_sign: bool,
 ) -> Result<B256, Fault> {
     let (dev, sequencer) = (node.dev()?, node.sequencer()?);
     let call = Call { node: Arc::clone(&node), deadline: Deadline::after(node.limits.call_time()) };
@@ -115,8 +125,10 @@ async fn send_from(
     let add = move || {
         let (call, sequencer) = adding;
         fill_nonce(&call, &mut request, sender)?;
-        let Signed { envelope, has_key } = signed(&call, build(request)?, sender);
-        let mut added = if has_key && !call.node.dev()?.is_impersonated(&sender) {
+        let dev = call.node.dev()?;
+        let key = dev.key(&sender).filter(|_| may_sign && !dev.is_impersonated(&sender));
+        let Signed { envelope, has_key } = signed(key, build(request)?);
+        let mut added = if has_key {
             sequencer.add_encoded(&[envelope.encoded_2718().into()], wants_outcome)
         } else {
             let transaction = PooledTransaction::impersonated(envelope, sender, &sequencer.rules());
@@ -144,7 +156,7 @@ fn sign(call: &Call, (request,): (Request,)) -> Result<Bytes, Fault> {
     let failing = if call.node.follows_anvil() { Failing::Accept } else { Failing::Refuse };
     let mut request = fill(call, request, failing)?;
     fill_nonce(call, &mut request, sender)?;
-    Ok(signed(call, build(request)?, sender).envelope.encoded_2718().into())
+    Ok(signed(call.node.dev()?.key(&sender), build(request)?).envelope.encoded_2718().into())
 }
 
 /// A complete transaction without a valid signature.

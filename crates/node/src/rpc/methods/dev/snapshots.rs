@@ -15,7 +15,7 @@ use super::{
     },
     Number,
     blocks::with_builder,
-    sending::send_unsigned,
+    sending::send_as_anybody,
 };
 use crate::{AddError, Builder, Mining};
 
@@ -111,7 +111,7 @@ async fn make_branch(node: &Arc<Node>, length: u64, transactions: Placed) -> Res
             let node = Arc::clone(node);
             hashes.push(match transaction.clone() {
                 NewTransaction::Raw(raw) => super::super::sending::send(node, (raw,)).await?,
-                NewTransaction::Request(request) => send_unsigned(node, (*request,)).await?,
+                NewTransaction::Request(request) => send_as_anybody(node, *request, true).await?,
             });
         }
         with_builder(node, move |builder| builder.mine_only(&hashes)).await??;
