@@ -2,7 +2,7 @@
 
 from contracts import CODE, STORE, slot_and_value, word
 from differences import Difference, allow
-from nodes import Json
+from nodes import Json, Request
 from sends import SMALL_GAS, is_crowded
 from world import ACCOUNTS, AUTHORITY, GWEI, SIGNERS, World
 
@@ -16,19 +16,17 @@ def mine(world: World) -> None:
     random = world.random
     time = number(world, world.head("timestamp") + random.choice([-1, 0, 1, 500]))
     blocks, interval = random.choice([0, 1, 1, 2, 3]), random.choice([0, 1, 12, 86400])
-    method, *params = random.choice(
-        [
-            ["evm_mine"],
-            ["evm_mine"],
-            ["evm_mine", time],
-            ["evm_mine", {"timestamp": time, "blocks": max(blocks, 1)}],
-            ["anvil_mine", hex(blocks)],
-            ["anvil_mine", hex(blocks), hex(interval)],
-            ["hardhat_mine", hex(blocks), hex(interval)],
-            ["anvil_mine_detailed"],
-        ]
-    )
-    world.pair.ask([(method, params)], has_new_blocks=True)
+    requests: list[Request] = [
+        ("evm_mine", []),
+        ("evm_mine", []),
+        ("evm_mine", [time]),
+        ("evm_mine", [{"timestamp": time, "blocks": max(blocks, 1)}]),
+        ("anvil_mine", [hex(blocks)]),
+        ("anvil_mine", [hex(blocks), hex(interval)]),
+        ("hardhat_mine", [hex(blocks), hex(interval)]),
+        ("anvil_mine_detailed", []),
+    ]
+    world.pair.ask([random.choice(requests)], has_new_blocks=True)
     world.settle()
 
 

@@ -137,7 +137,7 @@ def send_faulty(world: World) -> None:
         return
     values, price = world.next_block(), hex(world.pair.gas_price + 1)
     request = {"from": sender, "to": SIGNERS[0], "gas": "0x5208", "gasPrice": price}
-    faults = [
+    faults: list[Json] = [
         {"value": hex(10**30)},
         {"gas": hex(20_999)},
         {"gas": hex(int(values["gasLimit"], 16) + 1)},
