@@ -14,8 +14,6 @@ SMALL_GAS = 200_000
 
 def delegation(world: World) -> Json:
     """Signs a delegation of AUTHORITY (EIP-7702) for every chain. The nonce of the signature is 1."""
-    if world.pair.call("eth_getBalance", AUTHORITY, "latest") == "0x0" and allow(Difference.DELEGATIONS):
-        world.change("anvil_setBalance", AUTHORITY, "0x1")
     nonce = int(world.pair.call("eth_getTransactionCount", AUTHORITY, "latest"), 16) % 128
     address = world.random.choice([STORE, BLOCK, "0x" + "00" * 20])
     message = f"0x05d78094{address[2:]}{nonce or 0x80:02x}"

@@ -120,6 +120,8 @@ class World:
         for address, code in CODE.items():
             self.pair.call("anvil_setCode", address, "0x" + code)
         self.pair.call("anvil_setBalance", STRANGER, hex(10**21))
+        allow(Difference.DELEGATIONS)
+        self.pair.call("anvil_setBalance", AUTHORITY, "0x1")
         # anvil takes the time of block 0 for 1, until it returns to this block.
         allow(Difference.FIRST_TIME)
         self.pair.call("evm_revert", self.pair.call("evm_snapshot"))
