@@ -84,6 +84,9 @@ def send(world: World, gap: int = 0) -> None:
         return
     if is_behind and allow(Difference.NONCE_ORDER) and sender == STRANGER:
         return
+    has_rivals = any(it["from"] != sender for it in world.waiting("pending"))
+    if has_rivals and world.waiting("queued", sender) and allow(Difference.FILLED_GAPS):
+        return
     request = transaction(world, sender)
     senders = [it["from"] for it in world.in_pool()]
     if gap or is_behind or world.waiting("queued") or len(set(senders)) < len(senders):
