@@ -21,6 +21,7 @@ mod edit;
 mod execute;
 mod finality;
 mod fork;
+mod kept;
 mod layers;
 mod left;
 mod loaded;
@@ -63,6 +64,7 @@ pub use self::{
 use self::{
     descendants::Descendants,
     execute::Executed,
+    kept::KeptTries,
     log::BlockLog,
     peg::Peg,
     recent::RecentBlock,
@@ -87,6 +89,7 @@ pub struct Chain {
     /// The trie after the head, with the nodes that it has read. `None` at the start and
     /// after a failure. The next block then reads it from the database.
     trie: Option<StateTrie>,
+    kept_tries: KeptTries,
     /// Number of nodes that have changed since the trie was last examined.
     changed_nodes: usize,
     side_blocks: SideBlocks,
@@ -479,6 +482,7 @@ impl Chain {
         writer.append(&blocks.collect::<Vec<_>>())?;
         writer.commit(Durability::Durable)?;
         self.trie = None;
+        self.kept_tries.clear();
         self.view = self.writer.reload()?;
         metrics::head(self.head().header.number);
         self.side_blocks.replace(branch, new_side_blocks);

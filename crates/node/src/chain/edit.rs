@@ -97,6 +97,7 @@ impl Chain {
     pub fn snapshot(&self) -> Snapshot {
         let (view, edited) = (self.reader().view(), self.edited.clone());
         let head = view.head();
+        self.trie.iter().for_each(|trie| self.kept_tries.keep(head.hash, trie));
         Snapshot { number: head.header.number, hash: head.hash, edited, edits: view.edits() }
     }
 
@@ -107,7 +108,7 @@ impl Chain {
     /// Fails if the database cannot be changed, or if it no longer has the state of the snapshot.
     /// Also fails if the chain's peg has made a later block final.
     pub fn restore(&mut self, snapshot: &Snapshot) -> Result<bool, StorageError> {
-        self.finish()?;
+        self.view = self.reader().view();
         if self.view.hash(snapshot.number)? != Some(snapshot.hash) {
             return Ok(false);
         }
@@ -115,13 +116,8 @@ impl Chain {
         let removed = self.blocks_after(snapshot.number)?;
         if !removed.is_empty() {
             self.keep_left(&removed)?;
-            self.writer.sync_log()?;
-            let mut writer = self.database().writer()?;
-            writer.revert_to(snapshot.number)?;
-            writer.commit(Durability::Durable)?;
-            self.writer.reload()?;
-            (self.trie, self.side_blocks) = (None, SideBlocks::default());
-            self.descendants = Descendants::default();
+            self.remove_after(snapshot)?;
+            (self.side_blocks, self.descendants) = (SideBlocks::default(), Descendants::default());
             metrics::head(snapshot.number);
         }
         self.view = self.writer.set_edits(snapshot.edits.clone());
@@ -133,11 +129,29 @@ impl Chain {
         Ok(true)
     }
 
-    /// Returns the blocks after block `number`, newest first. All blocks must be written.
+    /// Removes the blocks after the head of the snapshot: in memory, if the database has none of them.
+    fn remove_after(&mut self, snapshot: &Snapshot) -> Result<(), StorageError> {
+        if self.writer.forget_after(snapshot.number) {
+            self.trie = self.kept_tries.return_to(snapshot.hash);
+            return Ok(());
+        }
+        self.finish()?;
+        self.writer.sync_log()?;
+        let mut writer = self.database().writer()?;
+        writer.revert_to(snapshot.number)?;
+        writer.commit(Durability::Durable)?;
+        self.writer.reload()?;
+        self.trie = None;
+        self.kept_tries.clear();
+        Ok(())
+    }
+
+    /// Returns the blocks after block `number`, newest first.
     pub(super) fn blocks_after(&self, number: u64) -> Result<Vec<Arc<EventBlock>>, StorageError> {
         let mut blocks = Vec::new();
         for number in (number + 1..=self.head().header.number).rev() {
-            let total_difficulty = self.view.stored().total_difficulty(number)?.unwrap_or_default();
+            let total_difficulty =
+                self.view.header(number)?.map(|it| it.total_difficulty).unwrap_or_default();
             let receipts = self.view.receipts(number)?.unwrap_or_default();
             let block = self.view.block(number)?;
             let event = |block| Arc::new(EventBlock { block, receipts, total_difficulty });

@@ -289,6 +289,7 @@ impl Chain {
             engine,
             options,
             trie: None,
+            kept_tries: Default::default(),
             changed_nodes: 0,
             side_blocks: SideBlocks::default(),
             descendants: Descendants::default(),

@@ -84,6 +84,12 @@ impl ChainView {
         self.with(&self.stored, recent)
     }
 
+    /// This view without the blocks in memory after block `number`.
+    pub(super) fn until(&self, number: u64) -> Self {
+        let recent = self.recent.iter().take_while(|block| block.number() <= number);
+        self.with(&self.stored, recent.map(Arc::clone).collect())
+    }
+
     /// This view with other edits after the head.
     pub(super) fn with_edits(&self, edits: Layers) -> Self {
         let head = self.head().header.number;

@@ -92,6 +92,8 @@ struct State {
     deadline: Instant,
     /// Why the blocks in memory cannot be written.
     failure: Option<Arc<StorageError>>,
+    /// Whether the writer is in a transaction.
+    is_writing: bool,
     /// Whether the chain was dropped.
     ends: bool,
     /// Whether the writer has ended.
@@ -115,6 +117,7 @@ impl ChainReader {
             due: None,
             deadline: Instant::now(),
             failure: None,
+            is_writing: false,
             ends: false,
             has_ended: false,
         };
@@ -313,6 +316,21 @@ impl Writer {
         *self.reader.shared.write() = Arc::clone(&self.shared);
     }
 
+    /// Removes the blocks after block `number`, if only the memory has them. Otherwise returns `false`, and changes
+    /// nothing.
+    pub(super) fn forget_after(&self, number: u64) -> bool {
+        if self.has_log() {
+            return false;
+        }
+        let mut state = self.shared.state.lock();
+        if state.is_writing || state.failure.is_some() || state.view.stored_number() > number {
+            return false;
+        }
+        state.view = Arc::new(state.view.until(number));
+        state.bytes = state.view.recent().iter().map(|block| block.bytes).sum();
+        true
+    }
+
     /// Replaces the edits after the head.
     pub(super) fn set_edits(&self, edits: Layers) -> Arc<ChainView> {
         let mut state = self.shared.state.lock();
@@ -445,8 +463,11 @@ impl Shared {
         state.due = None;
         // A caller can wait for a batch that has just ended.
         if state.view.recent().is_empty() {
+            // The blocks for which a caller waits may have been removed.
+            self.changed.notify_all();
             return;
         }
+        state.is_writing = true;
         let written = MutexGuard::unlocked(state, || {
             let mut log = self.log.lock();
             log.iter_mut().for_each(BlockLog::rotate);
@@ -460,6 +481,7 @@ impl Shared {
             self.log.lock().iter_mut().for_each(|log| log.forget(number));
             Ok(written)
         });
+        state.is_writing = false;
         match written {
             Ok(stored) => {
                 state.view = Arc::new(state.view.on(stored));

@@ -8,4 +8,5 @@ mod pow;
 mod rejected;
 mod rpc_compat;
 mod side_branches;
+mod snapshots;
 mod unwritten;

@@ -1,0 +1,51 @@
+//! The tries at the newest snapshots. With them, a return to a snapshot needs no database.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use alloy_primitives::{B256, Bytes};
+use parking_lot::Mutex;
+use warpline_trie::{Nibbles, NodeSource, NodeSourceError, StateTrie, TrieKey};
+
+/// Maximum number of tries. Each keeps the nodes in memory that later blocks have replaced.
+const MAX_TRIES: usize = 8;
+
+/// Tries by the hash of their block, oldest first. Give a trie a source before you use it.
+#[derive(Debug, Default)]
+pub(super) struct KeptTries(Mutex<VecDeque<(B256, StateTrie)>>);
+
+/// Takes the place of a view of the database, which would keep the database from reusing its pages.
+#[derive(Debug)]
+struct Detached;
+
+impl NodeSource for Detached {
+    fn node(&self, _: TrieKey, _: &Nibbles, _: B256) -> Result<Option<Bytes>, NodeSourceError> {
+        Ok(None)
+    }
+}
+
+impl KeptTries {
+    /// Keeps the trie after the block `hash`.
+    pub(super) fn keep(&self, hash: B256, trie: &StateTrie) {
+        let mut tries = self.0.lock();
+        tries.retain(|(block, _)| *block != hash);
+        if tries.len() == MAX_TRIES {
+            tries.pop_front();
+        }
+        let mut trie = trie.clone();
+        trie.set_source(Arc::new(Detached));
+        tries.push_back((hash, trie));
+    }
+
+    /// Returns the trie after the block `hash`, and forgets all later ones.
+    pub(super) fn return_to(&self, hash: B256) -> Option<StateTrie> {
+        let mut tries = self.0.lock();
+        let index = tries.iter().position(|(block, _)| *block == hash)?;
+        tries.truncate(index + 1);
+        Some(tries[index].1.clone())
+    }
+
+    /// Forgets all tries. They lack the nodes that a database before their time would need.
+    pub(super) fn clear(&self) {
+        self.0.lock().clear();
+    }
+}
