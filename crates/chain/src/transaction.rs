@@ -51,7 +51,8 @@ impl ChainSpec {
             return Err(TransactionError::Type { fork, found });
         }
         let Some(found) = transaction.chain_id() else { return Ok(()) };
-        if !active(EthereumHardfork::SpuriousDragon) {
+        // Development tools sign with a chain id under all rules.
+        if !active(EthereumHardfork::SpuriousDragon) && self.dev_rules().is_none() {
             return Err(TransactionError::ReplayProtected);
         }
         let expected = self.chain_id();
