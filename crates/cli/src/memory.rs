@@ -42,6 +42,14 @@ pub(crate) fn peak_mib_of(pid: u32) -> Option<f64> {
     status_mib(&pid.to_string(), "VmHWM:")
 }
 
+/// Lets the process grow in small pages. With transparent huge pages, each thread's first allocations take megabytes,
+/// which doubles the memory of a small node.
+pub(crate) fn avoid_huge_pages() {
+    // After a failure, the process only takes more memory.
+    #[cfg(target_os = "linux")]
+    let _ = rustix::thread::disable_transparent_huge_pages(true);
+}
+
 /// A value from `/proc/PROCESS/status`, where the unit is KiB.
 fn status_mib(process: &str, name: &str) -> Option<f64> {
     let status = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
