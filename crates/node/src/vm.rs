@@ -17,4 +17,5 @@ pub(crate) fn ethereum(rules: Arc<ChainSpec>) -> Ethereum {
     }
     Ethereum::new(rules)
         .with_factory(DeferringEvmFactory::with_precompiles(signatures::precompiles))
+        .with_authorities(signatures::authority)
 }

@@ -213,6 +213,21 @@ fn ecrecover_returns_the_signer_of_an_impersonated_signature() {
 }
 
 #[test]
+fn an_authorization_with_an_impersonated_signature_delegates_its_signer() {
+    let dev = Dev::start(&[]);
+    let authorization = json!({
+        "chainId": "0x0", "address": TOKEN, "nonce": "0x0", "yParity": "0x0", "r": "0x0", "s": "0x0",
+    });
+    let code_after_sending = || {
+        dev.send(json!({"from": ALICE, "to": ALICE, "authorizationList": [authorization]}));
+        dev.call("eth_getCode", json!([OTHER, "latest"]))
+    };
+    assert_eq!(code_after_sending(), "0x");
+    dev.call("anvil_impersonateSignature", json!([[format!("0x{}1b", "00".repeat(64)), OTHER]]));
+    assert_eq!(code_after_sending(), format!("0xef0100{}", &TOKEN[2..]));
+}
+
+#[test]
 fn accounts_and_proofs_have_edits_before_a_block_does() {
     let dev = Dev::start_as_anvil(&[]);
     dev.call("anvil_setCode", json!([TOKEN, MAPPING]));

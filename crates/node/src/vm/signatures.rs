@@ -5,6 +5,7 @@
 
 use std::{collections::BTreeMap, sync::OnceLock};
 
+use alloy_eips::eip7702::SignedAuthorization;
 use alloy_primitives::{Address, FixedBytes};
 use parking_lot::RwLock;
 use revm::{
@@ -47,6 +48,12 @@ pub(crate) fn impersonate(
 
 pub(super) fn is_empty() -> bool {
     SIGNERS.read().is_empty()
+}
+
+/// The chosen signer of an authorization (EIP-7702), if the table has its signature.
+pub(super) fn authority(authorization: &SignedAuthorization) -> Option<Address> {
+    let signature = RawSignature::from(authorization.signature().ok()?.as_bytes());
+    SIGNERS.read().get(&signature).copied()
 }
 
 /// Ethereum's precompiles, with an `ecrecover` that looks into the table first.
