@@ -6,9 +6,13 @@
 use std::sync::Arc;
 
 use alloy_consensus::{
-    Header, Receipt as ConsensusReceipt, ReceiptWithBloom, TxType, transaction::Recovered,
+    Header, Receipt as ConsensusReceipt, ReceiptWithBloom, Transaction as _, TxType,
+    transaction::Recovered,
 };
-use alloy_eips::eip7685::Requests;
+use alloy_eips::{
+    eip7685::Requests,
+    eip7702::{RecoveredAuthority, RecoveredAuthorization, SignedAuthorization},
+};
 use alloy_evm::{
     Database, Evm, EvmEnv, FromRecoveredTx,
     block::{
@@ -27,6 +31,7 @@ use alloy_rlp::Encodable;
 use revm::{
     context::{
         Cfg, TxEnv,
+        either::Either,
         result::{EVMError, ExecutionResult, HaltReason},
     },
     database_interface::DatabaseCommitExt,
@@ -47,6 +52,7 @@ use crate::Loops;
 pub struct Ethereum {
     spec: Arc<ChainSpec>,
     factory: DeferringEvmFactory,
+    authority_of: Option<fn(&SignedAuthorization) -> Option<Address>>,
 }
 
 /// A missing system contract. Each [`RequestContract`] must exist from its fork on.
@@ -57,7 +63,7 @@ pub struct SystemContractMissing(pub Address);
 impl Ethereum {
     /// Ethereum's rules with the forks, blob parameters and chain id of `spec`.
     pub fn new(spec: impl Into<Arc<ChainSpec>>) -> Self {
-        Self { spec: spec.into(), factory: DeferringEvmFactory::default() }
+        Self { spec: spec.into(), factory: DeferringEvmFactory::default(), authority_of: None }
     }
 
     /// Ethereum mainnet.
@@ -69,6 +75,17 @@ impl Ethereum {
     #[must_use]
     pub const fn with_factory(mut self, factory: DeferringEvmFactory) -> Self {
         self.factory = factory;
+        self
+    }
+
+    /// Lets `authority_of` choose the signer of an authorization (EIP-7702). If it returns `None`, the
+    /// signature decides. Like a precompile, the function must not change its answers during a block.
+    #[must_use]
+    pub const fn with_authorities(
+        mut self,
+        authority_of: fn(&SignedAuthorization) -> Option<Address>,
+    ) -> Self {
+        self.authority_of = Some(authority_of);
         self
     }
 
@@ -107,7 +124,18 @@ impl BlockVm for Ethereum {
     }
 
     fn tx_env(&self, tx: &Recovered<Transaction>) -> TxEnv {
-        TxEnv::from_recovered_tx(tx.inner(), tx.signer())
+        let mut env = TxEnv::from_recovered_tx(tx.inner(), tx.signer());
+        if let Some(authority_of) = self.authority_of {
+            let signed = tx.authorization_list().unwrap_or_default();
+            for (recovered, signed) in env.authorization_list.iter_mut().zip(signed) {
+                if let Some(authority) = authority_of(signed).map(RecoveredAuthority::Valid) {
+                    let chosen =
+                        RecoveredAuthorization::new_unchecked(signed.inner().clone(), authority);
+                    *recovered = Either::Right(chosen);
+                }
+            }
+        }
+        env
     }
 
     fn transact<DB: Database>(
