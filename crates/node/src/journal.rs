@@ -10,12 +10,13 @@
 //!
 //! The description is made after the block is published, so it delays no client.
 
-use std::{fmt::Write as _, sync::Arc};
+use std::{fmt::Write as _, mem, sync::Arc, time::Duration};
 
 use alloy_consensus::Transaction as _;
 use tokio::{
     sync::broadcast::{Receiver, error::RecvError},
     task::spawn_blocking,
+    time::{Instant, sleep_until},
 };
 use warpline_calls::InspectOptions;
 use warpline_primitives::RecoveredBlock;
@@ -36,6 +37,9 @@ const MAX_TRANSACTIONS: usize = 10;
 /// The same limit for a node that prints traces. Each trace executes the earlier transactions of its block again.
 const MAX_TRACED_TRANSACTIONS: usize = 200;
 
+/// Blocks that follow within this time are printed together, because waking a thread costs as much as a small block.
+const PAUSE: Duration = Duration::from_millis(50);
+
 /// Prints all new blocks with transactions and the texts of methods, until the node stops.
 pub(crate) fn print_blocks(
     mut events: Receiver<Arc<ChainEvent>>,
@@ -49,24 +53,35 @@ pub(crate) fn print_blocks(
     }
     let mut entries = journal.terminal().connect();
     async move {
+        let (mut held, mut due) = (Vec::new(), Instant::now());
         loop {
-            let journal = Arc::clone(&journal);
-            let printed = tokio::select! {
+            let (mut missed, mut entry) = (0, None);
+            tokio::select! {
                 // A flush must not overtake the blocks before it.
                 biased;
                 event = events.recv() => match event {
-                    Ok(event) => spawn_blocking(move || journal.print_event(&event)),
-                    Err(RecvError::Lagged(missed)) => {
-                        spawn_blocking(move || journal.print_missed(missed))
+                    Ok(event) => {
+                        let blocks = event.added.iter().filter(|it| !it.block.transactions.is_empty());
+                        let before = held.len();
+                        held.extend(blocks.map(Arc::clone));
+                        let is_urgent = journal.inspect(&held[before..]);
+                        if held.is_empty() || !is_urgent && Instant::now() < due {
+                            continue;
+                        }
                     }
+                    Err(RecvError::Lagged(blocks)) => missed = blocks,
                     Err(RecvError::Closed) => return,
                 },
-                Some(entry) = entries.recv() => spawn_blocking(move || journal.print_entry(entry)),
-            };
-            if let Err(error) = printed.await {
+                Some(received) = entries.recv() => entry = Some(received),
+                () = sleep_until(due), if !held.is_empty() => {}
+            }
+            let (journal, blocks) = (Arc::clone(&journal), mem::take(&mut held));
+            if let Err(error) = spawn_blocking(move || journal.print(&blocks, missed, entry)).await
+            {
                 tracing::error!(%error, "no more blocks are printed");
                 return;
             }
+            due = Instant::now() + PAUSE;
         }
     }
 }
@@ -87,19 +102,32 @@ impl Journal {
         self.dev().map_or(&self.own_terminal, |dev| &dev.terminal)
     }
 
-    fn print_event(&self, event: &ChainEvent) {
-        for block in event.added.iter().filter(|it| !it.block.transactions.is_empty()) {
-            block.block.transactions.iter().for_each(|it| self.terminal().inspect(it.input()));
-            if self.terminal().is_on() {
-                (self.print)(&self.describe(block));
-            }
+    /// Looks for uses of `console.log`. Returns whether a block must be executed again. That needs the state before it,
+    /// which a return to a snapshot may soon remove.
+    fn inspect(&self, blocks: &[Arc<EventBlock>]) -> bool {
+        let transactions = blocks.iter().flat_map(|it| &it.block.transactions);
+        transactions.for_each(|it| self.terminal().inspect(it.input()));
+        let Shown { console, tree } = self.shown();
+        console || tree || blocks.iter().flat_map(|it| &*it.receipts).any(|it| !it.status())
+    }
+
+    fn shown(&self) -> Shown {
+        let options = self.dev().map(DevAccounts::options);
+        Shown {
+            console: self.terminal().uses_console() && options.is_none_or(|it| it.prints_console),
+            tree: options.is_some_and(|it| it.prints_traces),
         }
     }
 
-    fn print_missed(&self, blocks: u64) {
+    /// Prints `blocks`, the number of `missed` blocks after them, and `entry`.
+    fn print(&self, blocks: &[Arc<EventBlock>], missed: u64, entry: Option<Entry>) {
         if self.terminal().is_on() {
-            (self.print)(&format!("{blocks} more blocks"));
+            blocks.iter().for_each(|block| (self.print)(&self.describe(block)));
+            if missed > 0 {
+                (self.print)(&format!("{missed} more blocks"));
+            }
         }
+        entry.into_iter().for_each(|entry| self.print_entry(entry));
     }
 
     fn print_entry(&self, entry: Entry) {
@@ -115,11 +143,7 @@ impl Journal {
     }
 
     fn describe(&self, EventBlock { block, receipts, .. }: &EventBlock) -> String {
-        let options = self.dev().map(DevAccounts::options);
-        let shown = Shown {
-            console: self.terminal().uses_console() && options.is_none_or(|it| it.prints_console),
-            tree: options.is_some_and(|it| it.prints_traces),
-        };
+        let shown = self.shown();
         let count = block.transactions.len();
         let noun = if count == 1 { "transaction" } else { "transactions" };
         let mut text =
