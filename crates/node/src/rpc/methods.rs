@@ -8,6 +8,7 @@ mod addresses;
 mod anvil;
 mod args;
 mod blocks;
+mod brief;
 mod building;
 mod calls;
 mod context;
@@ -143,6 +144,7 @@ impl Registry {
                 let deadline = Deadline::after(node.limits.call_time());
                 let call = Call { node: Arc::clone(&node), deadline };
                 let max_bytes = node.limits.response_bytes() as usize;
+                let is_brief = brief::is_brief(name, params.as_str());
                 let work = move || {
                     let run = |params: Option<&str>| {
                         let answer = run(&call, A::parse(params)?).map_err(E::into)?;
@@ -151,7 +153,7 @@ impl Registry {
                     let run = |params: Option<&str>| forked::run(&call, name, params, run);
                     Ok(call.node.leniently::<A, _>(params.as_str(), run))
                 };
-                let result = node.pool.run(weight, deadline, work).await;
+                let result = node.run((weight, is_brief), deadline, work).await;
                 result
                     .unwrap_or_else(|error| Err(error.into()))
                     .map_err(|fault| node.reworded(fault).respond(name))

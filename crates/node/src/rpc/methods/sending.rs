@@ -12,6 +12,7 @@ use warpline_replay::{RpcAnswer, RpcRequest};
 use super::{
     Registry, RpcError,
     args::{Arguments as _, Quantity},
+    brief::SMALL_INPUT,
     context::{Call, Node},
     fault::Fault,
     pool::{Deadline, Weight},
@@ -44,8 +45,10 @@ async fn add(
 ) -> Result<Vec<Result<Accepted, AddError>>, RpcError> {
     let deadline = Deadline::after(node.limits.call_time());
     let sequencer = sequencer.clone();
+    // Blobs are longer.
+    let is_small = matches!(&raw[..], [only] if only.len() <= SMALL_INPUT);
     let work = move || Ok(sequencer.add_encoded(&raw, wants_outcomes));
-    node.pool.run(Weight::Light, deadline, work).await
+    node.run((Weight::Light, is_small), deadline, work).await
 }
 
 /// Returns the function that answers consecutive `eth_sendRawTransaction` calls of a batch.

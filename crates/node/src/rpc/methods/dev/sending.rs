@@ -15,6 +15,7 @@ use warpline_primitives::{Account, Key, StateSource as _};
 use super::{
     super::{
         Registry, RpcError,
+        brief::SMALL_INPUT,
         context::{Call, Node},
         fault::Fault,
         pool::{Deadline, Weight},
@@ -115,9 +116,11 @@ async fn send_from(
 ) -> Result<B256, Fault> {
     let (dev, sequencer) = (node.dev()?, node.sequencer()?);
     let call = Call { node: Arc::clone(&node), deadline: Deadline::after(node.limits.call_time()) };
-    let filling = call.clone();
+    let is_small =
+        request.sidecar.is_none() && request.input.input().is_none_or(|it| it.len() <= SMALL_INPUT);
+    let (filling, has_gas) = (call.clone(), request.gas.is_some());
     let fill = move || Ok(fill(&filling, request, Failing::Accept));
-    let mut request = node.pool.run(Weight::Heavy, call.deadline, fill).await??;
+    let mut request = node.run((Weight::Heavy, is_small && has_gas), call.deadline, fill).await??;
 
     let order = dev.nonces.lock().await;
     let wants_outcome = sequencer.mines_at_once();
@@ -128,7 +131,8 @@ async fn send_from(
         let dev = call.node.dev()?;
         let key = dev.key(&sender).filter(|_| may_sign && !dev.is_impersonated(&sender));
         let Signed { envelope, has_key } = signed(key, build(request)?);
-        let mut added = if has_key {
+        // The node knows who has signed. Only the decoder demands the blobs of a transaction.
+        let mut added = if has_key && envelope.is_eip4844() {
             sequencer.add_encoded(&[envelope.encoded_2718().into()], wants_outcome)
         } else {
             let transaction = PooledTransaction::impersonated(envelope, sender, &sequencer.rules());
@@ -136,7 +140,7 @@ async fn send_from(
         };
         Ok(added.pop().ok_or(RpcError::Panicked)??)
     };
-    let mut accepted = node.pool.run(Weight::Light, call.deadline, add).await?;
+    let mut accepted = node.run((Weight::Light, is_small), call.deadline, add).await?;
     drop(order);
     wait_for_receipts([&mut accepted]).await;
     Ok(accepted.hash)
