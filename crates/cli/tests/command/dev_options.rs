@@ -186,7 +186,7 @@ fn each_fork_has_its_own_opcodes() {
 
 #[test]
 fn old_forks_have_legacy_transactions_at_the_given_price() {
-    for fork in ["spuriousdragon", "berlin"] {
+    for fork in ["frontier", "spuriousdragon", "berlin"] {
         let dev = Dev::start_as_anvil(&["--hardfork", fork, "--gas-price", "7"]);
         let receipt = dev.send(json!({"from": ALICE, "to": BOB}));
         assert_eq!([&receipt["type"], &receipt["effectiveGasPrice"]], ["0x0", "0x7"], "{fork}");
