@@ -96,19 +96,13 @@ struct Order {
 }
 
 /// Mines in several turns, so that a long order does not block other clients. Returns the hashes of the
-/// blocks. Fails at the time limit.
+/// blocks. There is no time limit: the order ends when its client disconnects.
 async fn mine_all(node: &Node, order: Order) -> Result<Vec<B256>, RpcError> {
-    let time = node.limits.call_time();
-    let deadline = Instant::now() + time;
     let mut hashes = Vec::new();
     loop {
         hashes = with_builder(node, move |builder| mine_turn(builder, order, hashes)).await??;
-        let (mined, wanted) = (hashes.len() as u64, order.blocks);
-        if mined == wanted {
+        if hashes.len() as u64 == order.blocks {
             return Ok(hashes);
-        }
-        if Instant::now() > deadline {
-            return Err(RpcError::MinedPartly { mined, wanted, time });
         }
     }
 }
