@@ -293,3 +293,13 @@ fn random_sequences_get_the_answers_of_anvil() {
     let printed = [output.stdout, output.stderr].concat();
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&printed));
 }
+
+#[test]
+fn a_base_fee_of_zero_stays_after_a_load() {
+    let first = Dev::start(&[]);
+    first.send(json!({"from": ALICE, "to": BOB}));
+    let free = Dev::start(&["--base-fee", "0"]);
+    free.call("anvil_loadState", json!([first.call("anvil_dumpState", json!([]))]));
+    let receipt = free.send(json!({"from": ALICE, "to": BOB, "gasPrice": "0x0"}));
+    assert_eq!([&receipt["blockNumber"], &receipt["effectiveGasPrice"]], ["0x2", "0x0"]);
+}

@@ -127,7 +127,7 @@ class Runner:
         world.loaded = world.head("number")
         allow(Difference.LOADED_HISTORY)
         world.pair.create("evm_setTime", world.head("timestamp"))
-        if world.has_fork("london") and (world.loaded == 0 or world.option("--base-fee", "") == "0"):
+        if world.has_fork("london") and world.loaded == 0:
             fee = hex(controls.base_fee_after(world.pair.head))
             world.pair.correct_anvil(Difference.LOADED_HISTORY, "anvil_setNextBlockBaseFeePerGas", fee)
         world.change("evm_mine")

@@ -114,7 +114,7 @@ impl Builder {
     }
 
     fn load_chain(&mut self, dump: &StateDump, touched: Touched) -> Result<(), StorageError> {
-        let view = self.chain.reader().view();
+        let (view, is_free) = (self.chain.reader().view(), self.chosen_base_fee() == Some(0));
         let accounts = merged(&view, &touched, &dump.kept.contents.accounts)?;
         let chain = match own_head(&view, dump)? {
             Some(number) => self.chain.copy_until(number, assigned(&accounts))?,
@@ -147,7 +147,8 @@ impl Builder {
             self.loads.earlier.push(Earlier { identity, files, touched, chain });
         }
         if self.head().hash != view.head().hash {
-            self.next_block = NextBlock::default();
+            // A base fee of zero stays zero.
+            self.next_block = NextBlock { base_fee: is_free.then_some(0), ..NextBlock::default() };
         }
         self.follow_environment(dump.kept.contents.block.as_ref());
         self.follow_head(None, Vec::new())
