@@ -95,9 +95,14 @@ impl Chain {
 
     /// Returns a snapshot of the current chain.
     pub fn snapshot(&self) -> Snapshot {
+        self.trie.iter().for_each(|trie| self.kept_tries.keep(self.head().hash, trie));
+        self.light_snapshot()
+    }
+
+    /// Returns a snapshot to which a return is unlikely. It keeps no trie, so the next block copies no nodes.
+    pub(crate) fn light_snapshot(&self) -> Snapshot {
         let (view, edited) = (self.reader().view(), self.edited.clone());
         let head = view.head();
-        self.trie.iter().for_each(|trie| self.kept_tries.keep(head.hash, trie));
         Snapshot { number: head.header.number, hash: head.hash, edited, edits: view.edits() }
     }
 

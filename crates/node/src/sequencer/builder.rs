@@ -417,7 +417,7 @@ impl Builder {
         publish: Publish,
     ) -> Result<NewBlock, BuildError> {
         let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
-        let before = self.shared.dev.is_some().then(|| self.chain.snapshot());
+        let before = self.shared.dev.is_some().then(|| self.chain.light_snapshot());
         let new = self.chain.build(attributes, transactions, Budget::default(), publish)?;
         if publish == Publish::Never {
             return Ok(new);
