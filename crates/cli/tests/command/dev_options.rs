@@ -281,3 +281,17 @@ fn prune_history_hides_old_states_but_keeps_snapshots() {
     dev.call("evm_mine", json!([]));
     assert!(dev.error("eth_getBalance", json!([ALICE, "0x0"])).contains("pruned"));
 }
+
+#[test]
+fn a_block_before_the_merge_has_no_reward() {
+    let dev = Dev::start(&["--hardfork", "london"]);
+    dev.call("evm_mine", json!([]));
+    assert_eq!(dev.number("eth_getBalance", json!([Address::ZERO, "latest"])), 0);
+    assert_eq!(dev.call("trace_block", json!(["0x1"])), json!([]));
+}
+
+#[test]
+fn a_chain_that_starts_after_block_0_has_a_configuration() {
+    let dev = Dev::start(&["--number", "100"]);
+    assert_eq!(dev.call("eth_config", json!([]))["current"]["chainId"], "0x7a69");
+}

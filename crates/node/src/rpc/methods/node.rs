@@ -69,7 +69,7 @@ fn sha3(_: &Call, (bytes,): (Bytes,)) -> Result<B256, RpcError> {
 /// Returns the fork configurations around the head (EIP-7910).
 fn config(call: &Call, (): ()) -> Result<ForkConfigs, RpcError> {
     let view = call.view();
-    let genesis = blocks::header(&view, 0)?.header;
+    let genesis = blocks::header(&view, view.first_block())?.header;
     let head = &view.head().header;
     Ok(call.context().rules().rules_for(head).fork_configs(&genesis, head.timestamp))
 }

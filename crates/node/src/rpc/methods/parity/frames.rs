@@ -151,7 +151,7 @@ pub(in super::super) fn rewards(
     rules: &ChainSpec,
 ) -> Vec<(Address, U256, &'static str)> {
     let number = block.header.number;
-    if number == 0 || rules.is_merged(number) {
+    if number == 0 || rules.is_merged(number) || rules.dev_rules().is_some() {
         return Vec::new();
     }
     let ether = match () {
