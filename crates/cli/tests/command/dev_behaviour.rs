@@ -271,6 +271,35 @@ fn without_a_lowest_tip_transactions_can_be_free() {
 }
 
 #[test]
+fn the_price_of_a_waiting_transaction_does_not_exceed_its_fee_cap() {
+    for dev in both(&["--no-mining"]) {
+        let request = json!({"from": ALICE, "to": BOB, "maxFeePerGas": format!("{:#x}", 3 * GWEI)});
+        let hash = dev.call("eth_sendTransaction", json!([request]));
+        dev.call("anvil_setNextBlockBaseFeePerGas", json!([100 * GWEI]));
+        let waiting = dev.call("eth_getTransactionByHash", json!([hash]));
+        assert_eq!(quantity(&waiting["gasPrice"]), 3 * GWEI);
+    }
+}
+
+#[test]
+fn calls_with_fields_of_a_later_fork_fail_under_the_name_anvil() {
+    let [lenient, strict] = both(&["--hardfork", "istanbul"]);
+    let fees = json!({"from": ALICE, "to": BOB, "data": "0x01", "maxFeePerGas": "0x1"});
+    let list = json!({"to": BOB, "accessList": []});
+    for method in ["eth_call", "eth_estimateGas"] {
+        for (request, name) in [(&fees, "Eip1559"), (&list, "Eip2930")] {
+            lenient.call(method, json!([request]));
+            let expected = json!({"code": -32003, "message": format!("{name} is not supported")});
+            assert_eq!(strict.answer(method, &json!([request]))["error"], expected);
+        }
+    }
+    let payment = json!({"from": ALICE, "to": BOB, "maxFeePerGas": "0x1"});
+    assert_eq!(strict.number("eth_estimateGas", json!([payment])), 21_000);
+    let berlin = Dev::start_as_anvil(&["--hardfork", "berlin"]);
+    assert_eq!(berlin.call("eth_call", json!([list])), "0x");
+}
+
+#[test]
 fn the_manual_lists_the_differences_that_the_differential_test_allows() {
     let manual = include_str!("../../../../docs/dev-anvil.md");
     let (_, section) = manual.split_once("## Differences from anvil").unwrap();

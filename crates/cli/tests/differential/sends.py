@@ -41,8 +41,6 @@ def transaction(world: World, sender: str) -> Json:
     request = {"from": sender, **world.action(), **fees(world)}
     if world.chance(0.15):
         request["accessList"] = [{"address": STORE, "storageKeys": ["0x" + word(1)]}]
-        if not world.has_fork("berlin") and allow(Difference.EARLY_GAS):
-            request["gas"] = hex(SMALL_GAS)
     can_delegate = "to" in request and "gasPrice" not in request and world.has_fork("london")
     if can_delegate and world.chance(0.1 if world.has_fork("prague") else 0.01):
         request["authorizationList"] = [delegation(world)]
@@ -116,6 +114,9 @@ def send_burst(world: World) -> None:
         return
     sender = world.random.choice(SIGNERS)
     for _ in range(3):
+        # Each block may lower the gas price.
+        if world.pair.gas_price < GWEI and allow(Difference.DEFAULT_FEES):
+            break
         submit(world, {"from": sender, "to": STORE, "data": slot_and_value(world.random)})
     world.change("evm_mine")
 

@@ -6,6 +6,7 @@ use alloy_eips::{BlockId, BlockNumberOrTag};
 use alloy_primitives::hex;
 use alloy_sol_types::{Panic, Revert, SolError as _, SolValue as _};
 use jsonrpsee::types::{ErrorCode, ErrorObjectOwned};
+use revm::context::result::InvalidTransaction;
 use warpline_calls::{CallError, CallRefusal, CallRule};
 use warpline_chain::{EthereumHardfork, TransactionError};
 
@@ -137,6 +138,12 @@ fn of_call(refusal: &CallRefusal) -> Option<Fault> {
             CallRule::TipAboveFeeCap { .. } => Fault::invalid(
                 "Invalid input: `max_priority_fee_per_gas` greater than `max_fee_per_gas`",
             ),
+            CallRule::Other(
+                cause @ (InvalidTransaction::Eip2930NotSupported
+                | InvalidTransaction::Eip1559NotSupported
+                | InvalidTransaction::Eip4844NotSupported
+                | InvalidTransaction::Eip7702NotSupported),
+            ) => Fault::new(REJECTED, cause),
             rule => return of_rule(rule),
         },
         CallRefusal::Allowance(gas) => {

@@ -7,11 +7,13 @@ use alloy_eips::{BlockId, eip2930::AccessList};
 use alloy_primitives::{Bytes, U64, U256};
 use alloy_rpc_types_eth::{BlockOverrides, TransactionRequest, state::StateOverride};
 use jsonrpsee::types::ErrorCode;
+use revm::context::result::InvalidTransaction;
 use serde::Serialize;
 use warpline_calls::{
-    CallEnd, CallError, CallOptions, CallStyle, GasEstimate, ListedCall, halt_message,
-    revert_message,
+    CallEnd, CallError, CallOptions, CallRefusal, CallRule, CallStyle, GasEstimate, ListedCall,
+    halt_message, revert_message,
 };
+use warpline_chain::EthereumHardforks as _;
 use warpline_storage::StorageError;
 
 use super::{
@@ -20,6 +22,7 @@ use super::{
     context::Call,
     execution::CallContext,
     fault::Fault,
+    fees::has_base_fee,
     pool::Deadline,
     request::Request,
 };
@@ -28,6 +31,8 @@ use crate::{fork::Expected, pool::Pool, terminal::console::Watched};
 /// The most gas that a call may ask for under the name `anvil`, which itself has no limit. It pays for less than
 /// 1 GB of memory.
 const ANVIL_GAS_CAP: u64 = 1 << 40;
+/// The gas of a plain payment.
+const PAYMENT_GAS: u64 = 21_000;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -122,6 +127,28 @@ fn execute<T>(
     execute(&context, &request, options).map_err(|error| RpcError::of_call(error, deadline))
 }
 
+/// Under the name `anvil`, refuses the fees of EIP-1559 before London, and an access list before Berlin. Geth
+/// ignores them.
+fn check_fields(call: &Call, request: &TransactionRequest) -> Result<(), CallRefusal> {
+    let has_newer_fields = request.has_eip1559_fields() || request.access_list.is_some();
+    if !has_newer_fields || !call.node.follows_anvil() {
+        return Ok(());
+    }
+    let (view, rules) = (call.view(), call.context().rules());
+    let head = &view.head().header;
+    let cause = if has_base_fee(&call.node, head) {
+        return Ok(());
+    } else if request.has_eip1559_fields() {
+        InvalidTransaction::Eip1559NotSupported
+    } else if rules.rules_for(head).is_berlin_active_at_block(head.number) {
+        return Ok(());
+    } else {
+        InvalidTransaction::Eip2930NotSupported
+    };
+    let gas_limit = request.gas.unwrap_or(head.gas_limit);
+    Err(CallRefusal::Rule { rule: CallRule::Other(cause), gas_limit })
+}
+
 /// Returns the output of a successful call, and otherwise why it has reverted or halted.
 fn output(call: &Call, end: CallEnd) -> Result<Bytes, Fault> {
     if let Some(name) = end.halt_name().filter(|_| call.node.follows_anvil()) {
@@ -136,6 +163,7 @@ fn output(call: &Call, end: CallEnd) -> Result<Bytes, Fault> {
 
 fn call(call: &Call, arguments: Arguments) -> Result<Bytes, Fault> {
     let called = execute(call, Place::Named, arguments, |context, request, options| {
+        check_fields(call, request).map_err(CallError::Refused)?;
         let state = Watched::new(&context.state);
         let called = style(call).call(&context.engine, &context.header, &state, request, options);
         printing::print(call, context, (request, options), state.was_called());
@@ -154,7 +182,14 @@ pub(super) fn estimate_gas(call: &Call, mut arguments: Arguments) -> Result<U64,
         };
     }
     let estimate = execute(call, place, arguments, |context, request, options| {
-        style(call).estimate_gas(&context.engine, &context.header, &context.state, request, options)
+        let CallContext { engine, header, state, .. } = context;
+        let estimate = style(call).estimate_gas(engine, header, state, request, options);
+        // anvil does not look at the fees of a plain payment.
+        let is_payment = matches!(estimate, Ok(GasEstimate::Enough(PAYMENT_GAS)));
+        if !is_payment || request.access_list.is_some() {
+            check_fields(call, request).map_err(CallError::Refused)?;
+        }
+        estimate
     });
     match estimate? {
         GasEstimate::Enough(gas) => Ok(U64::from(gas)),

@@ -23,10 +23,12 @@ pub(super) fn register(methods: &mut Registry) {
 pub(super) fn transaction(call: &Call, hash: &B256) -> Option<RpcTransaction> {
     let sequencer = call.context().sequencer.as_ref()?;
     let (found, fees) = sequencer.with_pool(|pool| (pool.get(hash).cloned(), *pool.head_fees()));
-    // Geth gives the highest price, and anvil that in the next block.
-    let base_fee = call.node.follows_anvil().then_some(fees.base_fee);
+    let transaction = found?.transaction().clone();
+    // Geth gives the highest price, and anvil that in the next block. No price exceeds the fee cap.
+    let cap = u64::try_from(transaction.max_fee_per_gas()).unwrap_or(u64::MAX);
+    let base_fee = call.node.follows_anvil().then_some(fees.base_fee.min(cap));
     let info = TransactionInfo { hash: Some(*hash), base_fee, ..TransactionInfo::default() };
-    Some(RpcTransaction::from_transaction(found?.transaction().clone(), info))
+    Some(RpcTransaction::from_transaction(transaction, info))
 }
 
 /// Returns the encoding of the transaction with this hash, if it is in the pool of a development node.
