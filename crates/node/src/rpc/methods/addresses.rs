@@ -44,9 +44,9 @@ const BLOCKS_PER_THREAD: usize = 256;
 
 /// An idle node extends its index if the chain has grown by this many blocks.
 const MAX_LAG: u64 = 4096;
-/// A development node also does so while blocks arrive, if the index lacks more than this many. The first search
-/// then ends within the time limit of a call.
-const MAX_BUSY_LAG: u64 = 1 << 17;
+/// A development node also does so while blocks arrive, if the index lacks more than this many. The cost of the
+/// first search then does not grow with the chain.
+const MAX_BUSY_LAG: u64 = 1 << 13;
 /// A node is idle after this time without a new block.
 const IDLE_TIME: Duration = Duration::from_millis(500);
 /// Time limit for a step of an idle node.
