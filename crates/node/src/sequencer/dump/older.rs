@@ -63,8 +63,10 @@ fn traces(mined: &mut Value) -> bool {
     for call in list(mined, "/info/traces") {
         let Some(trace) = call.get_mut("trace") else { continue };
         is_changed |= add(trace, "gas_refund_counter", 0.into());
-        let called = trace.get("address").cloned().unwrap_or_default();
-        for log in list(call, "/logs").filter(|log| log.get("index").is_none()) {
+        let is_delegated = trace["kind"] == "DELEGATECALL" || trace["kind"] == "CALLCODE";
+        let called = trace[if is_delegated { "caller" } else { "address" }].clone();
+        let is_old = |log: &&mut Value| log.get("index").is_none() || log.get("address").is_none();
+        for log in list(call, "/logs").filter(is_old) {
             if log.get("raw_log").is_none() {
                 *log = json!({"raw_log": log.take()});
             }
@@ -75,8 +77,24 @@ fn traces(mined: &mut Value) -> bool {
             let found = unmatched.iter().position(is_same).map(|at| unmatched.remove(at));
             add(log, "address", found.map_or(&called, |(_, it)| &it["address"]).clone());
             add(log, "position", 0.into());
-            is_changed |= add(log, "index", found.map_or(0, |(index, _)| index).into());
+            add(log, "index", found.map_or(0, |(index, _)| index).into());
+            is_changed = true;
         }
     }
     is_changed
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_log_with_an_index_gets_its_address() {
+        let log = json!({"index": 3, "position": 0, "raw_log": {"topics": [], "data": "0x"}});
+        let trace = json!({"kind": "DELEGATECALL", "caller": "0xaa", "address": "0xbb"});
+        let mut mined = json!({"info": {"traces": [{"trace": trace, "logs": [log]}]}});
+        assert!(traces(&mut mined));
+        let log = &mined["info"]["traces"][0]["logs"][0];
+        assert_eq!((&log["address"], &log["index"]), (&json!("0xaa"), &json!(3)));
+    }
 }
