@@ -12,6 +12,7 @@ mod init;
 mod mining;
 mod mnemonic;
 mod network;
+mod notes;
 mod open;
 mod server;
 mod state;
@@ -24,13 +25,13 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use warpline_engine::EngineConfig;
 use warpline_node::{
-    Chain, Clock, DevAccounts, DevOptions, SequencerConfig,
+    Chain, Clock, DevAccounts, DevOptions, SequencerConfig, StateDump,
     abi::Abis,
     config::{RpcConfig, RpcLimits},
     service::ServiceConfig,
 };
 
-use self::{accounts::Wallet, genesis::Genesis, summary::Summary};
+use self::{accounts::Wallet, genesis::Genesis, notes::Source, summary::Summary};
 use crate::node::serve;
 
 /// The arguments of `dev`. They have the names of anvil's options.
@@ -112,6 +113,28 @@ impl DevArgs {
         options
     }
 
+    /// The state file that `chain` continues. Adds the remarks about both to `genesis`.
+    fn loaded(&self, chain: &Chain, genesis: &mut Genesis) -> anyhow::Result<Option<StateDump>> {
+        let source = match &self.datadir {
+            Some(_) => Source::Datadir,
+            None if self.fork.is_used() => Source::Fork,
+            None => Source::New,
+        };
+        if source == Source::Datadir {
+            genesis.notes.extend(notes::of_datadir(chain, genesis));
+        }
+        let Some(file) = self.state.loaded()? else { return Ok(None) };
+        // A start script names the file at each start. Its balances would undo the stored transactions.
+        if source == Source::Datadir && chain.head().header.number > 0 {
+            let note = "The chain in --datadir has blocks, so the node does not load the state file. \
+                        anvil_loadState adds its accounts.";
+            genesis.notes.push(note.to_owned());
+            return Ok(None);
+        }
+        genesis.notes.extend(notes::of_file(&file, chain, source));
+        Ok(Some(file))
+    }
+
     fn sequencer(
         &self,
         chain: &Chain,
@@ -125,7 +148,6 @@ impl DevArgs {
         accounts.impersonate_all(self.accounts.auto_impersonate);
         Ok(SequencerConfig {
             dump_to: self.state.target()?,
-            load: self.state.loaded()?,
             mining: self.mining.mining(),
             pool: self.mining.pool(),
             beneficiary: genesis.coinbase,
@@ -147,11 +169,12 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
     let (chain, forker) =
         open::chain(args.datadir.as_deref(), &args.fork, &mut genesis, args.engine())?;
     ensure!(chain.peg().is_none(), warpline_node::peg::Refusal::Development);
+    let load = args.loaded(&chain, &mut genesis)?;
     let config = ServiceConfig {
         min_tip: 0,
         credits: None,
         rpc: args.rpc(&genesis),
-        sequencer: Some(args.sequencer(&chain, &genesis, &wallet)?),
+        sequencer: Some(SequencerConfig { load, ..args.sequencer(&chain, &genesis, &wallet)? }),
         abis: args.abis()?,
         // A chain on disk must not disappear.
         forker: args.datadir.is_none().then_some(forker),
@@ -160,8 +183,6 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
         journal: args.display.journal(),
         ..ServiceConfig::default()
     };
-    let loaded = config.sequencer.as_ref().and_then(|it| it.load.as_ref());
-    genesis.notes.extend(state::note(loaded, args.datadir.is_some()));
     let summary = Summary {
         reader: chain.reader().clone(),
         rules: chain.config().clone(),

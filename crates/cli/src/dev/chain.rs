@@ -87,6 +87,10 @@ impl ChainArgs {
         let note = unused_limit.filter(|_| given.gas_limit.is_none()).map(|limit| {
             format!("The gas limit in the file of --init does not apply. Add --gas-limit {limit} for it.")
         });
+        let empty = init.filter(|it| it.alloc.is_empty()).map(|_| {
+            "The file of --init has no accounts in `alloc`. For a state file, use --load-state."
+                .to_owned()
+        });
         // Under the name anvil, the two have the same rules.
         let newest = if follows_anvil { Hardfork::Bpo1 } else { Hardfork::Osaka };
         Ok(Genesis {
@@ -105,7 +109,7 @@ impl ChainArgs {
             alloc: init.map(|it| it.alloc.clone()).unwrap_or_default(),
             has_deployer: !self.disable_default_create2_deployer,
             follows_anvil,
-            notes: note.into_iter().collect(),
+            notes: note.into_iter().chain(empty).collect(),
         })
     }
 

@@ -13,6 +13,7 @@ use clap::Args;
 use warpline_engine::EngineConfig;
 use warpline_node::Chain;
 
+pub(super) use self::rules::of_ethereum;
 pub(super) use self::start::Forks;
 use self::start::{Point, Reading};
 use super::{chain::chain_id, genesis::Genesis};

@@ -93,19 +93,3 @@ pub(super) fn add_alloc(accounts: &mut DevAccounts, genesis: &Genesis) {
         accounts.add_to_dumps(*address, account.storage.keys().copied());
     }
 }
-
-/// What the user should know about the loaded file. `is_on_disk` says whether the chain is in `--datadir`.
-pub(super) fn note(loaded: Option<&StateDump>, is_on_disk: bool) -> Option<String> {
-    let loaded = loaded?;
-    if is_on_disk {
-        let note = "A chain in --datadir takes the accounts of the state file, but not its blocks.";
-        return loaded.height().is_some_and(|height| height > 0).then(|| note.to_owned());
-    }
-    let count = loaded.emptied_blocks();
-    (count > 0).then(|| {
-        format!(
-            "{count} blocks of the state file have transactions without receipts or of unknown types. \
-             Clients see these blocks as empty. New state files keep the transactions."
-        )
-    })
-}

@@ -559,3 +559,30 @@ fn anvil_gets_the_blocks_states_and_traces_that_it_would_have_made() {
     };
     assert_eq!(infos(&file.json()), infos(&dumped(&own)));
 }
+
+#[test]
+fn a_restart_does_not_load_the_file_over_a_stored_chain() {
+    let file = File::with(&json!({"accounts": {WHALE: {"balance": "0x5"}}}));
+    let datadir = file.beside("data");
+    let arguments = ["--datadir", datadir.to_str().unwrap(), "--load-state", &file.1];
+    let dev = Dev::start(&arguments);
+    dev.send(json!({"from": ALICE, "to": WHALE, "value": "0x64"}));
+    assert!(!dev.printed.contains("--datadir"), "{}", dev.printed);
+    dev.stop();
+    let dev = Dev::start(&[&arguments[..], &["--hardfork", "cancun"]].concat());
+    assert_eq!(dev.number("eth_getBalance", json!([WHALE, "latest"])), 105);
+    assert!(dev.printed.contains("does not load the state file"), "{}", dev.printed);
+    assert!(dev.printed.contains("a new directory for --hardfork."), "{}", dev.printed);
+}
+
+#[test]
+fn messages_name_the_options_that_a_loaded_chain_needs() {
+    let file = File::new();
+    let dev = Dev::start(&["--chain-id", "777", "--state", &file.1]);
+    let hash = dev.send(json!({"from": ALICE, "to": BOB}))["transactionHash"].clone();
+    dev.stop();
+    let dev = Dev::start(&["--load-state", &file.1]);
+    assert!(dev.printed.contains("Add --chain-id 777"), "{}", dev.printed);
+    let error = dev.error("debug_traceTransaction", json!([hash]));
+    assert!(error.contains("--preserve-historical-states"), "{error}");
+}

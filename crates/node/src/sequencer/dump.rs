@@ -26,6 +26,7 @@ use std::{
     sync::Arc,
 };
 
+use alloy_consensus::Transaction as _;
 use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use warpline_format::Newer;
@@ -122,6 +123,14 @@ impl StateDump {
     /// The number of the dump's head; `None` if the dump has only accounts.
     pub fn height(&self) -> Option<u64> {
         self.history.height
+    }
+
+    /// The chain id of the newest transaction that has one.
+    pub fn chain_id(&self) -> Option<u64> {
+        let blocks = self.history.blocks.iter();
+        let transactions = blocks.flat_map(|loaded| &loaded.block.transactions);
+        // A deposit has the id 0.
+        transactions.filter_map(|it| it.chain_id()).rfind(|id| *id != 0)
     }
 
     /// Number of blocks whose transactions have no receipts or an unknown type. After a load, clients see these

@@ -43,7 +43,7 @@ pub(super) fn rollup_fork(chain_id: u64, header: &Header) -> Option<OpFork> {
     Some(ChainSpec::by_id(chain_id).ok()?.op_stack()?.fork_at(header.timestamp))
 }
 
-pub(super) fn of_ethereum(fork: EthereumHardfork) -> Option<Hardfork> {
+pub(in crate::dev) fn of_ethereum(fork: EthereumHardfork) -> Option<Hardfork> {
     Hardfork::from_str(fork.name(), true).ok()
 }
 

@@ -47,9 +47,16 @@ impl Node {
         strict.map_or(answer, |strict| run(Some(&strict)))
     }
 
-    /// Returns the failure as anvil reports it, if the node follows anvil.
+    /// Returns the failure in the words of a development node, or as anvil reports it if the node follows anvil.
     pub(super) fn reworded(&self, fault: Fault) -> Fault {
+        let keeps_all = self.dev().is_ok_and(|dev| dev.options().earlier_states.is_none());
         match &fault {
+            Fault::Rpc(error @ RpcError::Pruned { .. }) if keeps_all => Fault::new(
+                error.code(),
+                format_args!(
+                    "{error}: a state file has earlier states only if it is saved with --preserve-historical-states"
+                ),
+            ),
             Fault::Rpc(error) if self.follows_anvil() => of_error(self, error).unwrap_or(fault),
             _ => fault,
         }
