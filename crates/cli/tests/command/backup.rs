@@ -43,7 +43,9 @@ fn backups_under_load_have_all_blocks_that_clients_saw() {
     let send = || dev.call("eth_sendTransaction", json!([{ "from": ALICE, "to": BOB }]));
     let back_up = |name: &str| {
         dev.call("evm_mine", json!([]));
-        let seen = dev.call("eth_getBlockByNumber", json!(["latest", false]));
+        let mut seen = dev.call("eth_getBlockByNumber", json!(["latest", false]));
+        // Only a development node has this member.
+        seen.as_object_mut().unwrap().remove("totalDifficulty");
         run(folder, &format!("db backup {name} --datadir {data}")).success();
         run(folder, &format!("db check --datadir {name}")).success();
         run(folder, &format!("db restore {name} --datadir restored/{name}")).success();
