@@ -25,11 +25,15 @@ class Difference(Enum):
     FILLED_GAPS = "Filled gaps"
     QUEUED = "Queued transactions"
     EARLY_REFUSAL = "Invalid transactions"
+    TWO_FAULTS = "Two faults"
     DELEGATIONS = "Delegations"
     DEFAULT_FEES = "Default fees"
     FEE_HISTORY = "Fee history"
     LOADED_HISTORY = "Loaded chains"
 
+
+USED_NONCE = {"code": -32003, "message": "nonce too low"}
+TOO_MUCH_GAS = {"code": -32000, "message": "intrinsic gas too high -- tx.gas_limit > env.block.gas_limit"}
 
 uses: Counter[Difference] = Counter()
 
@@ -42,6 +46,8 @@ def allow(difference: Difference) -> bool:
 
 def may_differ(member: str, anvil: Json, ours: Json) -> bool:
     """Whether this member of two objects has a listed difference."""
+    if member == "error" and (anvil.get(member), ours.get(member)) == (USED_NONCE, TOO_MUCH_GAS):
+        return allow(Difference.TWO_FAULTS)
     if "parentHash" in anvil:
         if member in ("stateRoot", "mixHash") and member in ours:
             return allow(Difference.BLOCK_HASHES)
