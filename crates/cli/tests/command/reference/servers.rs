@@ -171,7 +171,8 @@ async fn monitoring_keeps_its_interface() {
     let (websocket, metrics) = (node.announced("ws: ws://"), node.announced("metrics: http://"));
     warpline().args(["cluster", "init", "--at", &cluster]).assert().success();
     ask_by_websocket(&websocket, &call("eth_subscribe", json!(["newHeads"])));
-    let batch = format!("[{}]", call("eth_newBlockFilter", json!([])));
+    let search = call("eth_getLogs", json!([{ "fromBlock": "0x0" }]));
+    let batch = format!("[{},{search}]", call("eth_newBlockFilter", json!([])));
     request(&node.http, "POST /", "", &batch).unwrap();
 
     let folder = tempfile::tempdir().unwrap();
