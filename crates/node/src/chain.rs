@@ -36,6 +36,7 @@ mod recent;
 mod rules;
 mod side;
 mod view;
+pub(crate) mod witness;
 mod writer;
 
 use std::{
@@ -55,7 +56,7 @@ pub use self::{
     build::{BlockAttributes, BuildError, NewBlock, Publish},
     edit::{Edit, Snapshot},
     finality::Finality,
-    log::has_log,
+    log::{encode_block, has_log},
     open::{Adopted, ChainSource, OpenError},
     view::{ChainState, ChainView},
     writer::ChainReader,

@@ -15,11 +15,10 @@ use std::{
     time::Duration,
 };
 
-use alloy_consensus::{Block, BlockBody, Header};
+use alloy_consensus::Header;
 use alloy_primitives::{B256, keccak256};
 use alloy_rlp::Decodable;
 use warpline_chain::ChainSpec;
-use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_replay::{
     BlockDecodeError, ChainFile, ChainFileError, RawBlock, Rejection, decode_block_in_parallel,
 };
@@ -198,19 +197,6 @@ pub fn header_of(rlp: &[u8]) -> alloy_rlp::Result<(u64, B256)> {
     let mut rest = block;
     let header = Header::decode(&mut rest)?;
     Ok((header.number, keccak256(&block[..block.len() - rest.len()])))
-}
-
-/// Encodes a block as RLP.
-pub fn encode_block(block: &RecoveredBlock) -> Vec<u8> {
-    alloy_rlp::encode(plain_block(block))
-}
-
-/// Returns a block in the form that Ethereum encodes.
-pub(crate) fn plain_block(block: &RecoveredBlock) -> Block<Transaction> {
-    let RecoveredBlock { header, transactions, ommers, withdrawals, .. } = block;
-    let transactions = transactions.iter().map(|tx| tx.inner().clone()).collect();
-    let (ommers, withdrawals) = (ommers.clone(), withdrawals.clone());
-    BlockBody { transactions, ommers, withdrawals }.into_block(header.clone())
 }
 
 /// Why an import without errors ended.

@@ -29,12 +29,10 @@ mod vm;
 pub use chain::{
     Adopted, BlockAttributes, BlockOnParent, BuildError, Chain, ChainOptions, ChainReader,
     ChainSource, ChainState, ChainView, Edit, Finality, ImportError, Imported, IncomingBlock,
-    NewBlock, OpenError, Publish, Snapshot, has_log,
+    NewBlock, OpenError, Publish, Snapshot, encode_block, has_log,
 };
 pub use health::{Concern, Condition, Health};
-pub use import::{
-    ImportFileError, ImportProgress, encode_block, header_of, import_file, import_file_durably,
-};
+pub use import::{ImportFileError, ImportProgress, header_of, import_file, import_file_durably};
 pub use rollup::deposit_from_json;
 pub use sequencer::{
     Accepted, AddError, Builder, ChooseError, Chosen, Clock, DevAccounts, DevOptions, DumpError,

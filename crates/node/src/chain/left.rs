@@ -16,8 +16,8 @@ use warpline_primitives::RecoveredBlock;
 use warpline_replay::decode_block;
 use warpline_storage::StorageError;
 
-use super::{Chain, ImportError, IncomingBlock, Snapshot};
-use crate::{encode_block, event::EventBlock};
+use super::{Chain, ImportError, IncomingBlock, Snapshot, encode_block};
+use crate::event::EventBlock;
 
 impl Chain {
     /// `None` for a chain without a peg, and for a database in memory.

@@ -29,7 +29,7 @@ use std::{
     time::Duration,
 };
 
-use alloy_consensus::Block;
+use alloy_consensus::{Block, BlockBody};
 use alloy_primitives::Address;
 use alloy_rlp::{Decodable, Encodable, RlpDecodable, RlpEncodable};
 use parking_lot::{Condvar, Mutex};
@@ -37,10 +37,7 @@ use warpline_format::Newer;
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_storage::StorageError;
 
-use crate::{
-    health::{Concern, Health},
-    import::plain_block,
-};
+use crate::health::{Concern, Health};
 
 /// The node is not ready while a write or a sync of the log takes longer.
 pub(super) const MAX_WRITE_TIME: Duration = Duration::from_secs(30);
@@ -369,6 +366,19 @@ fn visit<E: From<StorageError>>(
         }
     }
     Ok(damaged)
+}
+
+/// Encodes a block as RLP.
+pub fn encode_block(block: &RecoveredBlock) -> Vec<u8> {
+    alloy_rlp::encode(plain_block(block))
+}
+
+/// Returns a block in the form that Ethereum encodes.
+fn plain_block(block: &RecoveredBlock) -> Block<Transaction> {
+    let RecoveredBlock { header, transactions, ommers, withdrawals, .. } = block;
+    let transactions = transactions.iter().map(|tx| tx.inner().clone()).collect();
+    let (ommers, withdrawals) = (ommers.clone(), withdrawals.clone());
+    BlockBody { transactions, ommers, withdrawals }.into_block(header.clone())
 }
 
 #[cfg(test)]

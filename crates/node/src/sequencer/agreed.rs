@@ -10,7 +10,8 @@ use warpline_replay::{BlockDecodeError, CaptureError, Rejection};
 
 use super::{Builder, Mining, Sequencer, Stopped, builder::RETRY};
 use crate::{
-    BlockOnParent, BuildError, ImportError, IncomingBlock, Publish, peg::Refusal, rpc::RpcError,
+    BlockOnParent, BuildError, ImportError, IncomingBlock, Publish, chain::witness::WitnessError,
+    peg::Refusal,
 };
 
 /// What became of a block on which the machines have agreed.
@@ -182,7 +183,7 @@ enum CaptureFailure {
     #[error("the database is in memory, so there is no place for a file")]
     InMemory,
     #[error(transparent)]
-    State(#[from] RpcError),
+    State(#[from] WitnessError),
     #[error(transparent)]
     Encode(#[from] CaptureError),
     #[error(transparent)]
