@@ -9,12 +9,11 @@ pub mod backup;
 mod chain;
 pub mod config;
 mod deprecated;
+mod dev;
 pub mod event;
 pub mod follow;
-pub mod fork;
 mod health;
 mod import;
-pub mod journal;
 pub mod metrics;
 pub mod peg;
 pub mod pool;
@@ -22,7 +21,6 @@ mod rollup;
 pub mod rpc;
 mod sequencer;
 pub mod service;
-mod terminal;
 mod upstream;
 mod vm;
 
@@ -31,11 +29,16 @@ pub use chain::{
     ChainSource, ChainState, ChainView, Edit, Finality, ImportError, Imported, IncomingBlock,
     NewBlock, OpenError, Publish, Snapshot, encode_block, has_log,
 };
+pub use dev::{
+    accounts::DevAccounts,
+    dump::{DumpError, StateDump},
+    fork, journal,
+    options::DevOptions,
+};
 pub use health::{Concern, Condition, Health};
 pub use import::{ImportFileError, ImportProgress, header_of, import_file, import_file_durably};
 pub use rollup::deposit_from_json;
 pub use sequencer::{
-    Accepted, AddError, Builder, ChooseError, Chosen, Clock, DevAccounts, DevOptions, DumpError,
-    ForkChoice, Mining, NextBlock, Outcome, Sequencer, SequencerConfig, SequencerThread, StateDump,
-    Stopped, Verdict,
+    Accepted, AddError, Builder, ChooseError, Chosen, Clock, ForkChoice, Mining, NextBlock,
+    Outcome, Sequencer, SequencerConfig, SequencerThread, Stopped, Verdict,
 };

@@ -9,9 +9,8 @@
 //! Everything that a client can make larger has a limit: messages, queues, filters, subscriptions
 //! and running time. A request above a limit fails, and other clients are served as before.
 
-mod codes;
-mod methods;
-mod page;
+pub(crate) mod codes;
+pub(crate) mod methods;
 mod random_id;
 mod transport;
 

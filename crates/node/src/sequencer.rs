@@ -10,15 +10,9 @@
 //! new transactions gather in the pool. The next block takes them.
 
 mod agreed;
-mod blobs;
 mod builder;
-mod clock;
+pub(crate) mod clock;
 mod consensus;
-mod costs;
-mod dev;
-mod dump;
-mod options;
-mod snapshots;
 mod upcoming;
 mod waiting;
 
@@ -45,7 +39,12 @@ use warpline_primitives::StateSource as _;
 use warpline_storage::StorageError;
 
 use crate::{
-    Chain, ChainReader, ChainState, ChainView,
+    Chain, ChainReader, ChainState, ChainView, DevAccounts, StateDump,
+    dev::{
+        blobs,
+        dump::{Loads, Touched},
+        snapshots::Snapshots,
+    },
     peg::Refusal,
     pool::{
         Decoder, Pool, PoolError, PoolLimits, PooledTransaction, Rules, SenderAccount, SenderCode,
@@ -53,19 +52,11 @@ use crate::{
     },
 };
 
-pub(crate) use self::dump::{Extent, StateFile};
 pub use self::{
     agreed::Verdict,
     builder::{Builder, NextBlock},
     clock::Clock,
     consensus::{ChooseError, Chosen, ForkChoice},
-    dev::DevAccounts,
-    dump::{DumpError, StateDump},
-    options::DevOptions,
-};
-use self::{
-    dump::{Loads, Touched},
-    snapshots::Snapshots,
 };
 
 /// Maximum number of announcements that wait for a slow receiver. Each has the hashes of one batch.
@@ -143,15 +134,15 @@ enum Message {
 #[derive(Clone, Debug)]
 pub struct Sequencer {
     messages: Sender<Message>,
-    shared: Arc<Shared>,
+    pub(crate) shared: Arc<Shared>,
 }
 
 #[derive(Debug)]
-struct Shared {
-    reader: ChainReader,
-    chain: ChainConfig,
+pub(crate) struct Shared {
+    pub(crate) reader: ChainReader,
+    pub(crate) chain: ChainConfig,
     decoder: Decoder,
-    pool: Mutex<Pool>,
+    pub(crate) pool: Mutex<Pool>,
     /// Announces the hashes of new transactions that the next block can contain.
     arrivals: broadcast::Sender<Arc<[B256]>>,
     /// Receives all transactions that the pool accepts.
@@ -163,8 +154,8 @@ struct Shared {
     mines_at_once: AtomicBool,
     /// The block that the node needs to follow its consensus client.
     missing: Mutex<Option<B256>>,
-    dev: Option<Arc<DevAccounts>>,
-    blobs: blobs::Blobs,
+    pub(crate) dev: Option<Arc<DevAccounts>>,
+    pub(crate) blobs: blobs::Blobs,
     clock: Clock,
 }
 
@@ -446,7 +437,7 @@ impl Shared {
     }
 
     /// Sends the outcomes of transactions to the clients that wait for them.
-    fn tell(&self, outcomes: impl Iterator<Item = (B256, Outcome)>) {
+    pub(crate) fn tell(&self, outcomes: impl Iterator<Item = (B256, Outcome)>) {
         let mut waiting = self.waiting.lock();
         if waiting.is_empty() {
             return;
@@ -461,7 +452,7 @@ impl Shared {
 }
 
 /// Reads the account of a sender for the pool.
-fn sender_account(
+pub(crate) fn sender_account(
     state: &ChainState,
     sender: Address,
 ) -> Result<Option<SenderAccount>, StorageError> {

@@ -30,18 +30,19 @@ use crate::{
     Chain, ChainReader, Concern, Finality, Health, ImportFileError, ImportProgress, Mining,
     Sequencer, SequencerConfig, Stopped,
     abi::Abis,
-    chain::metrics as chain_metrics,
-    chain::open::has_only_access_lists,
+    chain::{metrics as chain_metrics, open::has_only_access_lists},
     config::RpcConfig,
+    dev::{
+        dump::StateFile,
+        fork::Forker,
+        journal::{self, Print},
+    },
     event,
     follow::{BlockMaker, Connection, Followed},
-    fork::Forker,
     import_file,
-    journal::{self, Print},
     metrics::{self, MetricsServer},
     peg::Refusal,
     rpc::{RpcContext, RpcServer, RpcServerError},
-    sequencer::StateFile,
 };
 
 /// Events that wait for a slow receiver. They contain whole blocks. A receiver that misses events

@@ -26,7 +26,7 @@ use super::{
     prefetch::{self, Prefetcher},
     recent::RecentBlock,
 };
-use crate::{fork::Expected, rollup};
+use crate::{dev::fork::Expected, rollup};
 
 /// The values of a new block that do not follow from its parent and its transactions.
 #[derive(Clone, Debug, Default)]

@@ -12,7 +12,7 @@ use warpline_primitives::StateDiff;
 use warpline_trie::{StateTrie, TrieError};
 
 use super::layers::Layers;
-use crate::fork::RemoteState;
+use crate::dev::fork::RemoteState;
 
 /// The chain that another one continues.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use super::{
     Chain, ChainOptions, ImportError, descendants::Descendants, fork::Fork, side::SideBlocks,
     writer::Writer,
 };
-use crate::fork::RemoteState;
+use crate::dev::fork::RemoteState;
 
 /// Stored in the database instead of a genesis file. The program contains that of mainnet.
 const MAINNET: &[u8] = b"\"mainnet\"";

@@ -17,7 +17,7 @@ use warpline_trie::StateTrie;
 use super::{
     finality::Finality, fork::Fork, layers::Layers, parts::BlockParts, recent::RecentBlock,
 };
-use crate::fork::{Expected, ForkError, ForkReader};
+use crate::dev::fork::{Expected, ForkError, ForkReader};
 
 /// A snapshot of the chain, which any number of threads can read.
 ///

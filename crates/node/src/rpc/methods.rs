@@ -5,41 +5,36 @@
 //! list it in the `register` function of its file.
 
 mod addresses;
-mod anvil;
-mod args;
-mod blocks;
-mod brief;
+pub(crate) mod args;
+pub(crate) mod blocks;
+pub(crate) mod brief;
 mod building;
-mod calls;
+pub(crate) mod calls;
 mod context;
-mod contracts;
 mod debug;
-mod dev;
 mod engine;
 mod error;
-mod execution;
-mod explain;
+pub(crate) mod execution;
 mod fault;
-mod fees;
+pub(crate) mod fees;
 mod filters;
-mod forked;
 mod history;
 mod logs;
-mod node;
+pub(crate) mod node;
 mod otterscan;
-mod parity;
+pub(crate) mod parity;
 mod pending;
 mod pool;
 mod position;
 mod proofs;
-mod request;
-mod sending;
+pub(crate) mod request;
+pub(crate) mod sending;
 mod simulation;
-mod state;
+pub(crate) mod state;
 mod stored_filter;
 mod subscriptions;
-mod traces;
-mod transactions;
+pub(crate) mod traces;
+pub(crate) mod transactions;
 mod witness;
 mod work;
 
@@ -54,15 +49,18 @@ use serde_json::value::RawValue;
 
 pub use args::ArgumentError;
 use args::Arguments;
-use context::Call;
 pub use context::RpcContext;
+pub(crate) use context::{Call, Node};
 pub use engine::{EngineError, EngineFork};
 pub use error::{Inconsistency, RpcError};
-use fault::Fault;
-use pool::{Deadline, Weight};
-pub(super) use {addresses::index_while_idle, context::Node, filters::maintain, sending::send_all};
+pub(crate) use fault::Fault;
+pub(crate) use pool::{Deadline, Weight};
+pub(super) use {addresses::index_while_idle, filters::maintain, sending::send_all};
 
-use crate::Finality;
+use crate::{
+    Finality,
+    dev::methods::{self as dev, contracts, explain, forked},
+};
 
 /// Returns all methods of all namespaces.
 pub(super) fn all(node: Arc<Node>) -> Result<Methods, RegisterMethodError> {
@@ -109,14 +107,18 @@ pub(super) fn for_consensus(node: Arc<Node>) -> Result<Methods, RegisterMethodEr
 
 /// Collects methods, and remembers the first failure to add one.
 #[derive(Debug)]
-struct Registry {
+pub(crate) struct Registry {
     module: RpcModule<Node>,
     failure: Option<RegisterMethodError>,
 }
 
 impl Registry {
     /// Adds a method that needs only a few reads.
-    fn light<A: Arguments + 'static, R: Serialize + 'static, E: Into<Fault> + 'static>(
+    pub(crate) fn light<
+        A: Arguments + 'static,
+        R: Serialize + 'static,
+        E: Into<Fault> + 'static,
+    >(
         &mut self,
         name: &'static str,
         run: fn(&Call, A) -> Result<R, E>,
@@ -125,7 +127,11 @@ impl Registry {
     }
 
     /// Adds a method that may need many reads, or that executes transactions.
-    fn heavy<A: Arguments + 'static, R: Serialize + 'static, E: Into<Fault> + 'static>(
+    pub(crate) fn heavy<
+        A: Arguments + 'static,
+        R: Serialize + 'static,
+        E: Into<Fault> + 'static,
+    >(
         &mut self,
         name: &'static str,
         run: fn(&Call, A) -> Result<R, E>,
@@ -163,7 +169,7 @@ impl Registry {
     }
 
     /// Adds an asynchronous method. It occupies no thread of the pool while it waits.
-    fn asynchronous<A, R, E, F>(
+    pub(crate) fn asynchronous<A, R, E, F>(
         &mut self,
         name: &'static str,
         run: fn(Arc<Node>, A) -> F,
@@ -190,7 +196,7 @@ impl Registry {
     }
 
     /// Adds a method that is not a plain function.
-    fn add(
+    pub(crate) fn add(
         &mut self,
         add: impl FnOnce(&mut RpcModule<Node>) -> Result<(), RegisterMethodError>,
     ) -> &mut Self {
@@ -221,7 +227,10 @@ impl io::Write for BoundedBuffer {
 }
 
 /// Serializes `result`. Fails with [`RpcError::ResponseTooBig`] above `max_bytes`.
-fn to_json(result: &impl Serialize, max_bytes: usize) -> Result<Box<RawValue>, RpcError> {
+pub(crate) fn to_json(
+    result: &impl Serialize,
+    max_bytes: usize,
+) -> Result<Box<RawValue>, RpcError> {
     let mut json = BoundedBuffer { bytes: Vec::new(), max_bytes };
     serde_json::to_writer(&mut json, result).map_err(|error| {
         if error.is_io() {

@@ -24,7 +24,6 @@
 //! - `ipc` and `beacon`: a development node also has a Unix socket, and two routes of a consensus client.
 
 mod access;
-mod beacon;
 mod body;
 mod calls;
 mod endpoint;

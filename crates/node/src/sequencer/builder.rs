@@ -18,15 +18,13 @@ use warpline_engine::{Budget, Skipped};
 use warpline_primitives::RecoveredBlock;
 use warpline_storage::{StorageError, StoredHeader};
 
-use super::{
-    Clock, Message, Mining, Outcome, Shared,
-    dump::{Loads, Touched},
-    sender_account,
-    snapshots::Snapshots,
-    waiting::Watch,
-};
+use super::{Clock, Message, Mining, Outcome, Shared, sender_account, waiting::Watch};
 use crate::{
     BlockAttributes, BuildError, Chain, ChainState, ChainView, Concern, Edit, NewBlock, Publish,
+    dev::{
+        dump::{Loads, Touched},
+        snapshots::Snapshots,
+    },
     pool::{HeadFees, PooledTransaction},
     rollup,
 };
@@ -53,13 +51,13 @@ const MAX_GAS_LIMIT: u64 = i64::MAX.unsigned_abs();
 /// Makes blocks. Lives on the sequencer's thread.
 #[derive(Debug)]
 pub struct Builder {
-    pub(super) chain: Chain,
-    pub(super) shared: Arc<Shared>,
+    pub(crate) chain: Chain,
+    pub(crate) shared: Arc<Shared>,
     pub(super) mining: Mining,
     /// The account that gets the tips of new blocks.
     pub beneficiary: Address,
     pub(super) extra_data: Bytes,
-    pub(super) gas_limit: Option<u64>,
+    pub(crate) gas_limit: Option<u64>,
     /// The source of credits in new blocks.
     pub(super) credits: Option<Arc<dyn CreditSource>>,
     /// See [`SequencerConfig`](super::SequencerConfig::awaits_agreement).
@@ -72,18 +70,18 @@ pub struct Builder {
     pub timestamp_interval: Option<u64>,
     /// Values that clients of a development node have chosen.
     pub next_block: NextBlock,
-    pub(super) snapshots: Snapshots,
-    pub(super) resets: u64,
+    pub(crate) snapshots: Snapshots,
+    pub(crate) resets: u64,
     /// The time at the start, if it was not that of the machine.
-    pub(super) initial_time: Option<u64>,
+    pub(crate) initial_time: Option<u64>,
     /// When the thread last tried to make a block without a request.
-    pub(super) last: Instant,
+    pub(crate) last: Instant,
     /// The last [pending](super::Sequencer::pending) chain with its time, until the chain changes.
-    pub(super) preview: Option<(Instant, Arc<ChainView>)>,
+    pub(crate) preview: Option<(Instant, Arc<ChainView>)>,
     /// Accounts and slots that the chain has changed. `None` if an earlier process made some of its blocks.
-    pub(super) touched: Option<Touched>,
-    pub(super) loads: Loads,
-    pub(super) dump_to: Option<PathBuf>,
+    pub(crate) touched: Option<Touched>,
+    pub(crate) loads: Loads,
+    pub(crate) dump_to: Option<PathBuf>,
 }
 
 /// Values for the next block only.
@@ -348,7 +346,7 @@ impl Builder {
     }
 
     /// Returns the chain as it would be if the next block were made now.
-    pub(super) fn pending(&mut self) -> Result<Arc<ChainView>, BuildError> {
+    pub(crate) fn pending(&mut self) -> Result<Arc<ChainView>, BuildError> {
         // Many requests must not delay the next block. Only the clients of a development node expect
         // to see every transaction at once.
         let is_dev = self.shared.dev.is_some();
@@ -449,7 +447,7 @@ impl Builder {
     ///
     /// `new` is the new head if only this block was added. With `None`, any accounts may have
     /// changed. The `dropped` transactions leave the pool, each with a reason.
-    pub(super) fn follow_head(
+    pub(crate) fn follow_head(
         &self,
         new: Option<&RecoveredBlock>,
         mut dropped: Vec<(B256, String)>,
@@ -495,7 +493,7 @@ impl Builder {
         Ok(())
     }
 
-    pub(super) fn head_fees(&self) -> HeadFees {
+    pub(crate) fn head_fees(&self) -> HeadFees {
         let head = &self.chain.head().header;
         let rules = self.chain.config().rules_for(head);
         let blob_base_fee = rules

@@ -38,7 +38,7 @@ pub(super) enum Pace {
 
 /// The state of a clock in a snapshot.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Shown {
+pub(crate) struct Shown {
     time: u64,
     next: Option<u64>,
     floor: Option<u64>,
@@ -81,7 +81,7 @@ impl Clock {
 
     /// Sets the time, and forgets a time that a client has chosen for the next block. With `is_floor`, the next
     /// block may be earlier than the head.
-    pub(super) fn restart_at(&self, time: u64, is_floor: bool) {
+    pub(crate) fn restart_at(&self, time: u64, is_floor: bool) {
         let times = &mut self.0.lock();
         times.set(time);
         (times.next, times.floor) = (None, is_floor.then_some(time));
@@ -119,13 +119,13 @@ impl Clock {
         self.0.lock().next = Some(time);
     }
 
-    pub(super) fn shown(&self) -> Shown {
+    pub(crate) fn shown(&self) -> Shown {
         let times = self.0.lock();
         Shown { time: times.now(), next: times.next, floor: times.floor }
     }
 
     /// Lets the clock continue from a snapshot.
-    pub(super) fn restore(&self, Shown { time, next, floor }: Shown) {
+    pub(crate) fn restore(&self, Shown { time, next, floor }: Shown) {
         let times = &mut self.0.lock();
         times.set(time);
         (times.next, times.floor) = (next, floor);
@@ -137,7 +137,7 @@ impl Clock {
     }
 
     /// Shows `time`, or else that of the machine.
-    pub(super) fn reset(&self, time: Option<u64>) {
+    pub(crate) fn reset(&self, time: Option<u64>) {
         let mut times = Times::default();
         if let Some(time) = time {
             times.set(time);

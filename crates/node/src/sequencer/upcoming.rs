@@ -7,9 +7,10 @@ use alloy_consensus::Header;
 use alloy_primitives::{Address, B256, keccak256};
 use warpline_storage::StoredHeader;
 
-use super::{Builder, Sequencer, Shared, clock::Pace, dev::Choices};
+use super::{Builder, Sequencer, Shared, clock::Pace};
 use crate::{
     Finality,
+    dev::accounts::Choices,
     pool::{DevPolicy, HeadFees},
 };
 
@@ -34,7 +35,7 @@ pub(crate) struct CannotGoBack {
 }
 
 impl Shared {
-    pub(super) fn follows_anvil(&self) -> bool {
+    pub(crate) fn follows_anvil(&self) -> bool {
         self.dev.as_ref().is_some_and(|dev| dev.options().follows_anvil)
     }
 
@@ -89,7 +90,7 @@ impl Builder {
     }
 
     /// The base fee of the next block in wei, if it does not follow from EIP-1559.
-    pub(super) fn chosen_base_fee(&self) -> Option<u64> {
+    pub(crate) fn chosen_base_fee(&self) -> Option<u64> {
         let head = &self.head().header;
         // A block from anvil's state file can have a base fee before London.
         self.chain.config().rules_for(head).next_base_fee(head)?;

@@ -5,7 +5,7 @@
 //! missing at the end.
 
 mod overrides;
-pub(super) mod spelling;
+pub(crate) mod spelling;
 
 use std::{
     fmt,
@@ -24,7 +24,7 @@ use warpline_limits::JsonLimit;
 use warpline_replay::BlockDecodeError;
 
 use super::RpcError;
-pub(super) use overrides::Overrides;
+pub(crate) use overrides::Overrides;
 
 /// Stops the parser early if a client sends a huge list. No method takes so many arguments.
 const MAX_ARGUMENTS: usize = 16;
@@ -120,7 +120,7 @@ fn without_rust_terms(error: &serde_json::Error) -> String {
 }
 
 /// A single argument.
-pub(super) trait Argument: Sized {
+pub(crate) trait Argument: Sized {
     fn parse(json: &str) -> Result<Self, ArgumentError>;
 
     /// Returns the value of a missing argument, or `None` if the argument is required.
@@ -135,7 +135,7 @@ pub(super) trait Argument: Sized {
 }
 
 /// The list of all arguments of a method.
-pub(super) trait Arguments: Sized {
+pub(crate) trait Arguments: Sized {
     /// Fails if an argument is missing or invalid, or if there are too many.
     fn parse(params: Option<&str>) -> Result<Self, RpcError>;
 
@@ -161,7 +161,7 @@ impl<T: Argument> Argument for Option<T> {
 
 /// An argument that implements [`Deserialize`].
 #[derive(Clone, Debug)]
-pub(super) struct Json<T>(pub(super) T);
+pub(crate) struct Json<T>(pub(crate) T);
 
 impl<T: DeserializeOwned> Argument for Json<T> {
     fn parse(json: &str) -> Result<Self, ArgumentError> {
@@ -172,7 +172,7 @@ impl<T: DeserializeOwned> Argument for Json<T> {
 /// Like [`Json`], for a type that contains a `serde_json::Value` or many large structs. Such an
 /// argument may have fewer values than other parts of a request.
 #[derive(Clone, Debug)]
-pub(super) struct Costly<T>(pub(super) T);
+pub(crate) struct Costly<T>(pub(crate) T);
 
 impl<T: DeserializeOwned> Argument for Costly<T> {
     fn parse(json: &str) -> Result<Self, ArgumentError> {
@@ -182,7 +182,7 @@ impl<T: DeserializeOwned> Argument for Costly<T> {
 }
 
 /// Fails if `json` has too many values for a [`Costly`] argument.
-pub(super) fn check_costly(json: &str) -> Result<(), ArgumentError> {
+pub(crate) fn check_costly(json: &str) -> Result<(), ArgumentError> {
     Ok(JsonLimit::COSTLY.check(json.as_bytes()).map_err(serde_json::Error::custom)?)
 }
 

@@ -41,7 +41,7 @@ pub(super) fn register(methods: &mut Registry) {
 /// [`RpcError::NotFinal`] for `safe` and `finalized` as long as no block is.
 ///
 /// `pending` is the head of [`Call::view_of`].
-pub(super) fn find(view: &ChainView, id: BlockId) -> Result<Option<u64>, RpcError> {
+pub(crate) fn find(view: &ChainView, id: BlockId) -> Result<Option<u64>, RpcError> {
     let head = view.head().header.number;
     // The other node of a fork has the earlier blocks, unless a loaded chain begins after a gap.
     let follows_fork = view.fork().is_some_and(|fork| fork.state().number() == view.first_block());
@@ -81,7 +81,7 @@ pub(super) fn parts(view: &ChainView, number: u64) -> Result<BlockParts<'_>, Rpc
 }
 
 /// Reads the header of block `number`, which must not be beyond the head.
-pub(super) fn header(view: &ChainView, number: u64) -> Result<StoredHeader, RpcError> {
+pub(crate) fn header(view: &ChainView, number: u64) -> Result<StoredHeader, RpcError> {
     view.header(number)?.ok_or_else(|| missing(number))
 }
 
@@ -148,7 +148,7 @@ pub(super) fn header_by_number(
 }
 
 /// Reads the block with this id for a response. `None` if the chain has no such block.
-pub(super) fn find_block(
+pub(crate) fn find_block(
     call: &Call,
     id: BlockId,
     is_full: bool,

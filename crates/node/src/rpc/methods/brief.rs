@@ -31,7 +31,7 @@ const METHODS: [&str; 15] = [
 const MAX_ARGUMENTS: usize = 256;
 
 /// Maximum length of a transaction that is signed and checked briefly, in bytes.
-pub(super) const SMALL_INPUT: usize = 64 << 10;
+pub(crate) const SMALL_INPUT: usize = 64 << 10;
 
 /// Whether a call of the method `name` is brief. With `true`, a block has all its transactions.
 pub(super) fn is_brief(name: &str, params: Option<&str>) -> bool {
@@ -47,7 +47,7 @@ pub(super) fn is_brief(name: &str, params: Option<&str>) -> bool {
 impl Node {
     /// Runs `work` as [`ThreadPool::run`](super::pool::ThreadPool::run) does. A development node runs it at once if it
     /// `is_brief`, unless a read may wait for the other node of a fork.
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         (weight, is_brief): (Weight, bool),
         deadline: Deadline,

@@ -1,8 +1,6 @@
 //! Single calls on a past or current state: `eth_call`, `eth_estimateGas` and
 //! `eth_createAccessList`.
 
-mod printing;
-
 use alloy_eips::{BlockId, eip2930::AccessList};
 use alloy_primitives::{Bytes, U64, U256};
 use alloy_rpc_types_eth::{BlockOverrides, TransactionRequest, state::StateOverride};
@@ -26,7 +24,10 @@ use super::{
     pool::Deadline,
     request::Request,
 };
-use crate::{fork::Expected, pool::Pool, terminal::console::Watched};
+use crate::{
+    dev::{fork::Expected, methods::printing, terminal::console::Watched},
+    pool::Pool,
+};
 
 /// The most gas that a call may ask for under the name `anvil`, which itself has no limit. It pays for less than
 /// 1 GB of memory.
@@ -45,7 +46,7 @@ pub(super) fn register(methods: &mut Registry) {
 type Arguments = (Request, Option<BlockId>, Option<Costly<StateOverride>>, Option<Json<Overrides>>);
 
 /// Returns the options of a call that must end at `deadline`.
-pub(super) fn options<'c>(
+pub(crate) fn options<'c>(
     call: &Call,
     deadline: Deadline,
     state_overrides: Option<&'c StateOverride>,
@@ -172,7 +173,7 @@ fn call(call: &Call, arguments: Arguments) -> Result<Bytes, Fault> {
     output(call, called?.end)
 }
 
-pub(super) fn estimate_gas(call: &Call, mut arguments: Arguments) -> Result<U64, Fault> {
+pub(crate) fn estimate_gas(call: &Call, mut arguments: Arguments) -> Result<U64, Fault> {
     let mut place = Place::Named;
     // On a development node, the call may depend on a moved clock, and on transactions in the pool.
     if call.node.dev().is_ok() && arguments.1.is_none_or(|block| block.is_pending()) {

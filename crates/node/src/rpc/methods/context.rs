@@ -20,7 +20,7 @@ use super::{
 };
 use crate::{
     ChainReader, ChainView, DevAccounts, Sequencer, abi::Abis, config::RpcLimits,
-    event::EventSender, follow::BlockMaker, fork::Forker,
+    dev::fork::Forker, event::EventSender, follow::BlockMaker,
 };
 
 /// The parts of a node that its JSON-RPC servers need.
@@ -66,19 +66,19 @@ const TRACE_MEMORY_PER_RESPONSE: usize = 8;
 
 /// The state that all connections share.
 #[derive(Debug)]
-pub(in crate::rpc) struct Node {
-    pub(super) context: RpcContext,
-    pub(super) limits: RpcLimits,
-    pub(super) pool: ThreadPool,
+pub(crate) struct Node {
+    pub(crate) context: RpcContext,
+    pub(crate) limits: RpcLimits,
+    pub(crate) pool: ThreadPool,
     pub(super) addresses: Addresses,
     pub(super) filters: Filters,
     pub(super) filter_budget: FilterBudget,
     pub(super) removed_blocks: RemovedBlocks,
     pub(super) tip: Mutex<TipCache>,
-    pub(super) trace_memory: TraceMemory,
+    pub(crate) trace_memory: TraceMemory,
     pub(super) consensus: Consensus,
     /// A part of the instance's id. Random for a chain in memory, because two nodes can have the same first block.
-    pub(super) first_instance: u64,
+    pub(crate) first_instance: u64,
 }
 
 /// Upper bound on the threads of a node that can continue other chains. They start on demand.
@@ -111,36 +111,36 @@ impl Node {
 
 impl Node {
     /// The sequencer. Fails with [`RpcError::NoPool`] if the node only reads.
-    pub(super) fn sequencer(&self) -> Result<&Sequencer, RpcError> {
+    pub(crate) fn sequencer(&self) -> Result<&Sequencer, RpcError> {
         self.context.sequencer.as_ref().ok_or(RpcError::NoPool)
     }
 
     /// The accounts of a development node. Fails with [`RpcError::NoPool`] on other nodes, which do
     /// not offer the methods that need them.
-    pub(super) fn dev(&self) -> Result<&DevAccounts, RpcError> {
+    pub(crate) fn dev(&self) -> Result<&DevAccounts, RpcError> {
         self.sequencer()?.dev().ok_or(RpcError::NoPool)
     }
 }
 
 /// A running call.
 #[derive(Clone, Debug)]
-pub(super) struct Call {
-    pub(super) node: Arc<Node>,
-    pub(super) deadline: Deadline,
+pub(crate) struct Call {
+    pub(crate) node: Arc<Node>,
+    pub(crate) deadline: Deadline,
 }
 
 impl Call {
-    pub(super) fn context(&self) -> &RpcContext {
+    pub(crate) fn context(&self) -> &RpcContext {
         &self.node.context
     }
 
-    pub(super) fn limits(&self) -> &RpcLimits {
+    pub(crate) fn limits(&self) -> &RpcLimits {
         &self.node.limits
     }
 
     /// Returns the current view of the chain. A method takes one view and reads everything from it,
     /// so that its answer is consistent.
-    pub(super) fn view(&self) -> Arc<ChainView> {
+    pub(crate) fn view(&self) -> Arc<ChainView> {
         self.context().reader.view()
     }
 

@@ -14,7 +14,7 @@ use warpline_trie::TrieError;
 use super::{args::ArgumentError, engine::EngineError, pool::Deadline};
 use crate::{
     AddError, BuildError, DumpError, ImportError,
-    fork::ForkError,
+    dev::fork::ForkError,
     pool::{PoolError, WaitsFor},
     rpc::codes::{LIMIT_EXCEEDED, SERVER_ERROR, TIMED_OUT},
 };
@@ -481,7 +481,7 @@ impl From<AddError> for RpcError {
 
 impl RpcError {
     /// Converts the error of a call that had to end at `deadline`.
-    pub(super) fn of_call(error: CallError<StorageError>, deadline: Deadline) -> Self {
+    pub(crate) fn of_call(error: CallError<StorageError>, deadline: Deadline) -> Self {
         match error {
             CallError::TimedOut | CallError::Execution(ExecutionError::Cancelled) => {
                 deadline.error()

@@ -15,23 +15,23 @@ use super::{
     blocks::{self, resolve},
     context::{Call, RpcContext},
 };
-use crate::{ChainState, ChainView, fork::Expected, vm};
+use crate::{ChainState, ChainView, dev::fork::Expected, vm};
 
 /// Everything that a call after the transactions of a block needs.
 #[derive(Debug)]
-pub(super) struct CallContext {
-    pub(super) header: Header,
+pub(crate) struct CallContext {
+    pub(crate) header: Header,
     pub(super) total_difficulty: U256,
     /// The state after the block.
-    pub(super) state: StateInBlock,
+    pub(crate) state: StateInBlock,
     /// Follows the rules of the block.
-    pub(super) engine: Engine,
+    pub(crate) engine: Engine,
 }
 
 impl CallContext {
     /// Returns the context after the block with this id, by default the head. Fails if the chain
     /// has no such block, or if its state was pruned.
-    pub(super) fn after(call: &Call, id: Option<BlockId>) -> Result<Self, RpcError> {
+    pub(crate) fn after(call: &Call, id: Option<BlockId>) -> Result<Self, RpcError> {
         Self::in_view(call, &call.view_of(id), id)
     }
 
@@ -65,18 +65,18 @@ impl CallContext {
 
 /// Everything that the execution of a block needs.
 #[derive(Debug)]
-pub(super) struct Parent {
+pub(crate) struct Parent {
     /// The state before the block.
-    pub(super) state: ChainState,
+    pub(crate) state: ChainState,
     /// Follows the rules of the block.
-    pub(super) engine: Engine,
+    pub(crate) engine: Engine,
 }
 
 impl Parent {
     /// Returns the parent of `block`. Only the parent must be part of the chain. Fails with
     /// [`RpcError::NoParent`] for the genesis block, with [`RpcError::UnknownBlock`] if the parent
     /// is not part of the chain, and with [`RpcError::Pruned`].
-    pub(super) fn of(call: &Call, view: &Arc<ChainView>, block: &Header) -> Result<Self, RpcError> {
+    pub(crate) fn of(call: &Call, view: &Arc<ChainView>, block: &Header) -> Result<Self, RpcError> {
         let number = block.number.checked_sub(1).ok_or(RpcError::NoParent)?;
         let header = view.header(number)?.filter(|parent| parent.hash == block.parent_hash);
         let header = header.ok_or_else(|| RpcError::unknown_hash(block.parent_hash))?;
@@ -87,7 +87,7 @@ impl Parent {
 }
 
 /// Reads the block with this id, and its parent.
-pub(super) fn block_with_parent(
+pub(crate) fn block_with_parent(
     call: &Call,
     id: BlockId,
 ) -> Result<(Arc<RecoveredBlock>, Parent), RpcError> {
@@ -113,14 +113,14 @@ fn engine_after(
 /// An override may give the block any number. The call may then ask for the hash of a block that
 /// does not exist, or that is no ancestor. The answer is zero.
 #[derive(Clone, Debug)]
-pub(super) struct StateInBlock {
-    pub(super) state: ChainState,
-    pub(super) number: u64,
+pub(crate) struct StateInBlock {
+    pub(crate) state: ChainState,
+    pub(crate) number: u64,
 }
 
 impl StateInBlock {
     /// Announces what will read this state: see [`ChainState::expecting`].
-    pub(super) fn expecting(self, expected: impl FnOnce() -> Expected) -> Self {
+    pub(crate) fn expecting(self, expected: impl FnOnce() -> Expected) -> Self {
         Self { state: self.state.expecting(expected), ..self }
     }
 }

@@ -8,7 +8,7 @@ use super::RpcError;
 
 /// Why a method failed. A method with causes that [`RpcError`] does not list returns this type.
 #[derive(Debug)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     /// A cause that programs can match.
     Rpc(RpcError),
     /// Another cause, for which the client is responsible.
@@ -17,12 +17,12 @@ pub(super) enum Fault {
 
 impl Fault {
     /// A failure with this JSON-RPC code.
-    pub(super) fn new(code: i32, cause: impl Display) -> Self {
+    pub(crate) fn new(code: i32, cause: impl Display) -> Self {
         Self::Other(ErrorObjectOwned::owned(code, cause.to_string(), None::<()>))
     }
 
     /// The node cannot obey the arguments.
-    pub(super) fn invalid(cause: impl Display) -> Self {
+    pub(crate) fn invalid(cause: impl Display) -> Self {
         Self::new(ErrorCode::InvalidParams.code(), cause)
     }
 

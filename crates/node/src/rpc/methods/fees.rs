@@ -32,7 +32,7 @@ const SUGGESTED_PERCENTILE: usize = 60;
 /// Lower tips are ignored: they are typical of transactions that the block's builder added itself.
 const MIN_SAMPLED_TIP_WEI: u128 = 2;
 /// Suggestion of a development node without such transactions: 1 gwei, as on other ones.
-pub(super) const DEV_TIP_WEI: u128 = 1_000_000_000;
+pub(crate) const DEV_TIP_WEI: u128 = 1_000_000_000;
 /// Maximum suggestion: 500 gwei.
 const MAX_SUGGESTED_TIP_WEI: u128 = 500_000_000_000;
 
@@ -82,7 +82,7 @@ fn blob_base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
 }
 
 /// Returns the blob base fee of the block after `parent`, or `None` before Cancun.
-pub(super) fn next_blob_fee(call: &Call, parent: &Header) -> Option<u128> {
+pub(crate) fn next_blob_fee(call: &Call, parent: &Header) -> Option<u128> {
     let rules = call.context().rules().rules_for(parent);
     let params = rules.blob_params_at(parent.timestamp)?;
     let excess = rules.next_excess_blob_gas(parent, parent.timestamp)?;
@@ -94,12 +94,12 @@ fn gas_price(call: &Call, (): ()) -> Result<U256, RpcError> {
 }
 
 /// Whether the block after `head` has a base fee. The header of a loaded block can have one before London.
-pub(super) fn has_base_fee(node: &Node, head: &Header) -> bool {
+pub(crate) fn has_base_fee(node: &Node, head: &Header) -> bool {
     node.context.rules().rules_for(head).next_base_fee(head).is_some()
 }
 
 /// Suggests a gas price in wei.
-pub(super) fn suggested_price(call: &Call, view: &ChainView) -> Result<u128, RpcError> {
+pub(crate) fn suggested_price(call: &Call, view: &ChainView) -> Result<u128, RpcError> {
     let head = &view.head().header;
     match call.node.dev() {
         Ok(dev) if !has_base_fee(&call.node, head) => Ok(dev.gas_price()),
@@ -110,7 +110,7 @@ pub(super) fn suggested_price(call: &Call, view: &ChainView) -> Result<u128, Rpc
 
 /// Returns the base fee that a new transaction should expect. The clients of a development node can
 /// set a higher one than that of the head.
-pub(super) fn base_fee_to_pay(call: &Call, head: &Header) -> u128 {
+pub(crate) fn base_fee_to_pay(call: &Call, head: &Header) -> u128 {
     let of_head = head.base_fee_per_gas.unwrap_or_default();
     let sequencer = call.node.dev().and_then(|_| call.node.sequencer());
     let next = sequencer.map(|sequencer| sequencer.with_pool(|pool| pool.head_fees().base_fee));
@@ -123,7 +123,7 @@ fn max_priority_fee(call: &Call, (): ()) -> Result<U256, RpcError> {
 }
 
 /// Suggests a tip above most of the lowest tips in the latest blocks.
-pub(super) fn suggested_tip(call: &Call, view: &ChainView) -> Result<u128, RpcError> {
+pub(crate) fn suggested_tip(call: &Call, view: &ChainView) -> Result<u128, RpcError> {
     if call.node.follows_anvil() {
         return lowest_tip_of_head(call, view);
     }

@@ -41,11 +41,11 @@ pub(super) fn sync_status(reader: &ChainReader) -> Option<Value> {
 }
 
 /// Only a development node has accounts.
-pub(super) fn accounts(call: &Call, (): ()) -> Result<Vec<Address>, RpcError> {
+pub(crate) fn accounts(call: &Call, (): ()) -> Result<Vec<Address>, RpcError> {
     Ok(call.node.dev().map(DevAccounts::addresses).unwrap_or_default())
 }
 
-pub(super) fn network(call: &Call, (): ()) -> Result<String, RpcError> {
+pub(crate) fn network(call: &Call, (): ()) -> Result<String, RpcError> {
     Ok(call.context().rules().chain_id().to_string())
 }
 

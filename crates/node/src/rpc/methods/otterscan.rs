@@ -1,6 +1,5 @@
 //! The methods of the block explorer Otterscan, level 8 of its interface.
 
-mod anvil;
 mod receipts;
 mod search;
 
@@ -27,6 +26,7 @@ use super::{
     parity::rewards,
     transactions::{RpcTransaction, find_for_trace, receipts_of, rpc_receipts},
 };
+use crate::dev::methods::otterscan as anvil;
 use receipts::with_receipts;
 
 pub(super) fn register(methods: &mut Registry) {

@@ -17,8 +17,9 @@ use super::{
     to_json,
     traces::{CallTraceOptions, trace_call, trace_transaction, traces},
 };
+pub(crate) use frames::frames_of_transaction;
 use frames::{flat, if_known, parts};
-pub(super) use frames::{frames_of, frames_of_transaction, rewards};
+pub(super) use frames::{frames_of, rewards};
 
 pub(super) fn register(methods: &mut Registry) {
     methods

@@ -21,14 +21,14 @@ const MAX_TIME: Duration = Duration::from_secs(365 * 24 * 3600);
 
 /// The time at which a call fails.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Deadline {
+pub(crate) struct Deadline {
     at: Instant,
     time: Duration,
 }
 
 impl Deadline {
     /// Returns the deadline that is `time` from now.
-    pub(super) fn after(time: Duration) -> Self {
+    pub(crate) fn after(time: Duration) -> Self {
         Self { at: Instant::now() + time.min(MAX_TIME), time }
     }
 
@@ -38,24 +38,24 @@ impl Deadline {
         if other.at < self.at { other } else { self }
     }
 
-    pub(super) const fn at(&self) -> Instant {
+    pub(crate) const fn at(&self) -> Instant {
         self.at
     }
 
     /// Fails with [`RpcError::TimedOut`] after the deadline.
-    pub(super) fn check(&self) -> Result<(), RpcError> {
+    pub(crate) fn check(&self) -> Result<(), RpcError> {
         if Instant::now() < self.at { Ok(()) } else { Err(self.error()) }
     }
 
     /// The error of a call that missed this deadline.
-    pub(super) const fn error(&self) -> RpcError {
+    pub(crate) const fn error(&self) -> RpcError {
         RpcError::TimedOut(self.time)
     }
 }
 
 /// The kinds of work. Each has its own limit of threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Weight {
+pub(crate) enum Weight {
     /// A few reads.
     Light,
     /// Many reads, or execution.
@@ -66,7 +66,7 @@ pub(super) enum Weight {
 
 /// Limits the threads that run methods. tokio owns the threads.
 #[derive(Debug)]
-pub(super) struct ThreadPool {
+pub(crate) struct ThreadPool {
     light: Arc<Semaphore>,
     heavy: Arc<Semaphore>,
     subscriptions: Arc<Semaphore>,
@@ -90,7 +90,7 @@ impl ThreadPool {
     /// # Errors
     /// The error of `work`, [`RpcError::Busy`] if too many calls wait, [`RpcError::TimedOut`] at
     /// the deadline, and [`RpcError::Panicked`].
-    pub(super) async fn run<T: Send + 'static>(
+    pub(crate) async fn run<T: Send + 'static>(
         &self,
         weight: Weight,
         deadline: Deadline,

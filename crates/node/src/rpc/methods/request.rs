@@ -19,8 +19,8 @@ const LAST_TYPE: u8 = 4;
 
 /// A request before the node has looked at its type.
 #[derive(Clone, Debug)]
-pub(super) struct Request {
-    pub(super) request: TransactionRequest,
+pub(crate) struct Request {
+    pub(crate) request: TransactionRequest,
     /// Only a development node reports this error. Other nodes know no such members.
     members: Result<Members, String>,
 }
@@ -44,11 +44,11 @@ enum Flag {
 
 /// What a deposit has besides the fields of a call.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Source {
-    pub(super) hash: B256,
+pub(crate) struct Source {
+    pub(crate) hash: B256,
     /// The wei that the sender gets before the call.
-    pub(super) mint: u128,
-    pub(super) is_system: bool,
+    pub(crate) mint: u128,
+    pub(crate) is_system: bool,
 }
 
 impl Argument for Request {
@@ -77,7 +77,7 @@ impl Request {
     /// fields, which wallets add to every request.
     ///
     /// Fails on a development node if the type is unknown, or if the node cannot take the deposit.
-    pub(super) fn split(
+    pub(crate) fn split(
         self,
         node: &Node,
     ) -> Result<(TransactionRequest, Option<Source>), RpcError> {
@@ -141,7 +141,7 @@ impl Request {
     }
 
     /// The request with its `source`, as the client has sent it.
-    pub(super) fn deposit(request: TransactionRequest, source: Source) -> Self {
+    pub(crate) fn deposit(request: TransactionRequest, source: Source) -> Self {
         let (source_hash, mint) = (Some(source.hash), Some(U128::from(source.mint)));
         let members =
             Members { source_hash, mint, is_system_tx: Some(Flag::Boolean(source.is_system)) };

@@ -114,7 +114,7 @@ async fn forward(
 }
 
 /// Waits up to [`MAX_WAIT`] for the outcomes that the caller has requested.
-pub(super) async fn wait_for_receipts(accepted: impl IntoIterator<Item = &mut Accepted>) {
+pub(crate) async fn wait_for_receipts(accepted: impl IntoIterator<Item = &mut Accepted>) {
     let outcomes: Vec<_> =
         accepted.into_iter().filter_map(|accepted| accepted.outcome.take()).collect();
     let all = async {
@@ -128,7 +128,7 @@ pub(super) async fn wait_for_receipts(accepted: impl IntoIterator<Item = &mut Ac
 
 /// Returns the hash of the transaction. If the node makes blocks at once, the transaction usually
 /// has its receipt by then.
-pub(super) async fn send(node: Arc<Node>, (raw,): (Bytes,)) -> Result<B256, RpcError> {
+pub(crate) async fn send(node: Arc<Node>, (raw,): (Bytes,)) -> Result<B256, RpcError> {
     send_together(&node, vec![raw]).await?.pop().ok_or(RpcError::Panicked)?
 }
 
@@ -153,7 +153,7 @@ async fn send_and_wait(
 }
 
 /// Waits up to `time` for the receipt of a transaction. Without an `outcome`, the transaction has left the pool.
-pub(super) async fn wait_for_receipt(
+pub(crate) async fn wait_for_receipt(
     node: Arc<Node>,
     hash: B256,
     outcome: Option<oneshot::Receiver<Outcome>>,

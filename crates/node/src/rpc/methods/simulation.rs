@@ -26,7 +26,7 @@ use super::{
     pool::Deadline,
     transactions::RpcLogs,
 };
-use crate::fork::Expected;
+use crate::dev::fork::Expected;
 
 type RpcSimulatedBlock = rpc::simulate::SimulatedBlock<RpcBlock>;
 

@@ -29,7 +29,7 @@ pub(super) fn register(methods: &mut Registry) {
 
 /// Returns the state after the block with this id, by default the head. Fails with
 /// [`RpcError::UnknownBlock`] or [`RpcError::Pruned`].
-pub(super) fn state(call: &Call, id: Option<BlockId>) -> Result<ChainState, RpcError> {
+pub(crate) fn state(call: &Call, id: Option<BlockId>) -> Result<ChainState, RpcError> {
     let view = call.view_of(id);
     let number = resolve(&view, id)?;
     call.check_history(&view, number)?;
@@ -44,7 +44,7 @@ fn balance(call: &Call, (address, block): (Address, Option<BlockId>)) -> Result<
     Ok(account(call, address, block)?.balance)
 }
 
-pub(super) fn nonce(
+pub(crate) fn nonce(
     call: &Call,
     (address, block): (Address, Option<BlockId>),
 ) -> Result<U64, RpcError> {

@@ -30,7 +30,7 @@ use super::{
     to_json,
     transactions::find_for_trace,
 };
-use crate::{fork::Expected, rollup};
+use crate::{dev::fork::Expected, rollup};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -209,7 +209,7 @@ fn trace_block(call: &Call, (rlp, options): (Bytes, Options)) -> Result<Traces, 
     traces(call, &block, &parent, options)
 }
 
-pub(super) fn traces(
+pub(crate) fn traces(
     call: &Call,
     block: &RecoveredBlock,
     parent: &Parent,

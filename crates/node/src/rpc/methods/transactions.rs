@@ -30,10 +30,10 @@ use crate::{
 
 /// A transaction in a response.
 #[derive(Clone, Debug)]
-pub(super) struct RpcTransaction(rpc::Transaction<Transaction>);
+pub(crate) struct RpcTransaction(rpc::Transaction<Transaction>);
 
 impl RpcTransaction {
-    pub(super) fn from_transaction(tx: Recovered<Transaction>, info: TransactionInfo) -> Self {
+    pub(crate) fn from_transaction(tx: Recovered<Transaction>, info: TransactionInfo) -> Self {
         Self(rpc::Transaction::from_transaction(tx, info))
     }
 }
@@ -240,7 +240,7 @@ fn find_by_hash(view: &ChainView, hash: B256) -> Result<Option<Place<'_>>, RpcEr
 
 /// Returns the block of the transaction with this hash, and the index of the transaction. The block
 /// may lack the later transactions, because a trace does not execute them.
-pub(super) fn find_for_trace(
+pub(crate) fn find_for_trace(
     view: &ChainView,
     hash: B256,
 ) -> Result<Option<(Arc<RecoveredBlock>, usize)>, RpcError> {

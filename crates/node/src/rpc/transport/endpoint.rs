@@ -21,7 +21,7 @@ use tower_http::cors::{AllowOrigin, Any, CorsLayer};
 
 use super::{
     access::{Access, allows_origin},
-    beacon, body,
+    body,
     calls::{CallLayer, Kind, SendAll},
     flow_control::FlowControl,
     refusal::Refusal,
@@ -30,7 +30,8 @@ use super::{
 };
 use crate::{
     config::{Cors, Namespace, RpcConfig, RpcLimits},
-    rpc::{page, random_id::RandomIds},
+    dev::{beacon, page},
+    rpc::random_id::RandomIds,
 };
 
 /// Responses and notifications that a WebSocket keeps for a client that reads slowly.

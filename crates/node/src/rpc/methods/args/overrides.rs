@@ -15,7 +15,7 @@ use crate::rpc::methods::RpcError;
 
 /// The `blockOverrides` of a call or simulated block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::rpc::methods) struct Overrides {
+pub(crate) struct Overrides {
     pub(in crate::rpc::methods) block: BlockOverrides,
     pub(in crate::rpc::methods) withdrawals: Option<Withdrawals>,
 }

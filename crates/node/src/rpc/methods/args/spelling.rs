@@ -10,10 +10,7 @@ use super::{Argument, ArgumentError, Arguments, RpcError, Slot};
 use crate::DevOptions;
 
 /// Returns `params` in their strict form, if `error` is about an argument.
-pub(in crate::rpc::methods) fn after<A: Arguments>(
-    error: &RpcError,
-    params: Option<&str>,
-) -> Option<String> {
+pub(crate) fn after<A: Arguments>(error: &RpcError, params: Option<&str>) -> Option<String> {
     matches!(error, RpcError::Argument { .. }).then(|| A::respelled(params))?
 }
 
@@ -38,7 +35,7 @@ pub(super) fn list(values: &[&RawValue], respell: &[fn(&str) -> Option<String>])
 
 /// A [`Slot`] that anvil may read as another one: it takes digits without `0x` for decimal.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::rpc::methods) struct DevSlot {
+pub(crate) struct DevSlot {
     hexadecimal: Option<U256>,
     decimal: Option<U256>,
 }
@@ -58,10 +55,7 @@ impl Argument for DevSlot {
 
 impl DevSlot {
     /// The slot as a node with these options reads it. `None` stands for a node that is not for development.
-    pub(in crate::rpc::methods) fn number(
-        self,
-        options: Option<&DevOptions>,
-    ) -> Result<U256, RpcError> {
+    pub(crate) fn number(self, options: Option<&DevOptions>) -> Result<U256, RpcError> {
         let number = match options {
             Some(options) if options.follows_anvil => self.decimal.or(self.hexadecimal),
             Some(_) => self.hexadecimal.or(self.decimal),

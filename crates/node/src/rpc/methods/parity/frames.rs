@@ -91,7 +91,7 @@ fn located(
 }
 
 /// The frames of a transaction on a development node. `None` if it is not part of the chain.
-pub(in super::super) fn frames_of_transaction(
+pub(crate) fn frames_of_transaction(
     call: &Call,
     hash: B256,
 ) -> Result<Option<Vec<LocalizedTransactionTrace>>, RpcError> {

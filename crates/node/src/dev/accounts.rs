@@ -1,0 +1,122 @@
+//! The accounts of a development node: it has their keys, or lets them send without a key.
+
+use alloy_primitives::{Address, B256, U256, map::AddressSet};
+use parking_lot::Mutex;
+use warpline_primitives::Key;
+
+use super::{options::DevOptions, terminal::Terminal};
+
+/// anvil's gas price before London.
+const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
+
+/// The accounts of a development node.
+#[derive(Debug)]
+pub struct DevAccounts {
+    keys: Vec<Key>,
+    options: DevOptions,
+    pub(crate) terminal: Terminal,
+    /// Further accounts and slots of the first block that a dump contains.
+    pub(super) first_keys: Vec<(Address, Option<U256>)>,
+    impersonated: Mutex<Impersonated>,
+    pub(crate) choices: Mutex<Choices>,
+    /// The gas price before London in wei, if a client has set it.
+    gas_price: Mutex<Option<u128>>,
+    /// Held between the choice of a nonce and the arrival in the pool. Otherwise two transactions
+    /// could get the same nonce.
+    pub(crate) nonces: tokio::sync::Mutex<()>,
+    /// Held during a reorganisation, so that only one at a time changes when the node makes blocks.
+    pub(crate) reorganising: tokio::sync::Mutex<()>,
+}
+
+/// What the builder has announced for the next block.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Choices {
+    pub(crate) beneficiary: Address,
+    pub(crate) prev_randao: Option<B256>,
+    /// The seconds between two timestamps.
+    pub(crate) interval: Option<u64>,
+}
+
+#[derive(Debug, Default)]
+struct Impersonated {
+    accounts: AddressSet,
+    all: bool,
+}
+
+impl DevAccounts {
+    /// Accounts with these keys.
+    pub fn new(keys: Vec<Key>) -> Self {
+        Self {
+            keys,
+            options: DevOptions::default(),
+            terminal: Terminal::default(),
+            first_keys: Vec::new(),
+            impersonated: Mutex::default(),
+            choices: Mutex::default(),
+            gas_price: Mutex::default(),
+            nonces: tokio::sync::Mutex::default(),
+            reorganising: tokio::sync::Mutex::default(),
+        }
+    }
+
+    /// Replaces the options of the node.
+    #[must_use]
+    pub fn with_options(self, options: DevOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Names code that the chain gets without a transaction. The journal then shows its calls of `console.log`.
+    pub fn announce_code(&self, code: &[u8]) {
+        self.terminal.inspect(code);
+    }
+
+    /// Names an account of the first block and its slots, so that dumps contain them.
+    pub fn add_to_dumps(&mut self, address: Address, slots: impl IntoIterator<Item = U256>) {
+        self.first_keys.push((address, None));
+        self.first_keys.extend(slots.into_iter().map(|slot| (address, Some(slot))));
+    }
+
+    /// How the node behaves.
+    pub const fn options(&self) -> &DevOptions {
+        &self.options
+    }
+
+    /// The suggested gas price before London, in wei.
+    pub(crate) fn gas_price(&self) -> u128 {
+        self.gas_price.lock().or(self.options.gas_price).unwrap_or(DEFAULT_GAS_PRICE_WEI)
+    }
+
+    pub(crate) fn set_gas_price(&self, price: u128) {
+        *self.gas_price.lock() = Some(price);
+    }
+
+    /// The addresses that can send, those with a key first.
+    pub fn addresses(&self) -> Vec<Address> {
+        let mut others: Vec<_> = self.impersonated.lock().accounts.iter().copied().collect();
+        others.sort_unstable();
+        others.retain(|address| self.key(address).is_none());
+        self.keys.iter().map(|key| key.address).chain(others).collect()
+    }
+
+    /// The key of an account, if the node knows it.
+    pub fn key(&self, address: &Address) -> Option<&Key> {
+        self.keys.iter().find(|key| key.address == *address)
+    }
+
+    /// Whether this account can send without a key.
+    pub fn is_impersonated(&self, address: &Address) -> bool {
+        let impersonated = self.impersonated.lock();
+        impersonated.all || impersonated.accounts.contains(address)
+    }
+
+    /// Sets whether an account can send without a key.
+    pub fn impersonate(&self, address: Address, is_allowed: bool) {
+        let accounts = &mut self.impersonated.lock().accounts;
+        let _ = if is_allowed { accounts.insert(address) } else { accounts.remove(&address) };
+    }
+
+    /// Sets whether all accounts can send without a key.
+    pub fn impersonate_all(&self, is_allowed: bool) {
+        self.impersonated.lock().all = is_allowed;
+    }
+}

@@ -1,0 +1,51 @@
+//! Checks the costs of a rollup's transactions that the pool does not know: the fees for L1 and the operator, and the
+//! value of a deposit. A block would drop a signed transaction that cannot pay them, long after its sender got a hash.
+
+use alloy_consensus::Transaction as _;
+use alloy_primitives::U256;
+use warpline_calls::CallRule;
+use warpline_chain::OpFork;
+use warpline_primitives::StateSource as _;
+
+use crate::{
+    AddError, ChainState, Sequencer,
+    pool::{PoolError, PooledTransaction},
+    rollup,
+};
+
+impl Sequencer {
+    /// Refuses the transactions whose senders cannot pay. In a fork, this can wait for the other node.
+    pub(crate) fn check_rollup_costs(
+        &self,
+        transactions: Vec<Result<PooledTransaction, PoolError>>,
+    ) -> Vec<Result<PooledTransaction, AddError>> {
+        let checks = self.dev().is_some_and(|dev| dev.options().checks_balances);
+        let rules = checks.then(|| self.shared.reader.rules_or(&self.shared.chain));
+        let fork = rules.and_then(|rules| rollup::fork_of(rules.rules_at_genesis()));
+        let rollup = fork.map(|fork| (fork, self.shared.reader.view().state()));
+        let check = |pooled: Result<PooledTransaction, PoolError>| {
+            let pooled = pooled?;
+            rollup.as_ref().map_or(Ok(()), |(fork, state)| check(*fork, state, &pooled))?;
+            Ok(pooled)
+        };
+        transactions.into_iter().map(check).collect()
+    }
+}
+
+fn check(fork: OpFork, state: &ChainState, pooled: &PooledTransaction) -> Result<(), AddError> {
+    let transaction = pooled.transaction();
+    let address = transaction.signer();
+    let balance = state.account(address)?.unwrap_or_default().balance;
+    let (have, want) = match rollup::deposit_of(transaction) {
+        Some(deposit) => (balance.saturating_add(U256::from(deposit.mint)), deposit.value),
+        None => {
+            let gas = transaction.gas_limit();
+            let fees = warpline_op::upfront_fees(fork, state, &pooled.encode(), gas)?;
+            (balance, pooled.max_cost().saturating_add(fees))
+        }
+    };
+    if want > have {
+        return Err(PoolError::from(CallRule::Funds { address, have, want }).into());
+    }
+    Ok(())
+}

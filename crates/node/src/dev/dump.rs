@@ -1,0 +1,192 @@
+//! A development chain as a file in anvil's format: accounts, blocks, receipts, traces and earlier states.
+//!
+//! ```text
+//! file ─▶ StateDump ─▶ Builder::load ─▶ a copy of the chain, with the blocks of the file ─▶ Capture ─▶ file
+//!             │                                                                              ▲
+//!             └────────────── Kept: the text of the file's blocks and unknown members ───────┘
+//! ```
+//!
+//! The node does not execute loaded blocks, and writes them back as they came. ADR 0060 has the reasons.
+
+mod accounts;
+mod blocks;
+mod capture;
+mod contents;
+mod file;
+mod kept;
+mod load;
+mod older;
+mod states;
+mod touched;
+mod traces;
+
+use std::{
+    io::{self, Write as _},
+    path::Path,
+    sync::Arc,
+};
+
+use alloy_consensus::Transaction as _;
+use flate2::{Compression, bufread::GzDecoder, write::GzEncoder};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
+use warpline_format::Newer;
+use warpline_limits::FileLimit;
+
+use self::{
+    blocks::History,
+    contents::{Contents, MAX_MIB, VERSION},
+    kept::Kept,
+    states::EarlierStates,
+};
+pub(crate) use self::{capture::Extent, file::StateFile};
+pub(crate) use self::{
+    load::{Loads, Mark},
+    touched::Touched,
+};
+
+/// Why a dump cannot be read or compressed.
+#[derive(Debug, thiserror::Error)]
+pub enum DumpError {
+    /// The compression failed, or the dump is not valid gzip.
+    #[error("gzip: {0}")]
+    Gzip(#[from] io::Error),
+    /// The dump is too long after unpacking.
+    #[error("it unpacks to more than {max_mib} MiB")]
+    TooLong {
+        /// Maximum size in MiB.
+        max_mib: u64,
+    },
+    /// The dump has another format.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
+}
+
+/// Accounts with their storage, and the blocks that have led to them. Cheap to clone.
+#[derive(Clone, Debug, Default)]
+pub struct StateDump {
+    kept: Arc<Kept>,
+    history: Arc<History>,
+    states: Arc<EarlierStates>,
+}
+
+impl StateDump {
+    /// Reads a dump, which may be compressed with gzip.
+    ///
+    /// # Errors
+    /// Fails if the bytes have another format or a newer version, or unpack to more than 256 MiB.
+    pub fn parse(bytes: &[u8]) -> Result<Self, DumpError> {
+        if !bytes.starts_with(&[0x1f, 0x8b]) {
+            return Self::from_json(bytes);
+        }
+        let json = FileLimit::new("a compressed dump", MAX_MIB).read_from(GzDecoder::new(bytes));
+        let json = json.map_err(|error| match error.kind() {
+            io::ErrorKind::FileTooLarge => DumpError::TooLong { max_mib: MAX_MIB },
+            _ => error.into(),
+        })?;
+        Self::from_json(&json)
+    }
+
+    /// Reads the version first, because the accounts of a newer dump may have another form.
+    fn from_json(json: &[u8]) -> Result<Self, DumpError> {
+        let known = Newer::check(Path::new("the dump"), Self::version(json)?, VERSION);
+        known.map_err(serde_json::Error::custom)?;
+        Ok(Self::of(serde_json::from_slice(json)?)?)
+    }
+
+    fn of(mut contents: Contents) -> serde_json::Result<Self> {
+        older::upgrade(&mut contents);
+        let (history, places) = History::read(&contents)?;
+        let kept = Kept::new(contents, places)?;
+        let states = EarlierStates::read(&kept, &history);
+        Ok(Self { kept: Arc::new(kept), history: Arc::new(history), states: Arc::new(states) })
+    }
+
+    fn version(json: &[u8]) -> serde_json::Result<u32> {
+        #[derive(Deserialize)]
+        #[serde(expecting = "a state dump")]
+        struct Versioned {
+            warpline_version: Option<u32>,
+        }
+        Ok(serde_json::from_slice::<Versioned>(json)?.warpline_version.unwrap_or(1))
+    }
+
+    /// Checks that a new dump may replace the file at `path`.
+    ///
+    /// # Errors
+    /// Fails only if the file is a dump of a newer release.
+    pub fn check_replaced(path: &Path) -> Result<(), Newer> {
+        let json = path.is_file().then(|| FileLimit::STATE_DUMP.read(path).ok()).flatten();
+        let found = json.and_then(|json| Self::version(&json).ok());
+        Newer::check(path, found.unwrap_or(1), VERSION)
+    }
+
+    /// The number of the dump's head; `None` if the dump has only accounts.
+    pub fn height(&self) -> Option<u64> {
+        self.history.height
+    }
+
+    /// The chain id of the newest transaction that has one.
+    pub fn chain_id(&self) -> Option<u64> {
+        let blocks = self.history.blocks.iter();
+        let transactions = blocks.flat_map(|loaded| &loaded.block.transactions);
+        // A deposit has the id 0.
+        transactions.filter_map(|it| it.chain_id()).rfind(|id| *id != 0)
+    }
+
+    /// Number of blocks whose transactions have no receipts or an unknown type. After a load, clients see these
+    /// blocks as empty. Later dumps still have the transactions.
+    pub fn emptied_blocks(&self) -> usize {
+        self.history.emptied
+    }
+
+    /// The dump as anvil reads it.
+    pub fn to_json(&self) -> String {
+        // Only keys that are no strings could fail.
+        serde_json::to_string(self).unwrap_or_default()
+    }
+
+    /// The dump in gzip's format.
+    ///
+    /// # Errors
+    /// Fails only if there is no memory.
+    pub fn compressed(&self) -> Result<Vec<u8>, DumpError> {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        encoder.write_all(self.to_json().as_bytes())?;
+        Ok(encoder.finish()?)
+    }
+}
+
+impl Serialize for StateDump {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        self.kept.contents.serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for StateDump {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Self::of(Contents::deserialize(deserializer)?).map_err(D::Error::custom)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_error_for_a_long_dump_names_the_limit() {
+        let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
+        for _ in 0..=MAX_MIB {
+            encoder.write_all(&[b' '; 1 << 20]).unwrap();
+        }
+        let error = StateDump::parse(&encoder.finish().unwrap()).unwrap_err();
+        assert_eq!(error.to_string(), "it unpacks to more than 256 MiB");
+    }
+
+    #[test]
+    fn a_dump_keeps_its_members_when_it_is_written_again() {
+        let json = r#"{"accounts":{},"blocks":[],"comment":[1.50,340282366920938463463374607431768211455]}"#;
+        let written = StateDump::parse(json.as_bytes()).unwrap().to_json();
+        assert!(written.contains("[1.50,340282366920938463463374607431768211455]"), "{written}");
+        assert_eq!(StateDump::parse(written.as_bytes()).unwrap().to_json(), written);
+    }
+}

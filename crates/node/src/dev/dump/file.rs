@@ -1,0 +1,238 @@
+//! Writes the state file of a running node, at an interval and at the end.
+//!
+//! A reader sees the old file or the new one, also after a crash: the node writes a temporary file beside it, waits
+//! for the disk, and renames it.
+
+use std::{
+    fs::{self, File, OpenOptions},
+    future::pending,
+    io::{self, ErrorKind, Seek as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use alloy_primitives::B256;
+use tokio::{sync::Mutex, task::spawn_blocking};
+use warpline_engine::Engine;
+use warpline_limits::FileLimit;
+use warpline_storage::StorageError;
+
+use super::{
+    capture::{Capture, Extent, Traced},
+    touched::Touched,
+};
+use crate::{Builder, Chain, DevOptions, Sequencer, SequencerConfig};
+
+/// Maximum number of symbolic links between the user's path and the file, as in Linux.
+const MAX_LINKS: usize = 40;
+
+/// The state file of a node, if it has one.
+#[derive(Debug)]
+pub(crate) struct StateFile {
+    /// Locked from the capture to the rename, so that an older dump never replaces a newer one.
+    target: Option<Arc<Mutex<Target>>>,
+    options: DevOptions,
+}
+
+#[derive(Debug)]
+struct Target {
+    path: PathBuf,
+    engine: Engine,
+    has_earlier_states: bool,
+    traced: Traced,
+    /// The fingerprint of the last dump that was written at an interval.
+    written: Option<B256>,
+}
+
+impl StateFile {
+    /// Takes the path out of `config`, so that the sequencer does not write the file too. `engine` traces the
+    /// transactions.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be written, or if an earlier process has made blocks of `chain`.
+    pub(crate) fn take(
+        config: &mut SequencerConfig,
+        chain: &Chain,
+        engine: &Engine,
+    ) -> Result<Self, StorageError> {
+        let options = config.dev.as_ref().map(|dev| dev.options().clone()).unwrap_or_default();
+        let Some(path) = config.dump_to.take() else { return Ok(Self { target: None, options }) };
+        let is_new = config.dev.as_ref().is_some_and(|dev| Touched::at_start(dev, chain).is_some());
+        let checked = if is_new { check(&path) } else { Err(not_new()) };
+        checked.map_err(|error| unsaved(&path, "the state cannot be saved there", &error))?;
+        let target = Target::new(path, engine, &options);
+        Ok(Self { target: Some(Arc::new(Mutex::new(target))), options })
+    }
+
+    /// Writes the file at the interval, if the chain has changed. Never ends.
+    pub(crate) async fn save_regularly(&self, sequencer: &Sequencer) {
+        while self.target.is_some() {
+            tokio::time::sleep(self.options.state_interval).await;
+            // The disk may have room again later.
+            if let Err(error) = self.run(sequencer, Target::write_if_changed).await {
+                tracing::error!("{error}");
+            }
+        }
+        pending().await
+    }
+
+    /// Writes the file.
+    ///
+    /// # Errors
+    /// Fails if the chain cannot be read, or the file cannot be written.
+    pub(crate) async fn save(&self, sequencer: &Sequencer) -> Result<(), StorageError> {
+        self.run(sequencer, Target::write).await
+    }
+
+    async fn run(
+        &self,
+        sequencer: &Sequencer,
+        write: fn(&mut Target, &Capture) -> io::Result<()>,
+    ) -> Result<(), StorageError> {
+        let Some(target) = &self.target else { return Ok(()) };
+        let mut target = Arc::clone(target).lock_owned().await;
+        let path = target.path.clone();
+        let written = async {
+            let capture = sequencer.run(|builder| builder.capture()).await;
+            let capture = capture.map_err(io::Error::other)?.ok_or_else(not_new)?;
+            spawn_blocking(move || write(&mut target, &capture)).await?
+        };
+        written.await.map_err(|error| unsaved(&path, "the state is not saved", &error))
+    }
+}
+
+impl Target {
+    fn new(path: PathBuf, engine: &Engine, options: &DevOptions) -> Self {
+        let (engine, has_earlier_states) = (engine.clone(), options.dumps_earlier_states);
+        Self { path, engine, has_earlier_states, traced: Traced::default(), written: None }
+    }
+
+    fn write_if_changed(&mut self, capture: &Capture) -> io::Result<()> {
+        let fingerprint = Some(capture.fingerprint()?);
+        if fingerprint != self.written || !self.path.exists() {
+            self.write(capture)?;
+            self.written = fingerprint;
+        }
+        Ok(())
+    }
+
+    fn write(&mut self, capture: &Capture) -> io::Result<()> {
+        // The file may be the one that has brought the earlier states.
+        let has_states = self.has_earlier_states || capture.has_loaded_states();
+        let extent = if has_states { Extent::EarlierStates } else { Extent::Head };
+        let limit = (extent, FileLimit::STATE_DUMP.bytes());
+        replace(&self.path, |file| capture.write(file, &self.engine, limit, &mut self.traced))
+    }
+}
+
+impl Builder {
+    /// Writes the dump that the configuration asks for, if no [`StateFile`] has taken its path.
+    pub(crate) fn write_dump(&self) {
+        let Some(path) = &self.dump_to else { return };
+        let options = self.shared.dev.as_ref().map(|dev| dev.options().clone());
+        let mut target =
+            Target::new(path.clone(), self.chain.engine(), &options.unwrap_or_default());
+        if let Err(error) = self.capture().ok_or_else(not_new).and_then(|it| target.write(&it)) {
+            tracing::error!(%error, path = %path.display(), "the state is not saved");
+        }
+    }
+}
+
+fn not_new() -> io::Error {
+    io::Error::other(
+        "an earlier process made a part of the chain in --datadir: remove --dump-state",
+    )
+}
+
+fn unsaved(path: &Path, what: &str, error: &io::Error) -> StorageError {
+    let source = io::Error::new(error.kind(), format!("{what}: {error}"));
+    StorageError::Io { path: path.to_owned(), source }
+}
+
+/// Whether `path` is a device or a pipe, which a rename would destroy.
+fn is_stream(path: &Path) -> bool {
+    fs::metadata(path).is_ok_and(|it| !it.is_file() && !it.is_dir())
+}
+
+/// Checks that [`replace`] can write `path`, without changing it.
+fn check(path: &Path) -> io::Result<()> {
+    if is_stream(path) {
+        return Ok(());
+    }
+    match OpenOptions::new().write(true).open(path) {
+        Err(error) if error.kind() == ErrorKind::NotFound => temporary(&linked(path)?).map(drop),
+        opened => opened.map(drop),
+    }
+}
+
+/// Replaces the file at `path` by the output of `write`. Symbolic links and permissions stay.
+fn replace(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> io::Result<()> {
+    if is_stream(path) {
+        return write(&OpenOptions::new().write(true).open(path)?);
+    }
+    let path = &linked(path)?;
+    let old = fs::metadata(path).ok();
+    let new = match temporary(path) {
+        Ok(new) => new,
+        // A container may get a single file in a folder that it cannot change.
+        Err(error) if old.is_some() && is_forbidden(&error) => {
+            let new = tempfile::tempfile()?;
+            return write(&new).and_then(|()| overwrite(path, &new));
+        }
+        Err(error) => return Err(error),
+    };
+    if let Some(old) = old {
+        #[cfg(unix)]
+        {
+            use std::os::unix::fs::{MetadataExt as _, fchown};
+            // Only root may give a file away.
+            let _ = fchown(new.as_file(), Some(old.uid()), Some(old.gid()));
+        }
+        new.as_file().set_permissions(old.permissions())?;
+    }
+    write(new.as_file())?;
+    new.as_file().sync_all()?;
+    match new.persist(path) {
+        // Some file systems cannot sync a folder. The file is complete either way.
+        Ok(_) => _ = File::open(folder(path)).and_then(|folder| folder.sync_all()),
+        // The file is a mount point.
+        Err(failed) if failed.error.kind() == ErrorKind::ResourceBusy => {
+            overwrite(path, failed.file.as_file())?;
+        }
+        Err(failed) => return Err(failed.error),
+    }
+    Ok(())
+}
+
+fn is_forbidden(error: &io::Error) -> bool {
+    matches!(error.kind(), ErrorKind::PermissionDenied | ErrorKind::ReadOnlyFilesystem)
+}
+
+/// Copies a complete dump into a file that cannot be replaced.
+fn overwrite(path: &Path, mut dump: &File) -> io::Result<()> {
+    dump.rewind()?;
+    let mut file = File::create(path)?;
+    io::copy(&mut dump, &mut file)?;
+    file.sync_all()
+}
+
+/// Follows symbolic links, also to a file that does not exist yet.
+fn linked(path: &Path) -> io::Result<PathBuf> {
+    let mut path = path.to_owned();
+    for _ in 0..MAX_LINKS {
+        let Ok(target) = fs::read_link(&path) else { return Ok(path) };
+        path = folder(&path).join(target);
+    }
+    Err(io::Error::other("too many symbolic links"))
+}
+
+fn folder(path: &Path) -> &Path {
+    path.parent().filter(|folder| !folder.as_os_str().is_empty()).unwrap_or(Path::new("."))
+}
+
+/// A new file beside `path`, with the usual permissions. Dropping it removes it.
+fn temporary(path: &Path) -> io::Result<tempfile::NamedTempFile> {
+    let create =
+        |name: &Path| OpenOptions::new().read(true).write(true).create_new(true).open(name);
+    tempfile::Builder::new().prefix(".state-").suffix(".tmp").make_in(folder(path), create)
+}

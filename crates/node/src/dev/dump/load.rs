@@ -1,0 +1,298 @@
+//! Loads a dump into the chain, and returns to the chain before it.
+//!
+//! A load continues on a copy of the chain. The chain before it stays while a snapshot or a reset can return to it.
+
+use std::{io, mem, path::PathBuf, sync::Arc};
+
+use alloy_consensus::{EMPTY_ROOT_HASH, Header};
+use alloy_primitives::Address;
+use warpline_chain::ChainSpec;
+use warpline_primitives::{RecoveredBlock, StateDiff, StateSource as _};
+use warpline_storage::StorageError;
+
+use super::{
+    StateDump,
+    accounts::{Accounts, add_missing, assigned, between},
+    capture::{Capture, Extent, Traced},
+    contents::Environment,
+    kept::Files,
+    touched::Touched,
+};
+use crate::{Builder, Chain, ChainView, Edit, NextBlock, Snapshot, chain::LoadedBlock};
+
+/// The dumps that the chain has loaded, and the chains before them.
+#[derive(Debug, Default)]
+pub(crate) struct Loads {
+    /// Identifies the current chain. Each of its snapshots has a clone.
+    identity: Arc<()>,
+    files: Files,
+    /// Oldest first.
+    earlier: Vec<Earlier>,
+}
+
+/// A chain that a load has replaced.
+#[derive(Debug)]
+struct Earlier {
+    identity: Arc<()>,
+    files: Files,
+    touched: Option<Touched>,
+    chain: Chain,
+}
+
+/// The part of a snapshot that concerns dumps.
+#[derive(Debug)]
+pub(crate) struct Mark {
+    identity: Arc<()>,
+    touched: usize,
+}
+
+impl Builder {
+    /// Returns the chain, and the accounts that it has changed. `None` if an earlier process has made blocks of it.
+    ///
+    /// # Errors
+    /// Fails if the chain cannot be read.
+    pub fn dump(&self) -> Result<Option<StateDump>, StorageError> {
+        let Some(capture) = self.capture() else { return Ok(None) };
+        let (mut json, engine) = (Vec::new(), self.chain.engine());
+        let written = capture.write(&mut json, engine, (Extent::Head, 0), &mut Traced::default());
+        let dump = written.and_then(|()| StateDump::parse(&json).map_err(io::Error::other));
+        dump.map(Some).map_err(|source| StorageError::Io { path: PathBuf::new(), source })
+    }
+
+    /// Takes what a dump needs, without reading the state. `None` as for [`dump`](Self::dump).
+    pub(crate) fn capture(&self) -> Option<Capture> {
+        Some(Capture {
+            touched: self.touched.clone()?,
+            view: self.chain.reader().view(),
+            reader: self.chain.reader().clone(),
+            rules: self.chain.config().clone(),
+            files: self.loads.files.clone(),
+            beneficiary: self.beneficiary,
+            gas_limit: self.next_gas_limit(),
+        })
+    }
+
+    /// Continues the chain of a dump, and adds its accounts to the state. As in anvil, an account keeps a higher
+    /// nonce, and the slots that the dump does not have. A chain on disk takes only the accounts.
+    ///
+    /// # Errors
+    /// Fails if the state cannot be read.
+    pub fn load(&mut self, dump: StateDump) -> Result<(), StorageError> {
+        let contents = &dump.kept.contents;
+        self.chain.reader().view().read_accounts(contents.accounts.keys().copied());
+        if let Some(dev) = &self.shared.dev {
+            contents.accounts.values().for_each(|account| dev.announce_code(&account.code));
+        }
+        let is_in_memory = self.chain.database().path().as_os_str().is_empty();
+        match self.touched.clone().filter(|_| is_in_memory) {
+            Some(touched) => self.load_chain(&dump, touched)?,
+            None => self.load_accounts(&dump)?,
+        }
+        let (view, files) = (self.chain.reader().view(), &mut self.loads.files);
+        files.all.retain(|older| !dump.kept.replaces(older));
+        files.all.push(Arc::clone(&dump.kept));
+        let mut aside = Vec::new();
+        for hash in files.hashes() {
+            let number = view.number(hash)?;
+            aside.extend(number.is_none_or(|number| is_remote(&view, number)).then_some(hash));
+        }
+        files.aside = aside.into();
+        Ok(())
+    }
+
+    fn load_accounts(&mut self, dump: &StateDump) -> Result<(), StorageError> {
+        for (&address, account) in &dump.kept.contents.accounts {
+            let nonce = self.state().account(address)?.unwrap_or_default().nonce;
+            self.edit(address, Edit::Balance(account.balance))?;
+            self.edit(address, Edit::Nonce(account.nonce.max(nonce)))?;
+            self.edit(address, Edit::Code(account.code.clone()))?;
+            for (slot, value) in &account.storage {
+                self.edit(address, Edit::Slot(*slot, *value))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn load_chain(&mut self, dump: &StateDump, touched: Touched) -> Result<(), StorageError> {
+        let (view, is_free) = (self.chain.reader().view(), self.chosen_base_fee() == Some(0));
+        let accounts = merged(&view, &touched, &dump.kept.contents.accounts)?;
+        let chain = match own_head(&view, dump)? {
+            Some(number) => self.chain.copy_until(number, assigned(&accounts))?,
+            None => {
+                let invented = [invented_head(&view.head().header, dump)];
+                let blocks = Some(&dump.history.blocks[..]).filter(|blocks| !blocks.is_empty());
+                let blocks = blocks.unwrap_or(&invented);
+                let remote = blocks.partition_point(|it| is_remote(&view, it.block.number()));
+                let states = changes(dump, &accounts, view.fork().is_some());
+                self.chain.copy_with(&blocks[remote..], states)?
+            }
+        };
+        // Earlier states of the new chain can have any of these keys.
+        let mut keys = Touched::default();
+        let oldest = dump.states.ends.iter().flat_map(|(oldest, _)| oldest);
+        for (address, account) in accounts.iter().chain(oldest) {
+            keys.insert(0, *address, None);
+            account.storage.keys().for_each(|slot| keys.insert(0, *address, Some(*slot)));
+        }
+        dump.states.changes.iter().for_each(|changes| keys.add(0, changes));
+
+        let Loads { identity, files, earlier } = &mut self.loads;
+        let (identity, files) = (mem::take(identity), files.clone());
+        // A reset needs the first chain.
+        let mut is_first = true;
+        earlier.retain(|it| mem::take(&mut is_first) || Arc::strong_count(&it.identity) > 1);
+        let chain = self.switch_to(chain);
+        let touched = self.touched.replace(keys);
+        if is_first || Arc::strong_count(&identity) > 1 {
+            self.loads.earlier.push(Earlier { identity, files, touched, chain });
+        }
+        if self.head().hash != view.head().hash {
+            // A base fee of zero stays zero.
+            self.next_block = NextBlock { base_fee: is_free.then_some(0), ..NextBlock::default() };
+        }
+        self.follow_environment(dump.kept.contents.block.as_ref());
+        self.follow_head(None, Vec::new())
+    }
+
+    fn follow_environment(&mut self, environment: Option<&Environment>) {
+        let time = self.head().header.timestamp;
+        if time > self.clock.now() {
+            self.clock.restart_at(time, false);
+        }
+        let Some(environment) = environment else { return };
+        self.beneficiary = environment.beneficiary.unwrap_or(self.beneficiary);
+        let limit = environment.gas_limit.map(|limit| limit.saturating_to());
+        let is_valid = |limit: &u64| ChainSpec::validate_gas_limit(*limit).is_ok();
+        self.gas_limit = limit.filter(is_valid).or(self.gas_limit);
+    }
+
+    /// Lets the builder and all readers continue with `chain`. Returns the chain before.
+    fn switch_to(&mut self, mut chain: Chain) -> Chain {
+        chain.take_over(&self.shared.reader);
+        self.preview = None;
+        mem::replace(&mut self.chain, chain)
+    }
+
+    /// Returns to the chain at `index` of the earlier ones, and forgets all later chains.
+    fn return_to_chain(&mut self, index: usize) {
+        let Some(earlier) = self.loads.earlier.drain(index..).next() else { return };
+        (self.loads.identity, self.loads.files) = (earlier.identity, earlier.files);
+        self.touched = earlier.touched;
+        self.switch_to(earlier.chain);
+    }
+
+    pub(crate) fn mark(&self) -> Mark {
+        let touched = self.touched.as_ref().map_or(0, Touched::len);
+        Mark { identity: Arc::clone(&self.loads.identity), touched }
+    }
+
+    /// As [`Chain::restore`], also across loads.
+    pub(crate) fn restore(
+        &mut self,
+        snapshot: &Snapshot,
+        mark: &Mark,
+    ) -> Result<bool, StorageError> {
+        let is_marked = |it: &Earlier| Arc::ptr_eq(&it.identity, &mark.identity);
+        if let Some(index) = self.loads.earlier.iter().position(is_marked) {
+            if !self.loads.earlier[index].chain.has(snapshot.hash)? {
+                return Ok(false);
+            }
+            self.return_to_chain(index);
+        }
+        let is_restored = self.chain.restore(snapshot)?;
+        if let Some(touched) = self.touched.as_mut().filter(|_| is_restored) {
+            touched.truncate(mark.touched);
+        }
+        Ok(is_restored)
+    }
+
+    /// Returns to the chain before all loads, which the caller then resets to its first block.
+    pub(crate) fn unload(&mut self) {
+        self.return_to_chain(0);
+        self.loads = Loads::default();
+        self.touched = self.shared.dev.as_deref().map(Touched::of);
+    }
+
+    /// Remembers what an edit changes.
+    pub(crate) fn touch(&mut self, address: Address, edit: &Edit) {
+        let Some(touched) = &mut self.touched else { return };
+        let slot = if let Edit::Slot(slot, _) = edit { Some(*slot) } else { None };
+        touched.insert(self.chain.head().header.number, address, slot);
+    }
+}
+
+/// Whether block `number` belongs to the chain that a fork continues.
+fn is_remote(view: &ChainView, number: u64) -> bool {
+    view.fork().is_some_and(|fork| number <= fork.state().number())
+}
+
+/// The accounts that the chain has changed, with `loaded` on top of them.
+fn merged(
+    view: &Arc<ChainView>,
+    touched: &Touched,
+    loaded: &Accounts,
+) -> Result<Accounts, StorageError> {
+    let state = view.state();
+    let mut accounts = touched.read(&state)?;
+    for (address, loaded) in loaded {
+        let account = accounts.entry(*address).or_default();
+        if view.fork().is_some() {
+            account.nonce = state.account(*address)?.unwrap_or_default().nonce;
+        }
+        account.nonce = account.nonce.max(loaded.nonce);
+        (account.balance, account.code) = (loaded.balance, loaded.code.clone());
+        account.storage.extend(&loaded.storage);
+    }
+    Ok(accounts)
+}
+
+/// The block of the chain that stays the head after the load; `None` if the dump brings another one.
+fn own_head(view: &ChainView, dump: &StateDump) -> Result<Option<u64>, StorageError> {
+    let head = view.head().header.number;
+    let Some(height) = dump.history.height else { return Ok(Some(head)) };
+    if is_remote(view, height) {
+        return Ok(Some(view.first_block()));
+    }
+    let Some(loaded) = dump.history.blocks.last() else {
+        return Ok((height == head).then_some(head));
+    };
+    // Without the state before that block, the chain has no more history than the dump.
+    Ok(view.number(loaded.block.hash)?.filter(|number| *number > view.earliest_state()))
+}
+
+/// A head for an old dump, which has a height but no blocks. It has the same fields as `model`.
+fn invented_head(model: &Header, dump: &StateDump) -> LoadedBlock {
+    let environment = dump.kept.contents.block.clone().unwrap_or_default();
+    let base_fee = environment.basefee.map(|fee| fee.saturating_to());
+    let header = Header {
+        number: dump.history.height.unwrap_or_default(),
+        timestamp: environment.timestamp.map_or(model.timestamp, |time| time.to()),
+        gas_limit: model.gas_limit,
+        mix_hash: environment.prevrandao.unwrap_or_default(),
+        base_fee_per_gas: model.base_fee_per_gas.map(|fee| base_fee.unwrap_or(fee)),
+        withdrawals_root: model.withdrawals_root.map(|_| EMPTY_ROOT_HASH),
+        blob_gas_used: model.blob_gas_used.map(|_| 0),
+        excess_blob_gas: model.excess_blob_gas.map(|_| 0),
+        parent_beacon_block_root: model.parent_beacon_block_root,
+        requests_hash: model.requests_hash,
+        block_access_list_hash: model.block_access_list_hash,
+        slot_number: model.slot_number,
+        ..Header::default()
+    };
+    let (hash, withdrawals) = (header.hash_slow(), header.withdrawals_root.map(|_| <_>::default()));
+    let (transactions, ommers) = (Vec::new(), Vec::new());
+    let block = RecoveredBlock { header, hash, transactions, ommers, withdrawals };
+    LoadedBlock { block, receipts: Vec::new() }
+}
+
+/// The changes that lead from the current state through the earlier states of `dump` to `accounts`.
+fn changes(dump: &StateDump, accounts: &Accounts, is_forked: bool) -> Vec<StateDiff> {
+    let Some((oldest, newest)) = &dump.states.ends else { return vec![assigned(accounts)] };
+    let mut oldest = oldest.clone();
+    // In a fork, a state lists only what differs from the other chain.
+    if !is_forked {
+        add_missing(&mut oldest, &dump.kept.contents.accounts);
+    }
+    let between_ends = dump.states.changes.iter().cloned();
+    [assigned(&oldest)].into_iter().chain(between_ends).chain([between(newest, accounts)]).collect()
+}

@@ -1,0 +1,103 @@
+//! The methods that only a development node has. They sign for the client, change accounts, and
+//! control when the node makes blocks and with which timestamps.
+//!
+//! The names and meanings are those of anvil and Hardhat. If these two differ, the node follows
+//! anvil.
+
+mod accounts;
+mod blobs;
+mod blocks;
+pub(crate) mod contracts;
+mod deposits;
+mod dump;
+mod errors;
+pub(crate) mod explain;
+mod filling;
+pub(crate) mod forked;
+mod forking;
+mod impersonation;
+mod information;
+mod network;
+pub(crate) mod otterscan;
+pub(crate) mod printing;
+mod sending;
+mod signing;
+mod snapshots;
+mod state;
+mod time;
+mod tokens;
+
+use alloy_primitives::U256;
+
+use crate::rpc::methods::{Call, Deadline, Fault, Node, Registry, RpcError, Weight, args::Json};
+
+pub(crate) fn register(methods: &mut Registry) {
+    accounts::register(methods);
+    blobs::register(methods);
+    network::register(methods);
+    tokens::register(methods);
+    signing::register(methods);
+    sending::register(methods);
+    blocks::register(methods);
+    time::register(methods);
+    impersonation::register(methods);
+    information::register(methods);
+    state::register(methods);
+    snapshots::register(methods);
+    forking::register(methods);
+    dump::register(methods);
+    for (alias, method) in ALIASES {
+        methods.add(|module| module.register_alias(alias, method));
+    }
+}
+
+/// Other names of methods, in the namespaces of Hardhat, Tenderly and older tools.
+const ALIASES: &[(&str, &str)] = &[
+    ("anvil_increaseTime", "evm_increaseTime"),
+    ("anvil_metadata", "hardhat_metadata"),
+    ("anvil_revert", "evm_revert"),
+    ("anvil_setAutomine", "evm_setAutomine"),
+    ("anvil_setBlockGasLimit", "evm_setBlockGasLimit"),
+    ("anvil_setERC20Balance", "anvil_dealERC20"),
+    ("anvil_setIntervalMining", "evm_setIntervalMining"),
+    ("anvil_setNextBlockTimestamp", "evm_setNextBlockTimestamp"),
+    ("anvil_setTime", "evm_setTime"),
+    ("anvil_snapshot", "evm_snapshot"),
+    ("evm_mine_detailed", "anvil_mine_detailed"),
+    ("evm_setAccountNonce", "anvil_setNonce"),
+    ("hardhat_addBalance", "anvil_addBalance"),
+    ("hardhat_autoImpersonateAccount", "anvil_autoImpersonateAccount"),
+    ("hardhat_dealERC20", "anvil_dealERC20"),
+    ("hardhat_dropAllTransactions", "anvil_dropAllTransactions"),
+    ("hardhat_dropTransaction", "anvil_dropTransaction"),
+    ("hardhat_dumpState", "anvil_dumpState"),
+    ("hardhat_getAutomine", "anvil_getAutomine"),
+    ("hardhat_impersonateAccount", "anvil_impersonateAccount"),
+    ("hardhat_loadState", "anvil_loadState"),
+    ("hardhat_reset", "anvil_reset"),
+    ("hardhat_setBalance", "anvil_setBalance"),
+    ("hardhat_setCode", "anvil_setCode"),
+    ("hardhat_setCoinbase", "anvil_setCoinbase"),
+    ("hardhat_setLoggingEnabled", "anvil_setLoggingEnabled"),
+    ("hardhat_setMinGasPrice", "anvil_setMinGasPrice"),
+    ("hardhat_setNextBlockBaseFeePerGas", "anvil_setNextBlockBaseFeePerGas"),
+    ("hardhat_setNonce", "anvil_setNonce"),
+    ("hardhat_setPrevRandao", "anvil_setPrevRandao"),
+    ("hardhat_setStorageAt", "anvil_setStorageAt"),
+    ("hardhat_stopImpersonatingAccount", "anvil_stopImpersonatingAccount"),
+    ("tenderly_addBalance", "anvil_addBalance"),
+    ("tenderly_setBalance", "anvil_setBalance"),
+    ("tenderly_setCode", "anvil_setCode"),
+    ("tenderly_setNonce", "anvil_setNonce"),
+    ("tenderly_setStorageAt", "anvil_setStorageAt"),
+];
+
+/// A number as development tools write it: a JSON number, or a string with decimal or hexadecimal
+/// digits.
+type Number = Json<U256>;
+
+/// Returns a number that is at most `max`.
+fn at_most(max: u64, Json(number): Number) -> Result<u64, RpcError> {
+    let small = u64::try_from(number).ok().filter(|small| *small <= max);
+    small.ok_or(RpcError::TooLarge { found: number, max })
+}

@@ -1,0 +1,312 @@
+//! Controls when the node makes blocks, and their values.
+
+mod detailed;
+
+use std::{
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use alloy_primitives::{Address, B256, U256, map::B256Set};
+use serde::Deserialize;
+use serde_json::Value;
+
+use super::{
+    Call, Deadline, Fault, Json, Node, Number, Registry, RpcError, Weight, at_most,
+    time::{MAX_TIME, set_next},
+};
+use crate::{
+    BuildError, Builder, Mining, Publish,
+    rpc::methods::{
+        args::{Argument, ArgumentError},
+        fees,
+    },
+};
+
+/// The largest number of blocks in one call.
+const MAX_BLOCKS: u64 = 1_000_000;
+/// Time after which the sequencer's thread runs other tasks before it mines more blocks.
+const TURN: Duration = Duration::from_millis(50);
+/// The longest interval between two blocks: a year.
+const MAX_INTERVAL: u64 = 365 * 24 * 3600;
+
+pub(super) fn register(methods: &mut Registry) {
+    methods
+        .asynchronous("evm_mine", evm_mine)
+        .asynchronous("anvil_mine", mine)
+        .asynchronous("hardhat_mine", hardhat_mine)
+        .asynchronous("anvil_mine_detailed", mine_detailed)
+        .asynchronous("evm_setAutomine", set_automine)
+        .asynchronous("anvil_getAutomine", automine)
+        .asynchronous("evm_setIntervalMining", set_interval)
+        .asynchronous("anvil_getIntervalMining", interval)
+        .asynchronous("anvil_setCoinbase", set_coinbase)
+        .asynchronous("eth_coinbase", coinbase)
+        .asynchronous("anvil_setNextBlockBaseFeePerGas", set_base_fee)
+        .light("anvil_setMinGasPrice", set_gas_price)
+        .asynchronous("evm_setBlockGasLimit", set_gas_limit)
+        .asynchronous("anvil_setPrevRandao", set_prev_randao)
+        .asynchronous("anvil_dropTransaction", drop_transaction)
+        .light("anvil_dropAllTransactions", drop_all)
+        .light("anvil_removePoolTransactions", drop_from)
+        .asynchronous("anvil_setLoggingEnabled", set_logging);
+}
+
+/// Runs `task` on the thread that owns the chain.
+pub(super) async fn with_builder<T: Send + 'static>(
+    node: &Node,
+    task: impl FnOnce(&mut Builder) -> T + Send + 'static,
+) -> Result<T, RpcError> {
+    node.sequencer()?.run(task).await.map_err(|_| RpcError::NoPool)
+}
+
+/// Runs a `task` that chooses a value of the next block.
+pub(super) async fn choose<T: Send + 'static>(
+    node: &Node,
+    task: impl FnOnce(&mut Builder) -> T + Send + 'static,
+) -> Result<T, RpcError> {
+    with_builder(node, |builder| {
+        let result = task(builder);
+        builder.announce();
+        result
+    })
+    .await
+}
+
+/// How the time passes between the blocks of an order.
+#[derive(Clone, Copy, Debug)]
+enum Spacing {
+    /// The clock decides.
+    Clock,
+    /// The clock moves by these seconds before each block, as in anvil.
+    BeforeEach(u64),
+    /// Each block but the first is these seconds after its parent, as in Hardhat.
+    Between(u64),
+}
+
+/// The blocks that a client wants to be mined.
+#[derive(Clone, Copy, Debug)]
+struct Order {
+    blocks: u64,
+    /// The time of the first block.
+    timestamp: Option<U256>,
+    spacing: Spacing,
+}
+
+/// Mines in several turns, so that a long order does not block other clients. Returns the hashes of the
+/// blocks. There is no time limit: the order ends when its client disconnects.
+async fn mine_all(node: &Node, order: Order) -> Result<Vec<B256>, RpcError> {
+    let mut hashes = Vec::new();
+    loop {
+        hashes = with_builder(node, move |builder| mine_turn(builder, order, hashes)).await??;
+        if hashes.len() as u64 == order.blocks {
+            return Ok(hashes);
+        }
+    }
+}
+
+/// Continues an order that has made the blocks with these hashes.
+fn mine_turn(
+    builder: &mut Builder,
+    order: Order,
+    mut hashes: Vec<B256>,
+) -> Result<Vec<B256>, RpcError> {
+    let start = Instant::now();
+    if let Some(time) = order.timestamp.filter(|_| hashes.is_empty()) {
+        set_next(builder, time)?;
+    }
+    while (hashes.len() as u64) < order.blocks && start.elapsed() < TURN {
+        match order.spacing {
+            Spacing::BeforeEach(seconds) => _ = builder.increase_time(seconds),
+            Spacing::Between(seconds) if !hashes.is_empty() => {
+                builder.clock.set_next(builder.head().header.timestamp.saturating_add(seconds));
+            }
+            Spacing::Between(_) | Spacing::Clock => {}
+        }
+        hashes.push(builder.mine(Publish::Always)?.block.hash);
+    }
+    Ok(hashes)
+}
+
+/// The argument of `evm_mine`: the time of the first block, or an object.
+#[derive(Debug, Deserialize)]
+#[serde(untagged)]
+enum Options {
+    Time(U256),
+    Object { timestamp: Option<U256>, blocks: Option<U256> },
+}
+
+impl Argument for Options {
+    fn parse(json: &str) -> Result<Self, ArgumentError> {
+        Ok(serde_json::from_str(json)?)
+    }
+}
+
+impl Order {
+    fn of_options(options: Option<Options>) -> Result<Self, RpcError> {
+        let (timestamp, blocks) = match options {
+            None => (None, None),
+            Some(Options::Time(time)) => (Some(time), None),
+            Some(Options::Object { timestamp, blocks }) => (timestamp, blocks),
+        };
+        let blocks = blocks.map_or(Ok(1), |blocks| at_most(MAX_BLOCKS, Json(blocks)))?;
+        Ok(Self { blocks, timestamp, spacing: Spacing::Clock })
+    }
+
+    fn spaced((blocks, interval): Series, spacing: fn(u64) -> Spacing) -> Result<Self, RpcError> {
+        let blocks = blocks.map_or(Ok(1), |blocks| at_most(MAX_BLOCKS, blocks))?;
+        let interval = interval.map(|interval| at_most(MAX_TIME, interval)).transpose()?;
+        Ok(Self { blocks, timestamp: None, spacing: interval.map_or(Spacing::Clock, spacing) })
+    }
+}
+
+/// Mines a block, or several. The answer has no meaning, but clients expect it.
+async fn evm_mine(
+    node: Arc<Node>,
+    (options,): (Option<Options>,),
+) -> Result<&'static str, RpcError> {
+    mine_all(&node, Order::of_options(options)?).await?;
+    Ok("0x0")
+}
+
+/// Like `evm_mine`, but returns the blocks with the outputs of their transactions.
+async fn mine_detailed(
+    node: Arc<Node>,
+    (options,): (Option<Options>,),
+) -> Result<Vec<Value>, RpcError> {
+    let hashes = mine_all(&node, Order::of_options(options)?).await?;
+    let deadline = Deadline::after(node.limits.call_time());
+    let call = Call { node: Arc::clone(&node), deadline };
+    node.pool.run(Weight::Heavy, deadline, move || detailed::blocks(&call, &hashes)).await
+}
+
+/// A number of blocks, and an interval in seconds.
+type Series = (Option<Number>, Option<Number>);
+
+async fn mine(node: Arc<Node>, series: Series) -> Result<(), RpcError> {
+    mine_all(&node, Order::spaced(series, Spacing::BeforeEach)?).await.map(drop)
+}
+
+/// anvil takes this name for `anvil_mine`.
+async fn hardhat_mine(node: Arc<Node>, series: Series) -> Result<(), RpcError> {
+    let spacing = if node.follows_anvil() { Spacing::BeforeEach } else { Spacing::Between };
+    mine_all(&node, Order::spaced(series, spacing)?).await.map(drop)
+}
+
+/// Switches automatic mining on or off. Switching it on first mines a block of waiting
+/// transactions.
+async fn set_automine(node: Arc<Node>, (is_on,): (bool,)) -> Result<(), RpcError> {
+    let set = move |builder: &mut Builder| {
+        match (is_on, builder.mining()) {
+            (true, _) => {
+                builder.set_mining(Mining::Automatic);
+                builder.mine_waiting()?;
+            }
+            (false, Mining::Automatic) => builder.set_mining(Mining::Manual),
+            (false, _) => {}
+        }
+        Ok(())
+    };
+    with_builder(&node, set).await?
+}
+
+async fn automine(node: Arc<Node>, (): ()) -> Result<bool, RpcError> {
+    with_builder(&node, |builder| builder.mining() == Mining::Automatic).await
+}
+
+/// Makes a block every few seconds; with 0, only on request.
+async fn set_interval(node: Arc<Node>, (seconds,): (Number,)) -> Result<(), RpcError> {
+    let mining = match at_most(MAX_INTERVAL, seconds)? {
+        0 => Mining::Manual,
+        seconds => Mining::Interval(Duration::from_secs(seconds)),
+    };
+    with_builder(&node, move |builder| builder.set_mining(mining)).await
+}
+
+/// Returns the interval in seconds, if the node makes blocks only at an interval.
+async fn interval(node: Arc<Node>, (): ()) -> Result<Option<u64>, RpcError> {
+    with_builder(&node, |builder| match builder.mining() {
+        Mining::Interval(interval) if !builder.mines_at_once() => Some(interval.as_secs()),
+        _ => None,
+    })
+    .await
+}
+
+async fn set_coinbase(node: Arc<Node>, (address,): (Address,)) -> Result<(), RpcError> {
+    choose(&node, move |builder| builder.beneficiary = address).await
+}
+
+async fn coinbase(node: Arc<Node>, (): ()) -> Result<Address, RpcError> {
+    with_builder(&node, |builder| builder.beneficiary).await
+}
+
+/// Sets the base fee of the next block in wei.
+async fn set_base_fee(node: Arc<Node>, (base_fee,): (Number,)) -> Result<(), Fault> {
+    if !has_base_fee(&node) {
+        let why = "anvil_setNextBlockBaseFeePerGas is only supported when EIP-1559 is active";
+        return Err(Fault::invalid(why));
+    }
+    let base_fee = at_most(u64::MAX, base_fee)?;
+    Ok(with_builder(&node, move |builder| builder.set_next_base_fee(base_fee)).await?)
+}
+
+/// Sets the gas price in wei that the node suggests before London.
+fn set_gas_price(call: &Call, (price,): (Number,)) -> Result<(), Fault> {
+    if has_base_fee(&call.node) {
+        return Err(Fault::invalid(
+            "anvil_setMinGasPrice is not supported when EIP-1559 is active",
+        ));
+    }
+    call.node.dev()?.set_gas_price(at_most(u64::MAX, price)?.into());
+    Ok(())
+}
+
+fn has_base_fee(node: &Node) -> bool {
+    fees::has_base_fee(node, &node.context.reader.view().head().header)
+}
+
+/// Sets the gas limit of all later blocks. The answer has no meaning, but clients expect it.
+async fn set_gas_limit(node: Arc<Node>, (limit,): (Number,)) -> Result<bool, RpcError> {
+    let limit = at_most(u64::MAX, limit)?;
+    let set = move |builder: &mut Builder| builder.set_gas_limit(limit);
+    with_builder(&node, set).await?.map_err(BuildError::from)?;
+    Ok(true)
+}
+
+/// Sets the random value of the next block.
+async fn set_prev_randao(node: Arc<Node>, (value,): (B256,)) -> Result<(), RpcError> {
+    choose(&node, move |builder| builder.next_block.prev_randao = Some(value)).await
+}
+
+/// Switches the descriptions of blocks and calls on or off.
+async fn set_logging(node: Arc<Node>, (is_on,): (bool,)) -> Result<(), RpcError> {
+    node.dev()?.terminal.switch(is_on).await;
+    Ok(())
+}
+
+/// Removes all transactions from the pool.
+fn drop_all(call: &Call, (): ()) -> Result<(), RpcError> {
+    call.node.sequencer()?.drop_transactions(|_| true);
+    Ok(())
+}
+
+/// Removes the transactions of a sender from the pool.
+fn drop_from(call: &Call, (sender,): (Address,)) -> Result<(), RpcError> {
+    call.node
+        .sequencer()?
+        .drop_transactions(|transaction| transaction.transaction().signer() == sender);
+    Ok(())
+}
+
+/// Removes a transaction from the pool, and returns its hash if the pool had it.
+async fn drop_transaction(node: Arc<Node>, (hash,): (B256,)) -> Result<Option<B256>, RpcError> {
+    let sequencer = node.sequencer()?.clone();
+    // After a task, the sequencer reports the transactions that now wait for this nonce.
+    let dropped = with_builder(&node, move |_| {
+        let mut hashes: B256Set =
+            sequencer.with_pool(|pool| pool.leaving_with(&hash)).into_iter().collect();
+        hashes.insert(hash);
+        sequencer.drop_transactions(|transaction| hashes.contains(transaction.hash()))
+    });
+    Ok((dropped.await? > 0).then_some(hash))
+}

@@ -1,0 +1,40 @@
+//! Saves the chain in anvil's format, and loads it.
+
+use std::sync::Arc;
+
+use alloy_primitives::Bytes;
+use jsonrpsee::types::ErrorCode;
+
+use super::{Deadline, Fault, Node, Registry, RpcError, Weight, blocks::with_builder};
+use crate::{StateDump, dev::dump::Extent};
+
+pub(super) fn register(methods: &mut Registry) {
+    methods.asynchronous("anvil_dumpState", dump).asynchronous("anvil_loadState", load);
+}
+
+/// Returns the chain as compressed JSON. With `true`, it has the states of earlier blocks too.
+async fn dump(node: Arc<Node>, (has_states,): (Option<bool>,)) -> Result<Bytes, Fault> {
+    let extent = if has_states == Some(true) { Extent::EarlierStates } else { Extent::Head };
+    let capture = with_builder(&node, |builder| builder.capture()).await?;
+    let (capture, engine) = (capture.ok_or(RpcError::NoDump)?, node.context.engine.clone());
+    let write = move || Ok(capture.compressed(&engine, extent));
+    let deadline = Deadline::after(node.limits.call_time());
+    let dump = node.pool.run(Weight::Heavy, deadline, write).await?;
+    dump.map(Bytes::from).map_err(|error| Fault::new(ErrorCode::InternalError.code(), error))
+}
+
+/// Continues the chain of a dump, and adds its accounts to the state.
+async fn load(node: Arc<Node>, (dump,): (Bytes,)) -> Result<bool, RpcError> {
+    let deadline = Deadline::after(node.limits.call_time());
+    let parse = move || Ok(StateDump::parse(&dump)?);
+    let dump = node.pool.run(Weight::Heavy, deadline, parse).await?;
+    let is_on_disk = !node.context.reader.database().path().as_os_str().is_empty();
+    if is_on_disk && dump.height().is_some_and(|height| height > 0) {
+        tracing::warn!("a chain in --datadir takes the accounts of a dump, but not its blocks");
+    } else if dump.emptied_blocks() > 0 {
+        let blocks = dump.emptied_blocks();
+        tracing::warn!(blocks, "transactions without receipts or of unknown types stay hidden");
+    }
+    with_builder(&node, |builder| builder.load(dump)).await??;
+    Ok(true)
+}

@@ -1,0 +1,384 @@
+//! Explains how a block runs on several cores, and what transactions do. The page of a development
+//! node shows the answers.
+
+use std::{
+    collections::BTreeSet,
+    time::{Duration, Instant},
+};
+
+use alloy_dyn_abi::{DynSolType, DynSolValue};
+use alloy_eips::BlockId;
+use alloy_primitives::{Address, B256, Bytes, U256, b256, hex, keccak256};
+use alloy_rpc_types_eth::TransactionRequest;
+use serde::{Deserialize, Serialize};
+use warpline_calls::{
+    CallEnd, CallError, CallOptions, Called, InspectOptions, SlotKeys, slot_keys,
+};
+use warpline_engine::{ActivityLog, Engine, ExecuteOptions, Function, Strategy};
+use warpline_primitives::{RecoveredBlock, StateSource as _};
+use warpline_savings::{
+    BalanceRule, CONFLICT_CORES, Cause, Conflict, Dependencies, MainCauses, Names, Place,
+};
+
+use super::{Call, Json, Registry, RpcError};
+use crate::{
+    ChainState,
+    dev::fork::Expected,
+    rpc::methods::{
+        calls,
+        execution::{CallContext, Parent, block_with_parent},
+        transactions::find_for_trace,
+    },
+};
+
+/// Conflicts in an answer, at most.
+const MAX_CONFLICTS: usize = 5;
+/// Runs per strategy. The answer has the median time.
+const ROUNDS: usize = 3;
+/// Gas limit for a call of `name()`.
+const GAS_FOR_NAME: u64 = 100_000;
+/// Maximum length of a contract's name, in characters.
+const MAX_NAME: usize = 40;
+/// The slot of a proxy with the address of its implementation (ERC-1967).
+const IMPLEMENTATION: B256 =
+    b256!("360894a13ba1a3210667c828492db98dca3e2076cc3735a920a3ca505d382bbc");
+/// The code of a minimal proxy before the address of its implementation (ERC-1167).
+const CLONE: [u8; 10] = hex!("363d3d373d3d3d363d73");
+
+pub(crate) fn register(methods: &mut Registry) {
+    methods.heavy("warpline_explainBlock", explain).heavy("warpline_describe", describe);
+    methods.heavy("warpline_explainTransaction", explain_transaction);
+}
+
+/// How a block runs in parallel. Times are in milliseconds.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Explanation {
+    number: u64,
+    threads: usize,
+    /// The time of all transactions, one after the other.
+    sequential_ms: f64,
+    parallel_ms: f64,
+    executions: Vec<Execution>,
+    /// What each transaction waits for, if it depends on an earlier one.
+    waits: Vec<Wait>,
+    /// The number of cores that the speed-ups assume.
+    cores: usize,
+    speedup: f64,
+    conflicts: Vec<Reason>,
+}
+
+/// One execution of a transaction.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Execution {
+    worker: usize,
+    transaction: usize,
+    start_ms: f64,
+    end_ms: f64,
+    /// Whether the transaction had to run again.
+    is_wasted: bool,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Wait {
+    transaction: usize,
+    on: usize,
+    place: String,
+    function: Option<String>,
+}
+
+/// A part of the state over which transactions conflict.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Reason {
+    place: String,
+    address: Address,
+    /// The functions that read the place.
+    functions: Vec<String>,
+    transactions: usize,
+    /// The speed-up if the conflict did not exist.
+    speedup_without: f64,
+}
+
+fn ms(time: Duration) -> f64 {
+    (time.as_secs_f64() * 1e6).round() / 1e3
+}
+
+/// Executes a block again, and explains what limits its speed.
+fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
+    let (block, Parent { state, engine }) = block_with_parent(call, id)?;
+    let state = state.expecting(|| Expected::block(&block, engine.vm().spec()));
+    let failed = |error| RpcError::of_call(CallError::Execution(error), call.deadline);
+    // Also reads the state, so that the next executions find it in memory.
+    let (_, traces) = crate::rollup::trace(&engine, &block, &state).map_err(failed)?;
+    let (mut one_by_one, mut at_once) = (Vec::new(), Vec::new());
+    for _ in 0..ROUNDS {
+        call.deadline.check()?;
+        let start = Instant::now();
+        crate::rollup::execute(&engine, &block, &state, Strategy::Sequential).map_err(failed)?;
+        one_by_one.push(start.elapsed());
+        let log = ActivityLog::default();
+        let options = ExecuteOptions::from(Strategy::Parallel(engine.threads())).logged_to(&log);
+        let start = Instant::now();
+        crate::rollup::execute(&engine, &block, &state, options).map_err(failed)?;
+        at_once.push((start.elapsed(), log.into_activities()));
+    }
+    one_by_one.sort();
+    at_once.sort_by_key(|(took, _)| *took);
+    let sequential = one_by_one[ROUNDS / 2];
+    let (parallel, activities) = at_once.swap_remove(ROUNDS / 2);
+    let first = activities.iter().map(|it| it.start).min().unwrap_or_default();
+    let executions = activities.iter().map(|it| Execution {
+        worker: it.worker,
+        transaction: it.transaction,
+        start_ms: ms(it.start - first),
+        end_ms: ms(it.end - first),
+        is_wasted: !it.counts,
+    });
+
+    let beneficiary = block.header.beneficiary;
+    let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
+    let main = MainCauses::new(&traces, beneficiary);
+    let keys = keys_of(call, &engine, &block, &state)?;
+    let mut names = Known::new(call, state.clone(), SlotKeys::merged(keys));
+    let conflicts = reasons(&main, &dependencies, &mut names)?;
+    let mut waits = Vec::new();
+    for transaction in 0..dependencies.len() {
+        if let Some(need) = dependencies.needs(transaction).last() {
+            let function = need.at.function;
+            let place = names.place(need.place)?;
+            let function = function.map(|it| names.function(it)).transpose()?;
+            waits.push(Wait { transaction, on: need.on, place, function });
+        }
+    }
+    Ok(Explanation {
+        number: block.header.number,
+        threads: engine.threads(),
+        sequential_ms: ms(sequential),
+        parallel_ms: ms(parallel),
+        executions: executions.collect(),
+        waits,
+        cores: CONFLICT_CORES,
+        speedup: speedup(&main, main.makespan),
+        conflicts,
+    })
+}
+
+/// Executes a block again, to learn how each transaction computes its slots.
+fn keys_of(
+    call: &Call,
+    engine: &Engine,
+    block: &RecoveredBlock,
+    state: &ChainState,
+) -> Result<Vec<SlotKeys>, RpcError> {
+    let options =
+        InspectOptions { deadline: Some(call.deadline.at()), ..InspectOptions::default() };
+    crate::rollup::on_its_vm!(|engine, block| slot_keys(engine, block, state, options))
+        .map_err(|error| RpcError::of_call(CallError::Execution(error), call.deadline))
+}
+
+/// The speed-up of a schedule of this length, rounded to two digits.
+fn speedup(main: &MainCauses, makespan: Duration) -> f64 {
+    match makespan.is_zero() {
+        true => 1.0,
+        false => (100.0 * main.total.as_secs_f64() / makespan.as_secs_f64()).round() / 100.0,
+    }
+}
+
+/// The main cause of a block's dependencies, and the others whose removal would make it faster.
+fn reasons(
+    main: &MainCauses,
+    dependencies: &Dependencies,
+    names: &mut Known<'_>,
+) -> Result<Vec<Reason>, RpcError> {
+    let mut reasons = Vec::new();
+    for conflict @ &Conflict { cause, transactions, makespan, .. } in &main.conflicts {
+        let Cause::Place(place) = cause else { continue };
+        if reasons.len() == MAX_CONFLICTS || (!reasons.is_empty() && main.gain(conflict).is_zero())
+        {
+            break;
+        }
+        let readers = dependencies.iter().filter(|(_, need)| need.place == place);
+        let readers: BTreeSet<_> = readers.filter_map(|(_, need)| need.at.function).collect();
+        let functions =
+            readers.into_iter().map(|it| names.function(it)).collect::<Result<_, _>>()?;
+        reasons.push(Reason {
+            place: names.place(place)?,
+            address: place.account(),
+            functions,
+            transactions,
+            speedup_without: speedup(main, makespan),
+        });
+    }
+    Ok(reasons)
+}
+
+/// The variables that a transaction has changed.
+#[derive(Debug, Serialize)]
+struct Changes {
+    storage: Vec<Change>,
+}
+
+/// A changed variable. Packed variables have the same slot.
+#[derive(Debug, Serialize)]
+struct Change {
+    address: Address,
+    slot: B256,
+    name: String,
+    before: String,
+    after: String,
+}
+
+/// Executes a transaction again, and names the variables that it changes.
+fn explain_transaction(call: &Call, (hash,): (B256,)) -> Result<Changes, RpcError> {
+    let view = call.view();
+    let (block, index) = find_for_trace(&view, hash)?.ok_or(RpcError::UnknownTransaction(hash))?;
+    let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
+    let state = state.expecting(|| Expected::block(&block, engine.vm().spec()));
+    let keys = keys_of(call, &engine, &block, &state)?;
+    let keys = keys.into_iter().nth(index).unwrap_or_default();
+    let mut storage = Vec::new();
+    for (&(address, slot), values) in &keys.changes {
+        let layout = call.context().abis.layout(keys.codes_of(address), slot, &keys.preimages);
+        storage.extend(layout.changes(slot, *values, &keys.preimages).into_iter().map(|it| {
+            Change { address, slot: slot.into(), name: it.name, before: it.before, after: it.after }
+        }));
+    }
+    Ok(Changes { storage })
+}
+
+/// Finds the names of contracts and slots.
+struct Known<'c> {
+    call: &'c Call,
+    names: Names,
+    state: ChainState,
+    keys: SlotKeys,
+    asked: BTreeSet<Address>,
+}
+
+impl<'c> Known<'c> {
+    fn new(call: &'c Call, state: ChainState, keys: SlotKeys) -> Self {
+        let abis = &call.context().abis;
+        let mut names = Names::default();
+        abis.functions().for_each(|signature| names.name_function(&signature));
+        Self { call, names, state, keys, asked: BTreeSet::new() }
+    }
+
+    fn learn(&mut self, address: Address) -> Result<(), RpcError> {
+        if !self.asked.insert(address) {
+            return Ok(());
+        }
+        // The state before the block lacks the contracts that the block creates.
+        let codes = self.keys.codes_of(address);
+        let own = codes.iter().find_map(|code| self.call.context().abis.contract(code));
+        let name = name_of(self.call, &self.state, address)?;
+        if let Some(name) = name.or_else(|| own.map(str::to_owned)) {
+            self.names.name_contract(address, name);
+        }
+        Ok(())
+    }
+
+    fn place(&mut self, place: Place) -> Result<String, RpcError> {
+        self.learn(place.account())?;
+        if let Place::Slot(address, slot) = place {
+            let (codes, preimages) = (self.keys.codes_of(address), &self.keys.preimages);
+            let layout = self.call.context().abis.layout(codes, slot, preimages);
+            self.names.name_slot(address, slot, layout.name(slot, preimages));
+        }
+        Ok(self.names.place(place))
+    }
+
+    fn function(&mut self, function: Function) -> Result<String, RpcError> {
+        self.learn(function.contract)?;
+        Ok(self.names.function(function))
+    }
+}
+
+/// Returns the name of a contract: that of its artefact, or what its function `name()` returns.
+fn name_of(call: &Call, state: &ChainState, address: Address) -> Result<Option<String>, RpcError> {
+    let account = state.account(address)?.filter(|account| account.has_code());
+    let Some(account) = account else { return Ok(None) };
+    let code = state.code(account.code_hash)?;
+    if let Some(name) = call.context().abis.contract(&code) {
+        return Ok(Some(name.to_owned()));
+    }
+    let selector = &keccak256("name()")[..4];
+    if !code.windows(4).any(|bytes| bytes == selector) {
+        return Ok(None);
+    }
+    let context = CallContext::after(call, None)?;
+    let request = TransactionRequest::default().to(address).input(selector.to_vec().into());
+    let options = calls::options(call, call.deadline, None, None);
+    let options = CallOptions { gas_cap: GAS_FOR_NAME, ..options };
+    let state = context.state.expecting(|| Expected::call(&request, None));
+    let called = warpline_calls::call(&context.engine, &context.header, &state, &request, options);
+    let Ok(Called { end: CallEnd::Success { output, .. }, .. }) = called else { return Ok(None) };
+    let name = DynSolType::String.abi_decode(&output).ok();
+    let name = name.as_ref().and_then(DynSolValue::as_str).unwrap_or_default();
+    let name: String = name.chars().filter(|it| !it.is_control()).take(MAX_NAME).collect();
+    Ok((!name.trim().is_empty()).then_some(name))
+}
+
+/// The code of an account, and that of its implementation if it is a proxy.
+fn codes_of(state: &ChainState, address: Address) -> Result<Vec<Bytes>, RpcError> {
+    let code_of = |address| -> Result<Option<Bytes>, RpcError> {
+        let account = state.account(address)?.filter(|account| account.has_code());
+        Ok(account.map(|account| state.code(account.code_hash)).transpose()?)
+    };
+    let Some(code) = code_of(address)? else { return Ok(Vec::new()) };
+    let implementation = match code.strip_prefix(&CLONE).and_then(<[u8]>::first_chunk::<20>) {
+        Some(target) => code_of(Address::from(*target))?,
+        None if code.windows(32).any(|bytes| bytes == IMPLEMENTATION.as_slice()) => {
+            let word = state.storage(address, U256::from_be_bytes(IMPLEMENTATION.0))?;
+            code_of(Address::from_word(word.into()))?
+        }
+        None => None,
+    };
+    Ok([code].into_iter().chain(implementation).collect())
+}
+
+/// An item that `warpline_describe` puts into words. `address` is the contract that it belongs to.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", untagged)]
+enum Item {
+    Event { topics: Vec<B256>, data: Bytes, address: Option<Address> },
+    Error { error: Bytes, address: Option<Address> },
+    Call { input: Bytes, output: Option<Bytes>, address: Option<Address> },
+    Contract { address: Address },
+}
+
+/// Describes calls, events, errors and contracts. `null` stands for those that no ABI describes.
+fn describe(
+    call: &Call,
+    (Json(items),): (Json<Vec<Item>>,),
+) -> Result<Vec<Option<String>>, RpcError> {
+    let abis = &call.context().abis;
+    let view = call.view();
+    let contract = |item: &Item| match item {
+        Item::Contract { address } => Some(*address),
+        Item::Event { address, .. } | Item::Error { address, .. } | Item::Call { address, .. } => {
+            // Without artefacts the code changes no name, and a forked chain would have to fetch it.
+            address.filter(|_| abis.contracts() > 0)
+        }
+    };
+    view.read_accounts(items.iter().filter_map(contract));
+    let state = view.state();
+    let describe = |item| {
+        call.deadline.check()?;
+        let owner = contract(&item).filter(|_| !matches!(item, Item::Contract { .. }));
+        let codes = owner.map_or(Ok(Vec::new()), |it| codes_of(&state, it))?;
+        let mut tables = abis.tables(&codes);
+        Ok(match item {
+            Item::Event { topics, data, .. } => tables.find_map(|it| it.event(&topics, &data)),
+            Item::Error { error, .. } => tables.find_map(|it| it.error(&error)),
+            Item::Call { input, output: None, .. } => tables.find_map(|it| it.call(&input)),
+            Item::Call { input, output: Some(output), .. } => {
+                tables.find_map(|it| it.output(&input, &output))
+            }
+            Item::Contract { address } => name_of(call, &state, address)?,
+        })
+    };
+    items.into_iter().map(describe).collect()
+}

@@ -1,0 +1,141 @@
+//! Adds the missing values to a transaction, as wallets do.
+
+use alloy_consensus::TypedTransaction;
+use alloy_eips::BlockId;
+use alloy_primitives::{Address, TxKind, U256};
+use alloy_rpc_types_eth::TransactionRequest;
+use warpline_chain::EthereumHardforks as _;
+use warpline_primitives::StateSource as _;
+
+use super::{Call, Fault, Node, RpcError};
+use crate::rpc::methods::{
+    calls,
+    fees::{
+        DEV_TIP_WEI, base_fee_to_pay, has_base_fee, next_blob_fee, suggested_price, suggested_tip,
+    },
+    state,
+};
+
+/// What to do with a transaction that would fail.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Failing {
+    /// Give it the gas limit of the block, so that it fails on the chain, where tools can trace it.
+    Accept,
+    /// Return the reason of the failure.
+    Refuse,
+}
+
+/// Adds everything but the nonce.
+pub(super) fn fill(
+    call: &Call,
+    mut request: TransactionRequest,
+    failing: Failing,
+) -> Result<TransactionRequest, Fault> {
+    request.normalize_input();
+    request.to.get_or_insert(TxKind::Create);
+    let rules = call.context().rules();
+    // Earlier transactions have no chain id (EIP-155).
+    if rules.rules_at_genesis().is_spurious_dragon_active_at_block(call.view().head().header.number)
+    {
+        request.chain_id.get_or_insert(rules.chain_id());
+    }
+    // anvil estimates the gas before it adds the fees.
+    let as_sent = (call.node.follows_anvil() && request.gas.is_none()).then(|| request.clone());
+    fill_fees(call, &mut request)?;
+    if request.gas.is_none() {
+        let estimated = as_sent.unwrap_or_else(|| request.clone()).into();
+        // To send or to sign, anvil estimates in the latest block.
+        let is_latest = call.node.follows_anvil() && failing == Failing::Accept;
+        let block = is_latest.then(BlockId::latest);
+        let estimate = calls::estimate_gas(call, (estimated, block, None, None));
+        request.gas = Some(match (estimate, failing) {
+            (Ok(gas), _) => gas.to(),
+            (Err(_), Failing::Accept) => affordable_gas(call, &request)?,
+            (Err(error), Failing::Refuse) => return Err(error),
+        });
+    }
+    Ok(request)
+}
+
+/// Returns the gas limit of the next block, or less if the sender cannot pay so much. Under the name `anvil`, the
+/// pool then refuses the transaction.
+fn affordable_gas(call: &Call, request: &TransactionRequest) -> Result<u64, RpcError> {
+    let limit = call.node.sequencer()?.with_pool(|pool| pool.head_fees().gas_limit);
+    if call.node.follows_anvil() {
+        return Ok(limit);
+    }
+    let account = call.view().state().account(request.from.unwrap_or_default())?;
+    let funds = account.unwrap_or_default().balance;
+    let funds = funds.saturating_sub(request.value.unwrap_or_default());
+    let price = request.max_fee_per_gas.or(request.gas_price).unwrap_or_default();
+    let affordable = funds.checked_div(U256::from(price)).unwrap_or(U256::MAX);
+    Ok(affordable.saturating_to::<u64>().min(limit))
+}
+
+/// Adds fees that the next blocks accept even if the base fee rises. anvil's fees leave less room.
+fn fill_fees(call: &Call, request: &mut TransactionRequest) -> Result<(), RpcError> {
+    let view = call.view();
+    let head = &view.head().header;
+    let follows_anvil = call.node.follows_anvil();
+    let room = if follows_anvil { 1 } else { 2 };
+    if request.has_eip4844_fields() && request.max_fee_per_blob_gas.is_none() {
+        request.max_fee_per_blob_gas =
+            next_blob_fee(call, head).map(|fee| fee.saturating_mul(room));
+    }
+    if request.gas_price.is_some() {
+        return Ok(());
+    }
+    let base_fee = room * base_fee_to_pay(call, head);
+    let has_base_fee = has_base_fee(&call.node, head);
+    let (price, tip) = match follows_anvil || !has_base_fee {
+        true => (suggested_price(call, &view)?, DEV_TIP_WEI),
+        false => suggested_tip(call, &view).map(|tip| (base_fee + tip, tip))?,
+    };
+    // Types 0 and 1 have a single price.
+    let is_early = !has_base_fee && !request.has_eip1559_fields();
+    if request.transaction_type.map_or(is_early, |kind| kind < 2) {
+        request.gas_price = Some(price);
+        return Ok(());
+    }
+    let default_cap = match request.max_priority_fee_per_gas {
+        Some(tip) if !follows_anvil || tip > price => base_fee.saturating_add(tip),
+        _ => price,
+    };
+    let cap = *request.max_fee_per_gas.get_or_insert(default_cap);
+    request.max_priority_fee_per_gas.get_or_insert(tip.min(cap));
+    Ok(())
+}
+
+/// Returns the sender of the transaction, by default the first account of the node.
+pub(super) fn sender(node: &Node, request: &mut TransactionRequest) -> Result<Address, RpcError> {
+    let first = || node.dev().ok()?.addresses().first().copied();
+    request.from = request.from.or_else(first);
+    request.from.ok_or(RpcError::NoSender)
+}
+
+/// Adds the nonce after the waiting transactions of `sender`, if the request has none.
+pub(super) fn fill_nonce(
+    call: &Call,
+    request: &mut TransactionRequest,
+    sender: Address,
+) -> Result<(), RpcError> {
+    if request.nonce.is_none() {
+        let nonce = state::nonce(call, (sender, Some(BlockId::pending())))?;
+        request.nonce = Some(nonce.to());
+    }
+    Ok(())
+}
+
+/// Converts a complete request.
+pub(super) fn build(request: TransactionRequest) -> Result<TypedTransaction, RpcError> {
+    // The pool takes the hashes without their blobs, but only from an impersonated sender.
+    if request.sidecar.is_none()
+        && request.blob_versioned_hashes.is_some()
+        && let Ok(transaction) = request.clone().build_4844_without_sidecar()
+    {
+        return Ok(transaction.into());
+    }
+    request
+        .build_typed_tx()
+        .map_err(|request| RpcError::Incomplete(request.missing_keys().err().unwrap_or_default().1))
+}

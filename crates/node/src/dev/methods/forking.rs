@@ -1,0 +1,105 @@
+//! Moves the node to another chain, or to another node of the same chain.
+
+use std::sync::Arc;
+
+use alloy_primitives::U256;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::{
+    Deadline, Fault, Json, Node, Registry, RpcError, Weight, blocks::with_builder,
+    information::instance_id,
+};
+use crate::{Chain, dev::fork::RemoteState};
+
+pub(super) fn register(methods: &mut Registry) {
+    methods.asynchronous("anvil_reset", reset).asynchronous("anvil_setRpcUrl", set_url);
+}
+
+/// The argument of `anvil_reset`. anvil also takes the members of `forking` without it.
+#[derive(Debug, Deserialize)]
+struct Target {
+    forking: Option<Forking>,
+    #[serde(flatten)]
+    bare: Forking,
+}
+
+#[derive(Debug, Default, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "camelCase")]
+struct Forking {
+    json_rpc_url: Option<String>,
+    block_number: Option<U256>,
+}
+
+/// Returns to the first block, or continues another chain. As anvil, the node leaves its fork without an argument.
+async fn reset(node: Arc<Node>, (target,): (Option<Json<Target>>,)) -> Result<(), Fault> {
+    let follows_anvil = node.dev()?.options().follows_anvil;
+    let forking = target.and_then(|Json(Target { forking, bare })| {
+        forking.or((follows_anvil || bare != Forking::default()).then_some(bare))
+    });
+    let view = node.context.reader.view();
+    let state = view.fork().map(|fork| fork.state());
+    let mut chain = match (forking, state.and_then(RemoteState::host).cloned()) {
+        (Some(forking), _) => fork(&node, forking, state.map(RemoteState::url)).await?,
+        (None, Some(host)) if follows_anvil => {
+            let deadline = Deadline::after(node.limits.call_time());
+            let create = move || host.new_chain().map_err(RpcError::NotForked);
+            node.pool.run(Weight::Heavy, deadline, create).await?
+        }
+        (None, _) => return Ok(with_builder(&node, |builder| builder.reset()).await??),
+    };
+    // Clients remember the id, also one that they have set. Only the first fork of anvil brings its own.
+    let chain_id = node.context.rules().chain_id();
+    if (state.is_some() || !follows_anvil) && chain.config().chain_id() != chain_id {
+        chain.set_chain_id(chain_id);
+    }
+    Ok(with_builder(&node, |builder| builder.restart(chain)).await??)
+}
+
+async fn fork(node: &Node, forking: Forking, last_url: Option<String>) -> Result<Chain, Fault> {
+    let on_disk = || RpcError::NotForked("the chain in --datadir would be lost".into());
+    let forker = node.context.forker.clone().ok_or_else(on_disk)?;
+    let unnamed = || RpcError::NotForked("name its node in `jsonRpcUrl`".into());
+    let url = forking.json_rpc_url.or(last_url).ok_or_else(unnamed)?;
+    let block = forking.block_number.map(|number| number.saturating_to());
+    let instance = json!(instance_id(node).await?);
+    let fork = move || {
+        let chain = (forker.0)(&url, block).map_err(RpcError::NotForked)?;
+        let view = chain.reader().view();
+        let metadata = view.fork().and_then(|it| it.state().forward(METADATA, json!([])).ok());
+        refuse_own(metadata, &instance)?;
+        Ok(chain)
+    };
+    Ok(node.pool.run(Weight::Heavy, Deadline::after(node.limits.call_time()), fork).await?)
+}
+
+const METADATA: &str = "hardhat_metadata";
+
+/// Fails if the other node is this one. Each read of the state would then wait for itself.
+fn refuse_own(metadata: Option<Value>, instance: &Value) -> Result<(), RpcError> {
+    match metadata {
+        Some(metadata) if metadata["instanceId"] == *instance => {
+            Err(RpcError::NotForked("the URL is that of this node".into()))
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Reads the other chain from another node. The blocks and the state stay.
+async fn set_url(node: Arc<Node>, (url,): (String,)) -> Result<(), Fault> {
+    let fork = node.context.reader.view().fork().cloned();
+    let host = fork.as_ref().and_then(|fork| fork.state().host().cloned());
+    let Some((fork, host)) = fork.zip(host) else {
+        // anvil has no use for the URL either, and tools rely on its success.
+        tracing::warn!("anvil_setRpcUrl has no effect without a fork: start one with anvil_reset");
+        return Ok(());
+    };
+    let instance = json!(instance_id(&node).await?);
+    let connect = move || {
+        let connection = host.connect(&url).map_err(RpcError::NotForked)?;
+        refuse_own(warpline_replay::ask(&connection, METADATA, json!([])).ok(), &instance)?;
+        fork.state().move_to(url, connection);
+        Ok(())
+    };
+    Ok(node.pool.run(Weight::Heavy, Deadline::after(node.limits.call_time()), connect).await?)
+}

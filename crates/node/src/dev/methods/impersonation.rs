@@ -1,0 +1,68 @@
+//! Lets accounts send transactions although the node has no key for them, and lets
+//! signatures pass as theirs.
+
+use std::sync::Arc;
+
+use alloy_primitives::{Address, Bytes};
+use serde_json::value::RawValue;
+
+use super::{Call, Fault, Node, Registry, RpcError, blocks::with_builder};
+use crate::{
+    rpc::methods::args::{Argument, ArgumentError, Arguments},
+    vm::signatures::{self, RawSignature},
+};
+
+pub(super) fn register(methods: &mut Registry) {
+    methods
+        .light("anvil_impersonateAccount", start)
+        .light("anvil_stopImpersonatingAccount", stop)
+        .light("anvil_autoImpersonateAccount", all)
+        .asynchronous("anvil_impersonateSignature", signature);
+}
+
+fn start(call: &Call, (address,): (Address,)) -> Result<(), RpcError> {
+    call.node.dev()?.impersonate(address, true);
+    Ok(())
+}
+
+fn stop(call: &Call, (address,): (Address,)) -> Result<(), RpcError> {
+    call.node.dev()?.impersonate(address, false);
+    Ok(())
+}
+
+fn all(call: &Call, (is_allowed,): (bool,)) -> Result<(), RpcError> {
+    call.node.dev()?.impersonate_all(is_allowed);
+    Ok(())
+}
+
+impl Argument for RawSignature {
+    fn parse(json: &str) -> Result<Self, ArgumentError> {
+        let bytes = Bytes::parse(json)?;
+        let wrong_length =
+            |_| serde::de::Error::invalid_length(bytes.len(), &"65 bytes: r, s and v");
+        Self::try_from(&bytes[..]).map_err(wrong_length).map_err(ArgumentError::Json)
+    }
+}
+
+/// A signature and its signer. anvil wants both in a list of their own. The node also takes them
+/// as two arguments.
+struct Signed(RawSignature, Address);
+
+impl Arguments for Signed {
+    fn parse(params: Option<&str>) -> Result<Self, RpcError> {
+        let inner = params.and_then(|params| serde_json::from_str::<[&RawValue; 1]>(params).ok());
+        let inner = inner.map(|[list]| list.get()).filter(|list| list.starts_with('['));
+        Arguments::parse(inner.or(params)).map(|(signature, signer)| Self(signature, signer))
+    }
+}
+
+/// Lets `ecrecover` and authorizations (EIP-7702) take a signature for that of `signer`.
+async fn signature(node: Arc<Node>, Signed(signature, signer): Signed) -> Result<(), Fault> {
+    if node.context.rules().rules_at_genesis().op_stack().is_some() {
+        return Err(Fault::invalid("a node with --optimism cannot impersonate signatures"));
+    }
+    let impersonate = move |builder: &mut crate::Builder| {
+        builder.change_chain(|_| signatures::impersonate(signature, signer))
+    };
+    with_builder(&node, impersonate).await?.map_err(Fault::invalid)
+}

@@ -1,0 +1,146 @@
+//! Describes the node to development tools.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use alloy_primitives::{B256, U64, U256, keccak256};
+use serde::Serialize;
+
+use super::{Call, Node, Registry, RpcError, blocks::with_builder};
+use crate::{
+    Builder,
+    dev::fork::RemoteState,
+    pool::Order,
+    rpc::methods::{blocks, fees::suggested_price},
+};
+
+pub(super) fn register(methods: &mut Registry) {
+    methods.heavy("anvil_nodeInfo", node_info).asynchronous("hardhat_metadata", metadata);
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct NodeInfo {
+    current_block_number: U64,
+    current_block_timestamp: u64,
+    current_block_hash: B256,
+    hard_fork: String,
+    transaction_order: &'static str,
+    environment: Environment,
+    fork_config: ForkConfig,
+}
+
+/// The conditions of the next block.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Environment {
+    base_fee: U256,
+    chain_id: u64,
+    gas_limit: U64,
+    gas_price: U256,
+}
+
+/// The chain that this one continues.
+#[derive(Debug, Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ForkConfig {
+    fork_url: Option<String>,
+    fork_block_number: Option<u64>,
+    /// In milliseconds.
+    fork_retry_backoff: Option<u128>,
+}
+
+impl ForkConfig {
+    fn of(state: &RemoteState) -> Self {
+        Self {
+            fork_url: state.host().map(|host| host.shown(&state.url())),
+            fork_block_number: Some(state.number()),
+            fork_retry_backoff: state.host().map(|host| host.retry_delay().as_millis()),
+        }
+    }
+}
+
+fn node_info(call: &Call, (): ()) -> Result<NodeInfo, RpcError> {
+    let view = call.view();
+    let head = view.head();
+    let rules = call.context().rules().rules_for(&head.header);
+    let (order, next) = call.node.sequencer()?.with_pool(|pool| (pool.order(), *pool.head_fees()));
+    let (number, time) = (head.header.number, head.header.timestamp);
+    let hard_fork = match call.node.follows_anvil() {
+        true => format!("{:?}", rules.fork_at(number, time)),
+        false => rules.fork_name_at(number, time).to_lowercase(),
+    };
+    Ok(NodeInfo {
+        current_block_number: U64::from(head.header.number),
+        current_block_timestamp: head.header.timestamp,
+        current_block_hash: head.hash,
+        hard_fork,
+        transaction_order: match order {
+            Order::Fees => "fees",
+            Order::Fifo => "fifo",
+        },
+        environment: Environment {
+            base_fee: U256::from(next.base_fee),
+            chain_id: rules.chain_id(),
+            gas_limit: U64::from(next.gas_limit),
+            gas_price: U256::from(suggested_price(call, &view)?),
+        },
+        fork_config: view.fork().map(|fork| ForkConfig::of(fork.state())).unwrap_or_default(),
+    })
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Metadata {
+    client_version: String,
+    chain_id: u64,
+    /// OpenZeppelin's upgrades plugins remember by this value what they have deployed.
+    instance_id: B256,
+    latest_block_number: u64,
+    latest_block_hash: B256,
+    /// The number and hash of the head of each snapshot.
+    snapshots: BTreeMap<U256, (u64, B256)>,
+    /// Without a fork, anvil has `null` here, and Hardhat omits the member.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    forked_network: Option<Option<ForkedNetwork>>,
+}
+
+/// The block that the chain continues.
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "camelCase")]
+struct ForkedNetwork {
+    chain_id: u64,
+    fork_block_number: u64,
+    fork_block_hash: B256,
+}
+
+/// An id that differs between chains, and after a reset.
+pub(super) async fn instance_id(node: &Node) -> Result<B256, RpcError> {
+    let resets = with_builder(node, |builder| builder.resets()).await?;
+    let view = node.context.reader.view();
+    let genesis = blocks::header(&view, view.first_block())?.hash;
+    let number = U256::from(node.first_instance) + U256::from(resets);
+    Ok(keccak256([genesis.0, number.to_be_bytes()].concat()))
+}
+
+async fn metadata(node: Arc<Node>, (): ()) -> Result<Metadata, RpcError> {
+    let read = |builder: &mut Builder| {
+        builder.snapshots().map(|(id, head)| (U256::from(id), head)).collect()
+    };
+    let snapshots = with_builder(&node, read).await?;
+    let instance_id = instance_id(&node).await?;
+    let view = node.context.reader.view();
+    let forked_network = view.fork().map(|fork| ForkedNetwork {
+        chain_id: fork.state().chain_id(),
+        fork_block_number: fork.state().number(),
+        fork_block_hash: fork.state().hash(),
+    });
+    Ok(Metadata {
+        client_version: node.context.client_version.clone(),
+        chain_id: node.context.rules().chain_id(),
+        instance_id,
+        latest_block_number: view.head().header.number,
+        latest_block_hash: view.head().hash,
+        snapshots,
+        forked_network: Some(forked_network).filter(|it| it.is_some() || node.follows_anvil()),
+    })
+}

@@ -1,0 +1,87 @@
+//! The identity of the chain, and anvil's methods for other kinds of chains.
+
+use std::sync::Arc;
+
+use alloy_primitives::U64;
+use jsonrpsee::types::ErrorCode;
+
+use super::{Call, Fault, Node, Number, Registry, RpcError, at_most, blocks::with_builder};
+use crate::rpc::methods::{args::Arguments, blocks, node};
+
+pub(super) fn register(methods: &mut Registry) {
+    methods
+        .asynchronous("anvil_setChainId", set_chain_id)
+        .light("anvil_getGenesisTime", genesis_time)
+        .light("eth_networkId", node::network)
+        .light("eth_protocolVersion", protocol_version)
+        .light("eth_hashrate", hashrate);
+    for name in ["eth_getWork", "eth_submitWork", "eth_submitHashrate"] {
+        methods.light(name, |_, Unread| Err::<(), _>(Fault::from(Refusal::ProofOfWork)));
+    }
+    for name in ["anvil_setFeeToken", "anvil_setValidatorFeeToken", "anvil_setFeeAmmLiquidity"] {
+        methods.light(name, |_, Unread| Err::<(), _>(Fault::from(Refusal::Tempo)));
+    }
+}
+
+/// Why the node refuses a method, whatever its arguments are. On Ethereum chains, anvil answers
+/// the first two with "Not implemented".
+#[derive(Debug, thiserror::Error)]
+enum Refusal {
+    #[error("Not implemented: blocks need no proof of work; evm_mine makes one")]
+    ProofOfWork,
+    #[error("Not implemented: the method belongs to Tempo chains, which this node does not run")]
+    Tempo,
+    #[error(
+        "a chain in --datadir keeps its id: start without --datadir, or use a new folder with \
+         --chain-id"
+    )]
+    StoredChainId,
+}
+
+impl From<Refusal> for Fault {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::StoredChainId => Self::invalid(refusal),
+            _ => Self::new(ErrorCode::InternalError.code(), refusal),
+        }
+    }
+}
+
+/// The arguments of a method that the node refuses.
+struct Unread;
+
+impl Arguments for Unread {
+    fn parse(_: Option<&str>) -> Result<Self, RpcError> {
+        Ok(Self)
+    }
+}
+
+/// Gives calls and later blocks another chain id. The next block drops waiting transactions that
+/// are signed for the old one.
+async fn set_chain_id(node: Arc<Node>, (chain_id,): (Number,)) -> Result<(), Fault> {
+    let chain_id = at_most(u64::MAX, chain_id)?;
+    // Only a chain in memory has a forker. A database has one id, with which the next start could
+    // not execute the later blocks.
+    if node.context.forker.is_none() && chain_id != node.context.rules().chain_id() {
+        return Err(Refusal::StoredChainId.into());
+    }
+    let set = move |builder: &mut crate::Builder| {
+        builder.change_chain(|chain| chain.set_chain_id(chain_id));
+    };
+    Ok(with_builder(&node, set).await?)
+}
+
+/// Returns the timestamp of the first block in seconds. In a fork, that is the fork's block.
+fn genesis_time(call: &Call, (): ()) -> Result<u64, RpcError> {
+    let view = call.view();
+    Ok(blocks::header(&view, view.first_block())?.header.timestamp)
+}
+
+/// The node has no peers and so no version of their protocol. Old libraries get anvil's answer.
+fn protocol_version(_: &Call, (): ()) -> Result<u8, RpcError> {
+    Ok(1)
+}
+
+fn hashrate(_: &Call, (): ()) -> Result<U64, RpcError> {
+    Ok(U64::ZERO)
+}

@@ -1,0 +1,206 @@
+//! Signs and sends transactions for the client.
+
+use std::sync::Arc;
+
+use alloy_consensus::{
+    SignableTransaction as _, TxEnvelope, TypedTransaction,
+    transaction::{Recovered, TransactionInfo},
+};
+use alloy_eips::{BlockId, Encodable2718 as _};
+use alloy_primitives::{Address, B256, Bytes, Signature, U64, U256};
+use alloy_rpc_types_eth::{Transaction as RpcTransaction, TransactionRequest};
+use serde::Serialize;
+use warpline_primitives::{Account, Key, StateSource as _};
+
+use super::{
+    Call, Deadline, Fault, Node, Registry, RpcError, Weight, deposits,
+    filling::{Failing, build, fill, fill_nonce, sender},
+};
+use crate::{
+    pool::PooledTransaction,
+    rpc::methods::{
+        brief::SMALL_INPUT,
+        request::Request,
+        sending::{wait_for_receipt, wait_for_receipts},
+        state,
+    },
+};
+
+pub(super) fn register(methods: &mut Registry) {
+    methods
+        .asynchronous("eth_sendTransaction", send)
+        .asynchronous("eth_sendTransactionSync", send_and_wait)
+        .asynchronous("eth_sendUnsignedTransaction", send_unsigned)
+        .heavy("eth_signTransaction", sign)
+        .heavy("eth_fillTransaction", fill_transaction)
+        .light("eth_getAccountInfo", account_info);
+}
+
+/// Signs a transaction with the key of its sender. Without a key, the signature is anvil's placeholder.
+fn signed(key: Option<&Key>, transaction: TypedTransaction) -> Signed {
+    let signature = match key {
+        Some(key) => key.sign_hash(transaction.signature_hash()),
+        None => Signature::new(U256::ZERO, U256::ZERO, false),
+    };
+    Signed { envelope: transaction.into_signed(signature).into(), has_key: key.is_some() }
+}
+
+struct Signed {
+    envelope: TxEnvelope,
+    has_key: bool,
+}
+
+/// Sends a transaction from an account of the node, and returns its hash. If the node makes blocks
+/// at once, the transaction usually has its receipt by then.
+async fn send(node: Arc<Node>, (request,): (Request,)) -> Result<B256, Fault> {
+    let (mut request, source) = request.split(&node)?;
+    if let Some(source) = source {
+        return deposits::send(node, request, source).await;
+    }
+    let sender = sender(&node, &mut request)?;
+    let dev = node.dev()?;
+    if dev.key(&sender).is_none() && !dev.is_impersonated(&sender) {
+        return Err(RpcError::NoKey(sender).into());
+    }
+    if !dev.is_impersonated(&sender) {
+        check_chain(&node, &request)?;
+    }
+    send_from(node, sender, request, true).await
+}
+
+/// Refuses to sign for another chain, as anvil does.
+fn check_chain(node: &Node, request: &TransactionRequest) -> Result<(), Fault> {
+    let own = node.context.rules().chain_id();
+    match request.chain_id.filter(|id| *id != own && node.follows_anvil()) {
+        Some(other) => Err(Fault::invalid(format_args!(
+            "transaction-provided chain ID ({other}) does not match the signer's chain ID ({own})"
+        ))),
+        None => Ok(()),
+    }
+}
+
+/// Like `eth_sendTransaction`, but returns the receipt.
+async fn send_and_wait(node: Arc<Node>, request: (Request,)) -> Result<impl Serialize, Fault> {
+    let hash = send(Arc::clone(&node), request).await?;
+    let (outcome, time) = (node.sequencer()?.outcome_of(hash), node.limits.call_time());
+    Ok(wait_for_receipt(node, hash, outcome, time).await?)
+}
+
+/// Like `eth_sendTransaction`, from any address.
+async fn send_unsigned(node: Arc<Node>, (request,): (Request,)) -> Result<B256, Fault> {
+    let may_sign = !node.follows_anvil();
+    send_as_anybody(node, request, may_sign).await
+}
+
+/// Sends from any address. With `may_sign`, the node uses the key of a sender that is not impersonated.
+pub(super) async fn send_as_anybody(
+    node: Arc<Node>,
+    request: Request,
+    may_sign: bool,
+) -> Result<B256, Fault> {
+    let (mut request, source) = request.split(&node)?;
+    if let Some(source) = source {
+        return deposits::send(node, request, source).await;
+    }
+    let sender = sender(&node, &mut request)?;
+    send_from(node, sender, request, may_sign).await
+}
+
+async fn send_from(
+    node: Arc<Node>,
+    sender: Address,
+    request: TransactionRequest,
+    may_sign: bool,
+) -> Result<B256, Fault> {
+    let (dev, sequencer) = (node.dev()?, node.sequencer()?);
+    let call = Call { node: Arc::clone(&node), deadline: Deadline::after(node.limits.call_time()) };
+    let is_small =
+        request.sidecar.is_none() && request.input.input().is_none_or(|it| it.len() <= SMALL_INPUT);
+    let (filling, has_gas) = (call.clone(), request.gas.is_some());
+    let fill = move || Ok(fill(&filling, request, Failing::Accept));
+    let mut request = node.run((Weight::Heavy, is_small && has_gas), call.deadline, fill).await??;
+
+    let order = dev.nonces.lock().await;
+    let wants_outcome = sequencer.mines_at_once();
+    let adding = (call.clone(), sequencer.clone());
+    let add = move || {
+        let (call, sequencer) = adding;
+        fill_nonce(&call, &mut request, sender)?;
+        let dev = call.node.dev()?;
+        let key = dev.key(&sender).filter(|_| may_sign && !dev.is_impersonated(&sender));
+        let Signed { envelope, has_key } = signed(key, build(request)?);
+        // The node knows who has signed. Only the decoder demands the blobs of a transaction.
+        let mut added = if has_key && envelope.is_eip4844() {
+            sequencer.add_encoded(&[envelope.encoded_2718().into()], wants_outcome)
+        } else {
+            let transaction = PooledTransaction::impersonated(envelope, sender, &sequencer.rules());
+            sequencer.add(vec![transaction], wants_outcome)
+        };
+        Ok(added.pop().ok_or(RpcError::Panicked)??)
+    };
+    let mut accepted = node.run((Weight::Light, is_small), call.deadline, add).await?;
+    drop(order);
+    wait_for_receipts([&mut accepted]).await;
+    Ok(accepted.hash)
+}
+
+/// Returns a signed transaction without sending it.
+fn sign(call: &Call, (request,): (Request,)) -> Result<Bytes, Fault> {
+    let (mut request, source) = request.split(&call.node)?;
+    if let Some(source) = source {
+        return Ok(deposits::fill(call, request, source, Failing::Refuse)?.encoded_2718().into());
+    }
+    let sender = sender(&call.node, &mut request)?;
+    if call.node.dev()?.key(&sender).is_none() {
+        return Err(RpcError::NoKey(sender).into());
+    }
+    check_chain(&call.node, &request)?;
+    let failing = if call.node.follows_anvil() { Failing::Accept } else { Failing::Refuse };
+    let mut request = fill(call, request, failing)?;
+    fill_nonce(call, &mut request, sender)?;
+    Ok(signed(call.node.dev()?.key(&sender), build(request)?).envelope.encoded_2718().into())
+}
+
+/// A complete transaction without a valid signature.
+#[derive(Debug, Serialize)]
+struct Filled {
+    raw: Bytes,
+    tx: serde_json::Value,
+}
+
+/// Returns a transaction with the values that a wallet would add.
+fn fill_transaction(call: &Call, (request,): (Request,)) -> Result<Filled, Fault> {
+    let (mut request, source) = request.split(&call.node)?;
+    if let Some(source) = source {
+        let deposit = deposits::fill(call, request, source, Failing::Refuse)?;
+        return Ok(Filled { raw: deposit.encoded_2718().into(), tx: deposits::shown(deposit) });
+    }
+    let sender = sender(&call.node, &mut request)?;
+    let mut request = fill(call, request, Failing::Refuse)?;
+    fill_nonce(call, &mut request, sender)?;
+    let unsigned = Signature::new(U256::ZERO, U256::ZERO, false);
+    let envelope = TxEnvelope::from(build(request)?.into_signed(unsigned));
+    let raw = envelope.encoded_2718().into();
+    let info = TransactionInfo { hash: Some(*envelope.tx_hash()), ..TransactionInfo::default() };
+    let transaction = Recovered::new_unchecked(envelope, sender);
+    Ok(Filled { raw, tx: serde_json::json!(RpcTransaction::from_transaction(transaction, info)) })
+}
+
+#[derive(Debug, Serialize)]
+struct AccountInfo {
+    balance: U256,
+    nonce: U64,
+    code: Bytes,
+}
+
+/// Returns balance, nonce and code of an account.
+fn account_info(
+    call: &Call,
+    (address, block): (Address, Option<BlockId>),
+) -> Result<AccountInfo, RpcError> {
+    let state = state::state(call, block)?;
+    let account = state.account(address)?.unwrap_or_default();
+    let code =
+        if Account::has_code(&account) { state.code(account.code_hash)? } else { Bytes::new() };
+    Ok(AccountInfo { balance: account.balance, nonce: U64::from(account.nonce), code })
+}

@@ -1,0 +1,51 @@
+//! Signs messages with the keys of the node.
+
+use alloy_dyn_abi::TypedData;
+use alloy_primitives::{Address, B256, Bytes, eip191_hash_message};
+
+use super::{Call, Registry, RpcError};
+use crate::rpc::methods::{
+    args::{Argument, ArgumentError, Costly},
+    node,
+};
+
+pub(super) fn register(methods: &mut Registry) {
+    methods
+        .light("eth_requestAccounts", node::accounts)
+        .light("eth_sign", sign)
+        .light("personal_sign", personal_sign)
+        .light("eth_signTypedData", sign_typed_data)
+        .light("eth_signTypedData_v3", sign_typed_data)
+        .light("eth_signTypedData_v4", sign_typed_data);
+}
+
+fn sign_hash(call: &Call, address: Address, hash: B256) -> Result<Bytes, RpcError> {
+    let key = call.node.dev()?.key(&address).ok_or(RpcError::NoKey(address))?;
+    Ok(key.sign_hash(hash).as_bytes().into())
+}
+
+/// Signs a message (EIP-191).
+fn sign(call: &Call, (address, message): (Address, Bytes)) -> Result<Bytes, RpcError> {
+    sign_hash(call, address, eip191_hash_message(message))
+}
+
+/// Like `eth_sign`, with the arguments in the other order.
+fn personal_sign(call: &Call, (message, address): (Bytes, Address)) -> Result<Bytes, RpcError> {
+    sign(call, (address, message))
+}
+
+impl Argument for TypedData {
+    fn parse(json: &str) -> Result<Self, ArgumentError> {
+        // Wallets also send the JSON inside a string, where its values are not yet counted.
+        let inner = serde_json::from_str::<String>(json);
+        if inner.as_ref().is_ok_and(|inner| inner.trim_start().starts_with('"')) {
+            return Err(ArgumentError::Json(serde::de::Error::custom("expected an object")));
+        }
+        Costly::parse(inner.as_deref().unwrap_or(json)).map(|Costly(data)| data)
+    }
+}
+
+/// Signs typed data (EIP-712).
+fn sign_typed_data(call: &Call, (address, data): (Address, TypedData)) -> Result<Bytes, RpcError> {
+    sign_hash(call, address, data.eip712_signing_hash().map_err(RpcError::TypedData)?)
+}

@@ -1,0 +1,66 @@
+//! Moves the clock of the chain.
+
+use std::sync::Arc;
+
+use alloy_primitives::U256;
+
+use super::{
+    Fault, Json, Node, Number, Registry, RpcError, at_most,
+    blocks::{choose, with_builder},
+};
+use crate::Builder;
+
+/// The latest time that clients can set, in seconds. Languages without 64-bit integers still
+/// represent it exactly.
+pub(super) const MAX_TIME: u64 = 1 << 53;
+/// `evm_setTime` reads this number and all larger ones as milliseconds.
+const FIRST_MILLISECONDS: u64 = 1_000_000_000_000;
+
+pub(super) fn register(methods: &mut Registry) {
+    methods
+        .asynchronous("evm_increaseTime", increase)
+        .asynchronous("evm_setNextBlockTimestamp", set_next_block)
+        .asynchronous("evm_setTime", set)
+        .asynchronous("anvil_setBlockTimestampInterval", set_interval)
+        .asynchronous("anvil_removeBlockTimestampInterval", remove_interval);
+}
+
+/// Moves the clock forward. Returns its difference to the machine's clock in seconds.
+async fn increase(node: Arc<Node>, (seconds,): (Number,)) -> Result<i64, RpcError> {
+    let seconds = at_most(MAX_TIME, seconds)?;
+    with_builder(&node, move |builder| builder.increase_time(seconds)).await
+}
+
+/// Sets the time of the next block. Fails if the head is later.
+pub(super) fn set_next(builder: &mut Builder, time: U256) -> Result<(), RpcError> {
+    let head = builder.earliest_time();
+    if time < U256::from(head) {
+        return Err(RpcError::EarlierTime { time, head });
+    }
+    builder.clock.set_next(at_most(MAX_TIME, Json(time))?);
+    Ok(())
+}
+
+async fn set_next_block(node: Arc<Node>, (Json(time),): (Number,)) -> Result<(), RpcError> {
+    with_builder(&node, move |builder| set_next(builder, time)).await?
+}
+
+/// Sets the number of seconds between the timestamps of later blocks.
+async fn set_interval(node: Arc<Node>, (seconds,): (Number,)) -> Result<(), RpcError> {
+    let seconds = at_most(MAX_TIME, seconds)?;
+    choose(&node, move |builder| builder.timestamp_interval = Some(seconds)).await
+}
+
+/// Lets the clock determine timestamps again. Returns whether there was an interval.
+async fn remove_interval(node: Arc<Node>, (): ()) -> Result<bool, RpcError> {
+    choose(&node, |builder| builder.timestamp_interval.take().is_some()).await
+}
+
+/// Sets the clock, also to a time before the head. Returns by how many seconds it has moved forward.
+async fn set(node: Arc<Node>, (time,): (Number,)) -> Result<u64, Fault> {
+    let time = match at_most(MAX_TIME, time)? {
+        milliseconds @ FIRST_MILLISECONDS.. => milliseconds / 1000,
+        seconds => seconds,
+    };
+    with_builder(&node, move |builder| builder.set_time(time)).await?.map_err(Fault::invalid)
+}

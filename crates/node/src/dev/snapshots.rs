@@ -1,0 +1,187 @@
+//! Snapshots of a development node. Test suites usually return to one after each test.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use alloy_primitives::B256;
+use warpline_storage::StorageError;
+
+use super::dump::{Loads, Mark};
+use crate::{
+    Builder, Chain, NextBlock, Outcome,
+    chain::Snapshot,
+    pool::PooledTransaction,
+    sequencer::{clock::Shown, sender_account},
+};
+
+/// Maximum number of snapshots. A further one replaces the oldest.
+const MAX_SNAPSHOTS: usize = 4096;
+
+/// The snapshots of a chain, by their numbers.
+#[derive(Debug, Default)]
+pub(crate) struct Snapshots {
+    taken: u64,
+    points: BTreeMap<u64, Point>,
+    /// The blocks after which clients have edited accounts, by number. A rollback keeps the edits of its target.
+    edited: BTreeMap<u64, Snapshot>,
+}
+
+impl Snapshots {
+    /// Remembers the edits of a block that has just got a child.
+    pub(crate) fn keep_edits(&mut self, parent: Snapshot) {
+        self.edited.split_off(&parent.number);
+        if parent.has_edits() {
+            self.edited.insert(parent.number, parent);
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Point {
+    chain: Snapshot,
+    mark: Mark,
+    clock: Shown,
+    next_block: NextBlock,
+    gas_limit: Option<u64>,
+    pool: Vec<Arc<PooledTransaction>>,
+}
+
+impl Builder {
+    /// Remembers the chain, the clock, the pool and the values of the next block. Returns the number
+    /// of the snapshot, which is never used again.
+    pub fn take_snapshot(&mut self) -> u64 {
+        let point = Point {
+            chain: self.chain.snapshot(),
+            mark: self.mark(),
+            clock: self.clock.shown(),
+            next_block: self.next_block,
+            gas_limit: self.gas_limit,
+            pool: self.shared.pool.lock().in_order_of_arrival(),
+        };
+        let Snapshots { taken, points, .. } = &mut self.snapshots;
+        // anvil counts from 0, and Hardhat from 1.
+        let number = *taken + u64::from(!self.shared.follows_anvil());
+        *taken += 1;
+        points.insert(number, point);
+        if points.len() > MAX_SNAPSHOTS {
+            points.pop_first();
+        }
+        number
+    }
+
+    /// Returns to a snapshot, and forgets it and all later ones. Returns `false` if there is no
+    /// such snapshot.
+    ///
+    /// # Errors
+    /// Fails if the database fails. The chain is then as before.
+    pub fn return_to_snapshot(&mut self, number: u64) -> Result<bool, StorageError> {
+        let Some(point) = self.snapshots.points.remove(&number) else { return Ok(false) };
+        self.snapshots.points.split_off(&number);
+        if !self.restore(&point.chain, &point.mark)? {
+            return Ok(false);
+        }
+        self.clock.restore(point.clock);
+        (self.next_block, self.gas_limit) = (point.next_block, point.gas_limit);
+        self.replace_pool(point.pool)?;
+        Ok(true)
+    }
+
+    /// The number of blocks after the first one.
+    pub fn removable_blocks(&self) -> u64 {
+        self.head().header.number - self.chain.reader().view().first_block()
+    }
+
+    /// Removes the newest `depth` blocks, and the edits after each of them. The clock and the gas limit
+    /// continue from the new head. Returns `false`, and changes nothing, if the chain is shorter.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn roll_back(&mut self, depth: u64) -> Result<bool, StorageError> {
+        if depth == 0 {
+            return Ok(true);
+        }
+        let view = self.chain.reader().view();
+        let target = self.head().header.number.checked_sub(depth);
+        let target = target.filter(|number| *number >= view.first_block());
+        let Some(target) = target.map(|number| view.header(number)).transpose()?.flatten() else {
+            return Ok(false);
+        };
+        self.preview = None;
+        self.next_block = Default::default();
+        let edited = self.snapshots.edited.get(&target.header.number);
+        let edited = edited.filter(|edited| edited.hash == target.hash).cloned();
+        self.chain.restore(&edited.unwrap_or_else(|| Snapshot::without_edits(&target)))?;
+        self.clock.restart_at(target.header.timestamp, false);
+        self.gas_limit = None;
+        self.follow_head(None, Vec::new())?;
+        Ok(true)
+    }
+
+    /// Removes all blocks after the first one, all snapshots and all transactions of the pool.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn reset(&mut self) -> Result<(), StorageError> {
+        self.unload();
+        let view = self.chain.reader().view();
+        if let Some(first) = view.header(view.first_block())? {
+            self.chain.restore(&Snapshot::without_edits(&first))?;
+        }
+        self.resets += 1;
+        self.snapshots.points.clear();
+        self.snapshots.edited.clear();
+        let first = self.shared.follows_anvil().then(|| self.head().header.timestamp);
+        self.clock.reset(first.or(self.initial_time));
+        self.next_block = NextBlock::default();
+        self.replace_pool(Vec::new())
+    }
+
+    /// Continues with another chain, which has the same id and rules. Its first block replaces all blocks,
+    /// snapshots and transactions.
+    ///
+    /// # Errors
+    /// Fails if the new chain cannot be read.
+    pub fn restart(&mut self, mut chain: Chain) -> Result<(), StorageError> {
+        if let Some(events) = self.chain.events() {
+            chain.announce_to(events);
+        }
+        self.shared.reader.move_to(chain.reader());
+        self.initial_time = Some(chain.head().header.timestamp);
+        self.chain = chain;
+        self.loads = Loads::default();
+        self.reset()
+    }
+
+    /// How often the chain was [reset](Self::reset) since the node started.
+    pub const fn resets(&self) -> u64 {
+        self.resets
+    }
+
+    /// The snapshots by number, each with the number and the hash of its head.
+    pub fn snapshots(&self) -> impl Iterator<Item = (u64, (u64, B256))> {
+        let points = self.snapshots.points.iter();
+        points.map(|(number, point)| (*number, (point.chain.number, point.chain.hash)))
+    }
+
+    fn replace_pool(
+        &mut self,
+        transactions: Vec<Arc<PooledTransaction>>,
+    ) -> Result<(), StorageError> {
+        self.announce();
+        let state = self.chain.reader().view().state();
+        let mut pool = self.shared.pool.lock();
+        let before = pool.transactions();
+        pool.clear();
+        pool.update(&self.head_fees(), []);
+        for transaction in transactions {
+            let account = sender_account(&state, transaction.sender())?;
+            // The pool had room for these transactions before.
+            let _ = pool.put_back(transaction, account);
+        }
+        let is_removed = |it: &&Arc<PooledTransaction>| pool.get(it.hash()).is_none();
+        let removed: Vec<_> = before.iter().filter(is_removed).map(|it| *it.hash()).collect();
+        drop(pool);
+        let reason = || Outcome::Dropped("the chain has returned to an earlier state".to_owned());
+        self.shared.tell(removed.into_iter().map(|hash| (hash, reason())));
+        Ok(())
+    }
+}
