@@ -1,7 +1,7 @@
 //! Lets a development node be an OP Stack rollup (ADR 0061).
 //!
 //! The chain, the pool and the database know only Ethereum's transactions and receipts. So a deposit travels in an
-//! envelope of Ethereum ([`deposit`]), and gets its real form at three borders:
+//! envelope of Ethereum ([`warpline_op::envelope`]), and gets its real form at three borders:
 //!
 //! ```text
 //! execution   blocks, traces and the page run on `OpStack`
@@ -11,7 +11,6 @@
 //!
 //! Every function here takes the blocks and transactions of any chain. On other chains, it does what Ethereum does.
 
-mod deposit;
 mod encoding;
 mod execution;
 mod json;
@@ -20,22 +19,17 @@ use alloy_consensus::Header;
 use alloy_eips::eip1559::BaseFeeParams;
 use warpline_chain::{ChainSpec, OpFork};
 use warpline_engine::DeferringEvmFactory;
+pub(crate) use warpline_op::envelope::*;
 
 pub use self::json::deposit_from_json;
 pub(crate) use self::{
-    deposit::{DEPOSIT_TYPE, NO_DEPOSITS, deposit_of, envelope_of, is_deposit},
-    encoding::{Encoded, block_of, decode_block, encode_receipt, roots},
+    encoding::{block_of, decode_block, encode_receipt, roots},
     execution::{
         build, converted, execute, on_its_vm, trace, trace_block_with, trace_call_within,
         trace_transaction,
     },
     json::{DepositJson, ReceiptJson},
 };
-
-/// The fork of a rollup; `None` for other chains. The fork of a development chain never changes.
-pub(crate) fn fork_of(rules: &ChainSpec) -> Option<OpFork> {
-    rules.dev_rules()?.op_fork
-}
 
 /// The EVM with the precompiles of the rollup, for calls; `None` for other chains.
 pub(crate) fn factory(rules: &ChainSpec) -> Option<DeferringEvmFactory> {

@@ -27,6 +27,7 @@
 mod block;
 mod charges;
 mod check;
+pub mod envelope;
 mod error;
 mod evm;
 mod precompiles;

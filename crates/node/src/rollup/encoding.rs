@@ -5,47 +5,13 @@ use alloy_consensus::{
 };
 use alloy_eips::{Encodable2718, Typed2718};
 use alloy_primitives::B256;
-use alloy_rlp::{BufMut, Encodable};
+use alloy_rlp::BufMut;
 use warpline_chain::ChainSpec;
+use warpline_op::envelope::{DEPOSIT_TYPE, Encoded, envelope_of, is_deposit};
 use warpline_op::{OpDepositReceipt, OpReceiptEnvelope, OpTxEnvelope};
 use warpline_primitives::{Receipt, RecoveredBlock, Transaction};
 use warpline_replay::BlockDecodeError;
 use warpline_trie::list_root;
-
-use super::deposit::{DEPOSIT_TYPE, deposit_of, envelope_of, is_deposit};
-
-/// Encodes a transaction as other nodes do: a deposit without its envelope.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Encoded<'t>(pub(crate) &'t Transaction);
-
-impl Typed2718 for Encoded<'_> {
-    fn ty(&self) -> u8 {
-        if is_deposit(self.0) { DEPOSIT_TYPE } else { self.0.ty() }
-    }
-}
-
-impl Encodable2718 for Encoded<'_> {
-    fn encode_2718_len(&self) -> usize {
-        deposit_of(self.0).map_or_else(|| self.0.encode_2718_len(), |it| it.encode_2718_len())
-    }
-
-    fn encode_2718(&self, out: &mut dyn BufMut) {
-        match deposit_of(self.0) {
-            Some(deposit) => deposit.encode_2718(out),
-            None => self.0.encode_2718(out),
-        }
-    }
-}
-
-impl Encodable for Encoded<'_> {
-    fn encode(&self, out: &mut dyn BufMut) {
-        self.network_encode(out);
-    }
-
-    fn length(&self) -> usize {
-        self.network_len()
-    }
-}
 
 /// `block` in the form that other nodes encode.
 pub(crate) fn block_of(block: &RecoveredBlock) -> Block<Encoded<'_>> {

@@ -15,7 +15,7 @@ use warpline_engine::{
 use warpline_op::{OpBlock, OpError, OpOutput, OpReceiptEnvelope, OpStack, OpTxEnvelope};
 use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, StateSource, Transaction};
 
-use super::deposit::{deposit_of, envelope_of};
+use super::{deposit_of, envelope_of};
 
 /// Evaluates `$run` with `$engine` and `$block` in the types of their chain, for a function that takes any chain.
 macro_rules! on_its_vm {

@@ -9,10 +9,7 @@ use serde_json::Value;
 use warpline_op::TxDeposit;
 use warpline_primitives::Transaction;
 
-use super::{
-    deposit::{DEPOSIT_TYPE, deposit_of, envelope_of, is_deposit},
-    encoding::deposit_receipt,
-};
+use super::{DEPOSIT_TYPE, deposit_of, encoding::deposit_receipt, envelope_of, is_deposit};
 
 /// A deposit without its place in the chain, as a state file has it.
 #[derive(Debug, Serialize)]

@@ -1,4 +1,4 @@
-//! A deposit in the envelope of EIP-1559.
+//! A deposit in the envelope of EIP-1559, for a node that knows only Ethereum's transactions (ADR 0061).
 //!
 //! | Field of the envelope | Content |
 //! |---|---|
@@ -12,18 +12,26 @@
 
 use alloy_consensus::{Signed, TxEip1559, transaction::Recovered};
 use alloy_eips::eip2930::{AccessList, AccessListItem};
+use alloy_eips::{Encodable2718, Typed2718};
 use alloy_primitives::{B256, Signature, U256};
-use warpline_op::TxDeposit;
+use alloy_rlp::{BufMut, Encodable};
+use op_alloy_consensus::TxDeposit;
+use warpline_chain::{ChainSpec, OpFork};
 use warpline_primitives::Transaction;
 
 /// The type of a deposit (EIP-2718).
-pub(crate) const DEPOSIT_TYPE: u8 = 0x7e;
+pub const DEPOSIT_TYPE: u8 = 0x7e;
 /// Why a development node that is no rollup refuses a deposit. Tools look for the first sentence, which is anvil's.
-pub(crate) const NO_DEPOSITS: &str =
+pub const NO_DEPOSITS: &str =
     "op-stack deposit tx received but is not supported. Start the node with --optimism";
 
+/// The fork of a rollup; `None` for other chains. The fork of a development chain never changes.
+pub fn fork_of(rules: &ChainSpec) -> Option<OpFork> {
+    rules.dev_rules()?.op_fork
+}
+
 /// Puts `deposit` into an envelope. `nonce` is that of its sender before it.
-pub(crate) fn envelope_of(deposit: TxDeposit, nonce: u64) -> Recovered<Transaction> {
+pub fn envelope_of(deposit: TxDeposit, nonce: u64) -> Recovered<Transaction> {
     let hash = deposit.tx_hash();
     let TxDeposit { source_hash, from, to, mint, value, gas_limit, is_system_transaction, input } =
         deposit;
@@ -37,12 +45,14 @@ pub(crate) fn envelope_of(deposit: TxDeposit, nonce: u64) -> Recovered<Transacti
 }
 
 /// Whether `transaction` is the envelope of a deposit.
-pub(crate) fn is_deposit(transaction: &Transaction) -> bool {
+#[inline]
+pub fn is_deposit(transaction: &Transaction) -> bool {
     fields_of(transaction).is_some()
 }
 
 /// The deposit in an envelope; `None` for a signed transaction.
-pub(crate) fn deposit_of(transaction: &Transaction) -> Option<TxDeposit> {
+#[inline]
+pub fn deposit_of(transaction: &Transaction) -> Option<TxDeposit> {
     let fields = fields_of(transaction)?;
     let AccessListItem { address, storage_keys } = fields.access_list.first()?;
     let [source_hash, mint, is_system] = *storage_keys.as_slice() else { return None };
@@ -58,9 +68,43 @@ pub(crate) fn deposit_of(transaction: &Transaction) -> Option<TxDeposit> {
     })
 }
 
+#[inline]
 fn fields_of(transaction: &Transaction) -> Option<&TxEip1559> {
     let signed = transaction.as_eip1559()?;
     let (fields, signature) = (signed.tx(), signed.signature());
     // An impersonated or simulated transaction has two zeros.
     (fields.chain_id == 0 && signature.s().is_zero() && !signature.r().is_zero()).then_some(fields)
+}
+
+/// Encodes a transaction as other nodes do: a deposit without its envelope.
+#[derive(Clone, Copy, Debug)]
+pub struct Encoded<'t>(pub &'t Transaction);
+
+impl Typed2718 for Encoded<'_> {
+    fn ty(&self) -> u8 {
+        if is_deposit(self.0) { DEPOSIT_TYPE } else { self.0.ty() }
+    }
+}
+
+impl Encodable2718 for Encoded<'_> {
+    fn encode_2718_len(&self) -> usize {
+        deposit_of(self.0).map_or_else(|| self.0.encode_2718_len(), |it| it.encode_2718_len())
+    }
+
+    fn encode_2718(&self, out: &mut dyn BufMut) {
+        match deposit_of(self.0) {
+            Some(deposit) => deposit.encode_2718(out),
+            None => self.0.encode_2718(out),
+        }
+    }
+}
+
+impl Encodable for Encoded<'_> {
+    fn encode(&self, out: &mut dyn BufMut) {
+        self.network_encode(out);
+    }
+
+    fn length(&self) -> usize {
+        self.network_len()
+    }
 }
