@@ -16,7 +16,6 @@ mod health;
 mod import;
 pub mod metrics;
 pub mod peg;
-pub mod pool;
 mod rollup;
 pub mod rpc;
 mod sequencer;
@@ -42,3 +41,4 @@ pub use sequencer::{
     Accepted, AddError, Builder, ChooseError, Chosen, Clock, ForkChoice, Mining, NextBlock,
     Outcome, Sequencer, SequencerConfig, SequencerThread, Stopped, Verdict,
 };
+pub use warpline_pool as pool;

@@ -15,11 +15,11 @@ use alloy_eips::{
 use alloy_primitives::{Address, B256, Bytes, U256};
 use rayon::prelude::*;
 use warpline_op::TxDeposit;
+use warpline_op::envelope::{DEPOSIT_TYPE, Encoded, deposit_of, envelope_of, is_deposit};
 use warpline_primitives::Transaction;
 use warpline_replay::{SENDERS_PER_PART, SignatureRange, senders_of};
 
-use super::{HeadFees, MAX_TRANSACTION_LEN, PoolError, Rules};
-use crate::rollup::{self, DEPOSIT_TYPE, Encoded};
+use crate::{MAX_TRANSACTION_LEN, PoolError, Rules};
 
 /// A transaction that the pool can take.
 ///
@@ -38,6 +38,17 @@ pub struct PooledTransaction {
     encoded_len: usize,
     max_cost: U256,
     bid: Bid,
+}
+
+/// The lowest prices and the gas limit of the next block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeadFees {
+    /// The base fee in wei per gas; 0 before London.
+    pub base_fee: u64,
+    /// The price for blob gas in wei; 0 before Cancun.
+    pub blob_base_fee: u128,
+    /// The gas limit of the block.
+    pub gas_limit: u64,
 }
 
 /// The highest prices that a transaction pays, and the gas that it wants.
@@ -61,6 +72,7 @@ impl Bid {
 
     /// The tip in the next block, in wei per gas; `None` if the transaction cannot be in that
     /// block.
+    #[inline]
     pub fn tip_in(&self, head: &HeadFees) -> Option<u128> {
         let room = self.fee_cap.checked_sub(head.base_fee.into())?;
         let fits = self.gas_limit <= head.gas_limit
@@ -101,7 +113,7 @@ impl PooledTransaction {
         signer: Result<Address, RecoveryError>,
         rules: &Rules,
     ) -> Result<Self, PoolError> {
-        let sender = match rollup::deposit_of(&transaction) {
+        let sender = match deposit_of(&transaction) {
             Some(deposit) => deposit.from,
             None => signer.map_err(PoolError::Sender)?,
         };
@@ -126,7 +138,7 @@ impl PooledTransaction {
     }
 
     /// A transaction whose signature is not checked. It may lack its blobs.
-    pub(crate) fn impersonated(
+    pub fn impersonated(
         envelope: TxEnvelope,
         sender: Address,
         rules: &Rules,
@@ -145,7 +157,7 @@ impl PooledTransaction {
             return Err(PoolError::Size { max, found: encoded_len });
         }
         rules.check(&transaction)?;
-        if let Some(deposit) = rollup::deposit_of(&transaction) {
+        if let Some(deposit) = deposit_of(&transaction) {
             return Ok(Self::deposit(deposit, encoded_len));
         }
         let fee_cap = transaction.max_fee_per_gas();
@@ -170,7 +182,7 @@ impl PooledTransaction {
 
     fn deposit(deposit: TxDeposit, encoded_len: usize) -> Self {
         let gas_limit = deposit.gas_limit;
-        let transaction = rollup::envelope_of(deposit, 0);
+        let transaction = envelope_of(deposit, 0);
         let hash = *transaction.tx_hash();
         Self {
             transaction,
@@ -197,6 +209,7 @@ impl PooledTransaction {
     }
 
     /// The sender's nonce.
+    #[inline]
     pub fn nonce(&self) -> u64 {
         self.transaction.nonce()
     }
@@ -292,11 +305,11 @@ fn unpack(raw: &[u8], rules: &Rules) -> Result<Unpacked, PoolError> {
     }
     if raw.first() == Some(&DEPOSIT_TYPE) && rules.is_for_development() {
         let deposit = TxDeposit::decode_2718_exact(raw).map_err(PoolError::Malformed)?;
-        return Ok((rollup::envelope_of(deposit, 0).into_inner(), None));
+        return Ok((envelope_of(deposit, 0).into_inner(), None));
     }
     let unpacked = split(TxEnvelope::decode_2718_exact(raw).map_err(PoolError::Malformed)?)?;
     // Only the node may make the envelope of a deposit, whose signature is invalid.
-    if rollup::is_deposit(&unpacked.0) {
+    if is_deposit(&unpacked.0) {
         return Err(PoolError::Sender(RecoveryError::new()));
     }
     Ok(unpacked)

@@ -13,19 +13,19 @@ use super::{HeadFees, Pool, PoolError, PooledTransaction, Sender, SenderAccount,
 
 /// How the pool of a development node behaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DevPolicy {
+pub struct DevPolicy {
     /// Whether the highest fee cap comes first, a higher fee cap suffices for a replacement, and a block drops
     /// the transactions below its base fee.
-    pub(crate) follows_anvil: bool,
+    pub follows_anvil: bool,
     /// Whether the pool refuses a transaction that the sender cannot pay for, or whose gas exceeds a block.
-    pub(crate) checks_costs: bool,
+    pub checks_costs: bool,
     /// Whether the pool refuses a transaction that offers less than the base fee.
-    pub(crate) checks_fees: bool,
+    pub checks_fees: bool,
 }
 
 impl Pool {
     /// Makes this the pool of a development node. Only the checks may change while it has transactions.
-    pub(crate) const fn set_policy(&mut self, policy: DevPolicy) {
+    pub const fn set_policy(&mut self, policy: DevPolicy) {
         self.policy = Some(policy);
     }
 
@@ -34,6 +34,7 @@ impl Pool {
     }
 
     /// What the next block demands of a candidate.
+    #[inline]
     pub(super) fn demands(&self) -> HeadFees {
         match self.follows_anvil() {
             true => HeadFees { base_fee: 0, blob_base_fee: 0, ..self.head },
@@ -68,7 +69,7 @@ impl Pool {
     }
 
     /// Adds a transaction of a snapshot, even if the fees have risen since it arrived.
-    pub(crate) fn put_back(
+    pub fn put_back(
         &mut self,
         transaction: Arc<PooledTransaction>,
         account: Option<SenderAccount>,
@@ -81,7 +82,7 @@ impl Pool {
     }
 
     /// All transactions, the oldest first.
-    pub(crate) fn in_order_of_arrival(&self) -> Vec<Arc<PooledTransaction>> {
+    pub fn in_order_of_arrival(&self) -> Vec<Arc<PooledTransaction>> {
         let entries = self.senders.values().flat_map(|sender| sender.run().chain(sender.queued()));
         let mut entries: Vec<_> = entries.collect();
         entries.sort_unstable_by_key(|entry| entry.arrival);
@@ -89,7 +90,7 @@ impl Pool {
     }
 
     /// The later pending transactions of the same sender, if they leave the pool with this one, as in anvil.
-    pub(crate) fn leaving_with(&self, hash: &B256) -> Vec<B256> {
+    pub fn leaving_with(&self, hash: &B256) -> Vec<B256> {
         let Some(first) = self.hashes.get(hash).filter(|_| self.follows_anvil()) else {
             return Vec::new();
         };
@@ -98,12 +99,12 @@ impl Pool {
     }
 
     /// Whether [`blocked`](Self::blocked) may return any.
-    pub(crate) fn may_be_blocked(&self) -> bool {
+    pub fn may_be_blocked(&self) -> bool {
         self.pending < self.hashes.len() || self.ready < self.senders.len()
     }
 
     /// For each sender, the first transaction that the next block cannot contain, with the reason.
-    pub(crate) fn blocked(&self) -> Vec<(Arc<PooledTransaction>, WaitsFor)> {
+    pub fn blocked(&self) -> Vec<(Arc<PooledTransaction>, WaitsFor)> {
         let first = |sender: &Sender| {
             let mut all = sender.run().chain(sender.queued()).map(|entry| &entry.transaction);
             all.find_map(|it| Some((Arc::clone(it), self.obstacle(sender, it.nonce())?)))

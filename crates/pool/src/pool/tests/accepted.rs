@@ -3,7 +3,7 @@
 use warpline_testkit::Key;
 
 use super::*;
-use crate::pool::SenderCode;
+use crate::SenderCode;
 
 /// The error message that a payment causes, up to a colon.
 fn refusal(fixture: &mut Fixture, payment: Payment) -> String {

@@ -14,7 +14,7 @@ use warpline_primitives::Transaction;
 use warpline_testkit::Key;
 
 use super::*;
-use crate::pool::{Decoder, MAX_TRANSACTION_LEN, transaction::Bid};
+use crate::{Decoder, MAX_TRANSACTION_LEN, transaction::Bid};
 
 /// Signs a transaction with key 1, and encodes it.
 fn raw<T: SignableTransaction<Signature>>(transaction: T) -> Bytes

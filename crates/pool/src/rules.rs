@@ -10,10 +10,10 @@ use alloy_eips::{
 use warpline_calls::{CallRule, TransactionRules};
 use warpline_chain::{ChainSpec, EthereumHardforks, MAX_BLOCK_RLP_LEN};
 use warpline_engine::Ethereum;
+use warpline_op::envelope;
 use warpline_primitives::Transaction;
 
-use super::PoolError;
-use crate::rollup;
+use crate::PoolError;
 
 /// The highest length of a transaction without its blobs, in bytes. Geth and Reth have the same.
 pub const MAX_TRANSACTION_LEN: usize = 128 << 10;
@@ -55,10 +55,10 @@ impl Rules {
     /// # Errors
     /// The first broken rule.
     pub fn check(&self, transaction: &Recovered<Transaction>) -> Result<(), PoolError> {
-        if rollup::is_deposit(transaction) {
+        if envelope::is_deposit(transaction) {
             return Ok(self.check_deposit(transaction.gas_limit())?);
         }
-        if transaction.is_eip4844() && rollup::fork_of(&self.spec).is_some() {
+        if transaction.is_eip4844() && envelope::fork_of(&self.spec).is_some() {
             let reason = "transaction type not supported: an OP Stack rollup takes no blobs";
             return Err(CallRule::Other(reason.into()).into());
         }
@@ -68,8 +68,8 @@ impl Rules {
 
     /// A block includes a deposit that breaks any other rule, and the deposit fails there.
     fn check_deposit(&self, have: u64) -> Result<(), CallRule> {
-        if rollup::fork_of(&self.spec).is_none() {
-            return Err(CallRule::Other(rollup::NO_DEPOSITS.into()));
+        if envelope::fork_of(&self.spec).is_none() {
+            return Err(CallRule::Other(envelope::NO_DEPOSITS.into()));
         }
         if have < MIN_DEPOSIT_GAS {
             return Err(CallRule::IntrinsicGas { have, want: MIN_DEPOSIT_GAS });

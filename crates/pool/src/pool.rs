@@ -1,27 +1,10 @@
-//! The transactions that wait for a block.
-//!
-//! [`PooledTransaction::decode`] makes all checks that need no state. These checks take most of the
-//! time, and need no lock. [`Pool`] is a plain data structure. Its methods take about a microsecond
-//! for each transaction that they add, remove or return.
-//!
-//! A transaction is *pending* if the next blocks can contain it: no earlier nonce is missing, and
-//! the sender can pay for it and all before it. Otherwise it is *queued*. [`Pool::update`] takes a
-//! new head, and moves transactions between both states. A pending transaction whose prices are
-//! below those of the next block stays pending, but is not a candidate.
-//!
-//! A pool never evicts a transaction on which another one depends. It evicts the last transaction
-//! of a sender, first queued ones and then those that pay least.
+//! The pool itself: adds transactions, follows the head, and chooses the candidates for a block.
 
 mod delegations;
-mod error;
 mod eviction;
-mod limits;
 mod policy;
-mod rules;
-mod sender;
 #[cfg(test)]
 mod tests;
-mod transaction;
 
 use std::{
     cmp::Reverse,
@@ -37,25 +20,12 @@ use alloy_primitives::{
 };
 use warpline_calls::CallRule;
 
-pub use error::{PoolError, Price};
+use crate::sender::{Entry, Sender};
+use crate::{
+    Bid, HeadFees, Order, PoolError, PoolLimits, PooledTransaction, SenderAccount, SenderCode,
+};
 use eviction::Victim;
-pub use limits::{Order, PoolLimits};
-pub(crate) use policy::DevPolicy;
-pub use rules::{MAX_TRANSACTION_LEN, Rules};
-use sender::{Entry, Sender};
-pub use sender::{SenderAccount, SenderCode};
-pub use transaction::{Bid, Decoder, PooledTransaction};
-
-/// The lowest prices and the gas limit of the next block.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HeadFees {
-    /// The base fee in wei per gas; 0 before London.
-    pub base_fee: u64,
-    /// The price for blob gas in wei; 0 before Cancun.
-    pub blob_base_fee: u128,
-    /// The gas limit of the block.
-    pub gas_limit: u64,
-}
+pub use policy::DevPolicy;
 
 /// The result of adding a transaction to the pool.
 #[derive(Clone, Debug)]
@@ -300,6 +270,7 @@ impl Pool {
     }
 
     /// Whether the pool has transactions of `sender`.
+    #[inline]
     pub fn is_known(&self, sender: &Address) -> bool {
         self.senders.contains_key(sender)
     }
@@ -368,7 +339,7 @@ impl Pool {
     }
 
     /// The transactions that have waited too long for a nonce or for funds.
-    pub(crate) fn expired(&self, now: Instant) -> Vec<B256> {
+    pub fn expired(&self, now: Instant) -> Vec<B256> {
         if self.pending == self.hashes.len() {
             return Vec::new();
         }

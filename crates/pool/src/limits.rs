@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::{Bid, PoolError, Price};
+use crate::{Bid, PoolError, Price};
 
 /// Which transactions a new block takes first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

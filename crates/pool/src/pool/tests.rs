@@ -13,7 +13,7 @@ use alloy_primitives::{Address, Signature, TxKind, U256};
 use warpline_chain::{ChainSpec, EthereumHardfork};
 use warpline_engine::Ethereum;
 
-use super::{
+use crate::{
     HeadFees, Inserted, Pool, PoolError, PoolLimits, PooledTransaction, Rules, SenderAccount,
 };
 

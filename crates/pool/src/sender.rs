@@ -15,7 +15,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use alloy_primitives::U256;
 
-use super::{Bid, PooledTransaction};
+use crate::{Bid, PooledTransaction};
 
 /// What the pool knows of a sender's account after the head.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

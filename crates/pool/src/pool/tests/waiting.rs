@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::*;
-use crate::pool::WaitsFor;
+use crate::WaitsFor;
 
 #[test]
 fn the_best_sender_is_first_and_nonces_stay_in_order() {
@@ -16,7 +16,7 @@ fn the_best_sender_is_first_and_nonces_stay_in_order() {
 
 #[test]
 fn the_oldest_is_first_if_fees_do_not_count() {
-    let limits = PoolLimits { order: crate::pool::Order::Fifo, ..PoolLimits::dev() };
+    let limits = PoolLimits { order: crate::Order::Fifo, ..PoolLimits::dev() };
     let mut fixture = Fixture::new(limits);
     fixture.add_all([(1, 1, 9), (2, 0, 1), (3, 0, 7), (1, 0, 9)]);
     assert_eq!(fixture.candidates(), [(2, 0), (3, 0), (1, 0), (1, 1)]);
