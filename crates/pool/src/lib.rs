@@ -21,7 +21,7 @@ mod transaction;
 
 pub use error::{PoolError, Price};
 pub use limits::{Order, PoolLimits};
-pub use pool::{Contents, DevPolicy, Inserted, Pool, WaitsFor};
+pub use pool::{Contents, Inserted, Policy, Pool, WaitsFor};
 pub use rules::{MAX_TRANSACTION_LEN, Rules};
 pub use sender::{SenderAccount, SenderCode};
 pub use transaction::{Bid, Decoder, HeadFees, PooledTransaction};

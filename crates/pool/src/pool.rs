@@ -25,7 +25,7 @@ use crate::{
     Bid, HeadFees, Order, PoolError, PoolLimits, PooledTransaction, SenderAccount, SenderCode,
 };
 use eviction::Victim;
-pub use policy::DevPolicy;
+pub use policy::Policy;
 
 /// The result of adding a transaction to the pool.
 #[derive(Clone, Debug)]
@@ -92,8 +92,7 @@ pub struct Pool {
     victims: BinaryHeap<Victim>,
     /// Why the pool takes no transactions.
     closed: Option<Arc<str>>,
-    /// `None` unless the node is a development node.
-    policy: Option<DevPolicy>,
+    policy: Option<Policy>,
 }
 
 impl Pool {
@@ -278,7 +277,7 @@ impl Pool {
     /// The best transactions for the next block, until their gas limits add up to `gas`. Those of
     /// each sender are in order of their nonces.
     ///
-    /// Development tools often send the gas limit of a whole block. So on a development node, each transaction
+    /// Development tools often send the gas limit of a whole block. So with a [`Policy`], each transaction
     /// counts as a plain payment.
     pub fn candidates(&self, gas: u64) -> Vec<Arc<PooledTransaction>> {
         // One entry a sender: the rank of its next transaction.

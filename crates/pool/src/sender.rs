@@ -36,7 +36,7 @@ pub enum SenderCode {
     None,
     /// A delegation to a contract (EIP-7702).
     Delegation,
-    /// A contract. Only a development node accepts transactions from it.
+    /// A contract. Only a pool that is not strict accepts transactions from it.
     Contract,
 }
 
@@ -66,7 +66,7 @@ pub(super) struct Sender {
     /// The highest cost of the run in wei. At most [`funds`](Self::funds).
     run_cost: U256,
     next: Option<Next>,
-    /// Whether the balance limits the run. It does not on a development node.
+    /// Whether the balance limits the run. It does not in a pool with a policy.
     reserves_funds: bool,
 }
 

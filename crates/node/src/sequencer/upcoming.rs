@@ -11,7 +11,7 @@ use super::{Builder, Sequencer, Shared, clock::Pace};
 use crate::{
     Finality,
     dev::accounts::Choices,
-    pool::{DevPolicy, HeadFees},
+    pool::{HeadFees, Policy},
 };
 
 /// The values of the next block of a development node, if the node makes it now.
@@ -86,7 +86,7 @@ impl Builder {
         let Some(options) = self.shared.dev.as_ref().map(|dev| dev.options()) else { return };
         let (follows_anvil, checks_costs) = (options.follows_anvil, options.checks_balances);
         let checks_fees = checks_costs && (follows_anvil || self.mines_at_once());
-        self.shared.pool.lock().set_policy(DevPolicy { follows_anvil, checks_costs, checks_fees });
+        self.shared.pool.lock().set_policy(Policy { follows_anvil, checks_costs, checks_fees });
     }
 
     /// The base fee of the next block in wei, if it does not follow from EIP-1559.

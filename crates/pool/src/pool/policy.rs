@@ -1,6 +1,6 @@
-//! The rules in which the pool of a development node differs from other pools.
+//! Optional rules for a pool whose clients wait for each transaction, such as test suites.
 //!
-//! A developer waits for each transaction. So this pool refuses what no block will take, where another pool
+//! A pool with a [`Policy`] refuses what no block will take, where another pool
 //! waits for lower fees. It does not reserve funds for earlier transactions of a sender, as anvil and Hardhat
 //! do not. The next block drops a transaction that its sender can no longer pay for.
 
@@ -11,9 +11,9 @@ use warpline_calls::CallRule;
 
 use super::{HeadFees, Pool, PoolError, PooledTransaction, Sender, SenderAccount, WaitsFor};
 
-/// How the pool of a development node behaves.
+/// Rules that make a pool refuse at once what it would otherwise keep waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DevPolicy {
+pub struct Policy {
     /// Whether the highest fee cap comes first, a higher fee cap suffices for a replacement, and a block drops
     /// the transactions below its base fee.
     pub follows_anvil: bool,
@@ -24,8 +24,8 @@ pub struct DevPolicy {
 }
 
 impl Pool {
-    /// Makes this the pool of a development node. Only the checks may change while it has transactions.
-    pub const fn set_policy(&mut self, policy: DevPolicy) {
+    /// Sets the policy. Only the checks may change while it has transactions.
+    pub const fn set_policy(&mut self, policy: Policy) {
         self.policy = Some(policy);
     }
 
@@ -75,7 +75,7 @@ impl Pool {
         account: Option<SenderAccount>,
     ) -> Result<(), PoolError> {
         let policy = self.policy;
-        self.policy = policy.map(|it| DevPolicy { checks_costs: false, checks_fees: false, ..it });
+        self.policy = policy.map(|it| Policy { checks_costs: false, checks_fees: false, ..it });
         let inserted = self.insert(transaction, account);
         self.policy = policy;
         inserted.map(drop)
