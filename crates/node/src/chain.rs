@@ -19,8 +19,9 @@ mod build;
 mod descendants;
 mod edit;
 mod execute;
+pub(crate) mod expected;
 mod finality;
-mod fork;
+pub(crate) mod fork;
 mod kept;
 mod layers;
 mod left;
@@ -72,7 +73,12 @@ use self::{
     side::{Branch, SideBlock, SideBlocks},
     writer::Writer,
 };
-pub(crate) use self::{layers::Layers, loaded::LoadedBlock, parts::BlockParts};
+pub(crate) use self::{
+    expected::{Expected, Keys},
+    layers::Layers,
+    loaded::LoadedBlock,
+    parts::BlockParts,
+};
 use crate::event::{ChainEvent, EventBlock, EventSender};
 
 /// A chain, and the engine that executes new blocks.

@@ -20,13 +20,13 @@ use warpline_storage::{StorageError, StoredHeader};
 use warpline_trie::StateTrie;
 
 use super::{
-    Chain, ChainView,
+    Chain, ChainView, Expected,
     execute::Executed,
     metrics::{self, Phase, timed},
     prefetch::{self, Prefetcher},
     recent::RecentBlock,
 };
-use crate::{dev::fork::Expected, rollup};
+use crate::rollup;
 
 /// The values of a new block that do not follow from its parent and its transactions.
 #[derive(Clone, Debug, Default)]

@@ -4,20 +4,81 @@
 //! block has deleted looks like one of the other chain. So all changes stay in memory, and all other values
 //! come from the other node.
 
-use std::sync::Arc;
+use std::{any::Any, error::Error, fmt, sync::Arc};
 
-use alloy_primitives::{B256, map::B256Map};
+use alloy_primitives::{Address, B256, Bytes, U256, map::B256Map};
 use parking_lot::RwLock;
-use warpline_primitives::StateDiff;
+use serde_json::Value;
+use warpline_primitives::{Account, StateDiff};
+use warpline_replay::FetchError;
 use warpline_trie::{StateTrie, TrieError};
 
-use super::layers::Layers;
-use crate::dev::fork::RemoteState;
+use super::{Chain, Expected, layers::Layers};
+
+/// The state of the other chain after one block. The reads are those of a `StateSource`.
+pub(crate) trait Origin: Any + fmt::Debug + Send + Sync {
+    /// The number of the block.
+    fn number(&self) -> u64;
+    /// Sends a request of a client to the other node.
+    fn forward(&self, method: &'static str, params: Value) -> Result<Value, ForkError>;
+    /// Reads the unknown accounts among `addresses` in one request, if it succeeds.
+    fn read_accounts(&self, addresses: &mut dyn Iterator<Item = Address>);
+    fn account(&self, address: Address, hint: Hint<'_>) -> Result<Option<Account>, ForkError>;
+    fn storage(&self, address: Address, slot: U256, hint: Hint<'_>) -> Result<U256, ForkError>;
+    fn code(&self, code_hash: B256) -> Result<Bytes, ForkError>;
+    fn block_hash(&self, number: u64) -> Result<B256, ForkError>;
+}
+
+/// What the reader is about to do, and the changes since the fork.
+pub(crate) type Hint<'s> = Option<(&'s Expected, &'s Layers)>;
+
+/// Why the other node's state cannot be read.
+#[derive(Debug, thiserror::Error)]
+pub enum ForkError {
+    /// The node does not answer, or refuses a request.
+    #[error("the forked node: {0}")]
+    Fetch(#[from] FetchError),
+    /// The node has no such block.
+    #[error("the forked node has no block {0}")]
+    NoBlock(String),
+    /// The fork must verify a block whose hash does not follow from Ethereum's fields of the header.
+    #[error(
+        "--fork-verify cannot verify the state root of block {0}, because the hash of this block does not \
+         follow from the fields that Ethereum's headers have: remove the option to trust the forked node"
+    )]
+    OtherHeader(String),
+    /// An answer lacks a value.
+    #[error("the forked node has not sent all values")]
+    Incomplete,
+    /// A proof does not lead to the state root of the block.
+    #[error("the forked node cannot prove its state: {0}")]
+    Unproven(#[from] TrieError),
+    /// The code does not have the proven hash.
+    #[error("the forked node sent wrong code for {0}")]
+    OtherCode(Address),
+    /// The header does not belong to the chain of the block.
+    #[error("the forked node sent a wrong header for block {0}")]
+    OtherChain(u64),
+}
+
+/// Makes a chain that continues that of another node. Its arguments are the node's URL, and the last block of the
+/// other chain, by default the newest.
+#[derive(Clone)]
+pub struct Forker(pub Arc<ForkChain>);
+
+type ForkChain =
+    dyn Fn(&str, Option<u64>) -> Result<Chain, Box<dyn Error + Send + Sync>> + Send + Sync;
+
+impl fmt::Debug for Forker {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Forker")
+    }
+}
 
 /// The chain that another one continues.
 #[derive(Debug)]
 pub(crate) struct Fork {
-    state: Arc<RemoteState>,
+    state: Arc<dyn Origin>,
     /// The trie of the changes in that block. Its header has the state root of the other chain.
     /// `None` if a loaded state has replaced these changes.
     trie: Option<StateTrie>,
@@ -28,7 +89,7 @@ pub(crate) struct Fork {
 impl Fork {
     /// A fork after the block `hash`. `changes` are those of the first block of the new chain.
     pub(super) fn new(
-        state: RemoteState,
+        state: Arc<dyn Origin>,
         hash: B256,
         changes: &StateDiff,
     ) -> Result<Self, TrieError> {
@@ -38,7 +99,7 @@ impl Fork {
         trie.apply(changes)?;
         trie.commit();
         let changes = RwLock::new(B256Map::from_iter([(hash, layers)]));
-        Ok(Self { state: Arc::new(state), trie: Some(trie), changes })
+        Ok(Self { state, trie: Some(trie), changes })
     }
 
     /// This fork for a copy of the chain, which may have another state after its first block.
@@ -53,8 +114,8 @@ impl Fork {
         (number == self.state.number()).then(|| self.trie.clone()).flatten()
     }
 
-    pub(crate) fn state(&self) -> &RemoteState {
-        &self.state
+    pub(crate) fn state(&self) -> &dyn Origin {
+        &*self.state
     }
 
     pub(super) fn remember(&self, hash: B256, changes: &Layers) {

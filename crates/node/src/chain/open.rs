@@ -13,10 +13,12 @@ use warpline_storage::{Database, DatabaseOptions, Durability, GenesisBlock, Stor
 use warpline_trie::StateTrie;
 
 use super::{
-    Chain, ChainOptions, ImportError, descendants::Descendants, fork::Fork, side::SideBlocks,
+    Chain, ChainOptions, ImportError,
+    descendants::Descendants,
+    fork::{Fork, Origin},
+    side::SideBlocks,
     writer::Writer,
 };
-use crate::dev::fork::RemoteState;
 
 /// Stored in the database instead of a genesis file. The program contains that of mainnet.
 const MAINNET: &[u8] = b"\"mainnet\"";
@@ -239,23 +241,20 @@ impl Chain {
         Ok(chain)
     }
 
-    /// Creates a chain in memory that continues another one after its block `genesis`.
-    ///
-    /// # Errors
-    /// Fails if the configuration in `genesis` is invalid.
-    pub fn forked(
+    /// Creates a chain in memory that continues `origin` after its block `genesis`, which has this `hash` there.
+    pub(crate) fn continuing(
         genesis: &GenesisBlock,
-        state: RemoteState,
+        (origin, hash): (Arc<dyn Origin>, B256),
         engine: EngineConfig,
         options: ChainOptions,
     ) -> Result<Self, OpenError> {
         let config = stored_genesis(&genesis.config)?.chain().clone();
         let engine = Engine::new(Ethereum::new(Arc::clone(config.rules_at_genesis())), engine)?;
         let database = Database::in_memory(genesis)?;
-        let (hash, mut writer) = (state.hash(), database.writer()?);
+        let mut writer = database.writer()?;
         writer.set_forked_hash(&writer.head()?, hash)?;
         writer.commit(Durability::Durable)?;
-        let fork = Fork::new(state, hash, &genesis.state).map_err(StorageError::Trie)?;
+        let fork = Fork::new(origin, hash, &genesis.state).map_err(StorageError::Trie)?;
         let fork = Arc::new(fork);
         Ok(Self::start(database, config, engine, options, Some(fork))?)
     }

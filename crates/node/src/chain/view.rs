@@ -15,9 +15,13 @@ use warpline_storage::{LogQuery, StateView, StorageError, StoredHeader, Transact
 use warpline_trie::StateTrie;
 
 use super::{
-    finality::Finality, fork::Fork, layers::Layers, parts::BlockParts, recent::RecentBlock,
+    Expected,
+    finality::Finality,
+    fork::{Fork, ForkError, Hint, Origin},
+    layers::Layers,
+    parts::BlockParts,
+    recent::RecentBlock,
 };
-use crate::dev::fork::{Expected, ForkError, ForkReader};
 
 /// A snapshot of the chain, which any number of threads can read.
 ///
@@ -70,9 +74,9 @@ impl ChainView {
 
     /// Reads accounts of a forked chain from its node, all in one request. Failures do not matter, because the
     /// accounts are read again when they are needed.
-    pub(crate) fn read_accounts(&self, addresses: impl Iterator<Item = Address>) {
+    pub(crate) fn read_accounts(&self, mut addresses: impl Iterator<Item = Address>) {
         if let Some(fork) = &self.fork {
-            fork.state().read_accounts(addresses);
+            fork.state().read_accounts(&mut addresses);
         }
     }
 
@@ -341,12 +345,11 @@ impl ChainState {
     fn read<T>(
         &self,
         stored: impl FnOnce(&StateView) -> Result<T, StorageError>,
-        forked: impl FnOnce(ForkReader<'_>) -> Result<T, ForkError>,
+        forked: impl FnOnce(&dyn Origin, Hint<'_>) -> Result<T, ForkError>,
     ) -> Result<T, StorageError> {
         let Some(fork) = &self.view.fork else { return stored(&self.stored) };
-        let expected = self.expected.as_deref().map(|expected| (expected, &self.layers));
-        let reader = ForkReader { state: fork.state(), expected };
-        forked(reader).map_err(|error| StorageError::Forked(Box::new(error)))
+        let hint = self.expected.as_deref().map(|expected| (expected, &self.layers));
+        forked(fork.state(), hint).map_err(|error| StorageError::Forked(Box::new(error)))
     }
 
     /// The number of the block.
@@ -384,28 +387,29 @@ impl StateSource for ChainState {
     fn account(&self, address: Address) -> Result<Option<Account>, StorageError> {
         match self.layers.account(&address) {
             Some(account) => Ok(account),
-            None => self.read(|it| it.account(address), |it| it.account(address)),
+            None => self.read(|it| it.account(address), |it, hint| it.account(address, hint)),
         }
     }
 
     fn storage(&self, address: Address, slot: U256) -> Result<U256, StorageError> {
         match self.layers.slot(address, slot) {
             Some(value) => Ok(value),
-            None => self.read(|it| it.storage(address, slot), |it| it.storage(address, slot)),
+            None => self
+                .read(|it| it.storage(address, slot), |it, hint| it.storage(address, slot, hint)),
         }
     }
 
     fn has_storage(&self, address: Address) -> Result<bool, StorageError> {
         match self.layers.has_storage(&address) {
             Some(has_storage) => Ok(has_storage),
-            None => self.read(|it| it.has_storage(address), |it| it.has_storage(address)),
+            None => self.read(|it| it.has_storage(address), |_, _| Ok(false)),
         }
     }
 
     fn code(&self, code_hash: B256) -> Result<Bytes, StorageError> {
         match self.layers.code(&code_hash) {
             Some(code) => Ok(code.clone()),
-            None => self.read(|it| it.code(code_hash), |it| it.code(code_hash)),
+            None => self.read(|it| it.code(code_hash), |it, _| it.code(code_hash)),
         }
     }
 
@@ -415,7 +419,7 @@ impl StateSource for ChainState {
         }
         match &self.view.fork {
             Some(fork) if number < fork.state().number() => {
-                self.read(|it| it.block_hash(number), |it| it.block_hash(number))
+                self.read(|it| it.block_hash(number), |it, _| it.block_hash(number))
             }
             // A block before the first one does not exist. anvil gives it this hash.
             _ if number < self.view.first_block() => Ok(keccak256(number.to_string())),

@@ -17,6 +17,7 @@ mod requests;
 mod values;
 
 use std::{
+    any::Any,
     error::Error,
     fmt,
     sync::{
@@ -30,47 +31,26 @@ use alloy_consensus::Header;
 use alloy_primitives::{Address, B256, Bytes, U64, U256, map::AddressMap};
 use parking_lot::{Mutex, RwLock};
 use serde_json::{Value, json};
-use warpline_primitives::{Account, StateSource};
-use warpline_replay::{FetchError, ask};
-use warpline_trie::TrieError;
+use warpline_engine::EngineConfig;
+use warpline_primitives::Account;
+use warpline_replay::ask;
+use warpline_storage::GenesisBlock;
 
 pub use self::cache::ForkCache;
-pub(crate) use self::expected::Expected;
 use self::{
     cache::Start,
     requests::ask_start,
-    values::{Keys, Record, Values},
+    values::{Record, Values},
 };
-use crate::{Chain, chain::Layers, follow::Connection};
-
-/// Why the other node's state cannot be read.
-#[derive(Debug, thiserror::Error)]
-pub enum ForkError {
-    /// The node does not answer, or refuses a request.
-    #[error("the forked node: {0}")]
-    Fetch(#[from] FetchError),
-    /// The node has no such block.
-    #[error("the forked node has no block {0}")]
-    NoBlock(String),
-    /// The fork must verify a block whose hash does not follow from Ethereum's fields of the header.
-    #[error(
-        "--fork-verify cannot verify the state root of block {0}, because the hash of this block does not \
-         follow from the fields that Ethereum's headers have: remove the option to trust the forked node"
-    )]
-    OtherHeader(String),
-    /// An answer lacks a value.
-    #[error("the forked node has not sent all values")]
-    Incomplete,
-    /// A proof does not lead to the state root of the block.
-    #[error("the forked node cannot prove its state: {0}")]
-    Unproven(#[from] TrieError),
-    /// The code does not have the proven hash.
-    #[error("the forked node sent wrong code for {0}")]
-    OtherCode(Address),
-    /// The header does not belong to the chain of the block.
-    #[error("the forked node sent a wrong header for block {0}")]
-    OtherChain(u64),
-}
+pub use crate::chain::fork::{ForkError, Forker};
+use crate::{
+    Chain, ChainOptions, OpenError,
+    chain::{
+        Keys,
+        fork::{Fork, Hint, Origin},
+    },
+    follow::Connection,
+};
 
 /// Where a fork starts, and how it reads.
 #[derive(Clone, Default)]
@@ -96,20 +76,6 @@ impl fmt::Debug for ForkOptions {
             .field("cache", &self.cache)
             .field("verify", &self.verify)
             .finish_non_exhaustive()
-    }
-}
-
-/// Makes a chain that continues that of another node. Its arguments are the node's URL, and the last block of the
-/// other chain, by default the newest.
-#[derive(Clone)]
-pub struct Forker(pub Arc<ForkChain>);
-
-type ForkChain =
-    dyn Fn(&str, Option<u64>) -> Result<Chain, Box<dyn Error + Send + Sync>> + Send + Sync;
-
-impl fmt::Debug for Forker {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Forker")
     }
 }
 
@@ -242,9 +208,8 @@ impl RemoteState {
             let mut keys = state.last_keys.clone();
             keys.accounts.extend(&accounts);
             state.read(&keys)?;
-            let reader = ForkReader { state: &state, expected: None };
             for address in accounts {
-                let nonce = reader.account(address)?.unwrap_or_default().nonce;
+                let nonce = state.account(address, None)?.unwrap_or_default().nonce;
                 start.nonces.insert(address, nonce);
             }
         }
@@ -297,10 +262,9 @@ impl RemoteState {
     /// Fails if the node does not answer, or refuses a request.
     pub fn accounts(&self, addresses: &[Address]) -> Result<Vec<(Account, Bytes)>, ForkError> {
         self.read(&Keys { accounts: addresses.iter().copied().collect(), ..Keys::default() })?;
-        let reader = ForkReader { state: self, expected: None };
         let read = |address: &Address| {
-            let account = reader.account(*address)?.unwrap_or_default();
-            let code = account.has_code().then(|| reader.code(account.code_hash)).transpose()?;
+            let account = self.account(*address, None)?.unwrap_or_default();
+            let code = account.has_code().then(|| self.code(account.code_hash)).transpose()?;
             Ok((account, code.unwrap_or_default()))
         };
         addresses.iter().map(read).collect()
@@ -342,6 +306,32 @@ impl RemoteState {
             }
         });
     }
+
+    /// Returns a known value. If it is unknown, first asks for everything that the call will read, and then
+    /// for the value alone.
+    fn find<T>(
+        &self,
+        known: impl Fn(&mut Values) -> Option<T>,
+        missing: Keys,
+        hint: Hint<'_>,
+    ) -> Result<T, ForkError> {
+        let known = || known(&mut self.values.lock());
+        if let Some(found) = known() {
+            return Ok(found);
+        }
+        self.read_last_keys();
+        if let Some(found) = known() {
+            return Ok(found);
+        }
+        if let Some((expected, changes)) = hint {
+            expected.prepare(self, changes);
+            if let Some(found) = known() {
+                return Ok(found);
+            }
+        }
+        self.read(&missing)?;
+        known().ok_or(ForkError::Incomplete)
+    }
 }
 
 impl fmt::Debug for RemoteState {
@@ -350,64 +340,64 @@ impl fmt::Debug for RemoteState {
     }
 }
 
-/// The state as one call reads it.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct ForkReader<'s> {
-    pub(crate) state: &'s RemoteState,
-    /// What the reader is about to do, and the changes since the fork.
-    pub(crate) expected: Option<(&'s Expected, &'s Layers)>,
-}
-
-impl ForkReader<'_> {
-    /// Returns a known value. If it is unknown, first asks for everything that the call will read, and then
-    /// for the value alone.
-    fn find<T>(
-        &self,
-        known: impl Fn(&mut Values) -> Option<T>,
-        missing: Keys,
-    ) -> Result<T, ForkError> {
-        let known = || known(&mut self.state.values.lock());
-        if let Some(found) = known() {
-            return Ok(found);
-        }
-        self.state.read_last_keys();
-        if let Some(found) = known() {
-            return Ok(found);
-        }
-        if let Some((expected, changes)) = self.expected {
-            expected.prepare(self.state, changes);
-            if let Some(found) = known() {
-                return Ok(found);
-            }
-        }
-        self.state.read(&missing)?;
-        known().ok_or(ForkError::Incomplete)
+impl Origin for RemoteState {
+    fn number(&self) -> u64 {
+        self.number()
     }
-}
 
-impl StateSource for ForkReader<'_> {
-    type Error = ForkError;
+    fn forward(&self, method: &'static str, params: Value) -> Result<Value, ForkError> {
+        self.forward(method, params)
+    }
 
-    fn account(&self, address: Address) -> Result<Option<Account>, ForkError> {
+    fn read_accounts(&self, addresses: &mut dyn Iterator<Item = Address>) {
+        let keys = Keys { accounts: addresses.collect(), ..Keys::default() };
+        if let Err(error) = self.read(&keys) {
+            tracing::debug!(%error, "accounts are read one by one");
+        }
+    }
+
+    fn account(&self, address: Address, hint: Hint<'_>) -> Result<Option<Account>, ForkError> {
         let missing = Keys { accounts: [address].into(), ..Keys::default() };
-        self.find(|values| values.account(address), missing)
+        self.find(|values| values.account(address), missing, hint)
     }
 
-    fn storage(&self, address: Address, slot: U256) -> Result<U256, ForkError> {
-        if self.expected.is_some_and(|(it, _)| it.is_overwritten(address, slot)) {
+    fn storage(&self, address: Address, slot: U256, hint: Hint<'_>) -> Result<U256, ForkError> {
+        if hint.is_some_and(|(it, _)| it.is_overwritten(address, slot)) {
             return Ok(U256::ZERO);
         }
         let missing = Keys { slots: [(address, slot)].into(), ..Keys::default() };
-        self.find(|values| values.slot(address, slot), missing)
+        self.find(|values| values.slot(address, slot), missing, hint)
     }
 
     /// The code arrives with its account.
     fn code(&self, code_hash: B256) -> Result<Bytes, ForkError> {
-        self.state.values.lock().code(&code_hash).ok_or(ForkError::Incomplete)
+        self.values.lock().code(&code_hash).ok_or(ForkError::Incomplete)
     }
 
     fn block_hash(&self, number: u64) -> Result<B256, ForkError> {
-        let known = self.state.values.lock().hash(number);
-        known.map_or_else(|| self.state.read_block_hash(number), Ok)
+        let known = self.values.lock().hash(number);
+        known.map_or_else(|| self.read_block_hash(number), Ok)
+    }
+}
+
+impl Chain {
+    /// Creates a chain in memory that continues another one after its block `genesis`.
+    ///
+    /// # Errors
+    /// Fails if the configuration in `genesis` is invalid.
+    pub fn forked(
+        genesis: &GenesisBlock,
+        state: RemoteState,
+        engine: EngineConfig,
+        options: ChainOptions,
+    ) -> Result<Self, OpenError> {
+        let hash = state.hash;
+        Self::continuing(genesis, (Arc::new(state), hash), engine, options)
+    }
+}
+
+impl Fork {
+    pub(super) fn remote(&self) -> &RemoteState {
+        (self.state() as &dyn Any).downcast_ref().expect("only `Chain::forked` makes forks")
     }
 }

@@ -21,12 +21,10 @@ use tokio::{
 use warpline_calls::InspectOptions;
 use warpline_primitives::RecoveredBlock;
 
-use super::{
-    fork::Expected,
-    terminal::{Entry, Names, Shown, Terminal, failure},
-};
+use super::terminal::{Entry, Names, Shown, Terminal, failure};
 use crate::{
     DevAccounts, Sequencer,
+    chain::Expected,
     event::{ChainEvent, EventBlock},
     rpc::RpcContext,
 };

@@ -27,7 +27,7 @@ use super::{
     touched::Touched,
     traces,
 };
-use crate::{ChainReader, ChainView, dev::fork::Expected, rollup::DepositJson};
+use crate::{ChainReader, ChainView, chain::Expected, rollup::DepositJson};
 
 /// Number of earlier blocks whose hashes a contract can read.
 const BLOCK_HASHES: u64 = 256;

@@ -15,8 +15,9 @@ use alloy_primitives::{B256, hex, keccak256, map::AddressMap};
 use serde::{Deserialize, Serialize};
 
 use super::{
+    Keys,
     header::RemoteHeader,
-    values::{Keys, Record, Values},
+    values::{Record, Values},
 };
 
 /// Upper bound on the size of all files. The oldest ones are deleted first.

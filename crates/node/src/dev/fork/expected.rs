@@ -1,46 +1,24 @@
 //! Asks the forked node what a call will read, before the call reads it.
 
-use std::{
-    collections::BTreeSet,
-    sync::{OnceLock, atomic::Ordering},
-};
+use std::sync::atomic::Ordering;
 
-use alloy_consensus::Header;
 use alloy_eips::eip2930::AccessList;
 use alloy_primitives::{
     Address, B256, Bytes, TxKind, U256,
     map::{AddressMap, B256Map},
 };
-use alloy_rpc_types_eth::{
-    BlockOverrides, TransactionRequest, simulate::SimBlock, state::StateOverride,
-};
+use alloy_rpc_types_eth::{TransactionRequest, state::StateOverride};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use warpline_calls::SIMULATED_BLOCK_SECONDS;
-use warpline_chain::{ChainSpec, OpSchedule};
-use warpline_primitives::RecoveredBlock;
-use warpline_replay::{FetchError, RpcRequest, system_contracts};
+use warpline_replay::{FetchError, RpcRequest};
 
-use super::{ForkError, RemoteState, requests::ask_all, values::Keys};
-use crate::chain::Layers;
+use super::{ForkError, RemoteState, requests::ask_all};
+use crate::chain::{Expected, Keys, Layers, expected::merge};
 
 /// Maximum size of the changes in a request, in bytes. Longer ones are left out.
 const MAX_CHANGES: usize = 2 << 20;
 /// After this number of refused traces in a row, the node is not asked for traces again.
 const MAX_REFUSED: u32 = 2;
-
-/// The calls that will read the state. The first missing value triggers one request for all their values.
-#[derive(Debug, Default)]
-pub(crate) struct Expected {
-    calls: Vec<TransactionRequest>,
-    /// Changes that only these calls see.
-    overrides: StateOverride,
-    /// Keys that new blocks need besides their calls.
-    keys: Keys,
-    /// The slots that a new block overwrites before its first transaction.
-    overwritten: BTreeSet<(Address, U256)>,
-    is_prepared: OnceLock<()>,
-}
 
 /// Calls in the form in which the other node gets them.
 struct Calls<'e> {
@@ -69,51 +47,6 @@ struct Listed {
 }
 
 impl Expected {
-    /// A call with changes that only it sees.
-    pub(crate) fn call(call: &TransactionRequest, overrides: Option<&StateOverride>) -> Self {
-        let (calls, overrides) = (vec![call.clone()], overrides.cloned().unwrap_or_default());
-        Self { calls, overrides, ..Self::default() }
-    }
-
-    /// A new block with the transactions of `draft`.
-    pub(crate) fn block(draft: &RecoveredBlock, rules: &ChainSpec) -> Self {
-        let transactions =
-            draft.transactions.iter().filter(|it| !crate::rollup::is_deposit(it)).cloned();
-        let calls = transactions.map(TransactionRequest::from_recovered_transaction).collect();
-        let Keys { accounts, slots } = system_keys(&draft.header, rules);
-        // No deposit from L1 starts the block of a development rollup, so the old prices apply.
-        let (slots, overwritten) =
-            slots.into_iter().partition(|(contract, _)| *contract == OpSchedule::L1_BLOCK);
-        let keys = Keys { accounts, slots };
-        Self { calls, keys, overwritten, ..Self::default() }
-    }
-
-    /// The simulated blocks after `base`.
-    #[expect(clippy::iter_over_hash_type, reason = "the order makes no difference")]
-    pub(crate) fn simulation(blocks: &[SimBlock], base: &Header, rules: &ChainSpec) -> Self {
-        let (mut expected, mut header) = (Self::default(), base.clone());
-        for SimBlock { block_overrides, state_overrides, calls } in blocks {
-            let BlockOverrides { number, time, coinbase, .. } =
-                block_overrides.clone().unwrap_or_default();
-            let next = header.number.saturating_add(1);
-            header.number = number.map_or(next, |number| next.max(number.saturating_to()));
-            header.timestamp =
-                time.unwrap_or(header.timestamp.saturating_add(SIMULATED_BLOCK_SECONDS));
-            let Keys { accounts, slots } = system_keys(&header, rules);
-            expected.keys.accounts.extend(accounts.into_iter().chain(coinbase));
-            expected.keys.slots.extend(slots);
-            expected.calls.extend_from_slice(calls);
-            merge(&mut expected.overrides, state_overrides.as_ref().unwrap_or(&Default::default()));
-        }
-        // The result of a block compares each overridden slot with its old value.
-        let Self { overrides, keys, .. } = &mut expected;
-        for (address, account) in overrides.iter() {
-            let slots = account.state_diff.iter().flat_map(|slots| slots.keys());
-            keys.slots.extend(slots.map(|slot| (*address, (*slot).into())));
-        }
-        expected
-    }
-
     /// Whether the block overwrites the slot before anything needs its value.
     pub(super) fn is_overwritten(&self, address: Address, slot: U256) -> bool {
         self.overwritten.contains(&(address, slot))
@@ -148,36 +81,6 @@ impl Expected {
                 tracing::debug!(%error, "values are read one by one");
             }
         });
-    }
-}
-
-/// The contracts that a block calls at its start and end, and the slots that it overwrites at its start.
-fn system_keys(header: &Header, rules: &ChainSpec) -> Keys {
-    let mut keys = Keys::default();
-    for (contract, slots) in system_contracts(header, rules) {
-        keys.accounts.insert(contract);
-        keys.slots.extend(slots.into_iter().map(|slot| (contract, slot)));
-    }
-    keys
-}
-
-/// Adds `overrides` to `changes`, value by value.
-#[expect(clippy::iter_over_hash_type, reason = "the order makes no difference")]
-fn merge(changes: &mut StateOverride, overrides: &StateOverride) {
-    for (address, new) in overrides {
-        let account = changes.entry(*address).or_default();
-        account.balance = new.balance.or(account.balance);
-        account.nonce = new.nonce.or(account.nonce);
-        account.code = new.code.clone().or(account.code.take());
-        if new.state.is_some() {
-            (account.state, account.state_diff) = (new.state.clone(), None);
-        } else if let Some(slots) = &new.state_diff {
-            let before = match &mut account.state {
-                Some(state) => state,
-                None => account.state_diff.get_or_insert_default(),
-            };
-            before.extend(slots);
-        }
     }
 }
 

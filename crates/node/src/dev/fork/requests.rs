@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use warpline_replay::{FetchError, RpcAnswer, RpcRequest, ask, decode};
 use warpline_trie::StateTrie;
 
-use super::{ForkError, RemoteState, cache::Start, header::RemoteHeader, values::Keys};
+use super::{ForkError, Keys, RemoteState, cache::Start, header::RemoteHeader};
 use crate::follow::Connection;
 
 /// Number of requests per thread. Most nodes accept 100 in a batch.
@@ -245,14 +245,6 @@ impl RemoteState {
             values.insert_slot(*address, *slot, trie.storage(*address, *slot)?);
         }
         Ok(())
-    }
-
-    /// Reads the unknown accounts among `addresses` in one request, if it succeeds.
-    pub(crate) fn read_accounts(&self, addresses: impl Iterator<Item = Address>) {
-        let keys = Keys { accounts: addresses.collect(), ..Keys::default() };
-        if let Err(error) = self.read(&keys) {
-            tracing::debug!(%error, "accounts are read one by one");
-        }
     }
 
     /// Asks for the hash of an earlier block.

@@ -3,12 +3,7 @@
 //! The file of a block has a line for each value that an execution has read. It omits the other values that the
 //! node has sent. So the next fork of a newer block knows which keys to read.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    fs::File,
-    io::Write as _,
-    mem,
-};
+use std::{collections::BTreeMap, fs::File, io::Write as _, mem};
 
 use alloy_consensus::constants::KECCAK_EMPTY;
 use alloy_primitives::{
@@ -18,14 +13,7 @@ use alloy_primitives::{
 use serde::{Deserialize, Serialize};
 use warpline_primitives::Account;
 
-use super::cache::Start;
-
-/// Accounts and slots to read.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Keys {
-    pub(super) accounts: BTreeSet<Address>,
-    pub(super) slots: BTreeSet<(Address, U256)>,
-}
+use super::{Keys, cache::Start};
 
 /// Values of the state after one block.
 #[derive(Debug, Default)]

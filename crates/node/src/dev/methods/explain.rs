@@ -23,7 +23,7 @@ use warpline_savings::{
 use super::{Call, Json, Registry, RpcError};
 use crate::{
     ChainState,
-    dev::fork::Expected,
+    chain::Expected,
     rpc::methods::{
         calls,
         execution::{CallContext, Parent, block_with_parent},

@@ -100,7 +100,7 @@ pub(crate) fn run(
     run: impl FnOnce(Option<&str>) -> Answer,
 ) -> Answer {
     let view = call.view();
-    let Some(state) = view.fork().map(|fork| fork.state()) else { return run(params) };
+    let Some(state) = view.fork().map(|fork| fork.remote()) else { return run(params) };
     let has_range = matches!(method, "eth_getLogs" | "trace_filter" | "eth_feeHistory");
     if !has_range && subject(method).is_none() {
         return run(params);

@@ -38,7 +38,7 @@ async fn reset(node: Arc<Node>, (target,): (Option<Json<Target>>,)) -> Result<()
         forking.or((follows_anvil || bare != Forking::default()).then_some(bare))
     });
     let view = node.context.reader.view();
-    let state = view.fork().map(|fork| fork.state());
+    let state = view.fork().map(|fork| fork.remote());
     let mut chain = match (forking, state.and_then(RemoteState::host).cloned()) {
         (Some(forking), _) => fork(&node, forking, state.map(RemoteState::url)).await?,
         (None, Some(host)) if follows_anvil => {
@@ -66,7 +66,7 @@ async fn fork(node: &Node, forking: Forking, last_url: Option<String>) -> Result
     let fork = move || {
         let chain = (forker.0)(&url, block).map_err(RpcError::NotForked)?;
         let view = chain.reader().view();
-        let metadata = view.fork().and_then(|it| it.state().forward(METADATA, json!([])).ok());
+        let metadata = view.fork().and_then(|it| it.remote().forward(METADATA, json!([])).ok());
         refuse_own(metadata, &instance)?;
         Ok(chain)
     };
@@ -88,7 +88,7 @@ fn refuse_own(metadata: Option<Value>, instance: &Value) -> Result<(), RpcError>
 /// Reads the other chain from another node. The blocks and the state stay.
 async fn set_url(node: Arc<Node>, (url,): (String,)) -> Result<(), Fault> {
     let fork = node.context.reader.view().fork().cloned();
-    let host = fork.as_ref().and_then(|fork| fork.state().host().cloned());
+    let host = fork.as_ref().and_then(|fork| fork.remote().host().cloned());
     let Some((fork, host)) = fork.zip(host) else {
         // anvil has no use for the URL either, and tools rely on its success.
         tracing::warn!("anvil_setRpcUrl has no effect without a fork: start one with anvil_reset");
@@ -98,7 +98,7 @@ async fn set_url(node: Arc<Node>, (url,): (String,)) -> Result<(), Fault> {
     let connect = move || {
         let connection = host.connect(&url).map_err(RpcError::NotForked)?;
         refuse_own(warpline_replay::ask(&connection, METADATA, json!([])).ok(), &instance)?;
-        fork.state().move_to(url, connection);
+        fork.remote().move_to(url, connection);
         Ok(())
     };
     Ok(node.pool.run(Weight::Heavy, Deadline::after(node.limits.call_time()), connect).await?)

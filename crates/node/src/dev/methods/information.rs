@@ -84,7 +84,7 @@ fn node_info(call: &Call, (): ()) -> Result<NodeInfo, RpcError> {
             gas_limit: U64::from(next.gas_limit),
             gas_price: U256::from(suggested_price(call, &view)?),
         },
-        fork_config: view.fork().map(|fork| ForkConfig::of(fork.state())).unwrap_or_default(),
+        fork_config: view.fork().map(|fork| ForkConfig::of(fork.remote())).unwrap_or_default(),
     })
 }
 
@@ -130,9 +130,9 @@ async fn metadata(node: Arc<Node>, (): ()) -> Result<Metadata, RpcError> {
     let instance_id = instance_id(&node).await?;
     let view = node.context.reader.view();
     let forked_network = view.fork().map(|fork| ForkedNetwork {
-        chain_id: fork.state().chain_id(),
-        fork_block_number: fork.state().number(),
-        fork_block_hash: fork.state().hash(),
+        chain_id: fork.remote().chain_id(),
+        fork_block_number: fork.remote().number(),
+        fork_block_hash: fork.remote().hash(),
     });
     Ok(Metadata {
         client_version: node.context.client_version.clone(),

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     Edit,
-    dev::fork::Expected,
+    chain::Expected,
     rpc::methods::{calls, execution::CallContext},
 };
 

@@ -25,7 +25,8 @@ use super::{
     request::Request,
 };
 use crate::{
-    dev::{fork::Expected, methods::printing, terminal::console::Watched},
+    chain::Expected,
+    dev::{methods::printing, terminal::console::Watched},
     pool::Pool,
 };
 

@@ -19,8 +19,8 @@ use super::{
     stored_filter::FilterBudget,
 };
 use crate::{
-    ChainReader, ChainView, DevAccounts, Sequencer, abi::Abis, config::RpcLimits,
-    dev::fork::Forker, event::EventSender, follow::BlockMaker,
+    ChainReader, ChainView, DevAccounts, Sequencer, abi::Abis, chain::fork::Forker,
+    config::RpcLimits, event::EventSender, follow::BlockMaker,
 };
 
 /// The parts of a node that its JSON-RPC servers need.

@@ -14,7 +14,7 @@ use warpline_trie::TrieError;
 use super::{args::ArgumentError, engine::EngineError, pool::Deadline};
 use crate::{
     AddError, BuildError, DumpError, ImportError,
-    dev::fork::ForkError,
+    chain::fork::ForkError,
     pool::{PoolError, WaitsFor},
     rpc::codes::{LIMIT_EXCEEDED, SERVER_ERROR, TIMED_OUT},
 };

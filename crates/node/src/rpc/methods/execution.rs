@@ -15,7 +15,7 @@ use super::{
     blocks::{self, resolve},
     context::{Call, RpcContext},
 };
-use crate::{ChainState, ChainView, dev::fork::Expected, vm};
+use crate::{ChainState, ChainView, chain::Expected, vm};
 
 /// Everything that a call after the transactions of a block needs.
 #[derive(Debug)]

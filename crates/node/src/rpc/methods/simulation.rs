@@ -26,7 +26,7 @@ use super::{
     pool::Deadline,
     transactions::RpcLogs,
 };
-use crate::dev::fork::Expected;
+use crate::chain::Expected;
 
 type RpcSimulatedBlock = rpc::simulate::SimulatedBlock<RpcBlock>;
 

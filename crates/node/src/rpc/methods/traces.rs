@@ -30,7 +30,7 @@ use super::{
     to_json,
     transactions::find_for_trace,
 };
-use crate::{dev::fork::Expected, rollup};
+use crate::{chain::Expected, rollup};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
