@@ -12,3 +12,4 @@ pub(crate) mod options;
 pub(crate) mod page;
 pub(crate) mod snapshots;
 pub(crate) mod terminal;
+pub(crate) mod tracker;

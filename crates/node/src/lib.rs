@@ -10,6 +10,7 @@ mod chain;
 pub mod config;
 mod deprecated;
 mod dev;
+mod dialect;
 pub mod event;
 pub mod follow;
 mod health;
@@ -39,6 +40,7 @@ pub use import::{ImportFileError, ImportProgress, header_of, import_file, import
 pub use rollup::deposit_from_json;
 pub use sequencer::{
     Accepted, AddError, Builder, ChooseError, Chosen, Clock, ForkChoice, Mining, NextBlock,
-    Outcome, Sequencer, SequencerConfig, SequencerThread, Stopped, Verdict,
+    Outcome, Sequencer, SequencerThread, Stopped, Verdict,
 };
+pub use service::start::SequencerConfig;
 pub use warpline_pool as pool;

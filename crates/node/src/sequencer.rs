@@ -13,12 +13,12 @@ mod agreed;
 mod builder;
 pub(crate) mod clock;
 mod consensus;
+mod settings;
 mod upcoming;
 mod waiting;
 
 use std::{
     io,
-    path::PathBuf,
     sync::{
         Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
@@ -33,25 +33,20 @@ use alloy_eips::eip7702::constants::EIP7702_DELEGATION_DESIGNATOR;
 use alloy_primitives::{Address, B256, Bytes, map::B256Map};
 use parking_lot::Mutex;
 use tokio::sync::{broadcast, mpsc, oneshot};
-use warpline_chain::{ChainConfig, CreditSource};
+use warpline_chain::ChainConfig;
 use warpline_engine::Ethereum;
 use warpline_primitives::StateSource as _;
 use warpline_storage::StorageError;
 
 use crate::{
-    Chain, ChainReader, ChainState, ChainView, DevAccounts, StateDump,
-    dev::{
-        blobs,
-        dump::{Loads, Touched},
-        snapshots::Snapshots,
-    },
+    Chain, ChainReader, ChainState, ChainView,
     peg::Refusal,
     pool::{
-        Decoder, Pool, PoolError, PoolLimits, PooledTransaction, Rules, SenderAccount, SenderCode,
-        WaitsFor,
+        Decoder, Pool, PoolError, PooledTransaction, Rules, SenderAccount, SenderCode, WaitsFor,
     },
 };
 
+pub(crate) use self::settings::{Admission, Conduct, Observer, Settings};
 pub use self::{
     agreed::Verdict,
     builder::{Builder, NextBlock},
@@ -71,53 +66,6 @@ pub enum Mining {
     Interval(Duration),
     /// Only when a client asks for it.
     Manual,
-}
-
-/// How the node makes blocks.
-#[derive(Clone, Debug)]
-pub struct SequencerConfig {
-    /// When the node makes blocks.
-    pub mining: Mining,
-    /// The account that gets the tips.
-    pub beneficiary: Address,
-    /// The extra data of new blocks, at most 32 bytes.
-    pub extra_data: Bytes,
-    /// The gas limit that new blocks approach; `None` for that of the head.
-    pub gas_limit: Option<u64>,
-    /// The limits of the transaction pool.
-    pub pool: PoolLimits,
-    /// The time of new blocks.
-    pub clock: Clock,
-    /// The accounts of a development node; `None` for other nodes.
-    pub dev: Option<Arc<DevAccounts>>,
-    /// The source of credits in new blocks.
-    pub credits: Option<Arc<dyn CreditSource>>,
-    /// Whether other machines must agree on each new block. The node then hands it to the caller of
-    /// [`Sequencer::next_block`], and does not add it to the chain.
-    pub awaits_agreement: bool,
-    /// Accounts to add to the state at the start.
-    pub load: Option<StateDump>,
-    /// Where to write the state at the end.
-    pub dump_to: Option<PathBuf>,
-}
-
-impl Default for SequencerConfig {
-    /// Makes blocks only on request, with the pool of an operator.
-    fn default() -> Self {
-        Self {
-            mining: Mining::Manual,
-            beneficiary: Address::ZERO,
-            extra_data: Bytes::new(),
-            gas_limit: None,
-            pool: PoolLimits::operator(),
-            clock: Clock::default(),
-            dev: None,
-            credits: None,
-            awaits_agreement: false,
-            load: None,
-            dump_to: None,
-        }
-    }
 }
 
 /// A change of the chain, which runs on the sequencer's thread.
@@ -140,7 +88,7 @@ pub struct Sequencer {
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) reader: ChainReader,
-    pub(crate) chain: ChainConfig,
+    chain: ChainConfig,
     decoder: Decoder,
     pub(crate) pool: Mutex<Pool>,
     /// Announces the hashes of new transactions that the next block can contain.
@@ -154,8 +102,9 @@ pub(crate) struct Shared {
     mines_at_once: AtomicBool,
     /// The block that the node needs to follow its consensus client.
     missing: Mutex<Option<B256>>,
-    pub(crate) dev: Option<Arc<DevAccounts>>,
-    pub(crate) blobs: blobs::Blobs,
+    conduct: Conduct,
+    pub(crate) admission: Option<Arc<dyn Admission>>,
+    choices: Mutex<upcoming::Choices>,
     clock: Clock,
 }
 
@@ -197,11 +146,12 @@ pub enum AddError {
 pub struct Stopped;
 
 impl Sequencer {
-    /// Starts the thread that owns `chain`. [`SequencerThread::stop`] returns the chain.
-    ///
-    /// # Errors
-    /// Fails if the thread cannot be started, or if the source of credits does not fit the chain's peg.
-    pub fn start(mut chain: Chain, config: SequencerConfig) -> io::Result<(Self, SequencerThread)> {
+    /// Starts the thread that owns `chain`. `prepare` runs before the first task.
+    pub(crate) fn spawn(
+        mut chain: Chain,
+        config: Settings,
+        prepare: impl FnOnce(&mut Builder) -> io::Result<()>,
+    ) -> io::Result<(Self, SequencerThread)> {
         match config.credits.clone().map(|source| chain.bind_peg(source)) {
             // A chain without a peg can have credits of another kind.
             None | Some(Ok(()) | Err(Refusal::NoPeg)) => {}
@@ -220,12 +170,11 @@ impl Sequencer {
             is_notified: AtomicBool::new(false),
             mines_at_once: AtomicBool::new(config.mining == Mining::Automatic),
             missing: Mutex::default(),
-            dev: config.dev,
-            blobs: blobs::Blobs::default(),
+            conduct: config.conduct,
+            admission: config.admission,
+            choices: Mutex::default(),
             clock: config.clock.clone(),
         });
-        let touched = shared.dev.as_ref().and_then(|dev| Touched::at_start(dev, &chain));
-        let initial_time = config.clock.is_shifted().then(|| config.clock.now());
         let mut builder = Builder {
             chain,
             shared: Arc::clone(&shared),
@@ -239,19 +188,13 @@ impl Sequencer {
             clock: config.clock,
             timestamp_interval: None,
             next_block: NextBlock::default(),
-            snapshots: Snapshots::default(),
             resets: 0,
-            initial_time,
             last: Instant::now(),
             preview: None,
-            touched,
-            loads: Loads::default(),
-            dump_to: config.dump_to,
+            observer: config.observer,
         };
         builder.begin();
-        if let Some(dump) = config.load {
-            builder.load(dump).map_err(io::Error::other)?;
-        }
+        prepare(&mut builder)?;
         let thread = thread::Builder::new().name("sequencer".into());
         let (running, ended) = oneshot::channel();
         let thread = thread.spawn(move || {
@@ -270,11 +213,6 @@ impl Sequencer {
     /// Whether a transaction becomes part of a block as soon as possible.
     pub fn mines_at_once(&self) -> bool {
         self.shared.mines_at_once.load(Ordering::Relaxed)
-    }
-
-    /// The accounts of a development node; `None` for other nodes.
-    pub fn dev(&self) -> Option<&DevAccounts> {
-        self.shared.dev.as_deref()
     }
 
     /// The time of new blocks. Change it only in a [task](Self::run), so that no block is made
@@ -314,7 +252,10 @@ impl Sequencer {
         wants_outcomes: bool,
     ) -> Vec<Result<Accepted, AddError>> {
         // Before the pool is locked, because the node of a forked chain may be slow.
-        let transactions = self.check_rollup_costs(transactions);
+        let transactions = match &self.shared.admission {
+            Some(admission) => admission.check(self, transactions),
+            None => transactions.into_iter().map(|it| Ok(it?)).collect(),
+        };
         let senders = transactions.iter().flatten().map(PooledTransaction::sender);
         self.shared.reader.view().read_accounts(senders);
         // One lock for all. The sequencer takes it only between blocks.
@@ -329,8 +270,8 @@ impl Sequencer {
                 false => sender_account(&state, sender)?,
             };
             let inserted = pool.insert(Arc::clone(&transaction), account)?;
-            if self.shared.dev.is_some() {
-                self.shared.blobs.keep(&transaction);
+            if let Some(admission) = &self.shared.admission {
+                admission.accepted(&transaction);
             }
             if let Some(relay) = self.shared.relay.get() {
                 // This fails only if the receiver is gone.
@@ -437,7 +378,7 @@ impl Shared {
     }
 
     /// Sends the outcomes of transactions to the clients that wait for them.
-    pub(crate) fn tell(&self, outcomes: impl Iterator<Item = (B256, Outcome)>) {
+    fn tell(&self, outcomes: impl Iterator<Item = (B256, Outcome)>) {
         let mut waiting = self.waiting.lock();
         if waiting.is_empty() {
             return;
@@ -452,7 +393,7 @@ impl Shared {
 }
 
 /// Reads the account of a sender for the pool.
-pub(crate) fn sender_account(
+fn sender_account(
     state: &ChainState,
     sender: Address,
 ) -> Result<Option<SenderAccount>, StorageError> {

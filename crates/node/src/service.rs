@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod peg;
+pub(crate) mod start;
 
 use std::{
     convert::Infallible,
@@ -210,7 +211,8 @@ pub async fn run_with_peers(
     sequencer_config.credits.clone_from(&config.credits);
     sequencer_config.pool.min_tip = config.min_tip;
     sequencer_config.awaits_agreement = config.agreement.is_some();
-    let state_file = StateFile::take(&mut sequencer_config, &chain, &engine)?;
+    let SequencerConfig { dump_to, dev, .. } = &mut sequencer_config;
+    let state_file = StateFile::take(dump_to, dev.as_deref(), &chain, &engine)?;
     let (sequencer, mut thread) =
         Sequencer::start(chain, sequencer_config).map_err(ServiceError::Thread)?;
     let context = RpcContext {

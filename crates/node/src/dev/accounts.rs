@@ -1,10 +1,13 @@
 //! The accounts of a development node: it has their keys, or lets them send without a key.
 
-use alloy_primitives::{Address, B256, U256, map::AddressSet};
+use std::any::Any;
+
+use alloy_primitives::{Address, U256, map::AddressSet};
 use parking_lot::Mutex;
 use warpline_primitives::Key;
 
-use super::{options::DevOptions, terminal::Terminal};
+use super::{blobs::Blobs, options::DevOptions, terminal::Terminal};
+use crate::Sequencer;
 
 /// anvil's gas price before London.
 const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
@@ -18,7 +21,7 @@ pub struct DevAccounts {
     /// Further accounts and slots of the first block that a dump contains.
     pub(super) first_keys: Vec<(Address, Option<U256>)>,
     impersonated: Mutex<Impersonated>,
-    pub(crate) choices: Mutex<Choices>,
+    pub(super) blobs: Blobs,
     /// The gas price before London in wei, if a client has set it.
     gas_price: Mutex<Option<u128>>,
     /// Held between the choice of a nonce and the arrival in the pool. Otherwise two transactions
@@ -26,15 +29,6 @@ pub struct DevAccounts {
     pub(crate) nonces: tokio::sync::Mutex<()>,
     /// Held during a reorganisation, so that only one at a time changes when the node makes blocks.
     pub(crate) reorganising: tokio::sync::Mutex<()>,
-}
-
-/// What the builder has announced for the next block.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Choices {
-    pub(crate) beneficiary: Address,
-    pub(crate) prev_randao: Option<B256>,
-    /// The seconds between two timestamps.
-    pub(crate) interval: Option<u64>,
 }
 
 #[derive(Debug, Default)]
@@ -52,7 +46,7 @@ impl DevAccounts {
             terminal: Terminal::default(),
             first_keys: Vec::new(),
             impersonated: Mutex::default(),
-            choices: Mutex::default(),
+            blobs: Blobs::default(),
             gas_price: Mutex::default(),
             nonces: tokio::sync::Mutex::default(),
             reorganising: tokio::sync::Mutex::default(),
@@ -118,5 +112,12 @@ impl DevAccounts {
     /// Sets whether all accounts can send without a key.
     pub fn impersonate_all(&self, is_allowed: bool) {
         self.impersonated.lock().all = is_allowed;
+    }
+}
+
+impl Sequencer {
+    /// The accounts of a development node; `None` for other nodes.
+    pub fn dev(&self) -> Option<&DevAccounts> {
+        (self.shared.admission.as_deref()? as &dyn Any).downcast_ref()
     }
 }

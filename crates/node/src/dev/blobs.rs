@@ -9,18 +9,18 @@ use alloy_consensus::Transaction as _;
 use alloy_primitives::B256;
 use parking_lot::Mutex;
 
-use crate::{Sequencer, pool::PooledTransaction};
+use crate::pool::PooledTransaction;
 
 /// Maximum size of the blobs with their proofs, in bytes. The oldest ones make room for new ones.
 const MAX_BLOB_BYTES: usize = 512 << 20;
 
 /// Transactions with blobs, the oldest first.
 #[derive(Debug, Default)]
-pub(crate) struct Blobs(Mutex<VecDeque<Arc<PooledTransaction>>>);
+pub(super) struct Blobs(Mutex<VecDeque<Arc<PooledTransaction>>>);
 
 impl Blobs {
     /// Keeps a transaction if it has blobs.
-    pub(crate) fn keep(&self, transaction: &Arc<PooledTransaction>) {
+    pub(super) fn keep(&self, transaction: &Arc<PooledTransaction>) {
         if transaction.sidecar().is_none() {
             return;
         }
@@ -35,20 +35,18 @@ impl Blobs {
             bytes -= oldest.sidecar_len();
         }
     }
-}
 
-impl Sequencer {
     /// The transaction with this hash and its blobs, if a development node still has them.
-    pub(crate) fn with_blobs(&self, hash: B256) -> Option<Arc<PooledTransaction>> {
-        self.shared.blobs.0.lock().iter().find(|it| *it.hash() == hash).cloned()
+    pub(super) fn with_blobs(&self, hash: B256) -> Option<Arc<PooledTransaction>> {
+        self.0.lock().iter().find(|it| *it.hash() == hash).cloned()
     }
 
     /// The transactions that have the blob with this versioned hash, each with the blob's index.
-    pub(crate) fn carriers_of_blob(&self, hash: B256) -> Vec<(Arc<PooledTransaction>, usize)> {
+    pub(super) fn carriers_of_blob(&self, hash: B256) -> Vec<(Arc<PooledTransaction>, usize)> {
         let carrier = |pooled: &Arc<PooledTransaction>| {
             let hashes = pooled.transaction().blob_versioned_hashes()?;
             Some((Arc::clone(pooled), hashes.iter().position(|it| *it == hash)?))
         };
-        self.shared.blobs.0.lock().iter().filter_map(carrier).collect()
+        self.0.lock().iter().filter_map(carrier).collect()
     }
 }

@@ -1,6 +1,8 @@
 //! Checks the costs of a rollup's transactions that the pool does not know: the fees for L1 and the operator, and the
 //! value of a deposit. A block would drop a signed transaction that cannot pay them, long after its sender got a hash.
 
+use std::sync::Arc;
+
 use alloy_consensus::Transaction as _;
 use alloy_primitives::U256;
 use warpline_calls::CallRule;
@@ -8,27 +10,33 @@ use warpline_chain::OpFork;
 use warpline_primitives::StateSource as _;
 
 use crate::{
-    AddError, ChainState, Sequencer,
+    AddError, ChainState, DevAccounts, Sequencer,
     pool::{PoolError, PooledTransaction},
     rollup,
+    sequencer::Admission,
 };
 
-impl Sequencer {
+impl Admission for DevAccounts {
     /// Refuses the transactions whose senders cannot pay. In a fork, this can wait for the other node.
-    pub(crate) fn check_rollup_costs(
+    fn check(
         &self,
+        sequencer: &Sequencer,
         transactions: Vec<Result<PooledTransaction, PoolError>>,
     ) -> Vec<Result<PooledTransaction, AddError>> {
-        let checks = self.dev().is_some_and(|dev| dev.options().checks_balances);
-        let rules = checks.then(|| self.shared.reader.rules_or(&self.shared.chain));
+        let checks = self.options().checks_balances;
+        let rules = checks.then(|| sequencer.shared.reader.rules_or(sequencer.chain_config()));
         let fork = rules.and_then(|rules| rollup::fork_of(rules.rules_at_genesis()));
-        let rollup = fork.map(|fork| (fork, self.shared.reader.view().state()));
+        let rollup = fork.map(|fork| (fork, sequencer.shared.reader.view().state()));
         let check = |pooled: Result<PooledTransaction, PoolError>| {
             let pooled = pooled?;
             rollup.as_ref().map_or(Ok(()), |(fork, state)| check(*fork, state, &pooled))?;
             Ok(pooled)
         };
         transactions.into_iter().map(check).collect()
+    }
+
+    fn accepted(&self, transaction: &Arc<PooledTransaction>) {
+        self.blobs.keep(transaction);
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::config::DevServer;
+use crate::{config::DevServer, dialect::Dialect, sequencer::Conduct};
 
 /// How a development node behaves. The names follow the options of anvil.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -35,6 +35,19 @@ pub struct DevOptions {
     pub earlier_states: Option<u64>,
     /// Further addresses of the server, and its headers for browsers.
     pub server: DevServer,
+}
+
+impl DevOptions {
+    const fn dialect(&self) -> Dialect {
+        if self.follows_anvil { Dialect::Anvil } else { Dialect::Hardhat }
+    }
+
+    /// The part that concerns the sequencer.
+    pub(crate) const fn conduct(&self) -> Conduct {
+        let Self { mixes_mining, max_transactions, slots_in_an_epoch, .. } = *self;
+        let (dialect, ignores_balances) = (self.dialect(), !self.checks_balances);
+        Conduct { dialect, mixes_mining, max_transactions, slots_in_an_epoch, ignores_balances }
+    }
 }
 
 impl Default for DevOptions {

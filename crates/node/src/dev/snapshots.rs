@@ -7,10 +7,7 @@ use warpline_storage::StorageError;
 
 use super::dump::{Loads, Mark};
 use crate::{
-    Builder, Chain, NextBlock, Outcome,
-    chain::Snapshot,
-    pool::PooledTransaction,
-    sequencer::{clock::Shown, sender_account},
+    Builder, Chain, NextBlock, chain::Snapshot, pool::PooledTransaction, sequencer::clock::Shown,
 };
 
 /// Maximum number of snapshots. A further one replaces the oldest.
@@ -57,9 +54,10 @@ impl Builder {
             gas_limit: self.gas_limit,
             pool: self.shared.pool.lock().in_order_of_arrival(),
         };
-        let Snapshots { taken, points, .. } = &mut self.snapshots;
         // anvil counts from 0, and Hardhat from 1.
-        let number = *taken + u64::from(!self.shared.follows_anvil());
+        let first = u64::from(!self.shared.follows_anvil());
+        let Snapshots { taken, points, .. } = &mut self.tracker_mut().snapshots;
+        let number = *taken + first;
         *taken += 1;
         points.insert(number, point);
         if points.len() > MAX_SNAPSHOTS {
@@ -74,8 +72,10 @@ impl Builder {
     /// # Errors
     /// Fails if the database fails. The chain is then as before.
     pub fn return_to_snapshot(&mut self, number: u64) -> Result<bool, StorageError> {
-        let Some(point) = self.snapshots.points.remove(&number) else { return Ok(false) };
-        self.snapshots.points.split_off(&number);
+        let Some(point) = self.tracker_mut().snapshots.points.remove(&number) else {
+            return Ok(false);
+        };
+        self.tracker_mut().snapshots.points.split_off(&number);
         if !self.restore(&point.chain, &point.mark)? {
             return Ok(false);
         }
@@ -107,7 +107,7 @@ impl Builder {
         };
         self.preview = None;
         self.next_block = Default::default();
-        let edited = self.snapshots.edited.get(&target.header.number);
+        let edited = self.tracker().snapshots.edited.get(&target.header.number);
         let edited = edited.filter(|edited| edited.hash == target.hash).cloned();
         self.chain.restore(&edited.unwrap_or_else(|| Snapshot::without_edits(&target)))?;
         self.clock.restart_at(target.header.timestamp, false);
@@ -127,10 +127,10 @@ impl Builder {
             self.chain.restore(&Snapshot::without_edits(&first))?;
         }
         self.resets += 1;
-        self.snapshots.points.clear();
-        self.snapshots.edited.clear();
+        self.tracker_mut().snapshots.points.clear();
+        self.tracker_mut().snapshots.edited.clear();
         let first = self.shared.follows_anvil().then(|| self.head().header.timestamp);
-        self.clock.reset(first.or(self.initial_time));
+        self.clock.reset(first.or(self.tracker().initial_time));
         self.next_block = NextBlock::default();
         self.replace_pool(Vec::new())
     }
@@ -145,9 +145,9 @@ impl Builder {
             chain.announce_to(events);
         }
         self.shared.reader.move_to(chain.reader());
-        self.initial_time = Some(chain.head().header.timestamp);
+        self.tracker_mut().initial_time = Some(chain.head().header.timestamp);
         self.chain = chain;
-        self.loads = Loads::default();
+        self.tracker_mut().loads = Loads::default();
         self.reset()
     }
 
@@ -158,30 +158,7 @@ impl Builder {
 
     /// The snapshots by number, each with the number and the hash of its head.
     pub fn snapshots(&self) -> impl Iterator<Item = (u64, (u64, B256))> {
-        let points = self.snapshots.points.iter();
+        let points = self.tracker().snapshots.points.iter();
         points.map(|(number, point)| (*number, (point.chain.number, point.chain.hash)))
-    }
-
-    fn replace_pool(
-        &mut self,
-        transactions: Vec<Arc<PooledTransaction>>,
-    ) -> Result<(), StorageError> {
-        self.announce();
-        let state = self.chain.reader().view().state();
-        let mut pool = self.shared.pool.lock();
-        let before = pool.transactions();
-        pool.clear();
-        pool.update(&self.head_fees(), []);
-        for transaction in transactions {
-            let account = sender_account(&state, transaction.sender())?;
-            // The pool had room for these transactions before.
-            let _ = pool.put_back(transaction, account);
-        }
-        let is_removed = |it: &&Arc<PooledTransaction>| pool.get(it.hash()).is_none();
-        let removed: Vec<_> = before.iter().filter(is_removed).map(|it| *it.hash()).collect();
-        drop(pool);
-        let reason = || Outcome::Dropped("the chain has returned to an earlier state".to_owned());
-        self.shared.tell(removed.into_iter().map(|hash| (hash, reason())));
-        Ok(())
     }
 }

@@ -29,7 +29,7 @@ impl Sequencer {
     /// Waits for the next block that the node would make, and returns it. The chain does not change:
     /// give the block to [`Builder::apply`] once the machines have agreed.
     ///
-    /// Needs a sequencer that [waits for agreement](super::SequencerConfig::awaits_agreement). If the
+    /// Needs a sequencer that [waits for agreement](crate::SequencerConfig::awaits_agreement). If the
     /// future is dropped, the node makes no block.
     ///
     /// # Errors

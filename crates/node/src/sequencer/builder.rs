@@ -1,7 +1,6 @@
 //! Makes blocks on the thread that owns the chain.
 
 use std::{
-    path::PathBuf,
     sync::{
         Arc,
         atomic::Ordering,
@@ -18,13 +17,9 @@ use warpline_engine::{Budget, Skipped};
 use warpline_primitives::RecoveredBlock;
 use warpline_storage::{StorageError, StoredHeader};
 
-use super::{Clock, Message, Mining, Outcome, Shared, sender_account, waiting::Watch};
+use super::{Clock, Message, Mining, Observer, Outcome, Shared, sender_account, waiting::Watch};
 use crate::{
     BlockAttributes, BuildError, Chain, ChainState, ChainView, Concern, Edit, NewBlock, Publish,
-    dev::{
-        dump::{Loads, Touched},
-        snapshots::Snapshots,
-    },
     pool::{HeadFees, PooledTransaction},
     rollup,
 };
@@ -60,7 +55,7 @@ pub struct Builder {
     pub(crate) gas_limit: Option<u64>,
     /// The source of credits in new blocks.
     pub(super) credits: Option<Arc<dyn CreditSource>>,
-    /// See [`SequencerConfig`](super::SequencerConfig::awaits_agreement).
+    /// See [`SequencerConfig`](crate::SequencerConfig::awaits_agreement).
     pub(super) awaits_agreement: bool,
     /// Gets the next block, if the machines are ready for it.
     pub(super) proposal: Option<oneshot::Sender<Arc<RecoveredBlock>>>,
@@ -70,18 +65,13 @@ pub struct Builder {
     pub timestamp_interval: Option<u64>,
     /// Values that clients of a development node have chosen.
     pub next_block: NextBlock,
-    pub(crate) snapshots: Snapshots,
+    /// How often a task has returned the chain to its first block.
     pub(crate) resets: u64,
-    /// The time at the start, if it was not that of the machine.
-    pub(crate) initial_time: Option<u64>,
     /// When the thread last tried to make a block without a request.
     pub(crate) last: Instant,
     /// The last [pending](super::Sequencer::pending) chain with its time, until the chain changes.
     pub(crate) preview: Option<(Instant, Arc<ChainView>)>,
-    /// Accounts and slots that the chain has changed. `None` if an earlier process made some of its blocks.
-    pub(crate) touched: Option<Touched>,
-    pub(crate) loads: Loads,
-    pub(crate) dump_to: Option<PathBuf>,
+    pub(crate) observer: Box<dyn Observer>,
 }
 
 /// Values for the next block only.
@@ -148,7 +138,7 @@ impl Builder {
 
     /// Prepares the pool, before it gets a transaction.
     pub(super) fn begin(&mut self) {
-        let mixes = self.shared.dev.as_ref().is_some_and(|dev| dev.options().mixes_mining);
+        let mixes = self.shared.conduct.mixes_mining;
         let is_mixed = mixes && matches!(self.mining, Mining::Interval(_));
         self.set_mixed_mining(self.mining, is_mixed || self.mining == Mining::Automatic);
         self.update_fees();
@@ -174,7 +164,7 @@ impl Builder {
                 }
                 Ok(Message::Task(task)) => task(&mut self),
                 Ok(Message::Stop) | Err(RecvTimeoutError::Disconnected) => {
-                    self.write_dump();
+                    self.observer.stopping(&self);
                     return self.chain;
                 }
                 Err(RecvTimeoutError::Timeout) => continue,
@@ -291,10 +281,7 @@ impl Builder {
     /// # Errors
     /// Fails if the account cannot be read.
     pub fn edit(&mut self, address: Address, edit: Edit) -> Result<(), StorageError> {
-        self.touch(address, &edit);
-        if let (Edit::Code(code), Some(dev)) = (&edit, &self.shared.dev) {
-            dev.announce_code(code);
-        }
+        self.observer.editing(&self.chain, address, &edit);
         self.chain.edit(address, edit)?;
         let account = sender_account(&self.state(), address)?;
         self.shared.pool.lock().update(&self.head_fees(), [(address, account)]);
@@ -323,7 +310,7 @@ impl Builder {
     }
 
     /// The time of the next block in seconds.
-    pub(super) fn next_time(&self) -> u64 {
+    pub(crate) fn next_time(&self) -> u64 {
         let parent = self.head().header.timestamp;
         self.clock.time_after(parent, self.timestamp_interval, self.shared.pace())
     }
@@ -349,7 +336,6 @@ impl Builder {
     pub(crate) fn pending(&mut self) -> Result<Arc<ChainView>, BuildError> {
         // Many requests must not delay the next block. Only the clients of a development node expect
         // to see every transaction at once.
-        let is_dev = self.shared.dev.is_some();
         if let Some((time, view)) = &self.preview
             && time.elapsed() < PREVIEW_TIME
         {
@@ -358,7 +344,7 @@ impl Builder {
         let candidates = self.candidates();
         let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
         let view = self.chain.preview(self.attributes(), transactions, Budget::default())?;
-        self.preview = (!is_dev).then(|| (Instant::now(), Arc::clone(&view)));
+        self.preview = self.shared.follows_geth().then(|| (Instant::now(), Arc::clone(&view)));
         Ok(view)
     }
 
@@ -373,7 +359,7 @@ impl Builder {
     /// Makes a block because there are transactions.
     pub(crate) fn mine_waiting(&mut self) -> Result<NewBlock, BuildError> {
         let mut candidates = self.candidates();
-        let max = self.shared.dev.as_ref().and_then(|dev| dev.options().max_transactions);
+        let max = self.shared.conduct.max_transactions;
         candidates.truncate(max.unwrap_or(usize::MAX).max(1));
         // anvil also publishes a block that has dropped all its candidates.
         let is_wanted = self.shared.follows_anvil() && !candidates.is_empty();
@@ -415,7 +401,7 @@ impl Builder {
         publish: Publish,
     ) -> Result<NewBlock, BuildError> {
         let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
-        let before = self.shared.dev.is_some().then(|| self.chain.light_snapshot());
+        let before = self.observer.building(&self.chain);
         let new = self.chain.build(attributes, transactions, Budget::default(), publish)?;
         if publish == Publish::Never {
             return Ok(new);
@@ -425,10 +411,7 @@ impl Builder {
         let block = Some(&*new.block).filter(|block| self.head().hash == block.hash);
         if block.is_some() {
             self.next_block = NextBlock::default();
-            before.into_iter().for_each(|before| self.snapshots.keep_edits(before));
-            if let (Some(touched), Some(changes)) = (&mut self.touched, self.chain.head_changes()) {
-                touched.add(new.block.number(), changes);
-            }
+            before.into_iter().for_each(|before| self.observer.built(&self.chain, before));
         }
         self.follow_head(block, dropped)?;
         Ok(new)
@@ -493,7 +476,7 @@ impl Builder {
         Ok(())
     }
 
-    pub(crate) fn head_fees(&self) -> HeadFees {
+    pub(super) fn head_fees(&self) -> HeadFees {
         let head = &self.chain.head().header;
         let rules = self.chain.config().rules_for(head);
         let blob_base_fee = rules

@@ -88,7 +88,7 @@ impl Clock {
     }
 
     /// The earliest time that a client can choose for the child of a block with the timestamp `parent`.
-    pub(super) fn earliest(&self, parent: u64) -> u64 {
+    pub(crate) fn earliest(&self, parent: u64) -> u64 {
         self.0.lock().floor.unwrap_or(parent)
     }
 
@@ -132,7 +132,7 @@ impl Clock {
     }
 
     /// Whether the clock differs from that of the machine.
-    pub(super) fn is_shifted(&self) -> bool {
+    pub(crate) fn is_shifted(&self) -> bool {
         self.0.lock().offset != 0
     }
 

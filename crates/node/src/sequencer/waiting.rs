@@ -25,7 +25,7 @@ pub(super) struct Watch {
 impl Watch {
     /// Plans a report, because the pool may have changed.
     pub(super) fn notice(&mut self, shared: &Shared) {
-        if shared.dev.is_some() && self.due.is_none() && shared.pool.lock().may_be_blocked() {
+        if !shared.follows_geth() && self.due.is_none() && shared.pool.lock().may_be_blocked() {
             self.due = Some(Instant::now() + PATIENCE);
         }
     }
@@ -73,7 +73,7 @@ fn warn(verb: &str, mut lines: impl Iterator<Item = String>) {
 impl Shared {
     /// Tells the waiting clients why transactions have left the pool. A development node also prints it.
     pub(super) fn tell_dropped(&self, dropped: Vec<(B256, String)>) {
-        if self.dev.is_some() {
+        if !self.follows_geth() {
             let line =
                 |(hash, reason): &(_, _)| format!("transaction {hash} was dropped: {reason}");
             warn("were dropped", dropped.iter().map(line));

@@ -21,7 +21,7 @@ use super::{
     capture::{Capture, Extent, Traced},
     touched::Touched,
 };
-use crate::{Builder, Chain, DevOptions, Sequencer, SequencerConfig};
+use crate::{Builder, Chain, DevAccounts, DevOptions, Sequencer};
 
 /// Maximum number of symbolic links between the user's path and the file, as in Linux.
 const MAX_LINKS: usize = 40;
@@ -45,19 +45,20 @@ struct Target {
 }
 
 impl StateFile {
-    /// Takes the path out of `config`, so that the sequencer does not write the file too. `engine` traces the
+    /// Takes the path out of `dump_to`, so that the sequencer does not write the file too. `engine` traces the
     /// transactions.
     ///
     /// # Errors
     /// Fails if the file cannot be written, or if an earlier process has made blocks of `chain`.
     pub(crate) fn take(
-        config: &mut SequencerConfig,
+        dump_to: &mut Option<PathBuf>,
+        dev: Option<&DevAccounts>,
         chain: &Chain,
         engine: &Engine,
     ) -> Result<Self, StorageError> {
-        let options = config.dev.as_ref().map(|dev| dev.options().clone()).unwrap_or_default();
-        let Some(path) = config.dump_to.take() else { return Ok(Self { target: None, options }) };
-        let is_new = config.dev.as_ref().is_some_and(|dev| Touched::at_start(dev, chain).is_some());
+        let options = dev.map(|dev| dev.options().clone()).unwrap_or_default();
+        let Some(path) = dump_to.take() else { return Ok(Self { target: None, options }) };
+        let is_new = dev.is_some_and(|dev| Touched::at_start(dev, chain).is_some());
         let checked = if is_new { check(&path) } else { Err(not_new()) };
         checked.map_err(|error| unsaved(&path, "the state cannot be saved there", &error))?;
         let target = Target::new(path, engine, &options);
@@ -128,8 +129,8 @@ impl Target {
 impl Builder {
     /// Writes the dump that the configuration asks for, if no [`StateFile`] has taken its path.
     pub(crate) fn write_dump(&self) {
-        let Some(path) = &self.dump_to else { return };
-        let options = self.shared.dev.as_ref().map(|dev| dev.options().clone());
+        let Some(path) = &self.tracker().dump_to else { return };
+        let options = self.tracker().dev.as_ref().map(|dev| dev.options().clone());
         let mut target =
             Target::new(path.clone(), self.chain.engine(), &options.unwrap_or_default());
         if let Err(error) = self.capture().ok_or_else(not_new).and_then(|it| target.write(&it)) {

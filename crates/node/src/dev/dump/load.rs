@@ -5,7 +5,6 @@
 use std::{io, mem, path::PathBuf, sync::Arc};
 
 use alloy_consensus::{EMPTY_ROOT_HASH, Header};
-use alloy_primitives::Address;
 use warpline_chain::ChainSpec;
 use warpline_primitives::{RecoveredBlock, StateDiff, StateSource as _};
 use warpline_storage::StorageError;
@@ -18,7 +17,9 @@ use super::{
     kept::Files,
     touched::Touched,
 };
-use crate::{Builder, Chain, ChainView, Edit, NextBlock, Snapshot, chain::LoadedBlock};
+use crate::{
+    Builder, Chain, ChainView, Edit, NextBlock, Snapshot, chain::LoadedBlock, dev::tracker::Tracker,
+};
 
 /// The dumps that the chain has loaded, and the chains before them.
 #[derive(Debug, Default)]
@@ -62,11 +63,11 @@ impl Builder {
     /// Takes what a dump needs, without reading the state. `None` as for [`dump`](Self::dump).
     pub(crate) fn capture(&self) -> Option<Capture> {
         Some(Capture {
-            touched: self.touched.clone()?,
+            touched: self.tracker().touched.clone()?,
             view: self.chain.reader().view(),
             reader: self.chain.reader().clone(),
             rules: self.chain.config().clone(),
-            files: self.loads.files.clone(),
+            files: self.tracker().loads.files.clone(),
             beneficiary: self.beneficiary,
             gas_limit: self.next_gas_limit(),
         })
@@ -80,15 +81,15 @@ impl Builder {
     pub fn load(&mut self, dump: StateDump) -> Result<(), StorageError> {
         let contents = &dump.kept.contents;
         self.chain.reader().view().read_accounts(contents.accounts.keys().copied());
-        if let Some(dev) = &self.shared.dev {
+        if let Some(dev) = &self.tracker().dev {
             contents.accounts.values().for_each(|account| dev.announce_code(&account.code));
         }
         let is_in_memory = self.chain.database().path().as_os_str().is_empty();
-        match self.touched.clone().filter(|_| is_in_memory) {
+        match self.tracker().touched.clone().filter(|_| is_in_memory) {
             Some(touched) => self.load_chain(&dump, touched)?,
             None => self.load_accounts(&dump)?,
         }
-        let (view, files) = (self.chain.reader().view(), &mut self.loads.files);
+        let (view, files) = (self.chain.reader().view(), &mut self.tracker_mut().loads.files);
         files.all.retain(|older| !dump.kept.replaces(older));
         files.all.push(Arc::clone(&dump.kept));
         let mut aside = Vec::new();
@@ -136,15 +137,15 @@ impl Builder {
         }
         dump.states.changes.iter().for_each(|changes| keys.add(0, changes));
 
-        let Loads { identity, files, earlier } = &mut self.loads;
+        let Loads { identity, files, earlier } = &mut self.tracker_mut().loads;
         let (identity, files) = (mem::take(identity), files.clone());
         // A reset needs the first chain.
         let mut is_first = true;
         earlier.retain(|it| mem::take(&mut is_first) || Arc::strong_count(&it.identity) > 1);
         let chain = self.switch_to(chain);
-        let touched = self.touched.replace(keys);
+        let touched = self.tracker_mut().touched.replace(keys);
         if is_first || Arc::strong_count(&identity) > 1 {
-            self.loads.earlier.push(Earlier { identity, files, touched, chain });
+            self.tracker_mut().loads.earlier.push(Earlier { identity, files, touched, chain });
         }
         if self.head().hash != view.head().hash {
             // A base fee of zero stays zero.
@@ -175,15 +176,16 @@ impl Builder {
 
     /// Returns to the chain at `index` of the earlier ones, and forgets all later chains.
     fn return_to_chain(&mut self, index: usize) {
-        let Some(earlier) = self.loads.earlier.drain(index..).next() else { return };
-        (self.loads.identity, self.loads.files) = (earlier.identity, earlier.files);
-        self.touched = earlier.touched;
+        let Some(earlier) = self.tracker_mut().loads.earlier.drain(index..).next() else { return };
+        let Tracker { loads, touched, .. } = self.tracker_mut();
+        (loads.identity, loads.files, *touched) =
+            (earlier.identity, earlier.files, earlier.touched);
         self.switch_to(earlier.chain);
     }
 
     pub(crate) fn mark(&self) -> Mark {
-        let touched = self.touched.as_ref().map_or(0, Touched::len);
-        Mark { identity: Arc::clone(&self.loads.identity), touched }
+        let touched = self.tracker().touched.as_ref().map_or(0, Touched::len);
+        Mark { identity: Arc::clone(&self.tracker().loads.identity), touched }
     }
 
     /// As [`Chain::restore`], also across loads.
@@ -193,14 +195,14 @@ impl Builder {
         mark: &Mark,
     ) -> Result<bool, StorageError> {
         let is_marked = |it: &Earlier| Arc::ptr_eq(&it.identity, &mark.identity);
-        if let Some(index) = self.loads.earlier.iter().position(is_marked) {
-            if !self.loads.earlier[index].chain.has(snapshot.hash)? {
+        if let Some(index) = self.tracker().loads.earlier.iter().position(is_marked) {
+            if !self.tracker().loads.earlier[index].chain.has(snapshot.hash)? {
                 return Ok(false);
             }
             self.return_to_chain(index);
         }
         let is_restored = self.chain.restore(snapshot)?;
-        if let Some(touched) = self.touched.as_mut().filter(|_| is_restored) {
+        if let Some(touched) = self.tracker_mut().touched.as_mut().filter(|_| is_restored) {
             touched.truncate(mark.touched);
         }
         Ok(is_restored)
@@ -209,15 +211,8 @@ impl Builder {
     /// Returns to the chain before all loads, which the caller then resets to its first block.
     pub(crate) fn unload(&mut self) {
         self.return_to_chain(0);
-        self.loads = Loads::default();
-        self.touched = self.shared.dev.as_deref().map(Touched::of);
-    }
-
-    /// Remembers what an edit changes.
-    pub(crate) fn touch(&mut self, address: Address, edit: &Edit) {
-        let Some(touched) = &mut self.touched else { return };
-        let slot = if let Edit::Slot(slot, _) = edit { Some(*slot) } else { None };
-        touched.insert(self.chain.head().header.number, address, slot);
+        self.tracker_mut().loads = Loads::default();
+        self.tracker_mut().touched = self.tracker().dev.as_deref().map(Touched::of);
     }
 }
 

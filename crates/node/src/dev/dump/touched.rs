@@ -39,7 +39,7 @@ impl Touched {
     }
 
     /// Adds an account or one of its slots.
-    pub(super) fn insert(&mut self, number: u64, address: Address, slot: Option<U256>) {
+    pub(crate) fn insert(&mut self, number: u64, address: Address, slot: Option<U256>) {
         // After a rollback, a key can change in an earlier block than before.
         let first = self.0.entry((address, slot)).or_insert(number);
         *first = number.min(*first);

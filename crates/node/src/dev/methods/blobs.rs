@@ -19,7 +19,7 @@ fn bytes_of(blob: &Blob) -> Bytes {
 /// Returns `None` if no transaction of the chain has the blob, or if the node no longer has it.
 fn by_versioned_hash(call: &Call, (hash,): (B256,)) -> Result<Option<Bytes>, RpcError> {
     let view = call.view();
-    for (pooled, index) in call.node.sequencer()?.carriers_of_blob(hash) {
+    for (pooled, index) in call.node.dev()?.blobs.carriers_of_blob(hash) {
         if view.transaction(*pooled.hash())?.is_some() {
             return Ok(pooled.sidecar().and_then(|it| it.blobs().get(index)).map(bytes_of));
         }
@@ -32,7 +32,7 @@ fn of_transaction(call: &Call, (hash,): (B256,)) -> Result<Option<Vec<Bytes>>, R
     if call.view().transaction(hash)?.is_none() {
         return Ok(None);
     }
-    let pooled = call.node.sequencer()?.with_blobs(hash);
+    let pooled = call.node.dev()?.blobs.with_blobs(hash);
     let sidecar = pooled.as_ref().and_then(|pooled| pooled.sidecar());
     Ok(sidecar.map(|sidecar| sidecar.blobs().iter().map(bytes_of).collect()))
 }

@@ -64,3 +64,43 @@ async fn set(node: Arc<Node>, (time,): (Number,)) -> Result<u64, Fault> {
     };
     with_builder(&node, move |builder| builder.set_time(time)).await?.map_err(Fault::invalid)
 }
+
+/// The chain has the rules of an earlier release, which keep the clock from going back.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the time {time} is before that of the latest block, {head}, and this chain allows no earlier block: \
+     start a new chain"
+)]
+struct CannotGoBack {
+    time: u64,
+    head: u64,
+}
+
+impl Builder {
+    /// Moves the time of the next block forward. Returns the difference to the machine's clock in seconds.
+    pub(super) fn increase_time(&self, seconds: u64) -> i64 {
+        // Rising timestamps run ahead of the clock. They would use up a part of the increase.
+        let last = self.earliest_time();
+        if !self.shared.follows_anvil() && self.clock.now() < last {
+            self.clock.set(last);
+        }
+        self.clock.advance(seconds)
+    }
+
+    /// The earliest time that a client can choose for the next block.
+    fn earliest_time(&self) -> u64 {
+        self.clock.earliest(self.head().header.timestamp)
+    }
+
+    /// Sets the clock, also to a time before the head. Returns by how many seconds it has moved forward.
+    fn set_time(&self, time: u64) -> Result<u64, CannotGoBack> {
+        let head = self.head().header.timestamp;
+        if time < head && self.chain.config().rules_at_genesis().dev_rules().is_none() {
+            return Err(CannotGoBack { time, head });
+        }
+        let follows_anvil = self.shared.follows_anvil();
+        let before = if follows_anvil { self.next_time() } else { self.clock.now() };
+        self.clock.restart_at(time, follows_anvil || time < head);
+        Ok(time.saturating_sub(before))
+    }
+}

@@ -106,7 +106,8 @@ fn execute<T>(
     let follows_anvil = call.node.follows_anvil();
     let is_after_head =
         place == Place::Next || (follows_anvil && context.header.number == head.header.number);
-    if is_after_head && let Some(next) = call.node.sequencer()?.upcoming(head) {
+    if is_after_head {
+        let next = call.node.sequencer()?.upcoming(head);
         // anvil applies these two values also to calls in the latest block.
         let overrides = block_overrides.get_or_insert_default();
         overrides.gas_limit.get_or_insert(next.fees.gas_limit);

@@ -1,0 +1,78 @@
+//! What snapshots and state files must know about the chain's past. The sequencer keeps it, and reports each change.
+
+use std::{any::Any, path::PathBuf, sync::Arc};
+
+use alloy_primitives::Address;
+
+use super::{
+    accounts::DevAccounts,
+    dump::{Loads, Touched},
+    snapshots::Snapshots,
+};
+use crate::{Builder, Chain, Clock, Edit, Snapshot, sequencer::Observer};
+
+/// Every sequencer has one, because [`Builder::take_snapshot`] and [`Builder::load`] work without development accounts.
+#[derive(Debug)]
+pub(crate) struct Tracker {
+    pub(super) dev: Option<Arc<DevAccounts>>,
+    pub(super) snapshots: Snapshots,
+    /// The time at the start, if it was not that of the machine.
+    pub(super) initial_time: Option<u64>,
+    /// Accounts and slots that the chain has changed. `None` if an earlier process made some of its blocks.
+    pub(super) touched: Option<Touched>,
+    pub(super) loads: Loads,
+    pub(super) dump_to: Option<PathBuf>,
+}
+
+impl Tracker {
+    pub(crate) fn new(
+        dev: Option<Arc<DevAccounts>>,
+        chain: &Chain,
+        clock: &Clock,
+        dump_to: Option<PathBuf>,
+    ) -> Self {
+        let touched = dev.as_ref().and_then(|dev| Touched::at_start(dev, chain));
+        let initial_time = clock.is_shifted().then(|| clock.now());
+        let (snapshots, loads) = Default::default();
+        Self { dev, snapshots, initial_time, touched, loads, dump_to }
+    }
+}
+
+impl Observer for Tracker {
+    fn editing(&mut self, chain: &Chain, address: Address, edit: &Edit) {
+        if let Some(touched) = &mut self.touched {
+            let slot = if let Edit::Slot(slot, _) = edit { Some(*slot) } else { None };
+            touched.insert(chain.head().header.number, address, slot);
+        }
+        if let (Edit::Code(code), Some(dev)) = (edit, &self.dev) {
+            dev.announce_code(code);
+        }
+    }
+
+    fn building(&self, chain: &Chain) -> Option<Snapshot> {
+        self.dev.is_some().then(|| chain.light_snapshot())
+    }
+
+    fn built(&mut self, chain: &Chain, before: Snapshot) {
+        self.snapshots.keep_edits(before);
+        if let (Some(touched), Some(changes)) = (&mut self.touched, chain.head_changes()) {
+            touched.add(chain.head().header.number, changes);
+        }
+    }
+
+    fn stopping(&self, builder: &Builder) {
+        builder.write_dump();
+    }
+}
+
+const INSTALLED: &str = "`Sequencer::start` installs the tracker";
+
+impl Builder {
+    pub(super) fn tracker(&self) -> &Tracker {
+        (&*self.observer as &dyn Any).downcast_ref().expect(INSTALLED)
+    }
+
+    pub(super) fn tracker_mut(&mut self) -> &mut Tracker {
+        (&mut *self.observer as &mut dyn Any).downcast_mut().expect(INSTALLED)
+    }
+}

@@ -1,0 +1,84 @@
+//! Starts the parts of a node, and hands them what `dev` adds to them.
+
+use std::{io, path::PathBuf, sync::Arc};
+
+use alloy_primitives::{Address, Bytes};
+use warpline_chain::CreditSource;
+
+use crate::{
+    Chain, Clock, DevAccounts, Mining, Sequencer, SequencerThread, StateDump,
+    dev::tracker::Tracker, pool::PoolLimits, sequencer::Settings,
+};
+
+/// How the node makes blocks.
+#[derive(Clone, Debug)]
+pub struct SequencerConfig {
+    /// When the node makes blocks.
+    pub mining: Mining,
+    /// The account that gets the tips.
+    pub beneficiary: Address,
+    /// The extra data of new blocks, at most 32 bytes.
+    pub extra_data: Bytes,
+    /// The gas limit that new blocks approach; `None` for that of the head.
+    pub gas_limit: Option<u64>,
+    /// The limits of the transaction pool.
+    pub pool: PoolLimits,
+    /// The time of new blocks.
+    pub clock: Clock,
+    /// The accounts of a development node; `None` for other nodes.
+    pub dev: Option<Arc<DevAccounts>>,
+    /// The source of credits in new blocks.
+    pub credits: Option<Arc<dyn CreditSource>>,
+    /// Whether other machines must agree on each new block. The node then hands it to the caller of
+    /// [`Sequencer::next_block`], and does not add it to the chain.
+    pub awaits_agreement: bool,
+    /// Accounts to add to the state at the start.
+    pub load: Option<StateDump>,
+    /// Where to write the state at the end.
+    pub dump_to: Option<PathBuf>,
+}
+
+impl Default for SequencerConfig {
+    /// Makes blocks only on request, with the pool of an operator.
+    fn default() -> Self {
+        Self {
+            mining: Mining::Manual,
+            beneficiary: Address::ZERO,
+            extra_data: Bytes::new(),
+            gas_limit: None,
+            pool: PoolLimits::operator(),
+            clock: Clock::default(),
+            dev: None,
+            credits: None,
+            awaits_agreement: false,
+            load: None,
+            dump_to: None,
+        }
+    }
+}
+
+impl Sequencer {
+    /// Starts the thread that owns `chain`. [`SequencerThread::stop`] returns the chain.
+    ///
+    /// # Errors
+    /// Fails if the thread cannot be started, or if the source of credits does not fit the chain's peg.
+    pub fn start(chain: Chain, config: SequencerConfig) -> io::Result<(Self, SequencerThread)> {
+        let tracker = Tracker::new(config.dev.clone(), &chain, &config.clock, config.dump_to);
+        let settings = Settings {
+            mining: config.mining,
+            beneficiary: config.beneficiary,
+            extra_data: config.extra_data,
+            gas_limit: config.gas_limit,
+            pool: config.pool,
+            clock: config.clock,
+            credits: config.credits,
+            awaits_agreement: config.awaits_agreement,
+            conduct: config.dev.as_ref().map(|dev| dev.options().conduct()).unwrap_or_default(),
+            admission: config.dev.map(|dev| dev as _),
+            observer: Box::new(tracker),
+        };
+        Self::spawn(chain, settings, |builder| {
+            config.load.map_or(Ok(()), |dump| builder.load(dump).map_err(io::Error::other))
+        })
+    }
+}
