@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     path::Path,
-    process::Command,
 };
 
 use alloy_primitives::{Address, B256, keccak256};
@@ -11,8 +10,8 @@ use serde_json::{Value, json};
 
 use crate::{
     dev::{ALICE, BOB, Dev},
+    dev_state::{anvil, send},
     node::{Node, page},
-    tools::foundry,
     upgrade_node::until,
 };
 
@@ -31,7 +30,7 @@ fn mine(dev: &Dev, blocks: u64) {
 }
 
 fn create_router(dev: &Dev) -> Value {
-    dev.send(json!({ "from": ALICE, "data": CREATE_ROUTER }))["contractAddress"].clone()
+    send(dev, json!({ "from": ALICE, "data": CREATE_ROUTER }))["contractAddress"].clone()
 }
 
 /// Lets `router` call `to`. Returns the hash of the transaction.
@@ -336,6 +335,5 @@ fn explore(dev: &Dev) -> Vec<Value> {
 #[ignore = "needs anvil"]
 fn explorers_get_the_answers_of_anvil() {
     let home = tempfile::tempdir().unwrap();
-    let anvil = Dev::start_command(Command::new(foundry("anvil")).env("HOME", home.path()));
-    assert_eq!(explore(&Dev::start_as_anvil(&[])), explore(&anvil));
+    assert_eq!(explore(&Dev::start_as_anvil(&[])), explore(&anvil(&[], home.path())));
 }

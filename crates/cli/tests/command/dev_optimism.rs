@@ -350,8 +350,7 @@ fn transcript(dev: &Dev) -> Vec<Value> {
 #[ignore = "needs anvil"]
 fn deposits_and_fees_equal_those_of_anvil() {
     let (arguments, home) = (["--optimism", "--no-mining"], tempfile::tempdir().unwrap());
-    let anvil =
-        || Dev::start_command(Command::new("anvil").env("HOME", home.path()).args(arguments));
+    let anvil = || crate::dev_state::anvil(&arguments, home.path());
     let (ours, theirs) = (Dev::start_as_anvil(&arguments), anvil());
     for (index, (ours, theirs)) in
         transcript(&ours).into_iter().zip(transcript(&theirs)).enumerate()

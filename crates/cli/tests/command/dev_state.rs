@@ -48,14 +48,14 @@ impl File {
     }
 }
 
-fn anvil(arguments: &[&str], home: &Path) -> Dev {
+pub(crate) fn anvil(arguments: &[&str], home: &Path) -> Dev {
     Dev::start_command(
         Command::new(crate::tools::foundry("anvil")).env("HOME", home).args(arguments),
     )
 }
 
 /// Sends a transaction, and waits for its receipt as anvil needs it.
-fn send(dev: &Dev, transaction: Value) -> Value {
+pub(crate) fn send(dev: &Dev, transaction: Value) -> Value {
     let hash = dev.call("eth_sendTransaction", json!([transaction]));
     wait(|| dev.call("eth_getTransactionReceipt", json!([hash])).is_object());
     hash
