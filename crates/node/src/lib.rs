@@ -29,15 +29,11 @@ pub use chain::{
     ChainSource, ChainState, ChainView, Edit, Finality, ImportError, Imported, IncomingBlock,
     NewBlock, OpenError, Publish, Snapshot, encode_block, has_log,
 };
-pub use dev::{
-    accounts::DevAccounts,
-    dump::{DumpError, StateDump},
-    fork, journal,
-    options::DevOptions,
-};
+pub use dev::{accounts::DevAccounts, dump::StateDump, fork, journal, options::DevOptions};
 pub use health::{Concern, Condition, Health};
 pub use import::{ImportFileError, ImportProgress, header_of, import_file, import_file_durably};
 pub use rollup::deposit_from_json;
+pub use rpc::methods::DumpError;
 pub use sequencer::{
     Accepted, AddError, Builder, ChooseError, Chosen, Clock, ForkChoice, Mining, NextBlock,
     Outcome, Sequencer, SequencerThread, Stopped, Verdict,

@@ -20,8 +20,12 @@ use jsonrpsee::server::{ServerHandle, stop_channel};
 
 pub use methods::{ArgumentError, EngineError, EngineFork, Inconsistency, RpcContext, RpcError};
 pub use transport::{RpcServerError, SecretError};
+pub(crate) use {
+    methods::Settings,
+    transport::{Responding, Site},
+};
 
-use crate::{ChainReader, Concern, Health, Sequencer, config::RpcConfig};
+use crate::{ChainReader, Concern, Health, config::RpcConfig};
 
 /// The time between two reviews of the node's health for the log.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -35,27 +39,24 @@ pub struct RpcServer {
 }
 
 impl RpcServer {
-    /// Starts the servers that `config` enables. Must be called within a tokio runtime.
-    ///
-    /// # Errors
-    /// [`RpcServerError::Listen`] if an address cannot be used,
-    /// [`RpcServerError::DifferentMethods`] if both servers share an address but offer different
-    /// methods, and [`RpcServerError::Secret`] if the secret of the Engine API is unusable.
-    pub async fn start(config: &RpcConfig, context: RpcContext) -> Result<Self, RpcServerError> {
+    /// As [`start`](Self::start), with the settings of a layer above.
+    pub(crate) async fn start_with(
+        config: &RpcConfig,
+        context: RpcContext,
+        settings: Settings,
+        site: Site,
+    ) -> Result<Self, RpcServerError> {
         let reader = context.reader.clone();
         if config.authrpc.enabled {
             reader.health().raise(Concern::Consensus, "no consensus client has chosen a head yet");
         }
         // Notes the head at which the first sync starts.
         reader.health().sync_progress(reader.view().head().header.number);
-        let dev = context.sequencer.as_ref().and_then(Sequencer::dev);
-        let dev = dev.map(|dev| dev.options().clone());
-        let node = Arc::new(methods::Node::new(context, config.rpc.clone()));
-        let methods = methods::all(Arc::clone(&node))?;
+        let node = Arc::new(methods::Node::new(context, config.rpc.clone(), settings));
+        let methods = methods::all(&node)?;
         let (stopped, stop) = stop_channel();
         let send_all = methods::send_all(&node);
-        let addresses =
-            transport::listen(config, dev.as_ref(), &methods, &send_all, &stopped).await?;
+        let addresses = transport::listen(config, &site, &methods, &send_all, &stopped).await?;
         let authrpc = if config.authrpc.enabled {
             let mut methods = methods;
             methods.merge(methods::for_consensus(Arc::clone(&node))?)?;

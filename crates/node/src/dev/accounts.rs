@@ -9,26 +9,23 @@ use warpline_primitives::Key;
 use super::{blobs::Blobs, options::DevOptions, terminal::Terminal};
 use crate::Sequencer;
 
-/// anvil's gas price before London.
-const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
-
 /// The accounts of a development node.
 #[derive(Debug)]
 pub struct DevAccounts {
     keys: Vec<Key>,
     options: DevOptions,
-    pub(crate) terminal: Terminal,
+    pub(super) terminal: Terminal,
     /// Further accounts and slots of the first block that a dump contains.
     pub(super) first_keys: Vec<(Address, Option<U256>)>,
     impersonated: Mutex<Impersonated>,
     pub(super) blobs: Blobs,
-    /// The gas price before London in wei, if a client has set it.
-    gas_price: Mutex<Option<u128>>,
+    /// A part of the instance's id for a chain in memory, because two nodes can have the same first block.
+    pub(super) first_instance: u64,
     /// Held between the choice of a nonce and the arrival in the pool. Otherwise two transactions
     /// could get the same nonce.
-    pub(crate) nonces: tokio::sync::Mutex<()>,
+    pub(super) nonces: tokio::sync::Mutex<()>,
     /// Held during a reorganisation, so that only one at a time changes when the node makes blocks.
-    pub(crate) reorganising: tokio::sync::Mutex<()>,
+    pub(super) reorganising: tokio::sync::Mutex<()>,
 }
 
 #[derive(Debug, Default)]
@@ -47,7 +44,7 @@ impl DevAccounts {
             first_keys: Vec::new(),
             impersonated: Mutex::default(),
             blobs: Blobs::default(),
-            gas_price: Mutex::default(),
+            first_instance: rand::random(),
             nonces: tokio::sync::Mutex::default(),
             reorganising: tokio::sync::Mutex::default(),
         }
@@ -73,15 +70,6 @@ impl DevAccounts {
     /// How the node behaves.
     pub const fn options(&self) -> &DevOptions {
         &self.options
-    }
-
-    /// The suggested gas price before London, in wei.
-    pub(crate) fn gas_price(&self) -> u128 {
-        self.gas_price.lock().or(self.options.gas_price).unwrap_or(DEFAULT_GAS_PRICE_WEI)
-    }
-
-    pub(crate) fn set_gas_price(&self, price: u128) {
-        *self.gas_price.lock() = Some(price);
     }
 
     /// The addresses that can send, those with a key first.

@@ -12,6 +12,8 @@ use jsonrpsee::server::{HttpBody, HttpRequest, HttpResponse, Methods};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
+use crate::rpc::Responding;
+
 const PREFIX: &str = "/eth/v1/beacon/";
 const JSON: &str = "application/json";
 const SSZ: &str = "application/octet-stream";
@@ -31,11 +33,15 @@ struct Transaction {
     blob_versioned_hashes: Vec<B256>,
 }
 
-pub(crate) fn is_asked_by<B>(request: &HttpRequest<B>) -> bool {
-    request.method() == Method::GET && request.uri().path().starts_with(PREFIX)
+pub(super) fn route<'r>(
+    request: &'r HttpRequest<Vec<u8>>,
+    methods: &'r Methods,
+) -> Option<Responding<'r>> {
+    let is_asked = request.method() == Method::GET && request.uri().path().starts_with(PREFIX);
+    is_asked.then(|| Box::pin(respond(request, methods)) as _)
 }
 
-pub(crate) async fn respond<B: Sync>(request: &HttpRequest<B>, methods: &Methods) -> HttpResponse {
+async fn respond<B: Sync>(request: &HttpRequest<B>, methods: &Methods) -> HttpResponse {
     let route = request.uri().path().strip_prefix(PREFIX).unwrap_or_default();
     let answer = match route.split_once('/') {
         None if route == "genesis" => genesis(methods).await,

@@ -39,27 +39,11 @@ use self::{
     states::EarlierStates,
 };
 pub(crate) use self::{capture::Extent, file::StateFile};
-pub(crate) use self::{
+pub(super) use self::{
     load::{Loads, Mark},
     touched::Touched,
 };
-
-/// Why a dump cannot be read or compressed.
-#[derive(Debug, thiserror::Error)]
-pub enum DumpError {
-    /// The compression failed, or the dump is not valid gzip.
-    #[error("gzip: {0}")]
-    Gzip(#[from] io::Error),
-    /// The dump is too long after unpacking.
-    #[error("it unpacks to more than {max_mib} MiB")]
-    TooLong {
-        /// Maximum size in MiB.
-        max_mib: u64,
-    },
-    /// The dump has another format.
-    #[error(transparent)]
-    Json(#[from] serde_json::Error),
-}
+use crate::DumpError;
 
 /// Accounts with their storage, and the blocks that have led to them. Cheap to clone.
 #[derive(Clone, Debug, Default)]

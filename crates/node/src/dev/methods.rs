@@ -2,24 +2,24 @@
 //! control when the node makes blocks and with which timestamps.
 //!
 //! The names and meanings are those of anvil and Hardhat. If these two differ, the node follows
-//! anvil.
+//! anvil. To add a method, write it as those in `rpc/methods`, and list it in the `register` function of its file.
 
 mod accounts;
 mod blobs;
 mod blocks;
-pub(crate) mod contracts;
+mod contracts;
 mod deposits;
 mod dump;
 mod errors;
-pub(crate) mod explain;
+mod explain;
 mod filling;
-pub(crate) mod forked;
+mod forked;
 mod forking;
 mod impersonation;
 mod information;
 mod network;
-pub(crate) mod otterscan;
-pub(crate) mod printing;
+mod otterscan;
+mod printing;
 mod sending;
 mod signing;
 mod snapshots;
@@ -29,9 +29,70 @@ mod tokens;
 
 use alloy_primitives::U256;
 
-use crate::rpc::methods::{Call, Deadline, Fault, Node, Registry, RpcError, Weight, args::Json};
+use crate::{
+    DevAccounts,
+    rpc::methods::{
+        Answer, Call, Deadline, Extension, Fault, Node, Registry, RpcContext, RpcError, Settings,
+        Weight, args::Json,
+    },
+};
 
-pub(crate) fn register(methods: &mut Registry) {
+/// anvil's gas price before London.
+const DEFAULT_GAS_PRICE_WEI: u128 = 1_875_000_000;
+
+/// What the methods of all nodes must know about this one.
+pub(crate) fn settings(context: &RpcContext) -> Settings {
+    let Some(options) = super::options_of(context) else {
+        // A program can also serve a fork without development accounts.
+        let extension = context.reader.view().fork().map(|_| &Development as _);
+        return Settings { extension, ..Settings::default() };
+    };
+    Settings {
+        dialect: options.dialect(),
+        gas_price: options.gas_price.unwrap_or(DEFAULT_GAS_PRICE_WEI).into(),
+        has_min_tip: options.has_min_tip,
+        earlier_states: options.earlier_states,
+        extension: Some(&Development),
+    }
+}
+
+#[derive(Debug)]
+struct Development;
+
+impl Extension for Development {
+    fn register(&self, node: &Node, methods: &mut Registry) {
+        if node.dev().is_ok() {
+            register(methods);
+        }
+        if node.follows_anvil() {
+            otterscan::register(methods);
+        }
+    }
+
+    fn run(
+        &self,
+        call: &Call,
+        method: &'static str,
+        params: Option<&str>,
+        run: &dyn Fn(Option<&str>) -> Answer,
+    ) -> Answer {
+        forked::run(call, method, params, run)
+    }
+
+    fn reword(&self, node: &Node, fault: Fault) -> Fault {
+        errors::reworded(node, fault)
+    }
+}
+
+impl Node {
+    /// The accounts of a development node. Fails with [`RpcError::NoPool`] on other nodes, which do
+    /// not offer the methods that need them.
+    fn dev(&self) -> Result<&DevAccounts, RpcError> {
+        self.sequencer()?.dev().ok_or(RpcError::NoPool)
+    }
+}
+
+fn register(methods: &mut Registry) {
     accounts::register(methods);
     blobs::register(methods);
     network::register(methods);
@@ -46,6 +107,9 @@ pub(crate) fn register(methods: &mut Registry) {
     snapshots::register(methods);
     forking::register(methods);
     dump::register(methods);
+    printing::register(methods);
+    contracts::register(methods);
+    explain::register(methods);
     for (alias, method) in ALIASES {
         methods.add(|module| module.register_alias(alias, method));
     }

@@ -38,7 +38,7 @@ pub struct DevOptions {
 }
 
 impl DevOptions {
-    const fn dialect(&self) -> Dialect {
+    pub(super) const fn dialect(&self) -> Dialect {
         if self.follows_anvil { Dialect::Anvil } else { Dialect::Hardhat }
     }
 

@@ -20,7 +20,7 @@ const FILES: [(&str, &str, &str); 4] = [
 ];
 
 /// Returns a file of the page, if the request asks for one.
-pub(crate) fn respond<B>(request: &Request<B>) -> Option<HttpResponse> {
+pub(super) fn respond<B>(request: &Request<B>) -> Option<HttpResponse> {
     if request.method() != Method::GET {
         return None;
     }

@@ -2,7 +2,8 @@
 //!
 //! A method is a plain function of a [`Call`] and its arguments. It runs on a thread of the
 //! [`ThreadPool`](pool::ThreadPool), where it may block. To add a method, write the function and
-//! list it in the `register` function of its file.
+//! list it in the `register` function of its file. Every node offers the methods of this folder. A method that only
+//! development nodes offer belongs in `dev/methods`, which reaches the registry as an [`Extension`].
 
 mod addresses;
 pub(crate) mod args;
@@ -15,13 +16,14 @@ mod debug;
 mod engine;
 mod error;
 pub(crate) mod execution;
+mod extension;
 mod fault;
 pub(crate) mod fees;
 mod filters;
 mod history;
 mod logs;
 pub(crate) mod node;
-mod otterscan;
+pub(crate) mod otterscan;
 pub(crate) mod parity;
 mod pending;
 mod pool;
@@ -52,20 +54,17 @@ use args::Arguments;
 pub use context::RpcContext;
 pub(crate) use context::{Call, Node};
 pub use engine::{EngineError, EngineFork};
-pub use error::{Inconsistency, RpcError};
+pub use error::{DumpError, Inconsistency, RpcError};
+pub(crate) use extension::{Answer, Extension, Settings};
 pub(crate) use fault::Fault;
 pub(crate) use pool::{Deadline, Weight};
 pub(super) use {addresses::index_while_idle, filters::maintain, sending::send_all};
 
-use crate::{
-    Finality,
-    dev::methods::{self as dev, contracts, explain, forked},
-};
+use crate::Finality;
 
 /// Returns all methods of all namespaces.
-pub(super) fn all(node: Arc<Node>) -> Result<Methods, RegisterMethodError> {
-    let is_dev = node.dev().is_ok();
-    let mut methods = Registry { module: RpcModule::from_arc(node), failure: None };
+pub(super) fn all(node: &Arc<Node>) -> Result<Methods, RegisterMethodError> {
+    let mut methods = Registry { module: RpcModule::from_arc(Arc::clone(node)), failure: None };
     node::register(&mut methods);
     blocks::register(&mut methods);
     transactions::register(&mut methods);
@@ -85,10 +84,8 @@ pub(super) fn all(node: Arc<Node>) -> Result<Methods, RegisterMethodError> {
     witness::register(&mut methods);
     parity::register(&mut methods);
     otterscan::register(&mut methods);
-    if is_dev {
-        dev::register(&mut methods);
-        contracts::register(&mut methods);
-        explain::register(&mut methods);
+    if let Some(extension) = node.settings.extension {
+        extension.register(node, &mut methods);
     }
     methods.failure.map_or_else(|| Ok(methods.module.into()), Err)
 }
@@ -156,7 +153,10 @@ impl Registry {
                         let answer = run(&call, A::parse(params)?).map_err(E::into)?;
                         Ok(to_json(&answer, max_bytes)?)
                     };
-                    let run = |params: Option<&str>| forked::run(&call, name, params, run);
+                    let run = |params: Option<&str>| match call.node.settings.extension {
+                        Some(extension) => extension.run(&call, name, params, &run),
+                        None => run(params),
+                    };
                     Ok(call.node.leniently::<A, _>(params.as_str(), run))
                 };
                 let result = node.run((weight, is_brief), deadline, work).await;
@@ -193,6 +193,12 @@ impl Registry {
             });
             added.map(drop)
         })
+    }
+
+    /// Removes a method, so that another one can take its name.
+    pub(crate) fn remove(&mut self, name: &'static str) -> &mut Self {
+        self.module.remove_method(name);
+        self
     }
 
     /// Adds a method that is not a plain function.

@@ -21,7 +21,7 @@
 //!   twice.
 //! - `flow_control` and `stream`: jsonrpsee starts every call that a WebSocket sends, and keeps all
 //!   responses in memory until the client reads them.
-//! - `ipc` and `beacon`: a development node also has a Unix socket, and two routes of a consensus client.
+//! - `ipc`: a Unix socket, if the [`Site`] has one.
 
 mod access;
 mod body;
@@ -38,6 +38,7 @@ mod stream;
 mod token;
 mod unsent;
 
+pub(crate) use endpoint::{Responding, Site};
 pub use listener::RpcServerError;
 pub use token::SecretError;
 pub(super) use {

@@ -7,7 +7,11 @@ use warpline_chain::CreditSource;
 
 use crate::{
     Chain, Clock, DevAccounts, Mining, Sequencer, SequencerThread, StateDump,
-    dev::tracker::Tracker, pool::PoolLimits, sequencer::Settings,
+    config::RpcConfig,
+    dev::{self, tracker::Tracker},
+    pool::PoolLimits,
+    rpc::{RpcContext, RpcServer, RpcServerError},
+    sequencer::Settings,
 };
 
 /// How the node makes blocks.
@@ -80,5 +84,18 @@ impl Sequencer {
         Self::spawn(chain, settings, |builder| {
             config.load.map_or(Ok(()), |dump| builder.load(dump).map_err(io::Error::other))
         })
+    }
+}
+
+impl RpcServer {
+    /// Starts the servers that `config` enables. Must be called within a tokio runtime.
+    ///
+    /// # Errors
+    /// [`RpcServerError::Listen`] if an address cannot be used,
+    /// [`RpcServerError::DifferentMethods`] if both servers share an address but offer different
+    /// methods, and [`RpcServerError::Secret`] if the secret of the Engine API is unusable.
+    pub async fn start(config: &RpcConfig, context: RpcContext) -> Result<Self, RpcServerError> {
+        let (settings, site) = (dev::methods::settings(&context), dev::site(&context));
+        Self::start_with(config, context, settings, site).await
     }
 }

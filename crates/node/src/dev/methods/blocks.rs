@@ -257,7 +257,7 @@ fn set_gas_price(call: &Call, (price,): (Number,)) -> Result<(), Fault> {
             "anvil_setMinGasPrice is not supported when EIP-1559 is active",
         ));
     }
-    call.node.dev()?.set_gas_price(at_most(u64::MAX, price)?.into());
+    *call.node.settings.gas_price.lock() = at_most(u64::MAX, price)?.into();
     Ok(())
 }
 

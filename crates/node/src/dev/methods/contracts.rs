@@ -9,7 +9,7 @@ use warpline_primitives::StateSource as _;
 
 use super::{Call, Registry, RpcError};
 
-pub(crate) fn register(methods: &mut Registry) {
+pub(super) fn register(methods: &mut Registry) {
     methods.heavy("warpline_explainContract", explain);
 }
 

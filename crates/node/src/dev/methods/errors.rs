@@ -11,13 +11,7 @@ use warpline_calls::{CallError, CallRefusal, CallRule};
 use warpline_chain::{EthereumHardfork, TransactionError};
 
 use super::{Fault, Node, RpcError};
-use crate::{
-    pool::PoolError,
-    rpc::{
-        codes::SERVER_ERROR,
-        methods::args::{Arguments, spelling},
-    },
-};
+use crate::{pool::PoolError, rpc::codes::SERVER_ERROR};
 
 /// The transaction is refused (EIP-1474).
 const REJECTED: i32 = -32003;
@@ -27,40 +21,18 @@ const INVALID: i32 = ErrorCode::InvalidParams.code();
 const NO_FUNDS: &str = "Insufficient funds for gas * price + value";
 const OTHER_CHAIN: &str = "invalid chain id for signer";
 
-impl Node {
-    /// Whether this is a development node that follows anvil where anvil and Hardhat differ.
-    pub(crate) fn follows_anvil(&self) -> bool {
-        self.dev().is_ok_and(|dev| dev.options().follows_anvil)
-    }
-
-    /// Calls `run` with `params`. If they have a spelling that only a development node accepts, calls it again
-    /// with their strict form.
-    pub(crate) fn leniently<A: Arguments, T>(
-        &self,
-        params: Option<&str>,
-        run: impl Fn(Option<&str>) -> Result<T, Fault>,
-    ) -> Result<T, Fault> {
-        let answer = run(params);
-        let strict = match &answer {
-            Err(Fault::Rpc(error)) if self.dev().is_ok() => spelling::after::<A>(error, params),
-            _ => None,
-        };
-        strict.map_or(answer, |strict| run(Some(&strict)))
-    }
-
-    /// Returns the failure in the words of a development node, or as anvil reports it if the node follows anvil.
-    pub(crate) fn reworded(&self, fault: Fault) -> Fault {
-        let keeps_all = self.dev().is_ok_and(|dev| dev.options().earlier_states.is_none());
-        match &fault {
-            Fault::Rpc(error @ RpcError::Pruned { .. }) if keeps_all => Fault::new(
-                error.code(),
-                format_args!(
-                    "{error}: a state file has earlier states only if it is saved with --preserve-historical-states"
-                ),
+/// Returns the failure in the words of a development node, or as anvil reports it if the node follows anvil.
+pub(super) fn reworded(node: &Node, fault: Fault) -> Fault {
+    let keeps_all = node.dev().is_ok_and(|dev| dev.options().earlier_states.is_none());
+    match &fault {
+        Fault::Rpc(error @ RpcError::Pruned { .. }) if keeps_all => Fault::new(
+            error.code(),
+            format_args!(
+                "{error}: a state file has earlier states only if it is saved with --preserve-historical-states"
             ),
-            Fault::Rpc(error) if self.follows_anvil() => of_error(self, error).unwrap_or(fault),
-            _ => fault,
-        }
+        ),
+        Fault::Rpc(error) if node.follows_anvil() => of_error(node, error).unwrap_or(fault),
+        _ => fault,
     }
 }
 

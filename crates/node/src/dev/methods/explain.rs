@@ -45,7 +45,7 @@ const IMPLEMENTATION: B256 =
 /// The code of a minimal proxy before the address of its implementation (ERC-1167).
 const CLONE: [u8; 10] = hex!("363d3d373d3d3d363d73");
 
-pub(crate) fn register(methods: &mut Registry) {
+pub(super) fn register(methods: &mut Registry) {
     methods.heavy("warpline_explainBlock", explain).heavy("warpline_describe", describe);
     methods.heavy("warpline_explainTransaction", explain_transaction);
 }

@@ -15,10 +15,8 @@ use super::{Call, Fault, RpcError};
 use crate::{
     ChainView,
     dev::fork::RemoteState,
-    rpc::methods::{args::check_costly, blocks, to_json},
+    rpc::methods::{Answer, args::check_costly, blocks, to_json},
 };
-
-type Answer = Result<Box<RawValue>, Fault>;
 
 /// What a method is about.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -93,7 +91,7 @@ fn subject(method: &str) -> Option<Subject> {
 }
 
 /// Runs a method. If it is about a block before the fork, the other node answers.
-pub(crate) fn run(
+pub(super) fn run(
     call: &Call,
     method: &'static str,
     params: Option<&str>,
@@ -206,8 +204,7 @@ impl Request<'_> {
     }
 
     fn forward(mut self) -> Answer {
-        let follows_anvil = self.call.node.dev().is_ok_and(|dev| dev.options().follows_anvil);
-        if follows_anvil && self.method == "erigon_getHeaderByNumber" {
+        if self.call.node.follows_anvil() && self.method == "erigon_getHeaderByNumber" {
             // anvil returns the whole block.
             self.method = "eth_getBlockByNumber";
         }

@@ -118,7 +118,8 @@ pub(super) async fn instance_id(node: &Node) -> Result<B256, RpcError> {
     let resets = with_builder(node, |builder| builder.resets()).await?;
     let view = node.context.reader.view();
     let genesis = blocks::header(&view, view.first_block())?.hash;
-    let number = U256::from(node.first_instance) + U256::from(resets);
+    let first = if node.context.forker.is_some() { node.dev()?.first_instance } else { 0 };
+    let number = U256::from(first) + U256::from(resets);
     Ok(keccak256([genesis.0, number.to_be_bytes()].concat()))
 }
 

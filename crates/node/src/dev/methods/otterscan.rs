@@ -6,38 +6,57 @@ use alloy_rpc_types_trace::{
     parity::{Action, CallType, CreationMethod, TransactionTrace},
 };
 use jsonrpsee::types::ErrorCode;
+use serde_json::{Value, json};
 
-use super::{Call, Fault, RpcError};
-use crate::rpc::methods::parity::frames_of_transaction;
+use super::{Call, Fault, Registry, RpcError};
+use crate::rpc::methods::{
+    blocks,
+    otterscan::{Block, block_details, block_details_by_hash, block_transactions},
+    parity::frames_of_transaction,
+};
 
 /// The code of anvil's error for an unknown block (EIP-1898).
 const NOT_FOUND: i32 = -32001;
 
-/// Whether the node gives these answers.
-pub(crate) fn is_followed(call: &Call) -> bool {
-    call.node.dev().is_ok_and(|dev| dev.options().follows_anvil)
+pub(super) fn register(methods: &mut Registry) {
+    methods
+        .remove("ots_getBlockDetails")
+        .light("ots_getBlockDetails", |call, id| known(block_details(call, id)?))
+        .remove("ots_getBlockDetailsByHash")
+        .light("ots_getBlockDetailsByHash", |call, id| known(block_details_by_hash(call, id)?))
+        .remove("ots_getBlockTransactions")
+        .light("ots_getBlockTransactions", |call, page| known(block_transactions(call, page)?))
+        .remove("ots_getInternalOperations")
+        .heavy("ots_getInternalOperations", internal_operations)
+        .remove("ots_traceTransaction")
+        .heavy("ots_traceTransaction", trace)
+        .remove("erigon_getHeaderByNumber")
+        .light("erigon_getHeaderByNumber", header);
 }
 
 /// Turns the answer `null` about an unknown block into anvil's error.
-pub(crate) fn known_block<T>(call: &Call, found: Option<T>) -> Result<Option<T>, Fault> {
-    match found {
-        None if is_followed(call) => Err(Fault::new(NOT_FOUND, "Resource not found")),
-        found => Ok(found),
-    }
+fn known<T>(found: Option<T>) -> Result<T, Fault> {
+    found.ok_or_else(|| Fault::new(NOT_FOUND, "Resource not found"))
+}
+
+/// The block with the hashes of its transactions, in place of its header.
+fn header(call: &Call, (Block(id),): (Block,)) -> Result<Value, RpcError> {
+    let view = call.view();
+    let block =
+        blocks::find(&view, id.into())?.map(|number| blocks::block(&view, number)).transpose()?;
+    Ok(json!(block.map(|block| blocks::rpc_block(&block, false))))
 }
 
 /// The calls of a transaction, without creations and removals of contracts.
-pub(crate) fn trace(call: &Call, hash: B256) -> Result<Vec<TraceEntry>, RpcError> {
+fn trace(call: &Call, (hash,): (B256,)) -> Result<Vec<Value>, RpcError> {
     let frames = frames_of_transaction(call, hash)?.unwrap_or_default();
-    Ok(frames.iter().filter_map(|frame| TraceEntry::from_transaction_trace(&frame.trace)).collect())
+    let entries = frames.iter().filter_map(|it| TraceEntry::from_transaction_trace(&it.trace));
+    Ok(entries.map(|entry| json!(entry)).collect())
 }
 
 /// The payments, creations and removals of contracts, with the outer frame and with failed ones. A removal
 /// takes the place of the frame that makes it.
-pub(crate) fn internal_operations(
-    call: &Call,
-    hash: B256,
-) -> Result<Vec<InternalOperation>, Fault> {
+fn internal_operations(call: &Call, (hash,): (B256,)) -> Result<Vec<InternalOperation>, Fault> {
     let unknown = || Fault::new(ErrorCode::InternalError.code(), "Required data unavailable");
     let frames = frames_of_transaction(call, hash)?.ok_or_else(unknown)?;
     let mut operations = Vec::new();

@@ -1,16 +1,35 @@
 //! Prints what happens within an `eth_call` on a development node.
 
+use alloy_primitives::Bytes;
 use alloy_rpc_types_eth::TransactionRequest;
-use warpline_calls::CallOptions;
+use warpline_calls::{CallError, CallOptions};
 
-use super::Call;
+use super::{Call, Fault, Registry};
 use crate::{
-    dev::terminal::{Names, Shown},
-    rpc::methods::execution::CallContext,
+    dev::terminal::{Names, Shown, console::Watched},
+    rpc::methods::{
+        calls::{Arguments, Place, check_fields, execute, output, style},
+        execution::CallContext,
+    },
 };
 
+pub(super) fn register(methods: &mut Registry) {
+    methods.remove("eth_call").heavy("eth_call", call);
+}
+
+fn call(call: &Call, arguments: Arguments) -> Result<Bytes, Fault> {
+    let called = execute(call, Place::Named, arguments, |context, request, options| {
+        check_fields(call, request).map_err(CallError::Refused)?;
+        let state = Watched::new(&context.state);
+        let called = style(call).call(&context.engine, &context.header, &state, request, options);
+        print(call, context, (request, options), state.was_called());
+        called
+    });
+    output(call, called?.end)
+}
+
 /// Executes the call again with a tracer, if there is something to print. Returns `None` otherwise.
-pub(crate) fn print(
+fn print(
     call: &Call,
     context: &CallContext,
     (request, options): (&TransactionRequest, CallOptions<'_>),

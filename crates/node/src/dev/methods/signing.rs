@@ -4,14 +4,13 @@ use alloy_dyn_abi::TypedData;
 use alloy_primitives::{Address, B256, Bytes, eip191_hash_message};
 
 use super::{Call, Registry, RpcError};
-use crate::rpc::methods::{
-    args::{Argument, ArgumentError, Costly},
-    node,
-};
+use crate::rpc::methods::args::{Argument, ArgumentError, Costly};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
-        .light("eth_requestAccounts", node::accounts)
+        .remove("eth_accounts")
+        .light("eth_accounts", accounts)
+        .light("eth_requestAccounts", accounts)
         .light("eth_sign", sign)
         .light("personal_sign", personal_sign)
         .light("eth_signTypedData", sign_typed_data)
@@ -48,4 +47,8 @@ impl Argument for TypedData {
 /// Signs typed data (EIP-712).
 fn sign_typed_data(call: &Call, (address, data): (Address, TypedData)) -> Result<Bytes, RpcError> {
     sign_hash(call, address, data.eip712_signing_hash().map_err(RpcError::TypedData)?)
+}
+
+fn accounts(call: &Call, (): ()) -> Result<Vec<Address>, RpcError> {
+    Ok(call.node.dev()?.addresses())
 }

@@ -53,7 +53,7 @@ async fn set_slot(
     node: Arc<Node>,
     (address, slot, value): (Address, DevSlot, B256),
 ) -> Result<bool, RpcError> {
-    let slot = slot.number(Some(node.dev()?.options()))?;
+    let slot = slot.number(&node)?;
     edit(&node, address, Edit::Slot(slot, U256::from_be_bytes(value.0))).await?;
     Ok(true)
 }

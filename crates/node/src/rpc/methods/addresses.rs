@@ -249,7 +249,7 @@ pub(super) fn with_transactions(
 /// Starts a task that extends the index on one thread while no blocks arrive, until the servers stop. It does so
 /// on a development node, and on other nodes once a client has searched. See also [`MAX_BUSY_LAG`].
 pub(in crate::rpc) fn index_while_idle(node: Arc<Node>, stopped: StopHandle) {
-    let is_dev = node.dev().is_ok();
+    let is_dev = !node.follows_geth();
     let is_wanted = is_dev || AddressIndex::exists(&node.context.reader.database());
     let head_of = |node: &Node| node.context.reader.view().head().header.number;
     let index = async move {

@@ -271,7 +271,7 @@ impl<'de, T: std::str::FromStr<Err: fmt::Display>> Deserialize<'de> for Prefixed
 
 /// A JSON number, or a string of hexadecimal digits that starts with `0x`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Quantity(pub(super) u64);
+pub(crate) struct Quantity(pub(super) u64);
 
 impl<'de> Deserialize<'de> for Quantity {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {

@@ -71,7 +71,7 @@ pub(super) fn resolve(view: &ChainView, id: Option<BlockId>) -> Result<u64, RpcE
 }
 
 /// Reads the block `number`, which must not be beyond the head.
-pub(super) fn block(view: &ChainView, number: u64) -> Result<Arc<RecoveredBlock>, RpcError> {
+pub(crate) fn block(view: &ChainView, number: u64) -> Result<Arc<RecoveredBlock>, RpcError> {
     view.block(number)?.ok_or_else(|| missing(number))
 }
 
@@ -94,7 +94,7 @@ fn block_number(call: &Call, (): ()) -> Result<U64, RpcError> {
 }
 
 /// Converts a block for a response, with full transactions or only their hashes.
-pub(super) fn rpc_block(block: &RecoveredBlock, has_full_transactions: bool) -> RpcBlock {
+pub(crate) fn rpc_block(block: &RecoveredBlock, has_full_transactions: bool) -> RpcBlock {
     let uncles = block.ommers.iter().map(Header::hash_slow).collect();
     let transactions = if has_full_transactions {
         BlockTransactions::Full(transactions::of_block(block))
@@ -157,7 +157,7 @@ pub(crate) fn find_block(
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let mut found = rpc_block(&*block(&view, number)?, is_full);
     // Geth has dropped this member, but anvil and Hardhat have it.
-    if call.node.dev().is_ok() {
+    if !call.node.follows_geth() {
         found.header.total_difficulty = Some(header(&view, number)?.total_difficulty);
     }
     Ok(Some(found))

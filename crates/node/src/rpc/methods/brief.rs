@@ -53,7 +53,7 @@ impl Node {
         deadline: Deadline,
         work: impl FnOnce() -> Result<T, RpcError> + Send + 'static,
     ) -> Result<T, RpcError> {
-        if is_brief && self.dev().is_ok() && self.context.reader.view().fork().is_none() {
+        if is_brief && !self.follows_geth() && self.context.reader.view().fork().is_none() {
             return catch_unwind(AssertUnwindSafe(work)).unwrap_or(Err(RpcError::Panicked));
         }
         self.pool.run(weight, deadline, work).await

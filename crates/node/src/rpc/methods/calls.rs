@@ -24,11 +24,7 @@ use super::{
     pool::Deadline,
     request::Request,
 };
-use crate::{
-    chain::Expected,
-    dev::{methods::printing, terminal::console::Watched},
-    pool::Pool,
-};
+use crate::{chain::Expected, dialect::Dialect, pool::Pool};
 
 /// The most gas that a call may ask for under the name `anvil`, which itself has no limit. It pays for less than
 /// 1 GB of memory.
@@ -44,7 +40,8 @@ pub(super) fn register(methods: &mut Registry) {
 }
 
 /// The call, the block after which it runs, state overrides and block overrides.
-type Arguments = (Request, Option<BlockId>, Option<Costly<StateOverride>>, Option<Json<Overrides>>);
+pub(crate) type Arguments =
+    (Request, Option<BlockId>, Option<Costly<StateOverride>>, Option<Json<Overrides>>);
 
 /// Returns the options of a call that must end at `deadline`.
 pub(crate) fn options<'c>(
@@ -60,22 +57,21 @@ pub(crate) fn options<'c>(
 
 /// The most gas of a call. On a development node, it is at least the gas limit of the next block.
 pub(super) fn gas_cap(call: &Call) -> u64 {
-    let sequencer = call.node.dev().and_then(|_| call.node.sequencer());
-    let of_block = sequencer.map(|it| it.with_pool(|pool| pool.head_fees().gas_limit));
+    let of_block = call.node.lookahead().map(|it| it.with_pool(|pool| pool.head_fees().gas_limit));
     call.limits().gascap.max(of_block.unwrap_or_default())
 }
 
-fn style(call: &Call) -> CallStyle {
-    match call.node.dev() {
-        Ok(dev) if dev.options().follows_anvil => CallStyle::Anvil,
-        Ok(_) => CallStyle::Development,
-        Err(_) => CallStyle::Geth,
+pub(crate) fn style(call: &Call) -> CallStyle {
+    match call.node.settings.dialect {
+        Dialect::Anvil => CallStyle::Anvil,
+        Dialect::Hardhat => CallStyle::Development,
+        Dialect::Geth => CallStyle::Geth,
     }
 }
 
 /// The block in which a call runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+pub(crate) enum Place {
     /// The block that the arguments name.
     Named,
     /// The next block of a development node, without transactions. This saves building the pending block.
@@ -83,7 +79,7 @@ enum Place {
 }
 
 /// Runs `execute` on the requested state, with the overrides and limits.
-fn execute<T>(
+pub(crate) fn execute<T>(
     call: &Call,
     place: Place,
     (request, block, state_overrides, block_overrides): Arguments,
@@ -132,7 +128,7 @@ fn execute<T>(
 
 /// Under the name `anvil`, refuses the fees of EIP-1559 before London, and an access list before Berlin. Geth
 /// ignores them.
-fn check_fields(call: &Call, request: &TransactionRequest) -> Result<(), CallRefusal> {
+pub(crate) fn check_fields(call: &Call, request: &TransactionRequest) -> Result<(), CallRefusal> {
     let has_newer_fields = request.has_eip1559_fields() || request.access_list.is_some();
     if !has_newer_fields || !call.node.follows_anvil() {
         return Ok(());
@@ -153,7 +149,7 @@ fn check_fields(call: &Call, request: &TransactionRequest) -> Result<(), CallRef
 }
 
 /// Returns the output of a successful call, and otherwise why it has reverted or halted.
-fn output(call: &Call, end: CallEnd) -> Result<Bytes, Fault> {
+pub(crate) fn output(call: &Call, end: CallEnd) -> Result<Bytes, Fault> {
     if let Some(name) = end.halt_name().filter(|_| call.node.follows_anvil()) {
         return Err(Fault::new(ErrorCode::InternalError.code(), format_args!("EVM error {name}")));
     }
@@ -166,11 +162,7 @@ fn output(call: &Call, end: CallEnd) -> Result<Bytes, Fault> {
 
 fn call(call: &Call, arguments: Arguments) -> Result<Bytes, Fault> {
     let called = execute(call, Place::Named, arguments, |context, request, options| {
-        check_fields(call, request).map_err(CallError::Refused)?;
-        let state = Watched::new(&context.state);
-        let called = style(call).call(&context.engine, &context.header, &state, request, options);
-        printing::print(call, context, (request, options), state.was_called());
-        called
+        style(call).call(&context.engine, &context.header, &context.state, request, options)
     });
     output(call, called?.end)
 }
@@ -178,7 +170,7 @@ fn call(call: &Call, arguments: Arguments) -> Result<Bytes, Fault> {
 pub(crate) fn estimate_gas(call: &Call, mut arguments: Arguments) -> Result<U64, Fault> {
     let mut place = Place::Named;
     // On a development node, the call may depend on a moved clock, and on transactions in the pool.
-    if call.node.dev().is_ok() && arguments.1.is_none_or(|block| block.is_pending()) {
+    if !call.node.follows_geth() && arguments.1.is_none_or(|block| block.is_pending()) {
         (place, arguments.1) = match call.node.sequencer()?.with_pool(Pool::has_candidates) {
             true => (Place::Named, Some(BlockId::pending())),
             false => (Place::Next, None),

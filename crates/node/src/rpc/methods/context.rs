@@ -9,7 +9,7 @@ use warpline_chain::ChainConfig;
 use warpline_engine::Engine;
 
 use super::{
-    RpcError,
+    RpcError, Settings,
     addresses::Addresses,
     engine::Consensus,
     fees::TipCache,
@@ -19,8 +19,8 @@ use super::{
     stored_filter::FilterBudget,
 };
 use crate::{
-    ChainReader, ChainView, DevAccounts, Sequencer, abi::Abis, chain::fork::Forker,
-    config::RpcLimits, event::EventSender, follow::BlockMaker,
+    ChainReader, ChainView, Sequencer, abi::Abis, chain::fork::Forker, config::RpcLimits,
+    event::EventSender, follow::BlockMaker,
 };
 
 /// The parts of a node that its JSON-RPC servers need.
@@ -77,15 +77,14 @@ pub(crate) struct Node {
     pub(super) tip: Mutex<TipCache>,
     pub(crate) trace_memory: TraceMemory,
     pub(super) consensus: Consensus,
-    /// A part of the instance's id. Random for a chain in memory, because two nodes can have the same first block.
-    pub(crate) first_instance: u64,
+    pub(crate) settings: Settings,
 }
 
 /// Upper bound on the threads of a node that can continue other chains. They start on demand.
 const THREADS_OF_FORK: usize = 64;
 
 impl Node {
-    pub(in crate::rpc) fn new(context: RpcContext, limits: RpcLimits) -> Self {
+    pub(in crate::rpc) fn new(context: RpcContext, limits: RpcLimits, settings: Settings) -> Self {
         let threads = match limits.threads {
             // Most of them wait for the other node. Calls that do not need it must go on.
             0 if context.forker.is_some() => THREADS_OF_FORK,
@@ -102,23 +101,15 @@ impl Node {
             tip: Mutex::default(),
             trace_memory: TraceMemory::new(trace_memory),
             consensus: Consensus::default(),
-            first_instance: context.forker.as_ref().map_or(0, |_| rand::random()),
+            settings,
             limits,
             context,
         }
     }
-}
 
-impl Node {
     /// The sequencer. Fails with [`RpcError::NoPool`] if the node only reads.
     pub(crate) fn sequencer(&self) -> Result<&Sequencer, RpcError> {
         self.context.sequencer.as_ref().ok_or(RpcError::NoPool)
-    }
-
-    /// The accounts of a development node. Fails with [`RpcError::NoPool`] on other nodes, which do
-    /// not offer the methods that need them.
-    pub(crate) fn dev(&self) -> Result<&DevAccounts, RpcError> {
-        self.sequencer()?.dev().ok_or(RpcError::NoPool)
     }
 }
 

@@ -1,6 +1,6 @@
 //! Errors of methods, and their JSON-RPC codes.
 
-use std::time::Duration;
+use std::{io, time::Duration};
 
 use alloy_eips::{BlockId, BlockNumberOrTag};
 use alloy_primitives::{Address, B256, Bytes, U256};
@@ -13,7 +13,7 @@ use warpline_trie::TrieError;
 
 use super::{args::ArgumentError, engine::EngineError, pool::Deadline};
 use crate::{
-    AddError, BuildError, DumpError, ImportError,
+    AddError, BuildError, ImportError,
     chain::fork::ForkError,
     pool::{PoolError, WaitsFor},
     rpc::codes::{LIMIT_EXCEEDED, SERVER_ERROR, TIMED_OUT},
@@ -336,6 +336,23 @@ fn display(id: &BlockId) -> String {
         BlockId::Hash(hash) => hash.block_hash.to_string(),
         BlockId::Number(number) => number.to_string(),
     }
+}
+
+/// Why a dump cannot be read or compressed.
+#[derive(Debug, thiserror::Error)]
+pub enum DumpError {
+    /// The compression failed, or the dump is not valid gzip.
+    #[error("gzip: {0}")]
+    Gzip(#[from] io::Error),
+    /// The dump is too long after unpacking.
+    #[error("it unpacks to more than {max_mib} MiB")]
+    TooLong {
+        /// Maximum size in MiB.
+        max_mib: u64,
+    },
+    /// The dump has another format.
+    #[error(transparent)]
+    Json(#[from] serde_json::Error),
 }
 
 impl RpcError {

@@ -73,8 +73,7 @@ fn base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
 /// Returns the base fee of the block after `head` in wei, or `None` before London.
 pub(super) fn next_base_fee(call: &Call, head: &Header) -> Option<u64> {
     let by_rule = crate::rollup::next_base_fee(&call.context().rules().rules_for(head), head)?;
-    let sequencer = call.node.dev().and_then(|_| call.node.sequencer());
-    Some(sequencer.map_or(by_rule, |it| it.with_pool(|pool| pool.head_fees().base_fee)))
+    Some(call.node.lookahead().map_or(by_rule, |it| it.with_pool(|pool| pool.head_fees().base_fee)))
 }
 
 fn blob_base_fee(call: &Call, (): ()) -> Result<Option<U256>, RpcError> {
@@ -101,9 +100,9 @@ pub(crate) fn has_base_fee(node: &Node, head: &Header) -> bool {
 /// Suggests a gas price in wei.
 pub(crate) fn suggested_price(call: &Call, view: &ChainView) -> Result<u128, RpcError> {
     let head = &view.head().header;
-    match call.node.dev() {
-        Ok(dev) if !has_base_fee(&call.node, head) => Ok(dev.gas_price()),
-        Ok(dev) if !dev.options().has_min_tip => Ok(base_fee_to_pay(call, head)),
+    match (!call.node.follows_geth()).then_some(&call.node.settings) {
+        Some(settings) if !has_base_fee(&call.node, head) => Ok(*settings.gas_price.lock()),
+        Some(settings) if !settings.has_min_tip => Ok(base_fee_to_pay(call, head)),
         _ => Ok(suggested_tip(call, view)?.saturating_add(base_fee_to_pay(call, head))),
     }
 }
@@ -112,8 +111,7 @@ pub(crate) fn suggested_price(call: &Call, view: &ChainView) -> Result<u128, Rpc
 /// set a higher one than that of the head.
 pub(crate) fn base_fee_to_pay(call: &Call, head: &Header) -> u128 {
     let of_head = head.base_fee_per_gas.unwrap_or_default();
-    let sequencer = call.node.dev().and_then(|_| call.node.sequencer());
-    let next = sequencer.map(|sequencer| sequencer.with_pool(|pool| pool.head_fees().base_fee));
+    let next = call.node.lookahead().map(|it| it.with_pool(|pool| pool.head_fees().base_fee));
     let next = next.unwrap_or_default();
     if call.node.follows_anvil() { next.into() } else { of_head.max(next).into() }
 }
@@ -157,8 +155,7 @@ pub(crate) fn suggested_tip(call: &Call, view: &ChainView) -> Result<u128, RpcEr
     tips.sort_unstable();
     let index = tips.len().saturating_sub(1) * SUGGESTED_PERCENTILE / 100;
     let previous = cached.map(|(_, tip)| tip);
-    let default =
-        if call.node.dev().is_ok_and(|it| it.options().has_min_tip) { DEV_TIP_WEI } else { 0 };
+    let default = if call.node.settings.has_min_tip { DEV_TIP_WEI } else { 0 };
     let tip = tips.get(index).copied().or(previous).unwrap_or(default).min(MAX_SUGGESTED_TIP_WEI);
     call.node.tip.lock().sampled = Some((*hash, tip));
     Ok(tip.max(min))

@@ -147,7 +147,7 @@ fn add(call: &Call, kind: Kind) -> Result<String, RpcError> {
 }
 
 fn new_log_filter(call: &Call, (filter,): (LogFilter,)) -> Result<String, RpcError> {
-    let is_dev = call.node.dev().is_ok();
+    let is_dev = !call.node.follows_geth();
     let (from, to) = filter.bounds().into_inner();
     let first = match filter.scope {
         // As in anvil and Hardhat, the first poll also reports the blocks since the first one of the filter.

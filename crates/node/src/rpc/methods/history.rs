@@ -10,13 +10,12 @@ use crate::ChainView;
 impl Call {
     /// Fails if clients may not ask about the state after block `number`.
     pub(super) fn check_history(&self, view: &ChainView, number: u64) -> Result<(), RpcError> {
-        let Ok(dev) = self.node.dev() else { return Ok(()) };
-        let Some(kept) = dev.options().earlier_states else { return Ok(()) };
+        let Some(kept) = self.node.settings.earlier_states else { return Ok(()) };
         let earliest = view.head().header.number.saturating_sub(kept);
         // In a fork, the other node has the state of the first block.
         if number >= earliest || (view.fork().is_some() && number <= view.first_block()) {
             Ok(())
-        } else if dev.options().follows_anvil {
+        } else if self.node.follows_anvil() {
             Err(RpcError::UnknownBlock(BlockId::number(number)))
         } else {
             Err(RpcError::Pruned { number, earliest })

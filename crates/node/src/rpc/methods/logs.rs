@@ -196,7 +196,7 @@ impl LogFilter {
             tag => resolve(view, Some(tag.into())),
         };
         let (from, to) = (number(from)?, number(to)?);
-        let is_dev = call.node.dev().is_ok();
+        let is_dev = !call.node.follows_geth();
         let to = if is_dev && from <= head { to.min(head) } else { to };
         if from > to {
             if is_dev && from <= head {

@@ -6,13 +6,13 @@ use serde_json::{Value, json};
 use warpline_chain::ForkConfigs;
 
 use super::{Registry, RpcError, blocks, context::Call};
-use crate::{ChainReader, DevAccounts};
+use crate::ChainReader;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
         .light("eth_chainId", chain_id)
         .light("eth_syncing", syncing)
-        .light("eth_accounts", accounts)
+        .light("eth_accounts", |_, (): ()| Ok::<_, RpcError>([Address::ZERO; 0]))
         .light("eth_capabilities", capabilities)
         .light("eth_config", config)
         .light("net_version", network)
@@ -38,11 +38,6 @@ pub(super) fn sync_status(reader: &ChainReader) -> Option<Value> {
         "currentBlock": U64::from(progress.current),
         "highestBlock": U64::from(progress.highest),
     }))
-}
-
-/// Only a development node has accounts.
-pub(crate) fn accounts(call: &Call, (): ()) -> Result<Vec<Address>, RpcError> {
-    Ok(call.node.dev().map(DevAccounts::addresses).unwrap_or_default())
 }
 
 pub(crate) fn network(call: &Call, (): ()) -> Result<String, RpcError> {

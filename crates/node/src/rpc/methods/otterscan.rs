@@ -26,7 +26,6 @@ use super::{
     parity::rewards,
     transactions::{RpcTransaction, find_for_trace, receipts_of, rpc_receipts},
 };
-use crate::dev::methods::otterscan as anvil;
 use receipts::with_receipts;
 
 pub(super) fn register(methods: &mut Registry) {
@@ -48,7 +47,7 @@ pub(super) fn register(methods: &mut Registry) {
 
 /// A block as Otterscan names it: by a JSON number, or as in other methods.
 #[derive(Clone, Copy, Debug)]
-struct Block(BlockNumberOrTag);
+pub(crate) struct Block(pub(crate) BlockNumberOrTag);
 
 impl Argument for Block {
     fn parse(json: &str) -> Result<Self, ArgumentError> {
@@ -59,14 +58,8 @@ impl Argument for Block {
     }
 }
 
-/// Returns the header of a block. anvil returns the block with the hashes of its transactions.
 fn header(call: &Call, (Block(id),): (Block,)) -> Result<Value, RpcError> {
-    if !anvil::is_followed(call) {
-        return Ok(json!(blocks::header_by_number(call, (NumberOrTag(id),))?));
-    }
-    let view = call.view();
-    let block = find(&view, id.into())?.map(|number| blocks::block(&view, number)).transpose()?;
-    Ok(json!(block.map(|block| blocks::rpc_block(&block, false))))
+    Ok(json!(blocks::header_by_number(call, (NumberOrTag(id),))?))
 }
 
 fn has_code(call: &Call, (address, block): (Address, Option<Block>)) -> Result<bool, RpcError> {
@@ -76,18 +69,18 @@ fn has_code(call: &Call, (address, block): (Address, Option<Block>)) -> Result<b
     Ok(account.is_some_and(|account| account.has_code()))
 }
 
-fn block_details(
+pub(crate) fn block_details(
     call: &Call,
     (block,): (Block,),
 ) -> Result<Option<BlockDetails<rpc::Header>>, Fault> {
-    anvil::known_block(call, details(call, block.0.into())?)
+    Ok(details(call, block.0.into())?)
 }
 
-fn block_details_by_hash(
+pub(crate) fn block_details_by_hash(
     call: &Call,
     (hash,): (B256,),
 ) -> Result<Option<BlockDetails<rpc::Header>>, Fault> {
-    anvil::known_block(call, details(call, hash.into())?)
+    Ok(details(call, hash.into())?)
 }
 
 fn details(call: &Call, id: BlockId) -> Result<Option<BlockDetails<rpc::Header>>, RpcError> {
@@ -109,22 +102,22 @@ fn details(call: &Call, id: BlockId) -> Result<Option<BlockDetails<rpc::Header>>
 }
 
 /// Returns a page of a block's transactions. The last ones are on page 0, and in anvil the first ones.
-fn block_transactions(
+pub(crate) fn block_transactions(
     call: &Call,
     (id, Quantity(page), Quantity(size)): (Block, Quantity, Quantity),
 ) -> Result<Option<OtsBlockTransactions<RpcTransaction, rpc::Header>>, Fault> {
     let view = call.view();
-    let Some(number) = find(&view, id.0.into())? else { return anvil::known_block(call, None) };
+    let Some(number) = find(&view, id.0.into())? else { return Ok(None) };
     let block = blocks::parts(&view, number)?;
     let count = block.transaction_count();
     let skipped = usize::try_from(page.saturating_mul(size)).unwrap_or(usize::MAX);
     let end = count.saturating_sub(skipped);
     let start = end.saturating_sub(usize::try_from(size).unwrap_or(usize::MAX));
-    let (indices, count) = match anvil::is_followed(call) {
+    let (indices, count) = match call.node.follows_anvil() {
         true => (count - end..count - start, end - start),
         false => (start..end, count),
     };
-    let time = call.node.dev().is_ok().then(|| block.header().header.timestamp);
+    let time = (!call.node.follows_geth()).then(|| block.header().header.timestamp);
     let (transactions, receipts) = with_receipts(call, &block, indices, time)?.into_iter().unzip();
     let mut full = blocks::rpc_block(&block.without_transactions()?, true);
     // The database keeps a deposit in a longer form.
@@ -168,9 +161,6 @@ fn internal_operations(
     call: &Call,
     (hash,): (B256,),
 ) -> Result<Option<Vec<InternalOperation>>, Fault> {
-    if anvil::is_followed(call) {
-        return anvil::internal_operations(call, hash).map(Some);
-    }
     let Some(root) = frame(call, hash)? else { return Ok(None) };
     let mut operations = Vec::new();
     visit_all(&root, |frame, depth| {
@@ -194,13 +184,10 @@ fn internal_operations(
 fn transaction_error(call: &Call, (hash,): (B256,)) -> Result<Option<Bytes>, RpcError> {
     let output =
         |root: CallFrame| root.error.is_some().then_some(root.output).flatten().unwrap_or_default();
-    Ok(frame(call, hash)?.map(output).or_else(|| anvil::is_followed(call).then(Bytes::new)))
+    Ok(frame(call, hash)?.map(output).or_else(|| call.node.follows_anvil().then(Bytes::new)))
 }
 
 fn trace(call: &Call, (hash,): (B256,)) -> Result<Option<Vec<Value>>, RpcError> {
-    if anvil::is_followed(call) {
-        return Ok(Some(anvil::trace(call, hash)?.iter().map(|entry| json!(entry)).collect()));
-    }
     let Some(root) = frame(call, hash)? else { return Ok(None) };
     let mut entries = Vec::new();
     visit_all(&root, |frame, depth| {

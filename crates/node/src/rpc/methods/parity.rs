@@ -45,7 +45,7 @@ impl Argument for Block {
 }
 
 fn transaction(call: &Call, (hash,): (B256,)) -> Result<Option<Box<RawValue>>, RpcError> {
-    if call.node.dev().is_err() {
+    if call.node.follows_geth() {
         return if_known(trace_transaction(call, (hash, Some(Costly(flat())))));
     }
     let max_bytes = call.limits().response_bytes() as usize;

@@ -33,8 +33,7 @@ pub(super) fn transaction(call: &Call, hash: &B256) -> Option<RpcTransaction> {
 
 /// Returns the encoding of the transaction with this hash, if it is in the pool of a development node.
 pub(super) fn raw_of_dev(call: &Call, hash: &B256) -> Option<Bytes> {
-    let sequencer = call.node.dev().and_then(|_| call.node.sequencer()).ok()?;
-    Some(sequencer.with_pool(|pool| pool.get(hash).cloned())?.encode())
+    Some(call.node.lookahead()?.with_pool(|pool| pool.get(hash).cloned())?.encode())
 }
 
 /// Returns the transaction of `sender` with this nonce, if it is in the pool.

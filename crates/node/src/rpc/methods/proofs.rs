@@ -40,7 +40,7 @@ impl Argument for Slots {
 /// although proofs then lead to another root than the block's.
 fn trie(call: &Call, block: Option<BlockId>) -> Result<StateTrie, RpcError> {
     let view = call.written_view()?;
-    if call.node.dev().is_ok_and(|dev| dev.options().follows_anvil) {
+    if call.node.follows_anvil() {
         return Ok(state::state(call, block)?.edited_trie()?);
     }
     Ok(view.stored().state_at(resolve(&view, block)?)?.until(call.deadline.at()).trie())

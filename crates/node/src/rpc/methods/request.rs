@@ -82,7 +82,7 @@ impl Request {
         node: &Node,
     ) -> Result<(TransactionRequest, Option<Source>), RpcError> {
         let Self { request, members } = self;
-        if node.dev().is_err() {
+        if node.follows_geth() {
             return Ok((request, None));
         }
         let members = members.map_err(|error| refusal(format!("deposit: {error}")))?;

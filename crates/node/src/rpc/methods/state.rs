@@ -13,7 +13,7 @@ use super::{
     context::Call,
     pending,
 };
-use crate::{ChainState, DevAccounts};
+use crate::ChainState;
 
 /// Maximum number of slots in one call.
 const MAX_SLOTS: usize = 1024;
@@ -74,7 +74,7 @@ fn storage_at(
     call: &Call,
     (address, slot, block): (Address, DevSlot, Option<BlockId>),
 ) -> Result<B256, RpcError> {
-    let slot = slot.number(call.node.dev().ok().map(DevAccounts::options))?;
+    let slot = slot.number(&call.node)?;
     Ok(state(call, block)?.storage(address, slot)?.into())
 }
 

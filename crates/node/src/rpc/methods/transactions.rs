@@ -214,7 +214,7 @@ pub(super) fn by_sender_and_nonce(
         if is_after(middle)? { last = middle } else { first = middle + 1 }
     }
     // The loaded blocks of a development chain have no states to search in.
-    let is_loaded = first == view.earliest_state() && call.node.dev().is_ok();
+    let is_loaded = first == view.earliest_state() && !call.node.follows_geth();
     for number in (if is_loaded { view.first_block().min(first) } else { first }..=first).rev() {
         call.deadline.check()?;
         let block = blocks::parts(&view, number)?;

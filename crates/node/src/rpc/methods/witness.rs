@@ -51,7 +51,7 @@ fn execution_witness(call: &Call, (id,): (BlockId,)) -> Result<ExecutionWitness,
             }
             _ => false,
         };
-        let is_edited = is_different && call.node.dev().is_ok();
+        let is_edited = is_different && !call.node.follows_geth();
         Fault::from(if is_edited { RpcError::Edited(block.number()) } else { error })
     })
 }

@@ -15,7 +15,7 @@ use jsonrpsee::{
 use tower::Layer;
 
 use super::{flow_control::FlowControl, screen::Refused};
-use crate::{config::RpcLimits, metrics, rpc::codes::TIMED_OUT};
+use crate::{config::RpcLimits, dialect::Dialect, metrics, rpc::codes::TIMED_OUT};
 
 /// Sends the transactions of a batch together. Takes the parameters of each call of [`SEND`], and
 /// returns the hash or the error of each.
@@ -32,22 +32,13 @@ const SEND: &str = "eth_sendRawTransaction";
 /// of time series.
 const UNKNOWN: &str = "unknown";
 
-/// The kind of node, which decides on the options that a message may advise.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Kind {
-    Node,
-    Dev,
-    /// A development node under the name `anvil`.
-    Anvil,
-}
-
 /// Adds this middleware to jsonrpsee.
 #[derive(Clone)]
 pub(super) struct CallLayer {
     methods: Methods,
     send_all: SendAll,
     limits: RpcLimits,
-    kind: Kind,
+    dialect: Dialect,
 }
 
 #[derive(Clone)]
@@ -56,7 +47,7 @@ pub(super) struct CallService<S> {
     methods: Methods,
     send_all: SendAll,
     limits: RpcLimits,
-    kind: Kind,
+    dialect: Dialect,
 }
 
 impl CallLayer {
@@ -64,9 +55,9 @@ impl CallLayer {
         methods: Methods,
         send_all: SendAll,
         limits: RpcLimits,
-        kind: Kind,
+        dialect: Dialect,
     ) -> Self {
-        Self { methods, send_all, limits, kind }
+        Self { methods, send_all, limits, dialect }
     }
 }
 
@@ -80,8 +71,8 @@ impl<S> Layer<S> for CallLayer {
     type Service = CallService<S>;
 
     fn layer(&self, jsonrpsee: S) -> CallService<S> {
-        let Self { methods, send_all, limits, kind } = self.clone();
-        CallService { jsonrpsee, methods, send_all, limits, kind }
+        let Self { methods, send_all, limits, dialect } = self.clone();
+        CallService { jsonrpsee, methods, send_all, limits, dialect }
     }
 }
 
@@ -101,7 +92,7 @@ where
         } else if let Some(error) = Refused::error_in(&request) {
             MethodResponse::error(request.id(), error)
         } else {
-            MethodResponse::error(request.id(), unknown_method(request.method_name(), self.kind))
+            MethodResponse::error(request.id(), unknown_method(request.method_name(), self.dialect))
         };
         drop(running);
         let (method, code) = (known.unwrap_or(UNKNOWN), response.as_error_code());
@@ -279,20 +270,20 @@ where
 
 /// The error for a method that does not exist or is not offered. It repeats a long name only in
 /// part.
-fn unknown_method(name: &str, kind: Kind) -> ErrorObjectOwned {
+fn unknown_method(name: &str, dialect: Dialect) -> ErrorObjectOwned {
     const MAX_CHARS: usize = 64;
     let name: String = name.chars().take(MAX_CHARS).collect();
-    let message = match kind {
-        Kind::Node => format!(
+    let message = match dialect {
+        Dialect::Geth => format!(
             "the method {name} does not exist, or its namespace is not in --http.api (--ws.api) of `warpline node`"
         ),
-        Kind::Dev if name.ends_with("subscribe") => {
+        Dialect::Hardhat if name.ends_with("subscribe") => {
             format!(
                 "the method {name} does not exist here: eth_subscribe needs a WebSocket or --ipc"
             )
         }
-        Kind::Dev => format!("the method {name} does not exist"),
-        Kind::Anvil => ErrorCode::MethodNotFound.message().to_owned(),
+        Dialect::Hardhat => format!("the method {name} does not exist"),
+        Dialect::Anvil => ErrorCode::MethodNotFound.message().to_owned(),
     };
     ErrorObjectOwned::owned(ErrorCode::MethodNotFound.code(), message, None::<()>)
 }

@@ -1,6 +1,6 @@
 //! Answers the requests that arrive at one address.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, pin::Pin, sync::Arc};
 
 use hyper::{body::Incoming, header::HeaderValue};
 use jsonrpsee::{
@@ -22,20 +22,36 @@ use tower_http::cors::{AllowOrigin, Any, CorsLayer};
 use super::{
     access::{Access, allows_origin},
     body,
-    calls::{CallLayer, Kind, SendAll},
+    calls::{CallLayer, SendAll},
     flow_control::FlowControl,
     refusal::Refusal,
     screen::Screen,
     token::Secret,
 };
 use crate::{
-    config::{Cors, Namespace, RpcConfig, RpcLimits},
-    dev::{beacon, page},
+    config::{Cors, DevServer, Namespace, RpcConfig, RpcLimits},
+    dialect::Dialect,
     rpc::random_id::RandomIds,
 };
 
 /// Responses and notifications that a WebSocket keeps for a client that reads slowly.
 const MAX_UNREAD_MESSAGES: u32 = 64;
+
+/// What a layer above adds to the servers.
+#[derive(Debug, Default)]
+pub(crate) struct Site {
+    /// Decides on the options that a message may advise.
+    pub(crate) dialect: Dialect,
+    pub(crate) server: DevServer,
+    pub(crate) page: Option<Page>,
+    pub(crate) routes: Option<Routes>,
+}
+
+/// Answers a request for a file of the web page, if the configuration has the page.
+type Page = fn(&HttpRequest<Incoming>) -> Option<HttpResponse>;
+/// Answers a request that is not JSON-RPC, with the help of the methods.
+type Routes = for<'r> fn(&'r HttpRequest<Vec<u8>>, &'r Methods) -> Option<Responding<'r>>;
+pub(crate) type Responding<'r> = Pin<Box<dyn Future<Output = HttpResponse> + Send + 'r>>;
 
 /// Checks requests, and passes them to jsonrpsee.
 #[derive(Debug)]
@@ -45,11 +61,11 @@ pub(super) struct Endpoint {
     http: Option<Offer>,
     ws: Option<Offer>,
     pub(super) screen: Screen,
-    /// Whether a browser gets a page.
-    has_page: bool,
+    page: Option<Page>,
+    routes: Option<Routes>,
     /// The secret of the consensus client; `None` if all clients may send requests.
     secret: Option<Secret>,
-    is_for_development: bool,
+    dialect: Dialect,
 }
 
 impl Endpoint {
@@ -64,15 +80,15 @@ impl Endpoint {
             http,
             ws,
             screen: Screen::new(&config.rpc),
-            has_page: config.http.page,
+            page: None,
+            routes: None,
             secret: None,
-            is_for_development: false,
+            dialect: Dialect::Geth,
         }
     }
 
-    /// Makes this the endpoint of a development node.
-    pub(super) fn for_development(self, cors: &Cors) -> Self {
-        let cors = match cors {
+    pub(super) fn of_site(self, config: &RpcConfig, site: &Site) -> Self {
+        let cors = match &site.server.cors {
             Cors::Listed => self.cors,
             // No origin has characters that a header cannot have.
             Cors::Fixed(origin) => {
@@ -80,7 +96,8 @@ impl Endpoint {
             }
             Cors::Off => None,
         };
-        Self { cors, is_for_development: true, ..self }
+        let (page, routes) = (site.page.filter(|_| config.http.page), site.routes);
+        Self { cors, page, routes, dialect: site.dialect, ..self }
     }
 
     /// Serves only clients that know the secret, whatever host they name.
@@ -105,15 +122,17 @@ impl Endpoint {
         };
         match access {
             Ok(()) => {}
-            Err(Refusal::Host) if self.is_for_development => return Ok(Refusal::DevHost.response()),
-            Err(Refusal::Origin) if self.is_for_development => {
+            Err(Refusal::Host) if self.dialect != Dialect::Geth => {
+                return Ok(Refusal::DevHost.response());
+            }
+            Err(Refusal::Origin) if self.dialect != Dialect::Geth => {
                 return Ok(Refusal::DevOrigin.response());
             }
             Err(refusal) => return Ok(refusal.response()),
         }
-        if self.has_page
+        if let Some(page) = self.page
             && !ws::is_upgrade_request(&request)
-            && let Some(response) = page::respond(&request)
+            && let Some(response) = page(&request)
         {
             return Ok(response);
         }
@@ -128,8 +147,8 @@ impl Endpoint {
                 Ok(request) => request,
                 Err(refusal) => return Ok(refusal.response()),
             };
-            if self.is_for_development && beacon::is_asked_by(&request) {
-                return Ok(Box::pin(beacon::respond(&request, &http.methods)).await);
+            if let Some(response) = self.routes.and_then(|routes| routes(&request, &http.methods)) {
+                return Ok(response.await);
             }
             if let Some(refused) = self.screen.refuse(request.body()) {
                 return Ok(refused.http_response());
@@ -167,7 +186,7 @@ pub(super) struct Offers<'a> {
     pub(super) methods: &'a Methods,
     pub(super) send_all: &'a SendAll,
     pub(super) stopped: &'a StopHandle,
-    pub(super) kind: Kind,
+    pub(super) dialect: Dialect,
 }
 
 impl Offers<'_> {
@@ -192,7 +211,7 @@ impl Offers<'_> {
 
     fn offer(self, server: ServerConfigBuilder, methods: Methods) -> Offer {
         let (send_all, limits) = (Arc::clone(self.send_all), self.config.rpc.clone());
-        let calls = CallLayer::new(methods.clone(), send_all, limits, self.kind);
+        let calls = CallLayer::new(methods.clone(), send_all, limits, self.dialect);
         let builder = ServerBuilder::with_config(server.build())
             .set_rpc_middleware(RpcServiceBuilder::new().layer(calls))
             .to_service_builder();

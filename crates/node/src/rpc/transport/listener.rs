@@ -11,19 +11,19 @@ use tokio::{
 };
 
 #[cfg(unix)]
-use super::ipc;
 use super::{
-    calls::{Kind, SendAll},
-    endpoint::{Endpoint, Offers},
+    calls::SendAll,
+    endpoint::{Endpoint, Offers, Site},
     flow_control::FlowControl,
+    ipc,
     refusal::Refusal,
     stream::Stream,
     token::{Secret, SecretError},
     unsent::ServerUnsent,
 };
 use crate::{
-    DevOptions,
     config::{DevServer, Namespace, RpcConfig, RpcLimits},
+    dialect::Dialect,
 };
 
 /// Maximum number of connections above the limit that wait for an error response. The server closes
@@ -72,7 +72,7 @@ pub(in crate::rpc) struct Addresses {
 /// Starts the servers that `config` enables. They run until `stopped`.
 pub(in crate::rpc) async fn listen(
     config: &RpcConfig,
-    dev: Option<&DevOptions>,
+    site: &Site,
     methods: &Methods,
     send_all: &SendAll,
     stopped: &StopHandle,
@@ -80,16 +80,8 @@ pub(in crate::rpc) async fn listen(
     let (http, ws) = (&config.http, &config.ws);
     let http_address = http.enabled.then(|| http.socket());
     let ws_address = ws.enabled.then(|| if ws.with_http { http.socket() } else { ws.socket() });
-    let kind =
-        dev.map_or(Kind::Node, |dev| if dev.follows_anvil { Kind::Anvil } else { Kind::Dev });
-    let offers = Offers { config, methods, send_all, stopped, kind };
-    let endpoint = |http, ws| {
-        let endpoint = Endpoint::new(config, http, ws);
-        Arc::new(match dev {
-            Some(dev) => endpoint.for_development(&dev.server.cors),
-            None => endpoint,
-        })
-    };
+    let offers = Offers { config, methods, send_all, stopped, dialect: site.dialect };
+    let endpoint = |http, ws| Arc::new(Endpoint::new(config, http, ws).of_site(config, site));
 
     // With port 0 each server gets a port of its own, unless they must share one.
     let can_share = |at: &SocketAddr| at.port() != 0 || ws.with_http;
@@ -103,9 +95,7 @@ pub(in crate::rpc) async fn listen(
     if let Some(address) = http_address {
         let endpoint = endpoint(Some(offers.http()?), shared.map(|_| offers.ws()).transpose()?);
         let address = bind(address, Arc::clone(&endpoint), config, stopped).await?;
-        if let Some(dev) = dev {
-            listen_further(&dev.server, address, &endpoint, offers).await?;
-        }
+        listen_further(&site.server, address, &endpoint, offers).await?;
         bound = Addresses { http: Some(address), ws: shared.map(|_| address) };
     }
     if let Some(address) = ws_address.filter(|_| shared.is_none()) {
@@ -114,7 +104,7 @@ pub(in crate::rpc) async fn listen(
     Ok(bound)
 }
 
-/// Listens at the other addresses of a development node whose HTTP server has the address `first`.
+/// Listens at the other addresses of a node whose HTTP server has the address `first`.
 async fn listen_further(
     server: &DevServer,
     first: SocketAddr,
@@ -158,7 +148,7 @@ pub(in crate::rpc) async fn listen_for_consensus(
     config.http.page = false;
     let max_request_size = config.rpc.max_request_size.max(MAX_REQUEST_SIZE);
     config.rpc = RpcLimits { max_request_size, ..config.rpc };
-    let offers = Offers { config: &config, methods, send_all, stopped, kind: Kind::Node };
+    let offers = Offers { config: &config, methods, send_all, stopped, dialect: Dialect::Geth };
     let endpoint =
         Endpoint::new(&config, Some(offers.http()?), Some(offers.ws()?)).only_for(secret);
     bind(config.authrpc.socket(), Arc::new(endpoint), &config, stopped).await

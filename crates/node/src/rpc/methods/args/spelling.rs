@@ -6,12 +6,29 @@ use alloy_primitives::U256;
 use serde::de::Error as _;
 use serde_json::value::RawValue;
 
-use super::{Argument, ArgumentError, Arguments, RpcError, Slot};
-use crate::DevOptions;
+use super::{
+    super::{Fault, Node},
+    Argument, ArgumentError, Arguments, RpcError, Slot,
+};
+use crate::dialect::Dialect;
 
-/// Returns `params` in their strict form, if `error` is about an argument.
-pub(crate) fn after<A: Arguments>(error: &RpcError, params: Option<&str>) -> Option<String> {
-    matches!(error, RpcError::Argument { .. }).then(|| A::respelled(params))?
+impl Node {
+    /// Calls `run` with `params`. If they have a spelling that only a development node accepts, calls it again
+    /// with their strict form.
+    pub(in crate::rpc::methods) fn leniently<A: Arguments, T>(
+        &self,
+        params: Option<&str>,
+        run: impl Fn(Option<&str>) -> Result<T, Fault>,
+    ) -> Result<T, Fault> {
+        let answer = run(params);
+        let strict = match &answer {
+            Err(Fault::Rpc(RpcError::Argument { .. })) if !self.follows_geth() => {
+                A::respelled(params)
+            }
+            _ => None,
+        };
+        strict.map_or(answer, |strict| run(Some(&strict)))
+    }
 }
 
 pub(in crate::rpc::methods) fn number(json: &str) -> Option<String> {
@@ -54,12 +71,12 @@ impl Argument for DevSlot {
 }
 
 impl DevSlot {
-    /// The slot as a node with these options reads it. `None` stands for a node that is not for development.
-    pub(crate) fn number(self, options: Option<&DevOptions>) -> Result<U256, RpcError> {
-        let number = match options {
-            Some(options) if options.follows_anvil => self.decimal.or(self.hexadecimal),
-            Some(_) => self.hexadecimal.or(self.decimal),
-            None => self.hexadecimal,
+    /// The slot as `node` reads it.
+    pub(crate) fn number(self, node: &Node) -> Result<U256, RpcError> {
+        let number = match node.settings.dialect {
+            Dialect::Anvil => self.decimal.or(self.hexadecimal),
+            Dialect::Hardhat => self.hexadecimal.or(self.decimal),
+            Dialect::Geth => self.hexadecimal,
         };
         let problem =
             || serde_json::Error::custom("expected a string of at most 32 hexadecimal bytes");

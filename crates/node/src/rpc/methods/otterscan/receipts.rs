@@ -18,7 +18,7 @@ pub(super) fn with_receipts(
     time: Option<u64>,
 ) -> Result<Vec<(RpcTransaction, OtsTransactionReceipt)>, RpcError> {
     let rules = call.context().rules().rules_for(&block.header().header);
-    let has_logs = call.node.dev().is_ok();
+    let has_logs = !call.node.follows_geth();
     let read = |index| {
         let mined = Mined::read(block, index)?;
         let receipt = with_time(mined.read_receipt(&rules, block)?, time, has_logs);

@@ -20,7 +20,6 @@ use super::{
         transactions::{self, RpcTransaction},
         work,
     },
-    anvil,
     receipts::with_receipts,
 };
 use crate::{
@@ -48,7 +47,7 @@ pub(super) fn before(
     let page = |call: &Call| page(call, &view, address, (first..=last, Order::NewestFirst), size);
     let (mut found, reached_end) = work::indexing(call, page)?;
     found.first_page = before == 0 || before > head;
-    found.last_page = reached_end && !(anvil::is_followed(call) && first > last);
+    found.last_page = reached_end && !(call.node.follows_anvil() && first > last);
     Ok(found)
 }
 
@@ -63,7 +62,7 @@ pub(super) fn after(
     let (mut found, reached_end) = work::indexing(call, page)?;
     found.first_page = reached_end;
     found.last_page = after == 0;
-    if anvil::is_followed(call) {
+    if call.node.follows_anvil() {
         found.first_page |= first >= head;
         found.last_page = after < first_own(&view) && first <= head;
     }
@@ -85,7 +84,7 @@ fn page(
     size: u64,
 ) -> Result<(Found, bool), RpcError> {
     let size = usize::try_from(size).unwrap_or(MAX_PAGE).min(MAX_PAGE);
-    let follows_anvil = anvil::is_followed(call);
+    let follows_anvil = call.node.follows_anvil();
     let mut terms = vec![AddressTerm::From(address), AddressTerm::To(address)];
     terms.extend((!follows_anvil).then_some(AddressTerm::Heir(address)));
     let end = *if order == Order::OldestFirst { range.end() } else { range.start() };
@@ -115,7 +114,7 @@ fn page(
 /// Whether the states of the blocks may not show what the transactions did: some are pruned, or clients have
 /// edited accounts.
 fn needs_index(call: &Call, view: &ChainView) -> bool {
-    call.node.dev().is_ok() || view.earliest_state() > view.first_block()
+    !call.node.follows_geth() || view.earliest_state() > view.first_block()
 }
 
 fn newest_with<'c>(call: &'c Call, view: &'c Arc<ChainView>, term: AddressTerm) -> Search<'c> {
@@ -129,7 +128,7 @@ pub(super) fn by_sender_and_nonce(
     let view = call.view();
     let found = match transactions::by_sender_and_nonce(call, (sender, Quantity(nonce))) {
         Err(RpcError::Pruned { .. }) => None,
-        found => found?.filter(|it| it.block_number.is_some() || !anvil::is_followed(call)),
+        found => found?.filter(|it| it.block_number.is_some() || !call.node.follows_anvil()),
     };
     if found.is_some() || !needs_index(call, &view) {
         return Ok(found.map(|transaction| *transaction.inner.tx_hash()));
@@ -154,7 +153,7 @@ pub(super) fn creator(
     call: &Call,
     (address,): (Address,),
 ) -> Result<Option<ContractCreator>, Fault> {
-    let (view, is_dev) = (call.view(), call.node.dev().is_ok());
+    let (view, is_dev) = (call.view(), !call.node.follows_geth());
     let exists = view.state().account(address)?.is_some_and(|account| account.has_code());
     // Before Cancun an address can get a second contract (EIP-6780), and anvil names the last creation.
     let is_unique = view.head().header.parent_beacon_block_root.is_some();

@@ -115,7 +115,7 @@ impl Filter {
     /// The blocks of the query. On a development node, as in anvil, they start at block 0 by default, and the
     /// range may extend beyond the head.
     fn range(&self, call: &Call, view: &ChainView) -> Result<RangeInclusive<u64>, RpcError> {
-        let is_dev = call.node.dev().is_ok();
+        let is_dev = !call.node.follows_geth();
         let number = |end: Option<End>, default| {
             let tag = match end {
                 None => default,

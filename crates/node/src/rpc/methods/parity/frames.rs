@@ -114,7 +114,7 @@ pub(in super::super) fn frames_of(
     if !block.transactions.is_empty() {
         metrics::searched(SearchWork::ExecutedBlocks, 1);
         let parent = Parent::of(call, view, &block.header)?;
-        let is_dev = call.node.dev().is_ok();
+        let is_dev = !call.node.follows_geth();
         let tracer = if is_dev { as_executed() } else { flat() };
         for (index, traced) in
             traces(call, &block, &parent, Some(Costly(tracer)))?.iter().enumerate()

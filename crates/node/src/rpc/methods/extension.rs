@@ -1,0 +1,63 @@
+//! How a layer above adapts the methods: with plain values, and with an [`Extension`].
+
+use std::fmt::Debug;
+
+use parking_lot::Mutex;
+use serde_json::value::RawValue;
+
+use super::{Call, Fault, Node, Registry};
+use crate::{Sequencer, dialect::Dialect};
+
+pub(crate) type Answer = Result<Box<RawValue>, Fault>;
+
+/// How the methods depart from those of a node of a public chain. By default they do not.
+#[derive(Debug, Default)]
+pub(crate) struct Settings {
+    /// Any other than Geth's needs a sequencer with the same dialect.
+    pub(crate) dialect: Dialect,
+    /// The suggested gas price before London, in wei. Geth's dialect takes it from the last blocks instead.
+    pub(crate) gas_price: Mutex<u128>,
+    /// Whether the suggested tip is at least 1 gwei.
+    pub(crate) has_min_tip: bool,
+    /// Number of blocks before the head about whose states clients may ask; `None` for all.
+    pub(crate) earlier_states: Option<u64>,
+    pub(crate) extension: Option<&'static dyn Extension>,
+}
+
+/// Further methods, and changes to the answers of all.
+pub(crate) trait Extension: Debug + Sync {
+    /// Adds or replaces methods.
+    fn register(&self, node: &Node, methods: &mut Registry);
+    /// Answers a call of a light or heavy method, usually by passing `params` to `run`.
+    fn run(
+        &self,
+        call: &Call,
+        method: &'static str,
+        params: Option<&str>,
+        run: &dyn Fn(Option<&str>) -> Answer,
+    ) -> Answer;
+    /// Changes a failure before the client gets it.
+    fn reword(&self, node: &Node, fault: Fault) -> Fault;
+}
+
+impl Node {
+    pub(crate) fn follows_geth(&self) -> bool {
+        self.settings.dialect == Dialect::Geth
+    }
+
+    pub(crate) fn follows_anvil(&self) -> bool {
+        self.settings.dialect == Dialect::Anvil
+    }
+
+    /// The sequencer, if answers take its pool and its next block into account where Geth looks only at the head.
+    pub(super) fn lookahead(&self) -> Option<&Sequencer> {
+        self.context.sequencer.as_ref().filter(|_| !self.follows_geth())
+    }
+
+    pub(super) fn reworded(&self, fault: Fault) -> Fault {
+        match self.settings.extension {
+            Some(extension) => extension.reword(self, fault),
+            None => fault,
+        }
+    }
+}
