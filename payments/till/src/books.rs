@@ -18,7 +18,12 @@ use warpline_money::{
 };
 
 pub(crate) use self::statement::{Period, StatementError, compose, time};
-use crate::{Purpose, Record, Remittance, Shop, Transfer, api, journal, record, store::StoreError};
+use crate::{
+    Purpose, Record, Remittance, Shop, Transfer,
+    ledger::{journal, record},
+    store::StoreError,
+    web::api,
+};
 
 const DAY_S: u64 = 24 * 3_600;
 

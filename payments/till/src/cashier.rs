@@ -5,8 +5,8 @@
 //! in a page cannot spend money.
 
 mod approval;
+mod coin_wallet;
 mod coins;
-mod cover;
 mod refunds;
 mod screening;
 
@@ -23,17 +23,21 @@ use tokio::{
 };
 use warpline_money::{MAX_FLIGHT_S, Msat, Price, RefundError, TransferState, TransferStep, Unit};
 
-pub use self::screening::Background;
-pub(crate) use self::{cover::hold_uncovered, refunds::RefundOptions};
+pub(crate) use self::refunds::RefundOptions;
+pub use self::{
+    coin_wallet::{CoinError, CoinWallet},
+    screening::Background,
+};
 use crate::{
-    Attempt, Balance, CoinWallet, KeyInfo, MarketRate, Once, Order, Purpose, RatesError, Returns,
-    Shop, Transfer, TransferId, Wallet,
-    audit::Cause,
+    Attempt, Balance, KeyInfo, MarketRate, Once, Order, Purpose, RatesError, Returns, Shop,
+    Transfer, TransferId, Wallet,
     destination::{Destination, LinkError},
-    once::{self, Seen},
+    ledger::{
+        Cause, Seen, TransferOptions, once,
+        transfers::{self, cover},
+    },
     shop::MIN_OUTPUT,
     store::StoreError,
-    transfers::{self, TransferOptions},
 };
 
 /// The time between two questions about a payment that has not ended.

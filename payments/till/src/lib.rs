@@ -8,73 +8,53 @@
 //! Bitcoin payments go to the merchant's own wallet, of which the shop knows only the public key. A
 //! [`Cashier`] sends refunds and payments from a Lightning [`Wallet`], and coins from a [`CoinWallet`].
 
-pub mod api;
-mod attached;
-mod audit;
 mod books;
 mod cashier;
 mod clock;
-mod coin_wallet;
-mod coins;
-mod deposits;
 mod destination;
-pub mod gate;
 pub mod http;
 mod id;
-mod issued;
-pub mod journal;
-mod keys;
-mod lightning;
-mod limit;
-mod links;
-mod lnurl;
-mod once;
+mod ledger;
 mod options;
-pub mod pages;
-mod payout;
 mod policy;
 mod rates;
-mod record;
-mod remittances;
+mod receive;
 mod shop;
-mod sight;
 mod sources;
 pub mod store;
-mod transfers;
 mod waiting;
 mod wallet;
-mod webhooks;
+mod web;
 
-pub use attached::{AttachedPayments, Cost, Taken};
-pub use audit::{AuditError, InvalidSeal, Seal, check as check_audit_log};
-pub use cashier::{Background, Cashier, CashierError, Preview};
+pub use cashier::{Background, Cashier, CashierError, CoinError, CoinWallet, Preview};
 pub use clock::Clock;
-pub use coin_wallet::{CoinError, CoinWallet, PegRequest};
-pub use coins::{Account as CoinAccount, CoinPayout, watch as watch_coins};
-pub use deposits::watch;
 pub use id::{InvalidId, InvoiceId, QuoteId, RefundKey, TransferId};
-pub use issued::{IssuedMoney, IssuedOffer, Returns, follow as follow_issued};
-pub use keys::{KeyInfo, Permission, UnknownPermission};
-pub use lightning::{
-    Description, Lightning, LightningError, LightningPayment, LightningWish, Requested,
-};
-pub use links::Links;
-pub use once::Once;
-pub use payout::{Payout, PayoutError};
-pub use policy::Policy;
-pub use rates::{MarketRate, RateFeed, RateSource, Rates, RatesError};
-pub use record::{LightningRequest, Record};
-pub use remittances::{
+pub use ledger::audit::{AuditError, InvalidSeal, Seal, check as check_audit_log};
+pub use ledger::journal;
+pub use ledger::once::Once;
+pub use ledger::record::{LightningRequest, Record};
+pub use ledger::remittances::{
     BankPayout, BankReceiver, Fee, Partner, Quote, QuoteError, Receiver, Remittance,
     RemittanceConfig,
 };
-pub use shop::{
-    CreateError, NewInvoice, NextNumbers, Restored, SHOP_ID, Shop, ShopConfig, open_store,
+pub use ledger::transfers::{PegRequest, Purpose, Transfer};
+pub use policy::Policy;
+pub use rates::{MarketRate, RateFeed, RateSource, Rates, RatesError};
+pub use receive::bitcoin::{Payout, PayoutError, watch};
+pub use receive::coins::{Account as CoinAccount, CoinPayout, watch as watch_coins};
+pub use receive::issued::{IssuedMoney, IssuedOffer, Returns, follow as follow_issued};
+pub use receive::lightning::{
+    Description, Lightning, LightningError, LightningPayment, LightningWish, Requested,
 };
-pub use sight::Health;
+pub use receive::sight::Health;
+pub use shop::keys::{KeyInfo, Permission, UnknownPermission};
+pub use shop::{
+    CreateError, Links, NewInvoice, NextNumbers, Restored, SHOP_ID, Shop, ShopConfig, open_store,
+};
 pub use sources::{
     BitcoinNode, BitcoinNodeError, BitcoinSource, Electrum, Esplora, EsploraError, OtherNetwork,
     SourceError, Sources, Unspent,
 };
-pub use transfers::{Purpose, Transfer};
 pub use wallet::{Attempt, Balance, Later, Order, Outcome, Wallet};
+pub use web::gate::attached::{AttachedPayments, Cost, Taken};
+pub use web::{api, gate, pages};

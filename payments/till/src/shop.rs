@@ -1,11 +1,13 @@
 //! Makes invoices, and records what happens to them.
 
+mod claims;
 mod config;
 mod create;
 mod health;
+pub(crate) mod keys;
+mod links;
 mod requests;
 mod restore;
-mod settings;
 mod withdrawals;
 
 use std::{
@@ -27,22 +29,26 @@ use warpline_money::{
 
 use crate::{
     Clock, InvoiceId, Lightning, LightningPayment, MarketRate, Rates, RatesError, Record,
-    TransferId, audit, coins, deposits, http,
-    issued::{self, LastLooks},
-    journal, keys, once,
-    record::{self, Now},
-    remittances::{self, Quotes},
-    sight::Sight,
+    TransferId, http,
+    ledger::{
+        Now, audit, journal, once, record,
+        remittances::{self, Quotes},
+        settings::{self, HEIGHT, NEXT_ADDRESS, height_in, set_setting, setting},
+        transfers,
+        webhooks::{self, Courier},
+    },
+    receive::{
+        bitcoin, coins,
+        issued::{self, LastLooks},
+        sight::Sight,
+    },
     store::{Store, StoreError},
-    transfers,
     waiting::Waiting,
-    webhooks::{self, Courier},
 };
 
-use self::settings::{HEIGHT, NEXT_ADDRESS, set_setting, setting};
 pub use config::{CreateError, NewInvoice, ShopConfig};
+pub use links::Links;
 pub use restore::{NextNumbers, Restored};
-pub(crate) use settings::{height_in, next_address};
 
 /// The name of the shop in the API. BTCPay Server can have several shops, and its clients name one in
 /// each request.
@@ -110,7 +116,7 @@ impl Shop {
             record::create_tables(transaction)?;
             webhooks::create_tables(transaction)?;
             keys::create_table(transaction)?;
-            deposits::create_tables(transaction)?;
+            bitcoin::create_tables(transaction)?;
             coins::create_table(transaction)?;
             journal::create_table(transaction)?;
             issued::create_tables(transaction)?;

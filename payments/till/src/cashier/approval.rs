@@ -10,10 +10,8 @@ use warpline_money::TransferState;
 use super::{Cashier, CashierError};
 use crate::{
     KeyInfo, Transfer, TransferId,
-    audit::{self, Cause},
+    ledger::{Cause, TransferOptions, audit, transfers, webhooks},
     store::StoreError,
-    transfers::{self, TransferOptions},
-    webhooks,
 };
 
 /// The first state of a payment to `to` that needs an approval.

@@ -6,8 +6,10 @@ use warpline_money::{Msat, TransferState, TransferStep};
 
 use super::{Cashier, CashierError, LOOK};
 use crate::{
-    CoinError, CoinWallet, Purpose, Transfer, audit::Cause, coin_wallet::Outgoing,
-    destination::destination, store::StoreError,
+    CoinError, CoinWallet, Purpose, Transfer,
+    destination::destination,
+    ledger::{Cause, Outgoing},
+    store::StoreError,
 };
 
 impl Cashier {

@@ -8,9 +8,8 @@ use warpline_money::{Msat, Rate, Refund, RefundError, RefundWish, Status, Transf
 use super::{Background, Cashier, CashierError, fee_limit, first, insert};
 use crate::{
     InvoiceId, KeyInfo, Once, Purpose, Record, RefundKey, Transfer, TransferId,
+    ledger::{TransferOptions, record, transfers},
     options::Method,
-    record,
-    transfers::{self, TransferOptions},
 };
 
 /// The choices for a refund, beside its amount.

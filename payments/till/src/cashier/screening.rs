@@ -10,14 +10,15 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use warpline_money::{Msat, TransferState, TransferStep, Unit, Verdict};
 
-use super::{Cashier, CashierError, cover};
+use super::{Cashier, CashierError};
 use crate::{
     KeyInfo, Purpose, Record, Transfer, TransferId,
-    audit::{self, Cause},
-    coin_wallet::Outgoing,
-    remittances::bank,
+    ledger::{
+        Cause, Outgoing, audit,
+        remittances::bank,
+        transfers::{self, cover},
+    },
     store::StoreError,
-    transfers,
 };
 
 /// What people and software have said about a transfer. The policy gets it as it is.

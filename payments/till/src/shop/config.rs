@@ -5,10 +5,14 @@ use redb::WriteTransaction;
 use serde_json::{Map, Value, json};
 use warpline_money::{Msat, Price, TransferStep, Unit};
 
-use super::{set_setting, setting};
 use crate::{
     CoinPayout, IssuedMoney, Once, Payout, Policy, Quote, RatesError, RemittanceConfig, Shop,
-    audit, store::StoreError, transfers,
+    ledger::{
+        audit,
+        settings::{set_setting, setting},
+        transfers,
+    },
+    store::StoreError,
 };
 
 const NOTED: &str = "settings in the audit log";

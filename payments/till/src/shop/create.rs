@@ -5,16 +5,15 @@ use std::time::Duration;
 use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use warpline_money::{Invoice, Msat, Terms};
 
-use super::{
-    CreateError, MIN_OUTPUT, NewInvoice, Shop,
-    settings::{NEXT_ACCOUNT, next_address, set_setting, setting},
-};
+use super::{CreateError, MIN_OUTPUT, NewInvoice, Shop};
 use crate::{
-    InvoiceId, Record, coins,
-    once::{self, Seen},
+    InvoiceId, Record,
+    ledger::{
+        Now, Seen, once, record, remittances,
+        settings::{NEXT_ACCOUNT, next_address, set_setting, setting},
+    },
     options::{InvoiceOptions, Method},
-    record::{self, Now},
-    remittances,
+    receive::coins,
 };
 
 /// The account before belongs to the shop itself.

@@ -12,12 +12,16 @@ use tokio::{
 };
 use warpline_money::Msat;
 
-use super::{Inner, MIN_OUTPUT, Shop, settings::next_address};
+use super::{Inner, MIN_OUTPUT, Shop};
 use crate::{
     Description, InvoiceId, LightningError, LightningRequest, LightningWish, Record, Requested,
-    once::{self, Once, Seen},
+    ledger::{
+        Seen,
+        once::{self, Once},
+        record,
+        settings::next_address,
+    },
     options::Method,
-    record,
     store::StoreError,
 };
 

@@ -8,15 +8,15 @@ use redb::{ReadableTable as _, WriteTransaction};
 use serde_json::json;
 use warpline_money::{TransferState, TransferStep, Verdict};
 
-use super::settings::{self, NEXT_ACCOUNT, NEXT_ADDRESS, set_setting, setting};
 use crate::{
     Purpose, Record, Shop, Transfer,
-    audit::{self, Cause},
-    coin_wallet::Outgoing,
-    record,
-    remittances::{self, bank},
+    ledger::{
+        Cause, Outgoing, audit, record,
+        remittances::{self, bank},
+        settings::{self, NEXT_ACCOUNT, NEXT_ADDRESS, set_setting, setting},
+        transfers, webhooks,
+    },
     store::{self, Store, StoreError},
-    transfers, webhooks,
 };
 
 /// The Unix time of the newest invoice or transfer that came from a backup.

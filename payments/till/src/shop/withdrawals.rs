@@ -10,10 +10,12 @@ use warpline_money::{Msat, TransferState, TransferStep};
 
 use crate::{
     Purpose, Shop, Transfer,
-    audit::{self, Cause},
-    journal::{Kind, Line},
+    ledger::{
+        Cause, audit,
+        journal::{Kind, Line},
+        transfers::{self, WITHDRAW},
+    },
     store::StoreError,
-    transfers::{self, WITHDRAW},
 };
 
 impl Shop {

@@ -1,0 +1,136 @@
+//! Counts the shop's coins, collects them in its first account, and compares them with the books.
+
+use std::time::Instant;
+
+use alloy_primitives::U256;
+use alloy_sol_types::{SolCall as _, sol};
+use tokio::time::sleep;
+use warpline_coin::{Block, ChainNodeError};
+use warpline_money::{Account, Msat, balance};
+
+use super::{CoinError, CoinWallet, LOOK, PATIENCE};
+use crate::{
+    ledger::{
+        journal::{self, Kind, Line, in_msat},
+        transfers,
+    },
+    receive::coins::Watcher,
+};
+
+sol! {
+    function balanceOf(address owner) external view returns (uint256);
+    function withdraw(uint256 amount) external;
+}
+
+/// Upper bound on the gas that turns tokens into coins.
+const UNWRAP_GAS: u64 = 60_000;
+
+impl CoinWallet {
+    fn watcher(&self) -> Watcher {
+        Watcher::new(self.shop.clone(), self.node.clone(), (*self.accounts).clone())
+    }
+
+    async fn newest(&self) -> Result<Block, CoinError> {
+        self.on_chain(|it| Ok(it.node.newest()?)).await
+    }
+
+    /// The coins and tokens in all accounts of the shop.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer or has another chain, or if the database fails.
+    pub async fn total(&self) -> Result<Msat, CoinError> {
+        self.total_at(self.newest().await?).await
+    }
+
+    async fn total_at(&self, block: Block) -> Result<Msat, CoinError> {
+        let of_invoices = self.watcher().rediscover(block).await?;
+        self.on_chain(move |it| {
+            let coins = it.node.funds_at(it.account, block.hash)?.saturating_add(of_invoices);
+            Ok(in_msat(coins).plus(it.tokens(&block)?))
+        })
+        .await
+    }
+
+    /// The coins in the first account that remain after paying for `gas`.
+    ///
+    /// # Errors
+    /// Fails if the node does not answer or has another chain.
+    pub async fn available(&self, gas: u64) -> Result<Msat, CoinError> {
+        self.on_chain(move |it| Ok(in_msat(it.node.funds(it.account)?).minus(it.cost(gas)?))).await
+    }
+
+    /// The price of `gas` now.
+    pub(super) fn cost(&self, gas: u64) -> Result<Msat, CoinError> {
+        Ok(in_msat(self.node.gas_price()?.saturating_mul(U256::from(gas))))
+    }
+
+    fn tokens(&self, block: &Block) -> Result<Msat, CoinError> {
+        match self.node.require(self.token) {
+            Err(ChainNodeError::NoContract(_)) => return Ok(Msat::ZERO),
+            exists => exists?,
+        }
+        let units =
+            self.node.view(self.token, &balanceOfCall { owner: self.account }, block.hash)?;
+        Ok(Msat::new(units.saturating_to()))
+    }
+
+    /// Moves the coins of all invoices to the first account, and turns its tokens into coins. Amounts below their
+    /// fee stay.
+    ///
+    /// # Errors
+    /// Fails if the chain takes no transactions. Another call continues the work.
+    pub async fn collect(&self) -> Result<(), CoinError> {
+        let mut watcher = self.watcher();
+        watcher.rediscover(self.newest().await?).await?;
+        // The moves of later payments must not keep a busy shop waiting.
+        let (mut awaited, start) = (watcher.collect().await?, Instant::now());
+        while let Some(&first) = awaited.first() {
+            if start.elapsed() > PATIENCE {
+                return Err(CoinError::Pending(first));
+            }
+            sleep(LOOK).await;
+            let pending = watcher.collect().await?;
+            awaited.retain(|it| pending.contains(it));
+        }
+        self.on_chain(Self::unwrap_tokens).await
+    }
+
+    fn unwrap_tokens(&self) -> Result<(), CoinError> {
+        let tokens = self.tokens(&self.node.newest()?)?;
+        if tokens <= self.cost(UNWRAP_GAS)? {
+            return Ok(());
+        }
+        let input = withdrawCall { amount: U256::from(tokens.get()) }.abi_encode().into();
+        let sent = self.node.send(&self.accounts.key(0), self.token, U256::ZERO, input)?;
+        let receipt = self.node.wait(sent, PATIENCE)?.ok_or(CoinError::Pending(sent))?;
+        let (store, now) = (self.shop.store(), self.shop.now().time);
+        Ok(store.write_blocking(move |it| journal::record_gas(it, &receipt, "vouchers", now))?)
+    }
+
+    /// Books the difference between the shop's coins and its books, and returns it in thousandths of a satoshi.
+    /// It is positive if the chain has more. Rounding below a satoshi is not booked, and nothing is while a payment
+    /// is under way.
+    ///
+    /// # Errors
+    /// The errors of [`total`](Self::total).
+    pub async fn reconcile(&self) -> Result<i128, CoinError> {
+        let expected = || {
+            let books = self.shop.books()?;
+            Ok::<_, CoinError>(balance(Account::Coins, books.iter().map(|entry| &entry.booking)))
+        };
+        let (booked, block) = (expected()?, self.newest().await?);
+        let difference = i128::from(self.total_at(block).await?.get()) - booked;
+        let is_quiet = self.watcher().agrees_with(block).await?
+            && transfers::active(&self.shop.store().read()?)?.iter().all(|it| it.is_peg_out())
+            && expected()? == booked;
+        let amount = Msat::new(u64::try_from(difference.unsigned_abs()).unwrap_or(u64::MAX));
+        if !is_quiet || amount < Msat::from_sat(1) {
+            return Ok(0);
+        }
+        let kind = if difference > 0 { Kind::Surplus } else { Kind::Shortfall };
+        let line =
+            Line { kind, amount, at: self.shop.now().time, document: "difference".to_owned() };
+        self.shop.store().write(move |it| line.record(it, block.hash)).await?;
+        Ok(difference)
+    }
+}

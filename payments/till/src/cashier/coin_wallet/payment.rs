@@ -1,0 +1,229 @@
+//! Pays accounts, and follows the transaction of each transfer to its end.
+
+use std::time::{Duration, Instant};
+
+use alloy_primitives::{Address, B256, Bytes, U256};
+use redb::WriteTransaction;
+use tokio::time::sleep;
+use warpline_coin::{Fate, Receipt, SignedTransaction};
+use warpline_money::{Msat, TransferStep};
+
+use super::{CoinError, CoinWallet, LOOK, PATIENCE};
+use crate::{
+    Transfer, TransferId,
+    ledger::{
+        Cause, Outgoing,
+        journal::{self, Kind, Line, in_msat, in_wei},
+        transfers,
+    },
+    receive::coins::PAYMENT_GAS,
+};
+
+/// The time between two looks at a transfer that needs more than a block.
+const SLOW_LOOK: Duration = Duration::from_secs(10);
+/// At the present price, this gas covers a payment's margins for more gas and for a higher base fee.
+const PAYMENT_BUDGET_GAS: u64 = 3 * PAYMENT_GAS;
+
+/// What a look at the chain changes for a transfer. All of it reaches the disk together.
+pub(super) struct Progress {
+    pub(super) outgoing: Outgoing,
+    pub(super) gas: Vec<Receipt>,
+    pub(super) bookings: Vec<(Kind, Msat)>,
+    pub(super) end: Option<TransferStep>,
+}
+
+impl Progress {
+    /// Ends a transfer whose coins are in the shop's account.
+    pub(super) fn fail(&mut self, transfer: &Transfer, problem: &str) {
+        if self.outgoing.request.is_some() {
+            self.bookings.push((Kind::WithdrawalReturned, transfer.amount));
+        }
+        let (order, problem) = (self.outgoing.order(), problem.to_owned());
+        self.end = Some(TransferStep::Fail { order, problem });
+    }
+}
+
+impl CoinWallet {
+    /// Checks a payment to the account `to`, which the user has written as `text`. Returns a fee that suffices.
+    pub(crate) async fn quote(
+        &self,
+        text: &str,
+        to: Address,
+        amount: Msat,
+    ) -> Result<Msat, CoinError> {
+        let digits = text.trim().trim_start_matches("0x");
+        let has_checksum =
+            digits.contains(char::is_uppercase) && digits.contains(char::is_lowercase);
+        if has_checksum && !to.to_checksum(None).ends_with(digits) {
+            return Err(CoinError::Receiver(
+                "its checksum (EIP-55) is wrong, so it has a typing error",
+            ));
+        }
+        // Precompiles and the chain's own contracts have such addresses.
+        if to.starts_with(&[0; 16]) || to == self.token {
+            return Err(CoinError::Receiver("nobody has its key"));
+        }
+        if to == self.account {
+            return Err(CoinError::Receiver("it is the shop's own"));
+        }
+        if self.available(0).await? <= amount {
+            let total = self.total().await?;
+            if total <= amount {
+                return Err(CoinError::TooLittle(total));
+            }
+        }
+        Ok(Msat::from_sat(self.on_chain(|it| it.cost(PAYMENT_BUDGET_GAS)).await?.sat_ceil()))
+    }
+
+    /// Starts an allowed payment. After an error, the transfer is `Sending` exactly if its coins can still leave.
+    pub(crate) async fn pay(&self, transfer: Transfer, to: Address) -> Result<(), CoinError> {
+        let _spending = self.spending.lock().await;
+        self.settle().await?;
+        if self.available(PAYMENT_BUDGET_GAS).await? < transfer.amount {
+            self.collect().await?;
+        }
+        self.on_chain(move |it| {
+            let sent = it.start(&transfer, to, Bytes::new(), 0)?;
+            Ok(it.node.wait(sent, PATIENCE).map(drop)?)
+        })
+        .await
+    }
+
+    /// Signs, stores and sends the transaction of an allowed transfer.
+    pub(super) fn start(
+        &self,
+        transfer: &Transfer,
+        to: Address,
+        input: Bytes,
+        bitcoin_height: u32,
+    ) -> Result<B256, CoinError> {
+        let (funds, value) = (self.node.funds(self.account)?, in_wei(transfer.amount));
+        if funds <= value {
+            return Err(CoinError::TooLittle(in_msat(funds)));
+        }
+        let store = |signed: &SignedTransaction| {
+            let fee = signed.max_fee().unwrap_or(U256::MAX);
+            if fee > funds - value {
+                return Err(CoinError::TooLittle(in_msat(funds)));
+            }
+            if fee > in_wei(transfer.max_fee) && !transfer.is_peg_out() {
+                return Err(CoinError::Fee(in_msat(fee)));
+            }
+            let (outgoing, transfer) = (Outgoing::new(signed, bitcoin_height), transfer.clone());
+            let now = self.shop.now().time;
+            match self.shop.store().write_blocking(move |it| outgoing.start(it, &transfer, now))? {
+                true => Ok(()),
+                false => {
+                    Err(CoinError::WrongState("the transfer was cancelled, or an equal one waits"))
+                }
+            }
+        };
+        let sent = self.node.send_after(&self.accounts.key(0), to, value, input, store);
+        self.shop.transfer_changed(transfer.id);
+        sent
+    }
+
+    /// Brings all payments and withdrawals of coins up to date, and repeats their lost transactions.
+    ///
+    /// # Errors
+    /// Fails if a node does not answer, or if the database fails.
+    pub async fn refresh(&self) -> Result<(), CoinError> {
+        let active = transfers::active(&self.shop.store().read()?)?;
+        for transfer in active {
+            if Outgoing::of(self.shop.store(), &transfer)?.is_some() {
+                self.follow(transfer.id).await?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until blocks have the earlier transactions of the first account, so that its balance can be spent.
+    /// If the node refuses a transaction, the next transaction replaces it.
+    ///
+    /// # Errors
+    /// The errors of [`refresh`](Self::refresh). It also fails if the chain makes no such block in a minute.
+    pub async fn settle(&self) -> Result<(), CoinError> {
+        self.refresh().await?;
+        let count = |tag: &'static str| {
+            self.on_chain(move |it| Ok(it.node.transactions_of(it.account, tag)?))
+        };
+        let (sent, start) = (count("pending").await?, Instant::now());
+        while count("finalized").await? < sent {
+            if start.elapsed() > PATIENCE {
+                return Err(CoinError::WrongState(
+                    "an earlier transaction of the shop waits for a block",
+                ));
+            }
+            sleep(LOOK).await;
+        }
+        self.refresh().await
+    }
+
+    /// Brings a transfer up to date. Returns the time until the next look.
+    pub(crate) async fn follow(&self, id: TransferId) -> Result<Duration, CoinError> {
+        let turn = self.shop.waiting().turn(id.0).await;
+        self.on_chain(move |it| {
+            let _turn = turn;
+            it.advance(id, Cause::default())
+        })
+        .await
+    }
+
+    pub(super) fn under_way(
+        &self,
+        id: TransferId,
+    ) -> Result<Option<(Transfer, Outgoing)>, CoinError> {
+        let Some(transfer) = self.shop.transfer(id)? else { return Ok(None) };
+        Ok(Outgoing::of(self.shop.store(), &transfer)?.map(|outgoing| (transfer, outgoing)))
+    }
+
+    /// The same as [`follow`](Self::follow) for a thread that has the transfer's turn.
+    pub(super) fn advance(&self, id: TransferId, cause: Cause) -> Result<Duration, CoinError> {
+        let Some((transfer, old)) = self.under_way(id)? else { return Ok(Duration::ZERO) };
+        let (block, at) = (self.node.newest()?, self.shop.now().time);
+        let mut progress =
+            Progress { outgoing: old.clone(), gas: Vec::new(), bookings: Vec::new(), end: None };
+        match self.node.fate(self.account, &old.signed, &block)? {
+            Fate::Pending => return Ok(LOOK),
+            Fate::Refused(message) => {
+                tracing::warn!(transfer = %id, reason = message, "the chain's node refuses a transaction");
+                return Ok(SLOW_LOOK);
+            }
+            Fate::Replaced => {
+                progress.fail(&transfer, "Another transaction took its nonce. Try again.")
+            }
+            Fate::Included(receipt) if !receipt.has_succeeded() => {
+                progress.gas.push(receipt);
+                progress.fail(&transfer, "The receiver refuses the coins.");
+            }
+            Fate::Included(receipt) if transfer.is_peg_out() => {
+                progress.gas.push(receipt);
+                self.follow_request(&transfer, &block, &mut progress)?;
+            }
+            Fate::Included(receipt) => {
+                let (order, fee) = (old.order(), in_msat(receipt.fee()));
+                progress.end =
+                    Some(TransferStep::Succeed { order, at, fee, preimage: order.to_string() });
+            }
+        }
+        let Progress { outgoing, gas, bookings, end } = progress;
+        if outgoing == old && end.is_none() {
+            return Ok(SLOW_LOOK);
+        }
+        self.shop.store().write_blocking(move |transaction: &WriteTransaction| {
+            for receipt in &gas {
+                journal::record_gas(transaction, receipt, &id.to_string(), at)?;
+            }
+            for (kind, amount) in bookings {
+                let line = Line { kind, amount, at, document: id.to_string() };
+                line.record(transaction, outgoing.signed.hash)?;
+            }
+            if let Some(end) = end {
+                transfers::step_by(transaction, id, at, end, cause)?;
+            }
+            outgoing.put(transaction)
+        })?;
+        self.shop.transfer_changed(id);
+        Ok(Duration::ZERO)
+    }
+}

@@ -1,0 +1,247 @@
+//! Withdrawals through the peg of the chain.
+//!
+//! ```text
+//! signed ── in a block ─▶ open request ── operators ─▶ accepted ── in a bitcoin block ─▶ Sent
+//!                              └── taken back ─▶ Failed
+//! ```
+
+use std::ops::RangeInclusive;
+
+use alloy_primitives::{Address, B256, U256, address};
+use alloy_sol_types::{SolCall as _, sol};
+use bitcoin::{BlockHash, Txid, constants::genesis_block, hashes::Hash as _};
+use serde_json::{Value, json};
+use warpline_coin::{Block, ChainNodeError, Fate, SignedTransaction};
+use warpline_money::{Msat, TransferState, TransferStep};
+
+use super::{CoinError, CoinWallet, PATIENCE, payment::Progress};
+use crate::{
+    PegRequest, Sources, Transfer, TransferId,
+    ledger::{Cause, Outgoing, journal::Kind, transfers},
+};
+
+sol! {
+    struct Request { address sender; uint64 amount; uint8 state; uint64 maxFee; bytes script; }
+    function withdraw(bytes script, uint64 maxFee) external payable returns (uint256);
+    function cancel(uint256 id) external;
+    function requestsFrom(uint256 id, uint256 count) external view returns (Request[]);
+}
+
+/// States of a request in the contract.
+const ACCEPTED: u8 = 2;
+const CANCELLED: u8 = 3;
+/// The bitcoin blocks that each search reads again, because others may have replaced them.
+const REREAD_BLOCKS: u32 = 6;
+const TOO_LATE: &str = "the operators have accepted the request, and will pay it";
+
+impl CoinWallet {
+    /// The address of the peg's contract.
+    pub const PEG: Address = address!("0000000000000000000000000000000000504547");
+
+    /// Checks that the chain's newest block names a block of the shop's bitcoin network. Otherwise, the operators
+    /// would pay on another network.
+    ///
+    /// # Errors
+    /// Fails if the chain or the network is another one, or if a node does not answer.
+    pub async fn check_network(&self) -> Result<(), CoinError> {
+        self.on_chain(|it| {
+            let named = BlockHash::from_byte_array(it.node.newest()?.parent_beacon_block_root.0);
+            for hash in [genesis_block(it.shop.config().network).block_hash(), named] {
+                if !it.bitcoin()?.has_block(hash)? {
+                    return Err(CoinError::OtherNetwork);
+                }
+            }
+            Ok(())
+        })
+        .await
+    }
+
+    /// The withdrawals that the operators have not paid yet. One without a request waits for a block.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn withdrawals(&self) -> Result<Vec<(Transfer, Option<PegRequest>)>, CoinError> {
+        let mut found = Vec::new();
+        for transfer in transfers::active(&self.shop.store().read()?)? {
+            let outgoing = Outgoing::of(self.shop.store(), &transfer)?;
+            found.extend(
+                outgoing.filter(|_| transfer.is_peg_out()).map(|it| (transfer, it.request)),
+            );
+        }
+        Ok(found)
+    }
+
+    /// Asks the peg for `amount_sat` of an allowed [plan](crate::Cashier::plan_peg_out), and waits for the block.
+    /// The operators take at most `max_fee_sat` from the amount.
+    ///
+    /// # Errors
+    /// Fails if the plan does not allow the amount, if the chain has no peg on the shop's network, or if the node
+    /// fails. [`withdrawals`](Self::withdrawals) shows whether the request can still leave.
+    pub async fn withdraw(
+        &self,
+        id: TransferId,
+        amount_sat: u64,
+        max_fee_sat: u64,
+    ) -> Result<(), CoinError> {
+        self.check_network().await?;
+        let _spending = self.spending.lock().await;
+        self.on_chain(move |it| {
+            it.node.require(Self::PEG)?;
+            let [amount, max_fee] = [amount_sat, max_fee_sat].map(Msat::from_sat);
+            let plan = it.shop.transfer(id)?.filter(|plan| {
+                let is_allowed = matches!(plan.state, TransferState::Allowed { .. });
+                is_allowed && plan.is_peg_out() && amount <= plan.amount
+            });
+            let plan = plan.ok_or(CoinError::WrongState("the withdrawal is not allowed"))?;
+            let script = it.receiver(&plan)?.script_pubkey().into_bytes().into();
+            let input = withdrawCall { script, maxFee: max_fee_sat }.abi_encode().into();
+            let transfer = Transfer { amount, max_fee, ..plan };
+            let sent = it.start(&transfer, Self::PEG, input, it.bitcoin_height()?)?;
+            it.node.wait(sent, PATIENCE)?.ok_or(CoinError::Pending(sent))
+        })
+        .await?;
+        self.follow(id).await.map(drop)
+    }
+
+    /// Takes back the request of a withdrawal, and waits until the shop has the coins again.
+    pub(crate) async fn take_back(&self, id: TransferId, cause: Cause) -> Result<(), CoinError> {
+        let turn = self.shop.waiting().turn(id.0).await;
+        self.on_chain(move |it| {
+            let _turn = turn;
+            it.advance(id, Cause::default())?;
+            if let Some((_, outgoing)) = it.under_way(id)? {
+                let sent = it.send_cancel(outgoing)?;
+                it.node.wait(sent, PATIENCE)?.ok_or(CoinError::Pending(sent))?;
+                it.advance(id, cause)?;
+                if it.under_way(id)?.is_some_and(|(_, it)| it.cancel.is_some()) {
+                    return Err(CoinError::Pending(sent));
+                }
+            }
+            match it.shop.transfer(id)?.is_some_and(|it| it.state.is_promised()) {
+                true => Err(CoinError::WrongState(TOO_LATE)),
+                false => Ok(()),
+            }
+        })
+        .await
+    }
+
+    fn send_cancel(&self, outgoing: Outgoing) -> Result<B256, CoinError> {
+        let request = outgoing.request.ok_or(CoinError::Pending(outgoing.signed.hash))?;
+        if request.is_accepted {
+            return Err(CoinError::WrongState(TOO_LATE));
+        }
+        if let Some(cancel) = &outgoing.cancel {
+            return Ok(cancel.hash);
+        }
+        let input = cancelCall { id: U256::from(request.number) }.abi_encode().into();
+        let store = |signed: &SignedTransaction| {
+            let outgoing = Outgoing { cancel: Some(signed.clone()), ..outgoing };
+            Ok(self.shop.store().write_blocking(move |it| outgoing.put(it))?)
+        };
+        self.node.send_after(&self.accounts.key(0), Self::PEG, U256::ZERO, input, store)
+    }
+
+    /// Reads the state of a request whose transaction has succeeded.
+    pub(super) fn follow_request(
+        &self,
+        transfer: &Transfer,
+        block: &Block,
+        progress: &mut Progress,
+    ) -> Result<(), CoinError> {
+        const RECEIPT: &str = "eth_getTransactionReceipt";
+        let outgoing = &mut progress.outgoing;
+        let receipt: Value = self.node.ask(RECEIPT, json!([outgoing.signed.hash]))?;
+        let id = receipt["logs"][0]["topics"][1].as_str().and_then(|it| it.parse::<U256>().ok());
+        let id = id.ok_or(ChainNodeError::Format(RECEIPT))?;
+        let call = requestsFromCall { id, count: U256::from(1) };
+        let request = self.node.view(Self::PEG, &call, block.hash)?.pop();
+        let state = request.ok_or(ChainNodeError::Format("eth_call"))?.state;
+        outgoing.request =
+            Some(PegRequest { number: id.saturating_to(), is_accepted: state == ACCEPTED });
+        progress.bookings.push((Kind::Withdrawal, transfer.amount));
+        if let Some(cancel) = outgoing.cancel.take() {
+            match self.node.fate(self.account, &cancel, block)? {
+                Fate::Pending => outgoing.cancel = Some(cancel),
+                Fate::Included(receipt) => progress.gas.push(receipt),
+                Fate::Refused(_) | Fate::Replaced => {}
+            }
+        }
+        if state == CANCELLED {
+            progress
+                .fail(transfer, "The shop has taken the request back, and has its coins again.");
+        } else if state == ACCEPTED {
+            // The acceptance is news also while the bitcoin network is out of sight.
+            if let Err(error) = self.follow_payment(transfer, progress) {
+                tracing::warn!(%error, transfer = %transfer.id, "cannot see whether a withdrawal is paid");
+            }
+        }
+        Ok(())
+    }
+
+    /// Ends a withdrawal when a bitcoin block has its payment, which shows the operators' fee.
+    fn follow_payment(
+        &self,
+        transfer: &Transfer,
+        progress: &mut Progress,
+    ) -> Result<(), CoinError> {
+        let (searched, height) = (progress.outgoing.searched, self.bitcoin_height()?);
+        if height == searched {
+            return Ok(());
+        }
+        let heights = searched.saturating_sub(REREAD_BLOCKS)..=height;
+        if let Some((id, paid)) = self.find_payment(transfer, heights)? {
+            let (order, at) = (progress.outgoing.order(), self.shop.now().time);
+            let fee = transfer.amount.minus(paid);
+            progress.bookings.push((Kind::WithdrawalFee, fee));
+            progress.end = Some(TransferStep::Succeed { order, at, fee, preimage: id.to_string() });
+        }
+        progress.outgoing.searched = height;
+        Ok(())
+    }
+
+    fn find_payment(
+        &self,
+        transfer: &Transfer,
+        heights: RangeInclusive<u32>,
+    ) -> Result<Option<(Txid, Msat)>, CoinError> {
+        let to = self.receiver(transfer)?;
+        let amounts = transfer.amount.minus(transfer.max_fee)..=transfer.amount;
+        let script = to.script_pubkey();
+        let paid = |outputs: &[bitcoin::TxOut]| {
+            let outputs = outputs.iter().filter(|it| it.script_pubkey == script);
+            outputs.map(|it| Msat::from_sat(it.value.to_sat())).find(|it| amounts.contains(it))
+        };
+        let in_blocks = |node: &crate::BitcoinNode| {
+            for height in heights {
+                for transaction in node.block_at(height)?.txdata {
+                    if let Some(paid) = paid(&transaction.output) {
+                        return Ok(Some((transaction.compute_txid(), paid)));
+                    }
+                }
+            }
+            Ok(None)
+        };
+        Ok(self.bitcoin()?.ask(in_blocks, |server| {
+            let mut confirmed = server.history(&to, 0)?.into_iter().filter(|it| it.block.is_some());
+            Ok(confirmed.find_map(|it| Some((it.txid, paid(&it.outputs)?))))
+        })?)
+    }
+
+    fn receiver(&self, transfer: &Transfer) -> Result<bitcoin::Address, CoinError> {
+        let (TransferState::Allowed { to } | TransferState::Sending { to, .. }) = &transfer.state
+        else {
+            return Err(CoinError::WrongState("the withdrawal has no receiver"));
+        };
+        let to = to.parse::<bitcoin::Address<_>>();
+        to.and_then(|it| it.require_network(self.shop.config().network))
+            .map_err(|_| CoinError::OtherNetwork)
+    }
+
+    fn bitcoin(&self) -> Result<&Sources, CoinError> {
+        self.bitcoin.as_ref().ok_or(CoinError::NoBitcoinSource)
+    }
+
+    fn bitcoin_height(&self) -> Result<u32, CoinError> {
+        Ok(self.bitcoin()?.height()?)
+    }
+}

@@ -1,0 +1,254 @@
+//! The audit log: what the shop, its policy and its people have decided and done with money.
+//!
+//! Each entry is a line of JSON, written in the same transaction as its event. A [`Seal`] follows from all
+//! entries before it. The owner of the machine can write the whole log again, but then the log no
+//! longer agrees with the seals that other people have noted.
+
+mod check;
+mod export;
+
+use std::{fmt, str::FromStr};
+
+use bitcoin::hashes::{Hash as _, sha256};
+use jiff::Timestamp;
+use redb::{ReadableTable, TableDefinition, WriteTransaction};
+use serde_json::{Map, Value, json};
+use warpline_money::{Change, Decision, Msat, TransferState, TransferStep, Verdict};
+
+pub use self::check::{AuditError, check};
+pub(crate) use self::export::{Format, Selection};
+use super::record;
+use crate::{Background, Record, Shop, Transfer, store::StoreError, web::api};
+
+/// The hash of the seal after an entry, and the entry.
+type Stored = ([u8; 32], &'static [u8]);
+const ENTRIES: TableDefinition<'_, u64, Stored> = TableDefinition::new("audit log");
+
+/// The number of entries in the audit log, and a hash that follows from all of them.
+///
+/// The text is the number, a hyphen, and the hash. The hash of an empty log consists of zeros. Each
+/// entry adds its own SHA-256 hash to that text's hash, and the hash of both is the next one.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Seal {
+    /// The number of entries.
+    pub entries: u64,
+    hash: sha256::Hash,
+}
+
+impl Seal {
+    /// The seal of an empty log.
+    fn empty() -> Self {
+        Self { entries: 0, hash: sha256::Hash::all_zeros() }
+    }
+
+    /// The seal after another entry.
+    fn after(self, entry: sha256::Hash) -> Self {
+        let hash = sha256::Hash::hash(format!("{}{entry}", self.hash).as_bytes());
+        Self { entries: self.entries + 1, hash }
+    }
+}
+
+impl fmt::Display for Seal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{}", self.entries, self.hash)
+    }
+}
+
+/// A text is not a seal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("a seal is a number, a hyphen and 64 hexadecimal digits")]
+pub struct InvalidSeal;
+
+impl FromStr for Seal {
+    type Err = InvalidSeal;
+
+    fn from_str(text: &str) -> Result<Self, InvalidSeal> {
+        let (entries, hash) = text.trim().split_once('-').ok_or(InvalidSeal)?;
+        let entries = entries.parse().map_err(|_| InvalidSeal)?;
+        Ok(Self { entries, hash: hash.parse().map_err(|_| InvalidSeal)? })
+    }
+}
+
+/// Who has caused a change, and why.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Cause {
+    /// The name of a person, or `policy`.
+    pub(crate) by: Option<String>,
+    /// The label of the key in the request.
+    pub(crate) key: Option<String>,
+    pub(crate) reason: Option<String>,
+}
+
+impl Cause {
+    /// A request with a key of the API.
+    pub(crate) fn key(label: &str) -> Self {
+        Self { key: Some(label.to_owned()), ..Self::default() }
+    }
+}
+
+/// Adds an entry at the time `now`, in Unix seconds. Fields without a value are left out.
+pub(crate) fn append(
+    transaction: &WriteTransaction,
+    now: u64,
+    event: &str,
+    details: Value,
+) -> Result<(), StoreError> {
+    let mut entries = transaction.open_table(ENTRIES)?;
+    let seal = newest(&entries)?;
+    let mut line = Map::new();
+    line.insert("entry".to_owned(), json!(seal.entries + 1));
+    line.insert("event".to_owned(), json!(event));
+    line.insert("time".to_owned(), json!(time(now)));
+    if let Value::Object(details) = details {
+        line.extend(details.into_iter().filter(|(_, value)| !value.is_null()));
+    }
+    let line = Value::Object(line).to_string();
+    let seal = seal.after(sha256::Hash::hash(line.as_bytes()));
+    entries.insert(seal.entries, (seal.hash.to_byte_array(), line.as_bytes()))?;
+    Ok(())
+}
+
+fn stored(entries: u64, hash: [u8; 32]) -> Seal {
+    Seal { entries, hash: sha256::Hash::from_byte_array(hash) }
+}
+
+fn time(unix_s: u64) -> String {
+    let time = i64::try_from(unix_s).ok().and_then(|time| Timestamp::from_second(time).ok());
+    time.unwrap_or(Timestamp::MAX).to_string()
+}
+
+/// The number of satoshis, as in the books.
+pub(crate) fn satoshis(amount: Msat) -> String {
+    amount.to_string().trim_end_matches(" sat").to_owned()
+}
+
+/// Records a new transfer, or a step of it.
+pub(crate) fn transfer(
+    transaction: &WriteTransaction,
+    now: u64,
+    transfer: &Transfer,
+    step: Option<&TransferStep>,
+    cause: Cause,
+) -> Result<(), StoreError> {
+    let (to, reason, fee, proof) = match &transfer.state {
+        TransferState::Open { problem, .. } => (None, problem.as_ref(), None, None),
+        TransferState::Held { to, reason } => (Some(to), Some(reason), None, None),
+        TransferState::Named { to }
+        | TransferState::Allowed { to }
+        | TransferState::ByHand { to }
+        | TransferState::Sending { to, .. } => (Some(to), None, None, None),
+        TransferState::Sent { to, fee, preimage, .. } => {
+            (Some(to), None, Some(satoshis(*fee)), preimage.as_ref())
+        }
+        TransferState::Refused { reason: problem } | TransferState::Failed { problem, .. } => {
+            (None, Some(problem), None, None)
+        }
+        TransferState::Returned { to, problem, .. } => (Some(to), Some(problem), None, None),
+        TransferState::Cancelled => (None, None, None, None),
+    };
+    let invoice = match transfer.invoice() {
+        Some(invoice) => record::get_in(transaction, invoice)?,
+        None => None,
+    };
+    let Background { metadata, receiver, .. } = &transfer.background;
+    let is_new = step.is_none();
+    let is_told =
+        matches!(step, Some(TransferStep::Name { .. })) || (is_new && !receiver.is_empty());
+    let details = json!({
+        "by": cause.by,
+        "metadata": (is_new && !metadata.is_empty()).then_some(metadata),
+        "fee": fee,
+        "invoice": transfer.invoice(),
+        "key": cause.key.or_else(|| is_new.then(|| transfer.ordered_by.clone())),
+        "order": invoice.as_ref().and_then(Record::order_id),
+        "proof": proof,
+        "receiver": is_told.then_some(receiver),
+        "reason": cause.reason.as_ref().or(reason),
+        "satoshis": satoshis(transfer.amount),
+        "to": to,
+        "transfer": transfer.id,
+    });
+    let event = format!("{} {}", transfer.purpose.name(), step.map_or("ordered", past));
+    append(transaction, now, &event, details)
+}
+
+/// What has happened with a step.
+const fn past(step: &TransferStep) -> &'static str {
+    match step {
+        TransferStep::Name { .. } => "claimed",
+        TransferStep::Judge { verdict: Verdict::Allow, .. } => "allowed",
+        TransferStep::Judge { verdict: Verdict::Hold { .. }, .. } => "held",
+        TransferStep::Judge { verdict: Verdict::Refuse { .. }, .. } => "refused",
+        TransferStep::Release => "released",
+        TransferStep::Refuse { .. } | TransferStep::Fail { .. } => "failed",
+        TransferStep::LeaveToMerchant { .. } => "left to the merchant",
+        TransferStep::Send { .. } => "started",
+        TransferStep::PaidByHand { .. }
+        | TransferStep::PaidByBank { .. }
+        | TransferStep::Succeed { .. } => "sent",
+        TransferStep::Return { .. } => "returned",
+        TransferStep::Cancel { .. } | TransferStep::Withdraw { .. } => "cancelled",
+    }
+}
+
+/// Records a final payment to an invoice. Other changes of an invoice need no entry, because they
+/// follow from its payments and the time.
+pub(crate) fn received(
+    transaction: &WriteTransaction,
+    now: u64,
+    record: &Record,
+    change: &Change,
+) -> Result<(), StoreError> {
+    let Change::PaymentSettled { source, is_late } = change else { return Ok(()) };
+    let payment = record.invoice.payments.iter().find(|it| it.source == *source);
+    let Some(payment) = payment else { return Ok(()) };
+    let details = json!({
+        "metadata": record.metadata,
+        "fee": satoshis(payment.fee),
+        "invoice": record.id,
+        "late": is_late.then_some(true),
+        "order": record.order_id(),
+        "price": record.price.to_string(),
+        "proof": api::payment_id(source),
+        "satoshis": satoshis(payment.amount),
+    });
+    append(transaction, now, "customer's payment received", details)
+}
+
+/// Records that a person or a program has decided about an invoice.
+pub(crate) fn decided(
+    transaction: &WriteTransaction,
+    now: u64,
+    record: &Record,
+    decision: Decision,
+    key: &str,
+) -> Result<(), StoreError> {
+    let event = match decision {
+        Decision::Settled => "invoice marked as settled",
+        Decision::Invalid => "invoice marked as invalid",
+    };
+    let details = json!({ "invoice": record.id, "key": key, "order": record.order_id() });
+    append(transaction, now, event, details)
+}
+
+/// Creates the table, so that readers find it.
+pub(crate) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    transaction.open_table(ENTRIES)?;
+    Ok(())
+}
+
+impl Shop {
+    /// The seal of the audit log.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn seal(&self) -> Result<Seal, StoreError> {
+        newest(&self.store().read()?.open_table(ENTRIES)?)
+    }
+}
+
+/// The seal after the last entry.
+fn newest(entries: &impl ReadableTable<u64, Stored>) -> Result<Seal, StoreError> {
+    let newest = entries.last()?;
+    Ok(newest.map_or(Seal::empty(), |(number, entry)| stored(number.value(), entry.value().0)))
+}

@@ -1,0 +1,277 @@
+//! Parts of the audit log for customers and authorities.
+
+use std::collections::BTreeSet;
+
+use bitcoin::hashes::{Hash as _, sha256};
+use redb::ReadableTable as _;
+use serde_json::{Map, Value, json};
+
+use super::{AuditError, ENTRIES, Seal, append, check, stored, time};
+use crate::{
+    Shop,
+    store::{self, StoreError},
+    web::api,
+};
+
+/// The columns of the table. `others` contains all other fields.
+const COLUMNS: [&str; 11] = [
+    "entry", "time", "event", "satoshis", "to", "order", "invoice", "transfer", "by", "key",
+    "reason",
+];
+/// The fields that identify a customer.
+const SUBJECTS: [&str; 4] = ["to", "order", "invoice", "transfer"];
+
+/// The format of an export.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Format {
+    /// A table for people.
+    Csv,
+    /// The entries themselves, which can be checked.
+    JsonLines,
+}
+
+/// The wanted entries.
+#[derive(Clone, Debug)]
+pub(crate) struct Selection {
+    /// An order number, a destination, or the identifier of an invoice or a transfer.
+    pub(crate) about: Option<String>,
+    /// Unix seconds.
+    pub(crate) since: u64,
+    /// Unix seconds.
+    pub(crate) until: u64,
+}
+
+struct Entry {
+    /// The seal before this entry.
+    before: Seal,
+    line: String,
+    fields: Map<String, Value>,
+}
+
+impl Entry {
+    fn text(&self, field: &str) -> &str {
+        self.fields.get(field).and_then(Value::as_str).unwrap_or_default()
+    }
+
+    fn hash(&self) -> sha256::Hash {
+        sha256::Hash::hash(self.line.as_bytes())
+    }
+}
+
+impl Selection {
+    /// The numbers of the wanted entries. An entry about the same invoice or transfer belongs to them.
+    fn find(&self, entries: &[Entry]) -> BTreeSet<u64> {
+        let (since, until) = (time(self.since), time(self.until));
+        let mut related = BTreeSet::new();
+        if let Some(about) = &self.about {
+            let names = |entry: &&Entry| SUBJECTS.iter().any(|field| entry.text(field) == about);
+            for entry in entries.iter().filter(names) {
+                related.extend([entry.text("invoice"), entry.text("transfer")]);
+            }
+            related.remove("");
+        }
+        let is_wanted = |entry: &&Entry| {
+            let is_related =
+                ["invoice", "transfer"].iter().any(|it| related.contains(entry.text(it)));
+            let time = entry.text("time");
+            *since <= *time && *time <= *until && (self.about.is_none() || is_related)
+        };
+        entries.iter().filter(is_wanted).map(|entry| entry.before.entries + 1).collect()
+    }
+}
+
+impl Shop {
+    /// The whole audit log, and the seal at its end.
+    fn audit_log(&self) -> Result<(Vec<Entry>, Seal), StoreError> {
+        let table = self.store().read()?.open_table(ENTRIES)?;
+        let (mut entries, mut before) = (Vec::new(), Seal::empty());
+        for entry in table.iter()? {
+            let (number, entry) = entry?;
+            let (hash, line) = entry.value();
+            let fields = store::decode(line, "audit log")?;
+            entries.push(Entry {
+                before,
+                line: String::from_utf8_lossy(line).into_owned(),
+                fields,
+            });
+            before = stored(number.value(), hash);
+        }
+        Ok((entries, before))
+    }
+
+    /// Checks the whole audit log, and compares it with seals that were `noted` earlier. Returns its
+    /// seal now.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn check_audit_log(&self, noted: &[Seal]) -> Result<Result<Seal, AuditError>, StoreError> {
+        let (entries, end) = self.audit_log()?;
+        let lines = [seal(Seal::empty())].into_iter().chain(entries.into_iter().map(|it| it.line));
+        let lines: Vec<_> = lines.chain([seal(end)]).collect();
+        Ok(check(lines.iter().map(String::as_str), noted))
+    }
+
+    /// Exports a part of the audit log. The log records the hash of the file, and the label of the `key`.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub(crate) async fn export_audit_log(
+        &self,
+        selection: &Selection,
+        format: Format,
+        key: &str,
+    ) -> Result<String, StoreError> {
+        let (entries, end) = self.audit_log()?;
+        let wanted = selection.find(&entries);
+        let file = match format {
+            Format::Csv => {
+                table(entries.iter().filter(|it| wanted.contains(&(it.before.entries + 1))))
+            }
+            Format::JsonLines => lines(&entries, &wanted, end),
+        };
+        let details = json!({
+            "about": selection.about,
+            "entries": wanted.len(),
+            "key": key,
+            "sha256": sha256::Hash::hash(file.as_bytes()),
+        });
+        let now = self.now().time;
+        self.store().write(move |it| append(it, now, "audit log exported", details)).await?;
+        Ok(file)
+    }
+}
+
+fn seal(seal: Seal) -> String {
+    json!({ "seal": seal.to_string() }).to_string()
+}
+
+/// The wanted entries, and the hashes of all others since the first one. With them, the export can be
+/// compared with each later seal.
+fn lines(entries: &[Entry], wanted: &BTreeSet<u64>, end: Seal) -> String {
+    let first = wanted.first().copied().unwrap_or(u64::MAX);
+    let shown = || entries.iter().filter(|entry| entry.before.entries + 1 >= first);
+    let start = shown().next().map_or(end, |entry| entry.before);
+    let line = |entry: &Entry| match wanted.contains(&(entry.before.entries + 1)) {
+        true => entry.line.clone(),
+        false => json!(entry.hash().to_string()).to_string(),
+    };
+    let lines = [seal(start)].into_iter().chain(shown().map(line)).chain([seal(end)]);
+    lines.map(|line| line + "\n").collect()
+}
+
+fn table<'e>(entries: impl Iterator<Item = &'e Entry>) -> String {
+    let mut table = csv::Writer::from_writer(Vec::new());
+    let heads = COLUMNS.into_iter().chain(["others", "sha256"]);
+    // Writing to memory cannot fail, and all rows have the same length.
+    let _ = table.write_record(heads);
+    for entry in entries {
+        let mut others = entry.fields.clone();
+        let mut cell = |column: &str| match others.remove(column) {
+            Some(Value::String(text)) => api::harmless(&text),
+            Some(value) => value.to_string(),
+            None => String::new(),
+        };
+        let mut row: Vec<_> = COLUMNS.iter().map(|column| cell(column)).collect();
+        row.push(if others.is_empty() { String::new() } else { Value::Object(others).to_string() });
+        row.push(entry.hash().to_string());
+        let _ = table.write_record(row);
+    }
+    String::from_utf8(table.into_inner().unwrap_or_default()).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use bitcoin::Network;
+    use redb::WriteTransaction;
+
+    use super::*;
+    use crate::{Clock, KeyInfo, Permission, Rates, ShopConfig, open_store};
+
+    const ALL: Selection = Selection { about: None, since: 0, until: u64::MAX };
+
+    /// A shop with four entries in its log: its settings and three keys.
+    async fn shop(directory: &std::path::Path) -> Shop {
+        let config = ShopConfig::new(Network::Regtest, "http://localhost");
+        let (clock, rates) = (Clock::new(|| 4_000_000_000), Rates::fixed(50_000.into()));
+        let store = open_store(directory).unwrap();
+        let shop = Shop::open(config, store, clock, rates, None).await.unwrap();
+        for label in ["one", "two", "three"] {
+            shop.create_key(KeyInfo::new(label, &Permission::ALL)).await.unwrap();
+        }
+        shop
+    }
+
+    /// Changes the log behind the shop's back.
+    async fn tamper(
+        shop: &Shop,
+        change: impl FnOnce(&WriteTransaction) -> Result<(), StoreError> + Send + 'static,
+    ) -> Result<Seal, AuditError> {
+        let noted = shop.seal().unwrap();
+        shop.store().write(change).await.unwrap();
+        shop.check_audit_log(&[noted]).unwrap()
+    }
+
+    fn remove(transaction: &WriteTransaction, entry: u64) -> Result<(), StoreError> {
+        transaction.open_table(ENTRIES)?.remove(entry)?;
+        Ok(())
+    }
+
+    #[tokio::test]
+    async fn changes_of_the_database_are_found() {
+        let directory = tempfile::tempdir().unwrap();
+        let shop = shop(directory.path()).await;
+        assert_eq!(tamper(&shop, |_| Ok(())).await.unwrap().entries, 4);
+        let forge = |it: &WriteTransaction| {
+            let mut entries = it.open_table(ENTRIES)?;
+            let (hash, line) =
+                entries.get(3)?.map(|it| (it.value().0, it.value().1.to_vec())).unwrap();
+            let line = String::from_utf8(line).unwrap().replace("two", "new");
+            entries.insert(3, (hash, line.as_bytes()))?;
+            Ok(())
+        };
+        let noted = shop.seal().unwrap();
+        assert_eq!(tamper(&shop, forge).await, Err(AuditError::Rewritten(noted)));
+        let changed = AuditError::Changed { first: 1, last: 4 };
+        assert_eq!(shop.check_audit_log(&[]).unwrap(), Err(changed), "no seal was noted");
+    }
+
+    #[tokio::test]
+    async fn a_removed_entry_is_found() {
+        let directory = tempfile::tempdir().unwrap();
+        let shop = shop(directory.path()).await;
+        assert_eq!(
+            tamper(&shop, |it| remove(it, 2)).await,
+            Err(AuditError::Changed { first: 2, last: 2 })
+        );
+    }
+
+    #[tokio::test]
+    async fn a_log_without_its_end_is_shorter_than_a_noted_seal() {
+        let directory = tempfile::tempdir().unwrap();
+        let shop = shop(directory.path()).await;
+        assert_eq!(
+            tamper(&shop, |it| remove(it, 4)).await,
+            Err(AuditError::CutOff { noted: 4, found: 3 })
+        );
+        assert_eq!(shop.check_audit_log(&[]).unwrap().unwrap().entries, 3, "no seal was noted");
+        // The log grows again, but not to the same seal.
+        let noted = shop.seal().unwrap();
+        shop.create_key(KeyInfo::new("other", &[])).await.unwrap();
+        assert!(shop.check_audit_log(&[noted]).unwrap().is_ok());
+    }
+
+    #[tokio::test]
+    async fn an_export_is_in_the_log() {
+        let directory = tempfile::tempdir().unwrap();
+        let shop = shop(directory.path()).await;
+        let table = shop.export_audit_log(&ALL, Format::Csv, "one").await.unwrap();
+        assert_eq!(table.lines().count(), 5);
+        let hash = sha256::Hash::hash(table.as_bytes()).to_string();
+        let lines = shop.export_audit_log(&ALL, Format::JsonLines, "one").await.unwrap();
+        assert!(lines.contains(&hash), "{lines}");
+        assert_eq!(check(lines.lines(), &[]).unwrap().entries, 5);
+        // A row names the hash of its line.
+        let line = lines.lines().nth(1).unwrap();
+        assert!(table.contains(&sha256::Hash::hash(line.as_bytes()).to_string()));
+    }
+}

@@ -1,0 +1,236 @@
+//! What the files of partners' banks say about payouts.
+
+use redb::WriteTransaction;
+use rust_decimal::Decimal;
+use warpline_bank::{BankFiles, Finding, Note, Ordered, Sighting};
+use warpline_money::{Currency, Msat, TransferState, TransferStep, Unit};
+
+use super::{
+    BankError, Known, NAME, PAYOUTS, PayoutNews, PayoutState, is_waiting, order_id, payouts,
+};
+use crate::{
+    Shop, TransferId,
+    ledger::{Cause, record, settings, transfers},
+    store::{self, StoreError},
+};
+
+/// In [`Known::movements`], this stands for the reference of a payment in the sum of its order.
+const SUM: &str = "(sum)";
+
+impl Shop {
+    /// Reads a file of the partner's bank, as [`BankFiles::read`] does. Reading it again changes nothing, and
+    /// shows only payouts that need attention or are not booked yet. The order of statements does not matter.
+    ///
+    /// # Errors
+    /// Fails if the file is unreadable or contradicts itself, or if the database fails.
+    pub(crate) async fn read_payouts(&self, file: &[u8]) -> Result<Vec<PayoutNews>, BankError> {
+        let partners = self.config().remittances.as_ref().map_or(&[][..], |it| &it.partners);
+        let mut files = BankFiles::read(file)?;
+        let first = files.accounts().next().map(str::to_owned);
+        // In the statement of a receiver, a payout looks as if it had come back.
+        files.keep_accounts(|account| partners.iter().any(|it| it.account.has_number(account)));
+        if let Some(other) = first.filter(|_| files.is_empty()) {
+            return Err(BankError::OtherAccount(other));
+        }
+        if let Some(defect) = files.defects().next() {
+            return Err(defect.clone().into());
+        }
+        let now = self.now().time;
+        let news = self.store().write(move |transaction| read(transaction, &files, now)).await??;
+        news.iter().for_each(|news| self.transfer_changed(news.id));
+        Ok(news)
+    }
+}
+
+/// Records the bookings and the refusals in the files.
+fn read(
+    transaction: &WriteTransaction,
+    files: &BankFiles,
+    now: u64,
+) -> Result<Result<Vec<PayoutNews>, BankError>, StoreError> {
+    let (mut all, mut ordered) = (Vec::new(), Vec::new());
+    for (id, known) in payouts(transaction)? {
+        let Unit::Currency(currency) = known.payout.amount.unit() else { continue };
+        ordered.push(as_ordered(transaction, id, &known, currency)?);
+        all.push((id, known));
+    }
+    let findings = files.check(&ordered);
+    // A problem must not hide the other payouts in a file. So it is an error only in a file without news.
+    if !findings.payments.iter().any(|it| it.is_new) {
+        for finding in &findings.payments {
+            if let Some(Note::Unclear { amount, order: Some(order), .. }) = &finding.note {
+                return Ok(Err(BankError::Sum { order: order.clone(), amount: amount.abs() }));
+            }
+        }
+    }
+    let is_foreign =
+        files.accounts().next().is_none() && findings.payments.iter().all(|it| it.note.is_none());
+    if let Some(refusal) = findings.other_refusals.first().filter(|_| is_foreign) {
+        return Ok(Err(BankError::OtherRefusal {
+            id: refusal.id.clone(),
+            reason: refusal.reason.clone(),
+        }));
+    }
+    let mut news = Vec::new();
+    for ((id, mut known), finding) in all.into_iter().zip(findings.payments) {
+        let Finding { change, is_booked, is_new, sightings, reason, note, other_account, .. } =
+            finding;
+        let is_refused = matches!(note, Some(Note::Refused { .. }));
+        if is_refused || !sightings.is_empty() {
+            known.open += change;
+            known.sightings.extend(sightings);
+            known.reason = reason.or(known.reason);
+            known.is_refused |= is_refused;
+            store::put(&mut transaction.open_table(PAYOUTS)?, NAME, id.0, &known)?;
+        }
+        if is_booked {
+            let booked = follow(transaction, id, &known, is_new, now)?;
+            let is_paid = |state| matches!(state, PayoutState::Paid | PayoutState::PartlyPaid);
+            news.extend(booked.filter(|it| other_account.is_none() || !is_paid(it.state)));
+        }
+        // The money has left, so the payout counts as paid. Otherwise the merchant could refund it too.
+        if other_account.is_some() {
+            let (payout, state) = (known.payout.clone(), PayoutState::PaidToOtherAccount);
+            news.push(PayoutNews { id, payout, state, open: known.open, reason: other_account });
+        }
+        if let Some(note) = note {
+            news.extend(tell(transaction, id, known, note)?);
+        }
+    }
+    Ok(Ok(news))
+}
+
+fn as_ordered(
+    transaction: &WriteTransaction,
+    id: TransferId,
+    known: &Known,
+    currency: Currency,
+) -> Result<Ordered, StoreError> {
+    let (account, amount) = (known.payout.account.clone(), known.payout.amount.amount());
+    let mut ordered = Ordered::new(id.to_string(), account, amount, currency);
+    ordered.order = known.order.map(order_id);
+    // The merchant cancels an ordered payout only if the bank will not pay it.
+    let unpaid = (known.open == amount).then(|| transfers::get_in(transaction, id)).transpose()?;
+    ordered.is_refused =
+        known.is_refused || unpaid.flatten().is_some_and(|it| it.state == TransferState::Cancelled);
+    let earlier = known.movements.iter().filter_map(|name| sighting(name));
+    ordered.sightings = earlier.chain(known.sightings.iter().cloned()).collect();
+    Ok(ordered)
+}
+
+/// Reads a member of [`Known::movements`].
+fn sighting(name: &str) -> Option<Sighting> {
+    let (rest, amount) = name.rsplit_once(' ')?;
+    let (reference, day) = rest.rsplit_once(' ')?;
+    let reference = Some(reference).filter(|it| !it.ends_with(SUM));
+    Some(Sighting::in_statement(reference, day, amount.parse().ok()?))
+}
+
+/// The news for a note, which moves no money. Returns `None` if the note does not matter any more.
+fn tell(
+    transaction: &WriteTransaction,
+    id: TransferId,
+    known: Known,
+    note: Note,
+) -> Result<Option<PayoutNews>, StoreError> {
+    let is_waiting = is_waiting(transaction, id)?;
+    let (state, reason) = match note {
+        Note::Unclear { amount, currency, day, order }
+            if is_waiting || order.is_some() || amount > Decimal::ZERO =>
+        {
+            let day = day.map(|day| format!(" on {day}")).unwrap_or_default();
+            (PayoutState::Unclear, Some(format!("{amount} {}{day}", currency.code())))
+        }
+        _ if !is_waiting => return Ok(None),
+        Note::Refused { reason } => (PayoutState::Refused, Some(reason)),
+        Note::Duplicate { reason } => (PayoutState::RefusedAsDuplicate, Some(reason)),
+        _ => (PayoutState::Pending, None),
+    };
+    Ok(Some(PayoutNews { id, payout: known.payout, state, open: known.open, reason }))
+}
+
+/// Decides what the movements of a payout mean for its transfer. Returns `None` if that is known.
+fn follow(
+    transaction: &WriteTransaction,
+    id: TransferId,
+    known: &Known,
+    is_new: bool,
+    now: u64,
+) -> Result<Option<PayoutNews>, StoreError> {
+    let Some(transfer) = transfers::get_in(transaction, id)? else { return Ok(None) };
+    let (open, whole) = (known.open, known.payout.amount.amount());
+    let is_waiting = matches!(transfer.state, TransferState::ByHand { .. });
+    let mut state = match open {
+        _ if open.is_zero() => PayoutState::Paid,
+        _ if open < Decimal::ZERO => PayoutState::PaidTooMuch,
+        _ if open < whole && is_waiting => PayoutState::PartlyPaid,
+        _ if open < whole => PayoutState::PartlyReturned,
+        _ if open == whole => PayoutState::Returned,
+        _ => PayoutState::PaymentMissing,
+    };
+    match state {
+        _ if !is_new => {}
+        PayoutState::Returned => {
+            let reason = known.reason.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
+            let problem = format!("The bank has returned the money{reason}.");
+            transfers::step(transaction, id, now, TransferStep::Return { at: now, problem })?;
+        }
+        PayoutState::Paid | PayoutState::PaidTooMuch | PayoutState::PartlyReturned => {
+            known.pay(transaction, id, now, Cause::default())?;
+        }
+        _ => {}
+    }
+    if open < whole && is_paid_twice(transaction, id)? {
+        tracing::error!(transfer = %id, "the bank has paid, and the customer has the money back");
+        state = PayoutState::PaidTwice;
+    }
+    let is_problem = matches!(state, PayoutState::PaidTooMuch | PayoutState::PaidTwice);
+    let (payout, reason) = (known.payout.clone(), known.reason.clone());
+    Ok((is_new || is_problem).then_some(PayoutNews { id, payout, state, open, reason }))
+}
+
+/// Whether the customer has more money back than the bank has left.
+fn is_paid_twice(transaction: &WriteTransaction, id: TransferId) -> Result<bool, StoreError> {
+    let Some(payout) = transfers::get_in(transaction, id)? else { return Ok(false) };
+    let invoice = payout.invoice().map(|id| record::get_in(transaction, id)).transpose()?;
+    let Some(record) = invoice.flatten() else { return Ok(false) };
+    let tip = settings::height_in(transaction)?;
+    let received: Msat = record.invoice.final_payments(tip).map(|it| it.amount).sum();
+    let returned = transfers::returned(transaction, record.id)?;
+    Ok(returned > received || !payout.state.is_promised())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_movement_that_an_earlier_release_has_recorded_is_not_counted_again() {
+        let file = |details: &str| {
+            let file = format!(
+                "<Document><BkToCstmrStmt><Stmt><Id>1</Id><Acct><Id><Othr><Id>10 20</Id></Othr></Id></Acct>\
+                 <Ntry><Amt Ccy=\"PHP\">88.50</Amt><CdtDbtInd>DBIT</CdtDbtInd><Sts>BOOK</Sts>\
+                 <BookgDt><Dt>2026-01-05</Dt></BookgDt><AcctSvcrRef>R 1</AcctSvcrRef>\
+                 <NtryDtls>{details}</NtryDtls></Ntry></Stmt></BkToCstmrStmt></Document>"
+            );
+            BankFiles::read(file.as_bytes()).unwrap()
+        };
+        let single = file("<TxDtls><Refs><EndToEndId>a</EndToEndId></Refs></TxDtls>");
+        let sum = file("<Btch><PmtInfId>transfers-7</PmtInfId></Btch>");
+        for (name, files, is_new) in [
+            ("10 20 R 1 2026-01-05 -88.50", &single, false),
+            ("10 20 R 1 2026-01-05 -88.50", &sum, false),
+            ("10 20 (sum) 2026-01-05 -88.50", &single, false),
+            ("10 20 (sum) 2026-01-05 -88.50", &sum, false),
+            ("10 20 R 2 2026-01-05 -88.50", &single, true),
+            ("10 20 1  -88.50", &single, true),
+        ] {
+            let amount = Decimal::new(8_850, 2);
+            let mut payout = Ordered::new("a".to_owned(), "1".to_owned(), amount, Currency::PHP);
+            payout.order = Some(order_id(7));
+            payout.sightings = vec![sighting(name).unwrap()];
+            let finding = files.check(&[payout]).payments.remove(0);
+            assert_eq!((finding.is_booked, finding.is_new), (true, is_new), "{name}");
+        }
+    }
+}

@@ -1,0 +1,504 @@
+//! Refunds and payments of a shop, in the database.
+//!
+//! Everything here is a record. The money itself is sent by the [`Cashier`](crate::Cashier).
+
+pub(crate) mod cover;
+mod options;
+mod outgoing;
+
+use bitcoin::{
+    Txid,
+    hashes::{Hash as _, sha256},
+    hex::DisplayHex as _,
+};
+use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
+use rust_decimal::Decimal;
+use serde::{Deserialize, Serialize};
+use warpline_money::{Msat, TransferState, TransferStep};
+
+pub use self::outgoing::PegRequest;
+pub(crate) use self::{options::TransferOptions, outgoing::Outgoing};
+use super::{
+    audit::{self, Cause},
+    record::{self, Now},
+    settings, webhooks,
+};
+use crate::{
+    Background, InvoiceId, Order, Outcome, RefundKey, Remittance, Shop, TransferId,
+    store::{self, StoreError},
+};
+
+const NAME: &str = "transfers";
+pub(crate) const TRANSFERS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
+/// The transfers in the order of their creation, by Unix time.
+const TIMELINE: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("transfers by time");
+/// The transfers that the cashier must look at.
+const ACTIVE: TableDefinition<'_, u128, ()> = TableDefinition::new("active transfers");
+/// The transfers of the money of invoices: the invoice and the transfer.
+const OF_INVOICES: TableDefinition<'_, (u128, u128), ()> = TableDefinition::new("refunds");
+/// The refunds by the key of their page.
+const KEYS: TableDefinition<'_, u128, u128> = TableDefinition::new("refund keys");
+/// The transfers by the identifier of each order that the wallet got.
+const ORDERS: TableDefinition<'_, [u8; 32], u128> = TableDefinition::new("orders");
+
+/// The label of withdrawals, which no key orders.
+pub(crate) const WITHDRAW: &str = "till withdraw";
+/// The same for withdrawals through the peg of a chain.
+pub(crate) const WITHDRAW_COINS: &str = "till withdraw (coins)";
+
+/// Money that the shop sends.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Transfer {
+    /// The identifier.
+    pub id: TransferId,
+    /// What the receiver gets.
+    pub amount: Msat,
+    /// The highest fee that the shop pays to the network.
+    pub max_fee: Msat,
+    /// When the shop has decided to pay, in Unix seconds.
+    pub created_at: u64,
+    /// What has become of it.
+    pub state: TransferState,
+    /// Why the shop sends it.
+    pub purpose: Purpose,
+    /// The label of the key that has ordered the transfer.
+    pub ordered_by: String,
+    /// What people and software have said about it.
+    #[serde(default)]
+    pub background: Background,
+}
+
+/// Why a shop sends money.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Purpose {
+    /// A customer gets money back.
+    Refund {
+        /// The invoice that the customer has paid.
+        invoice: InvoiceId,
+        /// The part of the received satoshis that this returns.
+        share: Msat,
+        /// Opens the customer's page.
+        key: RefundKey,
+    },
+    /// The shop sends a customer's money on.
+    Remittance {
+        /// The invoice that the customer has paid.
+        invoice: InvoiceId,
+        /// The part of the received satoshis that this settles, with the shop's fees.
+        share: Msat,
+        /// Whether a partner pays to a bank account, and not the shop's wallet.
+        is_bank: bool,
+    },
+    /// The merchant pays for something.
+    Payment,
+    /// The Lightning node or the peg of a chain sends the shop's money to the merchant's own wallet.
+    Withdrawal,
+}
+
+impl Purpose {
+    /// The name in the audit log and in questions to the policy.
+    pub(crate) const fn name(&self) -> &'static str {
+        match self {
+            Self::Refund { .. } => "refund",
+            Self::Remittance { .. } => "remittance",
+            Self::Payment => "payment",
+            Self::Withdrawal => "withdrawal",
+        }
+    }
+}
+
+impl Transfer {
+    pub(crate) fn is_peg_out(&self) -> bool {
+        self.purpose == Purpose::Withdrawal && self.ordered_by == WITHDRAW_COINS
+    }
+
+    /// The invoice whose money this is.
+    pub fn invoice(&self) -> Option<InvoiceId> {
+        match self.purpose {
+            Purpose::Refund { invoice, .. } | Purpose::Remittance { invoice, .. } => Some(invoice),
+            Purpose::Payment | Purpose::Withdrawal => None,
+        }
+    }
+}
+
+/// Writes a new transfer.
+pub(crate) fn insert(
+    transaction: &WriteTransaction,
+    transfer: &Transfer,
+) -> Result<(), StoreError> {
+    let id = transfer.id.0;
+    transaction.open_table(TIMELINE)?.insert((transfer.created_at, id), ())?;
+    if let Some(invoice) = transfer.invoice() {
+        transaction.open_table(OF_INVOICES)?.insert((invoice.0, id), ())?;
+    }
+    if let Purpose::Refund { key, .. } = transfer.purpose {
+        transaction.open_table(KEYS)?.insert(key.0, id)?;
+    }
+    put(transaction, transfer)?;
+    audit::transfer(transaction, transfer.created_at, transfer, None, Cause::default())?;
+    webhooks::enqueue_transfer(transaction, transfer, transfer.created_at)
+}
+
+pub(crate) fn put(transaction: &WriteTransaction, transfer: &Transfer) -> Result<(), StoreError> {
+    let id = transfer.id.0;
+    let mut active = transaction.open_table(ACTIVE)?;
+    // Only `till withdraw` starts a withdrawal.
+    let is_started = matches!(transfer.state, TransferState::Sending { .. });
+    match transfer.state.is_under_way() && (transfer.purpose != Purpose::Withdrawal || is_started) {
+        true => drop(active.insert(id, ())?),
+        false => drop(active.remove(id)?),
+    }
+    store::put(&mut transaction.open_table(TRANSFERS)?, NAME, id, transfer)
+}
+
+/// Reads a transfer while others are changed.
+pub(crate) fn get_in(
+    transaction: &WriteTransaction,
+    id: TransferId,
+) -> Result<Option<Transfer>, StoreError> {
+    store::get(&transaction.open_table(TRANSFERS)?, NAME, id.0)
+}
+
+/// Changes the state of a transfer at the time `now`, in Unix seconds. Returns the transfer, or
+/// `None` if the step is impossible.
+pub(crate) fn step(
+    transaction: &WriteTransaction,
+    id: TransferId,
+    now: u64,
+    step: TransferStep,
+) -> Result<Option<Transfer>, StoreError> {
+    step_by(transaction, id, now, step, Cause::default())
+}
+
+/// The same as [`step`], with the person or the program that has decided.
+pub(crate) fn step_by(
+    transaction: &WriteTransaction,
+    id: TransferId,
+    now: u64,
+    step: TransferStep,
+    cause: Cause,
+) -> Result<Option<Transfer>, StoreError> {
+    let Some(mut transfer) = get_in(transaction, id)? else { return Ok(None) };
+    let is_refund = matches!(transfer.purpose, Purpose::Refund { .. });
+    let Some(state) = transfer.state.after(step.clone(), is_refund) else { return Ok(None) };
+    let old = std::mem::replace(&mut transfer.state, state);
+    if step == TransferStep::Release {
+        transfer.background.released_by.clone_from(&cause.by);
+    }
+    change(transaction, &old, transfer, now, step, cause)
+}
+
+/// Records that a partner has paid exactly a `part` of a payout, which is at most 1. The rest goes back to the
+/// customer. Returns `None` if that is known.
+pub(crate) fn pay_part(
+    transaction: &WriteTransaction,
+    id: TransferId,
+    now: u64,
+    part: Decimal,
+    to: String,
+    cause: Cause,
+) -> Result<Option<Transfer>, StoreError> {
+    let Some(mut transfer) = get_in(transaction, id)? else { return Ok(None) };
+    let Purpose::Remittance { invoice, share, .. } = &mut transfer.purpose else { return Ok(None) };
+    let remittance = record::get_in(transaction, *invoice)?.and_then(|record| record.remittance);
+    let Some(Remittance { split, .. }) = remittance else { return Ok(None) };
+    let (split, step) = (split.part(part), TransferStep::PaidByBank { to, at: now });
+    let (old, next) = (transfer.state.clone(), transfer.state.after(step.clone(), false));
+    if transfer.amount != split.sent {
+        (transfer.amount, *share) = (split.sent, split.paid());
+    } else if next.is_none() {
+        return Ok(None);
+    }
+    transfer.state = next.unwrap_or_else(|| old.clone());
+    change(transaction, &old, transfer, now, step, cause)
+}
+
+/// Writes a transfer after a step.
+fn change(
+    transaction: &WriteTransaction,
+    old: &TransferState,
+    transfer: Transfer,
+    now: u64,
+    step: TransferStep,
+    cause: Cause,
+) -> Result<Option<Transfer>, StoreError> {
+    put(transaction, &transfer)?;
+    audit::transfer(transaction, now, &transfer, Some(&step), cause)?;
+    if crate::web::api::state(old) != crate::web::api::state(&transfer.state) {
+        webhooks::enqueue_transfer(transaction, &transfer, now)?;
+    }
+    if let Some(invoice) = transfer.invoice() {
+        // The end of a remittance can mean that the customer gets the money back.
+        let now = Now { time: now, tip: settings::height_in(transaction)? };
+        record::update(transaction, invoice, now, |_| {})?;
+    }
+    Ok(Some(transfer))
+}
+
+fn is_sent(transaction: &WriteTransaction, id: TransferId) -> Result<bool, StoreError> {
+    let transfer = get_in(transaction, id)?;
+    Ok(transfer.is_some_and(|transfer| matches!(transfer.state, TransferState::Sent { .. })))
+}
+
+/// Allows the wallet to pay `order`. Returns the transfer, or `None` if the transfer has changed
+/// meanwhile.
+pub(crate) fn order(
+    transaction: &WriteTransaction,
+    id: TransferId,
+    now: u64,
+    order: &Order,
+) -> Result<Option<Transfer>, StoreError> {
+    let mut orders = transaction.open_table(ORDERS)?;
+    // A wallet pays a Lightning invoice once. So two receivers would count on the same payment, and
+    // a late report about the first attempt could be taken for one about the second.
+    if orders.get(order.id.to_byte_array())?.is_some() {
+        let problem = "This invoice was used before. Make a new one.".to_owned();
+        return step(transaction, id, now, TransferStep::Refuse { problem });
+    }
+    orders.insert(order.id.to_byte_array(), id.0)?;
+    step(
+        transaction,
+        id,
+        now,
+        TransferStep::Send { order: order.id, request: order.request.clone(), at: now },
+    )
+}
+
+/// The transfers of an invoice's money: its refunds, and the one to the receiver of a remittance.
+pub(crate) fn of(
+    transaction: &WriteTransaction,
+    invoice: InvoiceId,
+) -> Result<Vec<Transfer>, StoreError> {
+    select(&transaction.open_table(OF_INVOICES)?, &transaction.open_table(TRANSFERS)?, invoice)
+}
+
+fn select(
+    of_invoices: &impl ReadableTable<(u128, u128), ()>,
+    transfers: &impl ReadableTable<u128, &'static [u8]>,
+    invoice: InvoiceId,
+) -> Result<Vec<Transfer>, StoreError> {
+    let mut found = Vec::new();
+    for entry in of_invoices.range((invoice.0, 0)..=(invoice.0, u128::MAX))? {
+        let (_, id) = entry?.0.value();
+        found.extend(store::get::<_, Transfer>(transfers, NAME, id)?);
+    }
+    Ok(found)
+}
+
+/// The part of an invoice's money that has left the shop, or can still leave.
+pub(crate) fn returned(
+    transaction: &WriteTransaction,
+    invoice: InvoiceId,
+) -> Result<Msat, StoreError> {
+    let transfers = of(transaction, invoice)?.into_iter().filter(|it| it.state.is_promised());
+    Ok(transfers
+        .map(|transfer| match transfer.purpose {
+            Purpose::Refund { share, .. } | Purpose::Remittance { share, .. } => share,
+            Purpose::Payment | Purpose::Withdrawal => Msat::ZERO,
+        })
+        .sum())
+}
+
+/// The withdrawal with this label that has not left yet.
+pub(crate) fn planned_withdrawal(
+    transaction: &WriteTransaction,
+    label: &str,
+) -> Result<Option<Transfer>, StoreError> {
+    let (timeline, transfers) =
+        (transaction.open_table(TIMELINE)?, transaction.open_table(TRANSFERS)?);
+    for entry in timeline.iter()?.rev() {
+        let transfer: Option<Transfer> = store::get(&transfers, NAME, entry?.0.value().1)?;
+        let is_planned = |it: &Transfer| {
+            let has_left =
+                matches!(it.state, TransferState::Sent { .. } | TransferState::Sending { .. });
+            it.purpose == Purpose::Withdrawal
+                && it.ordered_by == label
+                && it.state.is_promised()
+                && !has_left
+        };
+        if transfer.as_ref().is_some_and(is_planned) {
+            return Ok(transfer);
+        }
+    }
+    Ok(None)
+}
+
+/// What a key has ordered since a time in Unix seconds, with the highest fees.
+pub(crate) fn ordered_since(
+    transaction: &WriteTransaction,
+    key: &str,
+    time: u64,
+) -> Result<Msat, StoreError> {
+    let (timeline, transfers) =
+        (transaction.open_table(TIMELINE)?, transaction.open_table(TRANSFERS)?);
+    let mut sum = Msat::ZERO;
+    for entry in timeline.range((time, 0)..)? {
+        let (_, id) = entry?.0.value();
+        let transfer: Option<Transfer> = store::get(&transfers, NAME, id)?;
+        let counts = |it: &Transfer| it.ordered_by == key && it.state.is_promised();
+        if let Some(transfer) = transfer.filter(counts) {
+            sum = sum.plus(transfer.amount).plus(transfer.max_fee);
+        }
+    }
+    Ok(sum)
+}
+
+/// The transfers that the cashier must look at.
+pub(crate) fn active(read: &ReadTransaction) -> Result<Vec<Transfer>, StoreError> {
+    let (active, transfers) = (read.open_table(ACTIVE)?, read.open_table(TRANSFERS)?);
+    let mut found = Vec::new();
+    for entry in active.iter()? {
+        found.extend(store::get::<_, Transfer>(&transfers, NAME, entry?.0.value())?);
+    }
+    Ok(found)
+}
+
+/// Creates the tables, so that readers find them.
+pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    transaction.open_table(TRANSFERS)?;
+    transaction.open_table(TIMELINE)?;
+    transaction.open_table(ACTIVE)?;
+    transaction.open_table(KEYS)?;
+    transaction.open_table(OF_INVOICES)?;
+    transaction.open_table(options::OPTIONS)?;
+    Ok(())
+}
+
+impl Shop {
+    /// Returns a refund or a payment, if it exists.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn transfer(&self, id: TransferId) -> Result<Option<Transfer>, StoreError> {
+        store::get(&self.store().read()?.open_table(TRANSFERS)?, NAME, id.0)
+    }
+
+    /// Returns the refund whose page a key opens.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn refund(&self, key: RefundKey) -> Result<Option<Transfer>, StoreError> {
+        let id = self.store().read()?.open_table(KEYS)?.get(key.0)?.map(|id| id.value());
+        id.map_or(Ok(None), |id| self.transfer(TransferId(id)))
+    }
+
+    /// Returns the transfers of an invoice's money.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn transfers_of(&self, invoice: InvoiceId) -> Result<Vec<Transfer>, StoreError> {
+        let read = self.store().read()?;
+        select(&read.open_table(OF_INVOICES)?, &read.open_table(TRANSFERS)?, invoice)
+    }
+
+    /// Returns what the wallet has to send for refunds, payments and remittances that have not ended.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn promised(&self) -> Result<Msat, StoreError> {
+        let waits = |it: &Transfer| {
+            let has_ended =
+                matches!(it.state, TransferState::Sent { .. } | TransferState::ByHand { .. });
+            it.state.is_promised() && !has_ended && it.purpose != Purpose::Withdrawal
+        };
+        Ok(self.transfers()?.into_iter().filter(waits).map(|it| it.amount).sum())
+    }
+
+    /// Returns all refunds and payments, the newest first.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub(crate) fn transfers(&self) -> Result<Vec<Transfer>, StoreError> {
+        let read = self.store().read()?;
+        let (timeline, transfers) = (read.open_table(TIMELINE)?, read.open_table(TRANSFERS)?);
+        let mut found = Vec::new();
+        for entry in timeline.iter()?.rev() {
+            let (_, id) = entry?.0.value();
+            found.extend(store::get::<_, Transfer>(&transfers, NAME, id)?);
+        }
+        Ok(found)
+    }
+
+    /// Records the end of a payment. When this returns, it is on the disk. Reporting it again changes
+    /// nothing.
+    ///
+    /// # Errors
+    /// Fails if the database fails. Report the end again then.
+    pub async fn finish(&self, order: sha256::Hash, outcome: Outcome) -> Result<(), StoreError> {
+        let at = self.now().time;
+        let finish = move |transaction: &WriteTransaction| {
+            let id =
+                transaction.open_table(ORDERS)?.get(order.to_byte_array())?.map(|id| id.value());
+            let Some(id) = id.map(TransferId) else { return Ok(None) };
+            let end = match outcome {
+                Outcome::Paid { fee, preimage } => {
+                    let preimage = preimage.to_lower_hex_string();
+                    TransferStep::Succeed { order, at, fee, preimage }
+                }
+                Outcome::Failed { problem } => TransferStep::Fail { order, problem },
+            };
+            let is_paid = matches!(end, TransferStep::Succeed { .. });
+            let changed = step(transaction, id, at, end)?;
+            // The customer has named another destination after the shop had believed in a failure.
+            if is_paid && changed.is_none() && !is_sent(transaction, id)? {
+                tracing::error!(transfer = %id, %order, "a payment has arrived after it was given up");
+            }
+            Ok(changed)
+        };
+        if let Some(transfer) = self.store().write(finish).await? {
+            self.transfer_changed(transfer.id);
+        }
+        Ok(())
+    }
+
+    /// Records a bitcoin transaction with which the Lightning node has sent all its money to the
+    /// merchant's own wallet. The rest of the expected money was spent on fees. Recording a
+    /// transaction again changes nothing.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn record_withdrawal(&self, sent: Txid, amount: Msat) -> Result<(), StoreError> {
+        let expected = u64::try_from(self.expected_in_lightning()?).unwrap_or_default();
+        self.record_withdrawal_with(sent, amount, Msat::new(expected).minus(amount)).await
+    }
+
+    /// The same with a known `fee`.
+    pub(crate) async fn record_withdrawal_with(
+        &self,
+        sent: Txid,
+        amount: Msat,
+        fee: Msat,
+    ) -> Result<(), StoreError> {
+        let (at, order) = (self.now().time, sent.to_byte_array());
+        let mut id = [0; 16];
+        id.copy_from_slice(&order[..16]);
+        let new = Transfer {
+            id: TransferId(u128::from_be_bytes(id)),
+            amount,
+            max_fee: fee,
+            created_at: at,
+            state: TransferState::Sent { to: sent.to_string(), at, fee, preimage: None },
+            purpose: Purpose::Withdrawal,
+            ordered_by: WITHDRAW.to_owned(),
+            background: Background::default(),
+        };
+        let record = move |transaction: &WriteTransaction| {
+            let is_known = transaction.open_table(ORDERS)?.get(order)?.is_some();
+            if is_known || get_in(transaction, new.id)?.is_some() {
+                return Ok(());
+            }
+            let Some(Transfer { id, created_at, .. }) = planned_withdrawal(transaction, WITHDRAW)?
+            else {
+                return insert(transaction, &new);
+            };
+            transaction.open_table(ORDERS)?.insert(order, id.0)?;
+            let sent = Transfer { id, created_at, ..new };
+            put(transaction, &sent)?;
+            let end = TransferStep::PaidByHand { at };
+            audit::transfer(transaction, at, &sent, Some(&end), Cause::default())?;
+            webhooks::enqueue_transfer(transaction, &sent, at)
+        };
+        self.store().write(record).await
+    }
+}

@@ -1,0 +1,99 @@
+//! Keeps the money of an invoice in the shop while its payments do not cover it.
+//!
+//! A reorganisation can remove a payment that was final, and the payer can then spend its coins again.
+//! [`hold_uncovered`] runs in each transaction that changes an invoice or one of its transfers. So
+//! the cashier never sees a permission that the payments do not cover.
+
+use redb::WriteTransaction;
+use warpline_money::{Msat, TransferState, TransferStep, Verdict};
+
+use crate::{
+    Purpose, Record, Transfer, TransferId,
+    ledger::{Cause, audit, record, remittances::bank, settings, transfers, webhooks},
+    store::StoreError,
+};
+
+/// The author of a hold in the audit log.
+const BY: &str = "the shop";
+const REASON: &str = "the invoice's final payments no longer cover it";
+/// The reason for a transfer that the merchant was told to pay.
+const REASON_BY_HAND: &str = "the invoice's final payments no longer cover it. Do not pay it. If you have \
+                              paid it already, record that with `till transfers --paid`";
+/// Why a person cannot release a transfer.
+pub(crate) const OBJECTION: &str = "the invoice's final payments no longer cover it. Wait until the \
+                                    customer's payment is final again, or cancel it";
+
+/// Holds the transfers of an invoice that could leave next, unless its payments cover them.
+pub(crate) fn hold_uncovered(
+    transaction: &WriteTransaction,
+    record: &Record,
+    now: record::Now,
+) -> Result<(), StoreError> {
+    for transfer in transfers::of(transaction, record.id)? {
+        let (to, reason) = match &transfer.state {
+            TransferState::Allowed { to } => (to.clone(), REASON.to_owned()),
+            TransferState::ByHand { to } => (to.clone(), REASON_BY_HAND.to_owned()),
+            _ => continue,
+        };
+        // The caller and the database can each know of a newer block.
+        let tip = now.tip.max(settings::height_in(transaction)?);
+        // If the bank has an order already, its statement ends the payout.
+        if covers(transaction, record, &transfer, tip)?
+            || bank::objection(transaction, transfer.id, false)?.is_some()
+        {
+            continue;
+        }
+        let state = TransferState::Held { to: to.clone(), reason: reason.clone() };
+        let held = Transfer { state, ..transfer };
+        transfers::put(transaction, &held)?;
+        let step = TransferStep::Judge { to, verdict: Verdict::Hold { reason } };
+        let cause = Cause { by: Some(BY.to_owned()), ..Cause::default() };
+        audit::transfer(transaction, now.time, &held, Some(&step), cause)?;
+        webhooks::enqueue_transfer(transaction, &held, now.time)?;
+    }
+    Ok(())
+}
+
+/// Whether a transfer is held, and the payments of its invoice do not cover it.
+pub(crate) fn must_stay(
+    transaction: &WriteTransaction,
+    id: TransferId,
+) -> Result<bool, StoreError> {
+    let transfer = transfers::get_in(transaction, id)?;
+    let held = transfer.filter(|it| matches!(it.state, TransferState::Held { .. }));
+    let Some(held) = held else { return Ok(false) };
+    let record = held.invoice().map(|id| record::get_in(transaction, id)).transpose()?.flatten();
+    let Some(record) = record else { return Ok(false) };
+    Ok(!covers(transaction, &record, &held, settings::height_in(transaction)?)?)
+}
+
+/// Prepares the step `PaidByHand` for a transfer that the merchant has paid before the shop held it.
+pub(crate) fn admit_paid(transaction: &WriteTransaction, id: TransferId) -> Result<(), StoreError> {
+    let Some(transfer) = transfers::get_in(transaction, id)? else { return Ok(()) };
+    match transfer.state.clone() {
+        TransferState::Held { to, reason } if reason == REASON_BY_HAND => {
+            let state = TransferState::ByHand { to };
+            transfers::put(transaction, &Transfer { state, ..transfer })
+        }
+        _ => Ok(()),
+    }
+}
+
+/// Whether enough has arrived for `transfer` and all others of the invoice.
+fn covers(
+    transaction: &WriteTransaction,
+    record: &Record,
+    transfer: &Transfer,
+    tip: u32,
+) -> Result<bool, StoreError> {
+    let (invoice, terms) = (&record.invoice, record.invoice.terms);
+    let received = if matches!(transfer.purpose, Purpose::Remittance { .. }) {
+        // The onward payment needs only what settles the invoice.
+        let payments = invoice.payments.iter();
+        let certain = payments.filter(|it| terms.missing_confirmations(it, tip) == 0);
+        certain.map(|it| it.amount).sum::<Msat>().plus(terms.max_shortfall)
+    } else {
+        invoice.final_payments(tip).map(|it| it.amount).sum()
+    };
+    Ok(transfers::returned(transaction, record.id)? <= received)
+}

@@ -1,0 +1,89 @@
+//! The signed transactions of transfers, in the database.
+
+use bitcoin::hashes::{Hash as _, sha256};
+use redb::{ReadableTable as _, TableDefinition, TableError, WriteTransaction};
+use serde::{Deserialize, Serialize};
+use warpline_coin::SignedTransaction;
+use warpline_money::{TransferState, TransferStep};
+
+use crate::{
+    Transfer,
+    ledger::transfers,
+    store::{self, Store, StoreError},
+};
+
+const NAME: &str = "outgoing coins";
+/// By the hash of the transaction, which is also the order of its transfer.
+const OUTGOING: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
+
+/// A request for bitcoin in the peg's contract.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "camelCase")]
+#[non_exhaustive]
+pub struct PegRequest {
+    /// Its number in the contract.
+    pub number: u64,
+    /// Whether the operators have accepted it. Until then, the shop can take it back.
+    pub is_accepted: bool,
+}
+
+/// The transaction of a transfer. The other fields belong to withdrawals.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Outgoing {
+    pub(crate) signed: SignedTransaction,
+    pub(crate) request: Option<PegRequest>,
+    /// The transaction that takes the request back, until its fate is known.
+    pub(crate) cancel: Option<SignedTransaction>,
+    /// The height up to which bitcoin blocks lack the payment.
+    pub(crate) searched: u32,
+}
+
+impl Outgoing {
+    pub(crate) fn new(signed: &SignedTransaction, searched: u32) -> Self {
+        Self { signed: signed.clone(), request: None, cancel: None, searched }
+    }
+
+    /// The transaction of a transfer whose coins are on their way.
+    pub(crate) fn of(store: &Store, transfer: &Transfer) -> Result<Option<Self>, StoreError> {
+        let TransferState::Sending { order, request, .. } = &transfer.state else {
+            return Ok(None);
+        };
+        let found: Option<Self> = match store.read()?.open_table(OUTGOING) {
+            Err(TableError::TableDoesNotExist(_)) => None,
+            table => store::get(&table?, NAME, order.to_byte_array())?,
+        };
+        // A customer can write the hash of a transaction into a Lightning invoice.
+        Ok(found.filter(|it| it.name() == *request))
+    }
+
+    fn name(&self) -> String {
+        self.signed.hash.to_string()
+    }
+
+    pub(crate) fn order(&self) -> sha256::Hash {
+        sha256::Hash::from_byte_array(self.signed.hash.0)
+    }
+
+    /// Makes this the transaction of an allowed transfer. Returns `false` if the transaction must not leave.
+    pub(crate) fn start(
+        &self,
+        transaction: &WriteTransaction,
+        transfer: &Transfer,
+        at: u64,
+    ) -> Result<bool, StoreError> {
+        // Two equal payments get the same transaction if the first has not reached the node.
+        let is_used = transaction.open_table(OUTGOING)?.get(self.signed.hash.0)?.is_some();
+        let stored = transfers::get_in(transaction, transfer.id)?;
+        if is_used || stored.is_none_or(|it| it.state != transfer.state) {
+            return Ok(false);
+        }
+        transfers::put(transaction, transfer)?;
+        self.put(transaction)?;
+        let send = TransferStep::Send { order: self.order(), request: self.name(), at };
+        Ok(transfers::step(transaction, transfer.id, at, send)?.is_some())
+    }
+
+    pub(crate) fn put(&self, transaction: &WriteTransaction) -> Result<(), StoreError> {
+        store::put(&mut transaction.open_table(OUTGOING)?, NAME, self.signed.hash.0, self)
+    }
+}

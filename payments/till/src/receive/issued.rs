@@ -1,0 +1,286 @@
+//! Payments with issued money: tokens of a contract like `IssuedMoney.sol`.
+//!
+//! The money goes to the merchant's own account. Each invoice has a sub-address of that account, which follows from
+//! the identifier of the invoice. So the shop needs no key and no transaction.
+//!
+//! The shop records everything that moves on the account, also what has nothing to do with invoices. So its books
+//! must have the same balance as the chain, and [`follow`] compares the two.
+
+mod books;
+mod follow;
+
+use std::{collections::BTreeMap, time::Duration};
+
+use alloy_primitives::{Address, B256, U256};
+use parking_lot::Mutex;
+use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
+use rust_decimal::{Decimal, RoundingStrategy};
+use serde::{Deserialize, Serialize};
+use tokio::time::timeout;
+use warpline_coin::issued::sub_address;
+use warpline_money::{Currency, IssuedAmount, Msat, Price, Rate, Terms, Unit};
+
+pub(crate) use self::books::IssuedEntry;
+pub use self::{books::Returns, follow::follow};
+use crate::{
+    CreateError, InvoiceId, Record, Shop,
+    ledger::record,
+    store::{self, StoreError},
+};
+
+/// How long a new invoice in another currency waits for a rate.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The contract and the merchant's account.
+type Key = ([u8; 20], [u8; 20]);
+
+const ACCOUNTS_NAME: &str = "issued money";
+const ACCOUNTS: TableDefinition<'_, Key, &[u8]> = TableDefinition::new(ACCOUNTS_NAME);
+const MOVEMENTS_NAME: &str = "movements of issued money";
+/// The account, the number of the block, and the number of the event in the block.
+type Place = (Key, u64, u64);
+const MOVEMENTS: TableDefinition<'_, Place, &[u8]> = TableDefinition::new(MOVEMENTS_NAME);
+/// The account, the payer, and the amount without zeros at its end.
+type Refund = (Key, [u8; 20], [u8; 16]);
+/// The invoices whose refunds the merchant has asked for last.
+const REFUNDS: TableDefinition<'_, Refund, u128> = TableDefinition::new("refunds of issued money");
+
+/// Issued money that a shop takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IssuedMoney {
+    /// The address of the contract.
+    pub token: Address,
+    /// The number of its chain.
+    pub chain_id: u64,
+    /// The currency of which a token has the value 1.
+    pub currency: Currency,
+    /// The merchant's own account, to which the money goes. The shop does not need its key.
+    pub receiver: Address,
+}
+
+impl IssuedMoney {
+    fn key(&self) -> Key {
+        (self.token.into_array(), self.receiver.into_array())
+    }
+
+    fn refund(&self, payer: Address, amount: Decimal) -> Refund {
+        (self.key(), payer.into_array(), amount.normalize().serialize())
+    }
+}
+
+/// The last look at each account since the start of the shop, with the reason if it has failed.
+#[derive(Debug, Default)]
+pub(crate) struct LastLooks(Mutex<BTreeMap<Key, Result<(), String>>>);
+
+impl LastLooks {
+    fn set(&self, money: &IssuedMoney, look: Result<(), String>) {
+        self.0.lock().insert(money.key(), look);
+    }
+
+    /// Whether the shop sees payments with this money.
+    pub(crate) fn is_good(&self, money: &IssuedMoney) -> bool {
+        matches!(self.0.lock().get(&money.key()), Some(Ok(())))
+    }
+
+    /// Why the shop takes no issued money, if a look has failed.
+    pub(crate) fn problem(&self) -> Option<String> {
+        self.0.lock().values().find_map(|look| look.clone().err())
+    }
+}
+
+/// How a payer can pay an invoice with issued money.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct IssuedOffer {
+    /// The name that the issuer has chosen.
+    pub name: String,
+    /// The address of the contract.
+    pub token: Address,
+    /// The number of its chain.
+    pub chain_id: u64,
+    /// The sub-address of the merchant's account for this invoice.
+    pub address: Address,
+    /// The price of the whole invoice.
+    pub price: IssuedAmount,
+    decimals: u8,
+}
+
+impl IssuedOffer {
+    /// What the missing part of an invoice costs.
+    pub(crate) fn due(&self, terms: &Terms, due: Msat) -> IssuedAmount {
+        terms.price_of(due, self.price)
+    }
+
+    /// A link with which wallets pay an amount (EIP-681).
+    pub(crate) fn link(&self, due: IssuedAmount) -> String {
+        let Self { token, chain_id, address, decimals, .. } = self;
+        let due = due.amount.normalize();
+        let missing = u32::from(*decimals).saturating_sub(due.scale());
+        let units = U256::from(due.mantissa().unsigned_abs())
+            .saturating_mul(U256::from(10).saturating_pow(U256::from(missing)));
+        format!("ethereum:{token}@{chain_id}/transfer?address={address}&uint256={units}")
+    }
+}
+
+/// What the shop knows about the merchant's account.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+struct Account {
+    name: String,
+    decimals: u8,
+    /// The number of the account on the issuer's list.
+    number: u32,
+    /// The last block whose movements are recorded, with its hash.
+    read: (u64, B256),
+    /// The sum of all recorded movements.
+    #[serde(with = "rust_decimal::serde::str")]
+    balance: Decimal,
+}
+
+/// Money that has moved on the merchant's account.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Movement {
+    /// The time of its block in Unix seconds.
+    pub(crate) at: u64,
+    /// What the account has received, or a negative amount.
+    #[serde(with = "rust_decimal::serde::str")]
+    pub(crate) amount: Decimal,
+    /// The payer or the receiver.
+    pub(crate) other: Address,
+    /// The hash of the transaction. It is zero for the balance at the first look.
+    pub(crate) transaction: B256,
+    /// The invoice that was paid, or whose refund the merchant has asked for.
+    pub(crate) invoice: Option<InvoiceId>,
+    /// The hash of the block.
+    block: B256,
+}
+
+impl Movement {
+    /// Whether this is the balance at the first look.
+    pub(crate) fn is_first(&self) -> bool {
+        self.transaction.is_zero()
+    }
+}
+
+/// Creates the tables, so that readers find them.
+pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    transaction.open_table(ACCOUNTS)?;
+    transaction.open_table(MOVEMENTS)?;
+    transaction.open_table(REFUNDS)?;
+    Ok(())
+}
+
+/// The tag of an invoice in its sub-addresses: the first 6 bytes of its identifier.
+fn tag(invoice: InvoiceId) -> [u8; 6] {
+    let [tag @ .., _, _, _, _, _, _, _, _, _, _] = invoice.0.to_be_bytes();
+    tag
+}
+
+/// The invoice with this tag.
+fn by_tag(
+    invoices: &impl ReadableTable<u128, &'static [u8]>,
+    tag: [u8; 6],
+) -> Result<Option<InvoiceId>, StoreError> {
+    let [mut first, mut last] = [[0; 16], [u8::MAX; 16]];
+    first[..6].copy_from_slice(&tag);
+    last[..6].copy_from_slice(&tag);
+    let ids = u128::from_be_bytes(first)..=u128::from_be_bytes(last);
+    let first = invoices.range(ids)?.next().transpose()?;
+    Ok(first.map(|(id, _)| InvoiceId(id.value())))
+}
+
+fn get(
+    accounts: &impl ReadableTable<Key, &'static [u8]>,
+    money: &IssuedMoney,
+) -> Result<Option<Account>, StoreError> {
+    store::get(accounts, ACCOUNTS_NAME, money.key())
+}
+
+/// The amount of an invoice that only issued money can pay. The smallest unit of the currency counts as a satoshi.
+fn measure(price: Price) -> Option<Msat> {
+    let units = price.amount().mantissa().checked_mul(1_000)?;
+    u64::try_from(units).ok().map(Msat::new)
+}
+
+impl Shop {
+    /// The amount of an invoice, with the rate if its price is in a currency. There is no rate if only issued money
+    /// can pay the invoice.
+    ///
+    /// # Errors
+    /// Fails if the price has no value in bitcoin, and the shop takes no issued money in its currency.
+    pub(crate) async fn amount(&self, price: Price) -> Result<(Msat, Option<Rate>), CreateError> {
+        let config = self.config();
+        let is_own = |money: &IssuedMoney| price.unit() == Unit::Currency(money.currency);
+        if !config.issued.iter().any(is_own) {
+            return self.in_bitcoin(price).await;
+        }
+        let takes_bitcoin =
+            config.payout.is_some() || config.coins.is_some() || self.has_lightning();
+        if takes_bitcoin {
+            match self.in_bitcoin(price).await {
+                Err(CreateError::Rate(error)) => {
+                    tracing::warn!(%error, "only issued money can pay the new invoice");
+                }
+                result => return result,
+            }
+        }
+        Ok((measure(price).ok_or(CreateError::TooLarge)?, None))
+    }
+
+    /// The ways to pay a new invoice with issued money.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub(crate) async fn offers(&self, record: &Record) -> Result<Vec<IssuedOffer>, StoreError> {
+        let mut offers = Vec::new();
+        // The shop sends bitcoin to the receiver of a remittance, so the customer pays with bitcoin.
+        let issued = self.config().issued.iter().filter(|_| record.remittance.is_none());
+        // On another chain, the address could belong to another merchant.
+        let issued = issued.filter(|money| self.issued_looks().is_good(money));
+        for money in issued {
+            let account = get(&self.store().read()?.open_table(ACCOUNTS)?, money)?;
+            // The shop has not reached the chain yet, or the issuer has not allowed the account.
+            let Some(Account { name, decimals, number, .. }) = account else { continue };
+            let Some(amount) = self.issued_price(record, money.currency).await else { continue };
+            offers.push(IssuedOffer {
+                name,
+                token: money.token,
+                chain_id: money.chain_id,
+                address: sub_address(number, tag(record.id)),
+                price: IssuedAmount { amount, currency: money.currency },
+                decimals,
+            });
+        }
+        let is_used = by_tag(&self.store().read()?.open_table(record::INVOICES)?, tag(record.id))?;
+        if is_used.is_some() {
+            offers.clear();
+        }
+        Ok(offers)
+    }
+
+    /// The price of an invoice in issued money; `None` if there is no rate.
+    async fn issued_price(&self, record: &Record, currency: Currency) -> Option<Decimal> {
+        if record.price.unit() == Unit::Currency(currency) {
+            return Some(record.price.amount());
+        }
+        if !record.has_bitcoin_price() {
+            return None;
+        }
+        // A separate task, so that the next invoice finds the rate if this one does not wait for it.
+        let shop = self.clone();
+        let rate = tokio::spawn(async move { shop.rate(currency).await });
+        let rate = timeout(PATIENCE, rate).await.ok()?.ok()?.ok()?;
+        let decimals = Unit::Currency(currency).decimals();
+        let value = record.invoice.terms.amount.in_bitcoin().checked_mul(rate.per_bitcoin)?;
+        Some(value.round_dp_with_strategy(decimals, RoundingStrategy::ToPositiveInfinity))
+    }
+}
+
+/// All movements of an account, in order.
+pub(crate) fn movements(
+    read: &ReadTransaction,
+    money: &IssuedMoney,
+) -> Result<Vec<Movement>, StoreError> {
+    let key = money.key();
+    let table = read.open_table(MOVEMENTS)?;
+    let found = table.range((key, 0, 0)..=(key, u64::MAX, u64::MAX))?;
+    found.map(|entry| store::decode(entry?.1.value(), MOVEMENTS_NAME)).collect()
+}

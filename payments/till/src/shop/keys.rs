@@ -1,0 +1,237 @@
+//! Keys of the private API, and what each of them allows.
+
+use std::{fmt, str::FromStr};
+
+use bitcoin::{
+    hashes::{Hash as _, sha256},
+    hex::DisplayHex as _,
+};
+use redb::{ReadableTable, ReadableTableMetadata as _, TableDefinition, WriteTransaction};
+use serde::{Deserialize, Serialize};
+use serde_json::json;
+
+use warpline_money::Msat;
+
+use crate::{
+    Shop, id,
+    ledger::audit,
+    store::{self, StoreError},
+};
+
+const NAME: &str = "keys";
+/// The keys by their hash. The database does not contain the keys themselves.
+const KEYS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
+
+/// What a key allows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Permission {
+    /// Making invoices.
+    Sell,
+    /// Seeing invoices and payments.
+    View,
+    /// Deciding about invoices, and choosing where notifications go.
+    Manage,
+    /// Sending money: refunds and payments.
+    Pay,
+    /// Releasing payments that the policy holds.
+    Release,
+}
+
+impl Permission {
+    /// All permissions.
+    pub const ALL: [Self; 5] = [Self::Sell, Self::View, Self::Manage, Self::Pay, Self::Release];
+
+    /// The names that clients of BTCPay Server look for.
+    pub(crate) const fn btcpay_names(self) -> &'static [&'static str] {
+        match self {
+            Self::Sell => &["btcpay.store.cancreateinvoice"],
+            Self::View => &["btcpay.store.canviewinvoices", "btcpay.store.canviewstoresettings"],
+            Self::Manage => {
+                &["btcpay.store.canmodifyinvoices", "btcpay.store.webhooks.canmodifywebhooks"]
+            }
+            Self::Pay => &[
+                "btcpay.store.cancreatepullpayments",
+                "btcpay.store.cancreatenonapprovedpullpayments",
+                "btcpay.store.canmanagepayouts",
+            ],
+            // BTCPay Server has no such permission.
+            Self::Release => &["release"],
+        }
+    }
+}
+
+impl fmt::Display for Permission {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Sell => "sell",
+            Self::View => "view",
+            Self::Manage => "manage",
+            Self::Pay => "pay",
+            Self::Release => "release",
+        })
+    }
+}
+
+/// A name is not a permission.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("unknown permission `{0}`: use `sell`, `view`, `manage`, `pay` or `release`")]
+pub struct UnknownPermission(String);
+
+impl FromStr for Permission {
+    type Err = UnknownPermission;
+
+    fn from_str(name: &str) -> Result<Self, UnknownPermission> {
+        let found = Self::ALL.into_iter().find(|permission| permission.to_string() == name);
+        found.ok_or_else(|| UnknownPermission(name.to_owned()))
+    }
+}
+
+/// What is known about a key.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct KeyInfo {
+    /// A name, by which people recognise the key.
+    pub label: String,
+    /// What the key allows.
+    pub permissions: Vec<Permission>,
+    /// What this key can send in 24 hours, with fees; `None` for any amount.
+    #[serde(default)]
+    pub max_per_day: Option<Msat>,
+}
+
+impl KeyInfo {
+    /// A key that can send any amount, if it can send at all.
+    pub fn new(label: &str, permissions: &[Permission]) -> Self {
+        Self { label: label.to_owned(), permissions: permissions.to_vec(), max_per_day: None }
+    }
+}
+
+impl Shop {
+    /// Makes a key for the private API, and returns it. The shop keeps only its hash.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn create_key(&self, info: KeyInfo) -> Result<String, StoreError> {
+        let now = self.now().time;
+        self.store().write(move |transaction| add(transaction, now, &info, None)).await
+    }
+
+    /// Makes a key on request of the owner of the key with the label `by`.
+    pub(crate) async fn create_key_by(
+        &self,
+        info: KeyInfo,
+        by: String,
+    ) -> Result<String, StoreError> {
+        let now = self.now().time;
+        self.store().write(move |transaction| add(transaction, now, &info, Some(&by))).await
+    }
+
+    /// Removes the key with this [identifier](key_id) on request of the key with the label `by`.
+    pub(crate) async fn revoke_key(&self, id: String, by: String) -> Result<(), StoreError> {
+        let now = self.now().time;
+        let revoked = self.store().write(move |transaction| {
+            let mut keys = transaction.open_table(KEYS)?;
+            for (hash, info) in all(&keys)?.into_iter().filter(|(hash, _)| short(hash) == id) {
+                keys.remove(hash)?;
+                audit::append(
+                    transaction,
+                    now,
+                    "key revoked",
+                    json!({ "key": by, "oldKey": info }),
+                )?;
+            }
+            Ok(())
+        });
+        revoked.await
+    }
+
+    /// Removes the keys with a label, and returns their number.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn remove_keys(&self, label: String) -> Result<usize, StoreError> {
+        let now = self.now().time;
+        let removed = self.store().write(move |transaction| {
+            let mut keys = transaction.open_table(KEYS)?;
+            let before = keys.len()?;
+            let is_other = |info: &[u8]| {
+                store::decode::<KeyInfo>(info, NAME).is_ok_and(|info| info.label != label)
+            };
+            keys.retain(|_, info| is_other(info))?;
+            let removed = before - keys.len()?;
+            if removed > 0 {
+                let details = json!({ "key": label, "number": removed });
+                audit::append(transaction, now, "key removed", details)?;
+            }
+            Ok(removed)
+        });
+        Ok(usize::try_from(removed.await?).unwrap_or(usize::MAX))
+    }
+
+    /// Lists the keys, without the keys themselves.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn keys(&self) -> Result<Vec<KeyInfo>, StoreError> {
+        Ok(self.keys_with_ids()?.into_iter().map(|(_, info)| info).collect())
+    }
+
+    /// Lists the keys with their [identifiers](key_id).
+    pub(crate) fn keys_with_ids(&self) -> Result<Vec<(String, KeyInfo)>, StoreError> {
+        let keys = all(&self.store().read()?.open_table(KEYS)?)?;
+        Ok(keys.into_iter().map(|(hash, info)| (short(&hash), info)).collect())
+    }
+
+    /// What `key` allows; `None` if there is no such key.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn check_key(&self, key: &str) -> Result<Option<KeyInfo>, StoreError> {
+        // The time of this search depends on the hash, so an attacker learns nothing about keys.
+        store::get(&self.store().read()?.open_table(KEYS)?, NAME, hash(key))
+    }
+}
+
+/// Writes a new key, and returns it.
+fn add(
+    transaction: &WriteTransaction,
+    now: u64,
+    info: &KeyInfo,
+    by: Option<&str>,
+) -> Result<String, StoreError> {
+    let key = id::secret();
+    audit::append(transaction, now, "key made", json!({ "key": by, "newKey": info }))?;
+    store::put(&mut transaction.open_table(KEYS)?, NAME, hash(&key), info)?;
+    Ok(key)
+}
+
+/// All keys with their hashes.
+fn all(
+    keys: &impl ReadableTable<[u8; 32], &'static [u8]>,
+) -> Result<Vec<([u8; 32], KeyInfo)>, StoreError> {
+    let mut found = Vec::new();
+    for entry in keys.iter()? {
+        let (hash, info) = entry?;
+        found.push((hash.value(), store::decode(info.value(), NAME)?));
+    }
+    Ok(found)
+}
+
+/// Names a key without revealing it: the first 16 digits of its hash.
+pub(crate) fn key_id(key: &str) -> String {
+    short(&hash(key))
+}
+
+fn short(hash: &[u8; 32]) -> String {
+    hash[..8].to_lower_hex_string()
+}
+
+fn hash(key: &str) -> [u8; 32] {
+    sha256::Hash::hash(key.as_bytes()).to_byte_array()
+}
+
+/// Creates the table, so that readers find it.
+pub(crate) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    transaction.open_table(KEYS)?;
+    Ok(())
+}

@@ -1,0 +1,12 @@
+//! Everything that answers HTTP requests. Each module with `routes` serves one audience:
+//!
+//! - [`pages`]: payers and the staff. They get a [`Shop`](crate::Shop), so they cannot spend.
+//! - [`api`]: the shop's software, with a key. It gets the [`Cashier`](crate::Cashier).
+//! - [`gate`]: the visitors of a service behind the paywall.
+//!
+//! Another audience gets a module beside them. This is the top layer: no other module imports it.
+
+pub mod api;
+pub mod gate;
+mod limit;
+pub mod pages;

@@ -1,0 +1,64 @@
+//! Files for the banks of partners, and from them. BTCPay Server has no such requests.
+
+use axum::{
+    Json,
+    body::Bytes,
+    extract::{RawQuery, State},
+    http::header::CONTENT_TYPE,
+    response::{IntoResponse, Response},
+};
+use serde_json::{Value, json};
+use warpline_money::Currency;
+
+use super::{Caller, error::ApiError, members::Members};
+use crate::{
+    Permission, Shop,
+    ledger::remittances::bank::{BankError, PayoutNews},
+};
+
+/// Orders the payouts that wait for a partner (`pain.001`).
+pub(super) async fn order(
+    caller: Caller,
+    State(shop): State<Shop>,
+    RawQuery(query): RawQuery,
+) -> Result<Response, ApiError> {
+    caller.can(Permission::Pay)?;
+    let mut query = Members::of_query(query);
+    let (code, again) = (query.get::<String>("currency")?, query.get("again")?);
+    query.end()?;
+    let unknown = || ApiError::invalid("currency", "expected a currency code such as `EUR`");
+    let currency = code.map(|it| Currency::from_code(&it.to_uppercase()).ok_or_else(unknown));
+    let currency = currency.transpose()?;
+    let file = shop.order_payouts(currency, again).await.map_err(refuse)?;
+    Ok(([(CONTENT_TYPE, "application/xml")], file).into_response())
+}
+
+/// Reads a statement or a status report of a partner's bank, or a ZIP archive of them, and answers with the payouts in it.
+pub(super) async fn statement(
+    caller: Caller,
+    State(shop): State<Shop>,
+    file: Bytes,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Pay)?;
+    let news = shop.read_payouts(&file).await.map_err(refuse)?;
+    let describe = |PayoutNews { id, payout, state, open, reason }: &PayoutNews| {
+        json!({
+            "id": id,
+            "name": payout.name,
+            "account": payout.account,
+            "amount": payout.amount.amount().to_string(),
+            "currency": payout.amount.unit().code(),
+            "open": open.to_string(),
+            "state": state,
+            "reason": reason,
+        })
+    };
+    Ok(Json(news.iter().map(describe).collect()))
+}
+
+fn refuse(error: BankError) -> ApiError {
+    match error {
+        BankError::Store(error) => error.into(),
+        error => ApiError::invalid("file", error),
+    }
+}

@@ -1,0 +1,293 @@
+//! Payments to others, and decisions about all money that leaves. BTCPay Server calls them payouts.
+
+use axum::{
+    Json,
+    extract::{Path, RawQuery, State},
+    http::HeaderMap,
+};
+use serde_json::{Value, json};
+use warpline_money::{Msat, TransferState};
+
+use super::{
+    Caller,
+    error::ApiError,
+    format::{in_bitcoin, refund_link},
+    members::Members,
+    quotes::rate as rate_document,
+};
+use crate::{
+    Cashier, Permission, Preview, Purpose, Shop, Transfer, cashier::PaymentOptions,
+    destination::Destination, ledger::Outgoing, options::Method,
+};
+
+/// The method of a payout that a partner pays to a bank account.
+const BANK: &str = "BANK";
+/// How many days back a list goes.
+const LIST_DAYS: u64 = 90;
+
+pub(super) async fn pay(
+    caller: Caller,
+    State(cashier): State<Cashier>,
+    headers: HeaderMap,
+    body: String,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Pay)?;
+    let mut request = Members::of_body(&body)?;
+    let destination = destination(&mut request)?;
+    // `currency` and `maxFee` (in satoshis) are ours.
+    let amount = super::price(&mut request, "amount", "currency")?.map(|price| {
+        let problem = "expected BTC or SATS: `POST …/payouts/preview` converts other currencies";
+        price.in_bitcoin().ok_or_else(|| ApiError::invalid("currency", problem))
+    });
+    let options = PaymentOptions {
+        max_fee: request.get("maxFee")?.map(Msat::from_sat),
+        metadata: request.object("metadata")?.unwrap_or_default(),
+        awaits_approval: request.flag("approved")? == Some(false),
+    };
+    request.refuse("pullPaymentId", "the shop has no pull payments that could limit a payout")?;
+    request.end()?;
+    // A client that gets no answer will send the request again.
+    let once = super::once(&headers, &format!("pay {body}")).ok_or(ApiError::NoIdempotencyKey)?;
+    let paid = cashier.pay_with(&destination, amount.transpose()?, options, &caller.info, once);
+    Ok(Json(format(&paid.await?)))
+}
+
+/// Reads the receiver, and checks that the shop would pay it in the way that the request names.
+fn destination(request: &mut Members) -> Result<String, ApiError> {
+    let text = request.need("destination")?;
+    let chosen = Destination::read(&text, true).ok().map(|destination| destination.method());
+    // The second name is that of BTCPay Server 1.
+    for name in ["payoutMethodId", "paymentMethod"] {
+        let problem = match (request.get::<Method>(name)?, chosen) {
+            (Some(Method::Bitcoin), _) => {
+                "the shop has no key for your bitcoin wallet, and pays by BTC-LN".to_owned()
+            }
+            (Some(wanted), Some(chosen)) if wanted != chosen => {
+                format!("this destination needs {chosen}")
+            }
+            _ => continue,
+        };
+        return Err(ApiError::invalid(name, problem));
+    }
+    Ok(text)
+}
+
+/// Approves a payout that was made with `"approved": false`.
+pub(super) async fn approve(
+    caller: Caller,
+    State(cashier): State<Cashier>,
+    path: Path<String>,
+    mut request: Members,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Pay)?;
+    if request.get::<u64>("revision")?.is_some_and(|revision| revision != 0) {
+        return Err(ApiError::invalid("revision", "expected 0, because a payout never changes"));
+    }
+    request.refuse("rateRule", "the amount of a payout is in bitcoin already")?;
+    request.end()?;
+    Ok(Json(format(&cashier.approve(super::id(path, "payout")?, &caller.info).await?)))
+}
+
+/// Says what a payment would cost. BTCPay Server has no such request.
+pub(super) async fn preview(
+    caller: Caller,
+    State(cashier): State<Cashier>,
+    mut request: Members,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Pay)?;
+    let destination = destination(&mut request)?;
+    let price = super::price(&mut request, "amount", "currency")?;
+    request.end_with_extras(&[])?;
+    let Preview { amount, max_fee, rate } = cashier.preview(&destination, price).await?;
+    Ok(Json(json!({
+        "amount": in_bitcoin(amount),
+        "maxFee": in_bitcoin(max_fee),
+        "rate": rate.as_ref().map(rate_document),
+    })))
+}
+
+pub(super) async fn list(
+    caller: Caller,
+    State(shop): State<Shop>,
+    RawQuery(query): RawQuery,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::View)?;
+    let mut query = Members::of_query(query);
+    let has_cancelled = query.flag("includeCancelled")?.unwrap_or(true);
+    query.end()?;
+    let since = shop.now().time.saturating_sub(LIST_DAYS * 24 * 3_600);
+    let is_listed = |transfer: &&Transfer| {
+        let waits = matches!(
+            transfer.state,
+            TransferState::Open { .. } | TransferState::Held { .. } | TransferState::ByHand { .. }
+        );
+        (transfer.created_at >= since || waits || transfer.state.is_under_way())
+            && (has_cancelled || transfer.state.is_promised())
+    };
+    let transfers = shop.transfers()?;
+    let describe = |transfer: &Transfer| {
+        let mut description = format(transfer);
+        if description["payoutMethodId"] == BANK {
+            description["bankOrder"] = json!(shop.bank_order(transfer.id)?);
+        }
+        if let Some(request) = Outgoing::of(shop.store(), transfer)?.and_then(|it| it.request) {
+            description["pegRequest"] = json!(request);
+        }
+        // The link allows a visitor to take the money.
+        if caller.can(Permission::Pay).is_ok() {
+            description["viewLink"] = json!(refund_link(&shop, transfer));
+        }
+        Ok(description)
+    };
+    let list = transfers.iter().filter(is_listed).map(describe);
+    Ok(Json(list.collect::<Result<_, ApiError>>()?))
+}
+
+pub(super) async fn get(
+    caller: Caller,
+    State(shop): State<Shop>,
+    path: Path<String>,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::View)?;
+    let transfer = shop.transfer(super::id(path, "payout")?)?;
+    Ok(Json(format(&transfer.ok_or(ApiError::NotFound("payout"))?)))
+}
+
+/// A decision of a person.
+struct Decision {
+    name: String,
+    reason: String,
+    /// For a payout to a bank account that was ordered: the bank will not pay it.
+    bank_refused: bool,
+}
+
+impl Decision {
+    fn read(mut request: Members) -> Result<Self, ApiError> {
+        let decision = Self {
+            name: request.get("name")?.unwrap_or_default(),
+            reason: request.get("reason")?.unwrap_or_default(),
+            bank_refused: request.flag("bankRefused")?.unwrap_or_default(),
+        };
+        request.end().map(|()| decision)
+    }
+
+    /// Decisions about held payments need a name and a reason.
+    fn check(&self) -> Result<(), ApiError> {
+        for (field, text) in [("name", &self.name), ("reason", &self.reason)] {
+            if text.trim().is_empty() {
+                return Err(ApiError::invalid(field, "say who decides about the payment, and why"));
+            }
+        }
+        Ok(())
+    }
+}
+
+pub(super) async fn release(
+    caller: Caller,
+    State(cashier): State<Cashier>,
+    path: Path<String>,
+    request: Members,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Release)?;
+    let decision = Decision::read(request)?;
+    decision.check()?;
+    let Decision { name, reason, .. } = decision;
+    let id = super::id(path, "payout")?;
+    Ok(Json(format(&cashier.release(id, &name, &reason, &caller.info).await?)))
+}
+
+pub(super) async fn cancel(
+    caller: Caller,
+    State(cashier): State<Cashier>,
+    path: Path<String>,
+    request: Members,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Pay)?;
+    let decision = Decision::read(request)?;
+    let id = super::id(path, "payout")?;
+    let transfer = cashier.shop().transfer(id)?;
+    let is_held = transfer.is_some_and(|it| matches!(it.state, TransferState::Held { .. }));
+    // Clients of BTCPay Server send no body to cancel a payout that they have not approved.
+    if is_held && !cashier.awaits_approval(id)? {
+        decision.check()?;
+    }
+    let Decision { name, reason, bank_refused } = decision;
+    let cancelled = cashier.cancel(id, &name, &reason, &caller.info, bank_refused).await?;
+    Ok(Json(format(&cancelled)))
+}
+
+pub(super) async fn mark_paid(
+    caller: Caller,
+    State(cashier): State<Cashier>,
+    path: Path<String>,
+    mut request: Members,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Pay)?;
+    request.refuse("amount", "a payout can only be paid whole")?;
+    Ok(Json(format(&cashier.paid_by_hand(super::id(path, "payout")?, &caller.info).await?)))
+}
+
+/// What BTCPay Server calls a state. `AwaitingDestination` is ours.
+pub(crate) const fn state(state: &TransferState) -> &'static str {
+    match state {
+        TransferState::Open { .. } => "AwaitingDestination",
+        TransferState::Named { .. }
+        | TransferState::Allowed { .. }
+        | TransferState::Sending { .. } => "InProgress",
+        TransferState::Held { .. } => "AwaitingApproval",
+        TransferState::ByHand { .. } => "AwaitingPayment",
+        TransferState::Sent { .. } => "Completed",
+        TransferState::Refused { .. }
+        | TransferState::Failed { .. }
+        | TransferState::Returned { .. }
+        | TransferState::Cancelled => "Cancelled",
+    }
+}
+
+fn format(transfer: &Transfer) -> Value {
+    let (to, proof, problem) = match &transfer.state {
+        TransferState::Open { problem, .. } => (None, None, problem.as_ref()),
+        TransferState::Held { to, reason } => (Some(to), None, Some(reason)),
+        TransferState::Named { to }
+        | TransferState::Allowed { to }
+        | TransferState::Sending { to, .. }
+        | TransferState::ByHand { to } => (Some(to), None, None),
+        TransferState::Sent { to, preimage, .. } => (Some(to), preimage.as_ref(), None),
+        TransferState::Refused { reason: problem }
+        | TransferState::Failed { problem, .. }
+        | TransferState::Returned { problem, .. } => (None, None, Some(problem)),
+        TransferState::Cancelled => (None, None, None),
+    };
+    let fee = match transfer.state {
+        TransferState::Sent { fee, .. } => Some(in_bitcoin(fee)),
+        _ => None,
+    };
+    let is_bank = matches!(transfer.purpose, Purpose::Remittance { is_bank: true, .. });
+    let method = match transfer.state {
+        _ if is_bank => BANK.to_owned(),
+        _ if transfer.is_peg_out() => Method::Bitcoin.to_string(),
+        TransferState::ByHand { .. } | TransferState::Sent { preimage: None, .. } => {
+            Method::Bitcoin.to_string()
+        }
+        _ => Method::Lightning.to_string(),
+    };
+    let proof_type =
+        if transfer.is_peg_out() { "PayoutTransactionOnChainBlob" } else { "LightningPreimage" };
+    json!({
+        "id": transfer.id,
+        "type": transfer.purpose.name(),
+        "revision": 0,
+        "date": transfer.created_at,
+        "destination": to,
+        "originalCurrency": "BTC",
+        "originalAmount": in_bitcoin(transfer.amount),
+        "payoutCurrency": "BTC",
+        "payoutAmount": in_bitcoin(transfer.amount),
+        "payoutMethodId": method,
+        "state": state(&transfer.state),
+        "paymentProof": proof.map(|preimage| json!({ "proofType": proof_type, "id": preimage })),
+        "metadata": { "invoiceId": transfer.invoice() },
+        "fee": fee,
+        "problem": problem,
+    })
+}

@@ -1,0 +1,198 @@
+//! Choosing where notifications go, and looking at what became of them.
+
+use axum::{
+    Json,
+    extract::{Path, RawQuery, State},
+};
+use serde_json::{Value, json};
+
+use super::{
+    Caller,
+    error::ApiError,
+    members::{Members, Topic},
+};
+use crate::{
+    Permission, Shop, id,
+    ledger::webhooks::{self, Delivery, Webhook},
+};
+
+/// The most deliveries in one answer.
+const MAX_DELIVERIES: usize = 1_000;
+const DEFAULT_DELIVERIES: usize = 20;
+const WEBHOOK: &str = "webhook";
+const SPECIFIC: &str = "authorizedEvents.specificEvents";
+/// The subjects of a webhook that no unknown member may concern.
+const TOPICS: [Topic; 3] = [
+    (&["event", "types", "topic"], SPECIFIC),
+    (&["everything"], "authorizedEvents.everything"),
+    (&["secret"], "secret"),
+];
+/// The other types of BTCPay Server. Plugins name them beside those that the shop sends.
+const UNSENT: [&str; 8] = [
+    "InvoiceRefund",
+    "PayoutCreated",
+    "PayoutApproved",
+    "PaymentRequestCreated",
+    "PaymentRequestUpdated",
+    "PaymentRequestArchived",
+    "PaymentRequestStatusChanged",
+    "PaymentRequestCompleted",
+];
+
+/// Reads a webhook, which keeps the secret of the `old` one.
+fn read(mut request: Members, id: String, old: Option<Webhook>) -> Result<Webhook, ApiError> {
+    let url = request.need("url")?;
+    if !url.starts_with("https://") && !url.starts_with("http://") {
+        return Err(ApiError::invalid("url", "expected an address that starts with https://"));
+    }
+    let secret = request.get("secret")?.or_else(|| old.map(|old| old.secret));
+    let webhook = Webhook {
+        id,
+        url,
+        secret: secret.unwrap_or_else(webhooks::new_secret),
+        is_enabled: request.flag("enabled")?.unwrap_or(true),
+        is_retried: request.flag("automaticRedelivery")?.unwrap_or(true),
+        types: types(request.inner("authorizedEvents")?)?,
+    };
+    request.end_with_topics(&[SPECIFIC], &TOPICS).map(|()| webhook)
+}
+
+/// The wanted types; `None` for all. A misspelt type would never be sent, and orders would wait.
+fn types(mut events: Members) -> Result<Option<Vec<String>>, ApiError> {
+    let (everything, names) = (events.flag("authorizedEvents.everything")?, events.list(SPECIFIC)?);
+    events.end_with_topics(&[], &TOPICS)?;
+    if everything.unwrap_or(names.is_empty()) {
+        return Ok(None);
+    }
+    let refuse = |name: &str| {
+        let types = webhooks::TYPES.join(", ");
+        ApiError::invalid(SPECIFIC, format!("the shop never sends `{name}`: it sends {types}"))
+    };
+    let usual = |name: &String| {
+        let known = webhooks::TYPES.iter().chain(&UNSENT).find(|it| it.eq_ignore_ascii_case(name));
+        known.map(|&known| known.to_owned()).ok_or_else(|| refuse(name))
+    };
+    let types = names.iter().map(usual).collect::<Result<Vec<_>, _>>()?;
+    match types.first() {
+        Some(first) if types.iter().all(|it| UNSENT.contains(&&**it)) => Err(refuse(first)),
+        _ => Ok(Some(types)),
+    }
+}
+
+fn describe(webhook: &Webhook) -> Value {
+    json!({
+        "id": webhook.id,
+        "url": webhook.url,
+        "enabled": webhook.is_enabled,
+        "automaticRedelivery": webhook.is_retried,
+        "authorizedEvents": {
+            "everything": webhook.types.is_none(),
+            "specificEvents": webhook.types.clone().unwrap_or_default(),
+        },
+    })
+}
+
+fn find(shop: &Shop, id: &str) -> Result<Webhook, ApiError> {
+    let all = webhooks::list(&shop.store().read()?)?;
+    all.into_iter().find(|webhook| webhook.id == id).ok_or(ApiError::NotFound(WEBHOOK))
+}
+
+pub(super) async fn create(
+    caller: Caller,
+    State(shop): State<Shop>,
+    request: Members,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Manage)?;
+    let webhook = read(request, id::secret(), None)?;
+    // Only this answer contains the secret.
+    let mut answer = describe(&webhook);
+    answer["secret"] = json!(webhook.secret);
+    shop.store().write(move |transaction| webhooks::save(transaction, &webhook)).await?;
+    Ok(Json(answer))
+}
+
+pub(super) async fn list(
+    caller: Caller,
+    State(shop): State<Shop>,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Manage)?;
+    Ok(Json(webhooks::list(&shop.store().read()?)?.iter().map(describe).collect()))
+}
+
+pub(super) async fn get(
+    caller: Caller,
+    State(shop): State<Shop>,
+    Path(id): Path<String>,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Manage)?;
+    Ok(Json(describe(&find(&shop, &id)?)))
+}
+
+pub(super) async fn update(
+    caller: Caller,
+    State(shop): State<Shop>,
+    Path(id): Path<String>,
+    request: Members,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Manage)?;
+    let old = find(&shop, &id)?;
+    let webhook = read(request, id, Some(old))?;
+    let answer = describe(&webhook);
+    shop.store().write(move |transaction| webhooks::save(transaction, &webhook)).await?;
+    Ok(Json(answer))
+}
+
+pub(super) async fn remove(
+    caller: Caller,
+    State(shop): State<Shop>,
+    Path(id): Path<String>,
+) -> Result<(), ApiError> {
+    caller.can(Permission::Manage)?;
+    match shop.store().write(move |transaction| webhooks::remove(transaction, &id)).await? {
+        true => Ok(()),
+        false => Err(ApiError::NotFound(WEBHOOK)),
+    }
+}
+
+pub(super) async fn deliveries(
+    caller: Caller,
+    State(shop): State<Shop>,
+    Path(id): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Manage)?;
+    find(&shop, &id)?;
+    let mut query = Members::of_query(query);
+    let count = query.get("count")?.unwrap_or(DEFAULT_DELIVERIES);
+    query.end()?;
+    let found = webhooks::deliveries(&shop.store().read()?, &id, count.min(MAX_DELIVERIES))?;
+    let describe = |Delivery { id, outcome, .. }: &Delivery| {
+        let status = match outcome {
+            None => "Pending",
+            Some(outcome) if outcome.is_accepted() => "HttpSuccess",
+            Some(outcome) if outcome.http_status.is_some() => "HttpError",
+            Some(_) => "Failed",
+        };
+        json!({
+            "id": id,
+            "timestamp": outcome.as_ref().map(|outcome| outcome.at),
+            "httpCode": outcome.as_ref().and_then(|outcome| outcome.http_status),
+            "errorMessage": outcome.as_ref().and_then(|outcome| outcome.error.clone()),
+            "status": status,
+        })
+    };
+    Ok(Json(found.iter().map(describe).collect()))
+}
+
+pub(super) async fn redeliver(
+    caller: Caller,
+    State(shop): State<Shop>,
+    Path((_, delivery)): Path<(String, String)>,
+) -> Result<Json<Value>, ApiError> {
+    caller.can(Permission::Manage)?;
+    let time = shop.now().time;
+    let id = shop.store().write(move |transaction| webhooks::repeat(transaction, &delivery, time));
+    let id = id.await?.ok_or(ApiError::NotFound("delivery"))?;
+    shop.deliver_soon();
+    Ok(Json(json!(id)))
+}

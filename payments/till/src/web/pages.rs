@@ -1,0 +1,177 @@
+//! The pages for payers.
+//!
+//! They make invoices, show them, and wait for payments. They work without scripts and load nothing
+//! from other servers.
+
+mod checkout;
+mod lnurl;
+mod qr;
+mod refund;
+pub(crate) mod remit;
+mod sale;
+
+use std::{convert::Infallible, sync::Arc};
+
+use axum::{
+    Extension, Router,
+    extract::{DefaultBodyLimit, Path, State},
+    http::{HeaderName, StatusCode, header},
+    response::{
+        Html, IntoResponse, Response,
+        sse::{Event, KeepAlive, Sse},
+    },
+    routing::get,
+};
+use tokio::sync::Semaphore;
+use tokio_stream::{StreamExt as _, wrappers::WatchStream};
+
+use crate::{InvoiceId, Shop, store::StoreError, web::limit::Limit};
+
+/// The most pages that wait for changes at the same time. Others get no news.
+const MAX_WAITING: usize = 10_000;
+
+/// The longest form. Each field of a refund's form becomes a JSON value.
+const MAX_FORM_BYTES: usize = 64 << 10;
+
+/// The most invoices in a second that the staff makes, and as many by strangers.
+const MAX_SALES_PER_S: u32 = 10;
+
+/// Browsers load nothing from elsewhere, and show the pages in no frame.
+const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; \
+                      img-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
+
+#[derive(Clone)]
+pub(crate) struct Pages {
+    pub(crate) shop: Shop,
+    waiting: Arc<Semaphore>,
+    /// Limits the invoices of the staff.
+    sales: Arc<Limit>,
+    /// Limits the invoices of strangers.
+    pub(crate) public: Arc<Limit>,
+}
+
+/// The routes of the public pages. If the shop's `public_url` has a path, they answer with and without it, because
+/// only some reverse proxies remove it. The staff's page `/sale` answers only without it.
+pub fn routes(shop: Shop) -> Router {
+    let style = ([(header::CONTENT_TYPE, "text/css")], include_str!("pages/style.css"));
+    let script = ([(header::CONTENT_TYPE, "text/javascript")], include_str!("pages/script.js"));
+    let mut routes = Router::new()
+        .route("/pay", get(sale::form).post(sale::sell))
+        .route(&lnurl::pay_path("{name}"), get(lnurl::pay))
+        .route("/refund/{refund}", get(refund::show).post(refund::take))
+        .route("/refund/{refund}/wallet", get(lnurl::withdraw))
+        .route("/refund/{refund}/changes", get(refund::changes))
+        .route("/remit", get(remit::form).post(remit::quote))
+        .route("/remit/{quote}", get(remit::show).post(remit::take))
+        .route("/remit/{quote}/changes", get(remit::changes))
+        .route("/i/{invoice}", get(checkout))
+        .route("/i/{invoice}/changes", get(changes))
+        .route("/style.css", get(move || async move { style }))
+        .route("/script.js", get(move || async move { script }));
+    if !shop.base_path().is_empty() {
+        routes = routes.clone().nest(shop.base_path(), routes);
+    }
+    routes
+        // Only here. Behind a proxy that removes the path, `/path/path/sale` would get around the staff's login.
+        .route("/sale", get(sale::form).post(sale::sell))
+        .fallback(|| async { PageError::NotFound })
+        .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
+        .layer(axum::middleware::map_response_with_state(shop.clone(), finish))
+        .with_state(Pages {
+            shop,
+            waiting: Arc::new(Semaphore::new(MAX_WAITING)),
+            sales: Arc::new(Limit::new(MAX_SALES_PER_S)),
+            public: Arc::new(Limit::new(MAX_SALES_PER_S)),
+        })
+}
+
+/// The text of an error page, whose links need the shop's address.
+#[derive(Clone, Copy)]
+struct Message(&'static str);
+
+/// Writes the page of an error, and adds the headers that protect payers.
+async fn finish(State(shop): State<Shop>, mut response: Response) -> Response {
+    const HEADERS: [(HeaderName, &str); 4] = [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
+        (header::REFERRER_POLICY, "no-referrer"),
+        (header::CACHE_CONTROL, "no-store"),
+    ];
+    if let Some(&Message(text)) = response.extensions().get() {
+        let page = checkout::message(&shop, text);
+        response = (response.status(), Html(page.into_string())).into_response();
+    }
+    for (name, value) in HEADERS {
+        response.headers_mut().insert(name, header::HeaderValue::from_static(value));
+    }
+    response
+}
+
+/// Why a page cannot be shown.
+enum PageError {
+    NotFound,
+    Store(StoreError),
+}
+
+impl From<StoreError> for PageError {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
+impl IntoResponse for PageError {
+    fn into_response(self) -> Response {
+        let (status, text) = match self {
+            Self::NotFound => (StatusCode::NOT_FOUND, "There is no such page. Check the link."),
+            Self::Store(error) => {
+                tracing::error!(%error, "cannot show a page");
+                (StatusCode::INTERNAL_SERVER_ERROR, "The shop has a problem. Try again later.")
+            }
+        };
+        (status, Extension(Message(text))).into_response()
+    }
+}
+
+/// The value of a field in a form or a query.
+pub(crate) fn field(form: &[u8], name: &str) -> Option<String> {
+    form_urlencoded::parse(form).find(|(it, _)| it == name).map(|(_, value)| value.into_owned())
+}
+
+fn id(text: &str) -> Result<InvoiceId, PageError> {
+    text.parse().map_err(|_| PageError::NotFound)
+}
+
+async fn checkout(
+    State(Pages { shop, .. }): State<Pages>,
+    Path(invoice): Path<String>,
+) -> Result<Html<String>, PageError> {
+    let record = shop.get_with_lightning(id(&invoice)?).await?.ok_or(PageError::NotFound)?;
+    Ok(Html(checkout::page(&shop, &record).into_string()))
+}
+
+/// Sends an event for each change of an invoice.
+async fn changes(
+    State(pages): State<Pages>,
+    Path(invoice): Path<String>,
+) -> Result<Response, PageError> {
+    let id = id(&invoice)?;
+    pages.shop.get(id)?.ok_or(PageError::NotFound)?;
+    Ok(pages.events(id.0))
+}
+
+impl Pages {
+    /// Sends an event for each change of an invoice or a transfer. The page loads itself again when
+    /// the connection opens, so no change is missed.
+    fn events(self, id: u128) -> Response {
+        let Ok(permit) = self.waiting.try_acquire_owned() else {
+            return StatusCode::SERVICE_UNAVAILABLE.into_response();
+        };
+        let changes = WatchStream::from_changes(self.shop.waiting().subscribe(id));
+        let events = changes.map(move |()| {
+            // The permit lives as long as the stream.
+            let _permit = &permit;
+            Ok::<_, Infallible>(Event::default().data("changed"))
+        });
+        Sse::new(events).keep_alive(KeepAlive::default()).into_response()
+    }
+}

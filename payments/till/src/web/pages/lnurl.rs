@@ -1,0 +1,136 @@
+//! Codes with which a wallet asks the shop what to pay or take (LNURL).
+//!
+//! With a *pay* code, the payer chooses the amount, and the wallet fetches an invoice. The same
+//! requests make addresses such as `ana@example.org` work (LUD-06, LUD-16). With a *withdraw* code,
+//! the wallet of a customer makes an invoice for a refund (LUD-03).
+
+use axum::{
+    Json,
+    extract::{Path, RawQuery, State},
+    http::header::ACCESS_CONTROL_ALLOW_ORIGIN,
+    response::{IntoResponse, Response},
+};
+use bech32::{Bech32, Hrp};
+use bitcoin::hashes::{Hash as _, sha256};
+use serde_json::{Map, Value, json};
+use warpline_money::{Msat, Price, TransferState};
+
+use super::{Pages, field};
+use crate::{NewInvoice, Shop};
+
+/// The smallest and the largest amount that a payer can choose, if the node can receive it.
+const MIN: Msat = Msat::from_sat(1);
+const MAX: Msat = Msat::from_sat(100_000_000);
+/// The longest name before the `@`.
+const MAX_NAME: usize = 64;
+
+/// Encodes an address for wallets: `LNURL1…` (LUD-01). `None` if wallets would refuse it, because
+/// others could read and change the answers.
+pub(crate) fn encode(url: &str) -> Option<String> {
+    let safe = ["https://", "http://localhost:", "http://127.0.0.1:"];
+    let is_safe = safe.iter().any(|start| url.starts_with(start));
+    let prefix = Hrp::parse("lnurl").ok().filter(|_| is_safe)?;
+    bech32::encode_upper::<Bech32>(prefix, url.as_bytes()).ok()
+}
+
+/// An answer for wallets, which may run in a browser.
+fn answer(body: Value) -> Response {
+    ([(ACCESS_CONTROL_ALLOW_ORIGIN, "*")], Json(body)).into_response()
+}
+
+fn refuse(reason: &str) -> Response {
+    answer(json!({ "status": "ERROR", "reason": reason }))
+}
+
+/// The path at which wallets ask about a name.
+pub(crate) fn pay_path(name: &str) -> String {
+    format!("/.well-known/lnurlp/{name}")
+}
+
+/// What a payer signs for: the shop, and the address that was paid.
+fn metadata(shop: &Shop, name: &str) -> String {
+    let config = shop.config();
+    let host = config.public_url.split_once("://").map_or("", |(_, host)| host);
+    let host = host.split(['/', ':']).next().unwrap_or_default();
+    json!([["text/plain", config.name], ["text/identifier", format!("{name}@{host}")]]).to_string()
+}
+
+/// Tells a wallet what it can pay. If it names an amount in thousandths of a satoshi, this makes an
+/// invoice.
+pub(crate) async fn pay(
+    State(Pages { shop, public, .. }): State<Pages>,
+    Path(name): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let is_valid = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'-' | b'_' | b'.');
+    if name.len() > MAX_NAME || !name.bytes().all(is_valid) || !shop.has_lightning() {
+        return refuse("there is no such address");
+    }
+    let metadata = metadata(&shop, &name);
+    let query = query.unwrap_or_default();
+    let possible = shop.lightning().map_or(MIN..=MAX, |node| node.receivable());
+    let (min, max) = (MIN.max(*possible.start()), MAX.min(*possible.end()));
+    if min > max {
+        return refuse("the shop cannot take Lightning payments now");
+    }
+    let Some(amount) = field(query.as_bytes(), "amount") else {
+        return answer(json!({
+            "tag": "payRequest",
+            "callback": format!("{}{}", shop.config().public_url, pay_path(&name)),
+            "minSendable": min,
+            "maxSendable": max,
+            "metadata": metadata,
+        }));
+    };
+    let amount = Msat::new(amount.parse().unwrap_or_default());
+    if !(min..=max).contains(&amount) {
+        return refuse(&format!("this amount is not possible: send {min} to {max}"));
+    }
+    if !public.allows() {
+        return refuse("too many payments at once: try again");
+    }
+    let new = NewInvoice {
+        is_public: true,
+        description_hash: Some(sha256::Hash::hash(metadata.as_bytes())),
+        metadata: Map::from_iter([("itemDesc".to_owned(), name.into())]),
+        ..NewInvoice::new(Price::from(amount))
+    };
+    let created = match shop.create(new).await {
+        Ok(record) => shop.get_with_lightning(record.id).await,
+        Err(error) => {
+            tracing::warn!(%error, "a payer gets no invoice");
+            return refuse("the shop cannot take this payment now");
+        }
+    };
+    match created.ok().flatten().and_then(|mut record| record.requests.pop()) {
+        Some(request) => answer(json!({ "pr": request.bolt11, "routes": [] })),
+        None => refuse("the shop cannot take this payment now"),
+    }
+}
+
+/// Tells a wallet about a refund. If it sends an invoice, the cashier pays it.
+pub(crate) async fn withdraw(
+    State(Pages { shop, .. }): State<Pages>,
+    Path(refund): Path<String>,
+    RawQuery(query): RawQuery,
+) -> Response {
+    let Ok(key) = refund.parse() else { return refuse("there is no such refund") };
+    if let Some(invoice) = field(query.unwrap_or_default().as_bytes(), "pr") {
+        return match shop.take_refund(key, &invoice, Map::new()).await {
+            Ok(true) => answer(json!({ "status": "OK" })),
+            Ok(false) => refuse("this refund was taken already"),
+            Err(_) => refuse("the shop has a problem: try again later"),
+        };
+    }
+    match shop.refund(key) {
+        Ok(Some(refund)) if matches!(refund.state, TransferState::Open { .. }) => answer(json!({
+            "tag": "withdrawRequest",
+            "callback": format!("{}/wallet", shop.refund_link(key)),
+            "k1": key,
+            "defaultDescription": format!("Refund from {}", shop.config().name),
+            "minWithdrawable": refund.amount,
+            "maxWithdrawable": refund.amount,
+        })),
+        _ => refuse("this refund was taken already"),
+    }
+}
