@@ -17,12 +17,10 @@ use warpline_money::{
     Account, Booking, Currency, Msat, Payment, PaymentSource, Rate, Split, TransferState, balance,
 };
 
-pub(crate) use self::statement::{Period, StatementError, compose, time};
 use crate::{
     Purpose, Record, Remittance, Shop, Transfer,
-    ledger::{journal, record},
+    ledger::{journal, payments::payment_id, record},
     store::StoreError,
-    web::api,
 };
 
 const DAY_S: u64 = 24 * 3_600;
@@ -152,7 +150,7 @@ fn received(record: &Record, payment: &Payment, own: Account) -> [Entry; 2] {
         booking: Booking { at: payment.received_at, from: customer(record), to, amount },
         document: record.id.to_string(),
         order: record.order_id(),
-        payment: api::payment_id(&payment.source),
+        payment: payment_id(&payment.source),
         rate: record.rate,
         before,
     };

@@ -23,18 +23,15 @@ use tokio::{
 };
 use warpline_money::{MAX_FLIGHT_S, Msat, Price, RefundError, TransferState, TransferStep, Unit};
 
+pub use self::coin_wallet::{CoinError, CoinWallet};
 pub(crate) use self::refunds::RefundOptions;
-pub use self::{
-    coin_wallet::{CoinError, CoinWallet},
-    screening::Background,
-};
 use crate::{
-    Attempt, Balance, KeyInfo, MarketRate, Once, Order, Purpose, RatesError, Returns, Shop,
-    Transfer, TransferId, Wallet,
+    Attempt, Background, Balance, KeyInfo, MarketRate, Once, Order, Purpose, RatesError, Returns,
+    Shop, Transfer, TransferId, Wallet,
     destination::{Destination, LinkError},
     ledger::{
         Cause, Seen, TransferOptions, once,
-        transfers::{self, cover},
+        transfers::{self, cover, fee_limit},
     },
     shop::MIN_OUTPUT,
     store::StoreError,
@@ -43,8 +40,6 @@ use crate::{
 /// The time between two questions about a payment that has not ended.
 const LOOK: Duration = Duration::from_secs(30);
 const DAY_S: u64 = 24 * 3_600;
-/// The fee for a payment is at most 1%, or this amount if that is more.
-const MIN_FEE_LIMIT: Msat = Msat::from_sat(10);
 
 /// Sends the money of a shop. Cheap to clone.
 #[derive(Clone)]
@@ -473,11 +468,6 @@ fn insert(
     options.put(transaction, transfer.id)?;
     transfers::insert(transaction, &transfer)?;
     Ok(Ok(transfer))
-}
-
-/// The highest fee of the network for a payment.
-pub(crate) fn fee_limit(amount: Msat) -> Msat {
-    Msat::new(amount.get() / 100).max(MIN_FEE_LIMIT)
 }
 
 /// Explains a state to the merchant.

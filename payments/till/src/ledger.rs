@@ -5,10 +5,13 @@
 
 pub(crate) mod audit;
 pub mod journal;
+pub(crate) mod offers;
 pub(crate) mod once;
+pub(crate) mod payments;
 pub(crate) mod record;
 pub(crate) mod remittances;
 pub(crate) mod settings;
+pub(crate) mod statement;
 pub(crate) mod transfers;
 pub(crate) mod webhooks;
 

@@ -26,31 +26,31 @@ mod waiting;
 mod wallet;
 mod web;
 
-pub use cashier::{Background, Cashier, CashierError, CoinError, CoinWallet, Preview};
+pub use cashier::{Cashier, CashierError, CoinError, CoinWallet, Preview};
 pub use clock::Clock;
 pub use id::{InvalidId, InvoiceId, QuoteId, RefundKey, TransferId};
 pub use ledger::audit::{AuditError, InvalidSeal, Seal, check as check_audit_log};
 pub use ledger::journal;
+pub use ledger::offers::{Account as CoinAccount, IssuedOffer, LightningRequest};
 pub use ledger::once::Once;
-pub use ledger::record::{LightningRequest, Record};
+pub use ledger::record::{CreateError, Record};
 pub use ledger::remittances::{
     BankPayout, BankReceiver, Fee, Partner, Quote, QuoteError, Receiver, Remittance,
     RemittanceConfig,
 };
-pub use ledger::transfers::{PegRequest, Purpose, Transfer};
+pub use ledger::transfers::{Background, PegRequest, Purpose, Transfer};
+pub use ledger::webhooks::SHOP_ID;
 pub use policy::Policy;
 pub use rates::{MarketRate, RateFeed, RateSource, Rates, RatesError};
 pub use receive::bitcoin::{Payout, PayoutError, watch};
-pub use receive::coins::{Account as CoinAccount, CoinPayout, watch as watch_coins};
-pub use receive::issued::{IssuedMoney, IssuedOffer, Returns, follow as follow_issued};
+pub use receive::coins::{CoinPayout, watch as watch_coins};
+pub use receive::issued::{IssuedMoney, Returns, follow as follow_issued};
 pub use receive::lightning::{
     Description, Lightning, LightningError, LightningPayment, LightningWish, Requested,
 };
 pub use receive::sight::Health;
 pub use shop::keys::{KeyInfo, Permission, UnknownPermission};
-pub use shop::{
-    CreateError, Links, NewInvoice, NextNumbers, Restored, SHOP_ID, Shop, ShopConfig, open_store,
-};
+pub use shop::{Links, NewInvoice, NextNumbers, Restored, Shop, ShopConfig, open_store};
 pub use sources::{
     BitcoinNode, BitcoinNodeError, BitcoinSource, Electrum, Esplora, EsploraError, OtherNetwork,
     SourceError, Sources, Unspent,

@@ -28,8 +28,8 @@ use warpline_money::{
 };
 
 use crate::{
-    Clock, InvoiceId, Lightning, LightningPayment, MarketRate, Rates, RatesError, Record,
-    TransferId, http,
+    Clock, CreateError, InvoiceId, Lightning, LightningPayment, MarketRate, Rates, RatesError,
+    Record, TransferId, http,
     ledger::{
         Now, audit, journal, once, record,
         remittances::{self, Quotes},
@@ -46,13 +46,10 @@ use crate::{
     waiting::Waiting,
 };
 
-pub use config::{CreateError, NewInvoice, ShopConfig};
+pub use config::{NewInvoice, ShopConfig};
 pub use links::Links;
 pub use restore::{NextNumbers, Restored};
 
-/// The name of the shop in the API. BTCPay Server can have several shops, and its clients name one in
-/// each request.
-pub const SHOP_ID: &str = "till";
 /// The time between two looks for expired invoices.
 const TICK: Duration = Duration::from_secs(1);
 /// The number of ticks after which a copy of the database counts as old.

@@ -6,13 +6,12 @@
 
 use bitcoin::Address;
 use redb::WriteTransaction;
-use serde::{Deserialize, Serialize};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 use warpline_money::{Msat, TransferState, TransferStep, Unit, Verdict};
 
 use super::{Cashier, CashierError};
 use crate::{
-    KeyInfo, Purpose, Record, Transfer, TransferId,
+    Background, KeyInfo, Purpose, Record, Transfer, TransferId,
     ledger::{
         Cause, Outgoing, audit,
         remittances::bank,
@@ -20,20 +19,6 @@ use crate::{
     },
     store::StoreError,
 };
-
-/// What people and software have said about a transfer. The policy gets it as it is.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Background {
-    /// What the shop's software has attached, for example the names that the travel rule asks for.
-    pub metadata: Map<String, Value>,
-    /// What the customer has written on the page of a refund, except the destination.
-    pub receiver: Map<String, Value>,
-    /// Under this name, a person has released an earlier attempt. A Lightning invoice can expire while
-    /// the policy holds the transfer, and the policy then decides about the next invoice, too.
-    pub released_by: Option<String>,
-    /// How many destinations the customer has named.
-    pub attempts: u32,
-}
 
 impl Cashier {
     /// Asks the policy about a transfer in the state [`Named`](TransferState::Named). Without a

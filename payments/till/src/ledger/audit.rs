@@ -16,9 +16,9 @@ use serde_json::{Map, Value, json};
 use warpline_money::{Change, Decision, Msat, TransferState, TransferStep, Verdict};
 
 pub use self::check::{AuditError, check};
-pub(crate) use self::export::{Format, Selection};
-use super::record;
-use crate::{Background, Record, Shop, Transfer, store::StoreError, web::api};
+pub(crate) use self::export::{Format, Selection, harmless};
+use super::{payments::payment_id, record};
+use crate::{Background, Record, Shop, Transfer, store::StoreError};
 
 /// The hash of the seal after an entry, and the entry.
 type Stored = ([u8; 32], &'static [u8]);
@@ -209,7 +209,7 @@ pub(crate) fn received(
         "late": is_late.then_some(true),
         "order": record.order_id(),
         "price": record.price.to_string(),
-        "proof": api::payment_id(source),
+        "proof": payment_id(source),
         "satoshis": satoshis(payment.amount),
     });
     append(transaction, now, "customer's payment received", details)

@@ -15,11 +15,14 @@ use warpline_money::{
     Invoice, Moment, Msat, PaymentSource, Price, Rate, Summary, Terms, Unit, changes,
 };
 
-use super::{audit, remittances, webhooks};
+use super::{
+    audit,
+    offers::{Account, IssuedOffer, LightningRequest},
+    remittances, webhooks,
+};
 use crate::{
-    InvoiceId, IssuedOffer, Remittance,
+    InvoiceId, RatesError, Remittance,
     options::{InvoiceOptions, Method},
-    receive::coins,
     store::{self, StoreError},
 };
 
@@ -37,17 +40,6 @@ const CONFIRMING: TableDefinition<'_, u128, ()> = TableDefinition::new("confirmi
 const UNSEEN_ENDS: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("unseen ends");
 const PAYMENT_HASHES: TableDefinition<'_, [u8; 32], u128> = TableDefinition::new("payment hashes");
 
-/// A Lightning invoice that a payer can pay (BOLT 11).
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct LightningRequest {
-    /// The encoded invoice, which starts with `ln`.
-    pub bolt11: String,
-    /// What identifies the payment.
-    pub payment_hash: sha256::Hash,
-    /// The amount to pay.
-    pub amount: Msat,
-}
-
 /// An invoice with all that the shop knows about it.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Record {
@@ -63,7 +55,7 @@ pub struct Record {
     pub address: Option<Address<NetworkUnchecked>>,
     /// The account of this invoice on a Warpline chain.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub account: Option<coins::Account>,
+    pub account: Option<Account>,
     /// The ways to pay with issued money.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offers: Vec<IssuedOffer>,
@@ -182,6 +174,35 @@ impl Record {
         };
         self.requests.iter().rfind(|it| it.amount == summary.due && !is_paid(it))
     }
+}
+
+/// Why an invoice was not made.
+#[derive(Debug, thiserror::Error)]
+pub enum CreateError {
+    /// There is no reliable price of bitcoin in the currency.
+    #[error(transparent)]
+    Rate(#[from] RatesError),
+    /// The price is above 21 million bitcoin.
+    #[error("the price is more than all bitcoin")]
+    TooLarge,
+    /// The shop can take neither bitcoin nor Lightning payments of this amount.
+    #[error("{0} is too little for a bitcoin payment, and the invoice cannot use Lightning")]
+    TooSmall(Msat),
+    /// The shop has no Lightning node.
+    #[error("the shop takes no Lightning payments")]
+    NoLightning,
+    /// The shop has not seen the bitcoin network or the chain yet.
+    #[error("the shop cannot see its network now: see its log, and try again")]
+    NoNetwork,
+    /// The shop does not see payments with issued money, and has no other way to be paid.
+    #[error("the shop takes no issued money now: {0}")]
+    Issued(String),
+    /// The client has used the same key for another request.
+    #[error("the key was used for another request")]
+    Reused,
+    /// The database failed.
+    #[error(transparent)]
+    Store(#[from] StoreError),
 }
 
 /// The moment of a change.

@@ -32,7 +32,7 @@ use super::{
 };
 use crate::{
     Background, InvoiceId, Purpose, QuoteId, Record, RefundKey, Shop, Transfer, TransferId,
-    cashier, store::StoreError,
+    store::StoreError,
 };
 
 /// The invoices by the key of the customer's page. A quote is taken if it is here.
@@ -92,7 +92,7 @@ pub(crate) fn follow(
         let transfer = Transfer {
             id: TransferId::random(),
             amount,
-            max_fee: cashier::fee_limit(amount),
+            max_fee: transfers::fee_limit(amount),
             created_at: now.time,
             state,
             purpose,

@@ -14,6 +14,7 @@ use bitcoin::{
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
+use serde_json::{Map, Value};
 use warpline_money::{Msat, TransferState, TransferStep};
 
 pub use self::outgoing::PegRequest;
@@ -24,7 +25,7 @@ use super::{
     settings, webhooks,
 };
 use crate::{
-    Background, InvoiceId, Order, Outcome, RefundKey, Remittance, Shop, TransferId,
+    InvoiceId, Order, Outcome, RefundKey, Remittance, Shop, TransferId,
     store::{self, StoreError},
 };
 
@@ -46,6 +47,9 @@ pub(crate) const WITHDRAW: &str = "till withdraw";
 /// The same for withdrawals through the peg of a chain.
 pub(crate) const WITHDRAW_COINS: &str = "till withdraw (coins)";
 
+/// The fee for a payment is at most 1%, or this amount if that is more.
+const MIN_FEE_LIMIT: Msat = Msat::from_sat(10);
+
 /// Money that the shop sends.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfer {
@@ -66,6 +70,20 @@ pub struct Transfer {
     /// What people and software have said about it.
     #[serde(default)]
     pub background: Background,
+}
+
+/// What people and software have said about a transfer. The policy gets it as it is.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Background {
+    /// What the shop's software has attached, for example the names that the travel rule asks for.
+    pub metadata: Map<String, Value>,
+    /// What the customer has written on the page of a refund, except the destination.
+    pub receiver: Map<String, Value>,
+    /// Under this name, a person has released an earlier attempt. A Lightning invoice can expire while
+    /// the policy holds the transfer, and the policy then decides about the next invoice, too.
+    pub released_by: Option<String>,
+    /// How many destinations the customer has named.
+    pub attempts: u32,
 }
 
 /// Why a shop sends money.
@@ -120,6 +138,28 @@ impl Transfer {
             Purpose::Payment | Purpose::Withdrawal => None,
         }
     }
+}
+
+/// What BTCPay Server calls a state. `AwaitingDestination` is ours.
+pub(crate) const fn state_name(state: &TransferState) -> &'static str {
+    match state {
+        TransferState::Open { .. } => "AwaitingDestination",
+        TransferState::Named { .. }
+        | TransferState::Allowed { .. }
+        | TransferState::Sending { .. } => "InProgress",
+        TransferState::Held { .. } => "AwaitingApproval",
+        TransferState::ByHand { .. } => "AwaitingPayment",
+        TransferState::Sent { .. } => "Completed",
+        TransferState::Refused { .. }
+        | TransferState::Failed { .. }
+        | TransferState::Returned { .. }
+        | TransferState::Cancelled => "Cancelled",
+    }
+}
+
+/// The highest fee of the network for a payment.
+pub(crate) fn fee_limit(amount: Msat) -> Msat {
+    Msat::new(amount.get() / 100).max(MIN_FEE_LIMIT)
 }
 
 /// Writes a new transfer.
@@ -225,7 +265,7 @@ fn change(
 ) -> Result<Option<Transfer>, StoreError> {
     put(transaction, &transfer)?;
     audit::transfer(transaction, now, &transfer, Some(&step), cause)?;
-    if crate::web::api::state(old) != crate::web::api::state(&transfer.state) {
+    if state_name(old) != state_name(&transfer.state) {
         webhooks::enqueue_transfer(transaction, &transfer, now)?;
     }
     if let Some(invoice) = transfer.invoice() {

@@ -13,14 +13,17 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use warpline_money::{Change, Msat, PaymentSource, Status};
 
-use super::record::Now;
+use super::{payments, record::Now, transfers::state_name};
 use crate::{
-    InvoiceId, Record, SHOP_ID, Shop, Transfer, id,
+    InvoiceId, Record, Shop, Transfer, id,
     store::{self, StoreError},
 };
 
 pub(crate) use courier::Courier;
 
+/// The name of the shop in the API. BTCPay Server can have several shops, and its clients name one in
+/// each request.
+pub const SHOP_ID: &str = "till";
 const WEBHOOKS_NAME: &str = "webhooks";
 const WEBHOOKS: TableDefinition<'_, &str, &[u8]> = TableDefinition::new(WEBHOOKS_NAME);
 const DELIVERIES_NAME: &str = "deliveries";
@@ -125,7 +128,7 @@ pub(crate) fn enqueue_transfer(
 ) -> Result<(), StoreError> {
     let event = json!({
         "payoutId": transfer.id,
-        "payoutState": crate::web::api::state(&transfer.state),
+        "payoutState": state_name(&transfer.state),
         "invoiceId": transfer.invoice(),
     });
     enqueue_all(transaction, "PayoutUpdated", transfer.id.0, &event, time)
@@ -200,10 +203,10 @@ fn add(
 fn describe(record: &Record, change: Option<&Change>) -> Option<(&'static str, Value)> {
     let payment = |source: &PaymentSource, is_late: bool| {
         let payment = record.invoice.payments.iter().find(|it| it.source == *source);
-        let payment = payment.map(|it| crate::web::api::payment(it, record, record.reported().1));
+        let payment = payment.map(|it| payments::payment(it, record, record.reported().1));
         json!({
             "afterExpiration": is_late,
-            "paymentMethodId": crate::web::api::method(source).to_string(),
+            "paymentMethodId": payments::method(source).to_string(),
             "payment": payment,
         })
     };

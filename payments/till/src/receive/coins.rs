@@ -22,7 +22,8 @@ use crate::{
     InvoiceId, Record, Shop,
     ledger::{
         Now,
-        journal::{self, in_msat, in_wei},
+        journal::{self, in_msat},
+        offers::Account,
         record,
     },
     store::{self, StoreError},
@@ -55,27 +56,9 @@ pub struct CoinPayout {
     pub chain_id: u64,
 }
 
-/// The account of an invoice.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Account {
-    /// The address.
-    pub address: Address,
-    /// The number of the chain.
-    pub chain_id: u64,
-    /// Its number among the shop's accounts.
-    index: u32,
-}
-
-impl Account {
-    pub(crate) fn new(payout: &CoinPayout, index: u32) -> Self {
-        let CoinPayout { addresses, chain_id } = payout;
-        Self { address: addresses.get(index), chain_id: *chain_id, index }
-    }
-
-    /// A link with which wallets pay `amount` (EIP-681).
-    pub(crate) fn link(&self, amount: Msat) -> String {
-        let wei = in_wei(amount);
-        format!("ethereum:{}@{}?value={wei}", self.address, self.chain_id)
+impl CoinPayout {
+    pub(crate) fn account(&self, index: u32) -> Account {
+        Account { address: self.addresses.get(index), chain_id: self.chain_id, index }
     }
 }
 

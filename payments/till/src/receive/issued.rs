@@ -11,19 +11,19 @@ mod follow;
 
 use std::{collections::BTreeMap, time::Duration};
 
-use alloy_primitives::{Address, B256, U256};
+use alloy_primitives::{Address, B256};
 use parking_lot::Mutex;
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use rust_decimal::{Decimal, RoundingStrategy};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use warpline_coin::issued::sub_address;
-use warpline_money::{Currency, IssuedAmount, Msat, Price, Rate, Terms, Unit};
+use warpline_money::{Currency, IssuedAmount, Msat, Price, Rate, Unit};
 
 pub(crate) use self::books::IssuedEntry;
 pub use self::{books::Returns, follow::follow};
 use crate::{
-    CreateError, InvoiceId, Record, Shop,
+    CreateError, InvoiceId, IssuedOffer, Record, Shop,
     ledger::record,
     store::{self, StoreError},
 };
@@ -85,39 +85,6 @@ impl LastLooks {
     /// Why the shop takes no issued money, if a look has failed.
     pub(crate) fn problem(&self) -> Option<String> {
         self.0.lock().values().find_map(|look| look.clone().err())
-    }
-}
-
-/// How a payer can pay an invoice with issued money.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct IssuedOffer {
-    /// The name that the issuer has chosen.
-    pub name: String,
-    /// The address of the contract.
-    pub token: Address,
-    /// The number of its chain.
-    pub chain_id: u64,
-    /// The sub-address of the merchant's account for this invoice.
-    pub address: Address,
-    /// The price of the whole invoice.
-    pub price: IssuedAmount,
-    decimals: u8,
-}
-
-impl IssuedOffer {
-    /// What the missing part of an invoice costs.
-    pub(crate) fn due(&self, terms: &Terms, due: Msat) -> IssuedAmount {
-        terms.price_of(due, self.price)
-    }
-
-    /// A link with which wallets pay an amount (EIP-681).
-    pub(crate) fn link(&self, due: IssuedAmount) -> String {
-        let Self { token, chain_id, address, decimals, .. } = self;
-        let due = due.amount.normalize();
-        let missing = u32::from(*decimals).saturating_sub(due.scale());
-        let units = U256::from(due.mantissa().unsigned_abs())
-            .saturating_mul(U256::from(10).saturating_pow(U256::from(missing)));
-        format!("ethereum:{token}@{chain_id}/transfer?address={address}&uint256={units}")
     }
 }
 

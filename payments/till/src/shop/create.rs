@@ -101,7 +101,7 @@ impl Shop {
             if let Some(coins) = coins {
                 let index: u32 = setting(transaction, NEXT_ACCOUNT)?.unwrap_or(FIRST_ACCOUNT);
                 set_setting(transaction, NEXT_ACCOUNT, &(index + 1))?;
-                record.account = Some(coins::Account::new(&coins, index));
+                record.account = Some(coins.account(index));
                 coins::watch_account(transaction, &record)?;
             }
             record::insert(transaction, &record)?;

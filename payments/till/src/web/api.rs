@@ -30,11 +30,6 @@ use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Value, json};
 use warpline_money::{Price, Unit};
 
-pub(crate) use self::{
-    books::harmless,
-    format::{method, payment, payment_id},
-    payouts::state,
-};
 use self::{error::ApiError, members::Members};
 use crate::{Balance, Cashier, KeyInfo, Once, Permission, SHOP_ID, Shop};
 

@@ -10,7 +10,6 @@ use super::{AuditError, ENTRIES, Seal, append, check, stored, time};
 use crate::{
     Shop,
     store::{self, StoreError},
-    web::api,
 };
 
 /// The columns of the table. `others` contains all other fields.
@@ -167,7 +166,7 @@ fn table<'e>(entries: impl Iterator<Item = &'e Entry>) -> String {
     for entry in entries {
         let mut others = entry.fields.clone();
         let mut cell = |column: &str| match others.remove(column) {
-            Some(Value::String(text)) => api::harmless(&text),
+            Some(Value::String(text)) => harmless(&text),
             Some(value) => value.to_string(),
             None => String::new(),
         };
@@ -177,6 +176,14 @@ fn table<'e>(entries: impl Iterator<Item = &'e Entry>) -> String {
         let _ = table.write_record(row);
     }
     String::from_utf8(table.into_inner().unwrap_or_default()).unwrap_or_default()
+}
+
+/// A text that spreadsheets do not take for a formula. Customers can choose some of these texts.
+pub(crate) fn harmless(text: &str) -> String {
+    match text.starts_with(['=', '+', '-', '@', '\t', '\r']) {
+        true => format!("'{text}"),
+        false => text.to_owned(),
+    }
 }
 
 #[cfg(test)]

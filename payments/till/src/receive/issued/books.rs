@@ -15,8 +15,10 @@ use warpline_money::{Account, IssuedAmount, Msat, RefundWish, Status, Unit};
 use super::{IssuedMoney, Movement, REFUNDS, movements};
 use crate::{
     CashierError, InvoiceId, Shop,
-    books::{Period, StatementError, compose, time},
-    ledger::record,
+    ledger::{
+        record,
+        statement::{Period, StatementError, compose, time},
+    },
     store::StoreError,
 };
 

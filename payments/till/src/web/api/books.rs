@@ -13,7 +13,8 @@ use warpline_money::{Currency, Price, Rate, Unit};
 use super::{Caller, error::ApiError, members::Members, period};
 use crate::{
     Permission, Shop,
-    books::{Entry, StatementError, Valuation},
+    books::{Entry, Valuation},
+    ledger::{audit::harmless, statement::StatementError},
     receive::issued::IssuedEntry,
 };
 
@@ -156,12 +157,4 @@ fn issued_row(entry: &IssuedEntry, currency: Currency) -> Row {
         entry.movement.amount.abs().to_string(),
         currency.code().to_owned(),
     ]
-}
-
-/// A text that spreadsheets do not take for a formula. Customers can choose some of these texts.
-pub(crate) fn harmless(text: &str) -> String {
-    match text.starts_with(['=', '+', '-', '@', '\t', '\r']) {
-        true => format!("'{text}"),
-        false => text.to_owned(),
-    }
 }

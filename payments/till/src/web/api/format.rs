@@ -1,26 +1,17 @@
 //! Invoices and payments in the format of BTCPay Server.
 
-use alloy_primitives::{Address, B256};
 use rust_decimal::{Decimal, RoundingStrategy};
 use serde_json::{Value, json};
-use warpline_money::{
-    IssuedAmount, Msat, Payment, PaymentSource, PaymentState, Status, Summary, Unit,
-};
+use warpline_money::{IssuedAmount, Msat, PaymentSource, PaymentState, Status, Summary, Unit};
 
 use super::checkout;
-use crate::{IssuedOffer, Purpose, Record, SHOP_ID, Shop, Transfer, options::Method};
+use crate::{
+    IssuedOffer, Purpose, Record, SHOP_ID, Shop, Transfer,
+    ledger::payments::{in_bitcoin, method, payment},
+    options::Method,
+};
 
 const SAT_PER_BITCOIN: u32 = 100_000_000;
-
-/// The way in which a payment was made.
-pub(crate) const fn method(source: &PaymentSource) -> Method {
-    match source {
-        PaymentSource::Bitcoin(_) => Method::Bitcoin,
-        PaymentSource::Lightning(_) => Method::Lightning,
-        PaymentSource::Coins { .. } => Method::Coins,
-        PaymentSource::Issued { amount, .. } => Method::Issued(amount.currency),
-    }
-}
 
 /// The code of a unit. BTCPay Server calls satoshis `SATS`.
 pub(super) fn unit(unit: Unit, says_sats: bool) -> &'static str {
@@ -33,59 +24,6 @@ pub(super) fn refund_link(shop: &Shop, transfer: &Transfer) -> Option<String> {
         Purpose::Refund { key, .. } => Some(shop.refund_link(key)),
         Purpose::Remittance { .. } | Purpose::Payment | Purpose::Withdrawal => None,
     }
-}
-
-/// An amount in bitcoin, without an exponent.
-pub(super) fn in_bitcoin(amount: Msat) -> String {
-    amount.in_bitcoin().to_string()
-}
-
-/// What identifies a payment in its network.
-pub(crate) fn payment_id(source: &PaymentSource) -> String {
-    match source {
-        PaymentSource::Bitcoin(output) => format!("{}-{}", output.txid, output.vout),
-        PaymentSource::Lightning(hash) => hash.to_string(),
-        PaymentSource::Coins { account, block } => format!("{}-{block}", Address::from(*account)),
-        PaymentSource::Issued { transaction, event, .. } => {
-            format!("{}-{event}", B256::from(*transaction))
-        }
-    }
-}
-
-/// A payment to an invoice, when the newest bitcoin block has the height `tip`.
-pub(crate) fn payment(payment: &Payment, record: &Record, tip: u32) -> Value {
-    let destination = match payment.source {
-        PaymentSource::Bitcoin(_) => {
-            record.address.as_ref().map(|address| address.assume_checked_ref().to_string())
-        }
-        PaymentSource::Lightning(hash) => {
-            let request = record.requests.iter().find(|request| request.payment_hash == hash);
-            // A payment to an offer has no Lightning invoice of the shop.
-            Some(request.map_or_else(|| hash.to_string(), |request| request.bolt11.clone()))
-        }
-        PaymentSource::Coins { account, .. } => Some(Address::from(account).to_string()),
-        PaymentSource::Issued { amount, .. } => {
-            let offer = record.offers.iter().find(|it| it.price.currency == amount.currency);
-            offer.map(|offer| offer.address.to_string())
-        }
-    };
-    let status = match payment.state {
-        PaymentState::Gone => "Invalid",
-        _ if record.invoice.terms.missing_confirmations(payment, tip) == 0 => "Settled",
-        _ => "Processing",
-    };
-    let value = match payment.source {
-        PaymentSource::Issued { amount, .. } => amount.amount.to_string(),
-        _ => in_bitcoin(payment.amount),
-    };
-    json!({
-        "id": payment_id(&payment.source),
-        "receivedDate": payment.received_at,
-        "value": value,
-        "fee": in_bitcoin(payment.fee),
-        "status": status,
-        "destination": destination,
-    })
 }
 
 /// An invoice.

@@ -9,15 +9,14 @@ use serde_json::{Value, json};
 use warpline_money::{Msat, TransferState};
 
 use super::{
-    Caller,
-    error::ApiError,
-    format::{in_bitcoin, refund_link},
-    members::Members,
-    quotes::rate as rate_document,
+    Caller, error::ApiError, format::refund_link, members::Members, quotes::rate as rate_document,
 };
 use crate::{
-    Cashier, Permission, Preview, Purpose, Shop, Transfer, cashier::PaymentOptions,
-    destination::Destination, ledger::Outgoing, options::Method,
+    Cashier, Permission, Preview, Purpose, Shop, Transfer,
+    cashier::PaymentOptions,
+    destination::Destination,
+    ledger::{Outgoing, payments::in_bitcoin, transfers::state_name},
+    options::Method,
 };
 
 /// The method of a payout that a partner pays to a bank account.
@@ -227,23 +226,6 @@ pub(super) async fn mark_paid(
     Ok(Json(format(&cashier.paid_by_hand(super::id(path, "payout")?, &caller.info).await?)))
 }
 
-/// What BTCPay Server calls a state. `AwaitingDestination` is ours.
-pub(crate) const fn state(state: &TransferState) -> &'static str {
-    match state {
-        TransferState::Open { .. } => "AwaitingDestination",
-        TransferState::Named { .. }
-        | TransferState::Allowed { .. }
-        | TransferState::Sending { .. } => "InProgress",
-        TransferState::Held { .. } => "AwaitingApproval",
-        TransferState::ByHand { .. } => "AwaitingPayment",
-        TransferState::Sent { .. } => "Completed",
-        TransferState::Refused { .. }
-        | TransferState::Failed { .. }
-        | TransferState::Returned { .. }
-        | TransferState::Cancelled => "Cancelled",
-    }
-}
-
 fn format(transfer: &Transfer) -> Value {
     let (to, proof, problem) = match &transfer.state {
         TransferState::Open { problem, .. } => (None, None, problem.as_ref()),
@@ -284,7 +266,7 @@ fn format(transfer: &Transfer) -> Value {
         "payoutCurrency": "BTC",
         "payoutAmount": in_bitcoin(transfer.amount),
         "payoutMethodId": method,
-        "state": state(&transfer.state),
+        "state": state_name(&transfer.state),
         "paymentProof": proof.map(|preimage| json!({ "proofType": proof_type, "id": preimage })),
         "metadata": { "invoiceId": transfer.invoice() },
         "fee": fee,

@@ -1,7 +1,7 @@
 //! The parameters `startDate` and `endDate` of lists, books and the audit log.
 
 use super::{error::ApiError, members::Members};
-use crate::books::Period;
+use crate::ledger::statement::Period;
 
 /// The end of the year 9999, in Unix seconds. In milliseconds, every time since 1979 is larger.
 const LAST_S: u64 = 253_402_300_799;

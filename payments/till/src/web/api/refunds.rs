@@ -8,8 +8,11 @@ use axum::{
 use serde_json::{Value, json};
 use warpline_money::{Payment, RefundWish};
 
-use super::{Caller, checkout::names, error::ApiError, format::in_bitcoin, members::Members};
-use crate::{Cashier, CashierError, Permission, Shop, cashier::RefundOptions, options::Method};
+use super::{Caller, checkout::names, error::ApiError, members::Members};
+use crate::{
+    Cashier, CashierError, Permission, Shop, cashier::RefundOptions, ledger::payments::in_bitcoin,
+    options::Method,
+};
 
 pub(super) async fn create(
     caller: Caller,

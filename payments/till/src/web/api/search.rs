@@ -10,7 +10,7 @@ use serde_json::Value;
 use warpline_money::Status;
 
 use super::{Caller, error::ApiError, format, members::Members, period};
-use crate::{Permission, Record, Shop};
+use crate::{Permission, Record, Shop, ledger::payments};
 
 /// The most invoices in one answer.
 const MAX_LIST: usize = 1_000;
@@ -75,7 +75,7 @@ fn terms(record: &Record) -> impl Iterator<Item = String> {
         record.order_id(),
         record.metadata.get("buyerEmail").and_then(Value::as_str).map(str::to_owned),
         Some(record.price.amount().to_string()),
-        record.has_bitcoin_price().then(|| format::in_bitcoin(record.invoice.terms.amount)),
+        record.has_bitcoin_price().then(|| payments::in_bitcoin(record.invoice.terms.amount)),
         record.address.as_ref().map(|address| address.assume_checked_ref().to_string()),
         record.account.as_ref().map(|account| account.address.to_string()),
     ];
@@ -83,7 +83,7 @@ fn terms(record: &Record) -> impl Iterator<Item = String> {
     (own.into_iter().flatten())
         .chain(requests.flat_map(|it| [it.bolt11.clone(), it.payment_hash.to_string()]))
         .chain(record.offers.iter().map(|offer| offer.address.to_string()))
-        .chain(record.invoice.payments.iter().map(|it| format::payment_id(&it.source)))
+        .chain(record.invoice.payments.iter().map(|it| payments::payment_id(&it.source)))
         .chain(record.options.search_terms.iter().cloned())
 }
 
