@@ -18,8 +18,8 @@ use warpline_money::{
 };
 
 use crate::{
-    Purpose, Record, Remittance, Shop, Transfer,
-    ledger::{journal, payments::payment_id, record},
+    Purpose, Record, Remittance, Transfer,
+    ledger::{Ledger, journal, payments::payment_id, record},
     store::StoreError,
 };
 
@@ -78,35 +78,40 @@ impl Valuation {
     }
 }
 
-impl Shop {
+/// The books of the bitcoin in a ledger.
+pub(crate) struct Books<'a> {
+    pub(crate) ledger: &'a Ledger,
+    /// Where the money of Lightning payments is.
+    pub(crate) own: Account,
+}
+
+impl Books<'_> {
     /// All bookings in order. Bitcoin payments without enough confirmations are missing.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub(crate) fn books(&self) -> Result<Vec<Entry>, StoreError> {
-        let (tip, own) = (self.height(), self.own_account());
+    pub(crate) fn entries(&self) -> Result<Vec<Entry>, StoreError> {
+        let (tip, own) = (self.ledger.height(), self.own);
         // Payments can come long after their invoice.
-        let records = record::since(&self.store().read()?, 0)?;
+        let records = record::since(&self.ledger.store.read()?, 0)?;
         let invoices: BTreeMap<_, _> = records.iter().map(|record| (record.id, record)).collect();
         let refunded = |transfer: &Transfer| invoices.get(&transfer.invoice()?).copied();
-        let journal = journal::lines(&self.store().read()?)?.into_iter().map(|(payment, line)| {
-            let invoice = line.document.parse().ok().and_then(|id| invoices.get(&id).copied());
-            Entry {
-                booking: line.booking(),
-                document: line.document,
-                order: invoice.and_then(Record::order_id),
-                payment,
-                rate: invoice.and_then(|invoice| invoice.rate),
-                before: Msat::ZERO,
-            }
-        });
+        let journal =
+            journal::lines(&self.ledger.store.read()?)?.into_iter().map(|(payment, line)| {
+                let invoice = line.document.parse().ok().and_then(|id| invoices.get(&id).copied());
+                Entry {
+                    booking: line.booking(),
+                    document: line.document,
+                    order: invoice.and_then(Record::order_id),
+                    payment,
+                    rate: invoice.and_then(|invoice| invoice.rate),
+                    before: Msat::ZERO,
+                }
+            });
         let mut entries: Vec<_> = records
             .iter()
             .flat_map(|record| {
                 let payments = record.invoice.final_payments(tip);
                 payments.flat_map(|payment| received(record, payment, own))
             })
-            .chain(self.transfers()?.iter().flat_map(|it| sent(it, refunded(it), own)))
+            .chain(self.ledger.transfers()?.iter().flat_map(|it| sent(it, refunded(it), own)))
             .chain(journal)
             .filter(|entry| entry.booking.amount > Msat::ZERO)
             .collect();
@@ -114,19 +119,11 @@ impl Shop {
         Ok(entries)
     }
 
-    /// Where the money of Lightning payments is.
-    fn own_account(&self) -> Account {
-        self.lightning().map_or(Account::Lightning, |lightning| lightning.account())
-    }
-
     /// What the Lightning node, or the account on the chain, must have according to the books, in thousandths of
     /// a satoshi. It has less after a channel was closed, because the bitcoin network takes a fee.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
     pub(crate) fn expected_in_lightning(&self) -> Result<i128, StoreError> {
-        let books = self.books()?;
-        Ok(balance(self.own_account(), books.iter().map(|entry| &entry.booking)))
+        let books = self.entries()?;
+        Ok(balance(self.own, books.iter().map(|entry| &entry.booking)))
     }
 }
 

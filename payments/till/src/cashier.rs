@@ -259,7 +259,7 @@ impl Cashier {
             insert(transaction, transfer, &options, &by, Some(once))
         };
         let planned = self.shop.store().write(plan).await?;
-        self.shop.transfer_changed(id);
+        self.shop.ledger().transfer_changed(id);
         planned
     }
 
@@ -283,7 +283,7 @@ impl Cashier {
     /// The result of a step. It is `None` if the step was impossible.
     fn changed(&self, id: TransferId, changed: Option<Transfer>) -> Result<Transfer, CashierError> {
         if let Some(transfer) = changed {
-            self.shop.transfer_changed(id);
+            self.shop.ledger().transfer_changed(id);
             return Ok(transfer);
         }
         let transfer =
@@ -314,7 +314,7 @@ impl Cashier {
                 Err(error) => tracing::error!(%error, "cannot read the payments"),
             }
             tokio::select! {
-                () = self.shop.transfers_changed() => {}
+                () = self.shop.ledger().transfers_changed() => {}
                 () = sleep(LOOK) => {}
                 Some(done) = tasks.join_next() => match done {
                     Ok(id) => _ = busy.remove(&id),
@@ -338,7 +338,7 @@ impl Cashier {
     async fn change(&self, id: TransferId, step: TransferStep) -> Result<(), StoreError> {
         let now = self.shop.now().time;
         self.shop.store().write(move |it| transfers::step(it, id, now, step)).await?;
-        self.shop.transfer_changed(id);
+        self.shop.ledger().transfer_changed(id);
         Ok(())
     }
 
@@ -382,7 +382,7 @@ impl Cashier {
                         let send =
                             move |it: &WriteTransaction| transfers::order(it, id, now, &order);
                         self.forget_refused(new, self.shop.store().write(send).await?.as_ref());
-                        self.shop.transfer_changed(id);
+                        self.shop.ledger().transfer_changed(id);
                         return Ok(());
                     }
                     Err(_) if self.is_bitcoin(&to) || self.is_account(&to) => {
@@ -399,7 +399,7 @@ impl Cashier {
                     && request.parse::<Address>().is_err()
                     && now >= since.saturating_add(MAX_FLIGHT_S);
                 let order = Order { id: order, request, amount };
-                let mut changes = self.shop.waiting().subscribe(id.0);
+                let mut changes = self.shop.ledger().waiting.subscribe(id.0);
                 let attempt = match &self.wallet {
                     Some(wallet) => {
                         let is_new = self.new.lock().remove(&order.id);

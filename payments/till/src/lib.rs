@@ -42,15 +42,18 @@ pub use ledger::transfers::{Background, PegRequest, Purpose, Transfer};
 pub use ledger::webhooks::SHOP_ID;
 pub use policy::Policy;
 pub use rates::{MarketRate, RateFeed, RateSource, Rates, RatesError};
-pub use receive::bitcoin::{Payout, PayoutError, watch};
-pub use receive::coins::{CoinPayout, watch as watch_coins};
-pub use receive::issued::{IssuedMoney, Returns, follow as follow_issued};
+pub use receive::bitcoin::{Payout, PayoutError};
+pub use receive::coins::CoinPayout;
+pub use receive::issued::{IssuedMoney, Returns};
 pub use receive::lightning::{
     Description, Lightning, LightningError, LightningPayment, LightningWish, Requested,
 };
 pub use receive::sight::Health;
 pub use shop::keys::{KeyInfo, Permission, UnknownPermission};
-pub use shop::{Links, NewInvoice, NextNumbers, Restored, Shop, ShopConfig, open_store};
+pub use shop::{
+    Links, NewInvoice, NextNumbers, Restored, Shop, ShopConfig, follow_issued, open_store, watch,
+    watch_coins,
+};
 pub use sources::{
     BitcoinNode, BitcoinNodeError, BitcoinSource, Electrum, Esplora, EsploraError, OtherNetwork,
     SourceError, Sources, Unspent,

@@ -8,47 +8,42 @@ pub(crate) mod keys;
 mod links;
 mod requests;
 mod restore;
+mod watchers;
 mod withdrawals;
 
-use std::{
-    fmt,
-    path::Path,
-    sync::{
-        Arc,
-        atomic::{AtomicU32, Ordering},
-    },
-    time::Duration,
-};
+use std::{fmt, path::Path, sync::Arc, time::Duration};
 
 use redb::WriteTransaction;
 use serde_json::{Map, Value};
-use tokio::sync::Notify;
 use warpline_money::{
-    Currency, Decision, Msat, Payment, PaymentSource, PaymentState, Price, Rate, Summary, Unit,
+    Account, Currency, Decision, Msat, Payment, PaymentSource, PaymentState, Price, Rate, Summary,
+    Unit,
 };
 
 use crate::{
-    Clock, CreateError, InvoiceId, Lightning, LightningPayment, MarketRate, Rates, RatesError,
-    Record, TransferId, http,
+    AuditError, Clock, CreateError, InvoiceId, Lightning, LightningPayment, MarketRate, Rates,
+    RatesError, Record, Seal,
+    books::Books,
+    http, id,
     ledger::{
-        Now, audit, journal, once, record,
-        remittances::{self, Quotes},
-        settings::{self, HEIGHT, NEXT_ADDRESS, height_in, set_setting, setting},
+        Ledger, Now, audit, journal, once, record,
+        remittances::{self, Quotes, Remittances},
+        settings::height_in,
         transfers,
-        webhooks::{self, Courier},
+        webhooks::{self, Courier, Webhook},
     },
     receive::{
         bitcoin, coins,
-        issued::{self, LastLooks},
+        issued::{self, Issued, LastLooks},
         sight::Sight,
     },
     store::{Store, StoreError},
-    waiting::Waiting,
 };
 
 pub use config::{NewInvoice, ShopConfig};
 pub use links::Links;
 pub use restore::{NextNumbers, Restored};
+pub use watchers::{follow_issued, watch, watch_coins};
 
 /// The time between two looks for expired invoices.
 const TICK: Duration = Duration::from_secs(1);
@@ -69,15 +64,9 @@ pub struct Shop {
 
 struct Inner {
     config: ShopConfig,
-    store: Store,
-    clock: Clock,
+    ledger: Ledger,
     rates: Rates,
     lightning: Option<Arc<dyn Lightning>>,
-    tip: AtomicU32,
-    waiting: Waiting,
-    new_deliveries: Arc<Notify>,
-    /// Tells the cashier about changed transfers.
-    transfers: Notify,
     quotes: Quotes,
     issued_looks: LastLooks,
     sight: Sight,
@@ -112,7 +101,7 @@ impl Shop {
         let tip = store.write(|transaction| {
             record::create_tables(transaction)?;
             webhooks::create_tables(transaction)?;
-            keys::create_table(transaction)?;
+            transaction.open_table(keys::KEYS)?;
             bitcoin::create_tables(transaction)?;
             coins::create_table(transaction)?;
             journal::create_table(transaction)?;
@@ -120,25 +109,13 @@ impl Shop {
             transfers::create_tables(transaction)?;
             audit::create_table(transaction)?;
             remittances::create_tables(transaction)?;
-            once::create_table(transaction)?;
+            transaction.open_table(once::ONCE)?;
             height_in(transaction)
         });
-        let tip = AtomicU32::new(tip.await?);
-        let (waiting, new_deliveries) = (Waiting::default(), Arc::default());
-        let inner = Inner {
-            config,
-            store,
-            clock,
-            rates,
-            lightning,
-            tip,
-            waiting,
-            new_deliveries,
-            transfers: Notify::new(),
-            quotes: Quotes::default(),
-            issued_looks: LastLooks::default(),
-            sight: Sight::default(),
-        };
+        let tip = tip.await?;
+        let (ledger, (quotes, issued_looks, sight)) =
+            (Ledger::new(store, clock, tip), Default::default());
+        let inner = Inner { config, ledger, rates, lightning, quotes, issued_looks, sight };
         let shop = Self { inner: Arc::new(inner) };
         shop.note_settings().await?;
         Ok(shop)
@@ -147,30 +124,22 @@ impl Shop {
     /// Lets invoices expire, and sends notifications. Returns if the disk has failed or is full.
     /// The shop must be opened again then.
     pub async fn run(&self) {
-        let Inner { store, clock, config, new_deliveries, .. } = &*self.inner;
-        let courier = Courier {
-            store: store.clone(),
-            clock: clock.clone(),
-            client: http::for_strangers(config.has_private_webhooks),
-            new: Arc::clone(new_deliveries),
-        };
+        let Inner { config, ledger, quotes, .. } = &*self.inner;
+        let (store, client) = (&ledger.store, http::for_strangers(config.has_private_webhooks));
+        let courier = Courier { ledger, client };
         let expire = async {
             let mut ticks = 0_u64;
             loop {
-                let shop = self.clone();
-                let changed = store.write(move |transaction| {
-                    record::wake_up(transaction, shop.now_in(transaction)?, MAX_WAKEUPS)
-                });
-                match changed.await {
+                match ledger.write(|it, now| record::wake_up(it, now, MAX_WAKEUPS)).await {
                     Ok(changed) if changed.len() == MAX_WAKEUPS => {
-                        self.announce(&changed);
+                        ledger.announce(&changed);
                         continue;
                     }
-                    Ok(changed) => self.announce(&changed),
+                    Ok(changed) => ledger.announce(&changed),
                     Err(error) => tracing::error!(%error, "cannot let invoices expire"),
                 }
-                self.inner.waiting.forget_closed();
-                self.inner.quotes.forget_old(self.now().time);
+                ledger.waiting.forget_closed();
+                quotes.forget_old(self.now().time);
                 ticks += 1;
                 if ticks.is_multiple_of(COPY_TICKS)
                     && let Err(error) = store.outdate_copies().await
@@ -200,30 +169,23 @@ impl Shop {
 
     /// The height of the newest bitcoin block that the shop has seen.
     pub fn height(&self) -> u32 {
-        self.inner.tip.load(Ordering::Relaxed)
+        self.ledger().height()
     }
 
-    /// The time in Unix seconds, and the height of the newest bitcoin block.
+    pub(crate) fn ledger(&self) -> &Ledger {
+        &self.inner.ledger
+    }
+
     pub(crate) fn now(&self) -> Now {
-        Now { time: self.inner.clock.now(), tip: self.height() }
+        self.ledger().now()
     }
 
     pub(crate) fn store(&self) -> &Store {
-        &self.inner.store
+        &self.ledger().store
     }
 
     pub(crate) fn lightning(&self) -> Option<&dyn Lightning> {
         self.inner.lightning.as_deref()
-    }
-
-    pub(crate) fn waiting(&self) -> &Waiting {
-        &self.inner.waiting
-    }
-
-    /// The moment of a change. The height comes from the transaction, because another change in it
-    /// may have brought a block.
-    fn now_in(&self, transaction: &WriteTransaction) -> Result<Now, StoreError> {
-        Ok(Now { time: self.inner.clock.now(), tip: height_in(transaction)? })
     }
 
     /// The price of bitcoin in a currency now.
@@ -236,64 +198,23 @@ impl Shop {
         self.inner.rates.get(currency, self.now().time).await
     }
 
+    pub(crate) fn books(&self) -> Books<'_> {
+        let own = self.lightning().map_or(Account::Lightning, Lightning::account);
+        Books { ledger: self.ledger(), own }
+    }
+
+    pub(crate) fn issued(&self) -> Issued<'_> {
+        let Inner { config, ledger, rates, issued_looks: looks, .. } = &*self.inner;
+        Issued { ledger, rates, taken: &config.issued, looks }
+    }
+
+    pub(crate) fn remittances(&self) -> Remittances<'_> {
+        let Inner { config, ledger, rates, quotes, .. } = &*self.inner;
+        Remittances { ledger, rates, quotes, config: config.remittances.as_ref() }
+    }
+
     pub(crate) fn quotes(&self) -> &Quotes {
         &self.inner.quotes
-    }
-
-    pub(crate) fn issued_looks(&self) -> &LastLooks {
-        &self.inner.issued_looks
-    }
-
-    pub(crate) fn sight(&self) -> &Sight {
-        &self.inner.sight
-    }
-
-    /// The number of the address that the next invoice gets.
-    pub(crate) fn next_address_index(&self) -> Result<u32, StoreError> {
-        Ok(settings::read(&self.store().read()?, NEXT_ADDRESS)?.unwrap_or_default())
-    }
-
-    /// Skips all addresses up to the number `index`, because the network has seen a payment to it.
-    pub(crate) async fn skip_used_address(&self, index: u32) -> Result<(), StoreError> {
-        let skip = self.store().write(move |transaction| {
-            let next: u32 = setting(transaction, NEXT_ADDRESS)?.unwrap_or_default();
-            set_setting(transaction, NEXT_ADDRESS, &next.max(index.saturating_add(1)))?;
-            Ok(next <= index)
-        });
-        if skip.await? {
-            self.sight().warn(
-                "The wallet has payments to addresses that this database has not given out. The shop skips \
-                 them. If this folder is an old copy, read docs/backup.md. Two shops must not share one account."
-                    .to_owned(),
-            );
-        }
-        Ok(())
-    }
-
-    /// Tells the cashier and the pages about a changed transfer.
-    pub(crate) fn transfer_changed(&self, id: TransferId) {
-        self.inner.waiting.notify(id.0);
-        // The page of a remittance shows its transfers.
-        if let Some(invoice) = self.transfer(id).ok().flatten().and_then(|it| it.invoice()) {
-            self.inner.waiting.notify(invoice.0);
-        }
-        self.inner.transfers.notify_one();
-        self.deliver_soon();
-    }
-
-    /// Waits until a transfer changes.
-    pub(crate) async fn transfers_changed(&self) {
-        self.inner.transfers.notified().await;
-    }
-
-    /// Tells pages and the courier about changed invoices.
-    fn announce(&self, changed: &[InvoiceId]) {
-        changed.iter().for_each(|&id| self.inner.waiting.notify(id.0));
-        if !changed.is_empty() {
-            // A paid remittance is sent on.
-            self.inner.transfers.notify_one();
-            self.deliver_soon();
-        }
     }
 
     /// A price in bitcoin now, with the rate if it is in a currency.
@@ -309,11 +230,6 @@ impl Shop {
             _ => (price.in_bitcoin(), None),
         };
         Ok((amount.ok_or(CreateError::TooLarge)?, rate))
-    }
-
-    /// Lets the courier look for new notifications.
-    pub(crate) fn deliver_soon(&self) {
-        self.inner.new_deliveries.notify_one();
     }
 
     /// Whether payers can pay by Lightning.
@@ -337,7 +253,7 @@ impl Shop {
         take: usize,
         is_wanted: impl Fn(&Record) -> bool,
     ) -> Result<Vec<Record>, StoreError> {
-        record::list(&self.inner.store.read()?, skip, take, is_wanted)
+        record::list(&self.store().read()?, skip, take, is_wanted)
     }
 
     /// Returns an invoice, if it exists.
@@ -345,7 +261,7 @@ impl Shop {
     /// # Errors
     /// Fails if the database fails.
     pub fn get(&self, id: InvoiceId) -> Result<Option<Record>, StoreError> {
-        record::get(&self.inner.store.read()?, id)
+        self.ledger().get(id)
     }
 
     /// The state of an invoice now.
@@ -364,9 +280,7 @@ impl Shop {
         decision: Decision,
         by: String,
     ) -> Result<Option<Record>, StoreError> {
-        let shop = self.clone();
-        let decide = move |transaction: &WriteTransaction| {
-            let now = shop.now_in(transaction)?;
+        let decide = move |transaction: &WriteTransaction, now: Now| {
             let decide = |record: &mut Record| record.invoice.decision = Some(decision);
             let decided = record::update(transaction, id, now, decide)?;
             if let Some(record) = &decided {
@@ -374,8 +288,8 @@ impl Shop {
             }
             Ok(decided)
         };
-        let decided = self.inner.store.write(decide).await?;
-        self.announce(&[id]);
+        let decided = self.ledger().write(decide).await?;
+        self.ledger().announce(&[id]);
         Ok(decided)
     }
 
@@ -388,21 +302,7 @@ impl Shop {
         id: InvoiceId,
         metadata: Map<String, Value>,
     ) -> Result<Option<Record>, StoreError> {
-        self.update(id, move |record| record.metadata = metadata).await
-    }
-
-    async fn update(
-        &self,
-        id: InvoiceId,
-        change: impl FnOnce(&mut Record) + Send + 'static,
-    ) -> Result<Option<Record>, StoreError> {
-        let shop = self.clone();
-        let updated = self.inner.store.write(move |transaction| {
-            record::update(transaction, id, shop.now_in(transaction)?, change)
-        });
-        let updated = updated.await?;
-        self.announce(&[id]);
-        Ok(updated)
+        self.ledger().update(id, move |record| record.metadata = metadata).await
     }
 
     /// Records a Lightning payment. When it returns, the payment is on the disk. Reporting it again
@@ -419,9 +319,7 @@ impl Shop {
             received_at: self.now().time,
             state: PaymentState::Final,
         };
-        let shop = self.clone();
-        let record = move |transaction: &WriteTransaction| {
-            let now = shop.now_in(transaction)?;
+        let record = move |transaction: &WriteTransaction, now| {
             let id = match record::by_payment_hash(transaction, payment_hash)? {
                 Some(id) => id,
                 None => record::insert_unexpected(transaction, payment_hash, amount, now)?,
@@ -431,48 +329,46 @@ impl Shop {
             })?;
             Ok(id)
         };
-        let id = self.inner.store.write(record).await?;
-        self.announce(&[id]);
+        let id = self.ledger().write(record).await?;
+        self.ledger().announce(&[id]);
         Ok(())
     }
 
-    /// Runs `change` in a transaction. `change` returns the invoices that it has changed.
-    pub(crate) async fn follow_coins(
-        &self,
-        change: impl FnOnce(&WriteTransaction, Now) -> Result<Vec<InvoiceId>, StoreError>
-        + Send
-        + 'static,
-    ) -> Result<(), StoreError> {
-        let shop = self.clone();
-        let changed = move |it: &WriteTransaction| change(it, shop.now_in(it)?);
-        let changed = self.inner.store.write(changed).await?;
-        self.announce(&changed);
-        Ok(())
+    /// Sends notifications of these types to `url`; of all types if the list is empty. Returns the
+    /// key that signs them.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn notify(&self, url: &str, types: &[&str]) -> Result<String, StoreError> {
+        let types: Vec<_> = types.iter().map(|&it| it.to_owned()).collect();
+        let webhook = Webhook {
+            id: id::secret(),
+            url: url.to_owned(),
+            secret: webhooks::new_secret(),
+            is_enabled: true,
+            is_retried: true,
+            types: (!types.is_empty()).then_some(types),
+        };
+        let secret = webhook.secret.clone();
+        self.store().write(move |it| webhooks::save(it, &webhook)).await?;
+        Ok(secret)
     }
 
-    /// Runs `change` in a transaction with the bitcoin block at the height `tip`, which becomes the
-    /// newest one. `change` returns the invoices that it has changed.
-    pub(crate) async fn follow_bitcoin(
-        &self,
-        tip: u32,
-        change: impl FnOnce(&WriteTransaction, Now) -> Result<Vec<InvoiceId>, StoreError>
-        + Send
-        + 'static,
-    ) -> Result<(), StoreError> {
-        let old = self.now().tip;
-        let now = Now { tip, ..self.now() };
-        let changed = self.inner.store.write(move |transaction| {
-            let mut changed = change(transaction, now)?;
-            if tip != old {
-                set_setting(transaction, HEIGHT, &tip)?;
-                changed.extend(record::confirm(transaction, now)?);
-            }
-            Ok(changed)
-        });
-        let changed = changed.await?;
-        self.inner.tip.store(tip, Ordering::Relaxed);
-        self.announce(&changed);
-        Ok(())
+    /// The seal of the audit log.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn seal(&self) -> Result<Seal, StoreError> {
+        audit::seal(&self.store().read()?)
+    }
+
+    /// Checks the whole audit log, and compares it with seals that were `noted` earlier. Returns its
+    /// seal now.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn check_audit_log(&self, noted: &[Seal]) -> Result<Result<Seal, AuditError>, StoreError> {
+        self.ledger().check_audit_log(noted)
     }
 }
 

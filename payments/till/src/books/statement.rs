@@ -3,13 +3,10 @@
 use warpline_bank::{Entry as Line, Kind, Statement};
 use warpline_money::{Account, Booking};
 
-use super::{Entry, Valuation};
-use crate::{
-    Shop,
-    ledger::statement::{Period, StatementError, compose, time},
-};
+use super::{Books, Entry, Valuation};
+use crate::ledger::statement::{Period, StatementError, compose, time};
 
-impl Shop {
+impl Books<'_> {
     /// The movements of a period in a currency. The balances are the sums of all earlier movements at
     /// their own prices, so they differ from the value of the bitcoin today.
     ///
@@ -21,9 +18,9 @@ impl Shop {
         period: Period,
         valuation: Valuation,
     ) -> Result<Statement, StatementError> {
-        let now = self.now().time;
+        let now = self.ledger.now().time;
         let until = period.until.min(now);
-        let mut books = self.books()?;
+        let mut books = self.entries()?;
         books.retain(|entry| entry.booking.at <= until);
         let first = books.first().map(|entry| entry.booking.at);
         let since = period.since.or(first).unwrap_or(until);

@@ -7,9 +7,10 @@ use warpline_money::{Msat, Rate, Refund, RefundError, RefundWish, Status, Transf
 
 use super::{Background, Cashier, CashierError, fee_limit, first, insert};
 use crate::{
-    InvoiceId, KeyInfo, Once, Purpose, Record, RefundKey, Transfer, TransferId,
+    InvoiceId, KeyInfo, Once, Purpose, Record, RefundKey, Returns, Shop, Transfer, TransferId,
     ledger::{TransferOptions, record, transfers},
     options::Method,
+    receive::issued::ReturnError,
 };
 
 /// The choices for a refund, beside its amount.
@@ -21,6 +22,23 @@ pub(crate) struct RefundOptions {
     pub(crate) methods: Vec<Method>,
     /// What the shop's software tells the policy.
     pub(crate) metadata: Map<String, Value>,
+}
+
+impl Shop {
+    /// What the merchant returns by hand to the payers of issued money.
+    pub(crate) async fn issued_returns(
+        &self,
+        invoice: InvoiceId,
+        wish: RefundWish,
+    ) -> Result<Option<Returns>, CashierError> {
+        self.issued().returns(invoice, wish).await.map_err(|error| match error {
+            ReturnError::NoInvoice => CashierError::NotFound("invoice"),
+            ReturnError::Limit(all) => CashierError::IssuedLimit(all),
+            ReturnError::Refunded => CashierError::Refunded,
+            ReturnError::WrongState(state) => CashierError::WrongState(state),
+            ReturnError::Store(error) => error.into(),
+        })
+    }
 }
 
 impl Cashier {
@@ -103,7 +121,7 @@ impl Cashier {
             }
             refund => refund?,
         };
-        self.shop.transfer_changed(refund.id);
+        self.shop.ledger().transfer_changed(refund.id);
         Ok(refund)
     }
 

@@ -38,7 +38,7 @@ impl Cashier {
         let cause = Cause { by, ..Cause::default() };
         let decide = move |it: &WriteTransaction| transfers::step_by(it, id, now, step, cause);
         let decided = self.shop.store().write(decide).await?;
-        self.shop.transfer_changed(id);
+        self.shop.ledger().transfer_changed(id);
         Ok(decided)
     }
 

@@ -11,14 +11,14 @@ use std::{fmt, str::FromStr};
 
 use bitcoin::hashes::{Hash as _, sha256};
 use jiff::Timestamp;
-use redb::{ReadableTable, TableDefinition, WriteTransaction};
+use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use serde_json::{Map, Value, json};
 use warpline_money::{Change, Decision, Msat, TransferState, TransferStep, Verdict};
 
 pub use self::check::{AuditError, check};
 pub(crate) use self::export::{Format, Selection, harmless};
 use super::{payments::payment_id, record};
-use crate::{Background, Record, Shop, Transfer, store::StoreError};
+use crate::{Background, Record, Transfer, store::StoreError};
 
 /// The hash of the seal after an entry, and the entry.
 type Stored = ([u8; 32], &'static [u8]);
@@ -237,14 +237,9 @@ pub(crate) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreEr
     Ok(())
 }
 
-impl Shop {
-    /// The seal of the audit log.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub fn seal(&self) -> Result<Seal, StoreError> {
-        newest(&self.store().read()?.open_table(ENTRIES)?)
-    }
+/// The seal of the whole log.
+pub(crate) fn seal(read: &ReadTransaction) -> Result<Seal, StoreError> {
+    newest(&read.open_table(ENTRIES)?)
 }
 
 /// The seal after the last entry.

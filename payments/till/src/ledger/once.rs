@@ -68,9 +68,3 @@ pub(crate) fn remember(
 pub(crate) fn prune(transaction: &WriteTransaction, time: u64) -> Result<(), StoreError> {
     Ok(transaction.open_table(ONCE)?.retain(|_, (.., at)| at >= time)?)
 }
-
-/// Creates the table, so that readers find it.
-pub(crate) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
-    transaction.open_table(ONCE)?;
-    Ok(())
-}

@@ -27,11 +27,12 @@ pub use self::{
     quotes::{BankReceiver, Fee, Quote, QuoteError, Receiver},
 };
 use super::{
+    Ledger,
     record::{self, Now},
     transfers,
 };
 use crate::{
-    Background, InvoiceId, Purpose, QuoteId, Record, RefundKey, Shop, Transfer, TransferId,
+    Background, InvoiceId, Purpose, QuoteId, Rates, Record, RefundKey, Transfer, TransferId,
     store::StoreError,
 };
 
@@ -161,22 +162,26 @@ pub(crate) fn take(
 /// Creates the tables, so that readers find them.
 pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreError> {
     transaction.open_table(TAKEN)?;
-    bank::create_table(transaction)
+    transaction.open_table(bank::PAYOUTS)?;
+    Ok(())
 }
 
-impl Shop {
-    /// Returns the invoice of a remittance whose quote was taken.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub fn remittance(&self, key: QuoteId) -> Result<Option<Record>, StoreError> {
-        let read = self.store().read()?;
-        let id = read.open_table(TAKEN)?.get(key.0)?.map(|id| InvoiceId(id.value()));
-        id.map_or(Ok(None), |id| record::get(&read, id))
+/// What quotes and payouts to banks need from a shop.
+pub(crate) struct Remittances<'a> {
+    pub(crate) ledger: &'a Ledger,
+    pub(crate) rates: &'a Rates,
+    pub(crate) quotes: &'a Quotes,
+    pub(crate) config: Option<&'a RemittanceConfig>,
+}
+
+impl Remittances<'_> {
+    fn partners(&self) -> &[Partner] {
+        self.config.map_or(&[], |it| &it.partners)
     }
 
-    /// The page on which a customer sees the quote, pays, and learns what becomes of the money.
-    pub fn remittance_link(&self, key: QuoteId) -> String {
-        format!("{}/remit/{key}", self.config().public_url)
+    pub(crate) fn invoice(&self, key: QuoteId) -> Result<Option<Record>, StoreError> {
+        let read = self.ledger.store.read()?;
+        let id = read.open_table(TAKEN)?.get(key.0)?.map(|id| InvoiceId(id.value()));
+        id.map_or(Ok(None), |id| record::get(&read, id))
     }
 }

@@ -20,12 +20,13 @@ use warpline_money::{Msat, TransferState, TransferStep};
 pub use self::outgoing::PegRequest;
 pub(crate) use self::{options::TransferOptions, outgoing::Outgoing};
 use super::{
+    Ledger,
     audit::{self, Cause},
     record::{self, Now},
     settings, webhooks,
 };
 use crate::{
-    InvoiceId, Order, Outcome, RefundKey, Remittance, Shop, TransferId,
+    InvoiceId, Order, Outcome, RefundKey, Remittance, TransferId,
     store::{self, StoreError},
 };
 
@@ -405,52 +406,24 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
     Ok(())
 }
 
-impl Shop {
-    /// Returns a refund or a payment, if it exists.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub fn transfer(&self, id: TransferId) -> Result<Option<Transfer>, StoreError> {
-        store::get(&self.store().read()?.open_table(TRANSFERS)?, NAME, id.0)
+impl Ledger {
+    pub(crate) fn transfer(&self, id: TransferId) -> Result<Option<Transfer>, StoreError> {
+        store::get(&self.store.read()?.open_table(TRANSFERS)?, NAME, id.0)
     }
 
-    /// Returns the refund whose page a key opens.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub fn refund(&self, key: RefundKey) -> Result<Option<Transfer>, StoreError> {
-        let id = self.store().read()?.open_table(KEYS)?.get(key.0)?.map(|id| id.value());
+    pub(crate) fn refund(&self, key: RefundKey) -> Result<Option<Transfer>, StoreError> {
+        let id = self.store.read()?.open_table(KEYS)?.get(key.0)?.map(|id| id.value());
         id.map_or(Ok(None), |id| self.transfer(TransferId(id)))
     }
 
-    /// Returns the transfers of an invoice's money.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub fn transfers_of(&self, invoice: InvoiceId) -> Result<Vec<Transfer>, StoreError> {
-        let read = self.store().read()?;
+    pub(crate) fn transfers_of(&self, invoice: InvoiceId) -> Result<Vec<Transfer>, StoreError> {
+        let read = self.store.read()?;
         select(&read.open_table(OF_INVOICES)?, &read.open_table(TRANSFERS)?, invoice)
     }
 
-    /// Returns what the wallet has to send for refunds, payments and remittances that have not ended.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub fn promised(&self) -> Result<Msat, StoreError> {
-        let waits = |it: &Transfer| {
-            let has_ended =
-                matches!(it.state, TransferState::Sent { .. } | TransferState::ByHand { .. });
-            it.state.is_promised() && !has_ended && it.purpose != Purpose::Withdrawal
-        };
-        Ok(self.transfers()?.into_iter().filter(waits).map(|it| it.amount).sum())
-    }
-
     /// Returns all refunds and payments, the newest first.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
     pub(crate) fn transfers(&self) -> Result<Vec<Transfer>, StoreError> {
-        let read = self.store().read()?;
+        let read = self.store.read()?;
         let (timeline, transfers) = (read.open_table(TIMELINE)?, read.open_table(TRANSFERS)?);
         let mut found = Vec::new();
         for entry in timeline.iter()?.rev() {
@@ -460,12 +433,11 @@ impl Shop {
         Ok(found)
     }
 
-    /// Records the end of a payment. When this returns, it is on the disk. Reporting it again changes
-    /// nothing.
-    ///
-    /// # Errors
-    /// Fails if the database fails. Report the end again then.
-    pub async fn finish(&self, order: sha256::Hash, outcome: Outcome) -> Result<(), StoreError> {
+    pub(crate) async fn finish(
+        &self,
+        order: sha256::Hash,
+        outcome: Outcome,
+    ) -> Result<(), StoreError> {
         let at = self.now().time;
         let finish = move |transaction: &WriteTransaction| {
             let id =
@@ -486,25 +458,14 @@ impl Shop {
             }
             Ok(changed)
         };
-        if let Some(transfer) = self.store().write(finish).await? {
+        if let Some(transfer) = self.store.write(finish).await? {
             self.transfer_changed(transfer.id);
         }
         Ok(())
     }
 
-    /// Records a bitcoin transaction with which the Lightning node has sent all its money to the
-    /// merchant's own wallet. The rest of the expected money was spent on fees. Recording a
-    /// transaction again changes nothing.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub async fn record_withdrawal(&self, sent: Txid, amount: Msat) -> Result<(), StoreError> {
-        let expected = u64::try_from(self.expected_in_lightning()?).unwrap_or_default();
-        self.record_withdrawal_with(sent, amount, Msat::new(expected).minus(amount)).await
-    }
-
-    /// The same with a known `fee`.
-    pub(crate) async fn record_withdrawal_with(
+    /// Records a withdrawal of the Lightning node, unless its transaction is known.
+    pub(crate) async fn record_withdrawal(
         &self,
         sent: Txid,
         amount: Msat,
@@ -539,6 +500,6 @@ impl Shop {
             audit::transfer(transaction, at, &sent, Some(&end), Cause::default())?;
             webhooks::enqueue_transfer(transaction, &sent, at)
         };
-        self.store().write(record).await
+        self.store.write(record).await
     }
 }

@@ -15,7 +15,7 @@ use warpline_money::{Change, Msat, PaymentSource, Status};
 
 use super::{payments, record::Now, transfers::state_name};
 use crate::{
-    InvoiceId, Record, Shop, Transfer, id,
+    InvoiceId, Record, Transfer,
     store::{self, StoreError},
 };
 
@@ -249,28 +249,6 @@ fn merge(object: &mut Value, other: Value) {
 pub(crate) fn save(transaction: &WriteTransaction, webhook: &Webhook) -> Result<(), StoreError> {
     let id = webhook.id.as_str();
     store::put(&mut transaction.open_table(WEBHOOKS)?, WEBHOOKS_NAME, id, webhook)
-}
-
-impl Shop {
-    /// Sends notifications of these types to `url`; of all types if the list is empty. Returns the
-    /// key that signs them.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub async fn notify(&self, url: &str, types: &[&str]) -> Result<String, StoreError> {
-        let types: Vec<_> = types.iter().map(|&it| it.to_owned()).collect();
-        let webhook = Webhook {
-            id: id::secret(),
-            url: url.to_owned(),
-            secret: new_secret(),
-            is_enabled: true,
-            is_retried: true,
-            types: (!types.is_empty()).then_some(types),
-        };
-        let secret = webhook.secret.clone();
-        self.store().write(move |transaction| save(transaction, &webhook)).await?;
-        Ok(secret)
-    }
 }
 
 /// A new key in the format of Standard Webhooks.

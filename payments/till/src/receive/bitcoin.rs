@@ -16,11 +16,20 @@ mod rules;
 mod schedule;
 mod servers;
 
+use bitcoin::Network;
 use redb::WriteTransaction;
+use warpline_money::Account;
 
 pub use self::payout::{Payout, PayoutError};
+use super::sight::Sight;
 use crate::{
-    BitcoinNodeError, BitcoinSource, Shop, SourceError, Sources, sources::Kind, store::StoreError,
+    BitcoinNodeError, SourceError, Sources,
+    ledger::{
+        Ledger,
+        settings::{self, NEXT_ADDRESS, set_setting, setting},
+    },
+    sources::Kind,
+    store::StoreError,
 };
 
 /// On the main network, a source without a new block for this many seconds has lost its peers. A real
@@ -55,53 +64,73 @@ struct Growth {
 }
 
 impl Growth {
-    fn check(&mut self, shop: &Shop, name: &str, height: u32) -> Result<(), WatchError> {
-        let now = shop.now().time;
+    fn check(&mut self, watch: Watch<'_>, name: &str, height: u32) -> Result<(), WatchError> {
+        let now = watch.ledger.now().time;
         if height != self.height || self.since == 0 {
             *self = Self { height, since: now };
         }
-        match shop.config().network == bitcoin::Network::Bitcoin && now - self.since > MAX_GAP_S {
+        match watch.network == Network::Bitcoin && now - self.since > MAX_GAP_S {
             true => Err(WatchError::Stalled(name.to_owned())),
             false => Ok(()),
         }
     }
 }
 
-/// Records the result of a look for the shop's health.
-fn note(shop: &Shop, looked: Result<(), &WatchError>) {
-    let now = shop.now().time;
-    match looked {
-        Ok(()) => shop.sight().saw(now),
-        Err(WatchError::Source(SourceError::OtherNetwork(other))) => {
-            shop.sight().failed(other.to_string(), Some(other.clone()));
+/// What the watchers need from a shop.
+#[derive(Clone, Copy)]
+pub(crate) struct Watch<'a> {
+    pub(crate) ledger: &'a Ledger,
+    pub(crate) sight: &'a Sight,
+    pub(crate) network: Network,
+    pub(crate) payout: Option<&'a Payout>,
+}
+
+impl Watch<'_> {
+    /// Watches until the task is cancelled. Lightning payments arrive in the account `lightning`.
+    pub(crate) async fn run(self, sources: Sources, lightning: Option<Account>) {
+        match sources.0 {
+            Kind::Node(node) => node::watch(self, node).await,
+            Kind::Servers(servers) => servers::watch(self, servers, lightning).await,
         }
-        Err(error) => shop.sight().failed(error.to_string(), None),
     }
-}
 
-/// Watches the addresses of `shop`, until the task is cancelled. While `source` does not answer, it
-/// tries again.
-pub async fn watch(shop: Shop, source: BitcoinSource) {
-    Sources::from(source).watch(shop).await;
-}
-
-impl Sources {
-    /// Watches the addresses of `shop`, until the task is cancelled. While no source answers, it tries
-    /// again, and [`Shop::health`] names the cause.
-    pub fn watch(self, shop: Shop) -> impl Future<Output = ()> + Send + 'static {
-        // Before the task runs, so that the first invoice waits for the first look.
-        shop.sight().start();
-        async move {
-            match self.0 {
-                Kind::Node(node) => node::watch(shop, node).await,
-                Kind::Servers(servers) => servers::watch(shop, servers).await,
+    /// Records the result of a look for the shop's health.
+    fn note(self, looked: Result<(), &WatchError>) {
+        match looked {
+            Ok(()) => self.sight.saw(self.ledger.now().time),
+            Err(WatchError::Source(SourceError::OtherNetwork(other))) => {
+                self.sight.failed(other.to_string(), Some(other.clone()));
             }
+            Err(error) => self.sight.failed(error.to_string(), None),
         }
+    }
+
+    /// The number of the address that the next invoice gets.
+    fn next_address_index(self) -> Result<u32, StoreError> {
+        Ok(settings::read(&self.ledger.store.read()?, NEXT_ADDRESS)?.unwrap_or_default())
+    }
+
+    /// Skips all addresses up to the number `index`, because the network has seen a payment to it.
+    async fn skip_used_address(self, index: u32) -> Result<(), StoreError> {
+        let skip = self.ledger.store.write(move |transaction| {
+            let next: u32 = setting(transaction, NEXT_ADDRESS)?.unwrap_or_default();
+            set_setting(transaction, NEXT_ADDRESS, &next.max(index.saturating_add(1)))?;
+            Ok(next <= index)
+        });
+        if skip.await? {
+            self.sight.warn(
+                "The wallet has payments to addresses that this database has not given out. The shop skips \
+                 them. If this folder is an old copy, read docs/backup.md. Two shops must not share one account."
+                    .to_owned(),
+            );
+        }
+        Ok(())
     }
 }
 
 /// Creates the tables, so that readers find them.
 pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreError> {
-    node::create_table(transaction)?;
-    rules::create_table(transaction)
+    transaction.open_table(node::BLOCKS)?;
+    transaction.open_table(rules::DEPOSITS)?;
+    Ok(())
 }

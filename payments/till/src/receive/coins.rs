@@ -18,10 +18,11 @@ use warpline_coin::{
 };
 use warpline_money::{Msat, Payment, PaymentSource, PaymentState};
 
+use super::sight::Sight;
 use crate::{
-    InvoiceId, Record, Shop,
+    InvoiceId, Record,
     ledger::{
-        Now,
+        Ledger, Now,
         journal::{self, in_msat},
         offers::Account,
         record,
@@ -106,20 +107,18 @@ pub(crate) fn watch_account(
     store::put(&mut transaction.open_table(WATCHED)?, NAME, key, &watched)
 }
 
-/// Reports the coins that arrive for invoices, and collects them in the first of `accounts`, until the task is
-/// cancelled. `node` decides which payments exist, so it should be your own.
-pub async fn watch(shop: Shop, node: ChainNode, accounts: Accounts) {
-    let mut watcher = Watcher::new(shop, node, accounts);
+pub(crate) async fn watch(ledger: &Ledger, sight: &Sight, node: ChainNode, accounts: Accounts) {
+    let mut watcher = Watcher::new(ledger, node, accounts);
     let mut looks = Looks::new("payments on the chain", INTERVAL);
     loop {
         let looked = watcher.look(false).await;
-        watcher.shop.sight().looked_for("payments on the chain", &looked);
+        sight.looked_for("payments on the chain", &looked);
         sleep(looks.pause(&looked)).await;
     }
 }
 
-pub(crate) struct Watcher {
-    shop: Shop,
+pub(crate) struct Watcher<'a> {
+    ledger: &'a Ledger,
     node: ChainNode,
     accounts: Accounts,
     /// The last block at which the watcher has looked at all open invoices.
@@ -127,9 +126,9 @@ pub(crate) struct Watcher {
     looks: u32,
 }
 
-impl Watcher {
-    pub(crate) const fn new(shop: Shop, node: ChainNode, accounts: Accounts) -> Self {
-        Self { shop, node, accounts, last: None, looks: 0 }
+impl<'a> Watcher<'a> {
+    pub(crate) const fn new(ledger: &'a Ledger, node: ChainNode, accounts: Accounts) -> Self {
+        Self { ledger, node, accounts, last: None, looks: 0 }
     }
 
     /// Starts to move all coins that are worth the fee, also those of open invoices. Returns the transactions that
@@ -153,8 +152,8 @@ impl Watcher {
     /// The coins in the accounts of all invoices after `block`, in wei. The shop watches a forgotten account with
     /// coins again, but these coins do not count as a payment.
     pub(crate) async fn rediscover(&self, block: Block) -> Result<U256, WatchError> {
-        let _turn = self.shop.waiting().turn(TURN).await;
-        let records = record::since(&self.shop.store().read()?, 0)?;
+        let _turn = self.ledger.waiting.turn(TURN).await;
+        let records = record::since(&self.ledger.store.read()?, 0)?;
         let account = |it: &Record| Some(((it.invoice.terms.last_second(), it.id.0), it.account?));
         let accounts: Vec<_> = records.iter().filter_map(account).collect();
         let addresses: Vec<_> = accounts.iter().map(|(_, it)| it.address).collect();
@@ -171,9 +170,9 @@ impl Watcher {
     }
 
     async fn look(&mut self, takes_all: bool) -> Result<(), WatchError> {
-        let _turn = self.shop.waiting().turn(TURN).await;
+        let _turn = self.ledger.waiting.turn(TURN).await;
         let is_complete = takes_all || self.looks.is_multiple_of(ALL_LOOKS);
-        let first = if is_complete { 0 } else { self.shop.now().time };
+        let first = if is_complete { 0 } else { self.ledger.now().time };
         let watched = self.read(first)?;
         if watched.is_empty() {
             self.looks += 1;
@@ -208,7 +207,9 @@ impl Watcher {
                 let first = ask(move || first_above(&node, account, above, since, newest)).await?;
                 watched = self.record(key, watched, first).await?;
             }
-            if is_complete && watched.moved.is_none() && (takes_all || key.0 < self.shop.now().time)
+            if is_complete
+                && watched.moved.is_none()
+                && (takes_all || key.0 < self.ledger.now().time)
             {
                 let least = fee * U256::from(if takes_all { 1 } else { MAX_FEE_DIVISOR });
                 self.close(key, watched, (block, funds), least).await?;
@@ -220,7 +221,7 @@ impl Watcher {
 
     /// The accounts of the invoices that end at `first` or later.
     fn read(&self, first: u64) -> Result<BTreeMap<Key, Watched>, StoreError> {
-        let table = self.shop.store().read()?.open_table(WATCHED)?;
+        let table = self.ledger.store.read()?.open_table(WATCHED)?;
         let mut found = BTreeMap::new();
         for entry in table.range((first, 0)..)? {
             let (key, watched) = entry?;
@@ -257,7 +258,7 @@ impl Watcher {
             store::put(&mut transaction.open_table(WATCHED)?, NAME, key, &new)?;
             Ok(vec![id])
         };
-        self.shop.follow_coins(change).await?;
+        self.ledger.follow_coins(change).await?;
         Ok(watched)
     }
 
@@ -277,7 +278,7 @@ impl Watcher {
             let signed = ask(move || node.sign_sweep(&from, to, chain_id, &block)).await?;
             watched.moved = signed.as_ref().map(|(sweep, moved)| (sweep.hash, *moved));
             watched.sweep = signed.map(|(sweep, _)| sweep);
-        } else if key.0.saturating_add(WATCHED_S) < self.shop.now().time {
+        } else if key.0.saturating_add(WATCHED_S) < self.ledger.now().time {
             return self.write(key, None).await;
         }
         if watched != old {
@@ -323,7 +324,7 @@ impl Watcher {
             watched.since = receipt.block_number.to();
         }
         (watched.moved, watched.sweep) = (None, None);
-        let now = self.shop.now().time;
+        let now = self.ledger.now().time;
         let settle = move |transaction: &WriteTransaction| {
             if let Some(receipt) = &receipt {
                 journal::record_gas(transaction, receipt, &InvoiceId(key.1).to_string(), now)?;
@@ -331,7 +332,7 @@ impl Watcher {
             store::put(&mut transaction.open_table(WATCHED)?, NAME, key, &watched)?;
             Ok(watched)
         };
-        Ok(self.shop.store().write(settle).await?)
+        Ok(self.ledger.store.write(settle).await?)
     }
 
     async fn write(&self, key: Key, watched: Option<Watched>) -> Result<(), WatchError> {
@@ -345,7 +346,7 @@ impl Watcher {
                 }
             }
         };
-        Ok(self.shop.store().write(write).await?)
+        Ok(self.ledger.store.write(write).await?)
     }
 }
 

@@ -18,13 +18,16 @@ use rust_decimal::{Decimal, RoundingStrategy};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use warpline_coin::issued::sub_address;
-use warpline_money::{Currency, IssuedAmount, Msat, Price, Rate, Unit};
+use warpline_money::{Currency, IssuedAmount, Msat, Price, Unit};
 
-pub(crate) use self::books::IssuedEntry;
-pub use self::{books::Returns, follow::follow};
+pub use self::books::Returns;
+pub(crate) use self::{
+    books::{IssuedEntry, ReturnError},
+    follow::follow,
+};
 use crate::{
-    CreateError, InvoiceId, IssuedOffer, Record, Shop,
-    ledger::record,
+    InvoiceId, IssuedOffer, Rates, Record,
+    ledger::{Ledger, record},
     store::{self, StoreError},
 };
 
@@ -162,51 +165,33 @@ fn get(
 }
 
 /// The amount of an invoice that only issued money can pay. The smallest unit of the currency counts as a satoshi.
-fn measure(price: Price) -> Option<Msat> {
+pub(crate) fn measure(price: Price) -> Option<Msat> {
     let units = price.amount().mantissa().checked_mul(1_000)?;
     u64::try_from(units).ok().map(Msat::new)
 }
 
-impl Shop {
-    /// The amount of an invoice, with the rate if its price is in a currency. There is no rate if only issued money
-    /// can pay the invoice.
-    ///
-    /// # Errors
-    /// Fails if the price has no value in bitcoin, and the shop takes no issued money in its currency.
-    pub(crate) async fn amount(&self, price: Price) -> Result<(Msat, Option<Rate>), CreateError> {
-        let config = self.config();
-        let is_own = |money: &IssuedMoney| price.unit() == Unit::Currency(money.currency);
-        if !config.issued.iter().any(is_own) {
-            return self.in_bitcoin(price).await;
-        }
-        let takes_bitcoin =
-            config.payout.is_some() || config.coins.is_some() || self.has_lightning();
-        if takes_bitcoin {
-            match self.in_bitcoin(price).await {
-                Err(CreateError::Rate(error)) => {
-                    tracing::warn!(%error, "only issued money can pay the new invoice");
-                }
-                result => return result,
-            }
-        }
-        Ok((measure(price).ok_or(CreateError::TooLarge)?, None))
-    }
+/// What payments with issued money need from a shop.
+pub(crate) struct Issued<'a> {
+    pub(crate) ledger: &'a Ledger,
+    pub(crate) rates: &'a Rates,
+    /// The money that the shop takes.
+    pub(crate) taken: &'a [IssuedMoney],
+    pub(crate) looks: &'a LastLooks,
+}
 
+impl Issued<'_> {
     /// The ways to pay a new invoice with issued money.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
     pub(crate) async fn offers(&self, record: &Record) -> Result<Vec<IssuedOffer>, StoreError> {
         let mut offers = Vec::new();
         // The shop sends bitcoin to the receiver of a remittance, so the customer pays with bitcoin.
-        let issued = self.config().issued.iter().filter(|_| record.remittance.is_none());
+        let issued = self.taken.iter().filter(|_| record.remittance.is_none());
         // On another chain, the address could belong to another merchant.
-        let issued = issued.filter(|money| self.issued_looks().is_good(money));
+        let issued = issued.filter(|money| self.looks.is_good(money));
         for money in issued {
-            let account = get(&self.store().read()?.open_table(ACCOUNTS)?, money)?;
+            let account = get(&self.ledger.store.read()?.open_table(ACCOUNTS)?, money)?;
             // The shop has not reached the chain yet, or the issuer has not allowed the account.
             let Some(Account { name, decimals, number, .. }) = account else { continue };
-            let Some(amount) = self.issued_price(record, money.currency).await else { continue };
+            let Some(amount) = self.price(record, money.currency).await else { continue };
             offers.push(IssuedOffer {
                 name,
                 token: money.token,
@@ -216,7 +201,8 @@ impl Shop {
                 decimals,
             });
         }
-        let is_used = by_tag(&self.store().read()?.open_table(record::INVOICES)?, tag(record.id))?;
+        let is_used =
+            by_tag(&self.ledger.store.read()?.open_table(record::INVOICES)?, tag(record.id))?;
         if is_used.is_some() {
             offers.clear();
         }
@@ -224,7 +210,7 @@ impl Shop {
     }
 
     /// The price of an invoice in issued money; `None` if there is no rate.
-    async fn issued_price(&self, record: &Record, currency: Currency) -> Option<Decimal> {
+    async fn price(&self, record: &Record, currency: Currency) -> Option<Decimal> {
         if record.price.unit() == Unit::Currency(currency) {
             return Some(record.price.amount());
         }
@@ -232,9 +218,9 @@ impl Shop {
             return None;
         }
         // A separate task, so that the next invoice finds the rate if this one does not wait for it.
-        let shop = self.clone();
-        let rate = tokio::spawn(async move { shop.rate(currency).await });
-        let rate = timeout(PATIENCE, rate).await.ok()?.ok()?.ok()?;
+        let (rates, now) = (self.rates.clone(), self.ledger.now().time);
+        let rate = tokio::spawn(async move { rates.get(currency, now).await });
+        let rate = timeout(PATIENCE, rate).await.ok()?.ok()?.ok()?.rate;
         let decimals = Unit::Currency(currency).decimals();
         let value = record.invoice.terms.amount.in_bitcoin().checked_mul(rate.per_bitcoin)?;
         Some(value.round_dp_with_strategy(decimals, RoundingStrategy::ToPositiveInfinity))

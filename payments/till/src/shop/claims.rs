@@ -1,11 +1,12 @@
-//! A customer says where a refund should go.
+//! Refunds and payments: wallets report their ends, and a customer says where a refund should go.
 
+use bitcoin::hashes::sha256;
 use redb::WriteTransaction;
 use serde_json::{Map, Value};
-use warpline_money::{TransferState, TransferStep};
+use warpline_money::{Msat, TransferState, TransferStep};
 
 use crate::{
-    Background, RefundKey, Shop, Transfer,
+    Background, InvoiceId, Outcome, Purpose, RefundKey, Shop, Transfer, TransferId,
     destination::{self, Destination, Payable, UNREADABLE},
     ledger::{
         TransferOptions,
@@ -20,6 +21,52 @@ use crate::{
 const MAX_ATTEMPTS: u32 = 50;
 
 impl Shop {
+    /// Returns a refund or a payment, if it exists.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn transfer(&self, id: TransferId) -> Result<Option<Transfer>, StoreError> {
+        self.ledger().transfer(id)
+    }
+
+    /// Returns the refund whose page a key opens.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn refund(&self, key: RefundKey) -> Result<Option<Transfer>, StoreError> {
+        self.ledger().refund(key)
+    }
+
+    /// Returns the transfers of an invoice's money.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn transfers_of(&self, invoice: InvoiceId) -> Result<Vec<Transfer>, StoreError> {
+        self.ledger().transfers_of(invoice)
+    }
+
+    /// Returns what the wallet has to send for refunds, payments and remittances that have not ended.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn promised(&self) -> Result<Msat, StoreError> {
+        let waits = |it: &Transfer| {
+            let has_ended =
+                matches!(it.state, TransferState::Sent { .. } | TransferState::ByHand { .. });
+            it.state.is_promised() && !has_ended && it.purpose != Purpose::Withdrawal
+        };
+        Ok(self.ledger().transfers()?.into_iter().filter(waits).map(|it| it.amount).sum())
+    }
+
+    /// Records the end of a payment. When this returns, it is on the disk. Reporting it again changes
+    /// nothing.
+    ///
+    /// # Errors
+    /// Fails if the database fails. Report the end again then.
+    pub async fn finish(&self, order: sha256::Hash, outcome: Outcome) -> Result<(), StoreError> {
+        self.ledger().finish(order, outcome).await
+    }
+
     /// Records where the customer wants a refund, and what else the customer has written. The cashier
     /// pays it. Returns `false` if the refund was taken already, or if it cannot go to `to`.
     ///
@@ -65,7 +112,7 @@ impl Shop {
             Ok(false)
         };
         let is_named = self.store().write(named).await?;
-        self.transfer_changed(id);
+        self.ledger().transfer_changed(id);
         Ok(is_named)
     }
 }

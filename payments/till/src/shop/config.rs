@@ -1,6 +1,6 @@
 //! How a shop sells, and the wishes for an invoice.
 
-use bitcoin::{Network, hashes::sha256};
+use bitcoin::{Address, Network, hashes::sha256};
 use redb::WriteTransaction;
 use serde_json::{Map, Value, json};
 use warpline_money::{Msat, Price, TransferStep, Unit};
@@ -9,7 +9,7 @@ use crate::{
     CoinPayout, IssuedMoney, Once, Payout, Policy, Quote, RemittanceConfig, Shop,
     ledger::{
         audit,
-        settings::{set_setting, setting},
+        settings::{next_address, set_setting, setting},
         transfers,
     },
     store::StoreError,
@@ -104,7 +104,7 @@ impl Shop {
             settings["policy"] = json!(policy);
             audit::append(transaction, now, "settings changed", settings)
         };
-        self.inner.store.write(note).await
+        self.store().write(note).await
     }
 }
 
@@ -143,5 +143,15 @@ impl NewInvoice {
             quote: None,
             once: None,
         }
+    }
+}
+
+impl Payout {
+    /// Returns an address that no invoice has, and reserves it.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn unused_address(&self, shop: &Shop) -> Result<Address, StoreError> {
+        Ok(self.address(shop.store().write(next_address).await?))
     }
 }

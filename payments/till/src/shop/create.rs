@@ -3,23 +3,26 @@
 use std::time::Duration;
 
 use rust_decimal::{Decimal, prelude::ToPrimitive as _};
-use warpline_money::{Invoice, Msat, Terms};
+use warpline_money::{Invoice, Msat, Price, Rate, Terms, Unit};
 
 use super::{CreateError, MIN_OUTPUT, NewInvoice, Shop};
 use crate::{
-    InvoiceId, Record,
+    InvoiceId, IssuedMoney, Quote, QuoteError, QuoteId, Receiver, Record,
     ledger::{
         Now, Seen, once, record, remittances,
         settings::{NEXT_ACCOUNT, next_address, set_setting, setting},
     },
     options::{InvoiceOptions, Method},
-    receive::coins,
+    receive::{coins, issued},
+    store::StoreError,
 };
 
 /// The account before belongs to the shop itself.
 const FIRST_ACCOUNT: u32 = 1;
 /// How long a new invoice waits for the Lightning node. A later answer is added to it.
 const PATIENCE: Duration = Duration::from_millis(15);
+/// How long the invoice keeps the rate of its quote, in seconds.
+const INVOICE_S: u64 = 900;
 
 impl Shop {
     /// Makes an invoice. It does not wait for a Lightning node that hangs.
@@ -75,13 +78,13 @@ impl Shop {
         let takes = |it| !new.is_public && record.has_bitcoin_price() && record.options.allows(it);
         let payout = payout.filter(|_| takes(Method::Bitcoin));
         let coins = config.coins.clone().filter(|_| takes(Method::Coins));
-        record.offers = self.offers(&record).await?;
+        record.offers = self.issued().offers(&record).await?;
         record.offers.retain(|it| record.options.allows(Method::Issued(it.price.currency)));
         if payout.is_none() && !has_lightning && coins.is_none() && record.offers.is_empty() {
             return Err(self.why_unpayable(&record));
         }
         let asked = self.request_first(&mut record, new.once, PATIENCE).await?;
-        let created = self.inner.store.write(move |transaction| {
+        let created = self.store().write(move |transaction| {
             if let Some(once) = new.once {
                 match once::remember(transaction, once, record.id.0, time)? {
                     Seen::New => {}
@@ -109,13 +112,37 @@ impl Shop {
         });
         let record = created.await?.ok_or(CreateError::Reused)?;
         self.keep_later(asked);
-        self.deliver_soon();
+        self.ledger().deliver_soon();
         Ok(record)
+    }
+
+    /// The amount of an invoice, with the rate if its price is in a currency. There is no rate if only issued money
+    /// can pay the invoice.
+    ///
+    /// # Errors
+    /// Fails if the price has no value in bitcoin, and the shop takes no issued money in its currency.
+    async fn amount(&self, price: Price) -> Result<(Msat, Option<Rate>), CreateError> {
+        let config = self.config();
+        let is_own = |money: &IssuedMoney| price.unit() == Unit::Currency(money.currency);
+        if !config.issued.iter().any(is_own) {
+            return self.in_bitcoin(price).await;
+        }
+        let takes_bitcoin =
+            config.payout.is_some() || config.coins.is_some() || self.has_lightning();
+        if takes_bitcoin {
+            match self.in_bitcoin(price).await {
+                Err(CreateError::Rate(error)) => {
+                    tracing::warn!(%error, "only issued money can pay the new invoice");
+                }
+                result => return result,
+            }
+        }
+        Ok((issued::measure(price).ok_or(CreateError::TooLarge)?, None))
     }
 
     /// Why there is no way to pay an invoice.
     fn why_unpayable(&self, record: &Record) -> CreateError {
-        let (looks, amount) = (self.issued_looks(), record.invoice.terms.amount);
+        let (looks, amount) = (&self.inner.issued_looks, record.invoice.terms.amount);
         let sees_issued = self.config().issued.iter().any(|money| looks.is_good(money));
         let no_rate = sees_issued.then(|| "it has no rate for this currency".to_owned());
         let no_network =
@@ -128,6 +155,49 @@ impl Shop {
             }
             () => no_network,
         }
+    }
+
+    /// Returns the invoice of a remittance whose quote was taken.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub fn remittance(&self, key: QuoteId) -> Result<Option<Record>, StoreError> {
+        self.remittances().invoice(key)
+    }
+
+    /// Finds out what it costs to send money. The customer pays `price`. Without it, the receiver gets
+    /// the amount that a Lightning invoice names.
+    ///
+    /// # Errors
+    /// Fails if the receiver cannot be paid, or if there is no rate.
+    pub async fn quote(&self, to: Receiver, price: Option<Price>) -> Result<Quote, QuoteError> {
+        self.remittances().quote(to, price, self.config().currency, &self.config().name).await
+    }
+
+    /// Returns an open quote; `None` if there is none, or if it was forgotten.
+    pub fn open_quote(&self, key: QuoteId) -> Option<Quote> {
+        self.inner.quotes.open.lock().get(&key).cloned()
+    }
+
+    /// Makes the invoice of a quote. It keeps the rate for 15 minutes.
+    ///
+    /// # Errors
+    /// Fails if the quote has ended, if it was taken before, or if there can be no invoice.
+    pub async fn take_quote(&self, key: QuoteId) -> Result<Record, QuoteError> {
+        if self.remittance(key)?.is_some() {
+            return Err(QuoteError::Used);
+        }
+        let quote = self.open_quote(key).ok_or(QuoteError::Late)?;
+        if self.now().time > quote.expires_at {
+            return Err(QuoteError::Late);
+        }
+        let valid_for_s = Some(INVOICE_S);
+        let new = NewInvoice::new(quote.price);
+        let new = NewInvoice { valid_for_s, quote: Some(quote), ..new };
+        self.create(new).await.map_err(|error| match error {
+            CreateError::Reused => QuoteError::Used,
+            error => QuoteError::Create(error),
+        })
     }
 }
 

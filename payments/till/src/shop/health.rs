@@ -6,7 +6,7 @@ use crate::{Health, OtherNetwork};
 impl Shop {
     /// What keeps the shop from working now.
     pub fn health(&self) -> Health {
-        let mut health = self.sight().health(self.now().time);
+        let mut health = self.inner.sight.health(self.now().time);
         if let Some(lightning) = self.lightning() {
             health.problems.extend(lightning.problem());
             health.warnings.extend(lightning.warnings());
@@ -20,12 +20,12 @@ impl Shop {
     /// # Errors
     /// Fails if all sources follow another network. [`health`](Self::health) names other failures.
     pub async fn first_look(&self) -> Result<(), OtherNetwork> {
-        self.sight().first_look().await
+        self.inner.sight.first_look().await
     }
 
     /// Whether the shop would notice a payment to a new bitcoin address.
     pub(super) async fn sees_bitcoin(&self) -> bool {
         self.first_look().await.is_ok()
-            && self.sight().allows_sales(self.now().time).unwrap_or_else(|| self.height() > 0)
+            && self.inner.sight.allows_sales(self.now().time).unwrap_or_else(|| self.height() > 0)
     }
 }

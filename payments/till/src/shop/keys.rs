@@ -20,7 +20,7 @@ use crate::{
 
 const NAME: &str = "keys";
 /// The keys by their hash. The database does not contain the keys themselves.
-const KEYS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
+pub(super) const KEYS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
 
 /// What a key allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -228,10 +228,4 @@ fn short(hash: &[u8; 32]) -> String {
 
 fn hash(key: &str) -> [u8; 32] {
     sha256::Hash::hash(key.as_bytes()).to_byte_array()
-}
-
-/// Creates the table, so that readers find it.
-pub(crate) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
-    transaction.open_table(KEYS)?;
-    Ok(())
 }

@@ -3,7 +3,7 @@
 use bitcoin::{Amount, Denomination, address::NetworkChecked};
 use warpline_money::Msat;
 
-use crate::{InvoiceId, Record, RefundKey, Shop, options::Method};
+use crate::{InvoiceId, QuoteId, Record, RefundKey, Shop, options::Method};
 
 /// The ways to pay what an invoice still needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -101,5 +101,10 @@ impl Shop {
                 .map(|it| it.link(it.due(&record.invoice.terms, summary.due)))
                 .collect(),
         }
+    }
+
+    /// The page on which a customer sees the quote, pays, and learns what becomes of the money.
+    pub fn remittance_link(&self, key: QuoteId) -> String {
+        format!("{}/remit/{key}", self.config().public_url)
     }
 }

@@ -72,7 +72,11 @@ impl Shop {
             Ok(Err(error)) => answer = Box::pin(ready(Err(error))),
             Err(_) => {}
         }
-        Ok(Some(Asked { id: record.id, answer, turn: self.inner.waiting.turn(record.id.0).await }))
+        Ok(Some(Asked {
+            id: record.id,
+            answer,
+            turn: self.ledger().waiting.turn(record.id.0).await,
+        }))
     }
 
     /// Records the answer to a request when it comes.
@@ -120,7 +124,7 @@ impl Shop {
         let recorded = match answer {
             Ok(request) => {
                 let added = request.clone();
-                let record = self.update(id, |record| record.requests.push(added)).await;
+                let record = self.ledger().update(id, |record| record.requests.push(added)).await;
                 record.map(|record| record.iter().for_each(|it| self.show_expiry(it, &request)))
             }
             Err(error) => {
@@ -146,17 +150,16 @@ impl Shop {
         let Some(payout) = self.config().payout.clone().filter(|_| is_needed) else {
             return Ok(());
         };
-        let shop = self.clone();
-        let add = move |transaction: &WriteTransaction| {
+        let add = move |transaction: &WriteTransaction, now| {
             if record::get_in(transaction, id)?.as_ref().is_some_and(lacks_address) {
                 let address = payout.address(next_address(transaction)?).into_unchecked();
                 let add = |record: &mut Record| record.address = Some(address);
-                record::update(transaction, id, shop.now_in(transaction)?, add)?;
+                record::update(transaction, id, now, add)?;
             }
             Ok(())
         };
-        self.store().write(add).await?;
-        self.announce(&[id]);
+        self.ledger().write(add).await?;
+        self.ledger().announce(&[id]);
         Ok(())
     }
 
@@ -171,7 +174,7 @@ impl Shop {
             let (shop, id) = (self.clone(), record.id);
             tokio::spawn(async move {
                 sleep(Duration::from_secs(end.saturating_sub(shop.now().time) + 1)).await;
-                shop.inner.waiting.notify(id.0);
+                shop.ledger().waiting.notify(id.0);
             });
         }
     }
@@ -206,7 +209,7 @@ impl Shop {
     /// Asks the Lightning node for an invoice over the missing amount, if there is none.
     pub(crate) async fn add_request(&self, id: InvoiceId) -> Result<Option<Record>, StoreError> {
         // One request is enough if many pages show the invoice.
-        let turn = self.inner.waiting.turn(id.0).await;
+        let turn = self.ledger().waiting.turn(id.0).await;
         let Some(record) = self.get(id)? else { return Ok(None) };
         let Some(answer) = self.unrequested(&record).and_then(|due| self.request(&record, due))
         else {

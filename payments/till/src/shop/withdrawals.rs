@@ -27,6 +27,18 @@ impl Shop {
         Ok(self.withdrawal(&[sent])?.is_some())
     }
 
+    /// Records a bitcoin transaction with which the Lightning node has sent all its money to the
+    /// merchant's own wallet. The rest of the expected money was spent on fees. Recording a
+    /// transaction again changes nothing.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn record_withdrawal(&self, sent: Txid, amount: Msat) -> Result<(), StoreError> {
+        let expected = u64::try_from(self.books().expected_in_lightning()?).unwrap_or_default();
+        let fee = Msat::new(expected).minus(amount);
+        self.ledger().record_withdrawal(sent, amount, fee).await
+    }
+
     /// The same as [`record_withdrawal`](Self::record_withdrawal), for a transaction that pays `fee`
     /// and takes the place of the `lost` ones. The node still has `remaining`. Money that the books do not
     /// explain, such as a reserve, is booked as `difference`.
@@ -49,7 +61,7 @@ impl Shop {
             Some((amount, TransferState::Sent { fee, .. })) => amount.plus(*fee),
             _ => Msat::ZERO,
         };
-        let expected = self.expected_in_lightning()? + i128::from(returned.get())
+        let expected = self.books().expected_in_lightning()? + i128::from(returned.get())
             - i128::from(remaining.get());
         let missing = i128::from(amount.plus(fee).get()) - expected;
         if let Ok(surplus @ 1..) = u64::try_from(missing) {
@@ -58,7 +70,9 @@ impl Shop {
             self.store().write(move |it| line.record(it, B256::new(sent.to_byte_array()))).await?;
         }
         let fee = Msat::new(u64::try_from(expected).unwrap_or_default()).minus(amount).max(fee);
-        let Some(old) = old else { return self.record_withdrawal_with(sent, amount, fee).await };
+        let Some(old) = old else {
+            return self.ledger().record_withdrawal(sent, amount, fee).await;
+        };
         let state = TransferState::Sent { to: sent.to_string(), at, fee, preimage: None };
         let new = Transfer { amount, max_fee: fee, state, ..old };
         let replace = move |transaction: &WriteTransaction| {
@@ -83,6 +97,6 @@ impl Shop {
             }
             _ => false,
         };
-        Ok(self.transfers()?.into_iter().find(is_wanted))
+        Ok(self.ledger().transfers()?.into_iter().find(is_wanted))
     }
 }

@@ -191,7 +191,7 @@ async fn balance(caller: Caller, cashier: State<Cashier>) -> Result<Json<Value>,
     Ok(Json(json!({
         "offchain": { "local": sendable.get().to_string() },
         "total": total.get().to_string(),
-        "books": cashier.shop().expected_in_lightning()?.to_string(),
+        "books": cashier.shop().books().expected_in_lightning()?.to_string(),
     })))
 }
 

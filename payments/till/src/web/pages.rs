@@ -166,7 +166,7 @@ impl Pages {
         let Ok(permit) = self.waiting.try_acquire_owned() else {
             return StatusCode::SERVICE_UNAVAILABLE.into_response();
         };
-        let changes = WatchStream::from_changes(self.shop.waiting().subscribe(id));
+        let changes = WatchStream::from_changes(self.shop.ledger().waiting.subscribe(id));
         let events = changes.map(move |()| {
             // The permit lives as long as the stream.
             let _permit = &permit;

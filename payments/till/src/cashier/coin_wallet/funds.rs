@@ -26,8 +26,8 @@ sol! {
 const UNWRAP_GAS: u64 = 60_000;
 
 impl CoinWallet {
-    fn watcher(&self) -> Watcher {
-        Watcher::new(self.shop.clone(), self.node.clone(), (*self.accounts).clone())
+    fn watcher(&self) -> Watcher<'_> {
+        Watcher::new(self.shop.ledger(), self.node.clone(), (*self.accounts).clone())
     }
 
     async fn newest(&self) -> Result<Block, CoinError> {
@@ -115,7 +115,7 @@ impl CoinWallet {
     /// The errors of [`total`](Self::total).
     pub async fn reconcile(&self) -> Result<i128, CoinError> {
         let expected = || {
-            let books = self.shop.books()?;
+            let books = self.shop.books().entries()?;
             Ok::<_, CoinError>(balance(Account::Coins, books.iter().map(|entry| &entry.booking)))
         };
         let (booked, block) = (expected()?, self.newest().await?);

@@ -119,7 +119,7 @@ impl CoinWallet {
             }
         };
         let sent = self.node.send_after(&self.accounts.key(0), to, value, input, store);
-        self.shop.transfer_changed(transfer.id);
+        self.shop.ledger().transfer_changed(transfer.id);
         sent
     }
 
@@ -161,7 +161,7 @@ impl CoinWallet {
 
     /// Brings a transfer up to date. Returns the time until the next look.
     pub(crate) async fn follow(&self, id: TransferId) -> Result<Duration, CoinError> {
-        let turn = self.shop.waiting().turn(id.0).await;
+        let turn = self.shop.ledger().waiting.turn(id.0).await;
         self.on_chain(move |it| {
             let _turn = turn;
             it.advance(id, Cause::default())
@@ -223,7 +223,7 @@ impl CoinWallet {
             }
             outgoing.put(transaction)
         })?;
-        self.shop.transfer_changed(id);
+        self.shop.ledger().transfer_changed(id);
         Ok(Duration::ZERO)
     }
 }

@@ -105,7 +105,7 @@ impl CoinWallet {
 
     /// Takes back the request of a withdrawal, and waits until the shop has the coins again.
     pub(crate) async fn take_back(&self, id: TransferId, cause: Cause) -> Result<(), CoinError> {
-        let turn = self.shop.waiting().turn(id.0).await;
+        let turn = self.shop.ledger().waiting.turn(id.0).await;
         self.on_chain(move |it| {
             let _turn = turn;
             it.advance(id, Cause::default())?;

@@ -8,7 +8,7 @@ use serde_json::{Map, Value, json};
 
 use super::{AuditError, ENTRIES, Seal, append, check, stored, time};
 use crate::{
-    Shop,
+    ledger::Ledger,
     store::{self, StoreError},
 };
 
@@ -79,10 +79,10 @@ impl Selection {
     }
 }
 
-impl Shop {
+impl Ledger {
     /// The whole audit log, and the seal at its end.
     fn audit_log(&self) -> Result<(Vec<Entry>, Seal), StoreError> {
-        let table = self.store().read()?.open_table(ENTRIES)?;
+        let table = self.store.read()?.open_table(ENTRIES)?;
         let (mut entries, mut before) = (Vec::new(), Seal::empty());
         for entry in table.iter()? {
             let (number, entry) = entry?;
@@ -98,12 +98,10 @@ impl Shop {
         Ok((entries, before))
     }
 
-    /// Checks the whole audit log, and compares it with seals that were `noted` earlier. Returns its
-    /// seal now.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub fn check_audit_log(&self, noted: &[Seal]) -> Result<Result<Seal, AuditError>, StoreError> {
+    pub(crate) fn check_audit_log(
+        &self,
+        noted: &[Seal],
+    ) -> Result<Result<Seal, AuditError>, StoreError> {
         let (entries, end) = self.audit_log()?;
         let lines = [seal(Seal::empty())].into_iter().chain(entries.into_iter().map(|it| it.line));
         let lines: Vec<_> = lines.chain([seal(end)]).collect();
@@ -111,9 +109,6 @@ impl Shop {
     }
 
     /// Exports a part of the audit log. The log records the hash of the file, and the label of the `key`.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
     pub(crate) async fn export_audit_log(
         &self,
         selection: &Selection,
@@ -135,7 +130,7 @@ impl Shop {
             "sha256": sha256::Hash::hash(file.as_bytes()),
         });
         let now = self.now().time;
-        self.store().write(move |it| append(it, now, "audit log exported", details)).await?;
+        self.store.write(move |it| append(it, now, "audit log exported", details)).await?;
         Ok(file)
     }
 }
@@ -192,7 +187,7 @@ mod tests {
     use redb::WriteTransaction;
 
     use super::*;
-    use crate::{Clock, KeyInfo, Permission, Rates, ShopConfig, open_store};
+    use crate::{Clock, KeyInfo, Permission, Rates, Shop, ShopConfig, open_store};
 
     const ALL: Selection = Selection { about: None, since: 0, until: u64::MAX };
 
@@ -271,10 +266,10 @@ mod tests {
     async fn an_export_is_in_the_log() {
         let directory = tempfile::tempdir().unwrap();
         let shop = shop(directory.path()).await;
-        let table = shop.export_audit_log(&ALL, Format::Csv, "one").await.unwrap();
+        let table = shop.ledger().export_audit_log(&ALL, Format::Csv, "one").await.unwrap();
         assert_eq!(table.lines().count(), 5);
         let hash = sha256::Hash::hash(table.as_bytes()).to_string();
-        let lines = shop.export_audit_log(&ALL, Format::JsonLines, "one").await.unwrap();
+        let lines = shop.ledger().export_audit_log(&ALL, Format::JsonLines, "one").await.unwrap();
         assert!(lines.contains(&hash), "{lines}");
         assert_eq!(check(lines.lines(), &[]).unwrap().entries, 5);
         // A row names the hash of its line.

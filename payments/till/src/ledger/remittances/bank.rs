@@ -22,14 +22,15 @@ use warpline_bank::{
 };
 use warpline_money::{Currency, Price, TransferState, Unit};
 
+use super::Remittances;
 use crate::{
-    Shop, Transfer, TransferId,
+    Transfer, TransferId,
     ledger::{Cause, transfers},
     store::{self, StoreError},
 };
 
 const NAME: &str = "bank payouts";
-const PAYOUTS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
+pub(super) const PAYOUTS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
 
 /// A licensed partner that pays to bank accounts, and is responsible for these payments.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -252,12 +253,6 @@ pub(super) fn add(
     store::put(&mut transaction.open_table(PAYOUTS)?, NAME, id.0, &known)
 }
 
-/// Creates the table, so that readers find it.
-pub(super) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
-    transaction.open_table(PAYOUTS)?;
-    Ok(())
-}
-
 /// All payouts.
 fn payouts(transaction: &WriteTransaction) -> Result<Vec<(TransferId, Known)>, StoreError> {
     let mut found = Vec::new();
@@ -315,23 +310,17 @@ pub(crate) fn end_with_part(
     }
 }
 
-impl Shop {
+impl Remittances<'_> {
     fn known_payout(&self, id: TransferId) -> Result<Option<Known>, StoreError> {
-        store::get(&self.store().read()?.open_table(PAYOUTS)?, NAME, id.0)
+        store::get(&self.ledger.store.read()?.open_table(PAYOUTS)?, NAME, id.0)
     }
 
     /// What the receiver of a payout has got; `None` if a transfer goes to no bank.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
     pub(crate) fn paid_out(&self, id: TransferId) -> Result<Option<Decimal>, StoreError> {
         Ok(self.known_payout(id)?.map(|known| known.paid()))
     }
 
     /// The identifier of the order for the bank that contains a payout.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
     pub(crate) fn bank_order(&self, id: TransferId) -> Result<Option<String>, StoreError> {
         Ok(self.known_payout(id)?.and_then(|known| known.order).map(order_id))
     }
@@ -347,7 +336,7 @@ impl Shop {
         currency: Option<Currency>,
         again: Option<String>,
     ) -> Result<Vec<u8>, BankError> {
-        let partners = self.config().remittances.as_ref().map_or(&[][..], |it| &it.partners);
+        let partners = self.partners();
         let partner = match (currency, partners) {
             (None, [partner]) => partner.clone(),
             (wanted, _) => {
@@ -355,7 +344,7 @@ impl Shop {
                 partner.ok_or(BankError::NoPartner)?.clone()
             }
         };
-        let now = self.now().time;
+        let now = self.ledger.now().time;
         let order = move |transaction: &WriteTransaction| {
             let mut chosen = payouts(transaction)?;
             let newest = chosen.iter().filter_map(|(_, known)| known.order).max();
@@ -400,7 +389,7 @@ impl Shop {
             }
             Ok(Ok(file))
         };
-        self.store().write(order).await?
+        self.ledger.store.write(order).await?
     }
 }
 

@@ -8,17 +8,15 @@ use parking_lot::Mutex;
 use warpline_bank::{BankTransfers, TransferError};
 use warpline_money::{Currency, Msat, Price, Split, Unit};
 
-use super::{BankPayout, Remittance};
+use super::{BankPayout, Remittance, Remittances};
 use crate::{
-    CreateError, Later, MarketRate, NewInvoice, Order, QuoteId, RatesError, Record, Shop,
+    CreateError, Later, MarketRate, Order, QuoteId, RatesError,
     destination::{Destination, LinkError},
     store::StoreError,
 };
 
 /// How long a quote is valid, in seconds.
 const VALID_S: u64 = 60;
-/// How long the invoice keeps the rate of its quote, in seconds.
-const INVOICE_S: u64 = 900;
 /// How long an old quote is remembered, in seconds.
 const KEPT_S: u64 = 900;
 /// The most quotes at the same time.
@@ -34,7 +32,7 @@ pub(crate) type Probe =
 /// The open quotes of a shop.
 #[derive(Default)]
 pub(crate) struct Quotes {
-    open: Mutex<HashMap<QuoteId, Quote>>,
+    pub(crate) open: Mutex<HashMap<QuoteId, Quote>>,
     pub(crate) probe: OnceLock<Probe>,
 }
 
@@ -143,14 +141,16 @@ impl fmt::Debug for Quotes {
     }
 }
 
-impl Shop {
-    /// Finds out what it costs to send money. The customer pays `price`. Without it, the receiver gets
-    /// the amount that a Lightning invoice names.
-    ///
-    /// # Errors
-    /// Fails if the receiver cannot be paid, or if there is no rate.
-    pub async fn quote(&self, to: Receiver, price: Option<Price>) -> Result<Quote, QuoteError> {
-        let config = self.config().remittances.as_ref().ok_or(QuoteError::Off)?;
+impl Remittances<'_> {
+    /// The shop with the `name` takes the fees. Its `currency` counts if there is no `price`.
+    pub(crate) async fn quote(
+        &self,
+        to: Receiver,
+        price: Option<Price>,
+        currency: Unit,
+        name: &str,
+    ) -> Result<Quote, QuoteError> {
+        let config = self.config.ok_or(QuoteError::Off)?;
         let texts = match &to {
             Receiver::Wallet(to) => [to, ""],
             Receiver::Bank(to) => [to.account.as_str(), &to.name],
@@ -158,8 +158,10 @@ impl Shop {
         if texts.into_iter().any(|text| text.contains(char::is_control) || text.len() > MAX_TEXT) {
             return Err(QuoteError::Receiver("The receiver is unreadable.".to_owned()));
         }
-        let rate = match price.map_or(self.config().currency, Price::unit) {
-            Unit::Currency(currency) => Some(self.market_rate(currency).await?),
+        let rate = match price.map_or(currency, Price::unit) {
+            Unit::Currency(currency) => {
+                Some(self.rates.get(currency, self.ledger.now().time).await?)
+            }
             _ => None,
         };
         let split = match price {
@@ -189,7 +191,7 @@ impl Shop {
                 (split, to, Some(payout))
             }
         };
-        let mut fees = self.fees(&split, rate.as_ref());
+        let mut fees = fees(name, &split, rate.as_ref());
         let (mut arrives, mut bank, mut receiver_rate) = (split.sent.into(), None, None);
         if let Some(payout) = payout {
             fees.extend(payout.fee);
@@ -202,20 +204,20 @@ impl Shop {
             receiver_rate,
             fees,
             arrives,
-            expires_at: self.now().time + VALID_S,
+            expires_at: self.ledger.now().time + VALID_S,
             remittance: Remittance { key: QuoteId::random(), to, bank, split },
         };
-        self.quotes().add(quote.clone(), self.now().time)?;
+        self.quotes.add(quote.clone(), self.ledger.now().time)?;
         Ok(quote)
     }
 
     /// Finds out what arrives at a bank account.
     async fn payout(&self, to: BankReceiver, split: &Split) -> Result<Payout, QuoteError> {
         let BankReceiver { currency, name, account, bic } = to;
-        let partners = self.config().remittances.iter().flat_map(|it| &it.partners);
-        let partner = partners.into_iter().find(|it| it.currency == currency);
+        let partner = self.partners().iter().find(|it| it.currency == currency);
         let partner = partner.ok_or(QuoteError::NoPartner(currency))?;
-        let (rate, unit) = (self.market_rate(currency).await?, Unit::Currency(currency));
+        let (rate, unit) =
+            (self.rates.get(currency, self.ledger.now().time).await?, Unit::Currency(currency));
         let amount = Price::new(rate.rate.buys(split.sent) - partner.fee, unit);
         let amount = amount.map_err(|_| QuoteError::TooLittle)?;
         if let Some(max) = partner.max.filter(|max| amount.amount() > max.amount()) {
@@ -237,48 +239,11 @@ impl Shop {
     }
 
     async fn probe(&self, to: &str, amount: Option<Msat>) -> Result<Order, QuoteError> {
-        let probe = self.quotes().probe.get();
+        let probe = self.quotes.probe.get();
         let probe = probe.ok_or_else(|| {
             QuoteError::Receiver("This shop has no Lightning node that could pay.".to_owned())
         })?;
         probe(to.to_owned(), amount).await.map_err(QuoteError::Receiver)
-    }
-
-    fn fees(&self, split: &Split, rate: Option<&MarketRate>) -> Vec<Fee> {
-        let parts = [("Fee", split.fee), ("Spread on the rate", split.spread)];
-        let parts = parts.into_iter().filter(|(_, amount)| *amount > Msat::ZERO);
-        let fee = |(name, amount): (&str, Msat)| Fee {
-            name: name.to_owned(),
-            taker: self.config().name.clone(),
-            amount: in_unit(amount, rate),
-        };
-        parts.map(fee).collect()
-    }
-
-    /// Returns an open quote; `None` if there is none, or if it was forgotten.
-    pub fn open_quote(&self, key: QuoteId) -> Option<Quote> {
-        self.quotes().open.lock().get(&key).cloned()
-    }
-
-    /// Makes the invoice of a quote. It keeps the rate for 15 minutes.
-    ///
-    /// # Errors
-    /// Fails if the quote has ended, if it was taken before, or if there can be no invoice.
-    pub async fn take_quote(&self, key: QuoteId) -> Result<Record, QuoteError> {
-        if self.remittance(key)?.is_some() {
-            return Err(QuoteError::Used);
-        }
-        let quote = self.open_quote(key).ok_or(QuoteError::Late)?;
-        if self.now().time > quote.expires_at {
-            return Err(QuoteError::Late);
-        }
-        let valid_for_s = Some(INVOICE_S);
-        let new = NewInvoice::new(quote.price);
-        let new = NewInvoice { valid_for_s, quote: Some(quote), ..new };
-        self.create(new).await.map_err(|error| match error {
-            CreateError::Reused => QuoteError::Used,
-            error => QuoteError::Create(error),
-        })
     }
 }
 
@@ -308,6 +273,17 @@ struct Payout {
     fee: Option<Fee>,
     /// The rate of the receiver's currency.
     rate: MarketRate,
+}
+
+fn fees(taker: &str, split: &Split, rate: Option<&MarketRate>) -> Vec<Fee> {
+    let parts = [("Fee", split.fee), ("Spread on the rate", split.spread)];
+    let parts = parts.into_iter().filter(|(_, amount)| *amount > Msat::ZERO);
+    let fee = |(name, amount): (&str, Msat)| Fee {
+        name: name.to_owned(),
+        taker: taker.to_owned(),
+        amount: in_unit(amount, rate),
+    };
+    parts.map(fee).collect()
 }
 
 /// An amount in the currency of a rate, or in satoshis if that is more exact.

@@ -2,14 +2,13 @@
 
 use std::{
     collections::{HashMap, HashSet},
-    sync::Arc,
     time::Duration,
 };
 
 use base64::Engine as _;
 use bitcoin::hashes::{Hash as _, HashEngine as _, Hmac, HmacEngine, sha256};
 use redb::ReadableTable as _;
-use tokio::{sync::Notify, task::JoinSet, time::sleep};
+use tokio::{task::JoinSet, time::sleep};
 use warpline_http::{Client, Header, Request, shown};
 
 use super::{
@@ -17,6 +16,7 @@ use super::{
 };
 use crate::{
     Clock,
+    ledger::Ledger,
     store::{self, Store, StoreError},
 };
 
@@ -39,12 +39,9 @@ const SECRET_PREFIX: &str = "whsec_";
 type Lane = (String, u128);
 
 /// Sends the notifications of the outbox.
-pub(crate) struct Courier {
-    pub(crate) store: Store,
-    pub(crate) clock: Clock,
+pub(crate) struct Courier<'a> {
+    pub(crate) ledger: &'a Ledger,
     pub(crate) client: Client,
-    /// Signals new notifications.
-    pub(crate) new: Arc<Notify>,
 }
 
 /// What to send now.
@@ -54,9 +51,10 @@ struct Due {
     next: u64,
 }
 
-impl Courier {
+impl Courier<'_> {
     /// Sends notifications until the task is cancelled.
     pub(crate) async fn run(self) {
+        let Ledger { store, clock, new_deliveries, .. } = self.ledger;
         let mut lanes = HashSet::new();
         let mut requests = JoinSet::new();
         loop {
@@ -64,14 +62,14 @@ impl Courier {
                 Ok(Due { deliveries, next }) => {
                     for (key, lane) in deliveries {
                         lanes.insert(lane.clone());
-                        let (store, clock) = (self.store.clone(), self.clock.clone());
+                        let (store, clock) = (store.clone(), clock.clone());
                         let client = self.client.clone();
                         requests.spawn_blocking(move || {
                             let sent = deliver(&store, &clock, &client, key);
                             (lane, sent)
                         });
                     }
-                    Duration::from_secs(next.saturating_sub(self.clock.now())).min(MAX_SLEEP)
+                    Duration::from_secs(next.saturating_sub(clock.now())).min(MAX_SLEEP)
                 }
                 Err(error) => {
                     tracing::error!(%error, "cannot read the notifications");
@@ -79,7 +77,7 @@ impl Courier {
                 }
             };
             tokio::select! {
-                () = self.new.notified() => {}
+                () = new_deliveries.notified() => {}
                 () = sleep(pause.max(Duration::from_millis(100))) => {}
                 Some(done) = requests.join_next() => {
                     let mut done = Some(done);
@@ -101,8 +99,8 @@ impl Courier {
 
     /// Finds the notifications to send now. `busy` contains the lanes with a running request.
     fn due(&self, busy: &HashSet<Lane>) -> Result<Due, StoreError> {
-        let now = self.clock.now();
-        let read = self.store.read()?;
+        let now = self.ledger.clock.now();
+        let read = self.ledger.store.read()?;
         let pending = read.open_table(PENDING)?;
         let mut running = HashMap::<String, usize>::new();
         busy.iter().for_each(|(webhook, _)| *running.entry(webhook.clone()).or_default() += 1);

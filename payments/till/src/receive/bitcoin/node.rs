@@ -18,12 +18,14 @@ use warpline_bitcoind::NodeState;
 use warpline_money::PaymentState;
 
 use super::{
-    Growth, MAX_LAG, WatchError,
+    Growth, MAX_LAG, Watch, WatchError,
     rules::{self, Arrival, Deposit, MAX_DEPTH, Report},
 };
 use crate::{
-    BitcoinNode, BitcoinNodeError, OtherNetwork, Shop, SourceError, ledger::record,
-    store::StoreError, waiting::blocking,
+    BitcoinNode, BitcoinNodeError, OtherNetwork, SourceError,
+    ledger::{Ledger, record},
+    store::StoreError,
+    waiting::blocking,
 };
 
 const NODE: &str = "the bitcoin node";
@@ -40,16 +42,13 @@ const IDLE_FACTOR: u32 = 12;
 const LOOK_AHEAD: u32 = 200;
 
 /// The hashes of the last blocks, by height.
-const BLOCKS: TableDefinition<'_, u32, [u8; 32]> = TableDefinition::new("bitcoin blocks");
+pub(super) const BLOCKS: TableDefinition<'_, u32, [u8; 32]> =
+    TableDefinition::new("bitcoin blocks");
 
-pub(super) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
-    transaction.open_table(BLOCKS)?;
-    Ok(())
-}
-
-pub(super) async fn watch(shop: Shop, node: BitcoinNode) {
+pub(super) async fn watch(watch: Watch<'_>, node: BitcoinNode) {
     let mut watcher = Watcher {
-        shop,
+        ledger: watch.ledger,
+        watch,
         node,
         pool: HashSet::new(),
         pool_read_at: Instant::now(),
@@ -58,14 +57,15 @@ pub(super) async fn watch(shop: Shop, node: BitcoinNode) {
     };
     loop {
         let looked = watcher.look().await;
-        super::note(&watcher.shop, looked.as_ref().copied());
+        watcher.watch.note(looked.as_ref().copied());
         let pause = if looked.is_ok() { INTERVAL } else { RETRY };
         tokio::time::sleep(pause).await;
     }
 }
 
-struct Watcher {
-    shop: Shop,
+struct Watcher<'a> {
+    ledger: &'a Ledger,
+    watch: Watch<'a>,
     node: BitcoinNode,
     /// The transactions of the node's mempool that were checked already.
     pool: HashSet<Txid>,
@@ -75,18 +75,18 @@ struct Watcher {
     growth: Growth,
 }
 
-impl Watcher {
+impl Watcher<'_> {
     /// Reads new blocks and the mempool.
     async fn look(&mut self) -> Result<(), WatchError> {
         self.derive_ahead()?;
         loop {
-            let started_at = self.shop.now().time;
+            let started_at = self.ledger.now().time;
             let state = self.ask(BitcoinNode::state).await?;
             self.check(&state)?;
             let NodeState { height, best, .. } = state;
             let Some((last, last_hash)) = self.last_block()? else {
                 // No address is older than the first look, unless the shop has used servers before.
-                let known = self.shop.height();
+                let known = self.ledger.height();
                 let first = if known == 0 { height } else { known.saturating_sub(6).min(height) };
                 self.continue_after(first).await?;
                 continue;
@@ -109,7 +109,7 @@ impl Watcher {
                     transaction.open_table(BLOCKS)?.retain(|known, _| known <= common)?;
                     rules::revert(transaction, common, now)
                 };
-                self.shop.follow_bitcoin(common, revert).await?;
+                self.ledger.follow_bitcoin(common, revert).await?;
             }
             if common + 1 < state.first_block {
                 self.bridge(common + 1..state.first_block).await?;
@@ -128,18 +128,17 @@ impl Watcher {
 
     /// Refuses a node of another network, and one that lacks blocks.
     fn check(&mut self, state: &NodeState) -> Result<(), WatchError> {
-        let (expected, height, source_name) =
-            (self.shop.config().network, state.height, NODE.to_owned());
+        let (expected, height, source_name) = (self.watch.network, state.height, NODE.to_owned());
         if let Some(other) = OtherNetwork::of_node(state.network, expected) {
             return Err(SourceError::from(other).into());
         }
         // Developers replace their chain, and leave it without blocks for days.
-        let newest = state.headers.max(self.shop.height());
+        let newest = state.headers.max(self.ledger.height());
         let is_behind = state.is_initial_download || height.saturating_add(MAX_LAG) < newest;
         if is_behind && expected != Network::Regtest {
             return Err(SourceError::Behind { source_name, height, newest }.into());
         }
-        self.growth.check(&self.shop, NODE, height)
+        self.growth.check(self.watch, NODE, height)
     }
 
     /// Asks the node on a thread that may block.
@@ -152,8 +151,8 @@ impl Watcher {
     }
 
     fn derive_ahead(&mut self) -> Result<(), StoreError> {
-        let Some(payout) = &self.shop.config().payout else { return Ok(()) };
-        let next = self.shop.next_address_index()?;
+        let Some(payout) = self.watch.payout else { return Ok(()) };
+        let next = self.watch.next_address_index()?;
         self.ahead.retain(|_, &mut index| index >= next);
         let first = self.ahead.values().max().map_or(next, |last| last + 1);
         let indices = first..next.saturating_add(LOOK_AHEAD);
@@ -165,7 +164,7 @@ impl Watcher {
     /// does not know that earlier payers have them.
     async fn skip_used(&mut self, scripts: Vec<&ScriptBuf>) -> Result<(), StoreError> {
         if let Some(&last) = scripts.into_iter().filter_map(|it| self.ahead.get(it)).max() {
-            self.shop.skip_used_address(last).await?;
+            self.watch.skip_used_address(last).await?;
             self.derive_ahead()?;
         }
         Ok(())
@@ -179,7 +178,7 @@ impl Watcher {
     ) -> Result<Vec<Deposit>, StoreError> {
         let outputs = transactions.iter().flat_map(|it| &it.output);
         self.skip_used(outputs.map(|it| &it.script_pubkey).collect()).await?;
-        let scripts = self.shop.store().read()?.open_table(record::SCRIPTS)?;
+        let scripts = self.ledger.store.read()?.open_table(record::SCRIPTS)?;
         let mut found = Vec::new();
         for transaction in transactions {
             for (vout, output) in (0..).zip(&transaction.output) {
@@ -215,7 +214,7 @@ impl Watcher {
             rules::prune(transaction, now)?;
             Ok(changed)
         };
-        self.shop.follow_bitcoin(height, add).await
+        self.ledger.follow_bitcoin(height, add).await
     }
 
     /// Takes the block at `height` as read.
@@ -226,7 +225,7 @@ impl Watcher {
 
     /// Finds the payments of pruned blocks among the node's unspent outputs.
     async fn bridge(&mut self, pruned: Range<u32>) -> Result<(), WatchError> {
-        let invoices = invoices_by_script(&self.shop.store().read()?)?;
+        let invoices = invoices_by_script(&self.ledger.store.read()?)?;
         let scripts: Vec<_> = invoices.keys().chain(self.ahead.keys()).cloned().collect();
         let mut coins = self.ask(move |node| node.scan(&scripts)).await?;
         coins.retain(|(.., height)| pruned.contains(height));
@@ -242,7 +241,7 @@ impl Watcher {
             ));
         }
         // A payment that was waiting may have been replaced by one of these.
-        let mut waiting = rules::deposits(&self.shop.store().read()?)?;
+        let mut waiting = rules::deposits(&self.ledger.store.read()?)?;
         waiting.retain(|old| {
             let mut new = reports.iter().filter(|(new, _)| new.invoice == old.invoice).peekable();
             new.peek().is_some() && new.all(|(new, _)| new.output != old.output)
@@ -251,7 +250,7 @@ impl Watcher {
         let (first, last) = (pruned.start, pruned.end - 1);
         let (hash, _) = self.ask(move |node| block_at(node, last)).await?;
         self.add_block(last, hash, reports).await?;
-        self.shop.sight().warn(format!(
+        self.watch.sight.warn(format!(
             "The bitcoin node has pruned the blocks {first} to {last} before the shop could read them. The shop \
              has found the payments in them that your wallet has not spent yet. Check the other invoices of that \
              time in your wallet."
@@ -260,7 +259,7 @@ impl Watcher {
     }
 
     fn last_block(&self) -> Result<Option<(u32, BlockHash)>, StoreError> {
-        let read = self.shop.store().read()?;
+        let read = self.ledger.store.read()?;
         let blocks = read.open_table(BLOCKS)?;
         Ok(blocks
             .last()?
@@ -268,7 +267,7 @@ impl Watcher {
     }
 
     fn known_hash(&self, height: u32) -> Result<Option<BlockHash>, StoreError> {
-        let read = self.shop.store().read()?;
+        let read = self.ledger.store.read()?;
         let hash = read.open_table(BLOCKS)?.get(height)?;
         Ok(hash.map(|hash| BlockHash::from_byte_array(hash.value())))
     }
@@ -299,7 +298,7 @@ impl Watcher {
                 let is_spent = |found, &input| Ok(found || !node.is_unspent(input)?);
                 inputs.iter().try_fold(inputs.is_empty(), is_spent)
             });
-            reports.extend(deposit.missing(is_displaced.await?, self.shop.now().time));
+            reports.extend(deposit.missing(is_displaced.await?, self.ledger.now().time));
         }
         Ok(reports)
     }
@@ -311,8 +310,8 @@ impl Watcher {
         best: (u32, BlockHash),
         started_at: u64,
     ) -> Result<bool, WatchError> {
-        let mut known = rules::deposits(&self.shop.store().read()?)?;
-        let first_end = record::first_unseen_end(&self.shop.store().read()?)?;
+        let mut known = rules::deposits(&self.ledger.store.read()?)?;
+        let first_end = record::first_unseen_end(&self.ledger.store.read()?)?;
         let is_awaited =
             first_end.is_some() || known.iter().any(|it| it.state == PaymentState::Unconfirmed);
         let size = u32::try_from(self.pool.len()).unwrap_or(u32::MAX);
@@ -351,7 +350,7 @@ impl Watcher {
                 changed.extend(record::see_ends(transaction, started_at, now)?);
                 Ok(changed)
             };
-            self.shop.follow_bitcoin(best.0, change).await?;
+            self.ledger.follow_bitcoin(best.0, change).await?;
         }
         (self.pool, self.pool_read_at) = (pool, Instant::now());
         Ok(true)

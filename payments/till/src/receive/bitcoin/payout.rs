@@ -13,7 +13,6 @@ use bitcoin::{Address, Network, ScriptBuf};
 use miniscript::{DescriptorPublicKey, ForEachKey as _};
 
 use self::exports::Export;
-use crate::{Shop, ledger::settings::next_address, store::StoreError};
 
 type Descriptor = miniscript::Descriptor<DescriptorPublicKey>;
 
@@ -98,14 +97,6 @@ impl Payout {
     /// The address of the payer with the number `index`, which is below 2^31.
     pub fn address(&self, index: u32) -> Address {
         self.derive(index).expect("`parse` has derived an address")
-    }
-
-    /// Returns an address that no invoice has, and reserves it.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub async fn unused_address(&self, shop: &Shop) -> Result<Address, StoreError> {
-        Ok(self.address(shop.store().write(next_address).await?))
     }
 
     fn derive(&self, index: u32) -> Option<Address> {

@@ -27,7 +27,7 @@ const DOUBT_S: u64 = 24 * 3_600;
 
 const NAME: &str = "deposits";
 /// The outputs that pay invoices, while their state can change.
-const DEPOSITS: TableDefinition<'_, [u8; 36], &[u8]> = TableDefinition::new(NAME);
+pub(super) const DEPOSITS: TableDefinition<'_, [u8; 36], &[u8]> = TableDefinition::new(NAME);
 
 /// An output that pays an invoice.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -108,11 +108,6 @@ impl Deposit {
     const fn source(&self) -> PaymentSource {
         PaymentSource::Bitcoin(self.output)
     }
-}
-
-pub(super) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
-    transaction.open_table(DEPOSITS)?;
-    Ok(())
 }
 
 /// All deposits whose state can change.

@@ -7,16 +7,16 @@ use std::{collections::HashSet, time::Duration};
 
 use bitcoin::{Address, Network, OutPoint};
 use redb::WriteTransaction;
-use warpline_money::{PaymentSource, PaymentState, Status};
+use warpline_money::{Account, PaymentSource, PaymentState, Status};
 
 use super::{
-    Growth, MAX_LAG, WatchError,
+    Growth, MAX_LAG, Watch, WatchError,
     rules::{self, Arrival, Deposit, Report},
     schedule::{Budget, Interest, Schedule, Watched},
 };
 use crate::{
-    InvoiceId, Record, Shop, SourceError,
-    ledger::{Now, record},
+    InvoiceId, Record, SourceError,
+    ledger::{Ledger, Now, record},
     sources::{Electrum, Listed, Server},
     store::StoreError,
     waiting::blocking,
@@ -48,9 +48,8 @@ const MAX_SEARCH: u32 = 2_000;
 const MAX_PAUSE_S: u64 = 300;
 const MAX_RETRY_AFTER_S: u64 = 3_600;
 
-pub(super) async fn watch(shop: Shop, servers: Vec<Server>) {
-    let has_node =
-        shop.lightning().is_some_and(|it| it.account() == warpline_money::Account::Lightning);
+pub(super) async fn watch(watch: Watch<'_>, servers: Vec<Server>, lightning: Option<Account>) {
+    let has_node = lightning == Some(Account::Lightning);
     let idle_s = if has_node { IDLE_WITH_LIGHTNING_S } else { IDLE_S };
     let mut watcher = Watcher {
         slots: servers.into_iter().map(Slot::new).collect(),
@@ -61,8 +60,9 @@ pub(super) async fn watch(shop: Shop, servers: Vec<Server>) {
         paid_at: 0,
         idle_s,
         ended: Budget::of_ended(idle_s),
-        search: shop.config().payout.as_ref().map(|_| Search::default()),
-        shop,
+        search: watch.payout.map(|_| Search::default()),
+        ledger: watch.ledger,
+        watch,
     };
     loop {
         if !watcher.turn().await {
@@ -105,8 +105,9 @@ struct Search {
     unused: u32,
 }
 
-struct Watcher {
-    shop: Shop,
+struct Watcher<'a> {
+    ledger: &'a Ledger,
+    watch: Watch<'a>,
     slots: Vec<Slot>,
     current: usize,
     schedule: Schedule,
@@ -122,10 +123,10 @@ struct Watcher {
     search: Option<Search>,
 }
 
-impl Watcher {
+impl Watcher<'_> {
     /// Does one piece of work with a server that does not pause. Returns whether there was any.
     async fn turn(&mut self) -> bool {
-        let (now, count) = (self.shop.now().time, self.slots.len());
+        let (now, count) = (self.ledger.now().time, self.slots.len());
         let mut order = (0..count).map(|step| (self.current + step) % count);
         let Some(current) = order.find(|&it| self.slots[it].paused_until <= now) else {
             return false;
@@ -133,7 +134,7 @@ impl Watcher {
         self.current = current;
         let before = self.server().requests();
         let worked = self.work(now).await;
-        let (now, slot) = (self.shop.now().time, &mut self.slots[current]);
+        let (now, slot) = (self.ledger.now().time, &mut self.slots[current]);
         let requests = slot.server.requests() - before;
         slot.budget.spend(requests, now);
         let error = match worked {
@@ -143,7 +144,7 @@ impl Watcher {
                     slot.failures = 0;
                 }
                 if self.search.is_none() && requests > 0 {
-                    super::note(&self.shop, Ok(()));
+                    self.watch.note(Ok(()));
                 }
                 return has_worked;
             }
@@ -162,9 +163,9 @@ impl Watcher {
         if self.slots.iter().any(|it| it.failures == 0) {
             tracing::warn!(%error, "changing to the next server");
         } else if self.slots.iter().all(|it| it.is_of_other_network) {
-            super::note(&self.shop, Err(&error));
+            self.watch.note(Err(&error));
         } else {
-            self.shop.sight().failed(error.to_string(), None);
+            self.watch.sight.failed(error.to_string(), None);
         }
         true
     }
@@ -190,7 +191,7 @@ impl Watcher {
             return Ok(false);
         }
         if !is_checked {
-            let network = self.shop.config().network;
+            let network = self.watch.network;
             self.ask(move |it| it.check_network(network)).await?;
             self.follow_height().await?;
             self.slots[self.current].is_checked = true;
@@ -206,7 +207,7 @@ impl Watcher {
         }
         // An Electrum server needs one request for each ended invoice, and then reports its changes.
         let with_ended = budget.has_spare(now) && (is_pushed || self.ended.left(now) > 0);
-        let next = self.schedule.next((now, self.shop.height()), is_pushed, with_ended);
+        let next = self.schedule.next((now, self.ledger.height()), is_pushed, with_ended);
         let Some((id, interest)) = next else { return Ok(false) };
         let (before, Some(record)) = (self.server().requests(), self.refresh(id)?) else {
             return Ok(true);
@@ -230,7 +231,7 @@ impl Watcher {
         self.refresh(id)?;
         if let Some(watched) = self.schedule.invoices.get_mut(&id.0) {
             let looked_at = if is_seen { now } else { now + ACTIVE_S };
-            (watched.looked, watched.is_subscribed) = ((looked_at, self.shop.height()), is_seen);
+            (watched.looked, watched.is_subscribed) = ((looked_at, self.ledger.height()), is_seen);
         }
         Ok(true)
     }
@@ -259,7 +260,7 @@ impl Watcher {
             CONFIRMING_S
         } else if now.saturating_sub(self.paid_at) < JUST_PAID_S
             || invoices.any(|it| it.interest == Interest::Open)
-            || self.idle_s == IDLE_S && self.shop.sight().is_monitored(now)
+            || self.idle_s == IDLE_S && self.watch.sight.is_monitored(now)
         {
             ACTIVE_S
         } else {
@@ -268,7 +269,7 @@ impl Watcher {
     }
 
     async fn follow_height(&mut self) -> Result<(), WatchError> {
-        let now = self.shop.now().time;
+        let now = self.ledger.now().time;
         let height = self.ask(Server::height).await?;
         self.set_height(height).await?;
         self.height_asked_at = now;
@@ -279,16 +280,16 @@ impl Watcher {
     }
 
     async fn set_height(&mut self, height: u32) -> Result<(), WatchError> {
-        let (newest, source_name) = (self.shop.height(), self.server().name());
-        self.slots[self.current].growth.check(&self.shop, &source_name, height)?;
+        let (newest, source_name) = (self.ledger.height(), self.server().name());
+        self.slots[self.current].growth.check(self.watch, &source_name, height)?;
         // Developers replace their chain.
         let is_replaced = height.saturating_add(MAX_LAG) < newest;
-        if is_replaced && self.shop.config().network != Network::Regtest {
+        if is_replaced && self.watch.network != Network::Regtest {
             return Err(SourceError::Behind { source_name, height, newest }.into());
         }
         if height > newest || is_replaced {
             let prune = |it: &WriteTransaction, now| rules::prune(it, now).map(|()| Vec::new());
-            self.shop.follow_bitcoin(height, prune).await?;
+            self.ledger.follow_bitcoin(height, prune).await?;
             let waiting = self.schedule.invoices.iter().filter(|(_, it)| {
                 it.needs_blocks
                     || matches!(self.server(), Server::Electrum(_))
@@ -303,15 +304,15 @@ impl Watcher {
 
     /// Asks about one more address that the shop has not given out. Returns `None` at the end.
     async fn continue_search(&self, search: Search) -> Result<Option<Search>, WatchError> {
-        let Some(payout) = &self.shop.config().payout else { return Ok(None) };
-        let index = self.shop.next_address_index()?.saturating_add(search.unused);
+        let Some(payout) = self.watch.payout else { return Ok(None) };
+        let index = self.watch.next_address_index()?.saturating_add(search.unused);
         let address = payout.address(index);
         let is_used = match self.ask(move |it| it.is_used(&address)).await {
             Err(SourceError::Refused { .. }) => true,
             is_used => is_used?,
         };
         if is_used {
-            self.shop.skip_used_address(index).await?;
+            self.watch.skip_used_address(index).await?;
         }
         let unused = if is_used { 0 } else { search.unused + 1 };
         let search = Search { asked: search.asked + 1, unused };
@@ -320,7 +321,7 @@ impl Watcher {
 
     /// Adds the invoices that are new since the last call, and notes those whose page is open.
     fn load(&mut self, now: u64) -> Result<(), StoreError> {
-        let read = self.shop.store().read()?;
+        let read = self.ledger.store.read()?;
         // An invoice joins this list when it gets its address.
         let mut ids: HashSet<_> = record::unseen(&read)?.into_iter().collect();
         if self.loaded.is_none() {
@@ -332,14 +333,14 @@ impl Watcher {
             self.refresh(id)?;
         }
         self.loaded = Some(ids);
-        for id in self.shop.waiting().shown() {
+        for id in self.ledger.waiting.shown() {
             self.schedule.invoices.entry(id).and_modify(|it| it.awaited_at = now);
         }
         Ok(())
     }
 
     fn interest(&self, record: &Record) -> Interest {
-        let Now { time, tip } = self.shop.now();
+        let Now { time, tip } = self.ledger.now();
         let states = || record.invoice.payments.iter().map(|it| it.state);
         let is_recent = |state| matches!(state, PaymentState::InBlock(it) if tip + 1 < it + DEPTH);
         let is_open = record.summary(Now { time, tip }).status == Status::New;
@@ -355,11 +356,11 @@ impl Watcher {
     /// Reads an invoice, and updates its place in the schedule. `None` if it has no address.
     fn refresh(&mut self, id: InvoiceId) -> Result<Option<Record>, StoreError> {
         let old = self.schedule.invoices.remove(&id.0);
-        let record = record::readable(self.shop.get(id))?;
+        let record = record::readable(self.ledger.get(id))?;
         let Some((record, address)) = record.and_then(|it| Some((it.clone(), it.address?))) else {
             return Ok(None);
         };
-        let (terms, tip) = (record.invoice.terms, self.shop.height());
+        let (terms, tip) = (record.invoice.terms, self.ledger.height());
         let payments = || record.invoice.payments.iter();
         let mut confirmed = payments().filter(|it| matches!(it.state, PaymentState::InBlock(_)));
         let interest = self.interest(&record);
@@ -367,7 +368,7 @@ impl Watcher {
             interest,
             key: Electrum::key(&address.assume_checked().script_pubkey()),
             created_at: terms.created_at,
-            awaited_at: old.as_ref().map_or(self.shop.now().time, |it| it.awaited_at),
+            awaited_at: old.as_ref().map_or(self.ledger.now().time, |it| it.awaited_at),
             end: terms.last_second(),
             is_end_unseen: record.is_end_unseen && interest == Interest::Open,
             has_unconfirmed: payments().any(|it| it.state == PaymentState::Unconfirmed),
@@ -389,12 +390,14 @@ impl Watcher {
             _ => server.history(&asked, after),
         });
         let history = history.await?;
-        if history.iter().any(|it| it.block.is_some_and(|(height, _)| height > self.shop.height()))
+        if history
+            .iter()
+            .any(|it| it.block.is_some_and(|(height, _)| height > self.ledger.height()))
         {
             self.follow_height().await?;
         }
         let mut reports = deposits_in(&history, &address, id);
-        let mut known = rules::deposits(&self.shop.store().read()?)?;
+        let mut known = rules::deposits(&self.ledger.store.read()?)?;
         known.retain(|it| it.invoice == id);
         // A server that lacks the block of a payment knows less than the shop.
         let height = self.slots[self.current].growth.height;
@@ -431,7 +434,7 @@ impl Watcher {
             }
             Ok(vec![id])
         };
-        Ok(self.shop.follow_bitcoin(self.shop.height(), change).await?)
+        Ok(self.ledger.follow_bitcoin(self.ledger.height(), change).await?)
     }
 }
 

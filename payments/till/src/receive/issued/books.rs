@@ -12,9 +12,9 @@ use rust_decimal::Decimal;
 use warpline_bank::{Entry as Line, Kind, Statement};
 use warpline_money::{Account, IssuedAmount, Msat, RefundWish, Status, Unit};
 
-use super::{IssuedMoney, Movement, REFUNDS, movements};
+use super::{Issued, IssuedMoney, Movement, REFUNDS, movements};
 use crate::{
-    CashierError, InvoiceId, Shop,
+    InvoiceId,
     ledger::{
         record,
         statement::{Period, StatementError, compose, time},
@@ -68,16 +68,28 @@ impl fmt::Display for Returns {
     }
 }
 
-impl Shop {
+/// Why issued money cannot be returned. The cashier has the messages.
+pub(crate) enum ReturnError {
+    NoInvoice,
+    Limit(Returns),
+    Refunded,
+    WrongState(&'static str),
+    Store(StoreError),
+}
+
+impl From<StoreError> for ReturnError {
+    fn from(error: StoreError) -> Self {
+        Self::Store(error)
+    }
+}
+
+impl Issued<'_> {
     /// All bookings of issued money, in order.
     ///
     /// Money that returns to a payer is a refund, if the payer has paid at least as much for an invoice. The books
     /// prefer the invoice whose refund the merchant has asked for, and then the newest one.
-    ///
-    /// # Errors
-    /// Fails if the database fails.
-    pub(crate) fn issued_books(&self, money: &IssuedMoney) -> Result<Vec<IssuedEntry>, StoreError> {
-        let read = self.store().read()?;
+    pub(crate) fn books(&self, money: &IssuedMoney) -> Result<Vec<IssuedEntry>, StoreError> {
+        let read = self.ledger.store.read()?;
         let mut paid: BTreeMap<Address, Vec<(InvoiceId, Decimal)>> = BTreeMap::new();
         let mut entries = Vec::new();
         for movement in movements(&read, money)? {
@@ -114,13 +126,13 @@ impl Shop {
     ///
     /// # Errors
     /// Fails if the period is impossible, or if the database fails.
-    pub(crate) fn issued_statement(
+    pub(crate) fn statement(
         &self,
         account: String,
         period: Period,
         money: &IssuedMoney,
     ) -> Result<Statement, StatementError> {
-        let (now, books) = (self.now().time, self.issued_books(money)?);
+        let (now, books) = (self.ledger.now().time, self.books(money)?);
         let until = period.until.min(now);
         let first = books.iter().find(|entry| !entry.movement.is_first());
         let since = period.since.or(first.map(|it| it.movement.at)).unwrap_or(until);
@@ -158,22 +170,23 @@ impl Shop {
 
     /// Returns the amount above the price that the payers of a settled invoice have paid. For other invoices, it returns
     /// `None`, because their payers get everything back.
-    fn issued_excess(
+    fn excess(
         &self,
         invoice: InvoiceId,
         left: &[(IssuedMoney, Address, Decimal)],
-    ) -> Result<Option<(Decimal, Unit)>, CashierError> {
-        let record = self.get(invoice)?.ok_or(CashierError::NotFound("invoice"))?;
+    ) -> Result<Option<(Decimal, Unit)>, ReturnError> {
+        let record = self.ledger.get(invoice)?.ok_or(ReturnError::NoInvoice)?;
         let Some((money, ..)) = left.first() else { return Ok(None) };
         let offer = record.offers.iter().find(|offer| offer.token == money.token);
-        let (Status::Settled, Some(offer)) = (self.summary(&record).status, offer) else {
+        let (Status::Settled, Some(offer)) = (record.summary(self.ledger.now()).status, offer)
+        else {
             return Ok(None);
         };
         let paid = left.iter().filter(|(it, ..)| it.token == money.token);
         let excess = paid.map(|(_, _, amount)| *amount).sum::<Decimal>() - offer.price.amount;
         match excess > Decimal::ZERO {
             true => Ok(Some((excess, Unit::Currency(money.currency)))),
-            false => Err(CashierError::WrongState("the customer has not paid too much")),
+            false => Err(ReturnError::WrongState("the customer has not paid too much")),
         }
     }
 
@@ -182,17 +195,17 @@ impl Shop {
     ///
     /// # Errors
     /// Fails if the wish exceeds what the payers have paid, or if the database fails.
-    pub(crate) async fn issued_returns(
+    pub(crate) async fn returns(
         &self,
         invoice: InvoiceId,
         wish: RefundWish,
-    ) -> Result<Option<Returns>, CashierError> {
+    ) -> Result<Option<Returns>, ReturnError> {
         let unseen = "the shop cannot see the chain of the issued money, so it does not know what was returned";
         let unknown = "the issuer has created this money for the invoice. Ask the issuer who should get it back";
         let (mut left, mut is_paid) = (Vec::new(), false);
-        for money in &self.config().issued {
+        for money in self.taken {
             let mut payers: BTreeMap<Address, Decimal> = BTreeMap::new();
-            for entry in self.issued_books(money)? {
+            for entry in self.books(money)? {
                 if entry.invoice == Some(invoice) {
                     *payers.entry(entry.movement.other).or_default() += entry.movement.amount;
                 }
@@ -200,23 +213,23 @@ impl Shop {
             if payers.is_empty() {
                 continue;
             }
-            if !self.issued_looks().is_good(money) {
-                return Err(CashierError::WrongState(unseen));
+            if !self.looks.is_good(money) {
+                return Err(ReturnError::WrongState(unseen));
             }
             is_paid = true;
             payers.retain(|_, amount| *amount > Decimal::ZERO);
             if payers.contains_key(&Address::ZERO) {
-                return Err(CashierError::WrongState(unknown));
+                return Err(ReturnError::WrongState(unknown));
             }
             left.extend(payers.into_iter().map(|(payer, amount)| (*money, payer, amount)));
         }
         if left.is_empty() {
-            return if is_paid { Err(CashierError::Refunded) } else { Ok(None) };
+            return if is_paid { Err(ReturnError::Refunded) } else { Ok(None) };
         }
         let all = Returns::new(&left);
         let exact = match wish {
             RefundWish::Exactly(price) => Some((price.amount(), price.unit())),
-            RefundWish::Excess => self.issued_excess(invoice, &left)?,
+            RefundWish::Excess => self.excess(invoice, &left)?,
             RefundWish::AsPaid | RefundWish::AsPriced => None,
         };
         if let Some((mut missing, unit)) = exact {
@@ -227,7 +240,7 @@ impl Shop {
             }
             left.retain(|(_, _, amount)| *amount > Decimal::ZERO);
             if missing > Decimal::ZERO || left.is_empty() {
-                return Err(CashierError::IssuedLimit(all));
+                return Err(ReturnError::Limit(all));
             }
         }
         let returns = Returns::new(&left);
@@ -238,7 +251,7 @@ impl Shop {
             }
             Ok(())
         };
-        self.store().write(remember).await?;
+        self.ledger.store.write(remember).await?;
         Ok(Some(returns))
     }
 }

@@ -22,12 +22,13 @@ use warpline_coin::{
 use warpline_money::{IssuedAmount, Msat, Payment, PaymentSource, PaymentState};
 
 use super::{
-    ACCOUNTS, ACCOUNTS_NAME, Account, IssuedMoney, Key, MOVEMENTS, MOVEMENTS_NAME, Movement, Place,
-    REFUNDS, by_tag, get,
+    ACCOUNTS, ACCOUNTS_NAME, Account, Issued, IssuedMoney, Key, LastLooks, MOVEMENTS,
+    MOVEMENTS_NAME, Movement, Place, REFUNDS, by_tag, get,
 };
 use crate::{
-    InvoiceId, Shop,
-    ledger::{Now, record},
+    InvoiceId,
+    ledger::{Ledger, Now, record},
+    receive::sight::Sight,
     store::{self, StoreError},
     waiting::{Looks, blocking},
 };
@@ -85,38 +86,38 @@ enum News {
     Blocks(Block, Vec<(TokenTransfer, Movement)>, Decimal),
 }
 
-/// Records payments with issued money, until the task is cancelled. `node` decides which payments exist, so it should
-/// be your own.
-pub async fn follow(shop: Shop, node: ChainNode, money: IssuedMoney) {
-    let mut follower = Follower { shop, node, money, account: None };
+pub(crate) async fn follow(issued: Issued<'_>, sight: &Sight, node: ChainNode, money: IssuedMoney) {
+    let Issued { ledger, looks: last, .. } = issued;
+    let mut follower = Follower { ledger, last, node, money, account: None };
     let mut looks = Looks::new("payments with issued money", INTERVAL);
     loop {
         let look = follower.look().await;
         let result = look.as_ref().map_err(FollowError::public).copied();
-        follower.shop.issued_looks().set(&money, result);
+        last.set(&money, result);
         let payments = format!("payments with the token {}", money.token);
-        follower.shop.sight().looked_for(&payments, &look);
+        sight.looked_for(&payments, &look);
         let pause = looks.pause(&look);
         sleep(pause).await;
     }
 }
 
-struct Follower {
-    shop: Shop,
+struct Follower<'a> {
+    ledger: &'a Ledger,
+    last: &'a LastLooks,
     node: ChainNode,
     money: IssuedMoney,
     /// The account after the newest block without movements, which need not be on the disk.
     account: Option<Account>,
 }
 
-impl Follower {
+impl Follower<'_> {
     fn stored(&self) -> Result<Option<Account>, StoreError> {
-        get(&self.shop.store().read()?.open_table(ACCOUNTS)?, &self.money)
+        get(&self.ledger.store.read()?.open_table(ACCOUNTS)?, &self.money)
     }
 
     /// The blocks with movements, the newest first.
     fn blocks(&self) -> Result<Vec<(u64, B256)>, StoreError> {
-        let table = self.shop.store().read()?.open_table(MOVEMENTS)?;
+        let table = self.ledger.store.read()?.open_table(MOVEMENTS)?;
         let block = |entry: Result<(AccessGuard<'_, Place>, AccessGuard<'_, &[u8]>), _>| {
             let (place, movement) = entry?;
             let movement: Movement = store::decode(movement.value(), MOVEMENTS_NAME)?;
@@ -127,8 +128,8 @@ impl Follower {
 
     /// Reads all new blocks.
     async fn look(&mut self) -> Result<(), FollowError> {
-        let (shop, money) = (self.shop.clone(), self.money);
-        if !shop.issued_looks().is_good(&money) {
+        let (ledger, money) = (self.ledger, self.money);
+        if !self.last.is_good(&money) {
             let node = self.node.clone();
             let (expected, found) = (money.chain_id, blocking(move || node.chain_id()).await?);
             if found != expected {
@@ -140,9 +141,9 @@ impl Follower {
             let known = self.account.take().map_or_else(|| self.stored(), |it| Ok(Some(it)))?;
             let Some(account) = known else {
                 let (account, mut first) = blocking(move || start(&node, money)).await?;
-                first.2.at = first.2.at.min(shop.now().time);
+                first.2.at = first.2.at.min(ledger.now().time);
                 let write = move |it: &WriteTransaction| write(it, money, &account, &[first]);
-                shop.store().write(write).await?;
+                ledger.store.write(write).await?;
                 continue;
             };
             let known = account.clone();
@@ -169,7 +170,7 @@ impl Follower {
                     let record = move |it: &WriteTransaction, now| {
                         record_all(it, money, &account, found, now)
                     };
-                    shop.follow_coins(record).await?;
+                    ledger.follow_coins(record).await?;
                 }
             }
         }
@@ -197,7 +198,7 @@ impl Follower {
         let (key, common) = (self.money.key(), self.common().await?);
         tracing::warn!(block = common.0, "the chain has replaced the blocks after this one");
         let revert = move |it: &WriteTransaction, now| revert(it, key, account, common, now);
-        Ok(self.shop.follow_coins(revert).await?)
+        Ok(self.ledger.follow_coins(revert).await?)
     }
 }
 

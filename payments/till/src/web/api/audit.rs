@@ -62,5 +62,5 @@ async fn export(
         until: period.until,
     };
     query.end()?;
-    Ok(shop.export_audit_log(&selection, format, &caller.info.label).await?)
+    Ok(shop.ledger().export_audit_log(&selection, format, &caller.info.label).await?)
 }

@@ -29,7 +29,7 @@ pub(super) async fn order(
     let unknown = || ApiError::invalid("currency", "expected a currency code such as `EUR`");
     let currency = code.map(|it| Currency::from_code(&it.to_uppercase()).ok_or_else(unknown));
     let currency = currency.transpose()?;
-    let file = shop.order_payouts(currency, again).await.map_err(refuse)?;
+    let file = shop.remittances().order_payouts(currency, again).await.map_err(refuse)?;
     Ok(([(CONTENT_TYPE, "application/xml")], file).into_response())
 }
 
@@ -40,7 +40,7 @@ pub(super) async fn statement(
     file: Bytes,
 ) -> Result<Json<Value>, ApiError> {
     caller.can(Permission::Pay)?;
-    let news = shop.read_payouts(&file).await.map_err(refuse)?;
+    let news = shop.remittances().read_payouts(&file).await.map_err(refuse)?;
     let describe = |PayoutNews { id, payout, state, open, reason }: &PayoutNews| {
         json!({
             "id": id,

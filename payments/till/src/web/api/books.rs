@@ -47,7 +47,7 @@ pub(super) async fn table(
     }
     query.skip(&["account"]);
     query.end()?;
-    let books = shop.books()?;
+    let books = shop.books().entries()?;
     let books: Vec<_> = match valuation {
         Some(valuation) => valuation.rates(&books).collect(),
         None => books.iter().map(|entry| (entry, entry.rate)).collect(),
@@ -57,7 +57,7 @@ pub(super) async fn table(
     let mut rows: Vec<_> =
         books.map(|(entry, rate)| (entry.booking.at, row(entry, rate))).collect();
     for money in &shop.config().issued {
-        let entries = shop.issued_books(money)?;
+        let entries = shop.issued().books(money)?;
         let entries = entries.iter().filter(|entry| times.contains(&entry.movement.at));
         let entries = entries.filter(|entry| !entry.movement.amount.is_zero());
         rows.extend(entries.map(|entry| (entry.movement.at, issued_row(entry, money.currency))));
@@ -93,11 +93,11 @@ pub(super) async fn statement(
         Some(token) => {
             let money = shop.config().issued.iter().find(|money| money.token == token);
             let money = money.ok_or(ApiError::NotFound("issued money"))?;
-            shop.issued_statement(account, period, money)
+            shop.issued().statement(account, period, money)
         }
         None => {
             let currency = currency.unwrap_or(shop.config().currency);
-            shop.statement(account, period, valuation(currency, rate)?)
+            shop.books().statement(account, period, valuation(currency, rate)?)
         }
     };
     let statement = statement.map_err(|error| match error {

@@ -123,11 +123,11 @@ pub(super) async fn list(
         (transfer.created_at >= since || waits || transfer.state.is_under_way())
             && (has_cancelled || transfer.state.is_promised())
     };
-    let transfers = shop.transfers()?;
+    let transfers = shop.ledger().transfers()?;
     let describe = |transfer: &Transfer| {
         let mut description = format(transfer);
         if description["payoutMethodId"] == BANK {
-            description["bankOrder"] = json!(shop.bank_order(transfer.id)?);
+            description["bankOrder"] = json!(shop.remittances().bank_order(transfer.id)?);
         }
         if let Some(request) = Outgoing::of(shop.store(), transfer)?.and_then(|it| it.request) {
             description["pegRequest"] = json!(request);

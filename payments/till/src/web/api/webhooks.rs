@@ -193,6 +193,6 @@ pub(super) async fn redeliver(
     let time = shop.now().time;
     let id = shop.store().write(move |transaction| webhooks::repeat(transaction, &delivery, time));
     let id = id.await?.ok_or(ApiError::NotFound("delivery"))?;
-    shop.deliver_soon();
+    shop.ledger().deliver_soon();
     Ok(Json(json!(id)))
 }

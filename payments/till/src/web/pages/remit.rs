@@ -175,9 +175,11 @@ pub(super) async fn show(
         let transfers = shop.transfers_of(record.id)?;
         let sent = transfers.iter().find(|it| matches!(it.purpose, Purpose::Remittance { .. }));
         let journey = match sent {
-            Some(transfer) => {
-                Some(journey(transfer, remittance, shop.paid_out(transfer.id)?.unwrap_or_default()))
-            }
+            Some(transfer) => Some(journey(
+                transfer,
+                remittance,
+                shop.remittances().paid_out(transfer.id)?.unwrap_or_default(),
+            )),
             None => None,
         };
         let page = progress(&shop, &record, remittance, journey, &transfers);

@@ -6,10 +6,11 @@ use warpline_bank::{BankFiles, Finding, Note, Ordered, Sighting};
 use warpline_money::{Currency, Msat, TransferState, TransferStep, Unit};
 
 use super::{
-    BankError, Known, NAME, PAYOUTS, PayoutNews, PayoutState, is_waiting, order_id, payouts,
+    BankError, Known, NAME, PAYOUTS, PayoutNews, PayoutState, Remittances, is_waiting, order_id,
+    payouts,
 };
 use crate::{
-    Shop, TransferId,
+    TransferId,
     ledger::{Cause, record, settings, transfers},
     store::{self, StoreError},
 };
@@ -17,14 +18,14 @@ use crate::{
 /// In [`Known::movements`], this stands for the reference of a payment in the sum of its order.
 const SUM: &str = "(sum)";
 
-impl Shop {
+impl Remittances<'_> {
     /// Reads a file of the partner's bank, as [`BankFiles::read`] does. Reading it again changes nothing, and
     /// shows only payouts that need attention or are not booked yet. The order of statements does not matter.
     ///
     /// # Errors
     /// Fails if the file is unreadable or contradicts itself, or if the database fails.
     pub(crate) async fn read_payouts(&self, file: &[u8]) -> Result<Vec<PayoutNews>, BankError> {
-        let partners = self.config().remittances.as_ref().map_or(&[][..], |it| &it.partners);
+        let partners = self.partners();
         let mut files = BankFiles::read(file)?;
         let first = files.accounts().next().map(str::to_owned);
         // In the statement of a receiver, a payout looks as if it had come back.
@@ -35,9 +36,10 @@ impl Shop {
         if let Some(defect) = files.defects().next() {
             return Err(defect.clone().into());
         }
-        let now = self.now().time;
-        let news = self.store().write(move |transaction| read(transaction, &files, now)).await??;
-        news.iter().for_each(|news| self.transfer_changed(news.id));
+        let now = self.ledger.now().time;
+        let news =
+            self.ledger.store.write(move |transaction| read(transaction, &files, now)).await??;
+        news.iter().for_each(|news| self.ledger.transfer_changed(news.id));
         Ok(news)
     }
 }
