@@ -30,7 +30,8 @@ fn mine(dev: &Dev, blocks: u64) {
 }
 
 fn create_router(dev: &Dev) -> Value {
-    send(dev, json!({ "from": ALICE, "data": CREATE_ROUTER }))["contractAddress"].clone()
+    let hash = send(dev, json!({ "from": ALICE, "data": CREATE_ROUTER }));
+    dev.call("eth_getTransactionReceipt", json!([hash]))["contractAddress"].clone()
 }
 
 /// Lets `router` call `to`. Returns the hash of the transaction.
