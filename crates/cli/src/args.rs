@@ -434,20 +434,3 @@ fn workload_parser() -> impl clap::builder::TypedValueParser<Value = Workload> {
     });
     clap::builder::PossibleValuesParser::new(names).try_map(|name| name.parse::<Workload>())
 }
-
-/// Parses a time such as `500ms`, `60s` or `5m`, up to 24 hours.
-pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
-    let (number, unit) = text.split_at(digits);
-    let unit_ms = match unit {
-        "ms" => 1,
-        "s" => 1_000,
-        "m" => 60_000,
-        _ => return Err("expected a number and a unit, such as 500ms, 60s or 5m".to_owned()),
-    };
-    let ms = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
-    match ms {
-        Some(ms @ 1..=86_400_000) => Ok(Duration::from_millis(ms)),
-        _ => Err("expected a time up to 24 hours".to_owned()),
-    }
-}

@@ -11,20 +11,23 @@ use alloy_primitives::Bytes;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use warpline_replay::{BlockInput, Capture, Captured, Captures, Origin};
+use warpline_terminal::{
+    BAD, FAILURE, FAINT, Printer, STRONG, SUCCESS, Styled, Target, UNUSABLE, counted, ms,
+};
 
+use self::{
+    divide::{Division, PartShare, Share},
+    report::{Cost, PartRow, Report, Row, Summary},
+    worker::{Process, Task},
+};
 use crate::{
-    FAILURE, SUCCESS, UNUSABLE,
     args::list,
     family::of_any_family,
-    json::{Target, Unusable},
-    measure::{median, ms},
+    json::Unusable,
+    measure::median,
     remote::{self, Request, args::RemoteArgs},
     replay::embedded,
-    table::{BAD, FAINT, Printer, STRONG, Styled, counted},
 };
-use divide::{Division, PartShare, Share};
-use report::{Cost, PartRow, Report, Row, Summary};
-use worker::{Process, Task};
 
 #[derive(Args, Debug)]
 pub(crate) struct AuditArgs {

@@ -5,15 +5,16 @@ mod ablate;
 use anyhow::Context as _;
 use warpline_engine::{Engine, Ethereum, Strategy};
 use warpline_primitives::{BlockOutput, StateSource, WorkCounts};
+use warpline_terminal::{
+    FAILURE, Printer, STRONG, SUCCESS, Styled, Target, Watch, complain, factor, ms,
+    print_read_depth, speedup, time,
+};
 use warpline_workloads::{GeneratedBlock, Size, Workload, generate};
 
 use crate::{
-    FAILURE, SUCCESS,
     args::{BenchArgs, Mode},
-    json::{BenchReport, BenchRow, Target, one_core_ms},
-    measure::{BUSY, Subject, is_busy, ms},
-    memory::Watch,
-    table::{Printer, STRONG, Styled, complain, factor, print_read_depth, speedup, time},
+    json::{BenchReport, BenchRow, one_core_ms},
+    measure::{BUSY, Subject, is_busy},
 };
 
 /// Gas of a generated block without `--txs`.

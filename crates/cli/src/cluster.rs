@@ -17,13 +17,9 @@ use warpline_cluster::{
 use warpline_engine::EngineConfig;
 use warpline_limits::FileLimit;
 use warpline_node::{Chain, ChainOptions, service::Agreement};
+use warpline_terminal::{BAD, FAINT, GOOD, Printer, SUCCESS, Styled, Target};
 
-use crate::{
-    SUCCESS,
-    chain::{CLUSTER_LOG, DatadirArgs},
-    json,
-    table::{BAD, FAINT, GOOD, Printer, Styled},
-};
+use crate::chain::{CLUSTER_LOG, DatadirArgs};
 
 /// If a majority lacks more blocks than this, `status` prints a warning.
 const MANY_BLOCKS: u64 = 8;
@@ -229,7 +225,7 @@ fn recover(args: &RecoverArgs) -> anyhow::Result<()> {
 fn status(args: &StatusArgs) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
     let report = runtime.block_on(args.machine.operator()?.status()).map_err(failed)?;
-    match json::Target::open(args.json.as_deref())? {
+    match Target::open(args.json.as_deref())? {
         Some(target) => target.write(&report),
         None => Ok(print(&report)?),
     }

@@ -17,13 +17,13 @@ use indicatif::{ProgressBar, ProgressStyle};
 use warpline_engine::{Engine, Ethereum};
 use warpline_limits::FileLimit;
 use warpline_replay::{ChainTest, Input, InputError, Inputs, Origin, Verdict, run_chain_test};
+use warpline_terminal::{BAD, FAINT, Printer, Styled, Target, failed_case, is_broken_pipe};
 
 use self::{order::Shuffled, report::Tally, skips::Skips};
 use crate::{
     args::{ConditionArgs, ConformanceArgs, Mode, list},
     compare,
-    json::{CaseRow, EngineInfo, Target, Unusable},
-    table::{BAD, FAINT, Printer, Styled, failed_case, is_broken_pipe},
+    json::{CaseRow, EngineInfo, Unusable},
 };
 
 /// Maximum number of inputs that are decoded ahead. It limits their memory.

@@ -3,12 +3,11 @@
 use std::collections::BTreeSet;
 
 use warpline_replay::{Capture, Captured, CapturedState, Captures, IndexRow, Origin};
+use warpline_terminal::{BAD, FAINT, Printer, STRONG, SUCCESS, Styled, UNUSABLE, counted};
 
 use crate::{
-    SUCCESS, UNUSABLE,
     args::list,
     remote::{args::ConvertArgs, sink::Sink},
-    table::{BAD, FAINT, Printer, STRONG, Styled, counted},
 };
 
 /// Runs the command and returns the exit status.

@@ -162,7 +162,7 @@ impl DevArgs {
 pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
     args.display.start_logs()?;
     server::allow_many_connections();
-    crate::memory::avoid_huge_pages();
+    server::avoid_huge_pages();
     let wallet = args.accounts.wallet()?;
     let mut genesis = args.chain.genesis(&wallet, anvil::is_the_name())?;
     genesis.given.number = args.state.number.or(genesis.given.number);

@@ -1,12 +1,11 @@
 //! `warpline fetch`: downloads blocks from a node.
 
 use warpline_replay::Sample;
-
-use crate::{
-    SUCCESS, UNUSABLE,
-    remote::{self, Request, args::FetchArgs, sink::Sink},
-    table::{BAD, FAINT, Printer, STRONG, Styled, complain, counted},
+use warpline_terminal::{
+    BAD, FAINT, Printer, STRONG, SUCCESS, Styled, UNUSABLE, complain, counted,
 };
+
+use crate::remote::{self, Request, args::FetchArgs, sink::Sink};
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &FetchArgs) -> anyhow::Result<u8> {

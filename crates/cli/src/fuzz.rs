@@ -3,8 +3,7 @@
 use std::{io, path::PathBuf};
 
 use warpline_fuzz::search;
-
-use crate::{FAILURE, SUCCESS, json::Target};
+use warpline_terminal::{FAILURE, SUCCESS, Target};
 
 const EXAMPLES: &str = "Examples:
   warpline fuzz                                 a minute of blocks of all forks

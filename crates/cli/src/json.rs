@@ -1,13 +1,13 @@
 //! The JSON reports. `docs/json.md` documents their members. An incompatible change gets a new `schema`.
 
-use std::{fmt::Display, io::Write as _, path::Path};
+use std::fmt::Display;
 
 use alloy_primitives::B256;
 use serde::{Serialize, Serializer};
 use warpline_replay::{ProofLevel, ProofLimit};
 use warpline_savings::report::{WholeBlocks, WholeTimes};
 
-use crate::{measure::is_busy, output::Planned};
+use crate::measure::is_busy;
 
 /// The report of `replay`.
 #[derive(Debug, Serialize)]
@@ -345,37 +345,4 @@ pub(crate) struct AblationVariant {
     pub(crate) parallel_ms: f64,
     pub(crate) speedup: f64,
     pub(crate) executions: u64,
-}
-
-/// Where the JSON of a command goes.
-pub(crate) enum Target {
-    /// Standard output, in place of the table.
-    Stdout,
-    File(Planned),
-}
-
-impl Target {
-    /// Opens the target that `--json` names.
-    pub(crate) fn open(path: Option<&Path>) -> anyhow::Result<Option<Self>> {
-        match path {
-            None => Ok(None),
-            Some(path) if path == Path::new("-") => Ok(Some(Self::Stdout)),
-            Some(path) => Ok(Some(Self::File(Planned::new(path)?))),
-        }
-    }
-
-    /// The target, unless it is a file that would be replaced by a report on nothing.
-    pub(crate) fn unless_empty(self, is_empty: bool) -> Option<Self> {
-        (!is_empty || matches!(self, Self::Stdout)).then_some(self)
-    }
-
-    /// Writes the report.
-    pub(crate) fn write(self, report: &impl Serialize) -> anyhow::Result<()> {
-        let mut text = serde_json::to_vec_pretty(report)?;
-        text.push(b'\n');
-        match self {
-            Self::Stdout => Ok(std::io::stdout().write_all(&text)?),
-            Self::File(file) => file.write(&text),
-        }
-    }
 }

@@ -17,13 +17,14 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
+use warpline_terminal::{Printer, SUCCESS, Target};
 
 use self::{
     args::LoadArgs,
     process::Spawned,
     report::{LoadNode, LoadReport, LoadRow, compare, print_ratios, print_row, print_titles},
 };
-use crate::{SUCCESS, json::Target, remote::http::shown, table::Printer};
+use crate::remote::http::shown;
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &LoadArgs) -> anyhow::Result<u8> {

@@ -21,9 +21,7 @@ mod json;
 #[cfg(feature = "rpc")]
 mod load;
 mod measure;
-mod memory;
 mod node;
-mod output;
 #[cfg(feature = "peg")]
 mod peg;
 #[cfg(all(test, feature = "full"))]
@@ -32,10 +30,8 @@ mod reference;
 mod remote;
 mod replay;
 mod report;
-mod signals;
 #[cfg(feature = "survey")]
 mod survey;
-mod table;
 mod trace;
 mod whole;
 
@@ -45,11 +41,14 @@ use anyhow::Context as _;
 use clap::{CommandFactory, Parser};
 use clap_complete::Shell;
 use warpline_crypto::Simd;
+use warpline_terminal::{SUCCESS, UNUSABLE, complain, is_broken_pipe};
 
-use args::{Cli, Command};
-use dev::{
-    DevArgs,
-    anvil::{self, Anvil, AnvilCommand},
+use self::{
+    args::{Cli, Command},
+    dev::{
+        DevArgs,
+        anvil::{self, Anvil, AnvilCommand},
+    },
 };
 
 /// Each block allocates and frees much memory on several threads. The system's allocator would
@@ -57,22 +56,15 @@ use dev::{
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// The command did everything and found no errors.
-const SUCCESS: u8 = 0;
-/// A block failed, or two results differ.
-const FAILURE: u8 = 1;
-/// The input or the arguments are unusable. clap uses the same status.
-const UNUSABLE: u8 = 2;
-
 fn main() -> ExitCode {
     warpline_crypto::install();
     let start = || if anvil::is_the_name() { run_as_anvil() } else { run(command()?) };
     match select_simd().and_then(|()| start()) {
         Ok(code) => code.into(),
         // The reader closed the pipe, as `head` does. This is not an error.
-        Err(error) if table::is_broken_pipe(&error) => SUCCESS.into(),
+        Err(error) if is_broken_pipe(&error) => SUCCESS.into(),
         Err(error) => {
-            table::complain(&error);
+            complain(&error);
             UNUSABLE.into()
         }
     }

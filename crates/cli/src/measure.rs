@@ -300,11 +300,6 @@ fn quotient(one: Option<Duration>, other: Option<Duration>) -> Option<f64> {
     one.zip(other).map(|(one, other)| one.as_secs_f64() / other.as_secs_f64())
 }
 
-/// In milliseconds.
-pub(crate) const fn ms(duration: Duration) -> f64 {
-    duration.as_secs_f64() * 1e3
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -1,7 +1,6 @@
 //! `warpline node`: serves a chain over JSON-RPC.
 
 mod config;
-pub(crate) mod logs;
 
 use std::{
     ffi::OsString,
@@ -20,16 +19,14 @@ use warpline_node::{
     service::{self, Listening, ServiceConfig},
 };
 use warpline_storage::Database;
-
-pub(crate) use config::with_file;
+use warpline_terminal::{Printer, SUCCESS, duration, logs, signals};
 
 use crate::{
-    SUCCESS,
-    args::{ConditionArgs, EngineArgs, duration},
+    args::{ConditionArgs, EngineArgs},
     chain::{ChainArg, DatadirArgs, TakingInArgs, ensure_independent},
-    remote, signals,
-    table::Printer,
+    remote,
 };
+pub(crate) use config::with_file;
 
 /// The arguments of `node`. They have the names of Reth's options where Reth has an equivalent.
 #[derive(Args, Debug)]

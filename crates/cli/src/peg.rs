@@ -20,10 +20,10 @@ use bitcoin::{Address, Amount, Network, address::NetworkUnchecked};
 use clap::{Args, Subcommand};
 use warpline_bitcoind::BitcoinNode;
 use warpline_federation::{Description, PegConfig};
+use warpline_terminal::SUCCESS;
 
 pub(crate) use self::key::read_key;
 use self::{advice::warn, key::write_new};
-use crate::SUCCESS;
 
 /// The actions of operators and users.
 #[derive(Debug, Subcommand)]

@@ -9,19 +9,18 @@ pub(crate) mod summary;
 use indicatif::{ProgressBar, ProgressStyle};
 use warpline_engine::{Engine, Ethereum};
 use warpline_replay::{ChainTest, Verdict, run_chain_test};
+use warpline_terminal::{
+    BAD, FAILURE, FAINT, GOOD, Printer, STRONG, SUCCESS, Styled, Target, UNUSABLE, counted,
+    failed_case, megagas, speedup, time,
+};
 
-use bounds::Bounds;
-
+use self::bounds::Bounds;
 use crate::{
-    FAILURE, SUCCESS, UNUSABLE,
     args::{Mode, ReplayArgs, list},
     family::{self, AnyBlock, Family, Input, InputOf, of_any_family},
-    json::{BlockRow, EngineInfo, ReplayReport, Target, TestFailure, Tests, Unusable},
+    json::{BlockRow, EngineInfo, ReplayReport, TestFailure, Tests, Unusable},
     remote::{self, Fetching, NotFetched, Request},
     report::Companion,
-    table::{
-        BAD, FAINT, GOOD, Printer, STRONG, Styled, counted, failed_case, megagas, speedup, time,
-    },
     whole::{self, Validator},
 };
 

@@ -15,18 +15,19 @@ use warpline_savings::{
     BlockAnalysis, BlockRecord, CorePrice, Market, Names, Variant,
     report::{Report, Settings, WholeBlocks, WholeTimes},
 };
+use warpline_terminal::{
+    BAD, FAILURE, FAINT, GOOD, Planned, Printer, STRONG, SUCCESS, Styled, UNUSABLE, factor,
+    megagas, millis,
+};
 use warpline_workloads::{Size, Workload, generate};
 
+use self::record::Subject;
 use crate::{
-    FAILURE, SUCCESS, UNUSABLE,
     args::{PriceArgs, ReportArgs},
     family::{self, Family, Input, InputOf, of_any_family},
-    output::Planned,
     replay::{embedded, execute},
-    table::{BAD, FAINT, GOOD, Printer, STRONG, Styled, factor, megagas, millis},
     whole::Validator,
 };
-use record::Subject;
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {

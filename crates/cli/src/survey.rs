@@ -14,12 +14,13 @@ use warpline_limits::FileLimit;
 use warpline_survey::{
     Answers, Estimate, Event, GasSchedule, MIN_SAMPLE, Question, Sample, Speedups, Summary, Survey,
 };
+use warpline_terminal::{
+    BAD, FAILURE, FAINT, GOOD, Printer, STRONG, SUCCESS, Styled, UNUSABLE, counted, is_broken_pipe,
+};
 
 use crate::{
-    FAILURE, SUCCESS, UNUSABLE,
     args::{ConditionArgs, EngineArgs, list},
     block_chain::ChainArgs,
-    table::{BAD, FAINT, GOOD, Printer, STRONG, Styled, counted, is_broken_pipe},
 };
 
 /// Counts the releases that have surveys. A release continues the surveys of earlier ones. Within a

@@ -19,16 +19,14 @@ use warpline_engine::{Engine, Ethereum};
 use warpline_replay::{
     BlockInput, CompleteState, InputError, Ommers, Origin, ParentState, ParentStateError,
 };
+use warpline_terminal::{BAD, FAILURE, Output, SUCCESS, Styled, UNUSABLE, ensure_other};
 use warpline_workloads::{SealedCase, default_chain};
 
 use crate::{
-    FAILURE, SUCCESS, UNUSABLE,
     args::{ConditionArgs, EngineArgs},
     block_chain::ChainArgs,
     family::{self, Family, Input, InputOf, of_any_family},
-    output::{Output, ensure_other},
     replay::execute::proven,
-    table::{BAD, Styled},
 };
 
 /// The arguments of `trace`.

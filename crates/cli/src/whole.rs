@@ -16,11 +16,11 @@ use warpline_engine::Engine;
 use warpline_primitives::{RecoveredBlock, SenderSource as _};
 use warpline_replay::{ParentState, SignatureRange, VerifyError, decode_block_of};
 use warpline_savings::report::{WholeBlocks, WholeSteps, WholeTimes};
+use warpline_terminal::{Printer, STRONG, Styled, counted, factor, ms, time};
 
 use crate::{
     family::{Failure, Family, InputOf, OutputOf},
-    measure::{median, ms},
-    table::{Printer, STRONG, Styled, counted, factor, time},
+    measure::median,
 };
 
 /// The ways to validate a block.

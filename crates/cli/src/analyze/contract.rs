@@ -12,9 +12,9 @@ use warpline_analysis::{
     bytecode::{Contract, Names, Wording},
     layout::Layout,
 };
+use warpline_terminal::{Planned, Printer, SUCCESS, Target};
 
 use super::ContractArgs;
-use crate::{SUCCESS, json::Target, output::Planned, table::Printer};
 
 /// The analysed contract, with names.
 struct Subject {

@@ -17,17 +17,18 @@ use warpline_analysis::predict::{Config, LoadError, Predictor, Score, Sources};
 use warpline_engine::{Engine, Ethereum, Strategy};
 use warpline_primitives::{AccessHints, Chance};
 use warpline_replay::{BlockInput, Input, Inputs};
-
-use crate::{
-    FAILURE, SUCCESS,
-    args::{PredictArgs, list},
-    json::Target,
-    measure::{Subject, median, ms},
-    output::Output,
-    table::{FAINT, Printer, STRONG, Styled, complain},
+use warpline_terminal::{
+    FAILURE, FAINT, Output, Printer, STRONG, SUCCESS, Styled, Target, complain, ms,
 };
-use report::{BlockRow, Report};
-use rows::{Calls, Ran, Totals};
+
+use self::{
+    report::{BlockRow, Report},
+    rows::{Calls, Ran, Totals},
+};
+use crate::{
+    args::{PredictArgs, list},
+    measure::{Subject, median},
+};
 
 /// An access with at least this probability counts as predicted.
 const PREDICTED: Chance = Chance::EVEN;

@@ -2,11 +2,9 @@
 
 use alloy_primitives::B256;
 use serde::Serialize;
+use warpline_terminal::{BAD, GOOD, Printer, STRONG, Styled, counted, megagas, time};
 
-use crate::{
-    json::Unusable,
-    table::{BAD, GOOD, Printer, STRONG, Styled, counted, megagas, time},
-};
+use crate::json::Unusable;
 
 #[derive(Debug, Serialize)]
 pub(super) struct Report {

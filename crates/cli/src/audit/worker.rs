@@ -17,8 +17,9 @@ use cpu_time::ProcessTime;
 use warpline_engine::{AccessListMode, Engine, EngineConfig, Ethereum, ExecuteOptions, Part};
 use warpline_primitives::{BlockOutput, Receipt};
 use warpline_replay::{BlockInput, Capture, Origin, Proof, ProofLimit, VerifyError};
+use warpline_terminal::SUCCESS;
 
-use crate::{SUCCESS, replay::summary};
+use crate::replay::summary;
 
 /// What a process does. Its input is a capture. It has an access list, except for a whole block that
 /// no list can describe.

@@ -7,14 +7,13 @@ use warpline_chain::ChainConfig;
 use warpline_engine::{Engine, Ethereum, Strategy, Technique, Techniques};
 use warpline_primitives::{RecoveredBlock, StateSource};
 use warpline_replay::{BlockInput, Input, Inputs};
+use warpline_terminal::{FAILURE, FAINT, Printer, STRONG, SUCCESS, Styled, complain, factor, ms};
 use warpline_workloads::Workload;
 
 use crate::{
-    FAILURE, SUCCESS,
     args::{BenchArgs, list},
     json::{AblationReport, AblationRow, AblationVariant},
-    measure::{BUSY, Subject, core_share, is_busy, median, ms},
-    table::{FAINT, Printer, STRONG, Styled, complain, factor},
+    measure::{BUSY, Subject, core_share, is_busy, median},
 };
 
 /// Measures the workloads and blocks, and returns the exit status and the report.

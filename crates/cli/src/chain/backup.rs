@@ -16,10 +16,10 @@ use alloy_eips::BlockNumHash;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use warpline_storage::{Database, DatabaseOptions, StorageError};
+use warpline_terminal::{Printer, SUCCESS};
 
 use self::{manifest::Manifest, staging::Staging};
 use super::{CLUSTER_LOG, DatadirArgs, TREASURY_HISTORY, open_recovered};
-use crate::{SUCCESS, table::Printer};
 
 /// The name of a copied database until all files are there.
 const UNFINISHED: &str = "unfinished";

@@ -4,15 +4,10 @@ use std::{io::Write as _, path::PathBuf};
 
 use alloy_primitives::hex;
 use clap::{Args, Subcommand};
-
 use warpline_storage::{CheckError, StorageError};
+use warpline_terminal::{BAD, FAILURE, GOOD, Output, Printer, STRONG, SUCCESS, Styled, counted};
 
 use super::{DatadirArgs, backup};
-use crate::{
-    FAILURE, SUCCESS,
-    output::Output,
-    table::{BAD, GOOD, Printer, STRONG, Styled, counted},
-};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DbCommand {

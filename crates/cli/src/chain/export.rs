@@ -6,14 +6,10 @@ use anyhow::Context as _;
 use clap::Args;
 use warpline_node::encode_block;
 use warpline_replay::{ChainFileError, ChainFileWriter};
+use warpline_terminal::{Output, Printer, SUCCESS, counted};
 
 use super::DatadirArgs;
-use crate::{
-    SUCCESS,
-    file_arg::FileArg,
-    output::Output,
-    table::{Printer, counted},
-};
+use crate::file_arg::FileArg;
 
 /// The arguments of `export`.
 #[derive(Args, Debug)]

@@ -7,6 +7,7 @@ use clap::Args;
 use warpline_node::{Chain, ImportError, ImportFileError, ImportProgress, import_file_durably};
 use warpline_replay::{ChainFile, ChainFileError, Rejection};
 use warpline_storage::StorageError;
+use warpline_terminal::{BAD, FAILURE, Printer, SUCCESS, Styled, counted};
 
 use super::{
     DatadirArgs, TakingInArgs,
@@ -16,10 +17,8 @@ use super::{
     stop::Stop,
 };
 use crate::{
-    FAILURE, SUCCESS,
     args::{ConditionArgs, EngineArgs},
     file_arg::FileArg,
-    table::{BAD, Printer, Styled, counted},
 };
 
 /// The arguments of `import`.

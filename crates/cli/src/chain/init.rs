@@ -4,9 +4,9 @@ use anyhow::Context as _;
 use clap::Args;
 use warpline_node::Adopted;
 use warpline_storage::{Database, StorageError};
+use warpline_terminal::{Printer, SUCCESS};
 
 use super::{ChainArg, DatadirArgs};
-use crate::{SUCCESS, table::Printer};
 
 /// The arguments of `init`.
 #[derive(Args, Debug)]

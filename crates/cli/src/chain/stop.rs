@@ -6,8 +6,7 @@ use tokio::{
     runtime::{self, Runtime},
     sync::watch,
 };
-
-use crate::signals::{self, Signal};
+use warpline_terminal::signals::{self, Signal};
 
 /// Listens for signals until it is dropped.
 pub(super) struct Stop {

@@ -2,12 +2,13 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use warpline_terminal::{
+    BAD, FAILURE, GOOD, Printer, STRONG, SUCCESS, Styled, UNUSABLE, counted, ms,
+};
+
 use super::{Ending, skips::Skips};
-use crate::{
-    FAILURE, SUCCESS, UNUSABLE,
-    json::{CaseRow, CaseTotals, ConformanceReport, EngineInfo, ForkTotals, StaleSkip, Unusable},
-    measure::ms,
-    table::{BAD, GOOD, Printer, STRONG, Styled, counted},
+use crate::json::{
+    CaseRow, CaseTotals, ConformanceReport, EngineInfo, ForkTotals, StaleSkip, Unusable,
 };
 
 /// The results so far.

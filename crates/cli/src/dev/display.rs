@@ -6,13 +6,9 @@ use anstream::ColorChoice;
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use warpline_node::{DevOptions, journal::Print};
+use warpline_terminal::{Printer, UNUSABLE, complain, logs};
 
 use super::summary::Summary;
-use crate::{
-    UNUSABLE,
-    node::logs,
-    table::{Printer, complain},
-};
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Output")]

@@ -10,9 +10,9 @@ use serde_json::{Value, json};
 use warpline_chain::ChainConfig;
 use warpline_node::ChainReader;
 use warpline_primitives::StateSource as _;
+use warpline_terminal::{GOOD, Styled};
 
 use super::{accounts::Wallet, anvil, genesis::Genesis};
-use crate::table::{GOOD, Styled};
 
 /// anvil's gas price before London, in wei.
 const GAS_PRICE: u128 = 1_875_000_000;

@@ -4,9 +4,8 @@ use std::{path::PathBuf, time::Duration};
 
 use alloy_primitives::B256;
 use clap::{Args, ValueEnum};
+use warpline_terminal::duration;
 use warpline_workloads::Key;
-
-use crate::args::duration;
 
 /// Secret of the first account that dev nodes fund. It belongs to the mnemonic
 /// `test test test test test test test test test test test junk`.
@@ -97,15 +96,6 @@ mod tests {
     use alloy_primitives::address;
 
     use super::*;
-
-    #[test]
-    fn times_have_a_unit() {
-        let ms = |text| duration(text).map(|time| time.as_millis());
-        assert_eq!([ms("60s"), ms("500ms"), ms("5m")], [Ok(60_000), Ok(500), Ok(300_000)]);
-        for text in ["", "60", "s", "0s", "-1s", "1h", "99999999999999999999s"] {
-            assert!(ms(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn the_default_key_belongs_to_the_first_dev_account() {

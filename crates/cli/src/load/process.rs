@@ -12,9 +12,9 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use serde_json::json;
+use warpline_terminal::peak_mib_of;
 
 use super::peer::Peer;
-use crate::memory::peak_mib_of;
 
 /// Maximum time until a node answers, and until it ends.
 const PATIENCE: Duration = Duration::from_secs(60);

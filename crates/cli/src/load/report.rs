@@ -3,11 +3,7 @@
 use std::{collections::BTreeMap, io, time::Duration};
 
 use serde::Serialize;
-
-use crate::{
-    measure::ms,
-    table::{FAINT, Printer, STRONG, Styled, counted, factor, millis},
-};
+use warpline_terminal::{FAINT, Printer, STRONG, Styled, counted, factor, millis, ms};
 
 /// The report of `load`.
 #[derive(Debug, Serialize)]

@@ -9,6 +9,7 @@ use clap::Args;
 use warpline_coin::satoshis;
 use warpline_federation::{ChainNode, ChainNodeError, PEG_ADDRESS};
 use warpline_http::shown;
+use warpline_terminal::Printer;
 
 use super::{
     advice::{note, quoted, url_argument},
@@ -16,7 +17,6 @@ use super::{
     progress::{await_pending, succeed, warn_if_syncing},
     read_key,
 };
-use crate::table::Printer;
 
 /// The gas limit of a plain payment, with room for a rising base fee.
 const PAYMENT_GAS: u64 = 30_000;

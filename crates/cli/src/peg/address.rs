@@ -9,6 +9,7 @@ use clap::Args;
 use warpline_federation::{Description, Explanation, Notice, Peers};
 use warpline_http::shown;
 use warpline_peg::{Limits, RECLAIM_BLOCKS, Terms};
+use warpline_terminal::{Printer, complain};
 
 use super::{
     advice::{note, quoted, warn},
@@ -17,7 +18,6 @@ use super::{
     operators::{COMPARE, Status, check_started},
     read_key,
 };
-use crate::table::{Printer, complain};
 
 #[derive(Args, Debug)]
 pub(crate) struct AddressArgs {

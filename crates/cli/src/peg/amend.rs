@@ -11,12 +11,12 @@ use serde::Deserialize;
 use serde_json::json;
 use warpline_chain::Credits;
 use warpline_federation::{ChainNode, Description, DescriptionError, Follower};
+use warpline_terminal::Printer;
 
 use super::{
     BitcoinArgs, describe,
     setup::{advise_makers, rewrite},
 };
-use crate::table::Printer;
 
 /// The blocks until an upgrade, in which the operators restart their nodes.
 const NOTICE_BLOCKS: u64 = 600;

@@ -21,6 +21,7 @@ use warpline_federation::{
     ChainNode, Description, Follower, TreasuryRecord, WriteOff, verify_chain,
 };
 use warpline_limits::FileLimit;
+use warpline_terminal::{FAILURE, Printer, SUCCESS, Target, ensure_other, is_broken_pipe};
 
 use self::{
     ledger::{InvalidChain, Ledger},
@@ -28,12 +29,6 @@ use self::{
     statement::Statement,
 };
 use super::{BitcoinArgs, describe};
-use crate::{
-    FAILURE, SUCCESS,
-    json::Target,
-    output::ensure_other,
-    table::{Printer, is_broken_pipe},
-};
 
 #[derive(Args, Debug)]
 pub(crate) struct AuditArgs {

@@ -12,6 +12,7 @@ use clap::Args;
 use warpline_federation::{Description, Follower};
 use warpline_limits::FileLimit;
 use warpline_peg::{PegIn, Terms, Treasury, Unsigned};
+use warpline_terminal::Printer;
 
 use super::{
     BitcoinArgs,
@@ -20,7 +21,6 @@ use super::{
     key::Accounts,
     payee, read_key,
 };
-use crate::table::Printer;
 
 /// What both ways need.
 #[derive(Args, Debug)]

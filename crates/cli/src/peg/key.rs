@@ -22,9 +22,9 @@ use clap::Args;
 use warpline_federation::account_key;
 use warpline_limits::FileLimit;
 use warpline_primitives::Key;
+use warpline_terminal::Printer;
 
 use super::advice::{quoted, warn};
-use crate::table::Printer;
 
 #[derive(Args, Debug)]
 pub(crate) struct KeyArgs {

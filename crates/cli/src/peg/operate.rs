@@ -19,9 +19,9 @@ use warpline_federation::{
     WriteOff, routes,
 };
 use warpline_peg::Limits;
+use warpline_terminal::{Printer, duration, logs, signals};
 
 use super::{BitcoinArgs, describe, read_key};
-use crate::{args::duration, node::logs, signals, table::Printer};
 
 /// The shortest and the longest time between two looks at a peer's deposit addresses.
 const SHARE_EVERY: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];

@@ -11,9 +11,9 @@ use bitcoin::{Amount, Network, OutPoint, XOnlyPublicKey};
 use clap::Args;
 use warpline_federation::{Description, FirstTreasury, PegConfig};
 use warpline_peg::Group;
+use warpline_terminal::Printer;
 
 use super::{BitcoinArgs, describe, warn, write_new};
-use crate::table::Printer;
 
 #[derive(Args, Debug)]
 pub(crate) struct CreateArgs {

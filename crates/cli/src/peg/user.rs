@@ -10,6 +10,7 @@ use warpline_coin::{satoshis, wei};
 use warpline_federation::{ChainNode, ChainNodeError, Description, Peers, Quote};
 use warpline_peg::Limits;
 use warpline_primitives::Key;
+use warpline_terminal::Printer;
 
 use super::{
     account::{
@@ -22,7 +23,6 @@ use super::{
     payee,
     progress::{await_pending, succeed},
 };
-use crate::table::Printer;
 
 /// Upper bounds for the gas limits of a request and of its cancellation.
 const WITHDRAW_GAS: u64 = 300_000;

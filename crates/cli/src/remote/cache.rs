@@ -15,9 +15,9 @@ use alloy_primitives::B256;
 use anyhow::Context as _;
 use warpline_chain::ChainSpec;
 use warpline_replay::{BlockHead, Capture, CaptureError, CaptureFolder, IndexRow, read_index};
+use warpline_terminal::write_whole;
 
 use super::args::NodeArgs;
-use crate::output::write_whole;
 
 /// An older temporary file comes from a killed process: no file takes this long to write.
 const LEFTOVER_AGE: Duration = Duration::from_secs(3600);

@@ -8,8 +8,7 @@ use std::{
 
 use anyhow::Context as _;
 use warpline_replay::{CaptureFolder, IndexRow};
-
-use crate::output::Unfinished;
+use warpline_terminal::Unfinished;
 
 /// The output of captures.
 pub(crate) enum Sink {

@@ -12,12 +12,12 @@ use std::{
 
 use serde::Deserialize;
 use warpline_limits::FileLimit;
+use warpline_terminal::{Printer, STRONG, Styled, factor};
 
 use super::summary::is_long;
 use crate::{
     args::{Mode, ReplayArgs},
     json::{BlockRow, BoundReport, BoundsReport, Exceeded},
-    table::{Printer, STRONG, Styled, factor},
 };
 
 /// Rounding error of the figures in the file: a speed-up of 1.004 does not exceed a bound of 1.00.

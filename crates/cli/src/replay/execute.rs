@@ -8,13 +8,14 @@ use warpline_primitives::{BlockOutput, CommitObserver, StateSource};
 use warpline_replay::{
     BlockInput, BlockOutcome, CaseReport, ExecutionError as CaseError, Proof, ProofLimit,
 };
+use warpline_terminal::ms;
 
 use crate::{
     args::{Mode, ReplayArgs},
     compare::{self, Comparison},
     family::{Failure, Family, InputOf, OutputOf},
     json::BlockRow,
-    measure::{Subject, ms},
+    measure::Subject,
 };
 
 /// The row of a block that is not executed yet.

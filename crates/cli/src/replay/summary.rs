@@ -4,11 +4,11 @@ use std::cmp::Ordering;
 
 use anstyle::Style;
 use warpline_replay::ProofLevel;
+use warpline_terminal::{BAD, GOOD, Printer, STRONG, Styled, counted, print_read_depth};
 
 use crate::{
     json::{BlockRow, Levels, LongBlocks, Summary, Tests},
     measure::{BUSY, PARTLY_BUSY},
-    table::{BAD, GOOD, Printer, STRONG, Styled, counted, print_read_depth},
 };
 
 /// Adds the rows up.

@@ -3,9 +3,9 @@
 use std::io;
 
 use warpline_analysis::bytecode::{Call, CallInput, Entry, Function, Opener, Relation, Segment};
+use warpline_terminal::{FAINT, GOOD, Printer, STRONG, Styled, counted};
 
 use super::Subject;
-use crate::table::{FAINT, GOOD, Printer, STRONG, Styled, counted};
 
 /// Maximum number of segments to print. The others become one line.
 const MAX_SEGMENTS: usize = 12;

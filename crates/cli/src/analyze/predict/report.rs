@@ -6,12 +6,10 @@ use serde::Serialize;
 use warpline_analysis::predict::{Kind, Score, Tally};
 use warpline_engine::{Engine, Ethereum};
 use warpline_replay::BlockInput;
+use warpline_terminal::{FAINT, Printer, STRONG, Styled, counted, factor, millis};
 
 use super::rows::{Calls, Ran};
-use crate::{
-    json::EngineInfo,
-    table::{FAINT, Printer, STRONG, Styled, counted, factor, millis},
-};
+use crate::json::EngineInfo;
 
 /// The document that `analyze predict --json` writes.
 #[derive(Debug, Serialize)]

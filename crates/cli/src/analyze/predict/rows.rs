@@ -6,12 +6,12 @@ use alloy_consensus::Transaction as _;
 use warpline_analysis::predict::{Predictor, Score};
 use warpline_engine::TransactionTrace;
 use warpline_primitives::{AccessHints, RecoveredBlock};
+use warpline_terminal::ms;
 
 use super::{
     SOURCES,
     report::{SourceRow, Summary},
 };
-use crate::measure::ms;
 
 /// Counts of transactions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

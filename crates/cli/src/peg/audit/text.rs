@@ -2,11 +2,12 @@
 
 use std::io;
 
+use warpline_terminal::{BAD, GOOD, Printer, STRONG, Styled};
+
 use super::{
     report::{Report, Treasury},
     statement::{Statement, Supply},
 };
-use crate::table::{BAD, GOOD, Printer, STRONG, Styled};
 
 pub(super) fn print(printer: &Printer, report: &Report) -> io::Result<()> {
     let Treasury { output, value_sat, sweep, height, is_spent } = report.treasury;

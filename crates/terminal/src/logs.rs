@@ -1,4 +1,4 @@
-//! Logs of a node, on standard error.
+//! Logs of a node or an operator, on standard error.
 
 use std::io::{stderr, stdout};
 
@@ -8,7 +8,7 @@ use tracing_subscriber::{EnvFilter, fmt::writer::BoxMakeWriter};
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Logs on standard error")]
-pub(crate) struct LogArgs {
+pub struct LogArgs {
     /// Format of the logs.
     #[arg(long = "log.stdout.format", alias = "log.format", value_enum, default_value_t = Format::Terminal)]
     format: Format,
@@ -32,14 +32,14 @@ enum Format {
 }
 
 /// Starts logging.
-pub(crate) fn init(args: &LogArgs) -> anyhow::Result<()> {
+pub fn init(args: &LogArgs) -> anyhow::Result<()> {
     let filter = EnvFilter::try_new(&args.filter)
         .with_context(|| format!("--log.stdout.filter {}", args.filter))?;
     begin(args.format, filter, false)
 }
 
 /// Starts logging as text. `filter` applies if `RUST_LOG` is not set.
-pub(crate) fn init_with(filter: &str, on_stdout: bool) -> anyhow::Result<()> {
+pub fn init_with(filter: &str, on_stdout: bool) -> anyhow::Result<()> {
     let chosen = EnvFilter::try_from_default_env();
     begin(Format::Terminal, chosen.unwrap_or_else(|_| EnvFilter::new(filter)), on_stdout)
 }

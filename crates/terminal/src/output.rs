@@ -12,9 +12,10 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use serde::Serialize;
 
 /// The destination of a command's result. A file appears only at [`finish`](Self::finish).
-pub(crate) enum Output {
+pub enum Output {
     Stdout(BufWriter<Stdout>),
     /// A device or a named pipe.
     Stream(BufWriter<File>),
@@ -26,7 +27,7 @@ impl Output {
     ///
     /// # Errors
     /// If `path` is not writable or is one of `sources`, the files that the command reads.
-    pub(crate) fn open(path: Option<&Path>, sources: &[&Path]) -> anyhow::Result<Self> {
+    pub fn open(path: Option<&Path>, sources: &[&Path]) -> anyhow::Result<Self> {
         let Some(path) = path else { return Ok(Self::stdout()) };
         for source in sources {
             ensure_other(path, source)?;
@@ -61,12 +62,12 @@ impl Output {
     }
 
     /// Whether this is standard output. Commands then print no messages there.
-    pub(crate) const fn is_stdout(&self) -> bool {
+    pub const fn is_stdout(&self) -> bool {
         matches!(self, Self::Stdout(_))
     }
 
     /// Writes buffered data and renames a temporary file to its target.
-    pub(crate) fn finish(self) -> io::Result<()> {
+    pub fn finish(self) -> io::Result<()> {
         match self {
             Self::Stdout(mut writer) => writer.flush(),
             Self::Stream(mut writer) => writer.flush(),
@@ -94,7 +95,7 @@ impl Write for Output {
 }
 
 /// Checks that writing to `path` does not replace `source`.
-pub(crate) fn ensure_other(path: &Path, source: &Path) -> anyhow::Result<()> {
+pub fn ensure_other(path: &Path, source: &Path) -> anyhow::Result<()> {
     if is_same_file(path, source) {
         bail!("{} is an input, so it cannot be the output: choose another name", path.display());
     }
@@ -145,7 +146,7 @@ fn is_stdout(_: &Metadata) -> bool {
 ///
 /// [`new`](Self::new) checks the path before the work begins. Until [`write`](Self::write), an
 /// older file stays unchanged, and Ctrl-C leaves no temporary file behind.
-pub(crate) enum Planned {
+pub enum Planned {
     File(PathBuf),
     /// A pipe, a device or standard output. It stays open, because closing a pipe signals its end
     /// to the reader.
@@ -154,7 +155,7 @@ pub(crate) enum Planned {
 
 impl Planned {
     /// Checks that `path` can be written.
-    pub(crate) fn new(path: &Path) -> anyhow::Result<Self> {
+    pub fn new(path: &Path) -> anyhow::Result<Self> {
         Ok(match Output::open(Some(path), &[])? {
             Output::File(_) => Self::File(path.to_owned()),
             stream => Self::Stream(stream),
@@ -162,7 +163,7 @@ impl Planned {
     }
 
     /// Writes the whole result.
-    pub(crate) fn write(self, bytes: &[u8]) -> anyhow::Result<()> {
+    pub fn write(self, bytes: &[u8]) -> anyhow::Result<()> {
         let mut output = match self {
             Self::File(path) => Output::open(Some(&path), &[])?,
             Self::Stream(output) => output,
@@ -173,7 +174,7 @@ impl Planned {
 }
 
 /// Writes a file atomically.
-pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
+pub fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let mut file = Unfinished::create(path)?;
     file.write_all(bytes)?;
     file.finish()
@@ -181,7 +182,7 @@ pub(crate) fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 /// A temporary file beside its target. Dropping it without [`finish`](Self::finish) deletes it; a
 /// killed process leaves it behind.
-pub(crate) struct Unfinished {
+pub struct Unfinished {
     writer: BufWriter<File>,
     temporary: PathBuf,
     target: PathBuf,
@@ -189,7 +190,7 @@ pub(crate) struct Unfinished {
 }
 
 impl Unfinished {
-    pub(crate) fn create(target: &Path) -> io::Result<Self> {
+    pub fn create(target: &Path) -> io::Result<Self> {
         // The process id and the count make the name unique.
         static COUNT: AtomicU64 = AtomicU64::new(0);
         let mut name = OsString::from(".");
@@ -201,13 +202,13 @@ impl Unfinished {
     }
 
     /// Renames it to its target.
-    pub(crate) fn finish(self) -> io::Result<()> {
+    pub fn finish(self) -> io::Result<()> {
         let target = self.target.clone();
         self.finish_as(&target)
     }
 
     /// Renames it to another target.
-    pub(crate) fn finish_as(mut self, target: &Path) -> io::Result<()> {
+    pub fn finish_as(mut self, target: &Path) -> io::Result<()> {
         self.writer.flush()?;
         // Without this, the target could be empty after a power failure.
         self.writer.get_ref().sync_all()?;
@@ -226,7 +227,7 @@ impl Unfinished {
     }
 
     /// The path that it will have.
-    pub(crate) fn target(&self) -> &Path {
+    pub fn target(&self) -> &Path {
         &self.target
     }
 }
@@ -246,6 +247,39 @@ impl Drop for Unfinished {
         if !self.is_finished {
             // An error here has no remedy.
             let _ = fs::remove_file(&self.temporary);
+        }
+    }
+}
+
+/// Where the JSON of a command goes.
+pub enum Target {
+    /// Standard output, in place of the table.
+    Stdout,
+    File(Planned),
+}
+
+impl Target {
+    /// Opens the target that `--json` names.
+    pub fn open(path: Option<&Path>) -> anyhow::Result<Option<Self>> {
+        match path {
+            None => Ok(None),
+            Some(path) if path == Path::new("-") => Ok(Some(Self::Stdout)),
+            Some(path) => Ok(Some(Self::File(Planned::new(path)?))),
+        }
+    }
+
+    /// The target, unless it is a file that would be replaced by a report on nothing.
+    pub fn unless_empty(self, is_empty: bool) -> Option<Self> {
+        (!is_empty || matches!(self, Self::Stdout)).then_some(self)
+    }
+
+    /// Writes the report.
+    pub fn write(self, report: &impl Serialize) -> anyhow::Result<()> {
+        let mut text = serde_json::to_vec_pretty(report)?;
+        text.push(b'\n');
+        match self {
+            Self::Stdout => Ok(std::io::stdout().write_all(&text)?),
+            Self::File(file) => file.write(&text),
         }
     }
 }

@@ -4,21 +4,21 @@
 use std::io;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Signal {
+pub enum Signal {
     Interrupt,
     Terminate,
 }
 
 impl Signal {
     /// The exit status that a shell reports for a process ended by this signal.
-    pub(crate) const fn status(self) -> u8 {
+    pub const fn status(self) -> u8 {
         match self {
             Self::Interrupt => 130,
             Self::Terminate => 143,
         }
     }
 
-    pub(crate) const fn name(self) -> &'static str {
+    pub const fn name(self) -> &'static str {
         match self {
             Self::Interrupt => "SIGINT",
             Self::Terminate => "SIGTERM",
@@ -33,7 +33,7 @@ impl Signal {
 ///
 /// # Errors
 /// If the system refuses to register the signal handlers.
-pub(crate) fn first() -> io::Result<impl Future<Output = Signal>> {
+pub fn first() -> io::Result<impl Future<Output = Signal>> {
     let mut signals = Signals::listen()?;
     Ok(async move {
         let first = signals.next().await;

@@ -3,21 +3,22 @@
 use std::{
     fmt,
     io::{self, Write as _},
+    time::Duration,
 };
 
 use anstyle::{AnsiColor, Style};
 
 /// Success.
-pub(crate) const GOOD: Style = AnsiColor::Green.on_default();
+pub const GOOD: Style = AnsiColor::Green.on_default();
 /// Failure.
-pub(crate) const BAD: Style = AnsiColor::Red.on_default().bold();
+pub const BAD: Style = AnsiColor::Red.on_default().bold();
 /// A remark.
-pub(crate) const FAINT: Style = Style::new().dimmed();
+pub const FAINT: Style = Style::new().dimmed();
 /// Headings.
-pub(crate) const STRONG: Style = Style::new().bold();
+pub const STRONG: Style = Style::new().bold();
 
 /// Text in a style. Padding ignores the escape codes around the text.
-pub(crate) struct Styled<T>(pub(crate) Style, pub(crate) T);
+pub struct Styled<T>(pub Style, pub T);
 
 impl<T: fmt::Display> fmt::Display for Styled<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -29,18 +30,18 @@ impl<T: fmt::Display> fmt::Display for Styled<T> {
 
 /// Prints to standard output, unless it is disabled.
 #[derive(Debug)]
-pub(crate) struct Printer {
+pub struct Printer {
     enabled: bool,
 }
 
 impl Printer {
     /// Prints if `enabled`.
-    pub(crate) const fn new(enabled: bool) -> Self {
+    pub const fn new(enabled: bool) -> Self {
         Self { enabled }
     }
 
     /// Prints a line.
-    pub(crate) fn line(&self, text: impl fmt::Display) -> io::Result<()> {
+    pub fn line(&self, text: impl fmt::Display) -> io::Result<()> {
         if !self.enabled {
             return Ok(());
         }
@@ -48,8 +49,13 @@ impl Printer {
     }
 }
 
+/// In milliseconds.
+pub const fn ms(duration: Duration) -> f64 {
+    duration.as_secs_f64() * 1e3
+}
+
 /// A duration in milliseconds with three significant digits, or a dash.
-pub(crate) fn millis(ms: Option<f64>) -> String {
+pub fn millis(ms: Option<f64>) -> String {
     match ms {
         None => "-".to_owned(),
         Some(ms) if ms < 10.0 => format!("{ms:.2}"),
@@ -59,28 +65,28 @@ pub(crate) fn millis(ms: Option<f64>) -> String {
 }
 
 /// A duration with its unit, or a dash.
-pub(crate) fn time(ms: Option<f64>) -> String {
+pub fn time(ms: Option<f64>) -> String {
     ms.map_or_else(|| "-".to_owned(), |_| format!("{} ms", millis(ms)))
 }
 
 /// A speed-up such as `1.62x`, a dash, or a word instead if the machine was busy.
-pub(crate) fn speedup(speedup: Option<f64>, was_busy: bool) -> String {
+pub fn speedup(speedup: Option<f64>, was_busy: bool) -> String {
     if was_busy && speedup.is_some() { "busy".to_owned() } else { factor(speedup) }
 }
 
 /// A count with its noun, such as `1 block` or `2 blocks`.
-pub(crate) fn counted<N: fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
+pub fn counted<N: fmt::Display + PartialEq + From<u8>>(count: N, noun: &str) -> String {
     let plural = if count == N::from(1) { "" } else { "s" };
     format!("{count} {noun}{plural}")
 }
 
 /// A factor such as `1.62x`, or a dash.
-pub(crate) fn factor(factor: Option<f64>) -> String {
+pub fn factor(factor: Option<f64>) -> String {
     factor.map_or_else(|| "-".to_owned(), |factor| format!("{factor:.2}x"))
 }
 
 /// Prints the largest number of concurrent reads of a slow parent state.
-pub(crate) fn print_read_depth(printer: &Printer, depth: Option<usize>) -> io::Result<()> {
+pub fn print_read_depth(printer: &Printer, depth: Option<usize>) -> io::Result<()> {
     depth.map_or(Ok(()), |depth| {
         printer.line(format_args!("up to {} at once", counted(depth, "read")))
     })
@@ -88,21 +94,17 @@ pub(crate) fn print_read_depth(printer: &Printer, depth: Option<usize>) -> io::R
 
 /// Gas in millions.
 #[expect(clippy::cast_precision_loss, reason = "for display")]
-pub(crate) fn megagas(gas: u64) -> String {
+pub fn megagas(gas: u64) -> String {
     format!("{:.2}", gas as f64 / 1e6)
 }
 
 /// The line for a case that failed.
-pub(crate) fn failed_case(
-    case: impl fmt::Display,
-    network: &str,
-    reason: impl fmt::Display,
-) -> String {
+pub fn failed_case(case: impl fmt::Display, network: &str, reason: impl fmt::Display) -> String {
     format!("{} {case} [{network}]: {reason}", Styled(BAD, "failed"))
 }
 
 /// Prints an error that ends the command.
-pub(crate) fn complain(error: &anyhow::Error) {
+pub fn complain(error: &anyhow::Error) {
     let _ = writeln!(anstream::stderr(), "{}: {}", Styled(BAD, "error"), in_full(error));
 }
 
@@ -119,7 +121,7 @@ fn in_full(error: &anyhow::Error) -> String {
 }
 
 /// Whether the reader of the output has closed the pipe.
-pub(crate) fn is_broken_pipe(error: &anyhow::Error) -> bool {
+pub fn is_broken_pipe(error: &anyhow::Error) -> bool {
     let io = error.downcast_ref::<io::Error>();
     io.is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
 }

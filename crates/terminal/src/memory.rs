@@ -10,44 +10,35 @@ const FORGET_PEAK: &str = "5";
 
 /// Resident memory before the execution, and its peak.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Memory {
+pub struct Memory {
     /// Memory before the execution: the block, the parent state, and freed memory from creating
     /// them.
-    pub(crate) resident_mib: f64,
-    pub(crate) peak_mib: f64,
+    pub resident_mib: f64,
+    pub peak_mib: f64,
 }
 
 /// A running measurement.
 #[derive(Debug)]
-pub(crate) struct Watch {
+pub struct Watch {
     resident_mib: f64,
 }
 
 impl Watch {
     /// Resets the peak. `None` if the system does not support it.
-    pub(crate) fn start() -> Option<Self> {
+    pub fn start() -> Option<Self> {
         fs::write("/proc/self/clear_refs", FORGET_PEAK).ok()?;
         Some(Self { resident_mib: status_mib("self", "VmRSS:")? })
     }
 
     /// The memory at the start, and the peak since then.
-    pub(crate) fn stop(self) -> Option<Memory> {
+    pub fn stop(self) -> Option<Memory> {
         Some(Memory { resident_mib: self.resident_mib, peak_mib: status_mib("self", "VmHWM:")? })
     }
 }
 
-#[cfg(feature = "rpc")]
 /// The peak memory of another process since its start. `None` if the system does not tell it.
-pub(crate) fn peak_mib_of(pid: u32) -> Option<f64> {
+pub fn peak_mib_of(pid: u32) -> Option<f64> {
     status_mib(&pid.to_string(), "VmHWM:")
-}
-
-/// Lets the process grow in small pages. With transparent huge pages, each thread's first allocations take megabytes,
-/// which doubles the memory of a small node.
-pub(crate) fn avoid_huge_pages() {
-    // After a failure, the process only takes more memory.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
 
 /// A value from `/proc/PROCESS/status`, where the unit is KiB.

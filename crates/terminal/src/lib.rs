@@ -1,0 +1,51 @@
+//! What the commands of `warpline` share across crates: exit statuses, tables, output files, logs and signals.
+//! This crate knows no command and no chain.
+#![doc(hidden)] // Only the program's own crates use these names, so they are not part of the Rust API.
+
+pub mod logs;
+mod memory;
+mod output;
+pub mod signals;
+mod table;
+
+use std::time::Duration;
+
+pub use self::{memory::*, output::*, table::*};
+
+/// The command did everything and found no errors.
+pub const SUCCESS: u8 = 0;
+/// A block failed, or two results differ.
+pub const FAILURE: u8 = 1;
+/// The input or the arguments are unusable. clap uses the same status.
+pub const UNUSABLE: u8 = 2;
+
+/// Parses a time such as `500ms`, `60s` or `5m`, up to 24 hours.
+pub fn duration(text: &str) -> Result<Duration, String> {
+    let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());
+    let (number, unit) = text.split_at(digits);
+    let unit_ms = match unit {
+        "ms" => 1,
+        "s" => 1_000,
+        "m" => 60_000,
+        _ => return Err("expected a number and a unit, such as 500ms, 60s or 5m".to_owned()),
+    };
+    let ms = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
+    match ms {
+        Some(ms @ 1..=86_400_000) => Ok(Duration::from_millis(ms)),
+        _ => Err("expected a time up to 24 hours".to_owned()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_have_a_unit() {
+        let ms = |text| duration(text).map(|time| time.as_millis());
+        assert_eq!([ms("60s"), ms("500ms"), ms("5m")], [Ok(60_000), Ok(500), Ok(300_000)]);
+        for text in ["", "60", "s", "0s", "-1s", "1h", "99999999999999999999s"] {
+            assert!(ms(text).is_err(), "{text}");
+        }
+    }
+}
