@@ -9,8 +9,6 @@ use clap_complete::Shell;
 use warpline_engine::EngineConfig;
 use warpline_workloads::{MAX_OUTSTANDING, Workload};
 
-#[cfg(feature = "rpc")]
-use crate::load::args::LoadArgs;
 #[cfg(feature = "survey")]
 use crate::survey::SurveyArgs;
 use crate::{
@@ -97,8 +95,7 @@ pub(crate) enum Command {
     },
     /// Measure the throughput and latency of a node with signed transactions.
     #[cfg(feature = "rpc")]
-    #[command(after_help = examples::LOAD_EXAMPLES)]
-    Load(Box<LoadArgs>),
+    Load(Box<warpline_load::LoadArgs>),
     /// Ask a question about many blocks, and write the answers to parquet files.
     #[cfg(feature = "survey")]
     #[command(after_help = examples::SURVEY_EXAMPLES)]

@@ -18,8 +18,6 @@ mod fetch;
 mod file_arg;
 mod fuzz;
 mod json;
-#[cfg(feature = "rpc")]
-mod load;
 mod measure;
 mod node;
 #[cfg(feature = "peg")]
@@ -91,7 +89,7 @@ fn run(command: Command) -> anyhow::Result<u8> {
         Command::Fuzz(args) => fuzz::run(&args),
         Command::Analyze { command } => analyze::run(&command),
         #[cfg(feature = "rpc")]
-        Command::Load(args) => load::run(&args),
+        Command::Load(args) => warpline_load::run(&args),
         #[cfg(feature = "survey")]
         Command::Survey(args) => survey::run(&args),
         #[cfg(feature = "cluster")]

@@ -141,28 +141,6 @@ pub(super) const ANALYZE_EXAMPLES: &str = "Examples:
   warpline analyze contract Token.json   the storage that each function accesses, and its conflicts
   warpline analyze predict blocks/       how well earlier blocks predict each block";
 
-#[cfg(feature = "rpc")]
-pub(super) const LOAD_EXAMPLES: &str = "Examples:
-  warpline load http://127.0.0.1:8545             a running dev node, for a minute
-  warpline load http://127.0.0.1:8545 --mode wait --connections 1
-                                                  time from a transaction to its receipt
-  warpline load --repeat 3 --spawn 'anvil --port {port} --block-time 1' --spawn 'anvil --port {port}'
-                                                  two nodes in turns, and their ratio
-
-The command signs all transactions before it measures, and reads the blocks after that. So it leaves
-the processors to the node. Use it only with test networks: anyone can compute the keys of the
-accounts that it funds.
-
-Columns:
-  txs       sent transactions in the blocks of the measured time
-  p50 ms    median time from sending a transaction to its block, or to its receipt with --mode wait;
-            `p90 ms` and `p99 ms` likewise
-  node µs   processor time of the node for each transaction
-  own µs    processor time of this command for each transaction
-  peak MiB  largest memory of the node since its start
-
-Exit status: 0 all nodes measured, 2 unusable arguments or a node that cannot be measured.";
-
 #[cfg(feature = "survey")]
 pub(super) const SURVEY_EXAMPLES: &str = "Examples:
   warpline survey blocks/ --ask parallel -o answers/    what parallel execution could save

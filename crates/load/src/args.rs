@@ -12,7 +12,27 @@ use warpline_workloads::Key;
 const DEV_KEY: &str = "0xac0974bec39a17e36ba4a6b4d238ff944bacb478cbed5efcae784d7bf4f2ff80";
 
 #[derive(Args, Debug)]
-pub(crate) struct LoadArgs {
+#[command(after_help = "Examples:
+  warpline load http://127.0.0.1:8545             a running dev node, for a minute
+  warpline load http://127.0.0.1:8545 --mode wait --connections 1
+                                                  time from a transaction to its receipt
+  warpline load --repeat 3 --spawn 'anvil --port {port} --block-time 1' --spawn 'anvil --port {port}'
+                                                  two nodes in turns, and their ratio
+
+The command signs all transactions before it measures, and reads the blocks after that. So it leaves
+the processors to the node. Use it only with test networks: anyone can compute the keys of the
+accounts that it funds.
+
+Columns:
+  txs       sent transactions in the blocks of the measured time
+  p50 ms    median time from sending a transaction to its block, or to its receipt with --mode wait;
+            `p90 ms` and `p99 ms` likewise
+  node µs   processor time of the node for each transaction
+  own µs    processor time of this command for each transaction
+  peak MiB  largest memory of the node since its start
+
+Exit status: 0 all nodes measured, 2 unusable arguments or a node that cannot be measured.")]
+pub struct LoadArgs {
     /// JSON-RPC URL of a running node.
     #[arg(value_name = "URL", required_unless_present = "spawn", conflicts_with = "spawn")]
     pub(crate) url: Option<String>,

@@ -2,8 +2,9 @@
 //!
 //! The node and this command share the machine, so everything expensive happens while nothing is
 //! measured: signing before, and the comparison of blocks with sent transactions after it.
+#![doc(hidden)] // Only the program uses these names, so they are not part of the Rust API.
 
-pub(crate) mod args;
+mod args;
 mod drive;
 mod http;
 mod lane;
@@ -17,17 +18,17 @@ use std::path::Path;
 
 use clap::ValueEnum;
 use indicatif::{ProgressBar, ProgressStyle};
+use warpline_http::shown;
 use warpline_terminal::{Printer, SUCCESS, Target};
 
+pub use self::args::LoadArgs;
 use self::{
-    args::LoadArgs,
     process::Spawned,
     report::{LoadNode, LoadReport, LoadRow, compare, print_ratios, print_row, print_titles},
 };
-use crate::remote::http::shown;
 
 /// Runs the command and returns the exit status.
-pub(crate) fn run(args: &LoadArgs) -> anyhow::Result<u8> {
+pub fn run(args: &LoadArgs) -> anyhow::Result<u8> {
     let target = Target::open(args.json.as_deref())?;
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
     let mut nodes = nodes(args);

@@ -1,6 +1,6 @@
 //! A small HTTP client that leaves the processors to the node.
 //!
-//! The client of `remote` starts a thread and clears large buffers for each request. That takes
+//! The client of `warpline_http` starts a thread and clears large buffers for each request. That takes
 //! more time than a node needs for a transaction. This client writes a request with one system call
 //! and keeps its connection and its buffers. It knows no TLS, proxies and redirects.
 
@@ -68,7 +68,7 @@ struct Head {
 impl Connection {
     /// Reads the URL, without connecting.
     pub(super) fn new(url: &str) -> Result<Self, HttpError> {
-        let shown = crate::remote::http::shown(url);
+        let shown = warpline_http::shown(url);
         let (scheme, rest) = url.split_once("://").unwrap_or_default();
         let (host, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
         if !scheme.eq_ignore_ascii_case("http") || host.is_empty() || url.contains(['@', ' ']) {
