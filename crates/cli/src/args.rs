@@ -112,7 +112,7 @@ pub(crate) enum Command {
     Peg {
         /// The action.
         #[command(subcommand)]
-        command: crate::peg::PegCommand,
+        command: warpline_peg_command::PegCommand,
     },
     /// Run a shop that takes bitcoin and Lightning payments.
     #[cfg(feature = "payments")]

@@ -20,8 +20,6 @@ mod fuzz;
 mod json;
 mod measure;
 mod node;
-#[cfg(feature = "peg")]
-mod peg;
 #[cfg(all(test, feature = "full"))]
 mod reference;
 #[cfg_attr(not(feature = "rpc"), expect(dead_code, reason = "only `rpc` connects to nodes"))]
@@ -95,7 +93,7 @@ fn run(command: Command) -> anyhow::Result<u8> {
         #[cfg(feature = "cluster")]
         Command::Cluster { command } => cluster::run(&command),
         #[cfg(feature = "peg")]
-        Command::Peg { command } => peg::run(&command),
+        Command::Peg { command } => warpline_peg_command::run(&command),
         #[cfg(feature = "payments")]
         Command::Till { command } => command.run().map(|()| SUCCESS),
         Command::Completions { shell } => print_completions(shell),

@@ -13,14 +13,12 @@ use warpline_chain::{PEG_ADDRESS, PegError, PeggedChain};
 use warpline_engine::EngineConfig;
 use warpline_federation::{Description, Follower};
 use warpline_node::{Chain, ChainOptions, follow::Connection, peg::Refusal};
+use warpline_peg_command::{bitcoin_node, check_versions, describe, read_key};
 use warpline_primitives::StateSource as _;
 use warpline_storage::{Database, GenesisBlock};
 
 use super::{ChainArg, TREASURY_HISTORY};
-use crate::{
-    peg::{bitcoin_node, check_versions, describe, read_key},
-    remote::{self, args::Link},
-};
+use crate::remote::{self, args::Link};
 
 /// The time in which a peer must answer a request.
 const PEER_DEADLINE: Duration = Duration::from_secs(10);

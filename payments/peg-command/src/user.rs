@@ -31,7 +31,7 @@ const CANCEL_GAS: u64 = 80_000;
 const RECENT_REQUESTS: u64 = 100;
 
 #[derive(Args, Debug)]
-pub(crate) struct WithdrawArgs {
+pub struct WithdrawArgs {
     /// The file with the description of the peg.
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -206,7 +206,7 @@ fn explain(error: ChainNodeError, shortage: Option<String>) -> anyhow::Error {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct CancelArgs {
+pub struct CancelArgs {
     /// The number of the request.
     request: u64,
     #[command(flatten)]
@@ -249,7 +249,7 @@ fn send_cancellation(node: &ChainNode, key: &Key, wallet: &Key, id: u64) -> anyh
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct StatusArgs {
+pub struct StatusArgs {
     /// The operator's address.
     #[arg(value_name = "URL", default_value = "http://127.0.0.1:8650")]
     operator: String,

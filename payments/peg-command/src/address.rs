@@ -20,7 +20,7 @@ use super::{
 };
 
 #[derive(Args, Debug)]
-pub(crate) struct AddressArgs {
+pub struct AddressArgs {
     /// The file with the description of the peg.
     #[arg(value_name = "FILE")]
     file: PathBuf,

@@ -36,7 +36,7 @@ sol! {
 
 /// A user's key, and a node of the chain.
 #[derive(Args, Debug)]
-pub(crate) struct AccountArgs {
+pub struct AccountArgs {
     /// The key of your account, from `warpline peg key`.
     #[arg(long, value_name = "FILE")]
     key: PathBuf,

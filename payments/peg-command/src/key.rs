@@ -27,7 +27,7 @@ use warpline_terminal::Printer;
 use super::advice::{quoted, warn};
 
 #[derive(Args, Debug)]
-pub(crate) struct KeyArgs {
+pub struct KeyArgs {
     /// The new file. If it exists, the command only prints the public key. It can also contain a private key
     /// from a wallet, in hexadecimal or WIF.
     #[arg(value_name = "FILE")]
@@ -99,7 +99,7 @@ pub(super) fn write_new(path: &Path, text: &str, is_secret: bool) -> anyhow::Res
 }
 
 /// Reads a key file of `peg key`, or a private key that a wallet has exported.
-pub(crate) fn read_key(path: &Path) -> anyhow::Result<Keypair> {
+pub fn read_key(path: &Path) -> anyhow::Result<Keypair> {
     let name = path.display().to_string();
     // The usual error would print the secret.
     ensure!(

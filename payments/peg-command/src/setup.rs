@@ -16,7 +16,7 @@ use warpline_terminal::Printer;
 use super::{BitcoinArgs, describe, warn, write_new};
 
 #[derive(Args, Debug)]
-pub(crate) struct CreateArgs {
+pub struct CreateArgs {
     /// The new file with the description.
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -112,7 +112,7 @@ pub(super) fn rewrite(path: &Path, description: &Description) -> anyhow::Result<
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct StartArgs {
+pub struct StartArgs {
     /// The file with the description.
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -163,7 +163,7 @@ pub(super) fn start(args: &StartArgs) -> anyhow::Result<()> {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct GenesisArgs {
+pub struct GenesisArgs {
     /// The file with the description.
     #[arg(value_name = "FILE")]
     file: PathBuf,

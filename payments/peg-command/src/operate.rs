@@ -27,7 +27,7 @@ use super::{BitcoinArgs, describe, read_key};
 const SHARE_EVERY: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
 
 #[derive(Args, Debug)]
-pub(crate) struct OperateArgs {
+pub struct OperateArgs {
     /// The file with the description of the peg.
     #[arg(value_name = "FILE")]
     file: PathBuf,

@@ -56,7 +56,7 @@ impl ExitArgs {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct ReclaimArgs {
+pub struct ReclaimArgs {
     #[command(flatten)]
     exit: ExitArgs,
     /// Your payment: the transaction, and the number of the output.
@@ -101,7 +101,7 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct EmergencyArgs {
+pub struct EmergencyArgs {
     #[command(flatten)]
     exit: ExitArgs,
     /// Payments to users: a CSV file with the columns `address` and `satoshis`. The rest goes to `--to`.

@@ -1,4 +1,5 @@
 //! `warpline peg`: bitcoin as the coin of a chain.
+#![doc(hidden)] // Only the program uses these names, so they are not part of the Rust API.
 
 mod account;
 mod address;
@@ -22,12 +23,12 @@ use warpline_bitcoind::BitcoinNode;
 use warpline_federation::{Description, PegConfig};
 use warpline_terminal::SUCCESS;
 
-pub(crate) use self::key::read_key;
+pub use self::key::read_key;
 use self::{advice::warn, key::write_new};
 
 /// The actions of operators and users.
 #[derive(Debug, Subcommand)]
-pub(crate) enum PegCommand {
+pub enum PegCommand {
     /// Make a key for an operator or a user, and print its public key and account.
     Key(key::KeyArgs),
     /// Describe a new peg, and print the address of its treasury.
@@ -66,7 +67,7 @@ pub(crate) enum PegCommand {
 }
 
 /// Runs an action.
-pub(crate) fn run(command: &PegCommand) -> anyhow::Result<u8> {
+pub fn run(command: &PegCommand) -> anyhow::Result<u8> {
     match command {
         PegCommand::Key(args) => key::key(args)?,
         PegCommand::Create(args) => setup::create(args)?,
@@ -118,7 +119,7 @@ impl BitcoinArgs {
 }
 
 /// Connects to a bitcoin node. The password is in the URL or in a cookie file.
-pub(crate) fn bitcoin_node(url: &str, cookie: Option<&Path>) -> anyhow::Result<BitcoinNode> {
+pub fn bitcoin_node(url: &str, cookie: Option<&Path>) -> anyhow::Result<BitcoinNode> {
     let parts = url.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"));
     let (scheme, rest) =
         parts.context("--bitcoin: expected a URL such as http://user:password@127.0.0.1:8332")?;
@@ -134,12 +135,12 @@ pub(crate) fn bitcoin_node(url: &str, cookie: Option<&Path>) -> anyhow::Result<B
 }
 
 /// Reads the description of a peg, with its chain and its block makers.
-pub(crate) fn describe(path: &Path) -> anyhow::Result<Description> {
+pub fn describe(path: &Path) -> anyhow::Result<Description> {
     Ok(Description::read(path)?)
 }
 
 /// Refuses a description or a history from a newer program. It writes nothing.
-pub(crate) fn check_versions(config: &Path, history: &Path) -> anyhow::Result<()> {
+pub fn check_versions(config: &Path, history: &Path) -> anyhow::Result<()> {
     describe(config)?;
     Ok(warpline_federation::check_version(history)?)
 }

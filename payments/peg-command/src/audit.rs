@@ -31,7 +31,7 @@ use self::{
 use super::{BitcoinArgs, describe};
 
 #[derive(Args, Debug)]
-pub(crate) struct AuditArgs {
+pub struct AuditArgs {
     /// The file with the description of the peg.
     #[arg(value_name = "FILE")]
     file: PathBuf,

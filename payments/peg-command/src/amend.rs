@@ -33,7 +33,7 @@ struct ChainArgs {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct UpgradeArgs {
+pub struct UpgradeArgs {
     #[command(flatten)]
     chain: ChainArgs,
     /// The block of the hard fork. Restart the block maker before it [default: 600 after the newest block].
@@ -76,7 +76,7 @@ pub(super) fn upgrade(args: &UpgradeArgs) -> anyhow::Result<()> {
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct MakersArgs {
+pub struct MakersArgs {
     #[command(flatten)]
     chain: ChainArgs,
     /// The first block of these makers. If the chain stands still, choose its next block. Otherwise leave time
@@ -148,7 +148,7 @@ fn print_steps(file: &Path, description: &Description, block: u64) -> anyhow::Re
 }
 
 #[derive(Args, Debug)]
-pub(crate) struct ReplacedArgs {
+pub struct ReplacedArgs {
     #[command(flatten)]
     chain: ChainArgs,
     #[command(flatten)]
