@@ -1,51 +1,16 @@
-//! The `warpline` command.
+//! The `warpline` command. `cli` reads the command line, `commands` has the subcommands, and `shared` lies below them.
 
-mod analyze;
-mod args;
-mod audit;
-mod bench;
-mod block_chain;
-mod chain;
-#[cfg(feature = "cluster")]
-mod cluster;
-mod compare;
-mod conformance;
-mod convert;
-mod dev;
-mod family;
-mod features;
-mod fetch;
-mod file_arg;
-mod fuzz;
-mod json;
-mod measure;
-mod node;
-#[cfg(all(test, feature = "full"))]
-mod reference;
-#[cfg_attr(not(feature = "rpc"), expect(dead_code, reason = "only `rpc` connects to nodes"))]
-mod remote;
-mod replay;
-mod report;
-#[cfg(feature = "survey")]
-mod survey;
-mod trace;
-mod whole;
+mod cli;
+mod commands;
+mod shared;
 
-use std::{io::Write as _, process::ExitCode};
+use std::process::ExitCode;
 
 use anyhow::Context as _;
-use clap::{CommandFactory, Parser};
-use clap_complete::Shell;
 use warpline_crypto::Simd;
 use warpline_terminal::{SUCCESS, UNUSABLE, complain, is_broken_pipe};
 
-use self::{
-    args::{Cli, Command},
-    dev::{
-        DevArgs,
-        anvil::{self, Anvil, AnvilCommand},
-    },
-};
+use crate::{cli::Command, commands::*, shared::datadir::guarded};
 
 /// Each block allocates and frees much memory on several threads. The system's allocator would
 /// return it to the kernel and fault it in again for the next block.
@@ -54,7 +19,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
     warpline_crypto::install();
-    let start = || if anvil::is_the_name() { run_as_anvil() } else { run(command()?) };
+    let start =
+        || if dev::anvil::is_the_name() { dev::run_as_anvil() } else { run(cli::command()?) };
     match select_simd().and_then(|()| start()) {
         Ok(code) => code.into(),
         // The reader closed the pipe, as `head` does. This is not an error.
@@ -78,12 +44,12 @@ fn run(command: Command) -> anyhow::Result<u8> {
         Command::Bench(args) => bench::run(&args),
         Command::Report(args) => report::run(&args),
         Command::Trace(args) => trace::run(&args),
-        Command::Node(args) => chain::guarded(|| node::run(&args)),
-        Command::Dev(args) => chain::guarded(|| dev::run(&args)),
-        Command::Init(args) => chain::init::run(&args),
-        Command::Import(args) => chain::guarded(|| chain::import::run(&args)),
-        Command::Export(args) => chain::guarded(|| chain::export::run(&args)),
-        Command::Db { command } => chain::guarded(|| chain::db::run(&command)),
+        Command::Node(args) => guarded(|| node::run(&args)),
+        Command::Dev(args) => guarded(|| dev::run(&args)),
+        Command::Init(args) => init::run(&args),
+        Command::Import(args) => guarded(|| import::run(&args)),
+        Command::Export(args) => guarded(|| export::run(&args)),
+        Command::Db { command } => guarded(|| db::run(&command)),
         Command::Fuzz(args) => fuzz::run(&args),
         Command::Analyze { command } => analyze::run(&command),
         #[cfg(feature = "rpc")]
@@ -96,18 +62,7 @@ fn run(command: Command) -> anyhow::Result<u8> {
         Command::Peg { command } => warpline_peg_command::run(&command),
         #[cfg(feature = "payments")]
         Command::Till { command } => command.run().map(|()| SUCCESS),
-        Command::Completions { shell } => print_completions(shell),
-    }
-}
-
-fn run_as_anvil() -> anyhow::Result<u8> {
-    let Anvil::<DevArgs> { node, command } = Anvil::read();
-    match command {
-        None => chain::guarded(|| dev::run(&node)),
-        Some(AnvilCommand::Completions { shell }) => {
-            Anvil::<DevArgs>::print_completions(shell)?;
-            Ok(SUCCESS)
-        }
+        Command::Completions { shell } => cli::print_completions(shell),
     }
 }
 
@@ -117,21 +72,4 @@ fn select_simd() -> anyhow::Result<()> {
         return Ok(());
     };
     name.to_string_lossy().parse().and_then(Simd::select).context("WARPLINE_SIMD")
-}
-
-/// Reads the command line. clap ends the process after help and after most mistakes.
-fn command() -> anyhow::Result<Command> {
-    match Cli::try_parse_from(node::arguments()?) {
-        Ok(cli) => Ok(cli.command),
-        Err(error) => Err(features::lacking(&error).unwrap_or_else(|| error.exit())),
-    }
-}
-
-/// Prints the completion script for `shell`. The buffer is necessary, because clap panics at a
-/// closed pipe.
-fn print_completions(shell: Shell) -> anyhow::Result<u8> {
-    let mut script = Vec::new();
-    clap_complete::generate(shell, &mut Cli::command(), "warpline", &mut script);
-    std::io::stdout().write_all(&script)?;
-    Ok(SUCCESS)
 }

@@ -1,0 +1,25 @@
+//! One module for each subcommand, with its arguments, its examples and its `run`. `cli` lists them.
+//!
+//! A command imports from `shared`, and not from `cli` or other commands. Only `replay --report` runs `report`.
+//! `load`, `peg` and `till` are crates: `crates/load`, `payments/peg-command` and `payments/command`.
+
+pub(crate) mod analyze;
+pub(crate) mod audit;
+pub(crate) mod bench;
+#[cfg(feature = "cluster")]
+pub(crate) mod cluster;
+pub(crate) mod conformance;
+pub(crate) mod convert;
+pub(crate) mod db;
+pub(crate) mod dev;
+pub(crate) mod export;
+pub(crate) mod fetch;
+pub(crate) mod fuzz;
+pub(crate) mod import;
+pub(crate) mod init;
+pub(crate) mod node;
+pub(crate) mod replay;
+pub(crate) mod report;
+#[cfg(feature = "survey")]
+pub(crate) mod survey;
+pub(crate) mod trace;

@@ -1,0 +1,164 @@
+//! Reads the code from a file (hexadecimal digits, raw bytes or JSON) or a node.
+
+use std::io;
+
+use alloy_primitives::{Address, hex};
+use anyhow::{Context as _, bail, ensure};
+use serde_json::Value;
+use warpline_limits::FileLimit;
+use warpline_node::abi::Abis;
+
+use super::{
+    super::ContractArgs,
+    names::{self, SourceNames},
+};
+use crate::shared::file_arg::FileArg;
+
+const ONLY_FOR_OUTPUTS: &str = "--contract needs the output of solc, or a build-info file";
+
+/// Deployed code, with the names from its artefact.
+pub(super) struct Given {
+    pub(super) source: String,
+    pub(super) code: Vec<u8>,
+    pub(super) names: SourceNames,
+}
+
+/// Reads the code that the arguments name.
+pub(super) fn read(args: &ContractArgs) -> anyhow::Result<Given> {
+    let FileArg::File(path) = &args.input else {
+        let bytes =
+            FileLimit::CONTRACT.read_from(io::stdin()).context("cannot read standard input")?;
+        return decode("standard input".to_owned(), bytes, args.contract.as_deref());
+    };
+    // An existing file takes precedence over an address.
+    let address = path.to_str().and_then(|text| text.parse::<Address>().ok());
+    if let Some(address) = address.filter(|_| !path.exists()) {
+        let Some(url) = &args.rpc else {
+            bail!("{address} is an address: set --rpc to the URL of a node");
+        };
+        ensure!(args.contract.is_none(), ONLY_FOR_OUTPUTS);
+        let code = deployed(address, url, &args.rpc_header)?;
+        ensure!(!code.is_empty(), "no contract at {address}");
+        return Ok(Given { source: address.to_string(), code, names: SourceNames::default() });
+    }
+    ensure!(args.rpc.is_none(), "{} is not an address: --rpc needs one", path.display());
+    let bytes = FileLimit::CONTRACT
+        .read(path)
+        .with_context(|| format!("cannot read {}", path.display()))?;
+    decode(path.display().to_string(), bytes, args.contract.as_deref())
+}
+
+#[cfg(feature = "rpc")]
+fn deployed(address: Address, url: &str, headers: &[String]) -> anyhow::Result<Vec<u8>> {
+    super::rpc::code(address, url, headers)
+}
+
+#[cfg(not(feature = "rpc"))]
+fn deployed(_: Address, _: &str, _: &[String]) -> anyhow::Result<Vec<u8>> {
+    bail!("this build cannot connect to nodes: build it with the feature `rpc`")
+}
+
+/// Decodes the code in `bytes`, in any of the formats. `contract` chooses among several.
+fn decode(source: String, bytes: Vec<u8>, contract: Option<&str>) -> anyhow::Result<Given> {
+    // Raw code may start like a byte order mark, so `bytes` stays as it is.
+    let text = warpline_limits::without_bom(bytes.clone());
+    let (code, names) = match std::str::from_utf8(&text).map(str::trim) {
+        Ok(text) if text.starts_with('{') => {
+            let artefact: Value = serde_json::from_str(text)
+                .with_context(|| format!("{source} is not valid JSON"))?;
+            if names::has_many_contracts(&artefact) {
+                let (code, names) = chosen(text, contract).with_context(|| source.clone())?;
+                return Ok(Given { source, code, names });
+            }
+            let code = artefact_code(&artefact).with_context(|| source.clone())?;
+            (code, names::of_artefact(&artefact).with_context(|| source.clone())?)
+        }
+        Ok(text) if text.starts_with("0x") || is_printable(text) => {
+            (digits(text).with_context(|| source.clone())?, SourceNames::default())
+        }
+        _ => (bytes, SourceNames::default()),
+    };
+    ensure!(contract.is_none(), ONLY_FOR_OUTPUTS);
+    ensure!(!code.is_empty(), "{source} has no code");
+    Ok(Given { source, code, names })
+}
+
+/// The contract with this name in the output of solc. A single contract needs no name.
+fn chosen(json: &str, name: Option<&str>) -> anyhow::Result<(Vec<u8>, SourceNames)> {
+    let mut abis = Abis::default();
+    abis.add_json("", json.as_bytes())?;
+    ensure!(abis.contracts() > 0, "no contract has both `abi` and `evm.deployedBytecode`");
+    let found: Vec<_> =
+        abis.codes().filter(|(it, _)| name.is_none_or(|name| name == *it)).collect();
+    match (&found[..], name) {
+        ([(_, code)], _) => Ok((code.to_vec(), names::of_project(&abis, code)?)),
+        ([_, _, ..], Some(name)) => {
+            bail!("several contracts are named {name}: use its own artefact")
+        }
+        _ => {
+            let names: Vec<_> = abis.codes().map(|(name, _)| name).collect();
+            bail!("set --contract to one of {}", names.join(", "))
+        }
+    }
+}
+
+/// Whether the input is text. Code always contains unprintable bytes, such as the zero of `STOP`.
+fn is_printable(text: &str) -> bool {
+    text.bytes().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace())
+}
+
+/// The code of a JSON artefact: `deployedBytecode` is digits, or an object with those as `object`.
+fn artefact_code(artefact: &Value) -> anyhow::Result<Vec<u8>> {
+    let member = artefact
+        .get("deployedBytecode")
+        .or_else(|| artefact.pointer("/evm/deployedBytecode"))
+        .context("no `deployedBytecode` in the artefact")?;
+    let text = member.as_str().or_else(|| member.get("object").and_then(Value::as_str));
+    digits(text.context("`deployedBytecode` is neither digits nor has an `object`")?)
+}
+
+fn digits(text: &str) -> anyhow::Result<Vec<u8>> {
+    let compact: String = text.split_ascii_whitespace().collect();
+    ensure!(!compact.contains("__"), "the code is not linked with its libraries");
+    hex::decode(&compact).context("not hexadecimal digits")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_formats_of_code_are_decoded() {
+        let table: [(&[u8], &[u8]); 6] = [
+            (b"0x6001\n", &[0x60, 1]),
+            (b" 6001 ", &[0x60, 1]),
+            (&[0x60, 1, 0], &[0x60, 1, 0]),
+            (br#"{"deployedBytecode": "0x6001"}"#, &[0x60, 1]),
+            (br#"{"deployedBytecode": {"object": "6001"}}"#, &[0x60, 1]),
+            (br#"{"evm": {"deployedBytecode": {"object": "6001"}}}"#, &[0x60, 1]),
+        ];
+        for (written, code) in table {
+            let given = decode("it".to_owned(), written.to_vec(), None).expect("it is code");
+            assert_eq!(given.code, code);
+        }
+    }
+
+    #[test]
+    fn invalid_code_is_refused() {
+        let table: [(&[u8], &str); 6] = [
+            (b"", "it has no code"),
+            (b"0x", "it has no code"),
+            (b"0x600", "not hexadecimal digits"),
+            (b"hello", "not hexadecimal digits"),
+            (b"{}", "no `deployedBytecode`"),
+            (br#"{"deployedBytecode": "60__$ab$__"}"#, "not linked with its libraries"),
+        ];
+        for (written, expected) in table {
+            let Err(error) = decode("it".to_owned(), written.to_vec(), None) else {
+                panic!("{expected}")
+            };
+            let text = format!("{error:#}");
+            assert!(text.contains(expected), "{text}");
+        }
+    }
+}

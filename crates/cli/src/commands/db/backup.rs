@@ -1,0 +1,191 @@
+//! `warpline db backup` and `warpline db restore`.
+//!
+//! A backup is a data directory with a manifest. Both commands build their result under a temporary
+//! name, check it as `db check` does, and then rename it.
+
+mod manifest;
+mod staging;
+
+use std::{
+    fs::{self, File},
+    io,
+    path::{Path, PathBuf},
+};
+
+use alloy_eips::BlockNumHash;
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use warpline_storage::{Database, DatabaseOptions, StorageError};
+use warpline_terminal::{Printer, SUCCESS};
+
+use self::{manifest::Manifest, staging::Staging};
+use crate::shared::datadir::{CLUSTER_LOG, DatadirArgs, TREASURY_HISTORY, open_recovered};
+
+/// The name of a copied database until all files are there.
+const UNFINISHED: &str = "unfinished";
+/// The directory with the blocks that a chain with a peg has left. A late sweep can still anchor one.
+const LEFT: &str = "left/";
+/// The directory with the valid blocks and the final block of a node under a consensus client.
+const CONSENSUS: &str = "consensus/";
+
+/// The arguments of `db backup`.
+#[derive(Args, Debug)]
+pub(crate) struct BackupArgs {
+    /// The directory for the backup. It must be new or empty.
+    #[arg(value_name = "BACKUP")]
+    backup: PathBuf,
+    #[command(flatten)]
+    datadir: DatadirArgs,
+}
+
+/// The arguments of `db restore`.
+#[derive(Args, Debug)]
+pub(crate) struct RestoreArgs {
+    /// The directory that `db backup` has written.
+    #[arg(value_name = "BACKUP")]
+    backup: PathBuf,
+    #[command(flatten)]
+    datadir: DatadirArgs,
+}
+
+/// Runs `db backup` and returns the exit status.
+pub(crate) fn backup(args: &BackupArgs) -> anyhow::Result<u8> {
+    let (source, name) = (args.datadir.directory()?, args.backup.display());
+    let (head, notes) = write_backup(&source, &args.backup, args.datadir.options())
+        .with_context(|| format!("no backup was written to {name}"))?;
+    let printer = Printer::new(true);
+    printer.line(format_args!("backed up to {name}: {}", described(head)))?;
+    notes.iter().try_for_each(|note| printer.line(note))?;
+    Ok(SUCCESS)
+}
+
+/// Returns the head of the backup, and notes about what it lacks.
+fn write_backup(
+    source: &Path,
+    target: &Path,
+    options: DatabaseOptions,
+) -> anyhow::Result<(BlockNumHash, Vec<String>)> {
+    let lock = match Database::lock(source, options) {
+        Err(StorageError::InUse { .. }) => None,
+        lock => Some(lock?),
+    };
+    let is_stopped = lock.is_some();
+    let staging = Staging::create(target)?;
+    let copied = staging.path().join(UNFINISHED);
+    if is_stopped {
+        copy(&source.join(Database::FILE_NAME), &copied)?;
+    } else {
+        Database::receive_snapshot(&mut warpline_node::backup::request(source)?, &copied, options)?;
+    }
+    let mut notes = Vec::new();
+    // After the database, so that the treasury's history has all bitcoin blocks that the chain names.
+    for name in file_names(source)? {
+        let is_block_log = name.starts_with("blocks-") && name.ends_with(".log");
+        let is_left_block = name.starts_with(LEFT) && name.ends_with(".rlp");
+        if name == TREASURY_HISTORY || is_left_block || (is_block_log && is_stopped) {
+            copy(&source.join(&name), &staging.path().join(&name))?;
+        } else if name == CLUSTER_LOG {
+            // With an old Raft log, a member could vote twice in a term, or forget a block that it has
+            // confirmed. An empty log gives it a new identity, and still keeps it from mining alone.
+            File::create(staging.path().join(&name))?;
+            notes.push(format!("not included: the Raft log in {name}"));
+            if is_stopped {
+                notes.push("if this member was killed, the backup lacks its newest blocks".into());
+            }
+        } else if !is_block_log && name != Database::FILE_NAME {
+            notes.push(format!("not included: {name}"));
+        }
+    }
+    if source.join(CONSENSUS).is_dir() {
+        notes.push(format!(
+            "not included: {CONSENSUS}, which has the final block's hash and valid blocks outside the chain"
+        ));
+    }
+    drop(lock);
+    let head = check(staging.path(), options)?;
+    let mut files = file_names(staging.path())?;
+    files.retain(|name| name != Database::FILE_NAME);
+    let damaged = files.iter().filter(|name| name.ends_with(".damaged"));
+    notes.extend(damaged.map(|name| format!("not included: the unreadable blocks of {name}")));
+    Manifest::write(staging.path(), head, files)?;
+    staging.finish(Manifest::FILE_NAME)?;
+    Ok((head, notes))
+}
+
+/// Runs `db restore` and returns the exit status.
+pub(crate) fn restore(args: &RestoreArgs) -> anyhow::Result<u8> {
+    let target = args.datadir.directory()?;
+    let head = write_datadir(&args.backup, &target, args.datadir.options())
+        .with_context(|| format!("{} was not restored", args.backup.display()))?;
+    let printer = Printer::new(true);
+    printer.line(format_args!("restored to {}: {}", target.display(), described(head)))?;
+    printer.line(if target.join(CLUSTER_LOG).exists() {
+        "This is a new machine for its cluster: start it, run `warpline cluster remove` for the old one, and \
+         then `warpline cluster add`."
+    } else if target.join(TREASURY_HISTORY).exists() {
+        "If this node makes blocks, start it with --peg.peer, so that it fetches the newer blocks first."
+    } else {
+        "If this node makes blocks, first fetch the newer blocks from another node with --follow."
+    })?;
+    Ok(SUCCESS)
+}
+
+fn write_datadir(
+    backup: &Path,
+    target: &Path,
+    options: DatabaseOptions,
+) -> anyhow::Result<BlockNumHash> {
+    let manifest = Manifest::read(backup)?;
+    let _lock = Database::lock(backup, options)?;
+    let staging = Staging::create(target)?;
+    for name in manifest.files() {
+        copy(&backup.join(name), &staging.path().join(name))?;
+    }
+    manifest.check_files(staging.path())?;
+    copy(&backup.join(Database::FILE_NAME), &staging.path().join(UNFINISHED))?;
+    let head = check(staging.path(), options)?;
+    ensure!(
+        head == manifest.head(),
+        "the database has changed since the backup: expected {}, found {}",
+        described(manifest.head()),
+        described(head)
+    );
+    staging.finish(Database::FILE_NAME)?;
+    Ok(head)
+}
+
+/// Gives the copied database its name, checks all of it, and returns its head.
+fn check(directory: &Path, options: DatabaseOptions) -> anyhow::Result<BlockNumHash> {
+    fs::rename(directory.join(UNFINISHED), directory.join(Database::FILE_NAME))?;
+    let database = open_recovered(directory, DatabaseOptions { check_integrity: true, ..options })?;
+    database.check(|_| {}).context("the copy fails `warpline db check`")?;
+    let view = database.view()?;
+    Ok(BlockNumHash::new(view.head().header.number, view.head().hash))
+}
+
+/// Unlike [`fs::copy`], this makes a writable copy of a read-only file.
+fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
+    to.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let copied = File::open(from).and_then(|mut it| io::copy(&mut it, &mut File::create_new(to)?));
+    copied.map(drop).with_context(|| format!("cannot copy {}", from.display()))
+}
+
+/// The sorted names of the regular files in `directory`, and in its directory [`LEFT`].
+fn file_names(directory: &Path) -> anyhow::Result<Vec<String>> {
+    let mut names = Vec::new();
+    for entry in fs::read_dir(directory).with_context(|| directory.display().to_string())? {
+        let entry = entry?;
+        if entry.path().is_file() {
+            names.push(entry.file_name().to_string_lossy().into_owned());
+        }
+    }
+    if directory.join(LEFT).is_dir() {
+        names.extend(file_names(&directory.join(LEFT))?.iter().map(|it| format!("{LEFT}{it}")));
+    }
+    names.sort_unstable();
+    Ok(names)
+}
+
+fn described(head: BlockNumHash) -> String {
+    format!("blocks 0 to {}, head {}", head.number, head.hash)
+}

@@ -1,0 +1,509 @@
+//! `warpline node`: serves a chain over JSON-RPC.
+
+#[cfg(feature = "cluster")]
+mod cluster;
+mod config;
+
+use std::{
+    ffi::OsString,
+    net::{IpAddr, SocketAddr},
+    path::{Path, PathBuf},
+    sync::{Arc, LazyLock},
+};
+
+use alloy_primitives::Address;
+use anyhow::Context as _;
+use clap::{ArgGroup, Args, ValueEnum, builder::PossibleValue};
+use warpline_node::{
+    Chain, Mining, SequencerConfig,
+    config::{AuthRpcConfig, HttpConfig, Namespace, RpcConfig, RpcLimits, WsConfig},
+    service::{Listening, ServiceConfig},
+};
+use warpline_storage::Database;
+use warpline_terminal::{Printer, duration, logs};
+
+use crate::shared::{
+    datadir::{DatadirArgs, TakingInArgs, ensure_independent},
+    genesis::ChainArg,
+    options::{ConditionArgs, EngineArgs},
+    remote,
+    serve::serve,
+};
+pub(crate) use config::with_file;
+
+/// The arguments of `node`. They have the names of Reth's options where Reth has an equivalent.
+#[derive(Args, Debug)]
+#[command(
+    args_override_self = true,
+    after_help = "Examples:
+  warpline node --http                                  at http://127.0.0.1:8545
+  warpline node --http --ws --http.api eth,net,web3,debug --metrics 127.0.0.1:9001
+  warpline node --config node.toml --import chain.rlp   flags from a file, blocks while serving
+
+SIGINT or SIGTERM writes all data to disk and stops the node. A second signal stops it at once."
+)]
+pub(crate) struct NodeArgs {
+    /// Read options from a TOML file. `--http.port 1` is `port = 1` in the table `http`, and
+    /// `--http` is `enabled = true` there. The command line overrides the file.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) config: Option<PathBuf>,
+    #[command(flatten)]
+    datadir: DatadirArgs,
+    /// The chain: `mainnet`, or a genesis file in geth's format [default: the chain of the
+    /// database]. If the database does not exist, it is created.
+    #[arg(long, value_name = "mainnet|FILE")]
+    chain: Option<ChainArg>,
+    #[command(flatten)]
+    engine: EngineArgs,
+    /// Import a chain file while serving; `-` for standard input. Can be repeated.
+    #[arg(long, value_name = "FILE")]
+    import: Vec<PathBuf>,
+    #[command(flatten)]
+    taking_in: TakingInArgs,
+    /// Import each new block of the node with this JSON-RPC URL, after executing and verifying it. With a consensus
+    /// client, import only the blocks that this client needs and does not send.
+    #[arg(long, value_name = "URL", conflicts_with = "mine")]
+    follow: Option<String>,
+    /// A header for the requests of --follow, such as `X-Api-Key: VALUE`. Can be repeated.
+    #[arg(long = "follow-header", value_name = "HEADER", requires = "follow")]
+    follow_header: Vec<String>,
+    #[command(flatten)]
+    mining: MiningArgs,
+    #[cfg(feature = "cluster")]
+    #[command(flatten)]
+    cluster: cluster::NodeClusterArgs,
+    #[cfg(feature = "peg")]
+    #[command(flatten)]
+    peg: crate::shared::peg::NodePegArgs,
+    #[command(flatten)]
+    http: HttpArgs,
+    #[command(flatten)]
+    ws: WsArgs,
+    #[command(flatten)]
+    authrpc: AuthRpcArgs,
+    #[command(flatten)]
+    limits: LimitArgs,
+    /// Serve `/metrics` (for Prometheus), `/health` and `/ready` at this address. Port 0 chooses a
+    /// free port.
+    #[arg(long, value_name = "ADDR:PORT")]
+    metrics: Option<SocketAddr>,
+    #[command(flatten)]
+    logs: logs::LogArgs,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Making blocks")]
+#[command(group = ArgGroup::new("builder").args(["mine", "authrpc", "authrpc_addr", "authrpc_port", "authrpc_jwtsecret"]).multiple(true))]
+struct MiningArgs {
+    /// Accept transactions and make a block at this interval, such as `250ms` or `12s`. With
+    /// `auto`, make a block as soon as there are transactions. No other node may make blocks of
+    /// this chain.
+    #[arg(long, value_name = "auto|TIME", value_parser = mining, conflicts_with = "consensus")]
+    mine: Option<Mining>,
+    /// The account that earns the tips.
+    #[arg(long, value_name = "ADDRESS", requires = "mine", default_value_t = Address::ZERO)]
+    beneficiary: Address,
+    /// The lowest tip of transactions in wei for each unit of gas. Followers learn it from this node
+    /// [default: 0, and 500000 with `--peg.config`].
+    #[arg(long = "txpool.minimum-priority-fee", value_name = "WEI")]
+    min_tip: Option<u128>,
+    /// The gas limit that new blocks approach [default: that of the newest block].
+    #[arg(long = "builder.gaslimit", value_name = "GAS", requires = "builder")]
+    gas_limit: Option<u64>,
+}
+
+fn mining(text: &str) -> Result<Mining, String> {
+    if text == "auto" { Ok(Mining::Automatic) } else { duration(text).map(Mining::Interval) }
+}
+
+impl MiningArgs {
+    /// How the node makes blocks. With a consensus client, it makes them only for this client.
+    fn sequencer(&self, has_consensus: bool) -> Option<SequencerConfig> {
+        let &Self { mine, beneficiary, gas_limit, .. } = self;
+        let config = SequencerConfig::default();
+        let mining = mine.or_else(|| has_consensus.then_some(Mining::Manual));
+        mining.map(|mining| SequencerConfig { mining, beneficiary, gas_limit, ..config })
+    }
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "JSON-RPC over HTTP")]
+struct HttpArgs {
+    /// Serve JSON-RPC over HTTP.
+    #[arg(long = "http")]
+    http: bool,
+    /// Address to listen on.
+    #[arg(long = "http.addr", value_name = "ADDR", default_value_t = HttpConfig::default().addr)]
+    http_addr: IpAddr,
+    /// Port to listen on; 0 for any free port.
+    #[arg(long = "http.port", value_name = "PORT", default_value_t = HttpConfig::default().port)]
+    http_port: u16,
+    /// Namespaces of the methods to serve.
+    #[arg(
+        long = "http.api",
+        value_name = "NAME,...",
+        value_delimiter = ',',
+        default_value = "eth,net,web3"
+    )]
+    http_api: Vec<Api>,
+    /// Origins of web pages that may send requests (CORS); `*` for all.
+    #[arg(long = "http.corsdomain", value_name = "ORIGIN,...", value_delimiter = ',')]
+    http_corsdomain: Vec<String>,
+    /// Host names that clients may use for this server; `*` for all.
+    #[arg(
+        long = "http.vhosts",
+        value_name = "HOST,...",
+        value_delimiter = ',',
+        default_value = "localhost"
+    )]
+    http_vhosts: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "JSON-RPC over WebSockets")]
+struct WsArgs {
+    /// Serve JSON-RPC over WebSockets.
+    #[arg(long = "ws")]
+    ws: bool,
+    /// Address to listen on. HTTP and WebSockets can share an address and port.
+    #[arg(long = "ws.addr", value_name = "ADDR", default_value_t = WsConfig::default().addr)]
+    ws_addr: IpAddr,
+    /// Port to listen on; 0 for any free port.
+    #[arg(long = "ws.port", value_name = "PORT", default_value_t = WsConfig::default().port)]
+    ws_port: u16,
+    /// Namespaces of the methods to serve.
+    #[arg(
+        long = "ws.api",
+        value_name = "NAME,...",
+        value_delimiter = ',',
+        default_value = "eth,net,web3"
+    )]
+    ws_api: Vec<Api>,
+    /// Origins of web pages that may connect; `*` for all.
+    #[arg(long = "ws.origins", value_name = "ORIGIN,...", value_delimiter = ',')]
+    ws_origins: Vec<String>,
+}
+
+/// Each option starts the server, so that command lines for Reth work.
+#[derive(Args, Debug)]
+#[command(next_help_heading = "Engine API, for a consensus client that decides on the chain")]
+#[group(id = "consensus", multiple = true)]
+struct AuthRpcArgs {
+    /// Serve the Engine API. The other options of this group do so, too.
+    #[arg(long = "authrpc")]
+    authrpc: bool,
+    /// Address to listen on [default: 127.0.0.1].
+    #[arg(long = "authrpc.addr", value_name = "ADDR")]
+    authrpc_addr: Option<IpAddr>,
+    /// Port to listen on; 0 for any free port [default: 8551].
+    #[arg(long = "authrpc.port", value_name = "PORT")]
+    authrpc_port: Option<u16>,
+    /// The file with the secret that the consensus client uses, too. If it does not exist, the node
+    /// creates it [default: `jwt.hex` in the directory of the database].
+    #[arg(long = "authrpc.jwtsecret", value_name = "FILE")]
+    authrpc_jwtsecret: Option<PathBuf>,
+}
+
+impl AuthRpcArgs {
+    const fn is_enabled(&self) -> bool {
+        self.authrpc
+            || self.authrpc_addr.is_some()
+            || self.authrpc_port.is_some()
+            || self.authrpc_jwtsecret.is_some()
+    }
+
+    fn config(&self, directory: &Path) -> AuthRpcConfig {
+        let default = AuthRpcConfig::default();
+        let secret = || directory.join(&default.jwtsecret);
+        AuthRpcConfig {
+            enabled: self.is_enabled(),
+            addr: self.authrpc_addr.unwrap_or(default.addr),
+            port: self.authrpc_port.unwrap_or(default.port),
+            jwtsecret: self.authrpc_jwtsecret.clone().unwrap_or_else(secret),
+        }
+    }
+}
+
+#[derive(Args, Debug)]
+#[command(next_help_heading = "JSON-RPC limits")]
+struct LimitArgs {
+    /// Maximum size of a request, in MB.
+    #[arg(long = "rpc.max-request-size", value_name = "MB", default_value_t = RpcLimits::default().max_request_size, value_parser = clap::value_parser!(u32).range(1..))]
+    max_request_size: u32,
+    /// Maximum size of a response, in MB.
+    #[arg(long = "rpc.max-response-size", value_name = "MB", default_value_t = RpcLimits::default().max_response_size, value_parser = clap::value_parser!(u32).range(1..))]
+    max_response_size: u32,
+    /// Maximum number of connections to each server.
+    #[arg(long = "rpc.max-connections", value_name = "N", default_value_t = RpcLimits::default().max_connections, value_parser = clap::value_parser!(u32).range(1..))]
+    max_connections: u32,
+    /// Maximum number of subscriptions on each connection.
+    #[arg(long = "rpc.max-subscriptions-per-connection", value_name = "N", default_value_t = RpcLimits::default().max_subscriptions_per_connection)]
+    max_subscriptions_per_connection: u32,
+    /// Maximum number of logs in a response; 0 for no limit.
+    #[arg(long = "rpc.max-logs-per-response", value_name = "N", default_value_t = RpcLimits::default().max_logs_per_response)]
+    max_logs_per_response: usize,
+    /// Maximum number of blocks that a log query searches; 0 for no limit.
+    #[arg(long = "rpc.max-blocks-per-filter", value_name = "N", default_value_t = RpcLimits::default().max_blocks_per_filter)]
+    max_blocks_per_filter: u64,
+    /// Maximum number of installed filters.
+    #[arg(long = "rpc.max-filters", value_name = "N", default_value_t = RpcLimits::default().max_filters)]
+    max_filters: usize,
+    /// Maximum number of calls in a batch.
+    #[arg(long = "rpc.max-batch", value_name = "N", default_value_t = RpcLimits::default().max_batch, value_parser = clap::value_parser!(u32).range(1..))]
+    max_batch: u32,
+    /// Maximum gas of a call.
+    #[arg(long = "rpc.gascap", value_name = "GAS", default_value_t = RpcLimits::default().gascap, value_parser = clap::value_parser!(u64).range(1..))]
+    gascap: u64,
+    /// Maximum time to execute a call, in seconds.
+    #[arg(long = "rpc.evm-timeout", value_name = "S", default_value_t = RpcLimits::default().evm_timeout, value_parser = clap::value_parser!(u64).range(1..))]
+    evm_timeout: u64,
+    /// Maximum time for any other request, in seconds.
+    #[arg(long = "rpc.timeout", value_name = "S", default_value_t = RpcLimits::default().timeout, value_parser = clap::value_parser!(u64).range(1..))]
+    timeout: u64,
+    /// Number of threads that answer requests; 0 for two for each core.
+    #[arg(long = "rpc.threads", value_name = "N", default_value_t = RpcLimits::default().threads)]
+    rpc_threads: usize,
+    /// Maximum number of requests that wait for a thread.
+    #[arg(long = "rpc.max-waiting", value_name = "N", default_value_t = RpcLimits::default().max_waiting)]
+    max_waiting: usize,
+}
+
+/// A value of `--http.api` and `--ws.api`.
+#[derive(Clone, Copy, Debug)]
+enum Api {
+    All,
+    One(Namespace),
+}
+
+impl Api {
+    const fn namespaces(&self) -> &[Namespace] {
+        match self {
+            Self::All => &Namespace::ALL,
+            Self::One(namespace) => std::slice::from_ref(namespace),
+        }
+    }
+}
+
+impl ValueEnum for Api {
+    fn value_variants<'a>() -> &'a [Self] {
+        static VALUES: LazyLock<Vec<Api>> =
+            LazyLock::new(|| [&[Api::All][..], &Namespace::ALL.map(Api::One)].concat());
+        &VALUES
+    }
+
+    fn to_possible_value(&self) -> Option<PossibleValue> {
+        Some(PossibleValue::new(match self {
+            Self::All => "all",
+            Self::One(namespace) => namespace.name(),
+        }))
+    }
+}
+
+impl NodeArgs {
+    fn rpc(&self, directory: &Path) -> RpcConfig {
+        let namespaces =
+            |apis: &[Api]| apis.iter().flat_map(|api| api.namespaces()).copied().collect();
+        let Self { http, ws, limits, .. } = self;
+        RpcConfig {
+            http: HttpConfig {
+                enabled: http.http,
+                addr: http.http_addr,
+                port: http.http_port,
+                api: namespaces(&http.http_api),
+                corsdomain: http.http_corsdomain.clone(),
+                vhosts: http.http_vhosts.clone(),
+                page: false,
+            },
+            ws: WsConfig {
+                enabled: ws.ws,
+                addr: ws.ws_addr,
+                port: ws.ws_port,
+                with_http: false,
+                api: namespaces(&ws.ws_api),
+                origins: ws.ws_origins.clone(),
+            },
+            authrpc: self.authrpc.config(directory),
+            rpc: RpcLimits {
+                max_request_size: limits.max_request_size,
+                max_response_size: limits.max_response_size,
+                max_connections: limits.max_connections,
+                max_subscriptions_per_connection: limits.max_subscriptions_per_connection,
+                max_logs_per_response: limits.max_logs_per_response,
+                max_blocks_per_filter: limits.max_blocks_per_filter,
+                max_filters: limits.max_filters,
+                max_batch: limits.max_batch,
+                gascap: limits.gascap,
+                evm_timeout: limits.evm_timeout,
+                timeout: limits.timeout,
+                threads: limits.rpc_threads,
+                max_waiting: limits.max_waiting,
+            },
+        }
+    }
+
+    const fn adds_blocks(&self) -> bool {
+        self.mining.mine.is_some()
+            || self.authrpc.is_enabled()
+            || self.follow.is_some()
+            || !self.import.is_empty()
+    }
+
+    fn min_tip(&self) -> u128 {
+        /// About a satoshi for a payment, if the coin is bitcoin.
+        #[cfg(feature = "peg")]
+        const PEG_TIP: u128 = 500_000;
+        #[cfg(feature = "peg")]
+        let usual = if self.peg.source.is_given() { PEG_TIP } else { 0 };
+        #[cfg(not(feature = "peg"))]
+        let usual = 0;
+        self.mining.min_tip.unwrap_or(usual)
+    }
+
+    /// Opens the database, or creates it if `--chain` is set.
+    fn database(&self) -> anyhow::Result<Database> {
+        let directory = self.datadir.directory()?;
+        let Some(chain) = &self.chain else {
+            return Ok(Database::open(&directory, self.datadir.options())?);
+        };
+        let source = chain.source()?;
+        if !Database::exists(&directory) {
+            let genesis = source.genesis_block().with_context(|| chain.to_string())?;
+            #[cfg(feature = "peg")]
+            self.peg.source.check_genesis(chain, &genesis)?;
+            chain.check_new(&source)?;
+            return Ok(Database::create(&directory, &genesis, self.datadir.options())?);
+        }
+        let database = Database::open(&directory, self.datadir.options())?;
+        source.adopt(&database).with_context(|| format!("{} with {chain}", directory.display()))?;
+        Ok(database)
+    }
+}
+
+/// Runs the command and returns the exit status.
+pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
+    logs::init(&args.logs)?;
+    #[cfg(feature = "cluster")]
+    let is_in_cluster = args.cluster.is_given();
+    #[cfg(not(feature = "cluster"))]
+    let is_in_cluster = false;
+    if !is_in_cluster && args.adds_blocks() {
+        ensure_independent(&args.datadir.directory()?)?;
+    }
+    #[cfg(feature = "peg")]
+    args.peg.source.check_versions(&args.datadir.directory()?)?;
+    let engine = args.engine.config(ConditionArgs::default());
+    let chain = Chain::in_database(args.database()?, engine, args.taking_in.options())?;
+    #[cfg(feature = "peg")]
+    let mut chain = chain;
+    #[cfg(feature = "peg")]
+    let peers = args.peg.start(&mut chain, args.mining.mine.is_some(), is_in_cluster)?;
+    #[cfg(not(feature = "peg"))]
+    let peers = Vec::new();
+    if let Some(guard) = chain.peg().filter(|_| args.adds_blocks()) {
+        guard.source()?;
+    }
+    let config = ServiceConfig {
+        rpc: args.rpc(&args.datadir.directory()?),
+        metrics: args.metrics,
+        sequencer: args.mining.sequencer(args.authrpc.is_enabled()),
+        min_tip: args.min_tip(),
+        credits: None,
+        follow: remote::follow(args.follow.as_deref(), &args.follow_header)?,
+        imports: args.import.clone(),
+        journal: None,
+        abis: Arc::default(),
+        forker: None,
+        #[cfg(feature = "cluster")]
+        agreement: args.cluster.agreement(&chain)?,
+        #[cfg(not(feature = "cluster"))]
+        agreement: None,
+        client_version: format!(
+            "warpline/v{}/{}-{}",
+            env!("CARGO_PKG_VERSION"),
+            std::env::consts::OS,
+            std::env::consts::ARCH
+        ),
+    };
+    serve(chain, config, peers, announce)
+}
+
+/// Prints the addresses of the servers. With port 0, this is the only way to find them.
+fn announce(listening: Listening) {
+    let Listening { http, ws, authrpc, metrics } = listening;
+    let printer = Printer::new(true);
+    for (name, scheme, address) in [
+        ("http", "http", http),
+        ("ws", "ws", ws),
+        ("authrpc", "http", authrpc),
+        ("metrics", "http", metrics),
+    ] {
+        if let Some(address) = address {
+            // A closed pipe must not stop the node.
+            let _ = printer.line(format_args!("{name}: {scheme}://{address}"));
+        }
+    }
+    if http.or(ws).or(authrpc).is_none() {
+        tracing::warn!("no JSON-RPC server: start one with --http or --ws");
+    }
+}
+
+/// The command line, with the options of the `--config` file inserted.
+pub(crate) fn arguments() -> anyhow::Result<Vec<OsString>> {
+    with_file(std::env::args_os().collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::{CommandFactory as _, Parser as _};
+
+    use super::*;
+    use crate::cli::{Cli, Command};
+
+    /// clap checks this only in builds for debugging.
+    #[test]
+    fn no_command_has_two_options_with_one_name() {
+        fn check(command: &clap::Command) {
+            let mut ids: Vec<_> = command.get_arguments().map(|it| it.get_id().as_str()).collect();
+            ids.sort_unstable();
+            let twice = ids.windows(2).find(|pair| pair[0] == pair[1]);
+            assert_eq!(twice, None, "warpline {}", command.get_name());
+            command.get_subcommands().for_each(check);
+        }
+        check(&Cli::command());
+    }
+
+    #[test]
+    fn a_consensus_client_replaces_mining() {
+        let parse = |options: &[&str]| {
+            Cli::try_parse_from([&["warpline", "node"], options].concat()).map(|cli| {
+                let Command::Node(args) = cli.command else { panic!("{cli:?}") };
+                let mining = args.mining.sequencer(args.authrpc.is_enabled());
+                (args.rpc(Path::new("data")).authrpc, mining.map(|config| config.mining))
+            })
+        };
+        let (config, mining) = parse(&["--authrpc.port", "1"]).unwrap();
+        assert_eq!((config.enabled, config.port, mining), (true, 1, Some(Mining::Manual)));
+        assert_eq!(config.jwtsecret, Path::new("data/jwt.hex"));
+        assert!(parse(&["--authrpc", "--builder.gaslimit", "30000000"]).is_ok());
+        assert!(!parse(&[]).unwrap().0.enabled);
+        for conflict in [
+            &["--authrpc", "--mine", "auto"][..],
+            &["--mine", "auto", "--follow", "http://127.0.0.1:1"],
+            &["--builder.gaslimit", "30000000"],
+        ] {
+            assert!(parse(conflict).is_err(), "{conflict:?}");
+        }
+    }
+
+    #[test]
+    fn every_namespace_is_selected_by_its_name_and_by_all() {
+        for names in ["all", "eth,net,web3,txpool,debug,trace,ots,erigon,testing"] {
+            let cli =
+                Cli::try_parse_from(["warpline", "node", "--http.api", names, "--ws.api", names])
+                    .unwrap();
+            let Command::Node(args) = cli.command else { panic!("{cli:?}") };
+            let rpc = args.rpc(Path::new(""));
+            assert_eq!([rpc.http.api, rpc.ws.api], [Namespace::ALL; 2]);
+        }
+    }
+}

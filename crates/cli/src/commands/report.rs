@@ -1,0 +1,588 @@
+//! `warpline report`: blocks measured and explained, as a page that people read, and as documents
+//! for programs.
+
+mod names;
+mod record;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use indicatif::{ProgressBar, ProgressStyle};
+use warpline_calls::{InspectOptions, SlotKeys, slot_keys};
+use warpline_engine::{Engine, EngineConfig, Ethereum};
+use warpline_node::abi::Abis;
+use warpline_savings::{
+    BlockAnalysis, BlockRecord, CorePrice, Market, Names, Variant,
+    report::{Report, Settings, WholeBlocks, WholeTimes},
+};
+use warpline_terminal::{
+    BAD, FAILURE, FAINT, GOOD, Planned, Printer, STRONG, SUCCESS, Styled, UNUSABLE, factor,
+    megagas, millis,
+};
+use warpline_workloads::{Size, Workload, generate};
+
+use self::record::Subject;
+use crate::shared::{
+    block_chain::ChainArgs,
+    embedded,
+    family::{self, Family, Input, InputOf, of_any_family},
+    options::{MAX_THREADS, workload_parser},
+    whole::Validator,
+};
+
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  warpline report                                 embedded and generated blocks, to report.html
+  warpline report blocks/ -o may.html             blocks from files, to may.html
+  warpline report --threads 2,4,8,16 blocks/      measure with several numbers of threads
+  warpline report answers/                        the answers of `warpline survey --ask parallel`
+  warpline report --workload swaps-hot --workload swaps-independent
+                                                  generated blocks
+
+The figures are in files beside the page: NAME.json, NAME-blocks.csv and NAME-conflicts.csv.
+
+Exit status: 0 all blocks reported, 1 different results or a failed block, 2 unusable input or
+arguments.")]
+pub(crate) struct ReportArgs {
+    /// Files, directories and archives with blocks, or the answers of `warpline survey --ask parallel`
+    /// [default: the embedded blocks and generated ones].
+    #[arg(value_name = "INPUT")]
+    inputs: Vec<PathBuf>,
+    #[command(flatten)]
+    chain: ChainArgs,
+    /// File for the page. Figures are written to files beside it.
+    #[arg(short, long, value_name = "FILE", default_value = "report.html")]
+    out: PathBuf,
+    /// Take the names of contracts, functions and variables from the artefacts in this folder, such as
+    /// `out` or `artifacts`, or from a file of solc. Can be given several times.
+    #[arg(long, value_name = "PATH")]
+    abi: Vec<PathBuf>,
+    /// Leave out the blocks with these numbers. One long block can dominate all totals.
+    #[arg(long, value_name = "NUMBER,...", value_delimiter = ',')]
+    without: Vec<u64>,
+    /// Numbers of threads to measure [default: powers of two up to the number of cores].
+    #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=MAX_THREADS))]
+    threads: Vec<u16>,
+    /// Measure each way of execution at least this often and show medians.
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    repeat: u32,
+    /// Add a generated block. Can be given several times.
+    #[arg(long = "workload", value_name = "WORKLOAD", value_parser = workload_parser())]
+    workloads: Vec<Workload>,
+    /// Transactions in each generated block [default: 1000 for workloads with two versions of a
+    /// contract, else enough to use about 60 million gas].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    txs: Option<u32>,
+    #[command(flatten)]
+    price: PriceArgs,
+}
+
+/// Prices for the estimates of a report.
+#[derive(Args, Debug)]
+struct PriceArgs {
+    /// Price of one core for one hour.
+    #[arg(long, value_name = "X", default_value_t = Self::default().price_core_hour)]
+    price_core_hour: f64,
+    /// Currency of the price.
+    #[arg(long, value_name = "C", default_value_t = Self::default().currency)]
+    currency: String,
+    /// Share of execution in the time to import a block, from 0 to 1. It is used to estimate fees.
+    #[arg(long, value_name = "SHARE", default_value_t = Self::default().execution_share)]
+    execution_share: f64,
+    /// Price elasticity: the percentage by which demand for gas falls when its price rises by 1 %.
+    #[arg(long, value_name = "E", default_value_t = Self::default().elasticity)]
+    elasticity: f64,
+    /// Current base fee [default: the base fee of the newest block].
+    #[arg(long, value_name = "GWEI")]
+    base_fee_gwei: Option<f64>,
+}
+
+/// The usual price of a virtual core in a public cloud, and common assumptions for the rest.
+impl Default for PriceArgs {
+    fn default() -> Self {
+        Self {
+            price_core_hour: 0.04,
+            currency: "USD".to_owned(),
+            execution_share: 0.6,
+            elasticity: 1.0,
+            base_fee_gwei: None,
+        }
+    }
+}
+
+/// Runs the command and returns the exit status.
+pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
+    let chain = args.chain.of_files(&args.inputs)?;
+    if let [folder] = &*args.inputs
+        && folder.join("_survey.json").is_file()
+    {
+        anyhow::ensure!(
+            chain.is_none(),
+            "--chain applies to blocks, not to the answers of a survey"
+        );
+        return survey(folder, args);
+    }
+    let mut session = Session::new(&args.threads, args.repeat, true)?;
+    session.without.clone_from(&args.without);
+    session.take_names(names::read(&args.abi)?)?;
+    let prices = Prices::new(&args.price)?;
+    let files = Files::create(&args.out, None)?;
+    session.heading()?;
+    for workload in &args.workloads {
+        session.workload(*workload, args.txs)?;
+    }
+    if args.inputs.is_empty() && args.workloads.is_empty() {
+        for input in embedded::blocks() {
+            session.input(Ok(Input::Block(input?.into())))?;
+        }
+        for workload in Workload::FIELDS {
+            session.workload(workload, args.txs)?;
+        }
+    }
+    if !args.inputs.is_empty() {
+        for input in family::inputs(&args.inputs, chain) {
+            session.input(input)?;
+        }
+    }
+    for number in args.without.iter().filter(|number| !session.left_out.contains(number)) {
+        let note = format_args!("--without {number}: the input has no such block");
+        session.print(Styled(FAINT, note))?;
+    }
+    let (failed, unusable) = (session.failed, session.unusable);
+    let nothing = !session.finish(files, prices)?;
+    Ok(match (failed, unusable) {
+        (0, 0) if nothing => bail!("no blocks to report on"),
+        (0, 0) => SUCCESS,
+        (0, _) => UNUSABLE,
+        _ => FAILURE,
+    })
+}
+
+/// Writes the page over the answers of `warpline survey` in `folder`.
+#[cfg(feature = "survey")]
+fn survey(folder: &Path, args: &ReportArgs) -> anyhow::Result<u8> {
+    if !(args.without.is_empty() && args.threads.is_empty() && args.workloads.is_empty()) {
+        bail!(
+            "--without, --threads and --workload need files with blocks, not the answers of a survey"
+        );
+    }
+    anyhow::ensure!(args.abi.is_empty(), "--abi needs files with blocks: a survey has no code");
+    let page = Planned::new(&args.out)?;
+    let report = warpline_survey::report(folder)?;
+    if report.blocks() == 0 {
+        bail!("{} has no block that agrees with its header", folder.display());
+    }
+    page.write(report.to_html()?.as_bytes())
+        .with_context(|| format!("cannot write the report to {}", args.out.display()))?;
+    Printer::new(true).line(format_args!("{} {}", Styled(GOOD, "wrote"), args.out.display()))?;
+    Ok(SUCCESS)
+}
+
+#[cfg(not(feature = "survey"))]
+fn survey(folder: &Path, _: &ReportArgs) -> anyhow::Result<u8> {
+    bail!(
+        "{} has the answers of a survey, which this build cannot read: build it with the feature `survey`",
+        folder.display()
+    )
+}
+
+/// The report of `replay --report`.
+pub(crate) struct Companion {
+    session: Session,
+    files: Files,
+}
+
+impl Companion {
+    /// Starts a report to `path`, which must not be `taken`, the file of `--json`. `prints` enables
+    /// messages.
+    pub(crate) fn new(
+        path: &Path,
+        taken: Option<&Path>,
+        (threads, repeat): (usize, u32),
+        prints: bool,
+    ) -> anyhow::Result<Self> {
+        let session = Session::new(&[u16::try_from(threads)?], repeat.max(3), prints)?;
+        Ok(Self {
+            session: Session { is_companion: true, ..session },
+            files: Files::create(path, taken)?,
+        })
+    }
+
+    /// Adds a verified block.
+    pub(crate) fn block<V: Family>(&mut self, vm: &V, input: &InputOf<V>) -> anyhow::Result<()> {
+        self.session.block(vm, input)
+    }
+
+    /// Writes the report if it has blocks. Returns whether it includes all of them.
+    pub(crate) fn finish(self) -> anyhow::Result<bool> {
+        let complete = self.session.failed == 0;
+        let prices = Prices::new(&PriceArgs::default())?;
+        if !self.session.finish(self.files, prices)? && complete {
+            Printer::new(true)
+                .line("no report: there is no verified block outside of blockchain tests")?;
+        }
+        Ok(complete)
+    }
+}
+
+struct Session {
+    engines: Vec<Engine<Ethereum>>,
+    repeat: u32,
+    printer: Printer,
+    progress: ProgressBar,
+    records: Vec<BlockRecord>,
+    /// Validates whole blocks with the threads of the last engine.
+    validator: Validator,
+    whole: Vec<WholeTimes>,
+    names: Names,
+    abis: Abis,
+    /// Numbers of the blocks to leave out.
+    without: Vec<u64>,
+    /// Numbers of the blocks that were left out.
+    left_out: Vec<u64>,
+    failed: usize,
+    unusable: usize,
+    /// Whether `replay` prints the blocks.
+    is_companion: bool,
+}
+
+impl Session {
+    /// Starts a report that measures with each of these numbers of threads. Without any, it uses
+    /// the powers of two up to the number of cores. `prints` enables messages.
+    fn new(threads: &[u16], repeat: u32, prints: bool) -> anyhow::Result<Self> {
+        let mut threads: Vec<usize> = threads.iter().map(|threads| usize::from(*threads)).collect();
+        if threads.is_empty() {
+            let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+            threads.extend((1..).map(|power| 1 << power).take_while(|threads| *threads < cores));
+            threads.push(cores);
+        }
+        threads.sort_unstable();
+        threads.dedup();
+        let engine =
+            |threads| Ok(Engine::new(Ethereum::mainnet(), EngineConfig::with_threads(threads))?);
+        let progress = ProgressBar::new_spinner().with_style(ProgressStyle::with_template(
+            "{spinner} {pos} blocks in {elapsed}, {per_sec}  {wide_msg}",
+        )?);
+        Ok(Self {
+            validator: Validator::new(threads.last().copied().unwrap_or(1))?,
+            whole: Vec::new(),
+            engines: threads.into_iter().map(engine).collect::<anyhow::Result<_>>()?,
+            repeat,
+            printer: Printer::new(prints),
+            progress,
+            records: Vec::new(),
+            names: Names::default(),
+            abis: Abis::default(),
+            without: Vec::new(),
+            left_out: Vec::new(),
+            failed: 0,
+            unusable: 0,
+            is_companion: false,
+        })
+    }
+
+    /// Uses the names of the user's artefacts.
+    fn take_names(&mut self, abis: Abis) -> std::io::Result<()> {
+        abis.functions().for_each(|signature| self.names.name_function(&signature));
+        self.abis = abis;
+        self.abis.warnings().iter().try_for_each(|warning| self.print(Styled(FAINT, warning)))
+    }
+
+    fn print(&self, line: impl std::fmt::Display) -> std::io::Result<()> {
+        self.progress.suspend(|| self.printer.line(line))
+    }
+
+    fn heading(&self) -> anyhow::Result<()> {
+        let mut titles =
+            format!("{:>9}  {:<24} {:>5} {:>8} {:>9}", "block", "fork", "txs", "Mgas", "seq ms");
+        for engine in &self.engines {
+            titles += &format!(" {:>9}", format!("{} thr.", engine.threads()));
+        }
+        Ok(self.print(Styled(STRONG, titles))?)
+    }
+
+    fn input(&mut self, input: Result<Input, warpline_replay::InputError>) -> anyhow::Result<()> {
+        match input {
+            Ok(Input::Block(block)) => of_any_family!(&block, |vm, input| self.block(vm, input)),
+            Ok(Input::ChainTest(test)) => {
+                let note = format!("{}: a blockchain test, which is not measured", test.origin);
+                Ok(self.print(Styled(FAINT, note))?)
+            }
+            Ok(Input::Skipped(origin)) => {
+                let note = format!("{origin}: not in a known format, skipped");
+                Ok(self.print(Styled(FAINT, note))?)
+            }
+            Err(error) => {
+                self.unusable += 1;
+                Ok(self.print(format_args!("{} {error}", Styled(BAD, "unusable input")))?)
+            }
+        }
+    }
+
+    /// Verifies and measures a block.
+    fn block<V: Family>(&mut self, vm: &V, input: &InputOf<V>) -> anyhow::Result<()> {
+        if self.without.contains(&input.number()) {
+            self.left_out.push(input.number());
+            return Ok(());
+        }
+        self.progress.set_message(input.origin.to_string());
+        let engines: Vec<_> =
+            self.engines.iter().map(|engine| engine.with_vm(vm.clone())).collect();
+        let output = match family::proven(&engines[0], input) {
+            Ok((output, _)) => output,
+            Err(error) => return self.fail(&input.origin, &*error),
+        };
+        let subject = Subject {
+            source: input.origin.to_string(),
+            variant: None,
+            fork: input.fork_name(),
+            block: &input.block,
+            state: &input.parent,
+        };
+        let record = record::record(&engines, &subject, &output, self.repeat);
+        if let (Ok(_), Some(engine)) = (&record, engines.last()) {
+            match self.validator.measure(engine, input, self.repeat) {
+                Ok(times) => self.whole.push(times),
+                Err(error) => return self.fail(&input.origin, &*error),
+            }
+        }
+        self.take(&engines[0], record, &subject)
+    }
+
+    /// Generates and measures a block.
+    fn workload(&mut self, workload: Workload, txs: Option<u32>) -> anyhow::Result<()> {
+        self.progress.set_message(workload.to_string());
+        let size = match (txs, workload) {
+            (Some(txs), _) => Size::Transactions(txs as usize),
+            // Both versions of a contract get the same calls.
+            (None, Workload::Field(..)) => Size::Transactions(CALLS),
+            (None, _) => DEFAULT_SIZE,
+        };
+        let generated = generate(workload, size, SEED);
+        let vm = Ethereum::new(generated.chain.clone());
+        let engines: Vec<_> =
+            self.engines.iter().map(|engine| engine.with_vm(vm.clone())).collect();
+        let output = engines[0].execute_reference(&generated.block, &generated.state)?;
+        let variant = match (workload, workload.name().rsplit_once('-')) {
+            (Workload::Field(..), Some((job, form))) => {
+                Some(Variant { job: job.to_owned(), form: form.to_owned() })
+            }
+            _ => None,
+        };
+        let subject = Subject {
+            source: workload.to_string(),
+            variant,
+            fork: workload.name(),
+            block: &generated.block,
+            state: &generated.state,
+        };
+        self.take(&engines[0], record::record(&engines, &subject, &output, self.repeat), &subject)
+    }
+
+    fn take<V: Family, S: warpline_primitives::StateSource>(
+        &mut self,
+        engine: &Engine<V>,
+        record: Result<BlockRecord, record::RecordError<S::Error>>,
+        subject: &Subject<'_, S, V::Transaction>,
+    ) -> anyhow::Result<()>
+    where
+        S::Error: std::error::Error + 'static,
+    {
+        let record = match record {
+            Ok(record) => record,
+            Err(error) => return self.fail(&subject.source, &error),
+        };
+        match slot_keys(engine, subject.block, subject.state, InspectOptions::default()) {
+            Ok(keys) => names::add(&mut self.names, &self.abis, &record, &SlotKeys::merged(keys)),
+            Err(error) => return self.fail(&subject.source, &error),
+        }
+        let ms = |duration: std::time::Duration| duration.as_secs_f64() * 1e3;
+        let sequential = ms(record.sequential.took);
+        let mut line = format!(
+            "{:>9}  {:<24} {:>5} {:>8} {:>9}",
+            record.number,
+            record.fork,
+            record.traces.len(),
+            megagas(record.gas_used),
+            millis(Some(sequential)),
+        );
+        for measured in &record.parallel {
+            line += &format!(" {:>9}", factor(Some(sequential / ms(measured.sample.took))));
+        }
+        if !self.is_companion {
+            self.print(line)?;
+        }
+        self.progress.inc(1);
+        self.records.push(record);
+        Ok(())
+    }
+
+    fn fail(
+        &mut self,
+        origin: &dyn std::fmt::Display,
+        error: &dyn std::fmt::Display,
+    ) -> anyhow::Result<()> {
+        self.failed += 1;
+        Ok(self.print(format_args!("{} {origin}: {error}", Styled(BAD, "failed")))?)
+    }
+
+    /// Analyses the measurements and writes the report. Returns false if there are none.
+    fn finish(self, files: Files, prices: Prices) -> anyhow::Result<bool> {
+        self.progress.set_message("analysing");
+        if self.records.is_empty() {
+            self.progress.finish_and_clear();
+            return Ok(false);
+        }
+        let analyses: Vec<_> = self.records.iter().map(BlockAnalysis::new).collect();
+        let newest = self.records.iter().max_by_key(|record| record.number);
+        let today = newest.and_then(|record| record.base_fee).map(|fee| fee as f64);
+        let settings = Settings {
+            version: env!("CARGO_PKG_VERSION").to_owned(),
+            machine: machine(),
+            price: prices.price,
+            execution_share: prices.execution_share,
+            market: Market {
+                base_fee: prices
+                    .base_fee
+                    .or(today)
+                    .filter(|fee| *fee >= 1.0)
+                    .unwrap_or(Market::default().base_fee),
+                elasticity: prices.elasticity,
+                ..Market::default()
+            },
+            names: self.names,
+            left_out: self.left_out,
+        };
+        let report = Report::new(&analyses, &settings);
+        let whole = (!self.whole.is_empty()).then(|| self.validator.sum(self.whole));
+        let written = files.write(&Document { report, whole })?;
+        self.progress.finish_and_clear();
+        for path in written {
+            self.printer.line(format_args!("{} {}", Styled(GOOD, "wrote"), path.display()))?;
+        }
+        Ok(true)
+    }
+}
+
+/// Default size of a generated block: the gas limit of mainnet.
+const DEFAULT_SIZE: Size = Size::Gas(60_000_000);
+/// Default number of calls to a contract that has two versions.
+const CALLS: usize = 1_000;
+/// The seed of generated blocks.
+const SEED: u64 = 42;
+
+/// Checked prices.
+struct Prices {
+    price: CorePrice,
+    execution_share: f64,
+    elasticity: f64,
+    /// In wei.
+    base_fee: Option<f64>,
+}
+
+impl Prices {
+    fn new(args: &PriceArgs) -> anyhow::Result<Self> {
+        let price = CorePrice::new(args.price_core_hour, &args.currency)?;
+        if !(args.execution_share > 0.0 && args.execution_share <= 1.0) {
+            bail!(
+                "--execution-share is {}: expected more than 0, and at most 1",
+                args.execution_share
+            );
+        }
+        if !(args.elasticity > 0.0 && args.elasticity.is_finite()) {
+            bail!("--elasticity is {}: expected more than 0", args.elasticity);
+        }
+        if let Some(gwei) = args.base_fee_gwei
+            && !(gwei >= 1e-9 && gwei.is_finite())
+        {
+            bail!("--base-fee-gwei is {gwei}: expected at least one wei, 1e-9");
+        }
+        Ok(Self {
+            price,
+            execution_share: args.execution_share,
+            elasticity: args.elasticity,
+            base_fee: args.base_fee_gwei.map(|gwei| gwei * 1e9),
+        })
+    }
+}
+
+/// Everything that the page shows.
+#[derive(serde::Serialize)]
+struct Document {
+    #[serde(flatten)]
+    report: Report,
+    /// `None` if all blocks are generated.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    whole: Option<WholeBlocks>,
+}
+
+/// The page and the figures beside it.
+struct Files {
+    page: (PathBuf, Planned),
+    json: (PathBuf, Planned),
+    blocks: (PathBuf, Planned),
+    conflicts: (PathBuf, Planned),
+}
+
+impl Files {
+    /// The page at `path` and the files beside it. None of them may be `taken`, the file of
+    /// `--json`.
+    fn create(path: &Path, taken: Option<&Path>) -> anyhow::Result<Self> {
+        let stem = path.with_extension("");
+        if stem == path {
+            bail!("{} has no extension: expected a name such as report.html", path.display());
+        }
+        if path.extension().is_some_and(|extension| extension == "json" || extension == "csv") {
+            bail!(
+                "{} is the name of a data file: expected a name such as report.html",
+                path.display()
+            );
+        }
+        let beside = |end: &str| {
+            let mut name = stem.as_os_str().to_owned();
+            name.push(end);
+            PathBuf::from(name)
+        };
+        let open = |path: PathBuf| Planned::new(&path).map(|file| (path, file));
+        let json = beside(".json");
+        if taken == Some(json.as_path()) {
+            bail!("--json and --report both write {}: choose another name", json.display());
+        }
+        Ok(Self {
+            page: open(path.to_owned())?,
+            json: open(json)?,
+            blocks: open(beside("-blocks.csv"))?,
+            conflicts: open(beside("-conflicts.csv"))?,
+        })
+    }
+
+    fn write(self, document: &Document) -> anyhow::Result<Vec<PathBuf>> {
+        let Document { report, whole } = document;
+        let mut json = serde_json::to_vec_pretty(document)?;
+        json.push(b'\n');
+        let contents = [
+            (self.page, report.to_html_with(whole.as_ref())?.into_bytes()),
+            (self.json, json),
+            (self.blocks, report.blocks_csv()?),
+            (self.conflicts, report.conflicts_csv()?),
+        ];
+        let mut written = Vec::with_capacity(contents.len());
+        for ((path, file), content) in contents {
+            file.write(&content)
+                .with_context(|| format!("cannot write the report to {}", path.display()))?;
+            written.push(path);
+        }
+        Ok(written)
+    }
+}
+
+/// Describes the machine.
+fn machine() -> String {
+    let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    let info = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = info.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
+    let model = model.map(|(_, model)| format!("{}, ", model.trim())).unwrap_or_default();
+    let (system, kind) = (std::env::consts::OS, std::env::consts::ARCH);
+    format!("{model}{cores} logical processors, {system} on {kind}")
+}

@@ -1,0 +1,293 @@
+//! `warpline survey`: asks a question about many blocks.
+
+use std::{
+    collections::HashSet,
+    path::{Path, PathBuf},
+};
+
+use alloy_primitives::B256;
+use anyhow::{Context as _, bail, ensure};
+use clap::{Args, ValueEnum};
+use indicatif::{ProgressBar, ProgressStyle};
+use warpline_engine::{Engine, Ethereum};
+use warpline_limits::FileLimit;
+use warpline_survey::{
+    Answers, Estimate, Event, GasSchedule, MIN_SAMPLE, Question, Sample, Speedups, Summary, Survey,
+};
+use warpline_terminal::{
+    BAD, FAILURE, FAINT, GOOD, Printer, STRONG, SUCCESS, Styled, UNUSABLE, counted, is_broken_pipe,
+};
+
+use crate::shared::{
+    block_chain::ChainArgs,
+    options::{ConditionArgs, EngineArgs, list},
+};
+
+/// Counts the releases that have surveys. A release continues the surveys of earlier ones. Within a
+/// release, another build may have a patched engine, whose answers must stay apart.
+const RELEASE: u32 = 2;
+
+/// The arguments of `survey`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  warpline survey blocks/ --ask parallel -o answers/    what parallel execution could save
+  warpline survey blocks/ --ask parallel -o answers/ --sample 1000
+                                                        the same from a sample, with a margin of error
+  warpline survey blocks/ --ask agree -o results/       does this engine agree with the chain?
+  warpline survey blocks/ --ask gas --gas-schedule amsterdam -o repriced/
+                                                        which transactions break under the next fork?
+  duckdb -c \"select sum(gas_used) / sum(cores_8_gas) from 'answers/replay/*.parquet' where status = 'agrees'\"
+
+Start an interrupted survey again to continue it.
+
+Exit status: 0 all blocks agree, 1 a block differs from its header, 2 unusable input or arguments.")]
+pub(crate) struct SurveyArgs {
+    /// Files, directories and archives with blocks, or `-` for captures from standard input.
+    #[arg(value_name = "INPUT", required = true)]
+    inputs: Vec<PathBuf>,
+    #[command(flatten)]
+    chain: ChainArgs,
+    /// The question about each block.
+    #[arg(long, value_enum)]
+    ask: Ask,
+    /// Directory for the answers. Blocks that already agree there are skipped.
+    #[arg(short, long, value_name = "DIR")]
+    out: PathBuf,
+    /// For --ask gas: a fork such as `amsterdam`, or a TOML file with a line `NAME = GAS` for each cost
+    /// that changes.
+    #[arg(long, value_name = "FORK|FILE")]
+    gas_schedule: Option<PathBuf>,
+    /// Ask only about N blocks, chosen at random. A larger N keeps these blocks and adds others.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    sample: Option<u32>,
+    /// Number that determines the sample.
+    #[arg(long, value_name = "N", default_value_t = 0, requires = "sample")]
+    seed: u64,
+    #[command(flatten)]
+    engine: EngineArgs,
+}
+
+/// A value of `--ask`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Ask {
+    /// Does the result of the execution match the header?
+    Agree,
+    /// How much faster could the block run on several cores, and what prevents it?
+    Parallel,
+    /// What would each transaction do under another gas schedule?
+    Gas,
+}
+
+/// Runs the command and returns the exit status.
+pub(crate) fn run(args: &SurveyArgs) -> anyhow::Result<u8> {
+    ensure!(
+        (args.ask == Ask::Gas) == args.gas_schedule.is_some(),
+        "`--ask gas` needs `--gas-schedule FORK|FILE`, and other questions do not accept it"
+    );
+    let question = match (args.ask, &args.gas_schedule) {
+        (_, Some(path)) => Question::Gas { schedule: schedule(path)? },
+        (Ask::Parallel, None) => Question::Parallel,
+        (_, None) => Question::Agree,
+    };
+    let inputs: Vec<PathBuf> = args.inputs.iter().map(|input| path_of(input)).collect();
+    let is_pipe =
+        |input: &&PathBuf| input.metadata().is_ok_and(|input| !input.is_file() && !input.is_dir());
+    if let Some(pipe) = inputs.iter().find(is_pipe).filter(|_| args.sample.is_some()) {
+        bail!(
+            "--sample reads the input twice, and {} can be read only once: name files or directories",
+            pipe.display()
+        );
+    }
+    let chain = args.chain.of_files(&args.inputs)?;
+    let mut answers = Answers::open_after(&args.out, &question, &program()?, is_earlier_release)?;
+    let engine = Engine::new(Ethereum::mainnet(), args.engine.config(ConditionArgs::default()))?;
+    let survey = Survey {
+        inputs,
+        question,
+        sample: args.sample.map(|size| Sample { size: size as usize, seed: args.seed }),
+        vm: Ethereum::new,
+    };
+    let mut progress = Progress::new()?;
+    for program in answers.earlier_programs() {
+        let note = format!("continuing the answers of an earlier release ({program})");
+        progress.say(Styled(FAINT, note));
+    }
+    let summary = survey
+        .run_on_chain(chain.as_ref(), &engine, &mut answers, |event| progress.take(&event))?;
+    progress.bar.finish_and_clear();
+    let Progress { unusable, examined, known, .. } = progress;
+    let found = examined.len() + known + unusable;
+    ensure!(found > 0, "no blocks in {}", list(&args.inputs));
+    let printed = print(&summary, (examined.len(), known, unusable), args);
+    // A closed pipe does not change the exit status.
+    printed.or_else(|error| if is_broken_pipe(&error) { Ok(()) } else { Err(error) })?;
+    Ok(match (summary.differing, summary.unusable + unusable) {
+        (0, 0) => SUCCESS,
+        (0, _) => UNUSABLE,
+        _ => FAILURE,
+    })
+}
+
+/// The version and checksum of this program. A patched engine has the same version.
+fn program() -> anyhow::Result<String> {
+    let read = std::env::current_exe().and_then(std::fs::read);
+    let checksum =
+        crc32fast::hash(&read.context("cannot read this program to compute its checksum")?);
+    Ok(format!("{} {checksum:08x} release {RELEASE}", env!("CARGO_PKG_VERSION")))
+}
+
+/// Whether an earlier release has this result of [`program`]. The first release wrote no number.
+fn is_earlier_release(program: &str) -> bool {
+    match program.split(' ').collect::<Vec<_>>()[..] {
+        ["0.1.0", _] => true,
+        [_, _, "release", number] => number.parse().is_ok_and(|number: u32| number < RELEASE),
+        _ => false,
+    }
+}
+
+/// The gas schedule of a fork or in a file.
+fn schedule(path: &Path) -> anyhow::Result<GasSchedule> {
+    if let Some(schedule) = path.to_str().and_then(GasSchedule::of_fork) {
+        return Ok(schedule);
+    }
+    let text = FileLimit::CONFIG.read_text(path);
+    let text = text.with_context(|| {
+        format!("{} is neither a fork nor a file that can be read", path.display())
+    })?;
+    // The error of the schedule would quote the file, which may be a key.
+    warpline_limits::parse_toml::<toml::Table>(&text)
+        .with_context(|| path.display().to_string())?;
+    text.parse().with_context(|| format!("cannot use the gas schedule {}", path.display()))
+}
+
+/// The file for an argument.
+fn path_of(input: &Path) -> PathBuf {
+    if input.as_os_str() == "-" { "/dev/stdin".into() } else { input.to_owned() }
+}
+
+/// Shows what happens, on standard error.
+struct Progress {
+    bar: ProgressBar,
+    /// The hashes of the blocks, which can occur several times.
+    examined: HashSet<B256>,
+    known: usize,
+    /// The number of inputs that cannot be read.
+    unusable: usize,
+}
+
+impl Progress {
+    fn new() -> anyhow::Result<Self> {
+        // indicatif draws on standard error, and only if that is a terminal.
+        let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template(
+            "{spinner} {pos} blocks in {elapsed}, {per_sec}",
+        )?);
+        Ok(Self { bar, examined: HashSet::new(), known: 0, unusable: 0 })
+    }
+
+    fn take(&mut self, event: &Event<'_>) {
+        match event {
+            Event::Found => self.bar.inc(1),
+            Event::Sampled { size, .. } => {
+                self.bar.reset();
+                self.bar.set_length(*size as u64);
+                let style = "{bar:30} {pos} of {len} blocks, {per_sec}, done in {eta}";
+                if let Ok(style) = ProgressStyle::with_template(style) {
+                    self.bar.set_style(style);
+                }
+            }
+            Event::Known => {
+                self.known += 1;
+                self.bar.inc(1);
+            }
+            Event::Answer(answer) => {
+                self.examined.insert(answer.hash);
+                self.bar.inc(1);
+                if let Some(error) = &answer.error {
+                    let status = Styled(BAD, answer.status.name());
+                    self.say(format_args!("{status} {}: {error}", answer.number));
+                }
+            }
+            Event::Unusable(error) => {
+                self.unusable += 1;
+                self.say(format_args!("{} {error}", Styled(BAD, "unusable input")));
+            }
+            Event::Skipped(origin) => {
+                self.say(Styled(
+                    FAINT,
+                    format_args!("{origin}: a blockchain test or an unknown format, skipped"),
+                ));
+            }
+        }
+    }
+
+    fn say(&self, line: impl std::fmt::Display) {
+        // Without standard output, the exit status still shows the error.
+        let _ = self.bar.suspend(|| Printer::new(true).line(line));
+    }
+}
+
+/// Prints the totals. `new` and `known` are the numbers of blocks from this run and from earlier ones.
+fn print(
+    summary: &Summary,
+    (new, known, unusable): (usize, usize, usize),
+    args: &SurveyArgs,
+) -> anyhow::Result<()> {
+    let printer = Printer::new(true);
+    if unusable > 0 {
+        printer.line(Styled(BAD, counted(unusable, "unusable input")))?;
+    }
+    if summary.blocks() == 0 {
+        return Ok(());
+    }
+    let of = summary.population.map(|population| format!(" of {population}")).unwrap_or_default();
+    let part = |count: usize, [one, many]: [&str; 2], style| {
+        let verb = if count == 1 { one } else { many };
+        (count > 0).then(|| Styled(style, format_args!("{count} {verb}")).to_string())
+    };
+    let parts = [
+        part(summary.agreeing, ["agrees", "agree"], GOOD),
+        part(summary.differing, ["differs", "differ"], BAD),
+        part(summary.unusable, ["is unusable", "are unusable"], BAD),
+    ];
+    let parts: Vec<_> = parts.into_iter().flatten().collect();
+    let blocks = Styled(STRONG, format_args!("{}{of}", counted(summary.blocks(), "block")));
+    printer.line(format_args!("{blocks}: {}", parts.join(", ")))?;
+    if let Some(speedups) = &summary.speedups {
+        print_speedups(&printer, speedups)?;
+    }
+    if !summary.verdicts.is_empty() {
+        printer.line(Styled(STRONG, "transactions  under the other gas schedule"))?;
+    }
+    for (verdict, count) in &summary.verdicts {
+        let (name, meaning) = (verdict.name(), Styled(FAINT, verdict.describe()));
+        printer.line(format_args!("{count:>12}  {name:<12}  {meaning}"))?;
+    }
+    for (contract, share) in &summary.contracts {
+        let share = share * 100.0;
+        printer.line(format_args!("{share:5.1} % of the gas waits for changes in {contract}"))?;
+    }
+    let earlier = if known > 0 { format!(", {known} were there already") } else { String::new() };
+    let out = args.out.display();
+    printer
+        .line(Styled(FAINT, format_args!("{} added to {out}{earlier}", counted(new, "answer"))))?;
+    Ok(())
+}
+
+/// Prints a column for each number of cores.
+fn print_speedups(printer: &Printer, speedups: &Speedups) -> anyhow::Result<()> {
+    let columns = speedups.on_cores.iter().map(|(cores, estimate)| (cores.to_string(), *estimate));
+    let columns: Vec<_> = columns.chain([("any".to_owned(), speedups.limit)]).collect();
+    let line = |title: &str, cell: &dyn Fn(&(String, Estimate)) -> String| {
+        let cells: String = columns.iter().map(|column| format!("{:>8}", cell(column))).collect();
+        format!("{title:<10}{cells}")
+    };
+    printer.line(Styled(STRONG, line("cores", &|(cores, _)| cores.clone())))?;
+    printer.line(line("speed-up", &|(_, estimate)| format!("{:.2}x", estimate.value)))?;
+    if speedups.limit.margin.is_infinite() {
+        let note = format!("A margin of error needs a sample of at least {MIN_SAMPLE} blocks.");
+        printer.line(Styled(FAINT, note))?;
+    } else if speedups.limit.margin > 0.0 {
+        printer.line(line("margin", &|(_, estimate)| format!("±{:.2}", estimate.margin)))?;
+    }
+    Ok(())
+}

@@ -1,0 +1,91 @@
+//! `--chain` of the commands that read blocks: a public chain by its name, or a genesis file.
+
+use std::path::{Path, PathBuf};
+
+use anyhow::Context as _;
+use clap::Args;
+use warpline_chain::{ChainConfig, ChainSpec, Genesis};
+use warpline_limits::FileLimit;
+
+/// The chain of the blocks.
+#[derive(Args, Debug)]
+pub(crate) struct ChainArgs {
+    /// The chain of the blocks: a name such as `sepolia`, `hoodi`, `op-mainnet`, `base` or `unichain`, a genesis file,
+    /// or a `rollup.json` [default: the one with their chain id].
+    #[arg(long, value_name = "NAME|FILE")]
+    chain: Option<PathBuf>,
+    /// The same as `--chain FILE`.
+    #[arg(long, value_name = "FILE", conflicts_with = "chain")]
+    genesis: Option<PathBuf>,
+}
+
+/// A chain that the user has named.
+pub(crate) struct Named<'a> {
+    /// The value of the option.
+    pub(crate) name: &'a Path,
+    pub(crate) config: ChainConfig,
+    /// `None` for a built-in chain and for a rollup.
+    pub(crate) genesis: Option<Genesis>,
+}
+
+impl ChainArgs {
+    /// The named chain; `None` without the option.
+    ///
+    /// # Errors
+    /// If the rules of the chain are not supported, or its file cannot be read.
+    pub(crate) fn named(&self) -> anyhow::Result<Option<Named<'_>>> {
+        let Some(name) = self.chain.as_deref().or(self.genesis.as_deref()) else { return Ok(None) };
+        let word = self.chain.as_deref().and_then(Path::to_str);
+        if let Some(id) = word.and_then(ChainSpec::id_of_name) {
+            return Ok(Some(Named { name, config: ChainSpec::by_id(id)?.into(), genesis: None }));
+        }
+        read(name).map(Some).with_context(|| match word.filter(|_| !name.exists()) {
+            Some(word) => {
+                let names = ChainSpec::built_in_names().collect::<Vec<_>>().join(", ");
+                format!("`{word}` is neither a genesis file nor one of {names}")
+            }
+            None => format!("genesis file {}", name.display()),
+        })
+    }
+
+    /// What to check if a block fails under the rules of a file.
+    pub(crate) fn advice(&self) -> Option<String> {
+        let is_built_in = |name: &&PathBuf| name.to_str().and_then(ChainSpec::id_of_name).is_some();
+        let file =
+            self.chain.as_ref().filter(|name| !is_built_in(name)).or(self.genesis.as_ref())?;
+        Some(format!(
+            "The rules come from {}: check its fork times and fee parameters.",
+            file.display()
+        ))
+    }
+
+    /// The chain of the blocks in `inputs`; `None` if each block names its own.
+    ///
+    /// # Errors
+    /// As [`named`](Self::named). Also fails if there is a chain, but no input.
+    pub(crate) fn of_files(&self, inputs: &[PathBuf]) -> anyhow::Result<Option<ChainConfig>> {
+        let named = self.named()?;
+        anyhow::ensure!(
+            named.is_none() || !inputs.is_empty(),
+            "--chain applies to blocks in files or of a node: name some, or leave the option out"
+        );
+        Ok(named.map(|named| named.config))
+    }
+}
+
+/// The chain that the file `name` describes.
+fn read(name: &Path) -> anyhow::Result<Named<'_>> {
+    let text = FileLimit::GENESIS.read_text(name)?;
+    let (named, warnings) = match ChainSpec::from_op_stack_file(text.as_bytes())? {
+        Some((rollup, warnings)) => {
+            (Named { name, config: rollup.into(), genesis: None }, warnings)
+        }
+        None => {
+            let genesis = Genesis::from_json(text.as_bytes())?;
+            let warnings = genesis.warnings().to_vec();
+            (Named { name, config: genesis.chain().clone(), genesis: Some(genesis) }, warnings)
+        }
+    };
+    super::genesis::warn_of_unknown_fields(&name.display(), &warnings);
+    Ok(named)
+}

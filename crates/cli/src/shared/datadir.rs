@@ -1,0 +1,143 @@
+//! The data directory of the commands that keep a chain: its options, its files, and its database.
+
+use std::{
+    env,
+    panic::{self, AssertUnwindSafe},
+    path::{Path, PathBuf},
+};
+
+use anyhow::Context as _;
+use clap::Args;
+use warpline_engine::EngineConfig;
+use warpline_node::{Chain, ChainOptions, has_log};
+use warpline_storage::{Database, DatabaseOptions, StorageError};
+
+/// Location and options of the database.
+#[derive(Args, Debug)]
+pub(crate) struct DatadirArgs {
+    /// Directory of the database [default: $XDG_DATA_HOME/warpline or ~/.local/share/warpline].
+    #[arg(long, value_name = "DIR", env = "WARPLINE_DATADIR")]
+    datadir: Option<PathBuf>,
+    /// Size of the database's page cache, in MiB. The system's file cache is not included.
+    #[arg(long = "db.cache", value_name = "MIB", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(16..))]
+    cache_mib: u32,
+    /// Verify the checksums of all pages first. This reads the whole database.
+    #[arg(long = "db.verify")]
+    verify: bool,
+}
+
+impl DatadirArgs {
+    /// The directory of the database.
+    ///
+    /// # Errors
+    /// If `--datadir` is missing and the environment names no home directory.
+    pub(crate) fn directory(&self) -> anyhow::Result<PathBuf> {
+        if let Some(directory) = &self.datadir {
+            return Ok(directory.clone());
+        }
+        let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
+        let data = set("XDG_DATA_HOME").or_else(|| Some(set("HOME")?.join(".local/share")));
+        let data = data.context("no home directory found: set --datadir")?;
+        Ok(data.join("warpline"))
+    }
+
+    pub(crate) const fn options(&self) -> DatabaseOptions {
+        let cache_bytes = (self.cache_mib as usize) << 20;
+        DatabaseOptions { cache_bytes, check_integrity: self.verify }
+    }
+
+    /// Opens the database.
+    ///
+    /// # Errors
+    /// If the database does not exist or cannot be opened.
+    pub(crate) fn open(&self) -> anyhow::Result<Database> {
+        self.open_with(self.options())
+    }
+
+    /// Opens the database and verifies the checksums of all pages.
+    ///
+    /// # Errors
+    /// As [`open`](Self::open).
+    pub(crate) fn open_checked(&self) -> anyhow::Result<Database> {
+        self.open_with(DatabaseOptions { check_integrity: true, ..self.options() })
+    }
+
+    fn open_with(&self, options: DatabaseOptions) -> anyhow::Result<Database> {
+        let directory = self.directory()?;
+        open_recovered(&directory, options).map_err(|error| match error.downcast_ref() {
+            Some(StorageError::InUse { .. }) => anyhow::anyhow!(
+                "{error}: stop the node, or copy its database with `warpline db backup COPY --datadir {}` \
+                 and use `--datadir COPY`",
+                directory.display()
+            ),
+            _ => error,
+        })
+    }
+}
+
+/// Opens a database with all blocks of its block log.
+pub(crate) fn open_recovered(
+    directory: &Path,
+    options: DatabaseOptions,
+) -> anyhow::Result<Database> {
+    let database = Database::open(directory, options)?;
+    if has_log(directory) {
+        // Opening the chain restores the blocks that a killed node had not written.
+        Chain::in_database(database.clone(), EngineConfig::default(), ChainOptions::default())?;
+    }
+    Ok(database)
+}
+
+/// Options for importing blocks.
+#[derive(Args, Debug)]
+pub(crate) struct TakingInArgs {
+    /// Keep only the states of the newest N blocks, at least 64 [default: all]. A longer
+    /// reorganisation is then impossible.
+    #[arg(long = "prune.blocks", value_name = "N", value_parser = clap::value_parser!(u64).range(64..))]
+    prune_blocks: Option<u64>,
+    /// Verify the proof of work (Ethash) of blocks before the merge and of their ommers. This takes
+    /// milliseconds for each header, and at least a second for each 30,000 blocks.
+    #[arg(long)]
+    verify_pow: bool,
+}
+
+impl TakingInArgs {
+    pub(crate) fn options(&self) -> ChainOptions {
+        ChainOptions {
+            keep_states: self.prune_blocks,
+            verify_pow: self.verify_pow,
+            ..ChainOptions::default()
+        }
+    }
+}
+
+/// The log of a cluster's machine, in the directory of its database.
+pub(crate) const CLUSTER_LOG: &str = "cluster.redb";
+
+/// The history of a peg's treasury, in the directory of the database.
+pub(crate) const TREASURY_HISTORY: &str = "treasury.jsonl";
+
+/// Checks that this machine may add blocks to its chain without asking others.
+///
+/// # Errors
+/// If it belongs to a cluster. Its chain would differ from that of the others.
+pub(crate) fn ensure_independent(directory: &Path) -> anyhow::Result<()> {
+    let log = directory.join(CLUSTER_LOG);
+    anyhow::ensure!(
+        !log.exists(),
+        "this machine belongs to a cluster: start it with `warpline node --cluster.listen`. If it has left the \
+         cluster for good, delete {}",
+        log.display()
+    );
+    Ok(())
+}
+
+/// Runs a command on a database and reports a panic as an error: redb panics on a damaged page.
+pub(crate) fn guarded(command: impl FnOnce() -> anyhow::Result<u8>) -> anyhow::Result<u8> {
+    let result = panic::catch_unwind(AssertUnwindSafe(command));
+    result.unwrap_or_else(|_| {
+        Err(anyhow::anyhow!(
+            "internal error: run `warpline db check` to see whether the database is damaged"
+        ))
+    })
+}

@@ -1,0 +1,335 @@
+//! Timing for `replay` and `bench`.
+//!
+//! A timed run starts with decoded state and recovered senders. It ends when the output is complete
+//! and all other memory of the execution is freed. The engine learns nothing from a run, except that
+//! it keeps analysed contract code, which all ways of execution share.
+
+use std::{
+    hint::spin_loop,
+    thread,
+    time::{Duration, Instant},
+};
+
+use alloy_eip7928::BlockAccessList;
+use cpu_time::{ProcessTime, ThreadTime};
+use warpline_engine::{
+    AccessListError, AccessListMode, Engine, Ethereum, ExecuteOptions, ExecutionError,
+    InvalidBlock, Strategy,
+};
+use warpline_primitives::{AccessHints, BlockOutput, Receipt, StateSource};
+use warpline_workloads::LatentSource;
+
+use super::{
+    family::{BlockOf, Family},
+    options::{ConditionArgs, Mode, ways},
+};
+
+/// `report` repeats a short execution until this time is spent.
+pub(crate) const SIDE: Duration = Duration::from_millis(300);
+/// `report` repeats an execution at most this often.
+pub(crate) const MAX_RUNS: u32 = 200;
+
+/// Below this share of processor time, a measured speed-up means nothing.
+const LEAST_CORE_SHARE: f64 = 0.9;
+/// What to tell the user then.
+pub(crate) const BUSY: &str =
+    "The machine is too busy to judge the speed. Close other programs and run this again.";
+/// What to tell the user if only some measurements were disturbed.
+pub(crate) const PARTLY_BUSY: &str =
+    "Other programs disturbed the blocks marked `busy`, which do not count for the speed-up.";
+
+/// One execution.
+pub(crate) struct Timed<R = Receipt> {
+    pub(crate) output: BlockOutput<R>,
+    pub(crate) took: Duration,
+    /// Largest number of concurrent reads of the parent state, if reads are slow.
+    pub(crate) read_depth: Option<usize>,
+}
+
+/// Medians over repeated executions; `None` for a way that was not measured.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Medians {
+    /// The engine's sequential path.
+    pub(crate) sequential: Option<Duration>,
+    /// A second series of the same, to compare the first one with.
+    pub(crate) again: Option<Duration>,
+    /// The plain revm loop.
+    pub(crate) revm: Option<Duration>,
+    pub(crate) parallel: Option<Duration>,
+    /// Processor time of the parallel execution.
+    pub(crate) cpu: Option<Duration>,
+    /// See [`core_share`].
+    pub(crate) core_share: f64,
+    /// Largest number of concurrent reads in any parallel execution, if reads are slow.
+    pub(crate) read_depth: Option<usize>,
+}
+
+impl Medians {
+    /// Time of the faster way to execute one transaction after the other.
+    pub(crate) fn one_core(&self) -> Option<Duration> {
+        [self.sequential, self.revm].into_iter().flatten().min()
+    }
+
+    /// How many times as fast the parallel execution is.
+    pub(crate) fn speedup(&self) -> Option<f64> {
+        quotient(self.one_core(), self.parallel)
+    }
+
+    /// The speed-up of the sequential path over itself. Its distance from 1 is the error of a
+    /// measured speed-up.
+    pub(crate) fn noise(&self) -> Option<f64> {
+        quotient(self.sequential, self.again)
+    }
+}
+
+/// Measures which share of the processor time this process gets when it keeps `threads` threads
+/// busy: 1 on an idle machine, 0.5 if other programs take half of it.
+///
+/// Times alone do not show this: on two cores, one busy program slows the parallel execution only,
+/// and the sequential one looks perfectly stable.
+pub(crate) fn core_share(threads: usize) -> f64 {
+    const PROBE: Duration = Duration::from_millis(5);
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let spin = || {
+        let (cpu, start) = (ThreadTime::now(), Instant::now());
+        while start.elapsed() < PROBE {
+            spin_loop();
+        }
+        cpu.elapsed().as_secs_f64() / start.elapsed().as_secs_f64()
+    };
+    let shares: Vec<f64> = thread::scope(|scope| {
+        let others: Vec<_> = (1..threads.min(cores)).map(|_| scope.spawn(spin)).collect();
+        let own = spin();
+        others.into_iter().filter_map(|thread| thread.join().ok()).chain([own]).collect()
+    });
+    #[expect(clippy::cast_precision_loss, reason = "no machine has 2^52 cores")]
+    let count = shares.len() as f64;
+    shares.iter().sum::<f64>() / count
+}
+
+/// Whether other programs took so much processor time that a speed-up cannot be judged.
+pub(crate) fn is_busy(core_share: f64) -> bool {
+    core_share < LEAST_CORE_SHARE
+}
+
+/// A block, the state it starts from and the engine that executes it.
+pub(crate) struct Subject<'a, S, V: Family = Ethereum> {
+    pub(crate) engine: &'a Engine<V>,
+    pub(crate) block: &'a BlockOf<V>,
+    pub(crate) state: &'a S,
+    /// Artificial delay of the first read of each key.
+    latency: Option<Duration>,
+    /// The access list that the parallel execution uses.
+    list: Option<BlockAccessList>,
+    /// The hints that the parallel execution uses.
+    hints: Option<&'a AccessHints>,
+}
+
+impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
+    /// A block under `conditions`, without an access list so far.
+    pub(crate) fn new(
+        engine: &'a Engine<V>,
+        block: &'a BlockOf<V>,
+        state: &'a S,
+        conditions: ConditionArgs,
+    ) -> Self {
+        let latency = conditions.read_latency();
+        Self { latency, ..Self::plain(engine, block, state) }
+    }
+
+    /// A block without special conditions.
+    pub(crate) const fn plain(engine: &'a Engine<V>, block: &'a BlockOf<V>, state: &'a S) -> Self {
+        Self { engine, block, state, latency: None, list: None, hints: None }
+    }
+
+    /// Executes in parallel from `list`. Builds the access list first if there is none.
+    pub(crate) fn use_list(
+        &mut self,
+        list: Option<&BlockAccessList>,
+    ) -> Result<(), ExecutionError<S::Error>> {
+        if list.is_some() {
+            self.list = list.cloned();
+            return Ok(());
+        }
+        let options = ExecuteOptions::from(Strategy::Sequential);
+        let options = options.access_list(AccessListMode::Build);
+        self.list = self.engine.execute_with(self.block, self.state, options)?.access_list;
+        match self.once(Strategy::Auto) {
+            // Early blocks touch more accounts than the rules for access lists allow for their gas.
+            Err(ExecutionError::InvalidBlock(InvalidBlock::AccessList(
+                AccessListError::TooLarge(_),
+            ))) => self.list = None,
+            accepted => drop(accepted?),
+        }
+        Ok(())
+    }
+
+    /// Gives `hints` to the parallel execution.
+    pub(crate) const fn hinted_by(mut self, hints: &'a AccessHints) -> Self {
+        self.hints = Some(hints);
+        self
+    }
+
+    /// Executes once.
+    pub(crate) fn once(
+        &self,
+        strategy: Strategy,
+    ) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
+        let list = self.list.as_ref().filter(|_| strategy != Strategy::Sequential);
+        let mode = list.map_or(AccessListMode::ByFork, |list| AccessListMode::Verify(list));
+        let mut options = ExecuteOptions::from(strategy).access_list(mode);
+        options.hints = self.hints;
+        let Some(latency) = self.latency else {
+            let start = Instant::now();
+            let output = self.engine.execute_with(self.block, self.state, options)?;
+            let took = start.elapsed();
+            return Ok(Timed { output: with(list, output), took, read_depth: None });
+        };
+        let source = LatentSource::new(self.state, latency);
+        let start = Instant::now();
+        let output = self.engine.execute_with(self.block, &source, options)?;
+        let took = start.elapsed();
+        let read_depth = Some(source.greatest_depth());
+        Ok(Timed { output: with(list, output), took, read_depth })
+    }
+
+    /// Executes once with the plain revm loop and revm's default cryptography.
+    pub(crate) fn reference(&self) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
+        warpline_crypto::with_defaults(|| self.plain_revm())
+    }
+
+    fn plain_revm(&self) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
+        let Some(latency) = self.latency else {
+            let start = Instant::now();
+            let output = V::reference(self.engine, self.block, self.state)?;
+            return Ok(Timed { output, took: start.elapsed(), read_depth: None });
+        };
+        let source = LatentSource::new(self.state, latency);
+        let start = Instant::now();
+        let output = V::reference(self.engine, self.block, &source)?;
+        Ok(Timed { output, took: start.elapsed(), read_depth: Some(source.greatest_depth()) })
+    }
+
+    /// Measures `repeat` executions of each way that the mode asks for, in turn. To compare, it
+    /// measures the plain revm loop as well.
+    pub(crate) fn repeatedly(
+        &self,
+        repeat: u32,
+        mode: Mode,
+    ) -> Result<Medians, ExecutionError<S::Error>> {
+        let (sequentially, in_parallel) = ways(mode);
+        let mut samples = Samples::default();
+        for _ in 0..repeat {
+            samples.core_share.push(core_share(self.engine.threads()));
+            if sequentially {
+                // The first execution after another kind finds cold caches and sleeping cores.
+                self.once(Strategy::Sequential)?;
+                samples.sequential.push(self.once(Strategy::Sequential)?.took);
+            }
+            if mode == Mode::Compare {
+                samples.again.push(self.once(Strategy::Sequential)?.took);
+                self.reference()?;
+                samples.revm.push(self.reference()?.took);
+            }
+            if in_parallel {
+                self.once(Strategy::Auto)?;
+                let cpu = ProcessTime::now();
+                let Timed { output, took, read_depth } = self.once(Strategy::Auto)?;
+                drop(output);
+                samples.cpu.push(cpu.elapsed());
+                samples.parallel.push(took);
+                samples.read_depth = samples.read_depth.max(read_depth);
+            }
+        }
+        Ok(samples.medians())
+    }
+
+    /// Measures the parallel path on one worker: the median of `repeat` executions.
+    pub(crate) fn on_one_worker(
+        &self,
+        repeat: u32,
+    ) -> Result<Option<Duration>, ExecutionError<S::Error>> {
+        self.once(Strategy::Parallel(1))?;
+        let runs = (0..repeat).map(|_| Ok(self.once(Strategy::Parallel(1))?.took));
+        Ok(median(runs.collect::<Result<_, ExecutionError<S::Error>>>()?))
+    }
+}
+
+/// `output` with the access list it was executed from, if any.
+fn with<R>(list: Option<&BlockAccessList>, output: BlockOutput<R>) -> BlockOutput<R> {
+    let access_list = list.cloned().or(output.access_list);
+    BlockOutput { access_list, ..output }
+}
+
+#[derive(Debug, Default)]
+struct Samples {
+    sequential: Vec<Duration>,
+    again: Vec<Duration>,
+    revm: Vec<Duration>,
+    parallel: Vec<Duration>,
+    cpu: Vec<Duration>,
+    core_share: Vec<f64>,
+    read_depth: Option<usize>,
+}
+
+impl Samples {
+    fn medians(mut self) -> Medians {
+        self.core_share.sort_unstable_by(f64::total_cmp);
+        Medians {
+            sequential: median(self.sequential),
+            again: median(self.again),
+            revm: median(self.revm),
+            parallel: median(self.parallel),
+            cpu: median(self.cpu),
+            core_share: self.core_share.get(self.core_share.len() / 2).copied().unwrap_or(1.0),
+            read_depth: self.read_depth,
+        }
+    }
+}
+
+/// The middle sample, or the mean of the two in the middle; `None` without samples.
+pub(crate) fn median(mut samples: Vec<Duration>) -> Option<Duration> {
+    samples.sort_unstable();
+    let middle = samples.len() / 2;
+    let upper = *samples.get(middle)?;
+    Some(if samples.len() % 2 == 1 { upper } else { (samples[middle - 1] + upper) / 2 })
+}
+
+fn quotient(one: Option<Duration>, other: Option<Duration>) -> Option<f64> {
+    one.zip(other).map(|(one, other)| one.as_secs_f64() / other.as_secs_f64())
+}
+
+/// Time of the faster way to execute one transaction after the other.
+pub(crate) fn one_core_ms(sequential_ms: Option<f64>, revm_ms: Option<f64>) -> Option<f64> {
+    [sequential_ms, revm_ms].into_iter().flatten().reduce(f64::min)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn median_is_the_middle_or_the_mean_of_the_middle() {
+        let of =
+            |millis: &[u64]| median(millis.iter().copied().map(Duration::from_millis).collect());
+        assert_eq!(of(&[]), None);
+        assert_eq!(of(&[7]), Some(Duration::from_millis(7)));
+        assert_eq!(of(&[9, 1, 5]), Some(Duration::from_millis(5)));
+        assert_eq!(of(&[8, 2, 4, 100]), Some(Duration::from_millis(6)));
+    }
+
+    #[test]
+    fn a_speed_up_is_over_the_faster_sequential_way() {
+        let [sequential, parallel, again] =
+            [6, 2, 4].map(|seconds| Some(Duration::from_secs(seconds)));
+        let medians = Medians { sequential, parallel, again, ..Medians::default() };
+        assert_eq!(medians.speedup(), Some(3.0));
+        assert_eq!(medians.noise(), Some(1.5));
+        let revm = Some(Duration::from_secs(5));
+        assert_eq!(Medians { revm, ..medians }.speedup(), Some(2.5), "revm is faster");
+        let revm = Some(Duration::from_secs(7));
+        assert_eq!(Medians { revm, ..medians }.speedup(), Some(3.0), "revm is slower");
+        let alone = Medians { sequential, ..Medians::default() };
+        assert_eq!((alone.speedup(), alone.noise()), (None, None));
+    }
+}

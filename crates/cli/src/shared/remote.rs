@@ -1,0 +1,410 @@
+//! Downloads blocks from a node. Several threads fetch ahead, the cache keeps the blocks on disk,
+//! and the caller gets them in order.
+//!
+//! This module does the input and output. `warpline_replay` chooses the requests and decodes the
+//! answers.
+
+pub(crate) mod args;
+pub(crate) mod cache;
+#[cfg(feature = "rpc")]
+pub(crate) mod http;
+pub(crate) mod range;
+pub(crate) mod rotation;
+pub(crate) mod sink;
+mod state;
+
+use std::{
+    ops::RangeInclusive,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+        mpsc::{Receiver, SyncSender, sync_channel},
+    },
+    thread,
+    time::Duration,
+};
+
+use alloy_primitives::B256;
+use anyhow::Context as _;
+use warpline_chain::{ChainConfig, ChainSpec};
+use warpline_replay::{
+    BlockHead, Capture, CapturedState, FetchError, IndexRow, JsonRpc, Origin, RemoteNode, Sample,
+    StateFrom, chain_id_of,
+};
+use warpline_trie::StateTrie;
+
+use self::{
+    args::{Link, NodeArgs},
+    cache::{Cache, Cached},
+    range::BlockRange,
+};
+use super::{block_chain::Named, family::AnyBlock};
+
+pub(crate) type Connection = Arc<dyn JsonRpc + Send + Sync>;
+
+/// Connects to another node.
+///
+/// # Errors
+/// If the URL or a header is unusable, or this build cannot connect to nodes.
+#[cfg(feature = "rpc")]
+pub(crate) fn connect(url: &str, link: &Link) -> anyhow::Result<Connection> {
+    Ok(Arc::new(http::Http::open(url, link)?))
+}
+
+#[cfg(not(feature = "rpc"))]
+pub(crate) fn connect(_: &str, _: &Link) -> anyhow::Result<Connection> {
+    anyhow::bail!("this build cannot connect to nodes: build it with the feature `rpc`")
+}
+
+/// The URL without its secrets.
+#[cfg(feature = "rpc")]
+pub(crate) fn shown(url: &str) -> String {
+    http::shown(url)
+}
+
+#[cfg(not(feature = "rpc"))]
+pub(crate) fn shown(_: &str) -> String {
+    "…".to_owned()
+}
+
+/// Connects to the node of `--follow`, if there is one. The follower itself waits for a node that is down.
+pub(crate) fn follow(url: Option<&str>, headers: &[String]) -> anyhow::Result<Option<Connection>> {
+    let link = Link {
+        url_option: "--follow",
+        header_option: "--follow-header",
+        deadline: Duration::from_secs(30),
+        reconnects: 0,
+        ..Link::new(headers, 3)
+    };
+    url.map(|url| connect(url, &link)).transpose()
+}
+
+/// Maximum number of attempts to fetch a block if the node contradicts itself, for example during a
+/// reorganisation.
+const CONTRADICTIONS: u32 = 4;
+/// Delay before such an attempt.
+const RECONSIDER: Duration = Duration::from_millis(200);
+
+/// Which blocks to fetch.
+#[derive(Clone, Copy)]
+pub(crate) struct Request<'a> {
+    pub(crate) range: &'a BlockRange,
+    /// Fetch only a sample of the range.
+    pub(crate) sample: Option<Sample>,
+    /// A directory that may already have some of the blocks.
+    pub(crate) earlier: Option<&'a Path>,
+}
+
+impl<'a> Request<'a> {
+    /// All blocks in `range`.
+    pub(crate) const fn all(range: &'a BlockRange) -> Self {
+        Self { range, sample: None, earlier: None }
+    }
+}
+
+/// Block numbers in ascending order.
+#[derive(Clone)]
+enum Numbers {
+    All(RangeInclusive<u64>),
+    Some(Arc<[u64]>),
+}
+
+impl Numbers {
+    fn count(&self) -> u64 {
+        match self {
+            Self::All(range) => (range.end() - range.start()).saturating_add(1),
+            Self::Some(numbers) => numbers.len() as u64,
+        }
+    }
+
+    /// The number at this position; `None` after the last one.
+    fn get(&self, at: u64) -> Option<u64> {
+        match self {
+            Self::All(range) => {
+                range.start().checked_add(at).filter(|number| range.contains(number))
+            }
+            Self::Some(numbers) => numbers.get(usize::try_from(at).ok()?).copied(),
+        }
+    }
+}
+
+/// A block from the node or the cache.
+pub(crate) struct Fetched {
+    /// The row for the index of a directory.
+    pub(crate) row: IndexRow,
+    pub(crate) input: AnyBlock,
+    /// The block encoded as a capture.
+    pub(crate) bytes: Vec<u8>,
+    /// Whether the state is a witness rather than a snapshot.
+    pub(crate) is_witness: bool,
+    /// Whether the block was downloaded. From a cached block, only the header is.
+    pub(crate) is_new: bool,
+    /// Path of the file in the cache.
+    kept: Option<PathBuf>,
+    /// Why the cache could not store the block.
+    pub(crate) unkept: Option<anyhow::Error>,
+    /// A remark for the user.
+    pub(crate) note: Option<String>,
+}
+
+impl Fetched {
+    /// Deletes the block from the cache because it failed verification. Returns a message for the
+    /// user.
+    pub(crate) fn forget(&self) -> Option<String> {
+        self.kept.as_deref().map(cache::forget)
+    }
+}
+
+/// A block that could not be fetched.
+#[derive(Debug)]
+pub(crate) struct NotFetched {
+    pub(crate) number: u64,
+    pub(crate) error: anyhow::Error,
+    /// Whether the remaining blocks would fail as well.
+    pub(crate) is_final: bool,
+}
+
+/// An iterator over the blocks of a node, in order.
+pub(crate) struct Fetching {
+    numbers: Numbers,
+    /// The position of the next block.
+    next: u64,
+    /// One channel for each thread, in the order of the next blocks.
+    lanes: Vec<Receiver<Result<Fetched, NotFetched>>>,
+    stop: Arc<AtomicBool>,
+    /// Why the cache cannot be used.
+    uncached: Option<anyhow::Error>,
+}
+
+/// Starts to fetch blocks from the node at `url`.
+///
+/// # Errors
+/// If the node does not answer, the rules of its chain are unknown, or the range is empty.
+#[cfg(feature = "rpc")]
+pub(crate) fn fetch(url: &str, request: Request<'_>, args: &NodeArgs) -> anyhow::Result<Fetching> {
+    Fetching::begin(http::Http::open(url, &args.link())?, http::shown(url), request, args)
+}
+
+#[cfg(not(feature = "rpc"))]
+pub(crate) fn fetch(_: &str, _: Request<'_>, _: &NodeArgs) -> anyhow::Result<Fetching> {
+    anyhow::bail!("this build cannot connect to nodes: build it with the feature `rpc`")
+}
+
+impl Fetching {
+    fn begin<R: JsonRpc + Send + Sync + 'static>(
+        rpc: R,
+        shown: String,
+        request: Request<'_>,
+        args: &NodeArgs,
+    ) -> anyhow::Result<Self> {
+        let id = chain_id_of(&rpc)?;
+        let (chain, genesis) = chain(id, args)?;
+        let (cache, uncached) = match Cache::open(args, id) {
+            Ok(cache) => (cache, None),
+            Err(error) => (Cache::none(), Some(error)),
+        };
+        let cache = match request.earlier {
+            Some(folder) => cache.with_earlier(folder)?,
+            None => cache,
+        };
+        let state_from = args.state_from();
+        let node = RemoteNode::new(rpc, chain, state_from);
+        if let Some((expected, path)) = genesis {
+            check_genesis(&node, expected, path)?;
+        }
+        let newest = node.latest().context("cannot get the newest block")?;
+        let range = request.range.resolve(newest)?;
+        let numbers = match request.sample {
+            Some(sample) => Numbers::Some(sample.choose(id, range).into()),
+            None => Numbers::All(range),
+        };
+        let stop = Arc::new(AtomicBool::new(false));
+        let source = Arc::new(Source { node, cache, state_from, shown });
+        let threads = u64::from(args.ahead()).min(numbers.count());
+        let mut lanes = Vec::new();
+        for lane in 0..threads {
+            // One block waits in the channel while the next is fetched.
+            let (sender, receiver) = sync_channel(1);
+            let (source, stop) = (source.clone(), stop.clone());
+            let numbers = numbers.clone();
+            let places = (lane..).step_by(usize::try_from(threads)?);
+            let mine = places.map_while(move |at| numbers.get(at));
+            // Never joined: after an early exit, the program must not wait for the node.
+            thread::Builder::new()
+                .name(format!("fetch-{lane}"))
+                .spawn(move || source.run(mine, &sender, &stop))
+                .context("cannot start a thread")?;
+            lanes.push(receiver);
+        }
+        Ok(Self { numbers, next: 0, lanes, stop, uncached })
+    }
+
+    /// Takes the reason why the cache cannot be used. Fetching works without it.
+    pub(crate) fn take_uncached(&mut self) -> Option<anyhow::Error> {
+        self.uncached.take()
+    }
+
+    /// The number of blocks to fetch.
+    pub(crate) fn total(&self) -> u64 {
+        self.numbers.count()
+    }
+}
+
+impl Iterator for Fetching {
+    type Item = Result<Fetched, NotFetched>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let number = self.numbers.get(self.next)?;
+        self.next += 1;
+        self.lanes.rotate_left(1);
+        let lane = self.lanes.last()?;
+        let next = lane.recv().unwrap_or_else(|_| {
+            let error = anyhow::anyhow!("a thread that fetches blocks ended unexpectedly");
+            Err(NotFetched { number, error, is_final: true })
+        });
+        if next.as_ref().is_err_and(|error| error.is_final) {
+            self.stop.store(true, Ordering::Relaxed);
+            self.lanes.clear();
+        }
+        Some(next)
+    }
+}
+
+impl Drop for Fetching {
+    fn drop(&mut self) {
+        self.stop.store(true, Ordering::Relaxed);
+    }
+}
+
+/// The data that the threads share.
+struct Source<R> {
+    node: RemoteNode<R>,
+    cache: Cache,
+    state_from: StateFrom,
+    /// The node's URL without secrets, for messages.
+    shown: String,
+}
+
+impl<R: JsonRpc> Source<R> {
+    fn run(
+        &self,
+        numbers: impl Iterator<Item = u64>,
+        sender: &SyncSender<Result<Fetched, NotFetched>>,
+        stop: &AtomicBool,
+    ) {
+        for number in numbers {
+            if stop.load(Ordering::Relaxed) {
+                return;
+            }
+            let fetched = self.fetch(number).map_err(|error| {
+                let cause = error.downcast_ref::<FetchError>();
+                let is_final = cause.is_some_and(|error| matches!(error, FetchError::Transport(_)));
+                NotFetched { number, error, is_final }
+            });
+            let is_final = fetched.as_ref().is_err_and(|error| error.is_final);
+            if sender.send(fetched).is_err() || is_final {
+                return;
+            }
+        }
+    }
+
+    fn fetch(&self, number: u64) -> anyhow::Result<Fetched> {
+        let mut left = CONTRADICTIONS;
+        loop {
+            left -= 1;
+            match self.fetch_once(number) {
+                Err(error) if left > 0 && is_passing(&error) => thread::sleep(RECONSIDER),
+                result => return result,
+            }
+        }
+    }
+
+    fn fetch_once(&self, number: u64) -> anyhow::Result<Fetched> {
+        let head = self.node.head(number)?;
+        let (cached, mut note) = match self.cache.load(&head, &self.node.rules_for(&head)) {
+            Cached::Sound(capture, bytes, path) => (Some((*capture, bytes, path)), None),
+            Cached::Absent => (None, None),
+            Cached::Damaged(reason) => (None, Some(reason)),
+        };
+        let proves = |capture: &Capture| matches!(capture.state, CapturedState::Witness(_));
+        let keeps_witness = cached.as_ref().is_some_and(|(capture, ..)| proves(capture));
+        let cached = cached.filter(|(capture, ..)| match self.state_from {
+            StateFrom::Any => true,
+            StateFrom::Witness => proves(capture),
+            StateFrom::Traces => !proves(capture),
+        });
+        let is_new = cached.is_none();
+        let (capture, bytes, mut kept) = match cached {
+            Some(cached) => cached,
+            None => {
+                let (capture, remark) = state::capture(&self.node, &head, self.state_from)?;
+                note = remark.or(note);
+                let bytes = capture.encode()?;
+                (capture, bytes, None)
+            }
+        };
+        let is_witness = proves(&capture);
+        let row = IndexRow::of(&capture)?;
+        let input = self.input(&head, capture)?;
+        // A snapshot must not replace a witness, which proves more.
+        let mut unkept = None;
+        if is_new && (is_witness || !keeps_witness) {
+            match self.cache.store(&head, &bytes) {
+                Ok(path) => kept = path,
+                Err(error) => unkept = Some(error),
+            }
+        }
+        Ok(Fetched { row, input, bytes, is_witness, is_new, kept, unkept, note })
+    }
+
+    fn input(&self, head: &BlockHead, capture: Capture) -> anyhow::Result<AnyBlock> {
+        let origin = Origin::file(PathBuf::from(&self.shown));
+        Ok(AnyBlock::of(capture, origin.with_case(head.header.number.to_string()))?)
+    }
+}
+
+fn is_passing(error: &anyhow::Error) -> bool {
+    error.downcast_ref::<FetchError>().is_some_and(FetchError::is_transient)
+}
+
+/// The hash of a genesis block, and the file that describes it.
+type FirstBlock<'a> = (B256, &'a Path);
+
+/// The chain with this id, and its first block if the chain comes from a genesis file.
+fn chain(id: u64, args: &NodeArgs) -> anyhow::Result<(ChainConfig, Option<FirstBlock<'_>>)> {
+    let Some(Named { name, config, genesis }) = args.chain.named()? else {
+        return Ok((ChainSpec::by_id(id)?.into(), None));
+    };
+    let found = config.chain_id();
+    anyhow::ensure!(
+        found == id,
+        "{} describes chain {found}, but the node serves chain {id}",
+        name.display()
+    );
+    let Some(genesis) = genesis else { return Ok((config, None)) };
+    let mut trie = StateTrie::default().applied(&genesis.changes())?;
+    Ok((config, Some((genesis.header(trie.root()).hash_slow(), name))))
+}
+
+/// Checks that the node has the genesis block of the file, because several chains may use the same
+/// id. The check passes if the node does not have block 0, for example because it deletes old
+/// blocks.
+fn check_genesis<R: JsonRpc>(
+    node: &RemoteNode<R>,
+    expected: B256,
+    path: &Path,
+) -> anyhow::Result<()> {
+    let found = match node.head(0) {
+        Ok(head) => head.hash,
+        Err(FetchError::NoBlock { .. } | FetchError::Refused { .. }) => return Ok(()),
+        Err(error) => return Err(error).context("cannot get block 0"),
+    };
+    anyhow::ensure!(
+        found == expected,
+        "{} gives block 0 the hash {expected}, but the node's block 0 is {found}: the file describes another chain \
+         with the same id, or was changed",
+        path.display()
+    );
+    Ok(())
+}

@@ -1,0 +1,144 @@
+//! Options for reading blocks from a node.
+
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use clap::{Args, ValueEnum};
+use warpline_replay::StateFrom;
+
+use super::range::BlockRange;
+use crate::shared::block_chain::ChainArgs;
+
+/// Options to read blocks from a node instead of files.
+#[derive(Args, Debug)]
+pub(crate) struct RemoteArgs {
+    /// Read blocks from the node with this JSON-RPC URL.
+    #[arg(long, value_name = "URL", requires = "blocks", conflicts_with = "inputs")]
+    pub(crate) rpc: Option<String>,
+    /// The blocks to read: a number, `latest`, `A..=B`, or `A..B` without B. Either end can be
+    /// `latest`.
+    #[arg(long, value_name = "A..=B", requires = "rpc")]
+    pub(crate) blocks: Option<BlockRange>,
+    #[command(flatten)]
+    pub(crate) node: NodeArgs,
+}
+
+/// Options for requests to a node, and for the cache.
+#[derive(Args, Debug)]
+pub(crate) struct NodeArgs {
+    /// Cache directory for fetched blocks [default: $XDG_CACHE_HOME/warpline/blocks or
+    /// ~/.cache/warpline/blocks].
+    #[arg(long, value_name = "DIR")]
+    cache: Option<PathBuf>,
+    /// Do not use the cache.
+    #[arg(long, conflicts_with = "cache")]
+    no_cache: bool,
+    #[command(flatten)]
+    pub(crate) chain: ChainArgs,
+    /// Source of the state before each block. With `witness`, the replay can verify the state root;
+    /// with `traces`, usually only the receipts.
+    #[arg(long, value_enum, value_name = "WAY", default_value_t = Way::Any)]
+    state: Way,
+    /// Number of blocks to fetch at once.
+    #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
+    fetch_ahead: u16,
+    /// A header for the requests to the node, such as `X-Api-Key: VALUE`. Can be repeated.
+    #[arg(long, value_name = "HEADER", requires = "rpc")]
+    rpc_header: Vec<String>,
+    /// Maximum time for an answer, in seconds.
+    #[arg(long, value_name = "SECONDS", default_value_t = 120, value_parser = clap::value_parser!(u32).range(1..=3600))]
+    rpc_timeout: u32,
+    /// Number of retries if the node fails. Each delay is twice as long as the one before.
+    #[arg(long, value_name = "N", default_value_t = 6, value_parser = clap::value_parser!(u32).range(..=16))]
+    rpc_retries: u32,
+    /// Maximum number of calls in a batch request.
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
+    rpc_batch: u16,
+    /// Maximum size of an answer, in MiB.
+    #[arg(long, value_name = "MIB", default_value_t = 512, value_parser = clap::value_parser!(u32).range(1..=4096))]
+    rpc_max_mib: u32,
+}
+
+/// A value of `--state`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Way {
+    /// A witness if the node provides one, else traces.
+    Any,
+    /// `debug_executionWitness`.
+    Witness,
+    /// The `prestateTracer`.
+    Traces,
+}
+
+/// How a command connects to a node. The limits are those of `warpline_http::Settings`.
+#[derive(Clone)]
+pub(crate) struct Link {
+    /// The option with the URL, for messages.
+    pub(crate) url_option: &'static str,
+    /// The option with the headers, for messages.
+    pub(crate) header_option: &'static str,
+    /// Whether errors may advise the options of [`NodeArgs`].
+    pub(crate) has_fetch_options: bool,
+    /// Lines such as `Name: value`. clap does not parse them, because its errors repeat the value.
+    pub(crate) headers: Vec<String>,
+    pub(crate) timeout: Duration,
+    pub(crate) deadline: Duration,
+    pub(crate) retries: u32,
+    pub(crate) reconnects: u32,
+    pub(crate) first_delay: Duration,
+    /// The least delay after a rate limit, for each refused call.
+    pub(crate) time_per_call: Duration,
+    pub(crate) batch: usize,
+    pub(crate) max_bytes: u64,
+}
+
+impl Link {
+    /// The usual limits for `--rpc`.
+    pub(crate) fn new(headers: &[String], retries: u32) -> Self {
+        Self {
+            url_option: "--rpc",
+            header_option: "--rpc-header",
+            has_fetch_options: false,
+            headers: headers.to_vec(),
+            timeout: Duration::from_secs(30),
+            deadline: Duration::MAX,
+            retries,
+            reconnects: retries,
+            first_delay: Duration::from_millis(100),
+            time_per_call: Duration::ZERO,
+            batch: 100,
+            max_bytes: 64 << 20,
+        }
+    }
+}
+
+impl NodeArgs {
+    pub(crate) fn link(&self) -> Link {
+        Link {
+            has_fetch_options: true,
+            timeout: Duration::from_secs(self.rpc_timeout.into()),
+            batch: self.rpc_batch.into(),
+            max_bytes: u64::from(self.rpc_max_mib) << 20,
+            ..Link::new(&self.rpc_header, self.rpc_retries)
+        }
+    }
+
+    pub(crate) const fn state_from(&self) -> StateFrom {
+        match self.state {
+            Way::Any => StateFrom::Any,
+            Way::Witness => StateFrom::Witness,
+            Way::Traces => StateFrom::Traces,
+        }
+    }
+
+    pub(crate) const fn ahead(&self) -> u16 {
+        self.fetch_ahead
+    }
+
+    /// The value of `--cache`, and whether the cache is enabled.
+    pub(crate) fn cache(&self) -> (Option<&Path>, bool) {
+        (self.cache.as_deref(), !self.no_cache)
+    }
+}

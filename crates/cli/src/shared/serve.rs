@@ -1,0 +1,35 @@
+//! Runs a node until a signal arrives, for `node` and `dev`.
+
+use warpline_node::{
+    Chain,
+    follow::Connection,
+    service::{self, Listening, ServiceConfig},
+};
+use warpline_terminal::{SUCCESS, signals};
+
+/// Serves the chain, and returns the exit status.
+pub(crate) fn serve(
+    chain: Chain,
+    config: ServiceConfig,
+    peers: Vec<Connection>,
+    announce: impl FnOnce(Listening),
+) -> anyhow::Result<u8> {
+    // A request's blobs pass through the stack in copies of 128 KiB, which can exceed the default 2 MiB.
+    let mut runtime = tokio::runtime::Builder::new_multi_thread();
+    if config.sequencer.as_ref().is_some_and(|it| it.dev.is_some()) {
+        // These threads wake each other for each request. A development node has few clients, and other threads
+        // execute their calls.
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        runtime.worker_threads(cores.div_ceil(4));
+    }
+    let runtime = runtime.thread_stack_size(8 << 20).enable_all().build()?;
+    let served = runtime.block_on(async {
+        // Listen before the servers start, so that no signal is missed.
+        let signal = signals::first()?;
+        let shutdown = async { _ = signal.await };
+        anyhow::Ok(service::run_with_peers(chain, config, peers, announce, shutdown).await?)
+    });
+    // Do not wait for threads that still answer disconnected clients.
+    runtime.shutdown_background();
+    served.map(|()| SUCCESS)
+}

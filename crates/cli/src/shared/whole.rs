@@ -1,0 +1,230 @@
+//! Measures the whole validation of a block, from its bytes to the verdict, for `replay` and `report`.
+//!
+//! Each run starts with the block's RLP and the parent state: a witness as bytes, a snapshot as hash maps. Only the
+//! engine's analysed code survives a run. Each run must reach the verdict, or the measurement fails.
+
+use std::time::{Duration, Instant};
+
+use alloy_consensus::{
+    BlockBody,
+    transaction::{Recovered, SignerRecoverable},
+};
+use alloy_primitives::Address;
+use rayon::{ThreadPool, ThreadPoolBuilder, prelude::*};
+use warpline_crypto::Simd;
+use warpline_engine::Engine;
+use warpline_primitives::{RecoveredBlock, SenderSource as _};
+use warpline_replay::{ParentState, SignatureRange, VerifyError, decode_block_of};
+use warpline_savings::report::{WholeBlocks, WholeSteps, WholeTimes};
+use warpline_terminal::{Printer, STRONG, Styled, counted, factor, ms, time};
+
+use super::{
+    family::{Failure, Family, InputOf, OutputOf},
+    measure::median,
+};
+
+/// The ways to validate a block.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Way {
+    /// libsecp256k1 on all threads, plain revm, and scalar hashing.
+    Baseline,
+    /// Warpline, one step after the other.
+    Stepwise,
+    /// Warpline, which recovers the senders during the execution.
+    Overlapped,
+}
+
+/// The time of each step, in the order of [`WholeSteps::NAMES`].
+type Laps = [Duration; 6];
+
+/// The threads for all steps but the execution, which has those of the engine.
+pub(crate) struct Validator {
+    pool: ThreadPool,
+    threads: usize,
+}
+
+impl Validator {
+    /// Starts `threads` threads, but no more than the machine has cores.
+    pub(crate) fn new(threads: usize) -> anyhow::Result<Self> {
+        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        Ok(Self {
+            pool: ThreadPoolBuilder::new().num_threads(threads.min(cores)).build()?,
+            threads,
+        })
+    }
+
+    /// The medians of `repeat` validations in each way, in turn. `input` must be valid.
+    pub(crate) fn measure<V: Family>(
+        &self,
+        engine: &Engine<V>,
+        input: &InputOf<V>,
+        repeat: u32,
+    ) -> Result<WholeTimes, Failure> {
+        let RecoveredBlock { header, transactions, ommers, withdrawals, .. } = input.block.clone();
+        let transactions = transactions.into_iter().map(Recovered::into_inner).collect();
+        let rlp =
+            alloy_rlp::encode(BlockBody { transactions, ommers, withdrawals }.into_block(header));
+        let senders = input.block.transactions.iter().map(Recovered::signer).collect();
+        let mut subject = Subject { engine, rlp, senders, input: input.clone() };
+        let mut runs: [Vec<Laps>; 3] = Default::default();
+        self.pool.install(|| {
+            for _ in 0..repeat {
+                runs[0].push(as_baseline(|| subject.warm(Way::Baseline))?);
+                runs[1].push(subject.warm(Way::Stepwise)?);
+                runs[2].push(subject.warm(Way::Overlapped)?);
+            }
+            Ok::<(), Failure>(())
+        })?;
+        let [baseline, stepwise, overlapped] = &runs;
+        let total = |runs: &[Laps]| median_ms(runs, |laps| laps.iter().sum());
+        let steps = |runs: &[Laps]| std::array::from_fn(|step| median_ms(runs, |laps| laps[step]));
+        let mut times = WholeTimes::default();
+        (times.whole_ms, times.whole_baseline_ms) = (total(overlapped), total(baseline));
+        times.whole_steps = WholeSteps::from_array(steps(stepwise));
+        times.whole_baseline_steps = WholeSteps::from_array(steps(baseline));
+        Ok(times)
+    }
+
+    /// Adds up the times of blocks.
+    pub(crate) fn sum(&self, each: impl IntoIterator<Item = WholeTimes>) -> WholeBlocks {
+        WholeBlocks::new(self.threads, Simd::active().name(), each)
+    }
+}
+
+fn median_ms(runs: &[Laps], time: impl Fn(&Laps) -> Duration) -> f64 {
+    ms(median(runs.iter().map(time).collect()).unwrap_or_default())
+}
+
+/// Calls `work` without vector instructions, and with revm's own precompiles.
+fn as_baseline<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
+    let active = Simd::active();
+    Simd::Portable.select()?;
+    let result = warpline_crypto::with_defaults(work);
+    active.select()?;
+    result
+}
+
+/// A block to validate.
+struct Subject<'a, V: Family> {
+    engine: &'a Engine<V>,
+    rlp: Vec<u8>,
+    /// The senders that each run must find.
+    senders: Vec<Address>,
+    /// Each run replaces the block, and a witness.
+    input: InputOf<V>,
+}
+
+impl<V: Family> Subject<'_, V> {
+    /// Validates twice, and returns the times of the second run. The first run after another kind finds cold caches
+    /// and sleeping threads.
+    fn warm(&mut self, way: Way) -> Result<Laps, Failure> {
+        self.validate(way)?;
+        self.validate(way)
+    }
+
+    fn validate(&mut self, way: Way) -> Result<Laps, Failure> {
+        let Self { engine, rlp, input, .. } = self;
+        let mut laps = Laps::default();
+        let [decoding, witness, recovery, execution, roots, state_root] = &mut laps;
+        input.block = timed(decoding, || decode_block_of(rlp))?;
+        if let ParentState::Witness(state) = &mut input.parent {
+            *state = timed(witness, || state.decoded_again())?;
+        }
+        let (output, senders) = if way == Way::Overlapped {
+            timed(execution, || {
+                let senders = V::senders(input);
+                let output = V::execute_recovering(engine, input, &senders);
+                senders.finish().map(|senders| (output, senders))
+            })?
+        } else {
+            let senders = timed(recovery, || recover::<V>(input, way))?;
+            let output = timed(execution, || match way {
+                Way::Baseline => V::reference(engine, &input.block, &input.parent),
+                _ => engine.execute(&input.block, &input.parent),
+            });
+            (output, senders)
+        };
+        let output = output?;
+        timed(roots, || check_other_roots::<V>(input, &output))?;
+        if !timed(state_root, || check_state_root::<V>(input, &output))? {
+            *state_root = Duration::ZERO;
+        }
+        if senders != self.senders {
+            return Err("two ways of recovery give different senders".into());
+        }
+        Ok(laps)
+    }
+}
+
+fn timed<T>(lap: &mut Duration, step: impl FnOnce() -> T) -> T {
+    let start = Instant::now();
+    let result = step();
+    *lap = start.elapsed();
+    result
+}
+
+/// Recovers the senders on all threads, and puts them into the block.
+fn recover<V: Family>(input: &mut InputOf<V>, way: Way) -> Result<Vec<Address>, Failure> {
+    let senders: Vec<Address> = if way == Way::Baseline {
+        let recover = match SignatureRange::at(&input.chain, input.number()) {
+            SignatureRange::Full => SignerRecoverable::recover_signer_unchecked,
+            SignatureRange::LowerHalf => SignerRecoverable::recover_signer,
+        };
+        input
+            .block
+            .transactions
+            .par_iter()
+            .map(|tx| recover(tx.inner()))
+            .collect::<Result<_, _>>()?
+    } else {
+        let senders = V::senders(input);
+        (0..senders.open_parts()).into_par_iter().for_each(|_| _ = senders.recover_part());
+        senders.finish()?
+    };
+    let RecoveredBlock { transactions, .. } = &mut input.block;
+    let signed = std::mem::take(transactions).into_iter().zip(&senders);
+    *transactions =
+        signed.map(|(tx, sender)| Recovered::new_unchecked(tx.into_inner(), *sender)).collect();
+    Ok(senders)
+}
+
+/// Checks everything but the state root. Receipts before Byzantium contain state roots, so their root is left out.
+fn check_other_roots<V: Family>(input: &InputOf<V>, output: &OutputOf<V>) -> Result<(), Failure> {
+    let (body, results) = rayon::join(|| V::check(input), || V::verify_receipts(input, output));
+    body.and(results)
+}
+
+/// Checks the state root. Returns `false` for a snapshot, and for a witness that lacks a node for it.
+fn check_state_root<V: Family>(input: &InputOf<V>, output: &OutputOf<V>) -> Result<bool, Failure> {
+    let after = input.parent.trie().and_then(|trie| trie.clone().applied(&output.state).ok());
+    let Some(mut after) = after else { return Ok(false) };
+    let (expected, found) = (input.block.header.state_root, after.root());
+    if found != expected {
+        return Err(VerifyError::StateRoot { expected, found }.into());
+    }
+    V::verify_state(input, &after).map(|()| true)
+}
+
+/// Prints the table of the steps, and a sentence about the whole. Without a speed-up, it prints only times.
+pub(crate) fn print(printer: &Printer, whole: &WholeBlocks) -> std::io::Result<()> {
+    if whole.blocks == 0 {
+        return Ok(());
+    }
+    let titles = format!("{:>12} {:>11} {:>11} {:>9}", "step", "baseline", "Warpline", "speed-up");
+    printer.line(format_args!("\n{}", Styled(STRONG, titles)))?;
+    for (name, baseline, own) in whole.times.rows() {
+        let (speedup, [baseline, own]) = (
+            factor(whole.speedup.map(|_| baseline / own)),
+            [baseline, own].map(|ms| time(Some(ms))),
+        );
+        printer.line(format_args!("{name:>12} {baseline:>11} {own:>11} {speedup:>9}"))?;
+    }
+    let Some(speedup) = whole.speedup else { return Ok(()) };
+    printer.line(format_args!(
+        "\nFrom bytes to verdict, Warpline ({}) validated {} {} as the baseline, each on {}.",
+        whole.simd,
+        counted(whole.blocks, "block"),
+        Styled(STRONG, format_args!("{speedup:.2} times as fast")),
+        counted(whole.threads, "thread"),
+    ))
+}
