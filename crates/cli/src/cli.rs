@@ -116,7 +116,7 @@ const VERSION: &str = env!("WARPLINE_VERSION");
 
 /// Reads the command line. clap ends the process after help and after most mistakes.
 pub(crate) fn command() -> anyhow::Result<Command> {
-    match Cli::try_parse_from(node::arguments()?) {
+    match Cli::try_parse_from(node::with_file(std::env::args_os().collect())?) {
         Ok(cli) => Ok(cli.command),
         Err(error) => Err(features::lacking(&error).unwrap_or_else(|| error.exit())),
     }

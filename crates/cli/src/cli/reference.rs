@@ -145,3 +145,13 @@ fn the_manual_describes_the_program_and_its_interface() {
         "docs/commands.md is outdated: run dev/update-interface\n{first:#?}"
     );
 }
+
+/// clap checks this only in builds for debugging.
+#[test]
+fn no_command_has_two_options_with_one_name() {
+    for (name, command) in commands(|_| true) {
+        let mut ids: Vec<_> = command.get_arguments().map(|it| it.get_id().as_str()).collect();
+        ids.sort_unstable();
+        assert_eq!(ids.windows(2).find(|pair| pair[0] == pair[1]), None, "{name}");
+    }
+}

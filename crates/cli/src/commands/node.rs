@@ -5,7 +5,6 @@ mod cluster;
 mod config;
 
 use std::{
-    ffi::OsString,
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
     sync::{Arc, LazyLock},
@@ -13,7 +12,7 @@ use std::{
 
 use alloy_primitives::Address;
 use anyhow::Context as _;
-use clap::{ArgGroup, Args, ValueEnum, builder::PossibleValue};
+use clap::{ArgGroup, Args, Parser, ValueEnum, builder::PossibleValue};
 use warpline_node::{
     Chain, Mining, SequencerConfig,
     config::{AuthRpcConfig, HttpConfig, Namespace, RpcConfig, RpcLimits, WsConfig},
@@ -32,16 +31,14 @@ use crate::shared::{
 pub(crate) use config::with_file;
 
 /// The arguments of `node`. They have the names of Reth's options where Reth has an equivalent.
-#[derive(Args, Debug)]
-#[command(
-    args_override_self = true,
-    after_help = "Examples:
+#[derive(Debug, Parser)]
+#[command(args_override_self = true)]
+#[command(after_help = "Examples:
   warpline node --http                                  at http://127.0.0.1:8545
   warpline node --http --ws --http.api eth,net,web3,debug --metrics 127.0.0.1:9001
   warpline node --config node.toml --import chain.rlp   flags from a file, blocks while serving
 
-SIGINT or SIGTERM writes all data to disk and stops the node. A second signal stops it at once."
-)]
+SIGINT or SIGTERM writes all data to disk and stops the node. A second signal stops it at once.")]
 pub(crate) struct NodeArgs {
     /// Read options from a TOML file. `--http.port 1` is `port = 1` in the table `http`, and
     /// `--http` is `enabled = true` there. The command line overrides the file.
@@ -447,36 +444,14 @@ fn announce(listening: Listening) {
     }
 }
 
-/// The command line, with the options of the `--config` file inserted.
-pub(crate) fn arguments() -> anyhow::Result<Vec<OsString>> {
-    with_file(std::env::args_os().collect())
-}
-
 #[cfg(test)]
 mod tests {
-    use clap::{CommandFactory as _, Parser as _};
-
     use super::*;
-    use crate::cli::{Cli, Command};
-
-    /// clap checks this only in builds for debugging.
-    #[test]
-    fn no_command_has_two_options_with_one_name() {
-        fn check(command: &clap::Command) {
-            let mut ids: Vec<_> = command.get_arguments().map(|it| it.get_id().as_str()).collect();
-            ids.sort_unstable();
-            let twice = ids.windows(2).find(|pair| pair[0] == pair[1]);
-            assert_eq!(twice, None, "warpline {}", command.get_name());
-            command.get_subcommands().for_each(check);
-        }
-        check(&Cli::command());
-    }
 
     #[test]
     fn a_consensus_client_replaces_mining() {
         let parse = |options: &[&str]| {
-            Cli::try_parse_from([&["warpline", "node"], options].concat()).map(|cli| {
-                let Command::Node(args) = cli.command else { panic!("{cli:?}") };
+            NodeArgs::try_parse_from([&["node"], options].concat()).map(|args| {
                 let mining = args.mining.sequencer(args.authrpc.is_enabled());
                 (args.rpc(Path::new("data")).authrpc, mining.map(|config| config.mining))
             })
@@ -498,10 +473,7 @@ mod tests {
     #[test]
     fn every_namespace_is_selected_by_its_name_and_by_all() {
         for names in ["all", "eth,net,web3,txpool,debug,trace,ots,erigon,testing"] {
-            let cli =
-                Cli::try_parse_from(["warpline", "node", "--http.api", names, "--ws.api", names])
-                    .unwrap();
-            let Command::Node(args) = cli.command else { panic!("{cli:?}") };
+            let args = NodeArgs::parse_from(["node", "--http.api", names, "--ws.api", names]);
             let rpc = args.rpc(Path::new(""));
             assert_eq!([rpc.http.api, rpc.ws.api], [Namespace::ALL; 2]);
         }

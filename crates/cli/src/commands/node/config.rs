@@ -17,7 +17,7 @@ use clap::{
 use toml::{Table, Value};
 use warpline_limits::FileLimit;
 
-use crate::cli::Cli;
+use super::NodeArgs;
 
 /// Inserts the flags of the `--config` file into the arguments of `node`. Other commands keep their
 /// arguments.
@@ -95,7 +95,7 @@ fn flags(prefix: &str, table: &Table) -> anyhow::Result<Vec<OsString>> {
 
 /// Returns the flag if the command accepts it.
 fn tried(path: &str, flag: String) -> anyhow::Result<OsString> {
-    let Err(error) = Cli::try_parse_from(["warpline", "node", &flag]) else {
+    let Err(error) = NodeArgs::try_parse_from(["warpline node", &flag]) else {
         return Ok(flag.into());
     };
     if let Some(advice) = crate::shared::features::lacking(&error) {
