@@ -31,12 +31,8 @@ pub(crate) enum Command {
     /// Verify each block in several processes, and compare them with one process.
     Audit(audit::AuditArgs),
     /// A process of `audit`.
-    #[command(hide = true)]
-    AuditWorker {
-        /// The work of the process.
-        #[command(subcommand)]
-        task: audit::worker::Task,
-    },
+    #[command(subcommand, hide = true)]
+    AuditWorker(audit::worker::Task),
     /// Download blocks from a node, together with the state they need.
     Fetch(fetch::FetchArgs),
     /// Convert snapshots and witnesses to captures, which are small, checksummed and fast to read.
@@ -61,20 +57,13 @@ pub(crate) enum Command {
     /// Export the blocks in the database to a chain file.
     Export(export::ExportArgs),
     /// Check a database, show its size, or export its contents.
-    Db {
-        /// The action.
-        #[command(subcommand)]
-        command: db::DbCommand,
-    },
+    #[command(subcommand)]
+    Db(db::DbCommand),
     /// Search for bugs: execute random blocks in several ways, and compare the results.
     Fuzz(fuzz::FuzzArgs),
     /// Predict the behaviour of transactions before they run.
-    #[command(after_help = analyze::EXAMPLES)]
-    Analyze {
-        /// The analysis.
-        #[command(subcommand)]
-        command: analyze::AnalyzeCommand,
-    },
+    #[command(subcommand)]
+    Analyze(analyze::AnalyzeCommand),
     /// Measure the throughput and latency of a node with signed transactions.
     #[cfg(feature = "rpc")]
     Load(Box<warpline_load::LoadArgs>),
@@ -83,25 +72,16 @@ pub(crate) enum Command {
     Survey(survey::SurveyArgs),
     /// Let several machines produce one chain, which survives the loss of a machine.
     #[cfg(feature = "cluster")]
-    Cluster {
-        /// The action.
-        #[command(subcommand)]
-        command: cluster::ClusterCommand,
-    },
+    #[command(subcommand)]
+    Cluster(cluster::ClusterCommand),
     /// Use bitcoin as the coin of a chain: deposits, withdrawals, and the work of the operators.
     #[cfg(feature = "peg")]
-    Peg {
-        /// The action.
-        #[command(subcommand)]
-        command: warpline_peg_command::PegCommand,
-    },
+    #[command(subcommand)]
+    Peg(warpline_peg_command::PegCommand),
     /// Run a shop that takes bitcoin and Lightning payments.
     #[cfg(feature = "payments")]
-    Till {
-        /// The action.
-        #[command(subcommand)]
-        command: warpline_payments::TillCommands,
-    },
+    #[command(subcommand)]
+    Till(warpline_payments::TillCommands),
     /// Print a completion script for a shell.
     #[command(after_help = "Example:
   warpline completions bash > /etc/bash_completion.d/warpline")]

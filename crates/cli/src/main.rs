@@ -37,7 +37,7 @@ fn run(command: Command) -> anyhow::Result<u8> {
     match command {
         Command::Replay(args) => replay::run(&args),
         Command::Audit(args) => audit::run(&args),
-        Command::AuditWorker { task } => audit::worker::run(&task),
+        Command::AuditWorker(task) => audit::worker::run(&task),
         Command::Fetch(args) => fetch::run(&args),
         Command::Convert(args) => convert::run(&args),
         Command::Conformance(args) => conformance::run(&args),
@@ -49,19 +49,19 @@ fn run(command: Command) -> anyhow::Result<u8> {
         Command::Init(args) => init::run(&args),
         Command::Import(args) => guarded(|| import::run(&args)),
         Command::Export(args) => guarded(|| export::run(&args)),
-        Command::Db { command } => guarded(|| db::run(&command)),
+        Command::Db(command) => guarded(|| db::run(&command)),
         Command::Fuzz(args) => fuzz::run(&args),
-        Command::Analyze { command } => analyze::run(&command),
+        Command::Analyze(command) => analyze::run(&command),
         #[cfg(feature = "rpc")]
         Command::Load(args) => warpline_load::run(&args),
         #[cfg(feature = "survey")]
         Command::Survey(args) => survey::run(&args),
         #[cfg(feature = "cluster")]
-        Command::Cluster { command } => cluster::run(&command),
+        Command::Cluster(command) => cluster::run(&command),
         #[cfg(feature = "peg")]
-        Command::Peg { command } => warpline_peg_command::run(&command),
+        Command::Peg(command) => warpline_peg_command::run(&command),
         #[cfg(feature = "payments")]
-        Command::Till { command } => command.run().map(|()| SUCCESS),
+        Command::Till(command) => command.run().map(|()| SUCCESS),
         Command::Completions { shell } => cli::print_completions(shell),
     }
 }

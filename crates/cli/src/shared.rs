@@ -8,7 +8,6 @@ pub(crate) mod datadir;
 pub(crate) mod embedded;
 pub(crate) mod family;
 pub(crate) mod features;
-pub(crate) mod file_arg;
 pub(crate) mod genesis;
 pub(crate) mod json;
 pub(crate) mod measure;

@@ -17,9 +17,8 @@ mod report;
 use std::path::Path;
 
 use clap::ValueEnum;
-use indicatif::{ProgressBar, ProgressStyle};
 use warpline_http::shown;
-use warpline_terminal::{Printer, SUCCESS, Target};
+use warpline_terminal::{Printer, SUCCESS, Target, spinner};
 
 pub use self::args::LoadArgs;
 use self::{
@@ -66,8 +65,7 @@ fn nodes(args: &LoadArgs) -> Vec<LoadNode> {
 
 /// Measures the node at a URL, or the one that a command starts.
 fn measure(args: &LoadArgs, node: &str) -> anyhow::Result<LoadRow> {
-    let style = ProgressStyle::with_template("{spinner} {wide_msg}")?;
-    let progress = ProgressBar::new_spinner().with_style(style);
+    let progress = spinner("{spinner} {wide_msg}")?;
     let result = if args.url.is_some() {
         measure::measure(node, args.pid, args, &progress)
     } else {

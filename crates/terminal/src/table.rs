@@ -7,6 +7,7 @@ use std::{
 };
 
 use anstyle::{AnsiColor, Style};
+use indicatif::{ProgressBar, ProgressStyle};
 
 /// Success.
 pub const GOOD: Style = AnsiColor::Green.on_default();
@@ -124,6 +125,11 @@ fn in_full(error: &anyhow::Error) -> String {
 pub fn is_broken_pipe(error: &anyhow::Error) -> bool {
     let io = error.downcast_ref::<io::Error>();
     io.is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+}
+
+/// A line of progress. indicatif draws it on standard error, and only if that is a terminal.
+pub fn spinner(template: &str) -> anyhow::Result<ProgressBar> {
+    Ok(ProgressBar::new_spinner().with_style(ProgressStyle::with_template(template)?))
 }
 
 #[cfg(test)]

@@ -13,7 +13,6 @@ use warpline_terminal::{Printer, complain};
 
 use super::{
     advice::{note, quoted, warn},
-    describe,
     key::Accounts,
     operators::{COMPARE, Status, check_started},
     read_key,
@@ -56,7 +55,7 @@ fn account(text: &str) -> Result<Account, &'static str> {
 }
 
 pub(super) fn address(args: &AddressArgs) -> anyhow::Result<()> {
-    let (peg, key) = (describe(&args.file)?, read_key(&args.key)?);
+    let (peg, key) = (Description::read(&args.file)?, read_key(&args.key)?);
     check_started(&peg)?;
     if let Some(recipient) = args.recipient {
         check_recipient(&peg, recipient)?;

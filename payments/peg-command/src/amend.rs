@@ -14,7 +14,7 @@ use warpline_federation::{ChainNode, Description, DescriptionError, Follower};
 use warpline_terminal::Printer;
 
 use super::{
-    BitcoinArgs, describe,
+    BitcoinArgs,
     setup::{advise_makers, rewrite},
 };
 
@@ -46,7 +46,7 @@ pub struct UpgradeArgs {
 
 pub(super) fn upgrade(args: &UpgradeArgs) -> anyhow::Result<()> {
     let (file, node) = (&args.chain.file, ChainNode::new(&args.chain.rpc));
-    let old = describe(file)?;
+    let old = Description::read(file)?;
     match (old.check_node(&node), old.upgrade_block()) {
         (Ok(Some(_)), _) => {
             bail!("the chain has version 2 already: `warpline peg makers` changes its block makers")
@@ -90,7 +90,7 @@ pub struct MakersArgs {
 
 pub(super) fn makers(args: &MakersArgs) -> anyhow::Result<()> {
     let (file, node) = (&args.chain.file, ChainNode::new(&args.chain.rpc));
-    let old = describe(file)?;
+    let old = Description::read(file)?;
     let id = old.check_node(&node)?;
     let (block, head) = (args.block, head(&node)?);
     check_future(block, head)?;
@@ -164,7 +164,7 @@ struct CreditsOfBlock {
 
 pub(super) fn replaced(args: &ReplacedArgs) -> anyhow::Result<()> {
     let (file, node) = (&args.chain.file, ChainNode::new(&args.chain.rpc));
-    let old = describe(file)?;
+    let old = Description::read(file)?;
     old.check_node(&node)?;
     // The head comes first: a later block could name a bitcoin block that is merely new.
     let head = head(&node)?;

@@ -28,7 +28,7 @@ use self::{
     report::{Liabilities, Report},
     statement::Statement,
 };
-use super::{BitcoinArgs, describe};
+use super::BitcoinArgs;
 
 #[derive(Args, Debug)]
 pub struct AuditArgs {
@@ -53,7 +53,7 @@ pub struct AuditArgs {
 
 /// Runs the command and returns the exit status.
 pub(super) fn run(args: &AuditArgs) -> anyhow::Result<u8> {
-    let description = describe(&args.file)?;
+    let description = Description::read(&args.file)?;
     if let Some(json) = &args.json {
         [&args.file].into_iter().chain(&args.chain).try_for_each(|it| ensure_other(json, it))?;
     }

@@ -17,7 +17,7 @@ use warpline_terminal::Printer;
 use super::{
     BitcoinArgs,
     advice::{quoted, warn},
-    checked, describe,
+    checked,
     key::Accounts,
     payee, read_key,
 };
@@ -68,7 +68,7 @@ pub struct ReclaimArgs {
 }
 
 pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
-    let (config, key) = (describe(&args.exit.file)?, read_key(&args.exit.key)?);
+    let (config, key) = (Description::read(&args.exit.file)?, read_key(&args.exit.key)?);
     let peg = config.peg();
     let to = payee(&args.exit.to, &config)?.script_pubkey();
     let node = args.exit.bitcoin.node_on(config.network)?;
@@ -117,7 +117,7 @@ pub struct EmergencyArgs {
 }
 
 pub(super) fn emergency(args: &EmergencyArgs) -> anyhow::Result<()> {
-    let (config, key) = (describe(&args.exit.file)?, read_key(&args.exit.key)?);
+    let (config, key) = (Description::read(&args.exit.file)?, read_key(&args.exit.key)?);
     ensure!(
         args.exit.fee_rate.is_some(),
         "add --fee-rate: all keys must sign the same transaction"

@@ -20,7 +20,7 @@ use anyhow::{Context as _, bail, ensure};
 use bitcoin::{Address, Amount, Network, address::NetworkUnchecked};
 use clap::{Args, Subcommand};
 use warpline_bitcoind::BitcoinNode;
-use warpline_federation::{Description, PegConfig};
+use warpline_federation::PegConfig;
 use warpline_terminal::SUCCESS;
 
 pub use self::key::read_key;
@@ -132,17 +132,6 @@ pub fn bitcoin_node(url: &str, cookie: Option<&Path>) -> anyhow::Result<BitcoinN
             bail!("--bitcoin: add user and password to the URL, or use --bitcoin-cookie")
         }
     })
-}
-
-/// Reads the description of a peg, with its chain and its block makers.
-pub fn describe(path: &Path) -> anyhow::Result<Description> {
-    Ok(Description::read(path)?)
-}
-
-/// Refuses a description or a history from a newer program. It writes nothing.
-pub fn check_versions(config: &Path, history: &Path) -> anyhow::Result<()> {
-    describe(config)?;
-    Ok(warpline_federation::check_version(history)?)
 }
 
 /// Reads an amount: satoshis, or with a unit.

@@ -21,7 +21,7 @@ use warpline_federation::{
 use warpline_peg::Limits;
 use warpline_terminal::{Printer, duration, logs, signals};
 
-use super::{BitcoinArgs, describe, read_key};
+use super::{BitcoinArgs, read_key};
 
 /// The shortest and the longest time between two looks at a peer's deposit addresses.
 const SHARE_EVERY: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
@@ -64,7 +64,7 @@ pub struct OperateArgs {
 
 pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
     logs::init(&args.logs)?;
-    let (config, key) = (describe(&args.file)?, read_key(&args.key)?);
+    let (config, key) = (Description::read(&args.file)?, read_key(&args.key)?);
     let is_operator = config.operators.keys().contains(&key.x_only_public_key().0);
     ensure!(is_operator, "{} is not the key of an operator", args.key.display());
     fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;

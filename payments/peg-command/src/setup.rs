@@ -13,7 +13,7 @@ use warpline_federation::{Description, FirstTreasury, PegConfig};
 use warpline_peg::Group;
 use warpline_terminal::Printer;
 
-use super::{BitcoinArgs, describe, warn, write_new};
+use super::{BitcoinArgs, warn, write_new};
 
 #[derive(Args, Debug)]
 pub struct CreateArgs {
@@ -124,7 +124,7 @@ pub struct StartArgs {
 }
 
 pub(super) fn start(args: &StartArgs) -> anyhow::Result<()> {
-    let config = describe(&args.file)?;
+    let config = Description::read(&args.file)?;
     if let Some(treasury) = config.treasury {
         bail!("the peg has started with {}", treasury.output);
     }
@@ -173,7 +173,7 @@ pub struct GenesisArgs {
 }
 
 pub(super) fn genesis(args: &GenesisArgs) -> anyhow::Result<()> {
-    let (description, file) = (describe(&args.file)?, args.file.display());
+    let (description, file) = (Description::read(&args.file)?, args.file.display());
     let chain_id = args.chain_id.or_else(|| description.chain_id());
     let chain_id = chain_id.with_context(|| format!("{file} names no chain id: add --chain-id"))?;
     let named = description.chain_id().unwrap_or(chain_id);

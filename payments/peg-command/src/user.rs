@@ -17,7 +17,7 @@ use super::{
         AccountArgs, CANCELLED, OPEN, Request, gas_cost, next_request, request, requests_from,
     },
     advice::{note, url_argument, warn},
-    amount, describe,
+    amount,
     key::Accounts,
     operators::{Status, check_started},
     payee,
@@ -52,7 +52,7 @@ pub struct WithdrawArgs {
 }
 
 pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
-    let peg = describe(&args.file)?;
+    let peg = Description::read(&args.file)?;
     let to = payee(&args.to, &peg)?;
     check_started(&peg)?;
     let (accounts, node) = args.account.open()?;

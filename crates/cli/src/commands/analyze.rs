@@ -8,13 +8,12 @@ use std::path::PathBuf;
 use clap::{Args, Subcommand};
 
 use self::predict::PredictArgs;
-use crate::shared::file_arg::FileArg;
-
-pub(crate) const EXAMPLES: &str = "Examples:
-  warpline analyze contract Token.json   the storage that each function accesses, and its conflicts
-  warpline analyze predict blocks/       how well earlier blocks predict each block";
+use crate::shared::options::FileArg;
 
 #[derive(Debug, Subcommand)]
+#[command(after_help = "Examples:
+  warpline analyze contract Token.json   the storage that each function accesses, and its conflicts
+  warpline analyze predict blocks/       how well earlier blocks predict each block")]
 pub(crate) enum AnalyzeCommand {
     /// Show the storage that each function of a contract accesses, and which calls conflict.
     Contract(ContractArgs),

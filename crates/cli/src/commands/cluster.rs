@@ -7,11 +7,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, Error, bail};
 use clap::{Args, Subcommand};
-use warpline_cluster::{
-    Failure, Keys, MemberReport, Operator, Order, Report, make_authority, make_keys,
-};
+use warpline_cluster::{Keys, MemberReport, Operator, Order, Report, make_authority, make_keys};
 use warpline_engine::EngineConfig;
 use warpline_limits::FileLimit;
 use warpline_node::{Chain, ChainOptions};
@@ -119,10 +117,6 @@ pub(crate) fn run(command: &ClusterCommand) -> anyhow::Result<u8> {
     Ok(SUCCESS)
 }
 
-fn failed(failure: Failure) -> anyhow::Error {
-    anyhow!(failure)
-}
-
 impl MachineArgs {
     fn operator(&self) -> anyhow::Result<Operator> {
         let keys = self.keys.as_deref().map(Keys::read).transpose()?;
@@ -131,7 +125,7 @@ impl MachineArgs {
 
     fn order(&self, order: Order) -> anyhow::Result<()> {
         let runtime = tokio::runtime::Runtime::new()?;
-        runtime.block_on(self.operator()?.order(order)).map_err(failed)
+        runtime.block_on(self.operator()?.order(order)).map_err(Error::from_boxed)
     }
 }
 
@@ -163,7 +157,7 @@ fn recover(args: &RecoverArgs) -> anyhow::Result<()> {
     let mut chain = Chain::in_database(database, EngineConfig::default(), ChainOptions::default())?;
     #[cfg(feature = "peg")]
     args.peg.bind_once(&mut chain)?;
-    warpline_cluster::recover(&log, &mut chain).map_err(failed)?;
+    warpline_cluster::recover(&log, &mut chain).map_err(Error::from_boxed)?;
     let head = chain.head().header.number;
     let printer = Printer::new(true);
     printer.line(format_args!("block {head} is the newest. Start the node: it goes on alone."))?;
@@ -173,7 +167,7 @@ fn recover(args: &RecoverArgs) -> anyhow::Result<()> {
 
 fn status(args: &StatusArgs) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Runtime::new()?;
-    let report = runtime.block_on(args.machine.operator()?.status()).map_err(failed)?;
+    let report = runtime.block_on(args.machine.operator()?.status()).map_err(Error::from_boxed)?;
     match Target::open(args.json.as_deref())? {
         Some(target) => target.write(&report),
         None => Ok(print(&report)?),

@@ -14,11 +14,13 @@ use std::{path::PathBuf, sync::mpsc, thread, time::Instant};
 
 use anyhow::Context as _;
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use warpline_engine::{Engine, Ethereum};
 use warpline_limits::FileLimit;
 use warpline_replay::{ChainTest, Input, InputError, Inputs, Origin, Verdict, run_chain_test};
-use warpline_terminal::{BAD, FAINT, Printer, Styled, Target, failed_case, is_broken_pipe};
+use warpline_terminal::{
+    BAD, FAINT, Printer, Styled, Target, failed_case, is_broken_pipe, spinner,
+};
 
 use self::{
     order::Shuffled,
@@ -150,10 +152,7 @@ impl<'a> Session<'a> {
     fn new(args: &'a ConformanceArgs, skips: Skips, print: bool) -> anyhow::Result<Self> {
         let config = args.engine.config(ConditionArgs::default());
         let engine = Engine::new(Ethereum::mainnet(), config)?;
-        // indicatif draws on standard error, and only if that is a terminal.
-        let progress = ProgressBar::new_spinner().with_style(ProgressStyle::with_template(
-            "{spinner} {pos} cases in {elapsed}, {per_sec}  {wide_msg}",
-        )?);
+        let progress = spinner("{spinner} {pos} cases in {elapsed}, {per_sec}  {wide_msg}")?;
         Ok(Self {
             args,
             engine,

@@ -8,7 +8,7 @@ use warpline_node::encode_block;
 use warpline_replay::{ChainFileError, ChainFileWriter};
 use warpline_terminal::{Output, Printer, SUCCESS, counted};
 
-use crate::shared::{datadir::DatadirArgs, file_arg::FileArg};
+use crate::shared::{datadir::DatadirArgs, options::FileArg};
 
 /// The arguments of `export`.
 #[derive(Args, Debug)]

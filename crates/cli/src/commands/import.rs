@@ -20,8 +20,7 @@ use self::{
 };
 use crate::shared::{
     datadir::{DatadirArgs, TakingInArgs, ensure_independent},
-    file_arg::FileArg,
-    options::{ConditionArgs, EngineArgs},
+    options::{ConditionArgs, EngineArgs, FileArg},
 };
 
 /// The arguments of `import`.

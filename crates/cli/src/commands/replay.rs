@@ -9,12 +9,12 @@ mod summary;
 use std::path::PathBuf;
 
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use warpline_engine::{Engine, Ethereum};
 use warpline_replay::{ChainTest, Verdict, run_chain_test};
 use warpline_terminal::{
     BAD, FAILURE, FAINT, GOOD, Printer, STRONG, SUCCESS, Styled, Target, UNUSABLE, counted,
-    failed_case, megagas, speedup, time,
+    failed_case, megagas, speedup, spinner, time,
 };
 
 use self::{
@@ -74,8 +74,13 @@ pub(crate) struct ReplayArgs {
     /// scalar hashing. The ten built-in blocks get the totals of this by default.
     #[arg(long, conflicts_with_all = ["read_latency_us", "with_access_list"])]
     whole: bool,
-    #[command(flatten)]
-    bounds: BoundsArgs,
+    /// Compare the speed-ups with the upper bounds in this file, which follow from the dependencies
+    /// between transactions.
+    #[arg(long, value_name = "FILE")]
+    bounds: Option<PathBuf>,
+    /// Show the comparison a second time, without the blocks with these numbers.
+    #[arg(long, value_name = "NUMBER,...", value_delimiter = ',', requires = "bounds")]
+    without: Vec<u64>,
     /// Write the results as JSON to a file, or to standard output instead of the table.
     #[arg(long, value_name = "FILE|-")]
     json: Option<PathBuf>,
@@ -86,18 +91,6 @@ pub(crate) struct ReplayArgs {
     /// Stop at the first failure.
     #[arg(long)]
     fail_fast: bool,
-}
-
-/// Upper bounds that `replay` compares speed-ups with.
-#[derive(Args, Debug)]
-struct BoundsArgs {
-    /// Compare the speed-ups with the upper bounds in this file, which follow from the dependencies
-    /// between transactions.
-    #[arg(long, value_name = "FILE")]
-    bounds: Option<PathBuf>,
-    /// Show the comparison a second time, without the blocks with these numbers.
-    #[arg(long, value_name = "NUMBER,...", value_delimiter = ',', requires = "bounds")]
-    without: Vec<u64>,
 }
 
 impl ReplayArgs {
@@ -177,10 +170,7 @@ struct Session<'a> {
 impl<'a> Session<'a> {
     fn new(args: &'a ReplayArgs, bounds: Option<Bounds>, print: bool) -> anyhow::Result<Self> {
         let engine = Engine::new(Ethereum::mainnet(), args.engine.config(args.conditions))?;
-        // indicatif draws on standard error, and only if that is a terminal.
-        let progress = ProgressBar::new_spinner().with_style(ProgressStyle::with_template(
-            "{spinner} {pos} blocks in {elapsed}, {per_sec}  {wide_msg}",
-        )?);
+        let progress = spinner("{spinner} {pos} blocks in {elapsed}, {per_sec}  {wide_msg}")?;
         let report = args.report.as_deref().map(|path| {
             Companion::new(path, args.json.as_deref(), (engine.threads(), args.repeat), print)
         });

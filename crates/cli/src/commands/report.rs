@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use warpline_calls::{InspectOptions, SlotKeys, slot_keys};
 use warpline_engine::{Engine, EngineConfig, Ethereum};
 use warpline_node::abi::Abis;
@@ -18,7 +18,7 @@ use warpline_savings::{
 };
 use warpline_terminal::{
     BAD, FAILURE, FAINT, GOOD, Planned, Printer, STRONG, SUCCESS, Styled, UNUSABLE, factor,
-    megagas, millis,
+    megagas, millis, ms, spinner,
 };
 use warpline_workloads::{Size, Workload, generate};
 
@@ -261,9 +261,7 @@ impl Session {
         threads.dedup();
         let engine =
             |threads| Ok(Engine::new(Ethereum::mainnet(), EngineConfig::with_threads(threads))?);
-        let progress = ProgressBar::new_spinner().with_style(ProgressStyle::with_template(
-            "{spinner} {pos} blocks in {elapsed}, {per_sec}  {wide_msg}",
-        )?);
+        let progress = spinner("{spinner} {pos} blocks in {elapsed}, {per_sec}  {wide_msg}")?;
         Ok(Self {
             validator: Validator::new(threads.last().copied().unwrap_or(1))?,
             whole: Vec::new(),
@@ -397,7 +395,6 @@ impl Session {
             Ok(keys) => names::add(&mut self.names, &self.abis, &record, &SlotKeys::merged(keys)),
             Err(error) => return self.fail(&subject.source, &error),
         }
-        let ms = |duration: std::time::Duration| duration.as_secs_f64() * 1e3;
         let sequential = ms(record.sequential.took);
         let mut line = format!(
             "{:>9}  {:<24} {:>5} {:>8} {:>9}",

@@ -16,6 +16,7 @@ use warpline_survey::{
 };
 use warpline_terminal::{
     BAD, FAILURE, FAINT, GOOD, Printer, STRONG, SUCCESS, Styled, UNUSABLE, counted, is_broken_pipe,
+    spinner,
 };
 
 use crate::shared::{
@@ -177,10 +178,7 @@ struct Progress {
 
 impl Progress {
     fn new() -> anyhow::Result<Self> {
-        // indicatif draws on standard error, and only if that is a terminal.
-        let bar = ProgressBar::new_spinner().with_style(ProgressStyle::with_template(
-            "{spinner} {pos} blocks in {elapsed}, {per_sec}",
-        )?);
+        let bar = spinner("{spinner} {pos} blocks in {elapsed}, {per_sec}")?;
         Ok(Self { bar, examined: HashSet::new(), known: 0, unusable: 0 })
     }
 

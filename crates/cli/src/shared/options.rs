@@ -1,6 +1,11 @@
-//! Options that several commands have: the engine's threads, and the ways to execute a block.
+//! Options that several commands have: the engine's threads, the ways to execute a block, and files.
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    ffi::OsString,
+    fmt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::{Args, ValueEnum};
 use warpline_engine::EngineConfig;
@@ -91,4 +96,36 @@ pub(crate) fn workload_parser() -> impl clap::builder::TypedValueParser<Value = 
         clap::builder::PossibleValue::new(workload.name()).help(workload.describe())
     });
     clap::builder::PossibleValuesParser::new(names).try_map(|name| name.parse::<Workload>())
+}
+
+/// The path of a file, or `-` for standard input or output.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum FileArg {
+    Standard,
+    File(PathBuf),
+}
+
+impl FileArg {
+    /// The path; `None` for `-`.
+    pub(crate) fn path(&self) -> Option<&Path> {
+        match self {
+            Self::Standard => None,
+            Self::File(path) => Some(path),
+        }
+    }
+}
+
+impl From<OsString> for FileArg {
+    fn from(argument: OsString) -> Self {
+        if argument == "-" { Self::Standard } else { Self::File(argument.into()) }
+    }
+}
+
+impl fmt::Display for FileArg {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Standard => f.write_str("-"),
+            Self::File(path) => path.display().fmt(f),
+        }
+    }
 }

@@ -13,7 +13,7 @@ use warpline_chain::{PEG_ADDRESS, PegError, PeggedChain};
 use warpline_engine::EngineConfig;
 use warpline_federation::{Description, Follower};
 use warpline_node::{Chain, ChainOptions, follow::Connection, peg::Refusal};
-use warpline_peg_command::{bitcoin_node, check_versions, describe, read_key};
+use warpline_peg_command::{bitcoin_node, read_key};
 use warpline_primitives::StateSource as _;
 use warpline_storage::{Database, GenesisBlock};
 
@@ -66,9 +66,9 @@ impl PegArgs {
 
     /// Refuses files from a newer program. It writes nothing.
     pub(crate) fn check_versions(&self, directory: &Path) -> anyhow::Result<()> {
-        self.peg_config
-            .iter()
-            .try_for_each(|it| check_versions(it, &directory.join(TREASURY_HISTORY)))
+        let Some(config) = &self.peg_config else { return Ok(()) };
+        Description::read(config)?;
+        Ok(warpline_federation::check_version(&directory.join(TREASURY_HISTORY))?)
     }
 
     /// Refuses the genesis block of another chain, before a database keeps it.
@@ -87,7 +87,7 @@ impl PegArgs {
             )
         };
         ensure!(chain.has_peg_contract()?, "--chain {name}: {}", Refusal::NoPeg);
-        describe(config)?.check_chain(&NewChain(chain)).map(drop).with_context(named)
+        Description::read(config)?.check_chain(&NewChain(chain)).map(drop).with_context(named)
     }
 
     /// Lets `chain` check blocks against the bitcoin blocks that exist now.
@@ -107,7 +107,7 @@ impl PegArgs {
             return Ok(None);
         };
         ensure!(chain.has_peg_contract()?, Refusal::NoPeg);
-        let description = describe(config)?;
+        let description = Description::read(config)?;
         check_genesis_coins(chain, &description, begins)?;
         let node = bitcoin_node(bitcoin, self.peg_cookie.as_deref())?;
         let history = chain.database().path().with_file_name(TREASURY_HISTORY);

@@ -7,7 +7,7 @@
 pub(crate) mod args;
 pub(crate) mod cache;
 #[cfg(feature = "rpc")]
-pub(crate) mod http;
+mod http;
 pub(crate) mod range;
 pub(crate) mod rotation;
 pub(crate) mod sink;
@@ -28,6 +28,8 @@ use std::{
 use alloy_primitives::B256;
 use anyhow::Context as _;
 use warpline_chain::{ChainConfig, ChainSpec};
+#[cfg(feature = "rpc")]
+pub(crate) use warpline_http::shown;
 use warpline_replay::{
     BlockHead, Capture, CapturedState, FetchError, IndexRow, JsonRpc, Origin, RemoteNode, Sample,
     StateFrom, chain_id_of,
@@ -57,12 +59,7 @@ pub(crate) fn connect(_: &str, _: &Link) -> anyhow::Result<Connection> {
     anyhow::bail!("this build cannot connect to nodes: build it with the feature `rpc`")
 }
 
-/// The URL without its secrets.
-#[cfg(feature = "rpc")]
-pub(crate) fn shown(url: &str) -> String {
-    http::shown(url)
-}
-
+/// Stands in for the URL without its secrets.
 #[cfg(not(feature = "rpc"))]
 pub(crate) fn shown(_: &str) -> String {
     "…".to_owned()
@@ -181,65 +178,51 @@ pub(crate) struct Fetching {
 ///
 /// # Errors
 /// If the node does not answer, the rules of its chain are unknown, or the range is empty.
-#[cfg(feature = "rpc")]
 pub(crate) fn fetch(url: &str, request: Request<'_>, args: &NodeArgs) -> anyhow::Result<Fetching> {
-    Fetching::begin(http::Http::open(url, &args.link())?, http::shown(url), request, args)
-}
-
-#[cfg(not(feature = "rpc"))]
-pub(crate) fn fetch(_: &str, _: Request<'_>, _: &NodeArgs) -> anyhow::Result<Fetching> {
-    anyhow::bail!("this build cannot connect to nodes: build it with the feature `rpc`")
+    let (rpc, shown) = (connect(url, &args.link())?, shown(url));
+    let id = chain_id_of(&rpc)?;
+    let (chain, genesis) = chain(id, args)?;
+    let (cache, uncached) = match Cache::open(args, id) {
+        Ok(cache) => (cache, None),
+        Err(error) => (Cache::none(), Some(error)),
+    };
+    let cache = match request.earlier {
+        Some(folder) => cache.with_earlier(folder)?,
+        None => cache,
+    };
+    let state_from = args.state_from();
+    let node = RemoteNode::new(rpc, chain, state_from);
+    if let Some((expected, path)) = genesis {
+        check_genesis(&node, expected, path)?;
+    }
+    let newest = node.latest().context("cannot get the newest block")?;
+    let range = request.range.resolve(newest)?;
+    let numbers = match request.sample {
+        Some(sample) => Numbers::Some(sample.choose(id, range).into()),
+        None => Numbers::All(range),
+    };
+    let stop = Arc::new(AtomicBool::new(false));
+    let source = Arc::new(Source { node, cache, state_from, shown });
+    let threads = u64::from(args.fetch_ahead).min(numbers.count());
+    let mut lanes = Vec::new();
+    for lane in 0..threads {
+        // One block waits in the channel while the next is fetched.
+        let (sender, receiver) = sync_channel(1);
+        let (source, stop) = (source.clone(), stop.clone());
+        let numbers = numbers.clone();
+        let places = (lane..).step_by(usize::try_from(threads)?);
+        let mine = places.map_while(move |at| numbers.get(at));
+        // Never joined: after an early exit, the program must not wait for the node.
+        thread::Builder::new()
+            .name(format!("fetch-{lane}"))
+            .spawn(move || source.run(mine, &sender, &stop))
+            .context("cannot start a thread")?;
+        lanes.push(receiver);
+    }
+    Ok(Fetching { numbers, next: 0, lanes, stop, uncached })
 }
 
 impl Fetching {
-    fn begin<R: JsonRpc + Send + Sync + 'static>(
-        rpc: R,
-        shown: String,
-        request: Request<'_>,
-        args: &NodeArgs,
-    ) -> anyhow::Result<Self> {
-        let id = chain_id_of(&rpc)?;
-        let (chain, genesis) = chain(id, args)?;
-        let (cache, uncached) = match Cache::open(args, id) {
-            Ok(cache) => (cache, None),
-            Err(error) => (Cache::none(), Some(error)),
-        };
-        let cache = match request.earlier {
-            Some(folder) => cache.with_earlier(folder)?,
-            None => cache,
-        };
-        let state_from = args.state_from();
-        let node = RemoteNode::new(rpc, chain, state_from);
-        if let Some((expected, path)) = genesis {
-            check_genesis(&node, expected, path)?;
-        }
-        let newest = node.latest().context("cannot get the newest block")?;
-        let range = request.range.resolve(newest)?;
-        let numbers = match request.sample {
-            Some(sample) => Numbers::Some(sample.choose(id, range).into()),
-            None => Numbers::All(range),
-        };
-        let stop = Arc::new(AtomicBool::new(false));
-        let source = Arc::new(Source { node, cache, state_from, shown });
-        let threads = u64::from(args.ahead()).min(numbers.count());
-        let mut lanes = Vec::new();
-        for lane in 0..threads {
-            // One block waits in the channel while the next is fetched.
-            let (sender, receiver) = sync_channel(1);
-            let (source, stop) = (source.clone(), stop.clone());
-            let numbers = numbers.clone();
-            let places = (lane..).step_by(usize::try_from(threads)?);
-            let mine = places.map_while(move |at| numbers.get(at));
-            // Never joined: after an early exit, the program must not wait for the node.
-            thread::Builder::new()
-                .name(format!("fetch-{lane}"))
-                .spawn(move || source.run(mine, &sender, &stop))
-                .context("cannot start a thread")?;
-            lanes.push(receiver);
-        }
-        Ok(Self { numbers, next: 0, lanes, stop, uncached })
-    }
-
     /// Takes the reason why the cache cannot be used. Fetching works without it.
     pub(crate) fn take_uncached(&mut self) -> Option<anyhow::Error> {
         self.uncached.take()

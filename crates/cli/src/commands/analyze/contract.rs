@@ -4,7 +4,6 @@ mod dot;
 mod input;
 mod names;
 mod report;
-#[cfg(feature = "rpc")]
 mod rpc;
 mod text;
 

@@ -13,6 +13,7 @@ use warpline_primitives::StateSource as _;
 use warpline_terminal::{GOOD, Styled};
 
 use super::{accounts::Wallet, anvil, genesis::Genesis};
+use crate::shared::remote::shown;
 
 /// anvil's gas price before London, in wei.
 const GAS_PRICE: u128 = 1_875_000_000;
@@ -131,12 +132,4 @@ impl Summary<'_> {
         let lines = self.wallet.keys.iter().enumerate();
         lines.map(|(index, key)| format!("({index}) {}\n", key.secret())).collect()
     }
-}
-
-/// The URL without the parts that may hold a key.
-fn shown(url: &str) -> String {
-    #[cfg(feature = "rpc")]
-    return warpline_http::shown(url);
-    #[cfg(not(feature = "rpc"))]
-    url.to_owned()
 }

@@ -6,8 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use indicatif::{ProgressBar, ProgressStyle};
+use indicatif::ProgressBar;
 use warpline_node::ImportProgress;
+use warpline_terminal::spinner;
 
 /// Time between two lines in a log.
 const EVERY: Duration = Duration::from_secs(10);
@@ -32,8 +33,7 @@ impl Display {
 
     /// Starts the display of the next file.
     pub(super) fn begin(&mut self) -> anyhow::Result<()> {
-        let style = ProgressStyle::with_template("{spinner} {wide_msg}")?;
-        self.bar = ProgressBar::new_spinner().with_style(style);
+        self.bar = spinner("{spinner} {wide_msg}")?;
         self.file_begun = Instant::now();
         Ok(())
     }

@@ -98,7 +98,7 @@ impl Limits {
 impl Bounds {
     /// Reads the file of `--bounds`, if there is one.
     pub(super) fn open(args: &ReplayArgs) -> Result<Option<Self>, BoundsError> {
-        let Some(path) = &args.bounds.bounds else { return Ok(None) };
+        let Some(path) = &args.bounds else { return Ok(None) };
         if args.repeat == 1 {
             return Err(BoundsError::NotRepeated);
         }
@@ -107,7 +107,7 @@ impl Bounds {
         }
         let unreadable = |error| BoundsError::Unreadable { path: path.clone(), error };
         let text = FileLimit::LIST.read_text(path).map_err(unreadable)?;
-        Self::parse(path, text.as_bytes(), args.bounds.without.clone()).map(Some)
+        Self::parse(path, text.as_bytes(), args.without.clone()).map(Some)
     }
 
     fn parse(path: &Path, text: &[u8], without: Vec<u64>) -> Result<Self, BoundsError> {

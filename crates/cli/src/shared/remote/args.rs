@@ -43,7 +43,7 @@ pub(crate) struct NodeArgs {
     state: Way,
     /// Number of blocks to fetch at once.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=64))]
-    fetch_ahead: u16,
+    pub(super) fetch_ahead: u16,
     /// A header for the requests to the node, such as `X-Api-Key: VALUE`. Can be repeated.
     #[arg(long, value_name = "HEADER", requires = "rpc")]
     rpc_header: Vec<String>,
@@ -131,10 +131,6 @@ impl NodeArgs {
             Way::Witness => StateFrom::Witness,
             Way::Traces => StateFrom::Traces,
         }
-    }
-
-    pub(crate) const fn ahead(&self) -> u16 {
-        self.fetch_ahead
     }
 
     /// The value of `--cache`, and whether the cache is enabled.

@@ -1,7 +1,6 @@
 //! Connects the options of a command with the JSON-RPC client.
 
 use anyhow::{Context as _, bail};
-pub(crate) use warpline_http::shown;
 use warpline_http::{Error, Failure, Fault, Rpc, Settings};
 use warpline_replay::{JsonRpc, RpcAnswer, RpcFault, RpcRequest, TransportError};
 

@@ -12,7 +12,7 @@ use super::{
     super::ContractArgs,
     names::{self, SourceNames},
 };
-use crate::shared::file_arg::FileArg;
+use crate::shared::options::FileArg;
 
 const ONLY_FOR_OUTPUTS: &str = "--contract needs the output of solc, or a build-info file";
 
@@ -37,7 +37,7 @@ pub(super) fn read(args: &ContractArgs) -> anyhow::Result<Given> {
             bail!("{address} is an address: set --rpc to the URL of a node");
         };
         ensure!(args.contract.is_none(), ONLY_FOR_OUTPUTS);
-        let code = deployed(address, url, &args.rpc_header)?;
+        let code = super::rpc::code(address, url, &args.rpc_header)?;
         ensure!(!code.is_empty(), "no contract at {address}");
         return Ok(Given { source: address.to_string(), code, names: SourceNames::default() });
     }
@@ -46,16 +46,6 @@ pub(super) fn read(args: &ContractArgs) -> anyhow::Result<Given> {
         .read(path)
         .with_context(|| format!("cannot read {}", path.display()))?;
     decode(path.display().to_string(), bytes, args.contract.as_deref())
-}
-
-#[cfg(feature = "rpc")]
-fn deployed(address: Address, url: &str, headers: &[String]) -> anyhow::Result<Vec<u8>> {
-    super::rpc::code(address, url, headers)
-}
-
-#[cfg(not(feature = "rpc"))]
-fn deployed(_: Address, _: &str, _: &[String]) -> anyhow::Result<Vec<u8>> {
-    bail!("this build cannot connect to nodes: build it with the feature `rpc`")
 }
 
 /// Decodes the code in `bytes`, in any of the formats. `contract` chooses among several.

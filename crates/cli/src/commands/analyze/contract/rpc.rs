@@ -5,21 +5,17 @@ use std::time::Duration;
 use alloy_primitives::{Address, Bytes};
 use anyhow::{Context as _, bail};
 use serde_json::json;
-use warpline_replay::{JsonRpc as _, RpcRequest};
+use warpline_replay::RpcRequest;
 
-use crate::shared::remote::{
-    args::Link,
-    http::{Http, shown},
-};
+use crate::shared::remote::{args::Link, connect, shown};
 
 /// The code at `address` in the latest block.
 pub(super) fn code(address: Address, url: &str, headers: &[String]) -> anyhow::Result<Vec<u8>> {
     // The limits are short, because the user waits for one small answer.
     let link =
         Link { timeout: Duration::from_secs(20), max_bytes: 10 << 20, ..Link::new(headers, 2) };
-    let http = Http::open(url, &link)?;
     let request = RpcRequest { method: "eth_getCode", params: json!([address, "latest"]) };
-    let answers = http.send(&[request]).map_err(anyhow::Error::from_boxed)?;
+    let answers = connect(url, &link)?.send(&[request]).map_err(anyhow::Error::from_boxed)?;
     let answer = || format!("answer of {}", shown(url));
     match answers.into_iter().next().context("no answer")? {
         Ok(result) => {
@@ -32,7 +28,7 @@ pub(super) fn code(address: Address, url: &str, headers: &[String]) -> anyhow::R
     }
 }
 
-#[cfg(test)]
+#[cfg(all(test, feature = "rpc"))]
 mod tests {
     use super::*;
 
