@@ -11,7 +11,7 @@ use warpline_terminal::SUCCESS;
 
 use crate::{commands::*, shared::features};
 
-/// Execute Ethereum blocks on all cores, with the same results as one transaction after the other.
+/// A parallel EVM in the style of Block-STM: all cores, and the same results as sequential execution.
 #[derive(Debug, Parser)]
 #[command(name = "warpline", version = VERSION, max_term_width = 100)]
 #[command(after_help = "Examples:
@@ -26,55 +26,56 @@ pub(crate) struct Cli {
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Execute blocks in parallel and sequentially, compare and verify the results, and show the speed-up.
+    /// Execute blocks in parallel (optimistic concurrency, like Block-STM) and sequentially, verify the
+    /// results, and show the speed-up.
     Replay(replay::ReplayArgs),
-    /// Verify each block in several processes, and compare them with one process.
+    /// Validate each block statelessly in several processes, from witnesses and its access list (EIP-7928).
     Audit(audit::AuditArgs),
     /// A process of `audit`.
     #[command(subcommand, hide = true)]
     AuditWorker(audit::worker::Task),
-    /// Download blocks from a node, together with the state they need.
+    /// Download blocks over JSON-RPC, each with its execution witness or prestate.
     Fetch(fetch::FetchArgs),
-    /// Convert snapshots and witnesses to captures, which are small, checksummed and fast to read.
+    /// Convert prestate snapshots and execution witnesses to captures, Warpline's compact block files.
     Convert(convert::ConvertArgs),
-    /// Run the blockchain tests of Ethereum, each block in parallel and sequentially.
+    /// Run Ethereum's blockchain tests (ethereum/tests, execution-spec-tests), in parallel and sequentially.
     Conformance(conformance::ConformanceArgs),
-    /// Measure the speed-up of parallel execution on generated blocks.
+    /// Benchmark parallel execution (like Block-STM) on generated blocks with low and high contention.
     Bench(bench::BenchArgs),
-    /// Write a page that explains the speed-up of blocks and what limits it.
+    /// Write an HTML report on the speed-up of blocks, their conflicts and their critical path.
     Report(report::ReportArgs),
-    /// Trace the transactions of blocks with Geth's tracers.
+    /// Trace the transactions of blocks with Geth's tracers, as `debug_traceBlock` does.
     Trace(trace::TraceArgs),
-    /// Serve the chain in the database over JSON-RPC.
+    /// Run an execution client: JSON-RPC, the Engine API, and a sequencer with a mempool.
     Node(Box<node::NodeArgs>),
-    /// Start a node for development, with funded accounts. Its options are those of anvil.
+    /// Run a local development node with funded accounts and mainnet forking. It takes anvil's options.
     #[command(after_help = dev::EXAMPLES, version = VERSION)]
     Dev(Box<dev::DevArgs>),
     /// Create a database from the genesis block of a chain.
     Init(init::InitArgs),
-    /// Execute the blocks of chain files in parallel and add them to the database.
+    /// Execute the blocks of RLP chain files in parallel and add them to the database.
     Import(import::ImportArgs),
-    /// Export the blocks in the database to a chain file.
+    /// Export the blocks in the database to an RLP chain file, as `geth export` does.
     Export(export::ExportArgs),
-    /// Check a database, show its size, or export its contents.
+    /// Check, back up or restore a database, show its size, or export its contents.
     #[command(subcommand)]
     Db(db::DbCommand),
-    /// Search for bugs: execute random blocks in several ways, and compare the results.
+    /// Differential fuzzing: execute random blocks in several ways, and compare the results.
     Fuzz(fuzz::FuzzArgs),
-    /// Predict the behaviour of transactions before they run.
+    /// Predict the read and write sets of transactions, by static analysis or from earlier blocks.
     #[command(subcommand)]
     Analyze(analyze::AnalyzeCommand),
-    /// Measure the throughput and latency of a node with signed transactions.
+    /// Load-test a JSON-RPC node with signed transactions: throughput (TPS) and latency.
     #[cfg(feature = "rpc")]
     Load(Box<warpline_load::LoadArgs>),
-    /// Ask a question about many blocks, and write the answers to parquet files.
+    /// Analyse many blocks in a batch (parallelism, correctness, gas repricing), and write Parquet files.
     #[cfg(feature = "survey")]
     Survey(survey::SurveyArgs),
-    /// Let several machines produce one chain, which survives the loss of a machine.
+    /// Manage a Raft cluster of sequencers, with automatic failover while a quorum of machines runs.
     #[cfg(feature = "cluster")]
     #[command(subcommand)]
     Cluster(cluster::ClusterCommand),
-    /// Use bitcoin as the coin of a chain: deposits, withdrawals, and the work of the operators.
+    /// Run and use a federated Bitcoin sidechain: a two-way peg (bridge) with a multisig of operators.
     #[cfg(feature = "peg")]
     #[command(subcommand)]
     Peg(warpline_peg_command::PegCommand),

@@ -59,7 +59,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u16).range(1..))]
     pub(crate) batch: u16,
     /// Maximum number of transactions that `--mode flood` has sent and no block contains yet. The
-    /// node's pool must have room for them, and a block must not.
+    /// node's mempool must have room for them, and a block must not.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..))]
     pub(crate) outstanding: u32,
     /// Add this many accounts and storage slots, half of each, to the node's state before the

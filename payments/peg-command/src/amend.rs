@@ -79,7 +79,7 @@ pub(super) fn upgrade(args: &UpgradeArgs) -> anyhow::Result<()> {
 pub struct MakersArgs {
     #[command(flatten)]
     chain: ChainArgs,
-    /// The first block of these makers. If the chain stands still, choose its next block. Otherwise leave time
+    /// The first block of these keys. If the chain stands still, choose its next block. Otherwise leave time
     /// to restart all nodes.
     #[arg(long, value_name = "N")]
     block: u64,

@@ -31,38 +31,37 @@ use self::{advice::warn, key::write_new};
 pub enum PegCommand {
     /// Make a key for an operator or a user, and print its public key and account.
     Key(key::KeyArgs),
-    /// Describe a new peg, and print the address of its treasury.
+    /// Describe a new two-way peg, and print the multisig address of its treasury.
     Create(setup::CreateArgs),
-    /// Add the first payment to the treasury to the description.
+    /// Record the first payment to the multisig treasury in the description.
     Start(setup::StartArgs),
-    /// Print the genesis file of a chain with this peg.
+    /// Print the genesis file of a sidechain with this peg.
     Genesis(setup::GenesisArgs),
-    /// Plan the hard fork that gives a chain of version 1 the second contract and signed blocks.
+    /// Plan the hard fork that gives a sidechain of version 1 the second contract and signed blocks.
     Upgrade(amend::UpgradeArgs),
-    /// Replace the keys of the block makers from a block on.
+    /// Rotate the keys of the sequencers (block makers) from a block on.
     Makers(amend::MakersArgs),
-    /// Compare the chain's credits with Bitcoin after a deep reorganisation, and list the replaced blocks in the
-    /// description.
+    /// Check the peg-ins after a deep Bitcoin reorg, and list the replaced blocks in the description.
     Replaced(amend::ReplacedArgs),
-    /// Hold the bitcoin together with the other operators.
+    /// Run a signer of the federation, which holds the bitcoin in a multisig.
     Operate(operate::OperateArgs),
-    /// Print the bitcoin address that leads to an account on the chain.
+    /// Peg-in: print the bitcoin deposit address of an account on the sidechain.
     Address(address::AddressArgs),
-    /// Show the coins of a key.
+    /// Show a key's balance on the sidechain.
     Balance(account::AccountArgs),
     /// Move the coins of a key's former account to the account that wallets show.
     Move(account::AccountArgs),
-    /// Send coins of the chain to a bitcoin address.
+    /// Peg-out: withdraw coins of the sidechain to a bitcoin address.
     Withdraw(user::WithdrawArgs),
-    /// Take back a request that the operators have not accepted.
+    /// Cancel a peg-out request that the operators have not accepted.
     Cancel(user::CancelArgs),
-    /// Show what an operator knows.
+    /// Show the status of the bridge as an operator sees it, as JSON.
     Status(user::StatusArgs),
-    /// Compare the treasury with the coins of the chain, and list the balances at the last anchor.
+    /// Proof of reserves: compare the treasury with the coins of the sidechain, and list the balances at the last anchor.
     Audit(audit::AuditArgs),
-    /// Take back a payment that no sweep has taken in for two weeks. It needs no operator.
+    /// Take back an unswept deposit after its timelock of two weeks. It needs no operator.
     Reclaim(exit::ReclaimArgs),
-    /// Pay out the treasury with the emergency keys, after 90 days without a sweep.
+    /// Pay out the treasury with the emergency multisig, after its timelock of 90 days without a sweep.
     Emergency(exit::EmergencyArgs),
 }
 

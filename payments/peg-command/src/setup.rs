@@ -26,7 +26,7 @@ pub struct CreateArgs {
     /// The public keys of the operators.
     #[arg(long, value_name = "KEY,...", value_delimiter = ',', required = true)]
     operators: Vec<XOnlyPublicKey>,
-    /// How many operators must sign.
+    /// The threshold of the multisig: how many operators must sign.
     #[arg(long, value_name = "N")]
     threshold: usize,
     /// The public keys that can pay out the treasury after 90 days without a sweep. They should belong to

@@ -15,9 +15,9 @@ use crate::shared::options::FileArg;
   warpline analyze contract Token.json   the storage that each function accesses, and its conflicts
   warpline analyze predict blocks/       how well earlier blocks predict each block")]
 pub(crate) enum AnalyzeCommand {
-    /// Show the storage that each function of a contract accesses, and which calls conflict.
+    /// Static analysis: show the storage that each function of a contract accesses, and which calls conflict.
     Contract(ContractArgs),
-    /// Predict the accesses and durations of transactions from earlier blocks, and measure the
+    /// Predict the read and write sets and the durations of transactions from earlier blocks, and measure the
     /// accuracy and the speed-up.
     Predict(PredictArgs),
 }

@@ -23,25 +23,25 @@ const MANY_BLOCKS: u64 = 8;
 /// The actions of an operator.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
-    /// Make the keys with which machines recognise each other.
+    /// Make the keys and certificates for mutual TLS between the machines.
     Keys(KeysArgs),
-    /// Start a cluster that consists of one machine. Its chain becomes that of the cluster.
+    /// Bootstrap a Raft cluster that consists of one machine. Its chain becomes that of the cluster.
     Init(MachineArgs),
-    /// Add a machine. It gets all blocks, and then a vote.
+    /// Add a machine as a Raft learner. It becomes a voter when it has all blocks.
     Add(MemberArgs),
-    /// Remove a machine.
+    /// Remove a machine from the Raft membership.
     Remove(MemberArgs),
-    /// Let another machine make the blocks, for example before you stop the leader.
+    /// Transfer the Raft leadership, for a planned failover before you stop the leader.
     Handover(HandoverArgs),
-    /// Show all machines.
+    /// Show the Raft leader, the term, and the state of each machine.
     Status(StatusArgs),
-    /// Go on with this machine alone, after a majority is lost for good. Stop its node first.
+    /// Continue with this machine alone, after the Raft quorum is lost for good. Stop its node first.
     Recover(RecoverArgs),
 }
 
 #[derive(Args, Debug)]
 pub(crate) struct KeysArgs {
-    /// The file with the private key of the cluster. It is created if it does not exist. This key is
+    /// The private key of the cluster's certificate authority. It is created if it does not exist. This key is
     /// enough to add machines, so keep it in a safe place, and not on the machines.
     #[arg(value_name = "CLUSTER_KEY")]
     authority: PathBuf,
@@ -56,7 +56,7 @@ pub(crate) struct MachineArgs {
     /// The `--cluster.listen` address of a machine.
     #[arg(long = "at", value_name = "ADDR:PORT", default_value = "127.0.0.1:7545")]
     address: String,
-    /// The keys of any machine. Without them, the cluster must run on this machine.
+    /// The TLS keys of any machine. Without them, the cluster must run on this machine.
     #[arg(long, value_name = "FILE")]
     keys: Option<PathBuf>,
 }

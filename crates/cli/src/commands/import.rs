@@ -43,8 +43,8 @@ pub(crate) struct ImportArgs {
     /// `warpline survey`.
     #[arg(long, value_name = "DIR")]
     captures: Option<PathBuf>,
-    /// Wait for the disk after each N new blocks, so that a crash loses at most N [default: write in
-    /// the background, and wait at the end].
+    /// Flush to disk (fsync) after each N new blocks, so that a crash loses at most N [default: write in
+    /// the background, and flush at the end].
     #[arg(long, value_name = "N")]
     durable_every: Option<NonZeroU64>,
     #[command(flatten)]

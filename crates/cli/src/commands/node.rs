@@ -89,18 +89,18 @@ pub(crate) struct NodeArgs {
 }
 
 #[derive(Args, Debug)]
-#[command(next_help_heading = "Making blocks")]
+#[command(next_help_heading = "Sequencer and mempool")]
 #[command(group = ArgGroup::new("builder").args(["mine", "authrpc", "authrpc_addr", "authrpc_port", "authrpc_jwtsecret"]).multiple(true))]
 struct MiningArgs {
-    /// Accept transactions and make a block at this interval, such as `250ms` or `12s`. With
+    /// Keep a mempool and make a block at this interval, such as `250ms` or `12s`. With
     /// `auto`, make a block as soon as there are transactions. No other node may make blocks of
     /// this chain.
     #[arg(long, value_name = "auto|TIME", value_parser = mining, conflicts_with = "consensus")]
     mine: Option<Mining>,
-    /// The account that earns the tips.
+    /// The fee recipient, which earns the priority fees (tips).
     #[arg(long, value_name = "ADDRESS", requires = "mine", default_value_t = Address::ZERO)]
     beneficiary: Address,
-    /// The lowest tip of transactions in wei for each unit of gas. Followers learn it from this node
+    /// The lowest priority fee that the mempool accepts, in wei per gas. Followers learn it from this node
     /// [default: 0, and 500000 with `--peg.config`].
     #[arg(long = "txpool.minimum-priority-fee", value_name = "WEI")]
     min_tip: Option<u128>,
@@ -195,7 +195,7 @@ struct AuthRpcArgs {
     /// Port to listen on; 0 for any free port [default: 8551].
     #[arg(long = "authrpc.port", value_name = "PORT")]
     authrpc_port: Option<u16>,
-    /// The file with the secret that the consensus client uses, too. If it does not exist, the node
+    /// The file with the JWT secret that the consensus client uses, too. If it does not exist, the node
     /// creates it [default: `jwt.hex` in the directory of the database].
     #[arg(long = "authrpc.jwtsecret", value_name = "FILE")]
     authrpc_jwtsecret: Option<PathBuf>,

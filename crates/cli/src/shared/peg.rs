@@ -27,7 +27,7 @@ use super::{
 const PEER_DEADLINE: Duration = Duration::from_secs(10);
 
 #[derive(Args, Debug)]
-#[command(next_help_heading = "Bitcoin as the coin of the chain")]
+#[command(next_help_heading = "Federated Bitcoin sidechain")]
 pub(crate) struct PegArgs {
     /// The description of the peg, from `warpline peg create`. A chain with a peg takes and makes no block
     /// without it.
@@ -42,15 +42,15 @@ pub(crate) struct PegArgs {
 }
 
 #[derive(Args, Debug)]
-#[command(next_help_heading = "Bitcoin as the coin of the chain")]
+#[command(next_help_heading = "Federated Bitcoin sidechain")]
 pub(crate) struct NodePegArgs {
     #[command(flatten)]
     pub(crate) source: PegArgs,
-    /// The key that signs new blocks, from `warpline peg key`, if the description names block makers. Repeat
+    /// The sequencer's signing key, from `warpline peg key`, if the description names block makers. Repeat
     /// it to change the key without a pause.
     #[arg(long = "peg.maker-key", value_name = "FILE", requires_all = ["peg_config", "builder"], conflicts_with = "follow")]
     peg_maker_key: Vec<PathBuf>,
-    /// The JSON-RPC of another node of the chain. A block maker catches up with these nodes before it makes
+    /// The JSON-RPC of another node of the chain. A sequencer catches up with these nodes before it makes
     /// a block. Can be repeated.
     #[arg(long = "peg.peer", value_name = "URL", requires_all = ["peg_config", "mine"], conflicts_with_all = ["follow", "consensus"])]
     peg_peer: Vec<String>,

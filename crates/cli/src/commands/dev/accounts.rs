@@ -23,10 +23,10 @@ pub(super) struct AccountArgs {
     /// Initial balance of each account, in ether.
     #[arg(long, value_name = "ETHER", default_value_t = 10_000)]
     balance: u64,
-    /// Phrase from which the keys are derived (BIP-39).
+    /// Seed phrase from which the keys are derived (BIP-39).
     #[arg(long, short, value_name = "WORDS", default_value = MNEMONIC, hide_default_value = true, value_parser = phrase)]
     mnemonic: Mnemonic,
-    /// Use a random phrase with this many words [default: 12].
+    /// Use a random seed phrase with this many words [default: 12].
     #[arg(
         long,
         value_name = "COUNT",
@@ -36,7 +36,7 @@ pub(super) struct AccountArgs {
         conflicts_with_all = ["mnemonic", "mnemonic_seed_unsafe"]
     )]
     mnemonic_random: Option<usize>,
-    /// Use the phrase that anvil makes from this number. Its keys are easy to guess.
+    /// Use the seed phrase that anvil makes from this number. Its keys are easy to guess.
     #[arg(long, value_name = "SEED", conflicts_with = "mnemonic")]
     mnemonic_seed_unsafe: Option<u64>,
     /// Path of the keys (BIP-32). The number of each account is its last step.

@@ -29,9 +29,9 @@ const RECONNECTS_AS_ANVIL: u32 = 2;
 const UNITS_PER_CALL: u64 = 20;
 
 #[derive(Args, Debug)]
-#[command(next_help_heading = "Continuing another chain")]
+#[command(next_help_heading = "Forking another chain")]
 pub(super) struct ForkArgs {
-    /// Continue the chain of the node with this JSON-RPC URL, on a copy that only this node has. `URL@BLOCK`
+    /// Fork the chain of the node with this JSON-RPC URL, on a copy that only this node has. `URL@BLOCK`
     /// names a block [default: the newest]. Also takes a name from `rpc_endpoints` in foundry.toml. Several nodes
     /// take turns.
     #[arg(long, short, visible_alias = "rpc-url", value_name = "URL", conflicts_with = "datadir")]

@@ -16,7 +16,7 @@ const FAST_BLOCK_TIME: Duration = Duration::from_secs(3);
 const STATES_OF_FAST_CHAIN: u64 = 1_500;
 
 #[derive(Args, Debug)]
-#[command(next_help_heading = "Making blocks")]
+#[command(next_help_heading = "Mining and mempool")]
 pub(super) struct MiningArgs {
     /// Make a block at this interval in seconds [default: as soon as there are transactions].
     #[arg(long, short, visible_alias = "blockTime", value_name = "SECONDS", value_parser = seconds)]
@@ -46,7 +46,7 @@ pub(super) struct MiningArgs {
     /// Suggest tips below 1 gwei too.
     #[arg(long, visible_alias = "no-priority-fee")]
     disable_min_priority_fee: bool,
-    /// Let the pool accept a transaction whose sender cannot pay for it.
+    /// Let the mempool accept a transaction whose sender cannot pay for it.
     #[arg(long)]
     disable_pool_balance_checks: bool,
 }

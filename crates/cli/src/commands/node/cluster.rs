@@ -14,7 +14,7 @@ use crate::shared::datadir::CLUSTER_LOG;
 
 /// The options of a node in a cluster.
 #[derive(Args, Debug)]
-#[command(next_help_heading = "Several machines that produce one chain")]
+#[command(next_help_heading = "Raft cluster, for failover")]
 pub(super) struct NodeClusterArgs {
     /// Wait for the other machines of the cluster at this address. Start the cluster with `warpline cluster init`.
     #[arg(long = "cluster.listen", value_name = "ADDR:PORT", requires = "mine", conflicts_with_all = ["follow", "import"])]
@@ -22,7 +22,7 @@ pub(super) struct NodeClusterArgs {
     /// Where the other machines reach this one [default: the address of `--cluster.listen`].
     #[arg(long = "cluster.address", value_name = "HOST:PORT", requires = "listen")]
     address: Option<String>,
-    /// The keys of this machine, from `warpline cluster keys`. Without them, all machines must be on one host.
+    /// The keys for mutual TLS, from `warpline cluster keys`. Without them, all machines must be on one host.
     #[arg(long = "cluster.keys", value_name = "FILE", requires = "listen")]
     keys: Option<PathBuf>,
     /// Pretend that the clock of the machine is ahead, for tests.
