@@ -5,12 +5,12 @@
 //! before they are sent, because signing takes about a third of what a node needs for the same
 //! transaction.
 
-use std::{ops::Range, thread, time::Instant};
+use std::{ops::Range, time::Instant};
 
 use alloy_primitives::B256;
 use warpline_workloads::{Key, Payload, Random};
 
-use super::prepare::Ground;
+use super::prepare::{Ground, in_parallel};
 
 /// The signed transactions of some accounts.
 pub(super) struct Lane<'a> {
@@ -77,21 +77,4 @@ fn payload(ground: &Ground, own: &[Key], index: usize) -> Payload {
     let seed = u64::from_be_bytes(from.address[..8].try_into().unwrap_or_default()) ^ nonce;
     let to = keys[Random::new(seed).index(keys.len())].address;
     kind.transfer(*terms, from, nonce, to)
-}
-
-/// Calls `make` with all numbers below `count`, on all cores.
-pub(super) fn in_parallel<T: Send>(count: usize, make: impl Fn(usize) -> T + Sync) -> Vec<T> {
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    let size = count.div_ceil(cores).max(1);
-    thread::scope(|scope| {
-        let parts: Vec<_> = (0..count)
-            .step_by(size)
-            .map(|start| {
-                let make = &make;
-                let part = start..(start + size).min(count);
-                scope.spawn(move || part.map(make).collect::<Vec<_>>())
-            })
-            .collect();
-        parts.into_iter().flat_map(|part| part.join().expect("`make` does not panic")).collect()
-    })
 }

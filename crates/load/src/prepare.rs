@@ -13,7 +13,6 @@ use warpline_workloads::{Funder, GAS_PER_ACCOUNT, Key, LoadKind, Payload, Terms}
 
 use super::{
     args::{LoadArgs, Workload},
-    lane::in_parallel,
     peer::{LoadError, Peer},
 };
 
@@ -203,6 +202,23 @@ impl Site<'_> {
         }
         self.peer.check(hashes)
     }
+}
+
+/// Calls `make` with all numbers below `count`, on all cores.
+pub(super) fn in_parallel<T: Send>(count: usize, make: impl Fn(usize) -> T + Sync) -> Vec<T> {
+    let cores = thread::available_parallelism().map_or(1, usize::from);
+    let size = count.div_ceil(cores).max(1);
+    thread::scope(|scope| {
+        let parts: Vec<_> = (0..count)
+            .step_by(size)
+            .map(|start| {
+                let make = &make;
+                let part = start..(start + size).min(count);
+                scope.spawn(move || part.map(make).collect::<Vec<_>>())
+            })
+            .collect();
+        parts.into_iter().flat_map(|part| part.join().expect("`make` does not panic")).collect()
+    })
 }
 
 #[cfg(test)]

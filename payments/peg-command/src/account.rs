@@ -13,9 +13,8 @@ use warpline_terminal::Printer;
 
 use super::{
     advice::{note, quoted, url_argument},
-    key::Accounts,
+    key::{Accounts, read_key},
     progress::{await_pending, succeed, warn_if_syncing},
-    read_key,
 };
 
 /// The gas limit of a plain payment, with room for a rising base fee.

@@ -13,9 +13,8 @@ use warpline_terminal::{Printer, complain};
 
 use super::{
     advice::{note, quoted, warn},
-    key::Accounts,
+    key::{Accounts, read_key},
     operators::{COMPARE, Status, check_started},
-    read_key,
 };
 
 #[derive(Args, Debug)]

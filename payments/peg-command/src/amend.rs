@@ -14,7 +14,7 @@ use warpline_federation::{ChainNode, Description, DescriptionError, Follower};
 use warpline_terminal::Printer;
 
 use super::{
-    BitcoinArgs,
+    options::BitcoinArgs,
     setup::{advise_makers, rewrite},
 };
 

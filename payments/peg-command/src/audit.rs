@@ -28,7 +28,7 @@ use self::{
     report::{Liabilities, Report},
     statement::Statement,
 };
-use super::BitcoinArgs;
+use super::options::BitcoinArgs;
 
 #[derive(Args, Debug)]
 pub struct AuditArgs {

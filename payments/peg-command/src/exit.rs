@@ -15,11 +15,9 @@ use warpline_peg::{PegIn, Terms, Treasury, Unsigned};
 use warpline_terminal::Printer;
 
 use super::{
-    BitcoinArgs,
     advice::{quoted, warn},
-    checked,
-    key::Accounts,
-    payee, read_key,
+    key::{Accounts, read_key},
+    options::{BitcoinArgs, checked, payee},
 };
 
 /// What both ways need.

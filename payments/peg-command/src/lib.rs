@@ -10,21 +10,15 @@ mod exit;
 mod key;
 mod operate;
 mod operators;
+mod options;
 mod progress;
 mod setup;
 mod user;
 
-use std::path::Path;
-
-use anyhow::{Context as _, bail, ensure};
-use bitcoin::{Address, Amount, Network, address::NetworkUnchecked};
-use clap::{Args, Subcommand};
-use warpline_bitcoind::BitcoinNode;
-use warpline_federation::PegConfig;
+use clap::Subcommand;
 use warpline_terminal::SUCCESS;
 
-pub use self::key::read_key;
-use self::{advice::warn, key::write_new};
+pub use self::{key::read_key, options::bitcoin_node};
 
 /// The actions of operators and users.
 #[derive(Debug, Subcommand)]
@@ -87,71 +81,4 @@ pub fn run(command: &PegCommand) -> anyhow::Result<u8> {
         PegCommand::Emergency(args) => exit::emergency(args)?,
     }
     Ok(SUCCESS)
-}
-
-/// One's own bitcoin node.
-#[derive(Args, Debug)]
-pub(crate) struct BitcoinArgs {
-    /// The JSON-RPC of your bitcoin node, such as `http://user:password@127.0.0.1:8332`.
-    #[arg(long = "bitcoin", value_name = "URL")]
-    url: String,
-    /// The file with the node's password, instead of a password in the URL.
-    #[arg(long = "bitcoin-cookie", value_name = "FILE")]
-    cookie: Option<std::path::PathBuf>,
-}
-
-impl BitcoinArgs {
-    pub(crate) fn node(&self) -> anyhow::Result<BitcoinNode> {
-        bitcoin_node(&self.url, self.cookie.as_deref())
-    }
-
-    /// Connects to the node, and checks its network.
-    pub(crate) fn node_on(&self, network: Network) -> anyhow::Result<BitcoinNode> {
-        let node = self.node()?;
-        let found = node.state()?.network;
-        ensure!(
-            found == network,
-            "--bitcoin: the node is on the network `{found}`, but the peg is on `{network}`"
-        );
-        Ok(node)
-    }
-}
-
-/// Connects to a bitcoin node. The password is in the URL or in a cookie file.
-pub fn bitcoin_node(url: &str, cookie: Option<&Path>) -> anyhow::Result<BitcoinNode> {
-    let parts = url.split_once("://").filter(|(scheme, _)| matches!(*scheme, "http" | "https"));
-    let (scheme, rest) =
-        parts.context("--bitcoin: expected a URL such as http://user:password@127.0.0.1:8332")?;
-    let (login, host) = rest.rsplit_once('@').unwrap_or(("", rest));
-    let url = format!("{scheme}://{host}");
-    Ok(match (cookie, login.split_once(':')) {
-        (Some(cookie), _) => BitcoinNode::with_cookie(&url, cookie.to_owned()),
-        (None, Some((user, password))) => BitcoinNode::new(&url, user, password),
-        (None, None) => {
-            bail!("--bitcoin: add user and password to the URL, or use --bitcoin-cookie")
-        }
-    })
-}
-
-/// Reads an amount: satoshis, or with a unit.
-fn amount(text: &str) -> Result<Amount, String> {
-    let sat = || text.replace('_', "").parse().ok().map(Amount::from_sat);
-    let amount = sat().or_else(|| text.parse().ok());
-    amount.ok_or_else(|| "expected satoshis, or an amount such as `0.1 BTC`".to_owned())
-}
-
-/// Reads a bitcoin address of the peg's network.
-fn checked(address: &Address<NetworkUnchecked>, network: Network) -> anyhow::Result<Address> {
-    let checked = address.clone().require_network(network);
-    checked.with_context(|| format!("the peg is on the network `{network}`"))
-}
-
-/// Reads the bitcoin address to which a user sends own money.
-fn payee(address: &Address<NetworkUnchecked>, peg: &PegConfig) -> anyhow::Result<Address> {
-    let address = checked(address, peg.network)?;
-    ensure!(
-        address != peg.peg().treasury_address(),
-        "{address} is the treasury, and nobody is credited for a payment to it: use an address of your wallet"
-    );
-    Ok(address)
 }

@@ -21,7 +21,7 @@ use warpline_federation::{
 use warpline_peg::Limits;
 use warpline_terminal::{Printer, duration, logs, signals};
 
-use super::{BitcoinArgs, read_key};
+use super::{key::read_key, options::BitcoinArgs};
 
 /// The shortest and the longest time between two looks at a peer's deposit addresses.
 const SHARE_EVERY: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];

@@ -13,7 +13,7 @@ use warpline_federation::{Description, FirstTreasury, PegConfig};
 use warpline_peg::Group;
 use warpline_terminal::Printer;
 
-use super::{BitcoinArgs, warn, write_new};
+use super::{advice::warn, key::write_new, options::BitcoinArgs};
 
 #[derive(Args, Debug)]
 pub struct CreateArgs {

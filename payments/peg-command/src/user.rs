@@ -17,10 +17,9 @@ use super::{
         AccountArgs, CANCELLED, OPEN, Request, gas_cost, next_request, request, requests_from,
     },
     advice::{note, url_argument, warn},
-    amount,
     key::Accounts,
     operators::{Status, check_started},
-    payee,
+    options::{amount, payee},
     progress::{await_pending, succeed},
 };
 
