@@ -1,210 +1,19 @@
-//! The compiled contracts.
-//!
-//! `contracts/build.mjs` writes the artifacts. They are embedded, so no Solidity compiler and no
-//! file is needed at run time. Each artifact contains the hash of its source, and a test compares
-//! it with the source file. So the test fails after an edit without a rebuild.
+//! The compiled contracts that the blocks call. They are those of [`warpline_solidity`].
 
-use std::sync::LazyLock;
-
-use alloy_primitives::{B256, Bytes, U256, keccak256};
-use serde::Deserialize;
+pub use warpline_solidity::{
+    Artifact, COLLECTIBLE, FAUCET, POOL, PRICE_FEED, TOKEN, Variable, mapping_slot, short_string,
+};
 
 use crate::{Field, Form};
 
-/// A compiled contract with its storage layout.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(rename_all = "camelCase")]
-pub struct Artifact {
-    /// The contract's name.
-    pub contract: String,
-    /// The compiler version.
-    pub compiler: String,
-    /// Keccak-256 of the source file.
-    pub source_keccak256: B256,
-    /// The creation code. The encoded constructor arguments must follow it.
-    pub bytecode: Bytes,
-    /// The deployed code.
-    pub deployed_bytecode: Bytes,
-    abi: Vec<AbiEntry>,
-    /// The state variables in the order of their declaration.
-    pub storage_layout: Vec<Variable>,
-    /// Keccak-256 of [`deployed_bytecode`](Self::deployed_bytecode).
-    #[serde(skip)]
-    pub code_hash: B256,
-}
-
-/// The used fields of an ABI entry: a function, event or error.
-#[derive(Clone, Debug, Deserialize)]
-struct AbiEntry {
-    #[serde(rename = "type")]
-    kind: String,
-    #[serde(default)]
-    name: String,
-    #[serde(default)]
-    inputs: Vec<AbiInput>,
-}
-
-#[derive(Clone, Debug, Deserialize)]
-struct AbiInput {
-    #[serde(rename = "type")]
-    kind: String,
-}
-
-/// A state variable of a contract.
-#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
-pub struct Variable {
-    /// Its name.
-    pub label: String,
-    /// The variable's first slot. For a mapping, the slot that its entries are derived from.
-    pub slot: u64,
-    /// The variable's first byte within the slot, counted from the lowest byte.
-    pub offset: usize,
-    /// The type in Solidity syntax.
-    #[serde(rename = "type")]
-    pub kind: String,
-}
-
-/// An embedded artifact. It is parsed on first use.
-macro_rules! embedded {
-    ($name:literal) => {
-        LazyLock::new(|| {
-            Artifact::embedded(include_str!(concat!("../contracts/artifacts/", $name, ".json")))
-        })
-    };
-}
-
-/// `Token.sol`: an ERC-20 token.
-pub static TOKEN: LazyLock<Artifact> = embedded!("Token");
-
-/// `Pool.sol`: a constant-product pool of two tokens.
-pub static POOL: LazyLock<Artifact> = embedded!("Pool");
-
-/// `Collectible.sol`: an NFT collection whose token ids come from one counter.
-pub static COLLECTIBLE: LazyLock<Artifact> = embedded!("Collectible");
-
-/// `Faucet.sol`: gives ether and tokens to many accounts.
-pub static FAUCET: LazyLock<Artifact> = embedded!("Faucet");
-
-/// `PriceFeed.sol`: the price of a bitcoin, from several reporters.
-pub static PRICE_FEED: LazyLock<Artifact> = embedded!("PriceFeed");
-
-/// The contracts of the fields, indexed by [`Field`] and [`Form`].
-static FIELDS: [[LazyLock<Artifact>; 2]; 5] = [
-    [embedded!("LendingNaive"), embedded!("LendingParallel")],
-    [embedded!("GameNaive"), embedded!("GameParallel")],
-    [embedded!("SupplyChainNaive"), embedded!("SupplyChainParallel")],
-    [embedded!("ConsentNaive"), embedded!("ConsentParallel")],
-    [embedded!("RemittanceNaive"), embedded!("RemittanceParallel")],
-];
-
 /// The contract of a field in one of its forms.
 pub fn of(field: Field, form: Form) -> &'static Artifact {
-    &FIELDS[field as usize][form as usize]
-}
-
-impl Artifact {
-    /// All artifacts.
-    pub fn all() -> impl Iterator<Item = &'static Self> {
-        let of_fields = FIELDS.iter().flatten().map(|artifact| &**artifact);
-        [&*TOKEN, &*POOL, &*COLLECTIBLE, &*FAUCET, &*PRICE_FEED].into_iter().chain(of_fields)
-    }
-
-    /// Signatures of the contract's functions, such as `transfer(address,uint256)`.
-    pub fn signatures(&self) -> impl Iterator<Item = String> {
-        let functions = self.abi.iter().filter(|entry| entry.kind == "function");
-        functions.map(|function| {
-            let inputs: Vec<_> = function.inputs.iter().map(|input| &*input.kind).collect();
-            format!("{}({})", function.name, inputs.join(","))
-        })
-    }
-
-    /// Reads an artifact that is embedded in the program.
-    ///
-    /// # Panics
-    /// If the artifact does not have the format that `contracts/build.mjs` writes.
-    pub fn embedded(json: &str) -> Self {
-        let mut artifact: Self =
-            serde_json::from_str(json).expect("the embedded artifacts are well formed");
-        artifact.code_hash = keccak256(&artifact.deployed_bytecode);
-        artifact
-    }
-
-    /// The variable named `label`.
-    ///
-    /// # Panics
-    /// If the contract has no such variable.
-    pub fn variable(&self, label: &str) -> &Variable {
-        let found = self.storage_layout.iter().find(|variable| variable.label == label);
-        found.unwrap_or_else(|| panic!("{} declares no variable {label}", self.contract))
-    }
-
-    /// The first slot of the variable named `label`.
-    ///
-    /// # Panics
-    /// If the contract has no such variable.
-    pub fn slot(&self, label: &str) -> U256 {
-        U256::from(self.variable(label).slot)
-    }
-}
-
-/// The slot of `key` in the mapping at slot `slot`.
-pub fn mapping_slot(key: impl Into<B256>, slot: U256) -> U256 {
-    let mut preimage = [0; 64];
-    preimage[..32].copy_from_slice(key.into().as_slice());
-    preimage[32..].copy_from_slice(&slot.to_be_bytes::<32>());
-    keccak256(preimage).into()
-}
-
-/// Encodes a string like Solidity does if it has fewer than 32 bytes: the text, then twice its
-/// length.
-///
-/// # Panics
-/// If `text` has 32 bytes or more.
-pub fn short_string(text: &str) -> U256 {
-    assert!(text.len() < 32, "{text:?} does not fit one slot");
-    let mut word = [0; 32];
-    word[..text.len()].copy_from_slice(text.as_bytes());
-    U256::from_be_bytes(word) | U256::from(2 * text.len())
+    &warpline_solidity::pairs()[field as usize][form as usize]
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn artifacts_match_the_source_files() {
-        let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("contracts/src");
-        let general = [&TOKEN, &POOL, &COLLECTIBLE, &FAUCET, &PRICE_FEED];
-        for artifact in general.into_iter().chain(FIELDS.as_flattened()) {
-            let name = &artifact.contract;
-            let source = std::fs::read(sources.join(format!("{name}.sol"))).unwrap();
-            assert_eq!(
-                artifact.source_keccak256,
-                keccak256(source),
-                "{name} is stale: run contracts/build.mjs"
-            );
-            assert!(!artifact.bytecode.is_empty() && !artifact.deployed_bytecode.is_empty());
-            // The limit of EIP-170.
-            assert!(artifact.deployed_bytecode.len() <= 0x6000, "{name} is too large to deploy");
-        }
-    }
-
-    #[test]
-    fn code_in_the_documentation_matches_the_source_files() {
-        let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-        let text = std::fs::read_to_string(folder.join("../../docs/parallel-friendly.md")).unwrap();
-        let blocks: Vec<_> = text.split("```solidity\n// ").skip(1).collect();
-        assert!(blocks.len() > 10, "{}", blocks.len());
-        for block in blocks {
-            let (name, code) = block.split_once('\n').unwrap();
-            let (code, _) = code.split_once("```").unwrap();
-            let source = std::fs::read_to_string(folder.join("contracts/src").join(name)).unwrap();
-            let lines: Vec<_> = source.lines().map(str::trim).collect();
-            for line in code.lines().map(str::trim) {
-                assert!(lines.contains(&line), "{name}: {line}");
-            }
-        }
-    }
 
     #[test]
     fn each_field_has_a_naive_and_a_parallel_contract() {
@@ -220,10 +29,11 @@ mod tests {
         }
     }
 
+    /// Users' scripts read the artifacts in `crates/workloads/contracts`, which is a symbolic link.
     #[test]
-    fn a_short_string_is_left_aligned_with_twice_its_length() {
-        let word = short_string("abc").to_be_bytes::<32>();
-        assert_eq!(&word[..4], b"abc\0");
-        assert_eq!(word[31], 6);
+    #[cfg(unix)]
+    fn the_folder_of_the_contracts_keeps_its_old_path() {
+        let old = Artifact::embedded(include_str!("../contracts/artifacts/PriceFeed.json"));
+        assert_eq!(old.bytecode, PRICE_FEED.bytecode);
     }
 }

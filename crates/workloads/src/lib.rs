@@ -1,11 +1,10 @@
-//! Contracts, block generators and the default blocks.
+//! Block generators and the default blocks.
 //!
 //! - [`generate`] creates a block of any size. The [`Workload`] determines how much state its
 //!   transactions share.
 //! - [`default_chain`] creates a short chain of small, signed blocks with many kinds of
 //!   transactions.
-//! - [`artifact`] contains the compiled contracts that these blocks call. Their sources are in
-//!   `contracts/`.
+//! - [`artifact`] contains the compiled contracts that these blocks call.
 //! - [`Funder`] and [`LoadKind`] create transactions that put a node under load.
 //! - [`Random`] is a reproducible random number generator.
 //!

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use alloy_primitives::{Address, Bytes, U256, address};
 use alloy_sol_types::SolValue as _;
-use warpline_workloads::artifact::Artifact;
+use warpline_solidity::Artifact;
 
 /// An embedded artifact. It is parsed on first use.
 macro_rules! embedded {

@@ -20,7 +20,7 @@ struct Compiled {
 impl Compiled {
     fn new(artifact: &'static Artifact) -> Self {
         let path = format!(
-            "{}/../workloads/contracts/artifacts/{}.json",
+            "{}/../solidity/contracts/artifacts/{}.json",
             env!("CARGO_MANIFEST_DIR"),
             artifact.contract
         );

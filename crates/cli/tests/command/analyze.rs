@@ -16,7 +16,7 @@ use crate::{json, keys, stderr, stdout, warpline};
 const ADDRESS: &str = "0x00000000000000000000000000000000c0DeC0de";
 
 fn artefact(name: &str) -> PathBuf {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../workloads/contracts/artifacts");
+    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../solidity/contracts/artifacts");
     PathBuf::from(folder).join(format!("{name}.json"))
 }
 

@@ -393,7 +393,8 @@ fn a_lender_who_stays_for_a_second_gets_no_interest_of_the_last_hour() {
 /// An odd token takes fees and returns nothing, and calls the market back.
 #[test]
 fn odd_tokens_cannot_harm_the_market() {
-    let artifact = Artifact::embedded(include_str!("../../contracts/artifacts/OddToken.json"));
+    let artifact =
+        Artifact::embedded(include_str!("../../../solidity/contracts/artifacts/OddToken.json"));
     for form in Form::ALL {
         let mut world = World::new();
         let odd = world.deploy(&artifact, &U256::from(10).abi_encode());

@@ -115,7 +115,7 @@ fn a_contract_has_the_names_of_its_own_abi() {
 #[test]
 fn the_report_names_slots_with_the_given_layout() {
     let folder = TempDir::new().unwrap();
-    let token = include_str!("../../../../workloads/contracts/artifacts/Token.json");
+    let token = include_str!("../../../../solidity/contracts/artifacts/Token.json");
     let label = |name: &str| format!("\"label\": \"{name}\"");
     let (abi, page) = (folder.path().join("Mine.json"), folder.path().join("report.html"));
     fs::write(&abi, token.replace(&label("balanceOf"), &label(HOSTILE))).unwrap();

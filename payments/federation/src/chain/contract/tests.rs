@@ -11,7 +11,7 @@ use revm::{
 use warpline_coin::WEI_PER_SAT;
 use warpline_contracts::{PEG, PEG_V2};
 use warpline_primitives::Key;
-use warpline_workloads::artifact::Artifact;
+use warpline_solidity::Artifact;
 
 use super::*;
 
