@@ -22,9 +22,9 @@ const EXPORT_VERSION: u32 = 1;
 /// What to do with the audit log.
 #[derive(Debug, Subcommand)]
 pub enum AuditCommand {
-    /// Check that nothing was changed, and print the seal of the log. Note it outside this machine.
+    /// Verify the hash chain of the audit log, and print its newest hash, the seal. Note it outside this machine.
     Check(CheckArgs),
-    /// Print the log, or the part about a customer or a period.
+    /// Export the audit log for an AML review: all of it, or the part about a customer or a period.
     Export(ExportArgs),
 }
 

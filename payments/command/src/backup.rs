@@ -31,7 +31,7 @@ const VERSION: u32 = 1;
 /// The arguments of `till backup`.
 #[derive(Args, Debug)]
 pub(crate) struct BackupArgs {
-    /// The file to write. It replaces an earlier backup, and contains the secret words.
+    /// The file to write. It replaces an earlier backup, and contains the seed phrase.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// The folder of the shop.

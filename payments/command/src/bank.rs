@@ -26,7 +26,8 @@ use crate::{
 /// What to do with payments to bank accounts.
 #[derive(Debug, Subcommand)]
 pub enum BankCommand {
-    /// Print an order for a bank (pain.001): pay all remittances that are in no order yet, or a list.
+    /// Print a credit transfer order for a bank (ISO 20022 pain.001): pay all remittances that are in no order yet, or
+    /// a list.
     Pay {
         #[command(flatten)]
         payments: PaymentArgs,
@@ -49,7 +50,8 @@ pub enum BankCommand {
         #[command(flatten)]
         address: Box<AddressArgs>,
     },
-    /// Read the bank's files (camt.052, camt.053, camt.054, pain.002, or ZIP), and show which payments have arrived.
+    /// Bank reconciliation: read the bank's files (camt.052, camt.053, camt.054, pain.002, or ZIP), and show which
+    /// payments have arrived.
     Check {
         #[command(flatten)]
         payments: PaymentArgs,

@@ -41,8 +41,9 @@ const ROUTE: &str = "/commands/claim";
 /// The arguments of `till claim`.
 #[derive(Args, Debug)]
 pub struct ClaimArgs {
-    /// The claims, which the gate writes every minute. `claims.json` in a shop's folder stands for all vouchers of
-    /// that shop. The fees come from the account of the file `words` in the same folder. It is made if there is none.
+    /// The claims, which the paywall writes every minute. `claims.json` in a shop's folder stands for all vouchers of
+    /// that shop. The fees come from the account of the seed phrase in the file `words` in the same folder. It is made
+    /// if there is none.
     #[arg(default_value = "till/claims.json", value_name = "FILE")]
     claims: PathBuf,
     /// A node of the chain.

@@ -122,8 +122,8 @@ pub struct KeyArgs {
     /// Revoke the key with this name, or with this identifier from `--list`.
     #[arg(long, conflicts_with_all = ["allow", "max_per_day"])]
     revoke: bool,
-    /// What the key allows: `sell` makes invoices, `view` sees them, `manage` changes them, `pay`
-    /// sends money, and `release` decides about payments that your policy holds.
+    /// What the key allows: `sell` makes invoices, `view` sees them, `manage` changes them, `pay` sends money, and
+    /// `release` decides about payments that AML screening holds.
     #[arg(
         long,
         value_name = "PERMISSIONS",
@@ -215,7 +215,7 @@ pub struct BooksArgs {
     /// The price of one bitcoin, for bookings whose price the shop does not know.
     #[arg(long, value_name = "PRICE", requires = "currency")]
     rate: Option<String>,
-    /// Write a statement of your account with this issued money instead, for bank formats.
+    /// Write a statement of your account with this stablecoin (ERC-20) instead, for bank formats.
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["currency", "rate"])]
     token: Option<Address>,
     /// The number of your bitcoin account in the accounting program, for bank formats.

@@ -28,7 +28,7 @@ const LOOK: Duration = Duration::from_millis(50);
 /// The arguments of `till demo`.
 #[derive(Args, Debug)]
 pub struct DemoArgs {
-    /// Port of the pages. The API has the next one.
+    /// Port of the checkout pages. The API has the next one.
     #[arg(long, default_value_t = 9740, value_parser = clap::value_parser!(u16).range(..65_535))]
     port: u16,
     /// After this many seconds, the customer pays an invoice.

@@ -29,13 +29,13 @@ pub struct HubArgs {
     /// hub or a shop.
     #[arg(default_value = "till", value_name = "DIR")]
     directory: PathBuf,
-    /// The local address for shops. Put a web server with HTTPS in front of it.
+    /// The local address for shops. Put a reverse proxy with HTTPS in front of it.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9743")]
     listen: SocketAddr,
-    /// The fee for each payment, in millionths of the amount.
+    /// The fee for each swap, in parts per million of the amount.
     #[arg(long, value_name = "PPM", default_value_t = 4_000)]
     fee_ppm: u32,
-    /// The limit for a payment, and for all open payments to one shop, in satoshis.
+    /// The limit for a swap, and for all open swaps to one shop, in satoshis.
     #[arg(long, value_name = "SATOSHIS", default_value_t = 1_000_000)]
     max: u64,
 }

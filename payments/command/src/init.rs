@@ -40,8 +40,8 @@ pub struct InitArgs {
     /// The bitcoin network: `bitcoin` or `mainnet` for real money, or `signet`, `testnet4` or `regtest`.
     #[arg(long, value_name = "NAME", value_parser = network)]
     network: Network,
-    /// Where bitcoin payments go: the public key of your wallet (xpub or zpub), an output descriptor,
-    /// or a file that your wallet has exported. Without it, the shop takes only Lightning payments.
+    /// The watch-only wallet for on-chain payments: its extended public key (xpub or zpub), an output descriptor, or a
+    /// file that your wallet has exported. Without it, the shop takes only Lightning payments.
     #[arg(long, value_name = "XPUB")]
     payout: Option<String>,
     /// The name that payers see.
@@ -50,11 +50,10 @@ pub struct InitArgs {
     /// The currency in which you sell: `sat`, `BTC`, or a code such as `EUR`.
     #[arg(long, default_value = "sat")]
     currency: Unit,
-    /// The address of the pages that payers use [default: this machine].
+    /// The public URL of the checkout pages [default: this machine].
     #[arg(long, value_name = "URL")]
     public_url: Option<String>,
-    /// Ask this server about payments [default: mempool.space]. It speaks Esplora's protocol, and
-    /// learns the addresses of the shop.
+    /// Ask this Esplora server about payments [default: mempool.space]. It learns the addresses of the shop.
     #[arg(long, value_name = "URL", conflicts_with = "node")]
     esplora: Option<String>,
     /// Ask this Electrum server about payments: `ssl://HOST:PORT` or `tcp://HOST:PORT`. It learns the
@@ -64,19 +63,20 @@ pub struct InitArgs {
     /// Ask your own bitcoin node about payments, for example `127.0.0.1:8332`.
     #[arg(long, value_name = "HOST:PORT")]
     node: Option<String>,
-    /// The file in which the node keeps its password [default: in ~/.bitcoin].
+    /// The node's RPC cookie file [default: in ~/.bitcoin].
     #[arg(long, value_name = "FILE", requires = "node", conflicts_with = "node_login")]
     node_cookie: Option<PathBuf>,
-    /// The user name and password for the node.
+    /// The node's RPC user name and password.
     #[arg(long, value_name = "USER:PASSWORD", requires = "node")]
     node_login: Option<String>,
-    /// Take Lightning payments through a provider that opens channels when they are needed (LSPS2).
+    /// Take Lightning payments through a Lightning service provider (LSP) with just-in-time channels (LSPS2).
     #[arg(long, value_name = "KEY@HOST:PORT")]
     lightning_provider: Option<String>,
-    /// Take Lightning payments over channels that others open to this address.
+    /// Take Lightning payments over inbound channels that peers open to this address.
     #[arg(long, value_name = "ADDRESS:PORT")]
     lightning_listen: Option<SocketAddr>,
-    /// Take Lightning payments by a hub, as coins of a Warpline chain. This needs no channels.
+    /// Take Lightning payments through submarine swaps with this hub, as coins of a Warpline chain. This needs no
+    /// channels.
     #[arg(
         long,
         value_name = "URL",
@@ -84,11 +84,11 @@ pub struct InitArgs {
         conflicts_with_all = ["lightning_provider", "lightning_listen"]
     )]
     lightning_hub: Option<String>,
-    /// Take the coins of a Warpline chain, which are bitcoin that its operators hold. This is the address of
-    /// a node of the chain.
+    /// Take the coins of a Warpline chain, a federated sidechain whose operators hold its bitcoin. This is the JSON-RPC
+    /// URL of a node.
     #[arg(long, value_name = "URL")]
     chain: Option<String>,
-    /// Take the 12 words of a lost shop from this file, for `till recover`. With `-`, type them.
+    /// Read the seed phrase (BIP-39) of a lost shop from this file, for `till recover`. With `-`, type it.
     #[arg(long, value_name = "FILE")]
     words: Option<PathBuf>,
 }

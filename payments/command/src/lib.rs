@@ -75,21 +75,21 @@ enum Choice {
     Shop(TillCommand),
     #[command(skip)]
     ForcedWithdrawal(PathBuf),
-    /// Show the coins with which the Lightning node of a shop or a hub raises the fee of a close, and the
-    /// address that adds to them.
+    /// Show the anchor reserve, with which a Lightning node bumps the fee of a force close, and its deposit address.
     Reserve {
         /// The folder of the shop or the hub.
         #[arg(default_value = "till", value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Write the invoices, the books, the settings and the words into one file. The shop can run meanwhile.
+    /// Write the invoices, the books, the settings and the seed phrase into one backup file. The shop can run
+    /// meanwhile.
     Backup(BackupArgs),
     /// Make a shop from a backup. It uses no address twice, and pays nothing twice without your decision.
     Restore(RestoreArgs),
-    /// Bring back the money of a lost database: let the peers close their channels, and send all money of
-    /// the words to your own wallet.
+    /// Recover funds from the seed phrase (BIP-39) after the loss of the database: let the peers force-close their
+    /// channels, and sweep all funds to your own wallet.
     Recover(RecoverArgs),
-    /// Show or raise the index of the next bitcoin address.
+    /// Show or raise the derivation index (BIP-32) of the next bitcoin address.
     NextAddress(NextAddressArgs),
 }
 
@@ -157,53 +157,58 @@ impl FromArgMatches for TillCommands {
 /// What a shop can do.
 #[derive(Debug, Subcommand)]
 pub enum TillCommand {
-    /// Try a whole shop with a paying customer, on a simulated network. It needs no bitcoin.
+    /// Try a whole shop with a paying customer, on a simulated regtest network. It needs no bitcoin.
     Demo(DemoArgs),
-    /// Set up a shop: choose the network, and the wallet to which the money goes.
+    /// Set up a non-custodial shop: choose the network and your watch-only wallet, and create a seed phrase (BIP-39).
     Init(InitArgs),
-    /// Run a shop: the pages for payers, and the API for the shop's software.
+    /// Run the payment server: checkout pages and LNURL for payers, and the API and webhooks for your software.
     Serve {
         /// The folder of the shop.
         #[arg(default_value = "till", value_name = "DIR")]
         directory: PathBuf,
     },
-    /// Run a shop that puts a price on an HTTP service. Programs pay by Lightning (L402) or with
+    /// Run a paywall: a reverse proxy that puts a price on an HTTP service. Programs pay by Lightning (L402) or with
     /// vouchers (x402), and people on a page.
     Gate(GateArgs),
-    /// Claim all vouchers of a gate now, also if it does not run.
+    /// Settle the payment channels (x402) of a paywall: claim all its vouchers now, also if it does not run.
     Claim(ClaimArgs),
-    /// Print the accounts that a chain needs for vouchers, for `warpline dev --load-state`.
+    /// Print the contracts that a chain needs for payment channels and submarine swaps, for `warpline dev
+    /// --load-state`.
     Contracts {
-        /// Print the code that creates issued money instead, for `cast send --create`.
+        /// Print the code that deploys a stablecoin (ERC-20) instead, for `cast send --create`.
         #[arg(long)]
         issued_money: bool,
     },
-    /// Print the events or the balances of issued money, for its regulator. This needs no shop.
+    /// Print the events or the balances of a stablecoin or other issued money (ERC-20), for its regulator. This needs
+    /// no shop.
     Report(ReportArgs),
-    /// Run a hub: it takes and makes Lightning payments for shops that have only coins of a Warpline chain.
+    /// Run a hub for submarine swaps: it takes and makes Lightning payments for shops that have only coins of a
+    /// Warpline chain.
     Hub(HubArgs),
-    /// Make an invoice in a running shop, and show its link and QR code.
+    /// Create an invoice in a running shop, and show its checkout link and QR code.
     Invoice(InvoiceArgs),
     /// Receive a payment: show a QR code, and wait until it is paid. The shop need not run.
     Receive(ReceiveArgs),
-    /// Pay by Lightning, or with coins of a Warpline chain. The shop need not run.
+    /// Pay by Lightning (BOLT 11, BOLT 12, LNURL or a Lightning address), or with coins of a Warpline chain. The shop
+    /// need not run.
     Send(SendArgs),
-    /// Offer the customer of an invoice the money back. The customer chooses a wallet on a page.
+    /// Refund an invoice. The customer claims the money on a page, with LNURL-withdraw or an address.
     Refund(RefundArgs),
-    /// List refunds, payments and withdrawals: the open ones, and those of the last 90 days.
+    /// List refunds, payments and withdrawals: the open ones, and those of the last 90 days. Release or cancel those
+    /// that AML screening holds.
     Transfers(TransfersArgs),
-    /// Print all movements of money for your accountant: as a table, or as a bank statement.
+    /// Export all movements of money for accounting: as CSV, or as a bank statement (ISO 20022).
     Books(BooksArgs),
-    /// Check or export the audit log: all decisions and payments, for authorities.
+    /// Check or export the tamper-evident audit log: all AML decisions and payments, for authorities.
     #[command(subcommand)]
     Audit(AuditCommand),
-    /// Pay bank accounts with a file for a bank, and check its statements.
+    /// Write credit transfers for a bank (ISO 20022), and do the reconciliation with its statements.
     #[command(subcommand)]
     Bank(BankCommand),
-    /// Make, list or revoke keys for the API. The shop need not run.
+    /// Create, list or revoke API keys. The shop need not run.
     Key(KeyArgs),
-    /// Send the money of a stopped shop to your own wallet: its coins through the peg of their chain, and
-    /// the money of its Lightning channels, which this closes.
+    /// Withdraw the funds of a stopped shop to your own wallet: peg out its sidechain coins, and close its Lightning
+    /// channels.
     Withdraw {
         /// The folder of the shop.
         #[arg(default_value = "till", value_name = "DIR")]

@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use clap::Parser;
 use warpline_payments::TillCommands;
 
-/// A shop that takes bitcoin and Lightning payments.
+/// A non-custodial payment server for bitcoin and Lightning.
 #[derive(Debug, Parser)]
 #[command(name = "till", version = env!("WARPLINE_VERSION"), max_term_width = 100)]
 struct Cli {

@@ -39,7 +39,7 @@ pub(crate) struct RecoverArgs {
     /// The folder of the shop. If it is lost, `till init --words` or `till restore` makes a new one.
     #[arg(default_value = "till", value_name = "DIR")]
     directory: PathBuf,
-    /// A node that had a channel with the shop, besides the provider in till.toml. Repeat this for each.
+    /// A node that had a channel with the shop, besides the LSP in till.toml. Repeat this for each.
     #[arg(long, value_name = "KEY@HOST:PORT", value_parser = peer)]
     peer: Vec<Peer>,
     /// Wait until a channel is closed, also if no peer has one now. Use this if the peer connects to the shop, or

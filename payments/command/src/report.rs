@@ -18,7 +18,7 @@ const MAX_BLOCKS: u64 = 1_000;
 /// The arguments of `till report`.
 #[derive(Args, Debug)]
 pub struct ReportArgs {
-    /// The address of the money.
+    /// The address of the token contract.
     #[arg(value_name = "ADDRESS")]
     token: Address,
     /// A node of the chain, with all blocks.

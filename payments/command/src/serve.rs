@@ -58,10 +58,10 @@ pub struct GateArgs {
     /// The service to sell, for example `http://127.0.0.1:3000`.
     #[arg(long, value_name = "URL")]
     upstream: Uri,
-    /// The local address of the gate.
+    /// The local address of the paywall.
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9742")]
     listen: SocketAddr,
-    /// The address at which payers reach the gate [default: the local address].
+    /// The address at which payers reach the paywall [default: the local address].
     #[arg(long, value_name = "URL", value_parser = public_url)]
     public_url: Option<String>,
     /// How long a payment opens its path, in minutes.

@@ -28,8 +28,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The arguments of `till send`.
 #[derive(Args, Clone, Debug)]
 pub struct SendArgs {
-    /// The receiver: a Lightning invoice, an offer, an account (`0x…`), or an address such as `ana@example.org`. Before
-    /// it comes the amount, for example `5000 sat`, unless the invoice names one.
+    /// The receiver: a Lightning invoice, a BOLT 12 offer, an LNURL, an account (`0x…`), or a Lightning address such as
+    /// `ana@example.org`. Before it comes the amount, for example `5000 sat`, unless the invoice names one.
     #[arg(num_args = 1..=3, value_name = "[AMOUNT CURRENCY] TO", required = true)]
     payment: Vec<String>,
     /// Do not ask before sending.
@@ -297,15 +297,15 @@ pub struct TransfersArgs {
     /// Record that you have paid a refund from your own wallet.
     #[arg(long, value_name = "ID")]
     paid: Option<String>,
-    /// Cancel a refund that your customer has not taken, a payment that your policy holds, or a withdrawal
-    /// that the peg's operators have not accepted.
+    /// Cancel a refund that your customer has not taken, a payment that AML screening holds, or a peg-out that the
+    /// peg's operators have not accepted.
     #[arg(long, value_name = "ID", conflicts_with = "paid")]
     cancel: Option<String>,
     /// With `--cancel`: the bank will not carry out its order for this payout. Ask your partner first. Otherwise,
     /// the bank pays, and the customer gets the money back, too.
     #[arg(long, requires = "cancel")]
     bank_refused: bool,
-    /// Send a payment that your policy holds. Say who decides, and why.
+    /// Send a payment that AML screening holds. Say who decides, and why.
     #[arg(long, value_name = "ID", conflicts_with_all = ["paid", "cancel"], requires_all = ["name", "reason"])]
     release: Option<String>,
     /// Your name, for the audit log.

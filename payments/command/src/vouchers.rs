@@ -23,7 +23,7 @@ const DELAY_S: u64 = 24 * 3_600;
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Vouchers")]
 pub(crate) struct VoucherArgs {
-    /// Also take vouchers (x402), on the chain of this node. For example `http://127.0.0.1:8545`.
+    /// Also take payment channel vouchers (x402), on the chain of this node. For example `http://127.0.0.1:8545`.
     #[arg(long, value_name = "URL")]
     pub(crate) chain: Option<String>,
     /// Your account on that chain, which gets the money [default: the shop's account, if the shop takes the coins
