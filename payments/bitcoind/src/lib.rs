@@ -90,7 +90,7 @@ pub enum BitcoinNodeError {
     #[error("the bitcoin node has just started")]
     Starting,
     /// The answer is not what Bitcoin Core would send.
-    #[error("the answer of the bitcoin node to {0} is incomprehensible")]
+    #[error("the answer of the bitcoin node to {0} does not have the format of Bitcoin Core")]
     Format(&'static str),
 }
 

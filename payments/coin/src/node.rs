@@ -65,7 +65,7 @@ pub enum ChainNodeError {
     },
     /// The answer has an unexpected form.
     #[error(
-        "the answer of the chain's node to {0} is incomprehensible. Does the chain have the contracts for payments?"
+        "the answer of the chain's node to {0} has an unexpected format. Does the chain have the contracts for payments?"
     )]
     Format(&'static str),
     /// The chain lacks a contract.

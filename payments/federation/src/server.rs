@@ -55,13 +55,15 @@ const READY_WITHIN: Duration = Duration::from_secs(5);
 enum Refused {
     #[error("only operators may ask this")]
     NotOperator,
-    #[error("the request is incomprehensible: {0}")]
+    #[error("the body of the request is not the expected JSON: {0}")]
     Format(#[from] serde_json::Error),
     #[error(transparent)]
     Limit(#[from] JsonLimitError),
     #[error(transparent)]
     Operator(#[from] OperatorError),
-    #[error("the question has failed")]
+    #[error(
+        "the operator cannot answer, because its task has panicked or was cancelled: see its log"
+    )]
     Task(#[from] JoinError),
 }
 

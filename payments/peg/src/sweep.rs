@@ -214,8 +214,8 @@ pub(crate) struct Priced {
 impl Sweep {
     /// Builds the transaction.
     ///
-    /// # Errors Fails if the treasury does not suffice, if the transaction is too large, or if a peg-out
-    /// cannot be paid.
+    /// # Errors
+    /// Fails if the treasury does not suffice, if the transaction is too large, or if a peg-out cannot be paid.
     pub fn build(&self, peg: &Peg) -> Result<Unsigned, BuildError> {
         self.price(peg).and_then(|priced| self.build_priced(peg, priced))
     }

@@ -180,8 +180,8 @@ impl Regtest {
 
     /// Sends a signed transaction, which waits for the next block.
     ///
-    /// # Errors Returns the message with which the node refuses it. The simulated node does not check
-    /// signatures and time locks.
+    /// # Errors
+    /// Returns the message with which the node refuses it. The simulated node does not check signatures and time locks.
     pub fn send(&self, transaction: &Transaction) -> Result<Txid, String> {
         match &self.node {
             Node::Simulated(chain, _) => {
