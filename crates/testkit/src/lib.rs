@@ -30,6 +30,7 @@
 //! [`Engine::execute_reference`]: warpline_engine::Engine::execute_reference
 
 mod asm;
+mod browser;
 mod builds;
 mod case;
 mod check;
@@ -51,6 +52,7 @@ mod tx;
 mod watchdog;
 
 pub use asm::{Asm, create2_address, deployer, op};
+pub use browser::Browser;
 pub use builds::{BuildCheck, assert_same as assert_same_build, built_block};
 pub use case::{BASE_FEE, BENEFICIARY, BLOCK_NUMBER, Case, GAS_PRICE, TIP, account, ether};
 pub use check::{Plan, check_block, reference_invalid_index};

@@ -3,7 +3,6 @@
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test may panic")]
 
-mod browser;
 mod options;
 
 use std::{
@@ -22,14 +21,13 @@ use warpline_lightning::{
     ldk_node::lightning_invoice::{Bolt11InvoiceDescription, Description},
 };
 use warpline_money::{Msat, RefundWish, Status, TransferState};
+use warpline_testkit::Browser;
 use warpline_till::{
     Attempt, Cashier, Clock, InvoiceId, KeyInfo, Lightning as _, NewInvoice, Outcome, Purpose,
     Rates, Record, Shop, ShopConfig, TransferId, Wallet as _,
     gate::{self, GateConfig},
     open_store, pages,
 };
-
-use self::browser::Browser;
 
 /// A new shop without coins or channels, and its customers.
 struct World {
@@ -219,19 +217,29 @@ async fn people_pay_without_an_invoice() {
     }
 }
 
+/// Reads the QR code in a picture of the page.
+fn scan(browser: &Browser) -> String {
+    let file = tempfile::Builder::new().suffix(".png").tempfile().unwrap();
+    let base64 = base64::engine::general_purpose::STANDARD;
+    std::fs::write(&file, base64::Engine::decode(&base64, browser.screenshot()).unwrap()).unwrap();
+    let scan =
+        std::process::Command::new("zbarimg").args(["-q", "--raw"]).arg(file.path()).output();
+    String::from_utf8(scan.expect("zbarimg is installed").stdout).unwrap().trim().to_owned()
+}
+
 /// The customer sees only the picture of the page.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs chromedriver and zbarimg"]
 async fn a_payer_scans_the_page_and_it_turns_green() {
-    let browser = Browser::start().await;
+    let browser = Browser::start(420);
     let world = World::new().await;
     let record = world.invoice("12.50 EUR").await;
-    browser.open(&world.shop.link(record.id)).await;
-    let code = browser.scan().await;
+    browser.open(&world.shop.link(record.id));
+    let code = scan(&browser);
     let bolt11 = code.strip_prefix("LIGHTNING:").expect("a Lightning invoice");
     let start = Instant::now();
     world.network.pay(&bolt11.to_lowercase()).await.unwrap();
-    browser.until_text("Paid").await;
+    browser.wait_for("Paid");
     println!("the page was green {} ms after the customer paid", start.elapsed().as_millis());
     world.until_settled(record.id).await;
 }

@@ -9,12 +9,11 @@ use std::{
 
 use alloy_primitives::{hex, keccak256};
 use serde_json::{Value, json};
+use warpline_testkit::Browser;
 
-use crate::{
-    dev::Dev,
-    page::{Browser, PATIENCE},
-};
+use crate::dev::Dev;
 
+const PATIENCE: Duration = Duration::from_secs(30);
 const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../examples/lending");
 
 /// A development node, and the program that creates the market and serves the page.

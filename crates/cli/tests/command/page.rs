@@ -1,113 +1,12 @@
 //! The page of a development node, in headless Chromium.
 
-use std::{
-    io::{self, BufRead as _, BufReader, Read as _, Write as _},
-    net::TcpStream,
-    process::{Child, Command, Stdio},
-    thread,
-    time::{Duration, Instant},
-};
-
 use alloy_primitives::{Address, hex};
-use serde_json::{Value, json};
+use serde_json::json;
+use warpline_testkit::Browser;
 
 use crate::dev::{ALICE, BOB, Dev};
 
 mod names;
-
-/// The time to start, and to show a change.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(30);
-
-/// A browser that chromedriver controls (WebDriver, W3C).
-pub(crate) struct Browser {
-    driver: Child,
-    address: String,
-    session: String,
-}
-
-impl Browser {
-    /// Starts a browser of this width in pixels.
-    pub(crate) fn start(width: u32) -> Self {
-        warpline_testkit::set_deadline();
-        let port = warpline_testkit::free_port();
-        let mut driver = Command::new("chromedriver");
-        let driver = driver.arg(format!("--port={port}")).stdout(Stdio::null()).spawn();
-        let driver = driver.expect("chromedriver is installed");
-        let size = format!("--window-size={width},900");
-        // Chromium refuses to run as root with its sandbox.
-        let options = ["--headless", "--disable-gpu", "--no-sandbox", &size];
-        let wanted = json!({ "capabilities": { "alwaysMatch": {
-            "browserName": "chrome", "goog:chromeOptions": { "args": options },
-        } } });
-        let mut browser =
-            Self { driver, address: format!("127.0.0.1:{port}"), session: String::new() };
-        let start = Instant::now();
-        while browser.session.is_empty() {
-            assert!(start.elapsed() < PATIENCE, "chromedriver does not answer");
-            thread::sleep(Duration::from_millis(50));
-            if let Ok(answer) = browser.send("POST", "/session", &wanted) {
-                browser.session = format!("/session/{}", answer["sessionId"].as_str().unwrap());
-            }
-        }
-        browser
-    }
-
-    fn send(&self, method: &str, path: &str, body: &Value) -> io::Result<Value> {
-        let (mut stream, body) = (TcpStream::connect(&self.address)?, body.to_string());
-        let length = body.len();
-        write!(
-            stream,
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
-             Content-Type: application/json\r\nContent-Length: {length}\r\n\r\n{body}"
-        )?;
-        // chromedriver does not close the connection.
-        stream.set_read_timeout(Some(PATIENCE))?;
-        let (mut reader, mut length, mut line) = (BufReader::new(stream), 0, String::new());
-        while line != "\r\n" {
-            line.clear();
-            reader.read_line(&mut line)?;
-            if let Some(value) = line.to_lowercase().strip_prefix("content-length:") {
-                length = value.trim().parse().map_err(io::Error::other)?;
-            }
-        }
-        let mut body = vec![0; length];
-        reader.read_exact(&mut body)?;
-        let mut answer: Value = serde_json::from_slice(&body)?;
-        Ok(answer["value"].take())
-    }
-
-    pub(crate) fn open(&self, url: &str) {
-        self.send("POST", &format!("{}/url", self.session), &json!({ "url": url })).unwrap();
-    }
-
-    pub(crate) fn run(&self, script: &str) -> Value {
-        let script = json!({ "script": script, "args": [] });
-        self.send("POST", &format!("{}/execute/sync", self.session), &script).unwrap()
-    }
-
-    /// Waits until the page shows a text, and returns all its text.
-    pub(crate) fn wait_for(&self, text: &str) -> String {
-        let start = Instant::now();
-        loop {
-            let shown = self.run("return document.body.innerText");
-            let shown = shown.as_str().unwrap_or_default();
-            if shown.contains(text) {
-                return shown.to_owned();
-            }
-            assert!(start.elapsed() < PATIENCE, "no {text:?} in\n{shown}");
-            thread::sleep(Duration::from_millis(50));
-        }
-    }
-}
-
-impl Drop for Browser {
-    fn drop(&mut self) {
-        // This ends the browser. chromedriver alone would leave it running.
-        let _ = self.send("DELETE", &self.session, &json!({}));
-        let _ = self.driver.kill();
-        let _ = self.driver.wait();
-    }
-}
 
 /// The name that a hostile token says.
 const HOSTILE: &str = "<img src=x onerror=document.title=1>";
