@@ -1,7 +1,7 @@
 //! The books of a shop: which money has moved, for accountants and for a comparison with the wallets.
 //!
 //! They follow from the payments of the invoices, from the refunds and payments that the shop has
-//! sent, and from the [`journal`].
+//! sent, and from the [`journal`]. They only read the ledger, and import no layer above it.
 
 mod statement;
 

@@ -1,4 +1,4 @@
-//! Sends refunds and payments.
+//! Sends refunds and payments. It may import every layer except the web layer.
 //!
 //! Within this crate, only this type has a [`Wallet`]. The pages for payers have a [`Shop`], with
 //! which a customer can name the destination of a refund that the merchant has made. So a mistake
@@ -26,13 +26,10 @@ use warpline_money::{MAX_FLIGHT_S, Msat, Price, RefundError, TransferState, Tran
 pub use self::coin_wallet::{CoinError, CoinWallet};
 pub(crate) use self::refunds::RefundOptions;
 use crate::{
-    Attempt, Background, Balance, KeyInfo, MarketRate, Once, Order, Purpose, RatesError, Returns,
-    Shop, Transfer, TransferId, Wallet,
+    Attempt, Background, Balance, CashierError, KeyInfo, MarketRate, Once, Order, Purpose, Shop,
+    Transfer, TransferId, Wallet,
     destination::{Destination, LinkError},
-    ledger::{
-        Cause, Seen, TransferOptions, once,
-        transfers::{self, cover, fee_limit},
-    },
+    ledger::{Cause, Seen, TransferOptions, once, transfers},
     shop::MIN_OUTPUT,
     store::StoreError,
 };
@@ -73,68 +70,19 @@ pub(crate) struct PaymentOptions {
     pub(crate) awaits_approval: bool,
 }
 
-/// Why the cashier refuses.
-#[derive(Debug, thiserror::Error)]
-pub enum CashierError {
-    /// There is no such invoice, refund or payment.
-    #[error("there is no such {0}")]
-    NotFound(&'static str),
-    /// The invoice has less money to return.
-    #[error(transparent)]
-    Refund(#[from] RefundError),
-    /// The customer has paid with issued money, and the shop has no key for the merchant's account.
-    #[error("the customer has paid with issued money. Return it from your own account: send {0}")]
-    Issued(Returns),
-    /// The customer has paid less issued money, or with another unit.
-    #[error("the customer has paid with issued money. You can return at most {0}")]
-    IssuedLimit(Returns),
-    /// The customer has got all issued money back.
-    #[error("this invoice is already refunded")]
-    Refunded,
-    /// There is no reliable price of bitcoin in the currency.
-    #[error(transparent)]
-    Rate(#[from] RatesError),
-    /// The key can order less.
-    #[error("this key can send {left} more today")]
-    Limit {
-        /// What the key can still order.
-        left: Msat,
-    },
-    /// The shop has no Lightning node.
-    #[error("the shop has no Lightning node that could pay")]
-    NoWallet,
-    /// The wallet has less money.
-    #[error("the Lightning node can send {sendable} now")]
-    TooLittle {
-        /// The largest possible payment.
-        sendable: Msat,
-    },
-    /// The destination cannot be paid.
-    #[error("{0}")]
-    Destination(String),
-    /// The client has used the same key for another request.
-    #[error("the key was used for another request")]
-    Reused,
-    /// The transfer has another state.
-    #[error("this is not possible: {0}")]
-    WrongState(&'static str),
-    /// The database failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
-}
-
 impl Cashier {
     /// Creates a cashier that pays with `wallet`. Without a wallet, the merchant pays all refunds
     /// by hand.
     pub fn new(shop: Shop, wallet: Option<Arc<dyn Wallet>>) -> Self {
         if let Some(wallet) = wallet.clone() {
-            shop.quotes().probe.get_or_init(|| {
+            shop.remittances().quotes.probe.get_or_init(|| {
                 Box::new(move |to, amount| {
                     let wallet = Arc::clone(&wallet);
                     Box::pin(async move {
                         let order = wallet.resolve(&to, amount).await?;
                         let fee = wallet.fee(&order).await;
-                        if let Some(fee) = fee.filter(|fee| *fee > fee_limit(order.amount)) {
+                        let limit = transfers::fee_limit(order.amount);
+                        if let Some(fee) = fee.filter(|fee| *fee > limit) {
                             return Err(format!(
                                 "The network asks for a fee of {fee} now. Send more, or try later."
                             ));
@@ -178,11 +126,11 @@ impl Cashier {
         };
         let (receiver, amount) = receiver(to, amount)?;
         if let Some((amount, fee)) = self.quote_coins(to, amount).await? {
-            return Ok(Preview { amount, max_fee: fee_limit(amount).max(fee), rate });
+            return Ok(Preview { amount, max_fee: transfers::fee_limit(amount).max(fee), rate });
         }
         let wallet = self.wallet.as_ref().ok_or(CashierError::NoWallet)?;
         let order = wallet.resolve(&receiver, amount).await.map_err(CashierError::Destination)?;
-        Ok(Preview { amount: order.amount, max_fee: fee_limit(order.amount), rate })
+        Ok(Preview { amount: order.amount, max_fee: transfers::fee_limit(order.amount), rate })
     }
 
     /// Pays `amount` to a Lightning invoice, an offer, an account, or an address such as `ana@example.org`. The
@@ -239,7 +187,7 @@ impl Cashier {
         let transfer = Transfer {
             id: TransferId::random(),
             amount,
-            max_fee: max_fee.unwrap_or_else(|| fee_limit(amount)),
+            max_fee: max_fee.unwrap_or_else(|| transfers::fee_limit(amount)),
             created_at: now,
             state: if awaits_approval {
                 approval::unapproved(to)
@@ -274,7 +222,7 @@ impl Cashier {
     ) -> Result<Transfer, CashierError> {
         let (at, cause) = (self.shop.now().time, Cause::key(&by.label));
         let paid = move |transaction: &WriteTransaction| {
-            cover::admit_paid(transaction, id)?;
+            transfers::cover::admit_paid(transaction, id)?;
             transfers::step_by(transaction, id, at, TransferStep::PaidByHand { at }, cause)
         };
         self.changed(id, self.shop.store().write(paid).await?)

@@ -1,7 +1,7 @@
 //! The records of a shop, and the rules for changing them. It imports only the store and the helpers.
 //!
 //! [`record`], [`transfers`], [`remittances`], [`audit`] and [`webhooks`] import each other, because
-//! one transaction contains a change and all that follows from it.
+//! one transaction contains a change and all that follows from it. Other layers use a [`Ledger`].
 
 pub(crate) mod audit;
 pub mod journal;
@@ -9,6 +9,7 @@ pub(crate) mod offers;
 pub(crate) mod once;
 pub(crate) mod payments;
 pub(crate) mod record;
+pub(crate) mod refusals;
 pub(crate) mod remittances;
 pub(crate) mod settings;
 pub(crate) mod statement;
@@ -20,7 +21,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use redb::WriteTransaction;
 use tokio::sync::Notify;
 
-use self::settings::{HEIGHT, height_in, set_setting};
 pub(crate) use self::{
     audit::Cause,
     once::Seen,
@@ -71,7 +71,9 @@ impl Ledger {
         change: impl FnOnce(&WriteTransaction, Now) -> Result<T, StoreError> + Send + 'static,
     ) -> Result<T, StoreError> {
         let clock = self.clock.clone();
-        self.store.write(move |it| change(it, Now { time: clock.now(), tip: height_in(it)? })).await
+        self.store
+            .write(move |it| change(it, Now { time: clock.now(), tip: settings::height_in(it)? }))
+            .await
     }
 
     pub(crate) async fn update(
@@ -109,7 +111,7 @@ impl Ledger {
         let changed = self.store.write(move |transaction| {
             let mut changed = change(transaction, now)?;
             if tip != old {
-                set_setting(transaction, HEIGHT, &tip)?;
+                settings::set(transaction, settings::HEIGHT, &tip)?;
                 changed.extend(record::confirm(transaction, now)?);
             }
             Ok(changed)

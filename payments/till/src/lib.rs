@@ -26,14 +26,15 @@ mod waiting;
 mod wallet;
 mod web;
 
-pub use cashier::{Cashier, CashierError, CoinError, CoinWallet, Preview};
+pub use cashier::{Cashier, CoinError, CoinWallet, Preview};
 pub use clock::Clock;
 pub use id::{InvalidId, InvoiceId, QuoteId, RefundKey, TransferId};
 pub use ledger::audit::{AuditError, InvalidSeal, Seal, check as check_audit_log};
 pub use ledger::journal;
 pub use ledger::offers::{Account as CoinAccount, IssuedOffer, LightningRequest};
 pub use ledger::once::Once;
-pub use ledger::record::{CreateError, Record};
+pub use ledger::record::Record;
+pub use ledger::refusals::{CashierError, CreateError, Returns};
 pub use ledger::remittances::{
     BankPayout, BankReceiver, Fee, Partner, Quote, QuoteError, Receiver, Remittance,
     RemittanceConfig,
@@ -44,7 +45,7 @@ pub use policy::Policy;
 pub use rates::{MarketRate, RateFeed, RateSource, Rates, RatesError};
 pub use receive::bitcoin::{Payout, PayoutError};
 pub use receive::coins::CoinPayout;
-pub use receive::issued::{IssuedMoney, Returns};
+pub use receive::issued::IssuedMoney;
 pub use receive::lightning::{
     Description, Lightning, LightningError, LightningPayment, LightningWish, Requested,
 };

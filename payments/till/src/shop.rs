@@ -1,4 +1,5 @@
-//! Makes invoices, and records what happens to them.
+//! Makes invoices, and records what happens to them. [`Shop`] owns the ledger and the settings, and
+//! lends them to the books and the ways to pay. It imports neither the cashier nor the web layer.
 
 mod claims;
 mod config;
@@ -26,17 +27,10 @@ use crate::{
     books::Books,
     http, id,
     ledger::{
-        Ledger, Now, audit, journal, once, record,
-        remittances::{self, Quotes, Remittances},
-        settings::height_in,
-        transfers,
-        webhooks::{self, Courier, Webhook},
+        Ledger, Now, audit, journal, once, record, remittances, settings::height_in, transfers,
+        webhooks,
     },
-    receive::{
-        bitcoin, coins,
-        issued::{self, Issued, LastLooks},
-        sight::Sight,
-    },
+    receive::{bitcoin, coins, issued, sight::Sight},
     store::{Store, StoreError},
 };
 
@@ -67,8 +61,8 @@ struct Inner {
     ledger: Ledger,
     rates: Rates,
     lightning: Option<Arc<dyn Lightning>>,
-    quotes: Quotes,
-    issued_looks: LastLooks,
+    quotes: remittances::Quotes,
+    issued_looks: issued::LastLooks,
     sight: Sight,
 }
 
@@ -103,8 +97,8 @@ impl Shop {
             webhooks::create_tables(transaction)?;
             transaction.open_table(keys::KEYS)?;
             bitcoin::create_tables(transaction)?;
-            coins::create_table(transaction)?;
-            journal::create_table(transaction)?;
+            transaction.open_table(coins::WATCHED)?;
+            transaction.open_table(journal::JOURNAL)?;
             issued::create_tables(transaction)?;
             transfers::create_tables(transaction)?;
             audit::create_table(transaction)?;
@@ -126,7 +120,7 @@ impl Shop {
     pub async fn run(&self) {
         let Inner { config, ledger, quotes, .. } = &*self.inner;
         let (store, client) = (&ledger.store, http::for_strangers(config.has_private_webhooks));
-        let courier = Courier { ledger, client };
+        let courier = webhooks::Courier { ledger, client };
         let expire = async {
             let mut ticks = 0_u64;
             loop {
@@ -188,11 +182,6 @@ impl Shop {
         self.inner.lightning.as_deref()
     }
 
-    /// The price of bitcoin in a currency now.
-    pub(crate) async fn rate(&self, currency: Currency) -> Result<Rate, RatesError> {
-        Ok(self.market_rate(currency).await?.rate)
-    }
-
     /// The price of bitcoin in a currency now, with its sources.
     pub(crate) async fn market_rate(&self, currency: Currency) -> Result<MarketRate, RatesError> {
         self.inner.rates.get(currency, self.now().time).await
@@ -203,18 +192,14 @@ impl Shop {
         Books { ledger: self.ledger(), own }
     }
 
-    pub(crate) fn issued(&self) -> Issued<'_> {
+    pub(crate) fn issued(&self) -> issued::Issued<'_> {
         let Inner { config, ledger, rates, issued_looks: looks, .. } = &*self.inner;
-        Issued { ledger, rates, taken: &config.issued, looks }
+        issued::Issued { ledger, rates, taken: &config.issued, looks }
     }
 
-    pub(crate) fn remittances(&self) -> Remittances<'_> {
+    pub(crate) fn remittances(&self) -> remittances::Remittances<'_> {
         let Inner { config, ledger, rates, quotes, .. } = &*self.inner;
-        Remittances { ledger, rates, quotes, config: config.remittances.as_ref() }
-    }
-
-    pub(crate) fn quotes(&self) -> &Quotes {
-        &self.inner.quotes
+        remittances::Remittances { ledger, rates, quotes, config: config.remittances.as_ref() }
     }
 
     /// A price in bitcoin now, with the rate if it is in a currency.
@@ -224,7 +209,7 @@ impl Shop {
     ) -> Result<(Msat, Option<Rate>), CreateError> {
         let (amount, rate) = match price.unit() {
             Unit::Currency(currency) => {
-                let rate = self.rate(currency).await?;
+                let rate = self.market_rate(currency).await?.rate;
                 (rate.to_bitcoin(price.amount()), Some(rate))
             }
             _ => (price.in_bitcoin(), None),
@@ -235,11 +220,6 @@ impl Shop {
     /// Whether payers can pay by Lightning.
     pub fn has_lightning(&self) -> bool {
         self.inner.lightning.is_some()
-    }
-
-    /// An offer that payers can use often (BOLT 12).
-    pub(crate) fn offer(&self) -> Option<String> {
-        self.inner.lightning.as_ref()?.offer()
     }
 
     /// Returns up to `take` invoices for which `is_wanted` is true, the newest first, after the first
@@ -341,7 +321,7 @@ impl Shop {
     /// Fails if the database fails.
     pub async fn notify(&self, url: &str, types: &[&str]) -> Result<String, StoreError> {
         let types: Vec<_> = types.iter().map(|&it| it.to_owned()).collect();
-        let webhook = Webhook {
+        let webhook = webhooks::Webhook {
             id: id::secret(),
             url: url.to_owned(),
             secret: webhooks::new_secret(),

@@ -5,12 +5,11 @@ use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use serde_json::{Map, Value};
 use warpline_money::{Msat, Rate, Refund, RefundError, RefundWish, Status, TransferState, Unit};
 
-use super::{Background, Cashier, CashierError, fee_limit, first, insert};
+use super::{Background, Cashier, CashierError, first, insert};
 use crate::{
-    InvoiceId, KeyInfo, Once, Purpose, Record, RefundKey, Returns, Shop, Transfer, TransferId,
+    InvoiceId, KeyInfo, Once, Purpose, Record, RefundKey, Transfer, TransferId,
     ledger::{TransferOptions, record, transfers},
     options::Method,
-    receive::issued::ReturnError,
 };
 
 /// The choices for a refund, beside its amount.
@@ -22,23 +21,6 @@ pub(crate) struct RefundOptions {
     pub(crate) methods: Vec<Method>,
     /// What the shop's software tells the policy.
     pub(crate) metadata: Map<String, Value>,
-}
-
-impl Shop {
-    /// What the merchant returns by hand to the payers of issued money.
-    pub(crate) async fn issued_returns(
-        &self,
-        invoice: InvoiceId,
-        wish: RefundWish,
-    ) -> Result<Option<Returns>, CashierError> {
-        self.issued().returns(invoice, wish).await.map_err(|error| match error {
-            ReturnError::NoInvoice => CashierError::NotFound("invoice"),
-            ReturnError::Limit(all) => CashierError::IssuedLimit(all),
-            ReturnError::Refunded => CashierError::Refunded,
-            ReturnError::WrongState(state) => CashierError::WrongState(state),
-            ReturnError::Store(error) => error.into(),
-        })
-    }
 }
 
 impl Cashier {
@@ -76,7 +58,7 @@ impl Cashier {
             return Err(CashierError::WrongState(open));
         }
         if record.invoice.final_payments(self.shop.height()).next().is_none()
-            && let Some(returns) = self.shop.issued_returns(invoice, wish).await?
+            && let Some(returns) = self.shop.issued().returns(invoice, wish).await?
         {
             return Err(CashierError::Issued(returns));
         }
@@ -104,7 +86,7 @@ impl Cashier {
             let transfer = Transfer {
                 id: TransferId::random(),
                 amount: refund.amount,
-                max_fee: fee_limit(refund.amount),
+                max_fee: transfers::fee_limit(refund.amount),
                 created_at: now.time,
                 state: TransferState::OPEN,
                 purpose: Purpose::Refund { invoice, share: refund.share, key: RefundKey::random() },
@@ -116,7 +98,7 @@ impl Cashier {
         };
         let refund = match self.shop.store().write(plan).await? {
             Err(CashierError::Refund(nothing @ RefundError::TooMuch { left: Msat::ZERO })) => {
-                let returns = self.shop.issued_returns(invoice, wish).await?;
+                let returns = self.shop.issued().returns(invoice, wish).await?;
                 return Err(returns.map_or(nothing.into(), CashierError::Issued));
             }
             refund => refund?,
@@ -140,7 +122,7 @@ impl Cashier {
             RefundWish::AsPaid | RefundWish::Excess => None,
         };
         match currency {
-            Some(currency) => Ok(Some(self.shop.rate(currency).await?)),
+            Some(currency) => Ok(Some(self.shop.market_rate(currency).await?.rate)),
             None => Ok(None),
         }
     }

@@ -12,11 +12,7 @@ use warpline_money::{Msat, TransferState, TransferStep, Unit, Verdict};
 use super::{Cashier, CashierError};
 use crate::{
     Background, KeyInfo, Purpose, Record, Transfer, TransferId,
-    ledger::{
-        Cause, Outgoing, audit,
-        remittances::bank,
-        transfers::{self, cover},
-    },
+    ledger::{Cause, Outgoing, audit, remittances::bank, transfers},
     store::StoreError,
 };
 
@@ -45,7 +41,9 @@ impl Cashier {
     /// What the policy learns about a transfer.
     async fn question(&self, transfer: &Transfer, to: &str) -> Result<Value, StoreError> {
         let rate = match self.shop.config().currency {
-            Unit::Currency(currency) => self.shop.rate(currency).await.ok(),
+            Unit::Currency(currency) => {
+                self.shop.market_rate(currency).await.ok().map(|it| it.rate)
+            }
             _ => None,
         };
         let invoice = transfer.invoice().map(|id| self.shop.get(id)).transpose()?.flatten();
@@ -90,8 +88,8 @@ impl Cashier {
             return self.approve_for(id, cause).await;
         }
         let release = move |transaction: &WriteTransaction| {
-            if cover::must_stay(transaction, id)? {
-                return Ok(Err(CashierError::WrongState(cover::OBJECTION)));
+            if transfers::cover::must_stay(transaction, id)? {
+                return Ok(Err(CashierError::WrongState(transfers::cover::OBJECTION)));
             }
             transfers::step_by(transaction, id, now, TransferStep::Release, cause).map(Ok)
         };

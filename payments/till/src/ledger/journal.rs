@@ -12,7 +12,7 @@ use crate::store::{self, StoreError};
 
 const NAME: &str = "journal";
 /// The key is a transaction with a [`Kind`], or a payment channel with its claimed total.
-const JOURNAL: TableDefinition<'_, ([u8; 32], u64), &[u8]> = TableDefinition::new(NAME);
+pub(crate) const JOURNAL: TableDefinition<'_, ([u8; 32], u64), &[u8]> = TableDefinition::new(NAME);
 const WEI_PER_MSAT: u64 = WEI_PER_SAT / 1_000;
 
 /// Why money has moved. The numbers are stored.
@@ -108,12 +108,6 @@ pub fn record_vouchers(
     let kind = if is_for_shop { Kind::VouchersForShop } else { Kind::VouchersForMerchant };
     let line = Line { kind, amount, at, document: "vouchers".to_owned() };
     store::put(&mut table, NAME, (channel.0, total.get()), &line)
-}
-
-/// Creates the table, so that readers find it.
-pub(crate) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
-    transaction.open_table(JOURNAL)?;
-    Ok(())
 }
 
 /// All lines, each with a text that identifies it.

@@ -21,7 +21,7 @@ use super::{
     remittances, webhooks,
 };
 use crate::{
-    InvoiceId, RatesError, Remittance,
+    InvoiceId, Remittance,
     options::{InvoiceOptions, Method},
     store::{self, StoreError},
 };
@@ -174,35 +174,6 @@ impl Record {
         };
         self.requests.iter().rfind(|it| it.amount == summary.due && !is_paid(it))
     }
-}
-
-/// Why an invoice was not made.
-#[derive(Debug, thiserror::Error)]
-pub enum CreateError {
-    /// There is no reliable price of bitcoin in the currency.
-    #[error(transparent)]
-    Rate(#[from] RatesError),
-    /// The price is above 21 million bitcoin.
-    #[error("the price is more than all bitcoin")]
-    TooLarge,
-    /// The shop can take neither bitcoin nor Lightning payments of this amount.
-    #[error("{0} is too little for a bitcoin payment, and the invoice cannot use Lightning")]
-    TooSmall(Msat),
-    /// The shop has no Lightning node.
-    #[error("the shop takes no Lightning payments")]
-    NoLightning,
-    /// The shop has not seen the bitcoin network or the chain yet.
-    #[error("the shop cannot see its network now: see its log, and try again")]
-    NoNetwork,
-    /// The shop does not see payments with issued money, and has no other way to be paid.
-    #[error("the shop takes no issued money now: {0}")]
-    Issued(String),
-    /// The client has used the same key for another request.
-    #[error("the key was used for another request")]
-    Reused,
-    /// The database failed.
-    #[error(transparent)]
-    Store(#[from] StoreError),
 }
 
 /// The moment of a change.

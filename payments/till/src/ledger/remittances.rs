@@ -26,11 +26,7 @@ pub use self::{
     bank::{BankPayout, Partner},
     quotes::{BankReceiver, Fee, Quote, QuoteError, Receiver},
 };
-use super::{
-    Ledger,
-    record::{self, Now},
-    transfers,
-};
+use super::{Ledger, Now, record, transfers};
 use crate::{
     Background, InvoiceId, Purpose, QuoteId, Rates, Record, RefundKey, Transfer, TransferId,
     store::StoreError,

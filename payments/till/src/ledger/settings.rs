@@ -12,24 +12,24 @@ pub(crate) const NEXT_ACCOUNT: &str = "next account";
 
 /// Reserves the number of an address.
 pub(crate) fn next_address(transaction: &WriteTransaction) -> Result<u32, StoreError> {
-    let index: u32 = setting(transaction, NEXT_ADDRESS)?.unwrap_or_default();
-    set_setting(transaction, NEXT_ADDRESS, &(index + 1))?;
+    let index: u32 = get(transaction, NEXT_ADDRESS)?.unwrap_or_default();
+    set(transaction, NEXT_ADDRESS, &(index + 1))?;
     Ok(index)
 }
 
 /// The height of the newest bitcoin block.
 pub(crate) fn height_in(transaction: &WriteTransaction) -> Result<u32, StoreError> {
-    Ok(setting(transaction, HEIGHT)?.unwrap_or_default())
+    Ok(get(transaction, HEIGHT)?.unwrap_or_default())
 }
 
-pub(crate) fn setting<T: serde::de::DeserializeOwned>(
+pub(crate) fn get<T: serde::de::DeserializeOwned>(
     transaction: &WriteTransaction,
     key: &'static str,
 ) -> Result<Option<T>, StoreError> {
     store::get(&transaction.open_table(SETTINGS)?, SETTINGS_NAME, key)
 }
 
-/// The same as [`setting`] for readers.
+/// The same as [`get`] for readers.
 pub(crate) fn read<T: serde::de::DeserializeOwned>(
     read: &ReadTransaction,
     key: &'static str,
@@ -37,7 +37,7 @@ pub(crate) fn read<T: serde::de::DeserializeOwned>(
     store::get(&read.open_table(SETTINGS)?, SETTINGS_NAME, key)
 }
 
-pub(crate) fn set_setting(
+pub(crate) fn set(
     transaction: &WriteTransaction,
     key: &'static str,
     value: &impl serde::Serialize,

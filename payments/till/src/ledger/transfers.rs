@@ -19,12 +19,7 @@ use warpline_money::{Msat, TransferState, TransferStep};
 
 pub use self::outgoing::PegRequest;
 pub(crate) use self::{options::TransferOptions, outgoing::Outgoing};
-use super::{
-    Ledger,
-    audit::{self, Cause},
-    record::{self, Now},
-    settings, webhooks,
-};
+use super::{Cause, Ledger, Now, audit, record, settings, webhooks};
 use crate::{
     InvoiceId, Order, Outcome, RefundKey, Remittance, TransferId,
     store::{self, StoreError},

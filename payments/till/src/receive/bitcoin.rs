@@ -24,10 +24,7 @@ pub use self::payout::{Payout, PayoutError};
 use super::sight::Sight;
 use crate::{
     BitcoinNodeError, SourceError, Sources,
-    ledger::{
-        Ledger,
-        settings::{self, NEXT_ADDRESS, set_setting, setting},
-    },
+    ledger::{Ledger, settings},
     sources::Kind,
     store::StoreError,
 };
@@ -107,14 +104,14 @@ impl Watch<'_> {
 
     /// The number of the address that the next invoice gets.
     fn next_address_index(self) -> Result<u32, StoreError> {
-        Ok(settings::read(&self.ledger.store.read()?, NEXT_ADDRESS)?.unwrap_or_default())
+        Ok(settings::read(&self.ledger.store.read()?, settings::NEXT_ADDRESS)?.unwrap_or_default())
     }
 
     /// Skips all addresses up to the number `index`, because the network has seen a payment to it.
     async fn skip_used_address(self, index: u32) -> Result<(), StoreError> {
         let skip = self.ledger.store.write(move |transaction| {
-            let next: u32 = setting(transaction, NEXT_ADDRESS)?.unwrap_or_default();
-            set_setting(transaction, NEXT_ADDRESS, &next.max(index.saturating_add(1)))?;
+            let next: u32 = settings::get(transaction, settings::NEXT_ADDRESS)?.unwrap_or_default();
+            settings::set(transaction, settings::NEXT_ADDRESS, &next.max(index.saturating_add(1)))?;
             Ok(next <= index)
         });
         if skip.await? {

@@ -21,12 +21,7 @@ use warpline_money::{Msat, Payment, PaymentSource, PaymentState};
 use super::sight::Sight;
 use crate::{
     InvoiceId, Record,
-    ledger::{
-        Ledger, Now,
-        journal::{self, in_msat},
-        offers::Account,
-        record,
-    },
+    ledger::{Ledger, Now, journal, offers::Account, record},
     store::{self, StoreError},
     waiting::{Looks, blocking},
 };
@@ -46,7 +41,7 @@ const TURN: u128 = 0;
 
 const NAME: &str = "accounts";
 /// The accounts of invoices by the end of their invoice, in Unix seconds.
-const WATCHED: TableDefinition<'_, (u64, u128), &[u8]> = TableDefinition::new(NAME);
+pub(crate) const WATCHED: TableDefinition<'_, (u64, u128), &[u8]> = TableDefinition::new(NAME);
 
 /// Where the coins of a chain go.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,12 +83,6 @@ pub(crate) enum WatchError {
     Chain(#[from] ChainNodeError),
     #[error(transparent)]
     Store(#[from] StoreError),
-}
-
-/// Creates the table, so that readers find it.
-pub(crate) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
-    transaction.open_table(WATCHED)?;
-    Ok(())
 }
 
 /// Starts to watch the account of a new invoice.
@@ -243,7 +232,7 @@ impl<'a> Watcher<'a> {
                 account: watched.account.address.into_array(),
                 block: block.number.to(),
             },
-            amount: in_msat(wei),
+            amount: journal::in_msat(wei),
             fee: Msat::ZERO,
             received_at: block.timestamp.to(),
             state: PaymentState::Final,

@@ -20,11 +20,7 @@ use tokio::time::timeout;
 use warpline_coin::issued::sub_address;
 use warpline_money::{Currency, IssuedAmount, Msat, Price, Unit};
 
-pub use self::books::Returns;
-pub(crate) use self::{
-    books::{IssuedEntry, ReturnError},
-    follow::follow,
-};
+pub(crate) use self::{books::IssuedEntry, follow::follow};
 use crate::{
     InvoiceId, IssuedOffer, Rates, Record,
     ledger::{Ledger, record},

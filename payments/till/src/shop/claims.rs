@@ -8,10 +8,7 @@ use warpline_money::{Msat, TransferState, TransferStep};
 use crate::{
     Background, InvoiceId, Outcome, Purpose, RefundKey, Shop, Transfer, TransferId,
     destination::{self, Destination, Payable, UNREADABLE},
-    ledger::{
-        TransferOptions,
-        transfers::{get_in, put, step},
-    },
+    ledger::{TransferOptions, transfers},
     options::Method,
     store::StoreError,
 };
@@ -83,11 +80,11 @@ impl Shop {
         let payable = Payable {
             network: self.config().network,
             // A cashier can have a wallet although the shop receives nothing by Lightning.
-            has_lightning: has_lightning || self.quotes().probe.get().is_some(),
+            has_lightning: has_lightning || self.inner.quotes.probe.get().is_some(),
             has_accounts: self.config().coins.is_some(),
         };
         let named = move |transaction: &WriteTransaction| {
-            let Some(transfer) = get_in(transaction, id)? else { return Ok(false) };
+            let Some(transfer) = transfers::get_in(transaction, id)? else { return Ok(false) };
             let options = TransferOptions::of(transaction, id)?;
             let (to, problem) = match choose(&text, has_lightning, payable, &options) {
                 Ok(to) => (to, None),
@@ -100,15 +97,16 @@ impl Shop {
             }
             let attempts = transfer.background.attempts + 1;
             let background = Background { receiver, attempts, ..transfer.background };
-            put(transaction, &Transfer { background, ..transfer })?;
+            transfers::put(transaction, &Transfer { background, ..transfer })?;
             if attempts > MAX_ATTEMPTS {
-                step(transaction, id, now, TransferStep::Cancel { at: now })?;
+                transfers::step(transaction, id, now, TransferStep::Cancel { at: now })?;
                 return Ok(false);
             }
-            let is_named = step(transaction, id, now, TransferStep::Name { to })?.is_some();
+            let is_named =
+                transfers::step(transaction, id, now, TransferStep::Name { to })?.is_some();
             let Some(problem) = problem else { return Ok(is_named) };
             // The refund is open again, and its page shows the reason.
-            step(transaction, id, now, TransferStep::Refuse { problem })?;
+            transfers::step(transaction, id, now, TransferStep::Refuse { problem })?;
             Ok(false)
         };
         let is_named = self.store().write(named).await?;

@@ -7,11 +7,7 @@ use warpline_money::{Msat, Price, TransferStep, Unit};
 
 use crate::{
     CoinPayout, IssuedMoney, Once, Payout, Policy, Quote, RemittanceConfig, Shop,
-    ledger::{
-        audit,
-        settings::{next_address, set_setting, setting},
-        transfers,
-    },
+    ledger::{audit, settings, transfers},
     store::StoreError,
 };
 
@@ -86,11 +82,11 @@ impl Shop {
         let (mut settings, now) = (self.config().describe(), self.now().time);
         let policy = self.config().policy.as_ref().map(Policy::shown);
         let note = move |transaction: &WriteTransaction| {
-            let old: Option<Value> = setting(transaction, NOTED)?;
+            let old: Option<Value> = settings::get(transaction, NOTED)?;
             if old.as_ref() == Some(&settings) {
                 return Ok(());
             }
-            set_setting(transaction, NOTED, &settings)?;
+            settings::set(transaction, NOTED, &settings)?;
             let is_other = |name| old.as_ref().is_some_and(|old| old[name] != settings[name]);
             // A planned withdrawal would go to the old wallet, and the new policy has not decided about it.
             for label in [transfers::WITHDRAW, transfers::WITHDRAW_COINS] {
@@ -152,6 +148,6 @@ impl Payout {
     /// # Errors
     /// Fails if the database fails.
     pub async fn unused_address(&self, shop: &Shop) -> Result<Address, StoreError> {
-        Ok(self.address(shop.store().write(next_address).await?))
+        Ok(self.address(shop.store().write(settings::next_address).await?))
     }
 }

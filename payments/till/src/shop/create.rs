@@ -8,10 +8,7 @@ use warpline_money::{Invoice, Msat, Price, Rate, Terms, Unit};
 use super::{CreateError, MIN_OUTPUT, NewInvoice, Shop};
 use crate::{
     InvoiceId, IssuedMoney, Quote, QuoteError, QuoteId, Receiver, Record,
-    ledger::{
-        Now, Seen, once, record, remittances,
-        settings::{NEXT_ACCOUNT, next_address, set_setting, setting},
-    },
+    ledger::{Now, Seen, once, record, remittances, settings},
     options::{InvoiceOptions, Method},
     receive::{coins, issued},
     store::StoreError,
@@ -98,12 +95,13 @@ impl Shop {
                 return Ok(None);
             }
             if let Some(payout) = payout {
-                let address = payout.address(next_address(transaction)?);
+                let address = payout.address(settings::next_address(transaction)?);
                 record.address = Some(address.into_unchecked());
             }
             if let Some(coins) = coins {
-                let index: u32 = setting(transaction, NEXT_ACCOUNT)?.unwrap_or(FIRST_ACCOUNT);
-                set_setting(transaction, NEXT_ACCOUNT, &(index + 1))?;
+                let index: u32 =
+                    settings::get(transaction, settings::NEXT_ACCOUNT)?.unwrap_or(FIRST_ACCOUNT);
+                settings::set(transaction, settings::NEXT_ACCOUNT, &(index + 1))?;
                 record.account = Some(coins.account(index));
                 coins::watch_account(transaction, &record)?;
             }

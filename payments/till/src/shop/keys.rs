@@ -6,7 +6,7 @@ use bitcoin::{
     hashes::{Hash as _, sha256},
     hex::DisplayHex as _,
 };
-use redb::{ReadableTable, ReadableTableMetadata as _, TableDefinition, WriteTransaction};
+use redb::{ReadableTable, ReadableTableMetadata as _, TableDefinition};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 
@@ -112,18 +112,23 @@ impl Shop {
     /// # Errors
     /// Fails if the database fails.
     pub async fn create_key(&self, info: KeyInfo) -> Result<String, StoreError> {
-        let now = self.now().time;
-        self.store().write(move |transaction| add(transaction, now, &info, None)).await
+        self.create_key_by(info, None).await
     }
 
     /// Makes a key on request of the owner of the key with the label `by`.
     pub(crate) async fn create_key_by(
         &self,
         info: KeyInfo,
-        by: String,
+        by: Option<String>,
     ) -> Result<String, StoreError> {
         let now = self.now().time;
-        self.store().write(move |transaction| add(transaction, now, &info, Some(&by))).await
+        let add = self.store().write(move |transaction| {
+            let key = id::secret();
+            audit::append(transaction, now, "key made", json!({ "key": by, "newKey": info }))?;
+            store::put(&mut transaction.open_table(KEYS)?, NAME, hash(&key), &info)?;
+            Ok(key)
+        });
+        add.await
     }
 
     /// Removes the key with this [identifier](key_id) on request of the key with the label `by`.
@@ -190,19 +195,6 @@ impl Shop {
         // The time of this search depends on the hash, so an attacker learns nothing about keys.
         store::get(&self.store().read()?.open_table(KEYS)?, NAME, hash(key))
     }
-}
-
-/// Writes a new key, and returns it.
-fn add(
-    transaction: &WriteTransaction,
-    now: u64,
-    info: &KeyInfo,
-    by: Option<&str>,
-) -> Result<String, StoreError> {
-    let key = id::secret();
-    audit::append(transaction, now, "key made", json!({ "key": by, "newKey": info }))?;
-    store::put(&mut transaction.open_table(KEYS)?, NAME, hash(&key), info)?;
-    Ok(key)
 }
 
 /// All keys with their hashes.

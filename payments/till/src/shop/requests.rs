@@ -14,13 +14,9 @@ use warpline_money::Msat;
 
 use super::{Inner, MIN_OUTPUT, Shop};
 use crate::{
-    Description, InvoiceId, LightningError, LightningRequest, LightningWish, Record, Requested,
-    ledger::{
-        Seen,
-        once::{self, Once},
-        record,
-        settings::next_address,
-    },
+    Description, InvoiceId, LightningError, LightningRequest, LightningWish, Once, Record,
+    Requested,
+    ledger::{Seen, once, record, settings::next_address},
     options::Method,
     store::StoreError,
 };

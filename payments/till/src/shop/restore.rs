@@ -10,12 +10,7 @@ use warpline_money::{TransferState, TransferStep, Verdict};
 
 use crate::{
     Purpose, Record, Shop, Transfer,
-    ledger::{
-        Cause, Outgoing, audit, record,
-        remittances::{self, bank},
-        settings::{self, NEXT_ACCOUNT, NEXT_ADDRESS, set_setting, setting},
-        transfers, webhooks,
-    },
+    ledger::{Cause, Outgoing, audit, record, remittances, settings, transfers, webhooks},
     store::{self, Store, StoreError},
 };
 
@@ -63,12 +58,12 @@ impl Store {
     pub async fn skip_to(&self, address: u32, account: u32) -> Result<NextNumbers, StoreError> {
         let skip = move |transaction: &WriteTransaction| {
             let raise = |key, least: u32| {
-                let next = setting::<u32>(transaction, key)?.unwrap_or_default().max(least);
-                set_setting(transaction, key, &next).map(|()| next)
+                let next = settings::get::<u32>(transaction, key)?.unwrap_or_default().max(least);
+                settings::set(transaction, key, &next).map(|()| next)
             };
             // The account 0 belongs to the shop itself.
-            let account = raise(NEXT_ACCOUNT, account.max(1))?;
-            Ok(NextNumbers { address: raise(NEXT_ADDRESS, address)?, account })
+            let account = raise(settings::NEXT_ACCOUNT, account.max(1))?;
+            Ok(NextNumbers { address: raise(settings::NEXT_ADDRESS, address)?, account })
         };
         self.write(skip).await
     }
@@ -98,12 +93,12 @@ impl Store {
             }
         }
         let hold_all = move |transaction: &WriteTransaction| {
-            set_setting(transaction, RESTORED, &newest)?;
+            settings::set(transaction, RESTORED, &newest)?;
             audit::append(transaction, now, "backup restored", json!({ "by": BY }))?;
             let mut held = 0;
             for transfer in open {
                 // The bank has this order already, and its statement ends the payout.
-                if bank::objection(transaction, transfer.id, false)?.is_none() {
+                if remittances::bank::objection(transaction, transfer.id, false)?.is_none() {
                     hold(transaction, transfer, now)?;
                     held += 1;
                 }

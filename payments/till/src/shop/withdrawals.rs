@@ -10,11 +10,7 @@ use warpline_money::{Msat, TransferState, TransferStep};
 
 use crate::{
     Purpose, Shop, Transfer,
-    ledger::{
-        Cause, audit,
-        journal::{Kind, Line},
-        transfers::{self, WITHDRAW},
-    },
+    ledger::{Cause, audit, journal, transfers},
     store::StoreError,
 };
 
@@ -66,7 +62,8 @@ impl Shop {
         let missing = i128::from(amount.plus(fee).get()) - expected;
         if let Ok(surplus @ 1..) = u64::try_from(missing) {
             let (amount, document) = (Msat::new(surplus), "difference".to_owned());
-            let line = Line { kind: Kind::LightningSurplus, amount, at, document };
+            let line =
+                journal::Line { kind: journal::Kind::LightningSurplus, amount, at, document };
             self.store().write(move |it| line.record(it, B256::new(sent.to_byte_array()))).await?;
         }
         let fee = Msat::new(u64::try_from(expected).unwrap_or_default()).minus(amount).max(fee);
@@ -77,7 +74,7 @@ impl Shop {
         let new = Transfer { amount, max_fee: fee, state, ..old };
         let replace = move |transaction: &WriteTransaction| {
             // The second attempt has asked the policy again.
-            if let Some(plan) = transfers::planned_withdrawal(transaction, WITHDRAW)? {
+            if let Some(plan) = transfers::planned_withdrawal(transaction, transfers::WITHDRAW)? {
                 transfers::step(transaction, plan.id, at, TransferStep::Cancel { at })?;
             }
             transfers::put(transaction, &new)?;

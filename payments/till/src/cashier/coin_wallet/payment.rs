@@ -11,11 +11,7 @@ use warpline_money::{Msat, TransferStep};
 use super::{CoinError, CoinWallet, LOOK, PATIENCE};
 use crate::{
     Transfer, TransferId,
-    ledger::{
-        Cause, Outgoing,
-        journal::{self, Kind, Line, in_msat, in_wei},
-        transfers,
-    },
+    ledger::{Cause, Outgoing, journal, transfers},
     receive::coins::PAYMENT_GAS,
 };
 
@@ -28,7 +24,7 @@ const PAYMENT_BUDGET_GAS: u64 = 3 * PAYMENT_GAS;
 pub(super) struct Progress {
     pub(super) outgoing: Outgoing,
     pub(super) gas: Vec<Receipt>,
-    pub(super) bookings: Vec<(Kind, Msat)>,
+    pub(super) bookings: Vec<(journal::Kind, Msat)>,
     pub(super) end: Option<TransferStep>,
 }
 
@@ -36,7 +32,7 @@ impl Progress {
     /// Ends a transfer whose coins are in the shop's account.
     pub(super) fn fail(&mut self, transfer: &Transfer, problem: &str) {
         if self.outgoing.request.is_some() {
-            self.bookings.push((Kind::WithdrawalReturned, transfer.amount));
+            self.bookings.push((journal::Kind::WithdrawalReturned, transfer.amount));
         }
         let (order, problem) = (self.outgoing.order(), problem.to_owned());
         self.end = Some(TransferStep::Fail { order, problem });
@@ -97,17 +93,17 @@ impl CoinWallet {
         input: Bytes,
         bitcoin_height: u32,
     ) -> Result<B256, CoinError> {
-        let (funds, value) = (self.node.funds(self.account)?, in_wei(transfer.amount));
+        let (funds, value) = (self.node.funds(self.account)?, journal::in_wei(transfer.amount));
         if funds <= value {
-            return Err(CoinError::TooLittle(in_msat(funds)));
+            return Err(CoinError::TooLittle(journal::in_msat(funds)));
         }
         let store = |signed: &SignedTransaction| {
             let fee = signed.max_fee().unwrap_or(U256::MAX);
             if fee > funds - value {
-                return Err(CoinError::TooLittle(in_msat(funds)));
+                return Err(CoinError::TooLittle(journal::in_msat(funds)));
             }
-            if fee > in_wei(transfer.max_fee) && !transfer.is_peg_out() {
-                return Err(CoinError::Fee(in_msat(fee)));
+            if fee > journal::in_wei(transfer.max_fee) && !transfer.is_peg_out() {
+                return Err(CoinError::Fee(journal::in_msat(fee)));
             }
             let (outgoing, transfer) = (Outgoing::new(signed, bitcoin_height), transfer.clone());
             let now = self.shop.now().time;
@@ -201,7 +197,7 @@ impl CoinWallet {
                 self.follow_request(&transfer, &block, &mut progress)?;
             }
             Fate::Included(receipt) => {
-                let (order, fee) = (old.order(), in_msat(receipt.fee()));
+                let (order, fee) = (old.order(), journal::in_msat(receipt.fee()));
                 progress.end =
                     Some(TransferStep::Succeed { order, at, fee, preimage: order.to_string() });
             }
@@ -215,7 +211,7 @@ impl CoinWallet {
                 journal::record_gas(transaction, receipt, &id.to_string(), at)?;
             }
             for (kind, amount) in bookings {
-                let line = Line { kind, amount, at, document: id.to_string() };
+                let line = journal::Line { kind, amount, at, document: id.to_string() };
                 line.record(transaction, outgoing.signed.hash)?;
             }
             if let Some(end) = end {

@@ -2,7 +2,7 @@
 //!
 //! Quotes are only in memory. After a restart of the shop, customers ask for new ones.
 
-use std::{collections::HashMap, fmt, sync::OnceLock};
+use std::{collections::HashMap, sync::OnceLock};
 
 use parking_lot::Mutex;
 use warpline_bank::{BankTransfers, TransferError};
@@ -132,12 +132,6 @@ pub enum QuoteError {
 impl From<StoreError> for QuoteError {
     fn from(error: StoreError) -> Self {
         Self::Create(error.into())
-    }
-}
-
-impl fmt::Debug for Quotes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Quotes").field("open", &self.open.lock().len()).finish_non_exhaustive()
     }
 }
 

@@ -3,7 +3,7 @@
 //! They follow from the movements on the merchant's account. So they contain everything that the account has
 //! received and sent, and their sum is the balance on the chain.
 
-use std::{collections::BTreeMap, fmt};
+use std::collections::BTreeMap;
 
 use alloy_primitives::{Address, hex};
 use jiff::Timestamp;
@@ -14,7 +14,7 @@ use warpline_money::{Account, IssuedAmount, Msat, RefundWish, Status, Unit};
 
 use super::{Issued, IssuedMoney, Movement, REFUNDS, movements};
 use crate::{
-    InvoiceId,
+    CashierError, InvoiceId, Returns,
     ledger::{
         record,
         statement::{Period, StatementError, compose, time},
@@ -47,39 +47,10 @@ impl IssuedEntry {
     }
 }
 
-/// Money to return by hand: the amounts and the accounts that have paid them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Returns(Vec<(IssuedAmount, Address)>);
-
 impl Returns {
     fn new(left: &[(IssuedMoney, Address, Decimal)]) -> Self {
         let amount = |amount, money: IssuedMoney| IssuedAmount { amount, currency: money.currency };
         Self(left.iter().map(|&(money, payer, left)| (amount(left, money), payer)).collect())
-    }
-}
-
-impl fmt::Display for Returns {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (amount, payer)) in self.0.iter().enumerate() {
-            let and = if index > 0 { " and " } else { "" };
-            write!(f, "{and}{amount} to {payer}")?;
-        }
-        Ok(())
-    }
-}
-
-/// Why issued money cannot be returned. The cashier has the messages.
-pub(crate) enum ReturnError {
-    NoInvoice,
-    Limit(Returns),
-    Refunded,
-    WrongState(&'static str),
-    Store(StoreError),
-}
-
-impl From<StoreError> for ReturnError {
-    fn from(error: StoreError) -> Self {
-        Self::Store(error)
     }
 }
 
@@ -174,8 +145,8 @@ impl Issued<'_> {
         &self,
         invoice: InvoiceId,
         left: &[(IssuedMoney, Address, Decimal)],
-    ) -> Result<Option<(Decimal, Unit)>, ReturnError> {
-        let record = self.ledger.get(invoice)?.ok_or(ReturnError::NoInvoice)?;
+    ) -> Result<Option<(Decimal, Unit)>, CashierError> {
+        let record = self.ledger.get(invoice)?.ok_or(CashierError::NotFound("invoice"))?;
         let Some((money, ..)) = left.first() else { return Ok(None) };
         let offer = record.offers.iter().find(|offer| offer.token == money.token);
         let (Status::Settled, Some(offer)) = (record.summary(self.ledger.now()).status, offer)
@@ -186,7 +157,7 @@ impl Issued<'_> {
         let excess = paid.map(|(_, _, amount)| *amount).sum::<Decimal>() - offer.price.amount;
         match excess > Decimal::ZERO {
             true => Ok(Some((excess, Unit::Currency(money.currency)))),
-            false => Err(ReturnError::WrongState("the customer has not paid too much")),
+            false => Err(CashierError::WrongState("the customer has not paid too much")),
         }
     }
 
@@ -199,7 +170,7 @@ impl Issued<'_> {
         &self,
         invoice: InvoiceId,
         wish: RefundWish,
-    ) -> Result<Option<Returns>, ReturnError> {
+    ) -> Result<Option<Returns>, CashierError> {
         let unseen = "the shop cannot see the chain of the issued money, so it does not know what was returned";
         let unknown = "the issuer has created this money for the invoice. Ask the issuer who should get it back";
         let (mut left, mut is_paid) = (Vec::new(), false);
@@ -214,17 +185,17 @@ impl Issued<'_> {
                 continue;
             }
             if !self.looks.is_good(money) {
-                return Err(ReturnError::WrongState(unseen));
+                return Err(CashierError::WrongState(unseen));
             }
             is_paid = true;
             payers.retain(|_, amount| *amount > Decimal::ZERO);
             if payers.contains_key(&Address::ZERO) {
-                return Err(ReturnError::WrongState(unknown));
+                return Err(CashierError::WrongState(unknown));
             }
             left.extend(payers.into_iter().map(|(payer, amount)| (*money, payer, amount)));
         }
         if left.is_empty() {
-            return if is_paid { Err(ReturnError::Refunded) } else { Ok(None) };
+            return if is_paid { Err(CashierError::Refunded) } else { Ok(None) };
         }
         let all = Returns::new(&left);
         let exact = match wish {
@@ -240,7 +211,7 @@ impl Issued<'_> {
             }
             left.retain(|(_, _, amount)| *amount > Decimal::ZERO);
             if missing > Decimal::ZERO || left.is_empty() {
-                return Err(ReturnError::Limit(all));
+                return Err(CashierError::IssuedLimit(all));
             }
         }
         let returns = Returns::new(&left);

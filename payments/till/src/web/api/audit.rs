@@ -9,10 +9,7 @@ use axum::{
 use serde_json::{Value, json};
 
 use super::{Caller, error::ApiError, members::Members, period};
-use crate::{
-    Permission, Shop,
-    ledger::audit::{Format, Selection},
-};
+use crate::{Permission, Shop, ledger::audit};
 
 /// Checks the log, and compares it with the seal in `noted`.
 pub(super) async fn check(
@@ -34,7 +31,7 @@ pub(super) async fn table(
     shop: State<Shop>,
     query: RawQuery,
 ) -> Result<Response, ApiError> {
-    Ok(([(CONTENT_TYPE, "text/csv")], export(caller, shop, query, Format::Csv).await?)
+    Ok(([(CONTENT_TYPE, "text/csv")], export(caller, shop, query, audit::Format::Csv).await?)
         .into_response())
 }
 
@@ -43,7 +40,7 @@ pub(super) async fn lines(
     shop: State<Shop>,
     query: RawQuery,
 ) -> Result<Response, ApiError> {
-    let file = export(caller, shop, query, Format::JsonLines).await?;
+    let file = export(caller, shop, query, audit::Format::JsonLines).await?;
     Ok(([(CONTENT_TYPE, "application/jsonl")], file).into_response())
 }
 
@@ -51,12 +48,12 @@ async fn export(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
-    format: Format,
+    format: audit::Format,
 ) -> Result<String, ApiError> {
     caller.can(Permission::View)?;
     let mut query = Members::of_query(query);
     let period = period::read(&mut query)?;
-    let selection = Selection {
+    let selection = audit::Selection {
         about: query.get("about")?,
         since: period.since.unwrap_or(0),
         until: period.until,

@@ -39,7 +39,7 @@ pub(super) async fn create(
     let others = shop.keys_with_ids()?.into_iter().filter(|(_, it)| it.label == info.label);
     let others: Vec<_> = others.map(|(id, _)| id).collect();
     let mut document =
-        with_secret(&shop.create_key_by(info.clone(), caller.info.label).await?, &info);
+        with_secret(&shop.create_key_by(info.clone(), Some(caller.info.label)).await?, &info);
     document["othersWithLabel"] = json!(others);
     Ok(document)
 }

@@ -42,7 +42,7 @@ pub(super) async fn create(
     let once = super::once(&headers, &format!("refund {invoice} {body}"));
     let refund = cashier.refund_with(invoice, wish, options, &caller.info, once).await?;
     let issued = match wish {
-        RefundWish::AsPaid => match shop.issued_returns(invoice, wish).await {
+        RefundWish::AsPaid => match shop.issued().returns(invoice, wish).await {
             Ok(returns) => returns.map(|returns| format!("send {returns}")),
             Err(CashierError::Refunded) => None,
             Err(error) => Some(error.to_string()),

@@ -14,7 +14,7 @@ use super::{
     checkout::{copy, frame},
     field, lnurl, qr,
 };
-use crate::{CreateError, NewInvoice, Shop};
+use crate::{CreateError, Lightning, NewInvoice, Shop};
 
 /// The path of the public page. The other one is for the staff.
 const PUBLIC: &str = "/pay";
@@ -43,7 +43,7 @@ fn page(shop: &Shop, path: &str, typed: &str, problem: Option<&str>) -> Html<Str
                 @if let Some(problem) = problem { p.note { (problem) } }
                 button.button.primary { (button) }
             }
-            @if let Some(offer) = shop.offer().filter(|_| path == PUBLIC) {
+            @if let Some(offer) = shop.lightning().and_then(Lightning::offer).filter(|_| path == PUBLIC) {
                 div.copies { (copy("Lightning offer", &offer)) }
             }
         }
