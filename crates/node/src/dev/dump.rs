@@ -32,14 +32,15 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 use warpline_format::Newer;
 use warpline_limits::FileLimit;
 
+pub(crate) use self::file::StateFile;
 use self::{
     blocks::History,
     contents::{Contents, MAX_MIB, VERSION},
     kept::Kept,
     states::EarlierStates,
 };
-pub(crate) use self::{capture::Extent, file::StateFile};
 pub(super) use self::{
+    capture::Extent,
     load::{Loads, Mark},
     touched::Touched,
 };

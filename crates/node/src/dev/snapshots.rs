@@ -15,7 +15,7 @@ const MAX_SNAPSHOTS: usize = 4096;
 
 /// The snapshots of a chain, by their numbers.
 #[derive(Debug, Default)]
-pub(crate) struct Snapshots {
+pub(super) struct Snapshots {
     taken: u64,
     points: BTreeMap<u64, Point>,
     /// The blocks after which clients have edited accounts, by number. A rollback keeps the edits of its target.
@@ -24,7 +24,7 @@ pub(crate) struct Snapshots {
 
 impl Snapshots {
     /// Remembers the edits of a block that has just got a child.
-    pub(crate) fn keep_edits(&mut self, parent: Snapshot) {
+    pub(super) fn keep_edits(&mut self, parent: Snapshot) {
         self.edited.split_off(&parent.number);
         if parent.has_edits() {
             self.edited.insert(parent.number, parent);

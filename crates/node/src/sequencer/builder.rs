@@ -68,7 +68,7 @@ pub struct Builder {
     /// How often a task has returned the chain to its first block.
     pub(crate) resets: u64,
     /// When the thread last tried to make a block without a request.
-    pub(crate) last: Instant,
+    pub(super) last: Instant,
     /// The last [pending](super::Sequencer::pending) chain with its time, until the chain changes.
     pub(crate) preview: Option<(Instant, Arc<ChainView>)>,
     pub(crate) observer: Box<dyn Observer>,
@@ -333,7 +333,7 @@ impl Builder {
     }
 
     /// Returns the chain as it would be if the next block were made now.
-    pub(crate) fn pending(&mut self) -> Result<Arc<ChainView>, BuildError> {
+    pub(super) fn pending(&mut self) -> Result<Arc<ChainView>, BuildError> {
         // Many requests must not delay the next block. Only the clients of a development node expect
         // to see every transaction at once.
         if let Some((time, view)) = &self.preview

@@ -1,4 +1,4 @@
-//! The values of the next block, and how the clients of a development node change them.
+//! The values of the next block, and the pool that goes with them.
 //!
 //! An estimate runs in the next block. It must not wait for the sequencer's thread, so the builder
 //! [announces](Builder::announce) its choices after each change.

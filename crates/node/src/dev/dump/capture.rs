@@ -34,7 +34,7 @@ const BLOCK_HASHES: u64 = 256;
 
 /// A chain at one moment, with all that a dump of it needs.
 #[derive(Debug)]
-pub(crate) struct Capture {
+pub(in crate::dev) struct Capture {
     pub(super) view: Arc<ChainView>,
     pub(super) reader: ChainReader,
     pub(super) rules: ChainConfig,
@@ -46,7 +46,7 @@ pub(crate) struct Capture {
 
 /// Which states a dump contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Extent {
+pub(in crate::dev) enum Extent {
     /// Only that after the head.
     Head,
     /// Also those of earlier blocks.
@@ -285,7 +285,11 @@ impl Capture {
     }
 
     /// The answer of `anvil_dumpState`.
-    pub(crate) fn compressed(&self, engine: &Engine, extent: Extent) -> io::Result<Vec<u8>> {
+    pub(in crate::dev) fn compressed(
+        &self,
+        engine: &Engine,
+        extent: Extent,
+    ) -> io::Result<Vec<u8>> {
         let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
         let limit = (extent, MAX_MIB << 20);
         self.write(&mut encoder, engine, limit, &mut Traced::default())?;

@@ -128,7 +128,7 @@ impl Target {
 
 impl Builder {
     /// Writes the dump that the configuration asks for, if no [`StateFile`] has taken its path.
-    pub(crate) fn write_dump(&self) {
+    pub(in crate::dev) fn write_dump(&self) {
         let Some(path) = &self.tracker().dump_to else { return };
         let options = self.tracker().dev.as_ref().map(|dev| dev.options().clone());
         let mut target =

@@ -23,7 +23,7 @@ use crate::{
 
 /// The dumps that the chain has loaded, and the chains before them.
 #[derive(Debug, Default)]
-pub(crate) struct Loads {
+pub(in crate::dev) struct Loads {
     /// Identifies the current chain. Each of its snapshots has a clone.
     identity: Arc<()>,
     files: Files,
@@ -42,7 +42,7 @@ struct Earlier {
 
 /// The part of a snapshot that concerns dumps.
 #[derive(Debug)]
-pub(crate) struct Mark {
+pub(in crate::dev) struct Mark {
     identity: Arc<()>,
     touched: usize,
 }
@@ -61,7 +61,7 @@ impl Builder {
     }
 
     /// Takes what a dump needs, without reading the state. `None` as for [`dump`](Self::dump).
-    pub(crate) fn capture(&self) -> Option<Capture> {
+    pub(in crate::dev) fn capture(&self) -> Option<Capture> {
         Some(Capture {
             touched: self.tracker().touched.clone()?,
             view: self.chain.reader().view(),
@@ -183,13 +183,13 @@ impl Builder {
         self.switch_to(earlier.chain);
     }
 
-    pub(crate) fn mark(&self) -> Mark {
+    pub(in crate::dev) fn mark(&self) -> Mark {
         let touched = self.tracker().touched.as_ref().map_or(0, Touched::len);
         Mark { identity: Arc::clone(&self.tracker().loads.identity), touched }
     }
 
     /// As [`Chain::restore`], also across loads.
-    pub(crate) fn restore(
+    pub(in crate::dev) fn restore(
         &mut self,
         snapshot: &Snapshot,
         mark: &Mark,
@@ -209,7 +209,7 @@ impl Builder {
     }
 
     /// Returns to the chain before all loads, which the caller then resets to its first block.
-    pub(crate) fn unload(&mut self) {
+    pub(in crate::dev) fn unload(&mut self) {
         self.return_to_chain(0);
         self.tracker_mut().loads = Loads::default();
         self.tracker_mut().touched = self.tracker().dev.as_deref().map(Touched::of);

@@ -11,17 +11,17 @@ use crate::{Chain, ChainState, DevAccounts};
 
 /// Accounts and slots in the order of their first changes, each with the first block whose state may have it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Touched(IndexMap<(Address, Option<U256>), u64>);
+pub(in crate::dev) struct Touched(IndexMap<(Address, Option<U256>), u64>);
 
 impl Touched {
     /// The accounts that a new chain has.
-    pub(crate) fn of(dev: &DevAccounts) -> Self {
+    pub(in crate::dev) fn of(dev: &DevAccounts) -> Self {
         let accounts = dev.addresses().into_iter().map(|address| (address, None));
         Self(accounts.chain(dev.first_keys.iter().copied()).map(|key| (key, 0)).collect())
     }
 
     /// The keys of a chain at the start of the node. `None` if an earlier process has made blocks of it.
-    pub(crate) fn at_start(dev: &DevAccounts, chain: &Chain) -> Option<Self> {
+    pub(in crate::dev) fn at_start(dev: &DevAccounts, chain: &Chain) -> Option<Self> {
         let (mut touched, head) = (Self::of(dev), chain.head().header.number);
         if head > chain.reader().view().first_block() {
             // A fork can begin with a part of a block of the other chain.
@@ -31,7 +31,7 @@ impl Touched {
     }
 
     /// Adds the changes of block `number`.
-    pub(crate) fn add(&mut self, number: u64, changes: &StateDiff) {
+    pub(in crate::dev) fn add(&mut self, number: u64, changes: &StateDiff) {
         for (address, change) in changes.accounts() {
             self.insert(number, *address, None);
             change.storage.iter().for_each(|(slot, _)| self.insert(number, *address, Some(*slot)));
@@ -39,7 +39,7 @@ impl Touched {
     }
 
     /// Adds an account or one of its slots.
-    pub(crate) fn insert(&mut self, number: u64, address: Address, slot: Option<U256>) {
+    pub(in crate::dev) fn insert(&mut self, number: u64, address: Address, slot: Option<U256>) {
         // After a rollback, a key can change in an earlier block than before.
         let first = self.0.entry((address, slot)).or_insert(number);
         *first = number.min(*first);
