@@ -18,7 +18,7 @@ use jsonrpsee::server::{
 use metrics::{
     Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
-use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle};
+use metrics_exporter_prometheus::{BuildError, Matcher, PrometheusBuilder, PrometheusHandle};
 use tokio::{net::TcpListener, sync::Semaphore};
 use tower::service_fn;
 use warpline_storage::Database;
@@ -116,7 +116,9 @@ impl Drop for Running {
 /// # Errors
 /// Fails if the process already has a recorder.
 pub fn install() -> Result<PrometheusHandle, BuildError> {
-    let handle = PrometheusBuilder::new().set_buckets(&BUCKETS)?.install_recorder()?;
+    let (builder, sizes) = (PrometheusBuilder::new(), [1.0, 3.0, 10.0, 30.0, 100.0, 300.0, 1000.0]);
+    let builder = builder.set_buckets_for_metric(Matcher::Full(BATCH_SIZE.to_owned()), &sizes)?;
+    let handle = builder.set_buckets(&BUCKETS)?.install_recorder()?;
     describe_counter!(CALLS, "calls, by method and outcome: ok, or the code of the error");
     describe_histogram!(SECONDS, Unit::Seconds, "time from a call to its response, by method");
     describe_gauge!(RUNNING, "running calls");

@@ -114,6 +114,8 @@ fn run_script(script: &str, package: &str) {
     };
     assert!(count("warpline_rpc_batches_total") > 2);
     assert!(count("warpline_rpc_batch_calls_sum") > 200);
+    let batches = count("warpline_rpc_batch_calls_count");
+    assert_eq!(count(r#"warpline_rpc_batch_calls_bucket{le="1000"}"#), batches);
     let subscribed = r#"warpline_rpc_calls_total{method="eth_subscribe",outcome="ok"}"#;
     assert!(count(subscribed) > 1, "{metrics}");
     assert_eq!(count("warpline_head_block"), 54);
