@@ -205,6 +205,12 @@ fn deposits_wait_in_the_pool_and_return_with_a_snapshot() {
 }
 
 #[test]
+fn the_name_anvil_reports_the_fork_of_the_rollup() {
+    let dev = Dev::start_as_anvil(&["--optimism"]);
+    assert_eq!(dev.call("anvil_nodeInfo", json!([]))["hardFork"], "Jovian");
+}
+
+#[test]
 fn calls_have_the_mint_and_the_precompiles_of_the_fork() {
     for (fork, gas) in [("ecotone", 0), ("fjord", 3_450), ("karst", 6_900)] {
         let dev = Dev::start(&["--optimism", "--hardfork", fork]);

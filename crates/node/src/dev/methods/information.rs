@@ -66,6 +66,7 @@ fn node_info(call: &Call, (): ()) -> Result<NodeInfo, RpcError> {
     let (order, next) = call.node.sequencer()?.with_pool(|pool| (pool.order(), *pool.head_fees()));
     let (number, time) = (head.header.number, head.header.timestamp);
     let hard_fork = match call.node.follows_anvil() {
+        true if rules.op_stack().is_some() => rules.fork_name_at(number, time).to_owned(),
         true => format!("{:?}", rules.fork_at(number, time)),
         false => rules.fork_name_at(number, time).to_lowercase(),
     };
