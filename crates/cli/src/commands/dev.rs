@@ -184,6 +184,8 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
         open::chain(args.datadir.as_deref(), &args.fork, &mut genesis, args.engine())?;
     ensure!(chain.peg().is_none(), warpline_node::peg::Refusal::Development);
     let load = args.loaded(&chain, &mut genesis)?;
+    let loaded = load.as_ref().and_then(StateDump::height);
+    let loaded = loaded.filter(|height| *height > chain.reader().view().head().header.number);
     let config = ServiceConfig {
         min_tip: 0,
         credits: None,
@@ -204,6 +206,7 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
         genesis: &genesis,
         gas_price: args.mining.gas_price.or(genesis.gas_price),
         fork_url: args.fork.url()?,
+        loaded,
         notes: genesis.notes.iter().cloned().chain(args.unused.note()).collect(),
     };
     let announcement = args.display.announcement(&summary)?;

@@ -176,6 +176,7 @@ fn a_restart_continues_the_chain() {
     dev.stop();
     let dev = Dev::start(&["--load-state", &file.1]);
     assert_eq!((head(&dev), slot(&dev, "latest")), (child, 7));
+    assert!(dev.printed.contains("Block:      7\n"), "{}", dev.printed);
 }
 
 #[test]

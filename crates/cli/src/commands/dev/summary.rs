@@ -26,6 +26,8 @@ pub(super) struct Summary<'a> {
     /// The value of `--gas-price`.
     pub(super) gas_price: Option<u128>,
     pub(super) fork_url: Option<String>,
+    /// The head of a state file, which the node loads after it has made this text.
+    pub(super) loaded: Option<u64>,
     /// Remarks about the options. On standard error, tools such as prool would take them for a failed start.
     pub(super) notes: Vec<String>,
 }
@@ -69,9 +71,11 @@ impl Summary<'_> {
         writeln!(text, "Mnemonic:   {}", self.wallet.phrase)?;
         writeln!(text, "Chain ID:   {}", self.rules.chain_id())?;
         writeln!(text, "Hardfork:   {}", rules.fork_name_at(head.number, head.timestamp))?;
-        writeln!(text, "Gas limit:  {}", head.gas_limit)?;
-        writeln!(text, "Base fee:   {} wei", head.base_fee_per_gas.unwrap_or_default())?;
-        writeln!(text, "Block:      {}", head.number)?;
+        if self.loaded.is_none() {
+            writeln!(text, "Gas limit:  {}", head.gas_limit)?;
+            writeln!(text, "Base fee:   {} wei", head.base_fee_per_gas.unwrap_or_default())?;
+        }
+        writeln!(text, "Block:      {}", self.loaded.unwrap_or(head.number))?;
         Ok(text)
     }
 
