@@ -332,6 +332,6 @@ fn node(address: &str, args: &InitArgs) -> anyhow::Result<NodeSettings> {
         Network::Regtest => "regtest",
     };
     let usual = || Some(std::env::home_dir()?.join(".bitcoin").join(directory).join(".cookie"));
-    let cookie = args.node_cookie.clone().or_else(usual);
+    let cookie = args.node_cookie.as_deref().map(std::path::absolute).transpose()?.or_else(usual);
     Ok(NodeSettings { host, port, cookie, user: None, password: None })
 }

@@ -80,6 +80,7 @@ fn sources_are_read_as_other_programs_write_them() {
         (["--electrum", "127.0.0.1:1:s"], true, "ssl://127.0.0.1:1 tells"),
         (["--electrum", "127.0.0.1:1:t"], true, "tcp://127.0.0.1:1 tells"),
         (["--node", "http://127.0.0.1:1/"], true, "host = \"127.0.0.1\""),
+        (["--node=127.0.0.1:1", "--node-cookie=.cookie"], true, "cookie = \"/"),
         (["--electrum", "127.0.0.1:1"], false, "starts with ssl:// or tcp://"),
         (["--electrum", "ssl://localhost"], false, "HOST:PORT"),
         (["--esplora", "tcp://127.0.0.1:1"], false, "starts with https:// or http://"),
