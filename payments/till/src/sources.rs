@@ -108,7 +108,7 @@ pub enum SourceError {
     },
     /// The answer of a server does not follow its protocol.
     #[error(
-        "the answer of {url} is incomprehensible: check its address. That of an Esplora server often ends with /api"
+        "the answer of {url} does not follow its protocol: check the address. That of an Esplora server often ends with /api"
     )]
     Format {
         /// The server.

@@ -61,7 +61,7 @@ pub enum EsploraError {
         r#source: Box<compat::Error>,
     },
     /// The answer is not in Esplora's format.
-    #[error("the answer of {url} is incomprehensible")]
+    #[error("the answer of {url} is not in Esplora's format: check the address")]
     Format {
         /// The URL of the server, without its secrets.
         url: String,
