@@ -79,7 +79,7 @@ pub(crate) enum Command {
     #[cfg(feature = "peg")]
     #[command(subcommand)]
     Peg(warpline_peg_command::PegCommand),
-    /// Run a shop that takes bitcoin and Lightning payments.
+    /// Run a non-custodial payment server for bitcoin and Lightning.
     #[cfg(feature = "payments")]
     #[command(subcommand)]
     Till(warpline_payments::TillCommands),
