@@ -8,7 +8,7 @@
 //! ```
 //!
 //! One watcher reads the blocks and the mempool of a node, and one asks servers about addresses. Both
-//! hand their reports to [`rules`], which decides about replacements and for late payments.
+//! hand their reports to [`rules`], which decides about replacements and late payments.
 
 mod node;
 mod payout;
