@@ -123,11 +123,7 @@ impl Contract {
     /// # Panics
     /// If `functions` is empty. Analysed contracts always have at least two functions.
     pub fn function_of(&self, calldata: &[u8]) -> &Function {
-        let entry = match calldata.first_chunk() {
-            _ if calldata.is_empty() => Entry::Receive,
-            Some(selector) => Entry::Selector(*selector),
-            None => Entry::Fallback,
-        };
+        let entry = Entry::of(calldata);
         // The functions are sorted, and the last one is the fallback.
         let found = self.functions.binary_search_by_key(&entry, |function| function.entry);
         &self.functions[found.unwrap_or(self.functions.len() - 1)]

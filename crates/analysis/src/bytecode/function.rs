@@ -45,6 +45,14 @@ pub enum Entry {
     Fallback,
 }
 
+impl Entry {
+    /// The entry that a call with this call data asks for.
+    pub(crate) fn of(calldata: &[u8]) -> Self {
+        let short = if calldata.is_empty() { Self::Receive } else { Self::Fallback };
+        calldata.first_chunk().copied().map_or(short, Self::Selector)
+    }
+}
+
 /// A read or write of the contract's own storage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Access {

@@ -67,11 +67,7 @@ impl CachedContract {
 
     /// The function that handles a call with this call data.
     pub(super) fn function_of(&self, calldata: &[u8]) -> Option<&Function> {
-        let entry = match calldata.first_chunk() {
-            _ if calldata.is_empty() => Entry::Receive,
-            Some(selector) => Entry::Selector(*selector),
-            None => Entry::Fallback,
-        };
+        let entry = Entry::of(calldata);
         let found = self.functions.binary_search_by_key(&entry, |function| function.entry);
         found.map_or(self.functions.last(), |at| self.functions.get(at))
     }
