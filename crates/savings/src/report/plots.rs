@@ -7,7 +7,7 @@ mod blocks;
 mod curves;
 
 use plotters::{
-    chart::ChartContext,
+    chart::{ChartBuilder, ChartContext},
     coord::{
         Shift,
         ranged1d::{Ranged, ValueFormatter},
@@ -28,6 +28,8 @@ pub struct PlotError(Box<dyn std::error::Error + Send + Sync>);
 
 type DrawError = DrawingAreaErrorKind<std::io::Error>;
 type Area<'a> = DrawingArea<SVGBackend<'a>, Shift>;
+
+const WIDTH: u32 = 760;
 
 /// Colour of text. `style.css` replaces it.
 const INK: RGBColor = RGBColor(0x1f, 0x24, 0x30);
@@ -59,6 +61,16 @@ fn text(size: u32) -> TextStyle<'static> {
     ("sans-serif", size).into_font().color(&INK)
 }
 
+/// Starts a chart with a margin, and with room for the labels of both axes, in pixels.
+fn frame<'a, 'b>(
+    area: &'a Area<'b>,
+    [margin, x_labels, y_labels]: [i32; 3],
+) -> ChartBuilder<'a, 'static, SVGBackend<'b>> {
+    let mut chart = ChartBuilder::on(area);
+    chart.margin(margin).x_label_area_size(x_labels).y_label_area_size(y_labels);
+    chart
+}
+
 /// Name of an axis and the format of its numbers.
 type Axis<'n> = (&'n str, &'n dyn Fn(&f64) -> String);
 
@@ -87,13 +99,10 @@ where
 }
 
 /// Draws an SVG of the given size in pixels.
-fn draw<E>(
+fn draw(
     size: (u32, u32),
-    paint: impl FnOnce(&Area<'_>) -> Result<(), E>,
-) -> Result<String, PlotError>
-where
-    E: std::error::Error + Send + Sync + 'static,
-{
+    paint: impl FnOnce(&Area<'_>) -> Result<(), DrawError>,
+) -> Result<String, PlotError> {
     let mut svg = String::new();
     let area = SVGBackend::with_string(&mut svg, size).into_drawing_area();
     paint(&area).map_err(|error| PlotError(error.into()))?;

@@ -1,11 +1,10 @@
 //! Plots of a single block.
 
-use plotters::prelude::{AreaSeries, ChartBuilder, Color, Rectangle};
+use plotters::prelude::{AreaSeries, Color, Rectangle};
 
-use super::{BLUE, DrawError, GRID, INK, PURPLE, PlotError, RED, axes, draw, text};
+use super::{BLUE, GRID, INK, PURPLE, PlotError, RED, WIDTH, axes, draw, frame, text};
 use crate::report::{Focus, FocusSpan};
 
-const WIDTH: u32 = 760;
 /// Maximum number of transactions in the plot of a critical path. With more, each would be narrower
 /// than two pixels.
 pub(in crate::report) const MAX_STEPS: usize = 300;
@@ -16,11 +15,8 @@ pub(in crate::report) fn waterfall(focus: &Focus) -> Result<String, PlotError> {
     #[expect(clippy::cast_possible_truncation, reason = "there are only a few threads")]
     let rows = focus.workers.max(1) as u32;
     draw((WIDTH, 70 + 28 * rows), |area| {
-        let mut chart = ChartBuilder::on(area)
-            .margin(8)
-            .x_label_area_size(40)
-            .y_label_area_size(64)
-            .build_cartesian_2d(0.0..end, f64::from(rows)..0.0)?;
+        let mut chart =
+            frame(area, [8, 40, 64]).build_cartesian_2d(0.0..end, f64::from(rows)..0.0)?;
         chart
             .configure_mesh()
             .disable_y_mesh()
@@ -44,7 +40,7 @@ pub(in crate::report) fn waterfall(focus: &Focus) -> Result<String, PlotError> {
                 colour.mix(0.85).filled(),
             )
         }))?;
-        Ok::<_, DrawError>(())
+        Ok(())
     })
 }
 
@@ -62,11 +58,7 @@ pub(in crate::report) fn active_workers(focus: &Focus) -> Result<String, PlotErr
     }
     let top = focus.workers.max(1) as f64 * 1.1;
     draw((WIDTH, 180), |area| {
-        let mut chart = ChartBuilder::on(area)
-            .margin(8)
-            .x_label_area_size(40)
-            .y_label_area_size(64)
-            .build_cartesian_2d(0.0..end, 0.0..top)?;
+        let mut chart = frame(area, [8, 40, 64]).build_cartesian_2d(0.0..end, 0.0..top)?;
         axes(
             &mut chart,
             ("milliseconds", &|ms| super::super::html::amount(*ms)),
@@ -77,7 +69,7 @@ pub(in crate::report) fn active_workers(focus: &Focus) -> Result<String, PlotErr
         chart.draw_series(
             AreaSeries::new(points, 0.0, BLUE.mix(0.25)).border_style(BLUE.stroke_width(2)),
         )?;
-        Ok::<_, DrawError>(())
+        Ok(())
     })
 }
 
@@ -86,11 +78,7 @@ pub(in crate::report) fn critical_path(focus: &Focus) -> Result<String, PlotErro
     let shown = focus.critical_path.iter().take(MAX_STEPS);
     let end = shown.map(|step| step.ms).sum::<f64>().max(1e-6);
     draw((WIDTH, 96), |area| {
-        let mut chart = ChartBuilder::on(area)
-            .margin(8)
-            .x_label_area_size(40)
-            .y_label_area_size(8)
-            .build_cartesian_2d(0.0..end, 0.0..1.0)?;
+        let mut chart = frame(area, [8, 40, 8]).build_cartesian_2d(0.0..end, 0.0..1.0)?;
         chart
             .configure_mesh()
             .disable_mesh()
@@ -110,7 +98,7 @@ pub(in crate::report) fn critical_path(focus: &Focus) -> Result<String, PlotErro
             chart.draw_series([before, after])?;
             start = until;
         }
-        Ok::<_, DrawError>(())
+        Ok(())
     })
 }
 

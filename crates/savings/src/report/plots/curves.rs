@@ -1,17 +1,14 @@
 //! Plots over all blocks.
 
 use plotters::prelude::{
-    ChartBuilder, Circle, Color, DashedLineSeries, IntoLogRange, LineSeries, PathElement,
-    Rectangle, Text,
+    Circle, Color, DashedLineSeries, IntoLogRange, LineSeries, PathElement, Rectangle, Text,
 };
 use plotters::style::text_anchor::{HPos, Pos, VPos};
 
 use super::{
-    BLUE, DrawError, GREEN, GREY, INK, LINES, ORANGE, PURPLE, PlotError, RED, axes, draw, text,
+    BLUE, GREEN, GREY, INK, LINES, ORANGE, PURPLE, PlotError, RED, WIDTH, axes, draw, frame, text,
 };
 use crate::report::{CauseRow, FeeReport, Totals};
-
-const WIDTH: u32 = 760;
 
 /// Points of number of cores and speed-up.
 type Points = Vec<(f64, f64)>;
@@ -53,10 +50,7 @@ pub(in crate::report) fn speedups(of: &Speedups) -> Result<String, PlotError> {
     let top = reached.chain(of.bound_of_segments).chain([of.bound]);
     let top = top.fold(2.0_f64, f64::max).min(most) * 1.1;
     draw((WIDTH, 380), |area| {
-        let mut chart = ChartBuilder::on(area)
-            .margin(12)
-            .x_label_area_size(44)
-            .y_label_area_size(56)
+        let mut chart = frame(area, [12, 44, 56])
             .build_cartesian_2d((1.0..most).log_scale().base(2.0), 0.0..top)?;
         axes(
             &mut chart,
@@ -80,7 +74,7 @@ pub(in crate::report) fn speedups(of: &Speedups) -> Result<String, PlotError> {
         }
         let points = of.measured.iter().copied();
         chart.draw_series(points.map(|point| Circle::new(point, 5, BLUE.filled())))?;
-        Ok::<_, DrawError>(())
+        Ok(())
     })
 }
 
@@ -102,11 +96,7 @@ pub(in crate::report) fn distribution(
     let to = first_edge + f64::from(last.unwrap_or(0).max(3) + 1) * width;
     let most = f64::from(bins.values().copied().max().unwrap_or(1)) * 1.1;
     draw((WIDTH, 280), |area| {
-        let mut chart = ChartBuilder::on(area)
-            .margin(12)
-            .x_label_area_size(44)
-            .y_label_area_size(56)
-            .build_cartesian_2d(from..to, 0.0..most)?;
+        let mut chart = frame(area, [12, 44, 56]).build_cartesian_2d(from..to, 0.0..most)?;
         axes(&mut chart, ("speed-up", &|speedup| format!("{speedup:.2}")), ("blocks", &whole))?;
         chart.draw_series(bins.iter().map(|(bin, count)| {
             let left = first_edge + f64::from(*bin) * width;
@@ -121,7 +111,7 @@ pub(in crate::report) fn distribution(
         }))?;
         let even = [(1.0, 0.0), (1.0, most)];
         chart.draw_series([PathElement::new(even, INK.stroke_width(1))])?;
-        Ok::<_, DrawError>(())
+        Ok(())
     })
 }
 
@@ -179,7 +169,7 @@ pub(in crate::report) fn heat_map(
                 area.draw(&Text::new(label(slot), (x + cell / 2, y + 23), style))?;
             }
         }
-        Ok::<_, DrawError>(())
+        Ok(())
     })?;
     Ok(Some(svg))
 }
@@ -198,10 +188,7 @@ pub(in crate::report) fn wasted(totals: &Totals) -> Result<String, PlotError> {
     let most = totals.cores.last().map_or(2.0, |row| row.cores as f64);
     let top = simulated().chain(measured()).fold(1.0_f64, |top, (_, share)| top.max(share)) * 1.15;
     draw((WIDTH, 260), |area| {
-        let mut chart = ChartBuilder::on(area)
-            .margin(12)
-            .x_label_area_size(44)
-            .y_label_area_size(56)
+        let mut chart = frame(area, [12, 44, 56])
             .build_cartesian_2d((1.0..most).log_scale().base(2.0), 0.0..top)?;
         axes(
             &mut chart,
@@ -211,7 +198,7 @@ pub(in crate::report) fn wasted(totals: &Totals) -> Result<String, PlotError> {
         let line = std::iter::once((1.0, 0.0)).chain(simulated());
         chart.draw_series(LineSeries::new(line, ORANGE.stroke_width(2)))?;
         chart.draw_series(measured().map(|point| Circle::new(point, 5, BLUE.filled())))?;
-        Ok::<_, DrawError>(())
+        Ok(())
     })
 }
 
@@ -221,11 +208,8 @@ pub(in crate::report) fn fee_paths(fees: &FeeReport) -> Result<String, PlotError
     let top = all().fold(f64::MIN_POSITIVE, f64::max) * 1.1;
     let blocks = fees.scenarios.iter().map(|it| it.path_gwei.len()).max().unwrap_or(1).max(2);
     draw((WIDTH, 300), |area| {
-        let mut chart = ChartBuilder::on(area)
-            .margin(12)
-            .x_label_area_size(44)
-            .y_label_area_size(64)
-            .build_cartesian_2d(0.0..(blocks - 1) as f64, 0.0..top)?;
+        let mut chart =
+            frame(area, [12, 44, 64]).build_cartesian_2d(0.0..(blocks - 1) as f64, 0.0..top)?;
         axes(
             &mut chart,
             ("blocks after the change", &|block| format!("{block:.0}")),
@@ -235,6 +219,6 @@ pub(in crate::report) fn fee_paths(fees: &FeeReport) -> Result<String, PlotError
             let points = scenario.path_gwei.iter().enumerate().map(|(at, fee)| (at as f64, *fee));
             chart.draw_series(LineSeries::new(points, colour.stroke_width(2)))?;
         }
-        Ok::<_, DrawError>(())
+        Ok(())
     })
 }
