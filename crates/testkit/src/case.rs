@@ -227,7 +227,7 @@ impl Case {
     /// If two results differ, or if an execution hangs.
     pub fn assert_all_equal(&self) -> Outcome {
         let outcome = check_block(&self.chain, &self.block(), &self.state, &self.plan);
-        outcome.named(self.transactions.iter().map(|tx| (tx.from, tx.recipient())).collect())
+        outcome.named(self.transactions.iter().map(|tx| (tx.from, tx.to.into_to())).collect())
     }
 
     /// Checks that every execution rejects the block, because transaction `index` is invalid and all

@@ -68,13 +68,7 @@ impl Outcome {
 
     /// The gas used by each transaction.
     pub fn gas(&self) -> Vec<u64> {
-        let mut before = 0;
-        let receipts = self.output().receipts.iter();
-        let gas = receipts.map(|receipt| {
-            let cumulative = receipt.cumulative_gas_used();
-            cumulative - std::mem::replace(&mut before, cumulative)
-        });
-        gas.collect()
+        self.output().gas_of_each()
     }
 
     /// The address of the contract that transaction `index` created with this nonce.

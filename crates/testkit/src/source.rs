@@ -56,16 +56,11 @@ impl<S> SlowSource<S> {
     pub const fn new(source: S, seed: u64) -> Self {
         Self { source, seed, reads: AtomicU64::new(0) }
     }
-
-    fn pause(&self) {
-        let read = self.reads.fetch_add(1, Relaxed);
-        pause(self.seed, read);
-    }
 }
 
 impl<S: StateSource> SlowSource<S> {
     fn before(&self) -> Result<(), S::Error> {
-        self.pause();
+        pause(self.seed, self.reads.fetch_add(1, Relaxed));
         Ok(())
     }
 }

@@ -1,7 +1,7 @@
 //! A builder for transactions.
 
 use alloy_consensus::{
-    SignableTransaction as _, Signed, TxEip1559, TxEip2930, TxEip4844, TxEip7702, TxLegacy,
+    Signed, TxEip1559, TxEip2930, TxEip4844, TxEip7702, TxLegacy,
     crypto::secp256k1::{recover_signer, sign_message},
     transaction::Recovered,
 };
@@ -22,7 +22,7 @@ use crate::case::{CHAIN_ID, GAS_PRICE, TIP};
 #[derive(Clone, Debug)]
 pub struct Tx {
     pub(crate) from: Address,
-    to: TxKind,
+    pub(crate) to: TxKind,
     value: U256,
     data: Bytes,
     pub(crate) gas: u64,
@@ -148,14 +148,6 @@ impl Tx {
         self
     }
 
-    /// The called account, or `None` for a creation.
-    pub(crate) const fn recipient(&self) -> Option<Address> {
-        match self.to {
-            TxKind::Call(to) => Some(to),
-            TxKind::Create => None,
-        }
-    }
-
     pub(crate) fn build(self, nonce: u64) -> Recovered<Transaction> {
         let from = self.from;
         // A placeholder signature: the sender cannot be recovered from it, but transaction hashes
@@ -258,21 +250,10 @@ impl Key {
     /// # Panics
     /// Never, because [`Key::new`] has checked the key.
     pub fn sign(&self, transaction: Transaction) -> Recovered<Transaction> {
-        let hash = match &transaction {
-            Transaction::Legacy(signed) => signed.signature_hash(),
-            Transaction::Eip2930(signed) => signed.signature_hash(),
-            Transaction::Eip1559(signed) => signed.signature_hash(),
-            Transaction::Eip4844(signed) => signed.signature_hash(),
-            Transaction::Eip7702(signed) => signed.signature_hash(),
-        };
+        let hash = transaction.signature_hash();
         let signature = sign_message(self.secret, hash).expect("the secret is a valid scalar");
-        let transaction = match transaction {
-            Transaction::Legacy(signed) => signed.strip_signature().into_signed(signature).into(),
-            Transaction::Eip2930(signed) => signed.strip_signature().into_signed(signature).into(),
-            Transaction::Eip1559(signed) => signed.strip_signature().into_signed(signature).into(),
-            Transaction::Eip4844(signed) => signed.strip_signature().into_signed(signature).into(),
-            Transaction::Eip7702(signed) => signed.strip_signature().into_signed(signature).into(),
-        };
+        let transaction =
+            Transaction::new_unhashed(transaction.into_typed_transaction(), signature);
         Recovered::new_unchecked(transaction, self.address)
     }
 
