@@ -1,50 +1,18 @@
 //! Imports the blocks of a test into a database, which must accept and reject the same blocks.
 
-use alloy_primitives::B256;
+use anyhow::{anyhow, bail};
 use warpline_engine::{Engine, Ethereum};
-use warpline_node::{Chain, ChainOptions, ImportError, Imported, IncomingBlock, OpenError};
+use warpline_node::{Chain, ChainOptions, ImportError, Imported, IncomingBlock};
 use warpline_primitives::{AccountDiff, StateDiff};
 use warpline_replay::{BlockOutcome, CaseReport, ChainTest, decode_block};
-use warpline_storage::{CheckError, Database, GenesisBlock, StorageError};
-
-/// A difference between the import and the test run.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum Difference {
-    /// Only one of them accepted the block.
-    #[error("block {block} was {expected}, but the database {found}")]
-    Verdict {
-        /// The index of the block in the case.
-        block: usize,
-        /// The result of the test run.
-        expected: Box<str>,
-        /// The result of the import.
-        found: Box<str>,
-    },
-    /// The chain has another head.
-    #[error("the head in the database is {found}, expected {expected}")]
-    Head {
-        /// The head in the test.
-        expected: B256,
-        /// The head in the database.
-        found: B256,
-    },
-    /// The database failed.
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    /// The chain cannot be opened.
-    #[error(transparent)]
-    Open(#[from] OpenError),
-    /// The check of the database found damage.
-    #[error("the database is damaged: {0}")]
-    Check(#[from] CheckError),
-}
+use warpline_storage::{Database, GenesisBlock};
 
 /// Imports the blocks of `test` and compares the results with `report`.
 pub(super) fn compare(
     test: &ChainTest,
     report: &CaseReport,
     engine: &Engine<Ethereum>,
-) -> Result<(), Difference> {
+) -> anyhow::Result<()> {
     let database = Database::in_memory(&genesis(test))?;
     let rules = test.chain.rules_at_genesis();
     let options = ChainOptions::default();
@@ -58,24 +26,20 @@ pub(super) fn compare(
             Err(error) => Err(ImportError::Rejected(error.into())),
         };
         let found = match imported {
-            Ok(imported) => Ok(imported),
             Err(ImportError::Storage(error)) => return Err(error.into()),
-            Err(error) => Err(error),
+            found => found,
         };
         if !agrees(&expected.outcome, &found) {
-            return Err(Difference::Verdict {
-                block: index,
-                expected: describe(&expected.outcome),
-                found: found.map_or_else(|error| error.to_string(), |ok| format!("{ok:?}")).into(),
-            });
+            let found = found.map_or_else(|error| error.to_string(), |ok| format!("{ok:?}"));
+            bail!("block {index} was {}, but the database {found}", describe(&expected.outcome));
         }
     }
     chain.finish()?;
     let (expected, found) = (test.last_block_hash, chain.head().hash);
     if report.passed() && expected != found {
-        return Err(Difference::Head { expected, found });
+        bail!("the head in the database is {found}, expected {expected}");
     }
-    chain.database().check(|_| {})?;
+    chain.database().check(|_| {}).map_err(|error| anyhow!("the database is damaged: {error}"))?;
     Ok(())
 }
 

@@ -6,10 +6,10 @@
 
 use std::{
     collections::BTreeMap,
-    io,
     path::{Path, PathBuf},
 };
 
+use anyhow::{anyhow, bail, ensure};
 use serde::Deserialize;
 use warpline_limits::FileLimit;
 use warpline_terminal::{Printer, STRONG, Styled, factor};
@@ -23,24 +23,6 @@ use crate::shared::options::Mode;
 
 /// Rounding error of the figures in the file: a speed-up of 1.004 does not exceed a bound of 1.00.
 const ROUNDING: f64 = 0.005;
-
-/// Why speed-ups cannot be compared with bounds.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum BoundsError {
-    #[error("--bounds needs repeated measurements: use --repeat 2 or more")]
-    NotRepeated,
-    #[error("--bounds needs both ways of execution: leave out --mode")]
-    NotCompared,
-    #[error("cannot read the bounds in {}: {error}", path.display())]
-    Unreadable { path: PathBuf, error: io::Error },
-    #[error("{} is not a file of bounds (see docs/measuring.md): {error}", path.display())]
-    Malformed { path: PathBuf, error: serde_json::Error },
-    #[error(
-        "{}: {bound}.{member} of block {number} is {found}, expected 1 or more",
-        path.display()
-    )]
-    BelowOne { path: PathBuf, number: u64, bound: &'static str, member: &'static str, found: f64 },
-}
 
 /// The bounds of many blocks.
 #[derive(Debug)]
@@ -97,25 +79,23 @@ impl Limits {
 
 impl Bounds {
     /// Reads the file of `--bounds`, if there is one.
-    pub(super) fn open(args: &ReplayArgs) -> Result<Option<Self>, BoundsError> {
+    pub(super) fn open(args: &ReplayArgs) -> anyhow::Result<Option<Self>> {
         let Some(path) = &args.bounds else { return Ok(None) };
-        if args.repeat == 1 {
-            return Err(BoundsError::NotRepeated);
-        }
-        if args.mode != Mode::Compare {
-            return Err(BoundsError::NotCompared);
-        }
-        let unreadable = |error| BoundsError::Unreadable { path: path.clone(), error };
+        ensure!(args.repeat > 1, "--bounds needs repeated measurements: use --repeat 2 or more");
+        ensure!(
+            args.mode == Mode::Compare,
+            "--bounds needs both ways of execution: leave out --mode"
+        );
+        let unreadable = |error| anyhow!("cannot read the bounds in {}: {error}", path.display());
         let text = FileLimit::LIST.read_text(path).map_err(unreadable)?;
         Self::parse(path, text.as_bytes(), args.without.clone()).map(Some)
     }
 
-    fn parse(path: &Path, text: &[u8], without: Vec<u64>) -> Result<Self, BoundsError> {
-        let path = path.to_path_buf();
-        let blocks: BTreeMap<u64, BlockBounds> = match serde_json::from_slice(text) {
-            Ok(blocks) => blocks,
-            Err(error) => return Err(BoundsError::Malformed { path, error }),
-        };
+    fn parse(path: &Path, text: &[u8], without: Vec<u64>) -> anyhow::Result<Self> {
+        let name = path.display();
+        let malformed =
+            |error| anyhow!("{name} is not a file of bounds (see docs/measuring.md): {error}");
+        let blocks: BTreeMap<u64, BlockBounds> = serde_json::from_slice(text).map_err(malformed)?;
         for (&number, block) in &blocks {
             let both = [
                 ("account_reads", &block.account_reads),
@@ -123,11 +103,13 @@ impl Bounds {
             ];
             for (bound, limits) in both {
                 if let Some((member, found)) = limits.below_one() {
-                    return Err(BoundsError::BelowOne { path, number, bound, member, found });
+                    bail!(
+                        "{name}: {bound}.{member} of block {number} is {found}, expected 1 or more"
+                    );
                 }
             }
         }
-        Ok(Self { path, without, blocks })
+        Ok(Self { path: path.to_owned(), without, blocks })
     }
 
     /// Compares the rows, measured with `threads` threads, with the bounds.
