@@ -24,7 +24,7 @@ pub(super) struct AccountArgs {
     #[arg(long, value_name = "ETHER", default_value_t = 10_000)]
     balance: u64,
     /// Seed phrase from which the keys are derived (BIP-39).
-    #[arg(long, short, value_name = "WORDS", default_value = MNEMONIC, hide_default_value = true, value_parser = phrase)]
+    #[arg(long, short, value_name = "WORDS", default_value = MNEMONIC, hide_default_value = true, value_parser = Mnemonic::parse_normalized)]
     mnemonic: Mnemonic,
     /// Use a random seed phrase with this many words [default: 12].
     #[arg(
@@ -68,8 +68,4 @@ impl AccountArgs {
         let balance = U256::from(self.balance) * U256::from(10_u64.pow(18));
         Ok(Wallet { phrase, path: self.derivation_path.clone(), keys, balance })
     }
-}
-
-fn phrase(text: &str) -> Result<Mnemonic, String> {
-    Mnemonic::parse_normalized(text).map_err(|error| error.to_string())
 }

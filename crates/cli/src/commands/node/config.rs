@@ -49,14 +49,8 @@ fn config_path(arguments: &[OsString]) -> Option<&Path> {
     if let Some(at) = at {
         return arguments.get(at + 1).map(Path::new);
     }
-    let joined = |argument: &OsString| {
-        let bytes = argument.as_encoded_bytes();
-        bytes.strip_prefix(b"--config=").map(|path| path.len())
-    };
-    let (argument, length) =
-        arguments.iter().find_map(|argument| Some((argument, joined(argument)?)))?;
-    let text = argument.to_str()?;
-    text.get(text.len() - length..).map(|path| Path::new(OsStr::new(path)))
+    let is_joined = |argument: &&OsString| argument.as_encoded_bytes().starts_with(b"--config=");
+    arguments.iter().find(is_joined)?.to_str()?.strip_prefix("--config=").map(Path::new)
 }
 
 /// The flags for the keys of `table`. `prefix` is the table's path, such as `log.stdout`.
