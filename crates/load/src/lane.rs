@@ -8,9 +8,10 @@
 use std::{ops::Range, time::Instant};
 
 use alloy_primitives::B256;
+use rayon::prelude::*;
 use warpline_workloads::{Key, Payload, Random};
 
-use super::prepare::{Ground, in_parallel};
+use super::prepare::Ground;
 
 /// The signed transactions of some accounts.
 pub(super) struct Lane<'a> {
@@ -49,7 +50,8 @@ impl<'a> Lane<'a> {
         let (ground, own) = (self.ground, self.own);
         let first = self.offset + self.ready.len();
         let missing = count.saturating_sub(self.ready.len());
-        self.ready.extend(in_parallel(missing, |index| payload(ground, own, first + index)));
+        let indexes = (first..first + missing).into_par_iter();
+        self.ready.par_extend(indexes.map(|index| payload(ground, own, index)));
         self.times.reserve(self.ready.len());
     }
 

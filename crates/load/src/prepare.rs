@@ -8,6 +8,7 @@ use std::{
 use alloy_primitives::{U64, U256};
 use anyhow::ensure;
 use indicatif::ProgressBar;
+use rayon::prelude::*;
 use serde_json::json;
 use warpline_workloads::{Funder, GAS_PER_ACCOUNT, Key, LoadKind, Payload, Terms};
 
@@ -69,7 +70,8 @@ pub(super) fn prepare(
     let (terms, _) = site.conditions()?;
     site.settle(&funder.deploy(terms))?;
     site.populate(&mut funder, args.state / 2, progress)?;
-    let keys = in_parallel(args.accounts as usize, |index| funder.account(index as u64));
+    let keys: Vec<_> =
+        (0..args.accounts).into_par_iter().map(|it| funder.account(it.into())).collect();
     site.fund(&mut funder, &keys, U256::from(share), progress)?;
     Ok(Ground { funder, keys, kind, terms: Terms { chain_id, max_fee } })
 }
@@ -202,23 +204,6 @@ impl Site<'_> {
         }
         self.peer.check(hashes)
     }
-}
-
-/// Calls `make` with all numbers below `count`, on all cores.
-pub(super) fn in_parallel<T: Send>(count: usize, make: impl Fn(usize) -> T + Sync) -> Vec<T> {
-    let cores = thread::available_parallelism().map_or(1, usize::from);
-    let size = count.div_ceil(cores).max(1);
-    thread::scope(|scope| {
-        let parts: Vec<_> = (0..count)
-            .step_by(size)
-            .map(|start| {
-                let make = &make;
-                let part = start..(start + size).min(count);
-                scope.spawn(move || part.map(make).collect::<Vec<_>>())
-            })
-            .collect();
-        parts.into_iter().flat_map(|part| part.join().expect("`make` does not panic")).collect()
-    })
 }
 
 #[cfg(test)]
