@@ -15,6 +15,7 @@ use anyhow::{Context as _, ensure};
 use clap::Args;
 use serde::{Deserialize, Serialize};
 use tempfile::Builder;
+use warpline_terminal::sync_folder;
 use warpline_till::{Clock, store};
 use zip::{CompressionMethod, ZipArchive, ZipWriter, write::SimpleFileOptions};
 
@@ -128,9 +129,4 @@ fn pack(to: &mut File, about: &About, records: &Path, directory: &Path) -> anyho
         io::copy(&mut file, &mut zip)?;
     }
     Ok(zip.finish()?.flush()?)
-}
-
-/// Makes the names in a folder durable.
-fn sync_folder(path: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
 }

@@ -13,14 +13,7 @@ mod lightning;
 mod rates;
 mod sources;
 
-use std::{
-    collections::HashSet,
-    fs::{self, OpenOptions},
-    io::{ErrorKind, Write as _},
-    net::SocketAddr,
-    num::NonZeroU32,
-    path::Path,
-};
+use std::{collections::HashSet, fs, io::ErrorKind, net::SocketAddr, num::NonZeroU32, path::Path};
 
 use alloy_primitives::Address;
 use anyhow::{Context as _, bail, ensure};
@@ -298,12 +291,5 @@ pub(crate) fn seed(directory: &Path) -> anyhow::Result<[u8; 64]> {
 
 /// Writes a new file that only its owner can read.
 pub(crate) fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file =
-        options.open(path).with_context(|| format!("cannot create {}", path.display()))?;
-    file.write_all(text.as_bytes())?;
-    Ok(file.sync_all()?)
+    warpline_terminal::write_new(path, text, true)
 }

@@ -7,8 +7,6 @@
 
 use std::{
     collections::BTreeSet,
-    fs::OpenOptions,
-    io::Write as _,
     path::{Path, PathBuf},
 };
 
@@ -22,7 +20,7 @@ use clap::Args;
 use warpline_federation::account_key;
 use warpline_limits::FileLimit;
 use warpline_primitives::Key;
-use warpline_terminal::Printer;
+use warpline_terminal::{Printer, write_new};
 
 use super::advice::{quoted, warn};
 
@@ -82,20 +80,6 @@ pub(super) fn key(args: &KeyArgs) -> anyhow::Result<()> {
 
 fn write_key(path: &Path, key: &Key) -> anyhow::Result<()> {
     write_new(path, &format!("{}\n", hex::encode(key.secret())), true)
-}
-
-/// Writes a file that must not exist yet. Only its owner can read a secret one.
-pub(super) fn write_new(path: &Path, text: &str, is_secret: bool) -> anyhow::Result<()> {
-    let mut options = OpenOptions::new();
-    options.write(true).create_new(true);
-    #[cfg(unix)]
-    if is_secret {
-        std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    }
-    let file = options.open(path);
-    let mut file = file.with_context(|| format!("cannot create {}", path.display()))?;
-    file.write_all(text.as_bytes())?;
-    Ok(file.sync_all()?)
 }
 
 /// Reads a key file of `peg key`, or a private key that a wallet has exported.

@@ -11,9 +11,9 @@ use bitcoin::{Amount, Network, OutPoint, XOnlyPublicKey};
 use clap::Args;
 use warpline_federation::{Description, FirstTreasury, PegConfig};
 use warpline_peg::Group;
-use warpline_terminal::Printer;
+use warpline_terminal::{Printer, write_new};
 
-use super::{advice::warn, key::write_new, options::BitcoinArgs};
+use super::{advice::warn, options::BitcoinArgs};
 
 #[derive(Args, Debug)]
 pub struct CreateArgs {

@@ -10,13 +10,14 @@ use anyhow::{Context as _, ensure};
 use clap::{Args, value_parser};
 use serde::{Deserialize, Serialize};
 use warpline_limits::FileLimit;
+use warpline_terminal::sync_folder;
 use warpline_till::{
     Clock, Payout, Restored, open_store,
     store::{self, forget_channels},
 };
 use zip::{CompressionMethod, ZipArchive};
 
-use super::{ABOUT, About, RECORDS, VERSION, is_kept, sync_folder};
+use super::{ABOUT, About, RECORDS, VERSION, is_kept};
 use crate::{
     config::Settings,
     errands::{self, Errand},

@@ -8,6 +8,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
+use warpline_terminal::sync_folder;
 
 const SUFFIX: &str = ".warpline-unfinished";
 
@@ -58,13 +59,13 @@ impl Staging {
         ensure_empty(&self.target)?;
         if !self.path.starts_with(&self.target) {
             fs::rename(&self.path, &self.target)?;
-            return Ok(self.target.parent().map_or(Ok(()), sync_directory)?);
+            return Ok(self.target.parent().map_or(Ok(()), sync_folder)?);
         }
         let mut names = names(&self.path)?;
         names.sort_by_key(|name| name == last);
         for name in &names {
             fs::rename(self.path.join(name), self.target.join(name))?;
-            sync_directory(&self.target)?;
+            sync_folder(&self.target)?;
         }
         Ok(())
     }
@@ -99,9 +100,5 @@ fn sync_tree(path: &Path) -> io::Result<()> {
         return OpenOptions::new().write(true).open(path)?.sync_all();
     }
     names(path)?.iter().try_for_each(|name| sync_tree(&path.join(name)))?;
-    sync_directory(path)
-}
-
-fn sync_directory(directory: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(directory)?.sync_all() } else { Ok(()) }
+    sync_folder(path)
 }
