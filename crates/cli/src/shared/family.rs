@@ -3,6 +3,7 @@
 use std::{error::Error, path::PathBuf};
 
 use alloy_consensus::transaction::SignerRecoverable;
+use alloy_evm::{EvmFactory, FromRecoveredTx};
 use alloy_rlp::{Decodable, Encodable};
 use warpline_chain::ChainConfig;
 use warpline_engine::{
@@ -12,7 +13,7 @@ use warpline_op::{OpInput, OpStack};
 use warpline_primitives::{BlockOutput, CommitObserver, MemoryState, RecoveredBlock, StateSource};
 use warpline_replay::{
     BlockInput, Capture, Captured, Captures, ChainTest, InputError, Origin, ParentState,
-    ParentStateError, PendingSenders, Proof, ProofLevel, verify, verify_results,
+    PendingSenders, Proof, ProofLevel, verify, verify_results,
 };
 use warpline_trie::StateTrie;
 
@@ -23,7 +24,11 @@ pub(crate) type OutputOf<V> = BlockOutput<<V as BlockVm>::Receipt>;
 
 /// A kind of chain.
 pub(crate) trait Family:
-    ChargedVm<Transaction: Clone + Decodable + Encodable + SignerRecoverable, Receipt: Sync>
+    ChargedVm<
+        Factory: EvmFactory<Tx: FromRecoveredTx<<Self as BlockVm>::Transaction>>,
+        Transaction: Clone + Decodable + Encodable + SignerRecoverable,
+        Receipt: Sync,
+    >
 {
     /// Checks the rules that need no execution.
     fn check(input: &InputOf<Self>) -> Result<(), Failure>;
@@ -52,13 +57,6 @@ pub(crate) trait Family:
 
     /// Prepares the recovery of the senders.
     fn senders(input: &InputOf<Self>) -> PendingSenders<'_, Self::Transaction>;
-
-    /// Executes while the workers recover `senders`.
-    fn execute_recovering(
-        engine: &Engine<Self>,
-        input: &InputOf<Self>,
-        senders: &PendingSenders<'_, Self::Transaction>,
-    ) -> Result<OutputOf<Self>, ExecutionError<ParentStateError>>;
 }
 
 impl Family for Ethereum {
@@ -96,14 +94,6 @@ impl Family for Ethereum {
     fn senders(input: &BlockInput) -> PendingSenders<'_> {
         PendingSenders::new(&input.block, &input.chain)
     }
-
-    fn execute_recovering(
-        engine: &Engine,
-        input: &BlockInput,
-        senders: &PendingSenders<'_>,
-    ) -> Result<BlockOutput, ExecutionError<ParentStateError>> {
-        engine.execute_recovering(&input.block, senders, &input.parent, Strategy::Auto)
-    }
 }
 
 impl Family for OpStack {
@@ -137,14 +127,6 @@ impl Family for OpStack {
 
     fn senders(input: &OpInput) -> PendingSenders<'_, Self::Transaction> {
         PendingSenders::with(&input.block, warpline_op::senders_of)
-    }
-
-    fn execute_recovering(
-        engine: &Engine<Self>,
-        input: &OpInput,
-        senders: &PendingSenders<'_, Self::Transaction>,
-    ) -> Result<OutputOf<Self>, ExecutionError<ParentStateError>> {
-        engine.execute_recovering(&input.block, senders, &input.parent, Strategy::Auto)
     }
 }
 

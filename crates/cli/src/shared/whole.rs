@@ -12,7 +12,7 @@ use alloy_consensus::{
 use alloy_primitives::Address;
 use rayon::{ThreadPool, ThreadPoolBuilder, prelude::*};
 use warpline_crypto::Simd;
-use warpline_engine::Engine;
+use warpline_engine::{Engine, Strategy};
 use warpline_primitives::{RecoveredBlock, SenderSource as _};
 use warpline_replay::{ParentState, SignatureRange, VerifyError, decode_block_of};
 use warpline_savings::report::{WholeBlocks, WholeSteps, WholeTimes};
@@ -133,7 +133,12 @@ impl<V: Family> Subject<'_, V> {
         let (output, senders) = if way == Way::Overlapped {
             timed(execution, || {
                 let senders = V::senders(input);
-                let output = V::execute_recovering(engine, input, &senders);
+                let output = engine.execute_recovering(
+                    &input.block,
+                    &senders,
+                    &input.parent,
+                    Strategy::Auto,
+                );
                 senders.finish().map(|senders| (output, senders))
             })?
         } else {
