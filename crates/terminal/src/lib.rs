@@ -19,6 +19,15 @@ pub const FAILURE: u8 = 1;
 /// The input or the arguments are unusable. clap uses the same status.
 pub const UNUSABLE: u8 = 2;
 
+/// The exit status after so many failures and unusable inputs. A failure comes first.
+pub const fn status(failed: usize, unusable: usize) -> u8 {
+    match (failed, unusable) {
+        (0, 0) => SUCCESS,
+        (0, _) => UNUSABLE,
+        _ => FAILURE,
+    }
+}
+
 /// Parses a time such as `500ms`, `60s` or `5m`, up to 24 hours.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let digits = text.find(|c: char| !c.is_ascii_digit()).unwrap_or(text.len());

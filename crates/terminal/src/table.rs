@@ -93,6 +93,11 @@ pub fn print_read_depth(printer: &Printer, depth: Option<usize>) -> io::Result<(
     })
 }
 
+/// Prints the number of unusable inputs, if there are any.
+pub fn print_unusable(printer: &Printer, count: usize) -> io::Result<()> {
+    if count == 0 { Ok(()) } else { printer.line(Styled(BAD, counted(count, "unusable input"))) }
+}
+
 /// Gas in millions.
 #[expect(clippy::cast_precision_loss, reason = "for display")]
 pub fn megagas(gas: u64) -> String {

@@ -11,9 +11,7 @@ use alloy_primitives::Bytes;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use warpline_replay::{BlockInput, Capture, Captured, Captures, Origin};
-use warpline_terminal::{
-    BAD, FAILURE, FAINT, Printer, STRONG, SUCCESS, Styled, Target, UNUSABLE, counted, ms,
-};
+use warpline_terminal::{BAD, FAINT, Printer, STRONG, Styled, Target, ms, print_unusable, status};
 
 use self::{
     divide::{Division, PartShare, Share},
@@ -192,14 +190,8 @@ impl Session<'_> {
         ensure!(!rows.is_empty() || !unusable.is_empty(), "no blocks in {}", list(&args.inputs));
         let summary = Summary::of(&rows);
         summary.print(&printer)?;
-        if !unusable.is_empty() {
-            printer.line(Styled(BAD, counted(unusable.len(), "unusable input")))?;
-        }
-        let code = match (summary.failed, unusable.len()) {
-            (0, 0) => SUCCESS,
-            (0, _) => UNUSABLE,
-            _ => FAILURE,
-        };
+        print_unusable(&printer, unusable.len())?;
+        let code = status(summary.failed, unusable.len());
         if let Some(target) = target {
             let schema = "warpline.audit.v1";
             target.write(&Report { schema, blocks: rows, summary, unusable })?;

@@ -4,7 +4,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::Args;
 use warpline_replay::{Capture, Captured, CapturedState, Captures, IndexRow, Origin};
-use warpline_terminal::{BAD, FAINT, Printer, STRONG, SUCCESS, Styled, UNUSABLE, counted};
+use warpline_terminal::{BAD, FAINT, Printer, STRONG, Styled, counted, print_unusable, status};
 
 use crate::shared::{block_chain::ChainArgs, options::list, remote::sink::Sink};
 
@@ -56,12 +56,9 @@ pub(crate) fn run(args: &ConvertArgs) -> anyhow::Result<u8> {
         sink.finish()?;
         printer.line(format_args!("\n{}, {}", counted(blocks, "block"), counted(bytes, "byte")))?;
     }
-    if unusable > 0 {
-        printer.line(Styled(BAD, counted(unusable, "unusable input")))?;
-        return Ok(UNUSABLE);
-    }
-    anyhow::ensure!(blocks > 0, "no blocks in {}", list(&args.inputs));
-    Ok(SUCCESS)
+    print_unusable(&printer, unusable)?;
+    anyhow::ensure!(blocks + unusable > 0, "no blocks in {}", list(&args.inputs));
+    Ok(status(0, unusable))
 }
 
 struct Session {

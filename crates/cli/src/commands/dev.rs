@@ -21,12 +21,11 @@ mod unused;
 
 use std::{path::PathBuf, sync::Arc};
 
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use clap::Args;
 use warpline_engine::EngineConfig;
 use warpline_node::{
     Chain, Clock, DevAccounts, DevOptions, SequencerConfig, StateDump,
-    abi::Abis,
     config::{RpcConfig, RpcLimits},
     service::ServiceConfig,
 };
@@ -39,7 +38,7 @@ use self::{
     notes::Source,
     summary::Summary,
 };
-use crate::shared::{datadir::guarded, serve::serve};
+use crate::shared::{datadir::guarded, options::read_abis, serve::serve};
 
 /// The end of `warpline dev --help`. `anvil --help` has the same options, but no examples.
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -88,19 +87,6 @@ impl DevArgs {
             ..usual
         };
         self.server.rpc(limits, genesis.follows_anvil)
-    }
-
-    fn abis(&self) -> anyhow::Result<Arc<Abis>> {
-        let mut abis = Abis::default();
-        for folder in &self.abi {
-            let cannot = || format!("--abi: cannot read {}", folder.display());
-            abis.read(folder).with_context(cannot)?;
-        }
-        ensure!(
-            self.abi.is_empty() || abis.contracts() > 0,
-            "--abi: no artefacts there. Compile the project first, or name another folder"
-        );
-        Ok(Arc::new(abis))
     }
 
     fn engine(&self) -> EngineConfig {
@@ -191,7 +177,7 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
         credits: None,
         rpc: args.rpc(&genesis),
         sequencer: Some(SequencerConfig { load, ..args.sequencer(&chain, &genesis, &wallet)? }),
-        abis: args.abis()?,
+        abis: Arc::new(read_abis(&args.abi)?),
         // A chain on disk must not disappear.
         forker: args.datadir.is_none().then_some(forker),
         // Tools accept the node only if the part before the slash is a name that they know.

@@ -13,8 +13,8 @@ use indicatif::ProgressBar;
 use warpline_engine::{Engine, Ethereum};
 use warpline_replay::{ChainTest, Verdict, run_chain_test};
 use warpline_terminal::{
-    BAD, FAILURE, FAINT, GOOD, Printer, STRONG, SUCCESS, Styled, Target, UNUSABLE, counted,
-    failed_case, megagas, speedup, spinner, time,
+    BAD, FAILURE, FAINT, GOOD, Printer, STRONG, Styled, Target, failed_case, megagas,
+    print_unusable, speedup, spinner, status, time,
 };
 
 use self::{
@@ -395,18 +395,9 @@ impl<'a> Session<'a> {
         if let Some(bounds) = &bounds {
             bounds::print(&self.printer, bounds, threads)?;
         }
-        if !self.unusable.is_empty() {
-            let count = self.unusable.len();
-            self.printer.line(Styled(BAD, counted(count, "unusable input")))?;
-        }
-        let failed_tests = self.tests.as_ref().is_some_and(|tests| tests.failed > 0);
-        let code = if summary.mismatched + summary.failed > 0 || failed_tests {
-            FAILURE
-        } else if !self.unusable.is_empty() || (self.rows.is_empty() && self.tests.is_none()) {
-            UNUSABLE
-        } else {
-            SUCCESS
-        };
+        print_unusable(&self.printer, self.unusable.len())?;
+        let failed_tests = self.tests.as_ref().map_or(0, |tests| tests.failed);
+        let code = status(summary.mismatched + summary.failed + failed_tests, self.unusable.len());
         let nothing = self.rows.is_empty() && self.tests.is_none() && self.unusable.is_empty();
         if let Some(target) = target.and_then(|target| target.unless_empty(nothing)) {
             let engine = EngineInfo { version: env!("CARGO_PKG_VERSION"), threads };

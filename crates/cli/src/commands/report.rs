@@ -17,8 +17,8 @@ use warpline_savings::{
     report::{Report, Settings, WholeBlocks, WholeTimes},
 };
 use warpline_terminal::{
-    BAD, FAILURE, FAINT, GOOD, Planned, Printer, STRONG, SUCCESS, Styled, UNUSABLE, factor,
-    megagas, millis, ms, spinner,
+    BAD, FAINT, GOOD, Planned, Printer, STRONG, Styled, factor, megagas, millis, ms, spinner,
+    status,
 };
 use warpline_workloads::{Size, Workload, generate};
 
@@ -27,7 +27,7 @@ use crate::shared::{
     block_chain::ChainArgs,
     embedded,
     family::{self, Family, Input, InputOf, of_any_family},
-    options::{MAX_THREADS, workload_parser},
+    options::{MAX_THREADS, read_abis, workload_parser},
     whole::Validator,
 };
 
@@ -125,7 +125,7 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
     }
     let mut session = Session::new(&args.threads, args.repeat, true)?;
     session.without.clone_from(&args.without);
-    session.take_names(names::read(&args.abi)?)?;
+    session.take_names(read_abis(&args.abi)?)?;
     let prices = Prices::new(&args.price)?;
     let files = Files::create(&args.out, None)?;
     session.heading()?;
@@ -140,10 +140,8 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
             session.workload(workload, args.txs)?;
         }
     }
-    if !args.inputs.is_empty() {
-        for input in family::inputs(&args.inputs, chain) {
-            session.input(input)?;
-        }
+    for input in family::inputs(&args.inputs, chain) {
+        session.input(input)?;
     }
     for number in args.without.iter().filter(|number| !session.left_out.contains(number)) {
         let note = format_args!("--without {number}: the input has no such block");
@@ -151,12 +149,8 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
     }
     let (failed, unusable) = (session.failed, session.unusable);
     let nothing = !session.finish(files, prices)?;
-    Ok(match (failed, unusable) {
-        (0, 0) if nothing => bail!("no blocks to report on"),
-        (0, 0) => SUCCESS,
-        (0, _) => UNUSABLE,
-        _ => FAILURE,
-    })
+    anyhow::ensure!(!nothing || failed + unusable > 0, "no blocks to report on");
+    Ok(status(failed, unusable))
 }
 
 /// Writes the page over the answers of `warpline survey` in `folder`.
@@ -176,7 +170,7 @@ fn survey(folder: &Path, args: &ReportArgs) -> anyhow::Result<u8> {
     page.write(report.to_html()?.as_bytes())
         .with_context(|| format!("cannot write the report to {}", args.out.display()))?;
     Printer::new(true).line(format_args!("{} {}", Styled(GOOD, "wrote"), args.out.display()))?;
-    Ok(SUCCESS)
+    Ok(warpline_terminal::SUCCESS)
 }
 
 #[cfg(not(feature = "survey"))]

@@ -15,8 +15,8 @@ use warpline_survey::{
     Answers, Estimate, Event, GasSchedule, MIN_SAMPLE, Question, Sample, Speedups, Summary, Survey,
 };
 use warpline_terminal::{
-    BAD, FAILURE, FAINT, GOOD, Printer, STRONG, SUCCESS, Styled, UNUSABLE, counted, is_broken_pipe,
-    spinner,
+    BAD, FAINT, GOOD, Printer, STRONG, Styled, counted, is_broken_pipe, print_unusable, spinner,
+    status,
 };
 
 use crate::shared::{
@@ -122,11 +122,7 @@ pub(crate) fn run(args: &SurveyArgs) -> anyhow::Result<u8> {
     let printed = print(&summary, (examined.len(), known, unusable), args);
     // A closed pipe does not change the exit status.
     printed.or_else(|error| if is_broken_pipe(&error) { Ok(()) } else { Err(error) })?;
-    Ok(match (summary.differing, summary.unusable + unusable) {
-        (0, 0) => SUCCESS,
-        (0, _) => UNUSABLE,
-        _ => FAILURE,
-    })
+    Ok(status(summary.differing, summary.unusable + unusable))
 }
 
 /// The version and checksum of this program. A patched engine has the same version.
@@ -231,9 +227,7 @@ fn print(
     args: &SurveyArgs,
 ) -> anyhow::Result<()> {
     let printer = Printer::new(true);
-    if unusable > 0 {
-        printer.line(Styled(BAD, counted(unusable, "unusable input")))?;
-    }
+    print_unusable(&printer, unusable)?;
     if summary.blocks() == 0 {
         return Ok(());
     }

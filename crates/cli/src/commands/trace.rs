@@ -19,7 +19,7 @@ use warpline_engine::{Engine, Ethereum};
 use warpline_replay::{
     BlockInput, CompleteState, InputError, Ommers, Origin, ParentState, ParentStateError,
 };
-use warpline_terminal::{BAD, FAILURE, Output, SUCCESS, Styled, UNUSABLE, ensure_other};
+use warpline_terminal::{BAD, Output, Styled, ensure_other, status};
 use warpline_workloads::{SealedCase, default_chain};
 
 use crate::shared::{
@@ -126,11 +126,7 @@ pub(crate) fn run(args: &TraceArgs) -> anyhow::Result<u8> {
     if session.written > 0 || (session.failed, unusable) == (0, 0) {
         session.output.finish()?;
     }
-    Ok(match (session.failed, unusable) {
-        (0, 0) => SUCCESS,
-        (0, _) => UNUSABLE,
-        _ => FAILURE,
-    })
+    Ok(status(session.failed, unusable))
 }
 
 /// The blocks for a run without inputs. The opcodes of real blocks would flood a terminal.

@@ -7,8 +7,10 @@ use std::{
     time::Duration,
 };
 
+use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
 use warpline_engine::EngineConfig;
+use warpline_node::abi::Abis;
 use warpline_workloads::{MAX_OUTSTANDING, Workload};
 
 /// A larger number is a typing error: no machine has that many cores.
@@ -128,4 +130,17 @@ impl fmt::Display for FileArg {
             Self::File(path) => path.display().fmt(f),
         }
     }
+}
+
+/// Reads the artefacts that `--abi` names.
+pub(crate) fn read_abis(paths: &[PathBuf]) -> anyhow::Result<Abis> {
+    let mut abis = Abis::default();
+    for path in paths {
+        abis.read(path).with_context(|| format!("--abi: cannot read {}", path.display()))?;
+    }
+    ensure!(
+        paths.is_empty() || abis.contracts() > 0,
+        "--abi: no artefacts there. Compile the project first, or name another folder"
+    );
+    Ok(abis)
 }

@@ -3,9 +3,7 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use serde::Serialize;
-use warpline_terminal::{
-    BAD, FAILURE, GOOD, Printer, STRONG, SUCCESS, Styled, UNUSABLE, counted, ms,
-};
+use warpline_terminal::{BAD, GOOD, Printer, STRONG, Styled, ms, print_unusable, status};
 
 use super::{Ending, skips::Skips};
 use crate::shared::json::{EngineInfo, Unusable};
@@ -126,13 +124,8 @@ impl Tally {
 
     /// The exit status.
     pub(super) fn code(&self) -> u8 {
-        if !self.failures.is_empty() || !self.stale_skips.is_empty() {
-            FAILURE
-        } else if !self.unusable.is_empty() || self.forks.is_empty() {
-            UNUSABLE
-        } else {
-            SUCCESS
-        }
+        let failed = self.failures.len() + self.stale_skips.len();
+        status(failed, self.unusable.len() + usize::from(self.forks.is_empty()))
     }
 
     /// Prints the totals, the reasons for skips, stale skips and the number of unusable inputs.
@@ -157,10 +150,7 @@ impl Tally {
         for StaleSkip { skip, reason } in &self.stale_skips {
             printer.line(format_args!("{} {skip}: {reason}", Styled(BAD, "stale skip")))?;
         }
-        if !self.unusable.is_empty() {
-            let count = self.unusable.len();
-            printer.line(Styled(BAD, counted(count, "unusable input")))?;
-        }
+        print_unusable(printer, self.unusable.len())?;
         printer.line(format_args!("in {:.1} s", elapsed.as_secs_f64()))?;
         Ok(())
     }

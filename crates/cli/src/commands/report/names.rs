@@ -1,28 +1,14 @@
 //! Names of contracts, functions and slots in reports. Contracts are recognised by their code.
 
-use std::{collections::BTreeSet, path::PathBuf};
+use std::collections::BTreeSet;
 
 use alloy_primitives::{Address, U256, keccak256};
-use anyhow::{Context as _, ensure};
 use serde_json::{Value, json};
 use warpline_analysis::layout::Layout;
 use warpline_calls::SlotKeys;
 use warpline_node::abi::Abis;
 use warpline_savings::{BalanceRule, BlockRecord, Dependencies, Names, Place};
 use warpline_workloads::artifact::Artifact;
-
-/// Reads the artefacts that `--abi` names.
-pub(super) fn read(paths: &[PathBuf]) -> anyhow::Result<Abis> {
-    let mut abis = Abis::default();
-    for path in paths {
-        abis.read(path).with_context(|| format!("--abi: cannot read {}", path.display()))?;
-    }
-    ensure!(
-        paths.is_empty() || abis.contracts() > 0,
-        "--abi: no artefacts there. Compile the project first, or name another folder"
-    );
-    Ok(abis)
-}
 
 /// Adds the names of the known contracts that a block ran, and of the slots that its transactions
 /// waited for. The user's artefacts come before those of Warpline's own workloads.
