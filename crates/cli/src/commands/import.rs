@@ -19,7 +19,7 @@ use self::{
     stop::Stop,
 };
 use crate::shared::{
-    datadir::{DatadirArgs, TakingInArgs, ensure_independent},
+    datadir::{DatadirArgs, TakingInArgs, ensure_independent, ensure_no_backup},
     options::{ConditionArgs, EngineArgs, FileArg},
 };
 
@@ -62,6 +62,7 @@ pub(crate) struct ImportArgs {
 pub(crate) fn run(args: &ImportArgs) -> anyhow::Result<u8> {
     let engine = args.engine.config(ConditionArgs::default());
     let directory = args.datadir.directory()?;
+    ensure_no_backup(&directory)?;
     ensure_independent(&directory)?;
     #[cfg(feature = "peg")]
     args.peg.check_versions(&directory)?;

@@ -22,7 +22,7 @@ use warpline_storage::Database;
 use warpline_terminal::{Printer, duration, logs};
 
 use crate::shared::{
-    datadir::{DatadirArgs, TakingInArgs, ensure_independent},
+    datadir::{DatadirArgs, TakingInArgs, ensure_independent, ensure_no_backup},
     genesis::ChainArg,
     options::{ConditionArgs, EngineArgs},
     remote,
@@ -379,6 +379,7 @@ impl NodeArgs {
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
     logs::init(&args.logs)?;
+    ensure_no_backup(&args.datadir.directory()?)?;
     #[cfg(feature = "cluster")]
     let is_in_cluster = args.cluster.is_given();
     #[cfg(not(feature = "cluster"))]

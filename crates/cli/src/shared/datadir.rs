@@ -117,6 +117,19 @@ pub(crate) const CLUSTER_LOG: &str = "cluster.redb";
 /// The history of a peg's treasury, in the directory of the database.
 pub(crate) const TREASURY_HISTORY: &str = "treasury.jsonl";
 
+/// The file that marks a directory as a complete backup.
+pub(crate) const BACKUP_MANIFEST: &str = "backup.json";
+
+/// Checks that a command may change the chain in `directory`. A changed backup cannot be restored.
+pub(crate) fn ensure_no_backup(directory: &Path) -> anyhow::Result<()> {
+    anyhow::ensure!(
+        !directory.join(BACKUP_MANIFEST).exists(),
+        "{0} is a backup: copy it with `warpline db restore {0} --datadir NEW`, and use that directory",
+        directory.display()
+    );
+    Ok(())
+}
+
 /// Checks that this machine may add blocks to its chain without asking others.
 ///
 /// # Errors

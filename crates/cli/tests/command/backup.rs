@@ -98,6 +98,9 @@ fn nothing_is_overwritten_and_no_damaged_backup_is_restored() {
     assert_refused(folder, "db backup new --datadir absent", "no database");
     assert_refused(folder, "db restore backup --datadir node", "not empty");
     assert_refused(folder, "db restore node --datadir new", "a complete backup");
+    for command in ["node --mine 1s", "import node/left/0x01.rlp", "dev"] {
+        assert_refused(folder, &format!("{command} --datadir backup"), "is a backup");
+    }
 
     let manifest = |member: &str, value| {
         let mut manifest = read_json(&folder.join("backup/backup.json"));

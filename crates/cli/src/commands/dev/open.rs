@@ -8,6 +8,7 @@ use warpline_node::{Chain, ChainOptions, fork::Forker};
 use warpline_storage::{Database, DatabaseOptions};
 
 use super::{fork::ForkArgs, genesis::Genesis};
+use crate::shared::datadir::ensure_no_backup;
 
 /// Opens the chain, or creates it from `genesis`. Also returns how clients can continue other chains.
 pub(super) fn chain(
@@ -16,6 +17,7 @@ pub(super) fn chain(
     genesis: &mut Genesis,
     engine: EngineConfig,
 ) -> anyhow::Result<(Chain, Forker)> {
+    datadir.map(ensure_no_backup).transpose()?;
     let (forks, forked) = fork.start(genesis, engine)?;
     let chain = match forked {
         Some(chain) => chain,

@@ -28,7 +28,7 @@ pub(super) struct Manifest {
 }
 
 impl Manifest {
-    pub(super) const FILE_NAME: &str = "backup.json";
+    pub(super) const FILE_NAME: &str = crate::shared::datadir::BACKUP_MANIFEST;
 
     /// Writes the manifest for a database with this head, and for the files `names` beside it.
     pub(super) fn write(
