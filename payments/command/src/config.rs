@@ -232,7 +232,10 @@ impl Settings {
         let path = directory.join(SETTINGS);
         let text = match FileLimit::CONFIG.read_text(&path) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                bail!("no shop in {}: set one up with `till init`", directory.display())
+                bail!(
+                    "no shop in {}: name its folder, or set one up with `till init`",
+                    directory.display()
+                )
             }
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
