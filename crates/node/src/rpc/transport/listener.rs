@@ -11,11 +11,11 @@ use tokio::{
 };
 
 #[cfg(unix)]
+use super::ipc;
 use super::{
     calls::SendAll,
     endpoint::{Endpoint, Offers, Site},
     flow_control::FlowControl,
-    ipc,
     refusal::Refusal,
     stream::Stream,
     token::{Secret, SecretError},
