@@ -11,7 +11,7 @@ use serde_json::{Value, json};
 use super::{Call, Fault, Registry, RpcError};
 use crate::rpc::methods::{
     blocks,
-    otterscan::{Block, block_details, block_details_by_hash, block_transactions},
+    otterscan::{Block, block_details, block_transactions},
     parity::frames_of_transaction,
 };
 
@@ -21,9 +21,9 @@ const NOT_FOUND: i32 = -32001;
 pub(super) fn register(methods: &mut Registry) {
     methods
         .remove("ots_getBlockDetails")
-        .light("ots_getBlockDetails", |call, id| known(block_details(call, id)?))
+        .light("ots_getBlockDetails", |call, id| known(block_details::<Block>(call, id)?))
         .remove("ots_getBlockDetailsByHash")
-        .light("ots_getBlockDetailsByHash", |call, id| known(block_details_by_hash(call, id)?))
+        .light("ots_getBlockDetailsByHash", |call, id| known(block_details::<B256>(call, id)?))
         .remove("ots_getBlockTransactions")
         .light("ots_getBlockTransactions", |call, page| known(block_transactions(call, page)?))
         .remove("ots_getInternalOperations")

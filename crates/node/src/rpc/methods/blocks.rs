@@ -24,16 +24,16 @@ pub(super) type RpcBlock = rpc::Block<transactions::RpcTransaction>;
 pub(super) fn register(methods: &mut Registry) {
     methods
         .light("eth_blockNumber", block_number)
-        .light("eth_getBlockByHash", block_by_hash)
-        .light("eth_getBlockByNumber", block_by_number)
-        .light("eth_getHeaderByHash", header_by_hash)
-        .light("eth_getHeaderByNumber", header_by_number)
-        .light("eth_getBlockTransactionCountByHash", transaction_count_by_hash)
-        .light("eth_getBlockTransactionCountByNumber", transaction_count_by_number)
-        .light("eth_getUncleCountByBlockHash", uncle_count_by_hash)
-        .light("eth_getUncleCountByBlockNumber", uncle_count_by_number)
-        .light("eth_getUncleByBlockHashAndIndex", uncle_by_hash)
-        .light("eth_getUncleByBlockNumberAndIndex", uncle_by_number)
+        .light("eth_getBlockByHash", block_by::<B256>)
+        .light("eth_getBlockByNumber", block_by::<NumberOrTag>)
+        .light("eth_getHeaderByHash", header_by::<B256>)
+        .light("eth_getHeaderByNumber", header_by::<NumberOrTag>)
+        .light("eth_getBlockTransactionCountByHash", transaction_count::<B256>)
+        .light("eth_getBlockTransactionCountByNumber", transaction_count::<NumberOrTag>)
+        .light("eth_getUncleCountByBlockHash", uncle_count::<B256>)
+        .light("eth_getUncleCountByBlockNumber", uncle_count::<NumberOrTag>)
+        .light("eth_getUncleByBlockHashAndIndex", uncle::<B256>)
+        .light("eth_getUncleByBlockNumberAndIndex", uncle::<NumberOrTag>)
         .light("eth_getBlockAccessList", access_list);
 }
 
@@ -110,18 +110,11 @@ pub(crate) fn rpc_block(block: &RecoveredBlock, has_full_transactions: bool) -> 
     rpc::Block { header, uncles, transactions, withdrawals }
 }
 
-fn block_by_hash(
+fn block_by<Id: Into<BlockId>>(
     call: &Call,
-    (hash, is_full): (B256, Option<bool>),
+    (id, is_full): (Id, Option<bool>),
 ) -> Result<Option<RpcBlock>, RpcError> {
-    find_block(call, hash.into(), is_full.unwrap_or_default())
-}
-
-fn block_by_number(
-    call: &Call,
-    (NumberOrTag(number), is_full): (NumberOrTag, Option<bool>),
-) -> Result<Option<RpcBlock>, RpcError> {
-    find_block(call, number.into(), is_full.unwrap_or_default())
+    find_block(call, id.into(), is_full.unwrap_or_default())
 }
 
 /// Converts a header for a response. It lacks the size, which needs the whole block.
@@ -129,22 +122,15 @@ pub(super) fn rpc_header(header: Header, hash: B256) -> rpc::Header {
     rpc::Header::from_consensus(Sealed::new_unchecked(header, hash), None, None)
 }
 
-fn find_header(call: &Call, id: BlockId) -> Result<Option<rpc::Header>, RpcError> {
+pub(super) fn header_by<Id: Into<BlockId>>(
+    call: &Call,
+    (id,): (Id,),
+) -> Result<Option<rpc::Header>, RpcError> {
+    let id = id.into();
     let view = call.view_of(Some(id));
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let StoredHeader { header, hash, .. } = header(&view, number)?;
     Ok(Some(rpc_header(header, hash)))
-}
-
-fn header_by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<rpc::Header>, RpcError> {
-    find_header(call, hash.into())
-}
-
-pub(super) fn header_by_number(
-    call: &Call,
-    (NumberOrTag(number),): (NumberOrTag,),
-) -> Result<Option<rpc::Header>, RpcError> {
-    find_header(call, number.into())
 }
 
 /// Reads the block with this id for a response. `None` if the chain has no such block.
@@ -174,53 +160,27 @@ fn read_parts<T>(
     Ok(Some(read(&parts(&view, number)?)?))
 }
 
-fn transaction_count(call: &Call, id: BlockId) -> Result<Option<U64>, RpcError> {
-    read_parts(call, id, |block| Ok(U64::from(block.transaction_count())))
-}
-
-fn transaction_count_by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<U64>, RpcError> {
-    transaction_count(call, hash.into())
-}
-
-fn transaction_count_by_number(
+fn transaction_count<Id: Into<BlockId>>(
     call: &Call,
-    (NumberOrTag(number),): (NumberOrTag,),
+    (id,): (Id,),
 ) -> Result<Option<U64>, RpcError> {
-    transaction_count(call, number.into())
+    read_parts(call, id.into(), |block| Ok(U64::from(block.transaction_count())))
 }
 
 fn uncles(call: &Call, id: BlockId) -> Result<Option<Vec<Header>>, RpcError> {
     read_parts(call, id, |block| Ok(block.without_transactions()?.ommers))
 }
 
-fn uncle_count_by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<U64>, RpcError> {
-    Ok(uncles(call, hash.into())?.map(|uncles| U64::from(uncles.len())))
+fn uncle_count<Id: Into<BlockId>>(call: &Call, (id,): (Id,)) -> Result<Option<U64>, RpcError> {
+    Ok(uncles(call, id.into())?.map(|uncles| U64::from(uncles.len())))
 }
 
-fn uncle_count_by_number(
+fn uncle<Id: Into<BlockId>>(
     call: &Call,
-    (NumberOrTag(number),): (NumberOrTag,),
-) -> Result<Option<U64>, RpcError> {
-    Ok(uncles(call, number.into())?.map(|uncles| U64::from(uncles.len())))
-}
-
-fn uncle(call: &Call, id: BlockId, index: Quantity) -> Result<Option<RpcBlock>, RpcError> {
+    (id, index): (Id, Quantity),
+) -> Result<Option<RpcBlock>, RpcError> {
     let uncle = |uncles: Vec<Header>| uncles.into_iter().nth(usize::try_from(index.0).ok()?);
-    Ok(uncles(call, id)?.and_then(uncle).map(rpc::Block::uncle_from_header))
-}
-
-fn uncle_by_hash(
-    call: &Call,
-    (hash, index): (B256, Quantity),
-) -> Result<Option<RpcBlock>, RpcError> {
-    uncle(call, hash.into(), index)
-}
-
-fn uncle_by_number(
-    call: &Call,
-    (NumberOrTag(number), index): (NumberOrTag, Quantity),
-) -> Result<Option<RpcBlock>, RpcError> {
-    uncle(call, number.into(), index)
+    Ok(uncles(call, id.into())?.and_then(uncle).map(rpc::Block::uncle_from_header))
 }
 
 /// Returns the number and the encoded access list (EIP-7928) of the block with this id. `None` if
@@ -244,6 +204,12 @@ fn access_list(call: &Call, (id,): (BlockId,)) -> Result<Option<Vec<AccountChang
 /// An argument that is a block number or tag, but not a hash.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct NumberOrTag(pub(super) BlockNumberOrTag);
+
+impl From<NumberOrTag> for BlockId {
+    fn from(NumberOrTag(number): NumberOrTag) -> Self {
+        number.into()
+    }
+}
 
 impl Argument for NumberOrTag {
     fn parse(json: &str) -> Result<Self, ArgumentError> {

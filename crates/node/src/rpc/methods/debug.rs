@@ -1,7 +1,7 @@
 //! `debug_getRaw*`: blocks, headers, receipts and transactions in the encoding of Ethereum.
 
 use alloy_eips::BlockId;
-use alloy_primitives::{B256, Bytes};
+use alloy_primitives::Bytes;
 
 use super::{
     Registry, RpcError,
@@ -16,7 +16,7 @@ pub(super) fn register(methods: &mut Registry) {
         .light("debug_getRawBlock", raw_block)
         .light("debug_getRawHeader", raw_header)
         .light("debug_getRawReceipts", raw_receipts)
-        .light("debug_getRawTransaction", raw_transaction)
+        .light("debug_getRawTransaction", raw_by_hash)
         .light("debug_getRawBlockAccessList", raw_list);
 }
 
@@ -38,10 +38,6 @@ fn raw_receipts(call: &Call, (id,): (BlockId,)) -> Result<Vec<Bytes>, RpcError> 
     let receipts = receipts_of(&view, &block)?;
     let pairs = block.transactions.iter().zip(&*receipts);
     Ok(pairs.map(|(tx, receipt)| rollup::encode_receipt(tx, receipt).into()).collect())
-}
-
-fn raw_transaction(call: &Call, (hash,): (B256,)) -> Result<Option<Bytes>, RpcError> {
-    raw_by_hash(call, (hash,))
 }
 
 fn raw_list(call: &Call, (id,): (BlockId,)) -> Result<Option<Bytes>, RpcError> {

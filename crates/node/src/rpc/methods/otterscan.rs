@@ -20,7 +20,7 @@ use warpline_primitives::StateSource as _;
 use super::{
     Fault, Registry, RpcError,
     args::{Argument, ArgumentError, Quantity},
-    blocks::{self, NumberOrTag, RpcBlock, find},
+    blocks::{self, RpcBlock, find},
     context::Call,
     execution::Parent,
     parity::rewards,
@@ -32,8 +32,8 @@ pub(super) fn register(methods: &mut Registry) {
     methods
         .light("ots_getApiLevel", |_, (): ()| Ok::<_, RpcError>(8))
         .light("ots_hasCode", has_code)
-        .light("ots_getBlockDetails", block_details)
-        .light("ots_getBlockDetailsByHash", block_details_by_hash)
+        .light("ots_getBlockDetails", block_details::<Block>)
+        .light("ots_getBlockDetailsByHash", block_details::<B256>)
         .light("ots_getBlockTransactions", block_transactions)
         .heavy("ots_getInternalOperations", internal_operations)
         .heavy("ots_getTransactionError", transaction_error)
@@ -58,34 +58,29 @@ impl Argument for Block {
     }
 }
 
-fn header(call: &Call, (Block(id),): (Block,)) -> Result<Value, RpcError> {
-    Ok(json!(blocks::header_by_number(call, (NumberOrTag(id),))?))
+impl From<Block> for BlockId {
+    fn from(Block(number): Block) -> Self {
+        number.into()
+    }
+}
+
+fn header(call: &Call, block: (Block,)) -> Result<Value, RpcError> {
+    Ok(json!(blocks::header_by(call, block)?))
 }
 
 fn has_code(call: &Call, (address, block): (Address, Option<Block>)) -> Result<bool, RpcError> {
     let view = call.view();
-    let number = blocks::resolve(&view, block.map(|block| block.0.into()))?;
+    let number = blocks::resolve(&view, block.map(BlockId::from))?;
     let account = view.state_at(number)?.account(address)?;
     Ok(account.is_some_and(|account| account.has_code()))
 }
 
-pub(crate) fn block_details(
+pub(crate) fn block_details<Id: Into<BlockId>>(
     call: &Call,
-    (block,): (Block,),
-) -> Result<Option<BlockDetails<rpc::Header>>, Fault> {
-    Ok(details(call, block.0.into())?)
-}
-
-pub(crate) fn block_details_by_hash(
-    call: &Call,
-    (hash,): (B256,),
-) -> Result<Option<BlockDetails<rpc::Header>>, Fault> {
-    Ok(details(call, hash.into())?)
-}
-
-fn details(call: &Call, id: BlockId) -> Result<Option<BlockDetails<rpc::Header>>, RpcError> {
+    (id,): (Id,),
+) -> Result<Option<BlockDetails<rpc::Header>>, RpcError> {
     let view = call.view();
-    let Some(number) = find(&view, id)? else { return Ok(None) };
+    let Some(number) = find(&view, id.into())? else { return Ok(None) };
     let block = blocks::block(&view, number)?;
     let rules = call.context().rules().rules_for(&block.header);
     let fees = rpc_receipts(&rules, &block, &receipts_of(&view, &block)?);
@@ -107,7 +102,7 @@ pub(crate) fn block_transactions(
     (id, Quantity(page), Quantity(size)): (Block, Quantity, Quantity),
 ) -> Result<Option<OtsBlockTransactions<RpcTransaction, rpc::Header>>, Fault> {
     let view = call.view();
-    let Some(number) = find(&view, id.0.into())? else { return Ok(None) };
+    let Some(number) = find(&view, id.into())? else { return Ok(None) };
     let block = blocks::parts(&view, number)?;
     let count = block.transaction_count();
     let skipped = usize::try_from(page.saturating_mul(size)).unwrap_or(usize::MAX);

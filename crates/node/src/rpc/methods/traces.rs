@@ -36,8 +36,8 @@ pub(super) fn register(methods: &mut Registry) {
     methods
         .heavy("debug_traceTransaction", trace_transaction)
         .heavy("debug_traceCall", trace_call)
-        .heavy("debug_traceBlockByNumber", trace_block_by_number)
-        .heavy("debug_traceBlockByHash", trace_block_by_hash)
+        .heavy("debug_traceBlockByNumber", trace_block_by::<NumberOrTag>)
+        .heavy("debug_traceBlockByHash", trace_block_by::<B256>)
         .heavy("debug_traceBlock", trace_block);
 }
 
@@ -180,16 +180,11 @@ pub(super) fn trace_call(
 /// The serialized traces of a block's transactions, in block order.
 pub(super) type Traces = Vec<Box<RawValue>>;
 
-fn trace_block_by_number(
+fn trace_block_by<Id: Into<BlockId>>(
     call: &Call,
-    (NumberOrTag(number), options): (NumberOrTag, Options),
+    (id, options): (Id, Options),
 ) -> Result<Traces, RpcError> {
-    let (block, parent) = block_with_parent(call, number.into())?;
-    traces(call, &block, &parent, options)
-}
-
-fn trace_block_by_hash(call: &Call, (hash, options): (B256, Options)) -> Result<Traces, RpcError> {
-    let (block, parent) = block_with_parent(call, hash.into())?;
+    let (block, parent) = block_with_parent(call, id.into())?;
     traces(call, &block, &parent, options)
 }
 

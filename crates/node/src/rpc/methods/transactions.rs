@@ -87,11 +87,11 @@ pub(super) type RpcReceipt = rpc::TransactionReceipt<ReceiptJson<rpc::Log>>;
 pub(super) fn register(methods: &mut Registry) {
     methods
         .light("eth_getTransactionByHash", by_hash)
-        .light("eth_getTransactionByBlockHashAndIndex", by_block_hash)
-        .light("eth_getTransactionByBlockNumberAndIndex", by_block_number)
+        .light("eth_getTransactionByBlockHashAndIndex", by_index::<B256>)
+        .light("eth_getTransactionByBlockNumberAndIndex", by_index::<NumberOrTag>)
         .light("eth_getRawTransactionByHash", raw_by_hash)
-        .light("eth_getRawTransactionByBlockHashAndIndex", raw_by_block_hash)
-        .light("eth_getRawTransactionByBlockNumberAndIndex", raw_by_block_number)
+        .light("eth_getRawTransactionByBlockHashAndIndex", raw_by_index::<B256>)
+        .light("eth_getRawTransactionByBlockNumberAndIndex", raw_by_index::<NumberOrTag>)
         .heavy("eth_getTransactionBySenderAndNonce", by_sender_and_nonce)
         .light("eth_getTransactionReceipt", receipt)
         .light("eth_getBlockReceipts", block_receipts);
@@ -276,18 +276,11 @@ fn by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<RpcTransaction>, RpcE
     Ok(mined.or(pooled))
 }
 
-fn by_block_hash(
+fn by_index<Id: Into<BlockId>>(
     call: &Call,
-    (hash, index): (B256, Quantity),
+    (id, index): (Id, Quantity),
 ) -> Result<Option<RpcTransaction>, RpcError> {
-    find_by_index(&call.view(), hash.into(), index)?.map(into_rpc).transpose()
-}
-
-fn by_block_number(
-    call: &Call,
-    (NumberOrTag(number), index): (NumberOrTag, Quantity),
-) -> Result<Option<RpcTransaction>, RpcError> {
-    find_by_index(&call.view(), number.into(), index)?.map(into_rpc).transpose()
+    find_by_index(&call.view(), id.into(), index)?.map(into_rpc).transpose()
 }
 
 /// Returns the encoded transaction with this hash.
@@ -296,18 +289,11 @@ pub(super) fn raw_by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<Bytes>
     Ok(find_by_hash(&call.view(), hash)?.map(encoded).transpose()?.or(waiting))
 }
 
-fn raw_by_block_hash(
+fn raw_by_index<Id: Into<BlockId>>(
     call: &Call,
-    (hash, index): (B256, Quantity),
+    (id, index): (Id, Quantity),
 ) -> Result<Option<Bytes>, RpcError> {
-    find_by_index(&call.view(), hash.into(), index)?.map(encoded).transpose()
-}
-
-fn raw_by_block_number(
-    call: &Call,
-    (NumberOrTag(number), index): (NumberOrTag, Quantity),
-) -> Result<Option<Bytes>, RpcError> {
-    find_by_index(&call.view(), number.into(), index)?.map(encoded).transpose()
+    find_by_index(&call.view(), id.into(), index)?.map(encoded).transpose()
 }
 
 /// Reads the receipts of a block, one per transaction.

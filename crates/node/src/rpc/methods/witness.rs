@@ -27,16 +27,19 @@ use crate::{
 
 pub(super) fn register(methods: &mut Registry) {
     methods
-        .heavy("debug_executionWitness", execution_witness)
-        .heavy("debug_executionWitnessByBlockHash", execution_witness_by_hash);
+        .heavy("debug_executionWitness", execution_witness::<BlockId>)
+        .heavy("debug_executionWitnessByBlockHash", execution_witness::<B256>);
 }
 
-fn execution_witness(call: &Call, (id,): (BlockId,)) -> Result<ExecutionWitness, Fault> {
+fn execution_witness<Id: Into<BlockId>>(
+    call: &Call,
+    (id,): (Id,),
+) -> Result<ExecutionWitness, Fault> {
     if call.context().rules().rules_at_genesis().op_stack().is_some() {
         return Err(Fault::invalid("a node with --optimism makes no witnesses"));
     }
     let view = call.written_view()?;
-    let block = blocks::block(&view, resolve(&view, Some(id))?)?;
+    let block = blocks::block(&view, resolve(&view, Some(id.into()))?)?;
     let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
     let state = view.stored().state_at(state.number())?.until(call.deadline.at());
     let deadline = Some(call.deadline.at());
@@ -54,10 +57,6 @@ fn execution_witness(call: &Call, (id,): (BlockId,)) -> Result<ExecutionWitness,
         let is_edited = is_different && !call.node.follows_geth();
         Fault::from(if is_edited { RpcError::Edited(block.number()) } else { error })
     })
-}
-
-fn execution_witness_by_hash(call: &Call, (hash,): (B256,)) -> Result<ExecutionWitness, Fault> {
-    execution_witness(call, (hash.into(),))
 }
 
 impl BlockOnParent {
