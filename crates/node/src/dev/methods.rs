@@ -32,8 +32,8 @@ use alloy_primitives::U256;
 use crate::{
     DevAccounts,
     rpc::methods::{
-        Answer, Call, Deadline, Extension, Fault, Node, Registry, RpcContext, RpcError, Settings,
-        Weight, args::Json,
+        Answer, Call, Extension, Fault, Node, Registry, RpcContext, RpcError, Settings, Weight,
+        args::Json,
     },
 };
 

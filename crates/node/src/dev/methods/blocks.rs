@@ -12,7 +12,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{
-    Call, Deadline, Fault, Json, Node, Number, Registry, RpcError, Weight, at_most,
+    Call, Fault, Json, Node, Number, Registry, RpcError, Weight, at_most,
     time::{MAX_TIME, set_next},
 };
 use crate::{
@@ -52,20 +52,12 @@ pub(super) fn register(methods: &mut Registry) {
         .asynchronous("anvil_setLoggingEnabled", set_logging);
 }
 
-/// Runs `task` on the thread that owns the chain.
-pub(super) async fn with_builder<T: Send + 'static>(
-    node: &Node,
-    task: impl FnOnce(&mut Builder) -> T + Send + 'static,
-) -> Result<T, RpcError> {
-    node.sequencer()?.run(task).await.map_err(|_| RpcError::NoPool)
-}
-
 /// Runs a `task` that chooses a value of the next block.
 pub(super) async fn choose<T: Send + 'static>(
     node: &Node,
     task: impl FnOnce(&mut Builder) -> T + Send + 'static,
 ) -> Result<T, RpcError> {
-    with_builder(node, |builder| {
+    node.with_builder(|builder| {
         let result = task(builder);
         builder.announce();
         result
@@ -98,7 +90,7 @@ struct Order {
 async fn mine_all(node: &Node, order: Order) -> Result<Vec<B256>, RpcError> {
     let mut hashes = Vec::new();
     loop {
-        hashes = with_builder(node, move |builder| mine_turn(builder, order, hashes)).await??;
+        hashes = node.with_builder(move |builder| mine_turn(builder, order, hashes)).await??;
         if hashes.len() as u64 == order.blocks {
             return Ok(hashes);
         }
@@ -175,9 +167,7 @@ async fn mine_detailed(
     (options,): (Option<Options>,),
 ) -> Result<Vec<Value>, RpcError> {
     let hashes = mine_all(&node, Order::of_options(options)?).await?;
-    let deadline = Deadline::after(node.limits.call_time());
-    let call = Call { node: Arc::clone(&node), deadline };
-    node.pool.run(Weight::Heavy, deadline, move || detailed::blocks(&call, &hashes)).await
+    node.on_pool(Weight::Heavy, move |call| detailed::blocks(call, &hashes)).await
 }
 
 /// A number of blocks, and an interval in seconds.
@@ -207,11 +197,11 @@ async fn set_automine(node: Arc<Node>, (is_on,): (bool,)) -> Result<(), RpcError
         }
         Ok(())
     };
-    with_builder(&node, set).await?
+    node.with_builder(set).await?
 }
 
 async fn automine(node: Arc<Node>, (): ()) -> Result<bool, RpcError> {
-    with_builder(&node, |builder| builder.mining() == Mining::Automatic).await
+    node.with_builder(|builder| builder.mining() == Mining::Automatic).await
 }
 
 /// Makes a block every few seconds; with 0, only on request.
@@ -220,12 +210,12 @@ async fn set_interval(node: Arc<Node>, (seconds,): (Number,)) -> Result<(), RpcE
         0 => Mining::Manual,
         seconds => Mining::Interval(Duration::from_secs(seconds)),
     };
-    with_builder(&node, move |builder| builder.set_mining(mining)).await
+    node.with_builder(move |builder| builder.set_mining(mining)).await
 }
 
 /// Returns the interval in seconds, if the node makes blocks only at an interval.
 async fn interval(node: Arc<Node>, (): ()) -> Result<Option<u64>, RpcError> {
-    with_builder(&node, |builder| match builder.mining() {
+    node.with_builder(|builder| match builder.mining() {
         Mining::Interval(interval) if !builder.mines_at_once() => Some(interval.as_secs()),
         _ => None,
     })
@@ -237,7 +227,7 @@ async fn set_coinbase(node: Arc<Node>, (address,): (Address,)) -> Result<(), Rpc
 }
 
 async fn coinbase(node: Arc<Node>, (): ()) -> Result<Address, RpcError> {
-    with_builder(&node, |builder| builder.beneficiary).await
+    node.with_builder(|builder| builder.beneficiary).await
 }
 
 /// Sets the base fee of the next block in wei.
@@ -247,7 +237,7 @@ async fn set_base_fee(node: Arc<Node>, (base_fee,): (Number,)) -> Result<(), Fau
         return Err(Fault::invalid(why));
     }
     let base_fee = at_most(u64::MAX, base_fee)?;
-    Ok(with_builder(&node, move |builder| builder.set_next_base_fee(base_fee)).await?)
+    Ok(node.with_builder(move |builder| builder.set_next_base_fee(base_fee)).await?)
 }
 
 /// Sets the gas price in wei that the node suggests before London.
@@ -269,7 +259,7 @@ fn has_base_fee(node: &Node) -> bool {
 async fn set_gas_limit(node: Arc<Node>, (limit,): (Number,)) -> Result<bool, RpcError> {
     let limit = at_most(u64::MAX, limit)?;
     let set = move |builder: &mut Builder| builder.set_gas_limit(limit);
-    with_builder(&node, set).await?.map_err(BuildError::from)?;
+    node.with_builder(set).await?.map_err(BuildError::from)?;
     Ok(true)
 }
 
@@ -302,7 +292,7 @@ fn drop_from(call: &Call, (sender,): (Address,)) -> Result<(), RpcError> {
 async fn drop_transaction(node: Arc<Node>, (hash,): (B256,)) -> Result<Option<B256>, RpcError> {
     let sequencer = node.sequencer()?.clone();
     // After a task, the sequencer reports the transactions that now wait for this nonce.
-    let dropped = with_builder(&node, move |_| {
+    let dropped = node.with_builder(move |_| {
         let mut hashes: B256Set =
             sequencer.with_pool(|pool| pool.leaving_with(&hash)).into_iter().collect();
         hashes.insert(hash);

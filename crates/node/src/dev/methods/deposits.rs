@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 use warpline_op::TxDeposit;
 
 use super::{
-    Call, Deadline, Fault, Node, Weight,
+    Call, Fault, Node, Weight,
     filling::{Failing, sender},
 };
 use crate::{
@@ -67,9 +67,7 @@ pub(super) async fn send(
     request: TransactionRequest,
     source: Source,
 ) -> Result<B256, Fault> {
-    let deadline = Deadline::after(node.limits.call_time());
-    let call = Call { node: Arc::clone(&node), deadline };
-    let fill = move || Ok(fill(&call, request, source, Failing::Accept));
-    let deposit = node.pool.run(Weight::Heavy, deadline, fill).await??;
+    let fill = move |call: &Call| Ok(fill(call, request, source, Failing::Accept));
+    let deposit = node.on_pool(Weight::Heavy, fill).await??;
     Ok(sending::send(node, (deposit.encoded_2718().into(),)).await?)
 }

@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use alloy_primitives::Bytes;
-use jsonrpsee::types::ErrorCode;
 
-use super::{Deadline, Fault, Node, Registry, RpcError, Weight, blocks::with_builder};
+use super::{Fault, Node, Registry, RpcError, Weight};
 use crate::{StateDump, dev::dump::Extent};
 
 pub(super) fn register(methods: &mut Registry) {
@@ -15,19 +14,16 @@ pub(super) fn register(methods: &mut Registry) {
 /// Returns the chain as compressed JSON. With `true`, it has the states of earlier blocks too.
 async fn dump(node: Arc<Node>, (has_states,): (Option<bool>,)) -> Result<Bytes, Fault> {
     let extent = if has_states == Some(true) { Extent::EarlierStates } else { Extent::Head };
-    let capture = with_builder(&node, |builder| builder.capture()).await?;
+    let capture = node.with_builder(|builder| builder.capture()).await?;
     let (capture, engine) = (capture.ok_or(RpcError::NoDump)?, node.context.engine.clone());
-    let write = move || Ok(capture.compressed(&engine, extent));
-    let deadline = Deadline::after(node.limits.call_time());
-    let dump = node.pool.run(Weight::Heavy, deadline, write).await?;
-    dump.map(Bytes::from).map_err(|error| Fault::new(ErrorCode::InternalError.code(), error))
+    let dump =
+        node.on_pool(Weight::Heavy, move |_| Ok(capture.compressed(&engine, extent))).await?;
+    dump.map(Bytes::from).map_err(Fault::internal)
 }
 
 /// Continues the chain of a dump, and adds its accounts to the state.
 async fn load(node: Arc<Node>, (dump,): (Bytes,)) -> Result<bool, RpcError> {
-    let deadline = Deadline::after(node.limits.call_time());
-    let parse = move || Ok(StateDump::parse(&dump)?);
-    let dump = node.pool.run(Weight::Heavy, deadline, parse).await?;
+    let dump = node.on_pool(Weight::Heavy, move |_| Ok(StateDump::parse(&dump)?)).await?;
     let is_on_disk = !node.context.reader.database().path().as_os_str().is_empty();
     if is_on_disk && dump.height().is_some_and(|height| height > 0) {
         tracing::warn!("a chain in --datadir takes the accounts of a dump, but not its blocks");
@@ -35,6 +31,6 @@ async fn load(node: Arc<Node>, (dump,): (Bytes,)) -> Result<bool, RpcError> {
         let blocks = dump.emptied_blocks();
         tracing::warn!(blocks, "transactions without receipts or of unknown types stay hidden");
     }
-    with_builder(&node, |builder| builder.load(dump)).await??;
+    node.with_builder(|builder| builder.load(dump)).await??;
     Ok(true)
 }

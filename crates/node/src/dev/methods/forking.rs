@@ -6,10 +6,7 @@ use alloy_primitives::U256;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{
-    Deadline, Fault, Json, Node, Registry, RpcError, Weight, blocks::with_builder,
-    information::instance_id,
-};
+use super::{Call, Fault, Json, Node, Registry, RpcError, Weight, information::instance_id};
 use crate::{Chain, dev::fork::RemoteState};
 
 pub(super) fn register(methods: &mut Registry) {
@@ -42,35 +39,38 @@ async fn reset(node: Arc<Node>, (target,): (Option<Json<Target>>,)) -> Result<()
     let mut chain = match (forking, state.and_then(RemoteState::host).cloned()) {
         (Some(forking), _) => fork(&node, forking, state.map(RemoteState::url)).await?,
         (None, Some(host)) if follows_anvil => {
-            let deadline = Deadline::after(node.limits.call_time());
-            let create = move || host.new_chain().map_err(RpcError::NotForked);
-            node.pool.run(Weight::Heavy, deadline, create).await?
+            node.on_pool(Weight::Heavy, move |_| host.new_chain().map_err(RpcError::NotForked))
+                .await?
         }
-        (None, _) => return Ok(with_builder(&node, |builder| builder.reset()).await??),
+        (None, _) => return Ok(node.with_builder(|builder| builder.reset()).await??),
     };
     // Clients remember the id, also one that they have set. Only the first fork of anvil brings its own.
     let chain_id = node.context.rules().chain_id();
     if (state.is_some() || !follows_anvil) && chain.config().chain_id() != chain_id {
         chain.set_chain_id(chain_id);
     }
-    Ok(with_builder(&node, |builder| builder.restart(chain)).await??)
+    Ok(node.with_builder(|builder| builder.restart(chain)).await??)
 }
 
-async fn fork(node: &Node, forking: Forking, last_url: Option<String>) -> Result<Chain, Fault> {
+async fn fork(
+    node: &Arc<Node>,
+    forking: Forking,
+    last_url: Option<String>,
+) -> Result<Chain, Fault> {
     let on_disk = || RpcError::NotForked("the chain in --datadir would be lost".into());
     let forker = node.context.forker.clone().ok_or_else(on_disk)?;
     let unnamed = || RpcError::NotForked("name its node in `jsonRpcUrl`".into());
     let url = forking.json_rpc_url.or(last_url).ok_or_else(unnamed)?;
     let block = forking.block_number.map(|number| number.saturating_to());
     let instance = json!(instance_id(node).await?);
-    let fork = move || {
+    let fork = move |_: &Call| {
         let chain = (forker.0)(&url, block).map_err(RpcError::NotForked)?;
         let view = chain.reader().view();
         let metadata = view.fork().and_then(|it| it.remote().forward(METADATA, json!([])).ok());
         refuse_own(metadata, &instance)?;
         Ok(chain)
     };
-    Ok(node.pool.run(Weight::Heavy, Deadline::after(node.limits.call_time()), fork).await?)
+    Ok(node.on_pool(Weight::Heavy, fork).await?)
 }
 
 const METADATA: &str = "hardhat_metadata";
@@ -95,11 +95,11 @@ async fn set_url(node: Arc<Node>, (url,): (String,)) -> Result<(), Fault> {
         return Ok(());
     };
     let instance = json!(instance_id(&node).await?);
-    let connect = move || {
+    let connect = move |_: &Call| {
         let connection = host.connect(&url).map_err(RpcError::NotForked)?;
         refuse_own(warpline_replay::ask(&connection, METADATA, json!([])).ok(), &instance)?;
         fork.remote().move_to(url, connection);
         Ok(())
     };
-    Ok(node.pool.run(Weight::Heavy, Deadline::after(node.limits.call_time()), connect).await?)
+    Ok(node.on_pool(Weight::Heavy, connect).await?)
 }

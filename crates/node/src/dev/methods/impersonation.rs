@@ -6,7 +6,7 @@ use std::sync::Arc;
 use alloy_primitives::{Address, Bytes};
 use serde_json::value::RawValue;
 
-use super::{Call, Fault, Node, Registry, RpcError, blocks::with_builder};
+use super::{Call, Fault, Node, Registry, RpcError};
 use crate::{
     rpc::methods::args::{Argument, ArgumentError, Arguments},
     vm::signatures::{self, RawSignature},
@@ -64,5 +64,5 @@ async fn signature(node: Arc<Node>, Signed(signature, signer): Signed) -> Result
     let impersonate = move |builder: &mut crate::Builder| {
         builder.change_chain(|_| signatures::impersonate(signature, signer))
     };
-    with_builder(&node, impersonate).await?.map_err(Fault::invalid)
+    node.with_builder(impersonate).await?.map_err(Fault::invalid)
 }

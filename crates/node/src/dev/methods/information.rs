@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use alloy_primitives::{B256, U64, U256, keccak256};
 use serde::Serialize;
 
-use super::{Call, Node, Registry, RpcError, blocks::with_builder};
+use super::{Call, Node, Registry, RpcError};
 use crate::{
     Builder,
     dev::fork::RemoteState,
@@ -116,7 +116,7 @@ struct ForkedNetwork {
 
 /// An id that differs between chains, and after a reset.
 pub(super) async fn instance_id(node: &Node) -> Result<B256, RpcError> {
-    let resets = with_builder(node, |builder| builder.resets()).await?;
+    let resets = node.with_builder(|builder| builder.resets()).await?;
     let view = node.context.reader.view();
     let genesis = blocks::header(&view, view.first_block())?.hash;
     let first = if node.context.forker.is_some() { node.dev()?.first_instance } else { 0 };
@@ -128,7 +128,7 @@ async fn metadata(node: Arc<Node>, (): ()) -> Result<Metadata, RpcError> {
     let read = |builder: &mut Builder| {
         builder.snapshots().map(|(id, head)| (U256::from(id), head)).collect()
     };
-    let snapshots = with_builder(&node, read).await?;
+    let snapshots = node.with_builder(read).await?;
     let instance_id = instance_id(&node).await?;
     let view = node.context.reader.view();
     let forked_network = view.fork().map(|fork| ForkedNetwork {

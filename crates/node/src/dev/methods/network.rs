@@ -3,9 +3,8 @@
 use std::sync::Arc;
 
 use alloy_primitives::U64;
-use jsonrpsee::types::ErrorCode;
 
-use super::{Call, Fault, Node, Number, Registry, RpcError, at_most, blocks::with_builder};
+use super::{Call, Fault, Node, Number, Registry, RpcError, at_most};
 use crate::rpc::methods::{args::Arguments, blocks, node};
 
 pub(super) fn register(methods: &mut Registry) {
@@ -42,7 +41,7 @@ impl From<Refusal> for Fault {
     fn from(refusal: Refusal) -> Self {
         match refusal {
             Refusal::StoredChainId => Self::invalid(refusal),
-            _ => Self::new(ErrorCode::InternalError.code(), refusal),
+            _ => Self::internal(refusal),
         }
     }
 }
@@ -68,7 +67,7 @@ async fn set_chain_id(node: Arc<Node>, (chain_id,): (Number,)) -> Result<(), Fau
     let set = move |builder: &mut crate::Builder| {
         builder.change_chain(|chain| chain.set_chain_id(chain_id));
     };
-    Ok(with_builder(&node, set).await?)
+    Ok(node.with_builder(set).await?)
 }
 
 /// Returns the timestamp of the first block in seconds. In a fork, that is the fork's block.

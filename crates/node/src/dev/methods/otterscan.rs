@@ -5,7 +5,6 @@ use alloy_rpc_types_trace::{
     otterscan::{InternalOperation, OperationType, TraceEntry},
     parity::{Action, CallType, CreationMethod, TransactionTrace},
 };
-use jsonrpsee::types::ErrorCode;
 use serde_json::{Value, json};
 
 use super::{Call, Fault, Registry, RpcError};
@@ -57,7 +56,7 @@ fn trace(call: &Call, (hash,): (B256,)) -> Result<Vec<Value>, RpcError> {
 /// The payments, creations and removals of contracts, with the outer frame and with failed ones. A removal
 /// takes the place of the frame that makes it.
 fn internal_operations(call: &Call, (hash,): (B256,)) -> Result<Vec<InternalOperation>, Fault> {
-    let unknown = || Fault::new(ErrorCode::InternalError.code(), "Required data unavailable");
+    let unknown = || Fault::internal("Required data unavailable");
     let frames = frames_of_transaction(call, hash)?.ok_or_else(unknown)?;
     let mut operations = Vec::new();
     // For each open frame, its position in `operations`.

@@ -13,7 +13,7 @@ use serde::Serialize;
 use warpline_primitives::{Account, Key, StateSource as _};
 
 use super::{
-    Call, Deadline, Fault, Node, Registry, RpcError, Weight, deposits,
+    Call, Fault, Node, Registry, RpcError, Weight, deposits,
     filling::{Failing, build, fill, fill_nonce, sender},
 };
 use crate::{
@@ -113,7 +113,7 @@ async fn send_from(
     may_sign: bool,
 ) -> Result<B256, Fault> {
     let (dev, sequencer) = (node.dev()?, node.sequencer()?);
-    let call = Call { node: Arc::clone(&node), deadline: Deadline::after(node.limits.call_time()) };
+    let call = Call::new(&node);
     let is_small =
         request.sidecar.is_none() && request.input.input().is_none_or(|it| it.len() <= SMALL_INPUT);
     let (filling, has_gas) = (call.clone(), request.gas.is_some());

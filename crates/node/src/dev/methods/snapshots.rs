@@ -5,9 +5,7 @@ use std::sync::Arc;
 use alloy_primitives::{Bytes, U256};
 use serde::Deserialize;
 
-use super::{
-    Fault, Json, Node, Number, Registry, RpcError, blocks::with_builder, sending::send_as_anybody,
-};
+use super::{Fault, Json, Node, Number, Registry, RpcError, sending::send_as_anybody};
 use crate::{
     AddError, Builder, Mining,
     rpc::methods::{args::Costly, request::Request, sending::send},
@@ -23,13 +21,13 @@ pub(super) fn register(methods: &mut Registry) {
 
 /// Takes a snapshot and returns its number.
 async fn snapshot(node: Arc<Node>, (): ()) -> Result<U256, RpcError> {
-    Ok(U256::from(with_builder(&node, |builder| builder.take_snapshot()).await?))
+    Ok(U256::from(node.with_builder(|builder| builder.take_snapshot()).await?))
 }
 
 /// Returns to a snapshot. `false` if it does not exist, or was used before.
 async fn revert(node: Arc<Node>, (Json(number),): (Number,)) -> Result<bool, RpcError> {
     let Ok(number) = u64::try_from(number) else { return Ok(false) };
-    Ok(with_builder(&node, move |builder| builder.return_to_snapshot(number)).await??)
+    Ok(node.with_builder(move |builder| builder.return_to_snapshot(number)).await??)
 }
 
 /// Removes the newest blocks, by default one.
@@ -44,7 +42,7 @@ async fn roll_back(node: Arc<Node>, (depth,): (Option<Number>,)) -> Result<(), F
         );
         if is_done { Ok(()) } else { Err(Fault::invalid(too_deep)) }
     };
-    with_builder(&node, roll_back).await?
+    node.with_builder(roll_back).await?
 }
 
 /// A transaction for a block of a new branch.
@@ -87,12 +85,12 @@ async fn reorganise(
             builder.set_mining(Mining::Manual);
             mining
         };
-        let (mining, at_once) = with_builder(&node, pause).await?;
+        let (mining, at_once) = node.with_builder(pause).await?;
         let mut result = roll_back(Arc::clone(&node), (Some(Json(depth.0)),)).await;
         if result.is_ok() {
             result = make_branch(&node, depth.0.saturating_to(), transactions).await;
         }
-        with_builder(&node, move |builder| builder.set_mixed_mining(mining, at_once)).await?;
+        node.with_builder(move |builder| builder.set_mixed_mining(mining, at_once)).await?;
         result
     };
     tokio::spawn(reorganise).await.map_err(|_| RpcError::Panicked)?
@@ -108,7 +106,7 @@ async fn make_branch(node: &Arc<Node>, length: u64, transactions: Placed) -> Res
                 NewTransaction::Request(request) => send_as_anybody(node, *request, true).await?,
             });
         }
-        with_builder(node, move |builder| builder.mine_only(&hashes)).await??;
+        node.with_builder(move |builder| builder.mine_only(&hashes)).await??;
     }
     Ok(())
 }

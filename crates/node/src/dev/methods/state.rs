@@ -5,7 +5,7 @@ use std::sync::Arc;
 use alloy_primitives::{Address, B256, Bytes, U256};
 use warpline_primitives::StateSource as _;
 
-use super::{Json, Node, Number, Registry, RpcError, at_most, blocks::with_builder};
+use super::{Json, Node, Number, Registry, RpcError, at_most};
 use crate::{Edit, rpc::methods::args::spelling::DevSlot};
 
 pub(super) fn register(methods: &mut Registry) {
@@ -18,7 +18,7 @@ pub(super) fn register(methods: &mut Registry) {
 }
 
 async fn edit(node: &Node, address: Address, edit: Edit) -> Result<(), RpcError> {
-    Ok(with_builder(node, move |builder| builder.edit(address, edit)).await??)
+    Ok(node.with_builder(move |builder| builder.edit(address, edit)).await??)
 }
 
 async fn set_balance(
@@ -36,7 +36,7 @@ async fn add_balance(
         let balance = builder.state().account(address)?.unwrap_or_default().balance;
         builder.edit(address, Edit::Balance(balance.saturating_add(added)))
     };
-    Ok(with_builder(&node, add).await??)
+    Ok(node.with_builder(add).await??)
 }
 
 async fn set_nonce(node: Arc<Node>, (address, nonce): (Address, Number)) -> Result<(), RpcError> {

@@ -4,10 +4,7 @@ use std::sync::Arc;
 
 use alloy_primitives::U256;
 
-use super::{
-    Fault, Json, Node, Number, Registry, RpcError, at_most,
-    blocks::{choose, with_builder},
-};
+use super::{Fault, Json, Node, Number, Registry, RpcError, at_most, blocks::choose};
 use crate::Builder;
 
 /// The latest time that clients can set, in seconds. Languages without 64-bit integers still
@@ -28,7 +25,7 @@ pub(super) fn register(methods: &mut Registry) {
 /// Moves the clock forward. Returns its difference to the machine's clock in seconds.
 async fn increase(node: Arc<Node>, (seconds,): (Number,)) -> Result<i64, RpcError> {
     let seconds = at_most(MAX_TIME, seconds)?;
-    with_builder(&node, move |builder| builder.increase_time(seconds)).await
+    node.with_builder(move |builder| builder.increase_time(seconds)).await
 }
 
 /// Sets the time of the next block. Fails if the head is later.
@@ -42,7 +39,7 @@ pub(super) fn set_next(builder: &mut Builder, time: U256) -> Result<(), RpcError
 }
 
 async fn set_next_block(node: Arc<Node>, (Json(time),): (Number,)) -> Result<(), RpcError> {
-    with_builder(&node, move |builder| set_next(builder, time)).await?
+    node.with_builder(move |builder| set_next(builder, time)).await?
 }
 
 /// Sets the number of seconds between the timestamps of later blocks.
@@ -62,7 +59,7 @@ async fn set(node: Arc<Node>, (time,): (Number,)) -> Result<u64, Fault> {
         milliseconds @ FIRST_MILLISECONDS.. => milliseconds / 1000,
         seconds => seconds,
     };
-    with_builder(&node, move |builder| builder.set_time(time)).await?.map_err(Fault::invalid)
+    node.with_builder(move |builder| builder.set_time(time)).await?.map_err(Fault::invalid)
 }
 
 /// The chain has the rules of an earlier release, which keep the clock from going back.

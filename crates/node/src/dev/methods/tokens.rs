@@ -11,12 +11,9 @@ use alloy_rpc_types_eth::{
     TransactionRequest,
     state::{AccountOverride, StateOverride},
 };
-use jsonrpsee::types::ErrorCode;
 use warpline_calls::{CallEnd, CallOptions};
 
-use super::{
-    Call, Deadline, Fault, Json, Node, Number, Registry, RpcError, Weight, blocks::with_builder,
-};
+use super::{Call, Fault, Json, Node, Number, Registry, RpcError, Weight};
 use crate::{
     Edit,
     chain::Expected,
@@ -69,16 +66,14 @@ async fn set_allowance(
 }
 
 async fn set(node: Arc<Node>, name: &str, getter: Getter, amount: U256) -> Result<(), Fault> {
-    let (token, deadline) = (getter.token, Deadline::after(node.limits.call_time()));
-    let call = Call { node: Arc::clone(&node), deadline };
-    let search = move || find_slot(&call, &getter, amount);
-    let slot = node.pool.run(Weight::Heavy, deadline, search).await?.map_err(|cause| {
-        let message = format_args!("Unable to set ERC20 {name}, no slot found: {cause}");
-        Fault::new(ErrorCode::InternalError.code(), message)
+    let token = getter.token;
+    let search = move |call: &Call| find_slot(call, &getter, amount);
+    let slot = node.on_pool(Weight::Heavy, search).await?.map_err(|cause| {
+        Fault::internal(format_args!("Unable to set ERC20 {name}, no slot found: {cause}"))
     })?;
     if let Some(slot) = slot {
         let edit = Edit::Slot(slot.into(), amount);
-        with_builder(&node, move |builder| builder.edit(token, edit)).await??;
+        node.with_builder(move |builder| builder.edit(token, edit)).await??;
     }
     Ok(())
 }

@@ -4,7 +4,6 @@
 use alloy_eips::{BlockId, eip2930::AccessList};
 use alloy_primitives::{Bytes, U64, U256};
 use alloy_rpc_types_eth::{BlockOverrides, TransactionRequest, state::StateOverride};
-use jsonrpsee::types::ErrorCode;
 use revm::context::result::InvalidTransaction;
 use serde::Serialize;
 use warpline_calls::{
@@ -151,7 +150,7 @@ pub(crate) fn check_fields(call: &Call, request: &TransactionRequest) -> Result<
 /// Returns the output of a successful call, and otherwise why it has reverted or halted.
 pub(crate) fn output(call: &Call, end: CallEnd) -> Result<Bytes, Fault> {
     if let Some(name) = end.halt_name().filter(|_| call.node.follows_anvil()) {
-        return Err(Fault::new(ErrorCode::InternalError.code(), format_args!("EVM error {name}")));
+        return Err(Fault::internal(format_args!("EVM error {name}")));
     }
     match end {
         CallEnd::Success { output, .. } => Ok(output),

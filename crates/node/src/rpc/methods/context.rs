@@ -14,12 +14,12 @@ use super::{
     engine::Consensus,
     fees::TipCache,
     filters::Filters,
-    pool::{Deadline, ThreadPool},
+    pool::{Deadline, ThreadPool, Weight},
     position::RemovedBlocks,
     stored_filter::FilterBudget,
 };
 use crate::{
-    ChainReader, ChainView, Sequencer, abi::Abis, chain::fork::Forker, config::RpcLimits,
+    Builder, ChainReader, ChainView, Sequencer, abi::Abis, chain::fork::Forker, config::RpcLimits,
     event::EventSender, follow::BlockMaker,
 };
 
@@ -111,6 +111,24 @@ impl Node {
     pub(crate) fn sequencer(&self) -> Result<&Sequencer, RpcError> {
         self.context.sequencer.as_ref().ok_or(RpcError::NoPool)
     }
+
+    /// Runs `task` on the thread that owns the chain.
+    pub(crate) async fn with_builder<T: Send + 'static>(
+        &self,
+        task: impl FnOnce(&mut Builder) -> T + Send + 'static,
+    ) -> Result<T, RpcError> {
+        self.sequencer()?.run(task).await.map_err(|_| RpcError::NoPool)
+    }
+
+    /// Runs `work` on the pool, within the time limit of a call.
+    pub(crate) async fn on_pool<T: Send + 'static>(
+        self: &Arc<Self>,
+        weight: Weight,
+        work: impl FnOnce(&Call) -> Result<T, RpcError> + Send + 'static,
+    ) -> Result<T, RpcError> {
+        let call = Call::new(self);
+        self.pool.run(weight, call.deadline, move || work(&call)).await
+    }
 }
 
 /// A running call.
@@ -121,6 +139,11 @@ pub(crate) struct Call {
 }
 
 impl Call {
+    /// A call whose time limit starts now.
+    pub(crate) fn new(node: &Arc<Node>) -> Self {
+        Self { node: Arc::clone(node), deadline: Deadline::after(node.limits.call_time()) }
+    }
+
     pub(crate) fn context(&self) -> &RpcContext {
         &self.node.context
     }

@@ -26,6 +26,11 @@ impl Fault {
         Self::new(ErrorCode::InvalidParams.code(), cause)
     }
 
+    /// A failure with the code of internal errors. The node does not log it.
+    pub(crate) fn internal(cause: impl Display) -> Self {
+        Self::new(ErrorCode::InternalError.code(), cause)
+    }
+
     /// Converts the failure for the client, and logs it if the node is at fault.
     pub(super) fn respond(self, method: &'static str) -> ErrorObjectOwned {
         match self {

@@ -103,9 +103,8 @@ async fn forward(
 ) -> Result<Vec<Result<B256, RpcError>>, RpcError> {
     let request = |raw| RpcRequest { method: "eth_sendRawTransaction", params: json!([raw]) };
     let requests: Vec<_> = raw.iter().map(request).collect();
-    let work = move || connection.send(&requests).map_err(RpcError::BlockMaker);
-    let deadline = Deadline::after(node.limits.call_time());
-    let answers = node.pool.run(Weight::Light, deadline, work).await?;
+    let work = move |_: &Call| connection.send(&requests).map_err(RpcError::BlockMaker);
+    let answers = node.on_pool(Weight::Light, work).await?;
     let hash = |answer: RpcAnswer| {
         let hash = answer.map_err(RpcError::NotForwarded)?;
         serde_json::from_str(hash.get()).map_err(|error| RpcError::BlockMaker(error.into()))
@@ -166,9 +165,7 @@ pub(crate) async fn wait_for_receipt(
             Ok(Err(_)) | Err(_) => return Err(RpcError::NoReceipt { hash, time }),
         }
     }
-    let deadline = Deadline::after(node.limits.call_time());
-    let call = Call { node: Arc::clone(&node), deadline };
     let gone = move || RpcError::Dropped { hash, reason: "no block contains it".to_owned() };
-    let read = move || transactions::receipt(&call, (hash,))?.ok_or_else(gone);
-    node.pool.run(Weight::Light, deadline, read).await
+    let read = move |call: &Call| transactions::receipt(call, (hash,))?.ok_or_else(gone);
+    node.on_pool(Weight::Light, read).await
 }

@@ -164,7 +164,7 @@ pub(super) async fn start(
             Ok(true)
         }
     };
-    if !sequencer.run(add).await.map_err(|_| RpcError::NoPool)?? {
+    if !node.with_builder(add).await?? {
         return Ok(None);
     }
     // The client gets the id at once.
@@ -271,8 +271,7 @@ async fn get_payload<const VERSION: u8>(
         job.is_fetched = true;
         Ok::<_, RpcError>(Envelope::new(&built.new, built.access_list.clone(), &built.candidates))
     };
-    let sequencer = node.sequencer()?;
-    let mut envelope = sequencer.run(fetch).await.map_err(|_| RpcError::NoPool)??;
+    let mut envelope = node.with_builder(fetch).await??;
     if VERSION < 3 {
         (envelope.blobs_bundle, envelope.should_override_builder) = (None, None);
     }

@@ -84,9 +84,7 @@ async fn new_payload<const VERSION: u8>(
         (None, _) => ExecutionPayloadSidecar::none(),
     };
     let (hash, parent) = (payload.base.block_hash, payload.base.parent_hash);
-    let deadline = Deadline::after(node.limits.call_time());
-    let decode = move || Ok(payload.decode(&sidecar));
-    let decoded = match node.pool.run(Weight::Light, deadline, decode).await? {
+    let decoded = match node.on_pool(Weight::Light, move |_| Ok(payload.decode(&sidecar))).await? {
         Ok(decoded) => decoded,
         Err(error @ PayloadError::Hash { .. }) if VERSION == 1 => {
             // Only this version has the status, and alloy lacks it.
