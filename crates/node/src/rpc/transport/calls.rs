@@ -35,30 +35,16 @@ const UNKNOWN: &str = "unknown";
 /// Adds this middleware to jsonrpsee.
 #[derive(Clone)]
 pub(super) struct CallLayer {
-    methods: Methods,
-    send_all: SendAll,
-    limits: RpcLimits,
-    dialect: Dialect,
+    pub(super) methods: Methods,
+    pub(super) send_all: SendAll,
+    pub(super) limits: RpcLimits,
+    pub(super) dialect: Dialect,
 }
 
 #[derive(Clone)]
 pub(super) struct CallService<S> {
     jsonrpsee: S,
-    methods: Methods,
-    send_all: SendAll,
-    limits: RpcLimits,
-    dialect: Dialect,
-}
-
-impl CallLayer {
-    pub(super) const fn new(
-        methods: Methods,
-        send_all: SendAll,
-        limits: RpcLimits,
-        dialect: Dialect,
-    ) -> Self {
-        Self { methods, send_all, limits, dialect }
-    }
+    layer: CallLayer,
 }
 
 impl std::fmt::Debug for CallLayer {
@@ -71,8 +57,7 @@ impl<S> Layer<S> for CallLayer {
     type Service = CallService<S>;
 
     fn layer(&self, jsonrpsee: S) -> CallService<S> {
-        let Self { methods, send_all, limits, dialect } = self.clone();
-        CallService { jsonrpsee, methods, send_all, limits, dialect }
+        CallService { jsonrpsee, layer: self.clone() }
     }
 }
 
@@ -83,7 +68,8 @@ where
     async fn answer(&self, mut request: Request<'_>) -> MethodResponse {
         let started = Instant::now();
         let running = metrics::Running::call();
-        let known = self.methods.method_with_name(request.method_name()).map(|(name, _)| name);
+        let known =
+            self.layer.methods.method_with_name(request.method_name()).map(|(name, _)| name);
         let response = if known.is_some() {
             // Some clients send `"params": null`, which jsonrpsee does not take for missing
             // parameters.
@@ -92,7 +78,10 @@ where
         } else if let Some(error) = Refused::error_in(&request) {
             MethodResponse::error(request.id(), error)
         } else {
-            MethodResponse::error(request.id(), unknown_method(request.method_name(), self.dialect))
+            MethodResponse::error(
+                request.id(),
+                unknown_method(request.method_name(), self.layer.dialect),
+            )
         };
         drop(running);
         let (method, code) = (known.unwrap_or(UNKNOWN), response.as_error_code());
@@ -110,12 +99,12 @@ where
         flow_control: Option<&FlowControl>,
     ) -> MethodResponse {
         let id = request.id();
-        let method = self.methods.method(request.method_name());
+        let method = self.layer.methods.method(request.method_name());
         if matches!(method, Some(MethodCallback::Subscription(_))) {
             return MethodResponse::error(id, subscription_in_batch());
         }
         if time_left.is_zero() {
-            return MethodResponse::error(id, timed_out(self.limits.batch_time()));
+            return MethodResponse::error(id, timed_out(self.layer.limits.batch_time()));
         }
         let answer = async {
             let _call = match flow_control {
@@ -124,14 +113,14 @@ where
             };
             self.answer(request).await
         };
-        tokio::time::timeout(time_left, answer)
-            .await
-            .unwrap_or_else(|_| MethodResponse::error(id, timed_out(self.limits.batch_time())))
+        tokio::time::timeout(time_left, answer).await.unwrap_or_else(|_| {
+            MethodResponse::error(id, timed_out(self.layer.limits.batch_time()))
+        })
     }
 
     /// Whether `request` sends a signed transaction.
     fn sends(&self, request: &Request<'_>) -> bool {
-        request.method_name() == SEND && self.methods.method(SEND).is_some()
+        request.method_name() == SEND && self.layer.methods.method(SEND).is_some()
     }
 
     /// Sends several transactions together, so that they wait for the same block.
@@ -140,8 +129,8 @@ where
         let parameters = requests
             .iter()
             .map(|request| request.params.as_ref().map(|parameters| parameters.get().to_owned()));
-        let results = (self.send_all)(parameters.collect()).await;
-        let max_bytes = self.limits.response_bytes() as usize;
+        let results = (self.layer.send_all)(parameters.collect()).await;
+        let max_bytes = self.layer.limits.response_bytes() as usize;
         let responses = requests.iter().zip(results).map(|(request, result)| {
             let response = match result {
                 Ok(hash) => {
@@ -169,7 +158,7 @@ where
     {
         let started = Instant::now();
         metrics::batched(batch.len());
-        let max_bytes = self.limits.response_bytes() as usize;
+        let max_bytes = self.layer.limits.response_bytes() as usize;
         let mut responses = BatchResponseBuilder::new_with_limit(max_bytes);
         let mut unsent = flow_control.map(FlowControl::new_response);
         let mut has_notification = false;
@@ -185,7 +174,8 @@ where
                     self.answer_sends(sends).await
                 }
                 Ok(BatchEntry::Call(request)) => {
-                    let time_left = self.limits.batch_time().saturating_sub(started.elapsed());
+                    let time_left =
+                        self.layer.limits.batch_time().saturating_sub(started.elapsed());
                     vec![self.answer_in_batch(request, time_left, flow_control).await]
                 }
                 Ok(BatchEntry::Notification(notification)) => {

@@ -211,7 +211,7 @@ impl Offers<'_> {
 
     fn offer(self, server: ServerConfigBuilder, methods: Methods) -> Offer {
         let (send_all, limits) = (Arc::clone(self.send_all), self.config.rpc.clone());
-        let calls = CallLayer::new(methods.clone(), send_all, limits, self.dialect);
+        let calls = CallLayer { methods: methods.clone(), send_all, limits, dialect: self.dialect };
         let builder = ServerBuilder::with_config(server.build())
             .set_rpc_middleware(RpcServiceBuilder::new().layer(calls))
             .to_service_builder();

@@ -193,6 +193,15 @@ impl Places {
     }
 }
 
+/// Returns the new connection, or `None` after [`ACCEPT_PAUSE`].
+async fn or_pause<T>(accepted: io::Result<T>) -> Option<T> {
+    if let Err(error) = &accepted {
+        tracing::warn!(%error, "cannot accept a connection");
+        tokio::time::sleep(ACCEPT_PAUSE).await;
+    }
+    accepted.ok()
+}
+
 async fn accept(
     listener: TcpListener,
     places: Places,
@@ -206,14 +215,7 @@ async fn accept(
             accepted = listener.accept() => accepted,
             () = &mut stop => return,
         };
-        let tcp = match accepted {
-            Ok((tcp, _)) => tcp,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
+        let Some((tcp, _)) = or_pause(accepted).await else { continue };
         let Some((place, is_served)) = places.take() else { continue };
         // Otherwise a response waits until the client acknowledges the previous one. A failure
         // makes responses slower, not wrong.
@@ -240,14 +242,7 @@ async fn accept_ipc(
             accepted = socket.accept() => accepted,
             () = &mut stop => break,
         };
-        let client = match accepted {
-            Ok(client) => client,
-            Err(error) => {
-                tracing::warn!(%error, "cannot accept a connection");
-                tokio::time::sleep(ACCEPT_PAUSE).await;
-                continue;
-            }
-        };
+        let Some(client) = or_pause(accepted).await else { continue };
         let Some((place, true)) = places.take() else { continue };
         let flow_control = FlowControl::new(unsent.clone());
         let socket = ipc::translate(client, endpoint.screen, flow_control.clone());
