@@ -32,8 +32,8 @@ use alloy_primitives::U256;
 use crate::{
     DevAccounts,
     rpc::methods::{
-        Answer, Call, Extension, Fault, Node, Registry, RpcContext, RpcError, Settings, Weight,
-        args::Json,
+        Answer, Argument, ArgumentError, Arguments, Call, CallContext, Costly, Extension, Fault,
+        Json, Node, Registry, Request, RpcContext, RpcError, Settings, Weight, calls,
     },
 };
 

@@ -50,14 +50,17 @@ use serde::Serialize;
 use serde_json::value::RawValue;
 
 pub use args::ArgumentError;
-use args::Arguments;
+pub(crate) use args::{Argument, Arguments, Costly, Json, Overrides, Quantity};
+use blocks::NumberOrTag;
 pub use context::RpcContext;
 pub(crate) use context::{Call, Node};
 pub use engine::{EngineError, EngineFork};
 pub use error::{DumpError, Inconsistency, RpcError};
+pub(crate) use execution::{CallContext, Parent};
 pub(crate) use extension::{Answer, Extension, Settings};
 pub(crate) use fault::Fault;
 pub(crate) use pool::{Deadline, Weight};
+pub(crate) use request::Request;
 pub(super) use {addresses::index_while_idle, filters::maintain, sending::send_all};
 
 use crate::Finality;

@@ -12,16 +12,10 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::{
-    Call, Fault, Json, Node, Number, Registry, RpcError, Weight, at_most,
+    Argument, ArgumentError, Call, Fault, Json, Node, Number, Registry, RpcError, Weight, at_most,
     time::{MAX_TIME, set_next},
 };
-use crate::{
-    BuildError, Builder, Mining, Publish,
-    rpc::methods::{
-        args::{Argument, ArgumentError},
-        fees,
-    },
-};
+use crate::{BuildError, Builder, Mining, Publish, rpc::methods::fees};
 
 /// The largest number of blocks in one call.
 const MAX_BLOCKS: u64 = 1_000_000;

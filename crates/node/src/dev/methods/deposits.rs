@@ -10,17 +10,12 @@ use serde_json::{Value, json};
 use warpline_op::TxDeposit;
 
 use super::{
-    Call, Fault, Node, Weight,
+    Call, Fault, Node, Request, Weight, calls,
     filling::{Failing, sender},
 };
 use crate::{
     rollup,
-    rpc::methods::{
-        calls,
-        request::{Request, Source},
-        sending,
-        transactions::RpcTransaction,
-    },
+    rpc::methods::{request::Source, sending, transactions::RpcTransaction},
 };
 
 /// Completes a deposit. Its gas limit is estimated if the request has none.

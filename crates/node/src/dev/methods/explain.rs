@@ -20,15 +20,11 @@ use warpline_savings::{
     BalanceRule, CONFLICT_CORES, Cause, Conflict, Dependencies, MainCauses, Names, Place,
 };
 
-use super::{Call, Json, Registry, RpcError};
+use super::{Call, CallContext, Json, Registry, RpcError, calls};
 use crate::{
     ChainState,
     chain::Expected,
-    rpc::methods::{
-        calls,
-        execution::{CallContext, Parent, block_with_parent},
-        transactions::find_for_trace,
-    },
+    rpc::methods::{Parent, execution::block_with_parent, transactions::find_for_trace},
 };
 
 /// Conflicts in an answer, at most.

@@ -7,9 +7,8 @@ use alloy_rpc_types_eth::TransactionRequest;
 use warpline_chain::EthereumHardforks as _;
 use warpline_primitives::StateSource as _;
 
-use super::{Call, Fault, Node, RpcError};
+use super::{Call, Fault, Node, RpcError, calls};
 use crate::rpc::methods::{
-    calls,
     fees::{
         DEV_TIP_WEI, base_fee_to_pay, has_base_fee, next_blob_fee, suggested_price, suggested_tip,
     },

@@ -11,11 +11,11 @@ use alloy_primitives::{B256, U64};
 use serde::Deserialize as _;
 use serde_json::{Value, json, value::RawValue};
 
-use super::{Call, Fault, RpcError};
+use super::{Answer, Call, Fault, RpcError};
 use crate::{
     ChainView,
     dev::fork::RemoteState,
-    rpc::methods::{Answer, args::check_costly, blocks, to_json},
+    rpc::methods::{args::check_costly, blocks, to_json},
 };
 
 /// What a method is about.

@@ -6,11 +6,8 @@ use std::sync::Arc;
 use alloy_primitives::{Address, Bytes};
 use serde_json::value::RawValue;
 
-use super::{Call, Fault, Node, Registry, RpcError};
-use crate::{
-    rpc::methods::args::{Argument, ArgumentError, Arguments},
-    vm::signatures::{self, RawSignature},
-};
+use super::{Argument, ArgumentError, Arguments, Call, Fault, Node, Registry, RpcError};
+use crate::vm::signatures::{self, RawSignature};
 
 pub(super) fn register(methods: &mut Registry) {
     methods

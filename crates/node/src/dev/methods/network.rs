@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use alloy_primitives::U64;
 
-use super::{Call, Fault, Node, Number, Registry, RpcError, at_most};
-use crate::rpc::methods::{args::Arguments, blocks, node};
+use super::{Arguments, Call, Fault, Node, Number, Registry, RpcError, at_most};
+use crate::rpc::methods::{blocks, node};
 
 pub(super) fn register(methods: &mut Registry) {
     methods

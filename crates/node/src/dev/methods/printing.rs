@@ -4,13 +4,10 @@ use alloy_primitives::Bytes;
 use alloy_rpc_types_eth::TransactionRequest;
 use warpline_calls::{CallError, CallOptions};
 
-use super::{Call, Fault, Registry};
+use super::{Call, CallContext, Fault, Registry};
 use crate::{
     dev::terminal::{Names, Shown, console::Watched},
-    rpc::methods::{
-        calls::{Arguments, Place, check_fields, execute, output, style},
-        execution::CallContext,
-    },
+    rpc::methods::calls::{Arguments, Place, check_fields, execute, output, style},
 };
 
 pub(super) fn register(methods: &mut Registry) {

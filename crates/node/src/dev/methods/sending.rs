@@ -13,14 +13,13 @@ use serde::Serialize;
 use warpline_primitives::{Account, Key, StateSource as _};
 
 use super::{
-    Call, Fault, Node, Registry, RpcError, Weight, deposits,
+    Call, Fault, Node, Registry, Request, RpcError, Weight, deposits,
     filling::{Failing, build, fill, fill_nonce, sender},
 };
 use crate::{
     pool::PooledTransaction,
     rpc::methods::{
         brief::SMALL_INPUT,
-        request::Request,
         sending::{wait_for_receipt, wait_for_receipts},
         state,
     },

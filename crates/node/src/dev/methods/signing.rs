@@ -3,8 +3,7 @@
 use alloy_dyn_abi::TypedData;
 use alloy_primitives::{Address, B256, Bytes, eip191_hash_message};
 
-use super::{Call, Registry, RpcError};
-use crate::rpc::methods::args::{Argument, ArgumentError, Costly};
+use super::{Argument, ArgumentError, Call, Costly, Registry, RpcError};
 
 pub(super) fn register(methods: &mut Registry) {
     methods

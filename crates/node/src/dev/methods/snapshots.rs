@@ -5,11 +5,10 @@ use std::sync::Arc;
 use alloy_primitives::{Bytes, U256};
 use serde::Deserialize;
 
-use super::{Fault, Json, Node, Number, Registry, RpcError, sending::send_as_anybody};
-use crate::{
-    AddError, Builder, Mining,
-    rpc::methods::{args::Costly, request::Request, sending::send},
+use super::{
+    Costly, Fault, Json, Node, Number, Registry, Request, RpcError, sending::send_as_anybody,
 };
+use crate::{AddError, Builder, Mining, rpc::methods::sending::send};
 
 pub(super) fn register(methods: &mut Registry) {
     methods

@@ -13,12 +13,8 @@ use alloy_rpc_types_eth::{
 };
 use warpline_calls::{CallEnd, CallOptions};
 
-use super::{Call, Fault, Json, Node, Number, Registry, RpcError, Weight};
-use crate::{
-    Edit,
-    chain::Expected,
-    rpc::methods::{calls, execution::CallContext},
-};
+use super::{Call, CallContext, Fault, Json, Node, Number, Registry, RpcError, Weight, calls};
+use crate::{Edit, chain::Expected};
 
 /// `balanceOf(address)`.
 const BALANCE_OF: Selector = fixed_bytes!("70a08231");

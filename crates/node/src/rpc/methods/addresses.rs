@@ -22,11 +22,7 @@ use jsonrpsee::server::StopHandle;
 use parking_lot::Mutex;
 use warpline_storage::{AddressIndex, AddressTerm, StorageError, TransactionPlace};
 
-use super::{
-    RpcError, blocks,
-    context::{Call, Node},
-    pool::Deadline,
-};
+use super::{Call, Deadline, Node, RpcError, blocks};
 use crate::{
     ChainView,
     metrics::{self, SearchWork},

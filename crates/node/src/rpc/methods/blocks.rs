@@ -11,10 +11,7 @@ use warpline_primitives::RecoveredBlock;
 use warpline_storage::{StorageError, StoredHeader};
 
 use super::{
-    Registry, RpcError,
-    args::{Argument, ArgumentError, Quantity, spelling},
-    context::Call,
-    error::Inconsistency,
+    Argument, ArgumentError, Call, Inconsistency, Quantity, Registry, RpcError, args::spelling,
     transactions,
 };
 use crate::{ChainView, chain::BlockParts, rollup};

@@ -3,11 +3,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use super::{
-    RpcError,
-    context::Node,
-    pool::{Deadline, Weight},
-};
+use super::{Deadline, Node, RpcError, Weight};
 
 /// The methods that read a few values. They wait for the sequencer only at `pending`.
 const METHODS: [&str; 15] = [

@@ -6,9 +6,7 @@ use alloy_primitives::{B256, Bytes};
 use alloy_rpc_types_engine::PayloadAttributes;
 
 use super::{
-    Registry, RpcError,
-    args::Json,
-    context::Node,
+    Json, Node, Registry, RpcError,
     engine::{Envelope, block_attributes},
 };
 use crate::{AddError, Builder};

@@ -14,14 +14,8 @@ use warpline_chain::EthereumHardforks as _;
 use warpline_storage::StorageError;
 
 use super::{
-    Registry, RpcError,
-    args::{Costly, Json, Overrides},
-    context::Call,
-    execution::CallContext,
-    fault::Fault,
+    Call, CallContext, Costly, Deadline, Fault, Json, Overrides, Registry, Request, RpcError,
     fees::has_base_fee,
-    pool::Deadline,
-    request::Request,
 };
 use crate::{chain::Expected, dialect::Dialect, pool::Pool};
 

@@ -9,14 +9,8 @@ use warpline_chain::ChainConfig;
 use warpline_engine::Engine;
 
 use super::{
-    RpcError, Settings,
-    addresses::Addresses,
-    engine::Consensus,
-    fees::TipCache,
-    filters::Filters,
-    pool::{Deadline, ThreadPool, Weight},
-    position::RemovedBlocks,
-    stored_filter::FilterBudget,
+    Deadline, RpcError, Settings, Weight, addresses::Addresses, engine::Consensus, fees::TipCache,
+    filters::Filters, pool::ThreadPool, position::RemovedBlocks, stored_filter::FilterBudget,
 };
 use crate::{
     Builder, ChainReader, ChainView, Sequencer, abi::Abis, chain::fork::Forker, config::RpcLimits,

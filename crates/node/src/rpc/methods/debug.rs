@@ -4,9 +4,8 @@ use alloy_eips::BlockId;
 use alloy_primitives::Bytes;
 
 use super::{
-    Registry, RpcError,
-    blocks::{self, raw_access_list, resolve},
-    context::Call,
+    Call, Registry, RpcError,
+    blocks::{self, raw_access_list},
     transactions::{raw_by_hash, receipts_of},
 };
 use crate::rollup;
@@ -22,19 +21,19 @@ pub(super) fn register(methods: &mut Registry) {
 
 fn raw_block(call: &Call, (id,): (BlockId,)) -> Result<Bytes, RpcError> {
     let view = call.view();
-    let block = blocks::block(&view, resolve(&view, Some(id))?)?;
+    let block = blocks::block(&view, blocks::resolve(&view, Some(id))?)?;
     Ok(alloy_rlp::encode(rollup::block_of(&block)).into())
 }
 
 fn raw_header(call: &Call, (id,): (BlockId,)) -> Result<Bytes, RpcError> {
     let view = call.view();
-    let header = blocks::header(&view, resolve(&view, Some(id))?)?;
+    let header = blocks::header(&view, blocks::resolve(&view, Some(id))?)?;
     Ok(alloy_rlp::encode(header.header).into())
 }
 
 fn raw_receipts(call: &Call, (id,): (BlockId,)) -> Result<Vec<Bytes>, RpcError> {
     let view = call.view();
-    let block = blocks::block(&view, resolve(&view, Some(id))?)?;
+    let block = blocks::block(&view, blocks::resolve(&view, Some(id))?)?;
     let receipts = receipts_of(&view, &block)?;
     let pairs = block.transactions.iter().zip(&*receipts);
     Ok(pairs.map(|(tx, receipt)| rollup::encode_receipt(tx, receipt).into()).collect())

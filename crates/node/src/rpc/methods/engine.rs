@@ -23,7 +23,7 @@ use warpline_chain::{ChainSpec, EthereumHardforks as _};
 
 pub(super) use self::building::{Envelope, block_attributes};
 use self::{building::Jobs, early::EarlyBlocks, verification::InvalidBlocks};
-use super::{Registry, RpcError, args::Json, context::Call};
+use super::{Call, Json, Registry, RpcError};
 use crate::chain::open::has_only_access_lists;
 
 /// The methods that consensus clients look for.

@@ -11,7 +11,7 @@ use warpline_replay::{RpcFault, TransportError};
 use warpline_storage::StorageError;
 use warpline_trie::TrieError;
 
-use super::{args::ArgumentError, engine::EngineError, pool::Deadline};
+use super::{ArgumentError, Deadline, engine::EngineError};
 use crate::{
     AddError, BuildError, ImportError,
     chain::fork::ForkError,

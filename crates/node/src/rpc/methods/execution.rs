@@ -10,11 +10,7 @@ use warpline_engine::Engine;
 use warpline_primitives::{Account, RecoveredBlock, StateSource};
 use warpline_storage::{StorageError, StoredHeader};
 
-use super::{
-    RpcError,
-    blocks::{self, resolve},
-    context::{Call, RpcContext},
-};
+use super::{Call, RpcContext, RpcError, blocks};
 use crate::{ChainState, ChainView, chain::Expected, vm};
 
 /// Everything that a call after the transactions of a block needs.
@@ -41,7 +37,7 @@ impl CallContext {
         view: &Arc<ChainView>,
         id: Option<BlockId>,
     ) -> Result<Self, RpcError> {
-        let number = resolve(view, id)?;
+        let number = blocks::resolve(view, id)?;
         call.check_history(view, number)?;
         let StoredHeader { header, total_difficulty, .. } = blocks::header(view, number)?;
         let (context, rules) = (call.context(), call.context().rules());
@@ -92,7 +88,7 @@ pub(crate) fn block_with_parent(
     id: BlockId,
 ) -> Result<(Arc<RecoveredBlock>, Parent), RpcError> {
     let view = call.view();
-    let block = blocks::block(&view, resolve(&view, Some(id))?)?;
+    let block = blocks::block(&view, blocks::resolve(&view, Some(id))?)?;
     let parent = Parent::of(call, &view, &block.header)?;
     Ok((block, parent))
 }

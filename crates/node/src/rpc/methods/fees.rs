@@ -12,10 +12,7 @@ use warpline_storage::StoredHeader;
 
 use self::maker::MakerMinimum;
 use super::{
-    Registry, RpcError,
-    args::{Argument, ArgumentError, Json, Quantity},
-    blocks::{self, NumberOrTag, resolve},
-    context::{Call, Node},
+    Argument, ArgumentError, Call, Json, Node, NumberOrTag, Quantity, Registry, RpcError, blocks,
     transactions::receipts_of,
 };
 use crate::ChainView;
@@ -218,7 +215,7 @@ fn fee_history(
     if newest.as_number().is_some_and(|newest| newest > head) {
         return Err(RpcError::RangeBeyondHead { head });
     }
-    let newest = resolve(&view, Some(newest.into()))?;
+    let newest = blocks::resolve(&view, Some(newest.into()))?;
     let count = count.min(MAX_BLOCKS).min(newest + 1 - view.first_block());
     if count == 0 {
         return Ok(FeeHistory { gas_used_ratio: Vec::new(), ..FeeHistory::default() });

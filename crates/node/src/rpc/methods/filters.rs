@@ -18,10 +18,8 @@ use tokio::sync::broadcast::{
 };
 
 use super::{
-    Fault, Registry, RpcError,
-    args::Json,
+    Call, Fault, Json, Node, Registry, RpcError,
     blocks::resolve,
-    context::{Call, Node},
     logs::{self, LogFilter, Scope},
     position::{self, Position, Report, ReportLimits},
     stored_filter::StoredFilter,

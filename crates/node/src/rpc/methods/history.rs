@@ -4,7 +4,7 @@
 
 use alloy_eips::BlockId;
 
-use super::{RpcError, context::Call};
+use super::{Call, RpcError};
 use crate::ChainView;
 
 impl Call {

@@ -10,13 +10,8 @@ use warpline_primitives::{Receipt, RecoveredBlock};
 use warpline_storage::LogQuery;
 
 use super::{
-    Fault, Registry, RpcError,
-    args::{Argument, ArgumentError, Prefixed},
-    blocks::{self, resolve},
-    context::Call,
-    error::Inconsistency,
-    transactions::RpcLogs,
-    work,
+    Argument, ArgumentError, Call, Fault, Inconsistency, Registry, RpcError, args::Prefixed,
+    blocks, transactions::RpcLogs, work,
 };
 use crate::{
     ChainView,
@@ -193,7 +188,7 @@ impl LogFilter {
         let head = view.head().header.number;
         let number = |tag: BlockNumberOrTag| match tag {
             BlockNumberOrTag::Number(number) => Ok(number),
-            tag => resolve(view, Some(tag.into())),
+            tag => blocks::resolve(view, Some(tag.into())),
         };
         let (from, to) = (number(from)?, number(to)?);
         let is_dev = !call.node.follows_geth();

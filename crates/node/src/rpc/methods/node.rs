@@ -5,7 +5,7 @@ use serde::Serialize;
 use serde_json::{Value, json};
 use warpline_chain::ForkConfigs;
 
-use super::{Registry, RpcError, blocks, context::Call};
+use super::{Call, Registry, RpcError, blocks};
 use crate::ChainReader;
 
 pub(super) fn register(methods: &mut Registry) {

@@ -18,11 +18,8 @@ use warpline_calls::{InspectOptions, TracerOutput};
 use warpline_primitives::StateSource as _;
 
 use super::{
-    Fault, Registry, RpcError,
-    args::{Argument, ArgumentError, Quantity},
+    Argument, ArgumentError, Call, Fault, Parent, Quantity, Registry, RpcError,
     blocks::{self, RpcBlock, find},
-    context::Call,
-    execution::Parent,
     parity::rewards,
     transactions::{RpcTransaction, find_for_trace, receipts_of, rpc_receipts},
 };

@@ -9,12 +9,7 @@ use serde::Deserialize;
 use serde_json::{Value, json, value::RawValue};
 
 use super::{
-    Registry, RpcError,
-    args::{Argument, ArgumentError, Costly, Json},
-    blocks,
-    context::Call,
-    execution::Parent,
-    to_json,
+    Argument, ArgumentError, Call, Costly, Json, Parent, Registry, RpcError, blocks, to_json,
     traces::{CallTraceOptions, trace_call, trace_transaction, traces},
 };
 pub(crate) use frames::frames_of_transaction;

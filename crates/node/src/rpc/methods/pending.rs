@@ -7,7 +7,7 @@ use alloy_primitives::{Address, B256, Bytes, U64};
 use alloy_rpc_types_txpool::TxpoolInspectSummary;
 use serde::Serialize;
 
-use super::{Registry, RpcError, context::Call, transactions::RpcTransaction};
+use super::{Call, Registry, RpcError, transactions::RpcTransaction};
 use crate::pool::{Contents, PooledTransaction};
 
 pub(super) fn register(methods: &mut Registry) {

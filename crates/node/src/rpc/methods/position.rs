@@ -24,8 +24,7 @@ use parking_lot::Mutex;
 use warpline_storage::StoredHeader;
 
 use super::{
-    RpcError, blocks,
-    context::Call,
+    Call, RpcError, blocks,
     logs::{self, LogFilter},
 };
 use crate::{

@@ -8,11 +8,7 @@ use warpline_storage::StorageError;
 use warpline_trie::{AccountProof, SlotProof, StateTrie};
 
 use super::{
-    Registry, RpcError,
-    args::{Argument, ArgumentError, Json, Slot},
-    blocks::resolve,
-    context::Call,
-    state,
+    Argument, ArgumentError, Call, Json, Registry, RpcError, args::Slot, blocks::resolve, state,
 };
 
 /// Maximum number of slots in one call.

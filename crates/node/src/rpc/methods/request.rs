@@ -7,11 +7,7 @@ use serde_json::Value;
 use warpline_primitives::StateSource;
 use warpline_storage::StorageError;
 
-use super::{
-    RpcError,
-    args::{Argument, ArgumentError},
-    context::Node,
-};
+use super::{Argument, ArgumentError, Node, RpcError};
 use crate::rollup::{self, DEPOSIT_TYPE, NO_DEPOSITS};
 
 /// The highest type of Ethereum's transactions (EIP-7702).

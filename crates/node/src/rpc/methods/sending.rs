@@ -10,13 +10,8 @@ use tokio::sync::oneshot;
 use warpline_replay::{RpcAnswer, RpcRequest};
 
 use super::{
-    Registry, RpcError,
-    args::{Arguments as _, Quantity},
-    brief::SMALL_INPUT,
-    context::{Call, Node},
-    fault::Fault,
-    pool::{Deadline, Weight},
-    transactions,
+    Arguments as _, Call, Deadline, Fault, Node, Quantity, Registry, RpcError, Weight,
+    brief::SMALL_INPUT, transactions,
 };
 use crate::{
     Accepted, AddError, Outcome, Sequencer,

@@ -18,12 +18,8 @@ use warpline_primitives::StateDiff;
 use warpline_trie::StateTrie;
 
 use super::{
-    Registry, RpcError,
-    args::{Costly, Overrides},
+    Call, CallContext, Costly, Deadline, Overrides, Registry, RpcError,
     blocks::{self, RpcBlock},
-    context::Call,
-    execution::CallContext,
-    pool::Deadline,
     transactions::RpcLogs,
 };
 use crate::chain::Expected;

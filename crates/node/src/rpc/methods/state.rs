@@ -7,10 +7,9 @@ use alloy_primitives::{Address, B256, Bytes, U64, U256};
 use warpline_primitives::{Account, StateSource as _};
 
 use super::{
-    Registry, RpcError,
-    args::{Argument, ArgumentError, Json, Prefixed, Slot, spelling::DevSlot},
+    Argument, ArgumentError, Call, Json, Registry, RpcError,
+    args::{Prefixed, Slot, spelling::DevSlot},
     blocks::resolve,
-    context::Call,
     pending,
 };
 use crate::ChainState;

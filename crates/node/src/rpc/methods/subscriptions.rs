@@ -20,14 +20,11 @@ use serde_json::{
 use tokio::sync::broadcast::{self, error::RecvError};
 
 use super::{
-    Registry, RpcError,
-    args::{Argument as _, Arguments, Json},
+    Argument as _, Arguments, Call, Json, Node, Registry, RpcError, Weight,
     blocks::rpc_header,
-    context::{Call, Node},
     logs::{LogFilter, Scope},
     node::sync_status,
     pending,
-    pool::Weight,
     position::{self, BlockRef, Position, Report, ReportLimits},
     stored_filter::{FilterBudget, StoredFilter},
 };

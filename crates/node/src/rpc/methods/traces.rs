@@ -19,14 +19,9 @@ use warpline_primitives::RecoveredBlock;
 use warpline_storage::StorageError;
 
 use super::{
-    Registry, RpcError,
-    args::{ArgumentError, Costly, Overrides},
-    blocks::{self, NumberOrTag},
-    calls,
-    context::Call,
-    execution::{CallContext, Parent, StateInBlock, block_with_parent},
-    pool::Deadline,
-    request::Request,
+    ArgumentError, Call, CallContext, Costly, Deadline, NumberOrTag, Overrides, Parent, Registry,
+    Request, RpcError, blocks, calls,
+    execution::{StateInBlock, block_with_parent},
     to_json,
     transactions::find_for_trace,
 };

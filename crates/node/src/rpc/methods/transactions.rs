@@ -15,11 +15,8 @@ use warpline_primitives::{Receipt, RecoveredBlock, StateSource as _, Transaction
 use warpline_storage::{PlacedReceipt, StoredHeader};
 
 use super::{
-    Registry, RpcError,
-    args::Quantity,
-    blocks::{self, NumberOrTag, find},
-    context::Call,
-    error::Inconsistency,
+    Call, Inconsistency, NumberOrTag, Quantity, Registry, RpcError,
+    blocks::{self, find},
     pending,
 };
 use crate::{

@@ -11,15 +11,7 @@ use warpline_engine::ExecutionError;
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::Capture;
 
-use super::{
-    Registry, RpcError,
-    blocks::{self, resolve},
-    context::Call,
-    error::Inconsistency,
-    execution::Parent,
-    fault::Fault,
-    pool::Deadline,
-};
+use super::{Call, Deadline, Fault, Inconsistency, Parent, Registry, RpcError, blocks};
 use crate::{
     BlockOnParent, ChainView,
     chain::witness::{WitnessError, witness},
@@ -39,7 +31,7 @@ fn execution_witness<Id: Into<BlockId>>(
         return Err(Fault::invalid("a node with --optimism makes no witnesses"));
     }
     let view = call.written_view()?;
-    let block = blocks::block(&view, resolve(&view, Some(id.into()))?)?;
+    let block = blocks::block(&view, blocks::resolve(&view, Some(id.into()))?)?;
     let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
     let state = view.stored().state_at(state.number())?.until(call.deadline.at());
     let deadline = Some(call.deadline.at());

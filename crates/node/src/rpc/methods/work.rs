@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use super::{Fault, RpcError, context::Call};
+use super::{Call, Fault, RpcError};
 use crate::rpc::codes::TIMED_OUT;
 
 /// Returns `call` with an earlier deadline, which leaves a search the time to say how far it got.

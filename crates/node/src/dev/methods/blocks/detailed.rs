@@ -7,8 +7,7 @@ use serde_json::{Value, json};
 use crate::{
     dev::methods::errors::revert_reason,
     rpc::methods::{
-        Call, RpcError, args::Costly, blocks::find_block, execution::block_with_parent,
-        traces::traces,
+        Call, Costly, RpcError, blocks::find_block, execution::block_with_parent, traces::traces,
     },
 };
 

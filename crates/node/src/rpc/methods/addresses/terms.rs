@@ -15,7 +15,7 @@ use warpline_calls::{InspectOptions, TracerOutput};
 use warpline_primitives::{RecoveredBlock, StateSource as _};
 use warpline_storage::{AddressTerm, TransactionPlace};
 
-use super::super::{RpcError, context::Call, execution::Parent};
+use super::super::{Call, Parent, RpcError};
 use crate::{
     ChainView,
     metrics::{self, SearchWork},

@@ -14,11 +14,7 @@ use warpline_storage::StorageError;
 use super::EngineError;
 use crate::{
     ChainView,
-    rpc::methods::{
-        Registry, RpcError,
-        args::{Json, Quantity},
-        context::Call,
-    },
+    rpc::methods::{Call, Json, Quantity, Registry, RpcError},
 };
 
 /// Maximum number of bodies in a response.

@@ -21,7 +21,7 @@ use super::{EngineError, EngineFork as Fork, payload::Payload};
 use crate::{
     BlockAttributes, BuildError, Builder, NewBlock,
     pool::PooledTransaction,
-    rpc::methods::{Registry, RpcError, context::Node},
+    rpc::methods::{Node, Registry, RpcError},
 };
 
 /// Number of builds that the node remembers.

@@ -15,11 +15,7 @@ use super::{
 use crate::{
     ChooseError, Chosen, ForkChoice, ImportError,
     peg::Refusal,
-    rpc::methods::{
-        Registry, RpcError,
-        args::{Costly, Json},
-        context::Node,
-    },
+    rpc::methods::{Costly, Json, Node, Registry, RpcError},
 };
 
 pub(super) fn register(methods: &mut Registry) {

@@ -22,12 +22,7 @@ use super::{
 };
 use crate::{
     Builder, ImportError, IncomingBlock,
-    rpc::methods::{
-        Registry, RpcError,
-        args::Json,
-        context::Node,
-        pool::{Deadline, Weight},
-    },
+    rpc::methods::{Deadline, Json, Node, Registry, RpcError, Weight},
 };
 
 /// Number of invalid blocks that the node remembers.
@@ -137,7 +132,7 @@ async fn execute_early_descendants(node: &Arc<Node>, ancestor: B256) -> Result<(
 /// Whether the node has executed the block, and it is valid.
 async fn is_known(node: &Node, hash: B256) -> Result<bool, RpcError> {
     let find = move |builder: &mut Builder| builder.has_proof_of_work(hash);
-    Ok(node.sequencer()?.run(find).await.map_err(|_| RpcError::NoPool)??.is_some())
+    Ok(node.with_builder(find).await??.is_some())
 }
 
 /// Executes a block if its parent is known, and keeps it for later otherwise.

@@ -4,8 +4,7 @@ use alloy_consensus::TxReceipt as _;
 use alloy_rpc_types_trace::otterscan::{OtsReceipt, OtsTransactionReceipt};
 
 use super::super::{
-    RpcError,
-    context::Call,
+    Call, RpcError,
     transactions::{Mined, RpcReceipt, RpcTransaction},
 };
 use crate::chain::BlockParts;

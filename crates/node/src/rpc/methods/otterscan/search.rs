@@ -11,11 +11,9 @@ use warpline_storage::AddressTerm;
 
 use super::{
     super::{
-        Fault, RpcError,
+        Call, Fault, Quantity, RpcError,
         addresses::{Order, Search, sender_term},
-        args::Quantity,
         blocks,
-        context::Call,
         parity::frames_of,
         transactions::{self, RpcTransaction},
         work,

@@ -13,12 +13,9 @@ use warpline_storage::AddressTerm;
 
 use super::{
     super::{
-        Fault, RpcError,
+        Argument, ArgumentError, Call, Fault, RpcError,
         addresses::{Order, Search, with_transactions},
-        args::{Argument, ArgumentError},
-        blocks::{self, resolve},
-        context::Call,
-        work,
+        blocks, work,
     },
     frames::{frames_of, rewards},
 };
@@ -122,7 +119,9 @@ impl Filter {
                 Some(End::Number(number)) => number.into(),
                 Some(End::Named(tag)) => tag,
             };
-            tag.as_number().filter(|_| is_dev).map_or_else(|| resolve(view, Some(tag.into())), Ok)
+            tag.as_number()
+                .filter(|_| is_dev)
+                .map_or_else(|| blocks::resolve(view, Some(tag.into())), Ok)
         };
         let latest = BlockNumberOrTag::Latest;
         let from = number(self.from_block, if is_dev { 0.into() } else { latest })?;

@@ -19,11 +19,7 @@ use warpline_chain::{ChainSpec, EthereumHardforks as _};
 use warpline_primitives::RecoveredBlock;
 
 use super::super::{
-    RpcError,
-    args::Costly,
-    blocks,
-    context::Call,
-    execution::Parent,
+    Call, Costly, Parent, RpcError, blocks,
     traces::{trace_transaction, traces},
 };
 use crate::{
