@@ -55,6 +55,6 @@ async fn build(
             Some(skipped) => Err(RpcError::NotIncluded(skipped.reason.to_string())),
         }
     };
-    let (new, list, candidates) = sequencer.run(build).await.map_err(|_| RpcError::NoPool)??;
+    let (new, list, candidates) = node.with_builder(build).await??;
     Ok(Envelope::new(&new, list, &candidates))
 }

@@ -224,10 +224,7 @@ async fn execute(
     let DecodedPayload { header, body, encoded_len, access_list } = decoded;
     let parent = header.parent_hash;
     let sequencer = node.sequencer()?.clone();
-    let recover = {
-        let sequencer = sequencer.clone();
-        move || Ok(sequencer.recover(body.transactions))
-    };
+    let recover = move || Ok(sequencer.recover(body.transactions));
     let recovered = node.pool.run(Weight::Light, deadline, recover).await?;
     let verify = move |builder: &mut Builder| {
         let transactions = match recovered {
@@ -242,7 +239,7 @@ async fn execute(
         let incoming = IncomingBlock { block, encoded_len: Some(encoded_len) };
         (builder.verify_listed(incoming, access_list), builder.has_proof_of_work(parent))
     };
-    let (verified, parent_has_work) = sequencer.run(verify).await.map_err(|_| RpcError::NoPool)?;
+    let (verified, parent_has_work) = node.with_builder(verify).await?;
     let Some(parent_has_work) = parent_has_work? else {
         return Ok(SYNCING);
     };

@@ -119,9 +119,8 @@ impl Filter {
                 Some(End::Number(number)) => number.into(),
                 Some(End::Named(tag)) => tag,
             };
-            tag.as_number()
-                .filter(|_| is_dev)
-                .map_or_else(|| blocks::resolve(view, Some(tag.into())), Ok)
+            let number = tag.as_number().filter(|_| is_dev);
+            number.map_or_else(|| blocks::resolve(view, Some(tag.into())), Ok)
         };
         let latest = BlockNumberOrTag::Latest;
         let from = number(self.from_block, if is_dev { 0.into() } else { latest })?;
