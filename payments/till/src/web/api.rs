@@ -20,7 +20,7 @@ mod search;
 mod webhooks;
 
 use axum::{
-    Json, Router,
+    Extension, Json, Router,
     extract::{DefaultBodyLimit, FromRef, FromRequest, FromRequestParts, Path, Request, State},
     http::{HeaderMap, Uri, header::AUTHORIZATION, request::Parts},
     response::Redirect,
@@ -31,10 +31,12 @@ use serde_json::{Value, json};
 use warpline_money::{Price, Unit};
 
 use self::{error::ApiError, members::Members};
-use crate::{Balance, Cashier, KeyInfo, Once, Permission, SHOP_ID, Shop};
+use crate::{Balance, Cashier, KeyInfo, Once, Permission, SHOP_ID, Shop, ledger::audit::Format};
 
 /// The longest request in bytes.
 const MAX_REQUEST: usize = 1 << 20;
+
+type Answer = Result<Json<Value>, ApiError>;
 
 /// The routes of the private API. Serve them only where the shop's software can reach them.
 pub fn routes(cashier: Cashier) -> Router {
@@ -57,8 +59,8 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/books.csv", get(books::table))
         .route("/books.xml", get(books::statement))
         .route("/audit", get(audit::check))
-        .route("/audit.csv", get(audit::table))
-        .route("/audit.jsonl", get(audit::lines))
+        .route("/audit.csv", get(audit::export).layer(Extension(Format::Csv)))
+        .route("/audit.jsonl", get(audit::export).layer(Extension(Format::JsonLines)))
         .route("/webhooks", get(webhooks::list).post(webhooks::create))
         .merge(by_id());
     Router::new()
@@ -184,7 +186,7 @@ async fn page(State(shop): State<Shop>, path: Path<String>) -> Result<Redirect, 
     Ok(Redirect::to(&shop.link(id(path, "invoice")?)))
 }
 
-async fn balance(caller: Caller, cashier: State<Cashier>) -> Result<Json<Value>, ApiError> {
+async fn balance(caller: Caller, cashier: State<Cashier>) -> Answer {
     caller.can(Permission::View)?;
     let Balance { total, sendable } = cashier.balance();
     // BTCPay Server gives these amounts in thousandths of a satoshi. The last two fields are ours.
@@ -195,12 +197,12 @@ async fn balance(caller: Caller, cashier: State<Cashier>) -> Result<Json<Value>,
     })))
 }
 
-async fn stores(caller: Caller, State(shop): State<Shop>) -> Result<Json<Value>, ApiError> {
+async fn stores(caller: Caller, State(shop): State<Shop>) -> Answer {
     caller.can(Permission::View)?;
     Ok(Json(json!([about(&shop)])))
 }
 
-async fn store(caller: Caller, State(shop): State<Shop>) -> Result<Json<Value>, ApiError> {
+async fn store(caller: Caller, State(shop): State<Shop>) -> Answer {
     caller.can(Permission::View)?;
     Ok(Json(about(&shop)))
 }
@@ -218,10 +220,7 @@ fn about(shop: &Shop) -> Value {
     })
 }
 
-async fn payment_methods(
-    caller: Caller,
-    State(shop): State<Shop>,
-) -> Result<Json<Value>, ApiError> {
+async fn payment_methods(caller: Caller, State(shop): State<Shop>) -> Answer {
     caller.can(Permission::View)?;
     let methods = methods(&shop).into_iter();
     let methods = methods.map(|id| json!({ "paymentMethodId": id, "enabled": true }));

@@ -1,14 +1,14 @@
 //! The audit log for people who check the shop.
 
 use axum::{
-    Json,
+    Extension, Json,
     extract::{RawQuery, State},
     http::header::CONTENT_TYPE,
     response::{IntoResponse, Response},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 
-use super::{Caller, error::ApiError, members::Members, period};
+use super::{Answer, Caller, error::ApiError, members::Members, period};
 use crate::{Permission, Shop, ledger::audit};
 
 /// Checks the log, and compares it with the seal in `noted`.
@@ -16,7 +16,7 @@ pub(super) async fn check(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::View)?;
     let mut query = Members::of_query(query);
     let noted = query.get("noted")?;
@@ -26,30 +26,13 @@ pub(super) async fn check(
     Ok(Json(json!({ "entries": seal.entries, "seal": seal.to_string() })))
 }
 
-pub(super) async fn table(
-    caller: Caller,
-    shop: State<Shop>,
-    query: RawQuery,
-) -> Result<Response, ApiError> {
-    Ok(([(CONTENT_TYPE, "text/csv")], export(caller, shop, query, audit::Format::Csv).await?)
-        .into_response())
-}
-
-pub(super) async fn lines(
-    caller: Caller,
-    shop: State<Shop>,
-    query: RawQuery,
-) -> Result<Response, ApiError> {
-    let file = export(caller, shop, query, audit::Format::JsonLines).await?;
-    Ok(([(CONTENT_TYPE, "application/jsonl")], file).into_response())
-}
-
-async fn export(
+/// The log as a file. The route chooses the `format`.
+pub(super) async fn export(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
-    format: audit::Format,
-) -> Result<String, ApiError> {
+    Extension(format): Extension<audit::Format>,
+) -> Result<Response, ApiError> {
     caller.can(Permission::View)?;
     let mut query = Members::of_query(query);
     let period = period::read(&mut query)?;
@@ -59,5 +42,10 @@ async fn export(
         until: period.until,
     };
     query.end()?;
-    Ok(shop.ledger().export_audit_log(&selection, format, &caller.info.label).await?)
+    let file = shop.ledger().export_audit_log(&selection, format, &caller.info.label).await?;
+    let content_type = match format {
+        audit::Format::Csv => "text/csv",
+        audit::Format::JsonLines => "application/jsonl",
+    };
+    Ok(([(CONTENT_TYPE, content_type)], file).into_response())
 }

@@ -7,10 +7,10 @@ use axum::{
     http::header::CONTENT_TYPE,
     response::{IntoResponse, Response},
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use warpline_money::Currency;
 
-use super::{Caller, error::ApiError, members::Members};
+use super::{Answer, Caller, error::ApiError, members::Members};
 use crate::{
     Permission, Shop,
     ledger::remittances::bank::{BankError, PayoutNews},
@@ -34,11 +34,7 @@ pub(super) async fn order(
 }
 
 /// Reads a statement or a status report of a partner's bank, or a ZIP archive of them, and answers with the payouts in it.
-pub(super) async fn statement(
-    caller: Caller,
-    State(shop): State<Shop>,
-    file: Bytes,
-) -> Result<Json<Value>, ApiError> {
+pub(super) async fn statement(caller: Caller, State(shop): State<Shop>, file: Bytes) -> Answer {
     caller.can(Permission::Pay)?;
     let news = shop.remittances().read_payouts(&file).await.map_err(refuse)?;
     let describe = |PayoutNews { id, payout, state, open, reason }: &PayoutNews| {

@@ -9,7 +9,7 @@ use serde_json::{Map, Value, json};
 use warpline_money::{Decision, Price, Unit};
 
 use super::{
-    Caller,
+    Answer, Caller,
     checkout::{self, Checkout},
     error::ApiError,
     format,
@@ -26,7 +26,7 @@ pub(super) async fn create(
     State(shop): State<Shop>,
     headers: HeaderMap,
     body: String,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Sell)?;
     let mut request = Members::of_body(&body)?;
     let (amount, currency) = (request.number("amount")?, request.get::<String>("currency")?);
@@ -79,7 +79,7 @@ pub(super) async fn get(
     State(shop): State<Shop>,
     path: Path<String>,
     RawQuery(query): RawQuery,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::View)?;
     let mut query = Members::of_query(query);
     let has_methods = query.flag("includePaymentMethods")?.unwrap_or(false);
@@ -95,7 +95,7 @@ pub(super) async fn update(
     State(shop): State<Shop>,
     path: Path<String>,
     mut request: Members,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Sell)?;
     let (id, metadata) = (super::id(path, "invoice")?, request.object("metadata")?);
     // Some clients send the whole invoice back.
@@ -115,7 +115,7 @@ pub(super) async fn payment_methods(
     State(shop): State<Shop>,
     path: Path<String>,
     RawQuery(query): RawQuery,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::View)?;
     let mut query = Members::of_query(query);
     let has_invalid = !query.flag("onlyAccountedPayments")?.unwrap_or(true);
@@ -133,7 +133,7 @@ pub(super) async fn mark(
     State(shop): State<Shop>,
     path: Path<String>,
     mut request: Members,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Manage)?;
     // Some clients write the names in lower case.
     let decision = match request.need("status")?.to_lowercase().as_str() {

@@ -7,7 +7,7 @@ use axum::{
 use serde_json::{Value, json};
 use warpline_money::Msat;
 
-use super::{Caller, error::ApiError, members::Members};
+use super::{Answer, Caller, error::ApiError, members::Members};
 use crate::{KeyInfo, Permission, SHOP_ID, Shop, shop::keys::key_id};
 
 /// Makes a key that allows no more than the caller's.
@@ -15,7 +15,7 @@ pub(super) async fn create(
     caller: Caller,
     State(shop): State<Shop>,
     mut request: Members,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Manage)?;
     let (label, names) = (request.need("label")?, request.list::<String>("permissions")?);
     // In satoshis. This member is ours.
@@ -76,10 +76,7 @@ pub(super) async fn current(caller: Caller) -> Json<Value> {
 }
 
 /// Lists the keys without their secrets. BTCPay Server has no such request.
-pub(super) async fn list(
-    caller: Caller,
-    State(shop): State<Shop>,
-) -> Result<Json<Value>, ApiError> {
+pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> Answer {
     caller.can(Permission::Manage)?;
     let mut keys = shop.keys_with_ids()?;
     keys.sort_by(|(_, a), (_, b)| a.label.cmp(&b.label));

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 use warpline_money::{Msat, TransferState};
 
 use super::{
-    Caller, error::ApiError, format::refund_link, members::Members, quotes::rate as rate_document,
+    Answer, Caller, error::ApiError, format::refund_link, members::Members,
+    quotes::rate as rate_document,
 };
 use crate::{
     Cashier, Permission, Preview, Purpose, Shop, Transfer,
@@ -29,7 +30,7 @@ pub(super) async fn pay(
     State(cashier): State<Cashier>,
     headers: HeaderMap,
     body: String,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Pay)?;
     let mut request = Members::of_body(&body)?;
     let destination = destination(&mut request)?;
@@ -77,7 +78,7 @@ pub(super) async fn approve(
     State(cashier): State<Cashier>,
     path: Path<String>,
     mut request: Members,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Pay)?;
     if request.get::<u64>("revision")?.is_some_and(|revision| revision != 0) {
         return Err(ApiError::invalid("revision", "expected 0, because a payout never changes"));
@@ -92,7 +93,7 @@ pub(super) async fn preview(
     caller: Caller,
     State(cashier): State<Cashier>,
     mut request: Members,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Pay)?;
     let destination = destination(&mut request)?;
     let price = super::price(&mut request, "amount", "currency")?;
@@ -109,7 +110,7 @@ pub(super) async fn list(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::View)?;
     let mut query = Members::of_query(query);
     let has_cancelled = query.flag("includeCancelled")?.unwrap_or(true);
@@ -142,11 +143,7 @@ pub(super) async fn list(
     Ok(Json(list.collect::<Result<_, ApiError>>()?))
 }
 
-pub(super) async fn get(
-    caller: Caller,
-    State(shop): State<Shop>,
-    path: Path<String>,
-) -> Result<Json<Value>, ApiError> {
+pub(super) async fn get(caller: Caller, State(shop): State<Shop>, path: Path<String>) -> Answer {
     caller.can(Permission::View)?;
     let transfer = shop.transfer(super::id(path, "payout")?)?;
     Ok(Json(format(&transfer.ok_or(ApiError::NotFound("payout"))?)))
@@ -186,7 +183,7 @@ pub(super) async fn release(
     State(cashier): State<Cashier>,
     path: Path<String>,
     request: Members,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Release)?;
     let decision = Decision::read(request)?;
     decision.check()?;
@@ -200,7 +197,7 @@ pub(super) async fn cancel(
     State(cashier): State<Cashier>,
     path: Path<String>,
     request: Members,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Pay)?;
     let decision = Decision::read(request)?;
     let id = super::id(path, "payout")?;
@@ -220,7 +217,7 @@ pub(super) async fn mark_paid(
     State(cashier): State<Cashier>,
     path: Path<String>,
     mut request: Members,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Pay)?;
     request.refuse("amount", "a payout can only be paid whole")?;
     Ok(Json(format(&cashier.paid_by_hand(super::id(path, "payout")?, &caller.info).await?)))

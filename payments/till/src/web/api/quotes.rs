@@ -7,7 +7,7 @@ use axum::{
 use serde_json::{Value, json};
 use warpline_money::{Price, Unit};
 
-use super::{Caller, error::ApiError, format, members::Members};
+use super::{Answer, Caller, error::ApiError, format, members::Members};
 use crate::{BankReceiver, MarketRate, Permission, Quote, Receiver, Shop};
 
 /// Reads a wallet, which is a text, or a bank account.
@@ -30,7 +30,7 @@ pub(super) async fn create(
     caller: Caller,
     State(shop): State<Shop>,
     mut request: Members,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Sell)?;
     let (to, price) = (receiver(&mut request)?, super::price(&mut request, "amount", "currency")?);
     request.end()?;
@@ -39,11 +39,7 @@ pub(super) async fn create(
 }
 
 /// Takes a quote, and answers with its invoice.
-pub(super) async fn take(
-    caller: Caller,
-    State(shop): State<Shop>,
-    path: Path<String>,
-) -> Result<Json<Value>, ApiError> {
+pub(super) async fn take(caller: Caller, State(shop): State<Shop>, path: Path<String>) -> Answer {
     caller.can(Permission::Sell)?;
     let key = super::id(path, "quote")?;
     let mut invoice = format::invoice(&shop, &shop.take_quote(key).await?);

@@ -5,10 +5,10 @@ use axum::{
     extract::{Path, State},
     http::HeaderMap,
 };
-use serde_json::{Value, json};
+use serde_json::json;
 use warpline_money::{Payment, RefundWish};
 
-use super::{Caller, checkout::names, error::ApiError, members::Members};
+use super::{Answer, Caller, checkout::names, error::ApiError, members::Members};
 use crate::{
     Cashier, CashierError, Permission, Shop, cashier::RefundOptions, ledger::payments::in_bitcoin,
     options::Method,
@@ -21,7 +21,7 @@ pub(super) async fn create(
     path: Path<String>,
     headers: HeaderMap,
     body: String,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Pay)?;
     let mut request = Members::of_body(&body)?;
     let wish = wish(&mut request)?;

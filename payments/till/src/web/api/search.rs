@@ -9,7 +9,7 @@ use axum::{
 use serde_json::Value;
 use warpline_money::Status;
 
-use super::{Caller, error::ApiError, format, members::Members, period};
+use super::{Answer, Caller, error::ApiError, format, members::Members, period};
 use crate::{Permission, Record, Shop, ledger::payments};
 
 /// The most invoices in one answer.
@@ -91,7 +91,7 @@ pub(super) async fn list(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::View)?;
     let mut query = Members::of_query(query);
     let filter = Filter::read(&mut query)?;

@@ -7,7 +7,7 @@ use axum::{
 use serde_json::{Value, json};
 
 use super::{
-    Caller,
+    Answer, Caller,
     error::ApiError,
     members::{Members, Topic},
 };
@@ -97,11 +97,7 @@ fn find(shop: &Shop, id: &str) -> Result<Webhook, ApiError> {
     all.into_iter().find(|webhook| webhook.id == id).ok_or(ApiError::NotFound(WEBHOOK))
 }
 
-pub(super) async fn create(
-    caller: Caller,
-    State(shop): State<Shop>,
-    request: Members,
-) -> Result<Json<Value>, ApiError> {
+pub(super) async fn create(caller: Caller, State(shop): State<Shop>, request: Members) -> Answer {
     caller.can(Permission::Manage)?;
     let webhook = read(request, id::secret(), None)?;
     // Only this answer contains the secret.
@@ -111,10 +107,7 @@ pub(super) async fn create(
     Ok(Json(answer))
 }
 
-pub(super) async fn list(
-    caller: Caller,
-    State(shop): State<Shop>,
-) -> Result<Json<Value>, ApiError> {
+pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> Answer {
     caller.can(Permission::Manage)?;
     Ok(Json(webhooks::list(&shop.store().read()?)?.iter().map(describe).collect()))
 }
@@ -123,7 +116,7 @@ pub(super) async fn get(
     caller: Caller,
     State(shop): State<Shop>,
     Path(id): Path<String>,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Manage)?;
     Ok(Json(describe(&find(&shop, &id)?)))
 }
@@ -133,7 +126,7 @@ pub(super) async fn update(
     State(shop): State<Shop>,
     Path(id): Path<String>,
     request: Members,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Manage)?;
     let old = find(&shop, &id)?;
     let webhook = read(request, id, Some(old))?;
@@ -159,7 +152,7 @@ pub(super) async fn deliveries(
     State(shop): State<Shop>,
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Manage)?;
     find(&shop, &id)?;
     let mut query = Members::of_query(query);
@@ -188,7 +181,7 @@ pub(super) async fn redeliver(
     caller: Caller,
     State(shop): State<Shop>,
     Path((_, delivery)): Path<(String, String)>,
-) -> Result<Json<Value>, ApiError> {
+) -> Answer {
     caller.can(Permission::Manage)?;
     let time = shop.now().time;
     let id = shop.store().write(move |transaction| webhooks::repeat(transaction, &delivery, time));
