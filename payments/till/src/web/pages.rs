@@ -10,7 +10,7 @@ mod refund;
 pub(crate) mod remit;
 mod sale;
 
-use std::{convert::Infallible, sync::Arc};
+use std::{convert::Infallible, str::FromStr, sync::Arc};
 
 use axum::{
     Extension, Router,
@@ -25,7 +25,7 @@ use axum::{
 use tokio::sync::Semaphore;
 use tokio_stream::{StreamExt as _, wrappers::WatchStream};
 
-use crate::{InvoiceId, Shop, store::StoreError, web::limit::Limit};
+use crate::{Shop, store::StoreError, web::limit::Limit};
 
 /// The most pages that wait for changes at the same time. Others get no news.
 const MAX_WAITING: usize = 10_000;
@@ -137,7 +137,7 @@ pub(crate) fn field(form: &[u8], name: &str) -> Option<String> {
     form_urlencoded::parse(form).find(|(it, _)| it == name).map(|(_, value)| value.into_owned())
 }
 
-fn id(text: &str) -> Result<InvoiceId, PageError> {
+fn id<T: FromStr>(text: &str) -> Result<T, PageError> {
     text.parse().map_err(|_| PageError::NotFound)
 }
 

@@ -11,12 +11,12 @@ use warpline_money::TransferState;
 use super::{
     PageError, Pages,
     checkout::{frame, sat},
-    lnurl, qr,
+    id, lnurl, qr,
 };
 use crate::{RefundKey, Shop, Transfer};
 
 fn find(shop: &Shop, key: &str) -> Result<(RefundKey, Transfer), PageError> {
-    let key = key.parse().map_err(|_| PageError::NotFound)?;
+    let key = id(key)?;
     Ok((key, shop.refund(key)?.ok_or(PageError::NotFound)?))
 }
 

@@ -17,7 +17,7 @@ use warpline_money::{Currency, Msat, Status, TransferState};
 use super::{
     PageError, Pages,
     checkout::{confirming, frame, minutes, pay, sat, shown},
-    field,
+    field, id,
     sale::public_price,
 };
 use crate::{
@@ -160,28 +160,18 @@ pub(crate) const fn status(error: &QuoteError) -> StatusCode {
     }
 }
 
-fn key(text: &str) -> Result<QuoteId, PageError> {
-    text.parse().map_err(|_| PageError::NotFound)
-}
-
 pub(super) async fn show(
     State(Pages { shop, .. }): State<Pages>,
     Path(text): Path<String>,
 ) -> Result<Response, PageError> {
-    let key = key(&text)?;
+    let key = id(&text)?;
     if let Some(record) = shop.remittance(key)? {
         let record = shop.get_with_lightning(record.id).await?.ok_or(PageError::NotFound)?;
         let remittance = record.remittance.as_ref().ok_or(PageError::NotFound)?;
         let transfers = shop.transfers_of(record.id)?;
         let sent = transfers.iter().find(|it| matches!(it.purpose, Purpose::Remittance { .. }));
-        let journey = match sent {
-            Some(transfer) => Some(journey(
-                transfer,
-                remittance,
-                shop.remittances().paid_out(transfer.id)?.unwrap_or_default(),
-            )),
-            None => None,
-        };
+        let paid = sent.map(|it| shop.remittances().paid_out(it.id)).transpose()?.flatten();
+        let journey = sent.map(|it| journey(it, remittance, paid.unwrap_or_default()));
         let page = progress(&shop, &record, remittance, journey, &transfers);
         return Ok(Html(page.into_string()).into_response());
     }
@@ -197,7 +187,7 @@ pub(super) async fn take(
     State(Pages { shop, .. }): State<Pages>,
     Path(text): Path<String>,
 ) -> Result<Response, PageError> {
-    let key = key(&text)?;
+    let key = id(&text)?;
     Ok(match shop.take_quote(key).await {
         Ok(_) => Redirect::to(&format!("{}/{key}", path(&shop))).into_response(),
         Err(QuoteError::Used) => refusal(&shop, &QuoteError::Used, Some(key)),
@@ -210,7 +200,7 @@ pub(super) async fn changes(
     State(pages): State<Pages>,
     Path(text): Path<String>,
 ) -> Result<Response, PageError> {
-    let record = pages.shop.remittance(key(&text)?)?.ok_or(PageError::NotFound)?;
+    let record = pages.shop.remittance(id(&text)?)?.ok_or(PageError::NotFound)?;
     Ok(pages.events(record.id.0))
 }
 
