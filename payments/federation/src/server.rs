@@ -99,7 +99,8 @@ pub fn routes(operator: Arc<Operator>) -> Router {
         .with_state(Public { operator, questions, last: Arc::default() })
 }
 
-type Shared = State<Arc<Operator>>;
+/// The operator, and the parts of a request that another operator has signed.
+type Asked = (State<Arc<Operator>>, Uri, HeaderMap, Bytes);
 /// A status, and the time at which its reading began.
 type Reading = (Instant, Arc<Status>);
 
@@ -195,35 +196,20 @@ async fn address(
     public.ask(answer).await
 }
 
-async fn address_book(
-    State(operator): Shared,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Json<SignedPage>, Refused> {
-    answer(operator, uri, headers, body, |operator, cursor| Ok(operator.signed_page(&cursor))).await
+async fn address_book(asked: Asked) -> Result<Json<SignedPage>, Refused> {
+    answer(asked, |operator, cursor| Ok(operator.signed_page(&cursor))).await
 }
 
-async fn sweep(
-    State(operator): Shared,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Json<SignedSweep>, Refused> {
-    answer(operator, uri, headers, body, |operator, sweep| {
+async fn sweep(asked: Asked) -> Result<Json<SignedSweep>, Refused> {
+    answer(asked, |operator, sweep| {
         let signatures = operator.sign(&sweep)?;
         Ok(SignedSweep { operator: operator.public_key(), signatures })
     })
     .await
 }
 
-async fn acceptance(
-    State(operator): Shared,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Bytes,
-) -> Result<Json<SignedAcceptance>, Refused> {
-    answer(operator, uri, headers, body, |operator, acceptance| {
+async fn acceptance(asked: Asked) -> Result<Json<SignedAcceptance>, Refused> {
+    answer(asked, |operator, acceptance| {
         let signature = operator.accept(&acceptance)?;
         Ok(SignedAcceptance { operator: operator.public_key(), signature })
     })
@@ -232,10 +218,7 @@ async fn acceptance(
 
 /// Answers a question of another operator.
 async fn answer<Q, A>(
-    operator: Arc<Operator>,
-    uri: Uri,
-    headers: HeaderMap,
-    body: Bytes,
+    (State(operator), uri, headers, body): Asked,
     answer: impl FnOnce(&Operator, Q) -> Result<A, OperatorError> + Send + 'static,
 ) -> Result<Json<A>, Refused>
 where
