@@ -41,7 +41,7 @@ pub struct Regtest {
 
 #[derive(Debug)]
 enum Node {
-    Simulated(Arc<Mutex<Chain>>, JoinHandle<()>),
+    Simulated(Arc<Mutex<Chain>>, JoinHandle<io::Result<()>>),
     Core(Box<Bitcoind>),
 }
 
@@ -102,10 +102,7 @@ impl Regtest {
         let address = listener.local_addr()?;
         let chain = Arc::new(Mutex::new(chain));
         let routes = rpc::routes(Arc::clone(&chain));
-        let server = tokio::spawn(async move {
-            // `axum::serve` returns only if the listener breaks.
-            let _ = axum::serve(listener, routes).await;
-        });
+        let server = tokio::spawn(axum::serve(listener, routes).into_future());
         Ok(Self { node: Node::Simulated(chain, server), address })
     }
 
