@@ -38,9 +38,9 @@ pub fn init(args: &LogArgs) -> anyhow::Result<()> {
     begin(args.format, filter, false)
 }
 
-/// Starts logging as text. `filter` applies if `RUST_LOG` is not set.
-pub fn init_with(filter: &str, on_stdout: bool) -> anyhow::Result<()> {
-    let chosen = EnvFilter::try_from_default_env();
+/// Starts logging as text. `filter` applies if the environment has no `variable`.
+pub fn init_with(variable: &str, filter: &str, on_stdout: bool) -> anyhow::Result<()> {
+    let chosen = EnvFilter::try_from_env(variable);
     begin(Format::Terminal, chosen.unwrap_or_else(|_| EnvFilter::new(filter)), on_stdout)
 }
 

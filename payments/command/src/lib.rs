@@ -35,7 +35,6 @@ use std::{
 };
 
 use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, Subcommand};
-use tracing_subscriber::EnvFilter;
 
 use self::{
     audit::AuditCommand,
@@ -100,7 +99,7 @@ impl TillCommands {
     /// Fails with an explanation for the user.
     pub fn run(self) -> anyhow::Result<()> {
         if !matches!(self.0, Choice::Shop(_)) {
-            prepare(LOG)?;
+            prepare(LOG);
         }
         match self.0 {
             Choice::Shop(command) => command.run(),
@@ -226,7 +225,7 @@ impl TillCommand {
             // The customer's Lightning nodes have nothing to tell.
             Self::Demo(_) => "error,ldk_node=off,lightning=off",
             _ => LOG,
-        })?;
+        });
         match self {
             Self::Init(args) => init::run(&args),
             Self::Invoice(args) => client::invoice(&args),
@@ -270,16 +269,10 @@ impl TillCommand {
 }
 
 /// Sets up the log, with the filter `default` unless `WARPLINE_LOG` has one.
-fn prepare(default: &str) -> anyhow::Result<()> {
-    let filter = EnvFilter::try_from_env("WARPLINE_LOG");
-    let filter = filter.unwrap_or_else(|_| EnvFilter::new(default));
-    // ureq logs whole requests, with their keys.
-    let filter = filter.add_directive("ureq=off".parse()?);
+fn prepare(default: &str) {
     // A program that embeds this command may have its own log already.
-    let _ =
-        tracing_subscriber::fmt().with_writer(std::io::stderr).with_env_filter(filter).try_init();
+    let _ = warpline_terminal::logs::init_with("WARPLINE_LOG", default, false);
     end_when_lightning_stops();
-    Ok(())
 }
 
 /// LDK panics if going on could cost money, for example after someone has used a copy of the shop. Its node does

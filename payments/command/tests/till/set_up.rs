@@ -1,10 +1,15 @@
 //! `till init` reads what merchants have at hand, and explains what it cannot read.
 
-use std::{fs, path::Path};
+use std::{
+    fs,
+    io::{BufRead as _, BufReader},
+    path::Path,
+    process::{Command, Stdio},
+};
 
-use super::{TPUB, printed, till};
+use super::{Serving, TPUB, printed, till};
 
-/// No test here starts a shop, so nothing connects to this server.
+/// No server listens on this port.
 const INIT: [&str; 5] = ["init", "--network", "regtest", "--esplora", "http://127.0.0.1:1"];
 
 fn refusal(directory: &Path, args: &[&str]) -> String {
@@ -89,4 +94,22 @@ fn sources_are_read_as_other_programs_write_them() {
         let (has_shop, text) = init(&source);
         assert!(has_shop == is_taken && text.contains(expected), "{source:?}: {text}");
     }
+}
+
+#[test]
+fn a_log_in_a_pipe_has_no_colour_codes() {
+    let directory = tempfile::tempdir().unwrap();
+    printed(directory.path(), &[&INIT[..], &["--payout", TPUB]].concat());
+    let path = directory.path().join("till/till.toml");
+    let text = fs::read_to_string(&path).unwrap().replace(":9740", ":0").replace(":9741", ":0");
+    fs::write(path, text + "[[rates]]\nurl = \"http://127.0.0.1:1\"\npath = \"price\"\n").unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_till"));
+    command
+        .current_dir(&directory)
+        .arg("serve")
+        .env_remove("CLICOLOR_FORCE")
+        .env_remove("WARPLINE_LOG");
+    let mut shop = Serving { child: command.stderr(Stdio::piped()).spawn().unwrap(), node: None };
+    let line = BufReader::new(shop.child.stderr.take().unwrap()).lines().next().unwrap().unwrap();
+    assert!(line.contains(" WARN ") && !line.contains('\x1b'), "{line:?}");
 }

@@ -58,7 +58,8 @@ impl DisplayArgs {
         // Clients see errors themselves. Only a transaction that waits for others needs an explanation.
         let filter = "warn,warpline_node::rpc::methods::sending=info";
         // prool, which starts anvil for the tests of viem and wagmi, kills it at the first byte on standard error.
-        logs::init_with(if self.quiet { "error" } else { filter }, super::anvil::is_the_name())
+        let filter = if self.quiet { "error" } else { filter };
+        logs::init_with("RUST_LOG", filter, super::anvil::is_the_name())
     }
 
     pub(super) const fn apply(&self, options: &mut DevOptions) {
