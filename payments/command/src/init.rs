@@ -229,6 +229,9 @@ fn report(
     }
     let start = if args.words.is_some() { "After the recovery, start" } else { "Start" };
     anstream::println!("{start} the shop with: till serve {}", directory.display());
+    if args.lightning_listen.is_some() && settings.chain.is_some() {
+        anstream::println!("Or run it as a hub for other shops: till hub {}", directory.display());
+    }
 }
 
 fn network(name: &str) -> anyhow::Result<Network> {
