@@ -81,6 +81,9 @@ pub(crate) struct InvoiceOptions {
     /// Whether the API calls satoshis `SATS`, as BTCPay Server does, and not `sat`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) says_sats: bool,
+    /// The page of the point of sale that has made the invoice.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) next_sale: Option<String>,
     /// The root key of the macaroon that the gate sells with this invoice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) root_key: Option<[u8; 32]>,

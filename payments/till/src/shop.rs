@@ -7,6 +7,7 @@ mod create;
 mod health;
 pub(crate) mod keys;
 mod links;
+pub(crate) mod preferences;
 mod requests;
 mod restore;
 mod watchers;
@@ -14,6 +15,7 @@ mod withdrawals;
 
 use std::{fmt, path::Path, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use redb::WriteTransaction;
 use serde_json::{Map, Value};
 use warpline_money::{
@@ -21,6 +23,7 @@ use warpline_money::{
     Unit,
 };
 
+use self::preferences::Preferences;
 use crate::{
     AuditError, Clock, CreateError, InvoiceId, Lightning, LightningPayment, MarketRate, Rates,
     RatesError, Record, Seal,
@@ -64,6 +67,7 @@ struct Inner {
     quotes: remittances::Quotes,
     issued_looks: issued::LastLooks,
     sight: Sight,
+    preferences: Mutex<Arc<Preferences>>,
 }
 
 impl fmt::Debug for Shop {
@@ -92,7 +96,7 @@ impl Shop {
         rates: Rates,
         lightning: Option<Arc<dyn Lightning>>,
     ) -> Result<Self, StoreError> {
-        let tip = store.write(|transaction| {
+        let opened = store.write(|transaction| {
             record::create_tables(transaction)?;
             webhooks::create_tables(transaction)?;
             transaction.open_table(keys::KEYS)?;
@@ -104,12 +108,14 @@ impl Shop {
             audit::create_table(transaction)?;
             remittances::create_tables(transaction)?;
             transaction.open_table(once::ONCE)?;
-            height_in(transaction)
+            Ok((height_in(transaction)?, Preferences::stored(transaction)?))
         });
-        let tip = tip.await?;
+        let (tip, preferences) = opened.await?;
+        let preferences = Mutex::new(Arc::new(preferences));
         let (ledger, (quotes, issued_looks, sight)) =
             (Ledger::new(store, clock, tip), Default::default());
-        let inner = Inner { config, ledger, rates, lightning, quotes, issued_looks, sight };
+        let inner =
+            Inner { config, ledger, rates, lightning, quotes, issued_looks, sight, preferences };
         let shop = Self { inner: Arc::new(inner) };
         shop.note_settings().await?;
         Ok(shop)

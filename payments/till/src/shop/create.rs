@@ -46,8 +46,9 @@ impl Shop {
     pub(crate) async fn create_with(
         &self,
         new: NewInvoice,
-        options: InvoiceOptions,
+        mut options: InvoiceOptions,
     ) -> Result<Record, CreateError> {
+        self.preferences().complete(&mut options);
         let config = self.config();
         let has_network = config.payout.is_some() && !new.is_public && self.sees_bitcoin().await;
         let Now { time, tip } = self.now();
@@ -57,7 +58,7 @@ impl Shop {
             }
             None => self.amount(new.price).await?,
         };
-        let valid_for_s = new.valid_for_s.unwrap_or(config.valid_for_s);
+        let valid_for_s = new.valid_for_s.unwrap_or_else(|| self.valid_for_s());
         let mut terms = chosen(Terms::new(amount, time, valid_for_s), &options);
         if new.quote.is_some() {
             // The receiver gets all of it.
