@@ -4,7 +4,7 @@
 
 mod audit;
 mod bank;
-mod books;
+pub(super) mod books;
 mod checkout;
 mod error;
 mod format;
@@ -56,8 +56,8 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/quotes", post(quotes::create))
         .route("/quotes/{quote}/invoice", post(quotes::take))
         .route("/lightning/BTC/balance", get(balance))
-        .route("/books.csv", get(books::table))
-        .route("/books.xml", get(books::statement))
+        .route("/books.csv", get(books::get_table))
+        .route("/books.xml", get(books::get_statement))
         .route("/audit", get(audit::check))
         .route("/audit.csv", get(audit::export).layer(Extension(Format::Csv)))
         .route("/audit.jsonl", get(audit::export).layer(Extension(Format::JsonLines)))

@@ -31,12 +31,20 @@ fn valuation(unit: Unit, rate: Option<Decimal>) -> Result<Valuation, ApiError> {
     Ok(Valuation { currency, per_bitcoin: price.map(Price::amount) })
 }
 
-pub(super) async fn table(
+pub(super) async fn get_table(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
     caller.can(Permission::View)?;
+    table(&shop, query).await
+}
+
+/// The file `books.csv` for the query of a request.
+pub(in crate::web) async fn table(
+    shop: &Shop,
+    query: Option<String>,
+) -> Result<Response, ApiError> {
     let mut query = Members::of_query(query);
     let (period, rate) = (period::read(&mut query)?, query.number("rate")?);
     let unit = query.get("currency")?.or_else(|| rate.map(|_| shop.config().currency));
@@ -68,12 +76,20 @@ pub(super) async fn table(
     Ok(([(CONTENT_TYPE, "text/csv")], table).into_response())
 }
 
-pub(super) async fn statement(
+pub(super) async fn get_statement(
     caller: Caller,
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
     caller.can(Permission::View)?;
+    statement(&shop, query).await
+}
+
+/// The file `books.xml` for the query of a request.
+pub(in crate::web) async fn statement(
+    shop: &Shop,
+    query: Option<String>,
+) -> Result<Response, ApiError> {
     let mut query = Members::of_query(query);
     let (period, format) = (period::read(&mut query)?, query.get::<String>("format")?);
     let (token, currency) = (query.get::<Address>("token")?, query.get("currency")?);

@@ -13,7 +13,7 @@ use crate::{
 
 /// Why a request failed.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ApiError {
+pub(in crate::web) enum ApiError {
     #[error("send the header `Authorization: token KEY` with a valid key")]
     NoKey,
     #[error("the key lacks the permission `{0}`")]
