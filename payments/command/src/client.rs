@@ -15,7 +15,7 @@ use qrcode::{EcLevel, QrCode, render::unicode::Dense1x2};
 use serde_json::{Value, json};
 use warpline_http::{Client, Failure, Header, Request, Settings};
 use warpline_money::{Price, Unit};
-use warpline_till::{Links, Permission};
+use warpline_till::Links;
 
 use crate::config::Access;
 
@@ -123,14 +123,15 @@ pub struct KeyArgs {
     #[arg(long, conflicts_with_all = ["allow", "max_per_day"])]
     revoke: bool,
     /// What the key allows: `sell` makes invoices, `view` sees them, `manage` changes them, `pay` sends money, and
-    /// `release` decides about payments that AML screening holds.
+    /// `release` decides about payments that AML screening holds. BTCPay Server's names work too, such as
+    /// `cancreatenonapprovedpullpayments`.
     #[arg(
         long,
         value_name = "PERMISSIONS",
         value_delimiter = ',',
         default_values = ["sell", "view"]
     )]
-    allow: Vec<Permission>,
+    allow: Vec<String>,
     /// The most satoshis that the key can send in 24 hours, with fees.
     #[arg(long, value_name = "SATOSHIS")]
     max_per_day: Option<u64>,
@@ -180,10 +181,9 @@ fn revoke_key(name: &str, access: &Access) -> anyhow::Result<()> {
 }
 
 fn make_key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
-    let permissions: Vec<_> = args.allow.iter().map(ToString::to_string).collect();
     let body = json!({
         "label": args.label,
-        "permissions": permissions,
+        "permissions": args.allow,
         "maxPerDay": args.max_per_day,
     });
     let key = call(access, "/api-keys", Some(&body))?;

@@ -10,6 +10,7 @@ mod links;
 pub(crate) mod preferences;
 mod requests;
 mod restore;
+pub(crate) mod rights;
 pub(crate) mod search;
 mod watchers;
 mod withdrawals;

@@ -12,6 +12,7 @@ use serde_json::json;
 
 use warpline_money::Msat;
 
+use super::rights::Key;
 use crate::{
     Shop, id,
     ledger::audit,
@@ -92,7 +93,7 @@ impl FromStr for Permission {
 pub struct KeyInfo {
     /// A name, by which people recognise the key.
     pub label: String,
-    /// What the key allows.
+    /// What the key allows. A key for a plugin of BTCPay Server can also have parts of other permissions.
     pub permissions: Vec<Permission>,
     /// What this key can send in 24 hours, with fees; `None` for any amount.
     #[serde(default)]
@@ -118,10 +119,10 @@ impl Shop {
     /// Makes a key on request of the owner of the key with the label `by`.
     pub(crate) async fn create_key_by(
         &self,
-        info: KeyInfo,
+        info: impl Into<Key>,
         by: Option<String>,
     ) -> Result<String, StoreError> {
-        let now = self.now().time;
+        let (now, info) = (self.now().time, info.into());
         let add = self.store().write(move |transaction| {
             let key = id::secret();
             audit::append(transaction, now, "key made", json!({ "key": by, "newKey": info }))?;
@@ -178,11 +179,11 @@ impl Shop {
     /// # Errors
     /// Fails if the database fails.
     pub fn keys(&self) -> Result<Vec<KeyInfo>, StoreError> {
-        Ok(self.keys_with_ids()?.into_iter().map(|(_, info)| info).collect())
+        Ok(self.keys_with_ids()?.into_iter().map(|(_, key)| key.info).collect())
     }
 
     /// Lists the keys with their [identifiers](key_id).
-    pub(crate) fn keys_with_ids(&self) -> Result<Vec<(String, KeyInfo)>, StoreError> {
+    pub(crate) fn keys_with_ids(&self) -> Result<Vec<(String, Key)>, StoreError> {
         let keys = all(&self.store().read()?.open_table(KEYS)?)?;
         Ok(keys.into_iter().map(|(hash, info)| (short(&hash), info)).collect())
     }
@@ -192,6 +193,11 @@ impl Shop {
     /// # Errors
     /// Fails if the database fails.
     pub fn check_key(&self, key: &str) -> Result<Option<KeyInfo>, StoreError> {
+        Ok(self.find_key(key)?.map(|key| key.info))
+    }
+
+    /// The same, with the rights that are only a part of a permission.
+    pub(crate) fn find_key(&self, key: &str) -> Result<Option<Key>, StoreError> {
         // The time of this search depends on the hash, so an attacker learns nothing about keys.
         store::get(&self.store().read()?.open_table(KEYS)?, NAME, hash(key))
     }
@@ -200,7 +206,7 @@ impl Shop {
 /// All keys with their hashes.
 fn all(
     keys: &impl ReadableTable<[u8; 32], &'static [u8]>,
-) -> Result<Vec<([u8; 32], KeyInfo)>, StoreError> {
+) -> Result<Vec<([u8; 32], Key)>, StoreError> {
     let mut found = Vec::new();
     for entry in keys.iter()? {
         let (hash, info) = entry?;

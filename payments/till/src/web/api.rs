@@ -31,7 +31,11 @@ use serde_json::{Value, json};
 use warpline_money::{Price, Unit};
 
 use self::{error::ApiError, members::Members};
-use crate::{Balance, Cashier, KeyInfo, Once, Permission, SHOP_ID, Shop, ledger::audit::Format};
+use crate::{
+    Balance, Cashier, KeyInfo, Once, Permission, SHOP_ID, Shop,
+    ledger::audit::Format,
+    shop::rights::{Key, Right},
+};
 
 /// The longest request in bytes.
 const MAX_REQUEST: usize = 1 << 20;
@@ -125,14 +129,16 @@ impl FromRef<Cashier> for Shop {
 struct Caller {
     key: String,
     info: KeyInfo,
+    rights: Key,
 }
 
 impl Caller {
     /// Checks that the key allows something.
-    fn can(&self, permission: Permission) -> Result<(), ApiError> {
-        match self.info.permissions.contains(&permission) {
+    fn can(&self, right: impl Into<Right>) -> Result<(), ApiError> {
+        let right = right.into();
+        match self.rights.can(right) {
             true => Ok(()),
-            false => Err(ApiError::Forbidden(permission)),
+            false => Err(ApiError::Forbidden(right)),
         }
     }
 }
@@ -148,8 +154,8 @@ impl FromRequestParts<Cashier> for Caller {
                 .then(|| key.trim().to_owned())
         });
         let key = key.ok_or(ApiError::NoKey)?;
-        let info = cashier.shop().check_key(&key)?.ok_or(ApiError::NoKey)?;
-        Ok(Self { key, info })
+        let rights = cashier.shop().find_key(&key)?.ok_or(ApiError::NoKey)?;
+        Ok(Self { key, info: rights.info.clone(), rights })
     }
 }
 

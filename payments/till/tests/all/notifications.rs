@@ -218,7 +218,7 @@ async fn keys_are_listed_and_revoked() {
         let path = format!("/api-keys{path}");
         world.call_with(key["apiKey"].as_str().unwrap(), &[], method, &path, Value::Null).await
     };
-    let web = make("web", json!(["manage", "btcpay.store.canviewinvoices:till"])).await.1;
+    let web = make("web", json!(["manage", "btcpay.store.canviewstoresettings:till"])).await.1;
     let (payer, viewer) =
         (make("pay", json!(["pay"])).await.1, make("view", json!(["view"])).await.1);
     let seller = make("sell", json!(["sell"])).await.1;

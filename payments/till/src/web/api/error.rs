@@ -8,7 +8,8 @@ use axum::{
 use serde_json::json;
 
 use crate::{
-    CashierError, CreateError, Permission, QuoteError, store::StoreError, web::pages::remit,
+    CashierError, CreateError, QuoteError, shop::rights::Right, store::StoreError,
+    web::pages::remit,
 };
 
 /// Why a request failed.
@@ -17,7 +18,7 @@ pub(in crate::web) enum ApiError {
     #[error("send the header `Authorization: token KEY` with a valid key")]
     NoKey,
     #[error("the key lacks the permission `{0}`")]
-    Forbidden(Permission),
+    Forbidden(Right),
     #[error("there is no such {0}")]
     NotFound(&'static str),
     #[error("{problem}")]
@@ -121,6 +122,10 @@ impl IntoResponse for ApiError {
         let body = match &self {
             // BTCPay Server lists the invalid fields.
             Self::Invalid { field, .. } => json!([{ "path": field, "message": message }]),
+            Self::Forbidden(right) => {
+                let name = right.btcpay_name().unwrap_or_else(|| right.to_string());
+                json!({ "code": self.code(), "message": message, "missingPermission": name })
+            }
             error => json!({ "code": error.code(), "message": message }),
         };
         (self.status(), Json(body)).into_response()

@@ -15,7 +15,7 @@ use super::{
     format,
     members::Members,
 };
-use crate::{InvoiceId, NewInvoice, Permission, Record, Shop};
+use crate::{InvoiceId, NewInvoice, Permission, Record, Shop, shop::rights::Right};
 
 /// The longest metadata of an invoice in bytes. The same holds for its search terms.
 const MAX_METADATA: usize = 64 << 10;
@@ -80,7 +80,7 @@ pub(super) async fn get(
     path: Path<String>,
     RawQuery(query): RawQuery,
 ) -> Answer {
-    caller.can(Permission::View)?;
+    caller.can(Right::ViewInvoices)?;
     let mut query = Members::of_query(query);
     let has_methods = query.flag("includePaymentMethods")?.unwrap_or(false);
     query.end_with_extras(&[])?;
@@ -116,7 +116,7 @@ pub(super) async fn payment_methods(
     path: Path<String>,
     RawQuery(query): RawQuery,
 ) -> Answer {
-    caller.can(Permission::View)?;
+    caller.can(Right::ViewInvoices)?;
     let mut query = Members::of_query(query);
     let has_invalid = !query.flag("onlyAccountedPayments")?.unwrap_or(true);
     query.end_with_extras(&[])?;
@@ -134,7 +134,7 @@ pub(super) async fn mark(
     path: Path<String>,
     mut request: Members,
 ) -> Answer {
-    caller.can(Permission::Manage)?;
+    caller.can(Right::Mark)?;
     // Some clients write the names in lower case.
     let decision = match request.need("status")?.to_lowercase().as_str() {
         "settled" => Decision::Settled,

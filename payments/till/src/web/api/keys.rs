@@ -8,7 +8,10 @@ use serde_json::{Value, json};
 use warpline_money::Msat;
 
 use super::{Answer, Caller, error::ApiError, members::Members};
-use crate::{KeyInfo, Permission, SHOP_ID, Shop, shop::keys::key_id};
+use crate::{
+    KeyInfo, Permission, Shop,
+    shop::{keys::key_id, rights::Key},
+};
 
 /// Makes a key that allows no more than the caller's.
 pub(super) async fn create(
@@ -22,65 +25,56 @@ pub(super) async fn create(
     let max_per_day = request.get("maxPerDay")?.map(Msat::from_sat);
     // A misspelt limit would be none.
     request.end()?;
-    let wanted = names.iter().map(|name| permission(name)).collect::<Result<Vec<_>, _>>()?;
-    let permissions: Vec<_> =
-        Permission::ALL.into_iter().filter(|it| wanted.contains(it)).collect();
-    permissions.iter().try_for_each(|permission| caller.can(*permission))?;
-    if permissions.is_empty() {
+    let mut key = Key::from(KeyInfo { label, permissions: Vec::new(), max_per_day });
+    for name in &names {
+        key.allow(name).map_err(|error| ApiError::invalid("permissions", error))?;
+    }
+    key.rights().into_iter().try_for_each(|right| caller.can(right))?;
+    if names.is_empty() {
         let expected = "expected `sell`, `view`, `manage`, `pay` or `release`";
         return Err(ApiError::invalid("permissions", expected));
     }
     // Several keys could send several times the limit.
-    if caller.info.max_per_day.is_some() && permissions.contains(&Permission::Pay) {
-        return Err(ApiError::Forbidden(Permission::Pay));
+    if caller.info.max_per_day.is_some() && key.can(Permission::Pay.into()) {
+        return Err(ApiError::Forbidden(Permission::Pay.into()));
     }
-    let info = KeyInfo { label, permissions, max_per_day };
     // This member is ours too. The caller may believe that the new key replaces them.
-    let others = shop.keys_with_ids()?.into_iter().filter(|(_, it)| it.label == info.label);
+    let others = shop.keys_with_ids()?.into_iter();
+    let others = others.filter(|(_, it)| it.info.label == key.info.label);
     let others: Vec<_> = others.map(|(id, _)| id).collect();
-    let mut document =
-        with_secret(&shop.create_key_by(info.clone(), Some(caller.info.label)).await?, &info);
+    let secret = shop.create_key_by(key.clone(), Some(caller.info.label)).await?;
+    let mut document = with_secret(&secret, &key);
     document["othersWithLabel"] = json!(others);
     Ok(document)
 }
 
-/// Reads our name of a permission, or one of BTCPay Server, which can end with the store.
-fn permission(name: &str) -> Result<Permission, ApiError> {
-    let name = name.strip_suffix(SHOP_ID).and_then(|it| it.strip_suffix(':')).unwrap_or(name);
-    match Permission::ALL.into_iter().find(|it| it.btcpay_names().contains(&name)) {
-        Some(permission) => Ok(permission),
-        None => name.parse().map_err(|error| ApiError::invalid("permissions", error)),
-    }
-}
-
 /// The members `id`, `allows` and `maxPerDay` are ours.
-fn describe(id: &str, info: &KeyInfo) -> Value {
-    let names = info.permissions.iter().flat_map(|it| it.btcpay_names());
+fn describe(id: &str, key: &Key) -> Value {
     json!({
         "id": id,
-        "label": info.label,
-        "permissions": names.collect::<Vec<_>>(),
-        "allows": info.permissions,
-        "maxPerDay": info.max_per_day.map(Msat::sat_ceil),
+        "label": key.info.label,
+        "permissions": key.btcpay_names(),
+        "allows": key.rights().iter().map(ToString::to_string).collect::<Vec<_>>(),
+        "maxPerDay": key.info.max_per_day.map(Msat::sat_ceil),
     })
 }
 
-fn with_secret(key: &str, info: &KeyInfo) -> Json<Value> {
-    let mut document = describe(&key_id(key), info);
-    document["apiKey"] = json!(key);
+fn with_secret(secret: &str, key: &Key) -> Json<Value> {
+    let mut document = describe(&key_id(secret), key);
+    document["apiKey"] = json!(secret);
     Json(document)
 }
 
 pub(super) async fn current(caller: Caller) -> Json<Value> {
-    with_secret(&caller.key, &caller.info)
+    with_secret(&caller.key, &caller.rights)
 }
 
 /// Lists the keys without their secrets. BTCPay Server has no such request.
 pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> Answer {
     caller.can(Permission::Manage)?;
     let mut keys = shop.keys_with_ids()?;
-    keys.sort_by(|(_, a), (_, b)| a.label.cmp(&b.label));
-    Ok(Json(keys.iter().map(|(id, info)| describe(id, info)).collect()))
+    keys.sort_by(|(_, a), (_, b)| a.info.label.cmp(&b.info.label));
+    Ok(Json(keys.iter().map(|(id, key)| describe(id, key)).collect()))
 }
 
 pub(super) async fn revoke_current(
@@ -103,9 +97,9 @@ pub(super) async fn revoke(
     } else {
         caller.can(Permission::Manage)?;
         let found = shop.keys_with_ids()?.into_iter().find(|(id, _)| *id == key);
-        let (id, info) = found.ok_or(ApiError::NotFound("key"))?;
+        let (id, other) = found.ok_or(ApiError::NotFound("key"))?;
         // Otherwise a thief with the web shop's key could lock the merchant out.
-        info.permissions.iter().try_for_each(|permission| caller.can(*permission))?;
+        other.rights().into_iter().try_for_each(|right| caller.can(right))?;
         id
     };
     shop.revoke_key(id, caller.info.label).await?;

@@ -18,6 +18,7 @@ use crate::{
     destination::Destination,
     ledger::{Outgoing, payments::in_bitcoin, transfers::state_name},
     options::Method,
+    shop::rights::Right,
 };
 
 /// The method of a payout that a partner pays to a bank account.
@@ -111,7 +112,7 @@ pub(super) async fn list(
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
 ) -> Answer {
-    caller.can(Permission::View)?;
+    caller.can(Right::ViewPayouts)?;
     let mut query = Members::of_query(query);
     let has_cancelled = query.flag("includeCancelled")?.unwrap_or(true);
     query.end()?;
@@ -144,7 +145,7 @@ pub(super) async fn list(
 }
 
 pub(super) async fn get(caller: Caller, State(shop): State<Shop>, path: Path<String>) -> Answer {
-    caller.can(Permission::View)?;
+    caller.can(Right::ViewPayouts)?;
     let transfer = shop.transfer(super::id(path, "payout")?)?;
     Ok(Json(format(&transfer.ok_or(ApiError::NotFound("payout"))?)))
 }

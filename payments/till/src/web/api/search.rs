@@ -9,7 +9,10 @@ use axum::{
 use warpline_money::Status;
 
 use super::{Answer, Caller, error::ApiError, format, members::Members, period};
-use crate::{Permission, Shop, shop::search::Filter};
+use crate::{
+    Shop,
+    shop::{rights::Right, search::Filter},
+};
 
 /// The most invoices in one answer.
 const MAX_LIST: usize = 1_000;
@@ -49,7 +52,7 @@ pub(super) async fn list(
     State(shop): State<Shop>,
     RawQuery(query): RawQuery,
 ) -> Answer {
-    caller.can(Permission::View)?;
+    caller.can(Right::ViewInvoices)?;
     let mut query = Members::of_query(query);
     let filter = filter(&mut query)?;
     let (skip, take) = (query.get("skip")?.unwrap_or(0), query.get("take")?);

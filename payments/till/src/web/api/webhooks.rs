@@ -12,8 +12,9 @@ use super::{
     members::{Members, Topic},
 };
 use crate::{
-    Permission, Shop, id,
+    Shop, id,
     ledger::webhooks::{self, Delivery, Webhook},
+    shop::rights::Right,
 };
 
 /// The most deliveries in one answer.
@@ -98,7 +99,7 @@ fn find(shop: &Shop, id: &str) -> Result<Webhook, ApiError> {
 }
 
 pub(super) async fn create(caller: Caller, State(shop): State<Shop>, request: Members) -> Answer {
-    caller.can(Permission::Manage)?;
+    caller.can(Right::Webhooks)?;
     let webhook = read(request, id::secret(), None)?;
     // Only this answer contains the secret.
     let mut answer = describe(&webhook);
@@ -108,7 +109,7 @@ pub(super) async fn create(caller: Caller, State(shop): State<Shop>, request: Me
 }
 
 pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> Answer {
-    caller.can(Permission::Manage)?;
+    caller.can(Right::Webhooks)?;
     Ok(Json(webhooks::list(&shop.store().read()?)?.iter().map(describe).collect()))
 }
 
@@ -117,7 +118,7 @@ pub(super) async fn get(
     State(shop): State<Shop>,
     Path(id): Path<String>,
 ) -> Answer {
-    caller.can(Permission::Manage)?;
+    caller.can(Right::Webhooks)?;
     Ok(Json(describe(&find(&shop, &id)?)))
 }
 
@@ -127,7 +128,7 @@ pub(super) async fn update(
     Path(id): Path<String>,
     request: Members,
 ) -> Answer {
-    caller.can(Permission::Manage)?;
+    caller.can(Right::Webhooks)?;
     let old = find(&shop, &id)?;
     let webhook = read(request, id, Some(old))?;
     let answer = describe(&webhook);
@@ -140,7 +141,7 @@ pub(super) async fn remove(
     State(shop): State<Shop>,
     Path(id): Path<String>,
 ) -> Result<(), ApiError> {
-    caller.can(Permission::Manage)?;
+    caller.can(Right::Webhooks)?;
     match shop.store().write(move |transaction| webhooks::remove(transaction, &id)).await? {
         true => Ok(()),
         false => Err(ApiError::NotFound(WEBHOOK)),
@@ -153,7 +154,7 @@ pub(super) async fn deliveries(
     Path(id): Path<String>,
     RawQuery(query): RawQuery,
 ) -> Answer {
-    caller.can(Permission::Manage)?;
+    caller.can(Right::Webhooks)?;
     find(&shop, &id)?;
     let mut query = Members::of_query(query);
     let count = query.get("count")?.unwrap_or(DEFAULT_DELIVERIES);
@@ -182,7 +183,7 @@ pub(super) async fn redeliver(
     State(shop): State<Shop>,
     Path((_, delivery)): Path<(String, String)>,
 ) -> Answer {
-    caller.can(Permission::Manage)?;
+    caller.can(Right::Webhooks)?;
     let time = shop.now().time;
     let id = shop.store().write(move |transaction| webhooks::repeat(transaction, &delivery, time));
     let id = id.await?.ok_or(ApiError::NotFound("delivery"))?;
