@@ -84,6 +84,12 @@ pub(crate) struct InvoiceOptions {
     /// The page of the point of sale that has made the invoice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_sale: Option<String>,
+    /// The language tag for the payer's pages, such as `de-DE`. The shop may lack that language.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) language: Option<String>,
+    /// Whether the page of a paid invoice leads back to the web shop by itself.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) redirects: bool,
     /// The root key of the macaroon that the gate sells with this invoice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) root_key: Option<[u8; 32]>,

@@ -76,6 +76,8 @@ impl Checkout {
             methods: members.list(METHODS)?,
             first_method: members.get(FIRST_METHOD)?,
             monitoring_s: seconds(&mut members, MONITORING, 0, MAX_MONITORING_S)?,
+            language: members.get("checkout.defaultLanguage")?,
+            redirects: members.flag("checkout.redirectAutomatically")?.unwrap_or(false),
             ..InvoiceOptions::default()
         };
         members.refuse("checkout.explicitRateScript", "the shop uses its own sources of rates")?;
@@ -161,6 +163,7 @@ pub(super) fn describe(shop: &Shop, record: &Record) -> Value {
         "expirationMinutes": minutes(terms.expires_at.saturating_sub(terms.created_at)),
         "monitoringMinutes": minutes(monitoring_s(record)),
         "redirectURL": record.redirect_url,
-        "redirectAutomatically": false,
+        "redirectAutomatically": options.redirects,
+        "defaultLanguage": options.language,
     })
 }
