@@ -75,6 +75,9 @@ pub(crate) struct InvoiceOptions {
     /// How long after its end the invoice must still be watched, in seconds.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) monitoring_s: Option<u64>,
+    /// What the payer's receipt shows.
+    #[serde(skip_serializing_if = "ReceiptOptions::is_default")]
+    pub(crate) receipt: ReceiptOptions,
     /// More texts by which a search finds the invoice.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(crate) search_terms: Vec<String>,
@@ -93,6 +96,23 @@ pub(crate) struct InvoiceOptions {
     /// The root key of the macaroon that the gate sells with this invoice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) root_key: Option<[u8; 32]>,
+}
+
+/// The options of a receipt. A missing one means yes.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct ReceiptOptions {
+    /// Whether the invoice has a public receipt.
+    pub(crate) enabled: Option<bool>,
+    /// Whether the receipt shows its address as a QR code.
+    pub(crate) show_qr: Option<bool>,
+    pub(crate) show_payments: Option<bool>,
+}
+
+impl ReceiptOptions {
+    fn is_default(&self) -> bool {
+        *self == Self::default()
+    }
 }
 
 impl InvoiceOptions {

@@ -9,4 +9,5 @@
 pub mod api;
 pub mod gate;
 mod limit;
+mod modal;
 pub mod pages;

@@ -82,6 +82,13 @@ pub(crate) struct Delivery {
     pub(crate) outcome: Option<Outcome>,
 }
 
+impl Delivery {
+    /// When the notification was written, in Unix seconds. Its identifier starts with this time.
+    pub(crate) fn created_at(&self) -> u64 {
+        self.id.get(..16).and_then(|time| u64::from_str_radix(time, 16).ok()).unwrap_or_default()
+    }
+}
+
 /// The outcome of an attempt to deliver.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outcome {
@@ -281,6 +288,12 @@ pub(crate) fn deliveries(
         delivery.as_ref().map_or(true, |delivery| delivery.webhook == webhook)
     };
     decoded.filter(of_webhook).take(max).collect()
+}
+
+/// The delivery with an identifier.
+pub(crate) fn delivery(read: &ReadTransaction, id: &str) -> Result<Option<Delivery>, StoreError> {
+    let Ok(key) = id.parse::<InvoiceId>() else { return Ok(None) };
+    store::get(&read.open_table(DELIVERIES)?, DELIVERIES_NAME, key.0)
 }
 
 /// Sends a delivery again. Returns the identifier of the new one, or `None` if there is no such

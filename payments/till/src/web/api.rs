@@ -11,19 +11,20 @@ mod format;
 mod health;
 mod invoices;
 mod keys;
+mod links;
 mod members;
 mod payouts;
 mod period;
 mod quotes;
 mod refunds;
 mod search;
+mod store;
 mod webhooks;
 
 use axum::{
     Extension, Json, Router,
     extract::{DefaultBodyLimit, FromRef, FromRequest, FromRequestParts, Path, Request, State},
     http::{HeaderMap, Uri, header::AUTHORIZATION, request::Parts},
-    response::Redirect,
     routing::{delete, get, post},
 };
 use bitcoin::hashes::{Hash as _, sha256};
@@ -45,8 +46,10 @@ type Answer = Result<Json<Value>, ApiError>;
 /// The routes of the private API. Serve them only where the shop's software can reach them.
 pub fn routes(cashier: Cashier) -> Router {
     let store = Router::new()
-        .route("/", get(store))
-        .route("/payment-methods", get(payment_methods))
+        .route("/", get(store::get))
+        .route("/payment-methods", get(store::methods))
+        .route("/payment-methods/{method}", get(store::method))
+        .route("/rates", get(store::rates))
         .route("/invoices", get(search::list).post(invoices::create))
         // Some clients end the path with a slash.
         .route("/invoices/", get(search::list).post(invoices::create))
@@ -73,9 +76,8 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/api/v1/api-keys", get(keys::list).post(keys::create))
         .route("/api/v1/api-keys/current", get(keys::current).delete(keys::revoke_current))
         .route("/api/v1/api-keys/{key}", delete(keys::revoke))
-        .route("/api/v1/stores", get(stores))
-        // Some plugins expect the payer's pages beside the API.
-        .route("/i/{invoice}", get(page))
+        .route("/api/v1/stores", get(store::list))
+        .merge(links::routes())
         .nest(&format!("/api/v1/stores/{SHOP_ID}"), store)
         .nest("/api/v1", by_id())
         .fallback(unsupported)
@@ -88,6 +90,7 @@ fn by_id() -> Router<Cashier> {
     Router::new()
         .route("/invoices/{invoice}", get(invoices::get).put(invoices::update))
         .route("/invoices/{invoice}/payment-methods", get(invoices::payment_methods))
+        .route("/invoices/{invoice}/payment-methods/{method}/activate", post(invoices::activate))
         .route("/invoices/{invoice}/status", post(invoices::mark))
         .route("/invoices/{invoice}/refund", post(refunds::create))
         .route(
@@ -101,6 +104,8 @@ fn by_id() -> Router<Cashier> {
             get(webhooks::get).put(webhooks::update).delete(webhooks::remove),
         )
         .route("/webhooks/{webhook}/deliveries", get(webhooks::deliveries))
+        .route("/webhooks/{webhook}/deliveries/{delivery}", get(webhooks::delivery))
+        .route("/webhooks/{webhook}/deliveries/{delivery}/request", get(webhooks::request))
         .route("/webhooks/{webhook}/deliveries/{delivery}/redeliver", post(webhooks::redeliver))
 }
 
@@ -113,8 +118,6 @@ async fn unsupported(uri: Uri) -> ApiError {
         () if path.contains("/pull-payments") => {
             "request: the shop has no pull payments. Use `POST /api/v1/invoices/ID/refund`"
         }
-        () if path.starts_with("/api-keys/authorize") => "page: make a key with `till key NAME`",
-        () if path.starts_with("/modal/") => "page: send the payer to the invoice's `checkoutLink`",
         () => "page",
     })
 }
@@ -188,10 +191,6 @@ fn once(headers: &HeaderMap, body: &str) -> Option<Once> {
     })
 }
 
-async fn page(State(shop): State<Shop>, path: Path<String>) -> Result<Redirect, ApiError> {
-    Ok(Redirect::to(&shop.link(id(path, "invoice")?)))
-}
-
 async fn balance(caller: Caller, cashier: State<Cashier>) -> Answer {
     caller.can(Permission::View)?;
     let Balance { total, sendable } = cashier.balance();
@@ -201,41 +200,6 @@ async fn balance(caller: Caller, cashier: State<Cashier>) -> Answer {
         "total": total.get().to_string(),
         "books": cashier.shop().books().expected_in_lightning()?.to_string(),
     })))
-}
-
-async fn stores(caller: Caller, State(shop): State<Shop>) -> Answer {
-    caller.can(Permission::View)?;
-    Ok(Json(json!([about(&shop)])))
-}
-
-async fn store(caller: Caller, State(shop): State<Shop>) -> Answer {
-    caller.can(Permission::View)?;
-    Ok(Json(about(&shop)))
-}
-
-fn about(shop: &Shop) -> Value {
-    let config = shop.config();
-    json!({
-        "id": SHOP_ID,
-        "name": config.name,
-        "website": config.public_url,
-        "invoiceExpiration": config.valid_for_s,
-        "defaultCurrency": format::unit(config.currency, true),
-        "paymentTolerance": checkout::TOLERANCE_PERCENT,
-        "archived": false,
-    })
-}
-
-async fn payment_methods(caller: Caller, State(shop): State<Shop>) -> Answer {
-    caller.can(Permission::View)?;
-    let methods = methods(&shop).into_iter();
-    let methods = methods.map(|id| json!({ "paymentMethodId": id, "enabled": true }));
-    Ok(Json(methods.collect()))
-}
-
-/// The ways to pay in this shop.
-fn methods(shop: &Shop) -> Vec<String> {
-    shop.methods().iter().map(ToString::to_string).collect()
 }
 
 /// Reads an identifier from the path. An unreadable one belongs to nothing.

@@ -66,6 +66,7 @@ pub fn routes(shop: Shop) -> Router {
         .route("/remit/{quote}/changes", get(remit::changes))
         .route("/i/{invoice}", get(checkout))
         .route("/i/{invoice}/changes", get(changes))
+        .route(super::modal::PATH, get(super::modal::script))
         .route("/style.css", get(move || async move { style }))
         .route("/script.js", get(move || async move { script }));
     if !shop.base_path().is_empty() {

@@ -75,6 +75,8 @@ impl Client {
         {
             self.get(path, &[]).await;
         }
+        self.get("~/payment-methods/{}", &["BTC-LN"]).await;
+        self.get("~/rates", &[]).await;
         self.call("POST /api-keys", &[], json!({ "label": "new", "permissions": ["view"] })).await;
         self.world.shop.remove_keys("new".to_owned()).await.unwrap();
         let new = json!({ "label": "old", "permissions": ["view"] });
@@ -96,6 +98,8 @@ impl Client {
         let invalid = id(&self.call("POST ~/invoices/", &[], new).await);
         self.call("POST ~/invoices/{}/status", &[&invalid], json!({ "status": "Invalid" })).await;
         self.call("PUT ~/invoices/{}", &[&paid], json!({ "metadata": {} })).await;
+        let activate = "POST ~/invoices/{}/payment-methods/{}/activate";
+        self.call(activate, &[&paid, "BTC-CHAIN"], Value::Null).await;
         let invoice = paid.parse().unwrap();
         self.world.pay(invoice, 50_000);
         self.world.until_status(invoice, "Processing").await;
@@ -186,6 +190,9 @@ impl Client {
         self.get("~/webhooks/{}", &[webhook]).await;
         self.call("PUT ~/webhooks/{}", &[webhook], json!({ "url": url })).await;
         let delivery = id(&self.get("~/webhooks/{}/deliveries", &[webhook]).await[0]);
+        for path in ["~/webhooks/{}/deliveries/{}", "~/webhooks/{}/deliveries/{}/request"] {
+            self.get(path, &[webhook, &delivery]).await;
+        }
         let redeliver = "POST ~/webhooks/{}/deliveries/{}/redeliver";
         self.call(redeliver, &[webhook, &delivery], Value::Null).await;
         self.call("DELETE ~/webhooks/{}", &[webhook], Value::Null).await;

@@ -18,7 +18,7 @@ const MAX_VALID_S: u64 = 30 * 24 * 3_600;
 /// The shortest time, as in BTCPay Server.
 const MIN_VALID_S: u64 = 30;
 /// How long after the end of an invoice its payments are recorded at least, unless it asks for more.
-const MONITORING_S: u64 = 24 * 3_600;
+pub(super) const MONITORING_S: u64 = 24 * 3_600;
 /// Every source of payments is watched for this long after the end of an invoice.
 const MAX_MONITORING_S: u64 = 7 * 24 * 3_600;
 /// The tolerance of [`Terms::new`](warpline_money::Terms::new).
@@ -111,6 +111,12 @@ fn speed(name: &str) -> Result<u32, ApiError> {
     found.map(|&(_, confirmations)| confirmations).ok_or_else(|| ApiError::invalid(SPEED, expected))
 }
 
+/// The slowest `speedPolicy` that needs no more than `confirmations`.
+pub(super) fn speed_within(confirmations: u32) -> &'static str {
+    let within = SPEEDS.iter().rev().filter(|(_, needed)| *needed <= confirmations);
+    within.max_by_key(|(_, needed)| needed).unwrap_or(&SPEEDS[0]).0
+}
+
 /// Reads minutes, which can have decimals, as seconds.
 fn seconds(
     members: &mut Members,
@@ -130,7 +136,7 @@ fn minutes(seconds: u64) -> Value {
 }
 
 /// A JSON number. It has no point if it is whole, because some clients read an integer.
-fn number(number: Decimal) -> Value {
+pub(super) fn number(number: Decimal) -> Value {
     if number.is_integer() { json!(number.to_u64()) } else { json!(number.to_f64()) }
 }
 
@@ -139,12 +145,8 @@ pub(super) fn monitoring_s(record: &Record) -> u64 {
     record.options.monitoring_s.unwrap_or(MONITORING_S)
 }
 
-/// The terms that an invoice has.
-pub(super) fn describe(shop: &Shop, record: &Record) -> Value {
-    let (terms, options) = (&record.invoice.terms, &record.options);
-    // The default of 3 confirmations for some amounts has no name.
-    let speed = SPEEDS.iter().find(|(_, confirmations)| *confirmations == terms.confirmations);
-    let default = if terms.max_shortfall == Msat::ZERO { 0 } else { TOLERANCE_PERCENT };
+/// The ways to pay an invoice.
+pub(super) fn methods(shop: &Shop, record: &Record) -> Vec<Method> {
     let has_lightning =
         !record.requests.is_empty() || (shop.has_lightning() && record.takes_lightning());
     let methods = [
@@ -153,7 +155,16 @@ pub(super) fn describe(shop: &Shop, record: &Record) -> Value {
         record.account.as_ref().map(|_| Method::Coins),
     ];
     let issued = record.offers.iter().map(|offer| Method::Issued(offer.price.currency));
-    let methods: Vec<_> = methods.into_iter().flatten().chain(issued).collect();
+    methods.into_iter().flatten().chain(issued).collect()
+}
+
+/// The terms that an invoice has.
+pub(super) fn describe(shop: &Shop, record: &Record) -> Value {
+    let (terms, options) = (&record.invoice.terms, &record.options);
+    // The default of 3 confirmations for some amounts has no name.
+    let speed = SPEEDS.iter().find(|(_, confirmations)| *confirmations == terms.confirmations);
+    let default = if terms.max_shortfall == Msat::ZERO { 0 } else { TOLERANCE_PERCENT };
+    let methods = methods(shop, record);
     let first = options.first_method.filter(|first| methods.contains(first));
     json!({
         "speedPolicy": speed.map(|(name, _)| name),

@@ -11,7 +11,7 @@ use crate::{
     options::Method,
 };
 
-const SAT_PER_BITCOIN: u32 = 100_000_000;
+pub(super) const SAT_PER_BITCOIN: u32 = 100_000_000;
 
 /// The code of a unit. BTCPay Server calls satoshis `SATS`.
 pub(super) fn unit(unit: Unit, says_sats: bool) -> &'static str {
@@ -52,6 +52,11 @@ pub(super) fn invoice(shop: &Shop, record: &Record) -> Value {
         "archived": false,
         "metadata": record.metadata,
         "checkout": checkout::describe(shop, record),
+        "receipt": {
+            "enabled": record.options.receipt.enabled,
+            "showQR": record.options.receipt.show_qr,
+            "showPayments": record.options.receipt.show_payments,
+        },
     })
 }
 
@@ -120,6 +125,7 @@ pub(super) fn methods(shop: &Shop, record: &Record, has_invalid: bool) -> Value 
         let present = present.filter(|it| it.state != PaymentState::Gone);
         json!({
             "paymentMethodId": id.to_string(),
+            "paymentMethod": id.to_string(),
             "currency": "BTC",
             "cryptoCode": "BTC",
             "destination": destination,
@@ -170,6 +176,7 @@ fn issued_method(
     let rate = record.price.amount().checked_div(offer.price.amount).unwrap_or(Decimal::ONE);
     json!({
         "paymentMethodId": id.to_string(),
+        "paymentMethod": id.to_string(),
         "currency": offer.price.currency.code(),
         "cryptoCode": offer.price.currency.code(),
         "destination": offer.address,

@@ -3,8 +3,11 @@
 use axum::{Json, extract::State};
 use serde_json::{Value, json};
 
-use super::{Caller, methods};
-use crate::Shop;
+use super::Caller;
+use crate::{Shop, options::Method};
+
+/// The version of BTCPay Server whose API the shop follows. Plugins refuse to work with a low number.
+const BTCPAY_VERSION: &str = "2.4.1";
 
 /// This route needs no key, so it names no causes.
 pub(super) async fn health(State(shop): State<Shop>) -> Json<Value> {
@@ -13,9 +16,20 @@ pub(super) async fn health(State(shop): State<Shop>) -> Json<Value> {
 
 pub(super) async fn server(_: Caller, State(shop): State<Shop>) -> Json<Value> {
     let health = shop.health();
+    let bitcoin = shop.config().payout.as_ref().map(|_| {
+        json!({
+            "paymentMethodId": Method::Bitcoin.to_string(),
+            "chainHeight": shop.height(),
+            "syncHeight": shop.height(),
+            "available": health.problems.is_empty(),
+        })
+    });
     Json(json!({
-        "version": env!("CARGO_PKG_VERSION"),
-        "supportedPaymentMethods": methods(&shop),
+        "version": BTCPAY_VERSION,
+        "tillVersion": env!("CARGO_PKG_VERSION"),
+        "onion": "",
+        "syncStatus": bitcoin.as_slice(),
+        "supportedPaymentMethods": shop.methods().iter().map(ToString::to_string).collect::<Vec<_>>(),
         "fullySynched": health.problems.is_empty(),
         "problems": health.problems,
         "warnings": health.warnings,

@@ -15,7 +15,9 @@ use super::{
     format,
     members::Members,
 };
-use crate::{InvoiceId, NewInvoice, Permission, Record, Shop, shop::rights::Right};
+use crate::{
+    InvoiceId, NewInvoice, Permission, Record, Shop, options::ReceiptOptions, shop::rights::Right,
+};
 
 /// The longest metadata of an invoice in bytes. The same holds for its search terms.
 const MAX_METADATA: usize = 64 << 10;
@@ -33,6 +35,7 @@ pub(super) async fn create(
     let metadata = checked(request.object("metadata")?.unwrap_or_default())?;
     let Checkout { valid_for_s, redirect_url, mut options } =
         Checkout::read(request.inner("checkout")?, &shop)?;
+    options.receipt = receipt(request.inner("receipt")?)?;
     options.search_terms = request.list("additionalSearchTerms")?;
     if options.search_terms.iter().map(String::len).sum::<usize>() > MAX_METADATA {
         let problem = format!("longer than {MAX_METADATA} bytes");
@@ -62,6 +65,15 @@ pub(super) async fn create(
     let once = super::once(&headers, &body);
     let new = NewInvoice { valid_for_s, metadata, redirect_url, once, ..NewInvoice::new(price) };
     Ok(Json(format::invoice(&shop, &shop.create_with(new, options).await?)))
+}
+
+fn receipt(mut members: Members) -> Result<ReceiptOptions, ApiError> {
+    let options = ReceiptOptions {
+        enabled: members.flag("receipt.enabled")?,
+        show_qr: members.flag("receipt.showQR")?,
+        show_payments: members.flag("receipt.showPayments")?,
+    };
+    members.end_with_extras(&[]).map(|()| options)
 }
 
 /// Checks that the database can read the metadata again. serde_json accepts some documents whose
@@ -122,6 +134,18 @@ pub(super) async fn payment_methods(
     query.end_with_extras(&[])?;
     let record = shop.get_with_lightning(super::id(path, "invoice")?).await?;
     Ok(Json(format::methods(&shop, &record.ok_or(ApiError::NotFound("invoice"))?, has_invalid)))
+}
+
+/// Each way to pay is active from the start, so this only checks that the invoice has it.
+pub(super) async fn activate(
+    caller: Caller,
+    State(shop): State<Shop>,
+    Path((id, method)): Path<(String, String)>,
+) -> Result<(), ApiError> {
+    caller.can(Right::ViewInvoices)?;
+    let record = find(&shop, super::id(Path(id), "invoice")?)?;
+    let found = method.parse().ok().filter(|it| checkout::methods(&shop, &record).contains(it));
+    found.map(drop).ok_or(ApiError::NotFound("payment method"))
 }
 
 fn find(shop: &Shop, id: InvoiceId) -> Result<Record, ApiError> {

@@ -3,6 +3,8 @@
 use axum::{
     Json,
     extract::{Path, RawQuery, State},
+    http::header::CONTENT_TYPE,
+    response::IntoResponse,
 };
 use serde_json::{Value, json};
 
@@ -160,22 +162,50 @@ pub(super) async fn deliveries(
     let count = query.get("count")?.unwrap_or(DEFAULT_DELIVERIES);
     query.end()?;
     let found = webhooks::deliveries(&shop.store().read()?, &id, count.min(MAX_DELIVERIES))?;
-    let describe = |Delivery { id, outcome, .. }: &Delivery| {
-        let status = match outcome {
-            None => "Pending",
-            Some(outcome) if outcome.is_accepted() => "HttpSuccess",
-            Some(outcome) if outcome.http_status.is_some() => "HttpError",
-            Some(_) => "Failed",
-        };
-        json!({
-            "id": id,
-            "timestamp": outcome.as_ref().map(|outcome| outcome.at),
-            "httpCode": outcome.as_ref().and_then(|outcome| outcome.http_status),
-            "errorMessage": outcome.as_ref().and_then(|outcome| outcome.error.clone()),
-            "status": status,
-        })
+    Ok(Json(found.iter().map(describe_delivery).collect()))
+}
+
+fn describe_delivery(delivery: &Delivery) -> Value {
+    let outcome = delivery.outcome.as_ref();
+    let status = match outcome {
+        None => "Pending",
+        Some(outcome) if outcome.is_accepted() => "HttpSuccess",
+        Some(outcome) if outcome.http_status.is_some() => "HttpError",
+        Some(_) => "Failed",
     };
-    Ok(Json(found.iter().map(describe).collect()))
+    let time = outcome.map_or_else(|| delivery.created_at(), |outcome| outcome.at);
+    json!({
+        "id": delivery.id,
+        "timestamp": time,
+        "deliveryTime": time,
+        "httpCode": outcome.and_then(|outcome| outcome.http_status),
+        "errorMessage": outcome.and_then(|outcome| outcome.error.clone()),
+        "status": status,
+    })
+}
+
+fn find_delivery(shop: &Shop, (webhook, id): &(String, String)) -> Result<Delivery, ApiError> {
+    let found = webhooks::delivery(&shop.store().read()?, id)?;
+    found.filter(|it| it.webhook == *webhook).ok_or(ApiError::NotFound("delivery"))
+}
+
+pub(super) async fn delivery(
+    caller: Caller,
+    State(shop): State<Shop>,
+    Path(ids): Path<(String, String)>,
+) -> Answer {
+    caller.can(Right::Webhooks)?;
+    Ok(Json(describe_delivery(&find_delivery(&shop, &ids)?)))
+}
+
+/// The body of a delivery, with the bytes that its signature covers.
+pub(super) async fn request(
+    caller: Caller,
+    State(shop): State<Shop>,
+    Path(ids): Path<(String, String)>,
+) -> Result<impl IntoResponse, ApiError> {
+    caller.can(Right::Webhooks)?;
+    Ok(([(CONTENT_TYPE, "application/json")], find_delivery(&shop, &ids)?.body))
 }
 
 pub(super) async fn redeliver(
