@@ -2,7 +2,7 @@
 
 use alloy_primitives::{Address, B256};
 use serde_json::{Value, json};
-use warpline_money::{Msat, Payment, PaymentSource, PaymentState};
+use warpline_money::{Msat, Payment, PaymentSource, PaymentState, Status, Summary};
 
 use crate::{Record, options::Method};
 
@@ -14,6 +14,15 @@ pub(crate) const fn method(source: &PaymentSource) -> Method {
         PaymentSource::Coins { .. } => Method::Coins,
         PaymentSource::Issued { amount, .. } => Method::Issued(amount.currency),
     }
+}
+
+/// Whether an expired invoice has got its whole price, with the payments that came too late.
+/// BTCPay's plugins deliver the goods then, so a late satoshi must not be enough.
+pub(crate) fn is_paid_late(record: &Record, summary: &Summary) -> bool {
+    let terms = &record.invoice.terms;
+    summary.status == Status::Expired
+        && summary.paid_late > Msat::ZERO
+        && summary.paid.plus(summary.paid_late).plus(terms.max_shortfall) >= terms.amount
 }
 
 /// An amount in bitcoin, without an exponent.

@@ -116,14 +116,16 @@ pub(crate) fn enqueue(
 ) -> Result<(), StoreError> {
     let Some((kind, mut event)) = describe(record, change) else { return Ok(()) };
     merge(&mut event, json!({ "invoiceId": record.id, "metadata": record.metadata }));
+    let (time, tip) = record.reported();
+    let is_paid = || payments::is_paid_late(record, &record.summary(Now { time, tip }));
     let special = match change {
-        Some(Change::PaymentReceived { is_late: true, .. }) => Some(PAID_LATE),
+        Some(Change::PaymentReceived { is_late: true, .. }) if is_paid() => Some(PAID_LATE),
         Some(Change::Status(Status::Expired)) if event["partiallyPaid"] == true => {
             Some(PAID_PARTLY)
         }
         _ => None,
     };
-    let enqueue = |kind| enqueue_all(transaction, kind, record.id.0, &event, record.reported().0);
+    let enqueue = |kind| enqueue_all(transaction, kind, record.id.0, &event, time);
     [kind].into_iter().chain(special).try_for_each(enqueue)
 }
 

@@ -7,7 +7,7 @@ use warpline_money::{IssuedAmount, Msat, PaymentSource, PaymentState, Status, Su
 use super::checkout;
 use crate::{
     IssuedOffer, Purpose, Record, SHOP_ID, Shop, Transfer,
-    ledger::payments::{in_bitcoin, method, payment},
+    ledger::payments::{in_bitcoin, is_paid_late, method, payment},
     options::Method,
 };
 
@@ -107,8 +107,10 @@ fn additional(record: &Record, summary: &Summary) -> &'static str {
     let is_some = |amount: Msat| amount > Msat::ZERO;
     match summary.status {
         _ if record.invoice.decision.is_some() => "Marked",
-        Status::Expired if is_some(summary.paid_late) => "PaidLate",
-        Status::Expired | Status::New if is_some(summary.paid) => "PaidPartial",
+        _ if is_paid_late(record, summary) => "PaidLate",
+        Status::Expired | Status::New if is_some(summary.paid.plus(summary.paid_late)) => {
+            "PaidPartial"
+        }
         Status::Settled | Status::Processing if is_some(summary.overpaid) => "PaidOver",
         Status::Invalid => "Invalid",
         _ => "None",
