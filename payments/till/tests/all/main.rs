@@ -15,6 +15,7 @@ mod node;
 mod notifications;
 mod pages;
 mod payout_terms;
+mod plugins;
 mod rates;
 mod refunds;
 mod remittances;
