@@ -341,7 +341,7 @@ pub(crate) fn transfers(args: &TransfersArgs, access: &Access) -> anyhow::Result
     };
     for transfer in transfers.as_array().into_iter().flatten() {
         let text = |name: &str| transfer[name].as_str().unwrap_or_default().to_owned();
-        let (amount, to) = (bitcoin(&transfer["originalAmount"])?, text("destination"));
+        let (amount, to) = (bitcoin(&transfer["payoutAmount"])?, text("destination"));
         let state = match text("state").as_str() {
             "AwaitingDestination" => {
                 format!("the customer can take it at {}. {}", text("viewLink"), text("problem"))
@@ -369,7 +369,9 @@ pub(crate) fn transfers(args: &TransfersArgs, access: &Access) -> anyhow::Result
         };
         let invoice = transfer["metadata"]["invoiceId"].as_str();
         let invoice = invoice.map(|id| format!("  for invoice {id}")).unwrap_or_default();
-        anstream::println!("{}  {amount}{invoice}  {}", text("id"), state.trim_end());
+        // A web shop has written the name, so it must not control the terminal.
+        let name = transfer["name"].as_str().map(|name| format!("  {name:?}")).unwrap_or_default();
+        anstream::println!("{}  {amount}{invoice}{name}  {}", text("id"), state.trim_end());
     }
     Ok(())
 }

@@ -138,7 +138,8 @@ impl FromStr for Unit {
     }
 }
 
-/// A price as a shop names it, for example `12.50 EUR` or `500 sat`. It is greater than zero.
+/// A price as a shop names it, for example `12.50 EUR` or `500 sat`. It is greater than zero, except for
+/// [`Price::zero`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "String", try_from = "String")]
 pub struct Price {
@@ -229,6 +230,12 @@ impl Price {
             _ => price.in_bitcoin().is_some_and(|amount| amount <= Msat::MAX_MONEY),
         };
         if is_possible { Ok(price) } else { Err(AmountError::TooLarge) }
+    }
+
+    /// The price of an invoice that is free, or whose payer has not chosen the amount yet. No text is read as it.
+    pub fn zero(unit: Unit) -> Self {
+        let decimals = if matches!(unit, Unit::Currency(_)) { unit.decimals() } else { 0 };
+        Self { amount: Decimal::new(0, decimals), unit }
     }
 
     /// The amount, in [`unit`](Self::unit). In a currency, it has all its decimals.

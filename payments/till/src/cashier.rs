@@ -7,6 +7,7 @@
 mod approval;
 mod coin_wallet;
 mod coins;
+mod pulls;
 mod refunds;
 mod screening;
 
@@ -113,17 +114,7 @@ impl Cashier {
     /// # Errors
     /// Fails if the destination cannot be paid, or if there is no price of bitcoin in the currency.
     pub async fn preview(&self, to: &str, price: Option<Price>) -> Result<Preview, CashierError> {
-        let rate = match price.map(Price::unit) {
-            Some(Unit::Currency(currency)) => Some(self.shop.market_rate(currency).await?),
-            _ => None,
-        };
-        let amount = match (price, &rate) {
-            (Some(price), Some(market)) => {
-                let amount = market.rate.to_bitcoin(price.amount());
-                Some(amount.ok_or(CashierError::Refund(RefundError::NoRate))?)
-            }
-            (price, _) => price.and_then(Price::in_bitcoin),
-        };
+        let (amount, rate) = self.convert(price).await?;
         let (receiver, amount) = receiver(to, amount)?;
         if let Some((amount, fee)) = self.quote_coins(to, amount).await? {
             return Ok(Preview { amount, max_fee: transfers::fee_limit(amount).max(fee), rate });
@@ -131,6 +122,31 @@ impl Cashier {
         let wallet = self.wallet.as_ref().ok_or(CashierError::NoWallet)?;
         let order = wallet.resolve(&receiver, amount).await.map_err(CashierError::Destination)?;
         Ok(Preview { amount: order.amount, max_fee: transfers::fee_limit(order.amount), rate })
+    }
+
+    /// A price in bitcoin now, with the rate if it is in a currency.
+    async fn convert(
+        &self,
+        price: Option<Price>,
+    ) -> Result<(Option<Msat>, Option<MarketRate>), CashierError> {
+        let Some((price, Unit::Currency(currency))) = price.map(|it| (it, it.unit())) else {
+            return Ok((price.and_then(Price::in_bitcoin), None));
+        };
+        let market = self.shop.market_rate(currency).await?;
+        let amount = market.rate.to_bitcoin(price.amount()).ok_or(RefundError::NoRate)?;
+        Ok((Some(amount), Some(market)))
+    }
+
+    /// The transfer that an earlier request with the same key has made.
+    fn repeated(&self, once: Once) -> Result<Option<Transfer>, CashierError> {
+        let known = self.shop.store().read()?.open_table(once::ONCE).map_err(StoreError::from)?;
+        match once::find(&known, once, self.shop.now().time)? {
+            Seen::New => Ok(None),
+            Seen::Repeated(id) => {
+                self.shop.transfer(TransferId(id))?.ok_or(CashierError::Reused).map(Some)
+            }
+            Seen::Reused => Err(CashierError::Reused),
+        }
     }
 
     /// Pays `amount` to a Lightning invoice, an offer, an account, or an address such as `ana@example.org`. The
@@ -163,13 +179,8 @@ impl Cashier {
     ) -> Result<Transfer, CashierError> {
         let now = self.shop.now().time;
         // The wallet may be empty after the first request, and the address may no longer answer.
-        let known = self.shop.store().read()?.open_table(once::ONCE).map_err(StoreError::from)?;
-        match once::find(&known, once, now)? {
-            Seen::New => {}
-            Seen::Repeated(id) => {
-                return self.shop.transfer(TransferId(id))?.ok_or(CashierError::Reused);
-            }
-            Seen::Reused => return Err(CashierError::Reused),
+        if let Some(first) = self.repeated(once)? {
+            return Ok(first);
         }
         let (receiver, amount) = receiver(to, amount)?;
         let (with_coins, to) = (self.quote_coins(to, amount).await?, receiver);
@@ -414,6 +425,7 @@ fn insert(
         once::remember(transaction, once, transfer.id.0, once::FOREVER)?;
     }
     options.put(transaction, transfer.id)?;
+    options.pull.watch(transaction, transfer.id)?;
     transfers::insert(transaction, &transfer)?;
     Ok(Ok(transfer))
 }

@@ -5,6 +5,7 @@
 //! address only once.
 
 mod check;
+mod expiry;
 mod link;
 
 use std::str::FromStr as _;
@@ -14,7 +15,7 @@ use bitcoin::{Address, address::NetworkUnchecked};
 use warpline_money::Msat;
 
 use self::link::Link;
-pub(crate) use self::{check::Payable, link::LinkError};
+pub(crate) use self::{check::Payable, expiry::expires_at, link::LinkError};
 use crate::options::Method;
 
 /// The longest text in bytes. Offers are long.

@@ -13,6 +13,7 @@ pub(crate) mod refusals;
 pub(crate) mod remittances;
 pub(crate) mod settings;
 pub(crate) mod statement;
+pub(crate) mod top_up;
 pub(crate) mod transfers;
 pub(crate) mod webhooks;
 
@@ -25,7 +26,7 @@ pub(crate) use self::{
     audit::Cause,
     once::Seen,
     record::Now,
-    transfers::{Outgoing, TransferOptions},
+    transfers::{Outgoing, TransferOptions, pulls::Pull},
 };
 use crate::{
     Clock, InvoiceId, Record, TransferId,

@@ -52,8 +52,8 @@ pub use receive::lightning::{
 pub use receive::sight::Health;
 pub use shop::keys::{KeyInfo, Permission, UnknownPermission};
 pub use shop::{
-    Links, NewInvoice, NextNumbers, Restored, Shop, ShopConfig, follow_issued, open_store, watch,
-    watch_coins,
+    AmountRefusal, Links, NewInvoice, NextNumbers, Restored, Shop, ShopConfig, follow_issued,
+    open_store, watch, watch_coins,
 };
 pub use sources::{
     BitcoinNode, BitcoinNodeError, BitcoinSource, Electrum, Esplora, EsploraError, OtherNetwork,

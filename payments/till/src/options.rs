@@ -2,9 +2,9 @@
 
 use std::{fmt, str::FromStr};
 
-use rust_decimal::Decimal;
+use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use serde::{Deserialize, Serialize};
-use warpline_money::Currency;
+use warpline_money::{Currency, Msat, Terms};
 
 /// A way to pay, or to be paid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -56,6 +56,16 @@ impl FromStr for Method {
     }
 }
 
+/// The state of an invoice whose payer chooses the amount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum TopUp {
+    /// Nothing has arrived in time.
+    Open,
+    /// The first payment has become the price.
+    Priced,
+}
+
 /// The options of an invoice. A missing one means the shop's default.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
@@ -84,6 +94,9 @@ pub(crate) struct InvoiceOptions {
     /// Whether the API calls satoshis `SATS`, as BTCPay Server does, and not `sat`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) says_sats: bool,
+    /// Present if the payer chooses the amount.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) top_up: Option<TopUp>,
     /// The page of the point of sale that has made the invoice.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) next_sale: Option<String>,
@@ -119,6 +132,20 @@ impl InvoiceOptions {
     /// Whether the payer may pay in this way.
     pub(crate) fn allows(&self, method: Method) -> bool {
         self.methods.is_empty() || self.methods.contains(&method)
+    }
+
+    /// The terms with the confirmations and the tolerance of these options.
+    pub(crate) fn choose(&self, terms: Terms) -> Terms {
+        let shortfall = self.tolerance_percent.and_then(|percent| {
+            (Decimal::from(terms.amount.get()) * percent / Decimal::ONE_HUNDRED).floor().to_u64()
+        });
+        // With 100%, an invoice would be settled before any payment.
+        let most = terms.amount.minus(Msat::new(1));
+        Terms {
+            confirmations: self.confirmations.unwrap_or(terms.confirmations),
+            max_shortfall: shortfall.map_or(terms.max_shortfall, |it| Msat::new(it).min(most)),
+            ..terms
+        }
     }
 
     pub(crate) fn is_default(&self) -> bool {

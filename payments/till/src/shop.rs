@@ -12,6 +12,7 @@ mod requests;
 mod restore;
 pub(crate) mod rights;
 pub(crate) mod search;
+mod top_ups;
 mod watchers;
 mod withdrawals;
 
@@ -42,6 +43,7 @@ use crate::{
 pub use config::{NewInvoice, ShopConfig};
 pub use links::Links;
 pub use restore::{NextNumbers, Restored};
+pub use top_ups::AmountRefusal;
 pub use watchers::{follow_issued, watch, watch_coins};
 
 /// The time between two looks for expired invoices.
@@ -139,6 +141,9 @@ impl Shop {
                     }
                     Ok(changed) => ledger.announce(&changed),
                     Err(error) => tracing::error!(%error, "cannot let invoices expire"),
+                }
+                if let Err(error) = self.expire_refunds().await {
+                    tracing::error!(%error, "cannot let refunds expire");
                 }
                 ledger.waiting.forget_closed();
                 quotes.forget_old(self.now().time);

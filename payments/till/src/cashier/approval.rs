@@ -1,6 +1,7 @@
-//! Payments that wait for an approval, such as BTCPay Server's payouts with `"approved": false`.
+//! Payments that wait for an approval, such as BTCPay Server's payouts with `"approved": false`, and
+//! the claims of its pull payments.
 //!
-//! Such a payment starts as [`Held`](TransferState::Held). Its approval leads to
+//! Such a payment is [`Held`](TransferState::Held). Its approval leads to
 //! [`Named`](TransferState::Named), so the policy still decides about it.
 
 use redb::WriteTransaction;
@@ -14,6 +15,9 @@ use crate::{
     store::StoreError,
 };
 
+const OTHER_CLAIM: &str =
+    "the payout has another `revision`. Look at its destination again, and approve that one";
+
 /// The first state of a payment to `to` that needs an approval.
 pub(super) fn unapproved(to: String) -> TransferState {
     TransferState::Held { to, reason: "it was ordered without an approval".to_owned() }
@@ -25,10 +29,11 @@ impl Cashier {
         Ok(TransferOptions::read(&self.shop.store().read()?, id)?.awaits_approval)
     }
 
-    /// Approves a payment on request of the key `by`.
+    /// Approves a payment on request of the key `by`, if it still has this `revision`.
     pub(crate) async fn approve(
         &self,
         id: TransferId,
+        revision: u32,
         by: &KeyInfo,
     ) -> Result<Transfer, CashierError> {
         let transfer = self.shop.transfer(id)?.ok_or(CashierError::NotFound("payout"))?;
@@ -38,22 +43,30 @@ impl Cashier {
                 "a key with a limit approves only its own payouts",
             ));
         }
-        self.approve_for(id, Cause::key(&by.label)).await
+        self.approve_for(id, Some(revision), Cause::key(&by.label)).await
     }
 
-    pub(super) async fn approve_for(
+    /// Approves a payment. With the `revision` that the person has seen, a later claim to another destination
+    /// is not approved by mistake.
+    pub(crate) async fn approve_for(
         &self,
         id: TransferId,
+        revision: Option<u32>,
         cause: Cause,
     ) -> Result<Transfer, CashierError> {
         let now = self.shop.now().time;
         let approve = move |transaction: &WriteTransaction| {
             let options = TransferOptions::of(transaction, id)?;
-            let Some(mut transfer) = transfers::get_in(transaction, id)? else { return Ok(None) };
+            let Some(mut transfer) = transfers::get_in(transaction, id)? else {
+                return Ok(Ok(None));
+            };
             let (TransferState::Held { to, .. }, true) = (transfer.state, options.awaits_approval)
             else {
-                return Ok(None);
+                return Ok(Ok(None));
             };
+            if revision.is_some_and(|seen| seen != options.pull.revision()) {
+                return Ok(Err(CashierError::WrongState(OTHER_CLAIM)));
+            }
             let details = json!({
                 "by": cause.by,
                 "key": cause.key,
@@ -62,13 +75,14 @@ impl Cashier {
                 "to": to,
                 "transfer": id,
             });
-            audit::append(transaction, now, "payment approved", details)?;
+            let event = format!("{} approved", transfer.purpose.name());
+            audit::append(transaction, now, &event, details)?;
             transfer.state = TransferState::Named { to };
             TransferOptions { awaits_approval: false, ..options }.put(transaction, id)?;
             transfers::put(transaction, &transfer)?;
             webhooks::enqueue_transfer(transaction, &transfer, now)?;
-            Ok(Some(transfer))
+            Ok(Ok(Some(transfer)))
         };
-        self.changed(id, self.shop.store().write(approve).await?)
+        self.changed(id, self.shop.store().write(approve).await??)
     }
 }

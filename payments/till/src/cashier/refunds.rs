@@ -8,7 +8,7 @@ use warpline_money::{Msat, Rate, Refund, RefundError, RefundWish, Status, Transf
 use super::{Background, Cashier, CashierError, first, insert};
 use crate::{
     InvoiceId, KeyInfo, Once, Purpose, Record, RefundKey, Transfer, TransferId,
-    ledger::{TransferOptions, record, transfers},
+    ledger::{Pull, TransferOptions, record, transfers},
     options::Method,
 };
 
@@ -21,6 +21,8 @@ pub(crate) struct RefundOptions {
     pub(crate) methods: Vec<Method>,
     /// What the shop's software tells the policy.
     pub(crate) metadata: Map<String, Value>,
+    /// The terms on which the customer takes it.
+    pub(crate) pull: Pull,
 }
 
 impl Cashier {
@@ -46,7 +48,7 @@ impl Cashier {
         &self,
         invoice: InvoiceId,
         wish: RefundWish,
-        RefundOptions { kept_percent, methods, metadata }: RefundOptions,
+        RefundOptions { kept_percent, methods, metadata, pull }: RefundOptions,
         by: &KeyInfo,
         once: Option<Once>,
     ) -> Result<Transfer, CashierError> {
@@ -93,7 +95,7 @@ impl Cashier {
                 ordered_by: by.label.clone(),
                 background: Background { metadata, ..Background::default() },
             };
-            let options = TransferOptions { methods, ..TransferOptions::default() };
+            let options = TransferOptions { methods, pull, ..TransferOptions::default() };
             insert(transaction, transfer, &options, &by, once)
         };
         let refund = match self.shop.store().write(plan).await? {

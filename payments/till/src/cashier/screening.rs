@@ -12,7 +12,7 @@ use warpline_money::{Msat, TransferState, TransferStep, Unit, Verdict};
 use super::{Cashier, CashierError};
 use crate::{
     Background, KeyInfo, Purpose, Record, Transfer, TransferId,
-    ledger::{Cause, Outgoing, audit, remittances::bank, transfers},
+    ledger::{Cause, Outgoing, TransferOptions, audit, remittances::bank, transfers},
     store::StoreError,
 };
 
@@ -62,6 +62,7 @@ impl Cashier {
             "currency": rate.map(|rate| rate.currency.code()),
             "address": account.unwrap_or_else(|| to.to_owned()),
             "order": invoice.as_ref().and_then(Record::order_id),
+            "name": Some(self.shop.pull(transfer.id)?.name).filter(|name| !name.is_empty()),
             "orderedBy": transfer.ordered_by,
             "metadata": transfer.background.metadata,
             "receiver": transfer.background.receiver,
@@ -85,9 +86,13 @@ impl Cashier {
     ) -> Result<Transfer, CashierError> {
         let (now, cause) = (self.shop.now().time, cause(name, reason, by));
         if self.awaits_approval(id)? {
-            return self.approve_for(id, cause).await;
+            return self.approve_for(id, None, cause).await;
         }
         let release = move |transaction: &WriteTransaction| {
+            // A claim that has just come must not get around the policy.
+            if TransferOptions::of(transaction, id)?.awaits_approval {
+                return Ok(Ok(None));
+            }
             if transfers::cover::must_stay(transaction, id)? {
                 return Ok(Err(CashierError::WrongState(transfers::cover::OBJECTION)));
             }

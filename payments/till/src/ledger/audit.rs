@@ -17,7 +17,7 @@ use warpline_money::{Change, Decision, Msat, TransferState, TransferStep, Verdic
 
 pub use self::check::{AuditError, check};
 pub(crate) use self::export::{Format, Selection, harmless};
-use super::{payments::payment_id, record};
+use super::{Pull, TransferOptions, payments::payment_id, record};
 use crate::{Background, Record, Transfer, store::StoreError};
 
 /// The hash of the seal after an entry, and the entry.
@@ -152,6 +152,10 @@ pub(crate) fn transfer(
     };
     let Background { metadata, receiver, .. } = &transfer.background;
     let is_new = step.is_none();
+    let Pull { name, price, needs_approval, .. } = match is_new {
+        true => TransferOptions::of(transaction, transfer.id)?.pull,
+        false => Pull::default(),
+    };
     let is_told =
         matches!(step, Some(TransferStep::Name { .. })) || (is_new && !receiver.is_empty());
     let details = json!({
@@ -160,7 +164,10 @@ pub(crate) fn transfer(
         "fee": fee,
         "invoice": transfer.invoice(),
         "key": cause.key.or_else(|| is_new.then(|| transfer.ordered_by.clone())),
+        "name": Some(name).filter(|name| !name.is_empty()),
+        "needsApproval": needs_approval.then_some(true),
         "order": invoice.as_ref().and_then(Record::order_id),
+        "price": price,
         "proof": proof,
         "receiver": is_told.then_some(receiver),
         "reason": cause.reason.as_ref().or(reason),

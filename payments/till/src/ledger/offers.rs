@@ -30,10 +30,10 @@ pub struct Account {
 }
 
 impl Account {
-    /// A link with which wallets pay `amount` (EIP-681).
-    pub(crate) fn link(&self, amount: Msat) -> String {
-        let wei = in_wei(amount);
-        format!("ethereum:{}@{}?value={wei}", self.address, self.chain_id)
+    /// A link with which wallets pay `amount`, or one that the payer types (EIP-681).
+    pub(crate) fn link(&self, amount: Option<Msat>) -> String {
+        let value = amount.map(|amount| format!("?value={}", in_wei(amount)));
+        format!("ethereum:{}@{}{}", self.address, self.chain_id, value.unwrap_or_default())
     }
 }
 

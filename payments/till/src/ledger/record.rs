@@ -18,7 +18,7 @@ use warpline_money::{
 use super::{
     audit,
     offers::{Account, IssuedOffer, LightningRequest},
-    remittances, webhooks,
+    remittances, top_up, webhooks,
 };
 use crate::{
     InvoiceId, Remittance,
@@ -45,7 +45,8 @@ const PAYMENT_HASHES: TableDefinition<'_, [u8; 32], u128> = TableDefinition::new
 pub struct Record {
     /// The identifier.
     pub id: InvoiceId,
-    /// The price that the shop has named.
+    /// The price that the shop has named, or that the payer has [chosen](Self::awaits_amount). It can be zero.
+    #[serde(deserialize_with = "top_up::stored_price")]
     pub price: Price,
     /// The rate at which the price was converted, if it is in a currency.
     pub rate: Option<Rate>,
@@ -165,14 +166,15 @@ impl Record {
         Some(url.replace("{InvoiceId}", &self.id.to_string()).replace("{OrderId}", &order))
     }
 
-    /// The unpaid Lightning invoice over the missing amount.
+    /// The unpaid Lightning invoice over the missing amount, or over the one that the payer has typed last.
     pub fn request_for(&self, summary: &Summary) -> Option<&LightningRequest> {
         // Nodes on the route know the preimage of a paid invoice, and could keep a second payment.
         let is_paid = |request: &LightningRequest| {
             let source = PaymentSource::Lightning(request.payment_hash);
             self.invoice.payments.iter().any(|payment| payment.source == source)
         };
-        self.requests.iter().rfind(|it| it.amount == summary.due && !is_paid(it))
+        let is_due = |it: &LightningRequest| it.amount == summary.due || self.awaits_amount();
+        self.requests.iter().rfind(|it| is_due(it) && !is_paid(it))
     }
 }
 
@@ -250,6 +252,7 @@ pub(crate) fn update(
     };
     let mut record = before.clone();
     change(&mut record);
+    top_up::follow(&mut record);
     let is_changed = record != before;
     for request in record.requests.iter().filter(|it| !before.requests.contains(it)) {
         insert_hash(transaction, request, id)?;

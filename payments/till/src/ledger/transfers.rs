@@ -5,6 +5,7 @@
 pub(crate) mod cover;
 mod options;
 mod outgoing;
+pub(crate) mod pulls;
 
 use bitcoin::{
     Txid,
@@ -88,7 +89,8 @@ pub struct Background {
 pub enum Purpose {
     /// A customer gets money back.
     Refund {
-        /// The invoice that the customer has paid.
+        /// The invoice that the customer has paid. A pull payment has none: zeros stand here, and
+        /// [`Transfer::invoice`] returns `None`.
         invoice: InvoiceId,
         /// The part of the received satoshis that this returns.
         share: Msat,
@@ -130,6 +132,7 @@ impl Transfer {
     /// The invoice whose money this is.
     pub fn invoice(&self) -> Option<InvoiceId> {
         match self.purpose {
+            Purpose::Refund { invoice: InvoiceId::NONE, .. } => None,
             Purpose::Refund { invoice, .. } | Purpose::Remittance { invoice, .. } => Some(invoice),
             Purpose::Payment | Purpose::Withdrawal => None,
         }
@@ -269,6 +272,10 @@ fn change(
         let now = Now { time: now, tip: settings::height_in(transaction)? };
         record::update(transaction, invoice, now, |_| {})?;
     }
+    // The refund can have ended while its claim was under way.
+    if matches!(transfer.state, TransferState::Open { .. }) {
+        return Ok(pulls::close(transaction, transfer.id, now)?.or(Some(transfer)));
+    }
     Ok(Some(transfer))
 }
 
@@ -398,6 +405,7 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
     transaction.open_table(KEYS)?;
     transaction.open_table(OF_INVOICES)?;
     transaction.open_table(options::OPTIONS)?;
+    transaction.open_table(pulls::ENDS)?;
     Ok(())
 }
 

@@ -15,7 +15,7 @@ use warpline_money::{Change, Msat, PaymentSource, Status};
 
 use super::{payments, record::Now, transfers::state_name};
 use crate::{
-    InvoiceId, Record, Transfer,
+    InvoiceId, Purpose, Record, Transfer,
     store::{self, StoreError},
 };
 
@@ -138,6 +138,7 @@ pub(crate) fn enqueue_transfer(
     let event = json!({
         "payoutId": transfer.id,
         "payoutState": state_name(&transfer.state),
+        "pullPaymentId": matches!(transfer.purpose, Purpose::Refund { .. }).then_some(transfer.id),
         "invoiceId": transfer.invoice(),
     });
     enqueue_all(transaction, "PayoutUpdated", transfer.id.0, &event, time)

@@ -1,14 +1,18 @@
 //! Refunds and payments: wallets report their ends, and a customer says where a refund should go.
 
-use bitcoin::hashes::sha256;
+use bitcoin::{Address, address::NetworkUnchecked, hashes::sha256};
 use redb::WriteTransaction;
 use serde_json::{Map, Value};
 use warpline_money::{Msat, TransferState, TransferStep};
 
+use super::MIN_OUTPUT;
 use crate::{
     Background, InvoiceId, Outcome, Purpose, RefundKey, Shop, Transfer, TransferId,
     destination::{self, Destination, Payable, UNREADABLE},
-    ledger::{TransferOptions, transfers},
+    ledger::{
+        Pull, TransferOptions,
+        transfers::{self, pulls},
+    },
     options::Method,
     store::StoreError,
 };
@@ -16,6 +20,7 @@ use crate::{
 /// The most destinations that a receiver can name for a refund. Each of them adds to the audit log, which
 /// keeps everything.
 const MAX_ATTEMPTS: u32 = 50;
+const DAY_S: u64 = 24 * 3_600;
 
 impl Shop {
     /// Returns a refund or a payment, if it exists.
@@ -32,6 +37,21 @@ impl Shop {
     /// Fails if the database fails.
     pub fn refund(&self, key: RefundKey) -> Result<Option<Transfer>, StoreError> {
         self.ledger().refund(key)
+    }
+
+    /// The terms of a refund. Other transfers have the default.
+    pub(crate) fn pull(&self, id: TransferId) -> Result<Pull, StoreError> {
+        Ok(TransferOptions::read(&self.store().read()?, id)?.pull)
+    }
+
+    /// Ends the refunds that were not claimed in their time.
+    pub(super) async fn expire_refunds(&self) -> Result<(), StoreError> {
+        let now = self.now().time;
+        if pulls::is_due(&self.store().read()?, now)? {
+            let ended = self.store().write(move |it| pulls::expire(it, now)).await?;
+            ended.into_iter().for_each(|id| self.ledger().transfer_changed(id));
+        }
+        Ok(())
     }
 
     /// Returns the transfers of an invoice's money.
@@ -65,7 +85,7 @@ impl Shop {
     }
 
     /// Records where the customer wants a refund, and what else the customer has written. The cashier
-    /// pays it. Returns `false` if the refund was taken already, or if it cannot go to `to`.
+    /// pays it, if necessary after an approval. Returns `false` if the refund was taken already, or if it cannot go to `to`.
     ///
     /// # Errors
     /// Fails if the database fails.
@@ -84,9 +104,12 @@ impl Shop {
             has_accounts: self.config().coins.is_some(),
         };
         let named = move |transaction: &WriteTransaction| {
+            pulls::close(transaction, id, now)?;
             let Some(transfer) = transfers::get_in(transaction, id)? else { return Ok(false) };
             let options = TransferOptions::of(transaction, id)?;
-            let (to, problem) = match choose(&text, has_lightning, payable, &options) {
+            let chosen = choose(&text, has_lightning, payable, &options);
+            let (to, problem) = match chosen.and_then(|to| check(to, &transfer, &options.pull, now))
+            {
                 Ok(to) => (to, None),
                 Err(problem) => (UNREADABLE.to_owned(), Some(problem)),
             };
@@ -97,10 +120,14 @@ impl Shop {
             }
             let attempts = transfer.background.attempts + 1;
             let background = Background { receiver, attempts, ..transfer.background };
-            transfers::put(transaction, &Transfer { background, ..transfer })?;
+            let transfer = Transfer { background, ..transfer };
+            transfers::put(transaction, &transfer)?;
             if attempts > MAX_ATTEMPTS {
                 transfers::step(transaction, id, now, TransferStep::Cancel { at: now })?;
                 return Ok(false);
+            }
+            if options.pull.needs_approval && problem.is_none() {
+                return pulls::hold_claim(transaction, transfer, to, now).map(|()| true);
             }
             let is_named =
                 transfers::step(transaction, id, now, TransferStep::Name { to })?.is_some();
@@ -113,6 +140,21 @@ impl Shop {
         self.ledger().transfer_changed(id);
         Ok(is_named)
     }
+}
+
+/// Refuses a receiver that could not be paid after the approval, while the customer is still on the page.
+fn check(to: String, refund: &Transfer, pull: &Pull, now: u64) -> Result<String, String> {
+    let least = now.saturating_add(u64::from(pull.min_valid_days) * DAY_S);
+    if pull.min_valid_days > 0 && destination::expires_at(&to).is_some_and(|end| end < least) {
+        let problem = "This Lightning invoice expires too soon. Use a Lightning address, or an invoice that is \
+                       valid for longer.";
+        return Err(problem.to_owned());
+    }
+    let is_address = to.parse::<Address<NetworkUnchecked>>().is_ok();
+    if pull.needs_approval && is_address && refund.amount < MIN_OUTPUT {
+        return Err("This is too little for a bitcoin address.".to_owned());
+    }
+    Ok(to)
 }
 
 /// The receiver in a customer's `text`, or a sentence that says why the refund cannot go there.

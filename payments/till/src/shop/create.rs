@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use rust_decimal::{Decimal, prelude::ToPrimitive as _};
-use warpline_money::{Invoice, Msat, Price, Rate, Terms, Unit};
+use redb::WriteTransaction;
+use warpline_money::{Change, Invoice, Msat, Price, Rate, Status, Terms, Unit};
 
 use super::{CreateError, MIN_OUTPUT, NewInvoice, Shop};
 use crate::{
-    InvoiceId, IssuedMoney, Quote, QuoteError, QuoteId, Receiver, Record,
-    ledger::{Now, Seen, once, record, remittances, settings},
+    CoinPayout, InvoiceId, IssuedMoney, Once, Payout, Quote, QuoteError, QuoteId, Receiver, Record,
+    ledger::{Now, Seen, once, record, remittances, settings, top_up::ANY_AMOUNT, webhooks},
     options::{InvoiceOptions, Method},
     receive::{coins, issued},
     store::StoreError,
@@ -56,10 +56,12 @@ impl Shop {
             Some(quote) => {
                 (quote.remittance.split.paid(), quote.rate.as_ref().map(|market| market.rate))
             }
+            None if options.top_up.is_some() => (ANY_AMOUNT, self.in_bitcoin(new.price).await?.1),
+            None if new.price.amount().is_zero() => (Msat::ZERO, None),
             None => self.amount(new.price).await?,
         };
         let valid_for_s = new.valid_for_s.unwrap_or_else(|| self.valid_for_s());
-        let mut terms = chosen(Terms::new(amount, time, valid_for_s), &options);
+        let mut terms = options.choose(Terms::new(amount, time, valid_for_s));
         if new.quote.is_some() {
             // The receiver gets all of it.
             terms.max_shortfall = Msat::ZERO;
@@ -69,46 +71,30 @@ impl Shop {
         (record.description_hash, record.is_public) = (new.description_hash, new.is_public);
         record.remittance = new.quote.map(|quote| quote.remittance);
         record.options = options;
+        if amount == Msat::ZERO {
+            let free = self.store().write(move |it| insert(it, record, new.once, None, None));
+            let free = free.await?.ok_or(CreateError::Reused)?;
+            self.ledger().deliver_soon();
+            return Ok(free);
+        }
         let has_lightning = self.has_lightning() && record.takes_lightning();
         let is_cheaper = has_lightning && self.receives_by_lightning(amount);
         let min_bitcoin = if is_cheaper { config.min_bitcoin } else { MIN_OUTPUT };
-        let payout = config.payout.clone().filter(|_| amount >= min_bitcoin && has_network);
+        let is_enough = amount >= min_bitcoin || record.awaits_amount();
+        let payout = config.payout.clone().filter(|_| is_enough && has_network);
         let takes = |it| !new.is_public && record.has_bitcoin_price() && record.options.allows(it);
         let payout = payout.filter(|_| takes(Method::Bitcoin));
         let coins = config.coins.clone().filter(|_| takes(Method::Coins));
-        record.offers = self.issued().offers(&record).await?;
+        // Issued money counts as a part of the price, so it needs one.
+        if !record.awaits_amount() {
+            record.offers = self.issued().offers(&record).await?;
+        }
         record.offers.retain(|it| record.options.allows(Method::Issued(it.price.currency)));
         if payout.is_none() && !has_lightning && coins.is_none() && record.offers.is_empty() {
             return Err(self.why_unpayable(&record));
         }
         let asked = self.request_first(&mut record, new.once, PATIENCE).await?;
-        let created = self.store().write(move |transaction| {
-            if let Some(once) = new.once {
-                match once::remember(transaction, once, record.id.0, time)? {
-                    Seen::New => {}
-                    Seen::Repeated(first) => return record::get_in(transaction, InvoiceId(first)),
-                    Seen::Reused => return Ok(None),
-                }
-            }
-            if let Some(remittance) = &record.remittance
-                && !remittances::take(transaction, remittance.key, record.id)?
-            {
-                return Ok(None);
-            }
-            if let Some(payout) = payout {
-                let address = payout.address(settings::next_address(transaction)?);
-                record.address = Some(address.into_unchecked());
-            }
-            if let Some(coins) = coins {
-                let index: u32 =
-                    settings::get(transaction, settings::NEXT_ACCOUNT)?.unwrap_or(FIRST_ACCOUNT);
-                settings::set(transaction, settings::NEXT_ACCOUNT, &(index + 1))?;
-                record.account = Some(coins.account(index));
-                coins::watch_account(transaction, &record)?;
-            }
-            record::insert(transaction, &record)?;
-            Ok(Some(record))
-        });
+        let created = self.store().write(move |it| insert(it, record, new.once, payout, coins));
         let record = created.await?.ok_or(CreateError::Reused)?;
         self.keep_later(asked);
         self.ledger().deliver_soon();
@@ -147,6 +133,7 @@ impl Shop {
         let no_network =
             looks.problem().or(no_rate).map_or(CreateError::NoNetwork, CreateError::Issued);
         match () {
+            () if record.awaits_amount() => CreateError::NoNetwork,
             () if !record.has_bitcoin_price() => no_network,
             () if record.is_public => CreateError::NoLightning,
             () if amount < MIN_OUTPUT && record.options.allows(Method::Bitcoin) => {
@@ -200,16 +187,45 @@ impl Shop {
     }
 }
 
-/// The terms with the confirmations and the tolerance of `options`.
-fn chosen(terms: Terms, options: &InvoiceOptions) -> Terms {
-    let shortfall = options.tolerance_percent.and_then(|percent| {
-        (Decimal::from(terms.amount.get()) * percent / Decimal::ONE_HUNDRED).floor().to_u64()
-    });
-    // With 100%, an invoice would be settled before any payment.
-    let most = terms.amount.minus(Msat::new(1));
-    Terms {
-        confirmations: options.confirmations.unwrap_or(terms.confirmations),
-        max_shortfall: shortfall.map_or(terms.max_shortfall, |it| Msat::new(it).min(most)),
-        ..terms
+/// Writes a new invoice with an address of `payout` and an account of `coins`. Returns the first invoice of a
+/// repeated request, and `None` if its key or its quote was used for another one.
+fn insert(
+    transaction: &WriteTransaction,
+    mut record: Record,
+    once: Option<Once>,
+    payout: Option<Payout>,
+    coins: Option<CoinPayout>,
+) -> Result<Option<Record>, StoreError> {
+    let terms = record.invoice.terms;
+    if let Some(once) = once {
+        match once::remember(transaction, once, record.id.0, terms.created_at)? {
+            Seen::New => {}
+            Seen::Repeated(first) => return record::get_in(transaction, InvoiceId(first)),
+            Seen::Reused => return Ok(None),
+        }
     }
+    if let Some(remittance) = &record.remittance
+        && !remittances::take(transaction, remittance.key, record.id)?
+    {
+        return Ok(None);
+    }
+    if let Some(payout) = payout {
+        let address = payout.address(settings::next_address(transaction)?);
+        record.address = Some(address.into_unchecked());
+    }
+    if let Some(coins) = coins {
+        let index: u32 =
+            settings::get(transaction, settings::NEXT_ACCOUNT)?.unwrap_or(FIRST_ACCOUNT);
+        settings::set(transaction, settings::NEXT_ACCOUNT, &(index + 1))?;
+        record.account = Some(coins.account(index));
+        coins::watch_account(transaction, &record)?;
+    }
+    record::insert(transaction, &record)?;
+    // A free invoice is settled from its start, so no change of it would tell the shop's software.
+    if terms.amount == Msat::ZERO {
+        for status in [Status::Processing, Status::Settled] {
+            webhooks::enqueue(transaction, &record, Some(&Change::Status(status)))?;
+        }
+    }
+    Ok(Some(record))
 }

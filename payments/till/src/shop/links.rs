@@ -24,7 +24,9 @@ impl Links {
     pub fn unified(&self) -> Option<String> {
         match (&self.bitcoin, &self.lightning) {
             (Some(bitcoin), Some(lightning)) => {
-                Some(format!("{bitcoin}&lightning={}", lightning.trim_start_matches(LIGHTNING)))
+                let joint = if bitcoin.contains('?') { '&' } else { '?' };
+                let lightning = lightning.trim_start_matches(LIGHTNING);
+                Some(format!("{bitcoin}{joint}lightning={lightning}"))
             }
             (bitcoin, lightning) => bitcoin.clone().or_else(|| lightning.clone()),
         }
@@ -73,7 +75,8 @@ impl Shop {
         format!("{}/refund/{key}", self.config().public_url)
     }
 
-    /// The ways to pay an invoice now. There are none if nothing is missing or the time is over.
+    /// The ways to pay an invoice now. There are none if nothing is missing or the time is over. If the payer chooses
+    /// the amount, only a Lightning invoice names one.
     pub fn links(&self, record: &Record) -> Links {
         let summary = self.summary(record);
         if summary.due == Msat::ZERO || self.now().time >= record.invoice.terms.expires_at {
@@ -81,20 +84,22 @@ impl Shop {
         }
         let address = record.address.as_ref();
         let address = address.map(bitcoin::Address::assume_checked_ref);
+        let due = Some(summary.due).filter(|_| !record.awaits_amount());
         let link = |address: &bitcoin::Address<NetworkChecked>| {
+            let amount = due.map(|due| {
+                let amount = Amount::from_sat(due.sat_ceil());
+                format!("?amount={}", amount.to_string_in(Denomination::Bitcoin))
+            });
             // In capital letters, a QR code needs fewer dots.
-            let amount = Amount::from_sat(summary.due.sat_ceil());
-            let amount = amount.to_string_in(Denomination::Bitcoin);
-            format!(
-                "bitcoin:{}?amount={amount}",
-                address.to_qr_uri().trim_start_matches("bitcoin:")
-            )
+            let address = address.to_qr_uri();
+            let address = address.trim_start_matches("bitcoin:");
+            format!("bitcoin:{address}{}", amount.unwrap_or_default())
         };
         let request = record.request_for(&summary);
         Links {
             bitcoin: address.map(link),
             lightning: request.map(|it| format!("{LIGHTNING}{}", it.bolt11.to_uppercase())),
-            coins: record.account.as_ref().map(|it| it.link(summary.due)),
+            coins: record.account.as_ref().map(|it| it.link(due)),
             issued: record
                 .offers
                 .iter()

@@ -12,7 +12,7 @@ use tokio::{
 };
 use warpline_money::Msat;
 
-use super::{Inner, MIN_OUTPUT, Shop};
+use super::{Inner, MIN_OUTPUT, Shop, top_ups::MAX_REQUESTS};
 use crate::{
     Description, InvoiceId, LightningError, LightningRequest, LightningWish, Once, Record,
     Requested,
@@ -49,6 +49,9 @@ impl Shop {
         once: Option<Once>,
         patience: Duration,
     ) -> Result<Option<Asked>, StoreError> {
+        if record.awaits_amount() {
+            return Ok(None);
+        }
         if let Some(once) = once {
             // A repeated request returns the first invoice, which has its order already.
             let known = self.store().read()?.open_table(once::ONCE)?;
@@ -180,7 +183,10 @@ impl Shop {
         let (summary, now) = (self.summary(record), self.now().time);
         let is_valid = |request| self.early_end(record, request).is_none_or(|end| now < end);
         let is_open = summary.due > Msat::ZERO && now < record.invoice.terms.expires_at;
-        (is_open && !record.request_for(&summary).is_some_and(is_valid)).then_some(summary.due)
+        let is_missing = is_open && !record.request_for(&summary).is_some_and(is_valid);
+        let typed = record.requests.last().filter(|_| record.requests.len() < MAX_REQUESTS);
+        let due = if record.awaits_amount() { typed?.amount } else { summary.due };
+        is_missing.then_some(due)
     }
 
     /// Returns an invoice that the payer can pay by Lightning, if the shop can do that. It asks the
@@ -207,10 +213,19 @@ impl Shop {
         // One request is enough if many pages show the invoice.
         let turn = self.ledger().waiting.turn(id.0).await;
         let Some(record) = self.get(id)? else { return Ok(None) };
-        let Some(answer) = self.unrequested(&record).and_then(|due| self.request(&record, due))
-        else {
-            return Ok(Some(record));
-        };
+        let Some(due) = self.unrequested(&record) else { return Ok(Some(record)) };
+        self.ask(&record, due, turn).await
+    }
+
+    /// Asks for a Lightning invoice over `amount`, and returns the record after the answer.
+    pub(super) async fn ask(
+        &self,
+        record: &Record,
+        amount: Msat,
+        turn: OwnedMutexGuard<()>,
+    ) -> Result<Option<Record>, StoreError> {
+        let id = record.id;
+        let Some(answer) = self.request(record, amount) else { return Ok(Some(record.clone())) };
         // The task keeps the answer even if the payer closes the page. The log shows a panic.
         let _ = tokio::spawn(self.clone().keep(Asked { id, answer, turn })).await;
         self.get(id)

@@ -30,6 +30,9 @@ use super::{StoreError, age};
 ///
 /// Version 3 has payouts that wait for an approval, holds after a restore, and the options of invoices.
 /// An older program would ignore them, and pay.
+///
+/// Version 4 has pull payments and invoices without an amount. An older program would pay a claim without
+/// its approval, and could not read a price of zero.
 pub(super) const STEPS: &[Step<StoreError>] = &[age::change_type, |_| Ok(())];
 
 const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");

@@ -15,6 +15,8 @@ mod links;
 mod members;
 mod payouts;
 mod period;
+mod price;
+mod pull_payments;
 mod quotes;
 mod refunds;
 mod search;
@@ -60,6 +62,7 @@ pub fn routes(cashier: Cashier) -> Router {
             "/payouts/bank-statement",
             post(bank::statement).layer(DefaultBodyLimit::max(warpline_bank::MAX_FILE)),
         )
+        .route("/pull-payments", get(pull_payments::list).post(pull_payments::create))
         .route("/quotes", post(quotes::create))
         .route("/quotes/{quote}/invoice", post(quotes::take))
         .route("/lightning/BTC/balance", get(balance))
@@ -98,6 +101,13 @@ fn by_id() -> Router<Cashier> {
             get(payouts::get).post(payouts::approve).delete(payouts::cancel),
         )
         .route("/payouts/{payout}/mark-paid", post(payouts::mark_paid))
+        .route("/pull-payments/{pull}", get(pull_payments::get).delete(pull_payments::archive))
+        .route(
+            "/pull-payments/{pull}/payouts",
+            get(pull_payments::claims).post(pull_payments::claim),
+        )
+        .route("/pull-payments/{pull}/payouts/{payout}", get(pull_payments::get_claim))
+        .route("/payouts/{payout}/reject", post(payouts::reject))
         .route("/payouts/{payout}/release", post(payouts::release))
         .route(
             "/webhooks/{webhook}",
@@ -116,7 +126,7 @@ async fn unsupported(uri: Uri) -> ApiError {
     ApiError::NotFound(match () {
         () if store.is_some_and(|store| store != SHOP_ID) => "store: this one is called `till`",
         () if path.contains("/pull-payments") => {
-            "request: the shop has no pull payments. Use `POST /api/v1/invoices/ID/refund`"
+            "request: pull payments have no LNURL or Bolt Card here. Send their `viewLink`"
         }
         () => "page",
     })

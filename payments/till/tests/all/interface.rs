@@ -122,6 +122,24 @@ impl Client {
         self.call("POST ~/payouts/{}/mark-paid", &[&id(&refund)], Value::Null).await;
     }
 
+    async fn pull_payments(&mut self) {
+        let new = json!({ "name": "Order 12", "amount": "5", "currency": "EUR" });
+        let pull = id(&self.call("POST ~/pull-payments", &[], new).await);
+        for (to, decision, body) in [
+            ("lnwrong", "POST ~/payouts/{}/reject", json!({})),
+            ("lnright", "POST ~/payouts/{}", json!({ "revision": 1 })),
+        ] {
+            self.call("POST ~/pull-payments/{}/payouts", &[&pull], json!({ "destination": to }))
+                .await;
+            for path in ["", "/{}", "/{}/payouts", "/{}/payouts/{}"] {
+                self.get(&format!("~/pull-payments{path}"), &[&pull, &pull]).await;
+            }
+            self.call(decision, &[&pull], body).await;
+        }
+        self.until_payout(&pull, |it| matches!(it, TransferState::Sent { .. })).await;
+        self.call("DELETE ~/pull-payments/{}", &[&pull], Value::Null).await;
+    }
+
     /// Orders a payout that the policy holds, so that the answer does not race with the payment.
     async fn held_payout(&mut self, destination: &str) -> String {
         let payout = json!({ "destination": destination, "amount": "0.00002" });
@@ -214,6 +232,7 @@ async fn the_shop_keeps_its_interface() {
     client.store().await;
     client.invoices().await;
     client.refunds().await;
+    client.pull_payments().await;
     client.payouts().await;
     client.remittances().await;
     let late = client.world.invoice("1000", "sat").await;

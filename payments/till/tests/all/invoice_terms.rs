@@ -112,7 +112,7 @@ async fn a_request_that_the_shop_cannot_obey_names_its_member() {
     let checkout =
         checkout.map(|(name, it)| (with(json!({ name: it })), format!("checkout.{name}")));
     let others = [
-        (json!({ "currency": "EUR" }), "amount"),
+        (json!({ "amount": "", "currency": "EUR" }), "amount"),
         (json!({ "amount": "12,50" }), "amount"),
         (json!({ "amount": 1, "Amount": 2 }), "amount"),
         (json!({ "amount": 50, "type": "TopUp" }), "type"),
@@ -132,8 +132,8 @@ async fn a_request_that_the_shop_cannot_obey_names_its_member() {
     assert_eq!(world.call("PUT", &path, invoice.clone()).await, (200, invoice.clone()));
     invoice["amount"] = json!("1");
     assert_eq!(world.call("PUT", &path, invoice).await.1[0]["path"], "amount");
-    let (status, error) = world.call("POST", "/stores/till/pull-payments", json!({})).await;
-    assert!(status == 404 && error.to_string().contains("/refund"), "{error}");
+    let (status, error) = world.call("POST", "/pull-payments/7/boltcards", json!({})).await;
+    assert!(status == 404 && error.to_string().contains("viewLink"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

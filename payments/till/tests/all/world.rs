@@ -23,7 +23,7 @@ use warpline_regtest::{Regtest, Servers};
 use warpline_till::{
     BitcoinNode, BitcoinSource, Cashier, Clock, InvoiceId, IssuedMoney, KeyInfo, Lightning,
     Partner, Payout, Permission, Policy, Rates, Record, RemittanceConfig, Shop, ShopConfig,
-    Sources, Wallet, api, follow_issued, open_store, pages,
+    Sources, Wallet, api, follow_issued, open_store, pages, store::Store,
 };
 
 use crate::node::FakeNode;
@@ -222,6 +222,15 @@ impl World {
         self.start().await;
     }
 
+    /// Restarts the shop as if its database came from a backup.
+    pub(crate) async fn restore(&mut self) {
+        self.tasks.iter().for_each(JoinHandle::abort);
+        let (directory, config) = (self.directory.path(), self.shop.config().clone());
+        self.shop = open(&directory.join("lost"), config, &self.clock, None).await;
+        free_store(directory).await.mark_restored(START, START).await.unwrap();
+        self.restart(|_| {}).await;
+    }
+
     /// Puts the shop's clock forward, and waits until the shop has seen the invoices that end.
     pub(crate) fn advance(&self, seconds: u64) {
         let now = self.clock.fetch_add(seconds, Ordering::Relaxed) + seconds;
@@ -410,7 +419,14 @@ async fn open(
     let clock = Arc::clone(clock);
     let clock = Clock::new(move || clock.load(Ordering::Relaxed));
     let rates = Rates::fixed(Decimal::from(50_000));
-    let store = loop {
+    let store = free_store(directory).await;
+    let lightning = node.map(|node| node as Arc<dyn Lightning>);
+    Shop::open(config, store, clock, rates, lightning).await.unwrap()
+}
+
+/// Opens a database when nothing uses it any more.
+async fn free_store(directory: &Path) -> Store {
+    loop {
         match open_store(directory) {
             Ok(store) => break store,
             Err(error) if error.to_string().contains("already open") => {
@@ -418,7 +434,5 @@ async fn open(
             }
             Err(error) => panic!("{error}"),
         }
-    };
-    let lightning = node.map(|node| node as Arc<dyn Lightning>);
-    Shop::open(config, store, clock, rates, lightning).await.unwrap()
+    }
 }

@@ -3,6 +3,7 @@
 use redb::{ReadTransaction, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 
+use super::pulls::Pull;
 use crate::{
     TransferId,
     options::Method,
@@ -21,6 +22,8 @@ pub(crate) struct TransferOptions {
     pub(crate) methods: Vec<Method>,
     /// Whether the transfer is held for an approval. The policy has not seen it then.
     pub(crate) awaits_approval: bool,
+    /// The terms of a refund.
+    pub(crate) pull: Pull,
 }
 
 impl TransferOptions {

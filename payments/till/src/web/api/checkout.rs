@@ -147,8 +147,9 @@ pub(super) fn monitoring_s(record: &Record) -> u64 {
 
 /// The ways to pay an invoice.
 pub(super) fn methods(shop: &Shop, record: &Record) -> Vec<Method> {
-    let has_lightning =
-        !record.requests.is_empty() || (shop.has_lightning() && record.takes_lightning());
+    let is_free = record.invoice.terms.amount == Msat::ZERO;
+    let has_lightning = !record.requests.is_empty()
+        || (shop.has_lightning() && record.takes_lightning() && !is_free);
     let methods = [
         record.address.as_ref().map(|_| Method::Bitcoin),
         has_lightning.then_some(Method::Lightning),
@@ -163,7 +164,8 @@ pub(super) fn describe(shop: &Shop, record: &Record) -> Value {
     let (terms, options) = (&record.invoice.terms, &record.options);
     // The default of 3 confirmations for some amounts has no name.
     let speed = SPEEDS.iter().find(|(_, confirmations)| *confirmations == terms.confirmations);
-    let default = if terms.max_shortfall == Msat::ZERO { 0 } else { TOLERANCE_PERCENT };
+    let is_exact = terms.max_shortfall == Msat::ZERO && !record.awaits_amount();
+    let default = if is_exact { 0 } else { TOLERANCE_PERCENT };
     let methods = methods(shop, record);
     let first = options.first_method.filter(|first| methods.contains(first));
     json!({

@@ -41,7 +41,7 @@ pub(super) fn invoice(shop: &Shop, record: &Record) -> Value {
         "amount": record.price.amount().to_string(),
         "paidAmount": in_price(record, summary.paid.plus(summary.paid_late)).to_string(),
         "currency": unit(record.price.unit(), record.options.says_sats),
-        "type": "Standard",
+        "type": if record.options.top_up.is_some() { "TopUp" } else { "Standard" },
         "checkoutLink": shop.link(record.id),
         "createdTime": terms.created_at,
         "expirationTime": terms.expires_at,
@@ -72,6 +72,9 @@ pub(super) fn invoice_with(shop: &Shop, record: &Record, has_methods: bool) -> V
 /// What `paid` is worth in the currency of an invoice. It is rounded down, so that a payment that
 /// is too small never shows the whole price.
 fn in_price(record: &Record, paid: Msat) -> Decimal {
+    if record.options.top_up.is_some() {
+        return record.worth(paid).amount();
+    }
     let (price, paid) = (record.price.amount(), Decimal::from(paid.get()));
     let whole = Decimal::from(record.invoice.terms.amount.get().max(1));
     let exact = price.checked_mul(paid).map(|product| product / whole);
@@ -122,6 +125,7 @@ fn additional(record: &Record, summary: &Summary) -> &'static str {
 pub(super) fn methods(shop: &Shop, record: &Record, has_invalid: bool) -> Value {
     let (summary, tip) = (shop.summary(record), shop.now().tip);
     let links = shop.links(record);
+    let asked = |amount| in_bitcoin(if record.awaits_amount() { Msat::ZERO } else { amount });
     let describe = |id: Method, destination: String, link: Option<String>| {
         let present = record.invoice.payments.iter().filter(|it| method(&it.source) == id);
         let present = present.filter(|it| it.state != PaymentState::Gone);
@@ -135,8 +139,8 @@ pub(super) fn methods(shop: &Shop, record: &Record, has_invalid: bool) -> Value 
             "rate": rate(record).to_string(),
             "paymentMethodPaid": in_bitcoin(present.map(|it| it.amount).sum()),
             "totalPaid": in_bitcoin(summary.paid),
-            "due": in_bitcoin(summary.due),
-            "amount": in_bitcoin(record.invoice.terms.amount),
+            "due": asked(summary.due),
+            "amount": asked(record.invoice.terms.amount),
             "paymentMethodFee": "0",
             "networkFee": "0",
             "activated": true,

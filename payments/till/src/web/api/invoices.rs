@@ -6,7 +6,7 @@ use axum::{
     http::HeaderMap,
 };
 use serde_json::{Map, Value, json};
-use warpline_money::{Decision, Price, Unit};
+use warpline_money::Decision;
 
 use super::{
     Answer, Caller,
@@ -14,6 +14,7 @@ use super::{
     error::ApiError,
     format,
     members::Members,
+    price::Wanted,
 };
 use crate::{
     InvoiceId, NewInvoice, Permission, Record, Shop, options::ReceiptOptions, shop::rights::Right,
@@ -21,7 +22,6 @@ use crate::{
 
 /// The longest metadata of an invoice in bytes. The same holds for its search terms.
 const MAX_METADATA: usize = 64 << 10;
-const NO_AMOUNT: &str = "the shop makes no invoices without an amount (`TopUp`): send `amount`";
 
 pub(super) async fn create(
     caller: Caller,
@@ -31,7 +31,7 @@ pub(super) async fn create(
 ) -> Answer {
     caller.can(Permission::Sell)?;
     let mut request = Members::of_body(&body)?;
-    let (amount, currency) = (request.number("amount")?, request.get::<String>("currency")?);
+    let wanted = Wanted::read(&mut request)?;
     let metadata = checked(request.object("metadata")?.unwrap_or_default())?;
     let Checkout { valid_for_s, redirect_url, mut options } =
         Checkout::read(request.inner("checkout")?, &shop)?;
@@ -41,27 +41,12 @@ pub(super) async fn create(
         let problem = format!("longer than {MAX_METADATA} bytes");
         return Err(ApiError::invalid("additionalSearchTerms", problem));
     }
-    if request.get::<String>("type")?.is_some_and(|it| it.eq_ignore_ascii_case("TopUp")) {
-        return Err(ApiError::invalid("type", NO_AMOUNT));
-    }
     // A member that only repeats the metadata loses nothing.
     request.skip_unchanged(
         &json!({ "orderId": metadata.get("orderId"), "orderUrl": metadata.get("orderUrl") }),
     );
     request.end_with_topics(&checkout::PATHS, &checkout::TOPICS)?;
-    let amount = amount.ok_or_else(|| ApiError::invalid("amount", NO_AMOUNT))?;
-    let unit = match &currency {
-        Some(code) => code.trim().parse().map_err(|error| ApiError::invalid("currency", error))?,
-        // A client that means 0.001 BTC would give its goods away.
-        None if shop.config().currency == Unit::Satoshi && !amount.is_integer() => {
-            let problem = format!("the shop's currency is `sat`: name the currency of {amount}");
-            return Err(ApiError::invalid("currency", problem));
-        }
-        None => shop.config().currency,
-    };
-    options.says_sats =
-        unit == Unit::Satoshi && currency.is_none_or(|code| !code.eq_ignore_ascii_case("sat"));
-    let price = Price::new(amount, unit).map_err(|error| ApiError::invalid("amount", error))?;
+    let price = wanted.price(&shop, &mut options)?;
     let once = super::once(&headers, &body);
     let new = NewInvoice { valid_for_s, metadata, redirect_url, once, ..NewInvoice::new(price) };
     Ok(Json(format::invoice(&shop, &shop.create_with(new, options).await?)))

@@ -66,6 +66,11 @@ impl Members {
         self.left.extract_if(.., |(name, _)| plain(name) == wanted).map(|it| it.1).collect()
     }
 
+    /// Whether an unread member has this value.
+    pub(super) fn has(&self, path: &str, value: &Value) -> bool {
+        self.left.iter().any(|(name, found)| plain(name) == plain(last(path)) && found == value)
+    }
+
     /// A member of any type.
     pub(super) fn value(&mut self, path: &'static str) -> Result<Option<Value>, ApiError> {
         let mut values = self.all(path);

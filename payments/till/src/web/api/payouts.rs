@@ -9,14 +9,17 @@ use serde_json::{Value, json};
 use warpline_money::{Msat, TransferState};
 
 use super::{
-    Answer, Caller, error::ApiError, format::refund_link, members::Members,
+    Answer, Caller,
+    error::ApiError,
+    format::{refund_link, unit},
+    members::Members,
     quotes::rate as rate_document,
 };
 use crate::{
     Cashier, Permission, Preview, Purpose, Shop, Transfer,
     cashier::PaymentOptions,
     destination::Destination,
-    ledger::{Outgoing, payments::in_bitcoin, transfers::state_name},
+    ledger::{Cause, Outgoing, Pull, payments::in_bitcoin, transfers::state_name},
     options::Method,
     shop::rights::Right,
 };
@@ -45,12 +48,13 @@ pub(super) async fn pay(
         metadata: request.object("metadata")?.unwrap_or_default(),
         awaits_approval: request.flag("approved")? == Some(false),
     };
-    request.refuse("pullPaymentId", "the shop has no pull payments that could limit a payout")?;
+    request
+        .refuse("pullPaymentId", "claim a pull payment with `POST …/pull-payments/ID/payouts`")?;
     request.end()?;
     // A client that gets no answer will send the request again.
     let once = super::once(&headers, &format!("pay {body}")).ok_or(ApiError::NoIdempotencyKey)?;
     let paid = cashier.pay_with(&destination, amount.transpose()?, options, &caller.info, once);
-    Ok(Json(format(&paid.await?)))
+    Ok(Json(format(cashier.shop(), &paid.await?)?))
 }
 
 /// Reads the receiver, and checks that the shop would pay it in the way that the request names.
@@ -73,7 +77,7 @@ fn destination(request: &mut Members) -> Result<String, ApiError> {
     Ok(text)
 }
 
-/// Approves a payout that was made with `"approved": false`.
+/// Approves a payout that was made with `"approved": false`, or the claim of a pull payment.
 pub(super) async fn approve(
     caller: Caller,
     State(cashier): State<Cashier>,
@@ -81,12 +85,28 @@ pub(super) async fn approve(
     mut request: Members,
 ) -> Answer {
     caller.can(Permission::Pay)?;
-    if request.get::<u64>("revision")?.is_some_and(|revision| revision != 0) {
-        return Err(ApiError::invalid("revision", "expected 0, because a payout never changes"));
-    }
+    let revision = request.get("revision")?.unwrap_or(0);
     request.refuse("rateRule", "the amount of a payout is in bitcoin already")?;
     request.end()?;
-    Ok(Json(format(&cashier.approve(super::id(path, "payout")?, &caller.info).await?)))
+    let id = super::id(path, "payout")?;
+    if revision > cashier.shop().pull(id)?.revision() {
+        return Err(ApiError::invalid("revision", "the payout has no such revision"));
+    }
+    Ok(Json(format(cashier.shop(), &cashier.approve(id, revision, &caller.info).await?)?))
+}
+
+/// Rejects the claim of a pull payment, which stays open. BTCPay Server has no such request.
+pub(super) async fn reject(
+    caller: Caller,
+    State(cashier): State<Cashier>,
+    path: Path<String>,
+    mut request: Members,
+) -> Answer {
+    caller.can(Permission::Pay)?;
+    let (by, reason) = (request.get("name")?, request.get("reason")?);
+    request.end()?;
+    let cause = Cause { by, reason, ..Cause::key(&caller.info.label) };
+    Ok(Json(format(cashier.shop(), &cashier.reject(super::id(path, "payout")?, cause).await?)?))
 }
 
 /// Says what a payment would cost. BTCPay Server has no such request.
@@ -127,7 +147,7 @@ pub(super) async fn list(
     };
     let transfers = shop.ledger().transfers()?;
     let describe = |transfer: &Transfer| {
-        let mut description = format(transfer);
+        let mut description = format(&shop, transfer)?;
         if description["payoutMethodId"] == BANK {
             description["bankOrder"] = json!(shop.remittances().bank_order(transfer.id)?);
         }
@@ -147,7 +167,7 @@ pub(super) async fn list(
 pub(super) async fn get(caller: Caller, State(shop): State<Shop>, path: Path<String>) -> Answer {
     caller.can(Right::ViewPayouts)?;
     let transfer = shop.transfer(super::id(path, "payout")?)?;
-    Ok(Json(format(&transfer.ok_or(ApiError::NotFound("payout"))?)))
+    Ok(Json(format(&shop, &transfer.ok_or(ApiError::NotFound("payout"))?)?))
 }
 
 /// A decision of a person.
@@ -190,7 +210,7 @@ pub(super) async fn release(
     decision.check()?;
     let Decision { name, reason, .. } = decision;
     let id = super::id(path, "payout")?;
-    Ok(Json(format(&cashier.release(id, &name, &reason, &caller.info).await?)))
+    Ok(Json(format(cashier.shop(), &cashier.release(id, &name, &reason, &caller.info).await?)?))
 }
 
 pub(super) async fn cancel(
@@ -210,7 +230,7 @@ pub(super) async fn cancel(
     }
     let Decision { name, reason, bank_refused } = decision;
     let cancelled = cashier.cancel(id, &name, &reason, &caller.info, bank_refused).await?;
-    Ok(Json(format(&cancelled)))
+    Ok(Json(format(cashier.shop(), &cancelled)?))
 }
 
 pub(super) async fn mark_paid(
@@ -221,10 +241,22 @@ pub(super) async fn mark_paid(
 ) -> Answer {
     caller.can(Permission::Pay)?;
     request.refuse("amount", "a payout can only be paid whole")?;
-    Ok(Json(format(&cashier.paid_by_hand(super::id(path, "payout")?, &caller.info).await?)))
+    let paid = cashier.paid_by_hand(super::id(path, "payout")?, &caller.info).await?;
+    Ok(Json(format(cashier.shop(), &paid)?))
 }
 
-fn format(transfer: &Transfer) -> Value {
+/// The amount and the currency in which a transfer was ordered.
+pub(super) fn original(transfer: &Transfer, pull: &Pull) -> (String, &'static str) {
+    match pull.price {
+        Some(price) => (price.amount().to_string(), unit(price.unit(), true)),
+        None => (in_bitcoin(transfer.amount), "BTC"),
+    }
+}
+
+pub(super) fn format(shop: &Shop, transfer: &Transfer) -> Result<Value, ApiError> {
+    let pull = shop.pull(transfer.id)?;
+    let (amount, currency) = original(transfer, &pull);
+    let is_refund = matches!(transfer.purpose, Purpose::Refund { .. });
     let (to, proof, problem) = match &transfer.state {
         TransferState::Open { problem, .. } => (None, None, problem.as_ref()),
         TransferState::Held { to, reason } => (Some(to), None, Some(reason)),
@@ -249,18 +281,22 @@ fn format(transfer: &Transfer) -> Value {
         TransferState::ByHand { .. } | TransferState::Sent { preimage: None, .. } => {
             Method::Bitcoin.to_string()
         }
-        _ => Method::Lightning.to_string(),
+        _ => {
+            let to = to.filter(|_| is_refund).and_then(|to| Destination::read(to, true).ok());
+            to.map_or(Method::Lightning, |to| to.method()).to_string()
+        }
     };
     let proof_type =
         if transfer.is_peg_out() { "PayoutTransactionOnChainBlob" } else { "LightningPreimage" };
-    json!({
+    Ok(json!({
         "id": transfer.id,
+        "pullPaymentId": is_refund.then_some(transfer.id),
         "type": transfer.purpose.name(),
-        "revision": 0,
+        "revision": pull.revision(),
         "date": transfer.created_at,
         "destination": to,
-        "originalCurrency": "BTC",
-        "originalAmount": in_bitcoin(transfer.amount),
+        "originalCurrency": currency,
+        "originalAmount": amount,
         "payoutCurrency": "BTC",
         "payoutAmount": in_bitcoin(transfer.amount),
         "payoutMethodId": method,
@@ -269,5 +305,7 @@ fn format(transfer: &Transfer) -> Value {
         "metadata": { "invoiceId": transfer.invoice() },
         "fee": fee,
         "problem": problem,
-    })
+        "name": Some(&pull.name).filter(|name| !name.is_empty()),
+        "orderedBy": transfer.ordered_by,
+    }))
 }

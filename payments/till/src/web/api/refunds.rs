@@ -1,4 +1,4 @@
-//! Refunds. BTCPay Server calls them pull payments.
+//! Refunds of invoices. The answer is a [pull payment](super::pull_payments).
 
 use axum::{
     Json,
@@ -8,11 +8,15 @@ use axum::{
 use serde_json::json;
 use warpline_money::{Payment, RefundWish};
 
-use super::{Answer, Caller, checkout::names, error::ApiError, members::Members};
+use super::{Answer, Caller, checkout::names, error::ApiError, members::Members, pull_payments};
 use crate::{
-    Cashier, CashierError, Permission, Shop, cashier::RefundOptions, ledger::payments::in_bitcoin,
-    options::Method,
+    Cashier, CashierError, Permission, Shop, cashier::RefundOptions, ledger::Pull, options::Method,
+    shop::rights::Right,
 };
+
+/// The longest name and description, in characters.
+const MAX_NAME: usize = 200;
+const MAX_DESCRIPTION: usize = 10_000;
 
 pub(super) async fn create(
     caller: Caller,
@@ -22,7 +26,7 @@ pub(super) async fn create(
     headers: HeaderMap,
     body: String,
 ) -> Answer {
-    caller.can(Permission::Pay)?;
+    caller.can(Right::Propose)?;
     let mut request = Members::of_body(&body)?;
     let wish = wish(&mut request)?;
     let options = RefundOptions {
@@ -30,8 +34,8 @@ pub(super) async fn create(
         methods: methods(&mut request, &shop)?,
         // For the policy. This member is ours.
         metadata: request.object("metadata")?.unwrap_or_default(),
+        pull: Pull { needs_approval: caller.can(Permission::Pay).is_err(), ..texts(&mut request)? },
     };
-    request.skip(&["name", "description"]);
     request.end()?;
     let invoice = super::id(path, "invoice")?;
     let payments = shop.get(invoice)?.map(|record| record.invoice.payments).unwrap_or_default();
@@ -49,18 +53,23 @@ pub(super) async fn create(
         },
         _ => None,
     };
-    Ok(Json(json!({
-        "id": refund.id,
-        "name": format!("Refund of {}", refund.amount),
-        "description": "",
-        "currency": "BTC",
-        "amount": in_bitcoin(refund.amount),
-        "autoApproveClaims": true,
-        "archived": false,
-        "viewLink": super::format::refund_link(&shop, &refund),
-        // What the merchant returns by hand. This field is ours.
-        "issuedMoney": issued,
-    })))
+    let mut answer = pull_payments::describe(&caller, &shop, &refund)?;
+    // What the merchant returns by hand. This field is ours.
+    answer["issuedMoney"] = json!(issued);
+    Ok(Json(answer))
+}
+
+/// The terms with the name and the description of a request.
+pub(super) fn texts(request: &mut Members) -> Result<Pull, ApiError> {
+    let mut text = |name, max| {
+        let text = request.get::<String>(name)?.unwrap_or_default();
+        match text.chars().count() <= max {
+            true => Ok(text.trim().to_owned()),
+            false => Err(ApiError::invalid(name, format!("longer than {max} characters"))),
+        }
+    };
+    let (name, description) = (text("name", MAX_NAME)?, text("description", MAX_DESCRIPTION)?);
+    Ok(Pull { name, description, ..Pull::default() })
 }
 
 fn wish(request: &mut Members) -> Result<RefundWish, ApiError> {
@@ -87,10 +96,10 @@ fn wish(request: &mut Members) -> Result<RefundWish, ApiError> {
 }
 
 /// The only ways in which the customer may take the refund. An empty list allows all.
-fn methods(request: &mut Members, shop: &Shop) -> Result<Vec<Method>, ApiError> {
+pub(super) fn methods(request: &mut Members, shop: &Shop) -> Result<Vec<Method>, ApiError> {
     // Each version of BTCPay Server has its own name for this member. The newest counts.
     let mut wanted: Vec<Method> = Vec::new();
-    for name in ["paymentMethod", "payoutMethodId", "payoutMethods"] {
+    for name in ["paymentMethod", "paymentMethods", "payoutMethodId", "payoutMethods"] {
         wanted = Some(request.list(name)?).filter(|it| !it.is_empty()).unwrap_or(wanted);
     }
     let mut possible = vec![Method::Bitcoin];

@@ -115,6 +115,11 @@ pub(crate) async fn withdraw(
     RawQuery(query): RawQuery,
 ) -> Response {
     let Ok(key) = refund.parse() else { return refuse("there is no such refund") };
+    let pull = shop.refund(key).ok().flatten().and_then(|refund| shop.pull(refund.id).ok());
+    if pull.is_some_and(|pull| pull.needs_approval) {
+        // The wallet's invoice would expire before the merchant approves it.
+        return refuse("the shop approves this refund first: open its page, and type an address");
+    }
     if let Some(invoice) = field(query.unwrap_or_default().as_bytes(), "pr") {
         return match shop.take_refund(key, &invoice, Map::new()).await {
             Ok(true) => answer(json!({ "status": "OK" })),

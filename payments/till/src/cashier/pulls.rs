@@ -1,0 +1,131 @@
+//! Refunds that name no invoice: BTCPay Server's pull payments.
+//!
+//! No invoice limits their amount. So they need a key that can pay anyway, or an approval of each
+//! claim.
+
+use redb::WriteTransaction;
+use serde_json::json;
+use warpline_money::{Msat, Price, RefundError, TransferState, TransferStep};
+
+use super::{Cashier, CashierError, RefundOptions, first, insert};
+use crate::{
+    Background, InvoiceId, KeyInfo, Once, Purpose, RefundKey, Transfer, TransferId,
+    ledger::{
+        Cause, TransferOptions, audit,
+        transfers::{self, pulls},
+    },
+    options::Method,
+    shop::MIN_OUTPUT,
+};
+
+/// An archive would hide that these transfers need a decision, or were perhaps paid by hand.
+const IS_HELD: &str = "its payout is held: release or cancel the payout";
+const IS_BY_HAND: &str =
+    "you have to pay it from your own wallet: mark its payout as paid, or cancel it";
+
+impl Cashier {
+    /// Offers `price` on a link. The satoshis are fixed now, because the customer's wallet needs them for its
+    /// Lightning invoice, and the daily limit of the key `by` counts them.
+    pub(crate) async fn pull_payment(
+        &self,
+        price: Price,
+        RefundOptions { methods, metadata, mut pull, .. }: RefundOptions,
+        by: &KeyInfo,
+        once: Option<Once>,
+    ) -> Result<Transfer, CashierError> {
+        // A repeated request gets its answer even if there is no rate now.
+        if let Some(first) = once.map(|once| self.repeated(once)).transpose()?.flatten() {
+            return Ok(first);
+        }
+        let (amount, market) = self.convert(Some(price)).await?;
+        let amount = amount.ok_or(RefundError::NoRate)?;
+        (pull.price, pull.rate) = (Some(price), market.map(|market| market.rate));
+        let options = TransferOptions { methods, pull, ..TransferOptions::default() };
+        self.check_claimable(amount, &options)?;
+        let (now, by) = (self.shop.now().time, by.clone());
+        let refund = Transfer {
+            id: TransferId::random(),
+            amount,
+            max_fee: transfers::fee_limit(amount),
+            created_at: now,
+            state: TransferState::OPEN,
+            purpose: Purpose::Refund {
+                invoice: InvoiceId::NONE,
+                share: amount,
+                key: RefundKey::random(),
+            },
+            ordered_by: by.label.clone(),
+            background: Background { metadata, ..Background::default() },
+        };
+        let plan = move |transaction: &WriteTransaction| match first(transaction, once, now)? {
+            Some(first) => Ok(first),
+            None => insert(transaction, refund, &options, &by, once),
+        };
+        let refund = self.shop.store().write(plan).await??;
+        self.shop.ledger().transfer_changed(refund.id);
+        Ok(refund)
+    }
+
+    /// Checks that a wallet could take `amount`.
+    fn check_claimable(&self, amount: Msat, options: &TransferOptions) -> Result<(), CashierError> {
+        let takes_little = (self.wallet.is_some() && options.allows(Method::Lightning))
+            || (self.shop.config().coins.is_some() && options.allows(Method::Coins));
+        let problem = match () {
+            () if amount != Msat::from_sat(amount.sat_ceil()) => {
+                format!("wallets take only whole satoshis, and not {amount}")
+            }
+            () if amount < MIN_OUTPUT && !takes_little => format!(
+                "{amount} is too little for a bitcoin address, which needs {MIN_OUTPUT}, and the \
+                 refund cannot use Lightning"
+            ),
+            () => return Ok(()),
+        };
+        Err(CashierError::Destination(problem))
+    }
+
+    /// Rejects a claim that waits for an approval. The customer can name another destination.
+    pub(crate) async fn reject(
+        &self,
+        id: TransferId,
+        cause: Cause,
+    ) -> Result<Transfer, CashierError> {
+        let now = self.shop.now().time;
+        let rejected = self.shop.store().write(move |it| pulls::reject(it, id, now, cause)).await?;
+        if rejected.is_none() && self.shop.transfer(id)?.is_some() {
+            return Err(CashierError::WrongState("no claim of a customer waits for an approval"));
+        }
+        self.changed(id, rejected)
+    }
+
+    /// Closes the link of a refund, and cancels a claim whose payment has not started.
+    pub(crate) async fn archive(&self, id: TransferId, cause: Cause) -> Result<(), CashierError> {
+        let now = self.shop.now().time;
+        let archive = move |transaction: &WriteTransaction| {
+            let mut options = TransferOptions::of(transaction, id)?;
+            let Some(Transfer { state, .. }) = transfers::get_in(transaction, id)? else {
+                return Ok(Err(CashierError::NotFound("pull payment")));
+            };
+            match state {
+                _ if options.pull.is_archived => return Ok(Ok(())),
+                TransferState::ByHand { .. } => {
+                    return Ok(Err(CashierError::WrongState(IS_BY_HAND)));
+                }
+                TransferState::Held { .. } if !options.awaits_approval => {
+                    return Ok(Err(CashierError::WrongState(IS_HELD)));
+                }
+                _ => {}
+            }
+            options.pull.is_archived = true;
+            options.put(transaction, id)?;
+            let details = json!({ "by": cause.by, "key": cause.key, "transfer": id });
+            audit::append(transaction, now, "refund archived", details)?;
+            if !matches!(state, TransferState::Sending { .. }) {
+                transfers::step_by(transaction, id, now, TransferStep::Cancel { at: now }, cause)?;
+            }
+            Ok(Ok(()))
+        };
+        self.shop.store().write(archive).await??;
+        self.shop.ledger().transfer_changed(id);
+        Ok(())
+    }
+}

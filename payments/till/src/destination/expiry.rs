@@ -1,0 +1,33 @@
+//! Reads when a Lightning invoice expires (BOLT 11). The wallet that pays it checks the rest.
+
+use bech32::Fe32;
+
+/// The lengths of the parts, in characters of five bits.
+const TIMESTAMP: usize = 7;
+const SIGNATURE_AND_CHECKSUM: usize = 110;
+/// How long an invoice without the field `x` is valid.
+const DEFAULT_S: u64 = 3_600;
+
+/// The end of `invoice` in Unix seconds; `None` for other receivers.
+pub(crate) fn expires_at(invoice: &str) -> Option<u64> {
+    let is_invoice = |prefix: &str| prefix.starts_with("lnbc") || prefix.starts_with("lntb");
+    let (_, data) = invoice.rsplit_once('1').filter(|(prefix, _)| is_invoice(prefix))?;
+    let data: Vec<_> = data.chars().map(|it| Fe32::from_char(it).ok()).collect::<Option<_>>()?;
+    let signed = &data[..data.len().checked_sub(SIGNATURE_AND_CHECKSUM)?];
+    let (timestamp, mut fields) = signed.split_at_checked(TIMESTAMP)?;
+    let mut valid_s = DEFAULT_S;
+    while let [kind, high, low, rest @ ..] = fields {
+        let length = usize::try_from(number(&[*high, *low])).ok()?;
+        let (value, rest) = rest.split_at_checked(length)?;
+        if *kind == Fe32::X {
+            valid_s = number(value);
+            break;
+        }
+        fields = rest;
+    }
+    Some(number(timestamp).saturating_add(valid_s))
+}
+
+fn number(digits: &[Fe32]) -> u64 {
+    digits.iter().fold(0, |sum: u64, digit| sum.saturating_mul(32) | u64::from(digit.to_u8()))
+}

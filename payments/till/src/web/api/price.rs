@@ -1,0 +1,85 @@
+//! The price in the request for an invoice. It can be zero, or left to the payer.
+
+use rust_decimal::Decimal;
+use serde_json::Value;
+use warpline_money::{Price, Unit};
+
+use super::{error::ApiError, members::Members};
+use crate::{
+    Shop,
+    options::{InvoiceOptions, Method, TopUp},
+};
+
+/// The members that make the price.
+pub(super) struct Wanted {
+    amount: Option<Decimal>,
+    currency: Option<String>,
+}
+
+impl Wanted {
+    pub(super) fn read(request: &mut Members) -> Result<Self, ApiError> {
+        // An empty field of a form must not make an invoice that one satoshi pays.
+        if request.has("amount", &Value::from("")) {
+            let problem =
+                "`amount` is empty: name the price, or send `null` to let the payer choose";
+            return Err(ApiError::invalid("amount", problem));
+        }
+        let (amount, currency) = (request.number("amount")?, request.get("currency")?);
+        let kind = request.get::<String>("type")?.map(|name| name.trim().to_lowercase());
+        let amount = match kind.as_deref() {
+            // BTCPay Server's own client sends `Standard` also without an amount.
+            None | Some("standard") => amount,
+            Some("topup") if amount.is_none_or(|it| it.is_zero()) => None,
+            Some("topup") => {
+                let problem =
+                    "the payer chooses the amount of a `TopUp`: leave out `type` or `amount`";
+                return Err(ApiError::invalid("type", problem));
+            }
+            // Clients have their own uses for this name.
+            Some(_) if amount.is_some() => amount,
+            Some(_) => return Err(ApiError::invalid("type", "expected `Standard` or `TopUp`")),
+        };
+        Ok(Self { amount, currency })
+    }
+
+    /// The price. `options` learn how the request has named it.
+    pub(super) fn price(
+        self,
+        shop: &Shop,
+        options: &mut InvoiceOptions,
+    ) -> Result<Price, ApiError> {
+        let Self { amount, currency } = self;
+        let unit = match (&currency, amount) {
+            (Some(code), _) => {
+                code.trim().parse().map_err(|error| ApiError::invalid("currency", error))?
+            }
+            // A client that means 0.001 BTC would give its goods away.
+            (None, Some(amount))
+                if shop.config().currency == Unit::Satoshi && !amount.is_integer() =>
+            {
+                let problem =
+                    format!("the shop's currency is `sat`: name the currency of {amount}");
+                return Err(ApiError::invalid("currency", problem));
+            }
+            (None, _) => shop.config().currency,
+        };
+        options.says_sats =
+            unit == Unit::Satoshi && currency.is_none_or(|code| !code.eq_ignore_ascii_case("sat"));
+        let takes_any = |it: &Method| options.allows(*it) && !matches!(it, Method::Issued(_));
+        match amount {
+            Some(amount) if amount.is_zero() => Ok(Price::zero(unit)),
+            Some(amount) if amount.is_sign_negative() => {
+                Err(ApiError::invalid("amount", "the amount must be zero or more"))
+            }
+            Some(amount) => Price::new(amount, unit).map_err(|it| ApiError::invalid("amount", it)),
+            None if shop.methods().iter().any(takes_any) => {
+                options.top_up = Some(TopUp::Open);
+                Ok(Price::zero(unit))
+            }
+            None => {
+                let problem = "issued money pays only invoices with a price: send `amount`";
+                Err(ApiError::invalid("amount", problem))
+            }
+        }
+    }
+}
