@@ -119,6 +119,17 @@ async fn method(world: &World, id: InvoiceId) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn issued_money_needs_a_price() {
+    let (world, _chain) = start().await;
+    invoice(&world, "1", "EUR").await;
+    let make = async |body| world.call("POST", "/stores/till/invoices", body).await;
+    let methods = &make(json!({})).await.1["checkout"]["paymentMethods"];
+    assert_eq!(*methods, json!(["BTC-CHAIN", "BTC-LN"]));
+    let (status, error) = make(json!({ "checkout": { "paymentMethods": ["EUR-WARPLINE"] } })).await;
+    assert_eq!((status, &error[0]["path"]), (422, &json!("amount")), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_payer_pays_the_exact_price_with_issued_money() {
     let (world, chain) = start().await;
     let id = invoice(&world, "12.50", "EUR").await;

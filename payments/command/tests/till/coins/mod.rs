@@ -11,11 +11,11 @@ use rust_decimal::Decimal;
 use serde_json::json;
 use warpline_coin::WEI_PER_SAT;
 use warpline_contracts::{CHANNELS_ADDRESS, PEG_V2};
-use warpline_testkit::{Service, free_port};
+use warpline_testkit::{Service, free_port, wait_for};
 use warpline_till::{CoinWallet, Payout};
 
 use self::world::{Fault, World};
-use crate::{TPUB, upgrade::payer::PRICE_MSAT};
+use crate::{TPUB, call, upgrade::payer::PRICE_MSAT};
 
 sol! {
     function accept(uint64[] ids, bytes[] signatures) external;
@@ -53,6 +53,30 @@ async fn a_shop_pays_accounts_with_the_coins_of_open_invoices() {
     assert_eq!([1, 2].map(|index| world.sat(world.account(index))), [Decimal::ZERO; 2]);
     assert_eq!(world.booked("customers"), (-18_000).into());
     world.assert_books_agree();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_refund_a_top_up_and_approve_a_claim() {
+    let world = World::new().await;
+    let _shop = world.serve();
+    let ask = |path: &str, body| call(world.path(), path, Option::as_ref(&body)).unwrap();
+    let id = |path: &str, body| ask(path, Some(body))["id"].as_str().unwrap().to_owned();
+    let invoice = format!("/invoices/{}", id("/invoices", json!({ "metadata": { "orderId": 7 } })));
+    let link = &ask(&format!("{invoice}/payment-methods"), None)[0]["paymentLink"];
+    assert_eq!(*link, format!("ethereum:{}@31337", world.account(1)));
+    world.payer.send(world.account(1), 8_000 * WEI_PER_SAT, Vec::new());
+    let paid = wait_for("the payment", || {
+        Some(ask(&invoice, None)).filter(|it| it["status"] == "Settled")
+    });
+    assert_eq!(paid["amount"], "8000");
+    world.says("refund 7", "8000 sat");
+    world.assert_books_agree();
+
+    let pull = json!({ "name": "Order 8\u{1b}[2J", "amount": 500, "currency": "SATS" });
+    let pull = id("/pull-payments", pull);
+    id(&format!("/pull-payments/{pull}/payouts"), json!({ "destination": ANA }));
+    world.says("transfers", r#"500 sat  "Order 8\u{1b}[2J"  held on its way to 0xabab"#);
+    world.says(&format!("transfers --release {pull} --name Ana --reason ours"), "your own wallet");
 }
 
 #[tokio::test(flavor = "multi_thread")]
