@@ -218,6 +218,9 @@ pub struct BooksArgs {
     /// Write a statement of your account with this stablecoin (ERC-20) instead, for bank formats.
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["currency", "rate"])]
     token: Option<Address>,
+    /// Add the price, the tax and the tip of each sale to the table.
+    #[arg(long)]
+    tax: bool,
     /// The number of your bitcoin account in the accounting program, for bank formats.
     #[arg(long, value_name = "NUMBER", default_value = "till")]
     account: String,
@@ -236,6 +239,10 @@ pub(crate) fn books(args: &BooksArgs, access: &Access) -> anyhow::Result<()> {
     }
     if let Some(token) = args.token {
         query.append_pair("token", &token.to_string());
+    }
+    if args.tax {
+        ensure!(args.format == "csv", "a bank statement has no taxes: use --tax without --format");
+        query.append_pair("includeTax", "true");
     }
     let file = if args.format == "csv" {
         "books.csv"

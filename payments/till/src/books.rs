@@ -3,51 +3,29 @@
 //! They follow from the payments of the invoices, from the refunds and payments that the shop has
 //! sent, and from the [`journal`]. They only read the ledger, and import no layer above it.
 
+mod sale;
 mod statement;
 
-use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 
-use alloy_primitives::Address;
-use bitcoin::{
-    hashes::{Hash as _, sha256},
-    hex::FromHex as _,
-};
+use redb::ReadTransaction;
 use rust_decimal::Decimal;
-use warpline_money::{
-    Account, Booking, Currency, Msat, Payment, PaymentSource, Rate, Split, TransferState, balance,
-};
+use warpline_money::{Account, Currency, Msat, Rate};
 
+pub(crate) use self::sale::Sale;
+pub(crate) use crate::ledger::bookings::Entry;
 use crate::{
-    Purpose, Record, Remittance, Transfer,
-    ledger::{Ledger, journal, payments::payment_id, record},
+    Record,
+    ledger::{
+        Ledger, TransferOptions, bookings,
+        index::books::{Position, Source, View},
+        journal, record, transfers,
+    },
     store::StoreError,
 };
 
+/// How long the rate of a customer's payment values other entries.
 const DAY_S: u64 = 24 * 3_600;
-
-/// A booking with its document.
-#[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Entry {
-    /// The money that has moved.
-    pub(crate) booking: Booking,
-    /// The identifier of the invoice or the transfer.
-    pub(crate) document: String,
-    /// The order number or another reference of the shop's software.
-    pub(crate) order: Option<String>,
-    /// What identifies the payment in its network.
-    pub(crate) payment: String,
-    /// The price of bitcoin, if the shop has looked it up for this document.
-    pub(crate) rate: Option<Rate>,
-    /// The part of the payment that the entry before this one contains.
-    before: Msat,
-}
-
-impl Entry {
-    /// The value at a rate. The values of all entries of a payment add up to the value of the payment.
-    pub(crate) fn value(&self, rate: Rate) -> Decimal {
-        rate.value(self.before.plus(self.booking.amount)) - rate.value(self.before)
-    }
-}
 
 /// How to value bitcoin.
 #[derive(Clone, Copy, Debug)]
@@ -59,22 +37,12 @@ pub(crate) struct Valuation {
 }
 
 impl Valuation {
-    /// Finds the rate of each entry: its own, that of a customer's payment in the last day, or the
-    /// chosen one. `books` must be complete. Otherwise, the values would depend on the period.
-    pub(crate) fn rates(self, books: &[Entry]) -> impl Iterator<Item = (&Entry, Option<Rate>)> {
+    /// The rate of an entry that has none in the currency: that of the `last` customer's payment, if
+    /// it is at most a day old at the time `at`, or the chosen one.
+    fn other_rate(self, at: u64, last: Option<(u64, Rate)>) -> Option<Rate> {
         let Self { currency, per_bitcoin } = self;
-        let chosen = per_bitcoin.map(|per_bitcoin| Rate { currency, per_bitcoin });
-        let mut last = None;
-        books.iter().map(move |entry| {
-            let Booking { at, from, .. } = entry.booking;
-            let own = entry.rate.filter(|rate| rate.currency == currency);
-            // Refunds have the old rate of their invoice.
-            if matches!(from, Account::Customers | Account::Remittances) && own.is_some() {
-                last = own.map(|rate| (at, rate));
-            }
-            let recent = last.filter(|(then, _)| at - then <= DAY_S).map(|(_, rate)| rate);
-            (entry, own.or(recent).or(chosen))
-        })
+        let recent = last.filter(|(then, _)| at - then <= DAY_S).map(|(_, rate)| rate);
+        recent.or(per_bitcoin.map(|per_bitcoin| Rate { currency, per_bitcoin }))
     }
 }
 
@@ -86,160 +54,94 @@ pub(crate) struct Books<'a> {
 }
 
 impl Books<'_> {
-    /// All bookings in order. Bitcoin payments without enough confirmations are missing.
-    pub(crate) fn entries(&self) -> Result<Vec<Entry>, StoreError> {
-        let (tip, own) = (self.ledger.height(), self.own);
-        // Payments can come long after their invoice.
-        let records = record::since(&self.ledger.store.read()?, 0)?;
-        let invoices: BTreeMap<_, _> = records.iter().map(|record| (record.id, record)).collect();
-        let refunded = |transfer: &Transfer| invoices.get(&transfer.invoice()?).copied();
-        let journal =
-            journal::lines(&self.ledger.store.read()?)?.into_iter().map(|(payment, line)| {
-                let invoice = line.document.parse().ok().and_then(|id| invoices.get(&id).copied());
-                Entry {
-                    booking: line.booking(),
-                    document: line.document,
-                    order: invoice.and_then(Record::order_id),
-                    payment,
-                    rate: invoice.and_then(|invoice| invoice.rate),
-                    before: Msat::ZERO,
-                }
-            });
-        let mut entries: Vec<_> = records
-            .iter()
-            .flat_map(|record| {
-                let payments = record.invoice.final_payments(tip);
-                payments.flat_map(|payment| received(record, payment, own))
-            })
-            .chain(self.ledger.transfers()?.iter().flat_map(|it| sent(it, refunded(it), own)))
-            .chain(journal)
-            .filter(|entry| entry.booking.amount > Msat::ZERO)
-            .collect();
-        entries.sort_by_key(|entry| entry.booking.at);
-        Ok(entries)
+    /// Visits the entries of a period in order. Bitcoin payments without enough confirmations are missing.
+    ///
+    /// An entry comes with its rate, which does not depend on the period, and with the invoice that it pays.
+    pub(crate) fn each(
+        &self,
+        period: RangeInclusive<u64>,
+        valuation: Option<Valuation>,
+        visit: impl FnMut(Entry, Option<Rate>, Option<&Record>),
+    ) -> Result<(), StoreError> {
+        self.each_in(&self.view()?, period, valuation, visit)
+    }
+
+    /// What the accounts on the chain must have according to the books, in thousandths of a satoshi.
+    pub(crate) fn expected_in_coins(&self) -> Result<i128, StoreError> {
+        self.view()?.balance(Account::Coins, self.own)
     }
 
     /// What the Lightning node, or the account on the chain, must have according to the books, in thousandths of
     /// a satoshi. It has less after a channel was closed, because the bitcoin network takes a fee.
     pub(crate) fn expected_in_lightning(&self) -> Result<i128, StoreError> {
-        let books = self.entries()?;
-        Ok(balance(self.own, books.iter().map(|entry| &entry.booking)))
+        self.view()?.balance(self.own, self.own)
     }
-}
 
-/// The account of the customer's money. That of a remittance is no income of the shop.
-const fn customer(record: &Record) -> Account {
-    match record.remittance {
-        Some(_) => Account::Remittances,
-        None => Account::Customers,
+    fn view(&self) -> Result<View, StoreError> {
+        let tip = self.ledger.height();
+        View::new(self.ledger.store.read()?, tip)
     }
-}
 
-fn received(record: &Record, payment: &Payment, own: Account) -> [Entry; 2] {
-    let account = match payment.source {
-        PaymentSource::Bitcoin(_) => Account::Wallet,
-        PaymentSource::Lightning(_) => own,
-        PaymentSource::Coins { .. } => Account::Coins,
-        PaymentSource::Issued { .. } => Account::Issued,
-    };
-    let net = payment.amount.minus(payment.fee);
-    let entry = |to, before, amount| Entry {
-        booking: Booking { at: payment.received_at, from: customer(record), to, amount },
-        document: record.id.to_string(),
-        order: record.order_id(),
-        payment: payment_id(&payment.source),
-        rate: record.rate,
-        before,
-    };
-    [entry(account, Msat::ZERO, net), entry(Account::Fees, net, payment.fee)]
-}
-
-/// The entries of a transfer. A refund has the order number and the rate of the invoice.
-fn sent(transfer: &Transfer, invoice: Option<&Record>, own: Account) -> Vec<Entry> {
-    let (destination, at, fee, preimage) = match &transfer.state {
-        TransferState::Sent { to, at, fee, preimage } => (to, *at, *fee, preimage.as_ref()),
-        TransferState::Returned { to, at, .. } => (to, *at, Msat::ZERO, None),
-        _ => return Vec::new(),
-    };
-    let customer = invoice.map_or(Account::Customers, customer);
-    let (from, to) = match transfer.purpose {
-        Purpose::Refund { .. } if preimage.is_none() => match destination.parse::<Address>() {
-            Ok(_) => (Account::Coins, customer),
-            Err(_) => (Account::Wallet, customer),
-        },
-        // The shop owes the money to the partner that has paid.
-        Purpose::Remittance { is_bank: true, .. } => (Account::Others, customer),
-        Purpose::Refund { .. } | Purpose::Remittance { .. } => (own, customer),
-        Purpose::Payment if destination.parse::<Address>().is_ok() => {
-            (Account::Coins, Account::Others)
+    fn each_in(
+        &self,
+        view: &View,
+        period: RangeInclusive<u64>,
+        valuation: Option<Valuation>,
+        mut visit: impl FnMut(Entry, Option<Rate>, Option<&Record>),
+    ) -> Result<(), StoreError> {
+        let start = Position::first_at(*period.start());
+        let last = valuation.map(|it| view.last_rate(it.currency, start));
+        let mut last = last.transpose()?.flatten();
+        for found in view.sources(period)? {
+            let (at, source) = found?;
+            let (entries, paid) = self.entries(&view.read, source, view.tip)?;
+            for entry in entries {
+                if entry.booking.at != at || entry.booking.amount == Msat::ZERO {
+                    continue;
+                }
+                let mut rate = entry.rate;
+                if let Some(valuation) = valuation {
+                    let is_wanted = |rate: &Rate| rate.currency == valuation.currency;
+                    last = entry.market_rate().filter(is_wanted).map(|rate| (at, rate)).or(last);
+                    rate = rate.filter(is_wanted).or_else(|| valuation.other_rate(at, last));
+                }
+                visit(entry, rate, paid.as_ref());
+            }
         }
-        // The journal has each of its steps.
-        Purpose::Withdrawal if transfer.is_peg_out() => return Vec::new(),
-        Purpose::Payment => (own, Account::Others),
-        Purpose::Withdrawal => (own, Account::Wallet),
-    };
-    let payment = match preimage {
-        // A payment of coins has the hash of its transaction instead of a preimage.
-        Some(hash) if destination.parse::<Address>().is_ok() => hash.clone(),
-        Some(preimage) => {
-            let hash = Vec::from_hex(preimage).map(|preimage| sha256::Hash::hash(&preimage));
-            hash.map_or_else(|_| preimage.clone(), |hash| hash.to_string())
-        }
-        None => destination.clone(),
-    };
-    let amount = transfer.amount;
-    let entry = |(from, to), before, amount| Entry {
-        booking: Booking { at, from, to, amount },
-        document: transfer.id.to_string(),
-        order: invoice.and_then(Record::order_id),
-        payment: payment.clone(),
-        rate: invoice.and_then(|invoice| invoice.rate),
-        before,
-    };
-    let mut entries =
-        vec![entry((from, to), Msat::ZERO, amount), entry((from, Account::Fees), amount, fee)];
-    let remittance = invoice.and_then(|invoice| invoice.remittance.as_ref());
-    if let Some(Remittance { split, .. }) = remittance {
-        entries.extend(earned(transfer, split).map(|(name, accounts, before, amount)| Entry {
-            payment: name.to_owned(),
-            ..entry(accounts, before, amount)
-        }));
+        Ok(())
     }
-    if let TransferState::Returned { returned_at, .. } = transfer.state {
-        let back = entries.clone().into_iter().map(|mut entry| {
-            let Booking { from, to, amount, .. } = entry.booking;
-            entry.booking = Booking { at: returned_at, from: to, to: from, amount };
-            entry
-        });
-        entries.extend(back);
-    }
-    entries
-}
 
-/// What the shop keeps from a customer's money that has left. It earns its part of a remittance when the
-/// money has arrived. After a refund, it keeps or pays the difference to what the customer had paid.
-fn earned(
-    transfer: &Transfer,
-    split: &Split,
-) -> impl Iterator<Item = (&'static str, (Account, Account), Msat, Msat)> {
-    let (income, loss) =
-        ((Account::Customers, Account::Remittances), (Account::Remittances, Account::Customers));
-    let amount = transfer.amount;
-    let parts = match transfer.purpose {
-        Purpose::Remittance { share, .. } => {
-            // The receiver may have got only a part.
-            let [sent, whole] = [amount, split.sent].map(|it| Decimal::from(it.get()));
-            let spread = split.part(sent.checked_div(whole).unwrap_or_default()).spread;
-            [
-                ("spread", income, amount, spread),
-                ("fee", income, amount.plus(spread), share.minus(amount).minus(spread)),
-            ]
+    /// The entries of a source, and the source itself if it is an invoice.
+    fn entries(
+        &self,
+        read: &ReadTransaction,
+        source: Source,
+        tip: u32,
+    ) -> Result<(Vec<Entry>, Option<Record>), StoreError> {
+        let invoice =
+            |id: Option<_>| id.map_or(Ok(None), |id| record::readable(record::get(read, id)));
+        let mut entries = Vec::new();
+        match source {
+            Source::Invoice { id, .. } => {
+                let Some(record) = invoice(Some(id))? else { return Ok((entries, None)) };
+                let payments = record.invoice.final_payments(tip);
+                entries.extend(payments.flat_map(|it| bookings::received(&record, it, self.own)));
+                return Ok((entries, Some(record)));
+            }
+            Source::Transfer { id, .. } => {
+                if let Some(transfer) = transfers::get(read, id)? {
+                    let invoice = invoice(transfer.invoice())?;
+                    let pull = TransferOptions::read(read, id)?.pull;
+                    entries = bookings::sent(&transfer, invoice.as_ref(), &pull, self.own);
+                }
+            }
+            Source::Journal(key) => {
+                if let Some(line) = journal::get(read, key)? {
+                    let invoice = invoice(line.document.parse().ok())?;
+                    entries.push(bookings::noted(key, &line, invoice.as_ref()));
+                }
+            }
         }
-        Purpose::Refund { share, .. } => [
-            ("difference", income, amount, share.minus(amount)),
-            ("difference", loss, share, amount.minus(share)),
-        ],
-        Purpose::Payment | Purpose::Withdrawal => [("", income, Msat::ZERO, Msat::ZERO); 2],
-    };
-    parts.into_iter()
+        Ok((entries, None))
+    }
 }

@@ -1,9 +1,11 @@
 //! The records of a shop, and the rules for changing them. It imports only the store and the helpers.
 //!
-//! [`record`], [`transfers`], [`remittances`], [`audit`] and [`webhooks`] import each other, because
-//! one transaction contains a change and all that follows from it. Other layers use a [`Ledger`].
+//! [`record`], [`transfers`], [`remittances`], [`audit`], [`webhooks`] and [`index`] import each other,
+//! because one transaction contains a change and all that follows from it. Other layers use a [`Ledger`].
 
 pub(crate) mod audit;
+pub(crate) mod bookings;
+pub(crate) mod index;
 pub mod journal;
 pub(crate) mod offers;
 pub(crate) mod once;

@@ -33,8 +33,8 @@ use crate::{
     books::Books,
     http, id,
     ledger::{
-        Ledger, Now, audit, journal, once, record, remittances, settings::height_in, transfers,
-        webhooks,
+        Ledger, Now, audit, index, journal, once, record, remittances, settings::height_in,
+        transfers, webhooks,
     },
     receive::{bitcoin, coins, issued, sight::Sight},
     store::{Store, StoreError},
@@ -115,6 +115,7 @@ impl Shop {
             Ok((height_in(transaction)?, Preferences::stored(transaction)?))
         });
         let (tip, preferences) = opened.await?;
+        index::complete(&store).await?;
         let preferences = Mutex::new(Arc::new(preferences));
         let (ledger, (quotes, issued_looks, sight)) =
             (Ledger::new(store, clock, tip), Default::default());

@@ -29,6 +29,16 @@ pub const FILE: &str = "till.redb";
 /// The most changes in one transaction. Later ones wait for the next.
 const MAX_GROUP: usize = 1_024;
 
+/// The most bytes of the file that stay in memory. With redb's default of 1 GiB, one pass over all
+/// invoices would keep the whole file there.
+const CACHE_BYTES: usize = 24 << 20;
+
+fn builder() -> redb::Builder {
+    let mut builder = redb::Builder::new();
+    builder.set_cache_size(CACHE_BYTES);
+    builder
+}
+
 /// Why the database cannot be used.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum StoreError {

@@ -1,10 +1,33 @@
 //! The books as a bank statement. All bitcoin of the shop is one account.
 
-use warpline_bank::{Entry as Line, Kind, Statement};
-use warpline_money::{Account, Booking};
+use jiff::Timestamp;
+use rust_decimal::Decimal;
+use warpline_bank::{Entry as Line, Statement};
+use warpline_money::Rate;
 
 use super::{Books, Entry, Valuation};
-use crate::ledger::statement::{Period, StatementError, compose, time};
+use crate::{
+    ledger::{
+        index::books::View,
+        statement::{Period, StatementError, compose, time},
+    },
+    store::StoreError,
+};
+
+/// The entries without a rate.
+#[derive(Default)]
+struct Unpriced {
+    count: usize,
+    /// The time of the first one in Unix seconds.
+    first: Option<u64>,
+}
+
+impl Unpriced {
+    fn add(&mut self, at: u64) {
+        self.count += 1;
+        self.first = Some(self.first.map_or(at, |first| first.min(at)));
+    }
+}
 
 impl Books<'_> {
     /// The movements of a period in a currency. The balances are the sums of all earlier movements at
@@ -20,86 +43,75 @@ impl Books<'_> {
     ) -> Result<Statement, StatementError> {
         let now = self.ledger.now().time;
         let until = period.until.min(now);
-        let mut books = self.entries()?;
-        books.retain(|entry| entry.booking.at <= until);
-        let first = books.first().map(|entry| entry.booking.at);
-        let since = period.since.or(first).unwrap_or(until);
-        if since > until {
+        if period.since.is_some_and(|since| since > until) {
             return Err(StatementError::Period);
         }
-        compose(account, valuation.currency, [since, until, now], lines(&books, valuation)?)
-    }
-}
-
-/// What money from an account means for the shop's bitcoin; `None` if it was there before.
-const fn credit(from: Account) -> Option<Kind> {
-    match from {
-        Account::Customers => Some(Kind::Income),
-        Account::Remittances => Some(Kind::Entrusted),
-        _ => None,
-    }
-}
-
-/// What money to an account means for the shop's bitcoin; `None` if it is still there.
-const fn debit(to: Account) -> Option<Kind> {
-    match to {
-        Account::Customers => Some(Kind::Refund),
-        Account::Remittances => Some(Kind::SentOn),
-        Account::Others => Some(Kind::Payment),
-        Account::Fees => Some(Kind::Fee),
-        Account::Wallet | Account::Lightning | Account::Coins | Account::Issued => None,
-    }
-}
-
-/// The lines for the entries, without those that move money between the accounts of the shop.
-fn lines(books: &[Entry], valuation: Valuation) -> Result<Vec<Line>, StatementError> {
-    let mut lines: Vec<Line> = Vec::new();
-    let mut without_rate = Vec::new();
-    for (entry, rate) in valuation.rates(books) {
-        let Booking { at, from, to, amount } = entry.booking;
-        let kinds = match [from, to] {
-            // A partner has paid a customer's receiver, or got the money back.
-            [Account::Others, _] | [Account::Remittances, Account::Others] => continue,
-            _ => [credit(from), debit(to)],
-        };
-        if kinds == [None, None] {
-            continue;
-        }
-        let Some(rate) = rate else {
-            without_rate.push(at);
-            continue;
-        };
-        let at = time(at)?;
-        let line = |kind| Line {
-            at,
-            kind,
-            bitcoin: amount,
-            value: entry.value(rate),
-            per_bitcoin: rate.per_bitcoin,
-            document: entry.document.clone(),
-            order: entry.order.clone(),
-            payment: entry.payment.clone(),
-        };
-        // A booking between others has two lines, which add up to zero. For example, a provider keeps a
-        // part of what the customer has paid.
-        for line in kinds.into_iter().flatten().map(line) {
-            let is_same = |it: &&mut Line| {
-                (it.kind, &it.document, &it.payment) == (line.kind, &line.document, &line.payment)
-            };
-            match lines.last_mut().filter(is_same) {
-                Some(last) => {
-                    last.value += line.value;
-                    last.bitcoin = last.bitcoin.plus(amount);
-                }
-                None => lines.push(line),
+        let (view, start) = (self.view()?, period.since.unwrap_or(0));
+        let (mut unpriced, mut lines, mut first) = (Unpriced::default(), Vec::new(), None);
+        let opening = opening(&view, start, valuation, &mut unpriced)?;
+        // All entries of the period are in the calendar then.
+        let end = time(until)?;
+        self.each_in(&view, start..=until, Some(valuation), |entry, rate, _| {
+            let at = entry.booking.at;
+            first.get_or_insert(at);
+            match rate {
+                Some(rate) => add_lines(&mut lines, &entry, time(at).unwrap_or(end), rate),
+                None if entry.kinds() == [None, None] => {}
+                None => unpriced.add(at),
             }
+        })?;
+        let currency = valuation.currency;
+        if let Unpriced { count, first: Some(first) } = unpriced {
+            return Err(StatementError::NoRate { count, first: time(first)?, currency });
         }
+        let since = period.since.or(first).unwrap_or(until);
+        Ok(Statement { opening, ..compose(account, currency, [since, until, now], lines)? })
     }
-    match without_rate.first() {
-        Some(&first) => {
-            let (count, first) = (without_rate.len(), time(first)?);
-            Err(StatementError::NoRate { count, first, currency: valuation.currency })
+}
+
+/// The balance before the time `since`.
+///
+/// The index has the sum of the entries with a rate in the currency. Each other entry is rounded at a rate
+/// that depends on the request, so it is valued here.
+fn opening(
+    view: &View,
+    since: u64,
+    valuation: Valuation,
+    unpriced: &mut Unpriced,
+) -> Result<Decimal, StoreError> {
+    let mut balance = view.sum_before(valuation.currency, since)?;
+    view.each_other_before(valuation.currency, since, |position, change| {
+        let last = view.last_rate(valuation.currency, position)?;
+        match valuation.other_rate(position.at, last) {
+            Some(rate) => balance = balance.saturating_add(change.at(rate)),
+            None => unpriced.add(position.at),
         }
-        None => Ok(lines),
+        Ok(())
+    })?;
+    Ok(balance)
+}
+
+fn add_lines(lines: &mut Vec<Line>, entry: &Entry, at: Timestamp, rate: Rate) {
+    let (bitcoin, value) = (entry.booking.amount, entry.value(rate));
+    for kind in entry.kinds().into_iter().flatten() {
+        let is_same = |it: &&mut Line| {
+            (it.kind, &it.document, &it.payment) == (kind, &entry.document, &entry.payment)
+        };
+        match lines.last_mut().filter(is_same) {
+            Some(last) => {
+                last.value += value;
+                last.bitcoin = last.bitcoin.plus(bitcoin);
+            }
+            None => lines.push(Line {
+                at,
+                kind,
+                bitcoin,
+                value,
+                per_bitcoin: rate.per_bitcoin,
+                document: entry.document.clone(),
+                order: entry.order.clone(),
+                payment: entry.payment.clone(),
+            }),
+        }
     }
 }

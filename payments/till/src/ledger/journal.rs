@@ -3,16 +3,18 @@
 //! The key of a booking is its cause on the chain. So recording a cause again changes nothing.
 
 use alloy_primitives::{B256, U256};
-use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
+use redb::{ReadTransaction, ReadableTable as _, Table, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_coin::{Receipt, WEI_PER_SAT};
 use warpline_money::{Account, Booking, Msat};
 
+use super::index;
 use crate::store::{self, StoreError};
 
 const NAME: &str = "journal";
-/// The key is a transaction with a [`Kind`], or a payment channel with its claimed total.
-pub(crate) const JOURNAL: TableDefinition<'_, ([u8; 32], u64), &[u8]> = TableDefinition::new(NAME);
+/// A transaction with a [`Kind`], or a payment channel with its claimed total.
+pub(crate) type Key = ([u8; 32], u64);
+pub(crate) const JOURNAL: TableDefinition<'_, Key, &[u8]> = TableDefinition::new(NAME);
 const WEI_PER_MSAT: u64 = WEI_PER_SAT / 1_000;
 
 /// Why money has moved. The numbers are stored.
@@ -67,7 +69,7 @@ impl Line {
     ) -> Result<(), StoreError> {
         let (mut table, key) = (transaction.open_table(JOURNAL)?, (cause.0, self.kind as u64));
         if table.get(key)?.is_none() {
-            store::put(&mut table, NAME, key, self)?;
+            put(transaction, &mut table, key, self)?;
         }
         Ok(())
     }
@@ -107,19 +109,21 @@ pub fn record_vouchers(
     }
     let kind = if is_for_shop { Kind::VouchersForShop } else { Kind::VouchersForMerchant };
     let line = Line { kind, amount, at, document: "vouchers".to_owned() };
-    store::put(&mut table, NAME, (channel.0, total.get()), &line)
+    put(transaction, &mut table, (channel.0, total.get()), &line)
 }
 
-/// All lines, each with a text that identifies it.
-pub(crate) fn lines(read: &ReadTransaction) -> Result<Vec<(String, Line)>, StoreError> {
-    let mut lines = Vec::new();
-    for entry in read.open_table(JOURNAL)?.iter()? {
-        let (key, line) = entry?;
-        let (cause, number) = key.value();
-        lines
-            .push((format!("{:x}-{number}", B256::new(cause)), store::decode(line.value(), NAME)?));
-    }
-    Ok(lines)
+fn put(
+    transaction: &WriteTransaction,
+    table: &mut Table<'_, Key, &'static [u8]>,
+    key: Key,
+    line: &Line,
+) -> Result<(), StoreError> {
+    store::put(table, NAME, key, line)?;
+    index::books::line(transaction, key, line)
+}
+
+pub(crate) fn get(read: &ReadTransaction, key: Key) -> Result<Option<Line>, StoreError> {
+    store::get(&read.open_table(JOURNAL)?, NAME, key)
 }
 
 /// An amount in wei, rounded down.

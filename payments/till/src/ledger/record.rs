@@ -16,7 +16,7 @@ use warpline_money::{
 };
 
 use super::{
-    audit,
+    audit, index,
     offers::{Account, IssuedOffer, LightningRequest},
     remittances, top_up, webhooks,
 };
@@ -31,7 +31,7 @@ type Table = TableDefinition<'static, u128, &'static [u8]>;
 const NAME: &str = "invoices";
 pub(crate) const INVOICES: Table = TableDefinition::new(NAME);
 /// The invoices in the order of their creation, by Unix time.
-const TIMELINE: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("timeline");
+pub(super) const TIMELINE: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("timeline");
 /// When the time alone changes an invoice.
 const WAKEUPS: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("wakeups");
 /// The invoices that change with the next bitcoin block.
@@ -194,6 +194,7 @@ pub(crate) fn insert(transaction: &WriteTransaction, record: &Record) -> Result<
     let mut stored = record.clone();
     watch_address(transaction, &mut stored)?;
     store::put(&mut transaction.open_table(INVOICES)?, NAME, id, &stored)?;
+    index::invoice(transaction, None, &stored)?;
     transaction.open_table(TIMELINE)?.insert((terms.created_at, id), ())?;
     transaction.open_table(WAKEUPS)?.insert((terms.last_second().saturating_add(1), id), ())?;
     for request in &record.requests {
@@ -277,6 +278,9 @@ pub(crate) fn update(
         store::put(&mut invoices, NAME, id.0, &record)?;
     }
     drop((invoices, confirming));
+    if is_changed {
+        index::invoice(transaction, Some(&before), &record)?;
+    }
     remittances::follow(transaction, &record, now)?;
     Ok(Some(record))
 }
@@ -405,15 +409,18 @@ pub(crate) fn get(read: &ReadTransaction, id: InvoiceId) -> Result<Option<Record
     store::get(&read.open_table(INVOICES)?, NAME, id.0)
 }
 
-/// Reads the invoices that were made since a time in Unix seconds.
-pub(crate) fn since(read: &ReadTransaction, time: u64) -> Result<Vec<Record>, StoreError> {
-    let (timeline, invoices) = (read.open_table(TIMELINE)?, read.open_table(INVOICES)?);
-    let mut found = Vec::new();
-    for entry in timeline.range((time, 0)..)? {
+/// Visits the invoices that were made since a time in Unix seconds, the oldest first.
+pub(crate) fn each_since(
+    read: &ReadTransaction,
+    time: u64,
+    mut visit: impl FnMut(Record),
+) -> Result<(), StoreError> {
+    let invoices = read.open_table(INVOICES)?;
+    for entry in read.open_table(TIMELINE)?.range((time, 0)..)? {
         let (_, id) = entry?.0.value();
-        found.extend(readable(store::get(&invoices, NAME, id))?);
+        readable(store::get(&invoices, NAME, id))?.into_iter().for_each(&mut visit);
     }
-    Ok(found)
+    Ok(())
 }
 
 /// The identifiers of the invoices that were made since a time in Unix seconds.

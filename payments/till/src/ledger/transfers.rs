@@ -3,6 +3,7 @@
 //! Everything here is a record. The money itself is sent by the [`Cashier`](crate::Cashier).
 
 pub(crate) mod cover;
+mod lists;
 mod options;
 mod outgoing;
 pub(crate) mod pulls;
@@ -19,7 +20,11 @@ use serde_json::{Map, Value};
 use warpline_money::{Msat, TransferState, TransferStep};
 
 pub use self::outgoing::PegRequest;
-pub(crate) use self::{options::TransferOptions, outgoing::Outgoing};
+pub(crate) use self::{
+    lists::{index, planned_withdrawal},
+    options::TransferOptions,
+    outgoing::Outgoing,
+};
 use super::{Cause, Ledger, Now, audit, record, settings, webhooks};
 use crate::{
     InvoiceId, Order, Outcome, RefundKey, Remittance, TransferId,
@@ -188,7 +193,13 @@ pub(crate) fn put(transaction: &WriteTransaction, transfer: &Transfer) -> Result
         true => drop(active.insert(id, ())?),
         false => drop(active.remove(id)?),
     }
+    index(transaction, transfer)?;
     store::put(&mut transaction.open_table(TRANSFERS)?, NAME, id, transfer)
+}
+
+/// Reads a transfer.
+pub(crate) fn get(read: &ReadTransaction, id: TransferId) -> Result<Option<Transfer>, StoreError> {
+    store::get(&read.open_table(TRANSFERS)?, NAME, id.0)
 }
 
 /// Reads a transfer while others are changed.
@@ -343,30 +354,6 @@ pub(crate) fn returned(
         .sum())
 }
 
-/// The withdrawal with this label that has not left yet.
-pub(crate) fn planned_withdrawal(
-    transaction: &WriteTransaction,
-    label: &str,
-) -> Result<Option<Transfer>, StoreError> {
-    let (timeline, transfers) =
-        (transaction.open_table(TIMELINE)?, transaction.open_table(TRANSFERS)?);
-    for entry in timeline.iter()?.rev() {
-        let transfer: Option<Transfer> = store::get(&transfers, NAME, entry?.0.value().1)?;
-        let is_planned = |it: &Transfer| {
-            let has_left =
-                matches!(it.state, TransferState::Sent { .. } | TransferState::Sending { .. });
-            it.purpose == Purpose::Withdrawal
-                && it.ordered_by == label
-                && it.state.is_promised()
-                && !has_left
-        };
-        if transfer.as_ref().is_some_and(is_planned) {
-            return Ok(transfer);
-        }
-    }
-    Ok(None)
-}
-
 /// What a key has ordered since a time in Unix seconds, with the highest fees.
 pub(crate) fn ordered_since(
     transaction: &WriteTransaction,
@@ -406,12 +393,14 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
     transaction.open_table(OF_INVOICES)?;
     transaction.open_table(options::OPTIONS)?;
     transaction.open_table(pulls::ENDS)?;
+    transaction.open_table(lists::UNFINISHED)?;
+    transaction.open_table(lists::WITHDRAWALS)?;
     Ok(())
 }
 
 impl Ledger {
     pub(crate) fn transfer(&self, id: TransferId) -> Result<Option<Transfer>, StoreError> {
-        store::get(&self.store.read()?.open_table(TRANSFERS)?, NAME, id.0)
+        get(&self.store.read()?, id)
     }
 
     pub(crate) fn refund(&self, key: RefundKey) -> Result<Option<Transfer>, StoreError> {
@@ -422,18 +411,6 @@ impl Ledger {
     pub(crate) fn transfers_of(&self, invoice: InvoiceId) -> Result<Vec<Transfer>, StoreError> {
         let read = self.store.read()?;
         select(&read.open_table(OF_INVOICES)?, &read.open_table(TRANSFERS)?, invoice)
-    }
-
-    /// Returns all refunds and payments, the newest first.
-    pub(crate) fn transfers(&self) -> Result<Vec<Transfer>, StoreError> {
-        let read = self.store.read()?;
-        let (timeline, transfers) = (read.open_table(TIMELINE)?, read.open_table(TRANSFERS)?);
-        let mut found = Vec::new();
-        for entry in timeline.iter()?.rev() {
-            let (_, id) = entry?.0.value();
-            found.extend(store::get::<_, Transfer>(&transfers, NAME, id)?);
-        }
-        Ok(found)
     }
 
     pub(crate) async fn finish(

@@ -142,9 +142,9 @@ impl<'a> Watcher<'a> {
     /// coins again, but these coins do not count as a payment.
     pub(crate) async fn rediscover(&self, block: Block) -> Result<U256, WatchError> {
         let _turn = self.ledger.waiting.turn(TURN).await;
-        let records = record::since(&self.ledger.store.read()?, 0)?;
         let account = |it: &Record| Some(((it.invoice.terms.last_second(), it.id.0), it.account?));
-        let accounts: Vec<_> = records.iter().filter_map(account).collect();
+        let mut accounts = Vec::new();
+        record::each_since(&self.ledger.store.read()?, 0, |it| accounts.extend(account(&it)))?;
         let addresses: Vec<_> = accounts.iter().map(|(_, it)| it.address).collect();
         let (node, known) = (self.node.clone(), self.read(0)?);
         let funds = ask(move || node.funds_of(&addresses, block.hash)).await?;

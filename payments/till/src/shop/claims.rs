@@ -72,7 +72,13 @@ impl Shop {
                 matches!(it.state, TransferState::Sent { .. } | TransferState::ByHand { .. });
             it.state.is_promised() && !has_ended && it.purpose != Purpose::Withdrawal
         };
-        Ok(self.ledger().transfers()?.into_iter().filter(waits).map(|it| it.amount).sum())
+        Ok(self
+            .ledger()
+            .unfinished_transfers()?
+            .into_iter()
+            .filter(waits)
+            .map(|it| it.amount)
+            .sum())
     }
 
     /// Records the end of a payment. When this returns, it is on the disk. Reporting it again changes

@@ -9,7 +9,7 @@ use serde_json::json;
 use warpline_money::{TransferState, TransferStep, Verdict};
 
 use crate::{
-    Purpose, Record, Shop, Transfer,
+    Purpose, Shop, Transfer,
     ledger::{Cause, Outgoing, audit, record, remittances, settings, transfers, webhooks},
     store::{self, Store, StoreError},
 };
@@ -81,8 +81,14 @@ impl Store {
             transfers::create_tables(transaction)
         };
         self.write(tables).await?;
-        let records = record::since(&self.read()?, 0)?;
-        let mut newest = records.iter().map(|it| it.invoice.terms.created_at).max();
+        let (mut invoices, mut newest, mut ages_s) = (0, None, Vec::new());
+        record::each_since(&self.read()?, 0, |record| {
+            let created_at = record.invoice.terms.created_at;
+            (invoices, newest) = (invoices + 1, Some(created_at));
+            if record.address.is_some() || record.account.is_some() {
+                ages_s.push(backup_at.saturating_sub(created_at));
+            }
+        })?;
         let mut open = Vec::new();
         for entry in self.read()?.open_table(transfers::TRANSFERS)?.iter()? {
             let transfer: Transfer = store::decode(entry?.1.value(), "transfers")?;
@@ -106,9 +112,9 @@ impl Store {
             Ok(held)
         };
         Ok(Restored {
-            invoices: records.len(),
+            invoices,
             open_transfers: self.write(hold_all).await?,
-            unknown_addresses: unknown_addresses(&records, backup_at, now),
+            unknown_addresses: estimate(&ages_s, now.saturating_sub(backup_at)),
         })
     }
 }
@@ -169,12 +175,6 @@ fn hold(
     let cause = Cause { by: Some(BY.to_owned()), ..Cause::default() };
     audit::transfer(transaction, now, &transfer, Some(&step), cause)?;
     webhooks::enqueue_transfer(transaction, &transfer, now)
-}
-
-fn unknown_addresses(records: &[Record], backup_at: u64, now: u64) -> u32 {
-    let with_address = records.iter().filter(|it| it.address.is_some() || it.account.is_some());
-    let ages = with_address.map(|it| backup_at.saturating_sub(it.invoice.terms.created_at));
-    estimate(&ages.collect::<Vec<_>>(), now.saturating_sub(backup_at))
 }
 
 /// `ages_s` are the ages of the invoices at the time of the backup.

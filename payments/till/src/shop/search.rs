@@ -1,12 +1,15 @@
 //! Finds invoices by their order, their status, a text or their time.
 
-use serde_json::Value;
 use warpline_money::Status;
 
 use super::Shop;
 use crate::{
     Record,
-    ledger::{payments, record},
+    ledger::{
+        Now,
+        index::search::{self, Candidates},
+        record,
+    },
     store::StoreError,
 };
 
@@ -29,6 +32,15 @@ impl Default for Filter {
     }
 }
 
+impl Filter {
+    /// `text` is the filter's text in lower case.
+    fn accepts(&self, record: &Record, text: Option<&str>, now: Now) -> bool {
+        (self.orders.is_empty() || record.order_id().is_some_and(|it| self.orders.contains(&it)))
+            && (self.statuses.is_empty() || self.statuses.contains(&record.summary(now).status))
+            && text.is_none_or(|text| search::has_text(record, text))
+    }
+}
+
 impl Shop {
     /// Returns up to `take` invoices that match, the newest first, after the first `skip` of them.
     pub(crate) fn search(
@@ -37,48 +49,55 @@ impl Shop {
         skip: usize,
         take: usize,
     ) -> Result<Vec<Record>, StoreError> {
+        self.find(filter, (skip, take), None)
+    }
+
+    /// The same among the invoices that have [failed](search::has_failed), and for which `also` is true.
+    pub(crate) fn search_where(
+        &self,
+        filter: &Filter,
+        skip: usize,
+        take: usize,
+        also: impl Fn(&Record) -> bool,
+    ) -> Result<Vec<Record>, StoreError> {
+        self.find(filter, (skip, take), Some(&|it| search::has_failed(it) && also(it)))
+    }
+
+    /// `of_failed` accepts only invoices that have [failed](search::has_failed).
+    fn find(
+        &self,
+        filter: &Filter,
+        (mut skip, take): (usize, usize),
+        of_failed: Option<&dyn Fn(&Record) -> bool>,
+    ) -> Result<Vec<Record>, StoreError> {
+        let (now, read) = (self.now(), self.store().read()?);
         let text = filter.text.as_ref().map(|text| text.trim().to_lowercase());
-        self.list(skip, take, |record| {
-            let has_text =
-                |text: &String| terms(record).any(|term| term.to_lowercase().starts_with(text));
-            (filter.from..=filter.until).contains(&record.invoice.terms.created_at)
-                && (filter.orders.is_empty()
-                    || record.order_id().is_some_and(|order| filter.orders.contains(&order)))
-                && (filter.statuses.is_empty()
-                    || filter.statuses.contains(&self.summary(record).status))
-                && text.as_ref().is_none_or(has_text)
-        })
+        let candidates = match &text {
+            _ if !filter.orders.is_empty() => Candidates::of_orders(&filter.orders),
+            Some(text) => Candidates::with_text(text),
+            None if of_failed.is_some() => Candidates::failed(),
+            None if !filter.statuses.is_empty() => Candidates::with_statuses(&filter.statuses, now),
+            None => Candidates::ALL,
+        };
+        let mut found = Vec::new();
+        candidates.each(&read, filter.from..=filter.until, |id| {
+            let record = record::readable(record::get(&read, id))?;
+            let record = record.filter(|it| of_failed.is_none_or(|also| also(it)));
+            match record.filter(|it| filter.accepts(it, text.as_deref(), now)) {
+                Some(_) if skip > 0 => skip -= 1,
+                record => found.extend(record.filter(|_| take > 0)),
+            }
+            Ok(found.len() < take)
+        })?;
+        Ok(found)
     }
 
     /// Visits the invoices that were made since a time in Unix seconds, the oldest first.
     pub(crate) fn each_since(
         &self,
         since_s: u64,
-        mut visit: impl FnMut(Record),
+        visit: impl FnMut(Record),
     ) -> Result<(), StoreError> {
-        let read = self.store().read()?;
-        for id in record::ids_since(&read, since_s)? {
-            record::readable(record::get(&read, id))?.into_iter().for_each(&mut visit);
-        }
-        Ok(())
+        record::each_since(&self.store().read()?, since_s, visit)
     }
-}
-
-/// The texts by whose start `textSearch` finds an invoice.
-fn terms(record: &Record) -> impl Iterator<Item = String> {
-    let own = [
-        Some(record.id.to_string()),
-        record.order_id(),
-        record.metadata.get("buyerEmail").and_then(Value::as_str).map(str::to_owned),
-        Some(record.price.amount().to_string()),
-        record.has_bitcoin_price().then(|| payments::in_bitcoin(record.invoice.terms.amount)),
-        record.address.as_ref().map(|address| address.assume_checked_ref().to_string()),
-        record.account.as_ref().map(|account| account.address.to_string()),
-    ];
-    let requests = record.requests.iter();
-    (own.into_iter().flatten())
-        .chain(requests.flat_map(|it| [it.bolt11.clone(), it.payment_hash.to_string()]))
-        .chain(record.offers.iter().map(|offer| offer.address.to_string()))
-        .chain(record.invoice.payments.iter().map(|it| payments::payment_id(&it.source)))
-        .chain(record.options.search_terms.iter().cloned())
 }

@@ -94,6 +94,6 @@ impl Shop {
             }
             _ => false,
         };
-        Ok(self.ledger().transfers()?.into_iter().find(is_wanted))
+        Ok(self.ledger().withdrawals()?.into_iter().find(is_wanted))
     }
 }

@@ -5,9 +5,9 @@
 
 use std::{fs::File, io, path::Path, sync::Arc};
 
-use redb::{Database, TableHandle as _};
+use redb::TableHandle as _;
 
-use super::{Store, StoreError};
+use super::{Store, StoreError, builder};
 
 /// The table in which the Lightning node keeps all its data.
 const LIGHTNING: &str = "lightning";
@@ -58,7 +58,7 @@ impl Store {
 /// Fails if the file is damaged or in use, or if it is the database of a hub.
 pub fn forget_channels(path: &Path) -> Result<(), CopyError> {
     let forget = || -> Result<bool, redb::Error> {
-        let mut database = Database::open(path)?;
+        let mut database = builder().open(path)?;
         let transaction = database.begin_write()?;
         let tables: Vec<_> = transaction.list_tables()?.collect();
         let is_hub = tables.iter().any(|table| table.name() == OF_HUB);

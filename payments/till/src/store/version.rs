@@ -13,12 +13,11 @@ use std::{
 };
 
 use redb::{
-    Builder, Database, DatabaseError, ReadableDatabase as _, TableDefinition, TableError,
-    WriteTransaction,
+    Database, DatabaseError, ReadableDatabase as _, TableDefinition, TableError, WriteTransaction,
 };
 use warpline_format::{Newer, Step, inspect, migrate};
 
-use super::{StoreError, age};
+use super::{StoreError, age, builder};
 
 /// The migrations. The first step leads from version 1 to 2. Never change a released step.
 ///
@@ -33,7 +32,11 @@ use super::{StoreError, age};
 ///
 /// Version 4 has pull payments and invoices without an amount. An older program would pay a claim without
 /// its approval, and could not read a price of zero.
-pub(super) const STEPS: &[Step<StoreError>] = &[age::change_type, |_| Ok(())];
+///
+/// It also has indexes for searches and for the books. An older program would change invoices without
+/// them. The step only keeps that program out: the shop fills the indexes when it opens, in many
+/// transactions, because they follow from records that only the ledger can read.
+pub(super) const STEPS: &[Step<StoreError>] = &[age::change_type, |_| Ok(()), |_| Ok(())];
 
 const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
 
@@ -47,7 +50,7 @@ const LOOK: Duration = Duration::from_millis(5);
 /// Fails only if a newer program has written the file. [`Store::open`](super::Store::open) reports
 /// a file that is damaged or in use.
 pub fn check_version(path: &Path) -> Result<(), Newer> {
-    match inspect(&Builder::new(), path).map(|view| read(&view)) {
+    match inspect(&builder(), path).map(|view| read(&view)) {
         Ok(Ok(Some(found))) => Newer::check(path, found, newest(STEPS)),
         _ => Ok(()),
     }
@@ -65,7 +68,7 @@ pub(super) fn open(path: &Path, steps: &[Step<StoreError>]) -> Result<Database, 
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     options.open(path).map_err(|error| failure(path, error))?;
-    let view = inspect(&Builder::new(), path).map_err(|error| failure(path, error))?;
+    let view = inspect(&builder(), path).map_err(|error| failure(path, error))?;
     supported(&view, path, steps)?;
     // The view keeps this change in memory.
     if age::grow(&view.begin_write()?, path)?.is_none() {
@@ -91,7 +94,7 @@ pub(super) fn open(path: &Path, steps: &[Step<StoreError>]) -> Result<Database, 
 fn open_after_readers(path: &Path) -> Result<Database, DatabaseError> {
     let start = Instant::now();
     loop {
-        match Database::create(path) {
+        match builder().create(path) {
             Err(DatabaseError::DatabaseAlreadyOpen) if start.elapsed() < PATIENCE => {
                 thread::sleep(LOOK);
             }

@@ -188,7 +188,7 @@ impl Client {
         // The log records this export with the member `about`.
         self.get("~/audit.csv?about=17", &[]).await;
         self.get("~/audit", &[]).await;
-        for path in ["~/books.csv", "~/audit.csv"] {
+        for path in ["~/books.csv", "~/books.csv?includeTax=true", "~/audit.csv"] {
             let table = self.get(path, &[]).await;
             self.interface.add_csv(&format!("GET {path}"), table.as_str().unwrap());
         }

@@ -6,7 +6,7 @@ use alloy_primitives::U256;
 use alloy_sol_types::{SolCall as _, sol};
 use tokio::time::sleep;
 use warpline_coin::{Block, ChainNodeError};
-use warpline_money::{Account, Msat, balance};
+use warpline_money::Msat;
 
 use super::{CoinError, CoinWallet, LOOK, PATIENCE};
 use crate::{
@@ -114,10 +114,7 @@ impl CoinWallet {
     /// # Errors
     /// The errors of [`total`](Self::total).
     pub async fn reconcile(&self) -> Result<i128, CoinError> {
-        let expected = || {
-            let books = self.shop.books().entries()?;
-            Ok::<_, CoinError>(balance(Account::Coins, books.iter().map(|entry| &entry.booking)))
-        };
+        let expected = || self.shop.books().expected_in_coins();
         let (booked, block) = (expected()?, self.newest().await?);
         let difference = i128::from(self.total_at(block).await?.get()) - booked;
         let is_quiet = self.watcher().agrees_with(block).await?

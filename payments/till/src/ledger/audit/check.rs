@@ -58,9 +58,18 @@ pub fn check<'l>(
     lines: impl IntoIterator<Item = &'l str>,
     noted: &[Seal],
 ) -> Result<Seal, AuditError> {
+    check_lines(lines.into_iter(), noted)
+}
+
+/// The same for lines that need not be in memory at once.
+pub(super) fn check_lines(
+    lines: impl Iterator<Item = impl AsRef<str>>,
+    noted: &[Seal],
+) -> Result<Seal, AuditError> {
     let mut seals: Option<(Seal, Seal)> = None;
     let mut is_sealed = false;
     for (line, text) in (1..).zip(lines) {
+        let text = text.as_ref();
         let damaged = || AuditError::Damaged { line };
         let content: Value = serde_json::from_str(text).map_err(|_| damaged())?;
         // An entry with a seal in it would count as unchanged.

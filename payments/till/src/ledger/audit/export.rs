@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use bitcoin::hashes::{Hash as _, sha256};
-use redb::ReadableTable as _;
+use redb::ReadTransaction;
 use serde_json::{Map, Value, json};
 
-use super::{AuditError, ENTRIES, Seal, append, check, stored, time};
+use super::{AuditError, ENTRIES, Seal, append, check::check_lines, stored, time};
 use crate::{
     ledger::Ledger,
     store::{self, StoreError},
@@ -58,54 +58,52 @@ impl Entry {
 }
 
 impl Selection {
-    /// The numbers of the wanted entries. An entry about the same invoice or transfer belongs to them.
-    fn find(&self, entries: &[Entry]) -> BTreeSet<u64> {
+    /// Tells whether an entry is wanted. An entry about the same invoice or transfer belongs to them.
+    fn filter(&self, read: &ReadTransaction) -> Result<impl Fn(&Entry) -> bool, StoreError> {
         let (since, until) = (time(self.since), time(self.until));
         let mut related = BTreeSet::new();
         if let Some(about) = &self.about {
-            let names = |entry: &&Entry| SUBJECTS.iter().any(|field| entry.text(field) == about);
-            for entry in entries.iter().filter(names) {
-                related.extend([entry.text("invoice"), entry.text("transfer")]);
+            for entry in entries(read)? {
+                let entry = entry?;
+                if SUBJECTS.iter().any(|field| entry.text(field) == about) {
+                    related.extend(["invoice", "transfer"].map(|it| entry.text(it).to_owned()));
+                }
             }
             related.remove("");
         }
-        let is_wanted = |entry: &&Entry| {
+        Ok(move |entry: &Entry| {
             let is_related =
                 ["invoice", "transfer"].iter().any(|it| related.contains(entry.text(it)));
             let time = entry.text("time");
             *since <= *time && *time <= *until && (self.about.is_none() || is_related)
-        };
-        entries.iter().filter(is_wanted).map(|entry| entry.before.entries + 1).collect()
+        })
     }
 }
 
-impl Ledger {
-    /// The whole audit log, and the seal at its end.
-    fn audit_log(&self) -> Result<(Vec<Entry>, Seal), StoreError> {
-        let table = self.store.read()?.open_table(ENTRIES)?;
-        let (mut entries, mut before) = (Vec::new(), Seal::empty());
-        for entry in table.iter()? {
-            let (number, entry) = entry?;
-            let (hash, line) = entry.value();
-            let fields = store::decode(line, "audit log")?;
-            entries.push(Entry {
-                before,
-                line: String::from_utf8_lossy(line).into_owned(),
-                fields,
-            });
-            before = stored(number.value(), hash);
-        }
-        Ok((entries, before))
-    }
+/// The entries of the log, one at a time.
+fn entries(
+    read: &ReadTransaction,
+) -> Result<impl Iterator<Item = Result<Entry, StoreError>>, StoreError> {
+    let mut seal = Seal::empty();
+    Ok(read.open_table(ENTRIES)?.range::<u64>(..)?.map(move |entry| {
+        let (number, entry) = entry?;
+        let (hash, line) = entry.value();
+        let before = std::mem::replace(&mut seal, stored(number.value(), hash));
+        let fields = store::decode(line, "audit log")?;
+        Ok(Entry { before, line: String::from_utf8_lossy(line).into_owned(), fields })
+    }))
+}
 
+impl Ledger {
     pub(crate) fn check_audit_log(
         &self,
         noted: &[Seal],
     ) -> Result<Result<Seal, AuditError>, StoreError> {
-        let (entries, end) = self.audit_log()?;
-        let lines = [seal(Seal::empty())].into_iter().chain(entries.into_iter().map(|it| it.line));
-        let lines: Vec<_> = lines.chain([seal(end)]).collect();
-        Ok(check(lines.iter().map(String::as_str), noted))
+        let (read, mut failure) = (self.store.read()?, Ok(()));
+        let lines = entries(&read)?.map_while(|it| it.map_err(|error| failure = Err(error)).ok());
+        let lines = [seal(Seal::empty())].into_iter().chain(lines.map(|it| it.line));
+        let checked = check_lines(lines.chain([seal(super::seal(&read)?)]), noted);
+        failure.map(|()| checked)
     }
 
     /// Exports a part of the audit log. The log records the hash of the file, and the label of the `key`.
@@ -115,17 +113,17 @@ impl Ledger {
         format: Format,
         key: &str,
     ) -> Result<String, StoreError> {
-        let (entries, end) = self.audit_log()?;
-        let wanted = selection.find(&entries);
-        let file = match format {
-            Format::Csv => {
-                table(entries.iter().filter(|it| wanted.contains(&(it.before.entries + 1))))
+        let (file, count) = {
+            let read = self.store.read()?;
+            let is_wanted = selection.filter(&read)?;
+            match format {
+                Format::Csv => table(&read, is_wanted)?,
+                Format::JsonLines => lines(&read, is_wanted)?,
             }
-            Format::JsonLines => lines(&entries, &wanted, end),
         };
         let details = json!({
             "about": selection.about,
-            "entries": wanted.len(),
+            "entries": count,
             "key": key,
             "sha256": sha256::Hash::hash(file.as_bytes()),
         });
@@ -140,26 +138,48 @@ fn seal(seal: Seal) -> String {
 }
 
 /// The wanted entries, and the hashes of all others since the first one. With them, the export can be
-/// compared with each later seal.
-fn lines(entries: &[Entry], wanted: &BTreeSet<u64>, end: Seal) -> String {
-    let first = wanted.first().copied().unwrap_or(u64::MAX);
-    let shown = || entries.iter().filter(|entry| entry.before.entries + 1 >= first);
-    let start = shown().next().map_or(end, |entry| entry.before);
-    let line = |entry: &Entry| match wanted.contains(&(entry.before.entries + 1)) {
-        true => entry.line.clone(),
-        false => json!(entry.hash().to_string()).to_string(),
-    };
-    let lines = [seal(start)].into_iter().chain(shown().map(line)).chain([seal(end)]);
-    lines.map(|line| line + "\n").collect()
+/// compared with each later seal. Also returns the number of wanted entries.
+fn lines(
+    read: &ReadTransaction,
+    is_wanted: impl Fn(&Entry) -> bool,
+) -> Result<(String, usize), StoreError> {
+    let (mut file, mut count) = (String::new(), 0);
+    let mut add = |line: &str| file.extend([line, "\n"]);
+    for entry in entries(read)? {
+        let entry = entry?;
+        if is_wanted(&entry) {
+            if count == 0 {
+                add(&seal(entry.before));
+            }
+            count += 1;
+            add(&entry.line);
+        } else if count > 0 {
+            add(&json!(entry.hash().to_string()).to_string());
+        }
+    }
+    let end = seal(super::seal(read)?);
+    if count == 0 {
+        add(&end);
+    }
+    add(&end);
+    Ok((file, count))
 }
 
-fn table<'e>(entries: impl Iterator<Item = &'e Entry>) -> String {
-    let mut table = csv::Writer::from_writer(Vec::new());
+/// The wanted entries as a table, and their number.
+fn table(
+    read: &ReadTransaction,
+    is_wanted: impl Fn(&Entry) -> bool,
+) -> Result<(String, usize), StoreError> {
+    let (mut table, mut count) = (csv::Writer::from_writer(Vec::new()), 0);
     let heads = COLUMNS.into_iter().chain(["others", "sha256"]);
     // Writing to memory cannot fail, and all rows have the same length.
     let _ = table.write_record(heads);
-    for entry in entries {
-        let mut others = entry.fields.clone();
+    for entry in entries(read)? {
+        let entry = entry?;
+        if !is_wanted(&entry) {
+            continue;
+        }
+        let (hash, mut others) = (entry.hash(), entry.fields);
         let mut cell = |column: &str| match others.remove(column) {
             Some(Value::String(text)) => harmless(&text),
             Some(value) => value.to_string(),
@@ -167,10 +187,11 @@ fn table<'e>(entries: impl Iterator<Item = &'e Entry>) -> String {
         };
         let mut row: Vec<_> = COLUMNS.iter().map(|column| cell(column)).collect();
         row.push(if others.is_empty() { String::new() } else { Value::Object(others).to_string() });
-        row.push(entry.hash().to_string());
+        row.push(hash.to_string());
         let _ = table.write_record(row);
+        count += 1;
     }
-    String::from_utf8(table.into_inner().unwrap_or_default()).unwrap_or_default()
+    Ok((String::from_utf8(table.into_inner().unwrap_or_default()).unwrap_or_default(), count))
 }
 
 /// A text that spreadsheets do not take for a formula. Customers can choose some of these texts.
@@ -184,9 +205,9 @@ pub(crate) fn harmless(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use bitcoin::Network;
-    use redb::WriteTransaction;
+    use redb::{ReadableTable as _, WriteTransaction};
 
-    use super::*;
+    use super::{super::check, *};
     use crate::{Clock, KeyInfo, Permission, Rates, Shop, ShopConfig, open_store};
 
     const ALL: Selection = Selection { about: None, since: 0, until: u64::MAX };

@@ -14,11 +14,8 @@ use warpline_money::{Account, IssuedAmount, Msat, RefundWish, Status, Unit};
 
 use super::{Issued, IssuedMoney, Movement, REFUNDS, movements};
 use crate::{
-    CashierError, InvoiceId, Returns,
-    ledger::{
-        record,
-        statement::{Period, StatementError, compose, time},
-    },
+    CashierError, InvoiceId, Record, Returns,
+    ledger::statement::{Period, StatementError, compose, time},
     store::StoreError,
 };
 
@@ -31,8 +28,6 @@ pub(crate) struct IssuedEntry {
     pub(crate) to: Account,
     /// The invoice that was paid, or whose payment was returned.
     pub(crate) invoice: Option<InvoiceId>,
-    /// The order number or another reference of the shop's software.
-    pub(crate) order: Option<String>,
     /// What has moved.
     pub(crate) movement: Movement,
 }
@@ -85,11 +80,13 @@ impl Issued<'_> {
                 true => (Account::Issued, partner),
                 false => (partner, Account::Issued),
             };
-            let record = invoice.map(|invoice| record::get(&read, invoice)).transpose()?.flatten();
-            let order = record.and_then(|record| record.order_id());
-            entries.push(IssuedEntry { from, to, invoice, order, movement });
+            entries.push(IssuedEntry { from, to, invoice, movement });
         }
         Ok(entries)
+    }
+
+    pub(crate) fn invoice_of(&self, entry: &IssuedEntry) -> Result<Option<Record>, StoreError> {
+        entry.invoice.map_or(Ok(None), |id| self.ledger.get(id))
     }
 
     /// A statement of the merchant's account with issued money. Its balances are those on the chain, without parts
@@ -120,6 +117,8 @@ impl Issued<'_> {
             if value.is_zero() {
                 continue;
             }
+            // Earlier lines count only for the opening balance.
+            let record = if at >= since { self.invoice_of(entry)? } else { None };
             lines.push(Line {
                 // The first balance is the opening one.
                 at: if entry.movement.is_first() { Timestamp::UNIX_EPOCH } else { time(at)? },
@@ -132,7 +131,7 @@ impl Issued<'_> {
                 value,
                 per_bitcoin: Decimal::ZERO,
                 document: entry.document(),
-                order: entry.order.clone(),
+                order: record.and_then(|record| record.order_id()),
                 payment: transaction.to_string(),
             });
         }

@@ -137,15 +137,8 @@ pub(super) async fn list(
     let has_cancelled = query.flag("includeCancelled")?.unwrap_or(true);
     query.end()?;
     let since = shop.now().time.saturating_sub(LIST_DAYS * 24 * 3_600);
-    let is_listed = |transfer: &&Transfer| {
-        let waits = matches!(
-            transfer.state,
-            TransferState::Open { .. } | TransferState::Held { .. } | TransferState::ByHand { .. }
-        );
-        (transfer.created_at >= since || waits || transfer.state.is_under_way())
-            && (has_cancelled || transfer.state.is_promised())
-    };
-    let transfers = shop.ledger().transfers()?;
+    let is_listed = |transfer: &&Transfer| has_cancelled || transfer.state.is_promised();
+    let transfers = shop.ledger().transfers_since(since)?;
     let describe = |transfer: &Transfer| {
         let mut description = format(&shop, transfer)?;
         if description["payoutMethodId"] == BANK {

@@ -1,0 +1,97 @@
+//! Indexes, which keep searches and the books quick in a shop with many invoices.
+//!
+//! They follow from the invoices, the transfers and the journal, and each change of these updates them in
+//! its transaction. Indexing a record again changes nothing. The names of their tables start with `index: `.
+
+pub(crate) mod books;
+pub(crate) mod search;
+
+use std::ops::Bound;
+
+use redb::{Key, ReadableTable as _, TableDefinition, TableHandle as _, WriteTransaction};
+use serde::de::DeserializeOwned;
+
+use super::{journal, record, transfers};
+use crate::{
+    Record,
+    store::{self, Store, StoreError},
+};
+
+/// Has an entry if the indexes contain all records.
+const COMPLETE: TableDefinition<'_, (), ()> = TableDefinition::new("index: complete");
+/// The most records that [`complete`] holds in memory, and indexes in one transaction.
+const BATCH: usize = 4_000;
+
+/// Indexes a new invoice, or one that was `before` a change.
+pub(super) fn invoice(
+    transaction: &WriteTransaction,
+    before: Option<&Record>,
+    record: &Record,
+) -> Result<(), StoreError> {
+    search::replace(transaction, before, std::slice::from_ref(record))?;
+    // Payments are never removed from an invoice.
+    if record.invoice.payments.is_empty() { Ok(()) } else { books::invoice(transaction, record) }
+}
+
+/// Indexes the records of an earlier release. After an interruption, the next call starts again.
+pub(crate) async fn complete(store: &Store) -> Result<(), StoreError> {
+    let is_complete = store.write(|transaction| {
+        search::create_table(transaction)?;
+        books::create_tables(transaction)?;
+        Ok(transaction.open_table(COMPLETE)?.get(())?.is_some())
+    });
+    if is_complete.await? {
+        return Ok(());
+    }
+    in_batches(store, record::INVOICES, |transaction, batch: Vec<(_, Record)>| {
+        let records: Vec<_> = batch.into_iter().map(|(_, record)| record).collect();
+        search::replace(transaction, None, &records)?;
+        let mut paid = records.iter().filter(|it| !it.invoice.payments.is_empty());
+        paid.try_for_each(|record| books::invoice(transaction, record))
+    })
+    .await?;
+    in_batches(store, transfers::TRANSFERS, |transaction, batch| {
+        batch.iter().try_for_each(|(_, transfer)| transfers::index(transaction, transfer))
+    })
+    .await?;
+    in_batches(store, journal::JOURNAL, |transaction, batch| {
+        batch.iter().try_for_each(|(key, line)| books::line(transaction, *key, line))
+    })
+    .await?;
+    store.write(|it| Ok(it.open_table(COMPLETE)?.insert((), ()).map(drop)?)).await
+}
+
+/// Indexes some records with their keys.
+type Indexer<K, T> = fn(&WriteTransaction, Vec<(K, T)>) -> Result<(), StoreError>;
+
+/// Gives all records of a table to `index`. A damaged record must not keep the shop closed.
+async fn in_batches<K, T: DeserializeOwned + 'static>(
+    store: &Store,
+    table: TableDefinition<'static, K, &'static [u8]>,
+    index: Indexer<K, T>,
+) -> Result<(), StoreError>
+where
+    K: for<'k> Key<SelfType<'k> = K> + Copy + Send + 'static,
+{
+    let mut next = Some(Bound::Unbounded);
+    while let Some(start) = next {
+        let batch = move |transaction: &WriteTransaction| {
+            let (mut batch, mut last) = (Vec::new(), None);
+            for entry in
+                transaction.open_table(table)?.range::<K>((start, Bound::Unbounded))?.take(BATCH)
+            {
+                let (key, record) = entry?;
+                last = Some(Bound::Excluded(key.value()));
+                match store::decode(record.value(), "records") {
+                    Ok(record) => batch.push((key.value(), record)),
+                    Err(error) => {
+                        tracing::error!(%error, table = table.name(), "a record is left out")
+                    }
+                }
+            }
+            index(transaction, batch).map(|()| last)
+        };
+        next = store.write(batch).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,275 @@
+//! Finds the invoices that can match a search. The caller checks each of them.
+//!
+//! A key consists of a [`Kind`], a term, a zero byte, the invoice's time of creation, and its identifier.
+//! So the invoices with one term are in the order of the timeline. No key depends on the clock or on the
+//! newest bitcoin block, because both change without a transaction for each invoice, and can go back.
+
+use std::{collections::BTreeSet, ops::RangeInclusive};
+
+use redb::{ReadTransaction, TableDefinition, WriteTransaction};
+use serde_json::Value;
+use warpline_money::{Payment, PaymentState, Status, Terms};
+
+use crate::{
+    InvoiceId, Record,
+    ledger::{Now, payments, record::TIMELINE},
+    store::StoreError,
+};
+
+const KEYS: TableDefinition<'_, &[u8], ()> = TableDefinition::new("index: invoices");
+/// About this many keys take as long to read as one invoice.
+const KEYS_PER_INVOICE: usize = 64;
+
+/// The time at which an invoice was made, and its identifier.
+type Place = (u64, u128);
+
+/// What the term of a key is. The numbers are stored.
+#[derive(Clone, Copy)]
+enum Kind {
+    /// The order number in lower case.
+    Order = 0,
+    /// Another text that a person has chosen, in lower case.
+    Word = 1,
+    /// An identifier, an address or an amount, in lower case.
+    Code = 2,
+    /// The status after the invoice's end, when its payments in blocks have all confirmations.
+    Outcome = 3,
+    /// The last second in which the invoice can be new.
+    End = 4,
+    /// The height of the bitcoin block from which all payments are final.
+    Height = 5,
+    /// An empty term for the invoices that have [failed](has_failed).
+    Failed = 6,
+}
+
+impl Kind {
+    /// The start of the keys whose term starts with `term`.
+    fn start(self, term: &[u8]) -> Vec<u8> {
+        // The start of a code is selective enough, and a Lightning invoice has hundreds of characters.
+        let max = if matches!(self, Self::Code) { 20 } else { 128 };
+        [&[self as u8], &term[..term.len().min(max)]].concat()
+    }
+
+    fn key(self, term: &[u8], (time, id): Place) -> Vec<u8> {
+        [&self.start(term)[..], &[0], &time.to_be_bytes(), &id.to_be_bytes()].concat()
+    }
+}
+
+fn place(key: &[u8]) -> Place {
+    let (rest, id) = key.split_last_chunk().unwrap_or((&[], &[0; 16]));
+    (u64::from_be_bytes(*rest.last_chunk().unwrap_or(&[0; 8])), u128::from_be_bytes(*id))
+}
+
+/// The texts by whose start a search finds an invoice, in lower case.
+fn texts(record: &Record) -> impl Iterator<Item = (Kind, String)> {
+    let email = record.metadata.get("buyerEmail").and_then(Value::as_str).map(str::to_owned);
+    let words = email.into_iter().chain(record.options.search_terms.iter().cloned());
+    let has_price = !record.awaits_amount();
+    let own = [
+        Some(record.id.to_string()),
+        has_price.then(|| record.price.amount().to_string()),
+        (has_price && record.has_bitcoin_price())
+            .then(|| payments::in_bitcoin(record.invoice.terms.amount)),
+        record.address.as_ref().map(|address| address.assume_checked_ref().to_string()),
+        record.account.as_ref().map(|account| account.address.to_string()),
+    ];
+    let requests = record.requests.iter();
+    let codes = (own.into_iter().flatten())
+        .chain(requests.flat_map(|it| [it.bolt11.clone(), it.payment_hash.to_string()]))
+        .chain(record.offers.iter().map(|offer| offer.address.to_string()))
+        .chain(record.invoice.payments.iter().map(|it| payments::payment_id(&it.source)));
+    (record.order_id().into_iter().map(|it| (Kind::Order, it)))
+        .chain(words.map(|it| (Kind::Word, it)))
+        .chain(codes.map(|it| (Kind::Code, it)))
+        .map(|(kind, text)| (kind, text.to_lowercase()))
+}
+
+/// Whether one of the invoice's texts starts with `text`, which is in lower case.
+pub(crate) fn has_text(record: &Record, text: &str) -> bool {
+    texts(record).any(|(_, it)| it.starts_with(text))
+}
+
+/// Whether an invoice has payments, but ends expired or invalid unless more money comes.
+pub(crate) fn has_failed(record: &Record) -> bool {
+    let status = record.invoice.summary(u64::MAX, u32::MAX).status;
+    !record.invoice.payments.is_empty() && matches!(status, Status::Expired | Status::Invalid)
+}
+
+const fn outcome(status: Status) -> &'static [u8] {
+    match status {
+        Status::New => b"n",
+        Status::Processing => b"p",
+        Status::Settled => b"s",
+        Status::Expired => b"e",
+        Status::Invalid => b"i",
+    }
+}
+
+fn keys(record: &Record) -> BTreeSet<Vec<u8>> {
+    let (invoice, terms) = (&record.invoice, record.invoice.terms);
+    let place = (terms.created_at, record.id.0);
+    let mut keys: BTreeSet<_> =
+        texts(record).map(|(kind, it)| kind.key(it.as_bytes(), place)).collect();
+    let status = invoice.summary(u64::MAX, u32::MAX).status;
+    keys.insert(Kind::Outcome.key(outcome(status), place));
+    if status != Status::Settled {
+        let end = if record.is_end_unseen { u64::MAX } else { terms.last_second() };
+        keys.insert(Kind::End.key(&end.to_be_bytes(), place));
+    }
+    keys.extend(has_failed(record).then(|| Kind::Failed.key(&[], place)));
+    let final_from = |payment: &Payment| {
+        let PaymentState::InBlock(height) = payment.state else { return None };
+        // A payment above the price can need more confirmations than the invoice.
+        let needed = terms.confirmations.max(Terms::new(payment.amount, 0, 0).confirmations);
+        Some(u64::from(height) + u64::from(needed) - 1)
+    };
+    let height = invoice.payments.iter().filter_map(final_from).max();
+    keys.extend(height.map(|height| Kind::Height.key(&height.to_be_bytes(), place)));
+    keys
+}
+
+/// Replaces the keys of an `old` invoice with those of the `new` ones.
+pub(super) fn replace(
+    transaction: &WriteTransaction,
+    old: Option<&Record>,
+    new: &[Record],
+) -> Result<(), StoreError> {
+    let old = old.map(keys).unwrap_or_default();
+    let new: BTreeSet<_> = new.iter().flat_map(keys).collect();
+    let mut table = transaction.open_table(KEYS)?;
+    for key in old.difference(&new) {
+        table.remove(&key[..])?;
+    }
+    for key in new.difference(&old) {
+        table.insert(&key[..], ())?;
+    }
+    Ok(())
+}
+
+pub(super) fn create_table(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    transaction.open_table(KEYS)?;
+    Ok(())
+}
+
+/// Some keys that follow each other.
+enum Span {
+    Term(Kind, Vec<u8>),
+    /// The terms that start with a text.
+    Start(Kind, String),
+    /// The numbers from this one on.
+    From(Kind, u64),
+}
+
+impl Span {
+    /// The invoices of these keys. Only the span of one term is in order, and within the `period`.
+    fn places(
+        &self,
+        read: &ReadTransaction,
+        period: &RangeInclusive<u64>,
+    ) -> Result<impl DoubleEndedIterator<Item = Result<Place, StoreError>> + use<>, StoreError>
+    {
+        let (first, last) = match self {
+            Self::Term(kind, term) => {
+                (kind.key(term, (*period.start(), 0)), kind.key(term, (*period.end(), u128::MAX)))
+            }
+            // No text contains this byte.
+            Self::Start(kind, text) => {
+                (kind.start(text.as_bytes()), [kind.start(text.as_bytes()), vec![0xff]].concat())
+            }
+            Self::From(kind, number) => (kind.start(&number.to_be_bytes()), vec![*kind as u8 + 1]),
+        };
+        let keys = read.open_table(KEYS)?.range(&first[..]..=&last[..])?;
+        Ok(keys.map(|entry| Ok(place(entry?.0.value()))))
+    }
+}
+
+/// The invoices with a payment that is in a block, and not final at the height `tip`.
+pub(super) fn confirming(read: &ReadTransaction, tip: u32) -> Result<Vec<InvoiceId>, StoreError> {
+    let places = Span::From(Kind::Height, u64::from(tip) + 1).places(read, &(0..=u64::MAX))?;
+    places.map(|place| Ok(InvoiceId(place?.1))).collect()
+}
+
+/// A set of invoices that contains all matches of a search.
+pub(crate) struct Candidates(Option<Vec<Span>>);
+
+impl Candidates {
+    pub(crate) const ALL: Self = Self(None);
+
+    pub(crate) fn of_orders(orders: &[String]) -> Self {
+        let span = |order: &String| Span::Term(Kind::Order, order.to_lowercase().into_bytes());
+        Self(Some(orders.iter().map(span).collect()))
+    }
+
+    /// `text` is in lower case.
+    pub(crate) fn with_text(text: &str) -> Self {
+        let spans =
+            [Kind::Order, Kind::Word, Kind::Code].map(|it| Span::Start(it, text.to_owned()));
+        Self(Some(spans.into()))
+    }
+
+    pub(crate) fn failed() -> Self {
+        Self(Some(vec![Span::Term(Kind::Failed, Vec::new())]))
+    }
+
+    pub(crate) fn with_statuses(statuses: &[Status], now: Now) -> Self {
+        let mut spans = Vec::new();
+        for &status in statuses {
+            spans.push(Span::Term(Kind::Outcome, outcome(status).to_vec()));
+            match status {
+                Status::New => spans.push(Span::From(Kind::End, now.time)),
+                Status::Processing => spans.push(Span::From(Kind::Height, u64::from(now.tip) + 1)),
+                Status::Settled | Status::Expired | Status::Invalid => {}
+            }
+        }
+        Self(Some(spans))
+    }
+
+    /// Visits those that were made in a period, the newest first, as long as `visit` returns `true`. It can
+    /// visit other invoices of the period too.
+    pub(crate) fn each(
+        &self,
+        read: &ReadTransaction,
+        period: RangeInclusive<u64>,
+        mut visit: impl FnMut(InvoiceId) -> Result<bool, StoreError>,
+    ) -> Result<(), StoreError> {
+        if period.is_empty() {
+            return Ok(());
+        }
+        let timeline = (*period.start(), 0)..=(*period.end(), u128::MAX);
+        let timeline = read.open_table(TIMELINE)?.range(timeline)?;
+        let mut timeline = timeline.rev().map(|entry| Ok::<_, StoreError>(entry?.0.value()));
+        let spans = match self.0.as_deref() {
+            None => return walk(timeline, visit),
+            Some([term @ Span::Term(..)]) => return walk(term.places(read, &period)?.rev(), visit),
+            Some(spans) => spans.iter().map(|span| span.places(read, &period)),
+        };
+        // These keys are not in order, so their first match is known only after the last key. A text such as
+        // `b` has as many keys as the shop has invoices, but the newest invoices match it. So the index and
+        // the timeline advance side by side, and the first to finish ends the search.
+        let (mut found, mut visited) = (BTreeSet::new(), None);
+        let keys = spans.collect::<Result<Vec<_>, _>>()?.into_iter().flatten();
+        for (count, place) in (1_usize..).zip(keys) {
+            found.extend(Some(place?).filter(|(time, _)| period.contains(time)));
+            if count.is_multiple_of(KEYS_PER_INVOICE) {
+                visited = timeline.next().transpose()?;
+                if !visited.map_or(Ok(false), |(_, id)| visit(InvoiceId(id)))? {
+                    return Ok(());
+                }
+            }
+        }
+        let rest = found.into_iter().rev().filter(|&it| visited.is_none_or(|last| it < last));
+        walk(rest.map(Ok), visit)
+    }
+}
+
+fn walk(
+    places: impl Iterator<Item = Result<Place, StoreError>>,
+    mut visit: impl FnMut(InvoiceId) -> Result<bool, StoreError>,
+) -> Result<(), StoreError> {
+    for place in places {
+        if !visit(InvoiceId(place?.1))? {
+            break;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,111 @@
+//! Searches and books come from indexes. Their answers must be those of a scan of all records.
+
+mod history;
+mod scan;
+#[cfg(target_os = "linux")]
+mod work;
+
+use std::{path::Path, time::Duration};
+
+use serde_json::{Value, json};
+use warpline_money::{Decision, Msat};
+use warpline_till::{InvoiceId, LightningPayment, NewInvoice, open_store, store::Store};
+
+use self::history::History;
+use crate::world::World;
+
+/// Opens the database when the last shop has let go of it.
+async fn store(directory: &Path) -> Store {
+    loop {
+        match open_store(directory) {
+            Err(error) if error.to_string().contains("already open") => {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+            store => return store.unwrap(),
+        }
+    }
+}
+
+async fn get(world: &World, path: &str) -> Value {
+    world.call("GET", &format!("/stores/till/{path}"), Value::Null).await.1
+}
+
+/// `WARPLINE_INDEX_SEED=N` tries another history.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_indexes_agree_with_a_scan_after_a_random_history() {
+    let seed = std::env::var("WARPLINE_INDEX_SEED").map_or(1, |it| it.parse().unwrap());
+    let mut history = History::new(seed).await;
+    for round in 0..12 {
+        for _ in 0..12 {
+            history.step().await;
+        }
+        match round {
+            4 => history.restore().await,
+            8 => history.go_back_to_version_3().await,
+            _ => {}
+        }
+        scan::compare(&mut history, &format!("seed {seed}, round {round}")).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_text_that_many_invoices_match_keeps_their_order() {
+    let world = World::new().await;
+    let mut newest_first = Vec::new();
+    for number in 0..150 {
+        let mut new = NewInvoice::new("100 EUR".parse().unwrap());
+        let order = if number % 3 == 2 { "other".to_owned() } else { format!("Web-{number}") };
+        new.metadata.insert("orderId".to_owned(), json!(order));
+        world.skip(1);
+        let id = world.shop.create(new).await.unwrap().id;
+        newest_first.splice(..0, (number % 3 != 2).then(|| json!(id)));
+    }
+    for (skip, take) in [(0, 1), (1, 2), (0, 200), (99, 5), (0, 0)] {
+        let found = get(&world, &format!("invoices?textSearch=wEB&skip={skip}&take={take}")).await;
+        let found: Vec<_> = found.as_array().unwrap().iter().map(|it| &it["id"]).collect();
+        assert_eq!(found, newest_first.iter().skip(skip).take(take).collect::<Vec<_>>());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_table_has_the_tax_and_the_tip_of_a_sale_once() {
+    let world = World::with_lightning().await;
+    let sell = async |metadata: Value, parts: &[u64]| {
+        let body = json!({ "amount": 11, "currency": "EUR", "metadata": metadata });
+        let invoice = world.call("POST", "/stores/till/invoices", body).await.1;
+        let id: InvoiceId = invoice["id"].as_str().unwrap().parse().unwrap();
+        for (count, &sat) in parts.iter().enumerate() {
+            world.page(&format!("/i/{id}")).await;
+            world.until("a Lightning invoice", || world.record(id).requests.len() > count).await;
+            let payment_hash = world.record(id).requests.last().unwrap().payment_hash;
+            let (amount, fee) = (Msat::from_sat(sat), Msat::from_sat(2));
+            world.skip(1);
+            world.shop.receive(LightningPayment { payment_hash, amount, fee }).await.unwrap();
+        }
+        id
+    };
+    sell(json!({ "taxIncluded": 1.6, "posData": { "tip": "1.00" } }), &[2_000, 20_000]).await;
+    sell(json!({ "taxIncluded": "=1+1", "posData": "{\"tip\":2}" }), &[22_000]).await;
+    sell(json!({ "taxIncluded": 1.7 }), &[3_000]).await;
+    let accepted = sell(json!({ "taxIncluded": 1.8 }), &[4_000]).await;
+    world.shop.decide(accepted, Decision::Settled, "test".to_owned()).await.unwrap();
+
+    let table = get(&world, "books.csv?includeTax=true").await;
+    let rows: Vec<Vec<_>> =
+        table.as_str().unwrap().lines().map(|it| it.split(',').collect()).collect();
+    let (fees, income): (Vec<_>, Vec<_>) = rows.iter().partition(|row| row[4] == "fees");
+    assert_eq!(
+        income.iter().map(|row| row[5..].join(",")).collect::<Vec<_>>(),
+        [
+            "satoshis,value,currency,price,tax,tip,price_currency",
+            "1998,1.00,EUR,,,,",
+            "19998,10.00,EUR,11.00,1.6,1.00,EUR",
+            "21998,11.00,EUR,11.00,'=1+1,2,EUR",
+            "2998,1.50,EUR,,,,",
+            "3998,2.00,EUR,11.00,1.8,,EUR",
+        ]
+    );
+    assert!(fees.len() == 5 && fees.iter().all(|row| row[8..] == [""; 4]), "{table}");
+    let plain: String = rows.iter().map(|row| row[..8].join(",") + "\n").collect();
+    assert_eq!(get(&world, "books.csv").await, plain);
+}
