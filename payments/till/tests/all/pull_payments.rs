@@ -135,7 +135,8 @@ async fn a_claim_is_paid_once_after_its_approval() {
     }
     let books = get(&world, "/stores/till/books.csv").await;
     let line = books.as_str().unwrap().lines().nth(1).unwrap();
-    assert!(["lightning", "customers", "10000"].iter().all(|it| line.contains(it)), "{books}");
+    let parts = [",lightning,customers,10000,", "Refund of order 12; broken", ",5.00"];
+    assert!(parts.iter().all(|it| line.contains(it)), "{books}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -229,7 +230,7 @@ async fn without_a_node_the_merchant_pays() {
     let world = World::new().await;
     let (status, error) = world.call("POST", PULLS, request(json!({ "amount": "0.10" }))).await;
     assert!(status == 422 && error.to_string().contains("200 sat is too little"), "{error}");
-    let pull = Pull::new(&world, json!({})).await;
+    let pull = Pull::new(&world, json!({ "name": "=1+1" })).await;
     assert!(!pull.claim("lncustomer").await && pull.claim(ADDRESS).await);
     assert_eq!(get(&world, &pull.payout).await["payoutMethodId"], "BTC-CHAIN");
     let paid = format!("{}/mark-paid", pull.payout);
@@ -240,7 +241,7 @@ async fn without_a_node_the_merchant_pays() {
     assert_eq!(world.call("POST", &paid, Value::Null).await.1["state"], "Completed");
     let books = get(&world, "/stores/till/books.csv").await;
     let line = books.as_str().unwrap().lines().nth(1).unwrap();
-    assert!(["wallet", "customers", "10000"].iter().all(|it| line.contains(it)), "{books}");
+    assert!(line.contains(",wallet,customers,10000,") && line.contains("'=1+1"), "{books}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
