@@ -19,8 +19,8 @@ use crate::{
 
 /// Has an entry if the indexes contain all records.
 const COMPLETE: TableDefinition<'_, (), ()> = TableDefinition::new("index: complete");
-/// The most records that [`complete`] holds in memory, and indexes in one transaction.
-const BATCH: usize = 4_000;
+/// [`complete`] holds records of about this size in memory, and indexes them in one transaction.
+const BATCH_BYTES: usize = 2 << 20;
 
 /// Indexes a new invoice, or one that was `before` a change.
 pub(super) fn invoice(
@@ -76,12 +76,14 @@ where
     let mut next = Some(Bound::Unbounded);
     while let Some(start) = next {
         let batch = move |transaction: &WriteTransaction| {
-            let (mut batch, mut last) = (Vec::new(), None);
-            for entry in
-                transaction.open_table(table)?.range::<K>((start, Bound::Unbounded))?.take(BATCH)
-            {
+            let (mut batch, mut bytes, mut rest) = (Vec::new(), 0, None);
+            for entry in transaction.open_table(table)?.range::<K>((start, Bound::Unbounded))? {
                 let (key, record) = entry?;
-                last = Some(Bound::Excluded(key.value()));
+                if bytes >= BATCH_BYTES {
+                    rest = Some(Bound::Included(key.value()));
+                    break;
+                }
+                bytes += record.value().len();
                 match store::decode(record.value(), "records") {
                     Ok(record) => batch.push((key.value(), record)),
                     Err(error) => {
@@ -89,7 +91,7 @@ where
                     }
                 }
             }
-            index(transaction, batch).map(|()| last)
+            index(transaction, batch).map(|()| rest)
         };
         next = store.write(batch).await?;
     }

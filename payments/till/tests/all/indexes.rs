@@ -7,12 +7,19 @@ mod work;
 
 use std::{path::Path, time::Duration};
 
+use redb::{TableDefinition, TableHandle as _, WriteTransaction};
 use serde_json::{Value, json};
 use warpline_money::{Decision, Msat};
-use warpline_till::{InvoiceId, LightningPayment, NewInvoice, open_store, store::Store};
+use warpline_till::{
+    InvoiceId, LightningPayment, NewInvoice, open_store,
+    store::{Store, StoreError},
+};
 
 use self::history::History;
-use crate::world::World;
+use crate::{
+    refunds::key,
+    world::{START, World},
+};
 
 /// Opens the database when the last shop has let go of it.
 async fn store(directory: &Path) -> Store {
@@ -24,6 +31,19 @@ async fn store(directory: &Path) -> Store {
             store => return store.unwrap(),
         }
     }
+}
+
+/// Leaves the database as a release without indexes would.
+fn to_version_3(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    let tables = transaction.list_tables()?.filter(|it| it.name().starts_with("index: "));
+    let tables: Vec<_> = tables.collect();
+    assert!(!tables.is_empty());
+    for table in tables {
+        transaction.delete_table(table)?;
+    }
+    let mut version = transaction.open_table(TableDefinition::<(), u32>::new("version"))?;
+    assert!(version.insert((), 3)?.is_some_and(|it| it.value() > 3));
+    Ok(())
 }
 
 async fn get(world: &World, path: &str) -> Value {
@@ -108,4 +128,20 @@ async fn the_table_has_the_tax_and_the_tip_of_a_sale_once() {
     assert!(fees.len() == 5 && fees.iter().all(|row| row[8..] == [""; 4]), "{table}");
     let plain: String = rows.iter().map(|row| row[..8].join(",") + "\n").collect();
     assert_eq!(get(&world, "books.csv").await, plain);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_pull_payment_has_its_name_and_its_rate_in_the_books() {
+    let world = World::with_lightning().await;
+    let pull =
+        json!({ "name": "Order 12", "amount": "5", "currency": "EUR", "autoApproveClaims": true });
+    let key = key(&world.call("POST", "/stores/till/pull-payments", pull).await.1);
+    world.post(&format!("/refund/{key}"), "to=lncustomer").await;
+    world.until_page(key, "The money was sent.").await;
+    let table = get(&world, "books.csv").await;
+    let row = ",Order 12,lightning,customers,10000,5.00,EUR\n";
+    assert!(table.as_str().unwrap().contains(row), "{table}");
+    world.skip(1);
+    let later = get(&world, &format!("books.xml?startDate={}", START + 1)).await;
+    assert_eq!(scan::balances(&later), json!(["-5", "-5"]));
 }

@@ -4,7 +4,6 @@ use std::{mem, sync::atomic::Ordering};
 
 use bitcoin::{Amount, Txid, hashes::Hash as _};
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
-use redb::{TableDefinition, TableHandle as _};
 use serde_json::{Map, Value, json};
 use warpline_money::{Decision, Msat, PaymentSource, TransferState};
 use warpline_till::{InvoiceId, LightningPayment, TransferId, store::Store};
@@ -195,19 +194,7 @@ impl History {
         .await;
     }
 
-    /// Leaves the database as a release without indexes would.
     pub(super) async fn go_back_to_version_3(&mut self) {
-        let forget = |transaction: &redb::WriteTransaction| {
-            let tables = transaction.list_tables()?.filter(|it| it.name().starts_with("index: "));
-            let tables: Vec<_> = tables.collect();
-            assert!(!tables.is_empty());
-            for table in tables {
-                transaction.delete_table(table)?;
-            }
-            let mut version = transaction.open_table(TableDefinition::<(), u32>::new("version"))?;
-            assert!(version.insert((), 3)?.is_some_and(|it| it.value() > 3));
-            Ok(())
-        };
-        self.while_closed(async |store| store.write(forget).await.unwrap()).await;
+        self.while_closed(async |store| store.write(super::to_version_3).await.unwrap()).await;
     }
 }

@@ -239,7 +239,7 @@ fn expected_balances(books: &[Valued<'_>], since: u64, until: u64) -> Value {
 }
 
 /// The same from an answer.
-fn balances(answer: &Value) -> Value {
+pub(super) fn balances(answer: &Value) -> Value {
     let Some(file) = answer.as_str() else {
         let words: Vec<_> = answer[0]["message"].as_str().unwrap().split(' ').collect();
         return json!([words[0], words[10]]);

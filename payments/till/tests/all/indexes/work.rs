@@ -60,6 +60,7 @@ async fn filled(days: u64) -> (TempDir, String) {
 async fn sell(shop: Shop, order: String, is_paid: bool) {
     let mut new = NewInvoice::new("10 EUR".parse().unwrap());
     new.metadata.insert("orderId".to_owned(), json!(order));
+    new.metadata.insert("itemDesc".to_owned(), json!("Tea. ".repeat(50)));
     let id = shop.create(new).await.unwrap().id;
     // The node's answer can come later than the invoice.
     let request = loop {
@@ -123,7 +124,10 @@ async fn ten_times_the_invoices_cost_at_most_twice_the_reads() {
     }
     let (few, many) = (pages(&small, "books.csv").await.0, pages(&large, "books.csv").await.0);
     assert!(many > 5 * few, "the count misses a scan: {few} pages, and then {many}");
-    // This file is sent in parts.
+    // This shop needs several transactions for its migration, and sends the file in parts.
+    let store = super::store(large.0.path()).await;
+    store.write(super::to_version_3).await.unwrap();
+    store.close().await;
     let statement = pages(&large, "books.xml").await.1;
     let statements = warpline_bank::read_statements(statement.as_bytes()).unwrap();
     assert!(statement.len() > 1 << 20 && statements[0].movements.len() == 1_500);
