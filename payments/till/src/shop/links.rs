@@ -3,7 +3,7 @@
 use bitcoin::{Amount, Denomination, address::NetworkChecked};
 use warpline_money::Msat;
 
-use crate::{InvoiceId, QuoteId, Record, RefundKey, Shop, options::Method};
+use crate::{InvoiceId, QuoteId, Record, RefundKey, Shop};
 
 /// The ways to pay what an invoice still needs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -35,20 +35,6 @@ impl Links {
     /// The [unified](Self::unified) link, or one for a Warpline chain if there is no other way to pay.
     pub fn any(&self) -> Option<String> {
         self.unified().or_else(|| self.coins.clone()).or_else(|| self.issued.first().cloned())
-    }
-
-    /// Only the way to pay that the shop's software wants to show first; all if it has no link.
-    pub(crate) fn first(&self, record: &Record) -> Self {
-        let is_first = |method| record.options.first_method == Some(method);
-        let issued = record.offers.iter().zip(&self.issued);
-        let issued = issued.filter(|(offer, _)| is_first(Method::Issued(offer.price.currency)));
-        let first = Self {
-            bitcoin: self.bitcoin.clone().filter(|_| is_first(Method::Bitcoin)),
-            lightning: self.lightning.clone().filter(|_| is_first(Method::Lightning)),
-            coins: self.coins.clone().filter(|_| is_first(Method::Coins)),
-            issued: issued.map(|(_, link)| link.clone()).collect(),
-        };
-        if first.any().is_some() { first } else { self.clone() }
     }
 }
 

@@ -4,11 +4,19 @@
 //! from other servers.
 
 mod checkout;
+mod frame;
+mod language;
 mod lnurl;
-mod qr;
+mod numbers;
+mod problems;
+pub(in crate::web) mod qr;
+mod receipt;
 mod refund;
 pub(crate) mod remit;
 mod sale;
+mod top_up;
+mod visit;
+mod ways;
 
 use std::{convert::Infallible, str::FromStr, sync::Arc};
 
@@ -17,14 +25,20 @@ use axum::{
     extract::{DefaultBodyLimit, Path, State},
     http::{HeaderName, StatusCode, header},
     response::{
-        Html, IntoResponse, Response,
+        IntoResponse, Response,
         sse::{Event, KeepAlive, Sse},
     },
     routing::get,
 };
+use maud::html;
 use tokio::sync::Semaphore;
 use tokio_stream::{StreamExt as _, wrappers::WatchStream};
 
+pub(crate) use self::language::languages;
+use self::{
+    frame::{Page, Sign, outcome},
+    visit::Visit,
+};
 use crate::{Shop, store::StoreError, web::limit::Limit};
 
 /// The most pages that wait for changes at the same time. Others get no news.
@@ -36,9 +50,9 @@ const MAX_FORM_BYTES: usize = 64 << 10;
 /// The most invoices in a second that the staff makes, and as many by strangers.
 const MAX_SALES_PER_S: u32 = 10;
 
-/// Browsers load nothing from elsewhere, and show the pages in no frame.
+/// Browsers load nothing from elsewhere. The list of the sites that may frame a page follows.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; connect-src 'self'; \
-                      img-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'";
+                      img-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors";
 
 #[derive(Clone)]
 pub(crate) struct Pages {
@@ -64,7 +78,10 @@ pub fn routes(shop: Shop) -> Router {
         .route("/remit", get(remit::form).post(remit::quote))
         .route("/remit/{quote}", get(remit::show).post(remit::take))
         .route("/remit/{quote}/changes", get(remit::changes))
-        .route("/i/{invoice}", get(checkout))
+        .route("/i/{invoice}", get(checkout::show).post(top_up::choose))
+        .route("/i/{invoice}/receipt", get(receipt::show))
+        .route("/i/{invoice}/{method}", get(checkout::with_method))
+        .route("/invoice", get(checkout::by_query))
         .route("/i/{invoice}/changes", get(changes))
         .route(super::modal::PATH, get(super::modal::script))
         .route("/style.css", get(move || async move { style }))
@@ -72,45 +89,55 @@ pub fn routes(shop: Shop) -> Router {
     if !shop.base_path().is_empty() {
         routes = routes.clone().nest(shop.base_path(), routes);
     }
+    let pages = Pages {
+        shop,
+        waiting: Arc::new(Semaphore::new(MAX_WAITING)),
+        sales: Arc::new(Limit::new(MAX_SALES_PER_S)),
+        public: Arc::new(Limit::new(MAX_SALES_PER_S)),
+    };
     routes
         // Only here. Behind a proxy that removes the path, `/path/path/sale` would get around the staff's login.
         .route("/sale", get(sale::form).post(sale::sell))
         .fallback(|| async { PageError::NotFound })
         .layer(DefaultBodyLimit::max(MAX_FORM_BYTES))
-        .layer(axum::middleware::map_response_with_state(shop.clone(), finish))
-        .with_state(Pages {
-            shop,
-            waiting: Arc::new(Semaphore::new(MAX_WAITING)),
-            sales: Arc::new(Limit::new(MAX_SALES_PER_S)),
-            public: Arc::new(Limit::new(MAX_SALES_PER_S)),
-        })
+        .layer(axum::middleware::map_response_with_state(pages.clone(), finish))
+        .with_state(pages)
 }
 
-/// The text of an error page, whose links need the shop's address.
+/// The key of the text on an error page, which needs the shop's address and the visitor's language.
 #[derive(Clone, Copy)]
 struct Message(&'static str);
 
+/// Marks the only page that other sites may frame: an invoice in the modal checkout. It cannot move money.
+#[derive(Clone, Copy)]
+struct Framed;
+
 /// Writes the page of an error, and adds the headers that protect payers.
-async fn finish(State(shop): State<Shop>, mut response: Response) -> Response {
+async fn finish(visit: Visit, mut response: Response) -> Response {
     const HEADERS: [(HeaderName, &str); 4] = [
-        (header::CONTENT_SECURITY_POLICY, POLICY),
         (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
         (header::REFERRER_POLICY, "no-referrer"),
         (header::CACHE_CONTROL, "no-store"),
+        (header::VARY, "Accept-Language"),
     ];
-    if let Some(&Message(text)) = response.extensions().get() {
-        let page = checkout::message(&shop, text);
-        response = (response.status(), Html(page.into_string())).into_response();
+    let status = response.status();
+    // axum refuses unreadable and oversized forms with an English sentence.
+    let refusal = matches!(status.as_u16(), 400 | 413 | 415).then_some(Message("error.request"));
+    if let Some(Message(key)) = response.extensions().get().copied().or(refusal) {
+        let (title, text) = (visit.language.text("error.title"), visit.language.text(key));
+        let content = html! { (outcome(Sign::Stopped, title)) p.note { (text) } };
+        response = (status, Page::titled(title).show(&visit, &content)).into_response();
     }
-    for (name, value) in HEADERS {
-        response.headers_mut().insert(name, header::HeaderValue::from_static(value));
-    }
-    response
+    let ancestors = if response.extensions().get::<Framed>().is_some() { "*" } else { "'none'" };
+    let policy = [(header::CONTENT_SECURITY_POLICY, format!("{POLICY} {ancestors}"))];
+    (policy, HEADERS, response).into_response()
 }
 
 /// Why a page cannot be shown.
 enum PageError {
     NotFound,
+    /// The invoice is not paid.
+    NoReceipt,
     Store(StoreError),
 }
 
@@ -122,14 +149,15 @@ impl From<StoreError> for PageError {
 
 impl IntoResponse for PageError {
     fn into_response(self) -> Response {
-        let (status, text) = match self {
-            Self::NotFound => (StatusCode::NOT_FOUND, "There is no such page. Check the link."),
+        let (status, key) = match self {
+            Self::NotFound => (StatusCode::NOT_FOUND, "error.missing"),
+            Self::NoReceipt => (StatusCode::NOT_FOUND, "receipt.none"),
             Self::Store(error) => {
                 tracing::error!(%error, "cannot show a page");
-                (StatusCode::INTERNAL_SERVER_ERROR, "The shop has a problem. Try again later.")
+                (StatusCode::INTERNAL_SERVER_ERROR, "error.shop")
             }
         };
-        (status, Extension(Message(text))).into_response()
+        (status, Extension(Message(key))).into_response()
     }
 }
 
@@ -140,14 +168,6 @@ pub(crate) fn field(form: &[u8], name: &str) -> Option<String> {
 
 fn id<T: FromStr>(text: &str) -> Result<T, PageError> {
     text.parse().map_err(|_| PageError::NotFound)
-}
-
-async fn checkout(
-    State(Pages { shop, .. }): State<Pages>,
-    Path(invoice): Path<String>,
-) -> Result<Html<String>, PageError> {
-    let record = shop.get_with_lightning(id(&invoice)?).await?.ok_or(PageError::NotFound)?;
-    Ok(Html(checkout::page(&shop, &record).into_string()))
 }
 
 /// Sends an event for each change of an invoice.

@@ -369,7 +369,7 @@ async fn mistakes_in_a_bank_account_are_found_before_the_payment() {
         ("currency=PHP&name=Ana&to=12345678&bic=BNORPHMM", "Say how much to send"),
         (
             "amount=90000&currency=PHP&name=Ana&to=12345678&bic=BNORPHMM",
-            "at most 50000.00 PHP to a bank account",
+            "at most 50,000.00 PHP to a bank account",
         ),
     ] {
         let (status, page) = world.post("/remit", form).await;

@@ -76,6 +76,7 @@ async fn an_invoice_has_the_terms_of_its_request() {
     });
     let (id, invoice) = make(&world, with(checkout.clone())).await;
     checkout["redirectAutomatically"] = json!(false);
+    checkout["defaultLanguage"] = Value::Null;
     assert_eq!(invoice["checkout"], checkout);
     assert_eq!(
         invoice["monitoringExpiration"],
@@ -157,7 +158,9 @@ async fn the_payer_gets_only_the_chosen_ways_to_pay() {
     world.until("a Lightning invoice", || !world.record(id).requests.is_empty()).await;
     let page = world.page(&format!("/i/{id}")).await.1;
     let address = world.record(id).address.unwrap().assume_checked().to_string();
-    assert!(page.contains("href=\"lightning:") && page.contains(&address), "{page}");
+    assert!(page.contains("href=\"lightning:") && !page.contains(&address), "{page}");
+    let page = world.page(&format!("/i/{id}/BTC")).await.1;
+    assert!(page.contains("href=\"bitcoin:") && page.contains(&address), "{page}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

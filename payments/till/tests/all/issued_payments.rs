@@ -133,7 +133,7 @@ async fn issued_money_needs_a_price() {
 async fn a_payer_pays_the_exact_price_with_issued_money() {
     let (world, chain) = start().await;
     let id = invoice(&world, "12.50", "EUR").await;
-    let (_, page) = world.page(&format!("/i/{id}")).await;
+    let (_, page) = world.page(&format!("/i/{id}?method=EUR-WARPLINE")).await;
     let address = world.record(id).offers[0].address.to_string();
     for expected in ["Test Euro", "12.50 EUR", &address, &chain.money.token.to_string()] {
         assert!(page.contains(expected), "{expected} is missing in {page}");

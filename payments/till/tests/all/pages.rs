@@ -6,7 +6,7 @@ use crate::world::World;
 async fn the_forms_read_amounts_as_people_type_them() {
     let world = World::with_lightning().await;
     for (path, typed, status, expected) in [
-        ("/sale", "1.234,56", 200, "1234.56 EUR"),
+        ("/sale", "1.234,56", 200, "1,234.56 EUR"),
         ("/sale", "5 USD", 200, "5.00 USD"),
         ("/pay", "€12.50", 200, "12.50 EUR"),
         ("/pay", "12,345 sats", 200, "12\u{202f}345 sat"),

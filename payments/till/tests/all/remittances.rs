@@ -105,7 +105,7 @@ async fn a_customer_sees_what_arrives_and_then_it_arrives() {
         "Fee, for Tea &amp; Biscuits",
         "1.00 EUR",
         "0.50 EUR",
-        "50000 EUR",
+        "50,000.00 EUR",
         "Send it",
     ] {
         assert!(page.contains(expected), "{expected}: {page}");

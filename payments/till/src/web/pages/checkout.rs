@@ -1,155 +1,136 @@
 //! The page of an invoice.
 
-use maud::{DOCTYPE, Markup, html};
-use warpline_money::{Msat, PaymentSource, PaymentState, Price, Status, Summary, Unit};
+use axum::{
+    Extension,
+    extract::Path,
+    response::{IntoResponse as _, Redirect, Response},
+};
+use maud::{Markup, html};
+use warpline_money::{Msat, PaymentSource, Status, Summary, Unit};
 
-use super::qr;
-use crate::{CoinAccount, IssuedOffer, Links, Record, Shop};
+use super::{
+    Framed, PageError,
+    frame::{Page, Sign, fact, outcome},
+    id,
+    language::Language,
+    receipt,
+    top_up::{self, Refused},
+    visit::Visit,
+    ways,
+};
+use crate::{InvoiceId, IssuedOffer, Record, options::Method};
 
-/// How often a page without scripts loads itself again, in seconds.
-const RELOAD_S: u32 = 5;
-
-/// A page with one sentence.
-pub(super) fn message(shop: &Shop, text: &str) -> Markup {
-    frame(shop, "Payment", false, &html! { main { p.note { (text) } } })
+pub(super) async fn show(visit: Visit, Path(invoice): Path<String>) -> Result<Response, PageError> {
+    let record = visit.shop.get_with_lightning(id(&invoice)?).await?.ok_or(PageError::NotFound)?;
+    Ok(page(visit, &record, None))
 }
 
-pub(super) fn frame(shop: &Shop, title: &str, is_waiting: bool, content: &Markup) -> Markup {
-    html! {
-        (DOCTYPE)
-        html lang="en" {
-            head {
-                meta charset="utf-8";
-                meta name="viewport" content="width=device-width, initial-scale=1";
-                title { (title) }
-                link rel="stylesheet" href={ (shop.base_path()) "/style.css" };
-                script src={ (shop.base_path()) "/script.js" } defer {}
-                @if is_waiting {
-                    noscript { meta http-equiv="refresh" content=(RELOAD_S); }
-                }
-            }
-            body { (content) }
-        }
-    }
+/// `/i/ID/METHOD`, with which BTCPay Server opens an invoice at one way to pay.
+pub(super) async fn with_method(
+    visit: Visit,
+    Path((invoice, method)): Path<(String, String)>,
+) -> Result<Redirect, PageError> {
+    Ok(redirect(&visit, id(&invoice)?, &[("method", &id::<Method>(&method)?.to_string())]))
+}
+
+/// `/invoice?id=ID`, the older address of an invoice at BTCPay Server.
+pub(super) async fn by_query(visit: Visit) -> Result<Redirect, PageError> {
+    Ok(redirect(&visit, id(&visit.parameter("id").unwrap_or_default())?, &[]))
+}
+
+/// Leads to the page of an invoice, with other values for some parameters.
+pub(super) fn redirect(visit: &Visit, id: InvoiceId, changes: &[(&str, &str)]) -> Redirect {
+    let query = visit.query_with(changes);
+    Redirect::to(&format!("{}/i/{id}{}", visit.shop.base_path(), query.trim_end_matches('?')))
 }
 
 /// The page of an invoice as it is now.
-pub(super) fn page(shop: &Shop, record: &Record) -> Markup {
-    let (summary, name) = (shop.summary(record), &shop.config().name);
-    let is_waiting = matches!(summary.status, Status::New | Status::Processing);
+pub(super) fn page(visit: Visit, record: &Record, refused: Option<&Refused>) -> Response {
+    let mut visit = visit.about(record);
+    visit.is_modal = visit.parameter("view").is_some_and(|view| view == "modal");
+    let (words, summary) = (visit.language, visit.shop.summary(record));
+    let is_open = visit.shop.now().time < record.invoice.terms.expires_at;
+    let form = top_up::form(&visit, record, &summary, refused).filter(|_| is_open);
     let content = html! {
-        main data-status=(format!("{:?}", summary.status)) data-waiting[is_waiting] {
-            h1 { (name) }
-            @if let Some(order) = record.order_id() { p.order { "Order " (order) } }
-            @match summary.status {
-                Status::New => (pay(shop, record, &summary)),
-                Status::Processing => (confirming(record, &summary)),
-                Status::Settled => (settled(record, &summary)),
-                Status::Expired => (expired(record, &summary)),
-                Status::Invalid => p.note { "This invoice is no longer valid. Ask the shop for a new one." },
+        @match summary.status {
+            Status::New if form.is_some() => {
+                (subject(words, record))
+                h2.amount { (price(words, record)) }
+                (ways::deadline(&visit, record))
+                @if let Some(form) = &form { (form) }
+                // This page gets no updates, because they would remove the reason.
+                @if refused.is_none() { (ways::show(&visit, record, &summary).unwrap_or_default()) }
             }
-            @if !is_waiting && let Some(url) = record.redirect() {
-                a.button href=(url) rel="noopener" { "Back to the shop" }
+            Status::New => { (subject(words, record)) (pay(&visit, record, &summary)) }
+            Status::Processing => (confirming(words, record, &summary)),
+            Status::Settled => (settled(words, record, &summary)),
+            Status::Expired => (expired(words, record, &summary)),
+            Status::Invalid => {
+                (outcome(Sign::Stopped, words.text("invoice.invalid")))
+                p.note { (words.text("invoice.ask")) }
             }
         }
+        (facts(words, record, summary.status))
+        (exits(&visit, record, summary.status))
     };
-    frame(shop, &format!("{name}: {}", record.price), is_waiting, &content)
+    let is_waiting = matches!(summary.status, Status::New | Status::Processing);
+    // Around a modal, the web shop's own script leads on.
+    let redirects =
+        record.options.redirects && summary.status == Status::Settled && !visit.is_modal;
+    let page = Page {
+        title: price(words, record),
+        live: (is_waiting && refused.is_none()).then(|| format!("/i/{}", record.id)),
+        has_form: form.is_some() && record.requests.is_empty(),
+        redirect: record.redirect().filter(|_| redirects),
+        invoice: Some((record.id.to_string(), format!("{:?}", summary.status))),
+    };
+    (visit.is_modal.then_some(Extension(Framed)), page.show(&visit, &content)).into_response()
 }
 
-/// How to pay.
-pub(super) fn pay(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
-    let links = shop.links(record);
-    let first = links.first(record);
-    let Some(link) = first.any() else {
-        return match shop.now().time >= record.invoice.terms.expires_at {
-            true => html! { p.note { "The time to pay is over." } },
-            false => {
-                html! { p.note data-retry { "The shop cannot take this payment now. This page tries again." } }
-            }
-        };
-    };
+fn price(words: &Language, record: &Record) -> String {
+    match record.awaits_amount() {
+        true => words.text("pay.any_amount").to_owned(),
+        false => words.price(record.price),
+    }
+}
+
+/// What the payer buys, as the shop's software describes it.
+pub(super) fn description(record: &Record) -> Option<&str> {
+    record.metadata.get("itemDesc")?.as_str().filter(|text| !text.trim().is_empty())
+}
+
+fn subject(words: &Language, record: &Record) -> Markup {
     html! {
-        (amount(record, summary))
+        @if let Some(text) = description(record) { p.subject dir="auto" { (text) } }
+        @if let Some(order) = record.order_id() {
+            p.soft { (words.fill("page.order", &[("order", &order)])) }
+        }
+    }
+}
+
+/// The amount, and how to pay it.
+pub(super) fn pay(visit: &Visit, record: &Record, summary: &Summary) -> Markup {
+    let words = visit.language;
+    let is_over = visit.shop.now().time >= record.invoice.terms.expires_at;
+    let is_in_sat = record.price.unit() == Unit::Satoshi;
+    html! {
+        h2.amount { (price(words, record)) }
         @if summary.paid > Msat::ZERO {
-            p.note { (part(record, summary.paid)) " arrived. Please pay the rest." }
+            @let (paid, due) = (part(words, record, summary.paid), part(words, record, summary.due));
+            p.notice { (words.fill("pay.rest", &[("paid", &paid), ("due", &due)])) }
+        } @else if !is_in_sat && record.has_bitcoin_price() && !record.awaits_amount() {
+            p.soft { (words.sat(summary.due)) }
         }
-        (qr::link(&link, first.bitcoin.is_none() && first.lightning.is_some()))
-        p { "Scan with any " (wallets(&first)) " wallet" }
-        a.button.primary href=(link) { "Open wallet" }
-        div.copies {
-            @if let Some(lightning) = &links.lightning {
-                (copy("Lightning invoice", lightning.trim_start_matches("lightning:")))
-            }
-            @if let Some(address) = record.address.as_ref().filter(|_| links.bitcoin.is_some()) {
-                (copy("Bitcoin address", &address.assume_checked_ref().to_string()))
-            }
-            @if let (Some(account), Some(link)) = (&record.account, &links.coins) {
-                (coins(account, link, &first))
-            }
-            @for (offer, link) in record.offers.iter().zip(&links.issued) {
-                (issued(offer, link, record, summary, first.any().as_ref() != Some(link)))
-            }
-        }
-        p.time data-until=(record.invoice.terms.expires_at) {
-            "Pay within " span { (minutes(record.invoice.terms.expires_at, shop.now().time)) }
-        }
-    }
-}
-
-/// How to pay with the coins of a Warpline chain. Their wallets do not understand the other codes.
-fn coins(account: &CoinAccount, link: &str, links: &Links) -> Markup {
-    let network = format!("chain {}", account.chain_id);
-    html! {
-        details {
-            summary { "Warpline address" }
-            @if links.any().as_deref() != Some(link) { (qr::link(link, false)) }
-            p { "Bitcoin on the " (network) ", for wallets such as MetaMask" }
-            code { (account.address) }
-        }
-    }
-}
-
-/// How to pay with issued money.
-fn issued(
-    offer: &IssuedOffer,
-    link: &str,
-    record: &Record,
-    summary: &Summary,
-    has_code: bool,
-) -> Markup {
-    html! {
-        details {
-            summary { (offer.name) }
-            @if has_code { (qr::link(link, false)) }
-            p { (offer.due(&record.invoice.terms, summary.due)) " of this money on chain " (offer.chain_id) ":" }
-            code { (offer.token) }
-            p { "Address of this payment. Send nothing else to it, because it would be lost:" }
-            code { (offer.address) }
-        }
-    }
-}
-
-const fn wallets(links: &Links) -> &'static str {
-    match (&links.bitcoin, &links.lightning) {
-        (None, None) => "Ethereum",
-        (Some(_), Some(_)) => "Bitcoin or Lightning",
-        (Some(_), None) => "Bitcoin",
-        _ => "Lightning",
-    }
-}
-
-/// A text for wallets on other devices. With scripts, a click on it copies it.
-pub(super) fn copy(name: &str, text: &str) -> Markup {
-    html! {
-        details {
-            summary { (name) }
-            code { (text) }
+        @match ways::show(visit, record, summary) {
+            Some(ways) => { (ways::deadline(visit, record)) (ways) }
+            None if is_over => p.notice { (words.text("pay.over")) },
+            None => p.notice data-retry { (words.text("pay.retry")) },
         }
     }
 }
 
 /// A part of an invoice in satoshis, or in issued money if the payer uses it.
-fn part(record: &Record, part: Msat) -> String {
+fn part(words: &Language, record: &Record, part: Msat) -> String {
     let paid = record.invoice.payments.iter().find_map(|payment| match payment.source {
         PaymentSource::Issued { amount, .. } => Some(amount.currency),
         _ => None,
@@ -159,117 +140,84 @@ fn part(record: &Record, part: Msat) -> String {
         None => !record.has_bitcoin_price(),
     };
     match record.offers.iter().find(is_used) {
-        Some(offer) => offer.due(&record.invoice.terms, part).to_string(),
-        None => sat(part),
+        Some(offer) => words.issued(offer.due(&record.invoice.terms, part)),
+        None => words.sat(part),
     }
 }
 
-/// The price, and the missing amount.
-fn amount(record: &Record, summary: &Summary) -> Markup {
-    let due = if summary.due > Msat::ZERO { summary.due } else { record.invoice.terms.amount };
+pub(super) fn confirming(words: &Language, record: &Record, summary: &Summary) -> Markup {
     html! {
-        p.amount { (shown(&record.price)) }
-        @if summary.paid > Msat::ZERO || (!matches!(record.price.unit(), Unit::Satoshi) && record.has_bitcoin_price()) {
-            p.sat { (part(record, due)) }
-        }
-    }
-}
-
-pub(super) fn confirming(record: &Record, summary: &Summary) -> Markup {
-    html! {
-        div.sign.waiting { "✓" }
-        (amount(record, summary))
+        (outcome(Sign::Waiting, words.text("invoice.received")))
+        p.amount { (words.price(record.price)) }
         p.note {
-            "Your payment has arrived. It is final after "
-            (match summary.missing_confirmations {
-                0 | 1 => "the next bitcoin block".to_owned(),
-                more => format!("{more} more bitcoin blocks"),
-            })
-            ". A block takes about ten minutes. You can close this page."
-        }
-    }
-}
-
-fn settled(record: &Record, summary: &Summary) -> Markup {
-    html! {
-        div.sign { "✓" }
-        p.amount { "Paid" }
-        p.sat { (shown(&record.price)) }
-        @if summary.overpaid > Msat::ZERO {
-            p.note { "You paid " (part(record, summary.overpaid)) " too much. Ask the shop to return it." }
-        }
-        @for payment in record.invoice.payments.iter().filter(|it| it.state != PaymentState::Gone) {
-            p.receipt {
-                (match payment.source {
-                    PaymentSource::Bitcoin(_) => format!("{} by bitcoin", sat(payment.amount)),
-                    PaymentSource::Lightning(_) => format!("{} by Lightning", sat(payment.amount)),
-                    PaymentSource::Coins { .. } => format!("{} on the Warpline chain", sat(payment.amount)),
-                    PaymentSource::Issued { amount, .. } => format!("{amount} on the Warpline chain"),
-                })
+            @match summary.missing_confirmations {
+                0 | 1 => (words.text("invoice.block")),
+                more => (words.fill("invoice.blocks", &[("count", &more.to_string())])),
             }
         }
     }
 }
 
-fn expired(record: &Record, summary: &Summary) -> Markup {
+fn settled(words: &Language, record: &Record, summary: &Summary) -> Markup {
+    html! {
+        (outcome(Sign::Done, words.text("invoice.paid")))
+        p.amount { (words.price(record.price)) }
+        @for payment in receipt::payments(record) { p.soft { (receipt::payment(words, payment)) } }
+        @if summary.overpaid > Msat::ZERO {
+            @let amount = part(words, record, summary.overpaid);
+            p.notice { (words.fill("invoice.overpaid", &[("amount", &amount)])) }
+        }
+    }
+}
+
+fn expired(words: &Language, record: &Record, summary: &Summary) -> Markup {
     let arrived = summary.paid.plus(summary.paid_late);
     html! {
-        div.sign.over { "⏱" }
-        p.amount { "Expired" }
+        (outcome(Sign::Expired, words.text("invoice.expired")))
         @if arrived > Msat::ZERO {
-            p.note {
-                (part(record, arrived)) " arrived, but too late or too little. The shop has recorded it: "
-                "ask for your goods or your money."
-            }
+            p.notice { (words.fill("invoice.late", &[("amount", &part(words, record, arrived))])) }
         } @else {
-            p.note { "Nothing was paid. Go back to the shop to try again." }
+            p.note { (words.text("invoice.unpaid")) }
         }
     }
 }
 
-/// A price with groups of digits.
-pub(super) fn shown(price: &Price) -> String {
-    match price.in_bitcoin() {
-        Some(amount) if matches!(price.unit(), Unit::Satoshi) => sat(amount),
-        _ => price.to_string(),
+/// The details below the main message. An open invoice has its subject at the top.
+fn facts(words: &Language, record: &Record, status: Status) -> Markup {
+    let (is_open, is_over) =
+        (status == Status::New, matches!(status, Status::Expired | Status::Invalid));
+    html! {
+        dl {
+            @if !is_open {
+                @if let Some(text) = description(record) { (fact(words.text("fact.item"), text)) }
+                @if let Some(order) = record.order_id() { (fact(words.text("fact.order"), &order)) }
+                (fact(words.text("fact.invoice"), &record.id.to_string()))
+            }
+            @if is_over {
+                (fact(words.text("receipt.total"), &price(words, record)))
+            } @else if is_open || receipt::is_paid_in_bitcoin(record) {
+                (receipt::conversion(words, record))
+            }
+        }
     }
 }
 
-/// An amount in satoshis with groups of digits, which are easier to compare.
-pub(super) fn sat(amount: Msat) -> String {
-    let text = amount.to_string();
-    let end = text.find(['.', ' ']).unwrap_or(text.len());
-    let (digits, rest) = text.split_at(end);
-    let mut grouped = String::new();
-    for (index, digit) in digits.chars().enumerate() {
-        if index > 0 && (digits.len() - index) % 3 == 0 {
-            // A thin space that does not break the line.
-            grouped.push('\u{202f}');
+/// The links that lead away. At a counter, the next sale comes first, and Enter starts it.
+fn exits(visit: &Visit, record: &Record, status: Status) -> Markup {
+    let (words, is_open) = (visit.language, status == Status::New);
+    let next_sale = record.options.next_sale.as_ref();
+    html! {
+        @if let Some(url) = next_sale {
+            a #next.button.primary[!is_open] href=(url) autofocus[!is_open] { (words.text("invoice.next")) }
         }
-        grouped.push(digit);
-    }
-    grouped + rest
-}
-
-pub(super) fn minutes(until: u64, now: u64) -> String {
-    let seconds = until.saturating_sub(now);
-    format!("{}:{:02}", seconds / 60, seconds % 60)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn amounts_have_groups_of_three_digits() {
-        for (msat, expected) in [
-            (999_000, "999 sat"),
-            (1_234_567_000, "1\u{202f}234\u{202f}567 sat"),
-            (1_000_001, "1\u{202f}000.001 sat"),
-        ] {
-            assert_eq!(sat(Msat::new(msat)), expected);
+        @if !is_open && let Some(url) = record.redirect() {
+            a #back.button.primary[next_sale.is_none()] href=(url) target=[visit.is_modal.then_some("_top")] {
+                (words.text("invoice.back"))
+            }
         }
-        assert_eq!(minutes(1_000, 935), "1:05");
-        assert_eq!(minutes(1_000, 2_000), "0:00");
+        @if receipt::exists(record, status) {
+            a #receipt.button href=(visit.link(&format!("/i/{}/receipt", record.id)))
+                target=[visit.is_modal.then_some("_blank")] { (words.text("receipt.title")) }
+        }
     }
 }

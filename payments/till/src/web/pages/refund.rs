@@ -2,47 +2,81 @@
 
 use axum::{
     extract::{Path, RawForm, State},
-    response::{Html, Redirect, Response},
+    response::{Redirect, Response},
 };
 use maud::{Markup, html};
 use serde_json::{Map, Value};
-use warpline_money::TransferState;
+use warpline_money::{TransferState, Unit};
 
 use super::{
     PageError, Pages,
-    checkout::{frame, sat},
-    id, lnurl, qr,
+    frame::{self, Page, Sign, fact, outcome},
+    id,
+    language::Language,
+    lnurl, qr,
+    visit::Visit,
 };
-use crate::{RefundKey, Shop, Transfer};
+use crate::{Purpose, Record, RefundKey, Shop, Transfer, ledger::Pull};
 
 fn find(shop: &Shop, key: &str) -> Result<(RefundKey, Transfer), PageError> {
     let key = id(key)?;
     Ok((key, shop.refund(key)?.ok_or(PageError::NotFound)?))
 }
 
-pub(super) async fn show(
-    State(Pages { shop, .. }): State<Pages>,
-    Path(key): Path<String>,
-) -> Result<Html<String>, PageError> {
-    let (key, refund) = find(&shop, &key)?;
-    Ok(Html(page(&shop, key, &refund).into_string()))
+pub(super) async fn show(visit: Visit, Path(key): Path<String>) -> Result<Response, PageError> {
+    let (key, refund) = find(&visit.shop, &key)?;
+    let record = refund.invoice().map(|id| visit.shop.get(id)).transpose()?.flatten();
+    let visit = match &record {
+        Some(record) => visit.about(record),
+        None => visit,
+    };
+    let (words, pull) = (visit.language, visit.shop.pull(refund.id)?);
+    let amount = html! {
+        p.amount { (words.sat(refund.amount)) }
+        @if let Some(price) = pull.price.filter(|it| it.unit() != Unit::Satoshi) { p.soft { (words.price(price)) } }
+        @if let Some(value) = record.as_ref().and_then(|it| value(words, &refund, it)) { p.soft { (value) } }
+    };
+    let content = html! {
+        @if let TransferState::Open { problem, .. } = &refund.state {
+            h2.subject { (words.text("refund.title")) }
+            (amount)
+            (ask(&visit, key, &pull, problem.as_deref()))
+        } @else {
+            @let (sign, headline, text) = progress(&refund.state);
+            (outcome(sign, words.text(headline)))
+            (amount)
+            p.note { (words.text(text)) }
+            @if let TransferState::ByHand { to } = &refund.state { p.note { code { (to) } } }
+        }
+        dl {
+            @if !pull.name.is_empty() { (fact(words.text("fact.subject"), &pull.name)) }
+            @if !pull.description.is_empty() { (fact(words.text("fact.item"), &pull.description)) }
+            @if let Some(order) = record.and_then(|it| it.order_id()) { (fact(words.text("fact.order"), &order)) }
+        }
+    };
+    let has_form = matches!(refund.state, TransferState::Open { .. });
+    let is_held = matches!(refund.state, TransferState::Held { .. });
+    // A wallet can take an open refund through its code.
+    let is_live = refund.state.is_under_way() || is_held || has_form;
+    let live = is_live.then(|| format!("/refund/{key}"));
+    Ok(Page { live, has_form, ..Page::titled(words.text("refund.title")) }.show(&visit, &content))
 }
 
 /// Records where the customer wants the money.
 pub(super) async fn take(
-    State(Pages { shop, .. }): State<Pages>,
+    visit: Visit,
     Path(key): Path<String>,
     RawForm(form): RawForm,
 ) -> Result<Redirect, PageError> {
-    let (key, _) = find(&shop, &key)?;
+    let (key, _) = find(&visit.shop, &key)?;
     let mut fields: Map<_, _> = form_urlencoded::parse(&form)
         .map(|(name, value)| (name.into_owned(), Value::from(value.into_owned())))
         .collect();
     let to = fields.remove("to");
     let to = to.as_ref().and_then(Value::as_str).unwrap_or_default();
     // If the refund was taken meanwhile, the page says so.
-    shop.take_refund(key, to, fields).await?;
-    Ok(Redirect::to(&format!("{}/refund/{key}", shop.base_path())))
+    visit.shop.take_refund(key, to, fields).await?;
+    Ok(Redirect::to(&visit.link(&format!("/refund/{key}"))))
 }
 
 /// Sends an event for each change of a refund.
@@ -54,72 +88,58 @@ pub(super) async fn changes(
     Ok(pages.events(refund.id.0))
 }
 
-fn page(shop: &Shop, key: RefundKey, refund: &Transfer) -> Markup {
-    let is_waiting =
-        refund.state.is_under_way() || matches!(refund.state, TransferState::Held { .. });
-    let content = html! {
-        main data-waiting[is_waiting] {
-            h1 { "Refund from " (shop.config().name) }
-            p.amount { (sat(refund.amount)) }
-            @match &refund.state {
-                TransferState::Open { problem, .. } => (ask(shop, key, problem.as_deref())),
-                TransferState::Named { .. }
-                | TransferState::Allowed { .. }
-                | TransferState::Sending { .. } => {
-                    div.sign.waiting { "→" }
-                    p.note { "Your money is on its way." }
-                }
-                // The reason could warn a suspect.
-                TransferState::Held { .. } => {
-                    div.sign.waiting { "→" }
-                    p.note {
-                        "The shop has your request, and has to confirm the payment. This can take some days."
-                    }
-                }
-                TransferState::ByHand { to } => {
-                    div.sign.waiting { "→" }
-                    p.note { "The shop will send the money to this address. This can take some days." }
-                    p.receipt { (to) }
-                }
-                TransferState::Sent { .. } => {
-                    div.sign { "✓" }
-                    p.note { "The money was sent." }
-                }
-                TransferState::Refused { .. }
-                | TransferState::Failed { .. }
-                | TransferState::Returned { .. }
-                | TransferState::Cancelled => {
-                    p.note { "This refund is no longer valid. Ask the shop for a new one." }
-                }
-            }
-        }
+/// The part of the customer's payment that a refund returns, in the currency and at the rate of the invoice.
+fn value(words: &Language, refund: &Transfer, record: &Record) -> Option<String> {
+    let (Purpose::Refund { share, .. }, Some(rate)) = (refund.purpose, record.rate) else {
+        return None;
     };
-    frame(shop, "Refund", is_waiting, &content)
+    let amount = words.amount(rate.value(share), Unit::Currency(rate.currency));
+    Some(words.fill("refund.share", &[("amount", &amount)]))
 }
 
-fn ask(shop: &Shop, key: RefundKey, problem: Option<&str>) -> Markup {
-    let has_lightning = shop.has_lightning();
+/// The sign, and the keys of the headline and the sentence, for a refund that the customer has taken.
+const fn progress(state: &TransferState) -> (Sign, &'static str, &'static str) {
+    match state {
+        TransferState::Open { .. }
+        | TransferState::Named { .. }
+        | TransferState::Allowed { .. }
+        | TransferState::Sending { .. } => (Sign::Moving, "remit.moving", "refund.moving"),
+        // The reason could warn a suspect.
+        TransferState::Held { .. } => (Sign::Waiting, "refund.waiting", "refund.held"),
+        TransferState::ByHand { .. } => (Sign::Waiting, "refund.waiting", "refund.by_hand"),
+        TransferState::Sent { .. } => (Sign::Done, "refund.done", "refund.sent"),
+        TransferState::Refused { .. }
+        | TransferState::Failed { .. }
+        | TransferState::Returned { .. }
+        | TransferState::Cancelled => (Sign::Stopped, "invoice.invalid", "refund.invalid"),
+    }
+}
+
+fn ask(visit: &Visit, key: RefundKey, pull: &Pull, problem: Option<&str>) -> Markup {
+    let (shop, words) = (&visit.shop, visit.language);
     let url = format!("{}/wallet", shop.refund_link(key));
-    let code = lnurl::encode(&url).filter(|_| has_lightning);
-    let expected = match has_lightning {
-        true => "Lightning address, Lightning invoice or bitcoin address",
-        false => "Bitcoin address",
+    let code = lnurl::encode(&url).filter(|_| shop.has_lightning() && !pull.needs_approval);
+    let ways = words.text(if shop.has_lightning() { "refund.to" } else { "pay.address" });
+    let label = match shop.config().coins {
+        Some(_) => words.fill("refund.or_account", &[("ways", ways)]),
+        None => ways.to_owned(),
     };
-    let account = shop.config().coins.as_ref().map(|_| ", or account on the chain (0x…)");
     html! {
-        @if let Some(problem) = problem { p.note.problem { (problem) } }
         @if let Some(code) = code {
-            (qr::link(&format!("lightning:{code}"), true))
-            p { "Scan with a Lightning wallet to get the money" }
+            (qr::link(visit, &format!("lightning:{code}"), true))
+            p.hint { (words.text("refund.scan")) }
         }
+        @if pull.needs_approval { p.notice { (words.text("refund.approval")) } }
         form method="post" {
-            label for="to" { (expected) (account.unwrap_or_default()) }
-            input #to.text name="to" autocomplete="off" spellcheck="false" required;
+            label for="to" { (label) }
+            input #to name="to" autocomplete="off" autocapitalize="none" spellcheck="false" required
+                autofocus[problem.is_some()] aria-describedby=[problem.map(|_| "problem")];
+            @if let Some(problem) = problem { (frame::problem(&words.problem(problem))) }
             @if shop.config().policy.is_some() {
-                label for="name" { "Your name" }
-                input #name.text name="name" autocomplete="name" spellcheck="false" required;
+                label for="name" { (words.text("refund.name")) }
+                input #name name="name" autocomplete="name" spellcheck="false" required;
             }
-            button.button.primary { "Send me the money" }
+            button #take.button.primary { (words.text("refund.take")) }
         }
     }
 }

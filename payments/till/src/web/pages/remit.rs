@@ -8,21 +8,25 @@ use std::borrow::Cow;
 use axum::{
     extract::{Path, RawForm, RawQuery, State},
     http::StatusCode,
-    response::{Html, IntoResponse as _, Redirect, Response},
+    response::{IntoResponse as _, Redirect, Response},
 };
 use maud::{Markup, html};
 use rust_decimal::Decimal;
-use warpline_money::{Currency, Msat, Status, TransferState};
+use warpline_money::{Currency, Msat, Status, TransferState, Unit};
 
 use super::{
     PageError, Pages,
-    checkout::{confirming, frame, minutes, pay, sat, shown},
-    field, id,
+    checkout::{confirming, pay},
+    field,
+    frame::{self, Page, Sign, countdown, fact, outcome},
+    id,
+    language::Language,
     sale::public_price,
+    visit::Visit,
 };
 use crate::{
     BankReceiver, CreateError, MarketRate, Purpose, Quote, QuoteError, QuoteId, Receiver, Record,
-    Remittance, Shop, Transfer,
+    Remittance, Transfer,
 };
 
 /// What a customer has typed into the form.
@@ -61,90 +65,85 @@ impl Typed {
     }
 }
 
-/// The path of the form. The pages of quotes are below it.
-fn path(shop: &Shop) -> String {
-    format!("{}/remit", shop.base_path())
-}
-
 /// The form for an amount and a receiver.
-pub(super) async fn form(
-    State(Pages { shop, .. }): State<Pages>,
-    RawQuery(query): RawQuery,
-) -> Result<Response, PageError> {
-    shop.config().remittances.as_ref().ok_or(PageError::NotFound)?;
-    let typed = Typed::read(query.unwrap_or_default().as_bytes());
-    Ok(ask(&shop, &typed, None).into_response())
+pub(super) async fn form(visit: Visit, RawQuery(query): RawQuery) -> Result<Response, PageError> {
+    visit.shop.config().remittances.as_ref().ok_or(PageError::NotFound)?;
+    Ok(ask(&visit, &Typed::read(query.unwrap_or_default().as_bytes()), None))
 }
 
-fn ask(shop: &Shop, typed: &Typed, problem: Option<&str>) -> Html<String> {
-    let config = shop.config();
+fn ask(visit: &Visit, typed: &Typed, problem: Option<&Markup>) -> Response {
+    let (config, words) = (visit.shop.config(), visit.language);
     let partners = || config.remittances.iter().flat_map(|it| &it.partners);
-    let to = match typed.currency {
-        Some(_) => "IBAN or number of the account",
-        None => "Lightning address, invoice or offer of the receiver",
+    let link = |currency: Option<Currency>| match currency {
+        Some(currency) => visit.link(&format!("/remit?currency={}", currency.code())),
+        None => visit.link("/remit"),
     };
+    let tab = |currency, name: &str| {
+        html! { a href=(link(currency)) aria-current=[(currency == typed.currency).then_some("true")] { (name) } }
+    };
+    let is_bank = typed.currency.is_some();
     let content = html! {
-        main {
-            h1 { "Send money with " (config.name) }
-            @if partners().next().is_some() {
-                p.sat {
-                    a href=(path(shop)) { "To a Lightning wallet" }
-                    @for partner in partners() {
-                        @let code = partner.currency.code();
-                        " · " a href={ (path(shop)) "?currency=" (code) } { (code) " to a bank account" }
-                    }
+        h2 { (words.text("remit.title")) }
+        @if partners().next().is_some() {
+            nav.tabs aria-label=(words.text("remit.title")) {
+                (tab(None, words.text("remit.wallet")))
+                @for partner in partners() {
+                    (tab(Some(partner.currency), &words.fill("remit.bank", &[("code", partner.currency.code())])))
                 }
-            }
-            form method="post" action=(path(shop)) {
-                label for="amount" { "You pay, in " (config.currency.code()) }
-                input #amount name="amount" value=(typed.amount) inputmode="decimal"
-                    autocomplete="off" required[typed.currency.is_some()] autofocus;
-                @if let Some(currency) = typed.currency {
-                    input type="hidden" name="currency" value=(currency.code());
-                    label for="name" { "Name of the receiver" }
-                    input #name.text name="name" value=(typed.name) autocomplete="off" required;
-                }
-                label for="to" { (to) }
-                input #to.text name="to" value=(typed.to) autocomplete="off" spellcheck="false" required;
-                @if typed.currency.is_some() {
-                    label for="bic" { "BIC of the bank, if the account has no IBAN" }
-                    input #bic.text name="bic" value=(typed.bic) autocomplete="off" spellcheck="false";
-                } @else {
-                    p.hint { "Leave the amount empty if the receiver's invoice names one." }
-                }
-                @if let Some(problem) = problem { p.note.problem { (sentence(problem)) } }
-                button.button.primary { "Show what arrives" }
             }
         }
+        form method="post" action=(link(typed.currency)) {
+            label for="amount" { (words.fill("remit.amount", &[("code", config.currency.code())])) }
+            input #amount.large name="amount" value=(typed.amount) inputmode="decimal"
+                autocomplete="off" required[is_bank] autofocus;
+            @if let Some(currency) = typed.currency {
+                input type="hidden" name="currency" value=(currency.code());
+                label for="name" { (words.text("remit.name")) }
+                input #name name="name" value=(typed.name) autocomplete="off" required;
+            } @else {
+                p.hint { (words.text("remit.empty")) }
+            }
+            label for="to" { (words.text(if is_bank { "remit.account" } else { "remit.to" })) }
+            input #to name="to" value=(typed.to) autocomplete="off" autocapitalize="none" spellcheck="false" required;
+            @if is_bank {
+                label for="bic" { (words.text("remit.bic")) }
+                input #bic name="bic" value=(typed.bic) autocomplete="off" spellcheck="false";
+            }
+            @if let Some(problem) = problem { (frame::problem(problem)) }
+            button.button.primary { (words.text("remit.quote")) }
+        }
     };
-    Html(frame(shop, &config.name, false, &content).into_string())
+    Page::titled(words.text("remit.title")).show(visit, &content)
 }
 
 /// Makes a quote, and shows its page.
 pub(super) async fn quote(
     State(Pages { shop, public, .. }): State<Pages>,
+    visit: Visit,
     RawForm(form): RawForm,
 ) -> Response {
-    let typed = Typed::read(&form);
-    let refuse = |status: StatusCode, problem: &str| {
-        (status, ask(&shop, &typed, Some(problem))).into_response()
+    let (words, typed) = (visit.language, Typed::read(&form));
+    let refuse = |status: StatusCode, problem: Markup| {
+        (status, ask(&visit, &typed, Some(&problem))).into_response()
     };
     let price = match typed.amount.as_str() {
         "" => None,
-        amount => match public_price(&shop, amount) {
+        amount => match public_price(words, amount, shop.config().currency) {
             Ok(price) => Some(price),
-            Err(problem) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, &problem),
+            Err(problem) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, html! { (problem) }),
         },
     };
     if !public.allows() {
-        return refuse(StatusCode::TOO_MANY_REQUESTS, "Too many customers at once. Try again.");
+        return refuse(StatusCode::TOO_MANY_REQUESTS, html! { (words.text("error.busy")) });
     }
     match shop.quote(typed.receiver(), price).await {
-        Ok(quote) => {
-            Redirect::to(&format!("{}/{}", path(&shop), quote.remittance.key)).into_response()
-        }
-        Err(error) => refuse(status(&error), &error.to_string()),
+        Ok(quote) => Redirect::to(&link(&visit, quote.remittance.key)).into_response(),
+        Err(error) => refuse(status(&error), words.no_quote(&error)),
     }
+}
+
+fn link(visit: &Visit, key: QuoteId) -> String {
+    visit.link(&format!("/remit/{key}"))
 }
 
 /// The status of an answer.
@@ -160,38 +159,31 @@ pub(crate) const fn status(error: &QuoteError) -> StatusCode {
     }
 }
 
-pub(super) async fn show(
-    State(Pages { shop, .. }): State<Pages>,
-    Path(text): Path<String>,
-) -> Result<Response, PageError> {
-    let key = id(&text)?;
+pub(super) async fn show(visit: Visit, Path(text): Path<String>) -> Result<Response, PageError> {
+    let (shop, key) = (&visit.shop, id(&text)?);
     if let Some(record) = shop.remittance(key)? {
         let record = shop.get_with_lightning(record.id).await?.ok_or(PageError::NotFound)?;
         let remittance = record.remittance.as_ref().ok_or(PageError::NotFound)?;
         let transfers = shop.transfers_of(record.id)?;
         let sent = transfers.iter().find(|it| matches!(it.purpose, Purpose::Remittance { .. }));
         let paid = sent.map(|it| shop.remittances().paid_out(it.id)).transpose()?.flatten();
-        let journey = sent.map(|it| journey(it, remittance, paid.unwrap_or_default()));
-        let page = progress(&shop, &record, remittance, journey, &transfers);
-        return Ok(Html(page.into_string()).into_response());
+        let journey =
+            sent.map(|it| journey(visit.language, it, remittance, paid.unwrap_or_default()));
+        return Ok(progress(&visit, &record, remittance, journey, &transfers));
     }
     let quote = shop.open_quote(key).filter(|quote| shop.now().time <= quote.expires_at);
     Ok(match quote {
-        Some(quote) => Html(offer(&shop, &quote).into_string()).into_response(),
-        None => refusal(&shop, &QuoteError::Late, None),
+        Some(quote) => offer(&visit, &quote),
+        None => refusal(&visit, &QuoteError::Late, key),
     })
 }
 
 /// Takes a quote. The page then shows how to pay.
-pub(super) async fn take(
-    State(Pages { shop, .. }): State<Pages>,
-    Path(text): Path<String>,
-) -> Result<Response, PageError> {
+pub(super) async fn take(visit: Visit, Path(text): Path<String>) -> Result<Response, PageError> {
     let key = id(&text)?;
-    Ok(match shop.take_quote(key).await {
-        Ok(_) => Redirect::to(&format!("{}/{key}", path(&shop))).into_response(),
-        Err(QuoteError::Used) => refusal(&shop, &QuoteError::Used, Some(key)),
-        Err(error) => refusal(&shop, &error, None),
+    Ok(match visit.shop.take_quote(key).await {
+        Ok(_) => Redirect::to(&link(&visit, key)).into_response(),
+        Err(error) => refusal(&visit, &error, key),
     })
 }
 
@@ -204,29 +196,22 @@ pub(super) async fn changes(
     Ok(pages.events(record.id.0))
 }
 
-/// Explains why a quote cannot be taken. If it was used before, `used` leads to its page.
-fn refusal(shop: &Shop, error: &QuoteError, used: Option<QuoteId>) -> Response {
+/// Explains why a quote cannot be taken.
+fn refusal(visit: &Visit, error: &QuoteError, key: QuoteId) -> Response {
     if let QuoteError::Create(error) = error {
         tracing::error!(%error, "a customer cannot send money");
     }
-    let (link, name) = match used {
-        Some(key) => (format!("{}/{key}", path(shop)), "Show what became of it"),
-        None => (path(shop), "Ask for a new quote"),
+    let words = visit.language;
+    let (link, name) = match error {
+        QuoteError::Used => (link(visit, key), words.text("remit.follow")),
+        _ => (visit.link("/remit"), words.text("remit.again")),
     };
     let content = html! {
-        main {
-            p.note { (sentence(&error.to_string())) }
-            a.button.primary href=(link) { (name) }
-        }
+        (outcome(Sign::Stopped, words.text("error.title")))
+        p.note { (words.no_quote(error)) }
+        a.button.primary href=(link) { (name) }
     };
-    (status(error), Html(frame(shop, "Send money", false, &content).into_string())).into_response()
-}
-
-/// Writes an error as a sentence.
-fn sentence(text: &str) -> String {
-    let mut rest = text.chars();
-    let first = rest.next().map(|it| it.to_uppercase().to_string()).unwrap_or_default();
-    format!("{first}{}.", rest.as_str().trim_end_matches('.'))
+    (status(error), Page::titled(words.text("remit.title")).show(visit, &content)).into_response()
 }
 
 /// The beginning and the end of a long text. Lightning invoices and offers have hundreds of characters.
@@ -240,166 +225,140 @@ fn short(text: &str) -> Cow<'_, str> {
     start.iter().chain(&['…']).chain(end).copied().collect()
 }
 
-fn offer(shop: &Shop, quote: &Quote) -> Markup {
-    let name = &shop.config().name;
+fn offer(visit: &Visit, quote: &Quote) -> Response {
+    let (words, bank) = (visit.language, quote.remittance.bank.as_ref());
     let content = html! {
-        main {
-            h1 { "Send money with " (name) }
-            p.amount { (shown(&quote.arrives)) }
-            p.sat {
-                "arrives at " (short(&quote.remittance.to))
-                @if let Some(bic) = quote.remittance.bank.as_ref().and_then(|it| it.bic.as_ref()) { ", " (bic) }
-            }
-            table {
-                tr { th { "You pay" } td { (shown(&quote.price)) } }
-                @for fee in &quote.fees {
-                    tr { td { (fee.name) ", for " (fee.taker) } td { (shown(&fee.amount)) } }
-                }
-                @if let (Some(MarketRate { rate: from, .. }), Some(MarketRate { rate: to, .. }))
-                    = (&quote.rate, &quote.receiver_rate)
-                    && from.currency != to.currency
-                {
-                    tr {
-                        td { "1 " (from.currency.code()) }
-                        td { ((to.per_bitcoin / from.per_bitcoin).round_dp(4)) " " (to.currency.code()) }
-                    }
-                }
-                @for market in quote.rate.iter().chain(&quote.receiver_rate) { (rate(market)) }
-            }
-            @if let Some(payout) = &quote.remittance.bank {
-                p.hint {
-                    (payout.partner) " pays the money to the bank account, and is responsible for it. "
-                    (name) " itself moves no money between banks."
-                }
-            }
-            form method="post" { button.button.primary { "Send it" } }
-            p.time data-until=(quote.expires_at) {
-                "Valid for " span { (minutes(quote.expires_at, shop.now().time)) }
-            }
+        h2.amount { (words.price(quote.arrives)) }
+        p.soft {
+            (words.fill("remit.arrives", &[("to", &short(&quote.remittance.to))]))
+            @if let Some(bic) = bank.and_then(|it| it.bic.as_ref()) { ", " (bic) }
         }
+        (countdown(visit, "remit.valid", quote.expires_at))
+        dl.sale {
+            div.total { dt { (words.text("remit.price")) } dd { (words.price(quote.price)) } }
+        }
+        dl.taxes {
+            @for fee in &quote.fees {
+                @let name = words.fill("remit.fee", &[("fee", &words.part(&fee.name)), ("taker", &fee.taker)]);
+                (fact(&name, &words.price(fee.amount)))
+            }
+            @if let (Some(MarketRate { rate: from, .. }), Some(MarketRate { rate: to, .. }))
+                = (&quote.rate, &quote.receiver_rate)
+                && from.currency != to.currency
+            {
+                @let each = (to.per_bitcoin / from.per_bitcoin).round_dp(4);
+                (fact(&format!("1 {}", from.currency.code()), &words.amount(each, Unit::Currency(to.currency))))
+            }
+            @for market in quote.rate.iter().chain(&quote.receiver_rate) { (rate(words, market)) }
+        }
+        @if let Some(payout) = bank {
+            @let names = [("partner", payout.partner.as_str()), ("shop", &visit.shop.config().name)];
+            p.hint { (words.fill("remit.partner", &names)) }
+        }
+        form method="post" { button.button.primary { (words.text("remit.send")) } }
     };
-    frame(shop, name, false, &content)
+    Page::titled(words.text("remit.title")).show(visit, &content)
 }
 
-fn rate(MarketRate { rate, sources }: &MarketRate) -> Markup {
-    html! {
-        tr {
-            td title=(sources.join(", ")) {
-                "1 BTC"
-                @if !sources.is_empty() { ", median of " (sources.len()) " sources" }
-            }
-            td { (rate.per_bitcoin.round_dp(2)) " " (rate.currency.code()) }
-        }
-    }
+fn rate(words: &Language, MarketRate { rate, sources }: &MarketRate) -> Markup {
+    let name = match sources.len() {
+        0 => "1 BTC".to_owned(),
+        count => words.fill("remit.median", &[("count", &count.to_string())]),
+    };
+    html! { div { dt title=(sources.join(", ")) { (name) } dd { (words.rate(*rate)) } } }
 }
 
 /// What has become of the money.
 fn progress(
-    shop: &Shop,
+    visit: &Visit,
     record: &Record,
     remittance: &Remittance,
     journey: Option<Markup>,
     transfers: &[Transfer],
-) -> Markup {
-    let (summary, name) = (shop.summary(record), &shop.config().name);
+) -> Response {
+    let (words, summary) = (visit.language, visit.shop.summary(record));
     let is_open = matches!(summary.status, Status::New | Status::Processing);
     let has_money = summary.paid.plus(summary.paid_late) > Msat::ZERO;
     let is_waiting = is_open
         || transfers.iter().any(|it| it.state.is_under_way())
         // The refund follows within a second, or when the payment is final.
         || (has_money && transfers.is_empty());
-    let arrives = remittance.arrives();
+    let (amount, to) = (words.price(remittance.arrives()), short(&remittance.to));
     let content = html! {
-        main data-waiting[is_waiting] {
-            h1 { (name) }
-            p.order { (shown(&arrives)) " to " (short(&remittance.to)) }
-            @match (summary.status, journey) {
-                (Status::New, _) => (pay(shop, record, &summary)),
-                (Status::Processing, _) => (confirming(record, &summary)),
-                (_, Some(journey)) => (journey),
-                (_, None) if has_money => {
-                    div.sign.over { "↩" }
-                    p.amount { "Not sent" }
-                    p.note { "Your payment came too late, or it was too small. You get it back." }
-                }
-                (_, None) => {
-                    div.sign.over { "⏱" }
-                    p.amount { "Expired" }
-                    p.note { "Nothing was paid, and nothing was sent." }
-                    a.button href=(path(shop)) { "Ask for a new quote" }
-                }
+        p.subject { (words.fill("remit.heading", &[("amount", &amount), ("to", &to)])) }
+        @match (summary.status, journey) {
+            (Status::New, _) => (pay(visit, record, &summary)),
+            (Status::Processing, _) => (confirming(words, record, &summary)),
+            (_, Some(journey)) => (journey),
+            (_, None) if has_money => {
+                (outcome(Sign::Back, words.text("remit.unsent")))
+                p.note { (words.text("remit.short")) }
             }
-            @for transfer in transfers { (refund(shop, transfer)) }
+            (_, None) => {
+                (outcome(Sign::Expired, words.text("invoice.expired")))
+                p.note { (words.text("remit.unpaid")) }
+                a.button href=(visit.link("/remit")) { (words.text("remit.again")) }
+            }
         }
+        @for transfer in transfers { (refund(visit, transfer)) }
     };
-    frame(shop, name, is_waiting, &content)
+    let live = is_waiting.then(|| format!("/remit/{}", remittance.key));
+    Page { live, ..Page::titled(words.text("remit.title")) }.show(visit, &content)
 }
 
 /// The way of the money to the receiver. `paid` is the part of a payout that has reached the bank account.
-fn journey(transfer: &Transfer, remittance: &Remittance, paid: Decimal) -> Markup {
-    let (arrives, to) = (shown(&remittance.arrives()), short(&remittance.to));
-    match (&transfer.state, &remittance.bank) {
-        (TransferState::Sent { .. }, Some(payout)) if paid < payout.amount.amount() => html! {
-            div.sign.over { "↩" }
-            p.amount { "Arrived in part" }
-            p.note { (paid) " of " (arrives) " arrived at " (to) ". You get the rest back." }
-        },
-        (TransferState::Sent { .. }, _) => html! {
-            div.sign { "✓" }
-            p.amount { "Arrived" }
-            p.note { (arrives) " arrived at " (to) "." }
-        },
-        (TransferState::Failed { problem, .. } | TransferState::Returned { problem, .. }, _) => {
-            html! {
-                div.sign.over { "↩" }
-                p.amount { "Not sent" }
-                p.note { (problem) " You get your money back." }
-            }
+fn journey(
+    words: &Language,
+    transfer: &Transfer,
+    remittance: &Remittance,
+    paid: Decimal,
+) -> Markup {
+    let (arrives, bank) = (remittance.arrives(), remittance.bank.as_ref());
+    let (sign, headline, text) = match (&transfer.state, bank) {
+        (TransferState::Sent { .. }, Some(payout)) if paid < payout.amount.amount() => {
+            (Sign::Back, "remit.in_part", "remit.part")
+        }
+        (TransferState::Sent { .. }, _) => (Sign::Done, "remit.done", "remit.arrived"),
+        (TransferState::Failed { .. } | TransferState::Returned { .. }, _) => {
+            (Sign::Back, "remit.unsent", "remit.returns")
         }
         // The reason of a refusal could warn a suspect.
-        (TransferState::Refused { .. } | TransferState::Cancelled, _) => html! {
-            div.sign.over { "↩" }
-            p.amount { "Not sent" }
-            p.note { "The shop could not send your money. You get it back." }
-        },
-        (TransferState::Held { .. }, _) => html! {
-            div.sign.waiting { "→" }
-            p.amount { "On its way" }
-            p.note {
-                "Your payment has arrived, and the shop has to confirm it. This can take some days."
+        (TransferState::Refused { .. } | TransferState::Cancelled, _) => {
+            (Sign::Back, "remit.unsent", "remit.refused")
+        }
+        (TransferState::Held { .. }, _) => (Sign::Waiting, "remit.moving", "remit.held"),
+        (TransferState::ByHand { .. }, Some(_)) if paid.is_zero() => {
+            (Sign::Moving, "remit.moving", "remit.at_partner")
+        }
+        (TransferState::ByHand { .. }, Some(_)) => (Sign::Moving, "remit.moving", "remit.rest"),
+        _ => (Sign::Moving, "remit.moving", "remit.sending"),
+    };
+    let (amount, paid) = (words.price(arrives), words.amount(paid, arrives.unit()));
+    let (to, partner) = (short(&remittance.to), bank.map_or("", |it| &it.partner));
+    html! {
+        (outcome(sign, words.text(headline)))
+        p.note {
+            @if let TransferState::Failed { problem, .. } | TransferState::Returned { problem, .. } = &transfer.state {
+                (words.problem(problem)) " "
             }
-        },
-        (TransferState::ByHand { .. }, Some(payout)) => html! {
-            div.sign.waiting { "→" }
-            p.amount { "On its way" }
-            @if paid.is_zero() {
-                p.note { (payout.partner) " pays the money to the account. This can take some days." }
-            } @else {
-                p.note {
-                    (paid) " of " (arrives) " arrived. " (payout.partner) " still has to pay the rest."
-                }
-            }
-        },
-        _ => html! {
-            div.sign.waiting { "→" }
-            p.amount { "On its way" }
-            p.note { "Your payment has arrived, and the shop sends the money on." }
-        },
+            (words.fill(text, &[("amount", &amount), ("paid", &paid), ("to", &to), ("partner", partner)]))
+        }
     }
 }
 
 /// Money that comes back to the customer.
-fn refund(shop: &Shop, transfer: &Transfer) -> Markup {
+fn refund(visit: &Visit, transfer: &Transfer) -> Markup {
     let Purpose::Refund { key, .. } = transfer.purpose else { return html! {} };
-    let (amount, link) = (sat(transfer.amount), format!("{}/refund/{key}", shop.base_path()));
+    let (words, link) = (visit.language, visit.link(&format!("/refund/{key}")));
+    let text = |key| words.fill(key, &[("amount", &words.sat(transfer.amount))]);
     match &transfer.state {
-        TransferState::Open { .. } => html! {
-            a.button.primary href=(link) { "Take " (amount) " back" }
-        },
+        TransferState::Open { .. } => {
+            html! { a.button.primary href=(link) { (text("remit.take_back")) } }
+        }
         TransferState::Refused { .. } | TransferState::Failed { .. } | TransferState::Cancelled => {
             html! {}
         }
-        TransferState::Sent { .. } => html! { p.note { (amount) " came back to you." } },
-        _ => html! { a.button href=(link) { (amount) " is on the way back to you" } },
+        TransferState::Sent { .. } => html! { p.note { (text("remit.came_back")) } },
+        _ => html! { a.button href=(link) { (text("remit.coming_back")) } },
     }
 }

@@ -4,62 +4,72 @@
 use axum::{
     extract::{RawForm, State},
     http::{StatusCode, Uri},
-    response::{Html, IntoResponse as _, Redirect, Response},
+    response::{IntoResponse as _, Redirect, Response},
 };
 use maud::{Markup, html};
 use warpline_money::{Price, Unit};
 
 use super::{
-    Pages,
-    checkout::{copy, frame},
-    field, lnurl, qr,
+    Pages, field,
+    frame::{self, Page, copy},
+    language::Language,
+    lnurl, qr,
+    visit::Visit,
 };
-use crate::{CreateError, Lightning, NewInvoice, Shop};
+use crate::{CreateError, Lightning, NewInvoice, options::InvoiceOptions};
 
 /// The path of the public page. The other one is for the staff.
 const PUBLIC: &str = "/pay";
 
 /// The form for an amount.
-pub(super) async fn form(State(Pages { shop, .. }): State<Pages>, path: Uri) -> Html<String> {
-    page(&shop, path.path(), "", None)
+pub(super) async fn form(visit: Visit, path: Uri) -> Response {
+    page(&visit, path.path() == PUBLIC, "", None)
 }
 
-fn page(shop: &Shop, path: &str, typed: &str, problem: Option<&str>) -> Html<String> {
-    let config = shop.config();
-    let code = format!("{}{}", config.public_url, lnurl::pay_path("pay"));
-    let code = lnurl::encode(&code).filter(|_| path == PUBLIC && shop.has_lightning());
-    let button = if path == PUBLIC { "Pay" } else { "Show the code" };
-    let content: Markup = html! {
-        main {
-            h1 { (config.name) }
-            @if let Some(code) = code {
-                (qr::link(&format!("lightning:{code}"), true))
-                p { "Scan with a Lightning wallet and choose the amount there, or type it here" }
-            }
-            form method="post" {
-                label for="amount" { "Amount in " (config.currency.code()) }
-                input #amount name="amount" value=(typed) inputmode="decimal" autocomplete="off"
-                    required autofocus[path != PUBLIC];
-                @if let Some(problem) = problem { p.note { (problem) } }
-                button.button.primary { (button) }
-            }
-            @if let Some(offer) = shop.lightning().and_then(Lightning::offer).filter(|_| path == PUBLIC) {
-                div.copies { (copy("Lightning offer", &offer)) }
-            }
+fn page(visit: &Visit, is_public: bool, typed: &str, problem: Option<&str>) -> Response {
+    let (shop, words) = (&visit.shop, visit.language);
+    let code = format!("{}{}", shop.config().public_url, lnurl::pay_path("pay"));
+    let code = lnurl::encode(&code).filter(|_| is_public && shop.has_lightning());
+    let label = words.fill("sale.amount", &[("code", shop.config().currency.code())]);
+    let content = html! {
+        @if let Some(code) = code {
+            (qr::link(visit, &format!("lightning:{code}"), true))
+            p.hint { (words.text("sale.scan")) }
+        }
+        form method="post" {
+            (amount_field(&label, typed, problem, !is_public))
+            button.button.primary { (words.text(if is_public { "sale.pay" } else { "sale.show" })) }
+        }
+        @if let Some(offer) = shop.lightning().and_then(Lightning::offer).filter(|_| is_public) {
+            (copy(words, "sale.offer", &offer))
         }
     };
-    Html(frame(shop, &config.name, false, &content).into_string())
+    Page::titled(&label).show(visit, &content)
 }
 
-/// Reads an amount that a stranger has typed. The error is a text for the page.
+/// The field `amount`, with the reason why its text was refused. The focus starts in it if it `is_first`.
+pub(super) fn amount_field(
+    label: &str,
+    typed: &str,
+    problem: Option<&str>,
+    is_first: bool,
+) -> Markup {
+    html! {
+        label for="amount" { (label) }
+        input #amount.large name="amount" value=(typed) inputmode="decimal" autocomplete="off" required
+            autofocus[is_first || problem.is_some()] aria-describedby=[problem.map(|_| "problem")];
+        @if let Some(text) = problem { (frame::problem(&html! { (text) })) }
+    }
+}
+
+/// Reads an amount that a stranger has typed, in the currency `own` or in bitcoin. The error is a text for the page.
 ///
 /// Each other currency would make the shop ask all sources of rates, which ban busy clients.
-pub(super) fn public_price(shop: &Shop, typed: &str) -> Result<Price, String> {
-    let own = shop.config().currency;
-    let price = Price::read(typed, Some(own)).map_err(|error| error.to_string())?;
+pub(super) fn public_price(words: &Language, typed: &str, own: Unit) -> Result<Price, String> {
+    let price = words.read_price(typed, own)?;
     match price.unit() {
         unit @ Unit::Currency(_) if unit != own => {
-            Err(format!("this page takes no {}: type the amount in {}", unit.code(), own.code()))
+            Err(words.fill("amount.foreign", &[("other", unit.code()), ("code", own.code())]))
         }
         _ => Ok(price),
     }
@@ -68,34 +78,37 @@ pub(super) fn public_price(shop: &Shop, typed: &str) -> Result<Price, String> {
 /// Makes an invoice over the typed amount, and shows its page.
 pub(super) async fn sell(
     State(Pages { shop, sales, public, .. }): State<Pages>,
+    visit: Visit,
     path: Uri,
     RawForm(form): RawForm,
 ) -> Response {
+    let (words, own, is_public) = (visit.language, shop.config().currency, path.path() == PUBLIC);
     let typed = field(&form, "amount").unwrap_or_default();
     let refuse = |status: StatusCode, problem: &str| {
-        (status, page(&shop, path.path(), &typed, Some(problem))).into_response()
+        (status, page(&visit, is_public, &typed, Some(problem))).into_response()
     };
-    let is_public = path.path() == PUBLIC;
     let price = match is_public {
-        true => public_price(&shop, &typed),
-        false => Price::read(&typed, Some(shop.config().currency)).map_err(|it| it.to_string()),
+        true => public_price(words, &typed, own),
+        false => words.read_price(&typed, own),
     };
     let price = match price {
         Ok(price) => price,
         Err(problem) => return refuse(StatusCode::UNPROCESSABLE_ENTITY, &problem),
     };
     if !(if is_public { public } else { sales }).allows() {
-        return refuse(StatusCode::TOO_MANY_REQUESTS, "Too many sales at once. Try again.");
+        return refuse(StatusCode::TOO_MANY_REQUESTS, words.text("error.busy"));
     }
-    let new = NewInvoice { is_public, ..NewInvoice::new(price) };
-    match shop.create(new).await {
-        Ok(record) => {
-            Redirect::to(&format!("{}/i/{}", shop.base_path(), record.id)).into_response()
-        }
-        Err(CreateError::Store(error)) => {
+    let next_sale = (!is_public).then(|| visit.link("/sale"));
+    let options = InvoiceOptions { next_sale, ..InvoiceOptions::default() };
+    match shop.create_with(NewInvoice { is_public, ..NewInvoice::new(price) }, options).await {
+        Ok(record) => Redirect::to(&visit.link(&format!("/i/{}", record.id))).into_response(),
+        Err(error @ CreateError::Store(_)) => {
             tracing::error!(%error, "a sale failed");
-            refuse(StatusCode::INTERNAL_SERVER_ERROR, "The shop has a problem. Try again later.")
+            refuse(StatusCode::INTERNAL_SERVER_ERROR, &words.no_invoice(&error))
         }
-        Err(error) => refuse(StatusCode::SERVICE_UNAVAILABLE, &error.to_string()),
+        Err(error) => {
+            tracing::warn!(%error, "a payer gets no invoice");
+            refuse(StatusCode::SERVICE_UNAVAILABLE, &words.no_invoice(&error))
+        }
     }
 }

@@ -1,0 +1,171 @@
+//! The receipt of a paid invoice, for a screen, a sheet or a roll of paper.
+//!
+//! It reads only the members of the metadata that describe the sale. Programs write anything into them, so a member
+//! of another type is left out.
+
+use axum::{extract::Path, response::Response};
+use maud::{Markup, html};
+use rust_decimal::{Decimal, RoundingStrategy::MidpointAwayFromZero};
+use serde_json::Value;
+use warpline_money::{Payment, PaymentSource, PaymentState, Status, Unit};
+
+use super::{
+    PageError,
+    checkout::description,
+    frame::{Page, fact},
+    id,
+    language::Language,
+    qr,
+    visit::Visit,
+};
+use crate::{Record, ledger::payments::payment_id};
+
+pub(super) fn exists(record: &Record, status: Status) -> bool {
+    status == Status::Settled && record.options.receipt.enabled != Some(false)
+}
+
+pub(super) async fn show(visit: Visit, Path(invoice): Path<String>) -> Result<Response, PageError> {
+    let record = visit.shop.get(id(&invoice)?)?.ok_or(PageError::NotFound)?;
+    match visit.shop.summary(&record).status {
+        status if exists(&record, status) => {}
+        Status::Settled => return Err(PageError::NotFound),
+        _ => return Err(PageError::NoReceipt),
+    }
+    let visit = visit.about(&record);
+    let (words, preferences) = (visit.language, visit.shop.preferences());
+    let paid_at = payments(&record).map(|payment| payment.received_at).max();
+    let date = words.date(paid_at.unwrap_or(record.invoice.terms.created_at), preferences.zone());
+    let options = &record.options.receipt;
+    let content = html! {
+        article.receipt {
+            p.seller dir="auto" { (preferences.receipt_text) }
+            h2 { (words.text("receipt.title")) }
+            dl {
+                (fact(words.text("fact.date"), &date))
+                (fact(words.text("fact.invoice"), &record.id.to_string()))
+                @if let Some(order) = record.order_id() { (fact(words.text("fact.order"), &order)) }
+                @if let Some(text) = description(&record) { (fact(words.text("fact.item"), text)) }
+            }
+            (sale(words, &record))
+            dl { @if is_paid_in_bitcoin(&record) { (conversion(words, &record)) } }
+            @for it in payments(&record).filter(|_| options.show_payments != Some(false)) {
+                p.payment { (payment(words, it)) code { (payment_id(&it.source)) } }
+            }
+            @if options.show_qr != Some(false) {
+                @let link = format!("{}/receipt", visit.shop.link(record.id));
+                (qr::picture(&link, words.text("receipt.code")))
+            }
+        }
+        button #print.button.primary type="button" { (words.text("receipt.print")) }
+        @if let Some(url) = &record.options.next_sale { a.button href=(url) { (words.text("invoice.next")) } }
+        a.button href=(visit.link(&format!("/i/{}", record.id))) { (words.text("receipt.back")) }
+    };
+    Ok(Page::titled(words.text("receipt.title")).show(&visit, &content))
+}
+
+/// The lines of the cart, the tip, the total and the taxes in it.
+fn sale(words: &Language, record: &Record) -> Markup {
+    let (total, unit) = (record.price.amount(), record.price.unit());
+    let data = match record.metadata.get("posData") {
+        // Older clients of BTCPay Server send JSON in a string.
+        Some(Value::String(text)) => text.parse().unwrap_or_default(),
+        data => data.cloned().unwrap_or_default(),
+    };
+    let list = |name: &str| data[name].as_array().into_iter().flatten();
+    let part = |value: &Value| number(value).filter(|it| *it > Decimal::ZERO && *it <= total);
+    let taxes =
+        list("taxes").filter_map(|it| Some((number(&it["percent"])?, part(&it["amount"])?)));
+    let taxes: Vec<_> = taxes.collect();
+    let tax = record.metadata.get("taxIncluded").and_then(part);
+    let tax = tax.filter(|tax| !matches!(taxes[..], [(_, only)] if only == *tax));
+    let money = |amount| money(words, amount, unit);
+    html! {
+        dl.sale {
+            @for it in list("cart") { @if let Some(line) = line(words, it, unit) { (line) } }
+            @if let Some(tip) = part(&data["tip"]) { (fact(words.text("receipt.tip"), &money(tip))) }
+            div.total { dt { (words.text("receipt.total")) } dd { (words.price(record.price)) } }
+        }
+        dl.taxes {
+            @for (percent, amount) in taxes {
+                (fact(&words.fill("receipt.tax_at", &[("percent", &words.percent(percent))]), &money(amount)))
+            }
+            @if let Some(tax) = tax { (fact(words.text("receipt.tax"), &money(tax))) }
+        }
+    }
+}
+
+/// A line of the cart. `None` if it has neither a title nor a price.
+fn line(words: &Language, line: &Value, unit: Unit) -> Option<Markup> {
+    let count = if line["count"].is_null() { Some(Decimal::ONE) } else { number(&line["count"]) };
+    // The point of sale of BTCPay Server has written a price as an object.
+    let price = number(&line["price"]).or_else(|| number(&line["price"]["value"]));
+    // The keypad of the point of sale gives no title.
+    let title = line["title"].as_str().or_else(|| price.map(|_| words.text("receipt.amount")))?;
+    let sum = count.zip(price).and_then(|(count, price)| count.checked_mul(price));
+    let each =
+        count.zip(price).filter(|(count, _)| *count != Decimal::ONE).map(|(count, price)| {
+            // The price of a litre or a kilogram can have more decimals than money.
+            let price = words.amount(price.round_dp(unit.decimals() + 2), unit);
+            format!("{} × {price}", words.number(count.normalize()))
+        });
+    let tax = number(&line["taxPercent"]).filter(|percent| *percent > Decimal::ZERO);
+    let tax = tax.map(|it| words.fill("receipt.line_tax", &[("percent", &words.percent(it))]));
+    let notes: Vec<_> = each.into_iter().chain(tax).collect();
+    Some(html! {
+        div {
+            dt { bdi { (title) } small { (notes.join(" · ")) } }
+            dd { @if let Some(sum) = sum { (money(words, sum, unit)) } }
+        }
+    })
+}
+
+fn money(words: &Language, amount: Decimal, unit: Unit) -> String {
+    words.amount(amount.round_dp_with_strategy(unit.decimals(), MidpointAwayFromZero), unit)
+}
+
+/// A number of JSON, or one in a string.
+fn number(value: &Value) -> Option<Decimal> {
+    let text = match value {
+        Value::Number(number) => number.to_string(),
+        text => text.as_str()?.trim().to_owned(),
+    };
+    Decimal::from_str_exact(&text).or_else(|_| Decimal::from_scientific(&text)).ok()
+}
+
+/// The payments that have not disappeared.
+pub(super) fn payments(record: &Record) -> impl Iterator<Item = &Payment> {
+    record.invoice.payments.iter().filter(|payment| payment.state != PaymentState::Gone)
+}
+
+pub(super) fn is_paid_in_bitcoin(record: &Record) -> bool {
+    payments(record).any(|payment| !payment.is_issued())
+}
+
+/// The amount of a payment, and its network.
+pub(super) fn payment(words: &Language, payment: &Payment) -> String {
+    let sat = words.sat(payment.amount);
+    match payment.source {
+        PaymentSource::Bitcoin(_) => {
+            words.fill("invoice.by", &[("amount", &sat), ("way", "Bitcoin")])
+        }
+        PaymentSource::Lightning(_) => {
+            words.fill("invoice.by", &[("amount", &sat), ("way", "Lightning")])
+        }
+        PaymentSource::Coins { .. } => words.fill("invoice.on_chain", &[("amount", &sat)]),
+        PaymentSource::Issued { amount, .. } => {
+            words.fill("invoice.on_chain", &[("amount", &words.issued(amount))])
+        }
+    }
+}
+
+/// The facts with the price in bitcoin and the rate.
+pub(super) fn conversion(words: &Language, record: &Record) -> Markup {
+    html! {
+        @if record.has_bitcoin_price() && !record.awaits_amount() {
+            (fact(words.text("fact.bitcoin"), &words.bitcoin(record.invoice.terms.amount)))
+        }
+        @if let Some(rate) = record.rate {
+            (fact(words.text("fact.rate"), &format!("1 BTC = {}", words.rate(rate))))
+        }
+    }
+}
