@@ -145,3 +145,19 @@ async fn a_pull_payment_has_its_name_and_its_rate_in_the_books() {
     let later = get(&world, &format!("books.xml?startDate={}", START + 1)).await;
     assert_eq!(scan::balances(&later), json!(["-5", "-5"]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_payment_counts_from_its_last_confirmation() {
+    let world = World::new().await;
+    let id = world.invoice("900", "EUR").await;
+    world.pay(id, 1_800_000);
+    world.until_status(id, "Processing").await;
+    world.skip(1);
+    for (status, balance) in [("Processing", "0"), ("Processing", "0"), ("Settled", "900")] {
+        world.bitcoin.mine(1);
+        world.until("the block", || world.shop.height() == world.bitcoin.height()).await;
+        assert_eq!(get(&world, &format!("invoices?status={status}")).await[0]["id"], json!(id));
+        let later = get(&world, &format!("books.xml?startDate={}", START + 1)).await;
+        assert_eq!(scan::balances(&later), json!([balance, balance]), "{status}");
+    }
+}
