@@ -14,6 +14,26 @@ use crate::{Permission, SHOP_ID, Shop, options::Method};
 /// The most pairs in one request. Each new currency costs requests to public servers.
 const MAX_PAIRS: usize = 20;
 const PAIR: &str = "currencyPair";
+/// The switches of a store in BTCPay Server, set as the shop always behaves.
+const SWITCHES: [(&str, bool); 16] = [
+    // The public page `/pay`.
+    ("anyoneCanCreateInvoice", true),
+    ("autoDetectLanguage", true),
+    ("lightningAmountInSatoshi", true),
+    ("lightningPrivateRouteHints", true),
+    ("onChainWithLnInvoiceFallback", true),
+    ("showPayInWalletButton", true),
+    ("showStoreHeader", true),
+    ("applyBrandColorToBackend", false),
+    ("archived", false),
+    ("celebratePayment", false),
+    ("lazyPaymentMethods", false),
+    ("payJoinEnabled", false),
+    ("playSoundOnPayment", false),
+    ("redirectAutomatically", false),
+    ("requiresRefundEmail", false),
+    ("showRecommendedFee", false),
+];
 
 pub(super) async fn list(caller: Caller, State(shop): State<Shop>) -> Answer {
     caller.can(Permission::View)?;
@@ -29,7 +49,7 @@ pub(super) async fn get(caller: Caller, State(shop): State<Shop>) -> Answer {
 fn describe(shop: &Shop) -> Value {
     let (config, preferences) = (shop.config(), shop.preferences());
     let tolerance = preferences.tolerance_percent.unwrap_or(checkout::TOLERANCE_PERCENT.into());
-    json!({
+    let mut store = json!({
         "id": SHOP_ID,
         "name": config.name,
         "htmlTitle": config.name,
@@ -37,29 +57,24 @@ fn describe(shop: &Shop) -> Value {
         "defaultCurrency": format::unit(config.currency, true),
         "defaultPaymentMethod": shop.methods().first().map(ToString::to_string),
         "defaultLang": preferences.language.as_deref().unwrap_or("en"),
-        "autoDetectLanguage": true,
         "invoiceExpiration": shop.valid_for_s(),
         "monitoringExpiration": checkout::MONITORING_S,
         "speedPolicy": checkout::speed_within(preferences.confirmations.unwrap_or(1)),
         "paymentTolerance": checkout::number(tolerance),
         "receipt": { "enabled": true, "showQR": true, "showPayments": true },
         "lightningDescriptionTemplate": "{StoreName}: {OrderId}",
-        "lightningAmountInSatoshi": true,
-        "lightningPrivateRouteHints": true,
-        "onChainWithLnInvoiceFallback": true,
         "networkFeeMode": "Never",
-        // The public page `/pay`.
-        "anyoneCanCreateInvoice": true,
-        "redirectAutomatically": false,
-        "requiresRefundEmail": false,
-        "lazyPaymentMethods": false,
-        "payJoinEnabled": false,
-        "showRecommendedFee": false,
         "recommendedFeeBlockTarget": 1,
+        "additionalTrackedRates": [],
+        "displayExpirationTimer": shop.valid_for_s(),
+        "refundBOLT11Expiration": 0,
         "customLogo": "",
         "customCSS": "",
-        "archived": false,
-    })
+    });
+    for (name, is_on) in SWITCHES {
+        store[name] = is_on.into();
+    }
+    store
 }
 
 /// The members `paymentMethod` and `cryptoCode` are those of BTCPay Server 1.
