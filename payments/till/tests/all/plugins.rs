@@ -1,7 +1,9 @@
 //! The requests of BTCPay Server's plugins for shop systems, and what their keys cannot do.
 
+use axum::{Router, response::Html, routing::get};
 use serde_json::{Value, json};
-use warpline_till::{KeyInfo, Permission};
+use warpline_testkit::Browser;
+use warpline_till::{KeyInfo, Permission, pages};
 
 use crate::world::World;
 
@@ -180,4 +182,37 @@ async fn the_links_of_plugins_lead_from_the_api_to_the_pages() {
     assert_eq!(load(&merchant).await["location"], format!("/office{merchant}"));
     assert_eq!(load("/modal/btcpay.js?ver=2.8.0").await["content-type"], "text/javascript");
     assert!(world.page("/modal/btcpay.js").await.1.contains("showInvoice"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs chromedriver"]
+async fn the_modal_tells_a_web_shop_about_its_invoice() {
+    let mut world = World::new().await;
+    let id = world.invoice("20", "EUR").await;
+    let pages = world.serve(pages::routes(world.shop.clone())).await;
+    let page = format!(
+        "<script src='{pages}/modal/btcpay.js?ver=1'></script>
+        <script>
+          const seen = [];
+          btcpay.onModalWillEnter(() => seen.push('enter'));
+          btcpay.onModalWillLeave(() => seen.push('leave'));
+          btcpay.onModalReceiveMessage(({{ data }}) => seen.push(data));
+        </script>
+        <button onclick=\"btcpay.showInvoice('{id}', 'BTC-CHAIN')\">Order</button>"
+    );
+    let web_shop = world.serve(Router::new().route("/", get(Html(page)))).await;
+    let browser = Browser::start(1_200);
+    browser.open(&web_shop);
+    browser.click("Order");
+    browser.wait_until("return seen.includes('loaded')");
+    // Only the frame can speak for the invoice.
+    browser.run("postMessage({ status: 'Settled' }, '*')");
+    world.pay(id, 40_000);
+    browser.wait_until("return seen.some((it) => it.status == 'Processing')");
+    browser.press(Browser::ESCAPE);
+    browser.wait_until("return seen.includes('close')");
+    let paid = json!({ "invoiceId": id, "status": "Processing" });
+    assert_eq!(browser.run("return seen"), json!(["enter", "loaded", paid, "leave", "close"]));
+    let rest = browser.run("return [frames.length, document.activeElement.textContent]");
+    assert_eq!(rest, json!([0, "Order"]));
 }
