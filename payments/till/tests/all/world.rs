@@ -54,7 +54,7 @@ pub(crate) struct World {
     clock: Arc<AtomicU64>,
     pub(crate) directory: TempDir,
     pub(crate) api: String,
-    pages: String,
+    pub(crate) pages: String,
     tasks: Vec<JoinHandle<()>>,
 }
 
