@@ -30,15 +30,11 @@ use axum::{
     },
     routing::get,
 };
-use maud::html;
 use tokio::sync::Semaphore;
 use tokio_stream::{StreamExt as _, wrappers::WatchStream};
 
 pub(crate) use self::language::languages;
-use self::{
-    frame::{Page, Sign, outcome},
-    visit::Visit,
-};
+use self::visit::Visit;
 use crate::{Shop, store::StoreError, web::limit::Limit};
 
 /// The most pages that wait for changes at the same time. Others get no news.
@@ -124,9 +120,7 @@ async fn finish(visit: Visit, mut response: Response) -> Response {
     // axum refuses unreadable and oversized forms with an English sentence.
     let refusal = matches!(status.as_u16(), 400 | 413 | 415).then_some(Message("error.request"));
     if let Some(Message(key)) = response.extensions().get().copied().or(refusal) {
-        let (title, text) = (visit.language.text("error.title"), visit.language.text(key));
-        let content = html! { (outcome(Sign::Stopped, title)) p.note { (text) } };
-        response = (status, Page::titled(title).show(&visit, &content)).into_response();
+        response = frame::error(&visit, status, key);
     }
     let ancestors = if response.extensions().get::<Framed>().is_some() { "*" } else { "'none'" };
     let policy = [(header::CONTENT_SECURITY_POLICY, format!("{POLICY} {ancestors}"))];
@@ -136,8 +130,6 @@ async fn finish(visit: Visit, mut response: Response) -> Response {
 /// Why a page cannot be shown.
 enum PageError {
     NotFound,
-    /// The invoice is not paid.
-    NoReceipt,
     Store(StoreError),
 }
 
@@ -151,7 +143,6 @@ impl IntoResponse for PageError {
     fn into_response(self) -> Response {
         let (status, key) = match self {
             Self::NotFound => (StatusCode::NOT_FOUND, "error.missing"),
-            Self::NoReceipt => (StatusCode::NOT_FOUND, "receipt.none"),
             Self::Store(error) => {
                 tracing::error!(%error, "cannot show a page");
                 (StatusCode::INTERNAL_SERVER_ERROR, "error.shop")

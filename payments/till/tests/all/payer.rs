@@ -2,6 +2,7 @@
 
 use axum::{Router, response::Html};
 use serde_json::json;
+use warpline_money::Decision;
 use warpline_testkit::Browser;
 
 use crate::{receipts::counter_sale, refunds::key, world::World};
@@ -99,9 +100,9 @@ impl Payer<'_> {
     async fn chooses_an_amount(&self) {
         let id = self.world.sell(json!({ "amount": null })).await;
         self.open(&format!("/i/{id}?lang=pt"));
-        self.fill("Valor para Lightning", "5 USD");
+        self.fill("Valor em EUR", "5 USD");
         self.choose("Mostrar o código", "não aceita USD");
-        self.fill("Valor para Lightning", "2,50");
+        self.fill("Valor em EUR", "2,50");
         self.choose("Mostrar o código", "A fatura Lightning é de 5");
         self.world.pay_part(&self.world.record(id), 5_000_000).await;
         assert!(self.browser.wait_for("Pago").contains("2,50"));
@@ -237,6 +238,10 @@ async fn states(world: &World) -> Vec<(&'static str, String)> {
     let paid = world.settle(world.sell(sale).await).await;
     let refund = key(&world.refund(paid, json!({})).await.1);
     world.post(&format!("/refund/{refund}"), "to=hello").await;
+    let chosen = world.sell(json!({ "amount": null })).await;
+    world.post(&format!("/i/{chosen}"), "amount=5").await;
+    let invalid = world.sell(json!({})).await;
+    world.shop.decide(invalid, Decision::Invalid, "test".to_owned()).await.unwrap();
     let wish = json!({ "name": "Refund of order 17", "amount": "5", "currency": "EUR" });
     let pull =
         async || key(&world.call("POST", "/stores/till/pull-payments", wish.clone()).await.1);
@@ -250,6 +255,8 @@ async fn states(world: &World) -> Vec<(&'static str, String)> {
         ("open", format!("/i/{open}")),
         ("part", format!("/i/{part}?method=BTC&lang=de")),
         ("any", format!("/i/{}?lang=es", world.sell(json!({ "amount": null })).await)),
+        ("chosen", format!("/i/{chosen}")),
+        ("invalid", format!("/i/{invalid}")),
         ("confirming", format!("/i/{confirming}?lang=fr")),
         ("paid", format!("/i/{paid}")),
         ("expired", format!("/i/{expired}?lang=pt")),
@@ -284,8 +291,7 @@ async fn each_page_fits_both_screens_and_is_readable_in_light_and_dark() {
     }
     // The receipt is open. It fills one sheet of A4, and 25 cm of a roll. The sizes are in inches.
     for (name, width, height) in [("sheet", 8.27, 11.69), ("roll", 3.15, 9.84)] {
-        let paper =
-            json!({ "paperWidth": width, "paperHeight": height, "preferCSSPageSize": false });
+        let paper = json!({ "paperWidth": width, "paperHeight": height });
         let pdf = browser.devtools("Page.printToPDF", &paper)["data"].take();
         let pages = browser.run(&format!("return atob({pdf}).match(/\\/Type \\/Page\\b/g).length"));
         assert_eq!(pages, 1, "{name}");

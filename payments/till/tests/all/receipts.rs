@@ -61,7 +61,7 @@ async fn a_paid_invoice_has_a_receipt() {
         "Tea &amp; Biscuits Beleg Datum 2. Oktober 2096, 07:07 UTC Rechnung {id} Bestellung 1042 \
          Beschreibung Table 4 Tea 2 × 3,50 € · Steuer 19 % 7,00 € Betrag Steuer 7 % 4,50 € \
          Trinkgeld 1,00 € Summe 12,50 € Enthaltene Steuer, 19 % 1,12 € Enthaltene Steuer, 7 % 0,29 € \
-         Enthaltene Steuer 1,41 € In Bitcoin 0,00025000 BTC Kurs 1 BTC = 50.000,00 € \
+         Enthaltene Steuer insgesamt 1,41 € Preis in BTC 0,00025000 BTC Kurs 1 BTC = 50.000,00 € \
          25 000 sat per Lightning {hash} Drucken"
     );
     let text = receipt(&world, id, "de").await;
@@ -78,12 +78,12 @@ async fn a_receipt_leaves_out_what_it_cannot_read() {
     for (metadata, expected) in [
         (
             json!({ "taxIncluded": true, "posData": "Private", "itemDesc": {} }),
-            "Total 12.50 EUR In",
+            "Total 12.50 EUR Price",
         ),
-        (json!({ "taxIncluded": 1.900_000_000_1, "posData": [1] }), "Included tax 1.90 EUR In"),
+        (json!({ "taxIncluded": 1.900_000_000_1, "posData": [1] }), "Included tax 1.90 EUR Price"),
         (
             json!({ "taxIncluded": "99", "posData": { "tip": -1, "taxes": 3 } }),
-            "Total 12.50 EUR In",
+            "Total 12.50 EUR Price",
         ),
         (json!({ "posData": old.to_string() }), "Tea 5 × 2.50 EUR 12.50 EUR Total"),
         (json!({ "posData": { "cart": odd } }), "Tea Total"),

@@ -10,7 +10,7 @@ use warpline_money::{Msat, PaymentSource, Status, Summary, Unit};
 
 use super::{
     Framed, PageError,
-    frame::{Page, Sign, fact, outcome},
+    frame::{Page, Sign, fact, identifier, outcome},
     id,
     language::Language,
     receipt,
@@ -49,19 +49,15 @@ pub(super) fn page(visit: Visit, record: &Record, refused: Option<&Refused>) -> 
     let mut visit = visit.about(record);
     visit.is_modal = visit.parameter("view").is_some_and(|view| view == "modal");
     let (words, summary) = (visit.language, visit.shop.summary(record));
-    let is_open = visit.shop.now().time < record.invoice.terms.expires_at;
-    let form = top_up::form(&visit, record, &summary, refused).filter(|_| is_open);
+    let form = top_up::form(&visit, record, &summary, refused);
     let content = html! {
         @match summary.status {
-            Status::New if form.is_some() => {
+            Status::New if refused.is_some() && form.is_some() => {
                 (subject(words, record))
                 h2.amount { (price(words, record)) }
-                (ways::deadline(&visit, record))
-                @if let Some(form) = &form { (form) }
-                // This page gets no updates, because they would remove the reason.
-                @if refused.is_none() { (ways::show(&visit, record, &summary).unwrap_or_default()) }
+                (form.clone().unwrap_or_default())
             }
-            Status::New => { (subject(words, record)) (pay(&visit, record, &summary)) }
+            Status::New => { (subject(words, record)) (pay(&visit, record, &summary, form.as_ref())) }
             Status::Processing => (confirming(words, record, &summary)),
             Status::Settled => (settled(words, record, &summary)),
             Status::Expired => (expired(words, record, &summary)),
@@ -79,8 +75,11 @@ pub(super) fn page(visit: Visit, record: &Record, refused: Option<&Refused>) -> 
         record.options.redirects && summary.status == Status::Settled && !visit.is_modal;
     let page = Page {
         title: price(words, record),
+        // An update would remove the reason of a refusal.
         live: (is_waiting && refused.is_none()).then(|| format!("/i/{}", record.id)),
-        has_form: form.is_some() && record.requests.is_empty(),
+        has_form: form.is_some()
+            && record.requests.is_empty()
+            && matches!(ways::wanted(&visit, record), None | Some(Method::Lightning)),
         redirect: record.redirect().filter(|_| redirects),
         invoice: Some((record.id.to_string(), format!("{:?}", summary.status))),
     };
@@ -108,8 +107,13 @@ fn subject(words: &Language, record: &Record) -> Markup {
     }
 }
 
-/// The amount, and how to pay it.
-pub(super) fn pay(visit: &Visit, record: &Record, summary: &Summary) -> Markup {
+/// The amount, and how to pay it. `form` asks for the amount of a Lightning payment.
+pub(super) fn pay(
+    visit: &Visit,
+    record: &Record,
+    summary: &Summary,
+    form: Option<&Markup>,
+) -> Markup {
     let words = visit.language;
     let is_over = visit.shop.now().time >= record.invoice.terms.expires_at;
     let is_in_sat = record.price.unit() == Unit::Satoshi;
@@ -121,7 +125,7 @@ pub(super) fn pay(visit: &Visit, record: &Record, summary: &Summary) -> Markup {
         } @else if !is_in_sat && record.has_bitcoin_price() && !record.awaits_amount() {
             p.soft { (words.sat(summary.due)) }
         }
-        @match ways::show(visit, record, summary) {
+        @match ways::show(visit, record, summary, form) {
             Some(ways) => { (ways::deadline(visit, record)) (ways) }
             None if is_over => p.notice { (words.text("pay.over")) },
             None => p.notice data-retry { (words.text("pay.retry")) },
@@ -191,7 +195,7 @@ fn facts(words: &Language, record: &Record, status: Status) -> Markup {
             @if !is_open {
                 @if let Some(text) = description(record) { (fact(words.text("fact.item"), text)) }
                 @if let Some(order) = record.order_id() { (fact(words.text("fact.order"), &order)) }
-                (fact(words.text("fact.invoice"), &record.id.to_string()))
+                (identifier(words, record.id))
             }
             @if is_over {
                 (fact(words.text("receipt.total"), &price(words, record)))

@@ -1,9 +1,13 @@
 //! The frame around each page, and the parts that several pages have.
 
-use axum::response::{Html, IntoResponse as _, Response};
+use axum::{
+    http::StatusCode,
+    response::{Html, IntoResponse as _, Response},
+};
 use maud::{DOCTYPE, Markup, html};
 
 use super::{language::Language, languages, visit::Visit};
+use crate::InvoiceId;
 
 /// How often a page without scripts loads itself again, in seconds.
 const RELOAD_S: u32 = 10;
@@ -74,6 +78,13 @@ impl Page {
     }
 }
 
+/// The page of an error, with the text of `key`.
+pub(super) fn error(visit: &Visit, status: StatusCode, key: &'static str) -> Response {
+    let (title, text) = (visit.language.text("error.title"), visit.language.text(key));
+    let content = html! { (outcome(Sign::Stopped, title)) p.note { (text) } };
+    (status, Page::titled(title).show(visit, &content)).into_response()
+}
+
 /// Links to the same page in each language.
 fn switch(visit: &Visit) -> Markup {
     html! {
@@ -119,6 +130,11 @@ pub(super) fn outcome(sign: Sign, headline: &str) -> Markup {
 /// A row in a list of facts.
 pub(super) fn fact(name: &str, value: &str) -> Markup {
     html! { div { dt { (name) } dd { bdi { (value) } } } }
+}
+
+/// The row with the identifier of an invoice.
+pub(super) fn identifier(words: &Language, id: InvoiceId) -> Markup {
+    html! { div { dt { (words.text("fact.invoice")) } dd { code { (id) } } } }
 }
 
 /// A text for wallets on other devices. Without scripts, the payer selects it in its field.

@@ -3,7 +3,7 @@
 //! It reads only the members of the metadata that describe the sale. Programs write anything into them, so a member
 //! of another type is left out.
 
-use axum::{extract::Path, response::Response};
+use axum::{extract::Path, http::StatusCode, response::Response};
 use maud::{Markup, html};
 use rust_decimal::{Decimal, RoundingStrategy::MidpointAwayFromZero};
 use serde_json::Value;
@@ -12,7 +12,7 @@ use warpline_money::{Payment, PaymentSource, PaymentState, Status, Unit};
 use super::{
     PageError,
     checkout::description,
-    frame::{Page, fact},
+    frame::{self, Page, fact, identifier},
     id,
     language::Language,
     qr,
@@ -26,12 +26,12 @@ pub(super) fn exists(record: &Record, status: Status) -> bool {
 
 pub(super) async fn show(visit: Visit, Path(invoice): Path<String>) -> Result<Response, PageError> {
     let record = visit.shop.get(id(&invoice)?)?.ok_or(PageError::NotFound)?;
+    let visit = visit.about(&record);
     match visit.shop.summary(&record).status {
         status if exists(&record, status) => {}
         Status::Settled => return Err(PageError::NotFound),
-        _ => return Err(PageError::NoReceipt),
+        _ => return Ok(frame::error(&visit, StatusCode::NOT_FOUND, "receipt.none")),
     }
-    let visit = visit.about(&record);
     let (words, preferences) = (visit.language, visit.shop.preferences());
     let paid_at = payments(&record).map(|payment| payment.received_at).max();
     let date = words.date(paid_at.unwrap_or(record.invoice.terms.created_at), preferences.zone());
@@ -42,7 +42,7 @@ pub(super) async fn show(visit: Visit, Path(invoice): Path<String>) -> Result<Re
             h2 { (words.text("receipt.title")) }
             dl {
                 (fact(words.text("fact.date"), &date))
-                (fact(words.text("fact.invoice"), &record.id.to_string()))
+                (identifier(words, record.id))
                 @if let Some(order) = record.order_id() { (fact(words.text("fact.order"), &order)) }
                 @if let Some(text) = description(&record) { (fact(words.text("fact.item"), text)) }
             }
@@ -78,6 +78,7 @@ fn sale(words: &Language, record: &Record) -> Markup {
     let taxes: Vec<_> = taxes.collect();
     let tax = record.metadata.get("taxIncluded").and_then(part);
     let tax = tax.filter(|tax| !matches!(taxes[..], [(_, only)] if only == *tax));
+    let tax_name = words.text(if taxes.is_empty() { "receipt.tax" } else { "receipt.tax_sum" });
     let money = |amount| money(words, amount, unit);
     html! {
         dl.sale {
@@ -89,7 +90,7 @@ fn sale(words: &Language, record: &Record) -> Markup {
             @for (percent, amount) in taxes {
                 (fact(&words.fill("receipt.tax_at", &[("percent", &words.percent(percent))]), &money(amount)))
             }
-            @if let Some(tax) = tax { (fact(words.text("receipt.tax"), &money(tax))) }
+            @if let Some(tax) = tax { (fact(tax_name, &money(tax))) }
         }
     }
 }

@@ -287,7 +287,7 @@ fn progress(
     let content = html! {
         p.subject { (words.fill("remit.heading", &[("amount", &amount), ("to", &to)])) }
         @match (summary.status, journey) {
-            (Status::New, _) => (pay(visit, record, &summary)),
+            (Status::New, _) => (pay(visit, record, &summary, None)),
             (Status::Processing, _) => (confirming(words, record, &summary)),
             (_, Some(journey)) => (journey),
             (_, None) if has_money => {

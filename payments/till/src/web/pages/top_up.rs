@@ -21,7 +21,7 @@ pub(super) struct Refused {
     problem: String,
 }
 
-/// The form for the amount. `None` if the invoice has an amount, or takes no Lightning payment.
+/// The form for the amount. `None` if the invoice has an amount, has ended, or takes no Lightning payment.
 pub(super) fn form(
     visit: &Visit,
     record: &Record,
@@ -29,16 +29,18 @@ pub(super) fn form(
     refused: Option<&Refused>,
 ) -> Option<Markup> {
     let words = visit.language;
-    let label = words.fill("pay.choose", &[("code", record.price.unit().code())]);
+    let label = words.fill("sale.amount", &[("code", record.price.unit().code())]);
+    let request = record.request_for(summary).filter(|_| refused.is_none());
     let (typed, problem) = refused.map_or(("", None), |it| (&it.typed, Some(it.problem.as_str())));
     let has_form = record.awaits_amount() && visit.shop.has_lightning() && record.takes_lightning();
-    has_form.then(|| {
+    let is_open = visit.shop.now().time < record.invoice.terms.expires_at;
+    (has_form && is_open).then(|| {
         html! {
             form method="post" {
                 (amount_field(&label, typed, problem, false))
-                button #choose.button { (words.text("sale.show")) }
+                button #choose.button.primary[request.is_none()] { (words.text("sale.show")) }
             }
-            @if let Some(request) = record.request_for(summary).filter(|_| refused.is_none()) {
+            @if let Some(request) = request {
                 @let amount = words.sat(request.amount);
                 p.notice { (words.fill("pay.chosen", &[("amount", &amount)])) }
             }

@@ -16,33 +16,43 @@ struct Way<'r> {
     /// `None` stands for one code that Bitcoin and Lightning wallets both read.
     method: Option<Method>,
     name: &'r str,
-    link: String,
+    /// `None` until the payer has typed an amount.
+    link: Option<String>,
 }
 
-fn ways<'r>(visit: &Visit, record: &'r Record, links: &Links) -> Vec<Way<'r>> {
-    let both = links.unified().filter(|_| links.bitcoin.is_some() && links.lightning.is_some());
+/// The ways that an invoice has now. If it `asks` for an amount, Lightning is one of them before it has a link.
+fn ways<'r>(visit: &Visit, record: &'r Record, links: &Links, asks: bool) -> Vec<Way<'r>> {
+    let has_both = links.bitcoin.is_some() && links.lightning.is_some() && !asks;
     let own = [
-        (None, visit.language.text("pay.any"), both),
+        (None, visit.language.text("pay.any"), links.unified().filter(|_| has_both)),
         (Some(Method::Lightning), "Lightning", links.lightning.clone()),
         (Some(Method::Bitcoin), "Bitcoin", links.bitcoin.clone()),
         (Some(Method::Coins), "Warpline", links.coins.clone()),
     ];
-    let own =
-        own.into_iter().filter_map(|(method, name, it)| Some(Way { method, name, link: it? }));
+    let own = own.into_iter().map(|(method, name, link)| Way { method, name, link });
+    let own = own.filter(|it| it.link.is_some() || (asks && it.method == Some(Method::Lightning)));
     let issued = record.offers.iter().zip(&links.issued).map(|(offer, link)| Way {
         method: Some(Method::Issued(offer.price.currency)),
         name: &offer.name,
-        link: link.clone(),
+        link: Some(link.clone()),
     });
     own.chain(issued).collect()
 }
 
-/// How to pay. `None` if there is no way at the moment.
-pub(super) fn show(visit: &Visit, record: &Record, summary: &Summary) -> Option<Markup> {
+/// The way that the payer has chosen, or else the shop's software.
+pub(super) fn wanted(visit: &Visit, record: &Record) -> Option<Method> {
+    visit.parameter("method").map_or(record.options.first_method, |it| it.parse().ok())
+}
+
+/// How to pay. `None` if there is no way at the moment. `form` asks for the amount of a Lightning payment.
+pub(super) fn show(
+    visit: &Visit,
+    record: &Record,
+    summary: &Summary,
+    form: Option<&Markup>,
+) -> Option<Markup> {
     let (words, links) = (visit.language, visit.shop.links(record));
-    let ways = ways(visit, record, &links);
-    let wanted =
-        visit.parameter("method").map_or(record.options.first_method, |it| it.parse().ok());
+    let (ways, wanted) = (ways(visit, record, &links, form.is_some()), wanted(visit, record));
     let chosen = ways.iter().find(|way| way.method == wanted).or(ways.first())?;
     let scan = match chosen.method {
         None => words.text("pay.scan_any").to_owned(),
@@ -61,10 +71,13 @@ pub(super) fn show(visit: &Visit, record: &Record, summary: &Summary) -> Option<
                 }
             }
         }
-        (qr::link(visit, &chosen.link, chosen.method == Some(Method::Lightning)))
-        p.hint { (scan) }
-        a #wallet.button.primary href=(chosen.link) target=[visit.is_modal.then_some("_top")] {
-            (words.text("pay.open"))
+        @if let Some(form) = form.filter(|_| chosen.method == Some(Method::Lightning)) { (form) }
+        @if let Some(link) = &chosen.link {
+            (qr::link(visit, link, chosen.method == Some(Method::Lightning)))
+            p.hint { (scan) }
+            a #wallet.button.primary href=(link) target=[visit.is_modal.then_some("_top")] {
+                (words.text("pay.open"))
+            }
         }
         (texts(visit, record, summary, &links, chosen.method))
     })
