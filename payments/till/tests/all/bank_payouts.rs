@@ -116,7 +116,7 @@ async fn a_partner_pays_to_a_bank_account() {
         "the file was read before"
     );
     world.until_remittance(first, "88.50 PHP arrived at Ana Santos, 12345678.").await;
-    world.until_remittance(second, "50.00 of 88.50 PHP arrived.").await;
+    world.until_remittance(second, "50.00 PHP of 88.50 PHP arrived.").await;
     let (status, refusal) = world.cancel_payout(&second_id, Value::Null).await;
     assert!(status == 409 && refusal.contains("a part of the money"), "{refusal}");
     let (status, refusal) = world.bank_order(&name).await;
@@ -152,7 +152,7 @@ async fn the_customer_gets_back_what_a_partner_cannot_pay() {
     for status in [200, 409] {
         assert_eq!(world.cancel_payout(&id, json!({ "bankRefused": true })).await.0, status);
     }
-    world.until_remittance(key, "50.00 of 88.50 PHP arrived").await;
+    world.until_remittance(key, "50.00 PHP of 88.50 PHP arrived").await;
     world.take_back(key, "lncustomer").await;
     // 38.50 of 88.50 are 43.5 % of the 200,000 satoshis that the customer has paid.
     assert_eq!(world.sent(), [("lncustomer".to_owned(), 87_005)]);
@@ -177,7 +177,7 @@ async fn a_refund_follows_what_the_bank_does() {
 
     // Without the charge of a bank.
     assert_eq!(world.bank_statement(&[(&id, "83.50", "3")]).await, ["PartlyReturned, 83.50 open"]);
-    world.until_remittance(key, "5.00 of 88.50 PHP arrived").await;
+    world.until_remittance(key, "5.00 PHP of 88.50 PHP arrived").await;
     world.take_back(key, "lncustomer").await;
     assert_eq!(world.sent(), [("lncustomer".to_owned(), 188_700)]);
     assert_eq!(world.balances("remittances").await, 0);

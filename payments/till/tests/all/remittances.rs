@@ -323,7 +323,7 @@ async fn all_money_arrives_or_comes_back() {
                 if page.contains("/refund/") {
                     wallets += 1;
                     world.take_back(key, &format!("lncustomer{to}{row}x{wallets}")).await;
-                } else if !page.contains("data-waiting") {
+                } else if !page.contains("data-changes") {
                     let has_arrived = page.contains("Arrived");
                     let is_expected = paid >= 200_000_000 && to == "lnana";
                     assert_eq!(has_arrived, is_expected, "{row}: {page}");
