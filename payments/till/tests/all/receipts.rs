@@ -1,9 +1,17 @@
 //! Receipts, and the ways in which a payer leaves the page of an invoice.
 
-use serde_json::{Value, json};
-use warpline_till::InvoiceId;
+use std::sync::Arc;
 
-use crate::{gate::request, world::World};
+use redb::{TableDefinition, WriteTransaction};
+use serde_json::{Value, json};
+use warpline_money::Decision;
+use warpline_till::{Clock, InvoiceId, NewInvoice, Rates, Shop, open_store, pages, store};
+
+use crate::{
+    gate::request,
+    node::FakeNode,
+    world::{START, World},
+};
 
 impl World {
     /// Makes an invoice over 12.50 EUR, unless `members` says otherwise.
@@ -66,6 +74,35 @@ async fn a_paid_invoice_has_a_receipt() {
     );
     let text = receipt(&world, id, "de").await;
     assert!(text.contains(&expected), "{text}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_receipt_has_the_merchants_text_time_zone_and_language() {
+    let (mut world, folder) = (World::new().await, tempfile::tempdir().unwrap());
+    let chosen = json!({ "language": "fr", "time_zone": "Asia/Tokyo", "receipt_text": "VAT <1>" });
+    let database = open_store(folder.path()).unwrap();
+    let prefer = move |transaction: &WriteTransaction| {
+        let settings = TableDefinition::<&str, &[u8]>::new("settings");
+        store::put(&mut transaction.open_table(settings)?, "settings", "preferences", &chosen)
+    };
+    database.write(prefer).await.unwrap();
+    let (config, node) = (world.shop.config().clone(), Arc::new(FakeNode::default()));
+    let (clock, rates) = (Clock::new(|| START), Rates::fixed(50_000.into()));
+    let shop = Shop::open(config, database, clock, rates, Some(node)).await.unwrap();
+    let id = shop.create(NewInvoice::new("5 EUR".parse().unwrap())).await.unwrap().id;
+    // The customer has paid in cash, so the receipt has no rate.
+    shop.decide(id, Decision::Settled, "owner".to_owned()).await.unwrap();
+    let url = format!("{}/i/{id}/receipt", world.serve(pages::routes(shop)).await);
+    for (accepted, date) in
+        [("ja", "2 octobre 2096, 16:06 JST"), ("en", "2 October 2096, 16:06 JST")]
+    {
+        let page =
+            request(url.clone(), vec![("accept-language", accepted.to_owned())]).await.into_body();
+        assert!(
+            page.contains(date) && page.contains("VAT &lt;1&gt;") && !page.contains("BTC"),
+            "{page}"
+        );
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
