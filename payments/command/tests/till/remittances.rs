@@ -216,7 +216,7 @@ async fn a_worker_sends_pesos_to_a_bank_account() {
     // The partner has paid after all.
     let news = printed(directory, &["bank", "check", "refusal.xml", "statement.xml"]);
     assert!(news.contains("1132.00 PHP to Ana Santos  paid"), "{news}");
-    until_page(&link, "1132.00 PHP arrived at Ana Santos, 12345678.");
+    until_page(&link, "1,132.00 PHP arrived at Ana Santos, 12345678.");
     assert_eq!(business.balance("remittances"), Decimal::ZERO);
     assert_eq!(
         business.balance("others"),
