@@ -208,9 +208,11 @@ impl Client {
         self.get("~/webhooks/{}", &[webhook]).await;
         self.call("PUT ~/webhooks/{}", &[webhook], json!({ "url": url })).await;
         let delivery = id(&self.get("~/webhooks/{}/deliveries", &[webhook]).await[0]);
-        for path in ["~/webhooks/{}/deliveries/{}", "~/webhooks/{}/deliveries/{}/request"] {
-            self.get(path, &[webhook, &delivery]).await;
-        }
+        self.get("~/webhooks/{}/deliveries/{}", &[webhook, &delivery]).await;
+        // The body is an event of any type. The list has the members of each type already.
+        let path = format!("/webhooks/{webhook}/deliveries/{delivery}/request");
+        assert_eq!(self.world.call("GET", &path, Value::Null).await.1["deliveryId"], delivery);
+        self.unused.retain(|route| !route.ends_with("/request"));
         let redeliver = "POST ~/webhooks/{}/deliveries/{}/redeliver";
         self.call(redeliver, &[webhook, &delivery], Value::Null).await;
         self.call("DELETE ~/webhooks/{}", &[webhook], Value::Null).await;
