@@ -1,7 +1,7 @@
 //! A shop that takes bitcoin.
 //!
 //! [`Shop`] makes invoices and records payments. Payers see [`pages::routes`], and the shop's
-//! software uses [`api::routes`]. [`watch`] reports payments on the bitcoin network, and a
+//! software uses [`api::routes`]. The merchant logs in to [`office::routes`]. [`watch`] reports payments on the bitcoin network, and a
 //! [`Lightning`] node reports its own. [`watch_coins`] reports payments on a Warpline chain, and
 //! [`follow_issued`] those with issued money.
 //!
@@ -51,6 +51,7 @@ pub use receive::lightning::{
 };
 pub use receive::sight::Health;
 pub use shop::keys::{KeyInfo, Permission, UnknownPermission};
+pub use shop::users::{Role, UserError, Users};
 pub use shop::{
     AmountRefusal, Links, NewInvoice, NextNumbers, Restored, Shop, ShopConfig, follow_issued,
     open_store, watch, watch_coins,
@@ -61,4 +62,4 @@ pub use sources::{
 };
 pub use wallet::{Attempt, Balance, Later, Order, Outcome, Wallet};
 pub use web::gate::attached::{AttachedPayments, Cost, Taken};
-pub use web::{api, gate, pages};
+pub use web::{api, gate, office, pages};

@@ -1,6 +1,7 @@
 //! Makes invoices, and records what happens to them. [`Shop`] owns the ledger and the settings, and
 //! lends them to the books and the ways to pay. It imports neither the cashier nor the web layer.
 
+pub(crate) mod attention;
 mod claims;
 mod config;
 mod create;
@@ -11,8 +12,10 @@ pub(crate) mod preferences;
 mod requests;
 mod restore;
 pub(crate) mod rights;
+pub(crate) mod sales;
 pub(crate) mod search;
 mod top_ups;
+pub(crate) mod users;
 mod watchers;
 mod withdrawals;
 

@@ -1,7 +1,8 @@
 //! Everything that answers HTTP requests. Each module with `routes` serves one audience:
 //!
-//! - [`pages`]: payers and the staff. They get a [`Shop`](crate::Shop), so they cannot spend.
+//! - [`pages`]: payers. They get a [`Shop`](crate::Shop), so they cannot spend.
 //! - [`api`]: the shop's software, with a key. It gets the [`Cashier`](crate::Cashier).
+//! - [`office`]: the merchant and the staff, with a login. It gets the cashier too.
 //! - [`gate`]: the visitors of a service behind the paywall.
 //!
 //! Another audience gets a module beside them. This is the top layer: no other module imports it.
@@ -10,4 +11,5 @@ pub mod api;
 pub mod gate;
 mod limit;
 mod modal;
+pub mod office;
 pub mod pages;

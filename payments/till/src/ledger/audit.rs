@@ -249,6 +249,18 @@ pub(crate) fn seal(read: &ReadTransaction) -> Result<Seal, StoreError> {
     newest(&read.open_table(ENTRIES)?)
 }
 
+/// Reads up to `take` entries, the newest first, after the first `skip` of them.
+pub(crate) fn latest(
+    read: &ReadTransaction,
+    skip: usize,
+    take: usize,
+) -> Result<Vec<Map<String, Value>>, StoreError> {
+    let entries = read.open_table(ENTRIES)?;
+    let last = newest(&entries)?.entries.saturating_sub(skip as u64);
+    let entries = entries.range(..=last)?.rev().take(take);
+    entries.map(|entry| crate::store::decode(entry?.1.value().1, "audit log")).collect()
+}
+
 /// The seal after the last entry.
 fn newest(entries: &impl ReadableTable<u64, Stored>) -> Result<Seal, StoreError> {
     let newest = entries.last()?;

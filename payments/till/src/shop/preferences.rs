@@ -5,6 +5,7 @@
 
 use std::sync::Arc;
 
+use bitcoin::hashes::{Hash as _, sha256};
 use jiff::tz::TimeZone;
 use redb::WriteTransaction;
 use rust_decimal::Decimal;
@@ -34,6 +35,8 @@ pub(crate) struct Preferences {
     pub(crate) language: Option<String>,
     /// The IANA name of the time zone in which the shop's days start.
     pub(crate) time_zone: Option<String>,
+    /// How many unused addresses in a row the merchant's wallet looks through (BIP 44).
+    pub(crate) gap_limit: Option<u32>,
     /// The lines below the name on a receipt, such as the address and the VAT number.
     pub(crate) receipt_text: String,
     /// The tax that the prices of the point of sale include, in percent.
@@ -52,6 +55,14 @@ pub(crate) struct Item {
     pub(crate) price: warpline_money::Price,
     /// The included tax in percent, if it differs from the shop's.
     pub(crate) tax_percent: Option<Decimal>,
+}
+
+impl Item {
+    /// Names the item in forms. It changes with the price, so that an open page never sells at another one.
+    pub(crate) fn id(&self) -> String {
+        let hash = sha256::Hash::hash(json!(self).to_string().as_bytes());
+        format!("item-{:.16}", hash.to_string())
+    }
 }
 
 impl Preferences {
@@ -90,9 +101,15 @@ impl Shop {
         let now = self.now().time;
         let write = self.store().write(move |transaction| {
             let mut preferences = Preferences::stored(transaction)?;
+            let old = json!(preferences);
             change(&mut preferences);
             settings::set(transaction, NAME, &preferences)?;
-            let details = json!({ "key": by, "preferences": preferences });
+            let mut changed = json!(preferences);
+            changed
+                .as_object_mut()
+                .into_iter()
+                .for_each(|it| it.retain(|name, new| old[name] != *new));
+            let details = json!({ "key": by, "preferences": changed });
             audit::append(transaction, now, "preferences changed", details)
         });
         write.await?;

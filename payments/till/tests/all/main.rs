@@ -15,6 +15,7 @@ mod languages;
 mod lightning_payments;
 mod node;
 mod notifications;
+mod office;
 mod pages;
 mod payer;
 mod payout_terms;

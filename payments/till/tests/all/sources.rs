@@ -66,7 +66,7 @@ impl World {
     }
 
     /// Lets the server refuse everything, and waits until the shop says so.
-    async fn go_blind(&self) {
+    pub(crate) async fn go_blind(&self) {
         self.faults().refuse_each(1);
         self.skip(ROUND_S);
         self.until("a problem", || !self.shop.health().problems.is_empty()).await;

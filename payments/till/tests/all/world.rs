@@ -23,7 +23,7 @@ use warpline_regtest::{Regtest, Servers};
 use warpline_till::{
     BitcoinNode, BitcoinSource, Cashier, Clock, InvoiceId, IssuedMoney, KeyInfo, Lightning,
     Partner, Payout, Permission, Policy, Rates, Record, RemittanceConfig, Shop, ShopConfig,
-    Sources, Wallet, api, follow_issued, open_store, pages, store::Store,
+    Sources, Wallet, api, follow_issued, office, open_store, pages, store::Store,
 };
 
 use crate::node::FakeNode;
@@ -180,7 +180,8 @@ impl World {
         }
         let wallet = self.node.clone().map(|node| node as Arc<dyn Wallet>);
         let cashier = Cashier::new(self.shop.clone(), wallet);
-        self.api = self.serve(api::routes(cashier.clone())).await;
+        self.api =
+            self.serve(api::routes(cashier.clone()).merge(office::routes(cashier.clone()))).await;
         self.tasks.push(tokio::spawn(async move { cashier.run().await }));
         self.pages = self.serve(pages::routes(self.shop.clone())).await;
         // The watcher knows the network from here on.

@@ -1,0 +1,150 @@
+//! The books and the audit log: files to download, and the newest entries of the log.
+
+use axum::{
+    http::header::{CONTENT_DISPOSITION, CONTENT_TYPE},
+    response::IntoResponse as _,
+};
+use maud::html;
+use serde_json::{Value, json};
+use warpline_money::Unit;
+
+use super::{
+    layout::{PER_PAGE, copyable, input, page, pager, select, skipped},
+    text,
+    visit::{Answer, Refusal, Visit},
+};
+use crate::{
+    ledger::audit::{self, Format, Selection},
+    shop::sales,
+    web::api::books,
+};
+
+/// The values of `file`, and their names.
+const FILES: [(&str, &str); 5] = [
+    ("books.csv", "Books as a table (CSV)"),
+    ("camt053.xml", "Books as a bank statement (camt.053)"),
+    ("camt054.xml", "Books as a notification (camt.054)"),
+    ("audit.csv", "Audit log as a table (CSV)"),
+    ("audit.jsonl", "Audit log with its seals (JSON Lines)"),
+];
+
+pub(super) async fn show(visit: Visit) -> Answer {
+    let shop = visit.shop();
+    let today = sales::date(shop.now().time, &shop.preferences().zone());
+    let currency = Some(shop.config().currency).filter(|unit| matches!(unit, Unit::Currency(_)));
+    let content = html! {
+        section.panel.narrow {
+            h2 { "Download for your accountant" }
+            form.stack method="post" {
+                (visit.hidden())
+                (select(("file", "File"), &visit.typed("file", ""), FILES))
+                div.pair {
+                    label { "From" input type="date" name="from" value=(visit.typed("from", today.first_of_month())); }
+                    label { "Until" input type="date" name="until" value=(visit.typed("until", today)); }
+                }
+                (input(&visit, ("currency", "Currency of the books"), currency.map_or("", Unit::code), "A bank statement needs one, such as EUR."))
+                (input(&visit, ("rate", "Price of one bitcoin"), "", "Optional. It values the entries for which the shop has no rate."))
+                button.button.primary { "Download" }
+            }
+            p.hint { "Days start in the shop's time zone. The times in the files are UTC." }
+        }
+    };
+    page(&visit, "Books", &content)
+}
+
+pub(super) async fn download(visit: Visit) -> Answer {
+    let (shop, (from, until)) = (visit.shop(), text::period(&visit)?);
+    let file = FILES.iter().find(|(value, _)| *value == visit.field("file"));
+    let (file, _) = *file.ok_or_else(|| Refusal::invalid("choose a file from the list"))?;
+    let mut response = if let Some(kind) = file.strip_prefix("audit.") {
+        let (format, kind) = match kind {
+            "csv" => (Format::Csv, "text/csv"),
+            _ => (Format::JsonLines, "application/jsonl"),
+        };
+        let selection =
+            Selection { about: None, since: from.unwrap_or(0), until: until.unwrap_or(u64::MAX) };
+        let log = shop.ledger().export_audit_log(&selection, format, &visit.label()).await?;
+        ([(CONTENT_TYPE, kind)], log).into_response()
+    } else {
+        let query = query(&visit, file, (from, until))?;
+        let made = match file {
+            "books.csv" => books::table(shop, Some(query)).await,
+            _ => books::statement(shop, Some(query)).await,
+        };
+        let response = made.map_err(Refusal::invalid)?;
+        let details =
+            json!({ "file": file, "from": visit.field("from"), "until": visit.field("until") });
+        visit.record("books downloaded", details).await?;
+        response
+    };
+    // `period` has checked the days, but they can have several spellings.
+    let days = ["from", "until"].map(|name| visit.field(name).parse::<jiff::civil::Date>());
+    let days: String = days.iter().flatten().map(|day| format!("{day}_")).collect();
+    let name =
+        format!("attachment; filename=\"{days}{file}\"").try_into().map_err(Refusal::failure)?;
+    response.headers_mut().insert(CONTENT_DISPOSITION, name);
+    Ok(response)
+}
+
+/// The query with which the API makes this file.
+fn query(
+    visit: &Visit,
+    file: &str,
+    (from, until): (Option<u64>, Option<u64>),
+) -> Result<String, Refusal> {
+    let currency = Some(visit.field("currency")).filter(|code| !code.is_empty());
+    let unit = currency.map(str::parse::<Unit>).transpose().map_err(Refusal::invalid)?;
+    let rate = Some(visit.field("rate")).filter(|rate| !rate.is_empty());
+    let rate = rate
+        .map(|it| warpline_money::Price::read(it, unit))
+        .transpose()
+        .map_err(Refusal::invalid)?;
+    if rate.zip(unit).is_some_and(|(rate, unit)| rate.unit() != unit) {
+        return Err(Refusal::invalid(
+            "the price of one bitcoin must be in the currency of the books",
+        ));
+    }
+    let choice = match file {
+        "books.csv" => ("includeTax", "true"),
+        "camt053.xml" => ("format", "camt.053"),
+        _ => ("format", "camt.054"),
+    };
+    let members = [
+        ("startDate", from.map(|it| it.to_string())),
+        ("endDate", until.map(|it| it.to_string())),
+        ("currency", unit.or(rate.map(|it| it.unit())).map(|it| it.code().to_owned())),
+        ("rate", rate.map(|it| it.amount().to_string())),
+        (choice.0, Some(choice.1.to_owned())),
+    ];
+    let members = members.into_iter().filter_map(|(name, value)| Some((name, value?)));
+    Ok(form_urlencoded::Serializer::new(String::new()).extend_pairs(members).finish())
+}
+
+pub(super) async fn audit_log(visit: Visit) -> Answer {
+    let (shop, skip) = (visit.shop(), skipped(&visit)?);
+    let (seal, entries) = (shop.seal()?, audit::latest(&shop.store().read()?, skip, PER_PAGE)?);
+    let content = html! {
+        section.panel {
+            h2 { "Seal" }
+            p.hint { "Give it to your auditor. Nobody can then change an earlier entry unnoticed." }
+            (copyable("the seal", &seal.to_string()))
+        }
+        section.panel {
+            div.heading { h2 { "Newest entries" } a href="/office/books" { "Download" } }
+            @for entry in &entries {
+                @let member = |name| entry.get(name).and_then(Value::as_str);
+                @let time = member("time").and_then(|it| it.parse::<jiff::Timestamp>().ok());
+                details.entry {
+                    summary {
+                        span { (text::sentence(member("event").unwrap_or_default()).trim_end_matches('.')) }
+                        span.soft { bdi { (member("key").or(member("by")).or(member("user")).unwrap_or_default()) } }
+                        span.soft { (text::time(shop, time.map_or(0, |it| it.as_second().unsigned_abs()))) }
+                    }
+                    (super::invoice::metadata(entry))
+                }
+            }
+        }
+        (pager(&visit, skip, seal.entries > (skip + PER_PAGE) as u64))
+    };
+    page(&visit, "Audit log", &content)
+}

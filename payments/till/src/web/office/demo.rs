@@ -1,0 +1,46 @@
+//! The users and the point of sale of `till demo`.
+
+use rust_decimal::Decimal;
+
+use super::{passwords::Passwords, visit::Refusal};
+use crate::{Role, Shop, id, shop::preferences::Item};
+
+const BY: &str = "till demo";
+/// Titles and prices in euros.
+const ITEMS: [(&str, &str); 8] = [
+    ("Pot of tea", "4.20"),
+    ("Chai latte", "4.80"),
+    ("Iced tea", "3.90"),
+    ("Espresso", "2.60"),
+    ("Scone with jam", "3.50"),
+    ("Shortbread", "1.80"),
+    ("Carrot cake", "4.50"),
+    ("Sandwich", "6.90"),
+];
+
+/// Gives a shop in euros some items, the owner `demo` and the user `staff`. Returns their password, or
+/// the cause of a failure. This is for `till demo`, and not part of the API.
+#[doc(hidden)]
+pub async fn prepare_demo(shop: &Shop) -> Result<String, String> {
+    let prepare = async {
+        let password = format!("tea-{:.8}", id::secret());
+        let hash = Passwords::default().choose(&password, &password).await?;
+        for (name, role) in [("demo", Role::Owner), ("staff", Role::Staff)] {
+            let (secret, _) = shop.users().invite(name, Some(role), BY).await?;
+            shop.users().join(secret, String::new(), hash.clone()).await?;
+        }
+        let item = |(title, price): (&str, &str)| {
+            let price = format!("{price} EUR").parse().ok()?;
+            Some(Item { title: title.to_owned(), price, tax_percent: None })
+        };
+        let items = ITEMS.into_iter().filter_map(item).collect();
+        let change = shop.prefer(BY.to_owned(), |it| {
+            (it.items, it.tip_percents, it.tax_percent) =
+                (items, vec![5, 10, 15], Decimal::from(7));
+            "1 Sample Street\nVAT number XX 123 456 789".clone_into(&mut it.receipt_text);
+        });
+        change.await?;
+        Ok::<_, Refusal>(password)
+    };
+    prepare.await.map_err(|error| error.to_string())
+}

@@ -1,0 +1,243 @@
+//! One invoice: its payments, the decision about late or short ones, and refunds.
+
+use axum::extract::Path;
+use maud::{Markup, html};
+use serde_json::{Map, Value};
+use warpline_money::{
+    Decision, Msat, PaymentSource, PaymentState, Price, RefundWish, Status, Summary, Unit,
+};
+
+use super::{
+    invoices,
+    layout::{copyable, fact, input, page},
+    text, transfers,
+    visit::{Answer, Refusal, Visit, identifier},
+};
+use crate::{Record, Shop, ledger::payments::payment_id};
+
+fn find(visit: &Visit, id: &str) -> Result<Record, Refusal> {
+    visit.shop().get(identifier(id)?)?.ok_or(Refusal::NotFound)
+}
+
+pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
+    let (shop, record) = (visit.shop(), find(&visit, &id)?);
+    let (summary, refunds) = (shop.summary(&record), shop.transfers_of(record.id)?);
+    let has_money = summary.paid.plus(summary.paid_late) > Msat::ZERO;
+    let has_ended = !matches!(summary.status, Status::New | Status::Processing);
+    let content = html! {
+        p.lead { span.figure { (invoices::price(&record)) } " " (invoices::status(shop, &record)) }
+        div.columns {
+            div {
+                section.panel { h2 { "Details" } (details(shop, &record, &summary)) }
+                @if !record.invoice.payments.is_empty() {
+                    section.panel { h2 { "Payments" } (payments(shop, &record)) }
+                }
+                @if !refunds.is_empty() {
+                    section.panel { h2 { "Refunds and payouts" } (transfers::table(&visit, &refunds)?) }
+                }
+                @if !record.metadata.is_empty() {
+                    details.panel { summary { "Metadata" } (metadata(&record.metadata)) }
+                }
+            }
+            div {
+                (decision(&visit, &record, &summary, !refunds.is_empty()))
+                @if has_money && has_ended { (refund_form(&visit, &record, &summary)) }
+            }
+        }
+    };
+    page(&visit, &invoices::title(&record), &content)
+}
+
+fn details(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
+    let terms = &record.invoice.terms;
+    let member = |name| record.metadata.get(name).and_then(Value::as_str);
+    let is_priced = record.has_bitcoin_price() && !record.awaits_amount();
+    html! {
+        dl {
+            @if let Some(order) = record.order_id() { (fact("Order", order)) }
+            @if let Some(text) = member("itemDesc") { (fact("Description", text)) }
+            @if let Some(address) = member("buyerEmail") { (fact("Buyer", address)) }
+            (fact("Made", text::time(shop, terms.created_at)))
+            (fact("Time to pay ends", text::time(shop, terms.expires_at)))
+            @if is_priced { (fact("In bitcoin", text::satoshis(terms.amount))) }
+            @if let Some(rate) = record.rate {
+                (fact("Rate", text::amount(rate.per_bitcoin, Unit::Currency(rate.currency)) + " per BTC"))
+            }
+            @for (name, amount) in [
+                ("Paid in time", summary.paid), ("Paid late", summary.paid_late), ("Paid too much", summary.overpaid),
+            ] {
+                @if amount > Msat::ZERO && record.has_bitcoin_price() { (fact(name, text::satoshis(amount))) }
+            }
+            @if let Some(address) = &record.address {
+                (fact("Address", copyable("the address", &address.assume_checked_ref().to_string())))
+            }
+            (fact("Identifier", copyable("the identifier", &record.id.to_string())))
+        }
+        p.actions {
+            a.button href=(shop.link(record.id)) { "Checkout page" }
+            @if summary.status == Status::Settled { a.button href={ (shop.link(record.id)) "/receipt" } { "Receipt" } }
+        }
+    }
+}
+
+fn payments(shop: &Shop, record: &Record) -> Markup {
+    let terms = &record.invoice.terms;
+    html! {
+        table.rows {
+            thead { tr { th { "Way" } th { "Date" } th { "State" } th.number { "Amount" } } }
+            tbody {
+                @for payment in &record.invoice.payments {
+                    @let (way, amount) = match payment.source {
+                        PaymentSource::Bitcoin(_) => ("On-chain", text::satoshis(payment.amount)),
+                        PaymentSource::Lightning(_) => ("Lightning", text::satoshis(payment.amount)),
+                        PaymentSource::Coins { .. } => ("Sidechain", text::satoshis(payment.amount)),
+                        PaymentSource::Issued { amount, .. } => ("Stablecoin", amount.to_string()),
+                    };
+                    tr {
+                        td { (way) code.below { (payment_id(&payment.source)) } }
+                        td.soft { (text::time(shop, payment.received_at)) }
+                        td {
+                            @match terms.missing_confirmations(payment, shop.height()) {
+                                _ if payment.state == PaymentState::Gone => span.badge.bad { "Replaced or lost" },
+                                0 => span.badge.good { "Final" },
+                                blocks => span.badge.waits { "Needs " (text::counted(blocks as usize, "block", "blocks")) },
+                            }
+                            @if terms.is_late(payment) { " " span.badge.waits { "late" } }
+                        }
+                        td.number { (amount) }
+                    }
+                }
+            }
+        }
+    }
+}
+
+pub(super) fn metadata(members: &Map<String, Value>) -> Markup {
+    html! {
+        dl {
+            @for (name, value) in members {
+                (fact(name, value.as_str().map_or_else(|| value.to_string(), str::to_owned)))
+            }
+        }
+    }
+}
+
+/// What the merchant has seen when deciding. A payment can disappear while the page is open.
+fn seen(record: &Record, summary: &Summary) -> String {
+    let arrived = summary.paid.plus(summary.paid_late).get();
+    format!("{:?} {arrived} {:?}", summary.status, record.invoice.decision)
+}
+
+fn decision(visit: &Visit, record: &Record, summary: &Summary, has_refunds: bool) -> Markup {
+    let (arrived, amount) = (summary.paid.plus(summary.paid_late), record.invoice.terms.amount);
+    let is_settled = summary.status == Status::Settled;
+    let button = |value: &str, class: &str, name: &str| {
+        html! { button class={ "button " (class) } name="decision" value=(value) { (name) } }
+    };
+    let form = html! {
+        form.stack method="post" action={ "/office/invoices/" (record.id) "/decision" } {
+            (visit.hidden())
+            input type="hidden" name="seen" value=(seen(record, summary));
+            p.hint { "Your web shop gets the new status by its webhook. No money moves." }
+            p.actions {
+                @if !is_settled && arrived > Msat::ZERO { (button("settled", "primary", "Accept the payment")) }
+                @else if !is_settled { (button("settled", "", "Mark as settled")) }
+                @if record.invoice.decision != Some(Decision::Invalid) { (button("invalid", "danger", "Mark as invalid")) }
+            }
+        }
+    };
+    html! {
+        @if is_settled || arrived == Msat::ZERO || record.invoice.decision.is_some() {
+            details.panel { summary { "Change the status" } (form) }
+        } @else {
+            section.panel {
+                h2 { "Your decision" }
+                @if record.awaits_amount() { p { (text::satoshis(arrived)) " arrived after the time to pay." } }
+                @else {
+                    p {
+                        @if record.has_bitcoin_price() { (text::satoshis(arrived)) " of " (text::satoshis(amount)) " arrived: " }
+                        strong { (u128::from(arrived.get()) * 100 / u128::from(amount.get().max(1))) "\u{a0}%" }
+                        " of the price."
+                    }
+                }
+                @if !record.invoice.is_final(visit.shop().height()) {
+                    p.notice.bad { "A payment still needs confirmations, so the payer could take it back." }
+                }
+                @if has_refunds { p.notice.bad { "This invoice has a refund." } }
+                (form)
+            }
+        }
+    }
+}
+
+pub(super) async fn decide(visit: Visit, Path(id): Path<String>) -> Answer {
+    let (shop, record) = (visit.shop(), find(&visit, &id)?);
+    let (decision, outcome) = match visit.field("decision") {
+        "settled" => (Decision::Settled, "The invoice is settled."),
+        "invalid" => (Decision::Invalid, "The invoice is invalid."),
+        _ => return Err(Refusal::invalid("choose one of the buttons")),
+    };
+    // A second click decides nothing.
+    if record.invoice.decision != Some(decision) {
+        if visit.field("seen") != seen(&record, &shop.summary(&record)) {
+            return Err(Refusal::invalid("the invoice has changed meanwhile: look at it again"));
+        }
+        shop.decide(record.id, decision, visit.label()).await?;
+    }
+    visit.done(&format!("/office/invoices/{id}"), outcome)
+}
+
+fn refund_form(visit: &Visit, record: &Record, summary: &Summary) -> Markup {
+    let has_excess = summary.overpaid.plus(summary.paid_late) > Msat::ZERO;
+    let choices = [
+        Some(("paid", "The satoshis that arrived")),
+        record.rate.map(|_| ("priced", "The price, at today's rate")),
+        (has_excess && summary.status == Status::Settled)
+            .then_some(("excess", "Only what was too much or late")),
+        Some(("other", "Another amount")),
+    ];
+    let (chosen, label) =
+        (visit.typed("wish", "paid"), format!("Other amount in {}", record.price.unit().code()));
+    html! {
+        section.panel {
+            h2 { "Refund" }
+            form.stack method="post" action={ "/office/invoices/" (record.id) "/refund" } {
+                (visit.hidden())
+                fieldset {
+                    legend.hint { "You get a link for the customer, who chooses the wallet." }
+                    @for (value, name) in choices.into_iter().flatten() {
+                        label.choice { input type="radio" name="wish" value=(value) checked[value == chosen]; (name) }
+                    }
+                }
+                div.other { (input(visit, ("amount", &label), "", "")) }
+                button.button { "Make the refund" }
+            }
+        }
+    }
+}
+
+pub(super) async fn refund(visit: Visit, Path(id): Path<String>) -> Answer {
+    let record = find(&visit, &id)?;
+    let wish = match (visit.field("wish"), visit.field("amount")) {
+        ("other", typed) => {
+            let price = Price::read(typed, Some(record.price.unit())).map_err(Refusal::invalid)?;
+            RefundWish::Exactly(price)
+        }
+        ("paid", "") => RefundWish::AsPaid,
+        ("priced", "") => RefundWish::AsPriced,
+        ("excess", "") => RefundWish::Excess,
+        // The customer would get everything, and not the typed amount.
+        _ => return Err(Refusal::invalid("choose \"Another amount\", or leave the amount empty")),
+    };
+    let (key, once) = (visit.key(), Some(visit.once()));
+    let refund = visit.cashier().refund(record.id, wish, Map::new(), &key, once).await?;
+    let by_hand = match wish {
+        RefundWish::AsPaid => visit.shop().issued().returns(record.id, wish).await.ok().flatten(),
+        _ => None,
+    };
+    let notice = html! {
+        "The refund is made. Send its link to the customer."
+        @if let Some(returns) = by_hand { " Also send " (returns) " from your own account." }
+    };
+    visit.done(&format!("/office/payouts/{}", refund.id), notice)
+}

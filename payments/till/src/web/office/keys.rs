@@ -1,0 +1,119 @@
+//! The keys of the API: making one, and revoking one.
+
+use axum::extract::Path;
+use maud::html;
+use warpline_money::{Price, Unit};
+
+use super::{
+    layout::{copyable, fact, input, own_password, page},
+    text,
+    visit::{Answer, Refusal, Visit},
+};
+use crate::{KeyInfo, Permission, SHOP_ID, shop::rights::Key};
+
+const PATH: &str = "/office/keys";
+const MAX_LABEL: usize = 100;
+/// The permission to offer refunds that wait for an approval.
+const OFFER: &str = "cancreatenonapprovedpullpayments";
+/// The boxes of the form: a permission, its meaning, and whether a web shop needs it.
+const CHOICES: [(&str, &str, bool); 6] = [
+    ("sell", "Make invoices", true),
+    ("view", "See invoices and books", true),
+    ("manage", "Mark invoices, and manage webhooks and keys", true),
+    (OFFER, "Offer refunds that you approve", true),
+    ("pay", "Send money without asking you", false),
+    ("release", "Release held payouts", false),
+];
+
+pub(super) async fn list(visit: Visit) -> Answer {
+    let mut keys = visit.shop().keys_with_ids()?;
+    keys.sort_by(|(_, a), (_, b)| a.info.label.cmp(&b.info.label));
+    let content = html! {
+        div.columns {
+            div {
+                section.panel {
+                    h2 { "Connect a web shop" }
+                    p.hint { "Install its plugin for BTCPay Server. Enter this server there, and press the plugin's set-up button. It makes the key for you." }
+                    dl { (fact("Server", copyable("the server", &visit.origin))) (fact("Store", copyable("the store", SHOP_ID))) }
+                }
+                section.panel {
+                    h2 { "Keys" }
+                    @if keys.is_empty() { p.empty { "The shop has no keys." } }
+                    ul.list {
+                        @for (id, key) in &keys {
+                            li {
+                                div {
+                                    strong { bdi { (key.info.label) } } " " code.soft { (id) }
+                                    p.hint {
+                                        (key.rights().iter().map(|it| it.meaning()).collect::<Vec<_>>().join("; "))
+                                        @if let Some(max) = key.info.max_per_day { ". At most " (text::satoshis(max)) " a day" }
+                                    }
+                                }
+                                form method="post" action={ (PATH) "/" (id) "/revoke" } data-confirm="Programs with this key will stop working. Revoke it?" {
+                                    (visit.hidden())
+                                    button.button.small.danger aria-label={ "Revoke " (key.info.label) } { "Revoke" }
+                                }
+                            }
+                        }
+                    }
+                }
+            }
+            section.panel {
+                h2 { "Make a key by hand" }
+                form.stack method="post" {
+                    (visit.hidden())
+                    (input(&visit, ("label", "Name of the key"), "", ""))
+                    fieldset {
+                        legend { "The key can" }
+                        @for (name, meaning, is_usual) in CHOICES {
+                            label.choice { input type="checkbox" name=(name) checked[visit.ticked(name, is_usual)]; (meaning) }
+                        }
+                    }
+                    (input(&visit, ("limit", "Daily limit in sat"), "", "Optional, for a key that sends money."))
+                    (own_password("Your password", true))
+                    button.button.primary { "Make the key" }
+                }
+            }
+        }
+    };
+    page(&visit, "API keys", &content)
+}
+
+pub(super) async fn create(visit: Visit) -> Answer {
+    let label = visit.text("label", "the name of the key", MAX_LABEL)?;
+    let is_ticked = |name: &str| !visit.field(name).is_empty();
+    if !CHOICES.iter().any(|(name, ..)| is_ticked(name)) {
+        return Err(Refusal::invalid("tick what the key can do"));
+    }
+    let permissions: Vec<_> =
+        Permission::ALL.into_iter().filter(|it| is_ticked(&it.to_string())).collect();
+    let max_per_day = match visit.field("limit") {
+        "" => None,
+        _ if !is_ticked("pay") => {
+            return Err(Refusal::invalid("a limit is only for a key that sends money"));
+        }
+        typed => {
+            let limit = Price::read(typed, Some(Unit::Satoshi)).map_err(Refusal::invalid)?;
+            Some(
+                limit
+                    .in_bitcoin()
+                    .ok_or_else(|| Refusal::invalid("write the limit in sat or BTC"))?,
+            )
+        }
+    };
+    visit.confirm_password().await?;
+    let mut key = Key::from(KeyInfo { label, permissions, max_per_day });
+    if is_ticked(OFFER) {
+        key.allow(OFFER).map_err(Refusal::failure)?;
+    }
+    let secret = visit.shop().create_key_by(key, Some(visit.label())).await?;
+    visit.done(
+        PATH,
+        html! { "Copy the key now. The shop shows it only once." (copyable("the key", &secret)) },
+    )
+}
+
+pub(super) async fn revoke(visit: Visit, Path(id): Path<String>) -> Answer {
+    visit.shop().revoke_key(id, visit.label()).await?;
+    visit.done(PATH, "The key is revoked.")
+}

@@ -1,0 +1,87 @@
+//! The point of sale: items, a keypad and a tip lead to an invoice.
+//!
+//! The script only fills in the form and previews the total. The shop computes all amounts.
+
+mod cart;
+
+use axum::response::{IntoResponse as _, Redirect};
+use maud::{Markup, html};
+use serde_json::json;
+
+use self::cart::{Cart, MAX_COUNT, decimals};
+use super::{
+    layout::page,
+    text,
+    visit::{Answer, Refusal, Visit},
+};
+use crate::{NewInvoice, options::InvoiceOptions, shop::preferences::Item};
+
+const PATH: &str = "/office/pos";
+
+pub(super) async fn show(visit: Visit) -> Answer {
+    let (preferences, unit) = (visit.shop().preferences(), visit.shop().config().currency);
+    let items: Vec<_> = preferences.items.iter().filter(|it| it.price.unit() == unit).collect();
+    let chosen_tip = visit.typed("tip", 0);
+    let content = html! {
+        form.pos.bare[items.is_empty()] method="post" data-decimals=(decimals(unit)) data-unit=(unit.code()) {
+            (visit.hidden())
+            // Enter in a field presses the first button.
+            button hidden {}
+            @if !items.is_empty() { div.items { @for item in &items { (tile(&visit, item)) } } }
+            section.panel.till {
+                label { @if items.is_empty() { "Amount in " } @else { "Other amount in " } (unit.code())
+                    input.amount name="amount" value=(visit.typed("amount", "")) inputmode="decimal"
+                        autocomplete="off" placeholder="0" autofocus[items.is_empty()];
+                }
+                div.keypad hidden {
+                    @for key in ["1", "2", "3", "4", "5", "6", "7", "8", "9", ".", "0"] {
+                        button.button type="button" tabindex="-1" data-key=(key) disabled[key == "." && decimals(unit) == 0] { (key) }
+                    }
+                    button.button type="button" tabindex="-1" data-key="" aria-label="Delete" { "←" }
+                }
+                @if !preferences.tip_percents.is_empty() {
+                    fieldset.tips {
+                        legend { "Tip" }
+                        @for percent in [&0].into_iter().chain(&preferences.tip_percents) {
+                            label {
+                                input type="radio" name="tip" value=(percent) checked[percent.to_string() == chosen_tip];
+                                span { @if *percent == 0 { "No tip" } @else { (percent) "\u{a0}%" } }
+                            }
+                        }
+                    }
+                }
+            }
+            div.charge {
+                a.button href=(PATH) { "Clear" }
+                button.button.primary { "Charge " output aria-live="polite" {} }
+            }
+        }
+    };
+    page(&visit, "Point of sale", &content)
+}
+
+fn tile(visit: &Visit, item: &Item) -> Markup {
+    html! {
+        div.item {
+            button.add type="button" data-step="1" { strong { bdi { (item.title) } } span.soft { (text::price(item.price)) } }
+            div.count {
+                button.button.small type="button" data-step="-1" hidden aria-label={ "One less: " (item.title) } { "−" }
+                input type="number" name=(item.id()) min="0" max=(MAX_COUNT) value=(visit.typed(&item.id(), 0))
+                    data-price=(item.price.amount()) aria-label={ "Number of " (item.title) };
+            }
+        }
+    }
+}
+
+pub(super) async fn sell(visit: Visit) -> Answer {
+    let (shop, cart) = (visit.shop(), Cart::read(&visit)?);
+    let price = cart.total().map_err(Refusal::invalid)?;
+    let mut metadata = cart.metadata();
+    metadata.insert("soldBy".to_owned(), json!(visit.session.user.name));
+    let new = NewInvoice { metadata, once: Some(visit.once()), ..NewInvoice::new(price) };
+    let next_sale = Some(format!("{}{PATH}", visit.origin));
+    let record =
+        shop.create_with(new, InvoiceOptions { next_sale, ..InvoiceOptions::default() }).await?;
+    visit.record("sale started", json!({ "invoice": record.id, "price": price })).await?;
+    Ok(Redirect::to(&shop.link(record.id)).into_response())
+}

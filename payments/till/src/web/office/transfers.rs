@@ -1,0 +1,237 @@
+//! Refunds and other payouts, and the decisions about those that wait.
+
+use axum::extract::Path;
+use bitcoin::hashes::{Hash as _, sha256};
+use maud::{Markup, html};
+use warpline_money::TransferState;
+
+use super::{
+    invoice, invoices,
+    layout::{PER_PAGE, copyable, fact, input, page, pager, skipped},
+    text,
+    visit::{Answer, Refusal, Visit, identifier},
+};
+use crate::{
+    Purpose, Shop, Transfer,
+    ledger::{Cause, payments::in_bitcoin},
+    web::pages::qr,
+};
+
+const MAX_REASON: usize = 500;
+/// How many days back the list has ended payouts. The books have all.
+const LIST_DAYS: u64 = 90;
+
+const fn needs_merchant(state: &TransferState) -> bool {
+    matches!(state, TransferState::Held { .. } | TransferState::ByHand { .. })
+}
+
+pub(super) async fn list(visit: Visit) -> Answer {
+    let skip = skipped(&visit)?;
+    let since = visit.shop().now().time.saturating_sub(LIST_DAYS * 24 * 3_600);
+    let all = visit.read(move |shop| shop.ledger().transfers_since(since)).await?;
+    let (waiting, others): (Vec<_>, Vec<_>) =
+        all.into_iter().partition(|it| needs_merchant(&it.state));
+    let shown = &others[skip.min(others.len())..(skip + PER_PAGE).min(others.len())];
+    let content = html! {
+        @if !waiting.is_empty() { section.panel { h2 { "Waiting for you" } (table(&visit, &waiting)?) } }
+        @if !shown.is_empty() { section.panel { h2 { "Open, or of the last " (LIST_DAYS) " days" } (table(&visit, shown)?) } }
+        @if waiting.is_empty() && others.is_empty() {
+            p.panel.empty { "There are no recent payouts. To refund a sale, open its " a href="/office/invoices" { "invoice" } "." }
+        }
+        (pager(&visit, skip, others.len() > skip + PER_PAGE))
+    };
+    page(&visit, "Refunds and payouts", &content)
+}
+
+pub(super) fn table(visit: &Visit, transfers: &[Transfer]) -> Result<Markup, Refusal> {
+    Ok(html! {
+        table.rows {
+            thead { tr { th { "Payout" } th { "Date" } th { "State" } th.number { "Amount" } } }
+            tbody {
+                @for transfer in transfers {
+                    tr {
+                        td { a href={ "/office/payouts/" (transfer.id) } { bdi { (title(visit.shop(), transfer)?) } } }
+                        td.soft { (text::time(visit.shop(), transfer.created_at)) }
+                        td { (badge(&transfer.state)) }
+                        td.number { (text::satoshis(transfer.amount)) }
+                    }
+                }
+            }
+        }
+    })
+}
+
+fn title(shop: &Shop, transfer: &Transfer) -> Result<String, Refusal> {
+    let (name, kind) = (shop.pull(transfer.id)?.name, text::sentence(transfer.purpose.name()));
+    let kind = kind.trim_end_matches('.');
+    Ok(match transfer.invoice().map(|id| shop.get(id)).transpose()?.flatten() {
+        Some(record) => format!("{kind}: {}", invoices::title(&record)),
+        None if name.trim().is_empty() => kind.to_owned(),
+        None => name,
+    })
+}
+
+fn badge(state: &TransferState) -> Markup {
+    let (name, class) = match state {
+        TransferState::Open { .. } => ("Not claimed", ""),
+        TransferState::Named { .. }
+        | TransferState::Allowed { .. }
+        | TransferState::Sending { .. } => ("On its way", ""),
+        TransferState::Held { .. } => ("Held", "waits"),
+        TransferState::ByHand { .. } => ("Pay by hand", "waits"),
+        TransferState::Sent { .. } => ("Sent", "good"),
+        TransferState::Refused { .. } => ("Refused", "bad"),
+        TransferState::Failed { .. } => ("Failed", "bad"),
+        TransferState::Returned { .. } => ("Returned", "bad"),
+        TransferState::Cancelled => ("Cancelled", ""),
+    };
+    html! { span class={ "badge " (class) } { (name) } }
+}
+
+/// The receiver, and the reason of a hold or a failure.
+const fn receiver_and_reason(state: &TransferState) -> (Option<&String>, Option<&String>) {
+    match state {
+        TransferState::Open { problem, .. } => (None, problem.as_ref()),
+        TransferState::Held { to, reason }
+        | TransferState::Returned { to, problem: reason, .. } => (Some(to), Some(reason)),
+        TransferState::Named { to }
+        | TransferState::Allowed { to }
+        | TransferState::Sending { to, .. }
+        | TransferState::ByHand { to }
+        | TransferState::Sent { to, .. } => (Some(to), None),
+        TransferState::Refused { reason } | TransferState::Failed { problem: reason, .. } => {
+            (None, Some(reason))
+        }
+        TransferState::Cancelled => (None, None),
+    }
+}
+
+fn find(visit: &Visit, id: &str) -> Result<Transfer, Refusal> {
+    visit.shop().transfer(identifier(id)?)?.ok_or(Refusal::NotFound)
+}
+
+pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
+    let (shop, transfer) = (visit.shop(), find(&visit, &id)?);
+    let ((to, reason), pull) = (receiver_and_reason(&transfer.state), shop.pull(transfer.id)?);
+    let content = html! {
+        p.lead { span.figure { (text::satoshis(transfer.amount)) } " " (badge(&transfer.state)) }
+        div.columns {
+            div {
+                section.panel {
+                    h2 { "Details" }
+                    dl {
+                        @if let (Purpose::Refund { key, .. }, TransferState::Open { .. }) = (transfer.purpose, &transfer.state) {
+                            (fact("Link for the customer", html! {
+                                (copyable("the link", &shop.refund_link(key)))
+                                span.hint { "Anybody who has this link can claim the money." }
+                            }))
+                        }
+                        @if let Some(price) = pull.price { (fact("Asked for", text::price(price))) }
+                        @if !pull.description.is_empty() { (fact("Description", &pull.description)) }
+                        @if let Some(to) = to { (fact("Receiver", copyable("the receiver", to))) }
+                        @if let Some(reason) = reason { (fact("Reason", text::sentence(reason))) }
+                        (fact("Made", text::time(shop, transfer.created_at)))
+                        (fact("Ordered by", &transfer.ordered_by))
+                        @if let TransferState::Sent { at, fee, .. } = transfer.state {
+                            (fact("Sent", text::time(shop, at))) (fact("Fee", text::satoshis(fee)))
+                        }
+                        (fact("Identifier", copyable("the identifier", &id)))
+                    }
+                    @if let Some(id) = transfer.invoice() { p.actions { a.button href={ "/office/invoices/" (id) } { "Invoice" } } }
+                }
+                @for (name, members) in [("About the receiver", &transfer.background.receiver), ("Metadata", &transfer.background.metadata)] {
+                    @if !members.is_empty() { section.panel { h2 { (name) } (invoice::metadata(members)) } }
+                }
+            }
+            div { (decisions(&visit, &transfer)?) }
+        }
+    };
+    page(&visit, &title(shop, &transfer)?, &content)
+}
+
+/// What the merchant has seen when deciding. A customer can name another receiver while the page is open.
+fn seen(transfer: &Transfer) -> String {
+    let state = format!("{:?} {}", transfer.state, transfer.background.attempts);
+    sha256::Hash::hash(state.as_bytes()).to_string()
+}
+
+fn decisions(visit: &Visit, transfer: &Transfer) -> Result<Markup, Refusal> {
+    let button = |value: &str, class: &str, name: &str| {
+        html! { button class={ "button " (class) } name="decision" value=(value) { (name) } }
+    };
+    let cancel = button("cancel", "danger", "Cancel the payout");
+    let is_bank = matches!(transfer.purpose, Purpose::Remittance { is_bank: true, .. });
+    let content = match &transfer.state {
+        TransferState::Held { .. } if visit.cashier().awaits_approval(transfer.id)? => html! {
+            p { "Approve only a payout that you expect, to a receiver that you trust." }
+            p.actions {
+                (button("approve", "primary", "Approve"))
+                @if matches!(transfer.purpose, Purpose::Refund { .. }) { (button("reject", "", "Ask for another receiver")) }
+                (cancel)
+            }
+        },
+        TransferState::Held { .. } => html! {
+            // Enter in the field presses the first button, and must not send money.
+            button hidden disabled {}
+            (input(visit, ("reason", "Your reason"), "", "The audit log keeps it with your name."))
+            p.actions { (button("release", "primary", "Release")) (cancel) }
+        },
+        TransferState::ByHand { .. } if is_bank => html! {
+            p { "A partner's bank pays this. " code { "till bank" } " writes its order and reads its statement." }
+            p.actions { (cancel) }
+        },
+        TransferState::ByHand { to } => html! {
+            p { "The shop has no key for your wallet. Send " strong { (in_bitcoin(transfer.amount)) "\u{a0}BTC" } " to the receiver, and then mark it here." }
+            @if to.parse::<bitcoin::Address<_>>().is_ok() {
+                (qr::picture(&format!("bitcoin:{to}?amount={}", in_bitcoin(transfer.amount)), "QR code for your wallet"))
+            }
+            p.actions { (button("paid", "primary", "I have paid it")) (cancel) }
+        },
+        TransferState::Open { .. } => {
+            html! { p { "The customer has not claimed the money yet." } p.actions { (cancel) } }
+        }
+        _ => return Ok(Markup::default()),
+    };
+    Ok(html! {
+        section.panel {
+            h2 { "Your decision" }
+            form.stack method="post" {
+                (visit.hidden())
+                input type="hidden" name="seen" value=(seen(transfer));
+                (content)
+            }
+        }
+    })
+}
+
+pub(super) async fn decide(visit: Visit, Path(id): Path<String>) -> Answer {
+    let (cashier, revision) = (visit.cashier(), visit.shop().pull(identifier(&id)?)?.revision());
+    // Read after the revision, so that the approval names one that the merchant has seen.
+    let transfer = find(&visit, &id)?;
+    if visit.field("seen") != seen(&transfer) {
+        return Err(Refusal::invalid("the payout has changed meanwhile: look at it again"));
+    }
+    let (id, key, name) = (transfer.id, visit.key(), &visit.session.user.name);
+    let is_held =
+        matches!(transfer.state, TransferState::Held { .. }) && !cashier.awaits_approval(id)?;
+    let reason =
+        if is_held { visit.text("reason", "your reason", MAX_REASON)? } else { String::new() };
+    let cause = Cause { by: Some(name.clone()), ..Cause::key(&key.label) };
+    let outcome = match visit.field("decision") {
+        "approve" => {
+            cashier.approve_for(id, Some(revision), cause).await.map(|_| "The payout is approved.")
+        }
+        "reject" => {
+            cashier.reject(id, cause).await.map(|_| "The customer can name another receiver.")
+        }
+        "release" if is_held => {
+            cashier.release(id, name, &reason, &key).await.map(|_| "The payout is released.")
+        }
+        "cancel" => {
+            cashier.cancel(id, name, &reason, &key, false).await.map(|_| "The payout is cancelled.")
+        }
+        "paid" => cashier.paid_by_hand(id, &key).await.map(|_| "The payout is marked as sent."),
+        _ => return Err(Refusal::invalid("choose one of the buttons")),
+    };
+    visit.done(&format!("/office/payouts/{id}"), outcome?)
+}
