@@ -79,6 +79,9 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
     write().with_context(|| format!("cannot write {shown}"))?;
     // The note belongs to the replaced backup. If it stays, a restore skips more addresses.
     let _ = fs::remove_file(restore::note_of(file));
+    if let Err(error) = errands::with_records(directory, Errand::BackedUp).await {
+        anstream::eprintln!("warning: the back office will not know of this backup: {error:#}");
+    }
     anstream::println!("The backup is in {shown}. Keep it private: it contains the secret words.");
     Ok(())
 }

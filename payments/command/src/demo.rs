@@ -1,5 +1,7 @@
 //! `till demo`: a whole shop with a customer, on a simulated network.
 
+mod samples;
+
 use std::{
     collections::HashMap,
     net::{Ipv4Addr, SocketAddr},
@@ -15,8 +17,8 @@ use warpline_bank::{BankAccount, Currency};
 use warpline_lightning::{LocalNetwork, StopOnDrop};
 use warpline_money::{Margin, Status};
 use warpline_till::{
-    BitcoinNode, BitcoinSource, Cashier, Clock, InvoiceId, KeyInfo, NewInvoice, Partner,
-    Permission, Rates, RemittanceConfig, Shop, ShopConfig, api, open_store, pages, watch,
+    BitcoinNode, BitcoinSource, Cashier, InvoiceId, KeyInfo, NewInvoice, Partner, Permission,
+    Rates, RemittanceConfig, Shop, ShopConfig, api, office, open_store, pages, watch,
 };
 
 use crate::config::Access;
@@ -28,7 +30,7 @@ const LOOK: Duration = Duration::from_millis(50);
 /// The arguments of `till demo`.
 #[derive(Args, Debug)]
 pub struct DemoArgs {
-    /// Port of the checkout pages. The API has the next one.
+    /// Port of the checkout pages. The API and the back office have the next one.
     #[arg(long, default_value_t = 9740, value_parser = clap::value_parser!(u16).range(..65_535))]
     port: u16,
     /// After this many seconds, the customer pays an invoice.
@@ -62,21 +64,30 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
         }),
         ..ShopConfig::new(Network::Regtest, &format!("http://{}", pages.local_addr()?))
     };
-    let (clock, rates) = (Clock::system(), Rates::fixed(Decimal::from(RATE)));
-    let shop = Shop::open(config, store, clock, rates, Some(Arc::new(node.clone()))).await?;
+    let (past, rates) = (samples::Past::new(), Rates::fixed(Decimal::from(RATE)));
+    let shop = Shop::open(config, store, past.clock(), rates, Some(Arc::new(node.clone()))).await?;
+    let cashier = Cashier::new(shop.clone(), Some(Arc::new(node.clone())));
+    let mut reports = std::pin::pin!(node.report_to(shop.clone()));
+    tokio::select! {
+        result = samples::make(&shop, &cashier, &network, &past) => result?,
+        () = &mut reports => return Ok(()),
+    }
+    let password = office::prepare_demo(&shop).await.map_err(anyhow::Error::msg)?;
     let key = shop.create_key(KeyInfo::new("demo", &Permission::ALL)).await?;
     let access = Access { url: format!("http://{}", api.local_addr()?), key };
     access.write(directory.path())?;
-    let cashier = Cashier::new(shop.clone(), Some(Arc::new(node.clone())));
     let first = shop.create(NewInvoice::new("12.50 EUR".parse()?)).await?;
     let friend = network.customer().ldk().bolt12_payment().receive_variable_amount("Ana", None)?;
     anstream::println!(
-        "\n  invoice  {}\n  send     http://{}/remit\n  friend   {friend}\n  API      {}/api/v1\n  \
+        "\n  office   {}{}\n  login    `demo` (owner) or `staff`, with the password {password}\n  invoice  {}\n  \
+         send     http://{}/remit\n  friend   {friend}\n  API      {}/api/v1\n  \
          key      {}\n  folder   {}\n\n\
-         Open the invoice in a browser. A customer pays this one and all others, each after {} seconds.\n\
+         Open the back office and the invoice in a browser. A customer pays this one and all others, each after {} seconds.\n\
          Then send some money to the friend, whose wallet has the long name.\n\
          Commands such as `till transfers` need the folder: add `--directory`.\n\
          The coins are worth nothing. Ctrl-C ends the demonstration.\n",
+        access.url,
+        office::PATH,
         shop.link(first.id),
         pages.local_addr()?,
         access.url,
@@ -87,14 +98,15 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
     // Bitcoin Core needs this login if it takes the place of the simulation.
     let bitcoin = format!("http://{}", network.bitcoin.address());
     let bitcoin = BitcoinNode::new(&bitcoin, "user", "password");
+    let private = api::routes(cashier.clone()).merge(office::routes(cashier.clone()));
     tokio::select! {
         result = async { axum::serve(pages, pages::routes(shop.clone())).await } => result?,
-        result = async { axum::serve(api, api::routes(cashier.clone())).await } => result?,
+        result = async { axum::serve(api, private).await } => result?,
         result = buy(&shop, &network, Duration::from_secs(args.pay_after)) => result?,
         () = shop.run() => {}
         () = cashier.run() => {}
         () = watch(shop.clone(), BitcoinSource::Node(bitcoin)) => {}
-        () = node.report_to(shop.clone()) => {}
+        () = reports => {}
     }
     Ok(())
 }

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, task::spawn_blocking};
 use warpline_lightning::{LightningNode, StopOnDrop};
-use warpline_till::{InvoiceId, open_store, store::Store};
+use warpline_till::{InvoiceId, Role, Users, open_store, store::Store};
 
 use crate::{
     blocks,
@@ -44,6 +44,31 @@ pub(crate) enum Errand {
     NextAddress(u32),
     /// Returns a [`Reserve`].
     Reserve,
+    /// Records that a backup is complete.
+    BackedUp,
+    User(UserErrand),
+}
+
+/// A request of `till user`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum UserErrand {
+    /// Returns the names with their roles.
+    List,
+    /// Returns the secret of the invitation, and the role.
+    Invite(String, Option<Role>),
+    Remove(String),
+}
+
+impl UserErrand {
+    async fn run(self, users: Users) -> anyhow::Result<Value> {
+        const BY: &str = "till user";
+        Ok(match self {
+            Self::List => json!(users.list().await?),
+            Self::Invite(name, role) => json!(users.invite(&name, role, BY).await?),
+            Self::Remove(name) => json!(users.remove(&name, BY).await?),
+        })
+    }
 }
 
 /// The coins that pay the fees of closes.
@@ -110,6 +135,8 @@ impl Errands {
                 Ok(Value::Null)
             }
             Errand::NextAddress(index) => Ok(store.skip_to(index, 0).await?.address.into()),
+            Errand::BackedUp => Ok(json!(store.note_backup().await?)),
+            Errand::User(errand) => errand.run(Users::of(store.clone())).await,
             Errand::Reserve => {
                 let node = node().context("the Lightning node does not run yet: see the log")?;
                 let recovery = loss::recovery(settings, directory, store).await?;

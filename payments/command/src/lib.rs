@@ -21,6 +21,7 @@ mod reserve;
 mod serve;
 mod transfers;
 mod unreported;
+mod users;
 mod vouchers;
 mod wakeups;
 mod withdraw;
@@ -52,6 +53,7 @@ use self::{
     report::ReportArgs,
     serve::GateArgs,
     transfers::{ReceiveArgs, RefundArgs, SendArgs, TransfersArgs},
+    users::UserArgs,
 };
 
 const LOG: &str =
@@ -63,7 +65,7 @@ static IS_ENDING: AtomicBool = AtomicBool::new(false);
 /// All commands of a shop, as subcommands for clap.
 ///
 /// Programs match on [`TillCommand`], so that enum cannot grow. This type has its commands, and those for
-/// backups and recovery.
+/// backups, recovery and users.
 #[derive(Debug)]
 pub struct TillCommands(Choice);
 
@@ -90,6 +92,9 @@ enum Choice {
     Recover(RecoverArgs),
     /// Show or raise the derivation index (BIP-32) of the next bitcoin address.
     NextAddress(NextAddressArgs),
+    /// Invite a user to the back office, or reset a password: print a one-time link. Also lists and removes users. The
+    /// shop need not run.
+    User(UserArgs),
 }
 
 impl TillCommands {
@@ -114,6 +119,7 @@ impl TillCommands {
                 Ok(())
             }
             Choice::NextAddress(args) => block_on(restore::next_address(args)),
+            Choice::User(args) => block_on(users::run(args)),
         }
     }
 }
@@ -156,11 +162,12 @@ impl FromArgMatches for TillCommands {
 /// What a shop can do.
 #[derive(Debug, Subcommand)]
 pub enum TillCommand {
-    /// Try a whole shop with a paying customer, on a simulated regtest network. It needs no bitcoin.
+    /// Try a whole shop with its back office and a paying customer, on a simulated regtest network. It needs no bitcoin.
     Demo(DemoArgs),
     /// Set up a non-custodial shop: choose the network and your watch-only wallet, and create a seed phrase (BIP-39).
     Init(InitArgs),
-    /// Run the payment server: checkout pages and LNURL for payers, and the API and webhooks for your software.
+    /// Run the payment server: checkout pages and LNURL for payers, the API and webhooks for your software, and the
+    /// back office with its point of sale.
     Serve {
         /// The folder of the shop.
         #[arg(default_value = "till", value_name = "DIR")]

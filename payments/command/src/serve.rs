@@ -22,7 +22,7 @@ use warpline_till::{
     Cashier, Clock, CoinPayout, CoinWallet, KeyInfo, Lightning, Payout, Permission, Policy, Shop,
     ShopConfig, Wallet, api, follow_issued,
     gate::{self, GateConfig},
-    open_store, pages,
+    office, open_store, pages,
     store::Store,
     watch_coins,
 };
@@ -35,7 +35,7 @@ use crate::{
     errands::Errands,
     init::public_url,
     limited::Limited,
-    loss,
+    loss, users,
     vouchers::VoucherArgs,
     withdrawals,
 };
@@ -154,12 +154,13 @@ impl Opened {
         std::future::pending().await
     }
 
-    /// Does the work of a shop, and serves its API, until something fails.
+    /// Does the work of a shop, and serves its API and `more` routes, until something fails.
     async fn work(
         &self,
         api: TcpListener,
         access: &Access,
         gate: Option<Vouchers>,
+        more: Router,
     ) -> anyhow::Result<()> {
         let (directory, store, node) =
             (self.directory.clone(), self.store.clone(), self.node.clone());
@@ -171,6 +172,7 @@ impl Opened {
             node: Arc::new(move || slot.as_ref()?.node().cloned()),
         };
         let routes = api::routes(self.cashier.clone())
+            .merge(more)
             .merge(errands.route(access))
             .merge(Claimer { directory, store, node, gate }.route(access));
         let report = async {
@@ -286,6 +288,13 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
         anstream::println!("node   {address}");
     }
     anstream::println!("sales  {}/sale", settings.public_url);
+    match shop.users().invite_first().await? {
+        Some(secret) => {
+            users::print_links(settings, &office::invitation_path(&secret));
+            anstream::println!("       This link makes the owner's account. It works once.");
+        }
+        None => users::print_links(settings, office::PATH),
+    }
     anstream::println!("API    {}/api/v1", access.url);
     if is_first {
         // A thief who steals this key from the shop's software cannot send money with it.
@@ -321,7 +330,7 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
         result = async { axum::serve(pages, pages::routes(shop.clone())).await } => result?,
         result = sell => result?,
         result = opened.follow_wallet() => result?,
-        result = opened.work(api, &access, vouchers) => result?,
+        result = opened.work(api, &access, vouchers, office::routes(opened.cashier.clone())) => result?,
     }
     Ok(())
 }
@@ -352,7 +361,7 @@ pub(crate) async fn with_shop(
     let of_command = access.clone();
     tokio::select! {
         result = tokio::task::spawn_blocking(move || command(&of_command)) => result?,
-        result = opened.work(api, &access, None) => result,
+        result = opened.work(api, &access, None, Router::new()) => result,
     }
 }
 
