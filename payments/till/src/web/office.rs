@@ -5,6 +5,7 @@
 
 mod account;
 mod attempts;
+mod authorize;
 mod books;
 mod chart;
 mod dashboard;
@@ -105,6 +106,7 @@ fn for_owners() -> Router<Office> {
         .route("/office/payouts/{payout}", get(transfers::show).post(transfers::decide))
         .route("/office/books", get(books::show).post(books::download))
         .route("/office/audit", get(books::audit_log))
+        .route("/office/authorize", get(authorize::ask).post(authorize::grant))
         .route("/office/keys", get(keys::list).post(keys::create))
         .route("/office/keys/{key}/revoke", post(keys::revoke))
         .route("/office/webhooks", get(webhooks::list).post(webhooks::create))

@@ -2,6 +2,7 @@
 
 mod access;
 mod chromium;
+mod consent;
 mod counter;
 mod tasks;
 

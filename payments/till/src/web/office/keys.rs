@@ -2,7 +2,7 @@
 
 use axum::extract::Path;
 use maud::html;
-use warpline_money::{Price, Unit};
+use warpline_money::{Msat, Price, Unit};
 
 use super::{
     layout::{copyable, fact, input, own_password, page},
@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{KeyInfo, Permission, SHOP_ID, shop::rights::Key};
 
-const PATH: &str = "/office/keys";
+pub(super) const PATH: &str = "/office/keys";
 const MAX_LABEL: usize = 100;
 /// The permission to offer refunds that wait for an approval.
 const OFFER: &str = "cancreatenonapprovedpullpayments";
@@ -87,20 +87,7 @@ pub(super) async fn create(visit: Visit) -> Answer {
     }
     let permissions: Vec<_> =
         Permission::ALL.into_iter().filter(|it| is_ticked(&it.to_string())).collect();
-    let max_per_day = match visit.field("limit") {
-        "" => None,
-        _ if !is_ticked("pay") => {
-            return Err(Refusal::invalid("a limit is only for a key that sends money"));
-        }
-        typed => {
-            let limit = Price::read(typed, Some(Unit::Satoshi)).map_err(Refusal::invalid)?;
-            Some(
-                limit
-                    .in_bitcoin()
-                    .ok_or_else(|| Refusal::invalid("write the limit in sat or BTC"))?,
-            )
-        }
-    };
+    let max_per_day = daily_limit(&visit, is_ticked("pay"))?;
     visit.confirm_password().await?;
     let mut key = Key::from(KeyInfo { label, permissions, max_per_day });
     if is_ticked(OFFER) {
@@ -111,6 +98,19 @@ pub(super) async fn create(visit: Visit) -> Answer {
         PATH,
         html! { "Copy the key now. The shop shows it only once." (copyable("the key", &secret)) },
     )
+}
+
+/// Reads the field `limit` for a new key.
+pub(super) fn daily_limit(visit: &Visit, can_pay: bool) -> Result<Option<Msat>, Refusal> {
+    match visit.field("limit") {
+        "" => Ok(None),
+        _ if !can_pay => Err(Refusal::invalid("a limit is only for a key that sends money")),
+        typed => {
+            let limit = Price::read(typed, Some(Unit::Satoshi)).map_err(Refusal::invalid)?;
+            let problem = || Refusal::invalid("write the limit in sat or BTC");
+            limit.in_bitcoin().map(Some).ok_or_else(problem)
+        }
+    }
 }
 
 pub(super) async fn revoke(visit: Visit, Path(id): Path<String>) -> Answer {

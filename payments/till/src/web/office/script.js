@@ -16,6 +16,10 @@ for (const button of document.querySelectorAll("[data-copy]")) {
   });
 }
 
+for (const form of document.querySelectorAll("form[data-send]")) {
+  if (form instanceof HTMLFormElement) form.submit();
+}
+
 for (const form of document.querySelectorAll("form[data-confirm]")) {
   form.addEventListener("submit", (event) => {
     // The first press shows the consequence, and the second one confirms it.
