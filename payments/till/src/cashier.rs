@@ -424,6 +424,8 @@ fn insert(
     if let Some(once) = once {
         once::remember(transaction, once, transfer.id.0, once::FOREVER)?;
     }
+    let mut options = options.clone();
+    options.pull.is_within_limit = options.pull.needs_approval && by.max_per_day.is_some();
     options.put(transaction, transfer.id)?;
     options.pull.watch(transaction, transfer.id)?;
     transfers::insert(transaction, &transfer)?;

@@ -15,8 +15,7 @@ use crate::{
     store::StoreError,
 };
 
-const OTHER_CLAIM: &str =
-    "the payout has another `revision`. Look at its destination again, and approve that one";
+const OTHER_CLAIM: &str = "the customer has named another destination. Look at it, and approve it in the back office or with its `revision`";
 
 /// The first state of a payment to `to` that needs an approval.
 pub(super) fn unapproved(to: String) -> TransferState {
@@ -36,14 +35,22 @@ impl Cashier {
         revision: u32,
         by: &KeyInfo,
     ) -> Result<Transfer, CashierError> {
+        self.check_approver(id, by)?;
+        self.approve_for(id, revision, Cause::key(&by.label)).await
+    }
+
+    /// A payment counts only for the limit of the key that has ordered it. Keys can share a label.
+    pub(super) fn check_approver(&self, id: TransferId, by: &KeyInfo) -> Result<(), CashierError> {
         let transfer = self.shop.transfer(id)?.ok_or(CashierError::NotFound("payout"))?;
-        // The payment counts only for the limit of the key that has ordered it.
-        if by.max_per_day.is_some() && transfer.ordered_by != by.label {
-            return Err(CashierError::WrongState(
-                "a key with a limit approves only its own payouts",
-            ));
+        let pull = self.shop.pull(id)?;
+        let is_own =
+            transfer.ordered_by == by.label && (pull.is_within_limit || !pull.needs_approval);
+        match is_own || by.max_per_day.is_none() {
+            true => Ok(()),
+            false => {
+                Err(CashierError::WrongState("a key with a limit approves only its own payouts"))
+            }
         }
-        self.approve_for(id, Some(revision), Cause::key(&by.label)).await
     }
 
     /// Approves a payment. With the `revision` that the person has seen, a later claim to another destination
@@ -51,7 +58,7 @@ impl Cashier {
     pub(crate) async fn approve_for(
         &self,
         id: TransferId,
-        revision: Option<u32>,
+        revision: u32,
         cause: Cause,
     ) -> Result<Transfer, CashierError> {
         let now = self.shop.now().time;
@@ -64,7 +71,7 @@ impl Cashier {
             else {
                 return Ok(Ok(None));
             };
-            if revision.is_some_and(|seen| seen != options.pull.revision()) {
+            if revision != options.pull.revision() {
                 return Ok(Err(CashierError::WrongState(OTHER_CLAIM)));
             }
             let details = json!({

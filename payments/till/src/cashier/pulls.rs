@@ -119,7 +119,9 @@ impl Cashier {
             options.put(transaction, id)?;
             let details = json!({ "by": cause.by, "key": cause.key, "transfer": id });
             audit::append(transaction, now, "refund archived", details)?;
-            if !matches!(state, TransferState::Sending { .. }) {
+            if let TransferState::Open { failed: Some(_), .. } = state {
+                pulls::close(transaction, id, now)?;
+            } else if !matches!(state, TransferState::Sending { .. }) {
                 transfers::step_by(transaction, id, now, TransferStep::Cancel { at: now }, cause)?;
             }
             Ok(Ok(()))

@@ -86,7 +86,11 @@ impl Cashier {
     ) -> Result<Transfer, CashierError> {
         let (now, cause) = (self.shop.now().time, cause(name, reason, by));
         if self.awaits_approval(id)? {
-            return self.approve_for(id, None, cause).await;
+            if self.shop.pull(id)?.needs_approval {
+                self.check_approver(id, by)?;
+            }
+            // The caller names no revision, and may not have seen a later claim.
+            return self.approve_for(id, 0, cause).await;
         }
         let release = move |transaction: &WriteTransaction| {
             // A claim that has just come must not get around the policy.

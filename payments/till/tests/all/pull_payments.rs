@@ -359,3 +359,44 @@ async fn a_request_is_obeyed_once_or_refused() {
     assert_eq!([send("a", 1).await.0, send("b", 5).await.0], [409, 403]);
     assert_eq!(world.shop.promised().unwrap(), AMOUNT);
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_key_with_a_limit_approves_nothing_that_its_limit_has_not_counted() {
+    let world = World::with_lightning().await;
+    let limited = KeyInfo {
+        max_per_day: Some(Msat::from_sat(15_000)),
+        ..KeyInfo::new("web", &Permission::ALL)
+    };
+    let limited = world.shop.create_key(limited).await.unwrap();
+    let post =
+        async |key: &str, path: &str, body| world.call_with(key, &[], "POST", path, body).await;
+    let proposer = json!({ "label": "web", "permissions": ["cancreatenonapprovedpullpayments"] });
+    assert_eq!(post(&limited, "/api-keys", proposer).await.0, 403);
+    let own = Pull::of(&world, post(&limited, PULLS, request(json!({}))).await);
+    let other =
+        Pull::of(&world, post(&web_key(&world, "web").await, PULLS, request(json!({}))).await);
+    assert!(own.claim("lnown").await && other.claim("lnother").await);
+    let decision = json!({ "name": "Ana", "reason": "ours" });
+    assert_eq!(post(&limited, &other.payout, json!({})).await.0, 409);
+    assert_eq!(post(&limited, &format!("{}/release", other.payout), decision).await.0, 409);
+    assert_eq!(post(&limited, &own.payout, json!({})).await.0, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_release_approves_no_later_claim_and_an_archive_keeps_a_late_success() {
+    let world = World::with_lightning().await;
+    let pull = Pull::new(&world, json!({})).await;
+    assert!(pull.claim("lnseen").await);
+    assert_eq!(world.call("POST", &format!("{}/reject", pull.payout), json!({})).await.0, 200);
+    assert!(pull.claim("lnhang").await);
+    let decision = json!({ "name": "Ana", "reason": "the first claim" });
+    assert_eq!(world.call("POST", &format!("{}/release", pull.payout), decision).await.0, 409);
+
+    assert_eq!(pull.approve(1).await, 200);
+    pull.until(|it| matches!(it, TransferState::Sending { .. })).await;
+    let order = sha256::Hash::hash(b"lnhang");
+    world.shop.finish(order, Outcome::Failed { problem: String::new() }).await.unwrap();
+    assert_eq!(pull.archive().await, 200);
+    world.shop.finish(order, Outcome::Paid { fee: Msat::ZERO, preimage: [1; 32] }).await.unwrap();
+    assert!(is_sent(&pull.state()));
+}

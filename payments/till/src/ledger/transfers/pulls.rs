@@ -39,6 +39,8 @@ pub(crate) struct Pull {
     pub(crate) rate: Option<Rate>,
     /// Whether the merchant must approve each claim.
     pub(crate) needs_approval: bool,
+    /// Whether the key that has ordered it had a daily limit, which the amount has fitted.
+    pub(crate) is_within_limit: bool,
     /// From this time on, in Unix seconds, the shop takes no claim.
     pub(crate) expires_at: Option<u64>,
     /// How many days the Lightning invoice of a claim must be valid at least.

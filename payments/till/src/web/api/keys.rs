@@ -35,7 +35,8 @@ pub(super) async fn create(
         return Err(ApiError::invalid("permissions", expected));
     }
     // Several keys could send several times the limit.
-    if caller.info.max_per_day.is_some() && key.can(Permission::Pay.into()) {
+    let can_order = key.rights().iter().any(|right| right.permission() == Permission::Pay);
+    if caller.info.max_per_day.is_some() && can_order {
         return Err(ApiError::Forbidden(Permission::Pay.into()));
     }
     // This member is ours too. The caller may believe that the new key replaces them.

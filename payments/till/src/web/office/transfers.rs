@@ -219,7 +219,7 @@ pub(super) async fn decide(visit: Visit, Path(id): Path<String>) -> Answer {
     let cause = Cause { by: Some(name.clone()), ..Cause::key(&key.label) };
     let outcome = match visit.field("decision") {
         "approve" => {
-            cashier.approve_for(id, Some(revision), cause).await.map(|_| "The payout is approved.")
+            cashier.approve_for(id, revision, cause).await.map(|_| "The payout is approved.")
         }
         "reject" => {
             cashier.reject(id, cause).await.map(|_| "The customer can name another receiver.")
