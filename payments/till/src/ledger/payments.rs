@@ -16,13 +16,15 @@ pub(crate) const fn method(source: &PaymentSource) -> Method {
     }
 }
 
-/// Whether an expired invoice has got its whole price, with the payments that came too late.
-/// BTCPay's plugins deliver the goods then, so a late satoshi must not be enough.
-pub(crate) fn is_paid_late(record: &Record, summary: &Summary) -> bool {
+/// Whether an expired invoice has got its whole price in final payments, with those that came too late.
+/// BTCPay's plugins deliver the goods then, so neither a late satoshi nor a replaceable payment may be enough.
+pub(crate) fn is_paid_late(record: &Record, summary: &Summary, tip: u32) -> bool {
     let terms = &record.invoice.terms;
+    let present = record.invoice.payments.iter().filter(|it| it.state != PaymentState::Gone);
+    let certain = present.filter(|it| terms.missing_confirmations(it, tip) == 0);
     summary.status == Status::Expired
         && summary.paid_late > Msat::ZERO
-        && summary.paid.plus(summary.paid_late).plus(terms.max_shortfall) >= terms.amount
+        && certain.map(|it| it.amount).sum::<Msat>().plus(terms.max_shortfall) >= terms.amount
 }
 
 /// An amount in bitcoin, without an exponent.

@@ -117,9 +117,9 @@ pub(crate) fn enqueue(
     let Some((kind, mut event)) = describe(record, change) else { return Ok(()) };
     merge(&mut event, json!({ "invoiceId": record.id, "metadata": record.metadata }));
     let (time, tip) = record.reported();
-    let is_paid = || payments::is_paid_late(record, &record.summary(Now { time, tip }));
+    let is_paid = || payments::is_paid_late(record, &record.summary(Now { time, tip }), tip);
     let special = match change {
-        Some(Change::PaymentReceived { is_late: true, .. }) if is_paid() => Some(PAID_LATE),
+        Some(Change::PaymentSettled { .. }) if is_paid() => Some(PAID_LATE),
         Some(Change::Status(Status::Expired)) if event["partiallyPaid"] == true => {
             Some(PAID_PARTLY)
         }

@@ -44,6 +44,9 @@ async fn late_and_partial_payments_are_kept_for_the_merchant() {
     world.pay(id, 150_000);
     world.until("late", || world.shop.summary(&world.record(id)).paid_late.sat_ceil() > 0).await;
     let path = format!("/stores/till/invoices/{id}");
+    assert_eq!(world.call("GET", &path, Value::Null).await.1["additionalStatus"], "PaidPartial");
+    world.bitcoin.mine(1);
+    world.until("a block", || world.shop.height() == world.bitcoin.height()).await;
     assert_eq!(world.call("GET", &path, Value::Null).await.1["additionalStatus"], "PaidLate");
     let (status, invoice) =
         world.call("POST", &format!("{path}/status"), json!({ "status": "Settled" })).await;

@@ -204,7 +204,9 @@ async fn a_webhook_gets_the_types_that_it_names() {
     world.advance(1_000);
     world.until("the end", || accepted(&received).len() == 1).await;
     world.pay(id, 199_000);
-    world.until("the late payment", || accepted(&received).len() == 2).await;
+    world.until("the late payment", || world.record(id).invoice.payments.len() == 2).await;
+    world.bitcoin.mine(1);
+    world.until("its block", || accepted(&received).len() == 2).await;
     assert_eq!(accepted(&received), ["InvoiceExpiredPaidPartial", "InvoicePaidAfterExpiration"]);
 }
 

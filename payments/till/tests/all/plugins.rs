@@ -155,14 +155,18 @@ async fn an_invoice_keeps_the_options_of_its_receipt() {
 
 /// The plugins for WooCommerce and OpenCart take `PaidLate` for a paid order.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_small_late_payment_does_not_pay_an_order() {
+async fn a_small_or_unconfirmed_late_payment_does_not_pay_an_order() {
     let world = World::new().await;
     let id = world.invoice("100", "EUR").await;
     world.advance(1_000);
     for (count, sat, expected) in [(1, 1_000, "PaidPartial"), (2, 199_000, "PaidLate")] {
         world.pay(id, sat);
         world.until("the payment", || world.record(id).invoice.payments.len() == count).await;
-        assert_eq!(world.answer(&format!("/invoices/{id}")).await["additionalStatus"], expected);
+        let path = format!("/invoices/{id}");
+        assert_eq!(world.answer(&path).await["additionalStatus"], "PaidPartial");
+        world.bitcoin.mine(1);
+        world.until("a block", || world.shop.height() == world.bitcoin.height()).await;
+        assert_eq!(world.answer(&path).await["additionalStatus"], expected);
     }
 }
 

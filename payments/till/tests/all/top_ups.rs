@@ -98,11 +98,12 @@ async fn late_money_sets_no_price() {
     world.pay(id, 20_000_000);
     world.until("the payment", || !world.record(id).invoice.payments.is_empty()).await;
     mine(&world, 5).await;
-    assert_eq!(shown(&world, id).await, "TopUp Expired PaidLate 0 0.2");
+    assert_eq!(shown(&world, id).await, "TopUp Expired PaidPartial 0 0.2");
     let method = &get(&world, &format!("/invoices/{id}/payment-methods")).await[0];
     assert_eq!(method["payments"][0]["status"], "Processing");
     assert_eq!(world.refund(id, json!({})).await.0, 422);
     mine(&world, 1).await;
+    assert_eq!(shown(&world, id).await, "TopUp Expired PaidLate 0 0.2");
     assert_eq!(world.refund(id, json!({})).await.1["amount"], "0.2");
 }
 

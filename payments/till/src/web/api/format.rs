@@ -47,7 +47,7 @@ pub(super) fn invoice(shop: &Shop, record: &Record) -> Value {
         "expirationTime": terms.expires_at,
         "monitoringExpiration": terms.expires_at.saturating_add(checkout::monitoring_s(record)),
         "status": summary.status,
-        "additionalStatus": additional(record, &summary),
+        "additionalStatus": additional(record, &summary, shop.height()),
         "availableStatusesForManualMarking": markable,
         "archived": false,
         "metadata": record.metadata,
@@ -106,11 +106,11 @@ fn payments(record: &Record, id: Method, tip: u32, has_invalid: bool) -> Vec<Val
 }
 
 /// Why the invoice has its status.
-fn additional(record: &Record, summary: &Summary) -> &'static str {
+fn additional(record: &Record, summary: &Summary, tip: u32) -> &'static str {
     let is_some = |amount: Msat| amount > Msat::ZERO;
     match summary.status {
         _ if record.invoice.decision.is_some() => "Marked",
-        _ if is_paid_late(record, summary) => "PaidLate",
+        _ if is_paid_late(record, summary, tip) => "PaidLate",
         Status::Expired | Status::New if is_some(summary.paid.plus(summary.paid_late)) => {
             "PaidPartial"
         }
