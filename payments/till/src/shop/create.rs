@@ -48,7 +48,10 @@ impl Shop {
         new: NewInvoice,
         mut options: InvoiceOptions,
     ) -> Result<Record, CreateError> {
-        self.preferences().complete(&mut options);
+        // The money of a remittance leaves again for good, so it keeps the confirmations for its amount.
+        if new.quote.is_none() {
+            self.preferences().complete(&mut options);
+        }
         let config = self.config();
         let has_network = config.payout.is_some() && !new.is_public && self.sees_bitcoin().await;
         let Now { time, tip } = self.now();

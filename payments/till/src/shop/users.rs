@@ -86,6 +86,8 @@ pub(crate) struct Invitation {
     /// `None` for the first owner, who chooses a name.
     pub(crate) name: Option<String>,
     pub(crate) role: Role,
+    /// Who has made it, as in the audit log.
+    by: String,
     /// In Unix seconds.
     expires_at: u64,
 }
@@ -125,16 +127,22 @@ impl Roster {
     }
 
     /// Adds an invitation in place of an earlier one for the same name. Returns its secret.
-    fn invite(&mut self, name: Option<String>, role: Role, now: u64) -> String {
+    fn invite(&mut self, name: Option<String>, role: Role, by: String, now: u64) -> String {
         self.uninvite(name.as_deref());
         let secret = id::secret();
         let (hash, expires_at) = (sha256::Hash::hash(secret.as_bytes()), now + INVITATION_S);
-        self.invitations.push(Invitation { secret: hash, name, role, expires_at });
+        self.invitations.push(Invitation { secret: hash, name, role, by, expires_at });
         secret
+    }
+
+    /// Ends the invitations that a user has made. They would let a removed owner or a thief come back.
+    fn disown(&mut self, name: &str) {
+        self.invitations.retain(|it| folded(&it.by) != folded(&label(name)));
     }
 
     /// Takes a user out, unless the shop would lose its last owner.
     fn take(&mut self, name: &str) -> Result<Option<User>, UserError> {
+        self.disown(name);
         let place = self.users.iter().position(|user| folded(&user.name) == folded(name));
         match place.map(|place| self.users.remove(place)) {
             Some(user) if user.role == Role::Owner && !self.has_owner() => {
@@ -143,6 +151,11 @@ impl Roster {
             user => Ok(user),
         }
     }
+}
+
+/// What stands for a user where the audit log names a key.
+pub(crate) fn label(name: &str) -> String {
+    format!("user {name}")
 }
 
 /// The form in which names are compared.
@@ -201,7 +214,8 @@ impl Users {
         // A shop without a back office starts often, so only the use of this link is an event.
         let invite = move |transaction: &WriteTransaction| {
             let mut roster = stored(transaction)?.at(now);
-            let secret = (!roster.has_owner()).then(|| roster.invite(None, Role::Owner, now));
+            let secret =
+                (!roster.has_owner()).then(|| roster.invite(None, Role::Owner, String::new(), now));
             settings::set(transaction, NAME, &roster).map(|()| secret)
         };
         self.store.write(invite).await
@@ -231,7 +245,7 @@ impl Users {
             }
             let name = known.map_or(name, |user| user.name);
             let details = json!({ "key": by, "role": role, "user": name });
-            Ok(((roster.invite(Some(name), role, now), role), details))
+            Ok(((roster.invite(Some(name), role, by, now), role), details))
         })
         .await
     }
@@ -272,6 +286,7 @@ impl Users {
     ) -> Result<User, UserError> {
         self.change("password changed", move |roster| {
             roster.uninvite(Some(&old.name));
+            roster.disown(&old.name);
             let user = roster.users.iter_mut().find(|user| **user == old);
             let user = user.ok_or(UserError::Unknown(old.name))?;
             user.password = password;

@@ -15,9 +15,12 @@ use super::{
     guard::{self, SESSION},
     layout::{card, new_password, problem},
     passwords,
-    visit::{Answer, Fields, Refusal, label, record},
+    visit::{Answer, Fields, Refusal, record},
 };
-use crate::{UserError, shop::users::User};
+use crate::{
+    UserError,
+    shop::users::{User, label},
+};
 
 /// The name of the cookie that [marks](passwords::mark) a known browser, and its life in seconds.
 const BROWSER: &str = "till_browser";

@@ -21,7 +21,7 @@ pub(super) async fn list(visit: Visit) -> Answer {
             section.panel {
                 h2 { "Who can log in" }
                 ul.list {
-                    @for user in &roster.users { (entry(&visit, &user.name, user.role, false)) }
+                    @for user in &roster.users { (entry(&visit, &user.name, user.role, invited.clone().any(|(name, _)| *name == user.name))) }
                     @for (name, role) in invited.filter(|(name, _)| roster.user(name).is_none()) {
                         (entry(&visit, name, role, true))
                     }
@@ -45,7 +45,7 @@ pub(super) async fn list(visit: Visit) -> Answer {
 fn entry(visit: &Visit, name: &str, role: Role, is_invited: bool) -> Markup {
     html! {
         li {
-            div { strong { bdi { (name) } } " " span.badge { (role) } @if is_invited { " " span.badge.waits { "invited" } } }
+            div { strong { bdi { (name) } } " " span.badge { (role) } @if is_invited { " " span.badge.waits { "has an open link" } } }
             @if name != visit.session.user.name {
                 form method="post" data-confirm="This user will be logged out at once. Remove the user?" {
                     (visit.hidden())

@@ -19,7 +19,7 @@ use super::{
 };
 use crate::{
     Cashier, CashierError, CreateError, KeyInfo, Once, Permission, Role, Shop, UserError, id,
-    ledger::audit, store::StoreError,
+    ledger::audit, shop::users::label, store::StoreError,
 };
 
 pub(super) type Answer = Result<Response, Refusal>;
@@ -174,10 +174,6 @@ impl Visit {
         let shop = self.shop().clone();
         Ok(tokio::task::spawn_blocking(move || read(&shop)).await.map_err(Refusal::failure)??)
     }
-}
-
-pub(super) fn label(name: &str) -> String {
-    format!("user {name}")
 }
 
 pub(super) async fn record(

@@ -218,3 +218,19 @@ async fn an_invitation_works_once_and_the_last_owner_stays() {
     let users = world.shop.users().list().await.unwrap();
     assert_eq!(json!((users, role)), json!([[["sam", "staff"], ["Olga", "owner"]], "owner"]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_links_of_a_removed_owner_end() {
+    let world = World::new().await;
+    let (mut stays, mut leaves) =
+        (world.user("olga", Role::Owner).await, world.user("eve", Role::Owner).await);
+    let links = ["olga", "friend"].map(|name| {
+        let fields = [("name", name), ("role", "owner"), ("password", PASSWORD)];
+        leaves.submit("/office/users", &fields).between("/office/join/", "<").to_owned()
+    });
+    stays.get("/office/users").shows("olga owner has an open link");
+    stays.submit("/office/users", &[("remove", "Eve")]).lacks("open link");
+    for link in links {
+        world.visitor().join(&link, "", "the thief's password").shows("has expired");
+    }
+}

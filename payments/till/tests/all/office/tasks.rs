@@ -226,6 +226,18 @@ async fn the_settings_decide_about_new_invoices_and_survive_a_restart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_remittance_keeps_the_confirmations_for_its_amount() {
+    let world = World::with_lightning().await;
+    world.user("olga", Role::Owner).await.prefer(&[("confirmations", "6")]).shows("saved");
+    let wish = json!({ "destination": "lnfriend", "amount": "100", "currency": "EUR" });
+    let (status, quote) = world.call("POST", "/stores/till/quotes", wish).await;
+    assert_eq!(status, 200, "{quote}");
+    let record =
+        world.shop.take_quote(quote["id"].as_str().unwrap().parse().unwrap()).await.unwrap();
+    assert_eq!(record.invoice.terms.confirmations, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_books_of_a_day_are_files_with_harmless_cells() {
     let world = World::with_lightning().await;
     let mut owner = world.user("olga", Role::Owner).await;
