@@ -77,7 +77,7 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/office/join/{secret}", get(login::invitation).post(login::join))
         .route("/office/style.css", file("text/css", include_str!("office/style.css")))
         .route("/office/script.js", file("text/javascript", include_str!("office/script.js")))
-        .route("/office/icon.svg", file("image/svg+xml", include_str!("office/icon.svg")))
+        .route("/office/icon.svg", file("image/svg+xml", include_str!("icon.svg")))
         .merge(for_staff().route_layer(only(Role::Staff)))
         .merge(for_owners().route_layer(only(Role::Owner)))
         .layer(from_fn(guard::refuse_other_sites))

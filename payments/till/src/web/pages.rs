@@ -63,6 +63,7 @@ pub(crate) struct Pages {
 /// The routes of the public pages. If the shop's `public_url` has a path, they answer with and without it, because
 /// only some reverse proxies remove it. The staff's page `/sale` answers only without it.
 pub fn routes(shop: Shop) -> Router {
+    let icon = ([(header::CONTENT_TYPE, "image/svg+xml")], include_str!("icon.svg"));
     let style = ([(header::CONTENT_TYPE, "text/css")], include_str!("pages/style.css"));
     let script = ([(header::CONTENT_TYPE, "text/javascript")], include_str!("pages/script.js"));
     let mut routes = Router::new()
@@ -80,6 +81,7 @@ pub fn routes(shop: Shop) -> Router {
         .route("/invoice", get(checkout::by_query))
         .route("/i/{invoice}/changes", get(changes))
         .route(super::modal::PATH, get(super::modal::script))
+        .route("/icon.svg", get(move || async move { icon }))
         .route("/style.css", get(move || async move { style }))
         .route("/script.js", get(move || async move { script }));
     if !shop.base_path().is_empty() {

@@ -149,7 +149,7 @@ async fn a_payer_does_each_task_on_both_screens_and_by_keyboard() {
         }
     }
     let mut errors = browser.errors();
-    errors.retain(|error| !error.contains("status of 422") && !error.contains("favicon.ico"));
+    errors.retain(|error| !error.contains("status of 422"));
     assert_eq!(errors, [""; 0]);
 }
 

@@ -54,6 +54,7 @@ impl Page {
                     meta charset="utf-8";
                     meta name="viewport" content="width=device-width, initial-scale=1";
                     title { (name) ": " (self.title) }
+                    link rel="icon" href={ (base) "/icon.svg" };
                     link rel="stylesheet" href={ (base) "/style.css" };
                     script type="module" src={ (base) "/script.js" } {}
                     @if let Some(it) = refresh { noscript { meta http-equiv="refresh" content=(it); } }

@@ -285,7 +285,7 @@ async fn does_each_task(width: u32, has_pointer: bool) {
     merchant.sells(&world).await;
     let expected = "password set by invitation, preferences changed, key made, key revoked, webhook added, \
                     webhook sent again, webhook switched off, webhook removed, invoice marked as settled, \
-                    refund ordered, refund sent, payment approved, refund released, books downloaded, \
+                    refund ordered, refund sent, refund approved, refund released, books downloaded, \
                     user invited, user logged out";
     let mut events = world.events_of("olga").await;
     events.dedup();
