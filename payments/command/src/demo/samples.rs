@@ -77,9 +77,9 @@ pub(super) async fn make(
         anyhow::Ok(id)
     };
     // The provider opens a channel with room for all others.
-    pay(invoice(("Tea for a wedding", "1500.00")).await?).await?;
+    pay(invoice(("Tea for a wedding", "2800.00")).await?).await?;
     let mut goods = GOODS.into_iter().cycle();
-    for day in (0..28).rev() {
+    for day in (0..30).rev() {
         // Weekends are busier.
         let sales = [2, 1, 1, 2, 1, 3, 2][usize::try_from(day % 7)?];
         for (sale, goods) in (0..sales).rev().zip(&mut goods) {

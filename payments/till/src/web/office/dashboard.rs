@@ -2,7 +2,7 @@
 
 use axum::response::{IntoResponse as _, Redirect};
 use maud::{Markup, html};
-use warpline_money::{TransferState, Unit};
+use warpline_money::{Msat, TransferState, Unit};
 
 use super::{
     chart, invoices,
@@ -58,6 +58,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let (days, newest, concerns) = visit.read(read).await?;
     let (shop, unit) = (visit.shop(), visit.shop().config().currency);
     let last = |count: usize| &days[days.len().saturating_sub(count)..];
+    let whole = |amount: Msat| text::satoshis(Msat::from_sat(amount.get() / 1_000));
     let content = html! {
         (attention(&concerns))
         div.figures {
@@ -67,8 +68,8 @@ pub(super) async fn show(visit: Visit) -> Answer {
             @if shop.has_lightning() {
                 section.panel {
                     h2 { "Lightning balance" }
-                    p.figure { (text::satoshis(visit.cashier().balance().total)) }
-                    p.hint { (text::satoshis(visit.cashier().balance().sendable)) " can be sent" }
+                    p.figure { (whole(visit.cashier().balance().total)) }
+                    p.hint { "Can send " (whole(visit.cashier().balance().sendable)) }
                 }
             }
         }
