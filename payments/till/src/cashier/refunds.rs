@@ -10,6 +10,7 @@ use crate::{
     InvoiceId, KeyInfo, Once, Purpose, Record, RefundKey, Transfer, TransferId,
     ledger::{Pull, TransferOptions, record, transfers},
     options::Method,
+    shop::MIN_OUTPUT,
 };
 
 /// The choices for a refund, beside its amount.
@@ -66,6 +67,8 @@ impl Cashier {
         }
         let today = self.rate_for(wish, &record).await?;
         let (now, shop, by) = (self.shop.now(), self.shop.clone(), by.clone());
+        let takes_little =
+            self.wallet.is_some() || shop.has_lightning() || shop.config().coins.is_some();
         let plan = move |transaction: &WriteTransaction| {
             if let Some(first) = first(transaction, once, now.time)? {
                 return Ok(first);
@@ -85,6 +88,12 @@ impl Cashier {
                     "the percentage leaves nothing to return",
                 )));
             };
+            if refund.amount < MIN_OUTPUT && !takes_little {
+                return Ok(Err(CashierError::Destination(format!(
+                    "{} is too little for a bitcoin address, which needs {MIN_OUTPUT}, and the shop has no Lightning node",
+                    refund.amount
+                ))));
+            }
             let transfer = Transfer {
                 id: TransferId::random(),
                 amount: refund.amount,

@@ -7,7 +7,7 @@ use axum::{extract::Path, http::StatusCode, response::Response};
 use maud::{Markup, html};
 use rust_decimal::{Decimal, RoundingStrategy::MidpointAwayFromZero};
 use serde_json::Value;
-use warpline_money::{Payment, PaymentSource, PaymentState, Status, Unit};
+use warpline_money::{Msat, Payment, PaymentSource, PaymentState, Price, Status, Unit};
 
 use super::{
     PageError,
@@ -85,6 +85,7 @@ fn sale(words: &Language, record: &Record) -> Markup {
             @for it in list("cart") { @if let Some(line) = line(words, it, unit) { (line) } }
             @if let Some(tip) = part(&data["tip"]) { (fact(words.text("receipt.tip"), &money(tip))) }
             div.total { dt { (words.text("receipt.total")) } dd { (words.price(record.price)) } }
+            @if let Some(less) = accepted(record) { (fact(words.text("receipt.accepted"), &words.price(less))) }
         }
         dl.taxes {
             @for (percent, amount) in taxes {
@@ -93,6 +94,14 @@ fn sale(words: &Language, record: &Record) -> Markup {
             @if let Some(tax) = tax { (fact(tax_name, &money(tax))) }
         }
     }
+}
+
+/// What has arrived, if the merchant has accepted less than the price.
+fn accepted(record: &Record) -> Option<Price> {
+    let (terms, arrived) =
+        (&record.invoice.terms, payments(record).map(|it| it.amount).sum::<Msat>());
+    let is_short = arrived > Msat::ZERO && arrived.plus(terms.max_shortfall) < terms.amount;
+    (is_short && record.has_bitcoin_price()).then(|| record.worth(arrived))
 }
 
 /// A line of the cart. `None` if it has neither a title nor a price.
