@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::{net::TcpListener, task::spawn_blocking};
 use warpline_lightning::{LightningNode, StopOnDrop};
-use warpline_till::{InvoiceId, Role, Users, open_store, store::Store};
+use warpline_till::{InvoiceId, Role, UserError, Users, open_store, store::Store};
 
 use crate::{
     blocks,
@@ -65,7 +65,12 @@ impl UserErrand {
         const BY: &str = "till user";
         Ok(match self {
             Self::List => json!(users.list().await?),
-            Self::Invite(name, role) => json!(users.invite(&name, role, BY).await?),
+            Self::Invite(name, role) => match users.invite(&name, role, BY).await {
+                Err(error @ UserError::Unknown(_)) => {
+                    bail!("{error}: `--list` shows the names, and `--role` adds a user")
+                }
+                invited => json!(invited?),
+            },
             Self::Remove(name) => json!(users.remove(&name, BY).await?),
         })
     }

@@ -16,10 +16,10 @@ pub(crate) struct UserArgs {
     /// The name with which the user logs in.
     #[arg(required_unless_present = "list")]
     name: Option<String>,
-    /// What the user can do: an `owner` everything, and `staff` only sell [default: the user's role, or `owner`].
+    /// What the user can do: an `owner` everything, and `staff` only sell. Each new user after the first owner needs it.
     #[arg(long, value_parser = ["owner", "staff"], ignore_case = true)]
     role: Option<String>,
-    /// List the users.
+    /// List the users who have set a password.
     #[arg(long, conflicts_with_all = ["name", "role", "remove"])]
     list: bool,
     /// Remove the user, and end the user's sessions.

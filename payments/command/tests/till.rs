@@ -18,6 +18,8 @@ mod remittances;
 mod set_up;
 #[path = "till/upgrade/mod.rs"]
 mod upgrade;
+#[path = "till/users.rs"]
+mod users;
 
 use std::{
     collections::BTreeSet,

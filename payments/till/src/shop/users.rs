@@ -222,11 +222,11 @@ impl Users {
     }
 
     /// Invites a new user, or lets a user set a new password. Without `role`, a user keeps the role, and
-    /// a new one is an owner. Returns the invitation's secret, which is valid for a day, and the role.
+    /// only the first owner can be new. Returns the invitation's secret, which is valid for a day, and the role.
     /// `by` names the caller for the audit log.
     ///
     /// # Errors
-    /// Fails if the name is unusable, or if the only owner would become staff.
+    /// Fails if the name is unusable, or unknown without a role, or if the only owner would become staff.
     pub async fn invite(
         &self,
         name: &str,
@@ -236,7 +236,10 @@ impl Users {
         let (name, by, now) = (checked(name)?, by.to_owned(), self.now);
         self.change("user invited", move |roster| {
             let known = roster.user(&name).cloned();
-            let role = role.or(known.as_ref().map(|it| it.role)).unwrap_or(Role::Owner);
+            let first = (!roster.has_owner()).then_some(Role::Owner);
+            // A misspelt name must not make another owner.
+            let role = role.or(known.as_ref().map(|it| it.role)).or(first);
+            let role = role.ok_or_else(|| UserError::Unknown(name.clone()))?;
             if role == Role::Staff {
                 roster.clone().take(&name)?;
             }

@@ -212,6 +212,10 @@ async fn an_invitation_works_once_and_the_last_owner_stays() {
     ));
 
     // The only owner has forgotten the password.
+    assert!(matches!(
+        world.shop.users().invite("olg", None, "test").await,
+        Err(UserError::Unknown(_))
+    ));
     let (reset, role) = world.shop.users().invite("olga", None, "test").await.unwrap();
     world.restart(|_| {}).await;
     world.visitor().join(&reset, "", "a new password").shows("Overview");
