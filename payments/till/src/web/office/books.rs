@@ -35,7 +35,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let content = html! {
         section.panel.narrow {
             h2 { "Download for your accountant" }
-            form.stack method="post" {
+            form.stack method="post" data-download {
                 (visit.hidden())
                 (select(("file", "File"), &visit.typed("file", ""), FILES))
                 div.pair {

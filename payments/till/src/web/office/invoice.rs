@@ -23,6 +23,7 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
     let (shop, record) = (visit.shop(), find(&visit, &id)?);
     let (summary, refunds) = (shop.summary(&record), shop.transfers_of(record.id)?);
     let has_money = summary.paid.plus(summary.paid_late) > Msat::ZERO;
+    let has_refunds = refunds.iter().any(|it| it.state.is_promised());
     let has_ended = !matches!(summary.status, Status::New | Status::Processing);
     let content = html! {
         p.lead { span.figure { (invoices::price(&record)) } " " (invoices::status(shop, &record)) }
@@ -40,8 +41,8 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
                 }
             }
             div {
-                (decision(&visit, &record, &summary, !refunds.is_empty()))
-                @if has_money && has_ended { (refund_form(&visit, &record, &summary)) }
+                (decision(&visit, &record, &summary, has_refunds))
+                @if has_money && has_ended { (refund_form(&visit, &record, &summary, has_refunds)) }
             }
         }
     };
@@ -187,8 +188,8 @@ pub(super) async fn decide(visit: Visit, Path(id): Path<String>) -> Answer {
     visit.done(&format!("/office/invoices/{id}"), outcome)
 }
 
-fn refund_form(visit: &Visit, record: &Record, summary: &Summary) -> Markup {
-    let has_excess = summary.overpaid.plus(summary.paid_late) > Msat::ZERO;
+fn refund_form(visit: &Visit, record: &Record, summary: &Summary, has_refunds: bool) -> Markup {
+    let has_excess = summary.overpaid.plus(summary.paid_late) > Msat::ZERO && !has_refunds;
     let choices = [
         Some(("paid", "The satoshis that arrived")),
         record.rate.map(|_| ("priced", "The price, at today's rate")),

@@ -2,7 +2,7 @@
 
 use maud::{Markup, html};
 use serde_json::Value;
-use warpline_money::{Msat, Status};
+use warpline_money::{Msat, Price, Status};
 
 use super::{
     layout::{PER_PAGE, page, pager, problem, select, skipped},
@@ -48,7 +48,7 @@ pub(super) async fn list(visit: Visit) -> Answer {
         }
         @match &found {
             Err(refusal) => (problem(refusal)),
-            Ok(records) if records.is_empty() => { p.panel.empty { "No invoice matches. The search compares the start of a text." } }
+            Ok(records) if records.is_empty() => { p.panel.empty { "No invoice matches. The search compares the start of orders, e-mail addresses, amounts and identifiers." } }
             Ok(records) => {
                 section.panel { (table(visit.shop(), &records[..records.len().min(PER_PAGE)])) }
                 (pager(&visit, skip, records.len() > PER_PAGE))
@@ -66,10 +66,23 @@ fn filter(visit: &Visit) -> Result<Filter, Refusal> {
     Ok(Filter {
         orders: Vec::new(),
         statuses: statuses.to_vec(),
-        text: Some(visit.field("q").to_owned()).filter(|text| !text.is_empty()),
+        text: Some(searched(visit)).filter(|text| !text.is_empty()),
         from: from.unwrap_or(0),
         until: until.unwrap_or(u64::MAX),
     })
+}
+
+/// The text of the search. The index knows an amount only as `12.50`, and an identifier without a word before it.
+fn searched(visit: &Visit) -> String {
+    let typed = visit.field("q");
+    // `A12` and `12` are also the starts of orders.
+    let has_cents = typed.contains([',', '.']);
+    match Price::read(typed, Some(visit.shop().config().currency)) {
+        Ok(price) if has_cents && !typed.bytes().all(|it| it.is_ascii_digit() || it == b'.') => {
+            price.amount().to_string()
+        }
+        _ => typed.trim_start_matches("Invoice ").to_owned(),
+    }
 }
 
 /// One page of the invoices that wait for a decision, and the first of the next page.

@@ -23,7 +23,13 @@ pub(super) async fn show(visit: Visit) -> Answer {
     let items: Vec<_> = preferences.items.iter().filter(|it| it.price.unit() == unit).collect();
     let chosen_tip = visit.typed("tip", 0);
     let content = html! {
-        form.pos.bare[items.is_empty()] method="post" data-decimals=(decimals(unit)) data-unit=(unit.code()) {
+        @if !visit.shop().health().problems.is_empty() {
+            p.notice.bad role="alert" {
+                "The shop has a problem with its network, so a payment may not show. Tell the owner."
+            }
+        }
+        // Otherwise the browser's Back button brings a part of the last sale.
+        form.pos.bare[items.is_empty()] method="post" autocomplete="off" data-decimals=(decimals(unit)) data-unit=(unit.code()) {
             (visit.hidden())
             // Enter in a field presses the first button.
             button hidden {}

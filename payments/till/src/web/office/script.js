@@ -31,6 +31,18 @@ for (const form of document.querySelectorAll("form[data-confirm]")) {
   });
 }
 
+/** A second click within this time sends no form again. */
+const DOUBLE_CLICK_MS = 5000;
+
+for (const form of document.querySelectorAll("form[method=post]:not([data-download])")) {
+  let sentAt = -Infinity;
+  addEventListener("pageshow", () => (sentAt = -Infinity));
+  form.addEventListener("submit", (event) => {
+    if (event.timeStamp - sentAt < DOUBLE_CLICK_MS) event.preventDefault();
+    if (!event.defaultPrevented) sentAt = event.timeStamp;
+  });
+}
+
 /**
  * A decimal number in the smallest unit of a currency, or `undefined` if only the shop can read it.
  * @param {string} text

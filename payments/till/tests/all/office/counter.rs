@@ -40,7 +40,7 @@ async fn a_sale_has_its_items_its_taxes_and_its_tip() {
     );
     assert_eq!(
         [&sale.metadata["taxIncluded"], &sale.metadata["itemDesc"]],
-        ["1.59", "2 × Tea, Cake"]
+        ["1.59", "2 × Tea, Cake, 1.20 EUR"]
     );
     // A second click makes no second invoice, and the next customer with the same order gets a new one.
     assert_eq!(sold(&world, &staff.submit_to(&page, POS, &fields)).id, sale.id);

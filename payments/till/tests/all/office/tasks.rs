@@ -63,6 +63,8 @@ async fn the_overview_adds_up_the_days_of_the_shops_time_zone() {
     owner
         .submit_to(&page, &format!("{}/decision", path(short)), &[("decision", "settled")])
         .shows("is settled");
+    let receipt = world.page(&format!("/i/{short}/receipt")).await.1;
+    assert!(receipt.split_once("accepted by the shop").unwrap().1.contains("7.50"), "{receipt}");
     owner.prefer(&[("zone", "pacific/honolulu")]).shows("saved");
     owner
         .get("/office/")
@@ -89,6 +91,13 @@ async fn the_overview_names_what_needs_attention() {
     owner.prefer(&[("gap", "100")]);
     owner.get("/office/").lacks("gap limit");
 
+    world.bitcoin.mine(1);
+    world.until_status(paid, "Settled").await;
+    let (page, small) = (owner.get(&path(paid)), [("wish", "other"), ("amount", "999")]);
+    owner
+        .submit_to(&page, &format!("{}/refund", path(paid)), &small)
+        .shows("too little for a bitcoin address");
+
     let (url, received) = world.receiver(&[500]).await;
     owner.submit("/office/webhooks", &[("url", &url)]).shows("whsec_");
     world.invoice("50000", "sat").await;
@@ -105,6 +114,7 @@ async fn the_overview_says_when_the_source_is_blind() {
     owner.get("/office/").lacks("cannot see");
     world.go_blind().await;
     owner.get("/office/").shows("Needs attention The shop cannot see bitcoin payments");
+    world.user("sam", Role::Staff).await.get("/office/pos").shows("a payment may not show");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -129,6 +139,7 @@ async fn the_list_finds_invoices_by_text_status_and_day() {
         ("", 50),
         ("skip=50", 2),
         ("q=204", 10),
+        ("q=3%2C00+%E2%82%AC", 1),
         ("q=+buyer%40EXAMPLE", 1),
         ("status=undecided", 1),
         ("status=new&skip=50", 1),

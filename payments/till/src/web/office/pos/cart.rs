@@ -119,9 +119,12 @@ impl Cart {
             "taxes": taxes.iter().map(tax).collect::<Vec<_>>(),
             "tip": self.tip().to_string(),
         });
-        let named = self.lines.iter().filter_map(|it| match (it.count, it.title.as_ref()?) {
-            (1, title) => Some(title.clone()),
-            (count, title) => Some(format!("{count} × {title}")),
+        let named = self.lines.iter().filter_map(|it| match (it.count, &it.title) {
+            (_, None) => {
+                (self.lines.len() > 1).then(|| format!("{} {}", it.price, self.unit.code()))
+            }
+            (1, Some(title)) => Some(title.clone()),
+            (count, Some(title)) => Some(format!("{count} × {title}")),
         });
         let description = named.collect::<Vec<_>>().join(", ");
         let included: Decimal = taxes.iter().map(|(_, tax)| tax).sum();
