@@ -31,7 +31,7 @@ const MAX_GROUP: usize = 1_024;
 
 /// The most bytes of the file that stay in memory. With redb's default of 1 GiB, one pass over all
 /// invoices would keep the whole file there.
-const CACHE_BYTES: usize = 24 << 20;
+const CACHE_BYTES: usize = 16 << 20;
 
 fn builder() -> redb::Builder {
     let mut builder = redb::Builder::new();
