@@ -27,10 +27,20 @@ struct Merchant {
 }
 
 impl Merchant {
+    /// Scrolls a control to the middle and clicks it. On a phone, bars cover the edges of the screen.
+    fn click(&self, name: &str) {
+        self.browser.run(&format!(
+            "[...document.querySelectorAll('a, button, label, summary')].find((it) => it.checkVisibility() && \
+             `${{it.ariaLabel}} ${{it.innerText}}`.includes({}))?.scrollIntoView({{ block: 'center' }})",
+            json!(name)
+        ));
+        self.browser.click(name);
+    }
+
     /// Presses a button, or follows a link.
     fn press(&self, name: &str) {
         if self.has_pointer {
-            return self.browser.click(name);
+            return self.click(name);
         }
         self.browser.tab_to(name);
         self.browser.press(Browser::ENTER);
@@ -39,7 +49,7 @@ impl Merchant {
     /// Ticks a box, or moves from the radio button `first` to the one `steps` behind it.
     fn choose(&self, name: &str, (first, steps): (&str, usize)) {
         if self.has_pointer {
-            return self.browser.click(name);
+            return self.click(name);
         }
         self.browser.tab_to(first);
         self.browser.press(&if steps == 0 {
@@ -51,7 +61,7 @@ impl Merchant {
 
     fn fill(&self, name: &str, text: &str) {
         if self.has_pointer {
-            self.browser.click(name)
+            self.click(name)
         } else {
             self.browser.tab_to(name)
         }
@@ -242,7 +252,7 @@ impl Merchant {
                 self.browser.run(&format!(
                     "document.querySelector('[data-key=\"{key}\"]').ariaLabel = 'key {key}!'"
                 ));
-                self.browser.click(&format!("key {key}!"));
+                self.click(&format!("key {key}!"));
             }
         } else {
             self.fill("Other amount", "1.25");
