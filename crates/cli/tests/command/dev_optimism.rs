@@ -207,7 +207,7 @@ fn deposits_wait_in_the_pool_and_return_with_a_snapshot() {
 #[test]
 fn the_name_anvil_reports_the_fork_of_the_rollup() {
     let dev = Dev::start_as_anvil(&["--optimism"]);
-    assert_eq!(dev.call("anvil_nodeInfo", json!([]))["hardFork"], "Jovian");
+    assert_eq!(dev.call("anvil_nodeInfo", json!([]))["hardFork"], "Isthmus");
 }
 
 #[test]
