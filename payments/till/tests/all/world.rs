@@ -68,6 +68,13 @@ impl World {
         Self::open(Regtest::start().await.unwrap(), node, |_, _| {}).await.started().await
     }
 
+    /// A shop with Lightning on the simulated network. Unlike Bitcoin Core, that lets a test replace any
+    /// transaction, also one whose change is spent.
+    pub(crate) async fn simulated() -> Self {
+        let node = Some(Arc::default());
+        Self::open(Regtest::simulate().await.unwrap(), node, |_, _| {}).await.started().await
+    }
+
     /// A shop whose clock agrees with the network's. Each of `ways` gets servers of its own. Without any,
     /// the shop asks a node, which can be Bitcoin Core.
     pub(crate) async fn watching(ways: &[Via]) -> Self {

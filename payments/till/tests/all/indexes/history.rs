@@ -28,7 +28,7 @@ pub(super) struct History {
 
 impl History {
     pub(super) async fn new(seed: u64) -> Self {
-        let (world, random) = (World::with_lightning().await, StdRng::seed_from_u64(seed));
+        let (world, random) = (World::simulated().await, StdRng::seed_from_u64(seed));
         let (invoices, payments, waiting) = Default::default();
         let mut history = Self { world, random, invoices, payments, waiting };
         history.sell().await;
