@@ -109,7 +109,7 @@ impl Browser {
         Ok(answer["value"].take())
     }
 
-    /// Sends a command of this session, and panics if the browser refuses it.
+    /// Sends a WebDriver command, and panics if the browser refuses it.
     fn command(&self, path: &str, body: &Value) -> Value {
         let answer = self.send("POST", &format!("{}/{path}", self.session), body);
         let answer = answer.expect("the browser answers");

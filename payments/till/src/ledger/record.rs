@@ -166,7 +166,7 @@ impl Record {
         Some(url.replace("{InvoiceId}", &self.id.to_string()).replace("{OrderId}", &order))
     }
 
-    /// The unpaid Lightning invoice over the missing amount, or over the one that the payer has typed last.
+    /// The unpaid Lightning invoice over the missing amount. If the payer chooses the amount, this is the newest unpaid invoice.
     pub fn request_for(&self, summary: &Summary) -> Option<&LightningRequest> {
         // Nodes on the route know the preimage of a paid invoice, and could keep a second payment.
         let is_paid = |request: &LightningRequest| {

@@ -1,6 +1,6 @@
 //! The people who can log in to the back office, and the one-time links that invite them.
 //!
-//! Nobody chooses another person's password, and no command takes one. An invitation lets its
+//! Only the user chooses a password, and no command takes one. An invitation lets its
 //! holder set a password once.
 
 use std::fmt;
@@ -51,7 +51,7 @@ pub enum UserError {
     /// The name is empty, too long, or has other characters.
     #[error("a name has 1 to {MAX_NAME} letters, digits, spaces or the signs . - _ + @ '")]
     Name,
-    /// Nobody has this name.
+    /// No user has this name.
     #[error("there is no user `{0}`")]
     Unknown(String),
     /// The invitation was used, was replaced or has expired.
@@ -301,7 +301,7 @@ impl Users {
     /// Removes a user or an invitation. The user's sessions end. `by` names the caller for the audit log.
     ///
     /// # Errors
-    /// Fails if nobody has this name, or if it is that of the only owner.
+    /// Fails if no user has this name, or if the user is the only owner.
     pub async fn remove(&self, name: &str, by: &str) -> Result<(), UserError> {
         let (name, by) = (name.trim().to_owned(), by.to_owned());
         self.change("user removed", move |roster| {

@@ -1,4 +1,4 @@
-//! Limits how often somebody can guess a password.
+//! Limits the attempts to guess a password.
 
 use std::collections::HashMap;
 

@@ -63,7 +63,7 @@ pub(super) struct Visit {
     pub(super) path: String,
 }
 
-/// Only the guard makes a visit, so a route without it serves nobody.
+/// Only the guard makes a visit, so a route without the guard refuses each request.
 impl FromRequestParts<Office> for Visit {
     type Rejection = Refusal;
 
@@ -136,7 +136,7 @@ impl Visit {
         Once { key: request, request }
     }
 
-    /// Checks the field `password`. It protects lasting access from somebody at an unlocked screen.
+    /// Checks the field `password`. A stranger at an unlocked screen must not make a key or a user.
     pub(super) async fn confirm_password(&self) -> Result<(), Refusal> {
         let (name, password) = (&self.session.user.name, self.fields.get("password"));
         let checked =
