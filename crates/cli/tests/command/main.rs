@@ -46,8 +46,14 @@ mod page;
 mod peg;
 #[cfg(feature = "peg")]
 mod peg_audit;
+#[cfg(feature = "payments")]
+mod peg_demo;
+#[cfg(feature = "peg")]
+mod peg_keys;
 #[cfg(feature = "peg")]
 mod peg_node;
+#[cfg(feature = "payments")]
+mod peg_page;
 #[cfg(feature = "peg")]
 mod peg_setup;
 #[cfg(feature = "payments")]
@@ -71,6 +77,7 @@ mod sample;
 #[cfg(feature = "rpc")]
 mod served;
 mod small_chain;
+mod snapshot;
 mod surface;
 #[cfg(feature = "survey")]
 mod survey;

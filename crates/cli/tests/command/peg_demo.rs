@@ -1,0 +1,1 @@
+//! `warpline peg demo`.

@@ -1,0 +1,1 @@
+//! The wallet page, in Chromium.

@@ -1,0 +1,1 @@
+//! Nodes that start from a snapshot.
