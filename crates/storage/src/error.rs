@@ -99,7 +99,8 @@ pub enum StorageError {
         /// The reason.
         source: Arc<StorageError>,
     },
-    /// The chain continues another one, whose state cannot be read.
+    /// The data is on another node: the chain continues another one, whose state cannot be read, or the
+    /// database [lacks a block](StorageError::missing_block).
     #[error(transparent)]
     Forked(Box<dyn std::error::Error + Send + Sync>),
     /// The block is not a child of the head.

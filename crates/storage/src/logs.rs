@@ -115,6 +115,7 @@ impl View {
         query: &LogQuery,
         range: RangeInclusive<u64>,
     ) -> Result<LogSearch<'_>, StorageError> {
+        self.require_blocks(range.clone())?;
         let (first, last) = (*range.start(), self.head().header.number.min(*range.end()));
         let mut search = LogSearch { view: self, last, conditions: Vec::new(), work: 0 };
         if first > last {

@@ -3,7 +3,7 @@
 use alloy_primitives::U256;
 use redb::ReadableTable as _;
 
-use crate::{StorageError, StoredAccount, View, Writer, schema::SCHEMA, tables::SCHEMA_VERSION};
+use crate::{StorageError, StoredAccount, View, Writer, schema::WITH_PEG};
 
 /// Key of the peg's record in the table `meta`.
 const PEG: &str = "peg";
@@ -38,7 +38,7 @@ impl Writer {
     /// # Errors
     /// Fails if the database cannot be written.
     pub fn put_peg_record(&mut self, record: &[u8]) -> Result<(), StorageError> {
-        self.put_meta(SCHEMA, &SCHEMA_VERSION.to_be_bytes())?;
+        self.raise_schema(WITH_PEG)?;
         self.put_meta(PEG, record)
     }
 }

@@ -21,6 +21,13 @@ pub(crate) const SCHEMA: &str = "schema";
 /// 420feae can still open the databases of other chains.
 pub(crate) const WITHOUT_PEG: u32 = 2;
 
+/// The schema of a database with the record of a peg.
+pub(crate) const WITH_PEG: u32 = 3;
+
+/// The schema of a database that has started from a snapshot. Older programs would answer that the blocks
+/// before the snapshot do not exist.
+pub(crate) const FROM_SNAPSHOT: u32 = 4;
+
 /// The first step leads from schema 1 to schema 2.
 const STEPS: [Step<StorageError>; WITHOUT_PEG as usize - 1] = [group_blocks];
 

@@ -22,8 +22,11 @@ use crate::{
     Database, DatabaseOptions, StorageError, View,
     database::{builder, open_error},
     schema,
-    tables::{self, FILE_NAME, SCHEMA_VERSION},
+    tables::{self, FILE_NAME},
 };
+
+/// The schema in the stream. Later schemas have the same tables, and `meta` has the schema of the database.
+const STREAM_SCHEMA: u32 = 3;
 
 /// Approximate size of one write transaction. redb keeps a list of its pages in memory.
 const TRANSACTION_BYTES: usize = 256 << 20;
@@ -40,7 +43,7 @@ pub enum SnapshotError {
     Stream(io::Error),
     /// The sender has another schema.
     #[error(
-        "the snapshot has schema version {found}, and this program has {SCHEMA_VERSION}: use the \
+        "the snapshot has schema version {found}, and this program has {STREAM_SCHEMA}: use the \
          same warpline as the node"
     )]
     Schema {
@@ -67,7 +70,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read, or if `out` fails.
     pub fn send_snapshot(&self, out: &mut dyn Write) -> Result<(), SnapshotError> {
-        out.write_all(&SCHEMA_VERSION.to_be_bytes()).map_err(SnapshotError::Stream)?;
+        out.write_all(&STREAM_SCHEMA.to_be_bytes()).map_err(SnapshotError::Stream)?;
         TABLES.iter().try_for_each(|table| (table.send)(self, out))?;
         out.flush().map_err(SnapshotError::Stream)
     }
@@ -88,7 +91,7 @@ impl Database {
         options: DatabaseOptions,
     ) -> Result<(), SnapshotError> {
         let found = u32::from_be_bytes(array(input).map_err(SnapshotError::Stream)?);
-        if found != SCHEMA_VERSION {
+        if found != STREAM_SCHEMA {
             return Err(SnapshotError::Schema { found });
         }
         File::create_new(path)

@@ -19,7 +19,7 @@ use redb::TableDefinition;
 use warpline_trie::{Nibbles, TrieKey};
 
 /// The newest version of the tables and their encodings. Opening an older database migrates it.
-pub const SCHEMA_VERSION: u32 = 3;
+pub const SCHEMA_VERSION: u32 = 4;
 
 /// Name of the file in the data directory.
 pub(crate) const FILE_NAME: &str = "warpline.redb";

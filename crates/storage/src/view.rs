@@ -9,6 +9,7 @@ use warpline_primitives::{Receipt, RecoveredBlock};
 use crate::{
     StateView, StorageError, StoredHeader,
     codec::{self, StoredBody},
+    gap,
     offsets::OffsetCache,
     tables,
     write::{Changed, loaded},
@@ -18,6 +19,8 @@ use crate::{
 ///
 /// While a view exists, the file cannot reuse the pages that it sees. So a view should be
 /// short-lived.
+///
+/// Each method that reads blocks by their numbers fails if the database [lacks](Self::lacks) one of them.
 pub struct View {
     pub(crate) meta: ReadOnlyTable<&'static str, &'static [u8]>,
     pub(crate) headers: ReadOnlyTable<u64, &'static [u8]>,
@@ -42,6 +45,8 @@ pub struct View {
     earliest_state: u64,
     /// The first block, if the database has [`loaded`] blocks or does not begin with block 0.
     pub(crate) loaded_from: Option<u64>,
+    /// The last block of the [gap](crate::gap), if there is one.
+    pub(crate) last_missing: Option<u64>,
     /// The root of the state after the head.
     head_root: B256,
 }
@@ -68,6 +73,7 @@ impl View {
         let loaded_from = loaded::first_block(&meta)?;
         let head_root = loaded::root(&meta, head.header.number)?.unwrap_or(head.header.state_root);
         Ok(Self {
+            last_missing: gap::last_missing(&meta)?,
             meta,
             headers,
             numbers: transaction.open_table(tables::NUMBERS)?,
@@ -104,7 +110,7 @@ impl View {
         self.loaded_from.unwrap_or(0)
     }
 
-    /// The first block whose state is available. The blocks themselves are always available.
+    /// The first block whose state is available.
     pub const fn earliest_state(&self) -> u64 {
         self.earliest_state
     }
@@ -125,6 +131,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn header(&self, number: u64) -> Result<Option<StoredHeader>, StorageError> {
+        self.require_blocks(number..=number)?;
         let Some(stored) = self.headers.get(number)? else { return Ok(None) };
         let decoded = StoredHeader::decode(stored.value());
         decoded.map(Some).map_err(|error| damaged("headers", number, error))
@@ -135,6 +142,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn hash(&self, number: u64) -> Result<Option<B256>, StorageError> {
+        self.require_blocks(number..=number)?;
         let Some(stored) = self.headers.get(number)? else { return Ok(None) };
         let (hash, ..) = codec::split_header(stored.value())
             .map_err(|error| damaged("headers", number, error))?;
@@ -146,6 +154,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn total_difficulty(&self, number: u64) -> Result<Option<U256>, StorageError> {
+        self.require_blocks(number..=number)?;
         let Some(stored) = self.headers.get(number)? else { return Ok(None) };
         let (_, difficulty, _) = codec::split_header(stored.value())
             .map_err(|error| damaged("headers", number, error))?;
@@ -196,6 +205,7 @@ impl View {
         &self,
         range: RangeInclusive<u64>,
     ) -> Result<impl DoubleEndedIterator<Item = Result<u64, StorageError>> + '_, StorageError> {
+        self.require_blocks(range.clone())?;
         let entries = (!range.is_empty()).then(|| self.senders.range(range)).transpose()?;
         Ok(entries.into_iter().flatten().filter_map(|entry| match entry {
             Ok((number, senders)) => (!senders.value().is_empty()).then(|| Ok(number.value())),
@@ -208,6 +218,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn receipts(&self, number: u64) -> Result<Option<Vec<Receipt>>, StorageError> {
+        self.require_blocks(number..=number)?;
         let Some(stored) = self.receipts.get(number)? else { return Ok(None) };
         let receipts = codec::decode_receipts(stored.value());
         receipts.map(Some).map_err(|error| damaged("receipts", number, error))
@@ -218,6 +229,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn access_list(&self, number: u64) -> Result<Option<Bytes>, StorageError> {
+        self.require_blocks(number..=number)?;
         let list = self.access_lists.get(number)?;
         Ok(list.map(|list| Bytes::copy_from_slice(list.value())))
     }

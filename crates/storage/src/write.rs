@@ -6,10 +6,12 @@ mod history;
 pub(crate) mod loaded;
 mod nodes;
 mod prune;
+mod resume;
 mod revert;
 mod state;
 
 pub(crate) use blocks::terms;
+pub use resume::{ResumeError, Resumption};
 pub(crate) use state::{Changed, ChangedSlots};
 
 use std::{iter, panic::resume_unwind, sync::mpsc::sync_channel, thread};
@@ -21,8 +23,8 @@ use warpline_primitives::{Receipt, RecoveredBlock, StateDiff};
 use warpline_trie::{StateTrie, TrieUpdates};
 
 use crate::{
-    Database, Durability, StorageError, StoredHeader, genesis::GenesisBlock, tables,
-    view::last_header,
+    Database, Durability, StorageError, StoredHeader, genesis::GenesisBlock, schema::SCHEMA,
+    tables, view::last_header,
 };
 
 /// Key of the chain configuration in the table `meta`.
@@ -158,6 +160,12 @@ impl Writer {
     /// Fails if the database cannot be written.
     pub fn put_chain_config(&mut self, config: &[u8]) -> Result<(), StorageError> {
         self.put_meta(CHAIN_CONFIG, config)
+    }
+
+    /// Gives the database the schema `version`, unless it has a higher one.
+    pub(crate) fn raise_schema(&mut self, version: u32) -> Result<(), StorageError> {
+        let stored = loaded::entry(&self.transaction.open_table(tables::META)?, SCHEMA)?;
+        self.put_meta(SCHEMA, &stored.map_or(0, u32::from_be_bytes).max(version).to_be_bytes())
     }
 
     pub(crate) fn put_meta(&mut self, name: &str, value: &[u8]) -> Result<(), StorageError> {

@@ -16,11 +16,12 @@ impl View {
     pub(super) fn check_blocks(&self, report: &mut CheckReport) -> Result<(), CheckError> {
         let mut parent: Option<StoredHeader> = None;
         let mut terms = 0;
-        for number in 0..=self.head().header.number {
+        for number in [0].into_iter().chain(self.complete_from().max(1)..=self.head().header.number)
+        {
             let stored = self.header(number)?.ok_or_else(|| missing("headers", number))?;
             let hashed = stored.header.hash_slow();
             check_hash(number, stored.hash, hashed)?;
-            if let Some(parent) = parent {
+            if let Some(parent) = parent.filter(|parent| parent.header.number + 1 == number) {
                 check_hash(parent.header.number, parent.hash, stored.header.parent_hash)?;
             }
             if self.number(stored.hash)? != Some(number) {

@@ -95,7 +95,7 @@ pub(crate) fn root(
     Ok(entry(meta, &root_key(number))?.map(B256::new))
 }
 
-fn entry<const N: usize>(
+pub(crate) fn entry<const N: usize>(
     meta: &impl ReadableTable<&'static str, &'static [u8]>,
     name: &str,
 ) -> Result<Option<[u8; N]>, StorageError> {

@@ -9,4 +9,5 @@ mod migration;
 mod nodes;
 mod opening;
 mod power_loss;
+mod resume;
 mod searches;
