@@ -10,10 +10,12 @@ mod guard;
 mod peers;
 mod record;
 mod refusal;
+mod resume;
 
 pub use self::{
     guard::{Guard, has_acceptance},
     peers::{CatchUp, Peer, QUEUE_SLOT, Standing, after_import, catch_up},
     record::{Blocks, Link, Record},
     refusal::Refusal,
+    resume::Unproven,
 };

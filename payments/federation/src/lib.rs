@@ -45,7 +45,7 @@ pub use fault::ChainFault;
 pub use follower::{
     FollowError, Follower, replaced::ReplacedError, treasury_record::TreasuryRecord,
 };
-pub use history::check::Mismatch;
+pub use history::{check::Mismatch, file::stored_anchor};
 pub use operator::{
     Operator, account_key,
     waits::{Quote, Wait},

@@ -315,6 +315,11 @@ impl Blocks for ChainView {
         let Some(number) = self.number(hash)? else { return Ok(None) };
         Ok(self.block(number)?.as_deref().map(link))
     }
+
+    /// Bitcoin can drop the sweep that anchors a snapshot. Each sweep continues the chain of the sweep before it.
+    fn contains(&self, block: BlockNumHash) -> Result<bool, StorageError> {
+        Ok(self.stored().lacks(block.number) || self.hash(block.number)? == Some(block.hash))
+    }
 }
 
 impl Blocks for Chain {
@@ -329,6 +334,10 @@ impl Blocks for Chain {
     fn link(&self, hash: B256) -> Result<Option<Link>, StorageError> {
         let outside = self.descendants.get(hash).or_else(|| self.side_blocks.get(hash));
         outside.map_or_else(|| self.view.link(hash), |block| Ok(Some(link(block))))
+    }
+
+    fn contains(&self, block: BlockNumHash) -> Result<bool, StorageError> {
+        self.view.contains(block)
     }
 }
 

@@ -68,6 +68,15 @@ pub struct Record {
     pub(super) noted: B256,
     pub(super) credited: Credited,
     pub(super) repeated_at: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) base: Option<Base>,
+}
+
+/// The block of the snapshot from which the chain has started. The chain may lack the blocks with its credits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Base {
+    pub(super) hash: B256,
+    pub(super) credited: Credited,
 }
 
 /// How far a branch has credited the deposits.
@@ -135,6 +144,9 @@ impl Record {
         let earlier = loop {
             if hash == self.noted {
                 break self.credited;
+            }
+            if let Some(base) = self.base.filter(|base| base.hash == hash) {
+                break base.credited;
             }
             let Some(link) = chain.link(hash)? else { break Credited::default() };
             up_to = up_to.or(link.up_to);

@@ -12,7 +12,7 @@ use std::{
 use alloy_primitives::B256;
 use bitcoin::{BlockHash, OutPoint};
 use serde::{Deserialize, Serialize};
-use warpline_peg::{PegIn, Settlement};
+use warpline_peg::{Anchor, PegIn, Settlement};
 
 use crate::version::{check_version, named};
 
@@ -115,6 +115,27 @@ impl HistoryFile {
             Self::Memory(_) => "the history file".into(),
         }
     }
+}
+
+/// The block that the last sweep in the history at `path` anchors. Nothing compares the file with Bitcoin, and
+/// a running node may append to it.
+///
+/// # Errors
+/// Fails if the file cannot be read, or has a newer version.
+pub fn stored_anchor(path: &Path) -> io::Result<Option<Anchor>> {
+    check_version(path)?;
+    let file = File::open(path).map_err(|error| named(path, &error))?;
+    let mut anchors: Vec<(u32, Anchor)> = Vec::new();
+    for line in BufReader::new(file).split(b'\n') {
+        let Ok(BlockChanges { height, sweeps, .. }) = serde_json::from_slice(&line?) else { break };
+        anchors.truncate(anchors.partition_point(|(earlier, _)| *earlier < height));
+        for sweep in sweeps {
+            if let Swept::Sweep { settlement, .. } = sweep {
+                anchors.push((height, settlement.anchor));
+            }
+        }
+    }
+    Ok(anchors.pop().map(|(_, anchor)| anchor))
 }
 
 #[cfg(test)]
