@@ -105,6 +105,14 @@ impl ChainSource for ChainNode {
         Ok(())
     }
 
+    fn last_missing(&self) -> Result<u64, ChainNodeError> {
+        let oldest = match self.ask::<Value>("eth_capabilities", json!([])) {
+            Err(ChainNodeError::Refused { .. }) => None,
+            answer => serde_json::from_value::<U64>(answer?["blocks"]["oldestBlock"].take()).ok(),
+        };
+        Ok(oldest.map_or(0, |number| number.to::<u64>().saturating_sub(1)))
+    }
+
     fn blocks(&self, numbers: RangeInclusive<u64>) -> Result<Vec<ChainBlock>, ChainNodeError> {
         let params = numbers.map(|number| json!([U64::from(number), false]));
         let blocks: Vec<Option<ChainBlock>> = self.ask_all("eth_getBlockByNumber", params)?;

@@ -244,14 +244,18 @@ impl Verifier {
         let (mut held, anchored) = (state.store.record().held, sweeps.anchored());
         held.signed.take_if(|it| it.until <= sweeps.height || it.block.block <= anchored);
         // The node's word comes first, so that a node with an empty disk does not cost the checkpoints.
-        sweeps.require(&held, |it| Ok(it.block <= head.block && nodes.chain.contains(it)?))?;
+        let last_missing = nodes.chain.last_missing()?;
+        sweeps.require(&held, |it| {
+            let is_before_snapshot = it.block <= last_missing && it.block < anchored;
+            Ok(is_before_snapshot || (it.block <= head.block && nodes.chain.contains(it)?))
+        })?;
         let newest = nodes.chain.block(head.block)?.ok_or(ChainFault::Broken(head.block))?;
         check_known(&nodes.bitcoin.history(), newest.up_to())?;
 
         let blocks = sweeps.anchors().chain(held.final_block).chain(held.signed.map(|it| it.block));
         let numbers = blocks.map(|it| it.block).chain([number]);
         let wanted: Vec<_> = numbers.filter(|it| *it >= anchored).collect();
-        let walked = state.trail.walk(nodes, head, &wanted, self.proven_from(nodes));
+        let walked = state.trail.walk(nodes, head, &wanted, self.proven_from(nodes), last_missing);
         if let Ok(last) = &walked {
             sweeps.require(&held, |it| Ok(it.block < anchored || state.trail.contains(it)))?;
             // Honest nodes refuse a branch with wrong credits, so nothing in it is final.

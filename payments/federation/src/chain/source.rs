@@ -59,6 +59,11 @@ pub(crate) trait ChainSource: fmt::Debug + Send + Sync {
         Ok(())
     }
 
+    /// The last block that the node lacks because it has started from a snapshot; 0 if it has all blocks.
+    fn last_missing(&self) -> Result<u64, ChainNodeError> {
+        Ok(0)
+    }
+
     /// The blocks with these numbers, up to the first missing one.
     fn blocks(&self, numbers: RangeInclusive<u64>) -> Result<Vec<ChainBlock>, ChainNodeError>;
 

@@ -61,23 +61,25 @@ impl Trail {
     /// `wanted`, which must be between the last anchor and `head`.
     ///
     /// From the block `proven_from` on, an anchor proves that the operators have verified the blocks before it.
+    /// The node lacks the blocks from 1 to `last_missing`, so only an anchor leads past them.
     pub(crate) fn walk(
         &mut self,
         nodes: Nodes<'_>,
         head: &Anchor,
         wanted: &[u64],
         proven_from: Option<u64>,
+        last_missing: u64,
     ) -> Result<Checkpoint, OperatorError> {
         let missing = wanted.iter().filter(|it| self.get(**it).is_none()).min();
         let end = missing.map_or(head.block, |it| head.block.min(*it));
         self.0.retain(|number, _| *number <= end);
-        let mut last = self.rewind(nodes.chain, head)?;
+        let mut last = self.rewind(nodes.chain, head, last_missing)?;
         for _ in 0..MAX_WALK / BATCH {
             if last.block.block >= head.block {
                 break;
             }
             if let Some(from) = proven_from {
-                last = self.skip(nodes, &last, from)?.unwrap_or(last);
+                last = self.skip(nodes, &last, from, last_missing)?.unwrap_or(last);
             }
             last = self.extend(nodes, last, head.block)?;
             *self = Self::new(&self.thinned(&nodes.bitcoin.history(), wanted, RECENT));
@@ -96,9 +98,11 @@ impl Trail {
         &mut self,
         chain: &dyn ChainSource,
         head: &Anchor,
+        last_missing: u64,
     ) -> Result<Checkpoint, OperatorError> {
         while let Some(last) = self.last() {
-            if last.block == *head || chain.contains(&last.block)? {
+            let is_missing = (1..=last_missing).contains(&last.block.block);
+            if last.block == *head || is_missing || chain.contains(&last.block)? {
                 return Ok(*last);
             }
             self.0.pop_last();
@@ -114,10 +118,12 @@ impl Trail {
         nodes: Nodes<'_>,
         last: &Checkpoint,
         proven_from: u64,
+        last_missing: u64,
     ) -> Result<Option<Checkpoint>, OperatorError> {
         let (start, anchor) = {
             let history = nodes.bitcoin.history();
-            let far = history.last_anchor().filter(|it| it.block > last.block.block + BATCH);
+            let near = if last.block.block < last_missing { 0 } else { BATCH };
+            let far = history.last_anchor().filter(|it| it.block > last.block.block + near);
             let Some(anchor) = far else { return Ok(None) };
             let mut proven = self.0.range(proven_from..);
             let start = proven.rfind(|(number, it)| **number == 0 || is_anchored(&history, it));
