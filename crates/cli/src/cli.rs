@@ -78,7 +78,7 @@ pub(crate) enum Command {
     /// Run and use a federated Bitcoin sidechain: a two-way peg (bridge) with a multisig of operators.
     #[cfg(feature = "peg")]
     #[command(subcommand)]
-    Peg(warpline_peg_command::PegCommand),
+    Peg(peg::PegCommand),
     /// Run a non-custodial payment server for bitcoin and Lightning.
     #[cfg(feature = "payments")]
     #[command(subcommand)]

@@ -2,6 +2,7 @@
 //!
 //! A command imports from `shared`, and not from `cli` or other commands. Only `replay --report` runs `report`.
 //! `load`, `peg` and `till` are crates: `crates/load`, `payments/peg-command` and `payments/command`.
+//! The module `peg` adds the demo, which needs the last two.
 
 pub(crate) mod analyze;
 pub(crate) mod audit;
@@ -18,6 +19,8 @@ pub(crate) mod fuzz;
 pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod node;
+#[cfg(feature = "peg")]
+pub(crate) mod peg;
 pub(crate) mod replay;
 pub(crate) mod report;
 #[cfg(feature = "survey")]

@@ -59,7 +59,7 @@ fn run(command: Command) -> anyhow::Result<u8> {
         #[cfg(feature = "cluster")]
         Command::Cluster(command) => cluster::run(&command),
         #[cfg(feature = "peg")]
-        Command::Peg(command) => warpline_peg_command::run(&command),
+        Command::Peg(command) => peg::run(&command),
         #[cfg(feature = "payments")]
         Command::Till(command) => command.run().map(|()| SUCCESS),
         Command::Completions { shell } => cli::print_completions(shell),

@@ -1,0 +1,123 @@
+//! The demo's lending market, with test dollars and a price feed. The faucet's account owns all three.
+
+use std::time::Duration;
+
+use alloy_consensus::TxEip1559;
+use alloy_eips::eip2718::Encodable2718 as _;
+use alloy_primitives::{Address, B256, Bytes, TxKind, U256, aliases::U192};
+use alloy_sol_types::{SolCall, SolValue as _, sol};
+use anyhow::{Context as _, ensure};
+use bitcoin::Amount;
+use serde_json::json;
+use warpline_coin::{ChainNode, wei};
+use warpline_primitives::Key;
+use warpline_solidity::{Artifact, PRICE_FEED, TOKEN};
+
+use super::{
+    chain::{CHAIN_ID, test_accounts},
+    parts::Parts,
+};
+
+/// The price of one bitcoin in test dollars, for the market and the shop.
+pub(super) const PRICE: u128 = 100_000;
+/// The market refuses loans if the price is ten minutes old.
+pub(super) const REPORT_EVERY: Duration = Duration::from_secs(60);
+/// One test dollar in the token's smallest unit.
+const DOLLAR: u128 = 10_u128.pow(18);
+/// The cash that the market can lend, and the cash with which a test account pays interest.
+const LENT: u128 = 1_000_000 * DOLLAR;
+const POCKET: u128 = 100 * DOLLAR;
+/// The coins of the hub, and of each test account but the first. The first account starts with a deposit.
+const COINS: Amount = Amount::from_sat(10_000_000);
+/// Enough for each transaction here, and below the cap of EIP-7825.
+const GAS: u64 = 16_000_000;
+
+sol! {
+    function transfer(address to, uint256 value);
+    function approve(address spender, uint256 value);
+    function report(uint192 price);
+    function deposit(uint128 amount);
+    function spread(uint256 shard);
+}
+
+/// The contracts. Their addresses follow from the owner's first three nonces, so they are known before they exist.
+pub(super) struct Market {
+    owner: Key,
+    pub(super) cash: Address,
+    pub(super) feed: Address,
+    pub(super) address: Address,
+}
+
+/// The receiver, the value in wei, and the input of a transaction.
+type Step = (TxKind, U256, Vec<u8>);
+
+impl Market {
+    pub(super) fn of(owner: Key) -> Self {
+        let [cash, feed, address] = [0, 1, 2].map(|nonce| owner.address.create(nonce));
+        Self { owner, cash, feed, address }
+    }
+
+    /// Deploys the contracts, lends cash, and gives coins and cash to the test accounts and coins to `hub`.
+    pub(super) fn open(&self, parts: &Parts, node: &ChainNode, hub: Address) -> anyhow::Result<()> {
+        let Self { owner, cash, feed, address: market } = *self;
+        let lending = Artifact::all().find(|it| it.contract == "LendingParallel");
+        let lending = lending.context("the program lacks the lending contract")?;
+        let mut steps = vec![
+            create(&TOKEN, &("Test dollar", "USD", U256::from(2 * LENT)).abi_encode_params()),
+            create(&PRICE_FEED, &(vec![owner.address],).abi_encode_params()),
+            create(lending, &(cash, feed).abi_encode_params()),
+            call(cash, &approveCall { spender: market, value: U256::from(LENT) }),
+            call(market, &depositCall { amount: LENT }),
+            call(market, &spreadCall { shard: U256::from(owner.address[19] % 64) }),
+            self.price(),
+        ];
+        let accounts = test_accounts().map(|it| it.address);
+        steps
+            .extend(accounts.map(|to| call(cash, &transferCall { to, value: U256::from(POCKET) })));
+        let funded = accounts.into_iter().skip(1).chain([hub]);
+        steps.extend(funded.map(|to| (to.into(), wei(COINS), Vec::new())));
+        // Without estimates of gas, no step waits for the block of the step before it.
+        let fee = node.gas_price()?.saturating_to::<u128>();
+        let send = |(nonce, (to, value, input)): (u64, Step)| {
+            let signed = owner.sign(TxEip1559 {
+                chain_id: CHAIN_ID,
+                nonce,
+                gas_limit: GAS,
+                max_fee_per_gas: fee.saturating_mul(2),
+                max_priority_fee_per_gas: fee,
+                to,
+                value,
+                input: input.into(),
+                ..TxEip1559::default()
+            });
+            node.ask("eth_sendRawTransaction", json!([Bytes::from(signed.inner().encoded_2718())]))
+        };
+        let sent: Result<Vec<B256>, _> = (0..).zip(steps).map(send).collect();
+        sent?.into_iter().try_for_each(|hash| confirm(parts, node, hash))
+    }
+
+    /// Reports the price again, and waits for the block.
+    pub(super) fn report(&self, parts: &Parts, node: &ChainNode) -> anyhow::Result<()> {
+        let (_, value, input) = self.price();
+        confirm(parts, node, node.send(&self.owner, self.feed, value, input.into())?)
+    }
+
+    fn price(&self) -> Step {
+        call(self.feed, &reportCall { price: U192::from(PRICE * DOLLAR) })
+    }
+}
+
+/// Waits until a block has the transaction, and checks its success.
+pub(super) fn confirm(parts: &Parts, node: &ChainNode, hash: B256) -> anyhow::Result<()> {
+    let receipt = parts.wait("a transaction", || node.receipt(hash)?.context("no block has it"))?;
+    ensure!(receipt.has_succeeded(), "the transaction {hash} has failed");
+    Ok(())
+}
+
+fn create(contract: &Artifact, arguments: &[u8]) -> Step {
+    (TxKind::Create, U256::ZERO, [&contract.bytecode[..], arguments].concat())
+}
+
+fn call(contract: Address, call: &impl SolCall) -> Step {
+    (contract.into(), U256::ZERO, call.abi_encode())
+}
