@@ -4,13 +4,19 @@
 //! public key opens two accounts: the one that wallets show, and the *former* account of the negated
 //! secret. Release 420feae printed the former account, and the contract knows operators by it. New
 //! keys are even, and have one account.
+//!
+//! A file holds its key as plain text, or as an encrypted keystore.
+
+mod keystore;
+mod password;
+mod replace;
 
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
 };
 
-use alloy_primitives::{B256, hex};
+use alloy_primitives::{Address, B256, hex};
 use anyhow::{Context as _, bail, ensure};
 use bitcoin::{
     PrivateKey,
@@ -22,17 +28,44 @@ use warpline_limits::FileLimit;
 use warpline_primitives::Key;
 use warpline_terminal::{Printer, write_new};
 
-use super::advice::{quoted, warn};
+use self::{keystore::Keystore, password::Password, replace::replace};
+use super::advice::{note, quoted, warn};
+
+/// The words that wallets print around a private key.
+const LABELS: &str =
+    "successfully created new keypair address private key privatekey export p2wpkh";
 
 #[derive(Args, Debug)]
 pub struct KeyArgs {
     /// The new file. If it exists, the command only prints the public key. It can also contain a private key
-    /// from a wallet, in hexadecimal or WIF.
+    /// from a wallet, in hexadecimal, as WIF or as an encrypted keystore.
     #[arg(value_name = "FILE")]
     file: PathBuf,
     /// Write the key of the former account to this new file. A wallet reaches that account's tokens with it.
+    /// An encrypted key gives an encrypted file with the same password.
     #[arg(long, value_name = "FILE")]
     former: Option<PathBuf>,
+    /// Encrypt the new or existing key with a password, as a keystore that Ethereum wallets read too. All
+    /// commands ask for the password, or read it from the file that `WARPLINE_PASSWORD_FILE` names.
+    #[arg(long)]
+    encrypt: bool,
+    /// Change the password of an encrypted key. The command asks for the new one, or reads it from the file
+    /// that `WARPLINE_NEW_PASSWORD_FILE` names.
+    #[arg(long, conflicts_with = "encrypt")]
+    change_password: bool,
+}
+
+/// The content of a key file.
+#[derive(Debug)]
+enum Content {
+    Plain(Keypair),
+    Encrypted(Keystore),
+}
+
+/// A key, and the password of its file.
+struct Opened {
+    key: Keypair,
+    password: Option<String>,
 }
 
 /// The accounts of a key.
@@ -56,15 +89,9 @@ impl Accounts {
 }
 
 pub(super) fn key(args: &KeyArgs) -> anyhow::Result<()> {
-    if !args.file.exists() && args.former.is_none() {
-        let key = Keypair::from_seckey_slice(&Secp256k1::new(), &rand::random::<[u8; 32]>())?;
-        write_key(&args.file, &account_key(&key))?;
-    }
-    let (key, file) = (read_key(&args.file)?, quoted(args.file.display()));
-    let Accounts { wallet, former } = Accounts::of(&key);
-    if let Some(path) = &args.former {
-        write_key(path, former.as_ref().with_context(|| format!("{file} has no former account"))?)?;
-    }
+    let is_new = !args.file.exists() && args.former.is_none() && !args.change_password;
+    let key = if is_new { create(args)? } else { update(args)? };
+    let (Accounts { wallet, former }, file) = (Accounts::of(&key), quoted(args.file.display()));
     let printer = Printer::new(true);
     printer.line(format_args!("public key: {}", key.x_only_public_key().0))?;
     printer.line(format_args!("account:    {}", wallet.address))?;
@@ -78,27 +105,120 @@ pub(super) fn key(args: &KeyArgs) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn write_key(path: &Path, key: &Key) -> anyhow::Result<()> {
-    write_new(path, &format!("{}\n", hex::encode(key.secret())), true)
+fn create(args: &KeyArgs) -> anyhow::Result<Keypair> {
+    let password = args.encrypt.then(|| Password::new_for(&args.file, true)).transpose()?;
+    let (context, password) = (Secp256k1::new(), password.map(|it| it.text));
+    let even = account_key(&Keypair::from_seckey_slice(&context, &rand::random::<[u8; 32]>())?);
+    write_new(&args.file, &text_of(&even, password.as_deref())?, true)?;
+    Ok(Keypair::from_seckey_slice(&context, even.secret().as_slice())?)
 }
 
-/// Reads a key file of `peg key`, or a private key that a wallet has exported.
+/// Opens an existing file, and obeys the options. The file itself changes last.
+fn update(args: &KeyArgs) -> anyhow::Result<Keypair> {
+    let (path, name) = (&args.file, args.file.display().to_string());
+    let text = read_text(path)?;
+    let content = parse(&text).context(name.clone())?;
+    let sets_password = sets_password(args, &content, &text).context(name.clone())?;
+    let Opened { key, mut password } = content.open(path).context(name.clone())?;
+    let Accounts { wallet, former } = Accounts::of(&key);
+    ensure!(args.former.is_none() || former.is_some(), "{} has no former account", quoted(&name));
+    if sets_password {
+        password = Some(Password::new_for(path, password.is_none())?.text);
+    }
+    if let (Some(path), Some(former)) = (&args.former, former) {
+        write_new(path, &text_of(&former, password.as_deref())?, true)?;
+    }
+    if sets_password {
+        replace(path, &text, &text_of(&wallet, password.as_deref())?).context(name.clone())?;
+        note(format_args!(
+            "{name} has its new password. Earlier copies and backups stay as they are"
+        ));
+    } else if args.encrypt {
+        note(format_args!("{name} is encrypted already. --change-password sets another password"));
+    }
+    Ok(key)
+}
+
+/// Whether the options replace the file. A keystore holds only the key, so other content forbids that.
+fn sets_password(args: &KeyArgs, content: &Content, text: &str) -> anyhow::Result<bool> {
+    match content {
+        Content::Plain(key) => {
+            ensure!(!args.change_password, "the key has no password: use --encrypt");
+            let is_expendable = |word: &str| {
+                secret(word) == Some(key.secret_bytes())
+                    || word.parse() == Ok::<Address, _>(Accounts::of(key).wallet.address)
+                    || LABELS.split(' ').any(|label| label.eq_ignore_ascii_case(word))
+            };
+            ensure!(
+                !args.encrypt || words(text).all(is_expendable),
+                "the file has more text than the key, and that text would be lost: copy the key alone \
+                 to a new file, and encrypt that file"
+            );
+            Ok(args.encrypt)
+        }
+        Content::Encrypted(keystore) => {
+            ensure!(
+                !(args.change_password && keystore.has_seed_phrase),
+                "the keystore also holds a seed phrase, which would be lost: change the password with ethers"
+            );
+            Ok(args.change_password)
+        }
+    }
+}
+
+/// The text of a key file. A keystore must open again before a file gets it.
+fn text_of(key: &Key, password: Option<&str>) -> anyhow::Result<String> {
+    let Some(password) = password else { return Ok(format!("{}\n", hex::encode(key.secret()))) };
+    let text = keystore::encrypt(key, password)?;
+    let found = Keystore::parse(&text)?.decrypt(password)?;
+    ensure!(
+        found.is_some_and(|it| it.secret_bytes() == key.secret().0),
+        "the new keystore does not open, so it was not written: check the machine's memory"
+    );
+    Ok(text)
+}
+
+/// Reads a key file of `peg key`, or a private key that a wallet has exported. For an encrypted file, it
+/// reads the password from the file that `WARPLINE_PASSWORD_FILE` names, or else asks on the terminal.
 pub fn read_key(path: &Path) -> anyhow::Result<Keypair> {
+    let opened = parse(&read_text(path)?).and_then(|content| content.open(path));
+    Ok(opened.with_context(|| path.display().to_string())?.key)
+}
+
+fn read_text(path: &Path) -> anyhow::Result<String> {
     let name = path.display().to_string();
     // The usual error would print the secret.
     ensure!(
         path.exists() || secret(&name).is_none(),
         "expected the name of a file, but found a private key: save the key in a file"
     );
-    let text = FileLimit::KEY.read_text(path).context(name.clone())?;
-    parse(&text).context(name)
+    FileLimit::KEY.read_text(path).context(name)
 }
 
-/// Finds the private key in `text`. No error quotes the text.
-fn parse(text: &str) -> anyhow::Result<Keypair> {
+impl Content {
+    fn open(self, path: &Path) -> anyhow::Result<Opened> {
+        let keystore = match self {
+            Self::Plain(key) => return Ok(Opened { key, password: None }),
+            Self::Encrypted(keystore) => keystore,
+        };
+        let password = Password::of(path)?;
+        for spelling in password.spellings() {
+            if let Some(key) = keystore.decrypt(&spelling)? {
+                return Ok(Opened { key, password: Some(spelling) });
+            }
+        }
+        bail!("{} is wrong, or the keystore is damaged", password.origin())
+    }
+}
+
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    text.split(|it: char| !it.is_alphanumeric()).filter(|word| !word.is_empty())
+}
+
+/// Finds the private key in `text`. No error quotes a key.
+fn parse(text: &str) -> anyhow::Result<Content> {
     let lines = text.split(['\n', '\r']).filter_map(|line| line.split('#').next());
-    let words = lines.flat_map(|line| line.split(|it: char| !it.is_alphanumeric()));
-    let words: Vec<_> = words.filter(|word| !word.is_empty()).collect();
+    let words: Vec<_> = lines.flat_map(words).collect();
     let is_bare = words.iter().all(|word| secret(word).is_some());
     // Public keys, hashes and the members of a keystore have the same form, so a label must decide.
     let has_label = |at: usize| {
@@ -112,12 +232,11 @@ fn parse(text: &str) -> anyhow::Result<Keypair> {
     ensure!(found.len() <= 1, "found {} private keys: keep one in each file", found.len());
     if let Some(secret) = found.first() {
         let key = Keypair::from_seckey_slice(&Secp256k1::new(), secret).ok();
-        return key.context("the number is not a private key of secp256k1");
+        return key.map(Content::Plain).context("the number is not a private key of secp256k1");
     }
-    ensure!(
-        !words.contains(&"ciphertext"),
-        "found an encrypted keystore: save the output of `cast wallet decrypt-keystore` instead"
-    );
+    if words.contains(&"cipher") || words.contains(&"ciphertext") {
+        return Keystore::parse(text).map(Content::Encrypted);
+    }
     ensure!(
         bip39::Mnemonic::parse_normalized(&words.join(" ")).is_err(),
         "found a seed phrase, which has many accounts: export the private key of one from your wallet. \
@@ -151,7 +270,9 @@ mod tests {
             &format!("0X{}", SECRET.to_uppercase()),
             "5HueCGU8rMjxEXxiPuD5BDku4MkFqeZyd4dZ1jvhTVqvbTLvyTJ",
         ] {
-            let key = parse(&form.replace('@', SECRET)).expect(form);
+            let Ok(Content::Plain(key)) = parse(&form.replace('@', SECRET)) else {
+                panic!("{form}")
+            };
             assert_eq!(hex::encode(key.secret_bytes()), SECRET, "{form}");
         }
     }

@@ -1,0 +1,46 @@
+//! Replaces a key file, which may be the only copy of its key. After a crash or an error at any point,
+//! the name leads to the whole old file or to the whole new one.
+
+use std::{
+    fs::{self, File, Metadata},
+    io::Write as _,
+    path::Path,
+};
+
+use anyhow::{Context as _, ensure};
+use warpline_limits::FileLimit;
+use warpline_terminal::sync_folder;
+
+/// Replaces the text `old` in `path` with `new`. A symbolic link stays, and its target changes.
+pub(super) fn replace(path: &Path, old: &str, new: &str) -> anyhow::Result<()> {
+    let before = fs::metadata(path)?;
+    ensure!(before.is_file(), "only a regular file can be replaced");
+    let path = path.canonicalize()?;
+    let folder = path.parent().context("the file is in no folder")?;
+    let mut file = tempfile::NamedTempFile::new_in(folder).context("cannot write in its folder")?;
+    inherit_access(file.as_file(), &before)?;
+    file.write_all(new.as_bytes())?;
+    file.as_file().sync_all()?;
+    // A prompt can wait for hours. The name may belong to another key by now.
+    ensure!(FileLimit::KEY.read_text(&path)? == old, "another program has changed the file");
+    file.persist(&path).map_err(|it| it.error).context("cannot replace the file")?;
+    sync_folder(folder).context("the file is replaced, but a power failure may undo that")
+}
+
+/// A service must still read its key after root has encrypted it. Other users lose their access.
+#[cfg(unix)]
+fn inherit_access(file: &File, before: &Metadata) -> anyhow::Result<()> {
+    use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+
+    ensure!(
+        before.nlink() == 1,
+        "the file has another name (a hard link), which would keep the old content: remove that name"
+    );
+    fchown(file, Some(before.uid()), Some(before.gid())).context("cannot keep the file's owner")?;
+    Ok(file.set_permissions(fs::Permissions::from_mode(before.mode() & 0o640))?)
+}
+
+#[cfg(not(unix))]
+fn inherit_access(file: &File, before: &Metadata) -> anyhow::Result<()> {
+    Ok(file.set_permissions(before.permissions())?)
+}
