@@ -73,6 +73,10 @@ pub struct LoadArgs {
     /// nodes.
     #[arg(long, value_name = "HEX", env = "WARPLINE_LOAD_KEY", hide_env_values = true, hide_default_value = true, default_value = DEV_KEY, value_parser = key)]
     pub(crate) key: Key,
+    /// The highest price of gas that any transaction pays, in wei, with its tip. Without it, the tip is
+    /// 1 gwei, which is too dear where the coin is bitcoin.
+    #[arg(long, value_name = "WEI", value_parser = clap::value_parser!(u64).range(1..))]
+    pub(crate) max_fee: Option<u64>,
     /// Refuse nodes of other chains than this one.
     #[arg(long, value_name = "N")]
     pub(crate) chain_id: Option<u64>,

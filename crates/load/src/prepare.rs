@@ -60,12 +60,14 @@ pub(super) fn prepare(
         Workload::Erc20 => LoadKind::Tokens(funder.token()),
         Workload::Transfers => LoadKind::Ether,
     };
-    let max_fee = affordable_fee(share, args, kind);
+    let (affordable, limit) = (affordable_fee(share, args, kind), args.max_fee.map(u128::from));
     let base_fee = peer.head()?.base_fee_per_gas.to::<u128>();
-    let is_enough = max_fee >= 2 * base_fee + GWEI;
+    let max_fee = limit.unwrap_or(affordable);
+    let is_enough = affordable >= limit.unwrap_or(2 * base_fee + GWEI);
     ensure!(is_enough, LoadError::Unfunded { address, balance, accounts: args.accounts });
+    ensure!(max_fee >= base_fee, "--max-fee {max_fee} is below the base fee of {base_fee} wei");
 
-    let mut site = Site { peer, chain_id };
+    let mut site = Site { peer, chain_id, limit };
     progress.set_message("deploying the contracts");
     let (terms, _) = site.conditions()?;
     site.settle(&funder.deploy(terms))?;
@@ -89,6 +91,8 @@ fn affordable_fee(share: u128, args: &LoadArgs, kind: LoadKind) -> u128 {
 struct Site<'a> {
     peer: &'a Peer,
     chain_id: u64,
+    /// The value of `--max-fee`.
+    limit: Option<u128>,
 }
 
 /// How much the faucet can do at once.
@@ -117,7 +121,7 @@ impl Site<'_> {
     /// The current price of gas, and the portions for the faucet.
     fn conditions(&self) -> Result<(Terms, Portions), LoadError> {
         let head = self.peer.head()?;
-        let max_fee = 4 * head.base_fee_per_gas.to::<u128>() + 2 * GWEI;
+        let max_fee = self.limit.unwrap_or(4 * head.base_fee_per_gas.to::<u128>() + 2 * GWEI);
         Ok((Terms { chain_id: self.chain_id, max_fee }, Portions::of(head.gas_limit.to())))
     }
 
