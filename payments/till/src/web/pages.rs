@@ -77,6 +77,7 @@ pub fn routes(shop: Shop) -> Router {
         .route("/remit/{quote}/changes", get(remit::changes))
         .route("/i/{invoice}", get(checkout::show).post(top_up::choose))
         .route("/i/{invoice}/receipt", get(receipt::show))
+        .route("/i/{invoice}/request", get(checkout::request))
         .route("/i/{invoice}/{method}", get(checkout::with_method))
         .route("/invoice", get(checkout::by_query))
         .route("/i/{invoice}/changes", get(changes))

@@ -1,11 +1,13 @@
 //! The page of an invoice.
 
 use axum::{
-    Extension,
+    Extension, Json,
     extract::Path,
+    http::header,
     response::{IntoResponse as _, Redirect, Response},
 };
 use maud::{Markup, html};
+use serde_json::json;
 use warpline_money::{Msat, PaymentSource, Status, Summary, Unit};
 
 use super::{
@@ -23,6 +25,24 @@ use crate::{InvoiceId, IssuedOffer, Record, options::Method};
 pub(super) async fn show(visit: Visit, Path(invoice): Path<String>) -> Result<Response, PageError> {
     let record = visit.shop.get_with_lightning(id(&invoice)?).await?.ok_or(PageError::NotFound)?;
     Ok(page(visit, &record, None))
+}
+
+/// `/i/ID/request`: the payment URIs on the page of an invoice, for wallets. A wallet on another site may read them.
+pub(super) async fn request(
+    visit: Visit,
+    Path(invoice): Path<String>,
+) -> Result<Response, PageError> {
+    let record = visit.shop.get_with_lightning(id(&invoice)?).await?.ok_or(PageError::NotFound)?;
+    let links = visit.shop.links(&record);
+    let request = json!({
+        "status": visit.shop.summary(&record).status,
+        "shop": visit.shop.config().name,
+        "description": description(&record),
+        "expires_at": record.invoice.terms.expires_at,
+        "coins": links.coins,
+        "lightning": links.lightning,
+    });
+    Ok(([(header::ACCESS_CONTROL_ALLOW_ORIGIN, "*")], Json(request)).into_response())
 }
 
 /// `/i/ID/METHOD`, with which BTCPay Server opens an invoice at one way to pay.
