@@ -1,5 +1,7 @@
 //! The coins of a key on the chain: `warpline peg balance` and `warpline peg move`.
 
+pub(crate) mod history;
+
 use std::path::PathBuf;
 
 use alloy_primitives::{Address, B256, Bytes, U256};
@@ -23,6 +25,8 @@ const PAYMENT_GAS: u64 = 30_000;
 pub(super) const OPEN: u8 = 1;
 /// The state of a request that its sender has cancelled.
 pub(super) const CANCELLED: u8 = 3;
+/// How many of the chain's newest requests the commands search for the user's own.
+pub(super) const RECENT_REQUESTS: u64 = 100;
 
 sol! {
     struct Request { address sender; uint64 amount; uint8 state; uint64 maxFee; bytes script; }
@@ -73,6 +77,13 @@ pub(super) fn balance(args: &AccountArgs) -> anyhow::Result<()> {
     let (Accounts { wallet, former }, node) = args.open()?;
     let (printer, sat) = (Printer::new(true), node.balance(wallet.address)?.to_sat());
     printer.line(format_args!("{sat} satoshis in the account {}", wallet.address))?;
+    let first = next_request(&node)?.saturating_sub(RECENT_REQUESTS);
+    for (id, it) in (first..u64::MAX).zip(requests_from(&node, first, RECENT_REQUESTS)?) {
+        let is_own = former.iter().chain([&wallet]).any(|key| key.address == it.sender);
+        if is_own && it.state == OPEN {
+            note(format_args!("{} more satoshis wait in your withdrawal request {id}", it.amount));
+        }
+    }
     if let Some(former) = former {
         let sat = node.balance(former.address)?.to_sat();
         printer.line(format_args!("{sat} satoshis in the former account {}", former.address))?;

@@ -6,9 +6,9 @@ use std::{
 };
 
 use alloy_primitives::B256;
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, anyhow, ensure};
 use serde_json::{Value, json};
-use warpline_federation::ChainNode;
+use warpline_federation::{ChainNode, ChainNodeError};
 
 use super::{
     advice::{note, warn},
@@ -16,9 +16,9 @@ use super::{
 };
 
 /// How long a command waits for a block with a transaction.
-const PATIENCE: Duration = Duration::from_secs(120);
-/// The time between two looks at an account's nonce.
-const POLL: Duration = Duration::from_millis(250);
+pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+/// The time between two looks at the chain.
+pub(super) const POLL: Duration = Duration::from_millis(250);
 
 /// Warns if the node says that it lacks blocks. A gateway may refuse the question.
 pub(super) fn warn_if_syncing(node: &ChainNode) {
@@ -67,4 +67,19 @@ pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()>
     let receipt = node.wait(transaction, PATIENCE).with_context(unknown)?.with_context(unknown)?;
     ensure!(receipt.has_succeeded(), "the transaction {transaction} has failed");
     Ok(())
+}
+
+/// Adds a `shortage` of coins to a refusal that does not come from the contract.
+pub(super) fn explain(error: ChainNodeError, shortage: Option<String>) -> anyhow::Error {
+    match (&error, shortage) {
+        (ChainNodeError::Refused { reason, .. }, Some(shortage)) if reason.is_empty() => {
+            anyhow!("{shortage} ({error})")
+        }
+        (ChainNodeError::Connection { .. }, _) => {
+            anyhow!(
+                "{error}. It may have taken the transaction: check your balance before you repeat it"
+            )
+        }
+        _ => error.into(),
+    }
 }

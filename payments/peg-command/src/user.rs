@@ -3,31 +3,30 @@
 use std::path::PathBuf;
 
 use alloy_primitives::{B256, Bytes};
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use bitcoin::{Address, Amount, address::NetworkUnchecked};
 use clap::Args;
 use warpline_coin::{satoshis, wei};
-use warpline_federation::{ChainNode, ChainNodeError, Description, Peers, Quote};
+use warpline_federation::{ChainNode, Description, Peers, Quote};
 use warpline_peg::Limits;
 use warpline_primitives::Key;
 use warpline_terminal::Printer;
 
 use super::{
     account::{
-        AccountArgs, CANCELLED, OPEN, Request, gas_cost, next_request, request, requests_from,
+        AccountArgs, CANCELLED, OPEN, RECENT_REQUESTS, Request, gas_cost, next_request, request,
+        requests_from,
     },
     advice::{note, url_argument, warn},
     key::Accounts,
     operators::{Status, check_started},
     options::{amount, payee},
-    progress::{await_pending, succeed},
+    progress::{await_pending, explain, succeed},
 };
 
 /// Upper bounds for the gas limits of a request and of its cancellation.
 const WITHDRAW_GAS: u64 = 300_000;
 const CANCEL_GAS: u64 = 80_000;
-/// How many of the chain's newest requests are compared with a new one.
-const RECENT_REQUESTS: u64 = 100;
 
 #[derive(Args, Debug)]
 pub struct WithdrawArgs {
@@ -37,9 +36,9 @@ pub struct WithdrawArgs {
     /// The bitcoin address.
     #[arg(value_name = "ADDRESS")]
     to: Address<NetworkUnchecked>,
-    /// The amount: satoshis, or with a unit such as `0.1 BTC`.
-    #[arg(value_parser = amount)]
-    amount: Amount,
+    /// The amount: satoshis, or with a unit such as `0.1 BTC`. `all` leaves only the gas for a cancellation.
+    #[arg(value_parser = share)]
+    amount: Share,
     /// The highest fee that you pay. Operators accept the request when fees are low enough.
     #[arg(long, value_name = "AMOUNT", default_value = "5000", value_parser = amount)]
     max_fee: Amount,
@@ -50,6 +49,20 @@ pub struct WithdrawArgs {
     account: AccountArgs,
 }
 
+/// How much of the balance a withdrawal takes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Share {
+    All,
+    Part(Amount),
+}
+
+fn share(text: &str) -> Result<Share, String> {
+    if ["all", "max"].iter().any(|it| text.trim().eq_ignore_ascii_case(it)) {
+        return Ok(Share::All);
+    }
+    amount(text).map(Share::Part).map_err(|error| format!("{error}, or `all`"))
+}
+
 pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
     let peg = Description::read(&args.file)?;
     let to = payee(&args.to, &peg)?;
@@ -57,15 +70,35 @@ pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
     let (accounts, node) = args.account.open()?;
     peg.check_node(&node).with_context(|| format!("nothing was sent: {}", args.file.display()))?;
     if let Some(id) = interrupted_request(args, &to, &accounts, &node)? {
-        return report(args, &to, id);
+        return report(args, &to, request(&node, id).map(|it| Amount::from_sat(it.amount))?, id);
     }
-    check_limits(args, &peg)?;
-    let sent = send_request(args, &to, &accounts, &node)?;
+    let amount = match args.amount {
+        Share::Part(amount) => amount,
+        Share::All => everything(args, &accounts, &node)?,
+    };
+    check_limits(args, amount, &peg)?;
+    let sent = send_request(args, amount, &to, &accounts, &node)?;
     succeed(&node, sent)?;
     let unknown =
         || format!("the transaction {sent} has made the request, but its number is unknown");
     let id = node.request_of(sent).with_context(unknown)?.with_context(unknown)?;
-    report(args, &to, id)
+    report(args, &to, amount, id)
+}
+
+/// The largest amount that leaves the gas for the request and for its cancellation.
+fn everything(
+    args: &WithdrawArgs,
+    accounts: &Accounts,
+    node: &ChainNode,
+) -> anyhow::Result<Amount> {
+    let (gas, mut amounts) = (gas_cost(node, WITHDRAW_GAS + CANCEL_GAS)?, Vec::new());
+    for key in accounts.all() {
+        amounts.push(satoshis(node.funds(key.address)?.saturating_sub(gas)));
+    }
+    amounts.retain(|it| *it > Amount::ZERO);
+    let command = args.account.command("move");
+    ensure!(amounts.len() < 2, "first join the coins of the key's two accounts with `{command}`");
+    amounts.pop().with_context(|| format!("{} has no coins to withdraw", accounts.wallet.address))
 }
 
 /// Waits for pending transactions, and returns the request if one of them has made it. Warns of an equal
@@ -81,7 +114,7 @@ fn interrupted_request(
     let (first, script) = (next.saturating_sub(RECENT_REQUESTS), to.script_pubkey());
     let equal = (first..u64::MAX).zip(requests_from(node, first, u64::MAX)?).filter(|(_, it)| {
         it.state != CANCELLED
-            && it.amount == args.amount.to_sat()
+            && [Share::All, Share::Part(Amount::from_sat(it.amount))].contains(&args.amount)
             && it.script[..] == *script.as_bytes()
             && accounts.all().any(|key| key.address == it.sender)
     });
@@ -94,16 +127,18 @@ fn interrupted_request(
         ));
         return Ok(Some(id));
     }
-    warn(format_args!(
-        "your request {id} has the same address and amount. If you want only one withdrawal, cancel \
-         the new request at once"
-    ));
+    if args.amount != Share::All {
+        warn(format_args!(
+            "your request {id} has the same address and amount. If you want only one withdrawal, cancel \
+             the new request at once"
+        ));
+    }
     Ok(None)
 }
 
-fn report(args: &WithdrawArgs, to: &Address, id: u64) -> anyhow::Result<()> {
+fn report(args: &WithdrawArgs, to: &Address, amount: Amount, id: u64) -> anyhow::Result<()> {
     let printer = Printer::new(true);
-    printer.line(format_args!("request {id}: {} to {to}", args.amount))?;
+    printer.line(format_args!("request {id}: {amount} to {to}"))?;
     let cancel = args.account.command(&format!("cancel {id}"));
     printer.line(format_args!("Until the operators accept it, `{cancel}` takes it back."))?;
     let operator = args.operator.as_deref().map_or_else(|| "OPERATOR_URL".to_owned(), url_argument);
@@ -112,8 +147,8 @@ fn report(args: &WithdrawArgs, to: &Address, id: u64) -> anyhow::Result<()> {
 }
 
 /// Refuses a request that the operators cannot accept, and warns if it must wait.
-fn check_limits(args: &WithdrawArgs, peg: &Description) -> anyhow::Result<()> {
-    let (limits, sat) = (Limits::default(), args.amount.to_sat());
+fn check_limits(args: &WithdrawArgs, amount: Amount, peg: &Description) -> anyhow::Result<()> {
+    let (limits, sat) = (Limits::default(), amount.to_sat());
     let (mut treasury, mut quote) = (None, None);
     if let Some(url) = &args.operator {
         let status = Status::check(only(Peers::new(vec![url.clone()]).status())?, url, peg)?;
@@ -157,11 +192,12 @@ fn check_limits(args: &WithdrawArgs, peg: &Description) -> anyhow::Result<()> {
 /// Sends the request from the first account of the key that can afford it.
 fn send_request(
     args: &WithdrawArgs,
+    amount: Amount,
     to: &Address,
     accounts: &Accounts,
     node: &ChainNode,
 ) -> anyhow::Result<B256> {
-    let (value, gas) = (wei(args.amount), gas_cost(node, WITHDRAW_GAS + CANCEL_GAS)?);
+    let (value, gas) = (wei(amount), gas_cost(node, WITHDRAW_GAS + CANCEL_GAS)?);
     let needed = value.saturating_add(gas);
     let mut funded = Vec::new();
     for key in accounts.all() {
@@ -181,27 +217,12 @@ fn send_request(
             &format!(", or first join the coins of the key's two accounts with `{command}`");
     }
     ensure!(funds > value, shortage);
-    let sent = node.withdraw(key, to, args.amount, args.max_fee);
+    let sent = node.withdraw(key, to, amount, args.max_fee);
     let sent = sent.map_err(|error| explain(error, (funds < needed).then_some(shortage)))?;
     if funds < needed {
         warn(format_args!("{} may need more coins for gas to cancel the request", key.address));
     }
     Ok(sent)
-}
-
-/// Adds a `shortage` of coins to a refusal that does not come from the contract.
-fn explain(error: ChainNodeError, shortage: Option<String>) -> anyhow::Error {
-    match (&error, shortage) {
-        (ChainNodeError::Refused { reason, .. }, Some(shortage)) if reason.is_empty() => {
-            anyhow!("{shortage} ({error})")
-        }
-        (ChainNodeError::Connection { .. }, _) => {
-            anyhow!(
-                "{error}. It may have taken the transaction: check your balance before you repeat it"
-            )
-        }
-        _ => error.into(),
-    }
 }
 
 #[derive(Args, Debug)]
@@ -252,7 +273,7 @@ pub struct StatusArgs {
     /// The operator's address.
     #[arg(value_name = "URL", default_value = "http://127.0.0.1:8650")]
     operator: String,
-    /// Show only why the request with this number waits.
+    /// Show only the state of the request with this number: why it waits, or which bitcoin transaction has paid it.
     #[arg(long, value_name = "N")]
     request: Option<u64>,
 }

@@ -1,0 +1,180 @@
+//! The questions of the page's scripts. They are no interface for other programs: page and routes change together.
+//!
+//! The operator does the work that needs cryptography or a parser, so the scripts need no library.
+
+use std::{fmt::Write as _, sync::Arc};
+
+use alloy_primitives::{Address, Bytes, Signature, hex};
+use anyhow::{Context as _, bail, ensure};
+use axum::{
+    Json, Router,
+    extract::State,
+    routing::{MethodRouter, post},
+};
+use qrcode::{Color, EcLevel, QrCode};
+use serde::{Deserialize, de::DeserializeOwned};
+use serde_json::{Value, json};
+use warpline_contracts::SWAP_ADDRESS;
+use warpline_federation::PEG_ADDRESS;
+
+use super::{Page, testing::test_accounts};
+use crate::{
+    account::history::Search,
+    pay::{
+        destination::{Destination, Payer},
+        swap::{Swap, Terms},
+    },
+};
+
+/// The most blocks with entries in one page of a history.
+const HISTORY_BLOCKS: usize = 20;
+/// The light border that scanners need, in dots.
+const QR_BORDER: usize = 3;
+
+pub(super) fn routes() -> Router<Arc<Page>> {
+    Router::new()
+        .route("/wallet/settings", question(settings))
+        .route("/wallet/history", question(history))
+        .route("/wallet/deposits", question(deposits))
+        .route("/wallet/owner", question(owner))
+        .route("/wallet/destination", question(destination))
+        .route("/wallet/quote", question(quote))
+        .route("/wallet/order", question(order))
+        .route("/wallet/qr", question(qr))
+}
+
+/// A route with JSON in both directions. Other sites cannot call it, because its content type needs a preflight.
+pub(super) fn question<Q: DeserializeOwned + Send + 'static>(
+    answer: fn(&Page, Q) -> anyhow::Result<Value>,
+) -> MethodRouter<Arc<Page>> {
+    post(move |State(page): State<Arc<Page>>, Json(question): Json<Q>| {
+        page.run(move |page| answer(page, question))
+    })
+}
+
+#[derive(Deserialize)]
+struct Nothing {}
+
+fn settings(page: &Page, Nothing {}: Nothing) -> anyhow::Result<Value> {
+    let test_accounts = test_accounts().map(|it| it.address.to_string());
+    Ok(json!({
+        "chain_id": page.chain_id()?,
+        "network": page.peg.network,
+        "confirmations": page.peg.confirmations,
+        "emergency": page.peg.emergency,
+        "peg": PEG_ADDRESS,
+        "swap": SWAP_ADDRESS,
+        "market": page.market,
+        "has_hub": page.hub.is_some(),
+        "has_faucet": page.faucet.is_some(),
+        "test_accounts": if page.has_test_accounts { &test_accounts[..] } else { &[] },
+    }))
+}
+
+#[derive(Deserialize)]
+struct Range {
+    account: Address,
+    after: u64,
+    up_to: Option<u64>,
+}
+
+/// The history, in which the scripts also get each swap and each account's checksum.
+fn history(page: &Page, Range { account, after, up_to }: Range) -> anyhow::Result<Value> {
+    let search =
+        Search { node: &page.node, account, is_only_sent: false, max_blocks: HISTORY_BLOCKS };
+    let history = search.run(after, up_to)?;
+    let mut answer = json!(history);
+    for (index, entry) in history.entries.iter().enumerate() {
+        let Some(it) = &entry.transaction else { continue };
+        let shown = &mut answer["entries"][index];
+        let other = if it.from == account { it.to } else { Some(it.from) };
+        shown["other"] = json!(other.map(|it| it.to_string()));
+        if it.to == Some(SWAP_ADDRESS) {
+            shown["swap"] = json!(Swap::locked_by(it.from, it.value, &it.input));
+        }
+    }
+    answer["account"] = account.to_string().into();
+    Ok(answer)
+}
+
+#[derive(Deserialize)]
+struct Account {
+    account: Address,
+}
+
+fn deposits(page: &Page, Account { account }: Account) -> anyhow::Result<Value> {
+    Ok(json!(page.operator.deposits_of(account)))
+}
+
+#[derive(Deserialize)]
+struct Signed {
+    account: Address,
+    message: Bytes,
+    signature: Bytes,
+}
+
+/// The x-only public key of an account. Wallets do not tell it, but a signature (EIP-191) reveals it.
+fn owner(_: &Page, Signed { account, message, signature }: Signed) -> anyhow::Result<Value> {
+    let key = Signature::from_raw(&signature).and_then(|it| it.recover_from_msg(&message)).ok();
+    let key = key.filter(|key| Address::from_public_key(key) == account).context(
+        "the signature is not from this account's own key, so you could not reclaim a deposit. Use an \
+         account with a private key, not a smart contract",
+    )?;
+    Ok(hex::encode(&key.to_encoded_point(true).as_bytes()[1..]).into())
+}
+
+#[derive(Deserialize)]
+struct Text {
+    text: String,
+}
+
+fn read(page: &Page, text: &str) -> anyhow::Result<Destination> {
+    let (network, has_hub) = (page.peg.network, page.hub.is_some());
+    Payer { network, chain_id: page.chain_id()?, has_hub }.read(text)
+}
+
+fn destination(page: &Page, Text { text }: Text) -> anyhow::Result<Value> {
+    let destination = read(page, &text)?;
+    if let Destination::Bitcoin { script, .. } = &destination {
+        ensure!(
+            !page.operator.is_treasury(bitcoin::Script::from_bytes(script)),
+            "this address is the treasury, and nobody is credited for a payment to it"
+        );
+    }
+    Ok(json!(destination))
+}
+
+#[derive(Deserialize)]
+struct Wish {
+    account: Address,
+    bolt11: String,
+}
+
+fn quote(page: &Page, Wish { account, bolt11 }: Wish) -> anyhow::Result<Value> {
+    let Destination::Lightning(invoice) = read(page, &bolt11)? else {
+        bail!("expected a Lightning invoice")
+    };
+    let (swap, fee) = page.hub()?.quote(&page.node, account, &invoice)?;
+    Ok(json!({ "swap": swap, "fee": fee }))
+}
+
+#[derive(Deserialize)]
+struct Order {
+    bolt11: String,
+    terms: Terms,
+}
+
+fn order(page: &Page, Order { bolt11, terms }: Order) -> anyhow::Result<Value> {
+    page.hub()?.order(&bolt11, &terms).map(|()| Value::Null)
+}
+
+/// A QR code as the path of an SVG picture with `size` dots on each side.
+fn qr(_: &Page, Text { text }: Text) -> anyhow::Result<Value> {
+    let code = QrCode::with_error_correction_level(text, EcLevel::M).ok();
+    let code = code.context("the text is too long for a QR code")?;
+    let (width, mut path) = (code.width(), String::new());
+    for (index, _) in code.to_colors().iter().enumerate().filter(|(_, it)| **it == Color::Dark) {
+        write!(path, "M{} {}h1v1h-1z", index % width + QR_BORDER, index / width + QR_BORDER)?;
+    }
+    Ok(json!({ "size": width + 2 * QR_BORDER, "path": path }))
+}

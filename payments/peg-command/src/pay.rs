@@ -1,0 +1,264 @@
+//! `warpline peg pay`. It looks for an equal payment on the chain first, because a payment cannot be undone.
+
+pub(crate) mod destination;
+pub(crate) mod swap;
+
+use std::{
+    path::PathBuf,
+    thread::sleep,
+    time::{Duration, Instant},
+};
+
+use alloy_primitives::{Address, B256, Bytes, U256};
+use anyhow::{Context as _, bail, ensure};
+use bitcoin::Amount;
+use clap::Args;
+use serde::Deserialize;
+use warpline_coin::{WEI_PER_SAT, wei};
+use warpline_contracts::SWAP_ADDRESS;
+use warpline_federation::{ChainNode, Description};
+use warpline_http::{Client, Request, Settings};
+use warpline_primitives::Key;
+use warpline_terminal::Printer;
+
+use self::{
+    destination::{Destination, Invoice, Payer},
+    swap::{Hub, State, Swap},
+};
+use super::{
+    account::{
+        AccountArgs, gas_cost,
+        history::{Search, Transaction},
+    },
+    advice::{note, warn},
+    options::amount,
+    progress::{PATIENCE, POLL, await_pending, explain, succeed},
+};
+
+/// How many blocks with transactions of the account are searched for an equal payment.
+const RECENT_BLOCKS: usize = 100;
+/// For this long, in seconds, an equal payment needs `--again`.
+const REPEAT_S: u64 = 24 * 3_600;
+/// Upper bounds for the gas limits of a payment to a wallet, and of a lock with its refund.
+const PAYMENT_GAS: u64 = 30_000;
+const SWAP_GAS: u64 = 140_000;
+
+#[derive(Args, Debug)]
+pub struct PayArgs {
+    /// The file with the description of the peg.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// An account, a payment URI (`ethereum:…`), the link of a payment request or of a shop's invoice, or a
+    /// Lightning invoice.
+    to: String,
+    /// The amount, unless TO names it: satoshis, or with a unit such as `0.1 BTC`.
+    #[arg(value_parser = amount)]
+    amount: Option<Amount>,
+    /// The hub that pays Lightning invoices for your coins.
+    #[arg(long, value_name = "URL")]
+    hub: Option<String>,
+    /// The highest fee of the hub [default: 2 % and 100 satoshis].
+    #[arg(long, value_name = "AMOUNT", value_parser = amount, requires = "hub")]
+    max_fee: Option<Amount>,
+    /// Pay although you have paid the same amount to the same account within a day.
+    #[arg(long)]
+    again: bool,
+    #[command(flatten)]
+    account: AccountArgs,
+}
+
+/// A payment of one command.
+struct Payment<'a> {
+    args: &'a PayArgs,
+    node: ChainNode,
+    key: Key,
+    /// The account's newest successful transactions with their times, newest first.
+    sent: Vec<(u64, Transaction)>,
+    /// The account's nonce when the command started. Transactions from it on were pending.
+    first_pending: u64,
+}
+
+pub(super) fn pay(args: &PayArgs) -> anyhow::Result<()> {
+    let peg = Description::read(&args.file)?;
+    let (accounts, node) = args.account.open()?;
+    peg.check_node(&node).with_context(|| format!("nothing was sent: {}", args.file.display()))?;
+    let (network, has_hub) = (peg.network, args.hub.is_some());
+    let payer = Payer { network, chain_id: node.chain_id()?, has_hub };
+    let destination = match payer.read(&args.to)? {
+        Destination::Shop { url } => ask_shop(payer, &url)?,
+        destination => destination,
+    };
+    let account = accounts.wallet.address;
+    let first_pending = node.transactions_of(account, "latest")?;
+    await_pending(&node, &accounts)?;
+    let search = Search { node: &node, account, is_only_sent: true, max_blocks: RECENT_BLOCKS };
+    let history = search.run(0, None)?;
+    if history.is_pruned {
+        warn("the node has pruned old states, so the command sees only your latest payments");
+    }
+    let entries = history.entries.into_iter().filter(|it| !it.has_failed);
+    let sent = entries.filter_map(|it| Some((it.time, it.transaction?)));
+    let sent = sent.filter(|(_, it)| it.from == account).collect();
+    let payment = Payment { args, node, key: accounts.wallet, sent, first_pending };
+    match destination {
+        Destination::Account { account, value, .. } => payment.to_account(account, value),
+        Destination::Lightning(invoice) => payment.by_lightning(&invoice),
+        Destination::Bitcoin { .. } | Destination::Shop { .. } => {
+            bail!("only `warpline peg withdraw` reaches a bitcoin address")
+        }
+    }
+}
+
+/// The way to pay a shop's invoice: with coins if the shop is on this chain, or else by Lightning.
+fn ask_shop(payer: Payer, url: &str) -> anyhow::Result<Destination> {
+    #[derive(Deserialize)]
+    struct Ways {
+        status: String,
+        coins: Option<String>,
+        lightning: Option<String>,
+    }
+    let client = Client::new(Settings::within(Duration::from_secs(30)));
+    let answer = client.fetch(&Request::get(url)).context("the shop does not show this invoice")?;
+    let Ways { status, coins, lightning } =
+        serde_json::from_slice(&answer.body).ok().context("the link is no invoice of a shop")?;
+    ensure!(status == "New", "nothing was sent, because the invoice has the status {status:?}");
+    let mut ways = [coins, lightning].into_iter().flatten().filter_map(|it| payer.read(&it).ok());
+    ways.next().context("the shop takes neither coins of this chain nor Lightning for this invoice")
+}
+
+impl Payment<'_> {
+    fn to_account(&self, to: Address, asked: Option<U256>) -> anyhow::Result<()> {
+        let value = self.value(asked)?;
+        ensure!(to != self.key.address, "{to} is your own account");
+        let report = |hash: B256| {
+            let sat = in_satoshis(value);
+            Ok(Printer::new(true).line(format_args!("paid {sat} satoshis to {to}: {hash}"))?)
+        };
+        let now = self.node.newest()?.timestamp.to::<u64>();
+        let equal = self.sent.iter().find(|(time, it)| {
+            it.to == Some(to) && it.value == value && now.saturating_sub(*time) < REPEAT_S
+        });
+        match equal {
+            Some((_, it)) if it.nonce.to::<u64>() >= self.first_pending => {
+                note("the pending transaction has made this payment, so nothing more was sent");
+                report(it.hash)
+            }
+            Some((time, it)) if !self.args.again => bail!(
+                "nothing was sent: the transaction {} has paid the same amount to this account {} \
+                 seconds ago. To pay a second time, add --again",
+                it.hash,
+                now.saturating_sub(*time)
+            ),
+            _ => {
+                self.check_funds(value, PAYMENT_GAS)?;
+                report(self.send(to, value, Bytes::new())?)
+            }
+        }
+    }
+
+    /// Starts a swap, or continues the one that an earlier command has started.
+    fn by_lightning(&self, invoice: &Invoice) -> anyhow::Result<()> {
+        let value =
+            self.value(Some(U256::from(invoice.amount_msat) * U256::from(WEI_PER_SAT / 1_000)))?;
+        ensure!(!self.args.again, "--again: a Lightning invoice can be paid only once");
+        let hub = self.args.hub.as_deref().map(Hub::new);
+        let locks = self.sent.iter().filter(|(_, it)| it.to == Some(SWAP_ADDRESS));
+        let mut swaps = locks.filter_map(|(_, it)| Swap::locked_by(it.from, it.value, &it.input));
+        let swap = match swaps.find(|it| it.terms.hash == invoice.hash) {
+            Some(swap) if swap.state(&self.node)? != State::Refunded => {
+                note("you have locked coins for this invoice before, so no more are locked");
+                swap
+            }
+            _ => {
+                let hub = hub.as_ref().context("a Lightning invoice needs --hub URL")?;
+                self.lock(hub, invoice, value)?
+            }
+        };
+        // The hub forgets an order whose lock takes more than ten minutes.
+        if let (Some(hub), State::Locked) = (&hub, swap.state(&self.node)?)
+            && let Err(error) = hub.order(&invoice.bolt11, &swap.terms)
+        {
+            tracing::debug!(%error, "the hub may have finished the payment");
+        }
+        let preimage = self.await_swap(&swap)?;
+        let (sat, fee) = (in_satoshis(value), in_satoshis(swap.terms.amount.saturating_sub(value)));
+        let line =
+            format!("paid {sat} satoshis by Lightning for a fee of {fee}: preimage {preimage}");
+        Ok(Printer::new(true).line(line)?)
+    }
+
+    fn lock(&self, hub: &Hub, invoice: &Invoice, value: U256) -> anyhow::Result<Swap> {
+        let (swap, fee) = hub.quote(&self.node, self.key.address, invoice)?;
+        let usual = value / U256::from(50) + wei(Amount::from_sat(100));
+        ensure!(
+            fee <= self.args.max_fee.map_or(usual, wei),
+            "nothing was sent: the hub asks for a fee of {} satoshis. To pay it, raise --max-fee",
+            in_satoshis(fee)
+        );
+        self.check_funds(swap.terms.amount, SWAP_GAS)?;
+        hub.order(&invoice.bolt11, &swap.terms).context("nothing was sent")?;
+        self.send(SWAP_ADDRESS, swap.terms.amount, swap.lock.clone())?;
+        Ok(swap)
+    }
+
+    /// Returns the preimage, or takes the coins back if the deadline has passed.
+    fn await_swap(&self, swap: &Swap) -> anyhow::Result<B256> {
+        let start = Instant::now();
+        loop {
+            let left_s = swap.terms.deadline.saturating_sub(self.node.newest()?.timestamp.to());
+            match swap.state(&self.node)? {
+                State::Claimed(preimage) => return Ok(preimage),
+                State::Refunded => {
+                    bail!("the payment has failed, and the coins are in your account again")
+                }
+                State::Locked if left_s.is_zero() => {
+                    self.send(SWAP_ADDRESS, U256::ZERO, swap.refund.clone())?;
+                }
+                _ => ensure!(
+                    start.elapsed() < PATIENCE,
+                    "the hub has not finished the payment yet. Repeat the command to look again. In {} \
+                     hours, the same command takes the coins back",
+                    left_s.div_ceil(U256::from(3_600))
+                ),
+            }
+            sleep(POLL);
+        }
+    }
+
+    /// The amount in wei, from the destination or from the command line.
+    fn value(&self, asked: Option<U256>) -> anyhow::Result<U256> {
+        let given = self.args.amount.map(wei);
+        let value = asked.or(given).context("name the amount after the account")?;
+        ensure!(
+            given.is_none_or(|it| it == value),
+            "the request asks for {} satoshis: leave the amount out",
+            in_satoshis(value)
+        );
+        ensure!(!value.is_zero(), "the amount must be above 0");
+        Ok(value)
+    }
+
+    fn check_funds(&self, value: U256, gas: u64) -> anyhow::Result<()> {
+        let account = self.key.address;
+        let most = self.node.funds(account)?.saturating_sub(gas_cost(&self.node, gas)?);
+        ensure!(
+            value <= most,
+            "nothing was sent: {account} can pay at most {} satoshis, because gas needs coins too",
+            most / U256::from(WEI_PER_SAT)
+        );
+        Ok(())
+    }
+
+    fn send(&self, to: Address, value: U256, input: Bytes) -> anyhow::Result<B256> {
+        let sent = self.node.send(&self.key, to, value, input).map_err(|it| explain(it, None))?;
+        succeed(&self.node, sent)?;
+        Ok(sent)
+    }
+}
+
+/// An amount in wei as satoshis, with all decimals that it needs.
+fn in_satoshis(wei: U256) -> String {
+    let (whole, part) = wei.div_rem(U256::from(WEI_PER_SAT));
+    let exact = format!("{whole}.{:010}", part.to::<u64>());
+    exact.trim_end_matches('0').trim_end_matches('.').to_owned()
+}
