@@ -48,6 +48,7 @@ pub use follower::{
 pub use history::{check::Mismatch, file::stored_anchor};
 pub use operator::{
     Operator, account_key,
+    accounts::Deposit,
     waits::{Quote, Wait},
 };
 pub use peers::{Acceptance, PeerResult, Peers};

@@ -1,5 +1,6 @@
 //! An operator: checks plans with its own nodes, and signs them.
 
+pub(crate) mod accounts;
 pub(crate) mod deposits;
 mod outcomes;
 mod pricing;

@@ -1,6 +1,7 @@
 //! What users ask operators.
 
 use alloy_primitives::B256;
+use bitcoin::Txid;
 use serde::{Deserialize, Serialize};
 
 use crate::{Notice, Peers, Wait};
@@ -27,12 +28,31 @@ pub struct Explanation {
     pub reason: String,
     /// The cause and the way out, for people.
     pub message: String,
+    /// For a request: `open`, `accepted`, `paid`, `cancelled` or `unknown`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<String>,
+    /// The bitcoin transaction that has paid a request.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub transaction: Option<Txid>,
+    /// The amount of a paid request less its fee. The operator knows it until the receiver spends the output.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub received_sat: Option<u64>,
+}
+
+impl Explanation {
+    pub(crate) fn new(reason: &str, message: String) -> Self {
+        let reason = reason.to_owned();
+        Self { reason, message, state: None, transaction: None, received_sat: None }
+    }
+
+    pub(crate) fn in_state(self, state: &str) -> Self {
+        Self { state: Some(state.to_owned()), ..self }
+    }
 }
 
 impl From<Wait> for Explanation {
     fn from(wait: Wait) -> Self {
-        let reason = serde_json::json!(wait)["reason"].as_str().unwrap_or("other").to_owned();
-        Self { reason, message: wait.to_string() }
+        Self::new(serde_json::json!(wait)["reason"].as_str().unwrap_or("other"), wait.to_string())
     }
 }
 

@@ -11,6 +11,8 @@ mod key;
 mod operate;
 mod operators;
 mod options;
+mod page;
+mod pay;
 mod progress;
 mod setup;
 mod user;
@@ -18,7 +20,7 @@ mod user;
 use clap::Subcommand;
 use warpline_terminal::SUCCESS;
 
-pub use self::{key::read_key, options::bitcoin_node};
+pub use self::{key::read_key, options::bitcoin_node, page::test_accounts};
 
 /// The actions of operators and users.
 #[derive(Debug, Subcommand)]
@@ -43,6 +45,8 @@ pub enum PegCommand {
     Address(address::AddressArgs),
     /// Show a key's balance on the sidechain.
     Balance(account::AccountArgs),
+    /// Pay an account, a payment request, a shop's invoice or a Lightning invoice with coins of the sidechain.
+    Pay(pay::PayArgs),
     /// Move the coins of a key's former account to the account that wallets show.
     Move(account::AccountArgs),
     /// Peg-out: withdraw coins of the sidechain to a bitcoin address.
@@ -72,6 +76,7 @@ pub fn run(command: &PegCommand) -> anyhow::Result<u8> {
         PegCommand::Operate(args) => operate::run(args)?,
         PegCommand::Address(args) => address::address(args)?,
         PegCommand::Balance(args) => account::balance(args)?,
+        PegCommand::Pay(args) => pay::pay(args)?,
         PegCommand::Move(args) => account::move_coins(args)?,
         PegCommand::Withdraw(args) => user::withdraw(args)?,
         PegCommand::Cancel(args) => user::cancel(args)?,

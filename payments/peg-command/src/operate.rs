@@ -16,12 +16,12 @@ use bitcoin::key::Keypair;
 use clap::Args;
 use warpline_federation::{
     AddressBook, ChainNode, Description, DescriptionError, Follower, Operator, Peers, Rounds,
-    WriteOff, routes,
+    WriteOff,
 };
 use warpline_peg::Limits;
 use warpline_terminal::{Printer, duration, logs, signals};
 
-use super::{key::read_key, options::BitcoinArgs};
+use super::{key::read_key, options::BitcoinArgs, page::PageArgs};
 
 /// The shortest and the longest time between two looks at a peer's deposit addresses.
 const SHARE_EVERY: [Duration; 2] = [Duration::from_millis(200), Duration::from_secs(2)];
@@ -60,17 +60,21 @@ pub struct OperateArgs {
     write_off: Option<WriteOff>,
     #[command(flatten)]
     logs: logs::LogArgs,
+    #[command(flatten)]
+    page: PageArgs,
 }
 
 pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
     logs::init(&args.logs)?;
     let (config, key) = (Description::read(&args.file)?, read_key(&args.key)?);
+    args.page.check(config.network)?;
     let is_operator = config.operators.keys().contains(&key.x_only_public_key().0);
     ensure!(is_operator, "{} is not the key of an operator", args.key.display());
     fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
     #[cfg(unix)]
     let _lock = lock(&args.datadir)?;
     let operator = Arc::new(open(args, &config, key)?);
+    let routes = args.page.routes(&config, &args.rpc, Arc::clone(&operator))?;
     let peers = Peers::new(args.peers.clone());
     operator.share_addresses(&peers, args.turn.clamp(SHARE_EVERY[0], SHARE_EVERY[1]))?;
     let rounds = Rounds { turn: args.turn, blocks: args.sweep_every };
@@ -87,7 +91,7 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
             worker.work(&peers, rounds, || stopped.load(Ordering::Relaxed));
         });
         let served = tokio::select! {
-            served = axum::serve(listener, routes(operator)) => served.context("the server has stopped"),
+            served = axum::serve(listener, routes) => served.context("the server has stopped"),
             _ = signal => Ok(()),
         };
         is_stopped.store(true, Ordering::Relaxed);

@@ -150,10 +150,15 @@ impl Policy<'_> {
         check_inflow(&sweep, &sweep.price(self.peg)?, self.facts, self.limits)
     }
 
+    /// The fee of a peg-in that pays for a sweep of its own now.
+    pub fn lone_peg_in_fee(&self) -> Amount {
+        let weight = self.empty_weight().to_wu().saturating_add(self.input_weight().to_wu());
+        fee_at(self.fee_rate(), Weight::from_wu(weight))
+    }
+
     /// The smallest peg-in that can pay for a sweep of its own now.
     pub fn min_peg_in(&self) -> Amount {
-        let weight = self.empty_weight().to_wu().saturating_add(self.input_weight().to_wu());
-        let fee = fee_at(self.fee_rate(), Weight::from_wu(weight)).to_sat();
+        let fee = self.lone_peg_in_fee().to_sat();
         let value = fee.saturating_mul(100).div_ceil(self.limits.fee_percent.clamp(1, 100));
         Amount::from_sat(value).max(self.limits.min_peg_in)
     }

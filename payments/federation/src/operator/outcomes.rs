@@ -6,7 +6,7 @@ use warpline_peg::{Anchor, Terms};
 
 use crate::{
     Explanation, Operator, OperatorError,
-    chain::contract::{State, requestsFromCall},
+    chain::contract::{Request, State, requestsFromCall},
 };
 
 /// The storage slot of `queue` in both versions of `Peg.sol`. No function returns its entries.
@@ -21,33 +21,56 @@ impl Operator {
     pub(crate) fn explain_request(&self, id: u64) -> Result<Explanation, OperatorError> {
         let at = self.newest()?;
         let call = requestsFromCall { id: U256::from(id), count: U256::ONE };
-        let outcome = match self.chain.view(&call, &at)?.pop().map(|it| it.state) {
-            Some(State::Open) => match self.why_request_waits(id)? {
-                Some(wait) => return Ok(wait.into()),
-                None => "has closed just now: ask again".to_owned(),
+        let (state, outcome) = match self.chain.view(&call, &at)?.pop() {
+            Some(Request { state: State::Open, .. }) => match self.why_request_waits(id)? {
+                Some(wait) => return Ok(Explanation::from(wait).in_state("open")),
+                None => ("unknown", "has closed just now: ask again".to_owned()),
             },
-            Some(State::Accepted) => self.payment_of(id, &at)?,
-            Some(State::Cancelled) => "is cancelled, and its sender has the coins again".to_owned(),
-            _ => format!("does not exist at block {} of the chain", at.block),
+            Some(Request { state: State::Accepted, script, .. }) => {
+                return self.payment_of(id, &script, &at);
+            }
+            Some(Request { state: State::Cancelled, .. }) => {
+                ("cancelled", "is cancelled, and its sender has the coins again".to_owned())
+            }
+            _ => ("unknown", format!("does not exist at block {} of the chain", at.block)),
         };
-        Ok(Explanation { reason: "closed".to_owned(), message: format!("request {id} {outcome}") })
+        Ok(closed(id, state, &outcome))
     }
 
     /// Says which sweep has paid an accepted request.
-    fn payment_of(&self, id: u64, at: &Anchor) -> Result<String, OperatorError> {
+    fn payment_of(
+        &self,
+        id: u64,
+        script: &[u8],
+        at: &Anchor,
+    ) -> Result<Explanation, OperatorError> {
         let Some(position) = self.position_of(id, at)? else {
-            return Ok("is accepted, and too old for a search: look for the payment at its \
-                       bitcoin address"
-                .to_owned());
+            let outcome = "is accepted, and too old for a search: look for the payment at its bitcoin address";
+            return Ok(closed(id, "accepted", outcome));
         };
-        let history = self.bitcoin.history();
-        Ok(match history.settlements().find(|(_, it)| it.treasury.paid > position) {
-            Some((height, sweep)) => format!(
-                "is paid by the bitcoin transaction {} in block {height}",
-                sweep.treasury.outpoint.txid
-            ),
-            None => "is accepted, and no bitcoin block has its payment yet".to_owned(),
-        })
+        let (mut paid_before, mut found) = (0, None);
+        for (height, sweep) in self.bitcoin.history().settlements() {
+            if sweep.treasury.paid > position {
+                found = Some((height, sweep.treasury.outpoint.txid));
+                break;
+            }
+            paid_before = sweep.treasury.paid;
+        }
+        let Some((height, txid)) = found else {
+            return Ok(closed(
+                id,
+                "accepted",
+                "is accepted, and no bitcoin block has its payment yet",
+            ));
+        };
+        // The payments follow the treasury and the anchor.
+        let vout = u32::try_from(position - paid_before + 2).unwrap_or(u32::MAX);
+        let output =
+            self.bitcoin.node().unspent(&[OutPoint::new(txid, vout)]).unwrap_or_default().pop();
+        let output = output.flatten().filter(|(it, _)| it.script_pubkey.as_bytes() == script);
+        let outcome = format!("is paid by the bitcoin transaction {txid} in block {height}");
+        let received_sat = output.map(|(it, _)| it.value.to_sat());
+        Ok(Explanation { transaction: Some(txid), received_sat, ..closed(id, "paid", &outcome) })
     }
 
     /// The position of a request in the queue, if it is among the newest.
@@ -80,6 +103,10 @@ impl Operator {
         };
         let message =
             format!("a sweep in bitcoin block {height} has taken the payment in: {coins}");
-        Some(Explanation { reason: "swept".to_owned(), message })
+        Some(Explanation::new("swept", message))
     }
+}
+
+fn closed(id: u64, state: &str, outcome: &str) -> Explanation {
+    Explanation::new("closed", format!("request {id} {outcome}")).in_state(state)
 }

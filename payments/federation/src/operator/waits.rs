@@ -110,6 +110,9 @@ pub struct Quote {
     pub fee_rate_sat_per_kwu: u64,
     /// The highest fee that suffices for a lone withdrawal to any address.
     pub withdrawal_fee_sat: u64,
+    /// The fee of a lone deposit. It is 0 in the answers of older operators.
+    #[serde(default)]
+    pub deposit_fee_sat: u64,
     /// The smallest deposit that can pay for a sweep alone.
     pub min_deposit_sat: u64,
     /// The daily limit, which is also the largest withdrawal.
@@ -133,6 +136,7 @@ impl Operator {
         self.survey(|policy, requests, _| Quote {
             fee_rate_sat_per_kwu: policy.fee_rate().to_sat_per_kwu(),
             withdrawal_fee_sat: policy.lone_fee(&taproot).to_sat(),
+            deposit_fee_sat: policy.lone_peg_in_fee().to_sat(),
             min_deposit_sat: policy.min_peg_in().to_sat(),
             max_withdrawal_sat: policy.max_peg_out().to_sat(),
             available_today_sat: policy.available().to_sat(),
