@@ -48,6 +48,20 @@ fn waiting_connections_measure_the_time_to_the_receipt() {
 }
 
 #[test]
+fn a_small_balance_is_enough_with_a_low_max_fee() {
+    let load = |options: &[&str]| {
+        let node = "./warpline dev --port {port} --base-fee 1000 --balance 1";
+        let mut command = warpline();
+        command.current_dir(crate::program().parent().unwrap());
+        command.args(["load", "--spawn", node, "--mode", "wait"]);
+        command.args(SHORT).args(options).assert()
+    };
+    assert!(stderr(&load(&[]).code(2)).contains("fund it"));
+    assert!(stderr(&load(&["--max-fee", "1"]).code(2)).contains("below the base fee"));
+    load(&["--max-fee", "1000000"]).code(0);
+}
+
+#[test]
 fn unusable_nodes_are_explained() {
     let sound = Habits::default();
     let table: [(Habits, &[&str], &str); 4] = [
