@@ -258,7 +258,7 @@ fn a_terminal_asks_for_the_password_and_does_not_show_it() {
             [("PROGRAM", program().to_str().unwrap()), ("ANSWERS", &answers), (PRESENT, "")];
         folder.run(Command::new("python3"), &line, &variables)
     };
-    let shown = stdout(&typed("my.key --encrypt", &["first", "frist"]).code(2));
+    let shown = stdout(&typed("my.key --encrypt", &["first", "other"]).code(2));
     assert!(
         shown.contains("the two passwords differ") && !folder.path("my.key").exists(),
         "{shown}"
