@@ -1,0 +1,200 @@
+"""The figures of `dev/measure-payments`, and the tables and calculations that follow from them, as Markdown."""
+
+import dataclasses
+import math
+import os
+import pathlib
+import re
+import statistics
+from typing import Any
+
+from payment_vouchers import PAYERS, VoucherFigures
+
+# The assumptions of the calculations.
+TARGET_PER_S, SAT_PER_VB, BLOCK_VB, BLOCK_S, SWEEP_BLOCKS, DAY_S = 1_000_000, 5, 1_000_000, 600, 6, 86_400
+
+
+@dataclasses.dataclass
+class BitcoinFigures:
+    """Sizes in virtual bytes."""
+
+    payment: int
+    channel: int
+    deposit: int
+    deposit_sweep: int
+    withdrawal_sweep: int
+
+
+@dataclasses.dataclass
+class ChainFigures:
+    # The rows of `warpline load --json` for each chain.
+    runs: dict[str, list[Any]]
+    latency_s: float
+    fee_sat: float
+    block_bytes: float
+    disk_bytes: float
+
+    def median(self, member: str, chain: str = "peg") -> float:
+        return float(statistics.median(run[member] for run in self.runs[chain]))
+
+    def ratios(self) -> list[float]:
+        return [
+            peg["tx_per_s"] / plain["tx_per_s"] for peg, plain in zip(self.runs["peg"], self.runs["plain"], strict=True)
+        ]
+
+
+@dataclasses.dataclass
+class LightningFigures:
+    count: int
+    per_s: float
+    latency_s: float
+    cpu_us: float
+    fee_sat: float
+
+
+def rounded(value: float) -> str:
+    """Three significant digits."""
+    digits = 2 - math.floor(math.log10(value)) if value > 0 else 0
+    text = f"{round(value, digits):,.{max(digits, 0)}f}"
+    return text.rstrip("0").rstrip(".") if "." in text else text
+
+
+def table(*rows: list[str]) -> str:
+    lines = [f"| {' | '.join(row)} |" for row in rows]
+    return "\n".join([lines[0], "|---" * len(rows[0]) + "|", *lines[1:]])
+
+
+def results(bitcoin: BitcoinFigures, chain: ChainFigures, vouchers: VoucherFigures, lightning: LightningFigures) -> str:
+    def cost(vsize: int) -> str:
+        return f"{vsize} vB, *{vsize * SAT_PER_VB:,} sat*"
+
+    def ms(seconds: float) -> str:
+        return f"{rounded(1_000 * seconds)} ms"
+
+    processor = re.search("model name.*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
+    flooded_s = statistics.median(run["latency"]["p50_ms"] for run in chain.runs["peg"]) / 1_000
+    ways = table(
+        ["Way to pay", "Payments per second", "Time to the [first finality](#finality)", "Fee of a payment"],
+        [
+            "Bitcoin",
+            f"*{rounded(BLOCK_VB / bitcoin.payment / BLOCK_S)}*, for the whole network",
+            "*10 minutes*",
+            cost(bitcoin.payment),
+        ],
+        [
+            "peg chain",
+            f"{rounded(chain.median('tx_per_s'))}, on one chain",
+            f"{ms(chain.latency_s)}; {ms(flooded_s)} at that rate",
+            f"{rounded(chain.fee_sat)} sat",
+        ],
+        ["vouchers", f"{rounded(vouchers.per_s)}, at one gate", ms(vouchers.latency_s), "none"],
+        [
+            "Lightning",
+            f"{rounded(lightning.per_s)}, one after the other",
+            ms(lightning.latency_s),
+            f"{rounded(lightning.fee_sat)} sat, for one hop",
+        ],
+    )
+    entries = table(
+        ["Step before or after the payments", "Cost"],
+        ["a deposit to the chain, with a sweep of its own", cost(bitcoin.deposit + bitcoin.deposit_sweep)],
+        ["a withdrawal, with a sweep of its own", cost(bitcoin.withdrawal_sweep)],
+        ["opening a voucher channel", f"{rounded(vouchers.deposit_sat)} sat"],
+        [f"claiming all vouchers of a channel, {PAYERS} channels at once", f"{rounded(vouchers.claim_sat)} sat"],
+        ["opening and closing a Lightning channel", cost(bitcoin.channel)],
+    )
+    return f"""## Results
+
+The machine has {len(os.sched_getaffinity(0))} cores ({processor[1] if processor else os.uname().machine}).
+All programs and their clients share them. *Figures in italics are calculations.* They assume a bitcoin block of
+{BLOCK_VB:,} virtual bytes (vB) every ten minutes, and a fee rate of {SAT_PER_VB} sat/vB.
+
+{ways}
+
+{entries}
+"""
+
+
+def comparison(chain: ChainFigures) -> str:
+    def row(name: str) -> list[str]:
+        rates = [run["tx_per_s"] for run in chain.runs[name]]
+        spread = f"{rounded(min(rates))} to {rounded(max(rates))}"
+        return [
+            name,
+            rounded(statistics.median(rates)),
+            spread,
+            f"{rounded(chain.median('node_cpu_us_per_tx', name))} µs",
+        ]
+
+    ratios = [100 * it for it in chain.ratios()]
+    rates = table(
+        ["Chain", "Transfers per second", "Range", "Node's processor time for each"], row("plain"), row("peg")
+    )
+    return f"""## A peg chain beside a plain chain
+
+{rates}
+
+The peg chain carries **{statistics.median(ratios):.0f} %** of the plain chain's transfers. This is the median of
+{len(ratios)} pairs of runs, which range from {min(ratios):.0f} % to {max(ratios):.0f} %.
+"""
+
+
+def calculation(
+    bitcoin: BitcoinFigures, chain: ChainFigures, vouchers: VoucherFigures, lightning: LightningFigures
+) -> str:
+    def cores(cpu_us: float) -> str:
+        return f"{rounded(TARGET_PER_S * cpu_us / 1e6)} cores, at {rounded(cpu_us)} µs each"
+
+    def traffic(size: float) -> str:
+        return f"{rounded(TARGET_PER_S * size * 8 / 1e9)} Gbit/s, at {rounded(size)} bytes each"
+
+    def count(each_per_s: float) -> int:
+        return math.ceil(TARGET_PER_S / each_per_s)
+
+    chains, channels = count(chain.median("tx_per_s")), count(lightning.per_s)
+    anchors = 100 * chains * bitcoin.deposit_sweep / (SWEEP_BLOCKS * BLOCK_VB)
+    disk_tb = TARGET_PER_S * DAY_S * chain.disk_bytes / 1e12
+    needs = table(
+        ["Way to pay", "Resource", "Need"],
+        [
+            "Bitcoin",
+            "block space",
+            f"{rounded(TARGET_PER_S * BLOCK_S * bitcoin.payment / BLOCK_VB)} times all that exists",
+        ],
+        ["peg chains", "chains like the measured one", f"{chains:,}"],
+        ["", "processors", cores(chain.median("node_cpu_us_per_tx"))],
+        ["", "bandwidth for blocks", traffic(chain.block_bytes)],
+        [
+            "",
+            "disk, without pruning",
+            f"{rounded(disk_tb)} TB a day, at {rounded(chain.disk_bytes)} bytes each",
+        ],
+        [
+            "",
+            "Bitcoin's block space",
+            f"{rounded(anchors)} %, for an hourly sweep of {bitcoin.deposit_sweep} vB on each chain",
+        ],
+        ["vouchers", "gates like the measured one", f"{count(vouchers.per_s):,}"],
+        ["", "processors", cores(vouchers.cpu_us)],
+        ["", "bandwidth for payment headers", traffic(vouchers.header_bytes)],
+        [
+            "",
+            "busy channels",
+            f"{count(vouchers.per_s / PAYERS):,}, at {rounded(vouchers.per_s / PAYERS)} vouchers a second each",
+        ],
+        ["", "fees for daily claims", f"{rounded(count(vouchers.per_s / PAYERS) * vouchers.claim_sat)} sat a day"],
+        ["Lightning", "busy routes of two channels", rounded(channels)],
+        ["", "processors of payer, provider and shop", cores(lightning.cpu_us)],
+        [
+            "",
+            "Bitcoin's block space",
+            f"{rounded(2 * channels * bitcoin.channel / BLOCK_VB)} full blocks, to open and close these channels once",
+        ],
+    )
+    return f"""## A million payments a second
+
+**This table is a calculation, not a measurement.** It multiplies the figures of this machine, and
+[leaves much out](#limits-of-the-calculation).
+
+{needs}
+"""

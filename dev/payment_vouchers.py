@@ -1,0 +1,182 @@
+"""Buys from `warpline till gate` with vouchers over HTTP, on the peg chain. For `dev/measure-payments`.
+
+`warpline dev` signs all vouchers before the clock starts, because payers have processors of their own.
+"""
+
+import asyncio
+import base64
+import dataclasses
+import json
+import re
+import statistics
+import time
+from typing import Any
+
+from loopback_shop import free_port, is_listening
+from payment_world import CHAIN_ID, PATIENCE_S, PAYER, Refused, World, until
+
+CHANNELS = "0x4020074e9dF2ce1deE5A9C1b5c3f541D02a10003"
+COLLECTOR = "0x4020806089470a89826cB9fB1f4059150b550004"
+TOKEN = "0x5A70000000000000000000000000000000000000"
+SELLER = "0x000000000000000000000000000000005E11e200"
+# A sender may have 64 transactions in the mempool, and the gate sends all deposits at once.
+PAYERS = 50
+# One satoshi, in the token's unit.
+PRICE = 1_000
+# Vouchers of the first channel, one after the other on an idle gate.
+ALONE = 100
+
+
+@dataclasses.dataclass
+class VoucherFigures:
+    count: int
+    per_s: float
+    latency_s: float
+    cpu_us: float
+    header_bytes: float
+    deposit_sat: float
+    claim_sat: float
+
+
+def words(*values: int | str) -> str:
+    """Numbers and hexadecimal texts, as the ABI encodes them."""
+    return "".join(f"{it if isinstance(it, int) else int(it, 16):064x}" for it in values)
+
+
+def typed(domain: tuple[str, str], kind: str, fields: str, *values: object) -> list[object]:
+    """The parameters of `eth_signTypedData_v4`. `fields` is as in Solidity."""
+
+    def members(text: str) -> list[dict[str, str]]:
+        return [dict(zip(("type", "name"), it.split(), strict=True)) for it in text.split(",")]
+
+    types = {"EIP712Domain": members("string name,string version,uint256 chainId,address verifyingContract")}
+    document = {
+        "types": types | {kind: members(fields)},
+        "primaryType": kind,
+        "domain": {"name": domain[0], "version": "1", "chainId": CHAIN_ID, "verifyingContract": domain[1]},
+        "message": {it["name"]: value for it, value in zip(members(fields), values, strict=True)},
+    }
+    return [PAYER, document]
+
+
+def view(world: World, contract: str, function: str, *values: int | str) -> str:
+    selector = world.wallet("web3_sha3", "0x" + function.encode().hex())[:10]
+    return str(world.peg("eth_call", {"to": contract, "data": selector + words(*values)}, "latest"))
+
+
+def sign(world: World, offer: Any, salt: int, count: int) -> list[bytes]:
+    """The headers of all payments of a channel. The first one brings the deposit."""
+    config = {"payer": PAYER, "payerAuthorizer": PAYER, "receiver": SELLER}
+    config |= {"receiverAuthorizer": offer["receiverAuthorizer"], "token": TOKEN}
+    config |= {"withdrawDelay": offer["withdrawDelay"], "salt": "0x" + words(salt)}
+    channel = view(
+        world, CHANNELS, "getChannelId((address,address,address,address,address,uint40,bytes32))", *config.values()
+    )
+    totals = [str(PRICE * (number + 1)) for number in range(count)]
+    domain, fields = ("x402 Batch Settlement", CHANNELS), "bytes32 channelId,uint128 maxClaimableAmount"
+    signatures = world.wallet.each(
+        "eth_signTypedData_v4", [typed(domain, "Voucher", fields, channel, it) for it in totals]
+    )
+    payloads: list[dict[str, object]] = [
+        {
+            "type": "voucher",
+            "channelConfig": config,
+            "voucher": {"channelId": channel, "maxClaimableAmount": total, "signature": it},
+        }
+        for total, it in zip(totals, signatures, strict=True)
+    ]
+    end, nonce = str(int(time.time()) + 600), world.wallet("web3_sha3", "0x" + words(channel, 0))
+    fields = "address from,address to,uint256 value,uint256 validAfter,uint256 validBefore,bytes32 nonce"
+    permission = typed(
+        (offer["name"], TOKEN), "ReceiveWithAuthorization", fields, PAYER, COLLECTOR, totals[-1], "0", end, nonce
+    )
+    signed = {
+        "validAfter": "0",
+        "validBefore": end,
+        "salt": "0x0",
+        "signature": world.wallet("eth_signTypedData_v4", *permission),
+    }
+    payloads[0] |= {
+        "type": "deposit",
+        "deposit": {"amount": totals[-1], "authorization": {"erc3009Authorization": signed}},
+    }
+    messages = [{"x402Version": 2, "accepted": {"amount": str(PRICE)}, "payload": it} for it in payloads]
+    return [
+        b"payment-signature: %s\r\n" % base64.b64encode(json.dumps(it, separators=(",", ":")).encode())
+        for it in messages
+    ]
+
+
+async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    """The service behind the gate. Its answers are empty."""
+    try:
+        while await reader.readuntil(b"\r\n\r\n"):
+            writer.write(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n")
+    except (asyncio.IncompleteReadError, ConnectionError, asyncio.CancelledError):
+        writer.close()
+
+
+async def buy(port: int, headers: list[bytes], status: bytes = b"200") -> list[tuple[float, bytes]]:
+    """Sends one request after the other. Returns the seconds and the head of each answer."""
+    reader, writer = await asyncio.open_connection("127.0.0.1", port)
+    answers = []
+    for header in headers:
+        begun = time.monotonic()
+        writer.write(b"GET /item HTTP/1.1\r\nhost: 127.0.0.1\r\n%s\r\n" % header)
+        head = await reader.readuntil(b"\r\n\r\n")
+        if head.split(maxsplit=2)[1] != status:
+            raise Refused(f"the gate answers: {head.decode()}")
+        answers.append((time.monotonic() - begun, head))
+    writer.close()
+    return answers
+
+
+def start_gate(world: World, service: str) -> int:
+    """Returns the gate's port. The shop knows only servers on loopback."""
+    processes, port = world.processes, free_port()
+    processes.run(f"till init --network regtest --chain {world.peg.url}")
+    settings = processes.folder / "till/till.toml"
+    text = re.sub("(?m)^(pages|api) = .*", lambda it: f'{it[1]} = "127.0.0.1:{free_port()}"', settings.read_text())
+    settings.write_text(f'{text}\n[[rates]]\nurl = "{service}/{{CODE}}"\npath = "price"\n')
+    line = f"till gate --price 1sat --upstream {service} --listen 127.0.0.1:{port}"
+    processes.start("gate", f"{line} --chain {world.peg.url} --receiver {SELLER}")
+    until("the gate's start", lambda: processes.log("gate") and is_listening(port))
+    return port
+
+
+async def measure_vouchers(world: World, each: int) -> VoucherFigures:
+    """`each` is the number of vouchers that each channel sends while all send."""
+    processes, service = world.processes, await asyncio.start_server(serve, "127.0.0.1", 0)
+    port = start_gate(world, f"http://127.0.0.1:{service.sockets[0].getsockname()[1]}")
+    async with asyncio.timeout(5 * PATIENCE_S):
+        [(_, head)] = await buy(port, [b""], b"402")
+        offer = json.loads(base64.b64decode(head.split(b"payment-required: ")[1].split()[0]))["accepts"][0]["extra"]
+        gas_account, total = offer["receiverAuthorizer"], PAYERS * (1 + each) + ALONE
+        world.send(gas_account, 100_000)
+        world.send(TOKEN, total, 100_000)
+        channels = [sign(world, offer, salt, 1 + each + (0 if salt else ALONE)) for salt in range(PAYERS)]
+
+        funds = [world.balance_sat(gas_account)]
+        await asyncio.gather(*(buy(port, it[:1]) for it in channels))
+        funds.append(world.balance_sat(gas_account))
+        cpu_s, begun = processes.cpu_s("gate"), time.monotonic()
+        await asyncio.gather(*(buy(port, it[1 : 1 + each]) for it in channels))
+        seconds, cpu_s = time.monotonic() - begun, processes.cpu_s("gate") - cpu_s
+        alone = await buy(port, channels[0][-ALONE:])
+
+    processes.run(f"till claim --chain {world.peg.url}")
+    funds.append(world.balance_sat(gas_account))
+    if (found := int(view(world, TOKEN, "balanceOf(address)", SELLER), 16)) != total * PRICE:
+        raise Refused(f"the seller has {found} thousandths of a satoshi after {total} vouchers")
+    processes.stop("gate")
+    service.close()
+    receipt = next(it for it in alone[-1][1].splitlines(keepends=True) if it.startswith(b"payment-response"))
+    return VoucherFigures(
+        count=PAYERS * each,
+        per_s=PAYERS * each / seconds,
+        latency_s=statistics.median(it for it, _ in alone),
+        cpu_us=1e6 * cpu_s / (PAYERS * each),
+        header_bytes=len(channels[0][-1]) + len(receipt),
+        deposit_sat=(funds[0] - funds[1]) / PAYERS,
+        claim_sat=(funds[1] - funds[2]) / PAYERS,
+    )
