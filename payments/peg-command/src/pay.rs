@@ -35,8 +35,11 @@ use super::{
     progress::{PATIENCE, POLL, await_pending, explain, succeed},
 };
 
-/// How many blocks with transactions of the account are searched for an equal payment.
-const RECENT_BLOCKS: usize = 100;
+/// How many blocks with transactions of the account are searched for an equal payment, and for a lock.
+const PAYMENT_BLOCKS: usize = 20;
+const LOCK_BLOCKS: usize = 1_000;
+/// How far the clock of an invoice's maker may be ahead, in seconds.
+const CLOCK_S: u64 = 3_600;
 /// For this long, in seconds, an equal payment needs `--again`.
 const REPEAT_S: u64 = 24 * 3_600;
 /// Upper bounds for the gas limits of a payment to a wallet, and of a lock with its refund.
@@ -60,7 +63,7 @@ pub struct PayArgs {
     /// The highest fee of the hub [default: 2 % and 100 satoshis].
     #[arg(long, value_name = "AMOUNT", value_parser = amount, requires = "hub")]
     max_fee: Option<Amount>,
-    /// Pay although you have paid the same amount to the same account within a day.
+    /// Pay although one of your last 20 payments within a day has the same account and amount.
     #[arg(long)]
     again: bool,
     #[command(flatten)]
@@ -72,8 +75,6 @@ struct Payment<'a> {
     args: &'a PayArgs,
     node: ChainNode,
     key: Key,
-    /// The account's newest successful transactions with their times, newest first.
-    sent: Vec<(u64, Transaction)>,
     /// The account's nonce when the command started. Transactions from it on were pending.
     first_pending: u64,
 }
@@ -88,18 +89,9 @@ pub(super) fn pay(args: &PayArgs) -> anyhow::Result<()> {
         Destination::Shop { url } => ask_shop(payer, &url)?,
         destination => destination,
     };
-    let account = accounts.wallet.address;
-    let first_pending = node.transactions_of(account, "latest")?;
+    let first_pending = node.transactions_of(accounts.wallet.address, "latest")?;
     await_pending(&node, &accounts)?;
-    let search = Search { node: &node, account, is_only_sent: true, max_blocks: RECENT_BLOCKS };
-    let history = search.run(0, None)?;
-    if history.is_pruned {
-        warn("the node has pruned old states, so the command sees only your latest payments");
-    }
-    let entries = history.entries.into_iter().filter(|it| !it.has_failed);
-    let sent = entries.filter_map(|it| Some((it.time, it.transaction?)));
-    let sent = sent.filter(|(_, it)| it.from == account).collect();
-    let payment = Payment { args, node, key: accounts.wallet, sent, first_pending };
+    let payment = Payment { args, node, key: accounts.wallet, first_pending };
     match destination {
         Destination::Account { account, value, .. } => payment.to_account(account, value),
         Destination::Lightning(invoice) => payment.by_lightning(&invoice),
@@ -135,7 +127,8 @@ impl Payment<'_> {
             Ok(Printer::new(true).line(format_args!("paid {sat} satoshis to {to}: {hash}"))?)
         };
         let now = self.node.newest()?.timestamp.to::<u64>();
-        let equal = self.sent.iter().find(|(time, it)| {
+        let sent = self.sent(PAYMENT_BLOCKS, now.saturating_sub(REPEAT_S))?;
+        let equal = sent.iter().find(|(time, it)| {
             it.to == Some(to) && it.value == value && now.saturating_sub(*time) < REPEAT_S
         });
         match equal {
@@ -162,7 +155,8 @@ impl Payment<'_> {
             self.value(Some(U256::from(invoice.amount_msat) * U256::from(WEI_PER_SAT / 1_000)))?;
         ensure!(!self.args.again, "--again: a Lightning invoice can be paid only once");
         let hub = self.args.hub.as_deref().map(Hub::new);
-        let locks = self.sent.iter().filter(|(_, it)| it.to == Some(SWAP_ADDRESS));
+        let sent = self.sent(LOCK_BLOCKS, invoice.created_at.saturating_sub(CLOCK_S))?;
+        let locks = sent.iter().filter(|(_, it)| it.to == Some(SWAP_ADDRESS));
         let mut swaps = locks.filter_map(|(_, it)| Swap::locked_by(it.from, it.value, &it.input));
         let swap = match swaps.find(|it| it.terms.hash == invoice.hash) {
             Some(swap) if swap.state(&self.node)? != State::Refunded => {
@@ -223,6 +217,19 @@ impl Payment<'_> {
             }
             sleep(POLL);
         }
+    }
+
+    /// The account's successful transactions with their times, newest first.
+    fn sent(&self, max_blocks: usize, since: u64) -> anyhow::Result<Vec<(u64, Transaction)>> {
+        let (node, account) = (&self.node, self.key.address);
+        let history =
+            Search { node, account, is_only_sent: true, max_blocks, since }.run(0, None)?;
+        if history.is_pruned {
+            warn("the node has pruned old states, so the command sees only your latest payments");
+        }
+        let entries = history.entries.into_iter().filter(|it| !it.has_failed);
+        let sent = entries.filter_map(|it| Some((it.time, it.transaction?)));
+        Ok(sent.filter(|(_, it)| it.from == account).collect())
     }
 
     /// The amount in wei, from the destination or from the command line.

@@ -54,7 +54,8 @@ pub(crate) struct Entry {
     pub(crate) transaction: Option<Transaction>,
     pub(crate) has_failed: bool,
     /// The first topic after the name in the first log, which is the number of a withdrawal request.
-    topic: Option<B256>,
+    #[serde(skip)]
+    pub(crate) topic: Option<B256>,
 }
 
 /// The used members of a transaction.
@@ -88,6 +89,8 @@ pub(crate) struct Search<'n> {
     pub(crate) is_only_sent: bool,
     /// The search ends after this many blocks with entries.
     pub(crate) max_blocks: usize,
+    /// It also ends after an entry from before this time, in Unix seconds.
+    pub(crate) since: u64,
 }
 
 #[derive(Deserialize)]
@@ -125,9 +128,10 @@ impl Search<'_> {
             let is_same = |it: &Point| {
                 it.nonce == upper.nonce && (self.is_only_sent || it.balance == upper.balance)
             };
+            let is_old = history.entries.last().is_some_and(|it| it.time < self.since);
             match point {
                 Some(point) if is_same(&point) => history.from = point,
-                _ if found == self.max_blocks => break,
+                _ if found == self.max_blocks || is_old => break,
                 _ if upper.block - block > 1 => {
                     let middle = block.midpoint(upper.block);
                     below.push((middle, self.point(middle)?));

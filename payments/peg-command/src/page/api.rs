@@ -4,13 +4,15 @@
 
 use std::{fmt::Write as _, sync::Arc};
 
-use alloy_primitives::{Address, Bytes, Signature, hex};
+use alloy_primitives::{Address, B256, Bytes, Signature, U256, hex};
+use alloy_sol_types::{SolCall as _, sol};
 use anyhow::{Context as _, bail, ensure};
 use axum::{
     Json, Router,
     extract::State,
     routing::{MethodRouter, post},
 };
+use bitcoin::Script;
 use qrcode::{Color, EcLevel, QrCode};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -30,6 +32,10 @@ use crate::{
 const HISTORY_BLOCKS: usize = 20;
 /// The light border that scanners need, in dots.
 const QR_BORDER: usize = 3;
+
+sol! {
+    function withdraw(bytes script, uint64 maxFee);
+}
 
 pub(super) fn routes() -> Router<Arc<Page>> {
     Router::new()
@@ -78,10 +84,15 @@ struct Range {
     up_to: Option<u64>,
 }
 
-/// The history, in which the scripts also get each swap and each account's checksum.
+/// The history, in which the scripts also get swaps, withdrawal requests and the checksums of accounts.
 fn history(page: &Page, Range { account, after, up_to }: Range) -> anyhow::Result<Value> {
-    let search =
-        Search { node: &page.node, account, is_only_sent: false, max_blocks: HISTORY_BLOCKS };
+    let search = Search {
+        node: &page.node,
+        account,
+        is_only_sent: false,
+        max_blocks: HISTORY_BLOCKS,
+        since: 0,
+    };
     let history = search.run(after, up_to)?;
     let mut answer = json!(history);
     for (index, entry) in history.entries.iter().enumerate() {
@@ -89,12 +100,27 @@ fn history(page: &Page, Range { account, after, up_to }: Range) -> anyhow::Resul
         let shown = &mut answer["entries"][index];
         let other = if it.from == account { it.to } else { Some(it.from) };
         shown["other"] = json!(other.map(|it| it.to_string()));
-        if it.to == Some(SWAP_ADDRESS) {
-            shown["swap"] = json!(Swap::locked_by(it.from, it.value, &it.input));
+        match it.to {
+            Some(SWAP_ADDRESS) => {
+                shown["swap"] = json!(Swap::locked_by(it.from, it.value, &it.input))
+            }
+            Some(PEG_ADDRESS) => {
+                shown["withdrawal"] = json!(withdrawal(page, &it.input, entry.topic))
+            }
+            _ => {}
         }
     }
     answer["account"] = account.to_string().into();
     Ok(answer)
+}
+
+/// The request that a call of the peg's contract has made. `topic` has its number.
+fn withdrawal(page: &Page, input: &[u8], topic: Option<B256>) -> Option<Value> {
+    let call = withdrawCall::abi_decode(input).ok()?;
+    let address =
+        bitcoin::Address::from_script(Script::from_bytes(&call.script), page.peg.network).ok()?;
+    let id: u64 = U256::from_be_bytes(topic?.0).saturating_to();
+    Some(json!({ "id": id, "address": address.to_string(), "max_fee_sat": call.maxFee }))
 }
 
 #[derive(Deserialize)]
@@ -137,7 +163,7 @@ fn destination(page: &Page, Text { text }: Text) -> anyhow::Result<Value> {
     let destination = read(page, &text)?;
     if let Destination::Bitcoin { script, .. } = &destination {
         ensure!(
-            !page.operator.is_treasury(bitcoin::Script::from_bytes(script)),
+            !page.operator.is_treasury(Script::from_bytes(script)),
             "this address is the treasury, and nobody is credited for a payment to it"
         );
     }
@@ -154,8 +180,7 @@ fn quote(page: &Page, Wish { account, bolt11 }: Wish) -> anyhow::Result<Value> {
     let Destination::Lightning(invoice) = read(page, &bolt11)? else {
         bail!("expected a Lightning invoice")
     };
-    let (swap, fee) = page.hub()?.quote(&page.node, account, &invoice)?;
-    Ok(json!({ "swap": swap, "fee": fee }))
+    Ok(json!(page.hub()?.quote(&page.node, account, &invoice)?.0))
 }
 
 #[derive(Deserialize)]

@@ -4,7 +4,7 @@ use axum::{Router, http::header, routing::get};
 
 /// Scripts come only from the operator, and can turn no text into markup. They may read the invoices of
 /// shops, whose addresses follow.
-const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; \
+const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self' data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'; \
                       require-trusted-types-for 'script'; connect-src 'self' https:";
 
@@ -15,10 +15,34 @@ macro_rules! files {
     };
 }
 
+const FILES: [(&str, &str); 22] = files![
+    "activity.mjs",
+    "amounts.mjs",
+    "borrow.mjs",
+    "connect.mjs",
+    "deposit.mjs",
+    "dom.mjs",
+    "entry.mjs",
+    "fields.mjs",
+    "home.mjs",
+    "main.mjs",
+    "market.mjs",
+    "pay.mjs",
+    "request.mjs",
+    "reserves.mjs",
+    "review.mjs",
+    "server.mjs",
+    "state.mjs",
+    "storage.mjs",
+    "wallets.mjs",
+    "withdraw.mjs",
+    "icon.svg",
+    "style.css"
+];
+
 /// `shop` is an origin, and `description` is the text of `peg.toml`.
 pub(super) fn routes(shop: Option<&str>, description: String) -> Router {
-    let files = files!["icon.svg",];
-    let files = files.into_iter().chain([("/", include_str!("files/index.html"))]);
+    let files = FILES.into_iter().chain([("/", include_str!("files/index.html"))]);
     let files = files
         .map(|(path, text)| (path, text.into()))
         .chain([("/wallet/peg.toml", description.into())]);
@@ -41,4 +65,18 @@ pub(super) fn routes(shop: Option<&str>, description: String) -> Router {
         let answer = (headers, [(header::CONTENT_SECURITY_POLICY, policy.clone())], content);
         routes.route(path, get(move || async move { answer }))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_primitives::{hex, keccak256};
+
+    #[test]
+    fn the_selectors_of_the_scripts_are_the_hashes_of_their_signatures() {
+        let table = include_str!("files/server.mjs").split_once("SELECTORS = {\n").unwrap().1;
+        for line in table.split_once("};").unwrap().0.lines() {
+            let parts: Vec<_> = line.split('"').collect();
+            assert_eq!(parts[3], hex::encode_prefixed(&keccak256(parts[1])[..4]), "{line}");
+        }
+    }
 }

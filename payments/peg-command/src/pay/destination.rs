@@ -42,7 +42,8 @@ pub(crate) struct Invoice {
     pub(crate) hash: B256,
     pub(crate) amount_msat: u64,
     pub(crate) text: Option<String>,
-    /// In Unix seconds.
+    /// Both in Unix seconds.
+    pub(crate) created_at: u64,
     pub(crate) expires_at: u64,
 }
 
@@ -190,6 +191,7 @@ impl Payer {
             amount_msat: amount_msat
                 .context("the invoice names no amount: ask for one that does")?,
             text: text.filter(|it| !it.is_empty()),
+            created_at: invoice.duration_since_epoch().as_secs(),
             expires_at: invoice.expires_at().map_or(u64::MAX, |it| it.as_secs()),
             bolt11,
         }))

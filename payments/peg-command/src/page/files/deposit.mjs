@@ -1,0 +1,166 @@
+// The deposit address, and the progress of payments to it.
+//
+// The address contains the user's public key, which can take a payment back if the operators do nothing.
+// Wallets do not tell that key, so the page asks for a signature once, from which the key follows.
+
+import { fromSat, sat } from "./amounts.mjs";
+import {
+  card,
+  copyable,
+  counted,
+  facts,
+  fill,
+  form,
+  h,
+  heading,
+  minor,
+  notice,
+  sentence,
+  stages,
+  testAid,
+} from "./dom.mjs";
+import { qrCode } from "./fields.mjs";
+import { ask, settings } from "./server.mjs";
+import { live, refresh, state } from "./state.mjs";
+import { recall, remember } from "./storage.mjs";
+import { request } from "./wallets.mjs";
+
+/** @typedef {import("./state.mjs").Session} Session */
+
+const MESSAGE =
+  "Show my public key for a Warpline deposit address, so that I can reclaim a deposit. This signature moves no money.";
+const FAUCET_SAT = 1_000_000;
+
+/** @param {Session} session */
+const stored = (session) => `signature ${session.account.toLowerCase()}`;
+
+/** @type {import("./state.mjs").View} */
+export function deposit(root, session) {
+  const [place, aid] = [h("div", "stack"), h("div", "stack")];
+  const create = async () => {
+    const address = await addressOf(session);
+    const code = h(
+      "a",
+      { class: "code", href: `bitcoin:${address}` },
+      await qrCode(`bitcoin:${address}`.toUpperCase(), "QR code of your deposit address"),
+    );
+    fill(
+      place,
+      live(() => (state.status?.is_stopped ? [] : [code.cloneNode(true), copyable("Your bitcoin address", address)])),
+    );
+    const pay = () => ask("wallet/faucet/bitcoin", { address, amount_sat: FAUCET_SAT }).then(() => refresh());
+    fill(aid, settings.has_faucet && testAid(minor(`Send me ${sat(fromSat(FAUCET_SAT))}`, pay)));
+  };
+  const reason = h(
+    "p",
+    "",
+    "Your wallet signs a short message once. That costs nothing, and puts your own key into the address.",
+  );
+  const start = form("Show my deposit address", create, reason);
+  fill(place, start);
+  fill(
+    root,
+    heading("Deposit", "Send bitcoin from any wallet or exchange to your own address."),
+    live(() => progress(session), { "aria-live": "polite" }),
+    card(place, live(terms)),
+    aid,
+    reclaim(session),
+  );
+  if (session.wallet.isTest || recall(stored(session))) start.dispatchEvent(new Event("submit"));
+}
+
+/** @param {Session} session */
+async function addressOf(session) {
+  const { wallet, account } = session;
+  const message = `0x${[...new TextEncoder().encode(MESSAGE)].map((it) => it.toString(16).padStart(2, "0")).join("")}`;
+  const signature = recall(stored(session)) ?? (await request(wallet, "personal_sign", message, account));
+  const owner = await ask("wallet/owner", { account, message, signature });
+  remember(stored(session), signature);
+  return String((await ask("addresses", { terms: { recipient: account, owner } })).address);
+}
+
+function terms() {
+  if (!state.status) return [];
+  const { limits, quote, treasury, not_signing } = state.status;
+  const [least, most] = [
+    quote?.min_deposit_sat ?? limits.min_peg_in,
+    Math.min(limits.max_peg_in, limits.max_treasury - treasury.value),
+  ];
+  const range = `Send ${sat(fromSat(least))} to ${sat(fromSat(most))} in one payment. Any other amount may be stuck for two weeks.`;
+  return [
+    not_signing && notice("warn", `Deposits wait while the operator signs nothing: ${not_signing}`),
+    most < least ? notice("bad", "The treasury is full. Do not deposit at the moment.") : notice("info", range),
+    facts(
+      ["Bitcoin fee", quote ? `about ${sat(fromSat(quote.deposit_fee_sat))}` : "unknown at the moment"],
+      ["Arrives after", `at least ${counted(settings.confirmations + 1, "bitcoin block")}`],
+    ),
+  ];
+}
+
+/**
+ * The deposits under way, or else the last one.
+ * @param {Session} session
+ */
+function progress({ deposits, entries }) {
+  const open = deposits.filter((it) => it.missing_blocks !== 0);
+  const names = [
+    "A bitcoin block has your payment",
+    "The operators move it into the treasury",
+    "The coins are in your balance",
+  ];
+  const cards = open.map(({ payment, amount_sat, missing_blocks, waits }) => {
+    const detail = missing_blocks
+      ? `This needs ${counted(missing_blocks, "more bitcoin block")}.`
+      : waits && sentence(waits.message);
+    return card(
+      h("h2", "", `${sat(fromSat(amount_sat))} on the way`),
+      stages(names, missing_blocks ? 2 : 1, detail),
+      copyable("Payment", payment),
+    );
+  });
+  const [last] = deposits;
+  const isCredited = entries.some(
+    (it) => it.kind === "deposit" && BigInt(it.change) === fromSat(last?.credit_sat ?? 0),
+  );
+  if (cards.length > 0 || !last?.credit_sat || !isCredited) return cards;
+  const [credit, paid] = [sat(fromSat(last.credit_sat)), sat(fromSat(last.amount_sat - last.credit_sat))];
+  return [
+    notice(
+      "good",
+      `Your last deposit has arrived: ${credit}, after a fee of ${paid}. `,
+      h("a", { href: "#home" }, "See your balance"),
+    ),
+  ];
+}
+
+/** @param {Session} session */
+function reclaim({ account }) {
+  const operator = new URL(".", location.href).href;
+  return h(
+    "details",
+    "card",
+    h("summary", "", "If a deposit does not arrive"),
+    h(
+      "p",
+      "",
+      "A payment shows here once a bitcoin block has it. If the operators have not taken it in after two weeks, your own key takes it back.",
+    ),
+    h(
+      "p",
+      "",
+      "For that, save ",
+      h("a", { href: "wallet/peg.toml", download: "peg.toml" }, "peg.toml"),
+      " today. Later, export this account's private key from your wallet into the file my.key. Never enter that key into a web page.",
+    ),
+    copyable(
+      "Take a deposit back",
+      `warpline peg reclaim peg.toml --key my.key --account ${account} --payment TRANSACTION:OUTPUT --to ADDRESS --bitcoin URL`,
+    ),
+    h(
+      "p",
+      "",
+      "Before a large deposit, compare peg.toml with the copy of another operator, and compute the address yourself.",
+    ),
+    copyable("Compute the address", `warpline peg address peg.toml ${account} --key my.key --operator ${operator}`),
+  );
+}

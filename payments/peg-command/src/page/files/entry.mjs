@@ -1,0 +1,201 @@
+// One item of the activity: its progress, its figures, and the way to undo it.
+
+import { exact, items, signed } from "./activity.mjs";
+import { fromSat, sat } from "./amounts.mjs";
+import { card, copyable, date, facts, fill, form, h, heading, icon, minor, notice, sentence, stages } from "./dom.mjs";
+import { review } from "./review.mjs";
+import { encode, settings } from "./server.mjs";
+import { LOCKED, REFUNDED, live } from "./state.mjs";
+
+/**
+ * @typedef {import("./state.mjs").Session} Session
+ * @typedef {import("./state.mjs").Entry} Entry
+ * @typedef {{ title: string, parts: import("./dom.mjs").Child[], rows: Parameters<typeof facts> }} Progress
+ */
+
+/** After this time without a block, the page says what the user can do. */
+const SLOW_MS = 30_000;
+
+/** @type {import("./state.mjs").View} */
+export function entry(root, session, query) {
+  const [link, start] = [`#entry?${query}`, Date.now()];
+  const render = () => {
+    const item = items(session).find((it) => it.link === link);
+    if (item) return details(root, session, item);
+    const isPending = session.newest && query.has("nonce") && Number(query.get("nonce")) >= session.newest.nonce;
+    if (!isPending)
+      return [h("p", "soft centre", session.newest ? "This item is not among your latest activity." : "Loading…")];
+    const advice = [
+      "This takes longer than usual. The transaction stays valid, so do not pay again. Your wallet can raise its fee. ",
+      "If the block maker ignores a withdrawal, you can publish it on Bitcoin with ",
+      h("code", "", "warpline peg force"),
+      ".",
+    ];
+    return [
+      sign("clock", "waiting"),
+      h("h2", "centre", "Waiting for a block"),
+      Date.now() - start > SLOW_MS && notice("warn", ...advice),
+    ];
+  };
+  fill(
+    root,
+    heading("Details"),
+    card(live(render, { "aria-live": "polite" }), h("a", { class: "button", href: "#home" }, "Done")),
+  );
+}
+
+/** @type {(name: import("./dom.mjs").Icon, kind: string) => HTMLElement} */
+const sign = (name, kind) => h("span", `mark large ${kind}`, icon(name));
+
+/**
+ * @param {HTMLElement} root
+ * @param {Session} session
+ * @param {import("./activity.mjs").Item} item
+ */
+function details(root, session, { entry, title, change, stage, label }) {
+  const isPayment = entry.transaction?.input === "0x" && !entry.has_failed;
+  const plain = { title: isPayment ? (entry.kind === "sent" ? "Paid" : "Received") : title, parts: [], rows: [] };
+  /** @type {Progress} */
+  const progress = entry.has_failed
+    ? plain
+    : (withdrawal(root, session, entry) ?? lightning(root, session, entry, label.value) ?? plain);
+  const deposit = entry.kind === "deposit" && session.deposits.find((it) => fromSat(it.credit_sat ?? 0) === change);
+  return [
+    stage?.startsWith("Waits")
+      ? sign("clock", "waiting")
+      : stage || entry.has_failed
+        ? sign("cross", "")
+        : sign("check", "good"),
+    h("h2", "centre", progress.title),
+    change !== 0n && h("p", "figure centre", signed(change)),
+    ...progress.parts,
+    facts(
+      label.name && ["To", label.name],
+      label.text && ["For", label.text],
+      ...progress.rows,
+      deposit && ["Paid on Bitcoin", sat(fromSat(deposit.amount_sat))],
+      deposit && ["Bitcoin fee", sat(fromSat(deposit.amount_sat) - change)],
+      entry.kind === "sent" && ["Network fee", exact(BigInt(entry.fee))],
+      ["Time", date(entry.time)],
+      ["Block", entry.block.toLocaleString("en-US")],
+    ),
+    isPayment && entry.other && copyable(entry.kind === "sent" ? "To the account" : "From the account", entry.other),
+    entry.transaction && copyable("Transaction on this chain", entry.transaction.hash),
+  ];
+}
+
+/**
+ * @param {HTMLElement} root
+ * @param {Session} session
+ * @param {Entry} entry
+ * @returns {Progress | undefined}
+ */
+function withdrawal(root, session, { withdrawal, change }) {
+  if (!withdrawal) return undefined;
+  const { id, address, max_fee_sat } = withdrawal;
+  const { state = "open", message, transaction, received_sat } = session.requests.get(id) ?? {};
+  const amount = -BigInt(change);
+  if (state === "cancelled")
+    return { title: "Withdrawal cancelled", parts: [notice("info", "The coins are in your account again.")], rows: [] };
+  const cancel = () =>
+    review(root, session, {
+      title: "Cancel the withdrawal",
+      amount: sat(amount),
+      action: "Cancel it",
+      facts: [["Returns to your balance", sat(amount)]],
+      steps: [{ name: "Cancel", to: settings.peg, data: encode("cancel(uint256)", id) }],
+    });
+  const names = ["You have asked for it", "The operators accept it", "A bitcoin block has the payment"];
+  const detail = message && sentence(message.replace("raise --max-fee", "ask again"));
+  return {
+    title: state === "paid" ? "Withdrawn" : "Withdrawal under way",
+    parts: [
+      stages(names, state === "paid" ? 3 : state === "accepted" ? 2 : 1, detail),
+      state === "open" && minor("Cancel the withdrawal", cancel),
+      copyable("Bitcoin address", address),
+      transaction && copyable("Bitcoin transaction", transaction),
+    ],
+    rows: [
+      received_sat
+        ? ["Arrived on Bitcoin", sat(fromSat(received_sat))]
+        : ["Arrives on Bitcoin", `at least ${sat(amount - fromSat(max_fee_sat))}`],
+      ["Bitcoin fee", received_sat ? sat(amount - fromSat(received_sat)) : `at most ${sat(fromSat(max_fee_sat))}`],
+      ["Request", String(id)],
+    ],
+  };
+}
+
+/**
+ * @param {HTMLElement} root
+ * @param {Session} session
+ * @param {Entry} entry
+ * @param {string} [value] The amount of the invoice in wei, if this browser has paid it.
+ * @returns {Progress | undefined}
+ */
+function lightning(root, session, { swap }, value) {
+  if (!swap) return undefined;
+  const state = session.swaps.get(swap.id)?.state ?? LOCKED;
+  if (state === REFUNDED) {
+    return {
+      title: "The payment has failed",
+      parts: [notice("info", "The invoice is not paid, and the coins are in your account again.")],
+      rows: [],
+    };
+  }
+  /** @type {Progress["rows"]} */
+  const rows = value
+    ? [
+        ["Invoice", sat(BigInt(value))],
+        ["Hub fee", sat(BigInt(swap.terms.amount) - BigInt(value))],
+      ]
+    : [];
+  if (state > REFUNDED) {
+    return {
+      title: "Paid by Lightning",
+      parts: [copyable("Proof of payment (preimage)", state.toString(16).padStart(64, "0"))],
+      rows,
+    };
+  }
+  const deadline = BigInt(swap.terms.deadline);
+  const detail = `If it fails, the hub returns your coins. If the hub does nothing, take them back here after ${date(deadline)}. You can close this page.`;
+  const part =
+    session.time >= deadline
+      ? refund(root, session, swap)
+      : stages(["Your coins are locked", "The hub pays the invoice"], 1, detail);
+  return { title: "Lightning payment under way", parts: [part], rows };
+}
+
+/**
+ * @param {HTMLElement} root
+ * @param {Session} session
+ * @param {import("./state.mjs").Swap} swap
+ */
+function refund(root, session, swap) {
+  const amount = sat(BigInt(swap.terms.amount));
+  const plan = {
+    title: "Take the coins back",
+    amount,
+    action: "Take them back",
+    steps: [{ name: "Refund", to: settings.swap, data: swap.refund }],
+  };
+  const action = form("Take the coins back", () =>
+    review(root, session, { ...plan, facts: [["Returns to your balance", amount]] }),
+  );
+  return notice(
+    "warn",
+    h("p", "", `The hub has not finished a Lightning payment in time. Its ${amount} are yours.`),
+    action,
+  );
+}
+
+/**
+ * An offer to take the coins back, for each swap whose deadline has passed.
+ * @param {HTMLElement} root
+ * @param {Session} session
+ */
+export function overdue(root, session) {
+  const late = [...session.swaps.values()].filter(
+    (it) => it.state === LOCKED && session.time >= BigInt(it.swap.terms.deadline),
+  );
+  return late.map((it) => refund(root, session, it.swap));
+}

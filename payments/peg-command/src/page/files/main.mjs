@@ -1,0 +1,83 @@
+// The frame of the page, and the choice of a view by the part of the address after `#`.
+
+import { borrow } from "./borrow.mjs";
+import { accountView, connectView, reconnect } from "./connect.mjs";
+import { deposit } from "./deposit.mjs";
+import { fill, h, icon, notice, short } from "./dom.mjs";
+import { entry } from "./entry.mjs";
+import { home } from "./home.mjs";
+import { pay } from "./pay.mjs";
+import { request } from "./request.mjs";
+import { reserves } from "./reserves.mjs";
+import { settings } from "./server.mjs";
+import { follow, live, redraw, state } from "./state.mjs";
+import { discover } from "./wallets.mjs";
+import { withdraw } from "./withdraw.mjs";
+
+/** @type {Map<string, import("./state.mjs").View>} */
+const VIEWS = new Map(Object.entries({ home, pay, request, deposit, withdraw, entry, account: accountView }));
+if (settings.market) VIEWS.set("borrow", borrow);
+/** @type {import("./dom.mjs").Icon[]} */
+const MENU = ["home", "pay", "request", "deposit", "withdraw", "borrow", "reserves"];
+
+function route() {
+  const [, name, query] = /^#?([^?]*)\??(.*)$/.exec(location.hash) ?? [];
+  return { name: VIEWS.has(name) || name === "reserves" ? name : "home", query: new URLSearchParams(query) };
+}
+
+function show() {
+  const [{ name, query }, { session }] = [route(), state];
+  // Each view gets a new element, so that a late answer to an earlier view changes nothing.
+  const root = h("main", { "data-view": session || name === "reserves" ? name : "connect" });
+  if (name === "reserves") reserves(root);
+  else if (session) VIEWS.get(name)?.(root, session, query);
+  else connectView(root);
+  document.querySelector("main")?.replaceWith(root);
+  redraw();
+  const title = root.querySelector("h1");
+  document.title = `${title?.textContent} · Warpline wallet`;
+  title?.focus({ preventScroll: true });
+  scrollTo(0, 0);
+}
+
+function menu() {
+  return MENU.filter((it) => VIEWS.has(it) || it === "reserves").map((name) => {
+    const attributes = { href: `#${name}`, class: name, "aria-current": route().name === name && "page" };
+    return h("a", attributes, icon(name), name.charAt(0).toUpperCase() + name.slice(1));
+  });
+}
+
+function chip() {
+  const { session } = state;
+  const name = session?.wallet.isTest ? session.wallet.name : short(session?.account ?? "");
+  return [
+    settings.network !== "bitcoin" &&
+      h("span", { class: "badge", title: "The coins of this network have no value." }, settings.network),
+    session && h("a", { class: "chip", href: "#account" }, icon("wallet"), name),
+  ];
+}
+
+function warnings() {
+  const { problem, status } = state;
+  return [
+    problem && notice("warn", `${problem} The figures may be out of date. The page keeps trying.`),
+    status?.is_stopped && notice("bad", `The peg has stopped, so do not deposit: ${status.not_signing}`),
+  ];
+}
+
+document.getElementById("top")?.append(live(chip));
+document.getElementById("content")?.prepend(live(warnings, { role: "status" }));
+const navigation = document.getElementById("menu");
+if (navigation) fill(navigation, live(menu));
+addEventListener("hashchange", show);
+// A link to the present view starts it again, for example after a review.
+addEventListener("click", ({ target }) => {
+  if (target instanceof Element && target.closest("a")?.href === location.href) show();
+});
+discover(() => {
+  redraw();
+  reconnect();
+});
+show();
+reconnect();
+follow();

@@ -1,0 +1,76 @@
+// The lending market (LendingParallel.sol): an account's loan, and the arithmetic of its rules.
+
+import { WEI_PER_SAT, decimal, divideUp } from "./amounts.mjs";
+import { settings, view } from "./server.mjs";
+
+/**
+ * Cash is in the smallest unit of its token, and collateral is in wei.
+ * @typedef {object} Loan
+ * @property {string} token
+ * @property {import("./amounts.mjs").Unit} unit
+ * @property {bigint} price Of one bitcoin.
+ * @property {bigint} rate The interest per second, in units of 10^-18.
+ * @property {bigint} cash The account's own cash.
+ * @property {bigint} collateral
+ * @property {bigint} debt
+ */
+
+export const MARKET = settings.market ?? "";
+/** Loan-to-value ratios in percent: the page's suggestion, the most for a new loan, and the start of liquidation. */
+export const [SUGGESTED, MAX_LOAN, MAX_DEBT] = [40n, 60n, 75n];
+const ONE = 10n ** 18n;
+const YEAR_S = 365n * 24n * 3600n;
+
+/** @param {bigint} word */
+const address = (word) => `0x${word.toString(16).padStart(40, "0")}`;
+
+/**
+ * @param {string} account
+ * @returns {Promise<Loan>}
+ */
+export async function readLoan(account) {
+  const [[cash], [feed]] = await Promise.all([view(MARKET, "cash()"), view(MARKET, "feed()")]);
+  const token = address(cash);
+  const [symbol, [scale], [price], [, , rate], [own], [collateral], [debt]] = await Promise.all([
+    view(token, "symbol()"),
+    view(token, "decimals()"),
+    view(address(feed), "latest()"),
+    view(MARKET, "index()"),
+    view(token, "balanceOf(address)", account),
+    view(MARKET, "collateralOf(address)", account),
+    view(MARKET, "owedBy(address)", account),
+  ]);
+  if (!price) throw new Error("The market has no price of bitcoin yet.");
+  const bytes = (symbol.at(-1) ?? 0n).toString(16).padStart(64, "0").match(/../g) ?? [];
+  const name = new TextDecoder().decode(Uint8Array.from(bytes, (it) => parseInt(it, 16))).replaceAll("\0", "");
+  const unit = { name, spellings: [name.toLowerCase()], scale: Number(scale), decimals: Math.min(Number(scale), 2) };
+  return { token, unit, price, rate, cash: own, collateral, debt };
+}
+
+/** @type {(loan: Loan, amount: bigint) => string} */
+export const money = ({ unit }, amount) =>
+  `${decimal(amount, unit.scale, unit.decimals, unit.decimals)}\u00a0${unit.name}`;
+
+/** The debt, rounded up to what a user can type. @param {Loan} loan */
+export function roundDebt({ unit, debt }) {
+  const cent = 10n ** BigInt(unit.scale - unit.decimals);
+  return divideUp(debt, cent) * cent;
+}
+
+/** More than the debt can be in an hour. The market takes only the debt. @param {Loan} loan */
+export const debtSoon = ({ debt, rate }) => debt + divideUp(debt * rate * 3600n, ONE);
+/** @param {Loan} loan */
+export const yearlyRate = ({ rate }) => `${decimal(rate * YEAR_S * 100n + ONE / 200n, 18, 2, 2)} % a year`;
+/** The loan-to-value ratio in whole percent. @param {Loan} loan */
+export const ratio = ({ debt, collateral, price }) =>
+  collateral > 0n ? ((debt * 200n * ONE) / (collateral * price) + 1n) / 2n : 0n;
+/** The price of bitcoin below which anybody can liquidate the loan. @param {Loan} loan */
+export const liquidationPrice = ({ debt, collateral }) => divideUp(debt * 100n * ONE, collateral * MAX_DEBT);
+
+/**
+ * The whole satoshis, in wei, with which the debt has a ratio of `percent`.
+ * @param {Loan} loan
+ * @param {bigint} percent
+ */
+export const collateralFor = ({ debt, price }, percent) =>
+  divideUp(debt * 100n * ONE, price * percent * WEI_PER_SAT) * WEI_PER_SAT;

@@ -1,0 +1,191 @@
+// Payments to an account, to a shop and to a Lightning invoice.
+
+import { fromSat, sat, wholeSat } from "./amounts.mjs";
+import { card, copyable, date, fill, form, h, heading, minor, notice, testAid } from "./dom.mjs";
+import { amountField, textField } from "./fields.mjs";
+import { review, spendable } from "./review.mjs";
+import { ask, settings } from "./server.mjs";
+import { REFUNDED, UNKNOWN, live, refresh } from "./state.mjs";
+
+/**
+ * @typedef {import("./state.mjs").Session} Session
+ *
+ * @typedef {object} Destination What the operator has read from a text, and what a shop has added.
+ * @property {"account" | "lightning" | "bitcoin" | "shop"} kind
+ * @property {string} account
+ * @property {string | null} value
+ * @property {string | null} text
+ * @property {string} bolt11
+ * @property {string} hash
+ * @property {number} amount_msat
+ * @property {string} url
+ * @property {string} [name] The shop's name.
+ * @property {string} [site] The shop's host, which the shop cannot choose freely.
+ * @property {number} [expires_at]
+ */
+
+/** Upper bounds for the gas of a payment to a wallet, and of a swap's refund. */
+const [PAYMENT_GAS, REFUND_GAS] = [22_000n, 70_000n];
+/** For this long, in seconds, the page warns of an equal payment. */
+const REPEAT_S = 24 * 3600;
+/** How long the hub may still know an order, in seconds. */
+const ORDER_S = 3600n;
+/** @type {Record<string, string | undefined>} */
+const CLOSED = { Processing: "is paid already", Settled: "is paid already", Expired: "has expired" };
+
+/** @type {import("./state.mjs").View} */
+export function pay(root, session, query) {
+  const to = textField("To", "Account, payment link or Lightning invoice", 3);
+  const amount = amountField("Amount", { most: ["Everything", () => spendable(session, PAYMENT_GAS)] });
+  to.input.value = query.get("to") ?? "";
+  const next = async () => {
+    if (!to.input.value.trim()) throw new Error("Paste an account, a payment link or a Lightning invoice.");
+    const destination = await read(to.input.value);
+    if (destination.kind === "bitcoin") {
+      location.hash = `#withdraw?${new URLSearchParams({ to: to.input.value, amount: amount.isEmpty() ? "" : String(amount.read()) })}`;
+      return;
+    }
+    const asked =
+      destination.kind === "lightning" ? fromSat(destination.amount_msat) / 1000n : BigInt(destination.value ?? 0);
+    const value = asked > 0n && amount.isEmpty() ? asked : amount.read();
+    if (asked > 0n && value !== asked) throw new Error(`The request asks for ${sat(asked)}. Leave the amount empty.`);
+    // The warnings about an earlier payment need the newest entries.
+    await refresh(false);
+    await (destination.kind === "lightning" ? byLightning : toAccount)(root, session, destination, value);
+  };
+  const hint = live(() => [
+    h(
+      "p",
+      "soft small",
+      `You have ${sat(wholeSat(session.balance))}. Leave the amount empty if the request names one.`,
+    ),
+  ]);
+  const fields = form("Review", next, to.element, amount.element, hint);
+  /** @param {string} text */
+  const enter = (text) => {
+    to.input.value = text;
+    to.input.focus();
+  };
+  const lead = `Pay a friend${settings.has_hub ? ", a shop or a Lightning invoice" : " or a shop"}. You see the fee before you confirm.`;
+  fill(root, heading("Pay", lead), card(fields), samples(session, enter));
+  // A link with an amount needs no typing. Only the user's click sends a question to a shop.
+  if (/^ethereum:.*[?&]value=/.test(to.input.value)) fields.dispatchEvent(new Event("submit"));
+}
+
+/**
+ * @param {Session} session
+ * @param {(text: string) => void} enter
+ */
+function samples(session, enter) {
+  const friend = settings.test_accounts.find((it) => it.toLowerCase() !== session.account.toLowerCase());
+  const buttons = [
+    friend && minor("A friend", () => enter(friend)),
+    settings.has_faucet && minor("The shop", async () => enter((await ask("wallet/faucet/invoice", {})).link)),
+    settings.has_faucet &&
+      settings.has_hub &&
+      minor("A Lightning invoice", async () => enter((await ask("wallet/faucet/lightning", {})).bolt11)),
+  ];
+  return buttons.some(Boolean) && testAid(h("p", "", "Fill in somebody to pay:"), h("div", "choices", ...buttons));
+}
+
+/**
+ * Reads a destination. For a shop's link, the browser asks the shop itself, so the operator never does.
+ * @param {string} text
+ * @returns {Promise<Destination>}
+ */
+async function read(text) {
+  const destination = await ask("wallet/destination", { text });
+  if (destination.kind !== "shop") return destination;
+  const invoice = await ask(destination.url, undefined, "shop").catch(() => {
+    throw new Error(
+      "The page cannot read this invoice. Open the link, and paste its Warpline link or its Lightning invoice here.",
+    );
+  });
+  if (invoice.status !== "New") throw new Error(`This invoice ${CLOSED[invoice.status] ?? "is closed"}.`);
+  const shop = {
+    name: String(invoice.shop),
+    site: new URL(destination.url).host,
+    text: invoice.description && String(invoice.description),
+    expires_at: invoice.expires_at,
+  };
+  for (const way of [invoice.coins, settings.has_hub && invoice.lightning].filter(Boolean)) {
+    const found = await ask("wallet/destination", { text: way }).catch(() => undefined);
+    if (["account", "lightning"].includes(found?.kind)) return { ...found, ...shop };
+  }
+  throw new Error("The shop offers no way to pay this invoice from this chain. It may have expired.");
+}
+
+/**
+ * @param {Destination} destination
+ * @returns {import("./review.mjs").Plan["facts"]}
+ */
+const subject = ({ name, site, text }) => [
+  name && ["To", h("span", "", name, h("small", "", site))],
+  text && ["For", text],
+];
+
+/** @param {Destination} destination */
+function checkTime({ expires_at = Infinity }) {
+  if (Date.now() / 1000 >= expires_at) throw new Error("The invoice has expired. Ask for a new one.");
+}
+
+/** @type {(root: HTMLElement, session: Session, destination: Destination, value: bigint) => Promise<void>} */
+async function toAccount(root, session, destination, value) {
+  const { account, name, text } = destination;
+  if (account.toLowerCase() === session.account.toLowerCase()) throw new Error("This is your own account.");
+  const equal = session.entries.find(
+    (it) => it.other === account && BigInt(it.change) === -value && Date.now() / 1000 - it.time < REPEAT_S,
+  );
+  await review(root, session, {
+    title: "Review the payment",
+    amount: sat(value),
+    action: equal ? "Pay a second time" : "Pay now",
+    facts: subject(destination),
+    notes: [
+      copyable("To the account", account),
+      equal && notice("warn", `You paid the same amount to this account on ${date(equal.time)}.`),
+      !name && h("p", "soft small", "A payment cannot be undone. An exchange on another chain does not see it."),
+    ],
+    steps: [{ name: "Pay", to: account, value }],
+    label: { name, text },
+    before: async () => checkTime(destination),
+  });
+}
+
+/** @type {(root: HTMLElement, session: Session, destination: Destination, value: bigint) => Promise<void>} */
+async function byLightning(root, session, destination, value) {
+  const { bolt11, hash, name, text } = destination;
+  const earlier = [...session.swaps.values()].filter((it) => it.swap.terms.hash === hash && it.state !== REFUNDED);
+  if (earlier.some((it) => it.state !== UNKNOWN))
+    throw new Error("You have paid this invoice, or its payment is under way. Look at your activity.");
+  /** @type {import("./state.mjs").Swap} */
+  const quoted = await ask("wallet/quote", { account: session.account, bolt11 });
+  // After a declined lock, the hub waits for those terms for a while, and refuses others.
+  const ordered = earlier.find(({ swap: { terms } }) => {
+    const age = BigInt(quoted.terms.deadline) - BigInt(terms.deadline);
+    return age < ORDER_S && BigInt(terms.amount) >= BigInt(quoted.terms.amount);
+  });
+  const swap = ordered?.swap ?? quoted;
+  const fee = BigInt(swap.terms.amount) - value;
+  const order = () => ask("wallet/order", { bolt11, terms: swap.terms });
+  await review(root, session, {
+    title: "Review the Lightning payment",
+    amount: sat(value),
+    action: "Pay now",
+    facts: [...subject(destination), ["Hub fee", sat(fee)]],
+    notes: [
+      fee > value / 50n + fromSat(100) && notice("warn", "The hub's fee is unusually high."),
+      "The hub gets your coins only if it pays the invoice. If the payment fails, they come back at once. If the hub disappears, you can take them back after ten days.",
+    ],
+    steps: [{ name: "Lock the coins", to: settings.swap, value: BigInt(swap.terms.amount), data: swap.lock }],
+    spareGas: REFUND_GAS,
+    label: { name, text, value: String(value) },
+    before: async () => {
+      checkTime(destination);
+      await order();
+      session.keep(swap);
+    },
+    // The hub forgets an order if the user takes ten minutes in the wallet. It refuses one that it has paid.
+    after: () => order().catch(() => {}),
+  });
+}

@@ -1,0 +1,135 @@
+// The treasury against the liabilities, the last anchor, and the parties that the user trusts.
+
+import { decimal, fromSat, sat } from "./amounts.mjs";
+import { bar, card, copyable, counted, facts, fill, h, heading, notice } from "./dom.mjs";
+import { settings } from "./server.mjs";
+import { live, state } from "./state.mjs";
+
+/** @typedef {import("./state.mjs").Status} Status */
+
+/** @param {HTMLElement} root */
+export function reserves(root) {
+  /** @type {(render: (status: Status) => import("./dom.mjs").Child[]) => HTMLElement} */
+  const shown = (render) => live(() => (state.status ? render(state.status) : [h("p", "soft", "Loading…")]));
+  const description = h("a", { href: "wallet/peg.toml", download: "peg.toml" }, "peg.toml");
+  const audit = "warpline peg audit peg.toml --bitcoin URL --rpc URL";
+  fill(
+    root,
+    heading("Reserves and trust", "Each coin of this chain is a claim on bitcoin in a shared treasury."),
+    card(
+      h("h2", "", "Reserves"),
+      shown((it) => [...cover(it), copyable("The treasury's output on Bitcoin", it.treasury.outpoint)]),
+    ),
+    card(h("h2", "", "Last anchor"), shown(anchor)),
+    card(h("h2", "", "Whom you trust"), shown(parties)),
+    h("details", "card", h("summary", "", "The operators' public keys"), shown(keys)),
+    h(
+      "details",
+      "card",
+      h("summary", "", "Check it yourself"),
+      h(
+        "p",
+        "",
+        "These figures are one operator's word. With ",
+        description,
+        ", your own bitcoin node and a node of the chain, this command checks them.",
+      ),
+      copyable("Proof of reserves", audit),
+    ),
+  );
+}
+
+/**
+ * The treasury against the liabilities.
+ * @param {Status} status
+ */
+export function cover({ treasury, owed }) {
+  const held = fromSat(treasury.value);
+  if (owed === null)
+    return [
+      notice("warn", "The operator cannot tell the liabilities at the moment."),
+      facts(["In the treasury", sat(held)]),
+    ];
+  const [due, isCovered] = [fromSat(owed), treasury.value >= owed];
+  const share = due > 0n ? `${decimal((held * 1000n) / due, 1, 1, 1)} %` : "all";
+  return [
+    h("p", isCovered ? "verdict good" : "verdict bad", isCovered ? "Fully backed" : "Not fully backed"),
+    bar(
+      isCovered ? (owed / treasury.value) * 100 : 100,
+      isCovered ? "cover" : "bad",
+      `The treasury covers ${share} of the liabilities`,
+    ),
+    facts(
+      ["In the treasury", sat(held)],
+      ["Owed to users", sat(due)],
+      [isCovered ? "Surplus" : "Missing", sat(isCovered ? held - due : due - held)],
+    ),
+  ];
+}
+
+/** @param {Status} status */
+function anchor({ last_anchor, last_sweep, bitcoin_block, chain_block }) {
+  const meaning = h(
+    "p",
+    "soft",
+    "Each movement of the treasury names a block of this chain on Bitcoin. Payments up to that block cannot be undone.",
+  );
+  if (!last_anchor) return [meaning, h("p", "", "No block is anchored yet.")];
+  return [
+    meaning,
+    facts(
+      ["Anchored block", last_anchor.block.toLocaleString("en-US")],
+      chain_block !== null && ["Newest block", chain_block.toLocaleString("en-US")],
+      [
+        "In bitcoin block",
+        h(
+          "span",
+          "",
+          last_sweep.toLocaleString("en-US"),
+          h("small", "", counted(bitcoin_block - last_sweep + 1, "confirmation")),
+        ),
+      ],
+    ),
+    copyable("Hash of the anchored block", last_anchor.hash),
+  ];
+}
+
+/** @param {Status} status */
+function parties({ operators: { threshold, keys }, handovers }) {
+  const { emergency } = settings;
+  const changes = handovers > 0 ? ` The operators have changed ${counted(handovers, "time")}.` : "";
+  const all = [
+    [
+      `${threshold} of ${counted(keys.length, "operator")}`,
+      `Together they can take all bitcoin. If ${keys.length - threshold + 1} of them stop, withdrawals stop. You cannot withdraw without them.${changes}`,
+    ],
+    [
+      `The operator at ${location.host}`,
+      "It serves this page, so it could show you false figures, or a false address to pay. It never sees your wallet's key. Read each amount and account in your wallet before you confirm.",
+    ],
+    [
+      "The block maker",
+      "It cannot take your coins. It can delay your transactions, and undo payments after the last anchor.",
+    ],
+    [
+      `${emergency.threshold} of ${counted(emergency.keys.length, "emergency key")}`,
+      "They can spend the treasury if it has not moved for 90 days, to pay users out.",
+    ],
+    settings.has_hub && [
+      "The Lightning hub",
+      "It gets your coins only for a paid invoice. It can keep one payment locked for ten days.",
+    ],
+    settings.market && [
+      "The price reporters, if you borrow",
+      "With a false price, a majority of them can take your collateral.",
+    ],
+  ];
+  return [h("dl", "parties", ...all.map((it) => it && h("div", "", h("dt", "", it[0]), h("dd", "", it[1]))))];
+}
+
+/** @param {Status} status */
+function keys({ operators, operator }) {
+  return operators.keys.map((key, index) =>
+    copyable(`Operator ${index + 1}${key === operator ? ", who serves this page" : ""}`, key),
+  );
+}

@@ -1,0 +1,186 @@
+// The last look before money moves: the fees of a plan, and the wallet's transactions for it.
+//
+// A review holds the account's nonce. If an answer of the wallet gets lost and the user confirms again, the nonce
+// has changed, and the page refuses to pay twice.
+
+import { fee, sat, wholeSat } from "./amounts.mjs";
+import { card, facts, fill, form, h, heading, notice, stages } from "./dom.mjs";
+import { hex, rpc, settings } from "./server.mjs";
+import { refresh } from "./state.mjs";
+import { remember } from "./storage.mjs";
+import { chooseChain, request } from "./wallets.mjs";
+
+/**
+ * @typedef {import("./state.mjs").Session} Session
+ *
+ * @typedef {object} Step One transaction.
+ * @property {string} name
+ * @property {string} to
+ * @property {bigint} [value]
+ * @property {string} [data]
+ * @property {bigint} [gas] Its usual gas, if only the earlier steps make an estimate possible.
+ * @property {bigint} [extraGas] What it may need beyond the estimate.
+ *
+ * @typedef {object} Plan
+ * @property {string} title
+ * @property {string} amount
+ * @property {string} action The label of the button.
+ * @property {Step[]} steps
+ * @property {Parameters<typeof facts>} facts
+ * @property {import("./dom.mjs").Child[]} [notes]
+ * @property {bigint} [spareGas] The gas that must remain to undo the plan.
+ * @property {{ name?: string, text?: string | null, value?: string }} [label] What the history says about it.
+ * @property {() => Promise<unknown>} [before] Runs before the wallet is asked.
+ * @property {() => Promise<unknown>} [after] Runs when the last transaction is sent.
+ * @property {string} [next] The view that follows the last block, in place of the transaction's progress.
+ */
+
+const TRANSFER_GAS = 21_000n;
+const BLOCK_PATIENCE_MS = 120_000;
+
+/** The prices of gas in wei. The highest leaves room for a rising base fee. */
+async function prices() {
+  const [block, tip] = await Promise.all([
+    rpc("eth_getBlockByNumber", "latest", false),
+    rpc("eth_maxPriorityFeePerGas"),
+  ]);
+  const base = BigInt(block.baseFeePerGas);
+  return { tip: BigInt(tip), usual: base + BigInt(tip), highest: 2n * base + BigInt(tip) };
+}
+
+/**
+ * The whole satoshis that the account can send, if it keeps enough for `gas`.
+ * @param {Session} session
+ * @param {bigint} gas
+ */
+export async function spendable(session, gas) {
+  const [balance, { highest }] = await Promise.all([rpc("eth_getBalance", session.account, "latest"), prices()]);
+  const rest = BigInt(balance) - gas * highest;
+  return rest > 0n ? wholeSat(rest) : 0n;
+}
+
+/** @type {(from: string, step: Step) => { from: string, to: string, value: string, data: string }} */
+const call = (from, { to, value = 0n, data = "0x" }) => ({ from, to, value: hex(value), data });
+/** @type {(step: Step, gas: bigint) => bigint} */
+const gasLimit = (step, gas) => (gas === TRANSFER_GAS ? gas : (gas * 5n) / 4n) + (step.extraGas ?? 0n);
+/** @type {(account: string, block: string) => Promise<number>} */
+const nonceAt = async (account, block) => Number(await rpc("eth_getTransactionCount", account, block));
+/** @param {bigint[]} numbers */
+const sum = (numbers) => numbers.reduce((a, b) => a + b, 0n);
+
+/**
+ * Checks that the account can afford a plan, and returns its gas.
+ * @param {Session} session
+ * @param {Plan} plan
+ */
+async function estimate(session, { steps, spareGas = 0n }) {
+  const value = sum(steps.map((it) => it.value ?? 0n));
+  const balance = BigInt(await rpc("eth_getBalance", session.account, "latest"));
+  if (value > balance) throw new Error(`This needs ${fee(value)}, and you have ${sat(wholeSat(balance))}.`);
+  const gases = await Promise.all(
+    steps.map(async (it) => it.gas ?? BigInt(await rpc("eth_estimateGas", call(session.account, it)))),
+  );
+  const limit = sum(steps.map((it, index) => gasLimit(it, gases[index])));
+  const price = await prices();
+  const missing = value + (limit + spareGas) * price.highest - balance;
+  if (missing > 0n) throw new Error(`You need ${fee(missing)} more, because the network fee needs coins too.`);
+  return { value, price, usual: sum(gases) * price.usual, highest: limit * price.highest };
+}
+
+/** @param {string} hash */
+async function included(hash) {
+  for (const end = Date.now() + BLOCK_PATIENCE_MS; Date.now() < end;) {
+    const receipt = await rpc("eth_getTransactionReceipt", hash);
+    if (receipt?.status === "0x0") throw new Error("The transaction has failed, and has cost only its network fee.");
+    if (receipt) return;
+    await new Promise((resolve) => setTimeout(resolve, 300));
+  }
+  throw new Error("No block has the transaction yet. It stays valid, so look at your activity before you try again.");
+}
+
+/**
+ * Shows the review of a plan in place of the view in `root`.
+ * @param {HTMLElement} root
+ * @param {Session} session
+ * @param {Plan} plan
+ */
+export async function review(root, session, plan) {
+  const { account, wallet } = session;
+  const first = await nonceAt(account, "latest");
+  if ((await nonceAt(account, "pending")) > first) {
+    throw new Error("Your last transaction still waits for a block. Wait for it, so that you do not pay twice.");
+  }
+  const { value, price, usual, highest } = await estimate(session, plan);
+  const progress = h("div", { role: "status" });
+  const names = plan.steps.map((it) => it.name);
+  /** @type {(done: number, detail: string) => void} */
+  const show = (done, detail) =>
+    fill(progress, names.length > 1 ? stages(names, done, detail) : detail && h("p", "soft centre", detail));
+  let [sent, isOver] = [0, false];
+
+  /** @param {Step} step */
+  const send = async (step) => {
+    const nonce = first + sent;
+    if ((await nonceAt(account, "pending")) !== nonce) {
+      throw new Error(
+        "Your account has sent a transaction since this review. Look at your activity before you try again.",
+      );
+    }
+    const gas = gasLimit(step, BigInt(await rpc("eth_estimateGas", call(account, step))));
+    await chooseChain(wallet);
+    const fees = { gas: hex(gas), maxFeePerGas: hex(price.highest), maxPriorityFeePerGas: hex(price.tip) };
+    return request(wallet, "eth_sendTransaction", {
+      ...call(account, step),
+      ...fees,
+      nonce: hex(nonce),
+      chainId: hex(settings.chain_id),
+    });
+  };
+  const confirm = async () => {
+    if (isOver) throw new Error("This review is over. Look at your activity before you try again.");
+    try {
+      await plan.before?.();
+      for (const step of plan.steps.slice(sent)) {
+        show(sent, wallet.isTest ? "Signing…" : "Confirm this in your wallet.");
+        const hash = await send(step);
+        if (plan.label) remember(`label ${hash}`, plan.label);
+        show(sent++, "Waiting for a block…");
+        // The next step must never follow one that has failed.
+        isOver = true;
+        if (plan.next) await included(hash);
+        isOver = sent === names.length;
+      }
+    } finally {
+      show(sent, "");
+    }
+    await plan.after?.();
+    await refresh();
+    if (!progress.isConnected) return;
+    const next = `#${plan.next ?? `entry?nonce=${first}`}`;
+    if (location.hash === next) dispatchEvent(new HashChangeEvent("hashchange"));
+    else location.hash = next;
+  };
+
+  // A form comes back with what the user has typed. Any other view is drawn again, because it may be out of date.
+  const earlier = [...root.childNodes];
+  const back = () => {
+    if (sent > 0 || !earlier.some((it) => it instanceof Element && it.querySelector("input, textarea"))) {
+      dispatchEvent(new HashChangeEvent("hashchange"));
+    } else {
+      fill(root, ...earlier);
+      root.querySelector("h1")?.focus();
+    }
+  };
+  show(0, "");
+  const network = h("span", "", `about ${fee(usual)}`, h("small", "", `at most ${fee(highest)}`));
+  const total = h("strong", "", `about ${fee(value + usual)}`);
+  const rows = facts(...plan.facts, ["Network fee", network], value > 0n && ["Total", total]);
+  const notes = (plan.notes ?? []).map((it) => (typeof it === "string" ? it && notice("info", it) : it));
+  const cancel = h("button", { type: "button", class: "button quiet", click: back }, "Back");
+  fill(
+    root,
+    heading(plan.title),
+    card(h("p", "figure centre", plan.amount), rows, ...notes, form(plan.action, confirm, progress), cancel),
+  );
+  root.querySelector("h1")?.focus();
+}

@@ -1,0 +1,250 @@
+// What the page knows about the account and the peg, and the loop that keeps it up to date.
+
+import { fill, h, sentence } from "./dom.mjs";
+import { ask, rpc, settings, view } from "./server.mjs";
+import { recall, remember } from "./storage.mjs";
+
+/**
+ * Amounts in strings are wei, and amounts in numbers are satoshis.
+ * @typedef {{ block: number, balance: string, nonce: number }} Point
+ * @typedef {{ id: string, lock: string, refund: string, terms: Record<"hash" | "amount" | "deadline", string> }} Swap
+ * @typedef {{ reason: string, message: string, state?: string, transaction?: string, received_sat?: number }} Explanation
+ *
+ * @typedef {object} Entry One change of the balance.
+ * @property {"deposit" | "sent" | "received" | "other"} kind
+ * @property {number} block
+ * @property {number} time
+ * @property {string} change
+ * @property {string} fee
+ * @property {boolean} has_failed
+ * @property {{ hash: string, to: string | null, nonce: string, value: string, input: string } | null} transaction
+ * @property {string | null} [other] The other account.
+ * @property {Swap | null} [swap]
+ * @property {{ id: number, address: string, max_fee_sat: number } | null} [withdrawal]
+ *
+ * @typedef {object} Deposit
+ * @property {string} payment
+ * @property {number} amount_sat
+ * @property {number | null} credit_sat
+ * @property {number | null} missing_blocks
+ * @property {Explanation | null} waits
+ *
+ * @typedef {object} Status The used members of the operator's `/status`.
+ * @property {string} operator
+ * @property {{ threshold: number, keys: string[] }} operators
+ * @property {number} handovers
+ * @property {{ outpoint: string, value: number }} treasury
+ * @property {number | null} owed
+ * @property {{ block: number, hash: string } | null} last_anchor
+ * @property {number} last_sweep
+ * @property {number} bitcoin_block
+ * @property {number | null} chain_block
+ * @property {string | null} not_signing
+ * @property {boolean} is_stopped
+ * @property {{ min_peg_in: number, max_peg_in: number, max_treasury: number }} limits
+ * @property {Record<"withdrawal_fee_sat" | "deposit_fee_sat" | "min_deposit_sat" | "max_withdrawal_sat"
+ *   | "available_today_sat", number> | null} quote
+ */
+
+/** @typedef {(root: HTMLElement, session: Session, query: URLSearchParams) => void} View Fills `root`. */
+
+/** The states of a swap in its contract. Any larger number is the preimage of a paid invoice. */
+export const [UNKNOWN, LOCKED, REFUNDED] = [0n, 1n, 2n];
+
+const TICK_MS = 1000;
+/** The ticks between two questions that cost the operator more. */
+const [BUSY_TICKS, IDLE_TICKS] = [2, 15];
+
+/** One account of one wallet. */
+export class Session {
+  /** @type {Entry[]} Newest first. */
+  entries = [];
+  /** @type {Point | undefined} The state before the oldest entry. */
+  oldest;
+  /** @type {Point | undefined} */
+  newest;
+  isPruned = false;
+  /** The nonce of the next transaction, after those that wait for a block. */
+  nextNonce = 0;
+  /** @type {Deposit[]} */
+  deposits = [];
+  /** @type {Map<number, Explanation>} */
+  requests = new Map();
+  /** @type {Map<string, { swap: Swap, state: bigint }>} */
+  swaps = new Map();
+  /** The time of the newest block, while a swap is locked. */
+  time = 0n;
+
+  /**
+   * @param {import("./wallets.mjs").Wallet} wallet
+   * @param {string} account
+   */
+  constructor(wallet, account) {
+    this.wallet = wallet;
+    this.account = account;
+  }
+
+  get balance() {
+    return BigInt(this.newest?.balance ?? 0);
+  }
+
+  get hasPending() {
+    return this.newest !== undefined && this.nextNonce > this.newest.nonce;
+  }
+
+  get hasOlder() {
+    return !this.isPruned && (this.oldest?.block ?? 0) > 0;
+  }
+
+  /** Whether a deposit or a withdrawal is under way. */
+  get isBusy() {
+    return this.deposits.some((it) => it.missing_blocks !== 0) || this.#openRequests().length > 0;
+  }
+
+  /** Reads the new blocks. Returns whether the account has changed. */
+  async follow() {
+    const [known, { account }] = [this.newest, this];
+    let history = await ask("wallet/history", { account, after: known?.block ?? 0 });
+    // The answer does not join the known part if many entries are new, or if the chain has replaced blocks.
+    const joins = JSON.stringify(history.from) === JSON.stringify(known);
+    if (known && !joins) history = await ask("wallet/history", { account, after: 0 });
+    this.nextNonce = Number(await rpc("eth_getTransactionCount", account, "pending"));
+    if (!joins) [this.entries, this.oldest, this.isPruned] = [[], history.from, history.is_pruned];
+    [this.entries, this.newest, this.account] = [[...history.entries, ...this.entries], history.to, history.account];
+    await this.#followSwaps();
+    return !joins || history.entries.length > 0;
+  }
+
+  async readOlder() {
+    const { oldest, account } = this;
+    const history = await ask("wallet/history", { account, after: 0, up_to: oldest?.block });
+    if (this.oldest !== oldest) return;
+    [this.entries, this.oldest, this.isPruned] = [
+      [...this.entries, ...history.entries],
+      history.from,
+      history.is_pruned,
+    ];
+    await refresh();
+  }
+
+  /** Asks for the progress of deposits and withdrawals. */
+  async followPeg() {
+    this.deposits = await ask("wallet/deposits", { account: this.account });
+    for (const { id, hash } of this.#openRequests()) {
+      /** @type {Explanation} */
+      const request = recall(`request ${hash}`) ?? (await ask(`requests/${id}`));
+      // The operator knows the received amount only until the user spends it.
+      if (request.received_sat) remember(`request ${hash}`, request);
+      this.requests.set(id, request);
+    }
+  }
+
+  #openRequests() {
+    const all = this.entries.flatMap((it) =>
+      it.withdrawal ? [{ id: it.withdrawal.id, hash: it.transaction?.hash }] : [],
+    );
+    return all.filter(({ id }) => !["paid", "cancelled"].includes(this.requests.get(id)?.state ?? ""));
+  }
+
+  /**
+   * Remembers a swap before its lock is sent, so that no number of later entries can hide it.
+   * @param {Swap} swap
+   */
+  keep(swap) {
+    remember(`swaps ${this.account}`, [...this.#kept().filter((it) => it.id !== swap.id), swap]);
+  }
+
+  /** @returns {Swap[]} */
+  #kept() {
+    return recall(`swaps ${this.account}`) ?? [];
+  }
+
+  async #followSwaps() {
+    const all = [...this.#kept(), ...this.entries.flatMap((it) => (it.swap && !it.has_failed ? [it.swap] : []))];
+    const isOpen = (/** @type {Swap} */ swap) => (this.swaps.get(swap.id)?.state ?? UNKNOWN) <= LOCKED;
+    const open = all.filter(isOpen);
+    if (open.length === 0) return;
+    this.time = BigInt((await rpc("eth_getBlockByNumber", "latest", false)).timestamp);
+    const states = await view(settings.swap, "statesOf(bytes32[])", 32, open.length, ...open.map((it) => it.id));
+    open.forEach((swap, index) => this.swaps.set(swap.id, { swap, state: states[index + 2] }));
+    const isVoid = (/** @type {Swap} */ swap) =>
+      this.swaps.get(swap.id)?.state === UNKNOWN && this.time > BigInt(swap.terms.deadline);
+    remember(
+      `swaps ${this.account}`,
+      this.#kept().filter((it) => isOpen(it) && !isVoid(it)),
+    );
+  }
+}
+
+export const state = {
+  /** @type {Session | undefined} */
+  session: undefined,
+  /** @type {Status | undefined} */
+  status: undefined,
+  /** Why the figures may be out of date. */
+  problem: "",
+};
+
+/** @type {WeakMap<Element, () => void>} */
+const regions = new WeakMap();
+
+/**
+ * An element that shows the result of `render`, and follows the state while it is in the page.
+ * Each call of `render` must make new nodes.
+ * @param {() => import("./dom.mjs").Child[]} render
+ * @param {import("./dom.mjs").Attributes} attributes
+ */
+export function live(render, attributes = {}) {
+  const element = h("div", { class: "live", ...attributes });
+  const controls = () => [...element.querySelectorAll("a, button")];
+  let shown = "";
+  const draw = () => {
+    const next = h("div", "", ...render());
+    // Drawing the same again would remove a selection, or the error of a form.
+    if (next.innerHTML === shown) return;
+    const focused = controls().find((it) => it === document.activeElement);
+    shown = next.innerHTML;
+    fill(element, ...next.childNodes);
+    const name = (/** @type {Element} */ it) => it.getAttribute("href") ?? it.ariaLabel ?? it.textContent;
+    const same = focused && controls().find((it) => name(it) === name(focused));
+    if (same instanceof HTMLElement) same.focus({ preventScroll: true });
+  };
+  draw();
+  regions.set(element, draw);
+  return element;
+}
+
+export function redraw() {
+  for (const element of document.querySelectorAll(".live")) regions.get(element)?.();
+}
+
+let last = Promise.resolve();
+
+/**
+ * Updates the state. Updates run one after the other, so that none overwrites a newer one.
+ * @param {boolean} isThorough Whether to ask about the peg although the account has not changed.
+ */
+export function refresh(isThorough = true) {
+  last = last.then(async () => {
+    try {
+      const { session } = state;
+      const hasChanged = await session?.follow();
+      if (hasChanged) redraw();
+      if (isThorough || hasChanged) [state.status] = await Promise.all([ask("status"), session?.followPeg()]);
+      state.problem = "";
+    } catch (error) {
+      state.problem = sentence(error);
+    }
+    redraw();
+  });
+  return last;
+}
+
+/** Follows the chain for as long as the page is open. */
+export async function follow() {
+  for (let tick = 0; ; tick++) {
+    const isBusy = state.problem || state.session?.isBusy || location.hash === "#deposit";
+    if (!document.hidden || tick === 0) await refresh(tick % (isBusy ? BUSY_TICKS : IDLE_TICKS) === 0);
+    await new Promise((resolve) => setTimeout(resolve, TICK_MS));
+  }
+}

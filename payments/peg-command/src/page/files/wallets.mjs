@@ -1,0 +1,101 @@
+// The wallets that sign: those in the browser (EIP-1193, found by EIP-6963), and the accounts of a test network.
+
+import { ask, hex, settings } from "./server.mjs";
+
+/**
+ * @typedef {object} Provider
+ * @property {(call: { method: string, params?: any[] }) => Promise<any>} request
+ * @property {(event: string, listener: (value: any) => void) => void} [on]
+ *
+ * @typedef {object} Wallet
+ * @property {string} id
+ * @property {string} name
+ * @property {Provider} provider
+ * @property {string} [image]
+ * @property {boolean} [isTest]
+ */
+
+const REJECTED = 4001;
+const INJECTED = "window.ethereum";
+
+/** @type {Map<string, Wallet>} */
+const announced = new Map();
+
+/**
+ * Calls `onChange` whenever a wallet announces itself.
+ * @param {() => void} onChange
+ */
+export function discover(onChange) {
+  addEventListener("eip6963:announceProvider", (event) => {
+    const { info, provider } = /** @type {CustomEvent} */ (event).detail;
+    const image = String(info.icon).startsWith("data:image/") ? info.icon : undefined;
+    announced.set(info.rdns, { id: info.rdns, name: info.name, provider, image });
+    onChange();
+  });
+  dispatchEvent(new Event("eip6963:requestProvider"));
+}
+
+/** @returns {Wallet[]} */
+export function wallets() {
+  const provider = Reflect.get(window, "ethereum");
+  const injected = provider && announced.size === 0 ? [{ id: INJECTED, name: "Browser wallet", provider }] : [];
+  return [...announced.values(), ...injected, ...testWallets];
+}
+
+/** @type {Wallet[]} */
+const testWallets = settings.test_accounts.map((account, index) => ({
+  id: account,
+  name: `Test account ${index + 1}`,
+  isTest: true,
+  provider: {
+    async request({ method, params = [] }) {
+      if (method === "eth_chainId") return hex(settings.chain_id);
+      if (method === "personal_sign") return ask("wallet/test/sign", { account, message: params[0] });
+      if (method === "eth_sendTransaction") return ask("wallet/test/send", params[0]);
+      return [account];
+    },
+  },
+}));
+
+/**
+ * Asks a wallet. Its errors keep their code.
+ * @param {Wallet} wallet
+ * @param {string} method
+ * @param {...unknown} params
+ */
+export async function request(wallet, method, ...params) {
+  try {
+    return await wallet.provider.request({ method, params });
+  } catch (error) {
+    if (Object(error).code !== REJECTED) throw error;
+    throw Object.assign(new Error("You have declined this in your wallet."), { code: REJECTED });
+  }
+}
+
+/**
+ * Switches the wallet to this chain, and adds the chain if the wallet lacks it.
+ * @param {Wallet} wallet
+ */
+export async function chooseChain(wallet) {
+  const chainId = hex(settings.chain_id);
+  const isChosen = async () => BigInt(await request(wallet, "eth_chainId")) === BigInt(chainId);
+  const choose = () => request(wallet, "wallet_switchEthereumChain", { chainId });
+  if (await isChosen()) return;
+  try {
+    await choose();
+  } catch (error) {
+    // Wallets on phones report an unknown chain with other codes than 4902.
+    if (Object(error).code === REJECTED) throw error;
+    const isReal = settings.network === "bitcoin";
+    await request(wallet, "wallet_addEthereumChain", {
+      chainId,
+      chainName: `Warpline ${settings.chain_id}${isReal ? "" : ` (${settings.network})`}`,
+      nativeCurrency: { name: isReal ? "Bitcoin" : "Test bitcoin", symbol: isReal ? "BTC" : "tBTC", decimals: 18 },
+      rpcUrls: [new URL("wallet/rpc", location.href).href],
+    });
+    if (!(await isChosen())) await choose();
+  }
+  // On another chain, the same transaction would spend other money.
+  if (!(await isChosen()))
+    throw new Error(`Your wallet is on another chain. Choose the chain ${settings.chain_id} there.`);
+}

@@ -1,0 +1,91 @@
+// Requests for a payment on Bitcoin.
+
+import { fromSat, sat, wholeSat } from "./amounts.mjs";
+import { card, copyable, fill, form, h, heading, minor, notice, testAid } from "./dom.mjs";
+import { amountField, textField } from "./fields.mjs";
+import { review, spendable } from "./review.mjs";
+import { ask, encode, settings } from "./server.mjs";
+import { live } from "./state.mjs";
+
+/** Upper bounds for the gas limits of a request and of its cancellation. */
+const [WITHDRAW_GAS, CANCEL_GAS] = [300_000n, 80_000n];
+/** The smallest output that bitcoin nodes forward to any address. */
+const DUST_SAT = 546;
+/** The highest fee if the operator cannot tell the present one. */
+const USUAL_MAX_FEE_SAT = 5000;
+
+/** @type {import("./state.mjs").View} */
+export function withdraw(root, session, query) {
+  const to = textField("Bitcoin address", "Address or bitcoin: link");
+  const amount = amountField("Amount", { most: ["Everything", () => spendable(session, WITHDRAW_GAS + CANCEL_GAS)] });
+  to.input.value = query.get("to") ?? "";
+  if (/^\d{1,30}$/.test(query.get("amount") ?? "")) amount.set(BigInt(query.get("amount") ?? 0));
+  const next = async () => {
+    if (!to.input.value.trim()) throw new Error("Paste a bitcoin address.");
+    const destination = await ask("wallet/destination", { text: to.input.value });
+    if (destination.kind !== "bitcoin")
+      throw new Error("A withdrawal needs a plain bitcoin address. For this destination, use Pay.");
+    const asked = BigInt(destination.value ?? 0);
+    if (asked > 0n && !amount.isEmpty() && amount.read() !== asked)
+      throw new Error(`The link asks for ${sat(asked)}. Leave the amount empty.`);
+    await review(root, session, plan(await ask("status"), destination, asked || amount.read(), asked > 0n));
+  };
+  const hint = live(() => [
+    h("p", "soft small", `You have ${sat(wholeSat(session.balance))}. The bitcoin fee comes out of the amount.`),
+  ]);
+  const sample = async () => (to.input.value = (await ask("wallet/faucet/address", {})).address);
+  fill(
+    root,
+    heading("Withdraw", "Turn coins back into bitcoin. That takes a few bitcoin blocks."),
+    card(form("Review", next, to.element, amount.element, hint)),
+    settings.has_faucet && testAid(minor("Fill in a test address", sample)),
+  );
+}
+
+/**
+ * @param {import("./state.mjs").Status} status
+ * @param {{ address: string, script: string }} destination
+ * @param {bigint} amount In wei.
+ * @param {boolean} mustArrive Whether the receiver needs the whole amount, so that the fee comes on top.
+ * @returns {import("./review.mjs").Plan}
+ */
+function plan({ quote, is_stopped, not_signing }, { address, script }, amount, mustArrive) {
+  if (is_stopped) throw new Error(`The peg has stopped: ${not_signing}`);
+  // With room for rising fees, the request seldom has to wait.
+  const maxFeeSat = quote ? 2 * quote.withdrawal_fee_sat : USUAL_MAX_FEE_SAT;
+  const [maxFee, least] = [fromSat(maxFeeSat), fromSat(maxFeeSat + DUST_SAT)];
+  const value = mustArrive ? amount + maxFee : amount;
+  if (value < least) throw new Error(`At the present bitcoin fees, the smallest withdrawal is ${sat(least)}.`);
+  if (quote && value > fromSat(quote.max_withdrawal_sat)) {
+    throw new Error(`The operators pay at most ${sat(fromSat(quote.max_withdrawal_sat))} a day. Withdraw in parts.`);
+  }
+  const bytes = script.slice(2);
+  const data =
+    encode("withdraw(bytes,uint64)", 64, maxFeeSat, bytes.length / 2) +
+    bytes.padEnd(Math.ceil(bytes.length / 64) * 64, "0");
+  const usual = quote && `about ${sat(fromSat(quote.withdrawal_fee_sat))}`;
+  return {
+    title: "Review the withdrawal",
+    amount: sat(value),
+    action: "Withdraw now",
+    facts: [
+      ["Bitcoin fee", h("span", "", usual, h("small", "", `at most ${sat(maxFee)}`))],
+      ["Arrives on Bitcoin", `at least ${sat(value - maxFee)}`],
+    ],
+    notes: [
+      copyable("To the bitcoin address", address),
+      not_signing && notice("warn", `The request waits while the operator signs nothing: ${not_signing}`),
+      quote &&
+        value > fromSat(quote.available_today_sat) &&
+        notice("warn", "Other withdrawals use the daily limit, so yours may wait for a day."),
+      mustArrive &&
+        notice(
+          "warn",
+          "The link names an amount, so the fee comes on top. An invoice may expire before a withdrawal arrives.",
+        ),
+      "You can cancel until the operators accept the request. A few satoshis stay in your balance for that.",
+    ],
+    steps: [{ name: "Withdraw", to: settings.peg, value, data }],
+    spareGas: CANCEL_GAS,
+  };
+}
