@@ -2,13 +2,13 @@
 
 use std::{fs, time::Duration};
 
-use alloy_primitives::{B256, hex, keccak256};
+use alloy_primitives::{Address as Account, B256, hex};
 use anyhow::{Context as _, ensure};
 use bitcoin::{Address, Amount, Network};
 use warpline_coin::ChainNode;
 use warpline_federation::Description;
 use warpline_http::{Client, Request, Settings};
-use warpline_peg_command::read_key;
+use warpline_peg_command::{read_key, test_accounts};
 use warpline_primitives::Key;
 use warpline_terminal::write_new;
 
@@ -46,10 +46,6 @@ pub(super) fn create(parts: &Parts, bitcoin: &Bitcoin) -> anyhow::Result<()> {
     Ok(fs::write(parts.folder.join("genesis.json"), parts.run("peg genesis peg.toml")?)?)
 }
 
-pub(super) fn test_accounts() -> [Key; 3] {
-    [1, 2, 3].map(|number| Key::new(keccak256(format!("warpline test account {number}"))))
-}
-
 /// The key file of a test account, whose numbers start at 1.
 pub(super) fn account_file(number: u32) -> String {
     format!("keys/account-{number}.key")
@@ -78,21 +74,28 @@ pub(super) fn start_node(
     parts.announced("node", "http:").map(|_| ChainNode::new(&ports.url(Server::Node)))
 }
 
-/// Starts the operators.
+/// Starts the operators. The first one serves the wallet page, with the lending market `market`.
 pub(super) fn start_operators(
     parts: &Parts,
     ports: Ports,
     bitcoin: &Bitcoin,
+    market: Account,
 ) -> anyhow::Result<()> {
-    let rpc = ports.url(Server::Node);
+    let [rpc, hub, shop, faucet] =
+        [Server::Node, Server::Hub, Server::Shop, Server::Faucet].map(|it| ports.url(it));
+    let page = format!(
+        "--page --page.test-accounts --page.hub {hub} --page.shop {shop} --page.faucet {faucet} \
+         --page.market {market}"
+    );
     for (number, own) in (1..).zip(OPERATORS) {
         let own = ports.address(own);
         let peers = OPERATORS.into_iter().filter(|it| ports.address(*it) != own);
         let peers: String = peers.map(|it| format!(" --peer {}", ports.url(it))).collect();
         let line = format!(
             "peg operate peg.toml --key keys/operator-{number}.key --datadir operators/{number} --listen {own} \
-             --bitcoin {} --rpc {rpc} --turn 1s --sweep-every 1 {peers}",
+             --bitcoin {} --rpc {rpc} --turn 1s --sweep-every 1 {peers} {}",
             bitcoin.url(),
+            if number == 1 { &page } else { "" }
         );
         parts.start(&format!("operator-{number}"), &line)?;
     }

@@ -10,13 +10,11 @@ use anyhow::{Context as _, ensure};
 use bitcoin::Amount;
 use serde_json::json;
 use warpline_coin::{ChainNode, wei};
+use warpline_peg_command::test_accounts;
 use warpline_primitives::Key;
 use warpline_solidity::{Artifact, PRICE_FEED, TOKEN};
 
-use super::{
-    chain::{CHAIN_ID, test_accounts},
-    parts::Parts,
-};
+use super::{chain::CHAIN_ID, parts::Parts};
 
 /// The price of one bitcoin in test dollars, for the market and the shop.
 pub(super) const PRICE: u128 = 100_000;

@@ -15,10 +15,11 @@ use clap::Args;
 use serde_json::{Value, json};
 use warpline_coin::ChainNode;
 use warpline_lightning::StopOnDrop;
+use warpline_peg_command::test_accounts;
 use warpline_terminal::{Printer, SUCCESS, signals};
 
 use super::{
-    chain::{self, CHAIN_ID, OPERATORS, test_accounts},
+    chain::{self, CHAIN_ID, OPERATORS},
     faucet::{self, Faucet},
     folder::{self, SUMMARY},
     lightning::Peer,
@@ -126,7 +127,7 @@ impl Demo<'_> {
         let (market, node) = (Market::of(key), chain::start_node(parts, ports, bitcoin)?);
         // The deposit and the channel both wait for blocks, so they run at the same time.
         let (hub, shop, peer, _stop) = thread::scope(|scope| {
-            scope.spawn(|| self.start_peg(&node).inspect_err(|error| parts.fail(error)));
+            scope.spawn(|| self.start_peg(&market, &node).inspect_err(|error| parts.fail(error)));
             self.start_tills().inspect_err(|error| parts.fail(error))
         })?;
         match is_new {
@@ -144,9 +145,9 @@ impl Demo<'_> {
         }
     }
 
-    fn start_peg(&self, node: &ChainNode) -> anyhow::Result<()> {
+    fn start_peg(&self, market: &Market, node: &ChainNode) -> anyhow::Result<()> {
         let Self { parts, ports, ref bitcoin, is_new, .. } = *self;
-        chain::start_operators(parts, ports, bitcoin)?;
+        chain::start_operators(parts, ports, bitcoin, market.address)?;
         if is_new {
             chain::deposit(parts, ports, bitcoin, node)?;
         }
