@@ -97,6 +97,12 @@ const VERSION: &str = env!("WARPLINE_VERSION");
 
 /// Reads the command line. clap ends the process after help and after most mistakes.
 pub(crate) fn command() -> anyhow::Result<Command> {
+    // The advice for `peg` alone would lead to a second installation.
+    anyhow::ensure!(
+        cfg!(feature = "payments") || !std::env::args_os().skip(1).take(2).eq(["peg", "demo"]),
+        "`peg demo` needs the feature `payments`, which this build lacks: install Warpline again with \
+         `--features payments`, or with `--features full` for all commands"
+    );
     match Cli::try_parse_from(node::with_file(std::env::args_os().collect())?) {
         Ok(cli) => Ok(cli.command),
         Err(error) => Err(features::lacking(&error).unwrap_or_else(|| error.exit())),

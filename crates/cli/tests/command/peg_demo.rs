@@ -198,9 +198,13 @@ mod tests {
         }
     }
 
-    fn continues_after_a_kill(options: &[&str]) -> Interface {
+    /// With `BITCOIND_EXE`, the demo uses Bitcoin Core.
+    #[test]
+    fn a_killed_demo_keeps_its_money_and_its_interface() {
+        let core = std::env::var("BITCOIND_EXE").ok();
+        let options: Vec<_> = core.iter().flat_map(|it| ["--bitcoind", it.as_str()]).collect();
         let (folder, mut visitor) = (TempDir::new().unwrap(), Visitor(Interface::default()));
-        let args = [options, &["--datadir", folder.path().to_str().unwrap()]].concat();
+        let args = [options.as_slice(), &["--datadir", folder.path().to_str().unwrap()]].concat();
         let demo = Demo::start(&args);
         visitor.0.add_json("summary", &demo.summary);
         refuses(&args, "another demo uses");
@@ -211,11 +215,11 @@ mod tests {
             demo.faucet("/bitcoin", &json!({ "address": wallet["address"], "amount_sat": 1 }));
         assert!(refusal["error"].as_str().unwrap().contains("must be from 546"), "{refusal}");
         visitor.0.add_json("refusal", &refusal);
-        let page = demo.text("/operators/0").trim_start_matches("http://").to_owned();
+        let faucet = demo.text("/faucet").trim_start_matches("http://").to_owned();
         drop(demo);
 
         // The second start must choose other ports.
-        let _taken = TcpListener::bind(page);
+        let _taken = TcpListener::bind(faucet);
         let mut demo = Demo::start(&args);
         assert_eq!((demo.coins(0), demo.coins(1), demo.faucet("/balance", &wallet)), before);
         assert_eq!(demo.shop(&sale)["status"], "Settled");
@@ -235,18 +239,7 @@ mod tests {
         assert!(!folder.path().join("demo.json").exists());
         let other: &[&str] = if options.is_empty() { &["--bitcoind", "bitcoind"] } else { &[] };
         refuses(&[other, &args[options.len()..]].concat(), " --bitcoind, or choose another");
-        visitor.0
-    }
-
-    #[test]
-    fn a_killed_demo_keeps_its_money_and_its_interface() {
-        continues_after_a_kill(&[]).check("demo");
-    }
-
-    #[test]
-    #[ignore = "needs Bitcoin Core"]
-    fn a_killed_demo_keeps_its_money_with_bitcoin_core() {
-        continues_after_a_kill(&["--bitcoind", &std::env::var("BITCOIND_EXE").unwrap()]);
+        visitor.0.check("demo");
     }
 
     #[test]

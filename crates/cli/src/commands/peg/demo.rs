@@ -21,19 +21,35 @@ mod worker;
 
 use std::{
     env,
-    path::{self, Path},
+    path::{self, Path, PathBuf},
     process::Stdio,
 };
 
 use anyhow::{Context as _, bail};
+use clap::Args;
 use tokio::process::Command;
 use warpline_terminal::{SUCCESS, UNUSABLE, signals};
 
 pub(crate) use self::worker::{WorkerArgs, work};
-use super::DemoArgs;
 
 /// With these variables, the parts would send their requests for loopback to another server.
 const PROXIES: [&str; 3] = ["ALL_PROXY", "HTTP_PROXY", "HTTPS_PROXY"];
+
+#[derive(Args, Debug)]
+pub(crate) struct DemoArgs {
+    /// The port of the wallet page. The other servers take the next nine. 0 chooses free ports.
+    #[arg(long, default_value_t = 8650, value_parser = clap::value_parser!(u16).range(..=65_526))]
+    port: u16,
+    /// Keep all data in this folder, and continue from it [default: a temporary folder].
+    #[arg(long, value_name = "DIR")]
+    datadir: Option<PathBuf>,
+    /// Run this program of Bitcoin Core instead of the simulated bitcoin node.
+    #[arg(long, value_name = "PROGRAM")]
+    bitcoind: Option<PathBuf>,
+    /// Print the addresses and keys of all parts as one line of JSON, instead of the link.
+    #[arg(long)]
+    json: bool,
+}
 
 pub(super) fn run(args: &DemoArgs) -> anyhow::Result<u8> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
