@@ -465,6 +465,11 @@ async fn an_interrupted_command_sends_once_and_a_syncing_node_gets_a_warning() {
     interrupt(&other, &same, "request 3:", 4);
     interrupt("cancel 0", "cancel 0", "in your account again", 5);
     interrupt("move", "move", "\n0 satoshis in the former account", 6);
+    gateway.lock().unwrap().sender = key("user.key").address;
+    let friend = Address::repeat_byte(7).to_string();
+    let pay = format!("pay peg.toml {friend} 500");
+    interrupt(&pay, &pay, "the pending transaction has made this payment", 6);
+    assert_eq!(server.balance_sat(&friend), 500);
 
     gateway.lock().unwrap().is_syncing = true;
     assert!(warnings(&world, &format!("balance {user}")).contains("still catching up"));
