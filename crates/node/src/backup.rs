@@ -7,6 +7,8 @@
 //! writes and checks the copy                ◀──   sends all tables of one view
 //! ```
 //!
+//! `warpline db snapshot` gets the state after one block in the same way.
+//!
 //! The node listens nowhere and writes no copy. A request needs write access to the data directory,
 //! and each side checks the user of the other. A killed node leaves no socket that would stop a program
 //! that copies its directory.
@@ -39,6 +41,9 @@ pub enum RequestError {
     /// The node has answered with this error.
     #[error("the node cannot make a snapshot ({0}): stop the node, and run the command again")]
     Refused(String),
+    /// The node has answered with this error, which a stop does not remove.
+    #[error("{0}")]
+    NoState(String),
 }
 
 /// Asks the node that runs in `directory` for a snapshot, and blocks until it starts. The snapshot has
@@ -56,6 +61,27 @@ pub fn request(directory: &Path) -> Result<Box<dyn io::Read>, RequestError> {
     #[cfg(not(unix))]
     {
         let _ = directory;
+        Err(RequestError::Socket(io::ErrorKind::Unsupported.into()))
+    }
+}
+
+/// Asks the node that runs in `directory` for the [snapshot file](crate::snapshot) of block `number`, by default
+/// its head. Pass it to [`snapshot::copy`](crate::snapshot::copy).
+///
+/// # Errors
+/// As [`request`]. Also fails if the node lacks the state of the block.
+///
+/// # Panics
+/// Panics in an asynchronous task.
+pub fn request_state(
+    directory: &Path,
+    number: Option<u64>,
+) -> Result<Box<dyn io::Read>, RequestError> {
+    #[cfg(unix)]
+    return Ok(Box::new(unix::request_state(directory, number)?));
+    #[cfg(not(unix))]
+    {
+        let _ = (directory, number);
         Err(RequestError::Socket(io::ErrorKind::Unsupported.into()))
     }
 }

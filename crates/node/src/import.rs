@@ -261,6 +261,10 @@ fn import_one(
         error => ImportFileError::Block { number, offset: raw.offset, source: Box::new(error) },
     };
     let malformed = |error| failed(Rejection::Decode(error).into());
+    if let Some(number) = number {
+        let stored = chain.reader().view().stored().require_blocks(number..=number);
+        stored.map_err(|error| failed(error.into()))?;
+    }
     let incoming = match block.map_err(malformed)? {
         Content::Whole(block) => *block,
         Content::Hash(hash) if chain.has(hash)? => {

@@ -21,6 +21,7 @@ mod rollup;
 pub mod rpc;
 mod sequencer;
 pub mod service;
+pub mod snapshot;
 mod upstream;
 mod vm;
 

@@ -21,10 +21,13 @@ use tokio::{
     task::{JoinSet, spawn_blocking},
     time::{sleep, timeout},
 };
-use warpline_storage::{Database, SnapshotError};
+use warpline_storage::{Database, SnapshotError, View};
 
 use super::RequestError;
-use crate::ChainReader;
+use crate::{
+    ChainReader,
+    snapshot::{Prepared, SnapshotFileError},
+};
 
 /// The time between two searches for sockets.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -40,6 +43,8 @@ const SUFFIX: &str = ".sock";
 /// The byte of a request, and the first byte of an answer that has a snapshot. Any other answer is an
 /// error message.
 const SNAPSHOT: u8 = 1;
+/// The byte of a request for a snapshot file. After the answer, the command names the block, and gets a second answer.
+const STATE: u8 = 2;
 
 /// The open directory of a database.
 struct Directory {
@@ -99,16 +104,39 @@ impl Directory {
 }
 
 pub(super) fn request(directory: &Path) -> Result<BufReader<net::UnixStream>, RequestError> {
-    let connected = await_node(directory).map_err(RequestError::Socket)?;
-    let mut stream = connected.ok_or(RequestError::NoAnswer)?;
-    let mut answer = vec![SNAPSHOT];
-    let asked = stream.write_all(&answer).and_then(|()| stream.read_exact(&mut answer));
+    let stream = await_node(directory).map_err(RequestError::Socket)?;
+    let stream = stream.ok_or(RequestError::NoAnswer)?;
+    ask(&stream, &[SNAPSHOT], RequestError::Refused)?;
+    Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
+}
+
+pub(super) fn request_state(
+    directory: &Path,
+    number: Option<u64>,
+) -> Result<BufReader<net::UnixStream>, RequestError> {
+    let stream = await_node(directory).map_err(RequestError::Socket)?;
+    let stream = stream.ok_or(RequestError::NoAnswer)?;
+    ask(&stream, &[STATE], RequestError::Refused)?;
+    let block =
+        [&[number.is_some().into()][..], &number.unwrap_or_default().to_be_bytes()].concat();
+    ask(&stream, &block, RequestError::NoState)?;
+    Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
+}
+
+/// Sends a question, and reads the first byte of the answer, or else the message for `refused`.
+fn ask(
+    mut stream: &net::UnixStream,
+    question: &[u8],
+    refused: fn(String) -> RequestError,
+) -> Result<(), RequestError> {
+    let mut answer = vec![0];
+    let asked = stream.write_all(question).and_then(|()| stream.read_exact(&mut answer));
     asked.map_err(RequestError::Socket)?;
     if answer != [SNAPSHOT] {
         stream.take(BUFFER_BYTES as u64).read_to_end(&mut answer).map_err(RequestError::Socket)?;
-        return Err(RequestError::Refused(String::from_utf8_lossy(&answer).into_owned()));
+        return Err(refused(String::from_utf8_lossy(&answer).into_owned()));
     }
-    Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
+    Ok(())
 }
 
 /// Waits for the node's connection. `None` after [`ANSWER`].
@@ -164,7 +192,7 @@ impl Drop for Connection {
 async fn transfer(reader: ChainReader, connection: Connection) {
     let stream = Arc::clone(&connection.0);
     if let Ok(Err(error)) = spawn_blocking(move || send(&reader, &stream)).await {
-        tracing::warn!(%error, "a backup has failed");
+        tracing::warn!(%error, "a backup or a snapshot has failed");
     }
 }
 
@@ -174,7 +202,7 @@ fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), Snapsh
     if stream.read_exact(&mut request).is_err() {
         return Ok(());
     }
-    if request != [SNAPSHOT] {
+    if request != [SNAPSHOT] && request != [STATE] {
         return write!(stream, "the node is older than the command").map_err(SnapshotError::Stream);
     }
     // A new view also has the values that were written without a block.
@@ -182,7 +210,22 @@ fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), Snapsh
     let view = written.and_then(|_| reader.database().view());
     let view = view.inspect_err(|error| _ = write!(stream, "{error}"))?;
     stream.write_all(&[SNAPSHOT]).map_err(SnapshotError::Stream)?;
+    if request == [STATE] {
+        return send_state(&view, stream).map_err(|it| SnapshotError::Stream(io::Error::other(it)));
+    }
     view.send_snapshot(&mut BufWriter::with_capacity(BUFFER_BYTES, stream))?;
     tracing::info!(head = view.head().header.number, "sent a snapshot for a backup");
+    Ok(())
+}
+
+fn send_state(view: &Arc<View>, mut stream: &net::UnixStream) -> Result<(), SnapshotFileError> {
+    let mut block = [0; 9];
+    stream.read_exact(&mut block)?;
+    let [is_named, number @ ..] = block;
+    let snapshot = Prepared::new(view, (is_named != 0).then(|| u64::from_be_bytes(number)));
+    let snapshot = snapshot.inspect_err(|error| _ = write!(stream, "{error}"))?;
+    stream.write_all(&[SNAPSHOT])?;
+    let block = snapshot.write(&mut BufWriter::with_capacity(BUFFER_BYTES, stream))?;
+    tracing::info!(block = block.number, "sent the snapshot of a block");
     Ok(())
 }

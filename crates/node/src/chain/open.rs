@@ -195,7 +195,7 @@ pub(crate) fn has_only_access_lists(rules: &ChainSpec, timestamp: u64) -> bool {
 }
 
 /// Reads the configuration that [`ChainSource::genesis_block`] has returned.
-fn stored_genesis(config: &[u8]) -> Result<Genesis, GenesisError> {
+pub(crate) fn stored_genesis(config: &[u8]) -> Result<Genesis, GenesisError> {
     if config == MAINNET {
         Ok(Genesis::mainnet())
     } else {

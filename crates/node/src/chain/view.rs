@@ -67,6 +67,12 @@ impl ChainView {
         self.fork.as_ref().map_or(0, |fork| fork.state().number()).max(self.stored.first_block())
     }
 
+    /// The first block from which the node has all later ones. It is after [`first_block`](Self::first_block) if
+    /// the node has started from a snapshot.
+    pub fn complete_from(&self) -> u64 {
+        self.first_block().max(self.stored.complete_from())
+    }
+
     /// The other chain that this one continues.
     pub(crate) const fn fork(&self) -> Option<&Arc<Fork>> {
         self.fork.as_ref()
@@ -173,7 +179,7 @@ impl ChainView {
         self.recent.last().map_or_else(|| self.stored.head(), |block| &block.header)
     }
 
-    /// The first block whose state is available. The blocks themselves are always available.
+    /// The first block whose state is available.
     pub fn earliest_state(&self) -> u64 {
         self.stored.earliest_state()
     }

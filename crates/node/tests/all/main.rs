@@ -13,3 +13,4 @@ mod engine_api;
 mod peg;
 mod rpc;
 mod sequencer;
+mod snapshot;

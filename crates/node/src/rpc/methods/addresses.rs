@@ -80,7 +80,9 @@ pub(super) struct Search<'c> {
     view: &'c Arc<ChainView>,
     terms: Vec<AddressTerm>,
     order: Order,
-    /// The blocks that the search has not looked up yet.
+    /// All blocks of the search.
+    range: RangeInclusive<u64>,
+    /// The blocks that the node has, and the search has not looked up yet.
     left: RangeInclusive<u64>,
     /// Results that the caller has not taken yet, oldest first.
     found: VecDeque<Hit>,
@@ -97,16 +99,22 @@ impl<'c> Search<'c> {
         range: RangeInclusive<u64>,
         order: Order,
     ) -> Self {
-        let (first, last) = range.into_inner();
-        let left = first.max(view.first_block())..=last.min(view.head().header.number);
+        let (first, last) = range.clone().into_inner();
+        let left = first.max(view.complete_from())..=last.min(view.head().header.number);
         let (found, max_threads) = (VecDeque::new(), call.context().engine.threads());
-        Self { call, view, terms, order, left, found, step: FIRST_STEP, max_threads }
+        Self { call, view, terms, order, range, left, found, step: FIRST_STEP, max_threads }
     }
 
-    /// Returns the next block with matching transactions.
+    /// Returns the next block with matching transactions. Fails when it reaches blocks that the node lacks.
     pub(super) fn next_hit(&mut self) -> Result<Option<Hit>, RpcError> {
+        if self.order == Order::OldestFirst {
+            self.view.stored().require_blocks(self.range.clone())?;
+        }
         while self.found.is_empty() && !self.left.is_empty() {
             self.advance()?;
+        }
+        if self.found.is_empty() {
+            self.view.stored().require_blocks(self.range.clone())?;
         }
         Ok(match self.order {
             Order::OldestFirst => self.found.pop_front(),
@@ -253,7 +261,7 @@ pub(in crate::rpc) fn index_while_idle(node: Arc<Node>, stopped: StopHandle) {
         loop {
             let head = head_of(&node);
             tokio::time::sleep(IDLE_TIME).await;
-            next = next.min(head).max(node.context.reader.view().first_block());
+            next = next.min(head).max(node.context.reader.view().complete_from());
             let is_wanted = is_wanted || node.addresses.is_used.load(Ordering::Relaxed);
             if !is_wanted || head.saturating_sub(next) < MAX_LAG {
                 continue;

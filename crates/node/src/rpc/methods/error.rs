@@ -421,6 +421,7 @@ impl RpcError {
             Self::NoAccessList(_) => NOT_FOUND,
             Self::NotFinal(_) => NOT_FINAL,
             Self::Pruned { .. } => PRUNED,
+            Self::Storage(error) if error.missing_block().is_some() => PRUNED,
             Self::TooManyFilters { .. } | Self::FiltersTooLarge { .. } => LIMIT_EXCEEDED,
             Self::Reverted { .. } => REVERTED,
             Self::TimedOut(_) | Self::SearchTimedOut | Self::MinedPartly { .. } => TIMED_OUT,

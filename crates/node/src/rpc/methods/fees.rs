@@ -134,7 +134,7 @@ pub(crate) fn suggested_tip(call: &Call, view: &ChainView) -> Result<u128, RpcEr
         return Ok(tip.max(min));
     }
     let mut tips = Vec::new();
-    let first = head.number.saturating_sub(SAMPLED_BLOCKS - 1).max(view.first_block());
+    let first = head.number.saturating_sub(SAMPLED_BLOCKS - 1).max(view.complete_from());
     for number in first..=head.number {
         call.deadline.check()?;
         let block = blocks::block(view, number)?;
@@ -216,7 +216,8 @@ fn fee_history(
         return Err(RpcError::RangeBeyondHead { head });
     }
     let newest = blocks::resolve(&view, Some(newest.into()))?;
-    let count = count.min(MAX_BLOCKS).min(newest + 1 - view.first_block());
+    view.stored().require_blocks(newest..=newest)?;
+    let count = count.min(MAX_BLOCKS).min(newest + 1 - view.complete_from().min(newest));
     if count == 0 {
         return Ok(FeeHistory { gas_used_ratio: Vec::new(), ..FeeHistory::default() });
     }

@@ -102,7 +102,8 @@ impl AvailableFrom {
 
 fn capabilities(call: &Call, (): ()) -> Result<Capabilities, RpcError> {
     let view = call.view();
-    let (all, state) = (AvailableFrom::block(0), AvailableFrom::block(view.earliest_state()));
+    let all = AvailableFrom::block(if view.stored().lacks(1) { view.complete_from() } else { 0 });
+    let state = AvailableFrom::block(view.earliest_state());
     Ok(Capabilities {
         head: Head { number: U64::from(view.head().header.number), hash: view.head().hash },
         state,

@@ -190,7 +190,7 @@ pub(super) fn of_block(block: &RecoveredBlock) -> Vec<RpcTransaction> {
 }
 
 /// Returns the transaction of an account with this nonce. `None` if there is none, or if a node
-/// has pruned the state before its block.
+/// has pruned the state before its block. Fails if the transaction is older than the node's snapshot.
 pub(super) fn by_sender_and_nonce(
     call: &Call,
     (sender, Quantity(nonce)): (Address, Quantity),
@@ -211,13 +211,18 @@ pub(super) fn by_sender_and_nonce(
         if is_after(middle)? { last = middle } else { first = middle + 1 }
     }
     // The loaded blocks of a development chain have no states to search in.
-    let is_loaded = first == view.earliest_state() && !call.node.follows_geth();
-    for number in (if is_loaded { view.first_block().min(first) } else { first }..=first).rev() {
+    // Neither have the blocks of a snapshot.
+    let is_loaded =
+        first == view.earliest_state() && (!call.node.follows_geth() || view.stored().lacks(1));
+    for number in (if is_loaded { view.complete_from().min(first) } else { first }..=first).rev() {
         call.deadline.check()?;
         let block = blocks::parts(&view, number)?;
         if let Some(index) = block.index_of_nonce(sender, nonce)? {
             return into_rpc((block, index)).map(Some);
         }
+    }
+    if first == view.earliest_state() {
+        view.stored().require_blocks(0..=first)?;
     }
     Ok(None)
 }

@@ -41,6 +41,10 @@ fn body<Body: From<ExecutionPayloadBodyV2>>(
     number: u64,
     version: u8,
 ) -> Result<Option<Body>, StorageError> {
+    // The Engine API demands `null` for a block that is not available.
+    if view.stored().lacks(number) {
+        return Ok(None);
+    }
     let Some(block) = view.block(number)? else { return Ok(None) };
     let list = if version > 1 { view.access_list(number)? } else { None };
     let transactions = block.transactions.iter().map(|transaction| transaction.inner());

@@ -128,6 +128,7 @@ impl Filter {
         if is_dev && from > to {
             return Err(RpcError::ReversedRange { from, to });
         }
+        view.stored().require_blocks(from..=to)?;
         // A forked chain has no transactions of its first block.
         let first = view.first_block() + u64::from(view.fork().is_some());
         Ok(from.max(first)..=to.min(view.head().header.number))
