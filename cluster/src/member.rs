@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use alloy_eips::BlockNumHash;
+use alloy_primitives::Bytes;
 use openraft::{Config, SnapshotPolicy, raft::AppendEntriesResponse};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
@@ -195,12 +196,21 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             Request::Vote(request) => Response::Vote(self.raft.vote(request).await?),
             Request::Snapshot(request) => {
                 let head = decode_head(&request.data)?;
+                // The machine could not tell which of the following entries have become blocks.
+                let last_missing = self.replica.last_missing();
+                if last_missing > 0 && head.number <= last_missing {
+                    return Err(OLD_NOTE.into());
+                }
                 if !self.replica.contains(head)? {
                     let Hello::Member { from, address, .. } = hello else {
                         return Err("only machines of the cluster may send this".into());
                     };
                     let sender = Member { address: address.clone() };
-                    self.catch_up(self.network.client(*from, &sender), head).await?;
+                    let members = request.meta.last_membership.nodes();
+                    let others = members.filter(|(id, _)| *id != from && **id != self.id());
+                    let sources = [(from, &sender)].into_iter().chain(others);
+                    let sources = sources.map(|(id, it)| self.network.client(*id, it)).collect();
+                    self.catch_up(sources, head).await?;
                 }
                 self.prepare(&request.meta, head).await?;
                 Response::Snapshot(self.raft.install_snapshot(request).await?)
@@ -243,8 +253,12 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         Ok(())
     }
 
-    /// Gets blocks from another machine and executes them, until the chain contains `target`.
-    async fn catch_up(&self, mut from: Client<C>, target: BlockNumHash) -> Result<(), Failure> {
+    /// Gets blocks from other machines and executes them, until the chain contains `target`.
+    async fn catch_up(
+        &self,
+        mut sources: Vec<Client<C>>,
+        target: BlockNumHash,
+    ) -> Result<(), Failure> {
         let catching_up = self.catching_up.try_lock();
         let _catching_up = catching_up.map_err(|_| "the machine is still catching up")?;
         tracing::info!(target = target.number, "catching up with the cluster");
@@ -253,14 +267,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             if first > target.number {
                 return Err(OTHER_CHAIN.into());
             }
-            let request = Request::Blocks { first };
-            let Response::Blocks(blocks) = from.call(&request, BLOCKS_TIME).await? else {
-                return Err("the leader has another version".into());
-            };
-            if blocks.is_empty() {
-                return Err("the leader has no blocks for this machine".into());
-            }
-            for block in blocks {
+            for block in blocks_from(&mut sources, first).await? {
                 if !matches!(self.replica.apply(block).await?, Outcome::Applied(_)) {
                     return Err(OTHER_CHAIN.into());
                 }
@@ -275,6 +282,27 @@ impl<R: Replica, C: Connect> Seat<R, C> {
     }
 }
 
+/// Asks one machine after the other for blocks, because a leader that has started from a snapshot lacks old
+/// ones. If none has them, returns the first failure.
+pub(crate) async fn blocks_from<C: Connect>(
+    sources: &mut [Client<C>],
+    first: u64,
+) -> Result<Vec<Bytes>, Failure> {
+    let mut failure: Option<Failure> = None;
+    for source in sources {
+        failure.get_or_insert(match source.call(&Request::Blocks { first }, BLOCKS_TIME).await {
+            Ok(Response::Blocks(blocks)) if !blocks.is_empty() => return Ok(blocks),
+            Ok(Response::Blocks(_)) => NO_BLOCKS.into(),
+            Ok(_) => "the leader has another version".into(),
+            Err(error) => error.into(),
+        });
+    }
+    Err(failure.unwrap_or_else(|| NO_BLOCKS.into()))
+}
+
+const NO_BLOCKS: &str = "the leader has no blocks for this machine";
+const OLD_NOTE: &str = "the leader's position in the log is older than this machine's snapshot: repeat \
+     `warpline cluster add`";
 pub(crate) const REMOVED: &str =
     "this machine was removed from the cluster: stop it, or add it again";
 const OTHER_CHAIN: &str =

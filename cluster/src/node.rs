@@ -89,6 +89,10 @@ impl Replica for NodeChain {
         Ok(self.reader.view().hash(block.number)? == Some(block.hash))
     }
 
+    fn last_missing(&self) -> u64 {
+        self.reader.view().complete_from().saturating_sub(1)
+    }
+
     async fn next_block(&self) -> Result<Bytes, Failure> {
         let block = self.sequencer.next_block().await?;
         let rlp = Bytes::from(encode_block(&block));
@@ -109,6 +113,10 @@ impl Replica for NodeChain {
     async fn apply(&self, block: Bytes) -> Result<Outcome, Failure> {
         let Ok((number, hash)) = header_of(&block) else { return Ok(Outcome::Void) };
         let id = BlockNumHash::new(number, hash);
+        // The machine's position in the log is after these blocks, so the entry cannot follow the head.
+        if (1..=self.last_missing()).contains(&number) {
+            return Ok(Outcome::Stale);
+        }
         // After a restart, the log repeats many blocks.
         if self.contains(id)? {
             return Ok(Outcome::Applied(id));

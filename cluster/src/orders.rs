@@ -10,10 +10,10 @@ use openraft::{ChangeMembers, RaftMetrics};
 use crate::{
     Failure, MemberReport, Order, Replica, Report,
     log::{IDENTITY, Identity},
-    member::{REMOVED, Seat},
+    member::{REMOVED, Seat, blocks_from},
     raft::{Member, MemberId},
     start::random_id,
-    wire::{Connect, Request, Response},
+    wire::{Client, Connect, Request, Response},
 };
 
 /// The time in which a new machine must answer.
@@ -116,6 +116,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         let identity = self.identity();
         let cluster = identity.cluster.ok_or(NO_CLUSTER)?;
         let mut client = self.network.stranger(&address);
+        self.check_history(&mut client).await?;
         let join = Request::Order(Order::Join { cluster, rules: identity.rules });
         let Response::Joined(id) = client.call(&join, ANSWER).await? else {
             return Err("the new machine has another version".into());
@@ -128,6 +129,7 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             )
             .into());
         }
+        self.write_note().await?;
         self.raft.add_learner(id, Member { address }, false).await?;
         let mut metrics = self.raft.metrics();
         let is_near = |metrics: &RaftMetrics<MemberId, Member>| {
@@ -145,6 +147,37 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             tokio::time::sleep(PAUSE).await;
         }
         self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::from([id])), true).await?;
+        Ok(())
+    }
+
+    /// Checks that a member has the blocks that a new machine needs.
+    async fn check_history(&self, new: &mut Client<C>) -> Result<(), Failure> {
+        let last_missing = self.replica.last_missing();
+        if last_missing > 0
+            && let Response::Report(report) =
+                new.call(&Request::Order(Order::Status), ANSWER).await?
+            && report.head.number < last_missing
+        {
+            let first = report.head.number + 1;
+            let others = self.membership().members.into_iter().filter(|(id, _)| *id != self.id());
+            let mut others: Vec<_> = others.map(|(id, it)| self.network.client(id, &it)).collect();
+            blocks_from(&mut others, first).await.map_err(|_| {
+                format!("no member that answers has block {first}: start the new machine from a snapshot")
+            })?;
+        }
+        Ok(())
+    }
+
+    /// Writes a note of the current position. A new machine continues after the last note, and one that has started
+    /// from a snapshot cannot judge older entries.
+    async fn write_note(&self) -> Result<(), Failure> {
+        let metrics = self.raft.metrics();
+        let applied = metrics.borrow().last_applied;
+        while metrics.borrow().snapshot < applied {
+            // `openraft` ignores this while it writes an earlier note.
+            self.raft.trigger().snapshot().await?;
+            tokio::time::sleep(PAUSE).await;
+        }
         Ok(())
     }
 

@@ -35,6 +35,11 @@ pub trait Replica: Clone + Send + Sync + 'static {
     /// If the database cannot be read.
     fn contains(&self, block: BlockNumHash) -> Result<bool, Failure>;
 
+    /// The last block that the chain lacks because it has started from a snapshot; 0 if it has all blocks.
+    fn last_missing(&self) -> u64 {
+        0
+    }
+
     /// Waits until this machine can make the next block, and returns it as RLP. The chain does not change.
     ///
     /// # Errors
