@@ -1,6 +1,7 @@
-//! `warpline db`: checks, sizes, contents and backups of a database.
+//! `warpline db`: checks, sizes, contents, backups and snapshots of a database.
 
 mod backup;
+mod snapshot;
 
 use std::{io::Write as _, path::PathBuf};
 
@@ -9,7 +10,7 @@ use clap::{Args, Subcommand};
 use warpline_storage::{CheckError, StorageError};
 use warpline_terminal::{BAD, FAILURE, GOOD, Output, Printer, STRONG, SUCCESS, Styled, counted};
 
-use crate::shared::datadir::DatadirArgs;
+use crate::shared::datadir::{DatadirArgs, block_range};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum DbCommand {
@@ -24,6 +25,9 @@ pub(crate) enum DbCommand {
     Backup(backup::BackupArgs),
     /// Check a backup, and copy it to a new or empty --datadir.
     Restore(backup::RestoreArgs),
+    /// Write the state after one block to a file, from which `warpline init --snapshot` starts a new node. The
+    /// node may be running.
+    Snapshot(snapshot::SnapshotArgs),
 }
 
 /// The arguments of `db export`.
@@ -47,6 +51,7 @@ pub(crate) fn run(command: &DbCommand) -> anyhow::Result<u8> {
         DbCommand::Export(args) => export(args),
         DbCommand::Backup(args) => backup::backup(args),
         DbCommand::Restore(args) => backup::restore(args),
+        DbCommand::Snapshot(args) => snapshot::run(args),
     }
 }
 
@@ -91,9 +96,9 @@ fn stats(args: &DatadirArgs) -> anyhow::Result<u8> {
     let printer = Printer::new(true);
     let head = view.head();
     printer.line(format_args!(
-        "{}: blocks 0 to {}, states from block {}, head {}",
+        "{}: {}, states from block {}, head {}",
         database.path().display(),
-        head.header.number,
+        block_range(&view),
         view.earliest_state(),
         head.hash
     ))?;

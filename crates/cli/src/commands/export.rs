@@ -41,6 +41,8 @@ pub(crate) fn run(args: &ExportArgs) -> anyhow::Result<u8> {
         "no blocks from {} to {last}",
         args.first
     );
+    view.require_blocks(args.first..=last)
+        .with_context(|| format!("only --first {} or later is possible", view.complete_from()))?;
     let named = || args.file.to_string();
     let path = args.file.path();
     let has_extension =

@@ -1,5 +1,8 @@
-//! `warpline init`: creates a database with a genesis block.
+//! `warpline init`: creates a database with a genesis block, or from a snapshot.
 
+mod snapshot;
+
+use alloy_eips::BlockNumHash;
 use anyhow::Context as _;
 use clap::Args;
 use warpline_node::Adopted;
@@ -12,7 +15,8 @@ use crate::shared::{datadir::DatadirArgs, genesis::ChainArg};
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
   warpline init                                       Ethereum mainnet, in the default directory
-  warpline init genesis.json --datadir data           another chain")]
+  warpline init genesis.json --datadir data           another chain
+  warpline init genesis.json --datadir data --snapshot chain.snapshot --block-hash HASH")]
 pub(crate) struct InitArgs {
     #[command(flatten)]
     datadir: DatadirArgs,
@@ -22,15 +26,21 @@ pub(crate) struct InitArgs {
     /// The same as the positional argument.
     #[arg(long, value_name = "mainnet|FILE", conflicts_with = "genesis")]
     chain: Option<ChainArg>,
+    #[command(flatten)]
+    snapshot: snapshot::SnapshotArgs,
 }
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &InitArgs) -> anyhow::Result<u8> {
     let chain = args.genesis.as_ref().or(args.chain.as_ref()).unwrap_or(&ChainArg::Mainnet);
-    let source = chain.source()?;
-    let named = || chain.to_string();
     let directory = args.datadir.directory()?;
     let printer = Printer::new(true);
+    if let Some(BlockNumHash { number, hash }) = args.snapshot.create(chain, &args.datadir)? {
+        printer.line(format_args!("verified block {number} {hash} in {}", directory.display()))?;
+        return Ok(SUCCESS);
+    }
+    let source = chain.source()?;
+    let named = || chain.to_string();
     let created = if Database::exists(&directory) {
         None
     } else {

@@ -1,5 +1,7 @@
 //! The data directory of the commands that keep a chain: its options, its files, and its database.
 
+mod staging;
+
 use std::{
     env,
     panic::{self, AssertUnwindSafe},
@@ -10,7 +12,9 @@ use anyhow::Context as _;
 use clap::Args;
 use warpline_engine::EngineConfig;
 use warpline_node::{Chain, ChainOptions, has_log};
-use warpline_storage::{Database, DatabaseOptions, StorageError};
+use warpline_storage::{Database, DatabaseOptions, StorageError, View};
+
+pub(crate) use self::staging::Staging;
 
 /// Location and options of the database.
 #[derive(Args, Debug)]
@@ -86,6 +90,12 @@ pub(crate) fn open_recovered(
         Chain::in_database(database.clone(), EngineConfig::default(), ChainOptions::default())?;
     }
     Ok(database)
+}
+
+/// The blocks of a database, for messages.
+pub(crate) fn block_range(view: &View) -> String {
+    let first = if view.lacks(1) { format!("0 and {}", view.complete_from()) } else { "0".into() };
+    format!("blocks {first} to {}", view.head().header.number)
 }
 
 /// Options for importing blocks.

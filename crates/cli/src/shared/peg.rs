@@ -1,4 +1,4 @@
-//! The options with which `node`, `import` and `cluster recover` check the blocks of a chain with a peg.
+//! The options with which `node`, `import`, `init` and `cluster recover` check the blocks of a chain with a peg.
 
 use std::{
     path::{Path, PathBuf},
@@ -94,6 +94,12 @@ impl PegArgs {
     pub(crate) fn bind_once(&self, chain: &mut Chain) -> anyhow::Result<()> {
         let Some(follower) = self.bind(chain, &[], false)? else { return Ok(()) };
         follower.update().context("--peg.bitcoin")
+    }
+
+    /// The first block whose anchor proves that the operators have verified it (ADR 0052).
+    pub(crate) fn anchors_from(&self) -> anyhow::Result<Option<u64>> {
+        let description = self.peg_config.as_deref().map(Description::read).transpose()?;
+        Ok(description.filter(|it| it.version() > 1).map(|it| it.upgrade_block().unwrap_or(0)))
     }
 
     /// `begins` says whether this node would make the first block of a chain that has none.

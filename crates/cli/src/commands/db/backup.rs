@@ -4,7 +4,6 @@
 //! name, check it as `db check` does, and then rename it.
 
 mod manifest;
-mod staging;
 
 use std::{
     fs::{self, File},
@@ -18,8 +17,10 @@ use clap::Args;
 use warpline_storage::{Database, DatabaseOptions, StorageError};
 use warpline_terminal::{Printer, SUCCESS};
 
-use self::{manifest::Manifest, staging::Staging};
-use crate::shared::datadir::{CLUSTER_LOG, DatadirArgs, TREASURY_HISTORY, open_recovered};
+use self::manifest::Manifest;
+use crate::shared::datadir::{
+    CLUSTER_LOG, DatadirArgs, Staging, TREASURY_HISTORY, block_range, open_recovered,
+};
 
 /// The name of a copied database until all files are there.
 const UNFINISHED: &str = "unfinished";
@@ -51,20 +52,20 @@ pub(crate) struct RestoreArgs {
 /// Runs `db backup` and returns the exit status.
 pub(crate) fn backup(args: &BackupArgs) -> anyhow::Result<u8> {
     let (source, name) = (args.datadir.directory()?, args.backup.display());
-    let (head, notes) = write_backup(&source, &args.backup, args.datadir.options())
+    let (blocks, notes) = write_backup(&source, &args.backup, args.datadir.options())
         .with_context(|| format!("no backup was written to {name}"))?;
     let printer = Printer::new(true);
-    printer.line(format_args!("backed up to {name}: {}", described(head)))?;
+    printer.line(format_args!("backed up to {name}: {blocks}"))?;
     notes.iter().try_for_each(|note| printer.line(note))?;
     Ok(SUCCESS)
 }
 
-/// Returns the head of the backup, and notes about what it lacks.
+/// Returns a description of the blocks in the backup, and notes about what it lacks.
 fn write_backup(
     source: &Path,
     target: &Path,
     options: DatabaseOptions,
-) -> anyhow::Result<(BlockNumHash, Vec<String>)> {
+) -> anyhow::Result<(String, Vec<String>)> {
     let lock = match Database::lock(source, options) {
         Err(StorageError::InUse { .. }) => None,
         lock => Some(lock?),
@@ -102,23 +103,23 @@ fn write_backup(
         ));
     }
     drop(lock);
-    let head = check(staging.path(), options)?;
+    let (head, blocks) = check(staging.path(), options)?;
     let mut files = file_names(staging.path())?;
     files.retain(|name| name != Database::FILE_NAME);
     let damaged = files.iter().filter(|name| name.ends_with(".damaged"));
     notes.extend(damaged.map(|name| format!("not included: the unreadable blocks of {name}")));
     Manifest::write(staging.path(), head, files)?;
     staging.finish(Manifest::FILE_NAME)?;
-    Ok((head, notes))
+    Ok((blocks, notes))
 }
 
 /// Runs `db restore` and returns the exit status.
 pub(crate) fn restore(args: &RestoreArgs) -> anyhow::Result<u8> {
     let target = args.datadir.directory()?;
-    let head = write_datadir(&args.backup, &target, args.datadir.options())
+    let blocks = write_datadir(&args.backup, &target, args.datadir.options())
         .with_context(|| format!("{} was not restored", args.backup.display()))?;
     let printer = Printer::new(true);
-    printer.line(format_args!("restored to {}: {}", target.display(), described(head)))?;
+    printer.line(format_args!("restored to {}: {blocks}", target.display()))?;
     printer.line(if target.join(CLUSTER_LOG).exists() {
         "This is a new machine for its cluster: start it, run `warpline cluster remove` for the old one, and \
          then `warpline cluster add`."
@@ -130,11 +131,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> anyhow::Result<u8> {
     Ok(SUCCESS)
 }
 
-fn write_datadir(
-    backup: &Path,
-    target: &Path,
-    options: DatabaseOptions,
-) -> anyhow::Result<BlockNumHash> {
+fn write_datadir(backup: &Path, target: &Path, options: DatabaseOptions) -> anyhow::Result<String> {
     let manifest = Manifest::read(backup)?;
     let _lock = Database::lock(backup, options)?;
     let staging = Staging::create(target)?;
@@ -143,24 +140,25 @@ fn write_datadir(
     }
     manifest.check_files(staging.path())?;
     copy(&backup.join(Database::FILE_NAME), &staging.path().join(UNFINISHED))?;
-    let head = check(staging.path(), options)?;
+    let (head, blocks) = check(staging.path(), options)?;
     ensure!(
         head == manifest.head(),
-        "the database has changed since the backup: expected {}, found {}",
-        described(manifest.head()),
-        described(head)
+        "the database has changed since the backup: expected blocks up to {}, head {}, found {blocks}",
+        manifest.head().number,
+        manifest.head().hash
     );
     staging.finish(Database::FILE_NAME)?;
-    Ok(head)
+    Ok(blocks)
 }
 
-/// Gives the copied database its name, checks all of it, and returns its head.
-fn check(directory: &Path, options: DatabaseOptions) -> anyhow::Result<BlockNumHash> {
+/// Gives the copied database its name, checks all of it, and returns its head with a description of its blocks.
+fn check(directory: &Path, options: DatabaseOptions) -> anyhow::Result<(BlockNumHash, String)> {
     fs::rename(directory.join(UNFINISHED), directory.join(Database::FILE_NAME))?;
     let database = open_recovered(directory, DatabaseOptions { check_integrity: true, ..options })?;
     database.check(|_| {}).context("the copy fails `warpline db check`")?;
     let view = database.view()?;
-    Ok(BlockNumHash::new(view.head().header.number, view.head().hash))
+    let head = BlockNumHash::new(view.head().header.number, view.head().hash);
+    Ok((head, format!("{}, head {}", block_range(&view), head.hash)))
 }
 
 /// Unlike [`fs::copy`], this makes a writable copy of a read-only file.
@@ -184,8 +182,4 @@ fn file_names(directory: &Path) -> anyhow::Result<Vec<String>> {
     }
     names.sort_unstable();
     Ok(names)
-}
-
-fn described(head: BlockNumHash) -> String {
-    format!("blocks 0 to {}, head {}", head.number, head.hash)
 }

@@ -14,7 +14,7 @@ const SUFFIX: &str = ".warpline-unfinished";
 
 /// An unfinished directory. Dropping it removes it. After a kill, the next attempt does.
 #[derive(Debug)]
-pub(super) struct Staging {
+pub(crate) struct Staging {
     path: PathBuf,
     target: PathBuf,
     _lock: Option<File>,
@@ -22,7 +22,7 @@ pub(super) struct Staging {
 
 impl Staging {
     /// Starts a directory for `target`, which must be new or empty.
-    pub(super) fn create(target: &Path) -> anyhow::Result<Self> {
+    pub(crate) fn create(target: &Path) -> anyhow::Result<Self> {
         let target = path::absolute(target)?;
         ensure_empty(&target)?;
         // An existing directory can be a mount point, which no rename replaces.
@@ -49,12 +49,12 @@ impl Staging {
         Ok(Self { path, target, _lock: lock })
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         &self.path
     }
 
     /// Moves the files to the target. The file `last` appears there after all others.
-    pub(super) fn finish(self, last: &str) -> anyhow::Result<()> {
+    pub(crate) fn finish(self, last: &str) -> anyhow::Result<()> {
         sync_tree(&self.path)?;
         ensure_empty(&self.target)?;
         if !self.path.starts_with(&self.target) {

@@ -1,0 +1,92 @@
+//! `warpline db snapshot`: writes the state after one block to a file, for `warpline init --snapshot`.
+
+use std::path::Path;
+
+use alloy_eips::BlockNumHash;
+use anyhow::{Context as _, ensure};
+use clap::Args;
+use warpline_node::{backup::request_state, snapshot};
+use warpline_storage::{Database, StorageError};
+use warpline_terminal::{Output, Printer, SUCCESS};
+
+use crate::shared::{
+    datadir::{DatadirArgs, TREASURY_HISTORY, open_recovered},
+    options::FileArg,
+};
+
+/// The arguments of `db snapshot`.
+#[derive(Args, Debug)]
+#[command(after_help = "Examples:
+  warpline db snapshot chain.snapshot --datadir data
+  warpline db snapshot - --block 5000 | zstd > chain.snapshot.zst")]
+pub(crate) struct SnapshotArgs {
+    /// Output file; `-` for standard output.
+    #[arg(value_name = "FILE|-")]
+    file: FileArg,
+    /// Number of the block [default: on a chain with a peg the last block that Bitcoin anchors, otherwise
+    /// the newest].
+    #[arg(long, value_name = "N")]
+    block: Option<u64>,
+    #[command(flatten)]
+    datadir: DatadirArgs,
+}
+
+/// Runs the command and returns the exit status.
+pub(crate) fn run(args: &SnapshotArgs) -> anyhow::Result<u8> {
+    let (directory, file) = (args.datadir.directory()?, &args.file);
+    let ending = file.path().and_then(Path::extension);
+    ensure!(
+        ending.is_none_or(|it| it != "gz" && it != "zst"),
+        "{file}: a snapshot is not compressed. Choose another name, or pipe `-` to a compressor"
+    );
+    let history = directory.join(TREASURY_HISTORY);
+    let has_default_anchor = args.block.is_none() && history.exists();
+    let anchor = has_default_anchor.then(|| last_anchor(&history)).transpose()?;
+    let number = args.block.or(anchor.map(|anchor| anchor.number));
+
+    let mut output = Output::open(file.path(), &[&directory.join(Database::FILE_NAME), &history])?;
+    let printer = Printer::new(!output.is_stdout());
+    let block = write(args, number, &mut output).with_context(|| match anchor {
+        Some(anchor) => format!("no snapshot of the anchored block {} was written", anchor.number),
+        None => "no snapshot was written".into(),
+    })?;
+    ensure!(
+        anchor.is_none_or(|anchor| anchor == block),
+        "this node has another block {} than Bitcoin anchors: let it catch up, or use another node",
+        block.number
+    );
+    output.finish().with_context(|| file.to_string())?;
+    printer.line(format_args!(
+        "snapshot of block {} {} written to {file}",
+        block.number, block.hash
+    ))?;
+    Ok(SUCCESS)
+}
+
+fn write(
+    args: &SnapshotArgs,
+    number: Option<u64>,
+    output: &mut Output,
+) -> anyhow::Result<BlockNumHash> {
+    let directory = args.datadir.directory()?;
+    Ok(match open_recovered(&directory, args.datadir.options()) {
+        Err(error) if matches!(error.downcast_ref(), Some(StorageError::InUse { .. })) => {
+            snapshot::copy(&mut request_state(&directory, number)?, output)?
+        }
+        database => snapshot::write(&database?.view()?, number, output)?,
+    })
+}
+
+#[cfg(feature = "peg")]
+fn last_anchor(history: &Path) -> anyhow::Result<BlockNumHash> {
+    let anchor = warpline_federation::stored_anchor(history)?.context(
+        "Bitcoin anchors no block of this chain yet, so no node could verify a snapshot: wait for the \
+         first sweep",
+    )?;
+    Ok(BlockNumHash::new(anchor.block, anchor.hash.into()))
+}
+
+#[cfg(not(feature = "peg"))]
+fn last_anchor(_: &Path) -> anyhow::Result<BlockNumHash> {
+    anyhow::bail!("this build lacks the feature `peg`: name the last anchored block with --block")
+}

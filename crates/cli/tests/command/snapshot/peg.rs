@@ -1,0 +1,87 @@
+//! Snapshots of a chain with a peg, which an anchor on Bitcoin proves.
+
+use bitcoin::Amount;
+use tempfile::tempdir;
+use warpline_testkit::sample;
+
+use super::{BLOCK, Node, allow_equal_timestamps, assert_refused, output};
+use crate::peg::world::{Server, World, address, wallet};
+
+fn options(world: &World) -> String {
+    format!("--peg.config peg.toml --peg.bitcoin {}", world.bitcoin_url())
+}
+
+fn server(world: &World, datadir: &str, more: &str) -> Server {
+    let line = format!("node --datadir {datadir} --http --http.port 0 {} {more}", options(world));
+    Server::start(world.command(&world.program, &line), "http:")
+}
+
+/// Lets both operators work until a deposit is credited, and then does `more`.
+fn deposit(world: &World, node: &Server, more: impl FnOnce()) {
+    let ([a, b], account) = (world.operators(node, &world.program, 1), world.account());
+    let operators = format!("--operator {} --operator {}", a.url, b.url);
+    let deposits = world.peg(&format!("address peg.toml {account} --key user.key {operators}"));
+    let before = node.balance_sat(&account);
+    world.bitcoin.pay(&address(&deposits), Amount::from_sat(500_000));
+    world.mine_until("the credit", || node.balance_sat(&account) > before);
+    more();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_node_from_an_anchored_snapshot_makes_blocks_and_serves_operators() {
+    let folder = tempdir().unwrap();
+    let (folder, world) = (folder.path(), &World::new(folder.path()).await);
+    world.start_peg(&format!("--makers {}", world.key("maker")));
+    allow_equal_timestamps(folder);
+    let mine = |time| format!("--mine {time} --peg.maker-key maker.key --peg.alone");
+    let old = server(world, "old", &format!("--chain genesis.json {}", mine("200ms")));
+    assert_refused(folder, "db snapshot file --datadir old", "anchors no block");
+    // The snapshot lacks the block with this credit, and those that the operators have verified for it.
+    deposit(world, &old, || {});
+    old.process.stop();
+    let fast = Node::start(folder, "old", &format!("{} {}", options(world), mine("5ms")));
+    fast.hash(fast.head() + BLOCK);
+    fast.process.stop();
+    let old = server(world, "old", &mine("200ms"));
+    std::fs::copy(folder.join("a/signer.json"), folder.join("early.json")).unwrap();
+    deposit(world, &old, || {});
+    let printed = output(folder, "db snapshot file --datadir old");
+    let number: u64 = printed.split(' ').nth(3).unwrap().parse().unwrap();
+    output(folder, &format!("db snapshot unanchored --block {} --datadir old", number + 1));
+
+    let init = "init genesis.json --datadir new --snapshot";
+    assert_refused(folder, &format!("{init} file"), "add --peg.config");
+    let advice = format!("`--block {number}`");
+    assert_refused(folder, &format!("{init} unanchored {}", options(world)), &advice);
+    output(folder, &format!("{init} file {}", options(world)));
+    let (account, balance) = (world.account(), old.balance_sat(&world.account()));
+    old.process.stop();
+
+    // The old node only reads, so the new one catches up with it, and makes the next blocks.
+    let old = server(world, "old", "");
+    let new = server(world, "new", &mine("200ms").replace("alone", &format!("peer {}", old.url)));
+    world.mine_until("the second credit", || new.balance_sat(&account) == balance);
+    // One operator knows only blocks that the node lacks, and the other one knows none.
+    std::fs::copy(folder.join("early.json"), folder.join("a/signer.json")).unwrap();
+    std::fs::remove_file(folder.join("b/signer.json")).unwrap();
+    deposit(world, &new, || {
+        let own = format!("--key user.key --rpc {}", new.url);
+        world.peg(&format!("withdraw peg.toml {} 50000 {own}", wallet(1)));
+        world.mine_until("the withdrawal", || world.bitcoin.coins_at(&wallet(1)).to_sat() > 0);
+    });
+    let audit = format!("peg audit peg.toml --rpc {} --bitcoin {}", new.url, world.bitcoin_url());
+    assert_refused(folder, &audit, "has started from a snapshot");
+    drop(new);
+    output(folder, "db check --datadir new");
+    assert!(output(folder, "db export meta --datadir new").contains("\"0x00000004\""));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_anchor_of_420feae_proves_no_snapshot() {
+    let folder = sample("420feae/peg");
+    let (folder, world) = (folder.path(), &World::restore(folder.path()).await);
+    output(folder, "db snapshot file --datadir node");
+    let init = format!("init genesis.json --datadir new --snapshot file {}", options(world));
+    assert_refused(folder, &init, "anchors of that version prove nothing");
+    assert!(!folder.join("new").exists());
+}
