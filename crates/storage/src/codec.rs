@@ -5,7 +5,7 @@ use alloy_consensus::{
     TxType, constants::KECCAK_EMPTY,
 };
 use alloy_eips::{Typed2718 as _, eip4895::Withdrawals};
-use alloy_primitives::{Address, B256, Log, U256};
+use alloy_primitives::{Address, B256, Bytes, Log, U256};
 use alloy_rlp::{Decodable, Encodable, RlpDecodable, RlpEncodable};
 use alloy_trie::EMPTY_ROOT_HASH;
 use warpline_primitives::{Account, Receipt, Transaction};
@@ -17,6 +17,17 @@ pub struct StoredAccount {
     pub account: Account,
     /// The root of the storage trie.
     pub storage_root: B256,
+}
+
+/// A part of a state. A code and slots belong to the account before them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StateEntry {
+    /// An account with the hash of its address. Accounts come in the order of these hashes.
+    Account(B256, StoredAccount),
+    /// The code of the account. It may be absent if an earlier account has the same code.
+    Code(Bytes),
+    /// The hash of a slot's number, and its value, which is not zero. Slots come in the order of these hashes.
+    Slot(B256, U256),
 }
 
 /// A header with its hash and total difficulty.
@@ -43,7 +54,7 @@ pub(crate) struct StoredBody {
 struct StoredReceipt {
     tx_type: u8,
     /// The status (one byte), or the state root of a receipt before Byzantium (32 bytes).
-    outcome: alloy_primitives::Bytes,
+    outcome: Bytes,
     cumulative_gas_used: u64,
     logs: Vec<Log>,
 }

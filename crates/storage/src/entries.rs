@@ -2,29 +2,18 @@
 
 use std::collections::HashSet;
 
-use alloy_primitives::{B256, Bytes, U256};
+use alloy_primitives::B256;
 use alloy_trie::{EMPTY_ROOT_HASH, KECCAK_EMPTY};
 use redb::ReadOnlyTable;
 use warpline_primitives::StateSource as _;
 
 use crate::{
-    StateView, StorageError, StoredAccount, codec,
+    StateEntry, StateView, StorageError, StoredAccount, codec,
     tables::{slot_key, version_of, versioned},
 };
 
 /// Upper bound on the hashes of listed codes in memory. Beyond it, the list repeats codes.
 const MAX_LISTED_CODES: usize = 1 << 20;
-
-/// A part of a state. A code and slots belong to the account before them.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum StateEntry {
-    /// An account with the hash of its address. Accounts come in the order of these hashes.
-    Account(B256, StoredAccount),
-    /// The code of the account. It may be absent if an earlier account has the same code.
-    Code(Bytes),
-    /// The hash of a slot's number, and its value, which is not zero. Slots come in the order of these hashes.
-    Slot(B256, U256),
-}
 
 /// A table with current values, and that with their history. `M` must be `N + 8`.
 type Tables<'v, const N: usize, const M: usize> = (

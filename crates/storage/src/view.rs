@@ -9,7 +9,7 @@ use warpline_primitives::{Receipt, RecoveredBlock};
 use crate::{
     StateView, StorageError, StoredHeader,
     codec::{self, StoredBody},
-    gap,
+    gap::{LAST_MISSING, MissingBlock},
     offsets::OffsetCache,
     tables,
     write::{Changed, loaded},
@@ -73,7 +73,7 @@ impl View {
         let loaded_from = loaded::first_block(&meta)?;
         let head_root = loaded::root(&meta, head.header.number)?.unwrap_or(head.header.state_root);
         Ok(Self {
-            last_missing: gap::last_missing(&meta)?,
+            last_missing: loaded::entry(&meta, LAST_MISSING)?.map(u64::from_be_bytes),
             meta,
             headers,
             numbers: transaction.open_table(tables::NUMBERS)?,
@@ -108,6 +108,29 @@ impl View {
     /// The number of the first block. It is 0 unless a development node has chosen another one.
     pub fn first_block(&self) -> u64 {
         self.loaded_from.unwrap_or(0)
+    }
+
+    /// The number of the first block from which the database has all later ones. Before it, a database that
+    /// has started from a snapshot has only block 0.
+    pub fn complete_from(&self) -> u64 {
+        self.last_missing.map_or_else(|| self.first_block(), |last| last + 1)
+    }
+
+    /// Whether block `number` is before the snapshot from which the database has started.
+    pub fn lacks(&self, number: u64) -> bool {
+        self.last_missing.is_some_and(|last| (1..=last).contains(&number))
+    }
+
+    /// Checks that the database [lacks](Self::lacks) no block of `range`.
+    ///
+    /// # Errors
+    /// An error with a [`missing_block`](StorageError::missing_block).
+    pub fn require_blocks(&self, range: RangeInclusive<u64>) -> Result<(), StorageError> {
+        let number = 1.max(*range.start());
+        match self.last_missing.filter(|last| number <= *last && range.contains(&number)) {
+            Some(last) => Err(StorageError::Forked(Box::new(MissingBlock { number, last }))),
+            None => Ok(()),
+        }
     }
 
     /// The first block whose state is available.
