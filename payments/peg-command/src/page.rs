@@ -25,7 +25,7 @@ use bitcoin::Network;
 use clap::Args;
 use serde_json::json;
 use tokio::{sync::Semaphore, task::spawn_blocking, time::timeout};
-use warpline_federation::{ChainNode, ChainNodeError, Description, Operator};
+use warpline_federation::{ChainNode, ChainNodeError, Description, DescriptionError, Operator};
 use warpline_http::{Rpc, Settings};
 
 pub use self::testing::test_accounts;
@@ -118,6 +118,13 @@ impl PageArgs {
         self.check(peg.network)?;
         let mut routes = warpline_federation::routes(Arc::clone(&operator));
         if self.page {
+            match self.page_rpc.as_deref().map(|url| peg.check_node(&ChainNode::new(url))) {
+                // The node may start later.
+                Some(Err(DescriptionError::Unreadable(error))) => {
+                    tracing::warn!(%error, "cannot check the chain of --page.rpc");
+                }
+                checked => drop(checked.transpose().context("--page.rpc")?),
+            }
             let rpc = self.page_rpc.as_deref().unwrap_or(rpc);
             let settings =
                 Settings { max_bytes: MAX_ANSWER, retries: 0, ..Settings::within(MAX_WAIT) };

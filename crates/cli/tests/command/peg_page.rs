@@ -34,7 +34,8 @@ async fn browsers_reach_only_the_public_routes_and_the_listed_methods() {
     world.start_peg("");
     let node = world.node();
     let plain = world.operator(&world.program, "a", &node, "");
-    let with_page = world.operator(&world.program, "b", &node, "--page");
+    let with_page =
+        world.operator(&world.program, "b", &node, &format!("--page --page.rpc {}", node.url));
     let is_allowed =
         |server, request| head(server, request).contains("access-control-allow-origin: *");
     assert!(head(&plain, "OPTIONS /addresses").contains("204"));

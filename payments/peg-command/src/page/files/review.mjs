@@ -174,7 +174,7 @@ export async function review(root, session, plan) {
   show(0, "");
   const network = h("span", "", `about ${fee(usual)}`, h("small", "", `at most ${fee(highest)}`));
   const total = h("strong", "", `about ${fee(value + usual)}`);
-  const rows = facts(...plan.facts, ["Network fee", network], value > 0n && ["Total", total]);
+  const rows = facts(...plan.facts, ["Network fee", network], value > 0n && ["You send", total]);
   const notes = (plan.notes ?? []).map((it) => (typeof it === "string" ? it && notice("info", it) : it));
   const cancel = h("button", { type: "button", class: "button quiet", click: back }, "Back");
   fill(
