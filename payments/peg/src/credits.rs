@@ -74,8 +74,8 @@ impl Peg {
     /// The credits of the sweep that follows `treasury`, from the transaction and the outputs that it
     /// spends.
     ///
-    /// Inputs that are not peg-ins to these operators give no credit. Their value belongs to the
-    /// reserve.
+    /// Inputs that are not peg-ins to these or former operators give no credit. Their value belongs to
+    /// the reserve. If the sweep is a [handover](Self::after), later sweeps need the new operators.
     ///
     /// The transaction must be in a block, because this function does not check signatures.
     ///
@@ -98,12 +98,17 @@ impl Peg {
         let [new, anchor, peg_outs @ ..] = outputs.as_slice() else {
             return Err(NotASweep::NoTreasury);
         };
-        if new.script_pubkey != self.treasury_script() {
+        let next = self.after(transaction);
+        if new.script_pubkey != next.as_ref().unwrap_or(self).treasury_script() {
             return Err(NotASweep::NoTreasury);
         }
         let sweep = treasury.sweep.saturating_add(1);
-        let anchor = Anchor::read(&anchor.script_pubkey, sweep);
-        let anchor = anchor.ok_or(NotASweep::NoAnchor { expected: sweep })?;
+        let anchor = Anchor::read(&anchor.script_pubkey).filter(|(_, number, handover)| {
+            *number == sweep && handover.is_empty() == next.is_none()
+        });
+        let (anchor, ..) = anchor.ok_or(NotASweep::NoAnchor { expected: sweep })?;
+        // The other outputs of a handover are keys.
+        let peg_outs = if next.is_some() { &[] } else { peg_outs };
 
         let different: HashSet<_> = inputs.iter().map(|input| input.previous_output).collect();
         let fee = fee(spent, outputs).filter(|_| different.len() == inputs.len());
@@ -122,7 +127,9 @@ impl Peg {
     fn credit(&self, input: &TxIn, spent: &TxOut, split: FeeSplit) -> Option<Credit> {
         let witness = &input.witness;
         let (script, control) = (witness.second_to_last()?, witness.last()?);
-        let recipient = self.recipient(&spent.script_pubkey, script, control)?;
+        let recipient = self
+            .generations()
+            .find_map(|it| it.recipient(&spent.script_pubkey, script, control))?;
         let amount = split.credit(spent.value);
         let is_credit = recipient != Terms::RESERVE && amount > Amount::ZERO;
         is_credit.then_some(Credit { source: input.previous_output, recipient, amount })

@@ -3,10 +3,14 @@
 //! All outputs are taproot outputs with two leaves. Their internal key is a point without a known
 //! private key (BIP 341), so a leaf is the only way to spend them.
 
-use std::{fmt, sync::LazyLock};
+use std::{
+    collections::HashMap,
+    fmt,
+    sync::{Arc, LazyLock},
+};
 
 use bitcoin::{
-    Address, Network, ScriptBuf,
+    Address, Network, OutPoint, ScriptBuf,
     key::{Secp256k1, TweakedPublicKey},
     opcodes::all::{OP_CHECKSIGVERIFY, OP_CSV, OP_DROP},
     script::Builder,
@@ -105,7 +109,7 @@ impl Group {
         }
     }
 
-    pub(crate) fn single(key: XOnlyPublicKey) -> Self {
+    fn single(key: XOnlyPublicKey) -> Self {
         Self { threshold: 1, keys: vec![key] }
     }
 
@@ -117,6 +121,15 @@ impl Group {
     /// The members' keys, sorted.
     pub fn keys(&self) -> &[XOnlyPublicKey] {
         &self.keys
+    }
+
+    /// Whether these different keys include enough members.
+    pub fn is_met_by<'k>(&self, signers: impl IntoIterator<Item = &'k XOnlyPublicKey>) -> bool {
+        self.count(signers) >= self.threshold
+    }
+
+    pub(crate) fn count<'k>(&self, signers: impl IntoIterator<Item = &'k XOnlyPublicKey>) -> usize {
+        signers.into_iter().filter(|it| self.keys.contains(it)).count()
     }
 }
 
@@ -160,6 +173,11 @@ pub struct Peg {
     treasury_leaf: Leaf,
     emergency_leaf: Leaf,
     treasury_key: TweakedPublicKey,
+    /// The operators before the last handover.
+    pub(crate) former: Option<Arc<Self>>,
+    pub(crate) generation: u32,
+    /// The generation of each known peg-in that former operators hold.
+    pub(crate) holders: HashMap<OutPoint, u32>,
 }
 
 impl Peg {
@@ -172,8 +190,8 @@ impl Peg {
         let descriptor = format!("tr({NO_KEY},{{{operators},{late}}})");
         let treasury: Tr<XOnlyPublicKey> = descriptor.parse().expect("a valid descriptor");
         let info = treasury.spend_info();
-        let mut leaves =
-            treasury.iter_scripts().map(|(_, script)| Leaf::new(script.encode(), &info));
+        let scripts = treasury.iter_scripts().zip([&operators, &emergency]);
+        let mut leaves = scripts.map(|((_, it), signers)| Leaf::new(it.encode(), &info, signers));
         let mut next = || leaves.next().expect("the descriptor has two leaves");
         let (treasury_leaf, emergency_leaf) = (next(), next());
         drop(leaves);
@@ -186,6 +204,9 @@ impl Peg {
             treasury_leaf,
             emergency_leaf,
             treasury_key,
+            former: None,
+            generation: 0,
+            holders: HashMap::new(),
         }
     }
 
@@ -197,6 +218,10 @@ impl Peg {
     /// The emergency keys.
     pub const fn emergency_keys(&self) -> &Group {
         &self.emergency
+    }
+
+    pub(crate) const fn network(&self) -> Network {
+        self.network
     }
 
     /// The descriptor of the treasury. Other wallets can import it, for example those of the emergency
@@ -238,13 +263,13 @@ impl Peg {
             return (self.treasury_script(), self.treasury_leaf.clone());
         }
         let info = self.peg_in(terms);
-        let leaf = Leaf::new(self.sweep_script(terms.recipient), &info);
+        let leaf = Leaf::new(self.sweep_script(terms.recipient), &info, &self.operators);
         (ScriptBuf::new_p2tr_tweaked(info.output_key()), leaf)
     }
 
     /// The leaf by which the owner takes a peg-in back.
     pub(crate) fn reclaim_leaf(&self, terms: &Terms) -> Leaf {
-        Leaf::new(reclaim_script(terms.owner), &self.peg_in(terms))
+        Leaf::new(reclaim_script(terms.owner), &self.peg_in(terms), &Group::single(terms.owner))
     }
 
     /// The weight of a peg-in as an input. It is the same for all terms.
@@ -305,13 +330,19 @@ fn reclaim_script(owner: XOnlyPublicKey) -> ScriptBuf {
 pub(crate) struct Leaf {
     pub(crate) script: ScriptBuf,
     pub(crate) control: Vec<u8>,
+    pub(crate) signers: Group,
 }
 
 impl Leaf {
-    fn new(script: ScriptBuf, info: &TaprootSpendInfo) -> Self {
+    fn new(script: ScriptBuf, info: &TaprootSpendInfo, signers: &Group) -> Self {
         let leaf = (script, LeafVersion::TapScript);
         let control = info.control_block(&leaf).expect("the output contains the leaf");
-        Self { script: leaf.0, control: control.serialize() }
+        Self { script: leaf.0, control: control.serialize(), signers: signers.clone() }
+    }
+
+    /// The weight of an input that spends this leaf.
+    pub(crate) fn input(&self) -> InputWeightPrediction {
+        self.signers.input(self.script.len())
     }
 }
 

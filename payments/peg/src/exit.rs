@@ -3,7 +3,7 @@
 use bitcoin::{Amount, FeeRate, OutPoint, ScriptBuf, Sequence, TxOut, transaction::predict_weight};
 
 use crate::{
-    custody::{EMERGENCY_BLOCKS, Group, Leaf, Peg, RECLAIM_BLOCKS},
+    custody::{EMERGENCY_BLOCKS, Leaf, Peg, RECLAIM_BLOCKS},
     signing::Unsigned,
     sweep::{BuildError, PegIn, Treasury, remainder, sum},
 };
@@ -25,7 +25,7 @@ impl Peg {
         let script_pubkey = self.peg_in_script(&peg_in.terms);
         let coin = TxOut { value: peg_in.value, script_pubkey };
         let input = (peg_in.outpoint, coin, self.reclaim_leaf(&peg_in.terms));
-        spend(Group::single(peg_in.terms.owner), RECLAIM_BLOCKS, input, Vec::new(), to, fee_rate)
+        spend(RECLAIM_BLOCKS, input, Vec::new(), to, fee_rate)
     }
 
     /// Pays out the treasury with the emergency keys. What `payments` leave goes to `rest`.
@@ -44,14 +44,12 @@ impl Peg {
     ) -> Result<Unsigned, BuildError> {
         let coin = TxOut { value: treasury.value, script_pubkey: self.treasury_script() };
         let input = (treasury.outpoint, coin, self.emergency_leaf().clone());
-        let signers = self.emergency_keys().clone();
-        spend(signers, EMERGENCY_BLOCKS, input, payments, rest, fee_rate)
+        spend(EMERGENCY_BLOCKS, input, payments, rest, fee_rate)
     }
 }
 
 /// Spends one output after `blocks` confirmations.
 fn spend(
-    signers: Group,
     blocks: u16,
     input: (OutPoint, TxOut, Leaf),
     mut outputs: Vec<TxOut>,
@@ -59,9 +57,9 @@ fn spend(
     fee_rate: FeeRate,
 ) -> Result<Unsigned, BuildError> {
     let lengths = outputs.iter().map(|it| it.script_pubkey.len()).chain([rest.len()]);
-    let weight = predict_weight([signers.input(input.2.script.len())], lengths);
+    let weight = predict_weight([input.2.input()], lengths);
     let fee: Amount = fee_rate.fee_wu(weight).ok_or(BuildError::Impossible)?;
     let used = sum(outputs.iter().map(|it| it.value).chain([fee]))?;
     outputs.push(TxOut { value: remainder(input.1.value, used, &rest)?, script_pubkey: rest });
-    Unsigned::new(signers, Sequence::from_height(blocks), vec![input], outputs)
+    Unsigned::new(Sequence::from_height(blocks), vec![input], outputs)
 }

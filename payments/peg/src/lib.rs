@@ -10,6 +10,8 @@
 //! 4. The user gives the coin back on the chain, and a later sweep pays bitcoin to any address. This is
 //!    a *peg-out*.
 //!
+//! A [`Handover`] moves the treasury to other operators.
+//!
 //! This crate has no network, clock or disk. It builds the transactions, and [`Policy`] has the rules by
 //! which an operator decides whether to sign.
 //!
@@ -96,6 +98,7 @@ mod acceptance;
 mod credits;
 mod custody;
 mod exit;
+mod handover;
 mod plan;
 mod policy;
 mod rules;
@@ -106,6 +109,7 @@ mod text;
 pub use acceptance::{MAX_ACCEPTED, Selection};
 pub use credits::{Credit, NotASweep, Settlement};
 pub use custody::{EMERGENCY_BLOCKS, Group, GroupError, Peg, RECLAIM_BLOCKS, Terms};
+pub use handover::{FORMER_BLOCKS, Handover, HandoverProof};
 pub use policy::{ANCHOR_BLOCKS, Objection, Policy, URGENT_BLOCKS, Unconfirmed};
 pub use rules::{Coin, Facts, Limits, MAX_PEG_OUTS, Refusal, judge};
 pub use signing::{SignatureError, Unsigned};

@@ -7,6 +7,7 @@ use std::collections::HashSet;
 use bitcoin::{Amount, FeeRate, Weight};
 
 use crate::{
+    custody::Peg,
     policy::{Objection, Policy, is_empty},
     rules::{Refusal, check_inflow, check_peg_in, raised},
     signing::MAX_WEIGHT,
@@ -109,7 +110,11 @@ impl Policy<'_> {
         let free = Sweep { fee_rate: FeeRate::ZERO, ..sweep.clone() }.price(peg)?;
         let spare =
             MAX_WEIGHT.to_wu().saturating_sub(free.weight.to_wu().saturating_add(LONG_COUNT_WU));
-        let count = spare.checked_div(self.input_weight().to_wu()).unwrap_or(0);
+        let heaviest = waiting
+            .iter()
+            .map(|it| peg.holder(it))
+            .max_by_key(|it| it.treasury_leaf().input().weight());
+        let count = spare.checked_div(input_weight(heaviest.unwrap_or(peg)).to_wu()).unwrap_or(0);
         // The parts of the fee are rounded up, which adds at most a satoshi for each peg-out.
         let held = sum([free.treasury, Amount::from_sat(sweep.peg_outs.len() as u64)])?;
         let is_covered = facts.treasury.value >= facts.owed;
@@ -135,11 +140,6 @@ impl Policy<'_> {
         }
     }
 
-    /// The weight of a peg-in with its outpoint and sequence number.
-    fn input_weight(&self) -> Weight {
-        Weight::from_wu(self.peg.peg_in_input().weight().to_wu().saturating_add(160))
-    }
-
     /// Checks that a sweep can take this peg-in in now, without other payments to share the fee.
     ///
     /// # Errors
@@ -152,7 +152,7 @@ impl Policy<'_> {
 
     /// The fee of a peg-in that pays for a sweep of its own now.
     pub fn lone_peg_in_fee(&self) -> Amount {
-        let weight = self.empty_weight().to_wu().saturating_add(self.input_weight().to_wu());
+        let weight = self.empty_weight().to_wu().saturating_add(input_weight(self.peg).to_wu());
         fee_at(self.fee_rate(), Weight::from_wu(weight))
     }
 
@@ -162,4 +162,9 @@ impl Policy<'_> {
         let value = fee.saturating_mul(100).div_ceil(self.limits.fee_percent.clamp(1, 100));
         Amount::from_sat(value).max(self.limits.min_peg_in)
     }
+}
+
+/// The weight of a peg-in with its outpoint and sequence number.
+fn input_weight(peg: &Peg) -> Weight {
+    Weight::from_wu(peg.peg_in_input().weight().to_wu().saturating_add(160))
 }

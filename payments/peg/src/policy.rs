@@ -94,6 +94,9 @@ pub enum Objection {
         /// The reserve's part of the fee.
         found: Amount,
     },
+    /// A handover names the present operators and threshold.
+    #[error("these operators hold the treasury already, with this threshold")]
+    SameOperators,
 }
 
 impl From<BuildError> for Objection {

@@ -371,7 +371,7 @@ pub(crate) fn check_peg_in(
         return Err(Refusal::Value { peg_in, expected, found });
     }
     it.check_size(limits)?;
-    let (expected, found) = (peg.peg_in_script(&it.terms), &coin.output.script_pubkey);
+    let (expected, found) = (peg.holder(it).peg_in_script(&it.terms), &coin.output.script_pubkey);
     if *found != expected {
         return Err(Refusal::Terms { peg_in, expected, found: found.clone() });
     }

@@ -26,7 +26,10 @@ pub(crate) const MAX_WEIGHT: Weight = Weight::from_wu(400_000);
 pub struct Unsigned {
     transaction: Transaction,
     weight: Weight,
+    /// The group of the first input.
     signers: Group,
+    /// Each of these groups must sign.
+    groups: Vec<Group>,
     spent: Vec<TxOut>,
     leaves: Vec<Leaf>,
     /// What each input's signature covers.
@@ -71,9 +74,8 @@ pub enum SignatureError {
 
 impl Unsigned {
     /// A transaction with one sequence number for all inputs. `inputs` are the spent outputs, with the
-    /// leaves that `signers` use.
+    /// leaves that spend them. There is at least one.
     pub(crate) fn new(
-        signers: Group,
         sequence: Sequence,
         inputs: Vec<(bitcoin::OutPoint, TxOut, Leaf)>,
         output: Vec<TxOut>,
@@ -89,10 +91,8 @@ impl Unsigned {
         }
         let transaction =
             Transaction { version: Version::TWO, lock_time: LockTime::ZERO, input, output };
-        let weight = predict_weight(
-            leaves.iter().map(|leaf| signers.input(leaf.script.len())),
-            transaction.script_pubkey_lens(),
-        );
+        let weight =
+            predict_weight(leaves.iter().map(Leaf::input), transaction.script_pubkey_lens());
         if weight > MAX_WEIGHT {
             return Err(BuildError::Weight { max: MAX_WEIGHT, found: weight });
         }
@@ -105,8 +105,29 @@ impl Unsigned {
             Message::from_digest(hash.expect("each input has its output").to_byte_array())
         };
         let messages = leaves.iter().enumerate().map(&mut message).collect();
-        let signatures = BTreeMap::new();
-        Ok(Self { transaction, weight, signers, spent, leaves, messages, signatures })
+        let (signers, signatures) = (leaves[0].signers.clone(), BTreeMap::new());
+        let mut groups = Vec::new();
+        for leaf in &leaves {
+            if !groups.contains(&leaf.signers) {
+                groups.push(leaf.signers.clone());
+            }
+        }
+        Ok(Self { transaction, weight, signers, groups, spent, leaves, messages, signatures })
+    }
+
+    /// Also demands the signatures of a group that no input needs. They show that its members agree.
+    pub(crate) fn require(&mut self, group: Group) {
+        self.groups.push(group);
+    }
+
+    /// The groups that must all sign, starting with the [`signers`](Self::signers).
+    pub fn groups(&self) -> &[Group] {
+        &self.groups
+    }
+
+    /// The keys that have signed.
+    pub fn signed(&self) -> impl Iterator<Item = &XOnlyPublicKey> {
+        self.signatures.keys()
     }
 
     /// The transaction without its witnesses. Its identifier is final.
@@ -124,7 +145,7 @@ impl Unsigned {
         self.weight
     }
 
-    /// The keys of which some must sign.
+    /// The keys of which some must sign the first input. There can be further [`groups`](Self::groups).
     pub const fn signers(&self) -> &Group {
         &self.signers
     }
@@ -143,7 +164,7 @@ impl Unsigned {
         signer: XOnlyPublicKey,
         signatures: Vec<Signature>,
     ) -> Result<(), SignatureError> {
-        if !self.signers.keys().contains(&signer) {
+        if !self.groups.iter().any(|it| it.keys().contains(&signer)) {
             return Err(SignatureError::NotASigner(signer));
         }
         let (expected, found) = (self.messages.len(), signatures.len());
@@ -169,15 +190,17 @@ impl Unsigned {
     /// # Panics
     /// If the fee was computed for another weight. No input causes this: signatures have one size.
     pub fn complete(&self) -> Result<Transaction, SignatureError> {
-        let (expected, found) = (self.signers.threshold(), self.signatures.len());
-        if found < expected {
+        if let Some(group) = self.groups.iter().find(|it| !it.is_met_by(self.signed())) {
+            let (expected, found) = (group.threshold(), group.count(self.signed()));
             return Err(SignatureError::Missing { expected, found });
         }
-        let chosen: BTreeMap<_, _> = self.signatures.iter().take(expected).collect();
         let mut transaction = self.transaction.clone();
         for (index, (input, leaf)) in transaction.input.iter_mut().zip(&self.leaves).enumerate() {
+            let keys = leaf.signers.keys();
+            let members = self.signatures.iter().filter(|(key, _)| keys.contains(key));
+            let chosen: BTreeMap<_, _> = members.take(leaf.signers.threshold()).collect();
             // The script checks the first key first, so its signature is on top of the stack.
-            for key in self.signers.keys().iter().rev() {
+            for key in keys.iter().rev() {
                 match chosen.get(key) {
                     Some(signatures) => input.witness.push(signatures[index].serialize()),
                     None => input.witness.push([]),

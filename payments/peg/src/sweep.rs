@@ -13,7 +13,7 @@ use std::collections::HashSet;
 
 use bitcoin::{
     Amount, FeeRate, OutPoint, ScriptBuf, Sequence, Transaction, TxOut, Weight,
-    amount::serde::as_sat, opcodes::all::OP_RETURN, script::Builder, transaction::predict_weight,
+    amount::serde::as_sat, script::PushBytesBuf, transaction::predict_weight,
 };
 use serde::{Deserialize, Serialize};
 
@@ -23,6 +23,12 @@ use crate::{
 };
 
 const ANCHOR_MARK: [u8; 4] = *b"WARP";
+/// The bytes that an anchor has before the block: the mark, and the number of the sweep.
+const ANCHOR_HEAD: usize = 8;
+/// The bytes of the block: its number and its hash.
+const ANCHOR_TAIL: usize = 40;
+/// The bytes that a handover has between both.
+pub(crate) const HANDOVER_BYTES: usize = 21;
 
 /// The output that holds all bitcoin of the chain, after a sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,28 +90,27 @@ pub struct Anchor {
 impl Anchor {
     /// The block that a sweep names; `None` if the second output of `transaction` is no anchor.
     pub fn of(transaction: &Transaction) -> Option<Self> {
-        let script = &transaction.output.get(1)?.script_pubkey;
-        let data: &[u8; 48] = script.as_bytes().last_chunk()?;
-        Self::read(script, u32::from_be_bytes(*data[4..].first_chunk()?))
+        Self::read(&transaction.output.get(1)?.script_pubkey).map(|(anchor, ..)| anchor)
     }
 
-    /// `OP_RETURN` with 48 bytes: a mark, the number of the sweep, and the block. Numbers are
-    /// big-endian.
-    fn script(&self, sweep: u32) -> ScriptBuf {
-        let mut data = [0; 48];
-        data[..4].copy_from_slice(&ANCHOR_MARK);
-        data[4..8].copy_from_slice(&sweep.to_be_bytes());
-        data[8..16].copy_from_slice(&self.block.to_be_bytes());
-        data[16..].copy_from_slice(&self.hash);
-        Builder::new().push_opcode(OP_RETURN).push_slice(data).into_script()
+    /// `OP_RETURN` with a mark, the number of the sweep, the bytes of a handover, and the block. Numbers
+    /// are big-endian.
+    pub(crate) fn script(&self, sweep: u32, handover: &[u8]) -> ScriptBuf {
+        let (sweep, block) = (sweep.to_be_bytes(), self.block.to_be_bytes());
+        let data = [&ANCHOR_MARK[..], &sweep, handover, &block, &self.hash].concat();
+        ScriptBuf::new_op_return(PushBytesBuf::try_from(data).expect("at most 69 bytes"))
     }
 
-    /// The anchor of the sweep with the given number, if `script` is one.
-    pub(crate) fn read(script: &ScriptBuf, sweep: u32) -> Option<Self> {
-        let data: &[u8; 48] = script.as_bytes().last_chunk()?;
-        let block = u64::from_be_bytes(*data[8..].first_chunk()?);
-        let anchor = Self { block, hash: *data.last_chunk()? };
-        (anchor.script(sweep) == *script).then_some(anchor)
+    /// The anchor, the number of its sweep, and the bytes of a handover, which may be none.
+    pub(crate) fn read(script: &ScriptBuf) -> Option<(Self, u32, &[u8])> {
+        let (head, rest) = script.as_bytes().get(2..)?.split_first_chunk::<ANCHOR_HEAD>()?;
+        let (handover, tail) = rest.split_last_chunk::<ANCHOR_TAIL>()?;
+        let sweep = u32::from_be_bytes(*head.last_chunk()?);
+        let block = u64::from_be_bytes(*tail.first_chunk()?);
+        let anchor = Self { block, hash: *tail.last_chunk()? };
+        let is_anchor = matches!(handover.len(), 0 | HANDOVER_BYTES)
+            && anchor.script(sweep, handover) == *script;
+        is_anchor.then_some((anchor, sweep, handover))
     }
 }
 
@@ -225,12 +230,12 @@ impl Sweep {
         let treasury = TxOut { value: self.treasury.value, script_pubkey: script_pubkey.clone() };
         let mut inputs = vec![(self.treasury.outpoint, treasury, peg.treasury_leaf().clone())];
         inputs.extend(self.peg_ins.iter().map(|peg_in| {
-            let (script_pubkey, leaf) = peg.sweep_leaf(&peg_in.terms);
+            let (script_pubkey, leaf) = peg.holder(peg_in).sweep_leaf(&peg_in.terms);
             (peg_in.outpoint, TxOut { value: peg_in.value, script_pubkey }, leaf)
         }));
         let mut outputs = vec![TxOut { value: priced.treasury, script_pubkey }, self.anchor()];
         outputs.extend(priced.payments);
-        Unsigned::new(peg.operators().clone(), Sequence::ENABLE_RBF_NO_LOCKTIME, inputs, outputs)
+        Unsigned::new(Sequence::ENABLE_RBF_NO_LOCKTIME, inputs, outputs)
     }
 
     /// The reserve's part of the fee. It is above zero if peg-outs limit their fees, or if the sweep
@@ -245,15 +250,19 @@ impl Sweep {
     }
 
     fn anchor(&self) -> TxOut {
-        let script_pubkey = self.anchor.script(self.treasury.sweep.saturating_add(1));
+        let script_pubkey = self.anchor.script(self.treasury.sweep.saturating_add(1), &[]);
         TxOut { value: Amount::ZERO, script_pubkey }
     }
 
     /// The weight of the signed transaction.
     pub(crate) fn weight(&self, peg: &Peg, payments: &[TxOut]) -> Weight {
-        let treasury = peg.operators().input(peg.treasury_leaf().script.len());
-        let (direct, usual) = (Terms::treasury(), peg.peg_in_input());
-        let input = |it: &PegIn| if it.terms == direct { treasury } else { usual };
+        let (treasury, direct, usual) =
+            (peg.treasury_leaf().input(), Terms::treasury(), peg.peg_in_input());
+        let input = |it: &PegIn| match peg.holder(it) {
+            holder if it.terms == direct => holder.treasury_leaf().input(),
+            holder if holder.generation() < peg.generation() => holder.peg_in_input(),
+            _ => usual,
+        };
         let inputs = [treasury].into_iter().chain(self.peg_ins.iter().map(input));
         let own = [peg.treasury_script().len(), self.anchor().script_pubkey.len()];
         let payments = payments.iter().map(|it| it.script_pubkey.len());

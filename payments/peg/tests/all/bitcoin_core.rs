@@ -15,18 +15,18 @@ use crate::members::{
 
 const BITCOIN: Amount = Amount::ONE_BTC;
 
-fn start() -> Regtest {
+pub(crate) fn start() -> Regtest {
     warpline_testkit::set_deadline();
     let program = env::var_os("BITCOIND_EXE").expect("set BITCOIND_EXE=$(dev/install-bitcoind)");
     Regtest::start_core(&PathBuf::from(program)).unwrap()
 }
 
 /// Pays to an address. The payment is the first output.
-fn pay(node: &Regtest, to: &Address, value: Amount) -> OutPoint {
+pub(crate) fn pay(node: &Regtest, to: &Address, value: Amount) -> OutPoint {
     OutPoint::new(node.pay(to, value), 0)
 }
 
-fn peg_in(node: &Regtest, peg: &Peg, terms: Terms, value: Amount) -> PegIn {
+pub(crate) fn peg_in(node: &Regtest, peg: &Peg, terms: Terms, value: Amount) -> PegIn {
     PegIn { outpoint: pay(node, &peg.address(&terms), value), value, terms }
 }
 

@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "a test may panic")]
 
 mod bitcoin_core;
+mod handover;
 mod hostile;
 mod members;
 mod policy;
