@@ -2,8 +2,11 @@
 
 use std::fmt;
 
+use alloy_consensus::Header;
 use alloy_eips::BlockNumHash;
 use alloy_primitives::{Address, B256, B512, Bytes, U256, address};
+
+use crate::forced::Forced;
 
 /// The address of the peg's contract. A chain has a peg if its genesis block has code there.
 pub const PEG_ADDRESS: Address = address!("0000000000000000000000000000000000504547");
@@ -50,6 +53,22 @@ pub trait PegRules: fmt::Debug + Send + Sync {
 
     /// The hard fork of a chain that started with the first version of the contract, if it has one.
     fn upgrade(&self) -> Option<&ContractUpgrade>;
+
+    /// The published requests whose deadline the child of `parent` passes if it names the bitcoin block `up_to`.
+    /// As for a [`CreditSource`](crate::CreditSource), `parent` names the last bitcoin block of its branch.
+    fn due_requests(&self, _parent: &Header, _up_to: B256) -> Vec<Forced> {
+        Vec::new()
+    }
+
+    /// Some published requests whose deadline `parent` has not passed. If there are many, each block gets others.
+    fn open_requests(&self, _parent: &Header) -> Vec<Forced> {
+        Vec::new()
+    }
+
+    /// The published requests whose deadline Bitcoin has passed some blocks ago, although `parent` has not.
+    fn overdue_requests(&self, _parent: &Header) -> Vec<Forced> {
+        Vec::new()
+    }
 }
 
 /// A stored chain, as [`PegRules::bind`] sees it.
