@@ -21,6 +21,7 @@ mod edit;
 mod execute;
 pub(crate) mod expected;
 mod finality;
+mod forced;
 pub(crate) mod fork;
 mod kept;
 mod layers;

@@ -6,6 +6,7 @@
 //!
 //! This module uses no file, socket or clock, so a simulation can run it over a chain in memory.
 
+mod forced;
 mod guard;
 mod peers;
 mod record;
@@ -13,6 +14,7 @@ mod refusal;
 mod resume;
 
 pub use self::{
+    forced::{Duty, Parent},
     guard::{Guard, has_acceptance},
     peers::{CatchUp, Peer, QUEUE_SLOT, Standing, after_import, catch_up},
     record::{Blocks, Link, Record},

@@ -175,12 +175,16 @@ impl Chain {
     pub(super) fn seal_next(
         &mut self,
         (mut attributes, slot): InSlot,
-        candidates: Vec<Recovered<Transaction>>,
+        mut candidates: Vec<Recovered<Transaction>>,
         budget: Budget,
         publish: Publish,
     ) -> Result<Sealed, BuildError> {
         self.admit(&mut attributes)?;
+        let added = self.add_requests(&attributes, &mut candidates)?;
         let mut sealed = self.seal_unsigned((attributes, slot), candidates, budget, publish)?;
+        // The caller knows only its own candidates.
+        sealed.skipped.retain(|it| it.index >= added);
+        sealed.skipped.iter_mut().for_each(|it| it.index -= added);
         self.sign(&mut sealed.block)?;
         Ok(sealed)
     }
@@ -204,7 +208,7 @@ impl Chain {
             state.append(output.state);
             output.state = state;
         }
-        self.upgrade_contract(draft.number(), &self.view.state(), &mut output.state)?;
+        self.change_contract(&draft, &self.view.state(), &mut output.state)?;
         metrics::executed(included.len(), output.gas_used, &output.work);
         let kept = match publish {
             Publish::Never => Some(trie.clone()),

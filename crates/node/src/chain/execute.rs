@@ -90,6 +90,7 @@ impl Chain {
         let block = &incoming.block;
         let rules = self.rules_after(parent);
         self.check(incoming, parent, &rules)?;
+        self.check_deadlines(block, &parent.header, state)?;
 
         let pre_byzantium = !rules.is_byzantium_active_at_block(block.number());
         let mut roots = pre_byzantium.then(|| TransactionRoots::new(trie.clone()));
@@ -102,7 +103,7 @@ impl Chain {
             None => &[],
         };
         verify_output(block, &rules, &output, roots).map_err(Rejection::Verification)?;
-        self.upgrade_contract(block.number(), state, &mut output.state)?;
+        self.change_contract(block, state, &mut output.state)?;
         metrics::executed(block.transactions.len(), output.gas_used, &output.work);
         let committed = timed(Phase::Root, || {
             let mut trie = trie.applied(&output.state)?;

@@ -6,7 +6,8 @@ use alloy_consensus::Header;
 use alloy_eips::{BlockNumHash, eip4895::Withdrawal};
 use alloy_primitives::{B256, U256, keccak256};
 use warpline_chain::{
-    BlockSignature, CreditSource, Credits, PEG_ADDRESS, PegError, PeggedChain, split_signature,
+    BlockSignature, CreditSource, Credits, OperatorChange, PEG_ADDRESS, PegError, PeggedChain,
+    split_signature,
 };
 use warpline_primitives::{Receipt, RecoveredBlock, StateDiff, StateSource};
 use warpline_replay::Rejection;
@@ -186,7 +187,8 @@ impl Chain {
         self.check_make()?;
         let withdrawals = attributes.withdrawals.clone();
         let credits = Credits { withdrawals, up_to: attributes.parent_beacon_block_root };
-        guard.check_credits(self, &self.head().header, self.head().hash, &credits)
+        guard.check_credits(self, &self.head().header, self.head().hash, &credits)?;
+        self.at_head(|head| guard.check_deadlines(self, head, credits.up_to))
     }
 
     /// Whether a child of the head needs the signature of a block maker.
@@ -212,9 +214,28 @@ impl Chain {
         Ok(())
     }
 
-    /// Adds the peg's hard fork to the `changes` of block `number`, if it is due. `state` is that of
-    /// the parent.
-    pub(super) fn upgrade_contract(
+    /// Adds to the `changes` of a block what no transaction causes: the peg's hard fork, and new operators.
+    /// `state` is that of the parent.
+    pub(super) fn change_contract(
+        &self,
+        block: &RecoveredBlock,
+        state: &impl StateSource<Error = StorageError>,
+        changes: &mut StateDiff,
+    ) -> Result<(), StorageError> {
+        self.upgrade_contract(block.number(), state, changes)?;
+        let operators = self.peg().and_then(|_| OperatorChange::of(withdrawals_of(block)));
+        let Some(operators) = operators else { return Ok(()) };
+        let (before, change) = (state.account(PEG_ADDRESS)?, changes.account_mut(PEG_ADDRESS));
+        change.account.get_or_insert_with(|| before.unwrap_or_default());
+        for (slot, value) in operators.storage() {
+            if state.storage(PEG_ADDRESS, slot)? != value {
+                change.storage.insert(slot, value);
+            }
+        }
+        Ok(())
+    }
+
+    fn upgrade_contract(
         &self,
         number: u64,
         state: &impl StateSource<Error = StorageError>,

@@ -5,6 +5,8 @@
 //! 3. No block contradicts an anchor.
 //! 4. The chain keeps each block that was anchored or contains an acceptance.
 //! 5. A new block descends from the last anchor.
+//!
+//! The module `forced` adds the deadlines of published requests.
 
 use std::sync::Arc;
 
@@ -76,7 +78,7 @@ impl Guard {
         self.source.as_ref().ok_or(Refusal::NoSource)
     }
 
-    fn rules(&self) -> Option<&dyn PegRules> {
+    pub(super) fn rules(&self) -> Option<&dyn PegRules> {
         self.source.as_ref()?.peg_rules()
     }
 
@@ -229,7 +231,7 @@ impl Guard {
 
     /// Returns `header` with the last bitcoin block that its branch names. A source reads the hash zero as
     /// "nothing is credited yet", and would credit all deposits again.
-    fn for_source(
+    pub(super) fn for_source(
         &self,
         chain: &impl Blocks,
         header: &Header,

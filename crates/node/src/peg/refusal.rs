@@ -1,11 +1,14 @@
 //! The reasons for which the peg stops a node.
 
 use alloy_eips::BlockNumHash;
+use alloy_primitives::B256;
 use warpline_chain::{CreditError, PegError};
 use warpline_storage::StorageError;
 
 const START_EMPTY: &str =
     "stop the node, move its --datadir aside and keep it, and start with an empty one";
+const REPLACE_MAKER: &str =
+    "upgrade or repair the block maker, or appoint another one with `warpline peg makers`";
 const COMPARE: &str = "compare peg.toml with that of the other operators";
 
 /// Why a node does not take, leave or make a block of a chain with a peg.
@@ -90,6 +93,17 @@ pub enum Refusal {
     /// The node has left this anchor, and fails to import it again.
     #[error("cannot return to block {}, which Bitcoin anchors ({cause}): {START_EMPTY}", .0.number, cause = .1)]
     CannotReturn(BlockNumHash, PegError),
+    /// The block passes the deadline of a published request, which has this hash as a transaction.
+    #[error(
+        "the block ignores the withdrawal {0}, which a user has published on Bitcoin: {REPLACE_MAKER}"
+    )]
+    Ignores(B256),
+    /// The chain stays before the deadline of a published request, which has this hash as a transaction.
+    #[error(
+        "the chain ignores the withdrawal {0}, which a user has published on Bitcoin. Unless this node is \
+         only behind, {REPLACE_MAKER}"
+    )]
+    Overdue(B256),
     /// The block maker has not caught up with its peers.
     #[error("the node makes no block until it has caught up (--peg.peer, --import)")]
     AwaitsPeers,
@@ -114,6 +128,7 @@ impl Refusal {
                     | Self::UnexpectedSignature
                     | Self::OtherAnchor(_)
                     | Self::Final(_)
+                    | Self::Ignores(_)
             )
     }
 

@@ -294,8 +294,8 @@ impl Builder {
         self.shared.pool.lock().candidates(self.next_gas_limit().saturating_mul(2))
     }
 
-    /// The credits of the next block.
-    fn next_credits(&self) -> Credits {
+    /// The credits that the source offers for the next block.
+    fn offered_credits(&self) -> Credits {
         if let Some(guard) = self.chain.peg() {
             let next = guard.next_credits(&self.chain, &self.head().header, self.head().hash);
             // After a failure, the chain refuses to build the block, and says why.
@@ -305,8 +305,20 @@ impl Builder {
         next.unwrap_or_default()
     }
 
+    /// The credits of the next block. They wait for a published request that is at its deadline.
+    fn next_credits(&self) -> Credits {
+        let offered = self.offered_credits();
+        match self.chain.duty(offered.up_to).map(|duty| duty.stays_at) {
+            Ok(Some(up_to)) => Credits { withdrawals: Vec::new(), up_to },
+            _ => offered,
+        }
+    }
+
+    /// Whether Bitcoin gives a reason for a block: credits, or a published request.
     pub(super) fn has_credits(&self) -> bool {
-        !self.next_credits().withdrawals.is_empty()
+        let Credits { withdrawals, up_to } = self.offered_credits();
+        !withdrawals.is_empty()
+            || self.chain.duty(up_to).is_ok_and(|it| it.has_deadline || !it.requests.is_empty())
     }
 
     /// The time of the next block in seconds.

@@ -75,7 +75,7 @@ fn check_position(chain: &mut Chain) -> Result<(), Refusal> {
     chain.peg().map_or(Ok(()), |guard| guard.check_make(chain))
 }
 
-/// Checks that the node can sign its blocks, and that deposits arrive. Also records the metrics.
+/// Checks that the node can sign its blocks, and that deposits and published requests arrive. Also records the metrics.
 fn check_means(chain: &Chain, mines: bool) -> Result<(), Refusal> {
     let (Some(guard), head) = (chain.peg(), chain.head()) else { return Ok(()) };
     metrics::peg(guard, guard.check_chain(chain).is_ok());
@@ -85,5 +85,6 @@ fn check_means(chain: &Chain, mines: bool) -> Result<(), Refusal> {
             return Err(refusal);
         }
     }
-    guard.check_connection()
+    guard.check_connection()?;
+    chain.check_overdue()
 }

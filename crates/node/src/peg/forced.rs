@@ -1,0 +1,125 @@
+//! The rule for requests that users have published on Bitcoin (ADR 0065).
+//!
+//! A block must not name a bitcoin block at or after the deadline of a request that could run on its parent's
+//! state. So a block maker includes the request first, or it credits no deposit again.
+
+use alloy_consensus::{Header, Transaction as _, transaction::Recovered};
+use alloy_primitives::{Address, B256};
+use warpline_chain::Forced;
+use warpline_primitives::{Account, Transaction};
+use warpline_storage::StorageError;
+
+use super::{guard::Guard, record::Blocks, refusal::Refusal};
+
+/// The place of a new block.
+pub struct Parent<'a> {
+    header: &'a Header,
+    hash: B256,
+    base_fee: u64,
+    accounts: &'a dyn Fn(Address) -> Result<Option<Account>, StorageError>,
+}
+
+impl<'a> Parent<'a> {
+    /// The block with this header and hash. `base_fee` is that of its child in wei, and `accounts` reads the
+    /// state after it.
+    pub fn new(
+        (header, hash): (&'a Header, B256),
+        base_fee: u64,
+        accounts: &'a dyn Fn(Address) -> Result<Option<Account>, StorageError>,
+    ) -> Self {
+        Self { header, hash, base_fee, accounts }
+    }
+
+    fn can_run(&self, request: &Forced) -> Result<bool, StorageError> {
+        let sender = (self.accounts)(request.transaction.signer())?.unwrap_or_default();
+        Ok(request.is_executable(sender.nonce, sender.balance, self.base_fee))
+    }
+
+    fn first_runnable<'r>(
+        &self,
+        requests: &'r [Forced],
+    ) -> Result<Option<&'r Forced>, StorageError> {
+        let found = requests
+            .iter()
+            .find_map(|it| self.can_run(it).map(|can| can.then_some(it)).transpose());
+        found.transpose()
+    }
+}
+
+impl std::fmt::Debug for Parent<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("Parent").field(&self.hash).finish()
+    }
+}
+
+/// What the published requests demand of a new block.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct Duty {
+    /// The first candidates of the block.
+    pub requests: Vec<Recovered<Transaction>>,
+    /// If a request is at its deadline: the parent's bitcoin block, which the block must name again. It then has
+    /// no other transactions, because these could fund the sender of another request, again and again.
+    pub stays_at: Option<B256>,
+    /// Whether a deadline has come, also that of junk. A block that passes it ends all work for that request.
+    pub has_deadline: bool,
+}
+
+impl Guard {
+    /// Checks that a child of `parent` may name the bitcoin block `up_to`. Blocks up to the last anchor pass:
+    /// the operators have accepted them, perhaps with a program that lacked this rule.
+    ///
+    /// # Errors
+    /// [`Refusal::Ignores`].
+    pub fn check_deadlines(
+        &self,
+        chain: &impl Blocks,
+        parent: &Parent<'_>,
+        up_to: B256,
+    ) -> Result<(), Refusal> {
+        let is_anchored = self.last_anchor().is_some_and(|it| it.number > parent.header.number);
+        let Some(rules) = self.rules().filter(|_| !is_anchored) else { return Ok(()) };
+        let due = rules.due_requests(&self.for_source(chain, parent.header, parent.hash)?, up_to);
+        parent
+            .first_runnable(&due)?
+            .map_or(Ok(()), |it| Err(Refusal::Ignores(*it.transaction.tx_hash())))
+    }
+
+    /// Checks that the chain does not avoid a deadline by naming no new bitcoin blocks.
+    ///
+    /// # Errors
+    /// [`Refusal::Overdue`].
+    pub fn check_overdue(&self, chain: &impl Blocks, head: &Parent<'_>) -> Result<(), Refusal> {
+        let Some(rules) = self.rules() else { return Ok(()) };
+        let overdue = rules.overdue_requests(&self.for_source(chain, head.header, head.hash)?);
+        head.first_runnable(&overdue)?
+            .map_or(Ok(()), |it| Err(Refusal::Overdue(*it.transaction.tx_hash())))
+    }
+
+    /// What the next block must do, if its credits would reach up to the bitcoin block `up_to`.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    pub fn duty(
+        &self,
+        chain: &impl Blocks,
+        parent: &Parent<'_>,
+        up_to: B256,
+    ) -> Result<Duty, StorageError> {
+        let Some(rules) = self.rules() else { return Ok(Duty::default()) };
+        let named = self.for_source(chain, parent.header, parent.hash)?;
+        let due = rules.due_requests(&named, up_to);
+        let (is_urgent, has_deadline) = (parent.first_runnable(&due)?.is_some(), !due.is_empty());
+        let mut found = if is_urgent { due } else { rules.open_requests(&named) };
+        // Later nonces of a sender follow in the same block.
+        found.sort_by_key(|it| (it.transaction.signer(), it.transaction.nonce()));
+        let mut requests = Vec::new();
+        for own in found.chunk_by(|a, b| a.transaction.signer() == b.transaction.signer()) {
+            if parent.first_runnable(own)?.is_some() {
+                requests.extend(own.iter().map(|it| it.transaction.clone()));
+            }
+        }
+        let stays_at = named.parent_beacon_block_root.filter(|_| is_urgent);
+        Ok(Duty { requests, stays_at, has_deadline })
+    }
+}
