@@ -129,7 +129,7 @@ impl AddressBook {
     /// # Errors
     /// Fails if the file cannot be read, or has a newer format.
     pub fn open(path: &Path) -> io::Result<Self> {
-        crate::version::check_version(path)?;
+        crate::version::check_lines(path, crate::version::ADDRESSES_VERSION)?;
         let (journal, lines) = Journal::open(path)?;
         Ok(Self::replay(journal, &lines, CAPACITY))
     }

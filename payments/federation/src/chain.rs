@@ -139,6 +139,16 @@ impl ChainSource for ChainNode {
         self.send(key, PEG_ADDRESS, U256::ZERO, input)
     }
 
+    fn accounts(
+        &self,
+        accounts: &[Address],
+        at: &Anchor,
+    ) -> Result<Vec<(u64, U256)>, ChainNodeError> {
+        let params = accounts.iter().map(|account| json!([account, by_hash(at)]));
+        let nonces: Vec<U64> = self.ask_all("eth_getTransactionCount", params)?;
+        Ok(nonces.iter().map(U64::to).zip(self.funds_of(accounts, at.hash.into())?).collect())
+    }
+
     fn balance(&self, account: Address) -> Result<Amount, ChainNodeError> {
         self.0.balance(account)
     }

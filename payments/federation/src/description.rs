@@ -303,6 +303,11 @@ impl Description {
         self.version == 1 || self.upgrade.is_some()
     }
 
+    /// Whether the chain has the second contract after the block with this number.
+    pub(crate) fn has_version_2_after(&self, number: u64) -> bool {
+        self.version > 1 && self.upgrade_block().is_none_or(|block| block <= number)
+    }
+
     /// The first block that can have a signature.
     fn first_block(&self) -> u64 {
         self.upgrade_block().unwrap_or(1)
@@ -311,6 +316,12 @@ impl Description {
     /// A hash of the network, the keys that hold the bitcoin, and the first treasury. An upgrade keeps it.
     pub fn custody_id(&self) -> B256 {
         self.custody_id_with(self.treasury)
+    }
+
+    /// The start of the [custody id](Self::custody_id), which each handover names.
+    pub(crate) fn tag(&self) -> [u8; 16] {
+        let id = self.custody_id();
+        std::array::from_fn(|at| id[at])
     }
 
     fn custody_id_with(&self, first: Option<FirstTreasury>) -> B256 {

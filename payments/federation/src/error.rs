@@ -2,7 +2,7 @@
 
 use std::io;
 
-use bitcoin::{BlockHash, OutPoint};
+use bitcoin::{BlockHash, OutPoint, XOnlyPublicKey};
 use warpline_bitcoind::BitcoinNodeError;
 use warpline_coin::ChainNodeError;
 use warpline_peg::{ANCHOR_BLOCKS, BuildError, Objection, Refusal, SignatureError};
@@ -72,7 +72,8 @@ pub enum OperatorError {
         /// The address with the reported terms.
         address: bitcoin::Address,
     },
-    /// The list of addresses cannot be written, or the error carries a [`ChainFault`] or an [`Objection`].
+    /// The list of addresses cannot be written, or the error carries a [`ChainFault`], an [`Objection`] or a
+    /// [`HandoverError`].
     #[error("{}{}", subject(.0), .0)]
     File(#[from] std::io::Error),
 }
@@ -93,9 +94,41 @@ impl OperatorError {
     }
 }
 
+/// Why an operator takes no vote, or signs no handover.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum HandoverError {
+    /// The chain has the first contract.
+    #[error(
+        "a chain of version 1 cannot replace its operators: run `warpline peg upgrade`, and wait for its block"
+    )]
+    OldChain,
+    /// The operator has no vote for these successors.
+    #[error(
+        "this operator has not voted for these operators and this threshold: run `warpline peg replace` there"
+    )]
+    NotWanted,
+    /// A present operator signs after all newcomers.
+    #[error("this operator has voted, and waits for the newcomers")]
+    NoConsent,
+    /// The operator is in neither group.
+    #[error("{0} is neither a present nor a wanted operator, so its vote would not count")]
+    Stranger(XOnlyPublicKey),
+    /// The operator has not joined yet, or has retired. The others would not learn of its deposit addresses.
+    #[error("this server is no operator of the peg at present: ask another one")]
+    NoOperator,
+    /// A handover or a later vote has come first, or the vote is for another peg.
+    #[error("the vote is out of date: check the clock, and repeat the command")]
+    Stale,
+    /// The vote is not on the disk.
+    #[error("the vote cannot be stored: {0}")]
+    File(String),
+}
+
 fn subject(error: &io::Error) -> &'static str {
-    let is_carried =
-        error.get_ref().is_some_and(|it| it.is::<ChainFault>() || it.is::<Objection>());
+    let is_carried = error.get_ref().is_some_and(|it| {
+        it.is::<ChainFault>() || it.is::<Objection>() || it.is::<HandoverError>()
+    });
     if is_carried { "" } else { "the list of addresses: " }
 }
 
@@ -103,6 +136,12 @@ fn subject(error: &io::Error) -> &'static str {
 impl From<ChainFault> for OperatorError {
     fn from(fault: ChainFault) -> Self {
         Self::File(io::Error::other(fault))
+    }
+}
+
+impl From<HandoverError> for OperatorError {
+    fn from(error: HandoverError) -> Self {
+        Self::File(io::Error::other(error))
     }
 }
 

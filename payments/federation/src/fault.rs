@@ -114,6 +114,12 @@ pub enum ChainFault {
         /// The value of the treasury.
         held: Amount,
     },
+    /// The chain lacks a request that is on Bitcoin, after its deadline. The request has this hash as a transaction.
+    #[error(
+        "the chain ignores the withdrawal {0}, which a user has published on Bitcoin. Unless the node is only \
+         behind, repair the block maker, or appoint another one with `warpline peg makers`"
+    )]
+    Ignored(B256),
     /// The node's amounts contradict each other, or their sum overflows.
     #[error("the node's amounts do not add up: run `warpline db check`, or use another node")]
     Inconsistent,

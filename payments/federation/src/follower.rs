@@ -5,30 +5,32 @@ pub(crate) mod replaced;
 #[cfg(test)]
 mod tests;
 pub(crate) mod treasury_record;
+mod watched;
 
 use std::{
-    collections::HashMap,
     io,
     mem::discriminant,
     ops::Range,
     path::Path,
-    sync::{Arc, Weak},
+    sync::{Arc, OnceLock, Weak},
     thread,
     time::Duration,
 };
 
 use alloy_primitives::B256;
-use bitcoin::{Block, OutPoint, ScriptBuf, Transaction, TxOut, key::Keypair};
+use bitcoin::{Block, OutPoint, Transaction, TxOut, key::Keypair};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use warpline_bitcoind::BitcoinNode;
 use warpline_chain::ContractUpgrade;
-use warpline_peg::{Peg, PegIn, Terms, Treasury};
+use warpline_peg::{HandoverProof, Peg, PegIn, Terms, Treasury};
 
 pub use crate::history::check::FollowError;
 use crate::{
     bitcoin_source::BitcoinSource,
     config::PegConfig,
     description::{Description, DescriptionError},
+    follower::watched::Watched,
+    forced::Published,
     history::{
         History,
         check::{Comparison, Mismatch},
@@ -51,9 +53,12 @@ pub struct Follower {
     peg: Peg,
     pub(crate) upgrade: Option<ContractUpgrade>,
     pub(crate) maker_keys: Vec<Keypair>,
+    custody: B256,
+    /// The id of the chain that a node has bound to this follower.
+    chain_id: OnceLock<u64>,
     history: RwLock<History>,
-    /// The terms behind the addresses that users may pay.
-    addresses: RwLock<HashMap<ScriptBuf, Terms>>,
+    /// The addresses that users may pay.
+    addresses: RwLock<Watched>,
     /// Held while blocks are read.
     reading: Mutex<()>,
     progress: Mutex<Progress>,
@@ -118,24 +123,33 @@ impl Follower {
         let first = description.treasury.ok_or(FollowError::NoTreasury)?;
         let (file, lines) = open()?;
         let mut history = History::new(description, first, file);
+        // The blocks from this height on are read again.
+        let mut doubtful = None;
         for line in lines {
             let height = line.height;
+            if doubtful.is_some_and(|it| it < height) {
+                continue;
+            }
+            doubtful = history.may_hide_handover(&line).then_some(height);
             if !history.restore(line) {
                 return Err(Mismatch::History { height, file: history.file().name() }.into());
             }
         }
+        doubtful.into_iter().for_each(|height| history.truncate(height));
         let follower = Self {
             node,
             description: description.clone(),
             peg: description.peg(),
             upgrade: description.contract_upgrade(),
             maker_keys: Vec::new(),
+            custody: description.custody_id(),
+            chain_id: OnceLock::new(),
             history: RwLock::new(history),
             addresses: RwLock::default(),
             reading: Mutex::default(),
             progress: Mutex::default(),
         };
-        follower.watch(&Terms::treasury());
+        follower.watch_open_pegs();
         Ok(follower)
     }
 
@@ -219,7 +233,8 @@ impl Follower {
         let has_caught_up = self.progress().has_caught_up;
         for _ in 0..MAX_PASSES {
             let (comparison, next) = self.compare()?;
-            let (tip, known) = (comparison.state.height, self.history().next_height());
+            let known = self.history.write().drop_unsearched(comparison.state.first_block);
+            let (tip, next) = (comparison.state.height, next.min(known));
             if next < known {
                 tracing::warn!(
                     from = next,
@@ -228,6 +243,7 @@ impl Follower {
                 );
                 self.history.write().truncate(next);
             }
+            self.watch_open_pegs();
             let is_complete = self.read(next..tip + 1)?;
             // Each header arrives shortly before its block.
             if comparison.is_syncing(has_caught_up.into()) {
@@ -249,8 +265,7 @@ impl Follower {
             return Err(Mismatch::Network { expected, found }.into());
         }
         let is_current = self.history().newest() == Some((state.height, state.best));
-        let comparison =
-            Comparison { node: self.node(), state, peg: &self.peg, history: &self.history };
+        let comparison = Comparison { node: self.node(), state, history: &self.history };
         let next = comparison.first_to_read()?;
         let Progress { is_sound, has_caught_up, .. } = *self.progress();
         if is_sound != Some(true) || next == self.history().first().height {
@@ -276,14 +291,15 @@ impl Follower {
             }
             let changes = self.changes(height, &block)?;
             self.history.write().add(changes)?;
+            self.watch_open_pegs();
         }
         Ok(true)
     }
 
     fn changes(&self, height: u32, block: &Block) -> Result<BlockChanges, FollowError> {
-        let (mut treasury, mut gone) = {
+        let (mut treasury, mut peg, mut gone) = {
             let history = self.history.read();
-            (history.treasury(), history.gone().is_some())
+            (history.treasury(), Arc::clone(history.peg()), history.gone().is_some())
         };
         let (mut sweeps, mut treasuries) = (Vec::new(), vec![treasury.outpoint]);
         // A transaction can only spend the outputs of earlier ones in its block.
@@ -292,7 +308,8 @@ impl Follower {
             if gone || !spent.any(|it| it == treasury.outpoint) {
                 continue;
             }
-            let sweep = self.swept(height, &treasury, transaction)?;
+            let sweep = self.swept(height, &peg, &treasury, transaction)?;
+            peg = peg.after(transaction).map_or(peg, Arc::new);
             match &sweep {
                 Swept::Sweep { settlement, .. } => treasury = settlement.treasury,
                 Swept::Gone(_) => gone = true,
@@ -302,7 +319,14 @@ impl Follower {
         }
         let mut peg_ins = self.payments_in(block);
         peg_ins.retain(|it| !treasuries.contains(&it.outpoint));
-        Ok(BlockChanges { height, hash: block.block_hash(), peg: None, sweeps, peg_ins })
+        let requests =
+            Some(block.txdata.iter().filter_map(|it| Published::of(it, self.custody)).collect());
+        Ok(BlockChanges {
+            sweeps,
+            peg_ins,
+            requests,
+            ..BlockChanges::new(height, block.block_hash())
+        })
     }
 
     /// The outputs of a block that pay watched addresses, including that of the treasury.
@@ -311,7 +335,7 @@ impl Follower {
         let outputs = block.txdata.iter().flat_map(|transaction| {
             let id = std::cell::LazyCell::new(|| transaction.compute_txid());
             (0..).zip(&transaction.output).filter_map(move |(index, output)| {
-                let terms = *addresses.get(&output.script_pubkey)?;
+                let terms = addresses.get(&output.script_pubkey)?;
                 Some(PegIn { outpoint: OutPoint::new(*id, index), value: output.value, terms })
             })
         });
@@ -321,15 +345,17 @@ impl Follower {
     fn swept(
         &self,
         height: u32,
+        peg: &Peg,
         treasury: &Treasury,
         transaction: &Transaction,
     ) -> Result<Swept, FollowError> {
         let id = transaction.compute_txid();
         let outputs: Vec<TxOut> = self.node.spent_outputs(height, id)?;
-        Ok(match self.peg.settle(treasury, transaction, &outputs) {
+        Ok(match peg.settle(treasury, transaction, &outputs) {
             Ok(settlement) => {
-                let inputs = transaction.input.iter().skip(1);
-                Swept::Sweep { settlement, spent: inputs.map(|it| it.previous_output).collect() }
+                let spent = transaction.input.iter().skip(1).map(|it| it.previous_output).collect();
+                let proof = |_| HandoverProof::new(transaction.clone(), treasury.value);
+                Swept::Sweep { settlement, spent, handover: peg.after(transaction).map(proof) }
             }
             Err(error) => {
                 tracing::error!(%id, %error, "the treasury was spent against the rules");
@@ -340,13 +366,17 @@ impl Follower {
 
     /// Watches the address with these terms. Only later blocks are searched for payments.
     pub(crate) fn watch(&self, terms: &Terms) {
-        let script = self.peg.address(terms).script_pubkey();
-        self.addresses.write().insert(script, *terms);
+        self.addresses.write().add(terms);
+    }
+
+    fn watch_open_pegs(&self) {
+        let wanted = self.addresses.read().wanted(&self.history());
+        wanted.into_iter().for_each(|pegs| self.addresses.write().set_pegs(pegs));
     }
 
     pub(crate) fn forget(&self, terms: &Terms) {
         if *terms != Terms::treasury() {
-            self.addresses.write().remove(&self.peg.address(terms).script_pubkey());
+            self.addresses.write().remove(terms);
         }
     }
 
@@ -389,8 +419,14 @@ impl Follower {
         &self.description
     }
 
-    /// The rules for the outputs.
+    /// The rules for the outputs of the first operators. After a handover, use
+    /// [`present_peg`](Self::present_peg).
     pub const fn peg(&self) -> &Peg {
         &self.peg
+    }
+
+    /// The rules for the outputs of the operators that hold the [`treasury`](Self::treasury).
+    pub fn present_peg(&self) -> Arc<Peg> {
+        Arc::clone(self.history().peg())
     }
 }

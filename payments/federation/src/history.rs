@@ -2,10 +2,13 @@
 
 pub(crate) mod check;
 pub(crate) mod file;
+mod operators;
+mod requests;
 
 use std::{
     collections::{BTreeMap, HashMap},
     io,
+    sync::Arc,
 };
 
 use alloy_consensus::Header;
@@ -13,13 +16,19 @@ use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::B256;
 use bitcoin::{Amount, BlockHash, OutPoint, hashes::Hash as _};
 use warpline_chain::{CreditError, Credits};
-use warpline_peg::{Anchor, Credit, PegIn, Settlement, Terms, Treasury};
+use warpline_peg::{
+    Anchor, Credit, EMERGENCY_BLOCKS, NotASweep, Peg, PegIn, Settlement, Terms, Treasury,
+};
 
 pub(crate) use crate::history::file::BlockChanges;
 use crate::{
     config::FirstTreasury,
     description::{Description, Replacement},
-    history::file::{HistoryFile, Swept},
+    forced::Published,
+    history::{
+        file::{HistoryFile, Swept},
+        operators::Handed,
+    },
 };
 
 /// A satoshi in the unit of withdrawals (EIP-4895), 10^9 wei.
@@ -40,6 +49,12 @@ pub(crate) struct History {
     hashes: Vec<BlockHash>,
     heights: HashMap<BlockHash, u32>,
     sweeps: Vec<Numbered>,
+    first_peg: Arc<Peg>,
+    handovers: Vec<Handed>,
+    /// The published requests, by their deadline.
+    requests: BTreeMap<u32, Vec<Published>>,
+    /// Whether the program that has read the last added block has looked for requests.
+    is_searched: bool,
     /// The height at which the treasury was spent against the rules, and how.
     gone: Option<(u32, String)>,
     peg_ins: BTreeMap<OutPoint, Waiting>,
@@ -51,6 +66,10 @@ pub(crate) struct History {
 struct Numbered {
     height: u32,
     settlement: Settlement,
+    /// What the chain credits: the deposits, or after a handover nothing to each new operator.
+    withdrawals: Vec<Withdrawal>,
+    /// The number of handovers up to this sweep.
+    generation: usize,
     /// The number of credits before this sweep.
     first_credit: u64,
     /// The sum of all credits up to this sweep.
@@ -60,7 +79,7 @@ struct Numbered {
 impl Numbered {
     /// The number of credits up to this sweep.
     const fn credits(&self) -> u64 {
-        self.first_credit + self.settlement.credits.len() as u64
+        self.first_credit + self.withdrawals.len() as u64
     }
 }
 
@@ -96,6 +115,10 @@ impl History {
             hashes: Vec::new(),
             heights: HashMap::new(),
             sweeps: Vec::new(),
+            first_peg: Arc::new(description.peg()),
+            handovers: Vec::new(),
+            requests: BTreeMap::new(),
+            is_searched: true,
             gone: None,
             peg_ins: BTreeMap::new(),
             file,
@@ -111,8 +134,16 @@ impl History {
         }
         self.truncate(line.height);
         let (mut before, mut credited) = (self.treasury(), Some(self.credited()));
+        let mut peg = Arc::clone(self.peg());
         for sweep in &line.sweeps {
-            let Swept::Sweep { settlement, spent } = sweep else { continue };
+            let Swept::Sweep { settlement, spent, handover } = sweep else { continue };
+            if let Some(proof) = handover {
+                let is_this = proof.transaction.compute_txid() == settlement.treasury.outpoint.txid;
+                let Some(next) = peg.after(&proof.transaction).filter(|_| is_this) else {
+                    return false;
+                };
+                peg = Arc::new(next);
+            }
             let Settlement { treasury, credits, .. } = settlement;
             credited = credits.iter().fold(credited, |sum, it| sum?.checked_add(it.amount));
             let is_possible = before.sweep.checked_add(1) == Some(treasury.sweep)
@@ -126,6 +157,18 @@ impl History {
         }
         self.apply(line);
         true
+    }
+
+    /// Whether a program without handovers may have mistaken one for a theft in this line. After 90 days without
+    /// a sweep, the spender is an emergency key.
+    pub(crate) fn may_hide_handover(&self, line: &BlockChanges) -> bool {
+        let reason = NotASweep::NoTreasury.to_string();
+        line.version.is_none()
+            && line.height.saturating_sub(self.last_sweep()) < EMERGENCY_BLOCKS.into()
+            && line
+                .sweeps
+                .iter()
+                .any(|it| matches!(it, Swept::Gone(text) if text.ends_with(&reason)))
     }
 
     pub(crate) const fn file(&self) -> &HistoryFile {
@@ -158,16 +201,21 @@ impl History {
     pub(crate) fn add(&mut self, mut changes: BlockChanges) -> io::Result<()> {
         changes.peg =
             (self.hashes.is_empty() || !changes.sweeps.is_empty()).then_some(self.custody);
+        changes.set_version();
         self.file.append(&changes)?;
         self.apply(changes);
         Ok(())
     }
 
     fn apply(&mut self, changes: BlockChanges) {
-        let BlockChanges { height, hash, sweeps, peg_ins, .. } = changes;
+        let BlockChanges { height, hash, sweeps, peg_ins, requests, .. } = changes;
         debug_assert_eq!(height, self.next_height());
         self.heights.insert(hash, height);
         self.hashes.push(hash);
+        self.is_searched = requests.is_some();
+        if let Some(requests) = requests.filter(|it| !it.is_empty()) {
+            self.requests.insert(requests::deadline(height), requests);
+        }
         for peg_in in peg_ins {
             let waiting = Waiting { height, peg_in, swept_at: None };
             self.peg_ins.insert(peg_in.outpoint, waiting);
@@ -180,7 +228,7 @@ impl History {
     fn apply_sweep(&mut self, height: u32, sweep: Swept) {
         match sweep {
             Swept::Gone(reason) => self.gone = Some((height, reason)),
-            Swept::Sweep { settlement, spent } => {
+            Swept::Sweep { settlement, spent, handover } => {
                 for outpoint in spent {
                     if let Some(peg_in) = self.peg_ins.get_mut(&outpoint) {
                         peg_in.swept_at = Some(height);
@@ -190,7 +238,24 @@ impl History {
                 let first_credit = self.credits_at(height);
                 let new: Amount = settlement.credits.iter().map(|credit| credit.amount).sum();
                 let credited = self.credited() + new;
-                self.sweeps.push(Numbered { height, settlement, first_credit, credited });
+                let deposits = (first_credit..).zip(&settlement.credits);
+                let mut withdrawals: Vec<_> = deposits.map(withdrawal).collect();
+                if let Some(proof) = handover
+                    && let Some(peg) = self.peg().after(&proof.transaction)
+                {
+                    let handed = Handed { height, proof, peg: Arc::new(peg) };
+                    withdrawals = handed.change().withdrawals(first_credit).collect();
+                    self.handovers.push(handed);
+                }
+                let generation = self.handovers.len();
+                self.sweeps.push(Numbered {
+                    height,
+                    settlement,
+                    withdrawals,
+                    generation,
+                    first_credit,
+                    credited,
+                });
             }
         }
     }
@@ -217,6 +282,8 @@ impl History {
             self.heights.remove(&hash);
         }
         self.sweeps.retain(|it| it.height < height);
+        self.handovers.retain(|it| it.height < height);
+        self.requests.split_off(&requests::deadline(height));
         self.anchors.clear();
         for at in 0..self.sweeps.len() {
             self.add_anchor(self.sweeps[at].settlement.anchor);
@@ -236,6 +303,11 @@ impl History {
     /// All sweeps with the heights of their blocks, oldest first.
     pub(crate) fn settlements(&self) -> impl DoubleEndedIterator<Item = (u32, &Settlement)> {
         self.sweeps.iter().map(|it| (it.height, &it.settlement))
+    }
+
+    /// The credits of all sweeps up to a bitcoin height, in the order of their indexes.
+    pub(crate) fn withdrawals(&self, height: u32) -> impl Iterator<Item = &Withdrawal> {
+        self.sweeps.iter().take_while(move |it| it.height <= height).flat_map(|it| &it.withdrawals)
     }
 
     /// The anchor of the newest sweep, from its first confirmation on.
@@ -344,15 +416,8 @@ impl History {
         }
         let start = self.sweeps.partition_point(|it| it.credits() <= from.credits);
         let sweeps = self.sweeps[start..].iter().take_while(|it| it.first_credit < to.credits);
-        let credits = sweeps.flat_map(|it| (it.first_credit..).zip(&it.settlement.credits));
-        let withdrawal = |(index, credit): (u64, &Credit)| Withdrawal {
-            index,
-            validator_index: 0,
-            address: credit.recipient.into(),
-            amount: credit.amount.to_sat() * GWEI_PER_SAT,
-        };
-        let credits = credits.filter(|(index, _)| (from.credits..to.credits).contains(index));
-        Some(credits.map(withdrawal).collect())
+        let credits = sweeps.flat_map(|it| &it.withdrawals);
+        Some(credits.filter(|it| (from.credits..to.credits).contains(&it.index)).copied().collect())
     }
 
     /// The credits of a block whose parent names `before`; `None` if it cannot name a later bitcoin block.
@@ -387,4 +452,9 @@ impl History {
         let is_right = advances && self.between(from, to).as_ref() == Some(&credits.withdrawals);
         is_right.then_some(()).ok_or(CreditError::Wrong { up_to })
     }
+}
+
+fn withdrawal((index, credit): (u64, &Credit)) -> Withdrawal {
+    let amount = credit.amount.to_sat() * GWEI_PER_SAT;
+    Withdrawal { index, validator_index: 0, address: credit.recipient.into(), amount }
 }

@@ -23,6 +23,7 @@ mod description;
 mod error;
 mod fault;
 mod follower;
+mod forced;
 mod history;
 mod operator;
 mod peers;
@@ -40,15 +41,17 @@ pub use chain::{ChainNode, ChainNodeError};
 pub use config::{FirstTreasury, PEG_ADDRESS, PegConfig, Replaced, account};
 pub use cover::{Cover, ParseWriteOffError, WriteOff};
 pub use description::{Description, DescriptionError, Replacement};
-pub use error::OperatorError;
+pub use error::{HandoverError, OperatorError};
 pub use fault::ChainFault;
 pub use follower::{
     FollowError, Follower, replaced::ReplacedError, treasury_record::TreasuryRecord,
 };
+pub use forced::ForcedRequest;
 pub use history::{check::Mismatch, file::stored_anchor};
 pub use operator::{
     Operator, account_key,
     accounts::Deposit,
+    replacement::Vote,
     waits::{Quote, Wait},
 };
 pub use peers::{Acceptance, PeerResult, Peers};

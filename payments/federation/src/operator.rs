@@ -4,6 +4,7 @@ pub(crate) mod accounts;
 pub(crate) mod deposits;
 mod outcomes;
 mod pricing;
+pub(crate) mod replacement;
 pub(crate) mod requests;
 pub(crate) mod sharing;
 pub(crate) mod status;
@@ -13,11 +14,12 @@ use std::{collections::BTreeSet, io, path::Path, sync::Arc};
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use bitcoin::{
-    OutPoint,
     key::{Keypair, Parity, XOnlyPublicKey},
     secp256k1::schnorr::Signature,
 };
-use warpline_peg::{Anchor, Coin, Facts, Limits, MAX_ACCEPTED, MAX_PEG_OUTS, Sweep, Unsigned};
+use warpline_peg::{
+    Anchor, Coin, Facts, Limits, MAX_ACCEPTED, MAX_PEG_OUTS, Peg, PegIn, Sweep, Unsigned,
+};
 use warpline_primitives::Key;
 
 use crate::{
@@ -31,7 +33,7 @@ use crate::{
     error::OperatorError,
     fault::ChainFault,
     follower::Follower,
-    operator::requests::Memory,
+    operator::{replacement::Wish, requests::Memory},
     peers::Acceptance,
     verifier::{Verified, Verifier, record::RecordStore, trail::Nodes},
 };
@@ -52,7 +54,14 @@ pub struct Operator {
     pub(crate) limits: Limits,
     pub(crate) addresses: AddressBook,
     pub(crate) memory: Memory,
+    pub(crate) wish: Wish,
     verifier: Verifier,
+}
+
+/// The facts, with the operators that hold their treasury and their coins.
+pub(crate) struct Situation {
+    pub(crate) peg: Peg,
+    pub(crate) facts: Facts,
 }
 
 impl Operator {
@@ -79,8 +88,8 @@ impl Operator {
     ) -> Self {
         let account = account_key(&key);
         addresses.addresses().iter().for_each(|terms| bitcoin.watch(terms));
-        let (memory, verifier) = Default::default();
-        Self { key, account, bitcoin, chain, limits, addresses, memory, verifier }
+        let (memory, wish, verifier) = Default::default();
+        Self { key, account, bitcoin, chain, limits, addresses, memory, wish, verifier }
     }
 
     /// Keeps checkpoints of the verified chain, and the blocks that this operator must not leave, in the file at
@@ -159,32 +168,33 @@ impl Operator {
 
     /// Checks a sweep with this operator's nodes, and records that the operator signs on its block.
     pub(crate) fn judge(&self, sweep: &Sweep) -> Result<Unsigned, OperatorError> {
-        let coins: Vec<_> = sweep.peg_ins.iter().map(|it| it.outpoint).collect();
         let verified = self.verifier.verify(self.nodes(), Some(&sweep.anchor))?;
         // The rules compare the treasury after the sweep with what the chain owes. A check of the treasury
         // before it would keep out the deposit that fills the reserve.
-        let unsigned = self.judge_with(sweep, &self.facts_of(&verified, &coins)?)?;
+        let unsigned =
+            self.sweep_policy(&self.facts_of(&verified, &sweep.peg_ins)?)?.judge(sweep)?;
         self.verifier.commit(self.nodes(), &verified)?;
         Ok(unsigned)
     }
 
-    /// What this operator's nodes say at a block of the verified chain, and about these coins.
+    /// What this operator's nodes say at a block of the verified chain, and about these peg-ins.
     pub(crate) fn facts(
         &self,
         anchor: &Anchor,
-        coins: &[OutPoint],
-    ) -> Result<Facts, OperatorError> {
-        self.facts_of(&self.verifier.verify(self.nodes(), Some(anchor))?, coins)
+        peg_ins: &[PegIn],
+    ) -> Result<Situation, OperatorError> {
+        self.facts_of(&self.verifier.verify(self.nodes(), Some(anchor))?, peg_ins)
     }
 
-    fn facts_of(&self, verified: &Verified, coins: &[OutPoint]) -> Result<Facts, OperatorError> {
-        let Verified { cover, height, gone, .. } = verified;
+    fn facts_of(&self, verified: &Verified, peg_ins: &[PegIn]) -> Result<Situation, OperatorError> {
+        let Verified { cover, height, gone, peg, .. } = verified;
         if let Some(reason) = gone {
             return Err(OperatorError::Gone(reason.clone()));
         }
         cover.check_coins()?;
         let node = self.bitcoin.node();
-        let coins = coins.iter().zip(node.unspent(coins)?).filter_map(|(outpoint, found)| {
+        let coins: Vec<_> = peg_ins.iter().map(|it| it.outpoint).collect();
+        let coins = coins.iter().zip(node.unspent(&coins)?).filter_map(|(outpoint, found)| {
             let (output, confirmations) = found?;
             let height = (height + 1).saturating_sub(confirmations);
             Some((*outpoint, Coin { output, height }))
@@ -197,7 +207,7 @@ impl Operator {
         }
         let earlier = self.bitcoin.history().treasury_at(height.saturating_sub(OUTFLOW_BLOCKS));
         let paid_earlier = self.chain.accepted(earlier.paid, 0, &cover.block)?.before;
-        Ok(Facts {
+        let facts = Facts {
             height: *height,
             treasury: cover.treasury,
             coins: coins.collect(),
@@ -207,7 +217,9 @@ impl Operator {
             paid_recently: cover.paid.checked_sub(paid_earlier).ok_or(ChainFault::Inconsistent)?,
             lowest_fee_rate,
             usual_fee_rate,
-        })
+        };
+        let oldest = self.bitcoin.history().open_pegs().last().map_or(0, Peg::generation);
+        Ok(Situation { peg: peg.with_former_peg_ins(oldest, peg_ins, &facts.coins), facts })
     }
 
     /// Signs the acceptance of requests if a sweep could pay them now.

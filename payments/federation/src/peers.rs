@@ -20,7 +20,7 @@ use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use warpline_http::{Client, Failure, Header, Reach, Request, Settings, shown};
-use warpline_peg::{Group, Sweep};
+use warpline_peg::{Handover, Sweep};
 
 use crate::addresses::Notice;
 
@@ -63,6 +63,7 @@ pub(crate) type Take<'a, T> = &'a mut dyn FnMut(Result<T, String>) -> bool;
 pub(crate) trait Signers {
     fn sign(&self, key: &Keypair, sweep: &Sweep, take: Take<'_, SignedSweep>);
     fn accept(&self, key: &Keypair, acceptance: &Acceptance, take: Take<'_, SignedAcceptance>);
+    fn hand_over(&self, key: &Keypair, handover: &Handover, take: Take<'_, SignedSweep>);
 }
 
 /// How the last question to a peer has ended.
@@ -157,6 +158,13 @@ impl Peers {
         Self { patience: turn.clamp(GRACE, TIMEOUT), ..self.clone() }
     }
 
+    /// These peers, followed by those of `others` that have another URL.
+    pub(crate) fn joined(&self, others: &Self) -> Self {
+        let is_new = |it: &&Arc<Peer>| self.peers.iter().all(|own| !is_same_url(&own.url, &it.url));
+        let peers = self.peers.iter().chain(others.peers.iter().filter(is_new)).cloned().collect();
+        Self { peers, ..self.clone() }
+    }
+
     /// Each peer by itself.
     pub(crate) fn each(&self) -> Vec<Self> {
         self.peers.iter().map(|it| Self { peers: vec![Arc::clone(it)], ..self.clone() }).collect()
@@ -227,6 +235,10 @@ impl Signers for Peers {
     fn accept(&self, key: &Keypair, acceptance: &Acceptance, take: Take<'_, SignedAcceptance>) {
         self.round(Question::new(Some(key), "/acceptances", Some(json(acceptance))), take);
     }
+
+    fn hand_over(&self, key: &Keypair, handover: &Handover, take: Take<'_, SignedSweep>) {
+        self.round(Question::new(Some(key), "/handovers", Some(json(handover))), take);
+    }
 }
 
 impl Peer {
@@ -288,6 +300,10 @@ impl Peer {
     }
 }
 
+pub(crate) fn is_same_url(one: &str, other: &str) -> bool {
+    one.trim_end_matches('/') == other.trim_end_matches('/')
+}
+
 /// All questions have a form in JSON.
 fn json(question: &impl Serialize) -> String {
     serde_json::to_string(question).unwrap_or_default()
@@ -299,12 +315,17 @@ pub(crate) fn sign(key: &Keypair, path: &str, body: &[u8]) -> String {
 }
 
 /// Whether one of the operators has signed a question.
-pub(crate) fn is_signed(operators: &Group, header: &str, path: &str, body: &[u8]) -> bool {
+pub(crate) fn is_signed(
+    operators: &[XOnlyPublicKey],
+    header: &str,
+    path: &str,
+    body: &[u8],
+) -> bool {
     let parsed = header.split_once(' ').and_then(|(key, signature)| {
         Some((key.parse::<XOnlyPublicKey>().ok()?, signature.parse::<Signature>().ok()?))
     });
     parsed.is_some_and(|(key, signature)| {
-        operators.keys().contains(&key)
+        operators.contains(&key)
             && Secp256k1::new().verify_schnorr(&signature, &message(path, body), &key).is_ok()
     })
 }
@@ -360,7 +381,7 @@ mod tests {
     fn only_operators_can_ask() {
         let secp = Secp256k1::new();
         let key = |byte| Keypair::from_seckey_slice(&secp, &[byte; 32]).unwrap();
-        let operators = Group::new(1, vec![key(1).x_only_public_key().0]).unwrap();
+        let operators = [key(1).x_only_public_key().0];
         let header = sign(&key(1), "/sweeps", b"{}");
         assert!(is_signed(&operators, &header, "/sweeps", b"{}"));
         assert!(!is_signed(&operators, &header, "/sweeps", b"{ }"));

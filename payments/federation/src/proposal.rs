@@ -7,18 +7,21 @@ use std::{
 };
 
 use alloy_consensus::crypto::secp256k1::recover_signer;
-use alloy_primitives::{B256, Signature};
+use alloy_primitives::{B256, Signature, U256};
 use bitcoin::{FeeRate, Txid, XOnlyPublicKey};
-use warpline_peg::{PegIn, RECLAIM_BLOCKS, Sweep, Terms};
+use warpline_chain::OperatorChange;
+use warpline_peg::{Anchor, Group, PegIn, RECLAIM_BLOCKS, Terms, Unsigned};
 
 use crate::{
-    Acceptance, Operator, OperatorError,
+    Acceptance, ChainFault, Operator, OperatorError,
     operator::requests::Sent,
     peers::{Peers, SignedAcceptance, SignedSweep, Signers, Take},
 };
 
 /// The most peg-ins that are considered for a sweep. No transaction has room for more.
 const MAX_PEG_INS: usize = 1_000;
+/// The most plans in a round: the best one, one with the others' fee rate, and one without former operators.
+const MAX_PLANS: u32 = 3;
 
 impl Operator {
     /// Lets the operators accept the open requests that pay for a sweep. Returns the hash of the transaction,
@@ -48,12 +51,14 @@ impl Operator {
             let mut requests = self.memory.requests.lock();
             requests.update(&*self.chain, &at)?;
             if requests.open().len() == 0 {
+                *self.memory.sent.lock() = None;
                 return Ok(None);
             }
             let facts = self.facts(&at, &[])?;
             (requests.position, requests.select(&*self.chain, &at, &self.policy(&facts))?.ids)
         };
         let mut sent = self.memory.sent.lock();
+        sent.take_if(|it| ids.first().is_none_or(|id| it.censored().is_some_and(|it| it != *id)));
         if ids.is_empty() || sent.as_mut().is_some_and(|it| it.is_pending(position, &ids, at.block))
         {
             return Ok(None);
@@ -62,85 +67,93 @@ impl Operator {
         let (digest, signature) = self.sign_acceptance(&acceptance)?;
         let own = SignedAcceptance { operator: self.public_key(), signature };
         // The contract expects them in the order of the accounts.
-        let mut signatures = BTreeMap::new();
+        let (mut signatures, group) = (BTreeMap::new(), self.accepting_group(&at)?);
         let add = |SignedAcceptance { operator, signature }| {
             let account = crate::account(&operator);
             // The contract knows no other last bytes.
             let is_usual = matches!(signature.last(), Some(27 | 28));
             let parsed = Signature::from_raw(&signature).ok().filter(|_| is_usual);
             let signer = parsed.and_then(|it| recover_signer(&it, digest).ok());
-            if signer != Some(account) || !self.bitcoin.peg().operators().keys().contains(&operator)
-            {
+            if signer != Some(account) {
                 return Err(format!("the signature of {operator} is wrong"));
+            }
+            if !group.keys().contains(&operator) {
+                return Err(format!("the contract has no operator {operator}"));
             }
             signatures.insert(account, signature);
             Ok(operator)
         };
-        self.collect(own, |take| peers.accept(&self.key, &acceptance, take), add)?;
+        collect(
+            std::slice::from_ref(&group),
+            own,
+            |take| peers.accept(&self.key, &acceptance, take),
+            add,
+        )?;
         let signatures = signatures.into_values().collect();
         let transaction = self.chain.accept(&self.account, acceptance.ids.clone(), signatures)?;
         *sent = Some(Sent::after(sent.take(), position, acceptance.ids, at.block));
         Ok(Some(transaction))
     }
 
+    /// The operators that the contract knows. It learns of a handover only after the confirmations.
+    fn accepting_group(&self, at: &Anchor) -> Result<Group, OperatorError> {
+        let (generation, peg) =
+            (self.chain.slot(OperatorChange::generation_slot(), at)?, self.bitcoin.present_peg());
+        let found = peg.generations().find(|it| U256::from(it.generation()) == generation);
+        Ok(found.ok_or(ChainFault::Unconfirmed(at.block))?.operators().clone())
+    }
+
     pub(crate) fn sweep_round(&self, peers: &dyn Signers) -> Result<Option<Txid>, OperatorError> {
         let anchor = self.newest()?;
         self.bitcoin.update()?;
         let mut waiting = self.waiting()?;
-        let outpoints: Vec<_> = waiting.iter().map(|it| it.outpoint).collect();
-        let facts = self.facts(&anchor, &outpoints)?;
-        let policy = self.sweep_policy(&facts)?;
-        let Some(rate) = policy.next_fee_rate() else { return Ok(None) };
-        let Some(sweep) = policy.plan(anchor, &waiting, rate)? else { return Ok(None) };
-        let sent = self.send_sweep(peers, &sweep);
-        let Err(OperatorError::Signatures { refusals, .. }) = &sent else { return sent.map(Some) };
-        // The others may estimate other fees, or run a release that refuses direct payments.
-        let rate = compromise(sweep.fee_rate, refusals);
-        waiting.retain(|it| it.terms != Terms::treasury());
-        match policy.plan(anchor, &waiting, rate) {
-            Ok(Some(second)) if second != sweep => self.send_sweep(peers, &second).map(Some),
-            _ => sent.map(Some),
-        }
-    }
-
-    fn send_sweep(&self, peers: &dyn Signers, sweep: &Sweep) -> Result<Txid, OperatorError> {
-        let mut unsigned = self.judge(sweep)?;
-        let own = SignedSweep { operator: self.public_key(), signatures: unsigned.sign(&self.key) };
-        let add = |SignedSweep { operator, signatures }| {
-            unsigned.add(operator, signatures).map(|()| operator).map_err(|error| error.to_string())
-        };
-        self.collect(own, |take| peers.sign(&self.key, sweep, take), add)?;
-        Ok(self.bitcoin.node().send(&unsigned.complete()?)?)
-    }
-
-    /// Gives signatures to `add`, which returns their signer, until they suffice. A wrong or repeated one
-    /// counts as a refusal, so one operator cannot stop the others with it.
-    fn collect<T>(
-        &self,
-        own: T,
-        ask: impl FnOnce(Take<'_, T>),
-        mut add: impl FnMut(T) -> Result<XOnlyPublicKey, String>,
-    ) -> Result<(), OperatorError> {
-        let needed = self.bitcoin.peg().operators().threshold();
-        let (mut signers, mut refusals) = (BTreeSet::new(), Vec::new());
-        let mut take = |answer: Result<T, String>| {
-            match answer.and_then(&mut add) {
-                Ok(signer) if signers.insert(signer) => {}
-                Ok(signer) => refusals.push(format!("{signer} has signed already")),
-                Err(refusal) => refusals.push(refusal),
+        let situation = self.facts(&anchor, &waiting)?;
+        let policy = self.sweep_policy(&situation)?;
+        let Some(mut rate) = policy.next_fee_rate() else { return Ok(None) };
+        let Some(mut sweep) = policy.plan(anchor, &waiting, rate)? else { return Ok(None) };
+        let mut attempts = 1..MAX_PLANS;
+        loop {
+            let mut unsigned = self.judge(&sweep)?;
+            let signed =
+                self.collect_signatures(&mut unsigned, |take| peers.sign(&self.key, &sweep, take));
+            let send = |()| Ok(self.bitcoin.node().send(&unsigned.complete()?)?);
+            let error = match signed.and_then(send) {
+                Ok(id) => return Ok(Some(id)),
+                Err(error) => error,
+            };
+            let peg = &situation.peg;
+            match &error {
+                // Former operators that are away hold up only the deposits to their addresses.
+                OperatorError::Signatures { .. }
+                    if unsigned.signers().is_met_by(unsigned.signed()) =>
+                {
+                    waiting.retain(|it| peg.holder(it).operators().is_met_by(unsigned.signed()));
+                }
+                // The others may estimate other fees, or run a release that refuses direct payments.
+                OperatorError::Signatures { refusals, .. } => {
+                    rate = compromise(sweep.fee_rate, refusals);
+                    waiting.retain(|it| it.terms != Terms::treasury());
+                }
+                // Former operators may have spent such a deposit in the mempool.
+                _ => waiting.retain(|it| peg.holder(it).generation() == peg.generation()),
             }
-            signers.len() >= needed
-        };
-        if !take(Ok(own)) {
-            ask(&mut take);
+            match policy.plan(anchor, &waiting, rate) {
+                Ok(Some(next)) if next != sweep && attempts.next().is_some() => sweep = next,
+                _ => return Err(error),
+            }
         }
-        if signers.len() >= needed {
-            return Ok(());
-        }
-        Err(OperatorError::Signatures {
-            signed: signers.len(),
-            needed,
-            refusals: refusals.join("; "),
+    }
+
+    /// Adds this operator's signatures to a transaction, and then those that `ask` brings.
+    pub(crate) fn collect_signatures(
+        &self,
+        unsigned: &mut Unsigned,
+        ask: impl FnOnce(Take<'_, SignedSweep>),
+    ) -> Result<(), OperatorError> {
+        let own = SignedSweep { operator: self.public_key(), signatures: unsigned.sign(&self.key) };
+        let groups: Vec<_> = unsigned.groups().to_vec();
+        collect(&groups, own, ask, |SignedSweep { operator, signatures }| {
+            unsigned.add(operator, signatures).map(|()| operator).map_err(|error| error.to_string())
         })
     }
 
@@ -171,6 +184,37 @@ impl Operator {
         }
         Ok(waiting)
     }
+}
+
+/// Gives signatures to `add`, which returns their signer, until each group has enough. A wrong or repeated
+/// one counts as a refusal, so one operator cannot stop the others with it.
+pub(crate) fn collect<T>(
+    groups: &[Group],
+    own: T,
+    ask: impl FnOnce(Take<'_, T>),
+    mut add: impl FnMut(T) -> Result<XOnlyPublicKey, String>,
+) -> Result<(), OperatorError> {
+    let (mut signers, mut refusals) = (BTreeSet::new(), Vec::new());
+    let mut take = |answer: Result<T, String>| {
+        match answer.and_then(&mut add) {
+            Ok(signer) if signers.insert(signer) => {}
+            Ok(signer) => refusals.push(format!("{signer} has signed already")),
+            Err(refusal) => refusals.push(refusal),
+        }
+        groups.iter().all(|it| it.is_met_by(&signers))
+    };
+    if !take(Ok(own)) {
+        ask(&mut take);
+    }
+    let Some(index) = groups.iter().position(|it| !it.is_met_by(&signers)) else { return Ok(()) };
+    let (signed, absent): (Vec<&XOnlyPublicKey>, _) =
+        groups[index].keys().iter().partition(|it| signers.contains(it));
+    // The refusals name URLs, which say little about newcomers and former operators.
+    if index > 0 || signed.len() < signers.len() {
+        refusals.extend(absent.iter().map(|key| format!("{key} has not signed")));
+    }
+    let (signed, needed) = (signed.len(), groups[index].threshold());
+    Err(OperatorError::Signatures { signed, needed, refusals: refusals.join("; ") })
 }
 
 /// The rate that most of the refusing operators would sign, as close to `own` as possible. It is only a

@@ -1,10 +1,11 @@
 //! What users ask operators.
 
 use alloy_primitives::B256;
-use bitcoin::Txid;
+use bitcoin::{Txid, key::Keypair};
 use serde::{Deserialize, Serialize};
+use warpline_peg::{HandoverProof, Peg};
 
-use crate::{Notice, Peers, Wait};
+use crate::{Description, Notice, Peers, Vote, Wait};
 
 /// An operator's answer to a [`Notice`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,6 +62,26 @@ impl Peers {
     /// what to tell the user.
     pub fn deposit_address(&self, notice: &Notice) -> Vec<Result<DepositAddress, String>> {
         self.ask_all(None, "/addresses", Some(serde_json::json!(notice).to_string()))
+    }
+
+    /// The operators of new deposit addresses. The handovers in each answer must have the signatures of their
+    /// predecessors, back to those of `description`. An error is what to tell the user.
+    pub fn present_peg(&self, description: &Description) -> Vec<Result<Peg, String>> {
+        let answers = self.ask_all::<Vec<HandoverProof>>(None, "/handovers", None);
+        let verify = |(answer, url): (Result<Vec<_>, String>, String)| {
+            let peg = answer?
+                .iter()
+                .try_fold(description.peg(), |peg, it| peg.verify_handover(it, description.tag()));
+            peg.ok_or_else(|| {
+                format!("{url} names new operators, but those of your description have not agreed")
+            })
+        };
+        answers.into_iter().zip(self.urls()).map(verify).collect()
+    }
+
+    /// Gives a vote to the operators that run with `key`. An error is what to tell the user.
+    pub fn vote(&self, key: &Keypair, vote: &Vote) -> Vec<Result<(), String>> {
+        self.ask_all(Some(key), "/vote", Some(serde_json::json!(vote).to_string()))
     }
 
     /// Why a request for a withdrawal waits. The reason is `closed` if it is not open. An error is what to

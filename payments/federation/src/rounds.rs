@@ -12,11 +12,13 @@ use warpline_peg::URGENT_BLOCKS;
 
 use crate::{
     Operator, OperatorError,
+    operator::requests::Sent,
     peers::{PeerResult, Peers, Signers},
 };
 
 /// The time between two looks at the clock.
 const TICK: Duration = Duration::from_millis(200);
+const CENSORED: &str = "the block maker leaves out its acceptance: repair the maker, or appoint another one with `warpline peg makers`";
 
 /// When an operator proposes acceptances and sweeps.
 #[derive(Clone, Copy, Debug)]
@@ -46,10 +48,7 @@ impl Operator {
     /// Proposes what is due whenever it is this operator's turn, until `is_stopped` returns true. The turns
     /// follow the clock, so an operator that has failed delays the others by its turn only.
     pub fn work(&self, peers: &Peers, rounds: Rounds, is_stopped: impl Fn() -> bool) {
-        let keys = self.bitcoin.peg().operators().keys();
-        let own = keys.iter().position(|key| *key == self.public_key()).unwrap_or(usize::MAX);
         *self.memory.peers.lock() = Some(peers.clone());
-        let peers = peers.within(rounds.turn);
         let mut last = None;
         while !is_stopped() {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
@@ -58,28 +57,45 @@ impl Operator {
                 if let Err(error) = self.follow_chain(&is_stopped) {
                     tracing::error!(%error, "cannot verify the chain");
                 }
-                if turn % keys.len() as u128 == own as u128 && !is_stopped() {
-                    self.take_turn(&peers, rounds);
+                if self.has_turn(turn) && !is_stopped() {
+                    self.take_turn(&self.with_added(peers).within(rounds.turn), rounds);
                 }
             }
             thread::sleep(TICK);
         }
     }
 
-    /// The last results of the peers with which this operator [works](Self::work).
-    pub fn peer_results(&self) -> Vec<PeerResult> {
-        self.memory.peers.lock().as_ref().map(Peers::results).unwrap_or_default()
+    /// Whether this operator proposes in the turn with this number. One that joins or has left never does.
+    pub(crate) fn has_turn(&self, turn: u128) -> bool {
+        let peg = self.bitcoin.present_peg();
+        let keys = peg.operators().keys();
+        usize::try_from(turn % keys.len() as u128).is_ok_and(|at| keys[at] == self.public_key())
     }
 
-    /// Proposes an acceptance, and a sweep if one is due. Reads no clock.
+    /// The last results of the peers with which this operator [works](Self::work).
+    pub fn peer_results(&self) -> Vec<PeerResult> {
+        self.memory
+            .peers
+            .lock()
+            .as_ref()
+            .map(|it| self.with_added(it).results())
+            .unwrap_or_default()
+    }
+
+    /// Proposes an acceptance, and a handover or a sweep if one is due. Reads no clock.
     pub(crate) fn turn(&self, peers: &dyn Signers, rounds: Rounds) -> Turn {
         let acceptance = self.acceptance_round(peers);
         let sweep = self.bitcoin.update().map_err(OperatorError::from).and_then(|()| {
+            if let Some(handover) = self.handover_round(peers) {
+                tracing::info!(transaction = %handover, "handing the treasury over");
+                return Ok(Some(handover));
+            }
             let confirmations = {
                 let history = self.bitcoin.history();
                 history.next_height().saturating_sub(history.last_sweep())
             };
             let is_due = confirmations >= rounds.blocks.min(URGENT_BLOCKS);
+            let is_due = is_due && self.proposers().contains(&self.public_key());
             if is_due { self.sweep_round(peers) } else { Ok(None) }
         });
         Turn { acceptance, sweep }
@@ -96,8 +112,15 @@ impl Operator {
         let sweep = report(sweep, "sent a sweep", "no sweep was sent", || {
             treasury.zip(self.treasury_state()).is_some_and(|(old, new)| old != new)
         });
+        let censored = self.memory.sent.lock().as_ref().and_then(Sent::censored).map(|id| {
+            tracing::error!(request = id, "{CENSORED}");
+            format!("request {id}: {CENSORED}")
+        });
         let mut failures = self.memory.failures.lock();
-        *failures = sweep.or(acceptance).map_or((0, None), |reason| (failures.0 + 1, Some(reason)));
+        *failures = sweep
+            .or(acceptance)
+            .or(censored)
+            .map_or((0, None), |reason| (failures.0 + 1, Some(reason)));
     }
 
     /// The number of accepted requests; `None` if the node does not answer.

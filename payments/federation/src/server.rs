@@ -5,12 +5,15 @@
 //! | `POST /addresses` | anybody | the bitcoin address for an account |
 //! | `GET /status` | anybody | the treasury, and what waits |
 //! | `GET /requests/{id}` | anybody | why a request waits, or how it has ended |
+//! | `GET /handovers` | anybody | the signed handovers that lead to the present deposit addresses |
 //! | `GET /metrics` | anybody | the status for Prometheus |
 //! | `GET /health` | anybody | status 200 while the process runs |
 //! | `GET /ready` | anybody | status 503 and the reason while the operator signs nothing |
 //! | `POST /address-book` | operators | a page of deposit addresses and payments |
 //! | `POST /sweeps` | operators | signatures |
 //! | `POST /acceptances` | operators | a signature |
+//! | `POST /handovers` | operators | a signature |
+//! | `POST /vote` | the operator's own key | nothing |
 
 mod metrics;
 
@@ -27,6 +30,7 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
+use bitcoin::XOnlyPublicKey;
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::json;
 use tokio::{
@@ -35,6 +39,7 @@ use tokio::{
     time::timeout,
 };
 use warpline_limits::{JsonLimit, JsonLimitError};
+use warpline_peg::HandoverProof;
 
 use crate::{
     DepositAddress, Explanation, Notice, Operator, OperatorError,
@@ -96,6 +101,8 @@ pub fn routes(operator: Arc<Operator>) -> Router {
         .route(sharing::PATH, post(address_book))
         .route("/sweeps", post(sweep))
         .route("/acceptances", post(acceptance))
+        .route("/handovers", get(proofs).post(handover))
+        .route("/vote", post(vote))
         .with_state(Public { operator, questions, last: Arc::default() })
 }
 
@@ -197,11 +204,11 @@ async fn address(
 }
 
 async fn address_book(asked: Asked) -> Result<Json<SignedPage>, Refused> {
-    answer(asked, |operator, cursor| Ok(operator.signed_page(&cursor))).await
+    answer(asked, Operator::colleagues, |operator, cursor| Ok(operator.signed_page(&cursor))).await
 }
 
 async fn sweep(asked: Asked) -> Result<Json<SignedSweep>, Refused> {
-    answer(asked, |operator, sweep| {
+    answer(asked, Operator::proposers, |operator, sweep| {
         let signatures = operator.sign(&sweep)?;
         Ok(SignedSweep { operator: operator.public_key(), signatures })
     })
@@ -209,16 +216,38 @@ async fn sweep(asked: Asked) -> Result<Json<SignedSweep>, Refused> {
 }
 
 async fn acceptance(asked: Asked) -> Result<Json<SignedAcceptance>, Refused> {
-    answer(asked, |operator, acceptance| {
+    answer(asked, present, |operator, acceptance| {
         let signature = operator.accept(&acceptance)?;
         Ok(SignedAcceptance { operator: operator.public_key(), signature })
     })
     .await
 }
 
-/// Answers a question of another operator.
+async fn proofs(State(operator): State<Arc<Operator>>) -> Json<Vec<HandoverProof>> {
+    Json(operator.bitcoin.history().proofs())
+}
+
+async fn handover(asked: Asked) -> Result<Json<SignedSweep>, Refused> {
+    answer(asked, present, |operator, handover| {
+        let signatures = operator.sign_handover(&handover)?;
+        Ok(SignedSweep { operator: operator.public_key(), signatures })
+    })
+    .await
+}
+
+async fn vote(asked: Asked) -> Result<Json<()>, Refused> {
+    answer(asked, |operator| vec![operator.public_key()], Operator::vote).await
+}
+
+/// The keys that may propose.
+fn present(operator: &Operator) -> Vec<XOnlyPublicKey> {
+    operator.bitcoin.present_peg().operators().keys().to_vec()
+}
+
+/// Answers a question that one of the `askers` has signed.
 async fn answer<Q, A>(
     (State(operator), uri, headers, body): Asked,
+    askers: fn(&Operator) -> Vec<XOnlyPublicKey>,
     answer: impl FnOnce(&Operator, Q) -> Result<A, OperatorError> + Send + 'static,
 ) -> Result<Json<A>, Refused>
 where
@@ -226,7 +255,7 @@ where
     A: Serialize + Send + 'static,
 {
     let signed = headers.get(SIGNED).and_then(|it| it.to_str().ok()).unwrap_or_default();
-    if !peers::is_signed(operator.bitcoin.peg().operators(), signed, uri.path(), &body) {
+    if !peers::is_signed(&askers(&operator), signed, uri.path(), &body) {
         return Err(Refused::NotOperator);
     }
     JsonLimit::REQUEST.check(&body)?;

@@ -9,6 +9,7 @@
 //! The model has no Raft, no gas and no forged state. A new leader is a follower that restarts as the maker.
 
 mod bitcoin_network;
+mod censorship;
 mod faults;
 mod hostile;
 mod journal;
@@ -17,6 +18,7 @@ mod node;
 mod operators;
 mod oracle;
 mod recovery;
+mod replacement;
 mod signers;
 mod users;
 mod world;
@@ -58,17 +60,20 @@ const EXPECTED: &[&str] = &[
     "node Credits Wrong",
     "node Description",
     "node Final",
+    "node Ignores",
     "node LacksAnchor",
     "node NoKey",
     "node NoSource",
     "node OtherAnchor",
     "node ReadsBitcoin",
     "node Unsigned",
+    "procedure AppointMaker",
     "procedure ListReplacedBlocks",
     "seeds with named makers",
     "seeds with operators on the maker's node",
     "seeds without a procedure",
     "signer Description",
+    "signer Ignored",
     "signer LeftFinalBlock",
     "signer LeftSignedBlock",
     "signer MissingAnchor",
@@ -82,6 +87,9 @@ const EXPECTED: &[&str] = &[
     "work catch-ups",
     "work deposits",
     "work fee bumps",
+    "work forced withdrawals",
+    "work handovers",
+    "work sweeps for former operators",
     "work transfers",
     "work upgrades",
     "work withdrawals",
@@ -89,7 +97,7 @@ const EXPECTED: &[&str] = &[
 ];
 
 fn run(world: &mut World) -> Result<(), Violation> {
-    USERS[..2].iter().for_each(|user| world.deposit(*user));
+    USERS[1..].iter().for_each(|user| world.deposit(*user));
     world.bitcoin.lock().mine();
     (0..CALM_STEPS).try_for_each(|_| world.step())?;
     (0..MACHINES).for_each(|at| world.back_up(at));
@@ -105,6 +113,9 @@ fn run(world: &mut World) -> Result<(), Violation> {
         if faults.contains(&Fault::HostileMaker) && world.dice.random_ratio(1, 10) {
             world.inject(Fault::HostileMaker);
         }
+        if faults.contains(&Fault::Replacement) && world.dice.random_ratio(1, 8) {
+            world.inject(Fault::Replacement);
+        }
         if world.names_replaced_block(world.maker) && world.dice.random_ratio(1, 3) {
             if world.dice.random() {
                 world.inject(Fault::WrongHeight);
@@ -114,6 +125,8 @@ fn run(world: &mut World) -> Result<(), Violation> {
         }
         world.disturb(&faults);
         world.run_user();
+        world.run_voter()?;
+        world.replace_censor();
         world.run_hostile_maker()?;
         world.step()?;
     }
@@ -139,6 +152,12 @@ fn count_work(world: &mut World) {
         ("work withdrawals", payouts(&bitcoin.sweeps()).count()),
         ("work cancellations", cancelled.count()),
         ("work sweeps", bitcoin.sweeps().len()),
+        ("work handovers", bitcoin.sweeps().iter().filter(|it| it.is_handover()).count()),
+        (
+            "work sweeps for former operators",
+            bitcoin.sweeps().iter().filter(|it| it.has_several_groups()).count(),
+        ),
+        ("work forced withdrawals", head.state.nonces.values().sum::<u64>().try_into().unwrap()),
         ("work upgrades", head.branch().filter(|it| it.upgrades).count()),
         ("seeds with named makers", world.setup.names_makers.into()),
         ("seeds with operators on the maker's node", world.setup.trusts_maker.into()),
@@ -231,6 +250,11 @@ fn the_oracle_finds_that_a_follower_leaves_a_final_block() {
 }
 
 #[test]
+fn the_oracle_finds_that_a_follower_ignores_a_deadline() {
+    assert_found(Bug::DeadlineIsOptional, Violation::RequestIgnored);
+}
+
+#[test]
 fn the_oracle_finds_thefts_with_the_keys_of_the_operators() {
     let mut world = World::new(0, None, Journal::default());
     run(&mut world).unwrap();
@@ -252,7 +276,7 @@ fn the_oracle_finds_thefts_with_the_keys_of_the_operators() {
             fee_rate: Bitcoin::LOW_FEE_RATE,
         };
         *world.bitcoin.lock() = honest.clone();
-        let unsigned = sweep.build(operator.bitcoin.peg()).unwrap();
+        let unsigned = sweep.build(&operator.bitcoin.present_peg()).unwrap();
         operator.bitcoin.node().send(unsigned.transaction()).unwrap();
         assert_eq!(world.oracle.check_sweeps(&world.bitcoin.lock()), Err(violation));
     }

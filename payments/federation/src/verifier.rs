@@ -14,11 +14,14 @@ mod identity;
 pub(crate) mod record;
 pub(crate) mod trail;
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering},
+};
 
 use bitcoin::{Amount, OutPoint};
 use parking_lot::Mutex;
-use warpline_peg::{Anchor, Refusal, Treasury};
+use warpline_peg::{Anchor, Peg, Refusal, Treasury};
 
 use crate::{
     chain::ChainNode,
@@ -89,6 +92,8 @@ struct State {
 pub(crate) struct Verified {
     pub(crate) cover: Cover,
     pub(crate) identity: Identity,
+    /// The operators that hold the treasury of `cover`.
+    pub(crate) peg: Arc<Peg>,
     /// The height of the newest bitcoin block.
     pub(crate) height: u32,
     /// Why the treasury no longer holds the bitcoin of the chain.
@@ -99,6 +104,7 @@ pub(crate) struct Verified {
 struct Sweeps {
     height: u32,
     treasury: Treasury,
+    peg: Arc<Peg>,
     credited: Amount,
     gone: Option<String>,
     confirmed: Option<Anchor>,
@@ -112,6 +118,7 @@ impl Sweeps {
         let mut sweeps = Self {
             height: history.next_height().saturating_sub(1),
             treasury: history.treasury(),
+            peg: Arc::clone(history.peg()),
             credited: history.credited(),
             gone: history.gone().map(str::to_owned),
             confirmed: history.last_anchor(),
@@ -229,7 +236,8 @@ impl Verifier {
         }
         drop(state);
         let cover = self.cover(nodes, &sweeps, &checkpoint)?;
-        Ok(Verified { cover, identity, height: sweeps.height, gone: sweeps.gone })
+        check_overdue(nodes, &checkpoint, identity)?;
+        Ok(Verified { cover, identity, peg: sweeps.peg, height: sweeps.height, gone: sweeps.gone })
     }
 
     /// Extends the trail to `head`, with a checkpoint for the block `number`, and records what is final.
@@ -358,5 +366,25 @@ impl Verifier {
         // A mistake in the description can make right credits look wrong. A restart must judge them again.
         checkpoints.retain(|it| self.is_kept(it, anchored));
         state.store.save(Record { held, checkpoints })
+    }
+}
+
+/// Checks that the chain does not keep a published request waiting beyond its deadline (ADR 0065).
+fn check_overdue(
+    nodes: Nodes<'_>,
+    at: &Checkpoint,
+    identity: Identity,
+) -> Result<(), OperatorError> {
+    let overdue = nodes.bitcoin.history().overdue_requests(at.up_to, identity.chain_id);
+    if overdue.is_empty() || identity.peg_id.is_none() {
+        return Ok(());
+    }
+    let block = nodes.chain.block(at.block.block)?.ok_or(ChainFault::Broken(at.block.block))?;
+    let base_fee = block.header.base_fee_per_gas.unwrap_or_default();
+    let senders: Vec<_> = overdue.iter().map(|it| it.transaction.signer()).collect();
+    let mut found = overdue.iter().zip(nodes.chain.accounts(&senders, &at.block)?);
+    match found.find(|(it, (nonce, balance))| it.is_executable(*nonce, *balance, base_fee)) {
+        Some((it, _)) => Err(ChainFault::Ignored(*it.transaction.tx_hash()).into()),
+        None => Ok(()),
     }
 }

@@ -15,8 +15,10 @@ use serde::{Deserialize, de::DeserializeOwned};
 use warpline_format::Newer;
 use warpline_limits::{FileLimit, parse_toml};
 
-/// The newest format of the history and the addresses.
-const VERSION: u32 = 1;
+/// The newest format of the history. Version 2 has handovers.
+pub(crate) const HISTORY_VERSION: u32 = 2;
+/// The newest format of the addresses.
+pub(crate) const ADDRESSES_VERSION: u32 = 1;
 
 /// The part of a file or line that all versions share.
 #[derive(Deserialize)]
@@ -30,6 +32,10 @@ struct Versioned {
 /// # Errors
 /// Fails if the file cannot be read, or with a [`Newer`] if a newer program has written to it.
 pub fn check_version(path: &Path) -> io::Result<()> {
+    check_lines(path, HISTORY_VERSION)
+}
+
+pub(crate) fn check_lines(path: &Path, newest: u32) -> io::Result<()> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file.map_err(|error| named(path, &error))?,
@@ -38,7 +44,7 @@ pub fn check_version(path: &Path) -> io::Result<()> {
         let line = line.map_err(|error| named(path, &error))?;
         // A killed process may have left an incomplete line.
         if let Ok(Versioned { version: Some(found) }) = serde_json::from_slice(&line) {
-            Newer::check(path, found.get(), VERSION).map_err(io::Error::other)?;
+            Newer::check(path, found.get(), newest).map_err(io::Error::other)?;
         }
     }
     Ok(())

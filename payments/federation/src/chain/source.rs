@@ -79,6 +79,13 @@ pub(crate) trait ChainSource: fmt::Debug + Send + Sync {
     /// Sends a transaction to the contract, and returns its hash.
     fn transact(&self, key: &Key, input: Bytes) -> Result<B256, ChainNodeError>;
 
+    /// The nonce and the wei of each account after `at`.
+    fn accounts(
+        &self,
+        accounts: &[Address],
+        at: &Anchor,
+    ) -> Result<Vec<(u64, U256)>, ChainNodeError>;
+
     /// The coins of an account after the newest block.
     fn balance(&self, account: Address) -> Result<Amount, ChainNodeError>;
 }

@@ -3,7 +3,7 @@
 use alloy_primitives::{B256, U256};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
-use warpline_chain::{PegError, PeggedChain};
+use warpline_chain::{OperatorChange, PegError, PeggedChain};
 use warpline_coin::{Block, ChainNode, ChainNodeError};
 use warpline_contracts::PEG;
 
@@ -37,7 +37,10 @@ impl Description {
         if let Some(expected) = self.chain_id().filter(|it| *it != found) {
             return Err(DescriptionError::ChainId { expected, found });
         }
-        for (key, value) in self.storage() {
+        // After a handover, the contract has other operators. Its id still covers the first ones.
+        let is_handed_over =
+            !slot(OperatorChange::generation_slot())?.is_zero() && !slot(id_slot())?.is_zero();
+        for (key, value) in self.storage().into_iter().filter(|_| !is_handed_over) {
             if slot(key.into())? != value {
                 return Err(OtherPeg("other operators or another threshold"));
             }

@@ -5,12 +5,13 @@ use alloy_eips::BlockNumHash;
 use alloy_primitives::{B256, B512};
 use bitcoin::secp256k1::Message;
 use warpline_chain::{
-    ContractUpgrade, CreditError, CreditSource, Credits, PegError, PegRules, PeggedChain,
+    ContractUpgrade, CreditError, CreditSource, Credits, Forced, PegError, PegRules, PeggedChain,
 };
 
 use crate::{
     description::{DescriptionError, SECP},
     follower::Follower,
+    history::History,
 };
 
 impl CreditSource for Follower {
@@ -32,7 +33,9 @@ impl CreditSource for Follower {
 
 impl PegRules for Follower {
     fn bind(&self, chain: &dyn PeggedChain) -> Result<String, PegError> {
-        self.description().bind(chain)
+        let record = self.description().bind(chain)?;
+        self.chain_id.get_or_init(|| chain.chain_id());
+        Ok(record)
     }
 
     fn has_caught_up(&self) -> bool {
@@ -75,5 +78,35 @@ impl PegRules for Follower {
 
     fn upgrade(&self) -> Option<&ContractUpgrade> {
         self.upgrade.as_ref()
+    }
+
+    fn due_requests(&self, parent: &Header, up_to: B256) -> Vec<Forced> {
+        self.requests(parent, |history, before, id| history.due_requests(before, up_to, id))
+    }
+
+    fn open_requests(&self, parent: &Header) -> Vec<Forced> {
+        self.requests(parent, |history, before, id| {
+            history.open_requests(before, parent.number, id)
+        })
+    }
+
+    fn overdue_requests(&self, parent: &Header) -> Vec<Forced> {
+        self.requests(parent, History::overdue_requests)
+    }
+}
+
+impl Follower {
+    /// Gives `find` the bitcoin block that `parent` names, and the chain id.
+    fn requests(
+        &self,
+        parent: &Header,
+        find: impl FnOnce(&History, B256, u64) -> Vec<Forced>,
+    ) -> Vec<Forced> {
+        let before = parent.parent_beacon_block_root.unwrap_or_default();
+        let chain_id =
+            self.chain_id.get().filter(|_| self.description().has_version_2_after(parent.number));
+        let found =
+            self.unrefuted_history().zip(chain_id).map(|(history, id)| find(&history, before, *id));
+        found.unwrap_or_default()
     }
 }

@@ -5,16 +5,18 @@ use std::sync::Arc;
 use alloy_consensus::Header;
 use alloy_primitives::B256;
 use bitcoin::{
-    Amount, Block, BlockHash, FeeRate, Network, OutPoint, Transaction, TxOut, Txid, block,
-    constants::genesis_block,
+    Amount, Block, BlockHash, FeeRate, Network, OutPoint, ScriptBuf, Transaction, TxOut, Txid,
+    block, constants::genesis_block,
 };
 use parking_lot::Mutex;
 use warpline_bitcoind::{BitcoinNodeError, MempoolEntry, NodeState};
-use warpline_chain::{CreditSource as _, Credits, PegRules as _};
-use warpline_peg::{Anchor, PegIn, Sweep, Terms, Treasury};
+use warpline_chain::{CreditSource as _, Credits, OperatorChange, PegRules as _};
+use warpline_peg::{
+    Anchor, FORMER_BLOCKS, Group, Handover, NotASweep, Peg, PegIn, Sweep, Terms, Treasury,
+};
 
 use crate::{
-    Description, FirstTreasury, Follower, PegConfig, ReplacedError,
+    Description, FirstTreasury, Follower, ForcedRequest, PegConfig, ReplacedError,
     bitcoin_source::BitcoinSource,
     description::tests::{config, key, keys},
     history::file::{BlockChanges, Swept},
@@ -358,4 +360,101 @@ fn a_maker_key_signs_only_in_its_epoch() {
     maker.verify(5, B256::ZERO, &signature).unwrap_err();
     maker.sign(5, B256::ZERO).unwrap_err();
     assert_eq!([1, 2].map(|it| maker.needs_signature(it)), [false, true]);
+}
+
+/// Block 2 hands the treasury to the keys 7 and 8. Returns their peg.
+fn hand_over(world: &World) -> Peg {
+    let (anchor, rate) = (Anchor { block: 1, hash: [1; 32] }, FeeRate::from_sat_per_vb_u32(2));
+    let handover =
+        Handover::new(world.treasury, Group::new(2, keys(&[7, 8])).unwrap(), anchor, rate);
+    let mut unsigned = handover.build(&world.config.peg(), world.description().tag()).unwrap();
+    [1, 7, 8]
+        .into_iter()
+        .for_each(|it| unsigned.add(keys(&[it])[0], unsigned.sign(&key(it))).unwrap());
+    world.mine(&[unsigned.complete().unwrap()]);
+    world.config.peg().handed_to(handover.operators)
+}
+
+#[test]
+fn a_handover_counts_as_long_as_bitcoin_has_it() {
+    let world = World::new();
+    let (new, description) = (hand_over(&world), world.description());
+    (1..description.confirmations).for_each(|_| world.mine(&[]));
+    let follower = world.open(&description, world.follower(&description).saved()).unwrap();
+    assert_eq!(follower.present_peg().operators(), new.operators());
+    let change = OperatorChange::new(1, 2, keys(&[7, 8]).iter().map(crate::account).collect());
+    assert_eq!(OperatorChange::of(&follower.next(&Header::default()).withdrawals), Some(change));
+    assert_eq!(follower.saved()[1].version, Some(2), "an older program must refuse the file");
+
+    world.invalidate(2);
+    (0..=description.confirmations).for_each(|_| world.mine(&[]));
+    follower.update().unwrap();
+    assert_eq!(follower.present_peg().generation(), 0);
+    assert_eq!(follower.next(&Header::default()).withdrawals, []);
+}
+
+#[test]
+fn a_handover_that_an_older_program_took_for_a_theft_is_read_again() {
+    let world = World::new();
+    hand_over(&world);
+    world.mine(&[]);
+    let mut saved = world.follower(&world.description()).saved();
+    saved[1].version = None;
+    saved[1].sweeps =
+        vec![Swept::Gone(format!("1234 spends the treasury: {}", NotASweep::NoTreasury))];
+    for _ in 0..2 {
+        let follower = world.open(&world.description(), saved).unwrap();
+        follower.update().unwrap();
+        assert_eq!((follower.history().gone(), follower.present_peg().generation()), (None, 1));
+        saved = follower.saved();
+    }
+}
+
+#[test]
+fn an_old_address_is_watched_for_the_stated_time() {
+    let world = World::new();
+    let (old, new) = (world.config.peg(), hand_over(&world));
+    let follower = world.follower(&world.description());
+    follower.watch(&terms());
+    let mut block = world.node.lock().blocks[1].clone();
+    block.txdata[0].output = [old, new]
+        .map(|it| TxOut { value: VALUE, script_pubkey: it.address(&terms()).script_pubkey() })
+        .into();
+    for (blocks, outputs) in [(FORMER_BLOCKS, &[0, 1][..]), (1, &[1])] {
+        (0..blocks).for_each(|_| world.mine(&[]));
+        follower.update().unwrap();
+        assert_eq!(
+            follower.payments_in(&block).iter().map(|it| it.outpoint.vout).collect::<Vec<_>>(),
+            outputs
+        );
+    }
+}
+
+#[test]
+fn the_newest_blocks_of_an_older_program_are_searched_for_requests() {
+    let world = World::new();
+    let (description, mut marked) =
+        (world.description(), world.node.lock().blocks[0].txdata[0].clone());
+    let request = ForcedRequest::new(ScriptBuf::new(), VALUE, Amount::ZERO, 0, 30);
+    let (script, hash) =
+        request.sign(&crate::account_key(&key(9)), 7, description.custody_id()).unwrap();
+    marked.output = [script, ScriptBuf::new()]
+        .map(|script_pubkey| TxOut { value: Amount::ZERO, script_pubkey })
+        .into();
+    (0..100).for_each(|_| world.mine(&[]));
+    world.mine(&[marked]);
+    (0..10).for_each(|_| world.mine(&[]));
+    let mut saved = world.follower(&description).saved();
+    saved.iter_mut().for_each(|it| it.requests = None);
+    world.node.lock().pruned = 90;
+    let mut lengths = Vec::new();
+    for _ in 0..2 {
+        let follower = world.open(&description, saved).unwrap();
+        follower.update().unwrap();
+        let found = follower.history().open_requests(B256::ZERO, 0, 7);
+        assert_eq!(found.iter().map(|it| *it.transaction.tx_hash()).collect::<Vec<_>>(), [hash]);
+        saved = follower.saved();
+        lengths.push(saved.len());
+    }
+    assert_eq!(lengths[0], lengths[1], "the second start reads nothing again");
 }

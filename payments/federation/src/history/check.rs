@@ -3,12 +3,11 @@
 //! A history may be a copy from another computer, and a pruned node lacks the old blocks. Headers and the UTXO
 //! set then prove the block hashes and the current treasury. They do not prove the credits of pruned blocks.
 
-use std::{io, path::PathBuf};
+use std::{io, path::PathBuf, sync::Arc};
 
 use bitcoin::{Network, OutPoint, Transaction, TxOut};
 use parking_lot::RwLock;
 use warpline_bitcoind::{BitcoinNodeError, NodeState};
-use warpline_peg::Peg;
 
 use crate::{bitcoin_source::BitcoinSource, config::FirstTreasury, history::History};
 
@@ -114,7 +113,6 @@ pub enum Mismatch {
 pub(crate) struct Comparison<'a> {
     pub(crate) node: &'a dyn BitcoinSource,
     pub(crate) state: NodeState,
-    pub(crate) peg: &'a Peg,
     pub(crate) history: &'a RwLock<History>,
 }
 
@@ -177,7 +175,7 @@ impl Comparison<'_> {
         if first.height < self.state.first_block {
             return Ok(());
         }
-        let script_pubkey = self.peg.treasury_address().script_pubkey();
+        let script_pubkey = self.history.read().peg_after(0).treasury_address().script_pubkey();
         let expected = TxOut { value: first.value, script_pubkey };
         let OutPoint { txid, vout } = first.output;
         let pays = |it: &Transaction| {
@@ -212,8 +210,8 @@ impl Comparison<'_> {
             let (block, id) = (self.node.block_at(height)?, stored.treasury.outpoint.txid);
             let sweep = block.txdata.iter().find(|it| it.compute_txid() == id);
             let sweep = sweep.ok_or_else(|| self.damaged(height))?;
-            if self.peg.settle(&before, sweep, &self.node.spent_outputs(height, id)?) != Ok(stored)
-            {
+            let peg = Arc::clone(self.history.read().peg_after(before.sweep));
+            if peg.settle(&before, sweep, &self.node.spent_outputs(height, id)?) != Ok(stored) {
                 return Err(self.damaged(height));
             }
         }
@@ -226,7 +224,7 @@ impl Comparison<'_> {
             let history = self.history.read();
             (history.treasury(), history.last_sweep(), history.gone().is_some())
         };
-        let script_pubkey = self.peg.treasury_address().script_pubkey();
+        let script_pubkey = self.history.read().peg().treasury_address().script_pubkey();
         let expected = (!is_gone).then_some(TxOut { value: treasury.value, script_pubkey });
         let found = self.node.unspent(&[treasury.outpoint])?.pop().flatten();
         if found.map(|(output, _)| output) == expected {

@@ -12,15 +12,21 @@ use std::{
 use alloy_primitives::B256;
 use bitcoin::{BlockHash, OutPoint};
 use serde::{Deserialize, Serialize};
-use warpline_peg::{Anchor, PegIn, Settlement};
+use warpline_peg::{Anchor, HandoverProof, PegIn, Settlement};
 
-use crate::version::{check_version, named};
+use crate::{
+    forced::Published,
+    version::{HISTORY_VERSION, check_version, named},
+};
 
 /// What a bitcoin block changes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct BlockChanges {
     pub(crate) height: u32,
     pub(crate) hash: BlockHash,
+    /// The format version, in the lines that a program without handovers would misread.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) version: Option<u32>,
     /// The custody id of the peg, in the first block and in those with sweeps. Release 420feae omits it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) peg: Option<B256>,
@@ -30,6 +36,22 @@ pub(crate) struct BlockChanges {
     /// New peg-ins to known addresses.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) peg_ins: Vec<PegIn>,
+    /// The requests for withdrawals that users have published; `None` from a program that does not look for them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) requests: Option<Vec<Published>>,
+}
+
+impl BlockChanges {
+    /// A block that changes nothing.
+    pub(crate) fn new(height: u32, hash: BlockHash) -> Self {
+        let (version, peg, sweeps, peg_ins, requests) = Default::default();
+        Self { height, hash, version, peg, sweeps, peg_ins, requests }
+    }
+
+    pub(super) fn set_version(&mut self) {
+        let is_plain = |it: &Swept| matches!(it, Swept::Sweep { handover: None, .. });
+        self.version = (!self.sweeps.iter().all(is_plain)).then_some(HISTORY_VERSION);
+    }
 }
 
 /// How the treasury was spent.
@@ -40,6 +62,8 @@ pub(crate) enum Swept {
         settlement: Settlement,
         /// All spent outputs but the treasury.
         spent: Vec<OutPoint>,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        handover: Option<HandoverProof>,
     },
     /// Against the rules, for the given reason. The treasury no longer has the bitcoin of the chain.
     Gone(String),
@@ -145,8 +169,7 @@ mod tests {
     use super::*;
 
     fn block(height: u32) -> BlockChanges {
-        let hash = BlockHash::all_zeros();
-        BlockChanges { height, hash, peg: None, sweeps: Vec::new(), peg_ins: Vec::new() }
+        BlockChanges::new(height, BlockHash::all_zeros())
     }
 
     #[test]

@@ -71,8 +71,11 @@ impl Operator {
         waiting.chain(swept).collect()
     }
 
-    /// Whether a withdrawal to `script` would go to the present treasury, which credits nobody for it.
+    /// Whether a withdrawal to `script` would go to the address of a treasury, which credits nobody for it.
     pub fn is_treasury(&self, script: &Script) -> bool {
-        *self.bitcoin.peg().treasury_address().script_pubkey() == *script
+        self.bitcoin
+            .present_peg()
+            .generations()
+            .any(|it| *it.treasury_address().script_pubkey() == *script)
     }
 }

@@ -9,12 +9,12 @@ use std::{
     io,
 };
 
-use bitcoin::{Address, OutPoint};
+use bitcoin::{Address, OutPoint, TxOut};
 use serde::{Deserialize, Serialize};
 use warpline_peg::{PegIn, RECLAIM_BLOCKS, Refusal, Terms};
 
 use crate::{
-    Notice, Operator, OperatorError,
+    HandoverError, Notice, Operator, OperatorError,
     addresses::{Entry, Line, Position},
 };
 
@@ -59,11 +59,12 @@ impl Operator {
         if let Some(reason) = self.bitcoin.history().gone() {
             return Err(OperatorError::Gone(format!("the peg has stopped: {reason}")));
         }
+        self.check_serves()?;
         let Notice { terms, paid } = *notice;
-        let (address, mut peg_in) = (self.bitcoin.peg().address(&terms), None);
+        let (address, mut peg_in) = (self.bitcoin.history().deposit_peg().address(&terms), None);
         if let Some(payment) = paid {
             let found = self.bitcoin.node().unspent(&[payment])?.pop().flatten();
-            let found = found.filter(|(it, _)| it.script_pubkey == address.script_pubkey());
+            let found = found.filter(|(it, _)| self.pays(it, &terms));
             let Some((output, _)) = found else {
                 return Err(OperatorError::NotPaid { payment, address });
             };
@@ -78,6 +79,17 @@ impl Operator {
             return Err(io::Error::other("it is full: ask again after the next block").into());
         }
         Ok((address, peg_in))
+    }
+
+    /// Checks that the operator knows the present addresses, and that its peers listen to it.
+    fn check_serves(&self) -> Result<(), OperatorError> {
+        let has_caught_up = self.bitcoin.progress().has_caught_up;
+        if !has_caught_up && self.bitcoin.description().version() > 1 {
+            self.bitcoin.update()?;
+        }
+        let (history, key) = (self.bitcoin.history(), self.public_key());
+        let is_member = history.open_pegs().any(|it| it.operators().keys().contains(&key));
+        if is_member { Ok(()) } else { Err(HandoverError::NoOperator.into()) }
     }
 
     /// The part of this operator's address book after `cursor`.
@@ -180,7 +192,7 @@ impl Operator {
             let Some((output, confirmations)) = found else { continue };
             if (confirmations < RECLAIM_BLOCKS.into() || terms == Terms::treasury())
                 && self.check_size(&PegIn { outpoint, value: output.value, terms }).is_ok()
-                && output.script_pubkey == self.bitcoin.peg().address(&terms).script_pubkey()
+                && self.pays(&output, &terms)
             {
                 lines.push(Line::Address { entry: self.entry(terms, true), paid: Some(outpoint) });
                 added.insert(outpoint);
@@ -188,6 +200,12 @@ impl Operator {
         }
         self.note(lines)?;
         Ok(added)
+    }
+
+    /// Whether an output pays to the address with these terms, in any generation of operators.
+    fn pays(&self, output: &TxOut, terms: &Terms) -> bool {
+        let peg = self.bitcoin.present_peg();
+        peg.generations().any(|it| it.address(terms).script_pubkey() == output.script_pubkey)
     }
 
     fn check_size(&self, peg_in: &PegIn) -> Result<(), Refusal> {

@@ -1,13 +1,13 @@
 //! Applies the peg's fee policy to what an operator's own nodes say.
 
-use warpline_peg::{Facts, PegOut, Policy, Sweep, Unconfirmed, Unsigned};
+use warpline_peg::{PegOut, Policy, Unconfirmed};
 
-use crate::{Operator, OperatorError};
+use crate::{Operator, OperatorError, operator::Situation};
 
 impl Operator {
     /// The policy for requests, which does not depend on the mempool.
-    pub(crate) fn policy<'a>(&'a self, facts: &'a Facts) -> Policy<'a> {
-        let mut policy = Policy::new(self.bitcoin.peg(), facts, &self.limits);
+    pub(crate) fn policy<'a>(&'a self, Situation { peg, facts }: &'a Situation) -> Policy<'a> {
+        let mut policy = Policy::new(peg, facts, &self.limits);
         let history = self.bitcoin.history();
         policy.blocks_since_sweep = facts.height.saturating_sub(history.last_sweep());
         policy.blocks_since_peg_out = facts.height.saturating_sub(history.last_peg_out());
@@ -17,10 +17,11 @@ impl Operator {
     /// The policy for sweeps.
     pub(crate) fn sweep_policy<'a>(
         &'a self,
-        facts: &'a Facts,
+        situation: &'a Situation,
     ) -> Result<Policy<'a>, OperatorError> {
+        let facts = &situation.facts;
         let entry = self.bitcoin.node().mempool_spender(facts.treasury.outpoint)?;
-        let mut policy = self.policy(facts);
+        let mut policy = self.policy(situation);
         policy.unconfirmed = entry.map(|it| Unconfirmed {
             blocks: facts.height.saturating_sub(it.height),
             fee: it.fee,
@@ -32,19 +33,10 @@ impl Operator {
         Ok(policy)
     }
 
-    /// Checks a sweep against the facts and this operator's mempool.
-    pub(crate) fn judge_with(
-        &self,
-        sweep: &Sweep,
-        facts: &Facts,
-    ) -> Result<Unsigned, OperatorError> {
-        Ok(self.sweep_policy(facts)?.judge(sweep)?)
-    }
-
     /// Checks that different open requests can be accepted together.
     pub(crate) fn check_payable(
         &self,
-        facts: &Facts,
+        facts: &Situation,
         requests: &[(u64, PegOut)],
     ) -> Result<(), OperatorError> {
         let peg_outs: Vec<_> = requests.iter().map(|(_, it)| it.clone()).collect();

@@ -22,6 +22,8 @@ const MAX_NEW_PAGES: usize = 50;
 const MAX_PAGES: usize = 200;
 /// The most requests that the index covers, counted from the newest.
 const MAX_REQUESTS: u64 = 200_000_000;
+/// A lost transaction or a faster operator explains fewer acceptances without effect than this.
+const MAX_IGNORED: u32 = 3;
 
 /// What a proposer keeps between turns. Its loss costs only time.
 #[derive(Debug, Default)]
@@ -151,13 +153,22 @@ pub(crate) struct Sent {
     attempts: u32,
     /// The turns since.
     turns: u32,
+    /// The number of earlier acceptances in a row that began with the same request, while blocks came.
+    ignored: u32,
 }
 
 impl Sent {
     pub(crate) fn after(last: Option<Self>, position: u64, ids: Vec<u64>, block: u64) -> Self {
+        let same = last.as_ref().filter(|it| it.ids.first() == ids.first());
+        let ignored = same.map_or(0, |it| it.ignored.saturating_add((block > it.block).into()));
         let last = last.filter(|it| it.position == position);
         let attempts = last.map_or(0, |it| it.attempts.saturating_add(1));
-        Self { position, ids, block, attempts, turns: 0 }
+        Self { position, ids, block, attempts, turns: 0, ignored }
+    }
+
+    /// The request whose acceptances the block maker keeps leaving out.
+    pub(crate) fn censored(&self) -> Option<u64> {
+        self.ids.first().copied().filter(|_| self.ignored >= MAX_IGNORED)
     }
 
     /// Counts a turn, and returns whether the acceptance may still arrive.

@@ -31,13 +31,26 @@ impl Operator {
     /// # Errors
     /// Fails if a thread cannot be started.
     pub fn share_addresses(self: &Arc<Self>, peers: &Peers, interval: Duration) -> io::Result<()> {
-        for peer in peers.each() {
-            let mut cursor = Cursor::default();
-            let failure = "cannot copy the deposit addresses of a peer";
-            self.repeat(failure, interval, move |operator| operator.pull(&peer, &mut cursor))?;
-        }
+        let mut peers = peers.clone();
+        self.pull_from(&peers.each(), interval)?;
+        self.repeat("cannot copy the deposit addresses of new peers", interval, move |operator| {
+            let known = peers.urls().len();
+            peers = operator.with_added(&peers);
+            operator
+                .pull_from(&peers.each()[known..], interval)
+                .map(|()| false)
+                .map_err(|it| it.to_string())
+        })?;
         self.repeat("cannot review the deposits", interval, |operator| {
             operator.review_deposits().map_err(|error| error.to_string())
+        })
+    }
+
+    fn pull_from(self: &Arc<Self>, peers: &[Peers], interval: Duration) -> io::Result<()> {
+        peers.iter().cloned().try_for_each(|peer| {
+            let mut cursor = Cursor::default();
+            let failure = "cannot copy the deposit addresses of a peer";
+            self.repeat(failure, interval, move |operator| operator.pull(&peer, &mut cursor))
         })
     }
 
@@ -50,7 +63,7 @@ impl Operator {
         let answer = peer.ask_all(Some(&self.key), PATH, Some(json(cursor))).pop();
         let Some(SignedPage { page, signature }) = answer.transpose()? else { return Ok(false) };
         let signed = json(&(*cursor, &page));
-        if !is_signed(self.bitcoin.peg().operators(), &signature, ANSWER, signed.as_bytes()) {
+        if !is_signed(&self.colleagues(), &signature, ANSWER, signed.as_bytes()) {
             return Err(format!("{}: no operator has signed the answer", peer.urls().concat()));
         }
         self.take_page(&page, cursor).map_err(|error| error.to_string())
@@ -61,7 +74,7 @@ impl Operator {
         self: &Arc<Self>,
         failure: &'static str,
         interval: Duration,
-        mut step: impl FnMut(&Self) -> Result<bool, String> + Send + 'static,
+        mut step: impl FnMut(&Arc<Self>) -> Result<bool, String> + Send + 'static,
     ) -> io::Result<()> {
         let operator = Arc::downgrade(self);
         thread::Builder::new().name("addresses".into()).spawn(move || {

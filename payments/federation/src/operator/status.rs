@@ -4,7 +4,7 @@
 use alloy_primitives::{Address, B256};
 use bitcoin::{Amount, Network, XOnlyPublicKey};
 use serde::Serialize;
-use warpline_peg::{Anchor, Treasury};
+use warpline_peg::{Anchor, Group, Treasury};
 
 use crate::{Cover, Explanation, Operator, PeerResult, Quote};
 
@@ -24,6 +24,14 @@ pub(crate) struct Status {
     description: Option<B256>,
     confirmations: u32,
     pub(crate) threshold: usize,
+    /// The operators that hold the treasury.
+    operators: Group,
+    pub(crate) handovers: u32,
+    role: Role,
+    /// For a former operator: the last bitcoin block at which deposits need its signature.
+    needed_until: Option<u32>,
+    /// The handover for which this operator has voted.
+    vote: Option<Wanted>,
     pub(crate) bitcoin_block: u32,
     pub(crate) chain_block: Option<u64>,
     pub(crate) last_anchor: Option<Anchor>,
@@ -54,6 +62,25 @@ pub(crate) struct Status {
     pub(crate) failed_turns: u64,
     /// Why the last turn has failed.
     turn_failure: Option<String>,
+}
+
+#[derive(Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Role {
+    Operator,
+    /// It has never held the treasury.
+    Joining,
+    /// Deposits to earlier addresses still need its signature.
+    Former,
+    /// It can stop.
+    Retired,
+}
+
+#[derive(Debug, Serialize)]
+struct Wanted {
+    operators: Group,
+    /// Why this operator's last proposal of the handover has failed.
+    waits: Option<String>,
 }
 
 /// The parts of a [`Cover`].
@@ -129,7 +156,19 @@ impl Operator {
         let (addresses, sweepable_peg_ins) = (self.addresses.count(), self.deposits().len());
         let (description, peers) = (self.bitcoin.description(), self.peer_results());
         let (failed_turns, turn_failure) = self.memory.failures.lock().clone();
+        let vote = self
+            .wanted()
+            .map(|operators| Wanted { operators, waits: self.wish.waits.lock().clone() });
         let history = self.bitcoin.history();
+        let (peg, key) = (history.peg(), self.public_key());
+        let own = peg.generations().find(|it| it.operators().keys().contains(&key));
+        let needed_until = own.and_then(|it| history.last_height_of(it.generation()));
+        let role = match (own, needed_until) {
+            (None, _) => Role::Joining,
+            (_, None) => Role::Operator,
+            (_, Some(last)) if last + 1 >= history.next_height() => Role::Former,
+            _ => Role::Retired,
+        };
         Status {
             operator: self.public_key(),
             account: self.account.address,
@@ -139,7 +178,12 @@ impl Operator {
             custody: description.custody_id(),
             description: (description.version() > 1).then(|| description.id()),
             confirmations: description.confirmations,
-            threshold: description.operators.threshold(),
+            threshold: peg.operators().threshold(),
+            operators: peg.operators().clone(),
+            handovers: peg.generation(),
+            role,
+            needed_until,
+            vote,
             bitcoin_block: history.next_height().saturating_sub(1),
             chain_block: None,
             last_anchor: history.last_anchor(),

@@ -47,6 +47,8 @@ pub enum Wait {
     },
     /// The owner can soon reclaim the deposit, so no sweep takes it.
     Late,
+    /// The deposit pays to operators that were replaced too long ago.
+    Retired,
     /// The treasury has no room for the deposit.
     Full {
         /// The largest treasury.
@@ -92,6 +94,10 @@ impl fmt::Display for Wait {
                  for lower fees, or {RECLAIM}"
             ),
             Self::Late => write!(f, "the deposit is too old for a sweep: {RECLAIM}"),
+            Self::Retired => write!(
+                f,
+                "the operators of this address were replaced over two weeks ago: {RECLAIM}"
+            ),
             Self::Full { max_sat } => write!(
                 f,
                 "the treasury holds at most {max_sat} satoshis: wait for withdrawals, or {RECLAIM}"
@@ -170,11 +176,12 @@ impl Operator {
     /// # Errors
     /// Fails as [`quote`](Self::quote).
     pub fn why_deposit_waits(&self, deposit: &PegIn) -> Result<Wait, OperatorError> {
-        let facts = self.facts(&self.newest()?, &[deposit.outpoint])?;
+        let facts = self.facts(&self.newest()?, &[*deposit])?;
         Ok(match self.policy(&facts).check_peg_in(deposit) {
             Ok(()) => Wait::Turn,
             Err(Refusal::NoSuchPegIn(_)) => Wait::Unconfirmed,
             Err(Refusal::Late { .. }) => Wait::Late,
+            Err(Refusal::Terms { .. }) if facts.peg.generation() > 0 => Wait::Retired,
             Err(Refusal::Full { max, .. }) => Wait::Full { max_sat: max.to_sat() },
             Err(Refusal::Size { min, max, .. }) => {
                 Wait::Size { min_sat: min.to_sat(), max_sat: max.to_sat() }

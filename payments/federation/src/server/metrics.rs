@@ -33,6 +33,7 @@ pub(crate) fn render(status: &Status) -> String {
         gauge("waiting_deposits", "Deposits not yet swept", count(status.sweepable_peg_ins)),
         gauge("addresses", "Watched deposit addresses", count(status.addresses)),
         gauge("threshold", "The number of operators that must sign", count(status.threshold)),
+        gauge("handovers", "Replacements of the operators so far", Some(status.handovers)),
         gauge("peers", "Configured peers", count(status.peers.len())),
         gauge("reachable_peers", "Peers that answered the last question", count(reachable)),
     ]

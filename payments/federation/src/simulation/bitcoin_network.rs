@@ -4,6 +4,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use alloy_primitives::B256;
 use bitcoin::{
     Amount, Block, BlockHash, CompactTarget, FeeRate, Network, OutPoint, ScriptBuf, Transaction,
     TxIn, TxMerkleNode, TxOut, Txid,
@@ -31,6 +32,18 @@ pub(super) struct Payment {
 impl Payment {
     pub(super) fn is_sweep(&self) -> bool {
         !self.spent.is_empty()
+    }
+
+    /// A handover has a longer anchor.
+    pub(super) fn is_handover(&self) -> bool {
+        self.is_sweep() && self.transaction.output[1].script_pubkey.len() > 50
+    }
+
+    /// Whether the scripts of the inputs name different operators.
+    pub(super) fn has_several_groups(&self) -> bool {
+        let mut scripts =
+            self.transaction.input.iter().filter_map(|it| it.witness.second_to_last());
+        scripts.next().is_some_and(|treasury| scripts.any(|it| !it.ends_with(treasury)))
     }
 
     fn spends(&self, output: OutPoint) -> bool {
@@ -110,6 +123,15 @@ impl Bitcoin {
         self.tip().height
     }
 
+    /// The height of a block of the best chain.
+    pub(super) fn height_of(&self, hash: B256) -> Option<u32> {
+        self.blocks.iter().rfind(|it| it.hash.to_byte_array() == hash.0).map(|it| it.height)
+    }
+
+    pub(super) fn confirmed_at(&self, payment: Txid) -> Option<u32> {
+        self.tip().unspent.get(&OutPoint::new(payment, 0)).map(|(_, height)| *height)
+    }
+
     pub(super) fn is_unspent(&self, output: &OutPoint) -> bool {
         self.tip().unspent.contains_key(output)
     }
@@ -126,13 +148,18 @@ impl Bitcoin {
 
     /// Pays from a wallet outside the model.
     pub(super) fn pay(&mut self, script_pubkey: ScriptBuf, value: Amount) -> OutPoint {
+        self.pay_all(vec![TxOut { value, script_pubkey }])
+    }
+
+    /// The same with several outputs. Returns the first.
+    pub(super) fn pay_all(&mut self, output: Vec<TxOut>) -> OutPoint {
         self.serial += 1;
         let previous_output = OutPoint::new(Txid::from_byte_array([1; 32]), self.serial);
         let transaction = Transaction {
             version: Version::TWO,
             lock_time: LockTime::ZERO,
             input: vec![TxIn { previous_output, ..TxIn::default() }],
-            output: vec![TxOut { value, script_pubkey }],
+            output,
         };
         let id = transaction.compute_txid();
         let payment = Payment { id, transaction, spent: Vec::new(), fee: Amount::ZERO };

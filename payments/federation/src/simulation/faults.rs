@@ -39,6 +39,12 @@ pub(super) enum Fault {
     DeepReorganisation,
     FeeChange,
     WithheldSweep,
+    /// People choose other operators.
+    Replacement,
+    /// A user publishes a request on Bitcoin.
+    Publication,
+    /// The same, and the maker ignores it.
+    Censorship,
 }
 
 /// What happens to one program.
@@ -72,6 +78,9 @@ impl Fault {
             Self::DeepReorganisation,
             Self::FeeChange,
             Self::WithheldSweep,
+            Self::Replacement,
+            Self::Publication,
+            Self::Censorship,
         ];
         [mishaps.as_flattened(), &others].concat()
     }
@@ -139,6 +148,7 @@ impl World {
 
     /// Starts the honest program again, on the disk from before the attacks.
     pub(super) fn end_hostility(&mut self) {
+        self.censor = None;
         if self.shown.take().is_some() {
             self.journal.note(format_args!("  the maker is honest again"));
             self.restart(self.maker);
@@ -222,7 +232,7 @@ impl World {
                 self.conditions[at].is_alone = true;
             }
             Fault::LeaderChange => {
-                (self.maker, self.shown) = (at, None);
+                (self.maker, self.shown, self.censor) = (at, None, None);
                 self.restart(at);
             }
             Fault::NewMakerKey => {
@@ -248,6 +258,9 @@ impl World {
                 *rate = if high > *rate { high } else { Bitcoin::LOW_FEE_RATE };
             }
             Fault::WithheldSweep => self.bitcoin.lock().withholds = true,
+            Fault::Replacement => self.elect(),
+            Fault::Publication => self.publish(),
+            Fault::Censorship => self.censor(),
         }
     }
 

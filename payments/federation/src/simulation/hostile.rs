@@ -8,9 +8,10 @@ use rand::{
     Rng as _,
     seq::{IndexedRandom as _, IteratorRandom as _, SliceRandom as _},
 };
-use warpline_chain::Credits;
+use warpline_chain::{Credits, OperatorChange};
 
 use super::{
+    censorship::Censor,
     ledger::Block,
     node::Branch,
     operators::{Question, SIGNERS},
@@ -25,6 +26,8 @@ pub(super) enum Attack {
     InventCredit,
     RepeatCredit,
     RedirectCredit,
+    /// Makes a user the only operator in the contract.
+    InventOperators,
     /// Names the hash zero as its bitcoin block, and gives all credits again in the next block.
     ForgetCredits,
     NameUnknownBlock,
@@ -41,10 +44,11 @@ pub(super) enum Attack {
 }
 
 impl Attack {
-    pub(super) const ALL: [Self; 12] = [
+    pub(super) const ALL: [Self; 13] = [
         Self::InventCredit,
         Self::RepeatCredit,
         Self::RedirectCredit,
+        Self::InventOperators,
         Self::ForgetCredits,
         Self::NameUnknownBlock,
         Self::Forge,
@@ -62,8 +66,10 @@ impl World {
     pub(super) fn run_hostile_maker(&mut self) -> Result<(), Violation> {
         let shown = self.shown.clone().filter(|_| self.nodes[self.maker].follower.is_some());
         let Some(mut shown) = shown else { return Ok(()) };
-        let attack =
-            Attack::ALL.choose(&mut self.dice).copied().filter(|_| self.dice.random_ratio(2, 3));
+        let attack = Attack::ALL
+            .choose(&mut self.dice)
+            .copied()
+            .filter(|_| self.censor.is_none() && self.dice.random_ratio(2, 3));
         let victim = self.dice.random_range(0..MACHINES);
         let old = Arc::clone(&shown[victim]);
         if let Some(attack) = attack {
@@ -131,6 +137,7 @@ impl World {
     ) -> Result<Arc<Block>, Violation> {
         let credits = self.hostile_credits(parent, attack);
         let mut transactions = self.transactions[self.pending..].to_vec();
+        transactions.retain(|it| self.censor.is_none() || it.from != USERS[2]);
         if matches!(attack, Some(Attack::Rewrite | Attack::Equivocate)) && self.dice.random() {
             transactions.shuffle(&mut self.dice);
         }
@@ -153,6 +160,9 @@ impl World {
     }
 
     fn hostile_credits(&mut self, parent: &Arc<Block>, attack: Option<Attack>) -> Credits {
+        if self.censor == Some(Censor::Stays) {
+            return Credits { withdrawals: Vec::new(), up_to: parent.credits().up_to };
+        }
         let guard = &self.nodes[self.maker].guard;
         let mut credits = if self.dice.random() {
             guard.source().unwrap().next(&parent.header)
@@ -160,12 +170,16 @@ impl World {
             guard.next_credits(&Branch(parent), &parent.header, parent.hash).unwrap().0
         };
         let Credits { withdrawals, up_to } = &mut credits;
-        let index = (parent.state.credits.len() + withdrawals.len()) as u64;
+        let earlier = parent.state.credits.len() + parent.state.operators.iter().flatten().count();
+        let index = (earlier + withdrawals.len()) as u64;
         // From less than a satoshi, which the reserve would hide, to more than all bitcoin.
         let amount = *[1, 200_000, 5_000_000, u64::MAX].choose(&mut self.dice).unwrap();
         let invented = Withdrawal { index, validator_index: 0, address: USERS[0], amount };
         match attack {
             Some(Attack::InventCredit) => withdrawals.push(invented),
+            Some(Attack::InventOperators) => {
+                withdrawals.extend(OperatorChange::new(9, 1, vec![USERS[0]]).withdrawals(index))
+            }
             Some(Attack::RepeatCredit) => {
                 withdrawals.extend(parent.state.credits.choose(&mut self.dice))
             }
@@ -198,10 +212,9 @@ impl World {
                 if self.dice.random() {
                     sweep.anchor = self.signers[at].rpc.newest().unwrap_or(sweep.anchor);
                 }
-                operator.sign(&sweep).and_then(|signatures| {
+                operator.judge(&sweep).and_then(|mut unsigned| {
                     let stolen = &self.signers[usize::from(at == 0)].key;
-                    let mut unsigned = sweep.build(operator.bitcoin.peg())?;
-                    unsigned.add(operator.public_key(), signatures)?;
+                    unsigned.add(operator.public_key(), unsigned.sign(&operator.key))?;
                     unsigned.add(stolen.x_only_public_key().0, unsigned.sign(stolen))?;
                     operator.bitcoin.node().send(&unsigned.complete()?)?;
                     Ok(())

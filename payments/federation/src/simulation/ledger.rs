@@ -15,7 +15,7 @@ use revm::{
     state::{AccountInfo, Bytecode},
 };
 use serde_json::{Value, from_value};
-use warpline_chain::{ContractUpgrade, Credits, PEG_ADDRESS, split_signature};
+use warpline_chain::{ContractUpgrade, Credits, OperatorChange, PEG_ADDRESS, split_signature};
 
 pub(super) const CHAIN_ID: u64 = 7_001;
 
@@ -33,6 +33,8 @@ pub(super) struct Transaction {
     pub(super) to: Address,
     pub(super) value: U256,
     pub(super) input: Bytes,
+    /// Only published requests have a nonce, and count.
+    pub(super) nonce: Option<u64>,
     /// For an acceptance: the requests as its proposer saw them.
     pub(super) approves: Vec<Request>,
 }
@@ -59,7 +61,10 @@ pub(super) struct Request {
 #[derive(Clone, Default)]
 pub(super) struct State {
     pub(super) balances: BTreeMap<Address, U256>,
+    pub(super) nonces: BTreeMap<Address, u64>,
     pub(super) storage: BTreeMap<U256, U256>,
+    /// The accounts that blocks have made operators.
+    pub(super) operators: Vec<Vec<Address>>,
     pub(super) code: Bytecode,
     pub(super) requests: Vec<Request>,
     /// All credits since the genesis block.
@@ -97,6 +102,14 @@ impl State {
         self.balances.get(&account).copied().unwrap_or_default()
     }
 
+    /// The nonce and the balance of each account.
+    pub(super) fn accounts(&self, accounts: &[Address]) -> Vec<(u64, U256)> {
+        accounts
+            .iter()
+            .map(|it| (self.nonces.get(it).copied().unwrap_or(0), self.balance(*it)))
+            .collect()
+    }
+
     fn run(&self, header: &Header, transaction: &Transaction) -> ResultAndState {
         let context = Context::mainnet()
             .with_db(Before(self, header.parent_hash))
@@ -119,6 +132,7 @@ impl State {
     fn execute(&mut self, header: &Header, transaction: &Transaction) -> Receipt {
         let ResultAndState { result, state } = self.run(header, transaction);
         self.included.push(transaction.id);
+        self.nonces.extend(transaction.nonce.map(|it| (transaction.from, it + 1)));
         self.balances.extend(state.iter().map(|(address, it)| (*address, it.info.balance)));
         let slots = state.get(&PEG_ADDRESS).into_iter().flat_map(|it| it.changed_storage_slots());
         self.storage.extend(slots.map(|(slot, it)| (*slot, it.present_value)));
@@ -221,7 +235,10 @@ impl Block {
         };
         let (mut state, mut receipts) = (Arc::clone(&self.state), Vec::new());
         for it in transactions {
-            if !state.included.contains(&it.id) && state.balance(it.from) >= it.value {
+            let (nonce, balance) = state.accounts(&[it.from])[0];
+            let is_next =
+                it.nonce.map_or_else(|| !state.included.contains(&it.id), |it| it == nonce);
+            if is_next && balance >= it.value {
                 receipts.push(Arc::make_mut(&mut state).execute(&header, it));
             }
         }
@@ -237,10 +254,17 @@ impl Block {
             state.storage.extend(upgrade.storage.iter().copied());
             header.state_root = state.code.hash_slow();
         }
+        let change = OperatorChange::of(&credits.withdrawals);
+        if let Some(change) = &change {
+            let state = Arc::make_mut(&mut state);
+            state.storage.extend(change.storage());
+            state.operators.push(change.withdrawals(0).map(|it| it.address).collect());
+        }
         let ids = receipts.iter().flat_map(|it| it.transaction.id.to_be_bytes());
         header.transactions_root = keccak256(ids.collect::<Vec<_>>());
         header.logs_bloom = logs_bloom(receipts.iter().flat_map(|it| &it.logs));
-        let is_same = upgrade.is_none() && receipts.iter().all(|it| it.logs.is_empty());
+        let is_same =
+            upgrade.is_none() && change.is_none() && receipts.iter().all(|it| it.logs.is_empty());
         Self {
             header,
             hash: B256::ZERO,

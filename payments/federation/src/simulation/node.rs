@@ -2,14 +2,16 @@
 
 use std::sync::Arc;
 
+use alloy_consensus::{Transaction as _, transaction::Recovered};
 use alloy_eips::BlockNumHash;
 use alloy_primitives::{B256, U256};
 use bitcoin::key::Keypair;
 use warpline_chain::{Credits, PegError, PeggedChain};
 use warpline_node::peg::{
-    Blocks, CatchUp, Guard, Link, Peer, QUEUE_SLOT, Record, Refusal, Standing, after_import,
-    catch_up, has_acceptance,
+    Blocks, CatchUp, Guard, Link, Parent, Peer, QUEUE_SLOT, Record, Refusal, Standing,
+    after_import, catch_up, has_acceptance,
 };
+use warpline_primitives::Account;
 use warpline_storage::StorageError;
 
 use super::{
@@ -31,6 +33,8 @@ pub(super) enum Bug {
     MakerTrustsItsDisk,
     /// A follower takes any other branch.
     NothingIsFinal,
+    /// A follower does not look for published requests.
+    DeadlineIsOptional,
 }
 
 /// The chain that ends with a block.
@@ -188,6 +192,10 @@ impl Node {
             }
             let Block { header, hash, withdrawals, .. } = &*block;
             self.guard.check_take(&chain, &parent.header, header, *hash, withdrawals)?;
+            if self.bug != Some(Bug::DeadlineIsOptional) {
+                let up_to = block.credits().up_to;
+                after(parent, |parent| self.guard.check_deadlines(&chain, parent, up_to))?;
+            }
             if block.upgrades != (self.guard.record().upgrade_block() == Some(block.number())) {
                 // Execution gives another state root.
                 break;
@@ -275,16 +283,45 @@ impl Node {
             (Some(Bug::PegIsOptional), Err(_)) | (Some(Bug::MakerTrustsItsDisk), _) => {}
             _ => guard.check_make(&chain)?,
         }
-        let (credits, refusal) = if self.bug == Some(Bug::PegIsOptional) {
+        let (mut credits, refusal) = if self.bug == Some(Bug::PegIsOptional) {
             let none = Credits { withdrawals: Vec::new(), up_to: B256::ZERO };
             (guard.source().map_or(none, |it| it.next(&parent.header)), None)
         } else {
             guard.next_credits(&chain, &parent.header, parent.hash)?
         };
+        let duty = after(parent, |parent| guard.duty(&chain, parent, credits.up_to))?;
+        let mut all: Vec<_> = duty.requests.iter().map(published).collect();
+        match duty.stays_at {
+            Some(up_to) => credits = Credits { withdrawals: Vec::new(), up_to },
+            None => all.extend_from_slice(transactions),
+        }
         let upgrade = guard.record().upgrade_at(parent.number() + 1);
-        let mut block = parent.child(time, transactions, credits, upgrade.as_ref());
+        let mut block = parent.child(time, &all, credits, upgrade.as_ref());
         guard.sign(&mut block.header, &mut block.withdrawals)?;
         self.append(&block.seal());
         Ok(refusal)
+    }
+}
+
+/// Shows the guard a block as the parent of another one.
+fn after<T>(block: &Block, look: impl FnOnce(&Parent<'_>) -> T) -> T {
+    let accounts = |address| {
+        let (nonce, balance) = block.state.accounts(&[address])[0];
+        Ok(Some(Account { nonce, balance, ..Account::default() }))
+    };
+    look(&Parent::new((&block.header, block.hash), 0, &accounts))
+}
+
+fn published(it: &Recovered<warpline_primitives::Transaction>) -> Transaction {
+    let id = usize::from_be_bytes(*it.tx_hash().first_chunk().unwrap());
+    let (from, to, nonce) = (it.signer(), it.to().unwrap(), Some(it.nonce()));
+    Transaction {
+        id,
+        from,
+        to,
+        value: it.value(),
+        input: it.input().clone(),
+        nonce,
+        approves: Vec::new(),
     }
 }

@@ -8,7 +8,7 @@ use bitcoin::{Amount, OutPoint, key::Keypair};
 use parking_lot::Mutex;
 use warpline_chain::PEG_ADDRESS;
 use warpline_coin::satoshis;
-use warpline_peg::{Anchor, Limits, Sweep};
+use warpline_peg::{Anchor, Handover, Limits, Sweep};
 use warpline_primitives::Key;
 
 use super::{
@@ -16,7 +16,8 @@ use super::{
     ledger::{Block, CHAIN_ID, Transaction},
 };
 use crate::{
-    Acceptance, AddressBook, ChainNodeError, Description, Follower, Operator, OperatorError,
+    Acceptance, AddressBook, ChainNodeError, Description, Follower, HandoverError, Operator,
+    OperatorError, Vote,
     addresses::Saved,
     chain::{
         contract::acceptCall,
@@ -28,7 +29,8 @@ use crate::{
     verifier::record::Record,
 };
 
-pub(super) const SIGNERS: usize = 3;
+/// The last one is no operator at the start.
+pub(super) const SIGNERS: usize = 4;
 
 type Answer<T> = Result<T, ChainNodeError>;
 
@@ -105,6 +107,10 @@ impl ChainSource for Rpc {
         Ok(hash)
     }
 
+    fn accounts(&self, accounts: &[Address], at: &Anchor) -> Answer<Vec<(u64, U256)>> {
+        Ok(self.block(at.hash.into())?.state.accounts(accounts))
+    }
+
     fn balance(&self, account: Address) -> Answer<Amount> {
         Ok(satoshis(self.head()?.state.balance(account)))
     }
@@ -116,6 +122,7 @@ pub(super) struct Folder {
     pub(super) history: Vec<BlockChanges>,
     addresses: Saved,
     pub(super) record: Record,
+    vote: Vote,
 }
 
 pub(super) struct Signer {
@@ -143,7 +150,12 @@ impl Signer {
     pub(super) fn flush(&mut self) {
         if let Some(it) = &self.operator {
             let (history, addresses) = (it.bitcoin.saved(), it.addresses.saved());
-            self.folder = Folder { history, addresses, record: it.saved() };
+            self.folder = Folder {
+                history,
+                addresses,
+                record: it.saved(),
+                vote: it.wish.vote.lock().clone(),
+            };
         }
     }
 
@@ -154,11 +166,12 @@ impl Signer {
 
     pub(super) fn start(&mut self, description: &Description) {
         self.stop();
-        let Folder { history, addresses, record } = self.folder.clone();
+        let Folder { history, addresses, record, vote } = self.folder.clone();
         let (bitcoind, rpc) = (Arc::clone(&self.bitcoind), Arc::clone(&self.rpc));
         let follower = Arc::new(Follower::in_memory(description, bitcoind, history).unwrap());
         let addresses = AddressBook::in_memory(addresses);
         let operator = Operator::over(self.key, follower, rpc, addresses, Limits::default());
+        *operator.wish.vote.lock() = vote;
         self.operator = Some(Arc::new(operator.with_saved(record)));
     }
 }
@@ -193,9 +206,12 @@ impl Reached {
 }
 
 impl Signers for Reached {
-    fn sign(&self, _: &Keypair, sweep: &Sweep, take: Take<'_, SignedSweep>) {
+    fn sign(&self, key: &Keypair, sweep: &Sweep, take: Take<'_, SignedSweep>) {
         self.questions.borrow_mut().push(Question::Sweep(sweep.clone()));
         self.ask(take, |it| {
+            if !it.proposers().contains(&key.x_only_public_key().0) {
+                return Err(HandoverError::NoOperator.into());
+            }
             Ok(SignedSweep { operator: it.public_key(), signatures: it.sign(sweep)? })
         });
     }
@@ -204,6 +220,12 @@ impl Signers for Reached {
         self.questions.borrow_mut().push(Question::Acceptance(acceptance.clone()));
         self.ask(take, |it| {
             Ok(SignedAcceptance { operator: it.public_key(), signature: it.accept(acceptance)? })
+        });
+    }
+
+    fn hand_over(&self, _: &Keypair, handover: &Handover, take: Take<'_, SignedSweep>) {
+        self.ask(take, |it| {
+            Ok(SignedSweep { operator: it.public_key(), signatures: it.sign_handover(handover)? })
         });
     }
 }

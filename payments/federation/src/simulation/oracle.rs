@@ -1,13 +1,18 @@
 //! Judges a run by bitcoin transactions, balances and logs alone. It calls no code of the peg.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use bitcoin::{OutPoint, TxOut, Txid};
 
 use super::{
     bitcoin_network::{Bitcoin, Payment},
+    censorship::Published,
     ledger::{Block, Request, Status},
+    replacement::Election,
 };
 
 pub(super) const WEI_PER_SAT: U256 = U256::from_limbs([10_000_000_000, 0, 0, 0]);
@@ -34,18 +39,22 @@ pub(super) enum Violation {
     ForgeryTaken,
     /// The contract has accepted another request than the operators have signed.
     SignatureReused,
+    /// The treasury or the contract has operators for whom too few have voted.
+    UnwantedOperators,
+    /// A node or a signer has gone along with a chain that ignores a published request beyond its deadline.
+    RequestIgnored,
     /// A deposit or a withdrawal still waits long after the last fault.
     Stuck,
 }
 
-fn require(holds: bool, violation: Violation) -> Result<(), Violation> {
+pub(super) fn require(holds: bool, violation: Violation) -> Result<(), Violation> {
     if holds { Ok(()) } else { Err(violation) }
 }
 
 /// What the oracle remembers about one data folder.
 #[derive(Clone, Debug)]
 pub(super) struct Witness {
-    head: Arc<Block>,
+    pub(super) head: Arc<Block>,
     final_block: Arc<Block>,
 }
 
@@ -65,13 +74,17 @@ pub(super) struct Oracle {
     pub(super) blocks: BTreeMap<B256, Arc<Block>>,
     /// The blocks that lack a necessary signature.
     pub(super) forgeries: Vec<Arc<Block>>,
+    pub(super) elections: Vec<Election>,
+    pub(super) published: Vec<Published>,
+    /// The number of signed sweeps, and the bitcoin height, at the last check of their anchors.
+    pub(super) anchors_judged: (usize, u32),
     /// Each judged sweep, after all sweeps on which it builds.
     lines: BTreeMap<Txid, Vec<Arc<Payment>>>,
 }
 
 /// The outputs of sweeps that leave the peg.
 pub(super) fn payouts(sweeps: &[Arc<Payment>]) -> impl Iterator<Item = &TxOut> {
-    sweeps.iter().flat_map(|it| &it.transaction.output[2..])
+    sweeps.iter().filter(|it| !it.is_handover()).flat_map(|it| &it.transaction.output[2..])
 }
 
 fn pays(output: &TxOut, script: &Bytes) -> bool {
@@ -121,13 +134,33 @@ impl Oracle {
             let came: u64 = self.swept(&line).iter().map(|(_, value)| value).sum();
             let left: u64 = payouts(&line).map(|it| it.value.to_sat()).sum();
             require(left <= came, Violation::MoreLeftThanCameIn)?;
-            let stays = sweep.transaction.output[0].script_pubkey == treasury.script_pubkey;
-            require(stays, Violation::WrongPayment)?;
+            if sweep.is_handover() {
+                self.check_handover(sweep)?;
+            } else {
+                let stays = sweep.transaction.output[0].script_pubkey == treasury.script_pubkey;
+                require(stays, Violation::WrongPayment)?;
+            }
             self.check_blocks(self.anchor(sweep), &line)?;
             self.check_cover(self.anchor(sweep), &line)?;
             self.lines.insert(sweep.id, line);
         }
         Ok(())
+    }
+
+    /// The elections of the operators to whom a handover pays.
+    fn elections_of(&self, handover: &Payment) -> impl Iterator<Item = &Election> {
+        let script = handover.transaction.output[0].script_pubkey.clone();
+        self.elections.iter().filter(move |it| it.script == script)
+    }
+
+    /// No threshold is below two. Besides the treasury, a handover pays only dust.
+    fn check_handover(&self, handover: &Payment) -> Result<(), Violation> {
+        let voters: BTreeSet<_> = self.elections_of(handover).flat_map(|it| &it.voters).collect();
+        require(voters.len() >= 2, Violation::UnwantedOperators)?;
+        require(
+            handover.transaction.output[1..].iter().all(|it| it.value.to_sat() <= 330),
+            Violation::WrongPayment,
+        )
     }
 
     /// Checks that a chain has only signed blocks, and only credits for deposits.
@@ -141,6 +174,14 @@ impl Oracle {
             })
         });
         require(are_deposits, Violation::CreditWithoutDeposit)?;
+        // A block can carry several handovers, of which only the last counts.
+        let mut handed = sweeps
+            .iter()
+            .filter(|it| it.is_handover())
+            .filter_map(|it| self.elections_of(it).next());
+        let are_elected =
+            head.state.operators.iter().all(|accounts| handed.any(|it| it.accounts == *accounts));
+        require(are_elected, Violation::UnwantedOperators)?;
         require(!self.forgeries.iter().any(|it| head.contains(it)), Violation::ForgeryTaken)
     }
 

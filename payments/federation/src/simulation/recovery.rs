@@ -65,6 +65,7 @@ impl World {
         for step in 1..=DEADLINE {
             // Wallets send their transactions again, because a mempool or a branch may have lost them.
             self.pending = 0;
+            self.run_voter()?;
             self.step()?;
             let head = Arc::clone(&self.nodes[self.maker].disk.head);
             let agree = self.nodes.iter().all(|it| it.is_running && it.disk.head.hash == head.hash);

@@ -1,6 +1,6 @@
 //! Users who deposit, pay each other, withdraw and cancel.
 
-use alloy_primitives::{Address, U256};
+use alloy_primitives::{Address, U256, address};
 use alloy_sol_types::SolCall as _;
 use bitcoin::Amount;
 use rand::{
@@ -20,10 +20,14 @@ use crate::{
     chain::contract::{cancelCall, withdrawCall},
 };
 
-pub(super) const USERS: [Address; 3] =
-    [Address::repeat_byte(0xa1), Address::repeat_byte(0xa2), Address::repeat_byte(0xa3)];
+/// The last one has the secret key 1.
+pub(super) const USERS: [Address; 3] = [
+    Address::repeat_byte(0xa1),
+    Address::repeat_byte(0xa2),
+    address!("7E5F4552091A69125d5DfCb7b8C2659029395Bdf"),
+];
 /// Enough for the usual fee rate, but not for the highest one.
-const MAX_FEE_SAT: u64 = 3_000;
+pub(super) const MAX_FEE_SAT: u64 = 3_000;
 pub(super) const MIN_WITHDRAWAL_SAT: u64 = 5_000;
 
 pub(super) fn terms(user: Address) -> Terms {
@@ -57,13 +61,15 @@ impl World {
         }
     }
 
-    /// Asks a single operator for an address, and pays to it.
+    /// Asks a single operator for an address, and pays to it, or to the one that the user got first.
     pub(super) fn deposit(&mut self, user: Address) {
         let signer = self.signers.choose_mut(&mut self.dice).unwrap();
         let Some(operator) = &signer.operator else { return };
         let Ok(address) = operator.notice(&Notice { terms: terms(user), paid: None }) else {
             return;
         };
+        let first = self.first_addresses.entry(user).or_insert_with(|| address.clone());
+        let address = if self.dice.random_ratio(1, 3) { first.clone() } else { address };
         let value = Amount::from_sat(self.dice.random_range(20_000..1_000_000));
         let output = self.bitcoin.lock().pay(address.script_pubkey(), value);
         self.journal.note(format_args!("  {user:#} deposits {value} in {output}"));

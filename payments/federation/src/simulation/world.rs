@@ -1,12 +1,14 @@
 //! Four machines, and what their programs do in one step.
 //!
-//! Each machine has a bitcoin node and a node of the chain. The first three also have an operator.
+//! Each machine has a bitcoin node and a node of the chain. Each also has an operator, of which the last may join later.
 
 use std::{
     array,
+    collections::BTreeMap,
     sync::{Arc, LazyLock},
 };
 
+use alloy_primitives::Address;
 use bitcoin::{
     Amount, Network, XOnlyPublicKey,
     key::{Keypair, Secp256k1},
@@ -18,25 +20,26 @@ use warpline_peg::Group;
 
 use super::{
     bitcoin_network::{Bitcoin, Bitcoind},
+    censorship::Censor,
     journal::Journal,
     ledger::{Block, CHAIN_ID, Transaction},
     node::{Bug, Node},
     operators::{Question, Reached, SIGNERS, Signer},
     oracle::{Oracle, Violation},
 };
-use crate::{Description, FirstTreasury, OperatorError, PegConfig, Rounds};
+use crate::{ChainFault, Description, FirstTreasury, OperatorError, PegConfig, Rounds};
 
 pub(super) const MACHINES: usize = 4;
 const RESERVE: Amount = Amount::from_sat(100_000);
 
 /// The keys of the operators, and then those with the indexes below.
-static KEYS: LazyLock<Vec<Keypair>> = LazyLock::new(|| {
+pub(super) static KEYS: LazyLock<Vec<Keypair>> = LazyLock::new(|| {
     let secp = Secp256k1::new();
-    (1..=7).map(|byte| Keypair::from_seckey_slice(&secp, &[byte; 32]).unwrap()).collect()
+    (1..=8).map(|byte| Keypair::from_seckey_slice(&secp, &[byte; 32]).unwrap()).collect()
 });
-const EMERGENCY_KEY: usize = 3;
-pub(super) const USER_KEY: usize = 4;
-pub(super) const MAKER_KEYS: [usize; 2] = [5, 6];
+const EMERGENCY_KEY: usize = 4;
+pub(super) const USER_KEY: usize = 5;
+pub(super) const MAKER_KEYS: [usize; 2] = [6, 7];
 
 pub(super) fn public_key(index: usize) -> XOnlyPublicKey {
     KEYS[index].x_only_public_key().0
@@ -98,6 +101,11 @@ pub(super) struct World {
     pub(super) maker: usize,
     /// While the maker is hostile: the head that it shows to each machine.
     pub(super) shown: Option<[Arc<Block>; MACHINES]>,
+    /// How the hostile maker ignores the last user, if that is all it does.
+    pub(super) censor: Option<Censor>,
+    pub(super) is_censor_reported: bool,
+    /// The first deposit address of each user.
+    pub(super) first_addresses: BTreeMap<Address, bitcoin::Address>,
     /// Whether messages and blocks are delayed at random.
     pub(super) is_lossy: bool,
     /// All transactions ever sent. The maker's mempool has those from `pending` on.
@@ -112,7 +120,7 @@ fn found_peg(setup: Setup, bitcoin: &mut Bitcoin) -> Options {
     let mut config = PegConfig {
         network: Network::Regtest,
         confirmations: setup.confirmations,
-        operators: Group::new(2, (0..SIGNERS).map(public_key).collect()).unwrap(),
+        operators: Group::new(2, (0..SIGNERS - 1).map(public_key).collect()).unwrap(),
         emergency: Group::new(1, vec![public_key(EMERGENCY_KEY)]).unwrap(),
         replaced: Vec::new(),
         treasury: None,
@@ -160,6 +168,9 @@ impl World {
             conditions: Default::default(),
             maker: MACHINES - 1,
             shown: None,
+            censor: None,
+            is_censor_reported: false,
+            first_addresses: BTreeMap::new(),
             is_lossy: false,
             transactions: Vec::new(),
             pending: 0,
@@ -201,6 +212,7 @@ impl World {
     }
 
     pub(super) fn report_signer(&mut self, at: usize, error: &OperatorError) {
+        self.is_censor_reported |= matches!(error.fault(), Some(ChainFault::Ignored(_)));
         match error.fault() {
             Some(fault) => self.journal.count("signer", at, fault),
             None => self.journal.count("signer", at, error),
@@ -237,6 +249,7 @@ impl World {
         }
         self.run_operators();
         self.oracle.check_sweeps(&self.bitcoin.lock())?;
+        self.check_anchors()?;
         if !self.is_lossy || self.dice.random_ratio(3, 5) {
             self.bitcoin.lock().mine();
         }
@@ -249,6 +262,8 @@ impl World {
     }
 
     fn judge_node(&mut self, at: usize, has_made: bool) -> Result<(), Violation> {
+        let disk = &self.nodes[at].disk;
+        self.check_deadlines(&disk.head.beyond(&disk.witness.head))?;
         let Node { disk, seen, .. } = &mut self.nodes[at];
         let verdict = self.oracle.check_node(&mut disk.witness, &disk.head, seen, has_made);
         verdict.inspect_err(|_| {
@@ -314,7 +329,8 @@ impl World {
         for at in 0..SIGNERS {
             let node = self.node_of(at);
             let shown = self.shown.as_ref().filter(|_| node == self.maker);
-            let switch = shown.map(|it| (self.dice.random_range(0..60), Arc::clone(&it[at + 1])));
+            let switch = shown
+                .map(|it| (self.dice.random_range(0..60), Arc::clone(&it[(at + 1) % MACHINES])));
             *self.signers[at].rpc.head.lock() = self.head_of(node, at);
             *self.signers[at].rpc.switch.lock() = switch;
         }
@@ -322,14 +338,19 @@ impl World {
 
     fn run_operators(&mut self) {
         self.connect_operators();
-        let at = usize::try_from(self.now).unwrap() % SIGNERS;
         let idle = self.dice.random_range(0..SIGNERS);
         if let Some(Err(error)) =
             self.signers[idle].operator.as_ref().map(|it| it.follow_chain(|| false))
         {
             self.report_signer(idle, &error);
         }
-        let Some(operator) = self.signers[at].operator.clone() else { return };
+        // Operators that differ about a handover can both have the turn.
+        (0..SIGNERS).for_each(|at| self.run_turn(at));
+    }
+
+    fn run_turn(&mut self, at: usize) {
+        let operator = self.signers[at].operator.clone().filter(|it| it.has_turn(self.now.into()));
+        let Some(operator) = operator else { return };
         let mut peers = Reached::default();
         for peer in (0..SIGNERS).filter(|it| *it != at) {
             if self.is_connected(at, peer) && !self.is_delayed() {

@@ -6,7 +6,7 @@ use alloy_primitives::B256;
 use bitcoin::{Amount, BlockHash, amount::serde::as_sat, hashes::Hash as _};
 use serde::{Deserialize, Serialize};
 use warpline_chain::{BlockSignature, CreditError, Credits, split_signature};
-use warpline_peg::{Anchor, Credit};
+use warpline_peg::Anchor;
 
 use crate::{
     chain::source::ChainBlock,
@@ -92,15 +92,15 @@ impl Checkpoint {
 
     /// Counts credits by their index. So no deposit counts twice, whichever bitcoin blocks the chain names.
     fn count(&mut self, credits: &[Withdrawal], history: &History) -> Result<(), ChainFault> {
-        let mut due = deposits(history, u32::MAX).enumerate().skip(self.next_credit);
+        let mut due = history.withdrawals(u32::MAX).enumerate().skip(self.next_credit);
         let mut position = self.next_credit;
         for credit in credits {
-            let amount = Amount::from_sat(credit.amount.div_ceil(GWEI_PER_SAT));
+            let amount = amount_of(credit);
             let gap = usize::try_from(credit.index).ok().and_then(|it| it.checked_sub(position));
             let deposit = gap.and_then(|gap| due.nth(gap));
             position = deposit.map_or(position, |(index, _)| index + 1);
             let is_backed = deposit
-                .is_some_and(|(_, it)| credit.address == it.recipient && amount == it.amount);
+                .is_some_and(|(_, it)| credit.address == it.address && amount == amount_of(it));
             if is_backed {
                 (self.backed, self.next_credit) = (sum([self.backed, amount])?, position);
             } else {
@@ -123,8 +123,8 @@ impl Checkpoint {
         Ok(Self {
             block: block.anchor(),
             up_to: block.up_to(),
-            next_credit: deposits(history, height).count(),
-            backed: sum(deposits(history, height).map(|it| it.amount))?,
+            next_credit: history.withdrawals(height).count(),
+            backed: sum(history.withdrawals(height).map(amount_of))?,
             ..*self
         })
     }
@@ -132,7 +132,7 @@ impl Checkpoint {
     /// The sums of the credits with and without a deposit. A reorganisation of Bitcoin may have taken away
     /// deposits since they were counted.
     pub(crate) fn credited(&self, history: &History) -> Result<(Amount, Amount), ChainFault> {
-        let shown = sum(deposits(history, u32::MAX).take(self.next_credit).map(|it| it.amount))?;
+        let shown = sum(history.withdrawals(u32::MAX).take(self.next_credit).map(amount_of))?;
         let backed = self.backed.min(shown);
         Ok((backed, sum([self.unbacked, self.backed - backed])?))
     }
@@ -144,7 +144,7 @@ pub(crate) fn check_known(history: &History, up_to: B256) -> Result<(), Operator
     history.height_of(up_to).map(drop).ok_or(OperatorError::Replaced { block })
 }
 
-/// The credits of all sweeps up to a bitcoin height, in the order of their indexes.
-fn deposits(history: &History, height: u32) -> impl Iterator<Item = &Credit> {
-    history.settlements().take_while(move |(at, _)| *at <= height).flat_map(|(_, it)| &it.credits)
+/// The amount of a credit, rounded up.
+const fn amount_of(credit: &Withdrawal) -> Amount {
+    Amount::from_sat(credit.amount.div_ceil(GWEI_PER_SAT))
 }

@@ -98,7 +98,7 @@ impl RecordStore {
     pub(crate) fn save(&mut self, record: Record) -> Result<(), ChainFault> {
         if let Some((path, peg)) = self.file.as_ref().filter(|_| record != self.record) {
             let stored = Stored { version: VERSION, peg: *peg, record: record.clone() };
-            replace(path, &stored)
+            replace_file(path, &stored)
                 .map_err(|error| ChainFault::Record { path: path.clone(), error })?;
         }
         self.record = record;
@@ -107,7 +107,7 @@ impl RecordStore {
 }
 
 /// A crash leaves either the old file or the new one.
-fn replace(path: &Path, stored: &Stored) -> io::Result<()> {
+pub(crate) fn replace_file(path: &Path, stored: &impl Serialize) -> io::Result<()> {
     let mut temporary = path.as_os_str().to_owned();
     temporary.push(".new");
     let mut file = File::create(&temporary)?;

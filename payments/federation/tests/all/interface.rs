@@ -12,10 +12,12 @@ use axum::{
     response::Response,
 };
 use bitcoin::OutPoint;
-use warpline_federation::{Notice, Peers, routes};
+use warpline_federation::{Description, Notice, Peers, Vote, routes};
+use warpline_peg::Group;
+use warpline_regtest::Regtest;
 use warpline_testkit::{Interface, wait_for};
 
-use crate::world::{CONFIRMATIONS, World, account, sat};
+use crate::world::{CONFIRMATIONS, World, account, key, public, sat};
 
 /// Brings bitcoin in and out. The first operator asks its peer at each step.
 async fn use_the_peg(world: &World) {
@@ -49,9 +51,38 @@ async fn use_the_peg(world: &World) {
     world.run(ask).await;
 }
 
+/// The first operator proposes a handover to the same keys.
+async fn lower_the_threshold(world: &World) {
+    let (operator, peers) = (Arc::clone(&world.operators[0]), world.peers[0].clone());
+    let (description, group) = (
+        Description::new(world.config.clone()),
+        Group::new(1, vec![public(1), public(2)]).unwrap(),
+    );
+    let mut vote = Vote::default();
+    (vote.custody, vote.operators, vote.time_ms) =
+        (description.custody_id(), Some(group.clone()), 1);
+    let asked = peers.clone();
+    let propose = move || {
+        assert!(asked.vote(&key(1), &vote)[0].is_err(), "only an operator's own key votes there");
+        wait_for("the own vote", || operator.vote(vote.clone()).ok());
+        assert_eq!(operator.propose_handover(&asked), None);
+        wait_for("the peer's vote", || asked.vote(&key(2), &vote).remove(0).ok());
+        assert!(asked.vote(&key(2), &vote)[0].as_ref().unwrap_err().contains("out of date"));
+        assert!(asked.status()[0].as_ref().unwrap()["vote"].is_object());
+        wait_for("the handover", || operator.propose_handover(&asked));
+    };
+    world.run(propose).await;
+    world.bitcoin.mine(CONFIRMATIONS);
+    let look = move || {
+        peers.status()[0].is_ok()
+            && *peers.present_peg(&description)[0].as_ref().unwrap().operators() == group
+    };
+    world.until("the new addresses", look).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn an_operator_keeps_its_interface() {
-    let mut world = World::new(2, 2).await;
+    let mut world = World::described(Regtest::start().await.unwrap(), 2, 2, Description::new).await;
     let routes = routes(Arc::clone(&world.operators[1]));
     let mut interface = Interface::default();
     let mut unused = interface.add_routes("route", &routes);
@@ -75,6 +106,7 @@ async fn an_operator_keeps_its_interface() {
     world.peers[0] = Peers::new(vec![url.clone()]);
     tokio::spawn(axum::serve(listener, routes.layer(record)).into_future());
     use_the_peg(&world).await;
+    lower_the_threshold(&world).await;
     world.operators[0].share_addresses(&world.peers[0], Duration::from_secs(1)).unwrap();
     let exchanges = world.run(move || {
         for page in ["health", "ready", "metrics"] {

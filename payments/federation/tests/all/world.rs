@@ -21,8 +21,8 @@ use warpline_bitcoind::BitcoinNode;
 use warpline_chain::{CreditSource as _, Credits};
 use warpline_engine::EngineConfig;
 use warpline_federation::{
-    AddressBook, ChainNode, FirstTreasury, Follower, Notice, Operator, OperatorError, Peers,
-    PegConfig, routes,
+    AddressBook, ChainNode, Description, FirstTreasury, Follower, Notice, Operator, OperatorError,
+    Peers, PegConfig, routes,
 };
 use warpline_node::{
     Chain, ChainOptions, ChainSource, Mining, SequencerConfig,
@@ -60,6 +60,7 @@ pub(crate) fn account(byte: u8) -> Key {
 pub(crate) struct World {
     pub(crate) bitcoin: Regtest,
     pub(crate) config: PegConfig,
+    pub(crate) describe: fn(PegConfig) -> Description,
     pub(crate) peg: Peg,
     pub(crate) nodes: Vec<ChainNode>,
     pub(crate) operators: Vec<Arc<Operator>>,
@@ -81,6 +82,16 @@ impl World {
 
     /// The same on a given bitcoin network.
     pub(crate) async fn on(bitcoin: Regtest, threshold: usize, count: u8) -> Self {
+        Self::described(bitcoin, threshold, count, Into::into).await
+    }
+
+    /// The same with the version of the peg that `describe` chooses.
+    pub(crate) async fn described(
+        bitcoin: Regtest,
+        threshold: usize,
+        count: u8,
+        describe: fn(PegConfig) -> Description,
+    ) -> Self {
         warpline_testkit::set_deadline();
         let mut config = PegConfig {
             network: Network::Regtest,
@@ -100,6 +111,7 @@ impl World {
         let mut world = Self {
             bitcoin,
             config,
+            describe,
             peg,
             nodes: Vec::new(),
             operators: Vec::new(),
@@ -136,13 +148,16 @@ impl World {
     /// Opens the history in a file of its own.
     pub(crate) fn follower(&self, name: &str) -> Arc<Follower> {
         let path = self.folder.path().join(name);
-        Arc::new(Follower::open(&self.config, self.bitcoind(), &path).unwrap())
+        Arc::new(
+            Follower::open_described(&(self.describe)(self.config.clone()), self.bitcoind(), &path)
+                .unwrap(),
+        )
     }
 
     /// The first node makes blocks, and the others follow it.
     async fn start_node(&mut self) {
         let number = self.nodes.len();
-        let genesis = self.config.genesis(7_001).to_string().into_bytes();
+        let genesis = (self.describe)(self.config.clone()).genesis(7_001).to_string().into_bytes();
         let genesis = ChainSource::Json(genesis).genesis_block().unwrap();
         let database = Database::in_memory(&genesis).unwrap();
         let engine = EngineConfig::with_threads(1);

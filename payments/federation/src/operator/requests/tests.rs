@@ -64,6 +64,10 @@ impl ChainSource for Contract {
         Err(UNUSED)
     }
 
+    fn accounts(&self, _: &[Address], _: &Anchor) -> Result<Vec<(u64, U256)>, ChainNodeError> {
+        Err(UNUSED)
+    }
+
     fn balance(&self, _: Address) -> Result<Amount, ChainNodeError> {
         Err(UNUSED)
     }
@@ -126,4 +130,14 @@ fn a_stalled_chain_gets_few_copies_of_an_acceptance() {
     assert_eq!(copies, [16, 48, 112, 240, 496]);
     assert!(!sent.is_pending(0, &[4], 10), "a new block lacks the acceptance");
     assert!(!sent.is_pending(1, &[5], 9), "the queue has grown");
+}
+
+#[test]
+fn a_maker_that_leaves_out_four_acceptances_of_a_request_is_reported() {
+    let send = |sent, first, block| Some(Sent::after(sent, block, vec![first, 99], block));
+    let stalled = (0..9).fold(None, |sent, _| send(sent, 4, 1));
+    assert_eq!(stalled.unwrap().censored(), None, "no block has come");
+    let ignored = |count| (0..count).fold(None, |sent, block| send(sent, 4, block));
+    assert_eq!([3, 4].map(|count| ignored(count).unwrap().censored()), [None, Some(4)]);
+    assert_eq!(send(ignored(4), 5, 9).unwrap().censored(), None);
 }

@@ -108,6 +108,14 @@ impl ChainSource for Mutex<Node> {
         unreachable!("the tests put transactions into blocks themselves")
     }
 
+    fn accounts(
+        &self,
+        accounts: &[Address],
+        at: &Anchor,
+    ) -> Result<Vec<(u64, U256)>, ChainNodeError> {
+        Ok(self.lock().by_hash(&at.hash).state.accounts(accounts))
+    }
+
     fn balance(&self, account: Address) -> Result<Amount, ChainNodeError> {
         Ok(satoshis(self.lock().blocks.last().unwrap().state.balance(account)))
     }
@@ -245,7 +253,7 @@ impl Stage {
     pub(super) fn plan(&self) -> Sweep {
         let anchor = self.operator.newest().unwrap();
         let Facts { treasury, peg_outs, usual_fee_rate, .. } =
-            self.operator.facts(&anchor, &[]).unwrap();
+            self.operator.facts(&anchor, &[]).unwrap().facts;
         let peg_ins = self.operator.bitcoin.history().waiting(0);
         Sweep { treasury, peg_ins, peg_outs, anchor, fee_rate: usual_fee_rate }
     }

@@ -1,0 +1,72 @@
+//! The operators that have held the treasury, one generation after the other.
+
+use std::sync::Arc;
+
+use warpline_chain::OperatorChange;
+use warpline_peg::{FORMER_BLOCKS, HandoverProof, Peg};
+
+use super::History;
+use crate::config::account;
+
+/// A handover in a block.
+#[derive(Debug)]
+pub(super) struct Handed {
+    pub(super) height: u32,
+    pub(super) proof: HandoverProof,
+    /// The peg after it.
+    pub(super) peg: Arc<Peg>,
+}
+
+impl Handed {
+    /// What the chain learns of it.
+    pub(super) fn change(&self) -> OperatorChange {
+        let operators = self.peg.operators();
+        let threshold = u8::try_from(operators.threshold()).unwrap_or(u8::MAX);
+        OperatorChange::new(
+            self.peg.generation(),
+            threshold,
+            operators.keys().iter().map(account).collect(),
+        )
+    }
+}
+
+impl History {
+    /// The operators that hold the treasury after the last sweep in a block.
+    pub(crate) fn peg(&self) -> &Arc<Peg> {
+        self.peg_after(u32::MAX)
+    }
+
+    /// The operators that hold the treasury after the sweep with this number.
+    pub(crate) fn peg_after(&self, sweep: u32) -> &Arc<Peg> {
+        let last = self.sweeps.iter().take(sweep as usize).next_back();
+        let generation = last.map_or(0, |it| it.generation);
+        self.handovers[..generation].last().map_or(&self.first_peg, |it| &it.peg)
+    }
+
+    fn confirmed_handovers(&self) -> impl DoubleEndedIterator<Item = &Handed> {
+        self.handovers.iter().filter(|it| Some(it.height) <= self.final_height())
+    }
+
+    /// The operators of new deposit addresses: those of the last handover with enough confirmations.
+    pub(crate) fn deposit_peg(&self) -> &Arc<Peg> {
+        self.confirmed_handovers().next_back().map_or(&self.first_peg, |it| &it.peg)
+    }
+
+    /// The handovers that lead to [`deposit_peg`](Self::deposit_peg), oldest first.
+    pub(crate) fn proofs(&self) -> Vec<HandoverProof> {
+        self.confirmed_handovers().map(|it| it.proof.clone()).collect()
+    }
+
+    /// The last height at which sweeps take in deposits to this generation; `None` for the present one.
+    pub(crate) fn last_height_of(&self, generation: u32) -> Option<u32> {
+        self.handovers.get(generation as usize).map(|it| it.height.saturating_add(FORMER_BLOCKS))
+    }
+
+    /// The generations whose deposit addresses work, newest first.
+    pub(crate) fn open_pegs(&self) -> impl Iterator<Item = &Peg> {
+        let is_open = |it: &&Peg| {
+            self.last_height_of(it.generation()).is_none_or(|last| last + 1 >= self.next_height())
+        };
+        self.peg().generations().take_while(is_open)
+    }
+}

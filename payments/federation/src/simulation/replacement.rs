@@ -1,0 +1,82 @@
+//! People who replace operators, and the oracle's notes about their votes.
+
+use std::collections::BTreeSet;
+
+use alloy_primitives::Address;
+use bitcoin::{ScriptBuf, XOnlyPublicKey, secp256k1::schnorr::Signature};
+use rand::{Rng as _, seq::IteratorRandom as _};
+use warpline_peg::{Group, Handover, Peg};
+
+use super::{
+    bitcoin_network::Bitcoin,
+    operators::SIGNERS,
+    oracle::Violation,
+    world::{KEYS, USER_KEY, World, public_key},
+};
+use crate::{Vote, account, chain::source::ChainSource as _};
+
+/// Successors that people have chosen.
+pub(super) struct Election {
+    group: Group,
+    /// The script of their treasury.
+    pub(super) script: ScriptBuf,
+    /// Their accounts, sorted.
+    pub(super) accounts: Vec<Address>,
+    /// The operators that have taken the vote.
+    pub(super) voters: BTreeSet<usize>,
+}
+
+impl World {
+    /// Chooses two to four operators and a threshold. Votes for earlier choices stay until people change them.
+    pub(super) fn elect(&mut self) {
+        let count = self.dice.random_range(2..=SIGNERS);
+        let keys = (0..SIGNERS).map(public_key).choose_multiple(&mut self.dice, count);
+        let group = Group::new(self.dice.random_range(2..=count.min(3)), keys).unwrap();
+        let script = self
+            .options
+            .description
+            .peg()
+            .handed_to(group.clone())
+            .treasury_address()
+            .script_pubkey();
+        let mut accounts: Vec<_> = group.keys().iter().map(account).collect();
+        accounts.sort_unstable();
+        self.oracle.elections.push(Election { group, script, accounts, voters: BTreeSet::new() });
+    }
+
+    /// Lets some people run `warpline peg replace`. A thief with an operator's key asks for a handover too.
+    pub(super) fn run_voter(&mut self) -> Result<(), Violation> {
+        let Some(group) = self.oracle.elections.last().map(|it| it.group.clone()) else {
+            return Ok(());
+        };
+        self.connect_operators();
+        for at in 0..SIGNERS {
+            let Some(operator) = self.signers[at].operator.clone() else { continue };
+            let peg = operator.bitcoin.present_peg();
+            let operators = Some(group.clone()).filter(|it| it != peg.operators());
+            if operator.wanted() == operators || self.dice.random() {
+                continue;
+            }
+            let (custody, handovers) = (self.options.description.custody_id(), peg.generation());
+            let vote = Vote { custody, handovers, operators, peers: Vec::new(), time_ms: self.now };
+            match operator.vote(vote) {
+                Ok(()) => _ = self.oracle.elections.last_mut().unwrap().voters.insert(at),
+                Err(error) => self.report_signer(at, &error),
+            }
+            let Ok(anchor) = self.signers[at].rpc.newest() else { continue };
+            let thief = Group::new(1, vec![public_key(USER_KEY)]).unwrap();
+            let mut theft =
+                Handover::new(operator.bitcoin.treasury(), thief, anchor, Bitcoin::LOW_FEE_RATE);
+            theft.consents = consent(&theft, &peg, self.options.description.tag());
+            if operator.sign_handover(&theft).is_ok() {
+                return Err(Violation::UnwantedOperators);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The thief's own signature as a newcomer.
+fn consent(theft: &Handover, peg: &Peg, tag: [u8; 16]) -> Vec<(XOnlyPublicKey, Signature)> {
+    vec![(public_key(USER_KEY), theft.build(peg, tag).unwrap().sign(&KEYS[USER_KEY])[0])]
+}
