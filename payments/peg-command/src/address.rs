@@ -8,7 +8,7 @@ use bitcoin::{Address, OutPoint};
 use clap::Args;
 use warpline_federation::{Description, Explanation, Notice, Peers};
 use warpline_http::shown;
-use warpline_peg::{Limits, RECLAIM_BLOCKS, Terms};
+use warpline_peg::{Limits, Peg, RECLAIM_BLOCKS, Terms};
 use warpline_terminal::{Printer, complain};
 
 use super::{
@@ -68,10 +68,8 @@ pub(super) fn address(args: &AddressArgs) -> anyhow::Result<()> {
     }
     let recipient = args.recipient.map_or(Terms::RESERVE, Into::into);
     let terms = Terms { recipient, owner: key.x_only_public_key().0 };
-    // Not the operator's answer, which could be the address of a thief.
-    let address = peg.peg().address(&terms);
-    let told = tell_operators(args, &peg, terms, &address);
-    if let Some(payment) = args.paid.filter(|_| !matches!(told, Ok(true))) {
+    let told = tell_operators(args, &peg, terms);
+    if let Some(payment) = args.paid.filter(|_| !matches!(told, Ok((_, true)))) {
         let (file, key) = (quoted(args.file.display()), quoted(args.key.display()));
         note(format_args!(
             "if no sweep takes the payment in, take it back after {RECLAIM_BLOCKS} confirmations: `warpline peg \
@@ -79,8 +77,7 @@ pub(super) fn address(args: &AddressArgs) -> anyhow::Result<()> {
             Account::from(recipient)
         ));
     }
-    told?;
-    Ok(Printer::new(true).line(address)?)
+    Ok(Printer::new(true).line(told?.0)?)
 }
 
 /// Refuses accounts from which nobody can take coins.
@@ -99,13 +96,41 @@ fn check_recipient(peg: &Description, recipient: Account) -> anyhow::Result<()> 
     Ok(())
 }
 
-/// Returns whether a sweep has taken the reported payment in.
+/// The operators of new addresses. All that have answered must name the same ones.
+fn present_peg(peg: &Description, urls: &[String], statuses: &[Status]) -> anyhow::Result<Peg> {
+    let mut found = Vec::new();
+    for (url, status) in urls.iter().zip(statuses) {
+        found.push(match status.handovers {
+            None | Some(0) => peg.peg(),
+            Some(_) => Peers::new(vec![url.clone()])
+                .present_peg(peg)
+                .remove(0)
+                .map_err(|it| anyhow!("{it}. {COMPARE}"))?,
+        });
+    }
+    ensure!(
+        found.windows(2).all(|it| it[0].operators() == it[1].operators()),
+        "the operators disagree about who holds the treasury, so pay nothing. After a handover, they agree within a minute"
+    );
+    let present = found.pop().unwrap_or_else(|| peg.peg());
+    if present.generation() > 0 {
+        let keys: Vec<_> = present.operators().keys().iter().map(ToString::to_string).collect();
+        note(format_args!(
+            "the operators of your description have handed the treasury over. Keep these options for `warpline peg \
+             reclaim`: --threshold {} --operators {}",
+            present.operators().threshold(),
+            keys.join(",")
+        ));
+    }
+    Ok(present)
+}
+
+/// Returns the address, and whether a sweep has taken the reported payment in.
 fn tell_operators(
     args: &AddressArgs,
     peg: &Description,
     terms: Terms,
-    address: &Address,
-) -> anyhow::Result<bool> {
+) -> anyhow::Result<(Address, bool)> {
     let (mut urls, mut statuses) = (Vec::new(), Vec::new());
     for (url, answer) in args.operators.iter().zip(Peers::new(args.operators.clone()).status()) {
         match answer {
@@ -117,6 +142,8 @@ fn tell_operators(
         }
     }
     check_state(args, &statuses)?;
+    // Not the operator's answer, which could be the address of a thief.
+    let address = present_peg(peg, &urls, &statuses)?.address(&terms);
     let answers = Peers::new(urls.clone()).deposit_address(&Notice { terms, paid: args.paid });
     let is_swept = |it: &Explanation| it.reason == "swept";
     let (mut is_known, mut waits) = (false, None);
@@ -141,11 +168,13 @@ fn tell_operators(
     ensure!(is_known || args.paid.is_some(), "no operator knows the address: do not pay to it");
     ensure!(is_known, "no operator takes the payment");
     match &waits {
-        Some(Explanation { reason, message, .. }) if reason == "late" => bail!("{message}"),
+        Some(Explanation { reason, message, .. }) if reason == "late" || reason == "retired" => {
+            bail!("{message}")
+        }
         Some(waits) => note(&waits.message),
         None => {}
     }
-    Ok(waits.as_ref().is_some_and(is_swept))
+    Ok((address, waits.as_ref().is_some_and(is_swept)))
 }
 
 /// Refuses a peg that takes no deposit, and names the amounts that it takes.

@@ -11,13 +11,14 @@ use bitcoin::{
 use clap::Args;
 use warpline_federation::{Description, Follower};
 use warpline_limits::FileLimit;
-use warpline_peg::{PegIn, Terms, Treasury, Unsigned};
+use warpline_peg::{Group, Peg, PegIn, Terms, Treasury, Unsigned};
 use warpline_terminal::Printer;
 
 use super::{
     advice::{quoted, warn},
     key::{Accounts, read_key},
     options::{BitcoinArgs, checked, payee},
+    replace::public_key,
 };
 
 /// What both ways need.
@@ -47,6 +48,17 @@ impl ExitArgs {
         }
     }
 
+    /// Reads the sweeps from Bitcoin. The file stays, because the next run continues it.
+    fn history(&self, peg: &Description) -> anyhow::Result<Follower> {
+        let history = Follower::open_described(
+            peg,
+            self.bitcoin.node()?,
+            &self.file.with_extension("history"),
+        )?;
+        history.update()?;
+        Ok(history)
+    }
+
     fn send(&self, unsigned: &Unsigned) -> anyhow::Result<()> {
         let id = self.bitcoin.node()?.send(&unsigned.complete()?)?;
         Ok(Printer::new(true).line(format_args!("sent: {id}"))?)
@@ -63,11 +75,17 @@ pub struct ReclaimArgs {
     /// The account on the chain for which it was.
     #[arg(long, value_name = "ACCOUNT")]
     account: Account,
+    /// For an address after a handover: its operators, as `warpline peg address` has printed them. Without them, the
+    /// command reads all bitcoin blocks since the first treasury.
+    #[arg(long, value_name = "KEY,KEY", value_delimiter = ',', value_parser = public_key, requires = "threshold")]
+    operators: Vec<XOnlyPublicKey>,
+    /// The threshold of these operators.
+    #[arg(long, value_name = "N", requires = "operators")]
+    threshold: Option<usize>,
 }
 
 pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
     let (config, key) = (Description::read(&args.exit.file)?, read_key(&args.exit.key)?);
-    let peg = config.peg();
     let to = payee(&args.exit.to, &config)?.script_pubkey();
     let node = args.exit.bitcoin.node_on(config.network)?;
     let (outpoint, found) = (args.payment, node.unspent(&[args.payment])?);
@@ -79,14 +97,27 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
     let own: Vec<_> = Accounts::of(&key).all().map(|it| it.address).collect();
     let accounts = if own.contains(&args.account) { own } else { vec![args.account] };
     let owner = key.x_only_public_key().0;
-    let mut terms = accounts.into_iter().map(|it| Terms { recipient: it.into(), owner });
-    let terms = terms.find(|it| peg.address(it).script_pubkey() == output.script_pubkey);
-    let terms = terms.with_context(|| {
+    let find = |peg: &Peg| {
+        let terms = accounts.iter().map(|it| Terms { recipient: (*it).into(), owner });
+        let mut all = terms.flat_map(|terms| peg.generations().map(move |peg| (peg, terms)));
+        let (peg, terms) =
+            all.find(|(peg, it)| peg.address(it).script_pubkey() == output.script_pubkey)?;
+        Some((peg.clone(), terms))
+    };
+    let mismatch = || {
         format!(
             "{outpoint} does not pay to the address for this key and account: use the description, key and \
              account that you gave to `warpline peg address`"
         )
-    })?;
+    };
+    // Only an address of later operators needs all bitcoin blocks since the first treasury.
+    let named = args.threshold.map(|it| Group::new(it, args.operators.clone())).transpose()?;
+    let (peg, terms) =
+        match find(&named.map_or_else(|| config.peg(), |it| config.peg().handed_to(it))) {
+            Some(found) => found,
+            None => find(&args.exit.history(&config).with_context(mismatch)?.present_peg())
+                .with_context(mismatch)?,
+        };
     let needed = u32::from(warpline_peg::RECLAIM_BLOCKS);
     ensure!(
         confirmations >= needed,
@@ -121,12 +152,12 @@ pub(super) fn emergency(args: &EmergencyArgs) -> anyhow::Result<()> {
         "add --fee-rate: all keys must sign the same transaction"
     );
     let is_named = config.emergency.keys().contains(&key.x_only_public_key().0);
-    let (treasury, confirmations) = coin(args, &config)?;
+    let (peg, treasury, confirmations) = coin(args, &config)?;
     ensure!(is_named, "{} is not an emergency key of this peg", args.exit.key.display());
     let to = checked(&args.exit.to, config.network)?.script_pubkey();
     let payments = args.payments.as_deref().map(|path| payments(path, &config)).transpose()?;
     let (payments, fee_rate) = (payments.unwrap_or_default(), args.exit.fee_rate()?);
-    let mut unsigned = config.peg().emergency(&treasury, payments, to, fee_rate)?;
+    let mut unsigned = peg.emergency(&treasury, payments, to, fee_rate)?;
     let (own, signatures) = (key.x_only_public_key().0, unsigned.sign(&key));
     let [signature] = signatures.as_slice() else { bail!("the transaction has several inputs") };
     let printed = format!("{own}:{signature}");
@@ -150,13 +181,10 @@ pub(super) fn emergency(args: &EmergencyArgs) -> anyhow::Result<()> {
     Ok(Printer::new(true).line(format_args!("--signature {printed}"))?)
 }
 
-/// The output that the emergency keys spend, and its confirmations.
-fn coin(args: &EmergencyArgs, peg: &Description) -> anyhow::Result<(Treasury, u32)> {
+/// The output that the emergency keys spend, with its operators and its confirmations.
+fn coin(args: &EmergencyArgs, peg: &Description) -> anyhow::Result<(Peg, Treasury, u32)> {
     let node = args.exit.bitcoin.node_on(peg.network)?;
-    // The file stays, because the next run continues it.
-    let path = args.exit.file.with_extension("history");
-    let history = Follower::open_described(peg, node.clone(), &path)?;
-    history.update()?;
+    let history = args.exit.history(peg)?;
     let treasury = history.treasury().outpoint;
     ensure!(args.direct != Some(treasury), "--direct: {treasury} is the treasury: use --payments");
     let outpoint = args.direct.unwrap_or(treasury);
@@ -172,12 +200,14 @@ fn coin(args: &EmergencyArgs, peg: &Description) -> anyhow::Result<(Treasury, u3
             args.exit.fee_rate()?.to_sat_per_vb_ceil()
         ));
     }
-    let script = peg.peg().treasury_address().script_pubkey();
-    let found = node.unspent(&[outpoint])?.pop().flatten();
-    let (output, confirmations) = found
-        .filter(|(it, _)| it.script_pubkey == script)
-        .with_context(|| format!("{outpoint} is spent, or does not pay to this peg's treasury"))?;
-    Ok((Treasury::first(outpoint, output.value), confirmations))
+    let present = history.present_peg();
+    let found = node.unspent(&[outpoint])?.pop().flatten().and_then(|(output, confirmations)| {
+        let holder = present
+            .generations()
+            .find(|it| it.treasury_address().script_pubkey() == output.script_pubkey)?;
+        Some((holder.clone(), Treasury::first(outpoint, output.value), confirmations))
+    });
+    found.with_context(|| format!("{outpoint} is spent, or does not pay to this peg's treasury"))
 }
 
 fn payments(path: &Path, peg: &Description) -> anyhow::Result<Vec<TxOut>> {

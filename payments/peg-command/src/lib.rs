@@ -7,6 +7,7 @@ mod advice;
 mod amend;
 mod audit;
 mod exit;
+mod force;
 mod key;
 mod operate;
 mod operators;
@@ -14,6 +15,7 @@ mod options;
 mod page;
 mod pay;
 mod progress;
+mod replace;
 mod setup;
 mod user;
 
@@ -41,6 +43,8 @@ pub enum PegCommand {
     Replaced(amend::ReplacedArgs),
     /// Run a signer of the federation, which holds the bitcoin in a multisig.
     Operate(operate::OperateArgs),
+    /// Vote for other operators or another threshold. The federation hands the treasury over while the chain runs.
+    Replace(replace::ReplaceArgs),
     /// Peg-in: print the bitcoin deposit address of an account on the sidechain.
     Address(address::AddressArgs),
     /// Show a key's balance on the sidechain.
@@ -51,6 +55,8 @@ pub enum PegCommand {
     Move(account::AccountArgs),
     /// Peg-out: withdraw coins of the sidechain to a bitcoin address.
     Withdraw(user::WithdrawArgs),
+    /// Forced withdrawal: publish a peg-out request on Bitcoin, if the sequencer (block maker) censors it.
+    Force(force::ForceArgs),
     /// Cancel a peg-out request that the operators have not accepted.
     Cancel(user::CancelArgs),
     /// Show the status of the bridge as an operator sees it, as JSON.
@@ -74,11 +80,13 @@ pub fn run(command: &PegCommand) -> anyhow::Result<u8> {
         PegCommand::Makers(args) => amend::makers(args)?,
         PegCommand::Replaced(args) => amend::replaced(args)?,
         PegCommand::Operate(args) => operate::run(args)?,
+        PegCommand::Replace(args) => replace::replace(args)?,
         PegCommand::Address(args) => address::address(args)?,
         PegCommand::Balance(args) => account::balance(args)?,
         PegCommand::Pay(args) => pay::pay(args)?,
         PegCommand::Move(args) => account::move_coins(args)?,
         PegCommand::Withdraw(args) => user::withdraw(args)?,
+        PegCommand::Force(args) => force::force(args)?,
         PegCommand::Cancel(args) => user::cancel(args)?,
         PegCommand::Status(args) => user::status(args)?,
         PegCommand::Audit(args) => return audit::run(args),

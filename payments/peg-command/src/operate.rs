@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context as _, ensure};
-use bitcoin::key::Keypair;
+use bitcoin::key::{Keypair, XOnlyPublicKey};
 use clap::Args;
 use warpline_federation::{
     AddressBook, ChainNode, Description, DescriptionError, Follower, Operator, Peers, Rounds,
@@ -45,6 +45,9 @@ pub struct OperateArgs {
     /// The other operators' addresses. Can be repeated.
     #[arg(long = "peer", value_name = "URL")]
     peers: Vec<String>,
+    /// Run although the key is not yet that of an operator. `warpline peg replace` makes it one.
+    #[arg(long)]
+    join: bool,
     /// The directory for the history of the treasury, and the addresses of users.
     #[arg(long, value_name = "DIR", default_value = "peg")]
     datadir: PathBuf,
@@ -68,8 +71,6 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
     logs::init(&args.logs)?;
     let (config, key) = (Description::read(&args.file)?, read_key(&args.key)?);
     args.page.check(config.network)?;
-    let is_operator = config.operators.keys().contains(&key.x_only_public_key().0);
-    ensure!(is_operator, "{} is not the key of an operator", args.key.display());
     fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
     #[cfg(unix)]
     let _lock = lock(&args.datadir)?;
@@ -102,10 +103,11 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
 
 /// Opens the operator's files, checks its two nodes, and starts to follow Bitcoin.
 fn open(args: &OperateArgs, peg: &Description, key: Keypair) -> anyhow::Result<Operator> {
-    let [history, addresses, record] =
-        ["history.jsonl", "addresses.jsonl", "signer.json"].map(|name| args.datadir.join(name));
+    let [history, addresses, record, votes] =
+        ["history.jsonl", "addresses.jsonl", "signer.json", "vote.json"]
+            .map(|name| args.datadir.join(name));
     // Opening the history writes to it.
-    for file in [&history, &addresses, &record] {
+    for file in [&history, &addresses, &record, &votes] {
         warpline_federation::check_version(file)?;
     }
     let node = ChainNode::new(&args.rpc);
@@ -119,14 +121,31 @@ fn open(args: &OperateArgs, peg: &Description, key: Keypair) -> anyhow::Result<O
     let bitcoin = Arc::new(Follower::open_described(peg, args.bitcoin.node()?, &history)?);
     let addresses = AddressBook::open(&addresses)?;
     let operator = Operator::new(key, Arc::clone(&bitcoin), node, addresses, Limits::default());
-    let mut operator = operator.with_record(&record)?;
+    let mut operator = operator.with_record(&record)?.with_votes(&votes)?;
     if let Some(write_off) = args.write_off {
         operator = operator.with_write_off(write_off);
     }
     // The follower must know the addresses first, or it misses deposits made during a restart.
     bitcoin.check_start()?;
+    if !args.join {
+        check_member(args, &bitcoin, operator.public_key())?;
+    }
     bitcoin.follow()?;
     Ok(operator)
+}
+
+/// Refuses a key that has never held the treasury. Only Bitcoin knows the operators after a handover.
+fn check_member(args: &OperateArgs, bitcoin: &Follower, key: XOnlyPublicKey) -> anyhow::Result<()> {
+    let is_member =
+        || bitcoin.present_peg().generations().any(|it| it.operators().keys().contains(&key));
+    let refusal = || {
+        format!("{} is not the key of an operator. To become one, add --join", args.key.display())
+    };
+    if !is_member() {
+        bitcoin.update().with_context(refusal)?;
+    }
+    ensure!(is_member(), refusal());
+    Ok(())
 }
 
 /// Keeps a second operator out of the directory, because both would append to the same files.

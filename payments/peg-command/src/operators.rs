@@ -7,12 +7,12 @@ use serde::Deserialize;
 use serde_json::Value;
 use warpline_federation::{Description, Quote};
 use warpline_http::shown;
-use warpline_peg::Treasury;
+use warpline_peg::{Group, Treasury};
 
 /// The used members of a status. Release 420feae sends only the first three.
 #[derive(Debug, Deserialize)]
 pub(super) struct Status {
-    operator: XOnlyPublicKey,
+    pub(super) operator: XOnlyPublicKey,
     pub(super) treasury: Treasury,
     gone: Option<String>,
     pub(super) custody: Option<B256>,
@@ -23,6 +23,9 @@ pub(super) struct Status {
     #[serde(default)]
     pub(super) is_stopped: bool,
     pub(super) quote: Option<Quote>,
+    pub(super) coins: Option<u64>,
+    pub(super) operators: Option<Group>,
+    pub(super) handovers: Option<u32>,
 }
 
 impl Status {
@@ -32,7 +35,8 @@ impl Status {
         let status: Self = serde_json::from_value(answer)
             .with_context(|| format!("--operator: {url} is not an operator"))?;
         let first = peg.treasury.map(|it| it.output);
-        let is_same = peg.operators.keys().contains(&status.operator)
+        // The custody id covers the first operators, so a later one need not be among them.
+        let is_same = (status.custody.is_some() || peg.operators.keys().contains(&status.operator))
             && (status.treasury.sweep > 0 || Some(status.treasury.outpoint) == first)
             && status.custody.is_none_or(|it| it == peg.custody_id())
             && status.confirmations.is_none_or(|it| it == peg.confirmations)

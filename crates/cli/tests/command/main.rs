@@ -49,11 +49,15 @@ mod peg_audit;
 #[cfg(feature = "payments")]
 mod peg_demo;
 #[cfg(feature = "peg")]
+mod peg_force;
+#[cfg(feature = "peg")]
 mod peg_keys;
 #[cfg(feature = "peg")]
 mod peg_node;
 #[cfg(feature = "payments")]
 mod peg_page;
+#[cfg(feature = "peg")]
+mod peg_replace;
 #[cfg(feature = "peg")]
 mod peg_setup;
 #[cfg(feature = "payments")]

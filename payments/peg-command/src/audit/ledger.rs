@@ -7,7 +7,7 @@ use std::{collections::VecDeque, error::Error, sync::Arc};
 
 use alloy_eips::{BlockNumHash, eip4895::Withdrawal};
 use alloy_primitives::{Address, B256, Bytes, U256};
-use warpline_chain::{ChainSpec, ContractUpgrade, Genesis, PEG_ADDRESS};
+use warpline_chain::{ChainSpec, ContractUpgrade, Genesis, OperatorChange, PEG_ADDRESS};
 use warpline_engine::{Engine, EngineConfig, Ethereum};
 use warpline_primitives::{Account, MemoryState, MissingState, RecoveredBlock, StateSource};
 use warpline_trie::StateTrie;
@@ -98,7 +98,12 @@ impl Ledger {
         if let Some(upgrade) = self.upgrade.take_if(|it| it.block == number) {
             self.replace_contract(upgrade).map_err(|error| invalid(error.into()))?;
         }
-        // The withdrawals without an amount carry the block maker's signature.
+        if let Some(operators) = block.withdrawals.as_ref().and_then(|it| OperatorChange::of(it)) {
+            operators
+                .storage()
+                .for_each(|(slot, value)| self.state.insert_storage(PEG_ADDRESS, slot, value));
+        }
+        // The withdrawals without an amount carry new operators, and the block maker's signature.
         for credit in block.withdrawals.iter().flatten().filter(|it| it.amount > 0) {
             self.minted_wei = self.minted_wei.saturating_add(credit.amount_wei());
             self.credits.push(*credit);

@@ -1,0 +1,114 @@
+//! `warpline peg replace`, with real processes.
+
+use bitcoin::Amount;
+use warpline_testkit::wait_for;
+
+use crate::peg::world::{Server, World, address, wallet};
+
+const DEPOSIT: Amount = Amount::from_sat(200_000);
+
+fn deposit_address(world: &World, operator: &Server) -> bitcoin::Address {
+    address(&world.peg(&format!(
+        "address peg.toml {} --key user.key --operator {}",
+        world.account(),
+        operator.url
+    )))
+}
+
+fn deposit(world: &World, node: &Server, to: &bitcoin::Address) {
+    let (account, before) = (world.account(), node.balance_sat(&world.account()));
+    world.bitcoin.pay(to, DEPOSIT);
+    world.mine_until("the credit", || node.balance_sat(&account) > before + 190_000);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn another_operator_takes_over_while_the_chain_runs() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = World::new(folder.path()).await;
+    world.start_peg_of(&["a"], 1, "");
+    let (node, new_key) = (world.node(), world.key("b"));
+    let start = |name, more: &str| {
+        world.operator(&world.program, name, &node, &format!("--sweep-every 1 {more}"))
+    };
+    let a = start("a", "");
+    let old = deposit_address(&world, &a);
+    deposit(&world, &node, &old);
+
+    assert!(world.refusal(&world.operate_line("b", &node.url)).contains("add --join"));
+    let b = start("b", &format!("--join --peer {}", a.url));
+    assert_eq!(world.status(&b)["role"], "joining");
+    let vote = |name: &str, at: &Server, more: &str| {
+        format!("replace peg.toml --key {name}.key --operator {} {more}", at.url)
+    };
+    let to_b = format!("--operators {new_key} --threshold 1");
+    for (line, words) in [
+        (vote("a", &b, &to_b), "runs with another key"),
+        (
+            vote("a", &a, &format!("--operators {new_key} --threshold 2")),
+            "threshold must be between",
+        ),
+        (
+            vote("a", &a, &format!("--operators {} --threshold 1", world.key("a"))),
+            "hold the treasury already",
+        ),
+        (
+            vote("b", &b, &format!("--operators {} --threshold 1", world.key("c"))),
+            "would not count",
+        ),
+        (
+            format!("address peg.toml --reserve --key user.key --operator {}", b.url),
+            "no operator of the peg",
+        ),
+    ] {
+        let error = world.refusal(&format!("peg {line}"));
+        assert!(error.contains(words), "{line}: {error}");
+    }
+
+    // The treasury waits for the newcomer, and the vote survives a crash.
+    world.peg(&vote("a", &a, &format!("{to_b} --peer {}", b.url)));
+    let waits =
+        wait_for("a proposal", || world.status(&a)["vote"]["waits"].as_str().map(str::to_owned));
+    assert!(waits.contains("has not voted") && waits.contains(&new_key), "{waits}");
+    drop(a);
+    let a = start("a", "");
+    world.peg(&vote("b", &b, &format!("{to_b} --peer {}", a.url)));
+    world.mine_until("the handover", || world.status(&b)["role"] == "operator");
+    let status = world.status(&a);
+    assert_eq!(
+        (&status["role"], &status["handovers"], &status["vote"]),
+        (&"former".into(), &1.into(), &().into())
+    );
+
+    deposit(&world, &node, &old);
+    let new = deposit_address(&world, &a);
+    assert_ne!(new, old);
+    assert_eq!(new, deposit_address(&world, &b));
+
+    // Without the former operator, only a deposit to its address waits.
+    drop(a);
+    let late = world.bitcoin.pay(&old, DEPOSIT);
+    deposit(&world, &node, &new);
+    assert_eq!(world.bitcoin.coins_at(&old), DEPOSIT);
+    let rpc = format!("--key user.key --rpc {}", node.url);
+    let gas = world.status(&b)["account"].as_str().unwrap().to_owned();
+    world.peg(&format!("pay peg.toml {gas} 10000 {rpc}"));
+    drop(b);
+    std::fs::remove_dir_all(world.folder.join("b")).unwrap();
+    let b = start("b", "");
+    world.peg(&format!("withdraw peg.toml {} 100000 {rpc}", wallet(1)));
+    world.mine_until("the withdrawal", || world.bitcoin.coins_at(&wallet(1)) > Amount::ZERO);
+    let bitcoin = format!("--bitcoin {}", world.bitcoin_url());
+    world.peg(&format!("audit peg.toml {bitcoin} --rpc {}", node.url));
+
+    drop((b, node));
+    let orphan = world.bitcoin.pay(&new, DEPOSIT);
+    let known = world.bitcoin.pay(&new, DEPOSIT);
+    world.bitcoin.mine(2_016);
+    for (payment, to, more) in
+        [(late, wallet(2), ""), (known, wallet(3), &to_b), (orphan, wallet(4), "")]
+    {
+        let account = world.account();
+        world.peg(&format!("reclaim peg.toml --key user.key --payment {payment}:0 --account {account} --to {to} {bitcoin} {more}"));
+        world.mine_until("the reclaim", || world.bitcoin.coins_at(&to) > DEPOSIT / 2);
+    }
+}

@@ -1,0 +1,118 @@
+//! `warpline peg replace`: gives an operator the vote for its successors.
+
+use std::{
+    path::PathBuf,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use anyhow::{Context as _, anyhow, ensure};
+use bitcoin::XOnlyPublicKey;
+use clap::Args;
+use warpline_federation::{Description, Peers, Vote, account};
+use warpline_http::shown;
+use warpline_peg::Group;
+use warpline_terminal::Printer;
+
+use super::{
+    advice::{note, url_argument, warn},
+    key::read_key,
+    operators::Status,
+};
+
+/// An acceptance costs about 7 satoshis.
+const LOW_COINS_SAT: u64 = 1_000;
+
+#[derive(Args, Debug)]
+pub struct ReplaceArgs {
+    /// The file with the description of the peg.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The key with which your operator runs.
+    #[arg(long, value_name = "FILE")]
+    key: PathBuf,
+    /// The public keys of all operators after the handover, also of those that stay.
+    #[arg(long, value_name = "KEY,KEY", value_delimiter = ',', value_parser = public_key, required_unless_present = "cancel")]
+    operators: Vec<XOnlyPublicKey>,
+    /// How many of them must sign.
+    #[arg(long, value_name = "N", required_unless_present = "cancel")]
+    threshold: Option<usize>,
+    /// The address of an operator that yours does not know yet. Can be repeated.
+    #[arg(long = "peer", value_name = "URL", value_parser = peer)]
+    peers: Vec<String>,
+    /// Withdraw your vote.
+    #[arg(long, conflicts_with_all = ["operators", "threshold"])]
+    cancel: bool,
+    /// The address of your own operator.
+    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8650")]
+    operator: String,
+}
+
+pub(super) fn public_key(text: &str) -> Result<XOnlyPublicKey, &'static str> {
+    text.trim().parse().map_err(|_| "expected a public key, as `warpline peg key` prints it")
+}
+
+fn peer(text: &str) -> Result<String, &'static str> {
+    let host = ["http://", "https://"].into_iter().find_map(|scheme| text.strip_prefix(scheme));
+    host.filter(|it| !it.is_empty())
+        .map(|_| text.to_owned())
+        .ok_or("expected a URL such as https://operator.example")
+}
+
+pub(super) fn replace(args: &ReplaceArgs) -> anyhow::Result<()> {
+    let operators = args.threshold.map(|it| Group::new(it, args.operators.clone())).transpose()?;
+    let (peg, key) = (Description::read(&args.file)?, read_key(&args.key)?);
+    let (own, url) = (Peers::new(vec![args.operator.clone()]), shown(&args.operator));
+    let status = own
+        .status()
+        .remove(0)
+        .map_err(|it| anyhow!("{it}: start your operator first, or name it with --operator"))?;
+    let status = Status::check(status, &args.operator, &peg)?;
+    let public = key.x_only_public_key().0;
+    ensure!(
+        status.operator == public,
+        "{url} runs with another key: name your own operator with --operator"
+    );
+    let (handovers, present) = status
+        .handovers
+        .zip(status.operators)
+        .with_context(|| format!("{url} runs an older program: upgrade it"))?;
+
+    let mut vote = Vote::default();
+    (vote.handovers, vote.operators, vote.peers) =
+        (handovers, operators.clone(), args.peers.clone());
+    vote.custody = peg.custody_id();
+    vote.time_ms = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis().try_into()?;
+    own.vote(&key, &vote).remove(0).map_err(anyhow::Error::msg)?;
+
+    let printer = Printer::new(true);
+    let Some(wanted) = operators else {
+        return Ok(printer.line("Your operator has no vote. A handover that it has signed stays valid until the next sweep.")?);
+    };
+    let (threshold, count) = (wanted.threshold(), wanted.keys().len());
+    printer.line(format_args!("Your operator votes for {threshold} of these {count} keys:"))?;
+    for it in wanted.keys() {
+        printer.line(format_args!(
+            "  {it}  {}",
+            if present.keys().contains(it) { "stays" } else { "joins" }
+        ))?;
+    }
+    for it in present.keys().iter().filter(|it| !wanted.keys().contains(it)) {
+        printer.line(format_args!("It removes {it}."))?;
+    }
+    if 2 * threshold <= count {
+        warn(format_args!("{threshold} of {count} is no majority, and can take all bitcoin"));
+    }
+    if wanted.keys().contains(&public) && status.coins.is_some_and(|it| it < LOW_COINS_SAT) {
+        warn(format_args!(
+            "your operator needs coins for gas: send 10000 satoshis to {}",
+            account(&public)
+        ));
+    }
+    note(format_args!(
+        "the treasury moves when {} of the present operators, {threshold} of the wanted ones and all that join have \
+         voted alike. `warpline peg status {}` shows the progress",
+        present.threshold(),
+        url_argument(&args.operator)
+    ));
+    Ok(())
+}
