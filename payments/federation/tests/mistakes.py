@@ -178,13 +178,22 @@ def inputs(transaction):
     return [f"{it['txid']}:{it['vout']}" for it in transaction["vin"]]
 
 
-def account_for_all(world):
+def is_handover(sweep):
+    """Its anchor is longer, and its other outputs are the keys of the new operators."""
+    return len(sweep["vout"][1]["scriptPubKey"]["hex"]) > 100
+
+
+def payments(sweep):
+    return [] if is_handover(sweep) else sweep["vout"][2:]
+
+
+def account_for_all(world, operators=OPERATORS):
     """Compares Bitcoin with the chain, without the operators' own figures. Returns a summary."""
 
     def is_settled():
         found = list(sweeps(world))
         return (sum(len(it["vin"]) - 1 for it in found) >= len(world.deposits)
-                and sum(len(it["vout"]) - 2 for it in found) >= len(world.requests))
+                and sum(len(payments(it)) for it in found) >= len(world.requests))
 
     world.mine_until("all deposits and withdrawals", is_settled)
     last = bytes.fromhex(world.bitcoin.call("getbestblockhash"))[::-1].hex()
@@ -204,11 +213,12 @@ def account_for_all(world):
             assert credited == account, f"{output} went to {credited}"
             shares.append(paid - amount)
         # A second payment of a request finds no entry.
-        shares += [requests.pop(it["scriptPubKey"]["address"]) - sat(it["value"]) for it in sweep["vout"][2:]]
+        shares += [requests.pop(it["scriptPubKey"]["address"]) - sat(it["value"]) for it in payments(sweep)]
         assert all(0 <= share <= min(MAX_FEE, sat(sweep["fee"])) for share in shares), (sweep["txid"], shares)
         anchor = sweep["vout"][1]["scriptPubKey"]["hex"]
         assert any(block["hash"][2:] in anchor for block in blocks), f"the chain lacks the anchor of {sweep['txid']}"
         reserve += sum(shares) - sat(sweep["fee"])
+        reserve -= 330 * len(sweep["vout"][2:]) if is_handover(sweep) else 0
         fees += sat(sweep["fee"])
         treasury = sat(sweep["vout"][0]["value"])
     assert not (deposits or requests or credits), (deposits, requests, credits)
@@ -221,7 +231,7 @@ def account_for_all(world):
         balances = [int(rpc(world.url(node), "eth_getBalance", it, hex(head)), 16) for it in accounts]
         assert balances[0] == withdrawn * WEI_PER_SAT and sum(balances) + burnt == minted * WEI_PER_SAT, (node, balances)
     world.run(f"peg audit peg.toml --bitcoin {world.bitcoin_url} --rpc {world.url(NODES[1])}")
-    for name in OPERATORS:
+    for name in operators:
         until(f"{name} is ready", lambda name=name: urllib.request.urlopen(world.url(name) + "/ready", timeout=60))
     return (f"{len(world.deposits)} deposits were credited once, and {len(world.requests)} withdrawals paid once. "
             f"Treasury {treasury} = coins {minted - withdrawn} + reserve {reserve}; miners got {fees} satoshis.")
