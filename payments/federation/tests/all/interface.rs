@@ -44,6 +44,7 @@ async fn use_the_peg(world: &World) {
         let report = || peers.deposit_address(&Notice { terms, paid }).remove(0).unwrap().waits;
         wait_for("an explanation", report);
         assert_eq!(peers.request(0)[0].as_ref().unwrap().reason, "closed");
+        wait_for("the payment", || peers.request(0).remove(0).unwrap().received_sat);
         assert!(peers.status()[0].is_ok());
         assert!(peers.notice(&Notice { terms, paid: None })[0].is_ok());
         assert!(peers.notice(&Notice { terms, paid: Some(OutPoint::null()) })[0].is_err());

@@ -94,6 +94,7 @@ function terms() {
       ["Bitcoin fee", quote ? `about ${sat(fromSat(quote.deposit_fee_sat))}` : "unknown at the moment"],
       ["Arrives after", `at least ${counted(settings.confirmations + 1, "bitcoin block")}`],
     ),
+    h("p", "", "Take the address from this page for each deposit. It changes when the operators are replaced."),
   ];
 }
 
