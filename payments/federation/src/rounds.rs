@@ -65,7 +65,7 @@ impl Operator {
         }
     }
 
-    /// Whether this operator proposes in the turn with this number. One that joins or has left never does.
+    /// Whether this operator proposes in the turn with this number. A joining or former operator has no turn.
     pub(crate) fn has_turn(&self, turn: u128) -> bool {
         let peg = self.bitcoin.present_peg();
         let keys = peg.operators().keys();

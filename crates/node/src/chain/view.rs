@@ -67,7 +67,7 @@ impl ChainView {
         self.fork.as_ref().map_or(0, |fork| fork.state().number()).max(self.stored.first_block())
     }
 
-    /// The first block from which the node has all later ones. It is after [`first_block`](Self::first_block) if
+    /// The first block from which the node has all later ones. It is after `first_block` if
     /// the node has started from a snapshot.
     pub fn complete_from(&self) -> u64 {
         self.first_block().max(self.stored.complete_from())

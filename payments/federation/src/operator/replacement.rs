@@ -160,7 +160,7 @@ impl Operator {
         keys
     }
 
-    /// The keys whose sweeps this operator signs. One that its vote removes could otherwise keep the treasury
+    /// The keys whose sweeps this operator signs. An operator that its vote removes could otherwise keep the treasury
     /// busy for ever.
     pub(crate) fn proposers(&self) -> Vec<XOnlyPublicKey> {
         let present = self.bitcoin.present_peg().operators().keys().to_vec();
