@@ -70,7 +70,7 @@ pub(super) fn replace(args: &ReplaceArgs) -> anyhow::Result<()> {
     let public = key.x_only_public_key().0;
     ensure!(
         status.operator == public,
-        "{url} runs with another key: name your own operator with --operator"
+        "{url} runs with another key: check --key, and name your own operator with --operator"
     );
     let (handovers, present) = status
         .handovers
@@ -101,6 +101,17 @@ pub(super) fn replace(args: &ReplaceArgs) -> anyhow::Result<()> {
     }
     if 2 * threshold <= count {
         warn(format_args!("{threshold} of {count} is no majority, and can take all bitcoin"));
+    }
+    if count > 1 && threshold == count {
+        warn(format_args!("with {count} of {count}, one lost key freezes the treasury"));
+    }
+    for (url, status) in args.peers.iter().zip(Peers::new(args.peers.clone()).status()) {
+        if !status.is_ok_and(|it| Status::check(it, url, &peg).is_ok()) {
+            warn(format_args!(
+                "no operator of this peg answers at {}. If this --peer is wrong, vote again with the right one",
+                shown(url)
+            ));
+        }
     }
     if wanted.keys().contains(&public) && status.coins.is_some_and(|it| it < LOW_COINS_SAT) {
         warn(format_args!(

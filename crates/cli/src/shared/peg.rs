@@ -115,7 +115,10 @@ impl PegArgs {
         ensure!(chain.has_peg_contract()?, Refusal::NoPeg);
         let description = Description::read(config)?;
         check_genesis_coins(chain, &description, begins)?;
-        let node = bitcoin_node(bitcoin, self.peg_cookie.as_deref())?;
+        // Its errors name the options of `warpline peg`.
+        let node = bitcoin_node(bitcoin, self.peg_cookie.as_deref()).ok().context(
+            "--peg.bitcoin: expected a URL such as http://user:password@127.0.0.1:8332. Without a password, add --peg.cookie",
+        )?;
         let history = chain.database().path().with_file_name(TREASURY_HISTORY);
         let mut follower = Follower::open_described(&description, node, &history)?;
         for path in keys {

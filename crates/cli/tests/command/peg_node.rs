@@ -102,6 +102,7 @@ async fn options_that_do_not_fit_are_refused() {
     let (peg, url) = (options(world), world.bitcoin_url());
     for (more, reason) in [
         (format!("--peg.bitcoin {url}"), "--peg.config"),
+        ("--peg.config peg.toml --peg.bitcoin http://127.0.0.1:1".into(), "add --peg.cookie"),
         (format!("{peg} --peg.peer {url}"), "--mine"),
         (format!("{peg} --mine 1s --peg.alone"), "add --peg.maker-key"),
         (format!("{peg} --mine 1s --peg.alone --peg.maker-key a.key"), "a.key"),
