@@ -64,11 +64,13 @@ async fn another_operator_takes_over_while_the_chain_runs() {
         assert!(error.contains(words), "{line}: {error}");
     }
 
-    let mistaken = format!("{to_b} --peer {}", node.url);
+    let mistaken =
+        format!("--operators {new_key},{} --threshold 2 --peer {}", world.key("a"), node.url);
     let line = format!("peg {}", vote("a", &a, &mistaken));
     let output = world.command(&world.program, &line).output().unwrap();
     let warning = String::from_utf8(output.stderr).unwrap();
     assert!(output.status.success() && warning.contains("If this --peer is wrong"), "{warning}");
+    assert!(warning.contains("one lost key freezes the treasury"), "{warning}");
 
     // The treasury waits for the newcomer, and the vote survives a crash.
     world.peg(&vote("a", &a, &format!("{to_b} --peer {}", b.url)));
