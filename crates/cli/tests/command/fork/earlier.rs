@@ -25,6 +25,9 @@ fn a_fork_answers_about_earlier_blocks_as_the_other_node() {
         for (method, params) in [
             ("eth_getBlockByHash", json!([block, true])),
             ("eth_getHeaderByNumber", json!([number])),
+            ("eth_getHeaderAndWithdrawals", json!([number])),
+            ("eth_getHeaderAndWithdrawals", json!([block])),
+            ("eth_getHeaderAndWithdrawals", json!([{"blockHash": block}])),
             ("eth_getBlockReceipts", json!([block])),
             ("eth_getBlockTransactionCountByHash", json!([block])),
             ("eth_getRawTransactionByHash", json!([hash])),

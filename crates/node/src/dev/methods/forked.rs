@@ -48,6 +48,7 @@ fn subject(method: &str) -> Option<Subject> {
         | "eth_getBlockReceipts"
         | "eth_getBlockTransactionCountByHash"
         | "eth_getBlockTransactionCountByNumber"
+        | "eth_getHeaderAndWithdrawals"
         | "eth_getHeaderByHash"
         | "eth_getHeaderByNumber"
         | "eth_getRawTransactionByBlockHashAndIndex"

@@ -4,9 +4,10 @@ use std::sync::Arc;
 
 use alloy_consensus::Header;
 use alloy_eip7928::AccountChanges;
-use alloy_eips::{BlockId, BlockNumberOrTag};
+use alloy_eips::{BlockId, BlockNumberOrTag, eip4895::Withdrawals};
 use alloy_primitives::{B256, Bytes, Sealed, U64, U256};
 use alloy_rpc_types_eth::{self as rpc, BlockTransactions};
+use serde::Serialize;
 use warpline_primitives::RecoveredBlock;
 use warpline_storage::{StorageError, StoredHeader};
 
@@ -23,6 +24,7 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_blockNumber", block_number)
         .light("eth_getBlockByHash", block_by::<B256>)
         .light("eth_getBlockByNumber", block_by::<NumberOrTag>)
+        .light("eth_getHeaderAndWithdrawals", header_and_withdrawals)
         .light("eth_getHeaderByHash", header_by::<B256>)
         .light("eth_getHeaderByNumber", header_by::<NumberOrTag>)
         .light("eth_getBlockTransactionCountByHash", transaction_count::<B256>)
@@ -155,6 +157,25 @@ fn read_parts<T>(
     let view = call.view_of(Some(id));
     let Some(number) = find(&view, id)? else { return Ok(None) };
     Ok(Some(read(&parts(&view, number)?)?))
+}
+
+#[derive(Serialize)]
+struct HeaderAndWithdrawals {
+    #[serde(flatten)]
+    header: rpc::Header,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    withdrawals: Option<Withdrawals>,
+}
+
+/// What the operators of a peg verify of each block. The cost does not grow with the number of transactions.
+fn header_and_withdrawals(
+    call: &Call,
+    (id,): (BlockId,),
+) -> Result<Option<HeaderAndWithdrawals>, RpcError> {
+    read_parts(call, id, |block| {
+        let RecoveredBlock { header, hash, withdrawals, .. } = block.without_transactions()?;
+        Ok(HeaderAndWithdrawals { header: rpc_header(header, hash), withdrawals })
+    })
 }
 
 fn transaction_count<Id: Into<BlockId>>(

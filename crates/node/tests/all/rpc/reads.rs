@@ -85,6 +85,7 @@ fn missing_objects_are_null_or_an_error() {
         ("eth_getBlockByNumber", r#"["0x37",false]"#.to_owned()),
         ("eth_getBlockByHash", format!("[{hash},false]")),
         ("eth_getHeaderByNumber", r#"["0x37"]"#.to_owned()),
+        ("eth_getHeaderAndWithdrawals", r#"["0x37"]"#.to_owned()),
         ("eth_getBlockTransactionCountByHash", format!("[{hash}]")),
         ("eth_getUncleCountByBlockNumber", r#"["0x37"]"#.to_owned()),
         ("eth_getUncleByBlockNumberAndIndex", r#"["0x1","0x0"]"#.to_owned()),

@@ -25,6 +25,12 @@ fn compare(http: &mut Http, number: u64) -> usize {
     assert_eq!(ask("eth_getTransactionByBlockNumberAndIndex", json!([tag, count])), Value::Null);
     let uncles = format!("{:#x}", block["uncles"].as_array().unwrap().len());
     assert_eq!(ask("eth_getUncleCountByBlockNumber", json!([tag])), uncles);
+    let mut header = ask("eth_getHeaderByNumber", json!([tag]));
+    if let Some(withdrawals) = block.get("withdrawals") {
+        header["withdrawals"] = withdrawals.clone();
+    }
+    assert_eq!(ask("eth_getHeaderAndWithdrawals", json!([tag])), header);
+    assert_eq!(ask("eth_getHeaderAndWithdrawals", json!([block["hash"]])), header);
     for (index, transaction) in transactions.iter().enumerate() {
         let (hash, position) = (&transaction["hash"], &transaction["transactionIndex"]);
         for (method, params) in [

@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use alloy_eips::Encodable2718 as _;
-use alloy_primitives::{Bytes, U64, keccak256};
+use alloy_primitives::{B256, Bytes, U64, keccak256};
 use jsonrpsee::types::ErrorObjectOwned;
 use serde::Deserialize as _;
 use serde_json::{Map, Value, json};
@@ -40,6 +40,20 @@ pub(super) fn answer(
         }
         "eth_getHeaderByHash" => {
             ask(state, "eth_getBlockByHash", json!([first, false])).map(without_body)
+        }
+        "eth_getHeaderAndWithdrawals" => {
+            let id = first.get("blockHash").unwrap_or(first);
+            let block = if B256::deserialize(id).is_ok() {
+                ask(state, "eth_getBlockByHash", json!([id, false]))?
+            } else {
+                ask(state, "eth_getBlockByNumber", json!([in_hex(id), false]))?
+            };
+            let withdrawals = block.get("withdrawals").cloned();
+            let mut header = without_body(block);
+            if let Some(withdrawals) = withdrawals {
+                header["withdrawals"] = withdrawals;
+            }
+            Ok(header)
         }
         "eth_getRawTransactionByHash" | "debug_getRawTransaction" => {
             raw_transaction(state, "eth_getTransactionByHash", arguments)
