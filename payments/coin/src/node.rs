@@ -2,7 +2,10 @@
 
 use std::{
     fmt,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -15,7 +18,7 @@ use bitcoin::Amount;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
-use warpline_http::{Answer, Rpc, Settings, compat, shown};
+use warpline_http::{Answer, Failure, Rpc, Settings, compat, shown};
 use warpline_primitives::Key;
 
 use crate::{satoshis, wei};
@@ -32,6 +35,8 @@ pub struct ChainNode {
     url: Arc<str>,
     /// Held while a transaction takes its number, so that two of them cannot get the same.
     turn: Arc<Mutex<()>>,
+    /// Set once the node has refused `eth_getHeaderAndWithdrawals`, but has returned the whole blocks.
+    needs_whole_blocks: Arc<AtomicBool>,
 }
 
 impl fmt::Debug for ChainNode {
@@ -136,7 +141,12 @@ impl ChainNode {
     pub fn new(url: &str) -> Self {
         let settings =
             Settings { max_bytes: MAX_ANSWER, ..Settings::within(Duration::from_secs(30)) };
-        Self { rpc: Rpc::new(url, settings), url: url.into(), turn: Arc::default() }
+        Self {
+            rpc: Rpc::new(url, settings),
+            url: url.into(),
+            turn: Arc::default(),
+            needs_whole_blocks: Arc::default(),
+        }
     }
 
     /// The URL of the node. It may contain a key.
@@ -165,11 +175,51 @@ impl ChainNode {
         method: &'static str,
         params: impl IntoIterator<Item = Value>,
     ) -> Result<Vec<T>, ChainNodeError> {
+        let answers =
+            self.answers(method, params).map_err(|it| self.unanswered(compat::error(it)))?;
+        answers.into_iter().map(|answer| self.read(method, answer)).collect()
+    }
+
+    /// The header and the withdrawals of each block, in the JSON form of a block; `None` for a missing one.
+    /// `blocks` are numbers in hex, or tags. Only a node without `eth_getHeaderAndWithdrawals` also sends the
+    /// hashes of all transactions.
+    ///
+    /// # Errors
+    /// The errors of [`ask`](Self::ask).
+    pub fn headers<T: DeserializeOwned>(
+        &self,
+        blocks: &[Value],
+    ) -> Result<Vec<Option<T>>, ChainNodeError> {
+        const METHOD: &str = "eth_getHeaderAndWithdrawals";
+        let mut is_refused = false;
+        if !self.needs_whole_blocks.load(Ordering::Relaxed) {
+            match self.answers(METHOD, blocks.iter().map(|it| json!([it]))) {
+                Ok(answers) if answers.iter().all(Result::is_ok) => {
+                    return answers.into_iter().map(|it| self.read(METHOD, it)).collect();
+                }
+                Ok(answers) => {
+                    is_refused =
+                        answers.iter().any(|it| it.as_ref().is_err_and(|it| !it.is_unavailable()));
+                }
+                // Some proxies refuse an unknown method with a status.
+                Err(Failure::Status { status, .. }) if status < 500 => is_refused = status != 429,
+                Err(failure) => return Err(self.unanswered(compat::error(failure))),
+            }
+        }
+        let whole =
+            self.ask_all("eth_getBlockByNumber", blocks.iter().map(|it| json!([it, false])))?;
+        self.needs_whole_blocks.fetch_or(is_refused, Ordering::Relaxed);
+        Ok(whole)
+    }
+
+    fn answers(
+        &self,
+        method: &'static str,
+        params: impl IntoIterator<Item = Value>,
+    ) -> Result<Vec<Answer>, Failure> {
         let params: Vec<_> = params.into_iter().collect();
         let calls: Vec<_> = params.iter().map(|params| (method, params)).collect();
-        let answers =
-            self.rpc.send(&calls).map_err(|it| self.unanswered(compat::error(it.failure)))?;
-        answers.into_iter().map(|answer| self.read(method, answer)).collect()
+        self.rpc.send(&calls).map_err(|it| it.failure)
     }
 
     fn read<T: DeserializeOwned>(
@@ -404,3 +454,6 @@ impl ChainNode {
         Ok(self.receipt(transaction)?.map(|receipt| receipt.has_succeeded()))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -15,7 +15,7 @@ use bitcoin::Amount;
 use serde::de::IgnoredAny;
 use serde_json::{Value, json};
 use warpline_chain::PEG_ADDRESS;
-use warpline_coin::wei;
+use warpline_coin::{Block, wei};
 use warpline_peg::Anchor;
 use warpline_primitives::Key;
 
@@ -93,7 +93,8 @@ impl ChainSource for ChainNode {
     }
 
     fn newest(&self) -> Result<Anchor, ChainNodeError> {
-        let block = self.0.newest()?;
+        let block: Option<Block> = self.headers(&[json!("finalized")])?.pop().flatten();
+        let block = block.ok_or(ChainNodeError::Format("eth_getBlockByNumber"))?;
         Ok(Anchor { block: block.number.to(), hash: block.hash.0 })
     }
 
@@ -114,9 +115,8 @@ impl ChainSource for ChainNode {
     }
 
     fn blocks(&self, numbers: RangeInclusive<u64>) -> Result<Vec<ChainBlock>, ChainNodeError> {
-        let params = numbers.map(|number| json!([U64::from(number), false]));
-        let blocks: Vec<Option<ChainBlock>> = self.ask_all("eth_getBlockByNumber", params)?;
-        Ok(blocks.into_iter().map_while(|block| block).collect())
+        let numbers: Vec<_> = numbers.map(|number| json!(U64::from(number))).collect();
+        Ok(self.headers(&numbers)?.into_iter().map_while(|block| block).collect())
     }
 
     fn have_acceptances(&self, blocks: &[B256]) -> Result<Vec<bool>, ChainNodeError> {

@@ -1,0 +1,64 @@
+use std::{
+    io::{BufRead as _, BufReader, Read as _, Write as _},
+    net::TcpListener,
+    sync::mpsc::{self, Receiver},
+    thread,
+};
+
+use serde_json::{Value, json};
+
+use super::ChainNode;
+
+const OWN: &str = "eth_getHeaderAndWithdrawals";
+const STANDARD: &str = "eth_getBlockByNumber";
+
+/// A node that answers [`OWN`] with `status` and the members of `own`. The channel has the requested methods.
+fn node(status: u16, own: Value) -> (ChainNode, Receiver<Value>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let node = ChainNode::new(&listener.local_addr().unwrap().to_string());
+    let (sender, methods) = mpsc::channel();
+    thread::spawn(move || {
+        for stream in listener.incoming() {
+            let (mut stream, mut head) = (BufReader::new(stream.unwrap()), String::new());
+            while stream.read_line(&mut head).unwrap() > 2 {}
+            let length = head.lines().find_map(|line| line.strip_prefix("content-length: "));
+            let mut body = vec![0; length.unwrap().parse().unwrap()];
+            stream.read_exact(&mut body).unwrap();
+            let call: Value = serde_json::from_slice(&body).unwrap();
+            let (status, mut answer) = match call["method"] == OWN {
+                true => (status, own.clone()),
+                false => (200, json!({ "result": call["params"] })),
+            };
+            answer["id"] = call["id"].clone();
+            sender.send(call["method"].clone()).unwrap();
+            write!(stream.get_mut(), "HTTP/1.1 {status} It\r\nconnection: close\r\n\r\n{answer}")
+                .unwrap();
+        }
+    });
+    (node, methods)
+}
+
+fn header(node: &ChainNode) -> Option<Value> {
+    node.headers(&[json!("0x7")]).unwrap().pop().unwrap()
+}
+
+#[test]
+fn a_node_with_headers_is_not_asked_for_whole_blocks() {
+    for result in [Some(json!("header")), None] {
+        let (node, methods) = node(200, json!({ "result": result }));
+        assert_eq!(header(&node), result);
+        assert_eq!(methods.try_iter().collect::<Vec<_>>(), [OWN]);
+    }
+}
+
+#[test]
+fn a_node_that_refuses_headers_is_asked_for_them_once() {
+    let unknown = json!({ "error": { "code": -32601, "message": "Method not found" } });
+    for (status, answer) in [(200, unknown.clone()), (400, unknown), (403, json!({}))] {
+        let (node, methods) = node(status, answer);
+        for node in [node.clone(), node] {
+            assert_eq!(header(&node), Some(json!(["0x7", false])), "{status}");
+        }
+        assert_eq!(methods.try_iter().collect::<Vec<_>>(), [OWN, STANDARD, STANDARD], "{status}");
+    }
+}
