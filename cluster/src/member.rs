@@ -293,14 +293,14 @@ pub(crate) async fn blocks_from<C: Connect>(
         failure.get_or_insert(match source.call(&Request::Blocks { first }, BLOCKS_TIME).await {
             Ok(Response::Blocks(blocks)) if !blocks.is_empty() => return Ok(blocks),
             Ok(Response::Blocks(_)) => NO_BLOCKS.into(),
-            Ok(_) => "the leader has another version".into(),
+            Ok(_) => "the other machine has another version".into(),
             Err(error) => error.into(),
         });
     }
     Err(failure.unwrap_or_else(|| NO_BLOCKS.into()))
 }
 
-const NO_BLOCKS: &str = "the leader has no blocks for this machine";
+const NO_BLOCKS: &str = "no other machine has the next blocks for this one";
 const OLD_NOTE: &str = "the leader's position in the log is older than this machine's snapshot: repeat \
      `warpline cluster add`";
 pub(crate) const REMOVED: &str =
