@@ -184,6 +184,12 @@ fn request(
         funded?.into_iter().max_by_key(|(_, funds)| *funds).context("the key has no account")?;
     let nonce = node.transactions_of(key.address, "latest")?;
     ensure!(
+        args.nonce.is_none_or(|it| it <= nonce),
+        "--nonce is above {nonce}, the next nonce of {}: check the number that the first run has printed, and whether \
+         your node is up to date",
+        key.address
+    );
+    ensure!(
         args.nonce.is_none_or(|it| it == nonce),
         "the chain has taken a transaction of {} meanwhile, perhaps your withdrawal: see `warpline peg balance`. To \
          withdraw again, use `--nonce {nonce}`. To get the payment back, use --abandon instead",

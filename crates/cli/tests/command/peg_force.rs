@@ -33,7 +33,10 @@ fn force(world: &World, node: &Server, to: u8) {
     let paid = format!("{line} --fee-rate 2 --payment {payment}:0");
     let line = format!("{paid} --nonce {}", to - 1);
     assert!(world.refusal(&format!("peg {paid}")).contains("--nonce"));
-    assert!(world.refusal(&format!("peg {paid} --nonce 7")).contains("meanwhile"));
+    assert!(world.refusal(&format!("peg {paid} --nonce 7")).contains("--nonce is above"));
+    if to > 1 {
+        assert!(world.refusal(&format!("peg {paid} --nonce 0")).contains("meanwhile"));
+    }
     assert!(world.refusal(&format!("peg {line}")).contains("no unspent output in a block"));
     world.bitcoin.mine(1);
     world.peg(&line);
