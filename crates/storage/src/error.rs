@@ -11,7 +11,7 @@ use crate::tables::{FILE_NAME, SCHEMA_VERSION};
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The folder contains no database.
-    #[error("no database at {}: make one with `warpline init`", .path.display())]
+    #[error("no database at {}: check the folder, or make one with `warpline init`", .path.display())]
     Absent {
         /// Expected path of the file.
         path: PathBuf,
