@@ -1,7 +1,6 @@
 //! An operator's part in a handover (ADR 0064).
 //!
-//! The person who runs an operator tells it which successors are wanted. The operator then proposes and signs
-//! this handover, and no other.
+//! A vote tells an operator its successors. The operator then proposes and signs this handover, and no other.
 
 use std::{
     io,

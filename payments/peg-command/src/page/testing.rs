@@ -1,7 +1,7 @@
 //! Test accounts and the faucet, which exist only on regtest.
 //!
 //! The keys are hashes of public words. No option loads another key, so these routes can never sign for an
-//! account that somebody relies on.
+//! account of a real user.
 
 use std::{sync::Arc, time::Duration};
 
