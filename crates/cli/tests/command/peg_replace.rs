@@ -74,9 +74,11 @@ async fn another_operator_takes_over_while_the_chain_runs() {
 
     // The treasury waits for the newcomer, and the vote survives a crash.
     world.peg(&vote("a", &a, &format!("{to_b} --peer {}", b.url)));
-    let waits =
-        wait_for("a proposal", || world.status(&a)["vote"]["waits"].as_str().map(str::to_owned));
-    assert!(waits.contains("has not voted") && waits.contains(&new_key), "{waits}");
+    // A turn that has begun before the vote does not ask the vote's peer yet.
+    wait_for("the newcomer's refusal", || {
+        let waits = world.status(&a)["vote"]["waits"].as_str()?.to_owned();
+        (waits.contains("has not voted") && waits.contains(&new_key)).then_some(())
+    });
     drop(a);
     let a = start("a", "");
     world.peg(&vote("b", &b, &format!("{to_b} --peer {}", a.url)));

@@ -215,6 +215,7 @@ impl Operator {
     }
 
     pub(crate) fn handover_round(&self, peers: &dyn Signers) -> Option<Txid> {
+        let voted_ms = self.wish.vote.lock().time_ms;
         let operators = self.wanted()?;
         let send = || {
             let anchor = self.newest()?;
@@ -232,7 +233,11 @@ impl Operator {
             Ok(Some(self.bitcoin.node().send(&unsigned.complete()?)?))
         };
         let sent: Result<_, OperatorError> = send();
-        *self.wish.waits.lock() = sent.as_ref().err().map(ToString::to_string);
+        // A vote that has arrived during the round must not show the failure of the earlier one.
+        let vote = self.wish.vote.lock();
+        if vote.time_ms == voted_ms {
+            *self.wish.waits.lock() = sent.as_ref().err().map(ToString::to_string);
+        }
         sent.ok().flatten()
     }
 
