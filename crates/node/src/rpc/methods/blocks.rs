@@ -167,7 +167,7 @@ struct HeaderAndWithdrawals {
     withdrawals: Option<Withdrawals>,
 }
 
-/// What the operators of a peg verify of each block. The cost does not grow with the number of transactions.
+/// What the operators of a peg verify of each block. The answer leaves out the transactions.
 fn header_and_withdrawals(
     call: &Call,
     (id,): (BlockId,),
