@@ -36,6 +36,12 @@ class Guides(unittest.TestCase):
     def test_a_server_must_keep_running(self):
         self.assert_fails(SERVER + "```sh\ntrue\n```\n", "the server above line 7 has stopped")
 
+    def test_the_next_block_waits_for_the_words_of_a_server(self):
+        marker = '<!-- runs until stopped, ready at "Done loading" -->\n'
+        server = "```sh\nsleep 0.5; touch loaded; echo Done loading; sleep infinity\n```\n"
+        status, output = run(marker + server + "```sh\ntest -e loaded\n```\n")
+        self.assertEqual(status, 0, output)
+
     def test_a_guide_needs_a_command(self):
         self.assert_fails("```sh\n# nothing\n```\n## Second\n```sh\ntrue\n```\n", "has no command")
 
