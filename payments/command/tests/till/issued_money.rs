@@ -88,13 +88,7 @@ fn a_killed_shop_loses_and_repeats_no_issued_money() {
     for kill in 0..kills(4) {
         let shop = Serving::start(directory);
         let body = json!({ "amount": "12.50", "currency": "EUR" });
-        // The first invoice waits until the shop has seen the chain.
-        let mut invoice = None;
-        until("an invoice", || {
-            invoice = call(directory, "/invoices", Some(&body));
-            invoice.is_some()
-        });
-        let invoice = invoice.unwrap();
+        let invoice = call(directory, "/invoices", Some(&body)).unwrap();
         let method = method(directory, &invoice).unwrap();
         let to = method["destination"].as_str().unwrap().parse().unwrap();
         invoices.push(invoice);

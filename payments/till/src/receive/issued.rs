@@ -8,11 +8,11 @@
 
 mod books;
 mod follow;
+mod looks;
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use alloy_primitives::{Address, B256};
-use parking_lot::Mutex;
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use rust_decimal::{Decimal, RoundingStrategy};
 use serde::{Deserialize, Serialize};
@@ -20,7 +20,11 @@ use tokio::time::timeout;
 use warpline_coin::issued::sub_address;
 use warpline_money::{Currency, IssuedAmount, Msat, Price, Unit};
 
-pub(crate) use self::{books::IssuedEntry, follow::follow};
+pub(crate) use self::{
+    books::IssuedEntry,
+    follow::{announce, follow},
+    looks::LastLooks,
+};
 use crate::{
     InvoiceId, IssuedOffer, Rates, Record,
     ledger::{Ledger, record},
@@ -64,26 +68,6 @@ impl IssuedMoney {
 
     fn refund(&self, payer: Address, amount: Decimal) -> Refund {
         (self.key(), payer.into_array(), amount.normalize().serialize())
-    }
-}
-
-/// The last look at each account since the start of the shop, with the reason if it has failed.
-#[derive(Debug, Default)]
-pub(crate) struct LastLooks(Mutex<BTreeMap<Key, Result<(), String>>>);
-
-impl LastLooks {
-    fn set(&self, money: &IssuedMoney, look: Result<(), String>) {
-        self.0.lock().insert(money.key(), look);
-    }
-
-    /// Whether the shop sees payments with this money.
-    pub(crate) fn is_good(&self, money: &IssuedMoney) -> bool {
-        matches!(self.0.lock().get(&money.key()), Some(Ok(())))
-    }
-
-    /// Why the shop takes no issued money, if a look has failed.
-    pub(crate) fn problem(&self) -> Option<String> {
-        self.0.lock().values().find_map(|look| look.clone().err())
     }
 }
 

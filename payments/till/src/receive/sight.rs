@@ -11,8 +11,10 @@ use tokio::{sync::watch, time::timeout};
 
 use crate::OtherNetwork;
 
-/// How long a caller waits for the first look at the bitcoin network.
-const FIRST_LOOK: Duration = Duration::from_secs(15);
+/// How long a caller waits for the first look at a network.
+pub(super) const FIRST_LOOK: Duration = Duration::from_secs(15);
+/// Why the shop is blind before that look has ended.
+pub(super) const UNDER_WAY: &str = "the first look is under way";
 /// A blind shop gives out addresses until this many seconds after its last look. No invoice expires
 /// unseen, so a short outage only delays the news of a payment.
 const BLIND_SALES_S: u64 = 600;
@@ -103,7 +105,7 @@ impl Sight {
         self.asked_at.store(now, Ordering::Relaxed);
         let Bitcoin { is_watched, seen_at, failure, .. } = self.bitcoin.borrow().clone();
         let is_starting = is_watched && seen_at.is_none();
-        let failure = failure.or(is_starting.then(|| "the first look is under way".to_owned()));
+        let failure = failure.or(is_starting.then(|| UNDER_WAY.to_owned()));
         let blind =
             |payments: &str, cause: &str| format!("The shop cannot see {payments}: {cause}");
         let mut problems = Vec::from_iter(failure.map(|cause| blind("bitcoin payments", &cause)));

@@ -54,6 +54,7 @@ impl Shop {
         }
         let config = self.config();
         let has_network = config.payout.is_some() && !new.is_public && self.sees_bitcoin().await;
+        self.inner.issued_looks.first().await;
         let Now { time, tip } = self.now();
         let (amount, rate) = match &new.quote {
             Some(quote) => {

@@ -36,7 +36,12 @@ pub async fn watch_coins(shop: Shop, node: ChainNode, accounts: Accounts) {
 }
 
 /// Records payments with issued money, until the task is cancelled. `node` decides which payments exist, so it should
-/// be your own.
-pub async fn follow_issued(shop: Shop, node: ChainNode, money: IssuedMoney) {
-    issued::follow(shop.issued(), &shop.inner.sight, node, money).await;
+/// be your own. In the 15 seconds after this call, new invoices wait for the task's first look at the chain.
+pub fn follow_issued(
+    shop: Shop,
+    node: ChainNode,
+    money: IssuedMoney,
+) -> impl Future<Output = ()> + Send + 'static {
+    issued::announce(&shop.inner.issued_looks, &shop.inner.sight, &money);
+    async move { issued::follow(shop.issued(), &shop.inner.sight, node, money).await }
 }

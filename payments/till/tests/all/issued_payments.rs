@@ -1,6 +1,6 @@
 //! Payments with issued money on a real chain: `warpline dev`.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use alloy_primitives::{Address, B256, U256, b256};
 use alloy_sol_types::SolCall;
@@ -380,29 +380,34 @@ async fn an_issued_refund_belongs_to_the_invoice_that_the_merchant_named() {
     assert!(refund(&world, second, None, "").await.contains("send 6.00 EUR to"));
 }
 
+/// A shop that takes only `money`, and has no rates.
+async fn shop_with(money: IssuedMoney, directory: &Path) -> Shop {
+    let config = ShopConfig {
+        issued: vec![money],
+        ..ShopConfig::new(Network::Regtest, "https://shop.example")
+    };
+    let (clock, rates) = (Clock::new(|| START), Rates::from_sources(Vec::new()));
+    Shop::open(config, open_store(directory).unwrap(), clock, rates, None).await.unwrap()
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_shop_with_issued_money_alone_needs_no_price_of_bitcoin_but_its_chain() {
     warpline_testkit::set_deadline();
     let chain = run(Chain::start).await;
     let directory = tempfile::tempdir().unwrap();
-    let config = ShopConfig {
-        issued: vec![chain.money],
-        ..ShopConfig::new(Network::Regtest, "https://shop.example")
-    };
-    let store = open_store(directory.path()).unwrap();
-    let (clock, rates) = (Clock::new(|| START), Rates::from_sources(Vec::new()));
-    let shop = Shop::open(config, store, clock, rates, None).await.unwrap();
+    let shop = shop_with(chain.money, directory.path()).await;
     let create = || shop.create(NewInvoice::new("12.50 EUR".parse().unwrap()));
     let error = create().await.unwrap_err().to_string();
     assert!(error.contains("cannot see its network now"), "{error}");
     chain.allow_merchant();
-    let following = tokio::spawn(follow_issued(shop.clone(), chain.node.clone(), chain.money));
-    let record = loop {
-        match create().await {
-            Ok(record) => break record,
-            Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
-        }
-    };
+    // The first invoice arrives before the follower has run.
+    let follower = follow_issued(shop.clone(), chain.node.clone(), chain.money);
+    let starting = shop.health().problems.join(" ");
+    let (record, following) =
+        tokio::join!(biased; create(), async { Some(tokio::spawn(follower)) });
+    let (record, following) = (record.unwrap(), following.unwrap());
+    assert!(starting.contains("the first look is under way"), "{starting}");
+    assert_eq!(shop.health().problems, [""; 0]);
     assert_eq!((record.rate, &record.address, &record.account), (None, &None, &None));
     let chain = run(move || {
         chain.pay(&shop.links(&record).any().unwrap(), 50);
@@ -441,6 +446,22 @@ async fn a_shop_with_issued_money_alone_needs_no_price_of_bitcoin_but_its_chain(
     let following = tokio::spawn(follow_issued(shop.clone(), chain.node.clone(), money));
     refused("Correct `id` in [chain]").await;
     following.abort();
+}
+
+#[tokio::test]
+async fn a_long_first_look_at_the_chain_delays_only_the_first_invoices() {
+    let (token, receiver) = (Address::repeat_byte(1), Address::repeat_byte(2));
+    let money = IssuedMoney { token, chain_id: 31_337, currency: Currency::EUR, receiver };
+    let directory = tempfile::tempdir().unwrap();
+    let shop = shop_with(money, directory.path()).await;
+    tokio::time::pause();
+    let _never_run = follow_issued(shop.clone(), ChainNode::new("127.0.0.1:1"), money);
+    for expected_s in [15, 0] {
+        let start = tokio::time::Instant::now();
+        let error = shop.create(NewInvoice::new("12.50 EUR".parse().unwrap())).await.unwrap_err();
+        assert!(error.to_string().contains("still reads the chain"), "{error}");
+        assert_eq!(start.elapsed().as_secs(), expected_s);
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -28,7 +28,7 @@ use super::{
 use crate::{
     InvoiceId,
     ledger::{Ledger, Now, record},
-    receive::sight::Sight,
+    receive::sight::{Sight, UNDER_WAY},
     store::{self, StoreError},
     waiting::{Looks, blocking},
 };
@@ -86,16 +86,25 @@ enum News {
     Blocks(Block, Vec<(TokenTransfer, Movement)>, Decimal),
 }
 
+/// Notes that [`follow`] will look at this money.
+pub(crate) fn announce(looks: &LastLooks, sight: &Sight, money: &IssuedMoney) {
+    looks.start(money);
+    sight.looked_for(&payments_with(money), &Err(UNDER_WAY));
+}
+
+fn payments_with(money: &IssuedMoney) -> String {
+    format!("payments with the token {}", money.token)
+}
+
 pub(crate) async fn follow(issued: Issued<'_>, sight: &Sight, node: ChainNode, money: IssuedMoney) {
     let Issued { ledger, looks: last, .. } = issued;
     let mut follower = Follower { ledger, last, node, money, account: None };
     let mut looks = Looks::new("payments with issued money", INTERVAL);
     loop {
         let look = follower.look().await;
-        let result = look.as_ref().map_err(FollowError::public).copied();
-        last.set(&money, result);
-        let payments = format!("payments with the token {}", money.token);
-        sight.looked_for(&payments, &look);
+        // In this order, a caller that has waited for the first look finds its result in the health.
+        sight.looked_for(&payments_with(&money), &look);
+        last.set(&money, look.as_ref().map_err(FollowError::public).copied());
         let pause = looks.pause(&look);
         sleep(pause).await;
     }
