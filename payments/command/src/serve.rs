@@ -46,7 +46,7 @@ const OWN_KEY: &str = "till commands";
 /// The most connections to the pages at the same time. Systems usually allow 1,024 files.
 const MAX_VISITORS: usize = 500;
 
-/// How long the shop waits for the bitcoin network before it opens.
+/// How long the shop waits for its channels or its coins before it opens.
 const FIRST_LOOK: Duration = Duration::from_secs(10);
 
 /// The arguments of `till gate`.
@@ -279,6 +279,10 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
     let opened = Opened::open(&directory, true).await?;
     let Opened { settings, shop, .. } = &opened;
     shop.first_look().await?;
+    if let Some(hub) = &opened.hub {
+        // Until this look, the balance is zero, and the cashier would refuse each payout.
+        let _ = timeout(FIRST_LOOK, hub.refresh()).await;
+    }
     let is_first = shop.keys()?.iter().all(|key| key.label == OWN_KEY);
     let pages = listen(settings.pages).await?;
     let api = listen(settings.api).await?;
