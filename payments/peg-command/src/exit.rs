@@ -86,7 +86,7 @@ pub struct ReclaimArgs {
 
 pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
     let (config, key) = (Description::read(&args.exit.file)?, read_key(&args.exit.key)?);
-    let to = payee(&args.exit.to, &config)?.script_pubkey();
+    let to = payee(&args.exit.to, &config.peg())?.script_pubkey();
     let node = args.exit.bitcoin.node_on(config.network)?;
     let (outpoint, found) = (args.payment, node.unspent(&[args.payment])?);
     let found = found.into_iter().next().flatten();
@@ -112,12 +112,12 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
     };
     // Only an address of later operators needs all bitcoin blocks since the first treasury.
     let named = args.threshold.map(|it| Group::new(it, args.operators.clone())).transpose()?;
-    let (peg, terms) =
-        match find(&named.map_or_else(|| config.peg(), |it| config.peg().handed_to(it))) {
-            Some(found) => found,
-            None => find(&args.exit.history(&config).with_context(mismatch)?.present_peg())
-                .with_context(mismatch)?,
-        };
+    let mut known = named.map_or_else(|| config.peg(), |it| config.peg().handed_to(it));
+    if find(&known).is_none() {
+        known = Peg::clone(&args.exit.history(&config).with_context(mismatch)?.present_peg());
+    }
+    let (peg, terms) = find(&known).with_context(mismatch)?;
+    payee(&args.exit.to, &known)?;
     let needed = u32::from(warpline_peg::RECLAIM_BLOCKS);
     ensure!(
         confirmations >= needed,
@@ -155,7 +155,7 @@ pub(super) fn emergency(args: &EmergencyArgs) -> anyhow::Result<()> {
     let (peg, treasury, confirmations) = coin(args, &config)?;
     ensure!(is_named, "{} is not an emergency key of this peg", args.exit.key.display());
     let to = checked(&args.exit.to, config.network)?.script_pubkey();
-    let payments = args.payments.as_deref().map(|path| payments(path, &config)).transpose()?;
+    let payments = args.payments.as_deref().map(|path| payments(path, &peg)).transpose()?;
     let (payments, fee_rate) = (payments.unwrap_or_default(), args.exit.fee_rate()?);
     let mut unsigned = peg.emergency(&treasury, payments, to, fee_rate)?;
     let (own, signatures) = (key.x_only_public_key().0, unsigned.sign(&key));
@@ -210,7 +210,7 @@ fn coin(args: &EmergencyArgs, peg: &Description) -> anyhow::Result<(Peg, Treasur
     found.with_context(|| format!("{outpoint} is spent, or does not pay to this peg's treasury"))
 }
 
-fn payments(path: &Path, peg: &Description) -> anyhow::Result<Vec<TxOut>> {
+fn payments(path: &Path, peg: &Peg) -> anyhow::Result<Vec<TxOut>> {
     let name = path.display();
     let text = FileLimit::LIST.read_text(path).with_context(|| name.to_string())?;
     let delimiter = text.bytes().find(|it| b",;\t".contains(it)).unwrap_or(b',');

@@ -74,7 +74,7 @@ pub struct ForceArgs {
 pub(super) fn force(args: &ForceArgs) -> anyhow::Result<()> {
     let (peg, key) = (Description::read(&args.file)?, read_key(&args.key)?);
     check_started(&peg)?;
-    let (to, printer) = (payee(&args.to, &peg)?, Printer::new(true));
+    let (to, printer) = (payee(&args.to, &peg.peg())?, Printer::new(true));
     let signed = (!args.abandon).then(|| sign(args, &peg, &to, &key)).transpose()?;
     let marked =
         signed.iter().map(|it| TxOut { value: Amount::ZERO, script_pubkey: it.script.clone() });

@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail, ensure};
 use bitcoin::{Address, Amount, Network, address::NetworkUnchecked};
 use clap::Args;
 use warpline_bitcoind::BitcoinNode;
-use warpline_federation::PegConfig;
+use warpline_peg::Peg;
 
 /// One's own bitcoin node.
 #[derive(Args, Debug)]
@@ -68,14 +68,11 @@ pub(crate) fn checked(
     checked.with_context(|| format!("the peg is on the network `{network}`"))
 }
 
-/// Reads the bitcoin address to which a user sends own money.
-pub(crate) fn payee(
-    address: &Address<NetworkUnchecked>,
-    peg: &PegConfig,
-) -> anyhow::Result<Address> {
-    let address = checked(address, peg.network)?;
+/// Reads the bitcoin address to which a user sends own money. It must be none of the treasuries that `peg` knows.
+pub(crate) fn payee(address: &Address<NetworkUnchecked>, peg: &Peg) -> anyhow::Result<Address> {
+    let address = checked(address, peg.network())?;
     ensure!(
-        address != peg.peg().treasury_address(),
+        !peg.is_treasury(&address.script_pubkey()),
         "{address} is the treasury, and nobody is credited for a payment to it: use an address of your wallet"
     );
     Ok(address)

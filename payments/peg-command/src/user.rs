@@ -65,7 +65,7 @@ fn share(text: &str) -> Result<Share, String> {
 
 pub(super) fn withdraw(args: &WithdrawArgs) -> anyhow::Result<()> {
     let peg = Description::read(&args.file)?;
-    let to = payee(&args.to, &peg)?;
+    let to = payee(&args.to, &peg.peg())?;
     check_started(&peg)?;
     let (accounts, node) = args.account.open()?;
     peg.check_node(&node).with_context(|| format!("nothing was sent: {}", args.file.display()))?;
@@ -157,6 +157,9 @@ fn check_limits(args: &WithdrawArgs, amount: Amount, peg: &Description) -> anyho
             warn(format_args!("the operator signs nothing now: {reason}"));
         } else if status.quote.is_none() {
             warn("the operator runs an older program, which does not tell its fees");
+        }
+        if let Some(operators) = status.operators {
+            payee(&args.to, &peg.peg().handed_to(operators))?;
         }
         (treasury, quote) = (Some(status.treasury.value), status.quote);
     }

@@ -53,9 +53,15 @@ impl Policy<'_> {
         }
     }
 
+    /// Whether a request pays to a treasury. Operators leave it open, so that its sender can cancel it.
+    pub fn pays_treasury(&self, request: &PegOut) -> bool {
+        self.peg.is_treasury(&request.script)
+    }
+
     /// Whether the operator signs the acceptance of these requests. Half of its own estimate suffices.
     pub fn accepts(&self, requests: &[PegOut]) -> bool {
         requests.len() <= self.places()
+            && !requests.iter().any(|it| self.pays_treasury(it))
             && self.pay_together(requests, self.modest_fee_rate())
             && self.can_follow_queue(requests)
     }
@@ -71,7 +77,9 @@ impl Policy<'_> {
         overtaken: impl Fn(u64) -> Amount,
     ) -> Selection {
         let (rate, empty, max) = (self.fee_rate(), self.empty_weight(), self.max_peg_out());
-        let open = open.into_iter().filter(|(_, it)| has_headroom(it, rate) && it.check(0).is_ok());
+        let open = open.into_iter().filter(|(_, it)| {
+            has_headroom(it, rate) && it.check(0).is_ok() && !self.pays_treasury(it)
+        });
         let pays_alone = |it: &PegOut| it.max_fee >= lone_fee(rate, empty, &it.script);
         let (alone, mut sharing): (Vec<_>, Vec<_>) = open.partition(|(_, it)| pays_alone(it));
         sharing.sort_by_key(|(_, it)| Reverse(rate_of(it.max_fee, output_weight(&it.script))));

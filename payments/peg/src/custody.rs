@@ -220,7 +220,8 @@ impl Peg {
         &self.emergency
     }
 
-    pub(crate) const fn network(&self) -> Network {
+    /// The bitcoin network of the addresses.
+    pub const fn network(&self) -> Network {
         self.network
     }
 

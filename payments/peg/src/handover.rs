@@ -13,7 +13,7 @@
 use std::{collections::HashMap, iter, sync::Arc};
 
 use bitcoin::{
-    Amount, FeeRate, OutPoint, ScriptBuf, Sequence, Transaction, TxOut, XOnlyPublicKey,
+    Amount, FeeRate, OutPoint, Script, ScriptBuf, Sequence, Transaction, TxOut, XOnlyPublicKey,
     amount::serde::as_sat,
     consensus::serde::{Hex, With},
     key::TweakedPublicKey,
@@ -152,6 +152,12 @@ impl Peg {
     /// These operators and all former ones, newest first.
     pub fn generations(&self) -> impl Iterator<Item = &Self> {
         iter::successors(Some(self), |it| it.former.as_deref())
+    }
+
+    /// Whether `script` is the treasury of these operators or of former ones. The chain credits no account for a
+    /// payment to it.
+    pub fn is_treasury(&self, script: &Script) -> bool {
+        self.generations().any(|it| *it.treasury_script() == *script)
     }
 
     /// The peg after `transaction`, if that has the form of these operators' handover. This function

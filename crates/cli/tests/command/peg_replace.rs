@@ -1,6 +1,8 @@
 //! `warpline peg replace`, with real processes.
 
 use bitcoin::Amount;
+use warpline_federation::Description;
+use warpline_peg::Group;
 use warpline_testkit::wait_for;
 
 use crate::peg::world::{Server, World, address, wallet};
@@ -19,6 +21,30 @@ fn deposit(world: &World, node: &Server, to: &bitcoin::Address) {
     let (account, before) = (world.account(), node.balance_sat(&world.account()));
     world.bitcoin.pay(to, DEPOSIT);
     world.mine_until("the credit", || node.balance_sat(&account) > before + 190_000);
+}
+
+/// The treasury's address after a handover to one operator.
+fn treasury_of(world: &World, key: &str) -> bitcoin::Address {
+    let first = Description::read(&world.folder.join("peg.toml")).unwrap().peg();
+    first.handed_to(Group::new(1, vec![key.parse().unwrap()]).unwrap()).treasury_address()
+}
+
+/// The description does not name this treasury, so only the operator can save the user's money.
+fn withdraw_beside_a_request_to(
+    treasury: &bitcoin::Address,
+    world: &World,
+    operator: &Server,
+    rpc: &str,
+) {
+    let mistake = format!("withdraw peg.toml {treasury} 50000 {rpc}");
+    world.peg(&mistake);
+    world.peg(&format!("withdraw peg.toml {} 100000 {rpc}", wallet(1)));
+    world.mine_until("the withdrawal", || world.bitcoin.coins_at(&wallet(1)) > Amount::ZERO);
+    let status = world.peg(&format!("status {} --request 0", operator.url));
+    assert!(status.contains("is the treasury"), "{status}");
+    world.peg(&format!("cancel 0 {rpc}"));
+    let error = world.refusal(&format!("peg {mistake} --operator {}", operator.url));
+    assert!(error.contains("is the treasury"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -105,8 +131,8 @@ async fn another_operator_takes_over_while_the_chain_runs() {
     drop(b);
     std::fs::remove_dir_all(world.folder.join("b")).unwrap();
     let b = start("b", "");
-    world.peg(&format!("withdraw peg.toml {} 100000 {rpc}", wallet(1)));
-    world.mine_until("the withdrawal", || world.bitcoin.coins_at(&wallet(1)) > Amount::ZERO);
+    let treasury = treasury_of(&world, &new_key);
+    withdraw_beside_a_request_to(&treasury, &world, &b, &rpc);
     let bitcoin = format!("--bitcoin {}", world.bitcoin_url());
     world.peg(&format!("audit peg.toml {bitcoin} --rpc {}", node.url));
 
@@ -118,7 +144,15 @@ async fn another_operator_takes_over_while_the_chain_runs() {
         [(late, wallet(2), ""), (known, wallet(3), &to_b), (orphan, wallet(4), "")]
     {
         let account = world.account();
-        world.peg(&format!("reclaim peg.toml --key user.key --payment {payment}:0 --account {account} --to {to} {bitcoin} {more}"));
+        let line = format!(
+            "reclaim peg.toml --key user.key --payment {payment}:0 --account {account} {bitcoin} {more}"
+        );
+        if payment != late {
+            assert!(
+                world.refusal(&format!("peg {line} --to {treasury}")).contains("is the treasury")
+            );
+        }
+        world.peg(&format!("{line} --to {to}"));
         world.mine_until("the reclaim", || world.bitcoin.coins_at(&to) > DEPOSIT / 2);
     }
 }

@@ -73,9 +73,6 @@ impl Operator {
 
     /// Whether a withdrawal to `script` would go to the address of a treasury, which credits nobody for it.
     pub fn is_treasury(&self, script: &Script) -> bool {
-        self.bitcoin
-            .present_peg()
-            .generations()
-            .any(|it| *it.treasury_address().script_pubkey() == *script)
+        self.bitcoin.present_peg().is_treasury(script)
     }
 }

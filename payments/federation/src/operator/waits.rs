@@ -61,6 +61,8 @@ pub enum Wait {
         /// The rule.
         rule: String,
     },
+    /// The request pays to a treasury, so no operator accepts it.
+    Treasury,
 }
 
 impl fmt::Display for Wait {
@@ -104,6 +106,11 @@ impl fmt::Display for Wait {
             ),
             Self::Unconfirmed => write!(f, "the deposit is in no block yet, or is spent already"),
             Self::Other { rule } => f.write_str(rule),
+            Self::Treasury => write!(
+                f,
+                "the address is the treasury, which would keep the bitcoin: cancel the request, and \
+                 withdraw to an address of your wallet"
+            ),
         }
     }
 }
@@ -213,6 +220,8 @@ fn reason(id: u64, request: &PegOut, policy: &Policy<'_>, chosen: &Selection) ->
     let needed = policy.lone_fee(&request.script);
     if chosen.ids.contains(&id) {
         Wait::Turn
+    } else if policy.pays_treasury(request) {
+        Wait::Treasury
     } else if request.amount > max.max(available) {
         Wait::AboveLimit { max_sat: max.to_sat() }
     } else if request.max_fee < needed {

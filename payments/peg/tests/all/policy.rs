@@ -149,6 +149,26 @@ fn cheap_and_oversized_requests_delay_no_other() {
 }
 
 #[test]
+fn a_request_that_pays_to_any_treasury_stays_open() {
+    let mut view = View::at(1, 2);
+    for next in [peg(2, 4), peg(3, 5)] {
+        view.peg = view.peg.handed_to(next.operators().clone());
+    }
+    assert_eq!(view.peg.generations().count(), 3);
+    for holder in view.peg.generations() {
+        let script = holder.treasury_address().script_pubkey();
+        let open = [PegOut { script, ..request(100_000, 5_000) }, request(100_000, 5_000)];
+        assert_eq!(view.select(&open), [1]);
+        assert!(!view.policy().accepts(&open) && view.policy().accepts(&open[1..]));
+    }
+    // An older program may have accepted such a request, and the queue must go on.
+    let script = view.peg.treasury_address().script_pubkey();
+    view.facts.peg_outs = vec![PegOut { script, ..request(100_000, 5_000) }];
+    assert_eq!(view.sweep().peg_outs, view.facts.peg_outs);
+    assert_eq!(view.select(&[request(100_000, 5_000)]), [0]);
+}
+
+#[test]
 fn small_requests_do_not_starve_a_large_one() {
     let mut view = View::at(1, 2);
     let open = [request(80_000_000, 5_000), request(3_000_000, 5_000)];
