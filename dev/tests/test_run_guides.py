@@ -33,6 +33,9 @@ class Guides(unittest.TestCase):
         self.assert_fails("```sh\ntrue\nls missing\ntrue\n```\n", "line 6 ended with status 2: ls missing")
         self.assert_fails("```sh\nfalse | cat\n```\n", "line 5")
 
+    def test_a_failure_of_cast_counts(self):
+        self.assert_fails("```sh\ncast to-dec 0x10\ncast to-dec zz\n```\n", "line 6 ended with status 1")
+
     def test_a_server_must_keep_running(self):
         self.assert_fails(SERVER + "```sh\ntrue\n```\n", "the server above line 7 has stopped")
 
