@@ -9,7 +9,7 @@ use bitcoin::{
     secp256k1::schnorr::Signature,
 };
 use clap::Args;
-use warpline_federation::{Description, Follower};
+use warpline_federation::Description;
 use warpline_limits::FileLimit;
 use warpline_peg::{Group, Peg, PegIn, Terms, Treasury, Unsigned};
 use warpline_terminal::Printer;
@@ -46,17 +46,6 @@ impl ExitArgs {
             Some(rate) => Ok(FeeRate::from_sat_per_vb_u32(rate)),
             None => Ok(self.bitcoin.node()?.fee_rates(6)?.1),
         }
-    }
-
-    /// Reads the sweeps from Bitcoin. The file stays, because the next run continues it.
-    fn history(&self, peg: &Description) -> anyhow::Result<Follower> {
-        let history = Follower::open_described(
-            peg,
-            self.bitcoin.node()?,
-            &self.file.with_extension("history"),
-        )?;
-        history.update()?;
-        Ok(history)
     }
 
     fn send(&self, unsigned: &Unsigned) -> anyhow::Result<()> {
@@ -114,7 +103,8 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
     let named = args.threshold.map(|it| Group::new(it, args.operators.clone())).transpose()?;
     let mut known = named.map_or_else(|| config.peg(), |it| config.peg().handed_to(it));
     if find(&known).is_none() {
-        known = Peg::clone(&args.exit.history(&config).with_context(mismatch)?.present_peg());
+        let history = args.exit.bitcoin.history(&config, &args.exit.file).with_context(mismatch)?;
+        known = Peg::clone(&history.present_peg());
     }
     let (peg, terms) = find(&known).with_context(mismatch)?;
     payee(&args.exit.to, &known)?;
@@ -184,7 +174,7 @@ pub(super) fn emergency(args: &EmergencyArgs) -> anyhow::Result<()> {
 /// The output that the emergency keys spend, with its operators and its confirmations.
 fn coin(args: &EmergencyArgs, peg: &Description) -> anyhow::Result<(Peg, Treasury, u32)> {
     let node = args.exit.bitcoin.node_on(peg.network)?;
-    let history = args.exit.history(peg)?;
+    let history = args.exit.bitcoin.history(peg, &args.exit.file)?;
     let treasury = history.treasury().outpoint;
     ensure!(args.direct != Some(treasury), "--direct: {treasury} is the treasury: use --payments");
     let outpoint = args.direct.unwrap_or(treasury);

@@ -13,6 +13,8 @@ use bitcoin::{
     transaction::{InputWeightPrediction, Version, predict_weight},
 };
 use clap::Args;
+use serde_json::json;
+use warpline_chain::{OperatorChange, PEG_ADDRESS};
 use warpline_coin::{satoshis, wei};
 use warpline_federation::{ChainNode, Description, ForcedRequest};
 use warpline_peg::Limits;
@@ -150,11 +152,36 @@ fn sign(
         "this chain has version 1, and reads no requests from Bitcoin: use `warpline peg withdraw`"
     );
     warn_if_syncing(&node);
+    check_later_treasuries(args, peg, to, &node)?;
     let (sender, request) = request(args, to, &Accounts::of(key), &node)?;
     let signed = request.sign(&sender, node.chain_id()?, peg.custody_id());
     let (script, hash) =
         signed.context("the amount or --max-fee is too large for a published request")?;
     Ok(Signed { script, sender: sender.address, nonce: request.nonce, hash })
+}
+
+/// Refuses the treasury of later operators, because it would keep the rest of the payment. Only Bitcoin has their keys.
+fn check_later_treasuries(
+    args: &ForceArgs,
+    peg: &Description,
+    to: &Address,
+    node: &ChainNode,
+) -> anyhow::Result<()> {
+    let handovers = json!([PEG_ADDRESS, B256::from(OperatorChange::generation_slot()), "latest"]);
+    if !to.script_pubkey().is_p2tr() || node.ask::<U256>("eth_getStorageAt", handovers)?.is_zero() {
+        return Ok(());
+    }
+    note(
+        "the command reads the peg's bitcoin blocks, to check that this Taproot address is no treasury",
+    );
+    match args.bitcoin.history(peg, &args.file) {
+        Ok(history) => _ = payee(&args.to, &history.present_peg())?,
+        // A pruned bitcoin node must not keep a censored user from leaving.
+        Err(error) => {
+            warn(format_args!("the check has failed, so make sure that {to} is yours: {error:#}"))
+        }
+    }
+    Ok(())
 }
 
 /// The request from the richer account of the key. It has the nonce of any transaction that the block maker

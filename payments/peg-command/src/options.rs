@@ -6,6 +6,7 @@ use anyhow::{Context as _, bail, ensure};
 use bitcoin::{Address, Amount, Network, address::NetworkUnchecked};
 use clap::Args;
 use warpline_bitcoind::BitcoinNode;
+use warpline_federation::{Description, Follower};
 use warpline_peg::Peg;
 
 /// One's own bitcoin node.
@@ -20,6 +21,13 @@ pub(crate) struct BitcoinArgs {
 }
 
 impl BitcoinArgs {
+    /// Reads the sweeps from Bitcoin. They stay beside the description in `file`, because the next run continues there.
+    pub(crate) fn history(&self, peg: &Description, file: &Path) -> anyhow::Result<Follower> {
+        let history = Follower::open_described(peg, self.node()?, &file.with_extension("history"))?;
+        history.update()?;
+        Ok(history)
+    }
+
     pub(crate) fn node(&self) -> anyhow::Result<BitcoinNode> {
         bitcoin_node(&self.url, self.cookie.as_deref())
     }
