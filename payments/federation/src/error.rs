@@ -5,7 +5,7 @@ use std::io;
 use bitcoin::{BlockHash, OutPoint, XOnlyPublicKey};
 use warpline_bitcoind::BitcoinNodeError;
 use warpline_coin::ChainNodeError;
-use warpline_peg::{ANCHOR_BLOCKS, BuildError, Objection, Refusal, SignatureError};
+use warpline_peg::{ANCHOR_BLOCKS, BuildError, Group, Objection, Refusal, SignatureError};
 
 use crate::{fault::ChainFault, follower::FollowError};
 
@@ -123,6 +123,25 @@ pub enum HandoverError {
     /// The vote is not on the disk.
     #[error("the vote cannot be stored: {0}")]
     File(String),
+    /// The operator has voted for these other successors.
+    #[error(
+        "this operator has voted for another handover, to {} of {}: compare the votes",
+        .0.threshold(),
+        .0.keys().iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+    )]
+    OtherVote(Group),
+    /// A proposer lacks the signatures of newcomers.
+    #[error(
+        "{signed} of {needed} newcomers have signed, and the present operators wait for them: {refusals}"
+    )]
+    Newcomers {
+        /// The number of newcomers that have signed.
+        signed: usize,
+        /// The number of all newcomers.
+        needed: usize,
+        /// What the peers have answered.
+        refusals: String,
+    },
 }
 
 fn subject(error: &io::Error) -> &'static str {

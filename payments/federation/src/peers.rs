@@ -283,7 +283,8 @@ impl Peer {
         );
         let answer = answer.map_err(|error| error.to_string()).and_then(|answer| {
             serde_json::from_slice(&answer.body).map_err(|error| {
-                format!("{}: {}", shown(&self.url), request.quote(&error.to_string()))
+                let (url, cause) = (shown(&self.url), request.quote(&error.to_string()));
+                format!("{url} does not answer as an operator, so check the URL: {cause}")
             })
         });
         let mut state = self.state.lock();

@@ -108,7 +108,8 @@ pub(super) fn replace(args: &ReplaceArgs) -> anyhow::Result<()> {
     for (url, status) in args.peers.iter().zip(Peers::new(args.peers.clone()).status()) {
         if !status.is_ok_and(|it| Status::check(it, url, &peg).is_ok()) {
             warn(format_args!(
-                "no operator of this peg answers at {}. If this --peer is wrong, vote again with the right one",
+                "no operator of this peg answers at {}. If this --peer is wrong, vote again with the right one. \
+                 Your operator keeps the wrong one too, until you delete its vote.json after the handover",
                 shown(url)
             ));
         }

@@ -23,13 +23,21 @@ fn deposit(world: &World, node: &Server, to: &bitcoin::Address) {
     world.mine_until("the credit", || node.balance_sat(&account) > before + 190_000);
 }
 
+/// Waits until the operator explains with all these `parts` why its vote waits.
+fn await_reason(world: &World, operator: &Server, parts: &[&str]) {
+    wait_for(&parts.join(", "), || {
+        let waits = world.status(operator)["vote"]["waits"].as_str()?.to_owned();
+        parts.iter().all(|it| waits.contains(it)).then_some(())
+    });
+}
+
 /// The treasury's address after a handover to one operator.
 fn treasury_of(world: &World, key: &str) -> bitcoin::Address {
     let first = Description::read(&world.folder.join("peg.toml")).unwrap().peg();
     first.handed_to(Group::new(1, vec![key.parse().unwrap()]).unwrap()).treasury_address()
 }
 
-/// The description does not name this treasury, so only the operator can save the user's money.
+/// The description does not name this treasury, so the commands cannot refuse it by the description alone.
 fn withdraw_beside_a_request_to(
     treasury: &bitcoin::Address,
     world: &World,
@@ -45,6 +53,14 @@ fn withdraw_beside_a_request_to(
     world.peg(&format!("cancel 0 {rpc}"));
     let error = world.refusal(&format!("peg {mistake} --operator {}", operator.url));
     assert!(error.contains("is the treasury"), "{error}");
+
+    let force = |to| {
+        format!("force peg.toml {to} 50000 {rpc} --bitcoin {} --fee-rate 2", world.bitcoin_url())
+    };
+    let error = world.refusal(&format!("peg {}", force(treasury)));
+    assert!(error.contains("is the treasury"), "{error}");
+    let other_taproot = treasury_of(world, &world.key("c"));
+    world.peg(&force(&other_taproot));
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -101,10 +117,9 @@ async fn another_operator_takes_over_while_the_chain_runs() {
     // The treasury waits for the newcomer, and the vote survives a crash.
     world.peg(&vote("a", &a, &format!("{to_b} --peer {}", b.url)));
     // A turn that has begun before the vote does not ask the vote's peer yet.
-    wait_for("the newcomer's refusal", || {
-        let waits = world.status(&a)["vote"]["waits"].as_str()?.to_owned();
-        (waits.contains("has not voted") && waits.contains(&new_key)).then_some(())
-    });
+    await_reason(&world, &a, &["0 of 1 newcomers", "has not voted", &new_key, "check the URL"]);
+    world.peg(&vote("b", &b, &format!("--operators {new_key},{} --threshold 2", world.key("c"))));
+    await_reason(&world, &a, &["has voted for another handover, to 2 of"]);
     drop(a);
     let a = start("a", "");
     world.peg(&vote("b", &b, &format!("{to_b} --peer {}", a.url)));

@@ -189,10 +189,9 @@ impl Operator {
     fn judge_handover(&self, handover: &Handover) -> Result<(Unsigned, Arc<Peg>), OperatorError> {
         let (unsigned, verified) = self.check_handover(handover)?;
         let vote = self.wish.vote.lock().clone();
-        if (vote.operators.as_ref(), vote.handovers)
-            != (Some(&handover.operators), verified.peg.generation())
-        {
-            return Err(HandoverError::NotWanted.into());
+        let wanted = vote.operators.filter(|_| vote.handovers == verified.peg.generation());
+        if wanted.as_ref() != Some(&handover.operators) {
+            return Err(wanted.map_or(HandoverError::NotWanted, HandoverError::OtherVote).into());
         }
         self.verifier.commit(self.nodes(), &verified)?;
         Ok((unsigned, verified.peg))
@@ -264,7 +263,13 @@ impl Operator {
             own,
             |take| peers.hand_over(&self.key, handover, take),
             add,
-        )?;
+        )
+        .map_err(|error| match error {
+            OperatorError::Signatures { signed, needed, refusals } => {
+                HandoverError::Newcomers { signed, needed, refusals }.into()
+            }
+            other => other,
+        })?;
         Ok(consents)
     }
 }
