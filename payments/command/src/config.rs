@@ -203,7 +203,10 @@ impl ChainSettings {
     /// # Errors
     /// Fails if they differ.
     pub(crate) async fn check_id(&self, node: ChainNode) -> anyhow::Result<()> {
-        if let Ok(id) = tokio::task::spawn_blocking(move || node.chain_id()).await? {
+        let id = tokio::task::spawn_blocking(move || node.chain_id()).await?;
+        if let Ok(id) =
+            id.inspect_err(|error| tracing::warn!(%error, "cannot check the chain's id"))
+        {
             let Self { id: expected, node, .. } = self;
             let node = warpline_http::shown(node);
             ensure!(

@@ -80,7 +80,7 @@ impl Settings {
         let feeds: Vec<_> = self.rates.iter().map(|it| it.0).collect();
         if feeds.len() < MIN_SOURCES && !feeds.iter().any(|it| it.is_trusted) {
             tracing::warn!(
-                "the shop can make no invoice in a currency: list three [[rates]], or give one `trusted = true`"
+                "the shop can convert no currency to bitcoin: list three [[rates]], or give one `trusted = true`"
             );
         }
         Rates::from_feeds(feeds)

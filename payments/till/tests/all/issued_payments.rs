@@ -459,7 +459,7 @@ async fn a_long_first_look_at_the_chain_delays_only_the_first_invoices() {
     for expected_s in [15, 0] {
         let start = tokio::time::Instant::now();
         let error = shop.create(NewInvoice::new("12.50 EUR".parse().unwrap())).await.unwrap_err();
-        assert!(error.to_string().contains("still reads the chain"), "{error}");
+        assert!(error.to_string().contains("still waits for the chain"), "{error}");
         assert_eq!(start.elapsed().as_secs(), expected_s);
     }
 }

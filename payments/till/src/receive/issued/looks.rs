@@ -52,7 +52,9 @@ impl LastLooks {
     /// Why the shop takes no issued money, if a look has failed or has not ended.
     pub(crate) fn problem(&self) -> Option<String> {
         self.0.borrow().values().find_map(|look| match look {
-            Look::First(_) => Some("it still reads the chain. Try again later".to_owned()),
+            Look::First(_) => {
+                Some("it still waits for the chain's node. Try again later".to_owned())
+            }
             Look::Good => None,
             Look::Failed(reason) => Some(reason.clone()),
         })
