@@ -124,8 +124,9 @@ async fn the_list_finds_invoices_by_text_status_and_day() {
         world.order("3", json!({ "orderId": "late-1", "buyerEmail": "Buyer@example.org" })).await;
     world.advance(u64::from(DAY_S));
     world.pay_by_lightning(late, 6_000).await;
+    // The search also finds random identifiers and hashes, and none of them starts with `web`.
     for number in 0..51 {
-        world.order("1", json!({ "orderId": 2_000 + number })).await;
+        world.order("1", json!({ "orderId": format!("web-{number:02}") })).await;
     }
     let mut owner = world.user("olga", Role::Owner).await;
     let mut count = |query: &str| {
@@ -138,7 +139,8 @@ async fn the_list_finds_invoices_by_text_status_and_day() {
     for (query, expected) in [
         ("", 50),
         ("skip=50", 2),
-        ("q=204", 10),
+        ("q=web-4", 10),
+        (&format!("q={late}"), 1),
         ("q=3%2C00+%E2%82%AC", 1),
         ("q=+buyer%40EXAMPLE", 1),
         ("status=undecided", 1),
