@@ -75,7 +75,7 @@ pub struct ReclaimArgs {
 
 pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
     let (config, key) = (Description::read(&args.exit.file)?, read_key(&args.exit.key)?);
-    let to = payee(&args.exit.to, &config.peg())?.script_pubkey();
+    let to = payee(&args.exit.to, &config.peg())?;
     let node = args.exit.bitcoin.node_on(config.network)?;
     let (outpoint, found) = (args.payment, node.unspent(&[args.payment])?);
     let found = found.into_iter().next().flatten();
@@ -99,7 +99,7 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
              account that you gave to `warpline peg address`"
         )
     };
-    // Only an address of later operators needs all bitcoin blocks since the first treasury.
+    // A deposit to later operators needs their keys, or all bitcoin blocks since the first treasury.
     let named = args.threshold.map(|it| Group::new(it, args.operators.clone())).transpose()?;
     let mut known = named.map_or_else(|| config.peg(), |it| config.peg().handed_to(it));
     if find(&known).is_none() {
@@ -113,8 +113,9 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
         confirmations >= needed,
         "the payment has {confirmations} confirmations, and you can take it back after {needed}"
     );
+    args.exit.bitcoin.refuse_later_treasuries(&to, &config, &args.exit.file)?;
     let peg_in = PegIn { outpoint, value: output.value, terms };
-    let mut unsigned = peg.reclaim(&peg_in, to, args.exit.fee_rate()?)?;
+    let mut unsigned = peg.reclaim(&peg_in, to.script_pubkey(), args.exit.fee_rate()?)?;
     unsigned.add(terms.owner, unsigned.sign(&key))?;
     args.exit.send(&unsigned)
 }

@@ -117,6 +117,9 @@ pub(super) fn force(args: &ForceArgs) -> anyhow::Result<()> {
         )
     })?;
     outputs.last_mut().into_iter().for_each(|it| it.value = rest);
+    if args.abandon {
+        args.bitcoin.refuse_later_treasuries(&to, &peg, &args.file)?;
+    }
     let sent = bitcoin.send(&spend(&key, payment, &coin, outputs)?)?;
     let Some(Signed { sender, hash, .. }) = signed else {
         return Ok(printer.line(format_args!("sent: {sent}"))?);
@@ -152,36 +155,15 @@ fn sign(
         "this chain has version 1, and reads no requests from Bitcoin: use `warpline peg withdraw`"
     );
     warn_if_syncing(&node);
-    check_later_treasuries(args, peg, to, &node)?;
+    let handovers = json!([PEG_ADDRESS, B256::from(OperatorChange::generation_slot()), "latest"]);
+    if !node.ask::<U256>("eth_getStorageAt", handovers)?.is_zero() {
+        args.bitcoin.refuse_later_treasuries(to, peg, &args.file)?;
+    }
     let (sender, request) = request(args, to, &Accounts::of(key), &node)?;
     let signed = request.sign(&sender, node.chain_id()?, peg.custody_id());
     let (script, hash) =
         signed.context("the amount or --max-fee is too large for a published request")?;
     Ok(Signed { script, sender: sender.address, nonce: request.nonce, hash })
-}
-
-/// Refuses the treasury of later operators, because it would keep the rest of the payment. Only Bitcoin has their keys.
-fn check_later_treasuries(
-    args: &ForceArgs,
-    peg: &Description,
-    to: &Address,
-    node: &ChainNode,
-) -> anyhow::Result<()> {
-    let handovers = json!([PEG_ADDRESS, B256::from(OperatorChange::generation_slot()), "latest"]);
-    if !to.script_pubkey().is_p2tr() || node.ask::<U256>("eth_getStorageAt", handovers)?.is_zero() {
-        return Ok(());
-    }
-    note(
-        "the command reads the peg's bitcoin blocks, to check that this Taproot address is no treasury",
-    );
-    match args.bitcoin.history(peg, &args.file) {
-        Ok(history) => _ = payee(&args.to, &history.present_peg())?,
-        // A pruned bitcoin node must not keep a censored user from leaving.
-        Err(error) => {
-            warn(format_args!("the check has failed, so make sure that {to} is yours: {error:#}"))
-        }
-    }
-    Ok(())
 }
 
 /// The request from the richer account of the key. It has the nonce of any transaction that the block maker

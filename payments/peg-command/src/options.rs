@@ -9,6 +9,8 @@ use warpline_bitcoind::BitcoinNode;
 use warpline_federation::{Description, Follower};
 use warpline_peg::Peg;
 
+use super::advice::{note, warn};
+
 /// One's own bitcoin node.
 #[derive(Args, Debug)]
 pub(crate) struct BitcoinArgs {
@@ -26,6 +28,30 @@ impl BitcoinArgs {
         let history = Follower::open_described(peg, self.node()?, &file.with_extension("history"))?;
         history.update()?;
         Ok(history)
+    }
+
+    /// Refuses the treasury of later operators, because it would keep a payment. Only Bitcoin has their keys.
+    pub(crate) fn refuse_later_treasuries(
+        &self,
+        to: &Address,
+        peg: &Description,
+        file: &Path,
+    ) -> anyhow::Result<()> {
+        if !to.script_pubkey().is_p2tr() {
+            return Ok(());
+        }
+        note(
+            "the command reads the peg's bitcoin blocks, to check that this Taproot address is no treasury. \
+             Other kinds of address need no check",
+        );
+        match self.history(peg, file) {
+            Ok(history) => _ = payee(to.as_unchecked(), &history.present_peg())?,
+            // A pruned bitcoin node must not keep a user from leaving.
+            Err(error) => warn(format_args!(
+                "the check has failed, so the command assumes that {to} is yours: {error:#}"
+            )),
+        }
+        Ok(())
     }
 
     pub(crate) fn node(&self) -> anyhow::Result<BitcoinNode> {

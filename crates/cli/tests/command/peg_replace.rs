@@ -57,10 +57,31 @@ fn withdraw_beside_a_request_to(
     let force = |to| {
         format!("force peg.toml {to} 50000 {rpc} --bitcoin {} --fee-rate 2", world.bitcoin_url())
     };
-    let error = world.refusal(&format!("peg {}", force(treasury)));
-    assert!(error.contains("is the treasury"), "{error}");
     let other_taproot = treasury_of(world, &world.key("c"));
-    world.peg(&force(&other_taproot));
+    let payment = world.bitcoin.pay(&address(&world.peg(&force(&other_taproot))), DEPOSIT);
+    world.bitcoin.mine(1);
+    let abandon = format!("--payment {payment}:0 --abandon");
+    world.write("users.csv", &format!("{treasury},1000"));
+    let emergency = format!(
+        "emergency peg.toml --key emergency.key --payments users.csv --to {} --bitcoin {} --fee-rate 2",
+        wallet(1),
+        world.bitcoin_url()
+    );
+    for line in [force(treasury), format!("{} {abandon}", force(treasury)), emergency] {
+        let error = world.refusal(&format!("peg {line}"));
+        assert!(error.contains("is the treasury"), "{line}: {error}");
+    }
+
+    // The check fails, because it cannot save the history. The user still gets the payment back.
+    let history = world.folder.join("peg.history");
+    std::fs::remove_file(&history).unwrap();
+    std::fs::create_dir(&history).unwrap();
+    let line = format!("peg {} {abandon}", force(&other_taproot));
+    let output = world.command(&world.program, &line).output().unwrap();
+    let warning = String::from_utf8(output.stderr).unwrap();
+    assert!(output.status.success() && warning.contains("the check has failed"), "{warning}");
+    world.mine_until("the payment", || world.bitcoin.coins_at(&other_taproot) > DEPOSIT / 2);
+    std::fs::remove_dir(history).unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -162,11 +183,7 @@ async fn another_operator_takes_over_while_the_chain_runs() {
         let line = format!(
             "reclaim peg.toml --key user.key --payment {payment}:0 --account {account} {bitcoin} {more}"
         );
-        if payment != late {
-            assert!(
-                world.refusal(&format!("peg {line} --to {treasury}")).contains("is the treasury")
-            );
-        }
+        assert!(world.refusal(&format!("peg {line} --to {treasury}")).contains("is the treasury"));
         world.peg(&format!("{line} --to {to}"));
         world.mine_until("the reclaim", || world.bitcoin.coins_at(&to) > DEPOSIT / 2);
     }
