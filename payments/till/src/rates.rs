@@ -153,7 +153,9 @@ impl Public {
         let mut deadline = None;
         // Each request ends within the client's time limit, and its source is not due again at this `now`.
         loop {
-            let states = answers.borrow_and_update().clone();
+            answers.mark_unchanged();
+            // An answer can belong to a request that started long before `now`.
+            let states = self.ask_due(&market, currency, now);
             let rate = self.rate(&states, currency, now);
             let is_awaited = |it: &FeedState| it.is_asking && (it.failures == 0 || rate.is_err());
             if !states.iter().any(is_awaited) {
@@ -162,8 +164,6 @@ impl Public {
             if rate.is_err() {
                 // `market` keeps the channel open.
                 let _ = answers.changed().await;
-                // The answer can belong to a request that started long before `now`.
-                self.ask_due(&market, currency, now);
                 continue;
             }
             let deadline = *deadline.get_or_insert_with(|| Instant::now() + GRACE);
@@ -196,8 +196,11 @@ impl Public {
         Ok(MarketRate { rate: Rate { currency, per_bitcoin }, sources: sources.into() })
     }
 
-    /// Starts a request to each source whose pause is over.
-    fn ask_due(&self, market: &Market, currency: Currency, now: u64) {
+    /// Starts a request to each source whose pause is over, and returns the states of that moment.
+    ///
+    /// A later look could find an outdated answer whose source nobody asks again.
+    fn ask_due(&self, market: &Market, currency: Currency, now: u64) -> Vec<FeedState> {
+        let mut seen = Vec::new();
         market.send_if_modified(|states| {
             for (index, (state, &feed)) in states.iter_mut().zip(&self.feeds).enumerate() {
                 // The clock can also be set back.
@@ -218,9 +221,11 @@ impl Public {
                 });
                 (state.asked_at, state.is_asking) = (now, request.is_ok());
             }
+            seen.clone_from(states);
             // Only answers wake the callers.
             false
         });
+        seen
     }
 }
 
