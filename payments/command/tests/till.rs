@@ -76,7 +76,7 @@ fn init(directory: &Path, bitcoin: &Regtest, more: &[&str]) {
     let settings = directory.join("till/till.toml");
     let mut text = fs::read_to_string(&settings).unwrap();
     for port in ["9740", "9741"] {
-        text = text.replace(port, &free_port().to_string());
+        text = text.replace(&format!(":{port}"), &format!(":{}", free_port()));
     }
     fs::write(settings, text).unwrap();
 }
@@ -523,6 +523,9 @@ async fn a_killed_shop_loses_no_invoice_and_no_payment() {
     let mut invoices = BTreeSet::new();
     for kill in 0..kills {
         let shop = Serving::start(directory);
+        // On a slow machine, the kill can come before any answer to the clients.
+        let first = call(directory, "/invoices", Some(&body)).unwrap();
+        invoices.insert(first["id"].as_str().unwrap().to_owned());
         let end = Instant::now() + Duration::from_millis(37 * (kill % 29));
         std::thread::scope(|scope| {
             let clients: Vec<_> = (0..4)

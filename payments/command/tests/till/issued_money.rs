@@ -49,7 +49,7 @@ impl Chain {
         let settings = directory.join("till/till.toml");
         let mut text = fs::read_to_string(&settings).unwrap();
         for port in ["9740", "9741"] {
-            text = text.replace(port, &free_port().to_string());
+            text = text.replace(&format!(":{port}"), &format!(":{}", free_port()));
         }
         text = text.replace("coins = true", "coins = false");
         text += &format!(

@@ -20,7 +20,9 @@ use warpline_lightning::{
     LocalNetwork,
     ldk_node::{
         lightning::{ln::channelmanager::PaymentId, types::payment::PaymentSecret},
-        lightning_invoice::{Bolt11InvoiceDescription, Currency, Description, InvoiceBuilder},
+        lightning_invoice::{
+            Bolt11Invoice, Bolt11InvoiceDescription, Currency, Description, InvoiceBuilder,
+        },
         payment::PaymentStatus,
     },
 };
@@ -74,6 +76,15 @@ impl Business {
         let shop = Serving::start(&directory);
         let (node, address) = shop.node.unwrap();
         network.open_channel(node, address, 1_000_000).await.unwrap();
+        // The shop learns the channel's fees after the provider finds the channel usable.
+        until("a route to the shop", || {
+            let body = json!({ "amount": 500, "currency": "sat" });
+            let probe = call(&directory, "/invoices", Some(&body)).unwrap();
+            let request = lightning_request(&directory, &probe);
+            let path = format!("/invoices/{}/status", probe["id"].as_str().unwrap());
+            call(&directory, &path, Some(&json!({ "status": "Invalid" }))).unwrap();
+            request.is_some_and(|it| !it.parse::<Bolt11Invoice>().unwrap().route_hints().is_empty())
+        });
         Self { network, shop: Some(shop), directory, _directory: temporary }
     }
 

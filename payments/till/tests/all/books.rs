@@ -18,7 +18,10 @@ async fn the_books_show_where_the_money_is() {
     let bitcoin = json!({ "amount": 100, "currency": "EUR", "metadata": { "orderId": "=1+1" } });
     let bitcoin = world.call("POST", "/stores/till/invoices", bitcoin).await.1;
     let bitcoin: InvoiceId = bitcoin["id"].as_str().unwrap().parse().unwrap();
+    // Rows of one second have a random order. A payment has the shop's time only if the shop sees it in the mempool.
+    world.skip(1);
     world.pay(bitcoin, 200_000);
+    world.until_status(bitcoin, "Processing").await;
     world.bitcoin.mine(1);
     world.until_status(bitcoin, "Settled").await;
 
@@ -30,10 +33,10 @@ async fn the_books_show_where_the_money_is() {
         rows,
         [
             "order,from,to,satoshis,value,currency",
-            "'=1+1,customers,wallet,200000,100.00,EUR",
             "17,customers,lightning,5000,,",
             "17,lightning,customers,5000,,",
             "17,lightning,fees,0.007,,",
+            "'=1+1,customers,wallet,200000,100.00,EUR",
         ]
     );
     assert!(table.contains("\n2096-10-02T07:06:40Z,"), "{table}");

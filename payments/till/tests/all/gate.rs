@@ -181,7 +181,8 @@ async fn a_reader_buys_an_article_in_a_browser() {
         None
     );
 
-    let payment_hash = world.record(id).requests[0].payment_hash;
+    let payment_hash =
+        world.shop.get_with_lightning(id).await.unwrap().unwrap().requests[0].payment_hash;
     let payment = LightningPayment { payment_hash, amount: Msat::from_sat(5), fee: Msat::ZERO };
     world.shop.receive(payment).await.unwrap();
     let shown = world.page(&format!("/i/{id}")).await.1;
@@ -204,10 +205,8 @@ async fn a_program_chooses_how_to_pay() {
     assert_eq!((answer.status().as_u16(), header(&answer, "price").as_str()), (402, "5000"));
     assert!(header(&answer, "www-authenticate").starts_with("L402"));
     // Not every question makes an invoice.
-    let mut answers = Vec::new();
-    for _ in 0..30 {
-        answers.push(ask(vec![]).await);
-    }
+    let questions = (0..60).map(|_| request(format!("{gate}/forecast"), vec![]));
+    let answers = questions.collect::<tokio::task::JoinSet<_>>().join_all().await;
     assert!(answers.iter().all(|answer| answer.status() == 402));
     assert!(answers.iter().any(|answer| !answer.headers().contains_key("www-authenticate")));
 

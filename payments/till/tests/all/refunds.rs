@@ -38,7 +38,7 @@ impl World {
 
     /// Waits until the page of a refund contains a text.
     pub(crate) async fn until_page(&self, refund: RefundKey, expected: &str) {
-        for _ in 0..1_000 {
+        for _ in 0..12_000 {
             let (status, page) = self.page(&format!("/refund/{refund}")).await;
             assert_eq!(status, 200);
             if page.contains(expected) {

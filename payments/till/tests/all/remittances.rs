@@ -53,7 +53,7 @@ impl World {
     }
 
     pub(crate) async fn until_remittance(&self, key: QuoteId, expected: &str) -> String {
-        for _ in 0..2_000 {
+        for _ in 0..12_000 {
             let (status, page) = self.page(&format!("/remit/{key}")).await;
             assert_eq!(status, 200, "{page}");
             if page.contains(expected) {
