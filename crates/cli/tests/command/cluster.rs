@@ -23,6 +23,16 @@ use crate::{
 /// The addresses in the sample's log. Systems do not hand out these ports as free ones.
 const ADDRESSES: [&str; 3] = ["127.0.0.1:27541", "127.0.0.1:27542", "127.0.0.1:27543"];
 
+/// What an order has printed. A removal can take effect although its answer is lost, so its repetition counts as done.
+pub(crate) fn outcome(order: &str, done: &assert_cmd::assert::Assert) -> Result<String, String> {
+    let is_removed = order.starts_with("remove") && stderr(done).contains("has no machine");
+    if done.get_output().status.success() || is_removed {
+        Ok(stdout(done))
+    } else {
+        Err(stderr(done))
+    }
+}
+
 /// A folder in which machine N has the database `N` and the keys `N.pem`.
 struct Cluster {
     folder: TempDir,
@@ -57,8 +67,7 @@ impl Cluster {
 
     fn try_order(&self, machine: usize, order: &str) -> Result<String, String> {
         let line = format!("cluster {order} --at {} --keys 0.pem", ADDRESSES[machine]);
-        let done = run(self.path(), &line);
-        if done.get_output().status.success() { Ok(stdout(&done)) } else { Err(stderr(&done)) }
+        outcome(order, &run(self.path(), &line))
     }
 
     /// Repeats an order until it succeeds, because an election can interrupt it.

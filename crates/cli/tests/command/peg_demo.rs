@@ -263,7 +263,9 @@ mod tests {
     #[test]
     fn unusable_options_are_refused() {
         let port = warpline_testkit::free_port();
-        let _taken = TcpListener::bind(("127.0.0.1", port)).unwrap();
+        // A child of another test can hold the probe of `free_port` until it has started.
+        let _taken =
+            warpline_testkit::wait_for("the port", || TcpListener::bind(("127.0.0.1", port)).ok());
         // The faucet's port is the first one that the demo tries.
         refuses(&["--port", &(port - 4).to_string()], "or use --port 0");
         refuses(&["--port", "0", "--bitcoind", "no/bitcoind"], "--bitcoind: cannot run");

@@ -59,10 +59,10 @@ pub(crate) fn change(genesis: &Path, pointer: &str, value: Value) {
     fs::write(genesis, file.to_string()).unwrap();
 }
 
-/// `warpline COMMAND --rpc … --blocks …` with this cache directory and a short timeout.
+/// `warpline COMMAND --rpc … --blocks …` with this cache directory.
 pub(crate) fn ask(command: &str, mock: &Mock, blocks: &str, cache: &Path) -> assert_cmd::Command {
     let mut asked = warpline();
-    asked.args([command, "--rpc", &mock.url, "--blocks", blocks, "--rpc-timeout", "2"]);
+    asked.args([command, "--rpc", &mock.url, "--blocks", blocks]);
     asked.args(["--rpc-retries", "3", "--rpc-max-mib", "64"]).env("XDG_CACHE_HOME", cache);
     asked
 }
@@ -208,7 +208,7 @@ fn temporary_failures_are_retried() {
         count += 1;
         if count == 2 { Fault::Silence } else { Fault::None }
     });
-    let report = replayed(&mock, NUMBER, &[]);
+    let report = replayed(&mock, NUMBER, &["--rpc-timeout", "2"]);
     assert_eq!(report["summary"]["verified"], 1, "{report}");
 }
 

@@ -5,7 +5,7 @@ use warpline_testkit::{free_port, wait_for};
 
 use super::{BLOCK, Node, assert_refused, init_line, output, send_next, short_chain};
 use crate::{
-    stderr, stdout,
+    cluster::outcome,
     upgrade_node::{run, until},
 };
 
@@ -21,11 +21,8 @@ fn a_member_from_a_snapshot_joins_votes_and_leads() {
             &format!("--chain genesis.json --mine {mine} --cluster.listen {at}"),
         )
     };
-    let try_order = |order: &str, at: &str| match run(folder, &format!("cluster {order} --at {at}"))
-    {
-        done if done.get_output().status.success() => Ok(stdout(&done)),
-        failed => Err(stderr(&failed)),
-    };
+    let try_order =
+        |order: &str, at: &str| outcome(order, &run(folder, &format!("cluster {order} --at {at}")));
     // An election can interrupt an order.
     let order = |order: &str, at: &str| until(|| try_order(order, at));
     // The founder's only note of its position in the log is older than all blocks of the snapshot.

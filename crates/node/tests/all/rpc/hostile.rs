@@ -215,11 +215,11 @@ fn the_number_of_connections_is_limited() {
     });
     assert!(refused.json()["error"]["message"].as_str().unwrap().contains("connections"));
     // The limit applies to each server separately.
-    assert_eq!(node.ws().call("eth_chainId", "[]")["result"], "0x539");
+    let mut sockets = vec![node.ws()];
+    assert_eq!(sockets[0].call("eth_chainId", "[]")["result"], "0x539");
     drop(slow);
     until(|| (Http::connect(node.http).post(CHAIN_ID).status == 200).then_some(()));
 
-    let mut sockets: Vec<_> = Vec::new();
     let refused = until(|| {
         let (ws, response) = Ws::try_connect(node.ws, "");
         sockets.push(ws);
@@ -277,7 +277,7 @@ fn memory_mb() -> Option<u64> {
 
 /// Whether this process runs only the test `name`. Otherwise, this function runs the test in a new
 /// process and returns false.
-fn is_alone(name: &str) -> bool {
+pub(super) fn is_alone(name: &str) -> bool {
     const ALONE: &str = "WARPLINE_TEST_ALONE";
     if std::env::var_os(ALONE).is_some() {
         return true;
