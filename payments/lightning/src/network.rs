@@ -5,7 +5,7 @@
 //! ```
 
 use std::{
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::{Ipv4Addr, SocketAddr},
     path::Path,
     time::Duration,
 };
@@ -20,7 +20,7 @@ use ldk_node::{
     payment::{PaymentKind, PaymentStatus},
 };
 use tokio::time::{sleep, timeout};
-use warpline_regtest::Regtest;
+use warpline_regtest::{Regtest, reserve_address};
 use warpline_till::{
     open_store,
     store::{Store, StoreError},
@@ -246,7 +246,7 @@ async fn start_node(
 ) -> Result<(LightningNode, SocketAddr), LocalNetworkError> {
     let directory = directory.join(name);
     std::fs::create_dir_all(&directory)?;
-    let listen = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+    let listen = reserve_address()?;
     let config = LightningConfig {
         network: Network::Regtest,
         directory: directory.clone(),

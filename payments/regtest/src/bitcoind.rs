@@ -5,7 +5,7 @@
 use std::{
     collections::HashMap,
     io,
-    net::{Ipv4Addr, SocketAddr, TcpListener},
+    net::SocketAddr,
     path::Path,
     process::{Child, Command, Stdio},
     sync::atomic::{AtomicU8, AtomicU32, Ordering},
@@ -22,7 +22,10 @@ use serde_json::{Value, json};
 use tempfile::TempDir;
 use ureq::Agent;
 
-use crate::chain::{anyone, anyone_witness, payment};
+use crate::{
+    chain::{anyone, anyone_witness, payment},
+    port::reserve_address,
+};
 
 const PASSWORD: &str = "password";
 /// The number of blocks after which a reward can be spent, and some more.
@@ -56,7 +59,7 @@ impl Bitcoind {
     /// Starts the program `executable`.
     pub(crate) fn start(executable: &Path) -> io::Result<Self> {
         let directory = tempfile::tempdir()?;
-        let address = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?;
+        let address = reserve_address()?;
         let process = Command::new(executable)
             .args(["-regtest", "-server", "-listen=0", "-connect=0", "-dnsseed=0"])
             .args(["-rpcuser=user", "-rpcbind=127.0.0.1", "-rpcallowip=127.0.0.1"])

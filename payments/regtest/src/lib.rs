@@ -20,6 +20,7 @@ mod dev;
 mod electrum;
 mod esplora;
 mod faults;
+mod port;
 mod rpc;
 mod servers;
 
@@ -30,7 +31,7 @@ use parking_lot::Mutex;
 use tokio::{net::TcpListener, task::JoinHandle};
 
 use self::{bitcoind::Bitcoind, chain::Chain};
-pub use self::{dev::DevNode, faults::Faults, servers::Servers};
+pub use self::{dev::DevNode, faults::Faults, port::reserve_address, servers::Servers};
 
 /// A running network. It ends when it is dropped.
 #[derive(Debug)]
