@@ -80,7 +80,7 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
     let (outpoint, found) = (args.payment, node.unspent(&[args.payment])?);
     let found = found.into_iter().next().flatten();
     let (output, confirmations) = found.with_context(|| {
-        format!("{outpoint} is not an unspent output in a block. Has a sweep taken it in?")
+        format!("{outpoint} is not an unspent output in a block. Has a sweep taken it in, or have you reclaimed it?")
     })?;
     // The payment may have been for the other account of the same key.
     let own: Vec<_> = Accounts::of(&key).all().map(|it| it.address).collect();
@@ -103,7 +103,11 @@ pub(super) fn reclaim(args: &ReclaimArgs) -> anyhow::Result<()> {
     let named = args.threshold.map(|it| Group::new(it, args.operators.clone())).transpose()?;
     let mut known = named.map_or_else(|| config.peg(), |it| config.peg().handed_to(it));
     if find(&known).is_none() {
-        let history = args.exit.bitcoin.history(&config, &args.exit.file).with_context(mismatch)?;
+        let history = args.exit.bitcoin.history(&config, &args.exit.file).with_context(|| {
+            format!("{outpoint} does not pay to an address of the known operators for this key and account. If \
+                 `warpline peg address` has printed --threshold and --operators, add them. The search for later \
+                 operators has failed")
+        })?;
         known = Peg::clone(&history.present_peg());
     }
     let (peg, terms) = find(&known).with_context(mismatch)?;

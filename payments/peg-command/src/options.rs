@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail, ensure};
 use bitcoin::{Address, Amount, Network, address::NetworkUnchecked};
 use clap::Args;
 use warpline_bitcoind::BitcoinNode;
-use warpline_federation::{Description, Follower};
+use warpline_federation::{Description, FollowError, Follower, Mismatch};
 use warpline_peg::Peg;
 
 use super::advice::{note, warn};
@@ -37,21 +37,35 @@ impl BitcoinArgs {
         peg: &Description,
         file: &Path,
     ) -> anyhow::Result<()> {
-        if !to.script_pubkey().is_p2tr() {
+        if !to.script_pubkey().is_p2tr() || peg.treasury.is_none() {
             return Ok(());
         }
         note(
             "the command reads the peg's bitcoin blocks, to check that this Taproot address is no treasury. \
              Other kinds of address need no check",
         );
-        match self.history(peg, file) {
-            Ok(history) => _ = payee(to.as_unchecked(), &history.present_peg())?,
+        match self.present_peg(peg, file) {
+            Ok(present) => _ = payee(to.as_unchecked(), &present)?,
             // A pruned bitcoin node must not keep a user from leaving.
-            Err(error) => warn(format_args!(
-                "the check has failed, so the command assumes that {to} is yours: {error:#}"
+            Err(error) if is_pruned(&error) => warn(format_args!(
+                "your bitcoin node has pruned these blocks, so the command assumes that {to} is yours"
             )),
+            Err(error) => {
+                return Err(error.context("nothing was sent, because the check has failed"));
+            }
         }
         Ok(())
+    }
+
+    /// The peg after all handovers. It needs no saved history, because a user's folder may be read-only or have another peg's.
+    fn present_peg(&self, peg: &Description, file: &Path) -> anyhow::Result<Peg> {
+        let read = |file: &Path| anyhow::Ok(Peg::clone(&self.history(peg, file)?.present_peg()));
+        read(file).or_else(|error| match error.downcast_ref() {
+            Some(FollowError::File(_)) if !is_pruned(&error) => {
+                read(&tempfile::tempdir()?.path().join("peg"))
+            }
+            _ => Err(error),
+        })
     }
 
     pub(crate) fn node(&self) -> anyhow::Result<BitcoinNode> {
@@ -68,6 +82,10 @@ impl BitcoinArgs {
         );
         Ok(node)
     }
+}
+
+fn is_pruned(error: &anyhow::Error) -> bool {
+    matches!(error.downcast_ref().and_then(FollowError::mismatch), Some(Mismatch::Pruned { .. }))
 }
 
 /// Connects to a bitcoin node. The password is in the URL or in a cookie file.

@@ -1,6 +1,6 @@
 //! `warpline peg replace`, with real processes.
 
-use bitcoin::Amount;
+use bitcoin::{Amount, Network, secp256k1::Secp256k1};
 use warpline_federation::Description;
 use warpline_peg::Group;
 use warpline_testkit::wait_for;
@@ -72,16 +72,48 @@ fn withdraw_beside_a_request_to(
         assert!(error.contains("is the treasury"), "{line}: {error}");
     }
 
-    // The check fails, because it cannot save the history. The user still gets the payment back.
+    // The check needs no usable file for the history.
     let history = world.folder.join("peg.history");
     std::fs::remove_file(&history).unwrap();
     std::fs::create_dir(&history).unwrap();
-    let line = format!("peg {} {abandon}", force(&other_taproot));
-    let output = world.command(&world.program, &line).output().unwrap();
-    let warning = String::from_utf8(output.stderr).unwrap();
-    assert!(output.status.success() && warning.contains("the check has failed"), "{warning}");
+    let error = world.refusal(&format!("peg {} {abandon}", force(treasury)));
+    assert!(error.contains("is the treasury"), "{error}");
+    world.peg(&format!("{} {abandon}", force(&other_taproot)));
     world.mine_until("the payment", || world.bitcoin.coins_at(&other_taproot) > DEPOSIT / 2);
     std::fs::remove_dir(history).unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_user_leaves_to_a_taproot_address_with_a_pruned_node_or_another_pegs_history() {
+    let folder = tempfile::tempdir().unwrap();
+    let world = World::new(folder.path()).await;
+    world.start_peg_of(&["a"], 1, "");
+    let own = bitcoin::Address::p2tr(
+        &Secp256k1::new(),
+        world.key("user").parse().unwrap(),
+        None,
+        Network::Regtest,
+    );
+    let abandon = || {
+        let payment = world.bitcoin.pay(&own, DEPOSIT);
+        world.bitcoin.mine(1);
+        let line = format!(
+            "peg force peg.toml {own} 50000 --key user.key --bitcoin {} --fee-rate 2 --payment {payment}:0 --abandon",
+            world.bitcoin_url()
+        );
+        let output = world.command(&world.program, &line).output().unwrap();
+        assert!(output.stdout.starts_with(b"sent: "), "{output:?}");
+        String::from_utf8(output.stderr).unwrap()
+    };
+    assert!(!abandon().contains("warning"));
+    std::fs::remove_file(world.folder.join("peg.toml")).unwrap();
+    world.start_peg_of(&["b"], 1, "");
+    assert!(!abandon().contains("warning"));
+
+    std::fs::remove_file(world.folder.join("peg.history")).unwrap();
+    world.bitcoin.mine(10);
+    world.bitcoin.prune(world.bitcoin.height()).unwrap();
+    assert!(abandon().contains("has pruned these blocks"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
