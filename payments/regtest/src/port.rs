@@ -7,7 +7,7 @@ use std::{
 
 /// A free TCP port on the loopback address, for a server that starts soon.
 ///
-/// For a minute, Linux gives the port to nobody who asks for any port. The server needs `SO_REUSEADDR`, which
+/// For a minute, Linux skips this port when a socket binds to port 0. The server needs `SO_REUSEADDR`, which
 /// Bitcoin Core and Rust's listeners set.
 ///
 /// # Errors

@@ -198,7 +198,7 @@ impl Public {
 
     /// Starts a request to each source whose pause is over, and returns the states of that moment.
     ///
-    /// A later look could find an outdated answer whose source nobody asks again.
+    /// If the caller read the states later, it could find an outdated answer and no new request to that source.
     fn ask_due(&self, market: &Market, currency: Currency, now: u64) -> Vec<FeedState> {
         let mut seen = Vec::new();
         market.send_if_modified(|states| {
