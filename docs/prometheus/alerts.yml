@@ -1,6 +1,6 @@
 # Alert rules for Prometheus. Name the scrape jobs `warpline-operator` and `warpline-node`.
 # An operator serves /metrics at its `--listen` address, and a node at its `--metrics` address.
-# docs/sidechain-repair.md describes the repairs.
+# docs/sidechain/repair.md describes the repairs.
 groups:
   - name: warpline-operators
     rules:

@@ -189,7 +189,9 @@ mod tests {
     #[test]
     fn code_in_the_documentation_matches_the_source_files() {
         let folder = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
-        let text = std::fs::read_to_string(folder.join("../../docs/parallel-friendly.md")).unwrap();
+        let text =
+            std::fs::read_to_string(folder.join("../../docs/contracts/parallel-friendly.md"))
+                .unwrap();
         let blocks: Vec<_> = text.split("```solidity\n// ").skip(1).collect();
         assert!(blocks.len() > 10, "{}", blocks.len());
         for block in blocks {

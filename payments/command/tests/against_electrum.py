@@ -2,7 +2,7 @@
 """Runs shops against Bitcoin Core, ElectrumX and Debian's Electrum, which has a Lightning node of its own.
 
 Electrum opens a channel to each of four shops, and pays them. Then each shop gets its money into the merchant's wallet
-in another way, with the commands of docs/backup.md. Bitcoin Core counts that money. `.ci/run electrum` installs the
+in another way, with the commands of docs/shop/backup.md. Bitcoin Core counts that money. `.ci/run electrum` installs the
 programs.
 """
 

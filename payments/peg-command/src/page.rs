@@ -1,4 +1,4 @@
-//! The wallet page that `warpline peg operate --page` serves (docs/wallet-page.md, ADR 0066).
+//! The wallet page that `warpline peg operate --page` serves (docs/sidechain/wallet-page.md, ADR 0066).
 //!
 //! The page's scripts hold no key: a browser wallet signs. The operator answers their questions, and speaks
 //! only to the servers that its own flags name. A few permits bound the work that visitors can cause, so

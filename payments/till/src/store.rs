@@ -53,7 +53,7 @@ pub enum StoreError {
     /// The file was replaced by an old copy.
     #[error(
         "{} is an old copy, or missing. Others could take the money in the Lightning channels. Use the newest \
-         file, or read docs/backup.md", .path.display()
+         file, or read docs/shop/backup.md", .path.display()
     )]
     OldCopy {
         /// Path of the file.
@@ -91,7 +91,7 @@ fn explain(path: &Path, error: &redb::Error) -> String {
             error.to_string()
         }
         _ => format!(
-            "cannot open {}: {error}. If the file is damaged, read docs/backup.md",
+            "cannot open {}: {error}. If the file is damaged, read docs/shop/backup.md",
             path.display()
         ),
     }

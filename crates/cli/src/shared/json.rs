@@ -1,4 +1,4 @@
-//! Parts of several JSON reports. `docs/json.md` documents all reports. An incompatible change gets a new `schema`.
+//! Parts of several JSON reports. `docs/engine/json.md` documents all reports. An incompatible change gets a new `schema`.
 
 use serde::Serialize;
 

@@ -301,7 +301,7 @@ fn calls_with_fields_of_a_later_fork_fail_under_the_name_anvil() {
 
 #[test]
 fn the_manual_lists_the_differences_that_the_differential_test_allows() {
-    let manual = include_str!("../../../../docs/dev-anvil.md");
+    let manual = include_str!("../../../../docs/contracts/anvil.md");
     let (_, section) = manual.split_once("## Differences from anvil").unwrap();
     let rows = section.lines().skip_while(|line| !line.starts_with("|---")).skip(1);
     let listed: BTreeSet<_> = rows.map_while(|row| Some(row.split('|').nth(1)?.trim())).collect();

@@ -140,7 +140,8 @@ fn the_documentation_names_the_tested_versions() {
     let package: Value = serde_json::from_str(&read("dev/tools/package.json")).unwrap();
     let tools = package["dependencies"].as_object().unwrap();
     assert_eq!(tools.len(), 9);
-    let pages = ["docs/load.md", "docs/node.md", "docs/shop-api.md", "docs/vouchers.md"];
+    let pages =
+        ["docs/node/load.md", "docs/node/running.md", "docs/shop/api.md", "docs/shop/vouchers.md"];
     let documentation = pages.map(read).concat();
     for (name, version) in tools {
         let tool = name.rsplit('/').next().unwrap();

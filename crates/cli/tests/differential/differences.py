@@ -1,6 +1,6 @@
 """The known differences from anvil, and the comparison of two answers.
 
-docs/dev-anvil.md has a row with the reason for each `Difference`. The test allows or avoids a
+docs/contracts/anvil.md has a row with the reason for each `Difference`. The test allows or avoids a
 difference only where it calls `allow` with its name.
 """
 

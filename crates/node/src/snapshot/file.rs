@@ -1,4 +1,4 @@
-//! The records of a snapshot file. `docs/formats.md` describes their contents.
+//! The records of a snapshot file. `docs/engine/formats.md` describes their contents.
 //!
 //! ```text
 //! file     "warpline snapshot" ++ version (4 bytes) ++ start ++ block ... ++ state entry ... ++ end

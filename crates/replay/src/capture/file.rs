@@ -168,7 +168,7 @@ impl Capture {
         Head::read(head).ok().map(|head| head.packed)
     }
 
-    /// Encodes the capture in the format that `docs/formats.md` describes.
+    /// Encodes the capture in the format that `docs/engine/formats.md` describes.
     ///
     /// Equal captures give equal bytes if they are compressed by the same version of zstd.
     ///

@@ -1,4 +1,4 @@
-//! The result of an audit. `docs/json.md` describes the fields.
+//! The result of an audit. `docs/engine/json.md` describes the fields.
 
 use alloy_primitives::B256;
 use bitcoin::{Network, OutPoint};

@@ -15,7 +15,7 @@ use super::{
     requests::{Contract, Request},
 };
 
-/// The member `balances` of the report. `docs/json.md` describes the fields.
+/// The member `balances` of the report. `docs/engine/json.md` describes the fields.
 #[derive(Debug, Serialize)]
 pub(super) struct Statement {
     pub(super) block: u64,

@@ -1,4 +1,4 @@
-//! Pays a Lightning invoice with coins, through a hub (docs/hub-api.md).
+//! Pays a Lightning invoice with coins, through a hub (docs/shop/hub-api.md).
 //!
 //! The payer locks coins under the invoice's hash. The hub gets them only for the preimage, which proves the
 //! payment. The lock's transaction contains all terms, so a refund needs no file and no hub.

@@ -117,7 +117,7 @@ impl Watch<'_> {
         if skip.await? {
             self.sight.warn(
                 "The wallet has payments to addresses that this database has not given out. The shop skips \
-                 them. If this folder is an old copy, read docs/backup.md. Two shops must not share one account."
+                 them. If this folder is an old copy, read docs/shop/backup.md. Two shops must not share one account."
                     .to_owned(),
             );
         }

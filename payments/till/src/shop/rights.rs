@@ -100,7 +100,7 @@ impl fmt::Display for Right {
 pub(crate) enum NameError {
     #[error(
         "unknown permission `{0}`: use `sell`, `view`, `manage`, `pay`, `release`, or one of \
-         BTCPay Server in docs/btcpay.md"
+         BTCPay Server in docs/shop/btcpay.md"
     )]
     Unknown(String),
     #[error("the permission `{0}` names another store: this one is called `{SHOP_ID}`")]

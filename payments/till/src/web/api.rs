@@ -1,6 +1,6 @@
 //! The private API: the part of BTCPay Server's Greenfield API that shop systems use.
 //!
-//! Existing client libraries work if their address is changed. `docs/shop-api.md` lists the requests.
+//! Existing client libraries work if their address is changed. `docs/shop/api.md` lists the requests.
 
 mod audit;
 mod bank;

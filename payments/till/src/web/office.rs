@@ -1,7 +1,7 @@
 //! The back office and the point of sale: pages behind a login.
 //!
 //! The pages work without scripts and load nothing from other servers. A form is answered with a
-//! redirect, and the next page shows the outcome. `docs/back-office.md` describes the protection.
+//! redirect, and the next page shows the outcome. `docs/shop/back-office.md` describes the protection.
 
 mod account;
 mod attempts;

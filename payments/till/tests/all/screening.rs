@@ -319,7 +319,7 @@ async fn a_withdrawal_needs_a_decision() {
 
 /// The program with this number on the page of the documentation.
 fn program(number: usize) -> String {
-    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/screening.md");
+    let page = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/shop/screening.md");
     let page = fs::read_to_string(page).unwrap();
     let program = page.split("```python\n").nth(number).unwrap();
     program.split("```").next().unwrap().to_owned()

@@ -1,4 +1,4 @@
-//! The results of an audit, as a table and as JSON. `docs/json.md` documents the members.
+//! The results of an audit, as a table and as JSON. `docs/engine/json.md` documents the members.
 
 use alloy_primitives::B256;
 use serde::Serialize;

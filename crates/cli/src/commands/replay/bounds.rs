@@ -93,8 +93,9 @@ impl Bounds {
 
     fn parse(path: &Path, text: &[u8], without: Vec<u64>) -> anyhow::Result<Self> {
         let name = path.display();
-        let malformed =
-            |error| anyhow!("{name} is not a file of bounds (see docs/measuring.md): {error}");
+        let malformed = |error| {
+            anyhow!("{name} is not a file of bounds (see docs/engine/measuring.md): {error}")
+        };
         let blocks: BTreeMap<u64, BlockBounds> = serde_json::from_slice(text).map_err(malformed)?;
         for (&number, block) in &blocks {
             let both = [

@@ -81,7 +81,7 @@ fn another_compression_makes_no_other_capture() {
     let mut captures = CaptureFolder::open(&path).unwrap();
     let row = rows(&path).remove(0);
     let packed = row.read(&path).unwrap().bytes;
-    // `docs/formats.md` describes the header. Compression 0 stores the payload as it is.
+    // `docs/engine/formats.md` describes the header. Compression 0 stores the payload as it is.
     let payload = zstd::decode_all(&packed[67..]).unwrap();
     let head = [&packed[..10], &[0], &packed[11..27], &packed[19..27]].concat();
     let checksum = keccak256([&head[..], &payload].concat());

@@ -62,7 +62,7 @@ fn defect(cause: impl Into<String>) -> PayoutError {
 
 impl Payout {
     /// Reads an extended public key, output descriptors (BIP 380), or the content of a file that a wallet has
-    /// exported. `docs/wallets.md` lists the formats.
+    /// exported. `docs/shop/wallets.md` lists the formats.
     ///
     /// An `xpub` alone means native SegWit addresses (`bc1q…`), starting with the first receive address.
     ///

@@ -111,7 +111,7 @@ impl Wish {
                 _ if !is_strict => unknown.push(name.to_owned()),
                 Err(error @ NameError::OtherStore(_)) => return Err(Refusal::invalid(error)),
                 _ => {
-                    let problem = format!("no link can ask for `{name}`: see docs/btcpay.md");
+                    let problem = format!("no link can ask for `{name}`: see docs/shop/btcpay.md");
                     return Err(Refusal::invalid(problem));
                 }
             }

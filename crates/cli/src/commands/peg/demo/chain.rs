@@ -1,4 +1,4 @@
-//! The demo's peg, made with the commands of `docs/sidechain.md`: one node, and three operators of which two sign.
+//! The demo's peg, made with the commands of `docs/sidechain/running.md`: one node, and three operators of which two sign.
 
 use std::{fs, time::Duration};
 
