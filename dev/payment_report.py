@@ -74,7 +74,7 @@ def results(bitcoin: BitcoinFigures, chain: ChainFigures, vouchers: VoucherFigur
     processor = re.search("model name.*: (.*)", pathlib.Path("/proc/cpuinfo").read_text())
     flooded_s = statistics.median(run["latency"]["p50_ms"] for run in chain.runs["peg"]) / 1_000
     ways = table(
-        ["Way to pay", "Payments per second", "Time to the [first finality](#finality)", "Fee of a payment"],
+        ["Payment method", "Payments per second", "Time to the [first finality](#finality)", "Fee of a payment"],
         [
             "Bitcoin",
             f"*{rounded(BLOCK_VB / bitcoin.payment / BLOCK_S)}*, for the whole network",
@@ -155,7 +155,7 @@ def calculation(
     anchors = 100 * chains * bitcoin.deposit_sweep / (SWEEP_BLOCKS * BLOCK_VB)
     disk_tb = TARGET_PER_S * DAY_S * chain.disk_bytes / 1e12
     needs = table(
-        ["Way to pay", "Resource", "Need"],
+        ["Payment method", "Resource", "Need"],
         [
             "Bitcoin",
             "block space",
