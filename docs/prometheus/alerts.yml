@@ -117,7 +117,7 @@ groups:
         expr: increase(warpline_peg_refused_blocks_total[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: The node has refused a block that breaks a rule of the peg. Check the block maker.
+          summary: The node has refused a block that breaks a rule of the peg. Check the sequencer.
       - alert: NodeRepeatedCredits
         expr: warpline_peg_repeated_credits == 1
         labels: {severity: critical}

@@ -82,7 +82,7 @@ pub(crate) async fn run(args: BackupArgs) -> anyhow::Result<()> {
     if let Err(error) = errands::with_records(directory, Errand::BackedUp).await {
         anstream::eprintln!("warning: the back office will not know of this backup: {error:#}");
     }
-    anstream::println!("The backup is in {shown}. Keep it private: it contains the secret words.");
+    anstream::println!("The backup is in {shown}. Keep it private: it contains the seed phrase.");
     Ok(())
 }
 

@@ -108,7 +108,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     let has_node = args.lightning_provider.is_some() || args.lightning_listen.is_some();
     ensure!(
         payout.is_some() || has_node || args.chain.is_some(),
-        "the shop needs a way to be paid: add --payout, --lightning-provider, --lightning-listen or --chain"
+        "the shop needs a payment method: add --payout, --lightning-provider, --lightning-listen or --chain"
     );
     let chain = match args.chain.clone() {
         Some(node) => {
@@ -203,7 +203,7 @@ fn report(
     };
     if args.words.is_some() {
         anstream::println!(
-            "Get the money of the words first: till recover {}\nIf the lost shop had the same wallet, raise the next \
+            "Recover the funds of the seed phrase first: till recover {}\nIf the lost shop had the same wallet, raise the next \
              address with `till next-address` before you sell.",
             directory.display()
         );

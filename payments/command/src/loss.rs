@@ -26,7 +26,7 @@ use crate::{
 };
 
 pub(crate) const SEARCHING: &str =
-    "Searching the bitcoin network for the money of the words. This can take an hour.";
+    "Searching the bitcoin network for the funds of the seed phrase. This can take an hour.";
 const LOOK: Duration = Duration::from_secs(1);
 /// Searches take at most a tenth of the time, so that the sources also answer about invoices.
 const PAUSE_FACTOR: u32 = 9;
@@ -96,10 +96,13 @@ async fn search(recovery: Recovery, sources: Sources, node: LightningNode) {
         match found.map(|found| found.iter().map(|it| it.amount).sum::<Amount>().to_sat()) {
             Ok(0) => {}
             Ok(sat) => {
-                tracing::warn!(sat, "the words have money. `till withdraw` sends it to your wallet")
+                tracing::warn!(
+                    sat,
+                    "the seed phrase has funds. `till withdraw` sends them to your wallet"
+                )
             }
             Err(error) => {
-                tracing::warn!(%error, "cannot search for the money of the words");
+                tracing::warn!(%error, "cannot search for the funds of the seed phrase");
                 sleep(AFTER_FAILURE).await;
             }
         }

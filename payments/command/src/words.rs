@@ -15,7 +15,7 @@ pub(crate) fn read(path: &Path) -> anyhow::Result<Mnemonic> {
         // The path is not shown, because it may be the words themselves.
         FileLimit::KEY.read_text(path).map_err(|error| {
             anyhow!(
-                "--words: cannot read the file: {}. Name a file with the words, or `-` to type them",
+                "--words: cannot read the file: {}. Name a file with the seed phrase, or `-` to type it",
                 error.kind()
             )
         })?

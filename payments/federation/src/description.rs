@@ -136,26 +136,26 @@ pub enum DescriptionError {
     Stale(&'static str),
     /// The description changes the makers of this stored block.
     #[error(
-        "the description names other block makers for block {0}, which this node has already. If the \
+        "the description names other sequencers for block {0}, which this node has already. If the \
          other nodes use this peg.toml, move the data directory aside and start with an empty one. \
          Otherwise run `warpline peg makers` on their peg.toml, with a later --block"
     )]
     ChangedMakers(u64),
     /// The description does not name this key.
     #[error(
-        "the description of the peg names no block maker with the key {0}: use another key, or add it \
+        "the description of the peg names no sequencer with the key {0}: use another key, or add it \
          with `warpline peg makers`"
     )]
     NoMaker(XOnlyPublicKey),
     /// This node cannot sign the block with this number.
     #[error(
-        "this node has no key of a block maker for block {0}: add --peg.maker-key with a key that \
+        "this node has no key of a sequencer for block {0}: add --peg.maker-key with a key that \
          peg.toml names for this block"
     )]
     NoKey(u64),
     /// The block with this number has a wrong signature.
     #[error(
-        "block {0} has no signature of a block maker in the description of the peg: if the makers have \
+        "block {0} has no signature of a sequencer in the description of the peg: if the sequencers have \
          changed, get the current peg.toml"
     )]
     Signature(u64),

@@ -25,7 +25,7 @@ pub enum ChainFault {
     Description(#[from] DescriptionError),
     /// The description names block makers, but the block with this number has no signature.
     #[error(
-        "no block maker has signed block {0}. Start all nodes with this release and the same description"
+        "no sequencer has signed block {0}. Start all nodes with this release and the same description"
     )]
     Unsigned(u64),
     /// The block with this number is missing, or does not match its parent or its header.
@@ -47,7 +47,7 @@ pub enum ChainFault {
     MissingAnchor(Anchor),
     /// The chain lacks a block that contains an acceptance, or that Bitcoin has anchored before.
     #[error(
-        "the node's chain lacks {}, which is final. Unless the node is only behind, start the block maker \
+        "the node's chain lacks {}, which is final. Unless the node is only behind, start the sequencer \
          with `--peg.peer` of a node that has this block. If no copy is left or Bitcoin anchors another \
          branch, stop the operator, move its `signer.json` aside, and start it again: that pays nothing twice",
         named(.0)
@@ -117,7 +117,7 @@ pub enum ChainFault {
     /// The chain lacks a request that is on Bitcoin, after its deadline. The request has this hash as a transaction.
     #[error(
         "the chain ignores the withdrawal {0}, which a user has published on Bitcoin. Unless the node is only \
-         behind, repair the block maker, or appoint another one with `warpline peg makers`"
+         behind, repair the sequencer, or appoint another one with `warpline peg makers`"
     )]
     Ignored(B256),
     /// The node's amounts contradict each other, or their sum overflows.

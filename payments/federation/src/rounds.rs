@@ -18,7 +18,7 @@ use crate::{
 
 /// The time between two looks at the clock.
 const TICK: Duration = Duration::from_millis(200);
-const CENSORED: &str = "the block maker leaves out its acceptance: repair the maker, or appoint another one with `warpline peg makers`";
+const CENSORED: &str = "the sequencer leaves out its acceptance: repair the sequencer, or appoint another one with `warpline peg makers`";
 
 /// When an operator proposes acceptances and sweeps.
 #[derive(Clone, Copy, Debug)]

@@ -36,7 +36,7 @@ struct ChainArgs {
 pub struct UpgradeArgs {
     #[command(flatten)]
     chain: ChainArgs,
-    /// The block of the hard fork. Restart the block maker before it [default: 600 after the newest block].
+    /// The block of the hard fork. Restart the sequencer before it [default: 600 after the newest block].
     #[arg(long, value_name = "N")]
     block: Option<u64>,
     /// The public keys that may sign blocks from then on, from `warpline peg key`. Recommended.
@@ -49,7 +49,7 @@ pub(super) fn upgrade(args: &UpgradeArgs) -> anyhow::Result<()> {
     let old = Description::read(file)?;
     match (old.check_node(&node), old.upgrade_block()) {
         (Ok(Some(_)), _) => {
-            bail!("the chain has version 2 already: `warpline peg makers` changes its block makers")
+            bail!("the chain has version 2 already: `warpline peg makers` changes its sequencers")
         }
         (Ok(None), Some(planned)) if args.block.is_none() => {
             bail!("the upgrade is planned for block {planned}: add --block to change the plan")
@@ -102,7 +102,7 @@ pub(super) fn makers(args: &MakersArgs) -> anyhow::Result<()> {
     )?;
     ensure!(
         id.is_none_or(|id| new.has_id(id)),
-        "the genesis block fixes the makers of block 1: choose a later --block"
+        "the genesis block fixes the sequencers of block 1: choose a later --block"
     );
     rewrite(file, &new)?;
     let printer = Printer::new(true);
@@ -114,10 +114,10 @@ pub(super) fn makers(args: &MakersArgs) -> anyhow::Result<()> {
             (false, true) => "is removed: the chain has passed that block without it",
             (false, false) => "is removed: this one replaces it",
         };
-        printer.line(format_args!("The change of makers in block {from} {outcome}."))?;
+        printer.line(format_args!("The change of sequencers in block {from} {outcome}."))?;
     }
     printer.line(format_args!(
-        "These makers sign from block {block} on. The newest block is {head}."
+        "These sequencers sign from block {block} on. The newest block is {head}."
     ))?;
     print_steps(file, &new, block)
 }
@@ -141,7 +141,7 @@ fn print_steps(file: &Path, description: &Description, block: u64) -> anyhow::Re
     ))?;
     if description.has_makers() {
         printer.line(format_args!(
-            "A block maker needs --peg.maker-key, and --peg.peer or --peg.alone."
+            "A sequencer needs --peg.maker-key, and --peg.peer or --peg.alone."
         ))?;
     }
     Ok(())

@@ -37,7 +37,7 @@ pub enum PegCommand {
     Genesis(setup::GenesisArgs),
     /// Plan the hard fork that gives a sidechain of version 1 the second contract and signed blocks.
     Upgrade(amend::UpgradeArgs),
-    /// Rotate the keys of the sequencers (block makers) from a block on.
+    /// Rotate the keys of the sequencers from a block on.
     Makers(amend::MakersArgs),
     /// Check the peg-ins after a deep Bitcoin reorg, and list the replaced blocks in the description.
     Replaced(amend::ReplacedArgs),
@@ -55,7 +55,7 @@ pub enum PegCommand {
     Move(account::AccountArgs),
     /// Peg-out: withdraw coins of the sidechain to a bitcoin address.
     Withdraw(user::WithdrawArgs),
-    /// Forced withdrawal: publish a peg-out request on Bitcoin, if the sequencer (block maker) censors it.
+    /// Forced withdrawal: publish a peg-out request on Bitcoin, if the sequencer censors it.
     Force(force::ForceArgs),
     /// Cancel a peg-out request that the operators have not accepted.
     Cancel(user::CancelArgs),

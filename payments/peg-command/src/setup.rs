@@ -83,7 +83,7 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
 pub(super) fn advise_makers() {
     warn(
         "without --makers, blocks are unsigned, and a node trusts the server that it follows to order \
-         them. `warpline peg makers` can name block makers later",
+         them. `warpline peg makers` can name sequencers later",
     );
 }
 

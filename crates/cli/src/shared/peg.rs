@@ -46,7 +46,7 @@ pub(crate) struct PegArgs {
 pub(crate) struct NodePegArgs {
     #[command(flatten)]
     pub(crate) source: PegArgs,
-    /// The sequencer's signing key, from `warpline peg key`, if the description names block makers. Repeat
+    /// The sequencer's signing key, from `warpline peg key`, if the description names sequencers. Repeat
     /// it to change the key without a pause.
     #[arg(long = "peg.maker-key", value_name = "FILE", requires_all = ["peg_config", "builder"], conflicts_with = "follow")]
     peg_maker_key: Vec<PathBuf>,
@@ -146,10 +146,10 @@ impl NodePegArgs {
         let has_makers = follower.description().has_makers();
         ensure!(
             !(mines && has_makers && self.peg_maker_key.is_empty()),
-            "the description names block makers: add --peg.maker-key with the key of one"
+            "the description names sequencers: add --peg.maker-key with the key of one"
         );
         if is_alone && !self.peg_alone {
-            let advice = "a block maker with an old disk would fork the chain: add --peg.peer for each \
+            let advice = "a sequencer with an old disk would fork the chain: add --peg.peer for each \
                           other node, or --peg.alone if there is none";
             ensure!(!has_makers, advice);
             tracing::warn!("{advice}");

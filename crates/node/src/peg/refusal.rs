@@ -8,7 +8,7 @@ use warpline_storage::StorageError;
 const START_EMPTY: &str =
     "stop the node, move its --datadir aside and keep it, and start with an empty one";
 const REPLACE_MAKER: &str =
-    "upgrade or repair the block maker, or appoint another one with `warpline peg makers`";
+    "upgrade or repair the sequencer, or appoint another one with `warpline peg makers`";
 const COMPARE: &str = "compare peg.toml with that of the other operators";
 
 /// Why a node does not take, leave or make a block of a chain with a peg.
@@ -42,7 +42,7 @@ pub enum Refusal {
     /// A credit is repeated or left out.
     #[error(
         "credit {found} stands where credit {expected} is due, so a deposit would count twice or \
-         never: check the block maker's options, and the heights of `[[replaced]]` in peg.toml"
+         never: check the sequencer's options, and the heights of `[[replaced]]` in peg.toml"
     )]
     CreditIndex {
         /// The index of the next credit.
@@ -54,13 +54,13 @@ pub enum Refusal {
     #[error("credit {0} would be left out: correct `[[replaced]]` with `warpline peg replaced`")]
     SkippedCredit(u64),
     /// The block lacks the signature of a block maker.
-    #[error("no block maker has signed the block{}: {COMPARE}", cause(.0.as_ref()))]
+    #[error("no sequencer has signed the block{}: {COMPARE}", cause(.0.as_ref()))]
     Unsigned(Option<PegError>),
     /// A program without a guard has added blocks that needed a signature.
-    #[error("the database has blocks that no block maker has signed: {COMPARE}, or {START_EMPTY}")]
+    #[error("the database has blocks that no sequencer has signed: {COMPARE}, or {START_EMPTY}")]
     UnsignedHead,
     /// The description names no block maker for a signed block.
-    #[error("the block is signed, but the description names no block maker for it: {COMPARE}")]
+    #[error("the block is signed, but the description names no sequencer for it: {COMPARE}")]
     UnexpectedSignature,
     /// The node cannot sign the next block.
     #[error("{0}")]
@@ -70,7 +70,7 @@ pub enum Refusal {
     OtherAnchor(BlockNumHash),
     /// The other branch does not contain this final block.
     #[error(
-        "block {} with hash {} is final, and the other branch lacks it. Let the block maker catch up \
+        "block {} with hash {} is final, and the other branch lacks it. Let the sequencer catch up \
          with --peg.peer. If both branches have final blocks, keep the one with the last anchor, or \
          else that of most operators. On the other branch, {START_EMPTY}",
         .0.number, .0.hash
@@ -79,7 +79,7 @@ pub enum Refusal {
     /// The chain does not contain the last anchor.
     #[error(
         "Bitcoin anchors block {} with hash {}, which this node lacks: it must catch up with a node \
-         that has the block (--peg.peer for a block maker, --follow for other nodes)",
+         that has the block (--peg.peer for a sequencer, --follow for other nodes)",
         .0.number, .0.hash
     )]
     LacksAnchor(BlockNumHash),

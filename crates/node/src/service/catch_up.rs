@@ -187,7 +187,7 @@ impl Maker {
                 BlockSignature::digest(&block.header, credits),
                 &signature.0,
             )?;
-            Ok("a block maker has signed its newest block, so this machine waits")
+            Ok("a sequencer has signed its newest block, so this machine waits")
         };
         let checked = spawn_blocking(check).await?;
         let must_wait = checked.is_ok();

@@ -84,9 +84,9 @@ fn only_blocks_of_the_named_maker_are_taken() {
     changed.block.hash = changed.block.header.hash_slow();
     let mut follower = chain(Some(1));
     for block in [other, unsigned, changed] {
-        refused(follower.import(block), "no block maker has signed");
+        refused(follower.import(block), "no sequencer has signed");
     }
-    refused(chain(None).import(right.clone()), "names no block maker");
+    refused(chain(None).import(right.clone()), "names no sequencer");
     refused(follower.bind_peg(Bitcoin::at(1)), "another peg");
     follower.import(right.clone()).unwrap();
     // A client that knows nothing of the peg gets the same state.
@@ -94,7 +94,7 @@ fn only_blocks_of_the_named_maker_are_taken() {
     plain.import(right).unwrap();
     make(&mut plain, credits(1, 1));
     let source = Arc::clone(follower.peg().unwrap().source().unwrap());
-    refused(plain.bind_peg(source), "the database has blocks that no block maker has signed");
+    refused(plain.bind_peg(source), "the database has blocks that no sequencer has signed");
 }
 
 #[test]

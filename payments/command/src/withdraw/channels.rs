@@ -73,7 +73,7 @@ fn force(node: &Node, channel: &ChannelDetails, cause: &str) -> anyhow::Result<(
     let delay = channel.force_close_spend_delay.unwrap_or_default();
     anstream::println!(
         "The peer {peer} {cause}. Closing it by force: the money is free {delay} blocks after the close. Keep the \
-         shop's folder until the money is in your wallet, because the words cannot recover it."
+         shop's folder until the money is in your wallet, because the seed phrase cannot recover it."
     );
     if node.list_balances().total_onchain_balance_sats == 0 {
         anstream::println!(

@@ -58,7 +58,7 @@ impl Description {
             _ if self.version() == 1 => Err(OtherPeg("version 2, such as after `peg upgrade`")),
             _ => Err(OtherPeg(
                 "another network, first treasury or upgrade, or other confirmations, emergency keys \
-                 or first block makers",
+                 or first sequencers",
             )),
         }
     }

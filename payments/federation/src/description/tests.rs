@@ -150,7 +150,7 @@ fn makers_change_only_for_later_blocks() {
     let from = |block, makers: &[u8]| old.clone().with_makers(block, keys(makers)).unwrap();
     let mut chain = Stored::new(&old);
     chain.takes(&old);
-    chain.refuses(&from(10, &[5]), "makers for block 10");
+    chain.refuses(&from(10, &[5]), "sequencers for block 10");
     chain.takes(&from(11, &[5]));
     chain.refuses(&old, "out of date");
     chain.takes(&from(9, &[4, 5]));

@@ -20,7 +20,7 @@ const OF_HUB: &str = "sends";
 pub enum CopyError {
     /// The database is that of a hub.
     #[error(
-        "this is a hub, and an old copy of its payments could pay twice. Its words and `till recover` bring its \
+        "this is a hub, and an old copy of its payments could pay twice. Its seed phrase and `till recover` bring its \
          money back"
     )]
     Hub,

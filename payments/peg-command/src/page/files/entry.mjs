@@ -27,7 +27,7 @@ export function entry(root, session, query) {
       return [h("p", "soft centre", session.newest ? "This item is not among your latest activity." : "Loading…")];
     const advice = [
       "This takes longer than usual. The transaction stays valid, so do not pay again. Your wallet can raise its fee. ",
-      "If the block maker ignores a withdrawal, you can publish it on Bitcoin with ",
+      "If the sequencer ignores a withdrawal, you can publish it on Bitcoin with ",
       h("code", "", "warpline peg force"),
       ".",
     ];

@@ -112,7 +112,7 @@ async function read(text) {
     const found = await ask("wallet/destination", { text: way }).catch(() => undefined);
     if (["account", "lightning"].includes(found?.kind)) return { ...found, ...shop };
   }
-  throw new Error("The shop offers no way to pay this invoice from this chain. It may have expired.");
+  throw new Error("The shop offers no payment method for this invoice on this chain. It may have expired.");
 }
 
 /**

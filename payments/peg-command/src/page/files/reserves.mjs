@@ -108,7 +108,7 @@ function parties({ operators: { threshold, keys }, handovers }) {
       "It serves this page, so it could show you false figures, or a false address to pay. It never sees your wallet's key. Read each amount and account in your wallet before you confirm.",
     ],
     [
-      "The block maker",
+      "The sequencer",
       "It cannot take your coins. It can delay your transactions, and undo payments after the last anchor.",
     ],
     [

@@ -82,7 +82,7 @@ fn fixed(shop: &Shop) -> Markup {
                 (fact("Currency", config.currency.code()))
                 (fact("Checkout pages", &config.public_url))
                 (fact("Network", config.network.to_string()))
-                (fact("Ways to pay", methods.join(", ")))
+                (fact("Payment methods", methods.join(", ")))
                 @if let Some(wallet) = &config.payout { (fact("First address of your wallet", html! { code { (wallet.address(0)) } })) }
                 (fact("Screening of payouts", if config.policy.is_some() { "On" } else { "Off" }))
                 @if let Ok(Some(at)) = shop.last_backup() { (fact("Last backup", text::time(shop, at))) }
