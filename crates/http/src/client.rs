@@ -1,6 +1,9 @@
 //! Sends HTTP requests.
 
-use std::{fmt, io, time::Duration};
+use std::{
+    fmt, io,
+    time::{Duration, Instant},
+};
 
 use ureq::{Agent, AsSendBody, Body, http};
 
@@ -98,7 +101,7 @@ impl Client {
     fn run(
         &self,
         request: &Request,
-        body: impl AsSendBody,
+        body: impl AsSendBody + Clone,
         time: Duration,
     ) -> Result<http::Response<Body>, Failure> {
         let (target, headers) = (request.target()?, request.headers());
@@ -118,14 +121,23 @@ impl Client {
         let follows = self.settings.reach == Reach::Redirected
             && request.method == "GET"
             && !request.has_headers();
-        let built = self
-            .agent
-            .configure_request(built.body(body).map_err(|_| Failure::Header)?)
-            .timeout_global(Some(time))
-            .https_only(is_secure)
-            .max_redirects(if follows { MAX_REDIRECTS } else { 0 })
-            .build();
-        self.agent.run(built).map_err(|error| failure(error, request))
+        let built = built.body(body).map_err(|_| Failure::Header)?;
+        let start = Instant::now();
+        let configured = || {
+            self.agent
+                .configure_request(built.clone())
+                .timeout_global(Some(time.saturating_sub(start.elapsed())))
+                .https_only(is_secure)
+                .max_redirects(if follows { MAX_REDIRECTS } else { 0 })
+        };
+        let answer = self.agent.run(configured().build());
+        // A failed handshake has sent no request, so even a POST arrives at most once.
+        #[cfg(feature = "tls")]
+        let answer = answer.or_else(|error| match crate::tls::for_second_handshake(&error) {
+            Some(tls) => self.agent.run(configured().tls_config(tls).build()),
+            None => Err(error),
+        });
+        answer.map_err(|error| failure(error, request))
     }
 }
 

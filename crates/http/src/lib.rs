@@ -35,4 +35,7 @@ pub use request::{Header, Request};
 pub use response::Response;
 pub use rpc::{Answer, Call, Fault, Rpc};
 pub use settings::{Reach, Settings};
+#[cfg(feature = "bundled-roots")]
+#[doc(hidden)]
+pub use tls::also_trust_mozilla;
 pub use url::{Secrets, shown};
