@@ -242,8 +242,18 @@ impl Settings {
             }
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
-        warpline_limits::parse_toml(&text)
-            .with_context(|| format!("cannot read {}", path.display()))
+        let settings: Self = warpline_limits::parse_toml(&text)
+            .with_context(|| format!("cannot read {}", path.display()))?;
+        if settings.is_of_420feae() {
+            // That release trusted only this list, so the shop's system may lack an authority that it needs.
+            warpline_http::also_trust_mozilla();
+        }
+        Ok(settings)
+    }
+
+    /// Whether release 420feae has set up the shop. Each later `till init` writes the version.
+    pub(crate) const fn is_of_420feae(&self) -> bool {
+        self.version.is_none()
     }
 
     /// The node of the chain whose coins the shop takes.
@@ -291,7 +301,7 @@ pub(crate) fn seed(directory: &Path) -> anyhow::Result<[u8; 64]> {
     let words = FileLimit::KEY
         .read_text(&path)
         .with_context(|| format!("cannot read {}", path.display()))?;
-    let words: Mnemonic = words.trim().parse().context("the words are damaged")?;
+    let words: Mnemonic = words.trim().parse().context("the seed phrase is damaged")?;
     Ok(words.to_seed(""))
 }
 

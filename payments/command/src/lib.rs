@@ -14,6 +14,7 @@ mod hub;
 mod init;
 mod limited;
 mod loss;
+mod old_folder;
 mod peg_out;
 mod recover;
 mod report;
@@ -35,7 +36,7 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use clap::{Arg, ArgAction, ArgMatches, FromArgMatches, Subcommand};
+use clap::{ArgMatches, Args as _, FromArgMatches, Subcommand};
 
 use self::{
     audit::AuditCommand,
@@ -75,7 +76,7 @@ enum Choice {
     #[command(flatten)]
     Shop(TillCommand),
     #[command(skip)]
-    ForcedWithdrawal(PathBuf),
+    Withdrawal(PathBuf, withdraw::Options),
     /// Show the anchor reserve, with which a Lightning node bumps the fee of a force close, and its deposit address.
     Reserve {
         /// The folder of the shop or the hub.
@@ -108,7 +109,7 @@ impl TillCommands {
         }
         match self.0 {
             Choice::Shop(command) => command.run(),
-            Choice::ForcedWithdrawal(directory) => block_on(withdraw::run(&directory, true)),
+            Choice::Withdrawal(directory, options) => block_on(withdraw::run(&directory, options)),
             Choice::Reserve { directory } => block_on(reserve::run(&directory)),
             Choice::Backup(args) => block_on(backup::run(args)),
             Choice::Restore(args) => block_on(restore::run(args)),
@@ -126,10 +127,8 @@ impl TillCommands {
 
 impl Subcommand for TillCommands {
     fn augment_subcommands(command: clap::Command) -> clap::Command {
-        let help = "Close channels without their peers if these do not answer. That costs more, and the money is \
-                    free only after a delay, often 144 blocks";
-        let force = Arg::new("force").long("force").action(ArgAction::SetTrue).help(help);
-        Choice::augment_subcommands(command).mut_subcommand("withdraw", |it| it.arg(force))
+        Choice::augment_subcommands(command)
+            .mut_subcommand("withdraw", withdraw::Options::augment_args)
     }
 
     fn augment_subcommands_for_update(command: clap::Command) -> clap::Command {
@@ -143,13 +142,11 @@ impl Subcommand for TillCommands {
 
 impl FromArgMatches for TillCommands {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        let is_forced =
-            matches!(matches.subcommand(), Some(("withdraw", it)) if it.get_flag("force"));
-        Ok(Self(match Choice::from_arg_matches(matches)? {
-            Choice::Shop(TillCommand::Withdraw { directory }) if is_forced => {
-                Choice::ForcedWithdrawal(directory)
+        Ok(Self(match (Choice::from_arg_matches(matches)?, matches.subcommand()) {
+            (Choice::Shop(TillCommand::Withdraw { directory }), Some((_, options))) => {
+                Choice::Withdrawal(directory, withdraw::Options::from_arg_matches(options)?)
             }
-            choice => choice,
+            (choice, _) => choice,
         }))
     }
 
@@ -266,7 +263,9 @@ impl TillCommand {
             Self::Send(args) => block_on(serve::with_shop(args.directory.clone(), move |shop| {
                 transfers::send(&args, shop)
             })),
-            Self::Withdraw { directory } => block_on(withdraw::run(&directory, false)),
+            Self::Withdraw { directory } => {
+                block_on(withdraw::run(&directory, withdraw::Options::default()))
+            }
             Self::Demo(args) => block_on(demo::run(args)),
             Self::Hub(args) => block_on(hub::run(args)),
             Self::Serve { directory } => block_on(serve::run(directory, None)),

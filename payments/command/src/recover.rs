@@ -83,8 +83,8 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
         true => close_channels(&args, &settings).await?,
         false => Searched::default(),
     };
-    let nothing = "the words have no money on the bitcoin network, and no peer has closed a channel. Unless an earlier \
-                   run has recovered all, check the words, and name each peer with --peer. If a peer connects to the \
+    let nothing = "the seed phrase has no funds on the bitcoin network, and no peer has closed a channel. Unless an earlier \
+                   run has recovered all, check the seed phrase, and name each peer with --peer. If a peer connects to the \
                    shop, or its close still needs a block, add --wait";
     let opened = Opened::new(&args.directory).await?;
     let has_money = has_money || opened.lightning.as_ref().is_some_and(withdraw::is_under_way);
@@ -98,7 +98,7 @@ pub(crate) async fn run(args: RecoverArgs) -> anyhow::Result<()> {
             collected => collected?,
         }
     }
-    withdraw::withdraw(&opened, false).await?;
+    withdraw::withdraw(&opened, withdraw::Options::default()).await?;
     ensure!(
         missing.is_empty(),
         "the recovery is not complete, because {}. Run `till recover` again later",

@@ -18,6 +18,7 @@ use warpline_till::{InvoiceId, PegRequest, Transfer};
 use crate::{
     client::{NoAnswer, Refusal, call, payment_link, request, show_code},
     config::Access,
+    old_folder,
     unreported::{Ordered, Unreported},
 };
 
@@ -42,7 +43,8 @@ pub struct SendArgs {
 
 pub(crate) fn send(args: &SendArgs, access: &Access) -> anyhow::Result<()> {
     let (to, price) = args.payment.split_last().context("expected an amount and a receiver")?;
-    let price = (!price.is_empty()).then(|| Price::read(&price.join(" "), None)).transpose()?;
+    let price = (!price.is_empty()).then(|| old_folder::price(&price.join(" "), &args.directory));
+    let price = price.transpose()?;
     let account = to.trim().parse::<alloy_primitives::Address>().ok();
     let description = account.zip(price).map(|(account, price)| format!("{price} {account}"));
     let file = description.map(|it| Unreported::open(&args.directory, &it)).transpose()?;
@@ -201,7 +203,7 @@ pub struct ReceiveArgs {
 }
 
 pub(crate) fn receive(args: &ReceiveArgs, access: &Access) -> anyhow::Result<()> {
-    let price = Price::read(&args.amount.join(" "), None)?;
+    let price = old_folder::price(&args.amount.join(" "), &args.directory)?;
     let body = json!({ "amount": price.amount().to_string(), "currency": price.unit().code() });
     let invoice = call(access, "/stores/till/invoices", Some(&body))?;
     let path = format!("/stores/till/invoices/{}", invoice["id"].as_str().unwrap_or_default());
@@ -263,7 +265,7 @@ pub(crate) fn refund(args: &RefundArgs) -> anyhow::Result<()> {
     let body = if args.amount.is_empty() {
         json!({ "refundVariant": "RateThen" })
     } else {
-        let price = Price::read(&args.amount.join(" "), None)?;
+        let price = old_folder::price(&args.amount.join(" "), &args.directory)?;
         json!({
             "refundVariant": "Custom",
             "customAmount": price.amount().to_string(),

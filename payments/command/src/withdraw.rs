@@ -12,6 +12,7 @@ use std::{path::Path, time::Duration};
 
 use anyhow::{Context as _, bail, ensure};
 use bitcoin::{Address, Amount};
+use clap::Args;
 use tokio::{task::spawn_blocking, time::sleep};
 use warpline_lightning::{
     LightningNode, Recovery,
@@ -36,7 +37,19 @@ const NO_MONEY: &str = "there is no money in the Lightning node. After the loss 
 pub(crate) const NO_PAYOUT: &str = "set `payout` in till.toml first: the public key (xpub) of the wallet that gets the \
                                     money. The shop then also needs `esplora`, `electrum` or [node]";
 
-pub(crate) async fn run(directory: &Path, is_forced: bool) -> anyhow::Result<()> {
+// A doc comment here would replace the help of the command.
+#[derive(Args, Clone, Copy, Debug, Default)]
+pub(crate) struct Options {
+    /// Close channels without their peers if these do not answer. That costs more, and the money is free only after a
+    /// delay, often 144 blocks.
+    #[arg(long)]
+    force: bool,
+    /// Leave the sidechain coins in the shop, and withdraw only the funds of its Lightning node.
+    #[arg(long)]
+    keep_coins: bool,
+}
+
+pub(crate) async fn run(directory: &Path, options: Options) -> anyhow::Result<()> {
     let opened = Opened::new(directory).await?;
     ensure!(opened.shop.config().payout.is_some(), NO_PAYOUT);
     if let Some(node) = opened.lightning.clone() {
@@ -56,7 +69,7 @@ pub(crate) async fn run(directory: &Path, is_forced: bool) -> anyhow::Result<()>
             );
         }
     }
-    withdraw(&opened, is_forced).await
+    withdraw(&opened, options).await
 }
 
 /// Whether the last withdrawal of `node` still needs blocks.
@@ -64,15 +77,19 @@ pub(crate) fn is_under_way(node: &LightningNode) -> bool {
     withdrawals::is_waiting(&withdrawals::list(node.ldk()))
 }
 
-/// Sends all money. With `is_forced`, it waits for no peer that is away.
-pub(crate) async fn withdraw(opened: &Opened, is_forced: bool) -> anyhow::Result<()> {
+/// Sends the money to the merchant's wallet.
+pub(crate) async fn withdraw(opened: &Opened, options: Options) -> anyhow::Result<()> {
     let payout = opened.shop.config().payout.as_ref().context(NO_PAYOUT)?;
     let Some(node) = &opened.lightning else {
+        ensure!(
+            !options.keep_coins,
+            "--keep-coins leaves nothing to withdraw: this shop has no Lightning node"
+        );
         let coins = opened
             .coins
             .as_ref()
             .context("this shop has no Lightning node, and no coins of a chain")?;
-        ensure!(!is_forced, "--force closes Lightning channels, but this shop has none");
+        ensure!(!options.force, "--force closes Lightning channels, but this shop has none");
         peg_out::run(opened, coins, payout).await?;
         return show_promised(&opened.shop);
     };
@@ -80,7 +97,7 @@ pub(crate) async fn withdraw(opened: &Opened, is_forced: bool) -> anyhow::Result
     let recovery = loss::recovery(&opened.settings, &opened.directory, &opened.store).await?;
     let withdrawal = Withdrawal { opened, node, payout, sources, recovery };
     tokio::select! {
-        result = withdrawal.run(is_forced) => result,
+        result = withdrawal.run(options) => result,
         () = node.report_to(opened.shop.clone()) => Ok(()),
     }
 }
@@ -106,13 +123,13 @@ struct Withdrawal<'a> {
 }
 
 impl Withdrawal<'_> {
-    async fn run(&self, is_forced: bool) -> anyhow::Result<()> {
+    async fn run(&self, options: Options) -> anyhow::Result<()> {
         let Self { opened, node, payout, .. } = *self;
         let is_current = self.sync().await?;
         // The last run may have been interrupted before it recorded its transaction.
         withdrawals::book(&opened.shop, node, &withdrawals::list(node.ldk())).await?;
         let is_empty = || is_current && node.balance().total == Msat::ZERO && !is_under_way(node);
-        if let Some(coins) = &opened.coins {
+        if let Some(coins) = opened.coins.as_ref().filter(|_| !options.keep_coins) {
             match peg_out::run(opened, coins, payout).await {
                 Ok(()) if is_empty() => return Ok(()),
                 Ok(()) => {}
@@ -129,7 +146,7 @@ impl Withdrawal<'_> {
         show_promised(&opened.shop)?;
         let height = node.ldk().status().current_best_block.height;
         self.recovery.set_unfinished(true)?;
-        self.empty(Closing::new(is_forced, height), plan).await
+        self.empty(Closing::new(options.force, height), plan).await
     }
 
     fn finish(&self) -> anyhow::Result<()> {

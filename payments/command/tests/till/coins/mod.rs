@@ -1,5 +1,6 @@
 //! A shop without Lightning sends its coins, withdraws them, and claims vouchers.
 
+mod old_folder;
 mod world;
 
 use std::fs;

@@ -1,0 +1,75 @@
+//! A shop whose settings release 420feae has written keeps the input that this release accepted.
+
+use serde_json::json;
+use warpline_coin::WEI_PER_SAT;
+use warpline_testkit::free_port;
+use warpline_till::CoinWallet;
+
+use super::{ANA, world::World};
+use crate::call;
+
+fn make_old(world: &World) {
+    world.edit("version = 1\n", "");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_shop_starts_with_a_public_url_without_a_scheme() {
+    let world = World::new().await;
+    world.edit("http://localhost", "localhost");
+    world.refuses("serve", "`public_url`: expected an address");
+    make_old(&world);
+    let mut shop = world.serve();
+    shop.announced("warning: till.toml: `public_url`");
+    let body = json!({ "amount": "500", "currency": "sat" });
+    let invoice = call(world.path(), "/invoices", Some(&body)).unwrap();
+    assert!(invoice["checkoutLink"].as_str().unwrap().starts_with("localhost:"), "{invoice}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_paywall_starts_with_its_options() {
+    let world = World::new().await;
+    let (url, port) = (&world.url, free_port());
+    let gate = format!("gate --upstream {url} --chain {url} --listen 127.0.0.1:{port}");
+    world.refuses(&format!("{gate} --price 1.234sat"), "two amounts");
+    world.refuses(&format!("{gate} --price 1sat --public-url localhost"), "starts with https://");
+    make_old(&world);
+    let mut gate = world.start(&format!("{gate} --price 1.234sat --public-url localhost"));
+    assert_eq!(gate.announced(&format!("gate   localhost sells {url} for")), "1.234");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_scripts_of_an_old_shop_keep_their_decimal_point() {
+    let world = World::new().await;
+    let _shop = world.serve();
+    world.sell(1_000_000);
+    let send = format!("send 12.345 sat {ANA} --yes");
+    let books = "books --format camt.053 --currency EUR --rate 81250.125";
+    for line in ["invoice 12.345 sat", &send, books] {
+        world.refuses(line, "two amounts");
+    }
+    make_old(&world);
+    world.says("invoice 12.345 sat", "12.345 sat");
+    world.says("invoice 12,345 sat", "12345 sat");
+    world.refuses("invoice 21.000 sat", "two amounts");
+    world.says(books, ">812.50<");
+    world.says(&send, "Sent.");
+    assert_eq!(world.sat(ANA), "12.345".parse().unwrap());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_withdrawal_can_keep_the_coins() {
+    let world = World::new().await;
+    world.payer.send(world.account(0), 50_000 * WEI_PER_SAT, Vec::new());
+    world.set_payout();
+    world.refuses("withdraw --keep-coins", "has no Lightning node");
+    let lightning = format!("[lightning]\nlisten = \"127.0.0.1:{}\"\n[chain]", free_port());
+    world.edit("[chain]", &lightning);
+    let esplora = |url: &str| format!("esplora = \"{url}\"");
+    world.edit(&esplora(&world.url), &esplora(&format!("http://{}", world.bitcoin.address())));
+    world.refuses("withdraw --keep-coins", "no money in the Lightning node");
+    assert_eq!(
+        [world.account(0), CoinWallet::PEG].map(|it| world.sat(it)),
+        [50_000.into(), 0.into()]
+    );
+    world.says("withdraw", "Request 0 waits");
+}
