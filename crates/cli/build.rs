@@ -14,6 +14,10 @@ fn main() {
     let features = if features.is_empty() { "none".to_owned() } else { features.join(", ") };
     let version = env!("CARGO_PKG_VERSION");
     println!("cargo::rustc-env=WARPLINE_VERSION={version} (commit {commit}; features: {features})");
+    // The main thread has 8 MiB of stack on Linux and macOS, but 1 MiB on Windows.
+    if env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|name| name == "msvc") {
+        println!("cargo::rustc-link-arg-bins=/STACK:{}", 8 << 20);
+    }
 }
 
 /// The commit of the repository. Cargo runs this script again when another one is checked out.

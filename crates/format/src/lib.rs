@@ -13,6 +13,8 @@
 //! assert_eq!(Newer::check("till.redb".as_ref(), 3, 2).unwrap_err().found, 3);
 //! ```
 
+#[doc(hidden)] // Only the program's own crates use it.
+pub mod disk;
 mod inspect;
 mod migrate;
 mod newer;

@@ -89,7 +89,7 @@ impl Database {
             io::ErrorKind::AlreadyExists => StorageError::Exists { path: path.clone() },
             _ => io(error),
         })?;
-        fs::File::open(directory).and_then(|directory| directory.sync_all()).map_err(io)?;
+        warpline_format::disk::sync_folder(directory).map_err(io)?;
         Self::open(directory, options)
     }
 

@@ -10,6 +10,8 @@ mod table;
 
 use std::time::Duration;
 
+pub use warpline_format::disk::{lock_folder, sync_folder};
+
 pub use self::{memory::*, output::*, table::*};
 
 /// The command did everything and found no errors.

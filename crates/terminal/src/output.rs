@@ -180,23 +180,19 @@ pub fn write_whole(path: &Path, bytes: &[u8]) -> io::Result<()> {
     file.finish()
 }
 
-/// Writes a file that must not exist yet. Only its owner can read a secret one.
+/// Writes a file that must not exist yet. Only its owner can read a secret one. On Windows,
+/// each file inherits the access rights of its folder.
 pub fn write_new(path: &Path, text: &str, is_secret: bool) -> anyhow::Result<()> {
     let mut options = OpenOptions::new();
     options.write(true).create_new(true);
-    #[cfg(unix)]
     if is_secret {
+        #[cfg(unix)]
         std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
     }
     let file = options.open(path);
     let mut file = file.with_context(|| format!("cannot create {}", path.display()))?;
     file.write_all(text.as_bytes())?;
     Ok(file.sync_all()?)
-}
-
-/// Makes the names in a folder durable.
-pub fn sync_folder(path: &Path) -> io::Result<()> {
-    if cfg!(unix) { File::open(path)?.sync_all() } else { Ok(()) }
 }
 
 /// A temporary file beside its target. Dropping it without [`finish`](Self::finish) deletes it; a

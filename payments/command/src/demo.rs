@@ -30,7 +30,7 @@ const LOOK: Duration = Duration::from_millis(50);
 /// The arguments of `till demo`.
 #[derive(Args, Debug)]
 pub struct DemoArgs {
-    /// Port of the checkout pages. The API and the back office have the next one.
+    /// Port of the checkout pages. The API and the back office have the next one. 0 chooses two free ports.
     #[arg(long, default_value_t = 9740, value_parser = clap::value_parser!(u16).range(..65_535))]
     port: u16,
     /// After this many seconds, the customer pays an invoice.
@@ -47,7 +47,7 @@ pub(crate) async fn run(args: DemoArgs) -> anyhow::Result<()> {
     let _stop = StopOnDrop(node.clone());
     let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     let pages = TcpListener::bind(address(args.port)).await?;
-    let api = TcpListener::bind(address(args.port + 1)).await?;
+    let api = TcpListener::bind(address(if args.port == 0 { 0 } else { args.port + 1 })).await?;
     let config = ShopConfig {
         name: "Tea & Biscuits".to_owned(),
         currency: "EUR".parse()?,

@@ -334,7 +334,18 @@ fn node(address: &str, args: &InitArgs) -> anyhow::Result<NodeSettings> {
         Network::Signet => "signet",
         Network::Regtest => "regtest",
     };
-    let usual = || Some(std::env::home_dir()?.join(".bitcoin").join(directory).join(".cookie"));
+    let usual = || Some(core_folder()?.join(directory).join(".cookie"));
     let cookie = args.node_cookie.as_deref().map(std::path::absolute).transpose()?.or_else(usual);
     Ok(NodeSettings { host, port, cookie, user: None, password: None })
+}
+
+/// The default data directory of Bitcoin Core.
+fn core_folder() -> Option<std::path::PathBuf> {
+    let home = std::env::home_dir()?;
+    let (if_present, usual) = match std::env::consts::OS {
+        "macos" => (".bitcoin", "Library/Application Support/Bitcoin"),
+        "windows" => ("AppData/Roaming/Bitcoin", "AppData/Local/Bitcoin"),
+        _ => return Some(home.join(".bitcoin")),
+    };
+    Some(home.join(if home.join(if_present).exists() { if_present } else { usual }))
 }

@@ -307,7 +307,7 @@ fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result
     let result = runtime.block_on(wakeups::keep(async {
         tokio::select! {
             result = command => result,
-            stopped = stopped() => stopped.map_err(Into::into),
+            stopped = warpline_terminal::signals::wait() => stopped.map(drop).map_err(Into::into),
         }
     }));
     // Connections of payers would keep the program alive.
@@ -315,19 +315,4 @@ fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result
     runtime.shutdown_timeout(std::time::Duration::from_secs(5));
     IS_ENDING.store(false, Ordering::Relaxed);
     result
-}
-
-/// Waits for SIGINT or SIGTERM.
-async fn stopped() -> std::io::Result<()> {
-    #[cfg(unix)]
-    {
-        use tokio::signal::unix::{SignalKind, signal};
-        let mut terminate = signal(SignalKind::terminate())?;
-        tokio::select! {
-            _ = terminate.recv() => Ok(()),
-            interrupted = tokio::signal::ctrl_c() => interrupted,
-        }
-    }
-    #[cfg(not(unix))]
-    tokio::signal::ctrl_c().await
 }

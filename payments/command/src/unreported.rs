@@ -5,7 +5,7 @@
 
 use std::{
     fs::{self, File, TryLockError},
-    io::Write as _,
+    io::{Seek as _, Write as _},
     path::{Path, PathBuf},
     time::Duration,
 };
@@ -39,7 +39,8 @@ impl Unreported {
         let name = hex::encode(&keccak256(description)[..8]);
         for number in 0..u16::MAX {
             let path = directory.join(format!("send-{name}-{number}.json"));
-            let file = File::options().append(true).create(true).open(&path);
+            let file =
+                File::options().read(true).write(true).create(true).truncate(false).open(&path);
             let file = file.with_context(|| format!("cannot create {}", path.display()))?;
             match file.try_lock() {
                 Ok(()) => return Ok(Self { path, file }),
@@ -52,11 +53,9 @@ impl Unreported {
 
     /// The request of an interrupted command. An incomplete one has never left.
     pub(crate) fn read(&self) -> anyhow::Result<Option<Ordered>> {
-        // The file's last holder may just have removed it, and the name may belong to another command.
-        if self.is_empty() {
-            return Ok(None);
-        }
-        Ok(serde_json::from_str(&FileLimit::CONFIG.read_text(&self.path)?).ok())
+        // The name may belong to another command by now, and Windows lets only this handle read a locked file.
+        (&self.file).rewind()?;
+        Ok(serde_json::from_slice(&FileLimit::CONFIG.read_from(&self.file)?).ok())
     }
 
     /// Whether the request is so old that this command may not be its repetition.
@@ -74,6 +73,7 @@ impl Unreported {
     /// Lets the same command make a new payment.
     pub(crate) fn clear(&self) -> anyhow::Result<()> {
         self.file.set_len(0)?;
+        (&self.file).rewind()?;
         Ok(self.file.sync_all()?)
     }
 
@@ -88,5 +88,25 @@ impl Drop for Unreported {
             // An empty file that stays does no harm.
             let _ = fs::remove_file(&self.path);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_next_command_finds_the_last_request() {
+        let directory = tempfile::tempdir().unwrap();
+        let open = || Unreported::open(directory.path(), "rent").unwrap();
+        let key = |file: &Unreported| file.read().unwrap().map(|it| it.once);
+        let first = open();
+        for once in ["a long first key", "second"] {
+            first.write(&Ordered { once: once.to_owned(), body: Value::Null }).unwrap();
+            assert_eq!(key(&first).as_deref(), Some(once));
+        }
+        assert_eq!(key(&open()), None);
+        first.file.unlock().unwrap();
+        assert_eq!(key(&open()).as_deref(), Some("second"));
     }
 }

@@ -19,7 +19,7 @@ use warpline_federation::{
     WriteOff,
 };
 use warpline_peg::Limits;
-use warpline_terminal::{Printer, duration, logs, signals};
+use warpline_terminal::{Printer, duration, lock_folder, logs, signals};
 
 use super::{key::read_key, options::BitcoinArgs, page::PageArgs};
 
@@ -72,7 +72,6 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
     let (config, key) = (Description::read(&args.file)?, read_key(&args.key)?);
     args.page.check(config.network)?;
     fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
-    #[cfg(unix)]
     let _lock = lock(&args.datadir)?;
     let operator = Arc::new(open(args, &config, key)?);
     let routes = args.page.routes(&config, &args.rpc, Arc::clone(&operator))?;
@@ -149,17 +148,16 @@ fn check_member(args: &OperateArgs, bitcoin: &Follower, key: XOnlyPublicKey) -> 
 }
 
 /// Keeps a second operator out of the directory, because both would append to the same files.
-#[cfg(unix)]
 fn lock(directory: &std::path::Path) -> anyhow::Result<fs::File> {
     let name = directory.display();
-    let file = fs::File::open(directory).with_context(|| name.to_string())?;
-    // Some network file systems cannot lock a directory. An operator may still use them.
-    let is_used = matches!(file.try_lock(), Err(fs::TryLockError::WouldBlock));
-    ensure!(!is_used, "another operator uses {name}: stop it, or choose another --datadir");
-    Ok(file)
+    lock_folder(directory, &directory.join("operator.lock"))
+        .with_context(|| name.to_string())?
+        .with_context(|| {
+            format!("another operator uses {name}: stop it, or choose another --datadir")
+        })
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
 mod tests {
     #[test]
     fn two_operators_cannot_share_a_directory() {

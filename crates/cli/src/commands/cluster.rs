@@ -1,11 +1,6 @@
 //! `warpline cluster`: several machines that produce one chain.
 
-use std::{
-    fs,
-    io::Write as _,
-    os::unix::fs::OpenOptionsExt as _,
-    path::{Path, PathBuf},
-};
+use std::path::PathBuf;
 
 use anyhow::{Context as _, Error, bail};
 use clap::{Args, Subcommand};
@@ -13,7 +8,7 @@ use warpline_cluster::{Keys, MemberReport, Operator, Order, Report, make_authori
 use warpline_engine::EngineConfig;
 use warpline_limits::FileLimit;
 use warpline_node::{Chain, ChainOptions};
-use warpline_terminal::{BAD, FAINT, GOOD, Printer, SUCCESS, Styled, Target};
+use warpline_terminal::{BAD, FAINT, GOOD, Printer, SUCCESS, Styled, Target, write_new};
 
 use crate::shared::datadir::{CLUSTER_LOG, DatadirArgs};
 
@@ -129,21 +124,14 @@ impl MachineArgs {
     }
 }
 
-/// Creates a file that only its owner can read.
-fn write_secret(path: &Path, text: &str) -> anyhow::Result<()> {
-    let file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path);
-    let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
-    written.with_context(|| path.display().to_string())
-}
-
 fn keys(args: &KeysArgs) -> anyhow::Result<()> {
     if !args.authority.exists() {
-        write_secret(&args.authority, &make_authority()?)?;
+        write_new(&args.authority, &make_authority()?, true)?;
     }
     let authority = FileLimit::KEY.read_text(&args.authority);
     let authority = authority.with_context(|| args.authority.display().to_string())?;
     for machine in &args.machines {
-        write_secret(machine, &make_keys(&authority)?)?;
+        write_new(machine, &make_keys(&authority)?, true)?;
     }
     Ok(())
 }

@@ -40,7 +40,10 @@ impl DatadirArgs {
             return Ok(directory.clone());
         }
         let set = |name| env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
-        let data = set("XDG_DATA_HOME").or_else(|| Some(set("HOME")?.join(".local/share")));
+        let data = set("XDG_DATA_HOME").or_else(|| match cfg!(windows) {
+            true => set("LOCALAPPDATA"),
+            false => Some(set("HOME")?.join(".local/share")),
+        });
         let data = data.context("no home directory found: set --datadir")?;
         Ok(data.join("warpline"))
     }

@@ -12,6 +12,7 @@ use std::{
 };
 
 use alloy_primitives::B256;
+use warpline_format::disk::sync_folder;
 use warpline_primitives::RecoveredBlock;
 use warpline_replay::decode_block;
 use warpline_storage::StorageError;
@@ -37,8 +38,8 @@ impl Chain {
                 file.write_all(&encode_block(block))?;
                 file.sync_all()?;
             }
-            File::open(&directory)?.sync_all()?;
-            File::open(directory.join(".."))?.sync_all()
+            sync_folder(&directory)?;
+            sync_folder(&directory.join(".."))
         };
         write().map_err(|source| StorageError::Io { path: directory, source })
     }

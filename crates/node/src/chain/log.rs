@@ -33,7 +33,7 @@ use alloy_consensus::{Block, BlockBody};
 use alloy_primitives::Address;
 use alloy_rlp::{Decodable, Encodable, RlpDecodable, RlpEncodable};
 use parking_lot::{Condvar, Mutex};
-use warpline_format::Newer;
+use warpline_format::{Newer, disk};
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_storage::StorageError;
 
@@ -125,7 +125,7 @@ impl BlockLog {
         let record = encode(block);
         if let Err(source) = (&**file).write_all(&record) {
             // Later records must not follow an incomplete one.
-            let _ = file.set_len(*length);
+            let _ = disk::truncate(file, path, *length);
             return Err(StorageError::Io { path: path.clone(), source });
         }
         *length += record.len() as u64;
@@ -136,7 +136,7 @@ impl BlockLog {
 
     /// Makes the deletion of files durable.
     pub(super) fn sync_directory(&self) -> Result<(), StorageError> {
-        let synced = File::open(&self.directory).and_then(|directory| directory.sync_all());
+        let synced = disk::sync_folder(&self.directory);
         synced.map_err(|source| StorageError::Io { path: self.directory.clone(), source })
     }
 

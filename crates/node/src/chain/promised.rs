@@ -19,6 +19,7 @@ use std::{
 
 use alloy_primitives::B256;
 use alloy_rlp::{RlpDecodable, RlpEncodable};
+use warpline_format::disk::sync_folder;
 use warpline_primitives::RecoveredBlock;
 use warpline_storage::StorageError;
 
@@ -53,7 +54,7 @@ impl Promised {
         let folder = directory.join(FOLDER);
         let list = || {
             fs::create_dir_all(&folder)?;
-            File::open(directory)?.sync_all()?;
+            sync_folder(directory)?;
             fs::read_dir(&folder)?.map(|it| Ok(it?.file_name())).collect::<io::Result<Vec<_>>>()
         };
         let block = |name: &str| {
@@ -79,7 +80,7 @@ impl Promised {
             file.write_all(record)?;
             file.sync_data()?;
             fs::rename(unfinished, path)?;
-            File::open(&self.folder)?.sync_all()
+            sync_folder(&self.folder)
         };
         write().map_err(io_error(path))
     }

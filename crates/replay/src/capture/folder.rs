@@ -9,7 +9,7 @@
 
 use std::{
     collections::BTreeSet,
-    fs::{self, File, OpenOptions, TryLockError},
+    fs::{self, File, OpenOptions},
     io::{self, ErrorKind, Read as _, Seek as _, SeekFrom, Write as _},
     path::{Path, PathBuf},
 };
@@ -119,6 +119,35 @@ pub fn read_index(
     })))
 }
 
+/// Opens or creates the index for its only writer. Returns `None` if it has another writer.
+#[cfg(not(windows))]
+fn open_index(path: &Path) -> io::Result<Option<File>> {
+    let index = OpenOptions::new().read(true).append(true).create(true).open(path)?;
+    match index.try_lock() {
+        Ok(()) => Ok(Some(index)),
+        Err(fs::TryLockError::WouldBlock) => Ok(None),
+        // Some network file systems have no locks.
+        Err(fs::TryLockError::Error(error)) if error.kind() == ErrorKind::Unsupported => {
+            Ok(Some(index))
+        }
+        Err(fs::TryLockError::Error(error)) => Err(error),
+    }
+}
+
+/// On Windows, a lock would keep readers out too, and a handle for appending cannot shorten its file.
+#[cfg(windows)]
+fn open_index(path: &Path) -> io::Result<Option<File>> {
+    use std::os::windows::fs::OpenOptionsExt as _;
+    const FILE_SHARE_READ: u32 = 1;
+    const ERROR_SHARING_VIOLATION: i32 = 32;
+    let mut options = OpenOptions::new();
+    options.read(true).write(true).create(true).truncate(false).share_mode(FILE_SHARE_READ);
+    match options.open(path) {
+        Err(error) if error.raw_os_error() == Some(ERROR_SHARING_VIOLATION) => Ok(None),
+        index => index.map(Some),
+    }
+}
+
 /// The length of all complete lines. Leaves the file at its start.
 fn complete_lines(file: &mut File) -> io::Result<u64> {
     /// More than a row has.
@@ -214,20 +243,10 @@ impl CaptureFolder {
         refuse_newer(path)?;
         let name = path.join(INDEX);
         let cannot = cannot_write(&name);
-        let mut options = OpenOptions::new();
-        let mut index =
-            options.read(true).append(true).create(true).open(&name).map_err(&cannot)?;
-        match index.try_lock() {
-            Ok(()) => {}
-            Err(TryLockError::WouldBlock) => {
-                return Err(CaptureFolderError::InUse(path.to_owned()));
-            }
-            // Some network file systems have no locks.
-            Err(TryLockError::Error(error)) if error.kind() == ErrorKind::Unsupported => {}
-            Err(TryLockError::Error(error)) => return Err(cannot(error)),
-        }
+        let index = open_index(&name).map_err(&cannot)?;
+        let mut index = index.ok_or_else(|| CaptureFolderError::InUse(path.to_owned()))?;
         let length = complete_lines(&mut index).map_err(&cannot)?;
-        index.set_len(length).map_err(&cannot)?;
+        index.set_len(length).and_then(|()| index.seek(SeekFrom::End(0))).map_err(&cannot)?;
         if length == 0 {
             index.write_all(HEADER.as_bytes()).map_err(&cannot)?;
         }

@@ -8,6 +8,7 @@ use std::{
 };
 
 use serde::{Serialize, de::DeserializeOwned};
+use warpline_format::disk::sync_folder;
 
 #[derive(Debug)]
 pub(super) enum Journal<T> {
@@ -49,7 +50,7 @@ impl<T: Clone + Serialize + DeserializeOwned> Journal<T> {
                 let mut file = OpenOptions::new().append(true).open(&path)?;
                 if !std::mem::take(is_whole) {
                     file.write_all(b"\n")?;
-                    sync_folder(path)?;
+                    path.parent().map_or(Ok(()), sync_folder)?;
                 }
                 write(&file, new)?;
                 (*lines, *is_whole) = (*lines + new.len(), true);
@@ -84,12 +85,4 @@ fn write(file: &File, values: &[impl Serialize]) -> io::Result<()> {
     }
     writer.flush()?;
     file.sync_data()
-}
-
-/// Makes the name of a new file durable.
-fn sync_folder(file: &Path) -> io::Result<()> {
-    match file.parent() {
-        Some(folder) if cfg!(unix) => File::open(folder)?.sync_all(),
-        _ => Ok(()),
-    }
 }

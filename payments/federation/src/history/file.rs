@@ -119,7 +119,7 @@ impl HistoryFile {
                 line.push(b'\n');
                 let mut write = || {
                     match *whole {
-                        Some(length) => file.set_len(length)?,
+                        Some(length) => warpline_format::disk::truncate(file, path, length)?,
                         None => *whole = Some(file.metadata()?.len()),
                     }
                     file.write_all(&line)

@@ -114,9 +114,5 @@ pub(crate) fn replace_file(path: &Path, stored: &impl Serialize) -> io::Result<(
     file.write_all(&serde_json::to_vec(stored)?)?;
     file.sync_all()?;
     fs::rename(&temporary, path)?;
-    #[cfg(unix)]
-    if let Some(folder) = std::path::absolute(path)?.parent() {
-        File::open(folder)?.sync_all()?;
-    }
-    Ok(())
+    std::path::absolute(path)?.parent().map_or(Ok(()), warpline_format::disk::sync_folder)
 }

@@ -48,10 +48,12 @@ pub(crate) enum AnyShell {
     Nushell,
 }
 
-/// Whether the program was started by the name `anvil`.
+/// Whether the program was started by the name `anvil` or `anvil.exe`. The script `anvil` of the packages sets
+/// `WARPLINE_AS_ANVIL`, because a POSIX shell cannot choose the name.
 pub(crate) fn is_the_name() -> bool {
     let program = std::env::args_os().next().unwrap_or_default();
-    Path::new(&program).file_stem().is_some_and(|name| name == "anvil")
+    Path::new(&program).file_stem().is_some_and(|name| name.eq_ignore_ascii_case("anvil"))
+        || std::env::var_os("WARPLINE_AS_ANVIL").is_some_and(|value| value == "1")
 }
 
 impl<A: clap::Args> Anvil<A> {

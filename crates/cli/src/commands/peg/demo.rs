@@ -104,5 +104,7 @@ fn command(args: &DemoArgs, folder: &Path) -> anyhow::Result<Command> {
     // Ctrl-C must reach only this process, so that the worker can stop the parts in order.
     #[cfg(unix)]
     command.process_group(0);
+    #[cfg(windows)]
+    command.creation_flags(0x200); // CREATE_NEW_PROCESS_GROUP
     Ok(command)
 }

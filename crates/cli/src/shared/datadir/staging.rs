@@ -2,13 +2,13 @@
 
 use std::{
     ffi::OsString,
-    fs::{self, File, OpenOptions, TryLockError},
+    fs::{self, File, OpenOptions},
     io,
     path::{self, Path, PathBuf},
 };
 
 use anyhow::{Context as _, ensure};
-use warpline_terminal::sync_folder;
+use warpline_terminal::{lock_folder, sync_folder};
 
 const SUFFIX: &str = ".warpline-unfinished";
 
@@ -17,7 +17,7 @@ const SUFFIX: &str = ".warpline-unfinished";
 pub(crate) struct Staging {
     path: PathBuf,
     target: PathBuf,
-    _lock: Option<File>,
+    _lock: File,
 }
 
 impl Staging {
@@ -37,11 +37,9 @@ impl Staging {
         let named = || path.display().to_string();
         ensure!(!path.is_symlink(), "{} is a symbolic link: remove it", named());
         fs::create_dir_all(&path).with_context(named)?;
-        // Some systems cannot open or lock a directory.
-        let lock = File::open(&path).ok();
-        let locked = lock.as_ref().map(File::try_lock);
-        let is_used = matches!(locked, Some(Err(TryLockError::WouldBlock)));
-        ensure!(!is_used, "another command is writing {}", target.display());
+        let lock = lock_folder(&path, &path.with_added_extension("lock"))
+            .with_context(named)?
+            .with_context(|| format!("another command is writing {}", target.display()))?;
         for name in names(&path).with_context(named)? {
             let old = path.join(name);
             fs::remove_file(&old).or_else(|_| fs::remove_dir_all(&old)).with_context(named)?;
@@ -79,7 +77,9 @@ impl Drop for Staging {
 
 fn ensure_empty(target: &Path) -> anyhow::Result<()> {
     let is_empty = match names(target) {
-        Ok(names) => names.iter().all(|name| name == SUFFIX || name == "lost+found"),
+        Ok(names) => names.iter().all(|name| {
+            Path::new(name).file_stem() == Some(SUFFIX.as_ref()) || name == "lost+found"
+        }),
         Err(error) if error.kind() == io::ErrorKind::NotFound => true,
         Err(error) => return Err(error).with_context(|| target.display().to_string()),
     };

@@ -195,7 +195,7 @@ fn replace(path: &Path, write: impl FnOnce(&File) -> io::Result<()>) -> io::Resu
     new.as_file().sync_all()?;
     match new.persist(path) {
         // Some file systems cannot sync a folder. The file is complete either way.
-        Ok(_) => _ = File::open(folder(path)).and_then(|folder| folder.sync_all()),
+        Ok(_) => _ = warpline_format::disk::sync_folder(folder(path)),
         // The file is a mount point.
         Err(failed) if failed.error.kind() == ErrorKind::ResourceBusy => {
             overwrite(path, failed.file.as_file())?;

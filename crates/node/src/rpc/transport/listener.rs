@@ -129,7 +129,10 @@ async fn listen_further(
         Ok(())
     }
     #[cfg(not(unix))]
-    Err(failed(io::ErrorKind::Unsupported.into()))
+    {
+        let advice = "this system has no Unix sockets: use HTTP or WebSocket";
+        Err(failed(io::Error::new(io::ErrorKind::Unsupported, advice)))
+    }
 }
 
 /// Starts the server of the Engine API, which also offers the usual methods. It runs until `stopped`.
