@@ -30,7 +30,7 @@ impl Client {
             .timeout_connect(Some(CONNECT))
             .max_redirects(0)
             .http_status_as_error(false)
-            .user_agent(concat!("warpline/", env!("CARGO_PKG_VERSION")));
+            .user_agent(format!("warpline/{}", warpline_version::VERSION));
         #[cfg(feature = "tls")]
         let config = config.tls_config(crate::tls::for_http());
         let agent = match settings.reach {

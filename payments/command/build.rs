@@ -1,0 +1,5 @@
+//! Sets the text of `--version`.
+
+fn main() {
+    warpline_version::build_script::run();
+}
