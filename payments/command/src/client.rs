@@ -17,7 +17,7 @@ use warpline_http::{Client, Failure, Header, Request, Settings};
 use warpline_money::{Price, Unit};
 use warpline_till::Links;
 
-use crate::config::Access;
+use crate::{config::Access, old_folder};
 
 const LOOK: Duration = Duration::from_millis(200);
 /// How long a command waits for the Lightning node.
@@ -40,7 +40,7 @@ pub struct InvoiceArgs {
 }
 
 pub(crate) fn invoice(args: &InvoiceArgs) -> anyhow::Result<()> {
-    let price = Price::read(&args.price.join(" "), None)?;
+    let price = old_folder::price(&args.price.join(" "), &args.directory)?;
     let access = Access::read(&args.directory)?;
     let body = json!({
         "amount": price.amount().to_string(),
@@ -135,32 +135,59 @@ pub struct KeyArgs {
     /// The most satoshis that the key can send in 24 hours, with fees.
     #[arg(long, value_name = "SATOSHIS")]
     max_per_day: Option<u64>,
+    /// The API generation of the new key: 1 for software written for release 420feae, 2 for 44ca2118. The default is
+    /// the newest, or that of a key with this name.
+    #[arg(long, value_name = "NUMBER", conflicts_with_all = ["list", "revoke"])]
+    generation: Option<u32>,
+    /// Change the API generation of the key with this name or identifier.
+    #[arg(
+        long,
+        value_name = "NUMBER",
+        conflicts_with_all = ["list", "revoke", "allow", "max_per_day", "generation"]
+    )]
+    set_generation: Option<u32>,
     /// The folder of the shop.
     #[arg(long, default_value = "till", value_name = "DIR")]
     pub(crate) directory: PathBuf,
 }
 
 pub(crate) fn key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
-    match &args.label {
-        None => list_keys(access),
-        Some(name) if args.revoke => revoke_key(name, access),
-        Some(_) => make_key(args, access),
+    match (&args.label, args.set_generation) {
+        (None, _) => list_keys(access),
+        (Some(name), Some(generation)) => set_generation(name, generation, access),
+        (Some(name), None) if args.revoke => revoke_key(name, access),
+        (Some(_), None) => make_key(args, access),
     }
 }
 
+pub(crate) fn warn_of_unknown_origin(id: &str, label: &str) {
+    anstream::eprintln!(
+        "warning: the shop cannot tell which release made the key {label:?}. It keeps API generation 2: an amount \
+         without a currency has the shop's currency. To confirm this: till key {id} --set-generation 2. For software \
+         written for release 420feae, which means BTC, choose 1"
+    );
+}
+
 fn list_keys(access: &Access) -> anyhow::Result<()> {
+    let newest = &call(access, "/api-keys/current", None)?["generation"];
     for key in call(access, "/api-keys", None)?.as_array().into_iter().flatten() {
         let allows = key["allows"].as_array().into_iter().flatten().filter_map(Value::as_str);
         let allows = allows.collect::<Vec<_>>().join(",");
         let limit = key["maxPerDay"].as_u64().map(|sat| format!("  at most {sat} sat a day"));
         // The name keeps its quotes and escapes, because a client of the API has chosen it.
         let (id, name) = (key["id"].as_str().unwrap_or_default(), &key["label"]);
-        anstream::println!("{id}  {name}  {allows}{}", limit.unwrap_or_default());
+        let older = Some(&key["generation"]).filter(|it| *it != newest);
+        let older = older.map(|it| format!("  generation {it}")).unwrap_or_default();
+        anstream::println!("{id}  {name}  {allows}{}{older}", limit.unwrap_or_default());
+        if key["generationAssumed"] == true {
+            warn_of_unknown_origin(id, name.as_str().unwrap_or_default());
+        }
     }
     Ok(())
 }
 
-fn revoke_key(name: &str, access: &Access) -> anyhow::Result<()> {
+/// The path and the label of the key with this name or identifier.
+fn find_key(name: &str, access: &Access) -> anyhow::Result<(String, Value)> {
     let keys = call(access, "/api-keys", None)?;
     let is_named = |key: &&Value| key["label"] == name || key["id"] == name;
     let mut named = keys.as_array().into_iter().flatten().filter(is_named);
@@ -175,8 +202,20 @@ fn revoke_key(name: &str, access: &Access) -> anyhow::Result<()> {
         "the commands need this key. `till serve` replaces it at each start"
     );
     let path = format!("/api-keys/{}", key["id"].as_str().unwrap_or_default());
+    Ok((path, key["label"].clone()))
+}
+
+fn revoke_key(name: &str, access: &Access) -> anyhow::Result<()> {
+    let (path, label) = find_key(name, access)?;
     send(access, "DELETE", &path, None, None)?;
-    anstream::println!("The key {} is revoked.", key["label"]);
+    anstream::println!("The key {label} is revoked.");
+    Ok(())
+}
+
+fn set_generation(name: &str, generation: u32, access: &Access) -> anyhow::Result<()> {
+    let (path, label) = find_key(name, access)?;
+    send(access, "PUT", &path, Some(&json!({ "generation": generation })), None)?;
+    anstream::println!("The key {label} has API generation {generation}.");
     Ok(())
 }
 
@@ -185,9 +224,18 @@ fn make_key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
         "label": args.label,
         "permissions": args.allow,
         "maxPerDay": args.max_per_day,
+        "generation": args.generation,
     });
     let key = call(access, "/api-keys", Some(&body))?;
     anstream::println!("{}", key["apiKey"].as_str().unwrap_or_default());
+    let (keys, generation) = (call(access, "/api-keys", None)?, &key["generation"]);
+    let is_mixed = keys.as_array().into_iter().flatten().any(|it| it["generation"] != *generation);
+    if is_mixed && args.generation.is_none() {
+        anstream::eprintln!(
+            "note: this key has API generation {generation}, unlike others in `till key --list`. If it replaces one \
+             of them, choose that generation with --set-generation"
+        );
+    }
     for id in key["othersWithLabel"].as_array().into_iter().flatten().filter_map(Value::as_str) {
         anstream::eprintln!(
             "warning: an older key with this name stays valid. To revoke it: till key --revoke {id}"
@@ -235,7 +283,9 @@ pub(crate) fn books(args: &BooksArgs, access: &Access) -> anyhow::Result<()> {
         query.append_pair("currency", currency);
     }
     if let Some((rate, currency)) = args.rate.as_ref().zip(args.currency.as_ref()) {
-        query.append_pair("rate", &read_rate(rate, currency)?.amount().to_string());
+        let read = read_rate(rate, currency).map(Price::amount);
+        let rate = read.or_else(|refusal| old_folder::amount(rate, &args.directory, refusal))?;
+        query.append_pair("rate", &rate.to_string());
     }
     if let Some(token) = args.token {
         query.append_pair("token", &token.to_string());

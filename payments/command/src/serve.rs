@@ -17,10 +17,9 @@ use warpline_coin::{Accounts, ChainNode};
 use warpline_contracts::SAT_ADDRESS;
 use warpline_hub::HubClient;
 use warpline_lightning::LightningNode;
-use warpline_money::Price;
 use warpline_till::{
     Cashier, Clock, CoinPayout, CoinWallet, KeyInfo, Lightning, Payout, Permission, Policy, Shop,
-    ShopConfig, Wallet, api, follow_issued,
+    ShopConfig, ShopSetup, Wallet, api, follow_issued,
     gate::{self, GateConfig},
     office, open_store, pages,
     store::Store,
@@ -35,7 +34,7 @@ use crate::{
     errands::Errands,
     init::public_url,
     limited::Limited,
-    loss, users,
+    loss, old_folder, users,
     vouchers::VoucherArgs,
     withdrawals,
 };
@@ -53,8 +52,8 @@ const FIRST_LOOK: Duration = Duration::from_secs(10);
 #[derive(Args, Clone, Debug)]
 pub struct GateArgs {
     /// The price of a path, for example `5sat` or `"0.10 EUR"`.
-    #[arg(long, value_parser = |text: &str| Price::read(text, None))]
-    price: Price,
+    #[arg(long)]
+    price: String,
     /// The service to sell, for example `http://127.0.0.1:3000`.
     #[arg(long, value_name = "URL")]
     upstream: Uri,
@@ -62,7 +61,7 @@ pub struct GateArgs {
     #[arg(long, value_name = "ADDRESS:PORT", default_value = "127.0.0.1:9742")]
     listen: SocketAddr,
     /// The address at which payers reach the paywall [default: the local address].
-    #[arg(long, value_name = "URL", value_parser = public_url)]
+    #[arg(long, value_name = "URL")]
     public_url: Option<String>,
     /// How long a payment opens its path, in minutes.
     #[arg(long, value_name = "MINUTES", default_value_t = 60)]
@@ -117,8 +116,9 @@ impl Opened {
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Lightning>),
             (None, None) => None,
         };
-        let shop =
-            Shop::open(config, store.clone(), Clock::system(), settings.rates(), receiver).await?;
+        let (clock, rates) = (Clock::system(), settings.rates());
+        let setup = ShopSetup { config, store: store.clone(), clock, rates, lightning: receiver };
+        let shop = Shop::open_with(setup).await?;
         let wallet = match (slot, &hub) {
             (Some(slot), _) => Some(Arc::clone(slot) as Arc<dyn Wallet>),
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Wallet>),
@@ -269,13 +269,16 @@ async fn admit(shop: &Shop, directory: &Path, address: SocketAddr) -> anyhow::Re
             shop.create_key(KeyInfo::new(OWN_KEY, &Permission::ALL)).await?
         }
     };
+    shop.mark_own_key(&key).await?;
     let access = Access { url: format!("http://{address}"), key };
     access.write(directory)?;
     Ok(access)
 }
 
 pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()> {
-    public_url(&Settings::read(&directory)?.public_url).context("till.toml: `public_url`")?;
+    let settings = Settings::read(&directory)?;
+    checked_url(&settings.public_url, "till.toml: `public_url`", &settings)?;
+    let gate = gate.map(|args| gate_config(&args, &settings).map(|it| (args, it))).transpose()?;
     let opened = Opened::open(&directory, true).await?;
     let Opened { settings, shop, .. } = &opened;
     shop.first_look().await?;
@@ -288,6 +291,9 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
     let api = listen(settings.api).await?;
     shop.remove_keys(OWN_KEY.to_owned()).await?;
     let access = admit(shop, &directory, settings.api).await?;
+    for (id, label) in shop.keys_of_unknown_origin()? {
+        crate::client::warn_of_unknown_origin(&id, &label);
+    }
     if let Some(address) = opened.lightning.as_ref().and_then(LightningNode::address) {
         anstream::println!("node   {address}");
     }
@@ -307,7 +313,7 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
         anstream::println!("key    {first} (shown only once)");
     }
     let gate = match gate {
-        Some(args) => Some(open_gate(&opened, args).await?),
+        Some((args, config)) => Some(open_gate(&opened, args, config).await?),
         None => None,
     };
     let vouchers = gate.as_ref().and_then(|(.., vouchers)| vouchers.clone());
@@ -384,7 +390,8 @@ pub(crate) async fn with_records(
     // The books must know that a hub's Lightning payments are coins.
     let hub = hub(&settings, &directory, settings.chain().ok(), &store)?;
     let hub = hub.map(|hub| Arc::new(hub) as Arc<dyn Lightning>);
-    let shop = Shop::open(config, store, Clock::system(), settings.rates(), hub).await?;
+    let (clock, rates) = (Clock::system(), settings.rates());
+    let shop = Shop::open_with(ShopSetup { config, store, clock, rates, lightning: hub }).await?;
     let api = listen((Ipv4Addr::LOCALHOST, 0).into()).await?;
     let access = admit(&shop, &directory, api.local_addr()?).await?;
     let routes = api::routes(Cashier::new(shop, None));
@@ -394,9 +401,27 @@ pub(crate) async fn with_records(
     }
 }
 
+fn checked_url(text: &str, name: &'static str, settings: &Settings) -> anyhow::Result<String> {
+    public_url(text).context(name).or_else(|refusal| old_folder::url(text, settings, refusal))
+}
+
+fn gate_config(args: &GateArgs, settings: &Settings) -> anyhow::Result<GateConfig> {
+    let public_url = match &args.public_url {
+        Some(url) => checked_url(url, "--public-url", settings)?,
+        None => format!("http://{}", args.listen),
+    };
+    Ok(GateConfig {
+        price: old_folder::price(&args.price, &args.directory).context("--price")?,
+        open_for_s: args.open_for.saturating_mul(60),
+        upstream: args.upstream.clone(),
+        public_url: public_url.trim_end_matches('/').to_owned(),
+    })
+}
+
 async fn open_gate(
     opened: &Opened,
     args: GateArgs,
+    config: GateConfig,
 ) -> anyhow::Result<(Limited, Router, Option<Vouchers>)> {
     let Opened { shop, store, .. } = opened;
     ensure!(
@@ -408,16 +433,9 @@ async fn open_gate(
         "programs pay by Lightning or with vouchers, but this shop has no Lightning node: add --chain"
     );
     let listener = Limited::new(listen(args.listen).await?, MAX_VISITORS / 2);
-    let public_url = args.public_url.unwrap_or_else(|| format!("http://{}", args.listen));
     let vouchers = args.vouchers.open(&args.directory, store.clone(), opened.node.as_ref()).await?;
     let upstream = warpline_http::shown(&args.upstream.to_string());
-    anstream::println!("gate   {public_url} sells {upstream} for {}", args.price);
-    let config = GateConfig {
-        price: args.price,
-        open_for_s: args.open_for.saturating_mul(60),
-        upstream: args.upstream,
-        public_url: public_url.trim_end_matches('/').to_owned(),
-    };
+    anstream::println!("gate   {} sells {upstream} for {}", config.public_url, config.price);
     let attached = vouchers.clone().map(|vouchers| Arc::new(vouchers) as _);
     Ok((listener, gate::routes(shop.clone(), config, attached), vouchers))
 }

@@ -1,5 +1,7 @@
 //! Keys of the private API, and what each of them allows.
 
+mod generation;
+
 use std::{fmt, str::FromStr};
 
 use bitcoin::{
@@ -12,6 +14,7 @@ use serde_json::json;
 
 use warpline_money::Msat;
 
+pub(crate) use self::generation::Generation;
 use super::rights::Key;
 use crate::{
     Shop, id,
@@ -110,6 +113,8 @@ impl KeyInfo {
 impl Shop {
     /// Makes a key for the private API, and returns it. The shop keeps only its hash.
     ///
+    /// The key has the newest API generation, or that of an existing key with its label.
+    ///
     /// # Errors
     /// Fails if the database fails.
     pub async fn create_key(&self, info: KeyInfo) -> Result<String, StoreError> {
@@ -122,7 +127,10 @@ impl Shop {
         info: impl Into<Key>,
         by: Option<String>,
     ) -> Result<String, StoreError> {
-        let (now, info) = (self.now().time, info.into());
+        let (now, mut info): (_, Key) = (self.now().time, info.into());
+        if info.generation.is_none() {
+            info.generation = Some(self.default_generation(&info.info.label)?);
+        }
         let add = self.store().write(move |transaction| {
             let key = id::secret();
             audit::append(transaction, now, "key made", json!({ "key": by, "newKey": info }))?;
@@ -130,6 +138,54 @@ impl Shop {
             Ok(key)
         });
         add.await
+    }
+
+    /// The generation for a new key. A key with the label of another one serves the same software.
+    pub(crate) fn default_generation(&self, label: &str) -> Result<Generation, StoreError> {
+        let namesakes = self.keys_with_ids()?.into_iter().filter(|(_, it)| it.info.label == label);
+        Ok(namesakes.map(|(_, key)| key.speaks()).max().unwrap_or(Generation::NEWEST))
+    }
+
+    /// Changes the generation of the key with this [identifier](key_id), and returns the key. `None` if
+    /// there is no such key, or if the commands use it.
+    pub(crate) async fn set_generation(
+        &self,
+        id: String,
+        generation: Generation,
+        by: String,
+    ) -> Result<Option<Key>, StoreError> {
+        let now = self.now().time;
+        let set = self.store().write(move |transaction| {
+            let mut keys = transaction.open_table(KEYS)?;
+            let found = all(&keys)?.into_iter().find(|(hash, it)| short(hash) == id && !it.is_own);
+            let Some((hash, old)) = found else { return Ok(None) };
+            let mut key = old.clone();
+            key.generation = Some(generation);
+            let details = json!({ "key": by, "newKey": key, "oldKey": old });
+            audit::append(transaction, now, "key changed", details)?;
+            store::put(&mut keys, NAME, hash, &key).map(|()| Some(key))
+        });
+        set.await
+    }
+
+    /// Marks the key of the `till` commands, which always has the newest generation.
+    #[doc(hidden)]
+    pub async fn mark_own_key(&self, secret: &str) -> Result<(), StoreError> {
+        let hash = hash(secret);
+        let mark = self.store().write(move |transaction| {
+            let mut keys = transaction.open_table(KEYS)?;
+            let Some(mut key) = store::get::<_, Key>(&keys, NAME, hash)? else { return Ok(()) };
+            key.is_own = true;
+            store::put(&mut keys, NAME, hash, &key)
+        });
+        mark.await
+    }
+
+    /// The identifiers and labels of the keys whose generation the owner should choose.
+    #[doc(hidden)]
+    pub fn keys_of_unknown_origin(&self) -> Result<Vec<(String, String)>, StoreError> {
+        let keys = self.keys_with_ids()?.into_iter().filter(|(_, key)| key.generation.is_none());
+        Ok(keys.map(|(id, key)| (id, key.info.label)).collect())
     }
 
     /// Removes the key with this [identifier](key_id) on request of the key with the label `by`.

@@ -7,7 +7,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::keys::{KeyInfo, Permission};
+use super::keys::{Generation, KeyInfo, Permission};
 use crate::SHOP_ID;
 
 /// Something that a request needs: a permission, or a part of one.
@@ -120,15 +120,30 @@ pub(crate) struct Key {
     /// The permissions that the key has only through these names.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     implied: Vec<Permission>,
+    /// `None` in the database if the key's origin is unknown. A new key with `None` gets the default.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) generation: Option<Generation>,
+    /// Whether the program's own commands use the key. They speak the newest generation.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_own: bool,
 }
 
 impl From<KeyInfo> for Key {
     fn from(info: KeyInfo) -> Self {
-        Self { info, btcpay: Vec::new(), implied: Vec::new() }
+        Self { info, btcpay: Vec::new(), implied: Vec::new(), generation: None, is_own: false }
     }
 }
 
 impl Key {
+    /// The generation in which the shop reads this key's requests.
+    pub(crate) fn speaks(&self) -> Generation {
+        if self.is_own {
+            Generation::NEWEST
+        } else {
+            self.generation.unwrap_or(Generation::ASSUMED)
+        }
+    }
+
     /// Adds a permission by our name, by that of BTCPay Server, or by the last word of the latter.
     pub(crate) fn allow(&mut self, name: &str) -> Result<(), NameError> {
         let lower = name.trim().to_ascii_lowercase();

@@ -3,6 +3,8 @@
 //! One version covers all tables: those of the shop, of Lightning, of a hub and of vouchers. It
 //! also covers the file `till.age`.
 
+mod key_origins;
+
 use std::{
     fs::OpenOptions,
     io,
@@ -36,7 +38,10 @@ use super::{StoreError, age, builder};
 /// It also has indexes for searches and for the books. An older program would change invoices without
 /// them. The step only keeps that program out: the shop fills the indexes when it opens, in many
 /// transactions, because they follow from records that only the ledger can read.
-pub(super) const STEPS: &[Step<StoreError>] = &[age::change_type, |_| Ok(()), |_| Ok(())];
+///
+/// Version 5 has the generations of API keys. An older program would ignore them, and bill in another currency.
+pub(super) const STEPS: &[Step<StoreError>] =
+    &[age::change_type, |_| Ok(()), |_| Ok(()), key_origins::mark];
 
 const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
 

@@ -6,6 +6,7 @@ mod audit;
 mod bank;
 pub(super) mod books;
 mod checkout;
+mod dialect;
 mod error;
 mod format;
 mod health;
@@ -33,7 +34,7 @@ use bitcoin::hashes::{Hash as _, sha256};
 use serde_json::{Value, json};
 use warpline_money::{Price, Unit};
 
-use self::{error::ApiError, members::Members};
+use self::{dialect::Dialect, error::ApiError, members::Members};
 use crate::{
     Balance, Cashier, KeyInfo, Once, Permission, SHOP_ID, Shop,
     ledger::audit::Format,
@@ -78,7 +79,7 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/api/v1/server/info", get(health::server))
         .route("/api/v1/api-keys", get(keys::list).post(keys::create))
         .route("/api/v1/api-keys/current", get(keys::current).delete(keys::revoke_current))
-        .route("/api/v1/api-keys/{key}", delete(keys::revoke))
+        .route("/api/v1/api-keys/{key}", delete(keys::revoke).put(keys::update))
         .route("/api/v1/stores", get(store::list))
         .merge(links::routes())
         .nest(&format!("/api/v1/stores/{SHOP_ID}"), store)
@@ -143,6 +144,7 @@ struct Caller {
     key: String,
     info: KeyInfo,
     rights: Key,
+    dialect: Dialect,
 }
 
 impl Caller {
@@ -168,7 +170,8 @@ impl FromRequestParts<Cashier> for Caller {
         });
         let key = key.ok_or(ApiError::NoKey)?;
         let rights = cashier.shop().find_key(&key)?.ok_or(ApiError::NoKey)?;
-        Ok(Self { key, info: rights.info.clone(), rights })
+        let dialect = Dialect::new(rights.speaks(), parts, cashier.shop());
+        Ok(Self { key, info: rights.info.clone(), rights, dialect })
     }
 }
 
@@ -177,8 +180,10 @@ impl FromRequest<Cashier> for Members {
     type Rejection = ApiError;
 
     async fn from_request(request: Request, cashier: &Cashier) -> Result<Self, ApiError> {
-        let body = String::from_request(request, cashier).await;
-        Self::of_body(&body.map_err(|error| ApiError::invalid("body", error))?)
+        let (mut parts, body) = request.into_parts();
+        let caller = Caller::from_request_parts(&mut parts, cashier).await?;
+        let body = String::from_request(Request::from_parts(parts, body), cashier).await;
+        caller.dialect.body(&body.map_err(|error| ApiError::invalid("body", error))?)
     }
 }
 

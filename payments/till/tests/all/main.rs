@@ -7,6 +7,7 @@ mod bitcoin_payments;
 mod books;
 mod clients;
 mod gate;
+mod generations;
 mod indexes;
 mod interface;
 mod invoice_terms;

@@ -18,7 +18,7 @@ pub(super) async fn check(
     RawQuery(query): RawQuery,
 ) -> Answer {
     caller.can(Permission::View)?;
-    let mut query = Members::of_query(query);
+    let mut query = Members::of_query(caller.dialect.query(query)?);
     let noted = query.get("noted")?;
     query.end()?;
     let seal = shop.check_audit_log(noted.as_slice())?;
@@ -34,7 +34,11 @@ pub(super) async fn export(
     Extension(format): Extension<audit::Format>,
 ) -> Result<Response, ApiError> {
     caller.can(Permission::View)?;
-    let mut query = Members::of_query(query);
+    let mut query = Members::of_query(caller.dialect.query(query)?);
+    if query.has_empty("about") {
+        let problem = "`about` is empty: name an order, or leave it out for the whole log";
+        return Err(ApiError::invalid("about", problem));
+    }
     let period = period::read(&mut query)?;
     let selection = audit::Selection {
         about: query.get("about")?,

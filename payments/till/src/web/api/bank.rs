@@ -23,7 +23,7 @@ pub(super) async fn order(
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
     caller.can(Permission::Pay)?;
-    let mut query = Members::of_query(query);
+    let mut query = Members::of_query(caller.dialect.query(query)?);
     let (code, again) = (query.get::<String>("currency")?, query.get("again")?);
     query.end()?;
     let unknown = || ApiError::invalid("currency", "expected a currency code such as `EUR`");

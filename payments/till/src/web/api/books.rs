@@ -34,7 +34,7 @@ pub(super) async fn get_table(
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
     caller.can(Permission::View)?;
-    table(&shop, query).await
+    table(&shop, caller.dialect.query(query)?).await
 }
 
 /// The file `books.csv` for the query of a request.
@@ -68,7 +68,7 @@ pub(super) async fn get_statement(
     RawQuery(query): RawQuery,
 ) -> Result<Response, ApiError> {
     caller.can(Permission::View)?;
-    statement(&shop, query).await
+    statement(&shop, caller.dialect.query(query)?).await
 }
 
 /// The file `books.xml` for the query of a request.

@@ -3,7 +3,7 @@
 use axum::{Json, extract::State};
 use serde_json::{Value, json};
 
-use super::Caller;
+use super::{Caller, dialect::Subject};
 use crate::{Shop, options::Method};
 
 /// The version of BTCPay Server whose API the shop follows. Plugins refuse to work with a low number.
@@ -14,7 +14,7 @@ pub(super) async fn health(State(shop): State<Shop>) -> Json<Value> {
     Json(json!({ "synchronized": shop.health().problems.is_empty() }))
 }
 
-pub(super) async fn server(_: Caller, State(shop): State<Shop>) -> Json<Value> {
+pub(super) async fn server(caller: Caller, State(shop): State<Shop>) -> Json<Value> {
     let health = shop.health();
     let bitcoin = shop.config().payout.as_ref().map(|_| {
         json!({
@@ -24,9 +24,9 @@ pub(super) async fn server(_: Caller, State(shop): State<Shop>) -> Json<Value> {
             "available": health.problems.is_empty(),
         })
     });
-    Json(json!({
+    let server = json!({
         "version": BTCPAY_VERSION,
-        "tillVersion": env!("CARGO_PKG_VERSION"),
+        "tillVersion": warpline_version::VERSION,
         "onion": "",
         "syncStatus": bitcoin.as_slice(),
         "supportedPaymentMethods": shop.methods().iter().map(ToString::to_string).collect::<Vec<_>>(),
@@ -34,5 +34,6 @@ pub(super) async fn server(_: Caller, State(shop): State<Shop>) -> Json<Value> {
         "problems": health.problems,
         "warnings": health.warnings,
         "secondsSinceLastLook": health.last_look_s,
-    }))
+    });
+    caller.dialect.answer(Subject::Server, server)
 }

@@ -1,7 +1,6 @@
 //! Making invoices and asking for them.
 
 use axum::{
-    Json,
     extract::{Path, RawQuery, State},
     http::HeaderMap,
 };
@@ -11,6 +10,7 @@ use warpline_money::Decision;
 use super::{
     Answer, Caller,
     checkout::{self, Checkout},
+    dialect::Subject,
     error::ApiError,
     format,
     members::Members,
@@ -30,7 +30,7 @@ pub(super) async fn create(
     body: String,
 ) -> Answer {
     caller.can(Permission::Sell)?;
-    let mut request = Members::of_body(&body)?;
+    let mut request = caller.dialect.body(&body)?;
     let wanted = Wanted::read(&mut request)?;
     let metadata = checked(request.object("metadata")?.unwrap_or_default())?;
     let Checkout { valid_for_s, redirect_url, mut options } =
@@ -49,7 +49,8 @@ pub(super) async fn create(
     let price = wanted.price(&shop, &mut options)?;
     let once = super::once(&headers, &body);
     let new = NewInvoice { valid_for_s, metadata, redirect_url, once, ..NewInvoice::new(price) };
-    Ok(Json(format::invoice(&shop, &shop.create_with(new, options).await?)))
+    let record = shop.create_with(new, options).await?;
+    Ok(caller.dialect.answer(Subject::Invoice, format::invoice(&shop, &record)))
 }
 
 fn receipt(mut members: Members) -> Result<ReceiptOptions, ApiError> {
@@ -78,13 +79,13 @@ pub(super) async fn get(
     RawQuery(query): RawQuery,
 ) -> Answer {
     caller.can(Right::ViewInvoices)?;
-    let mut query = Members::of_query(query);
+    let mut query = Members::of_query(caller.dialect.query(query)?);
     let has_methods = query.flag("includePaymentMethods")?.unwrap_or(false);
     query.end_with_extras(&[])?;
     let id = super::id(path, "invoice")?;
     let record = if has_methods { shop.get_with_lightning(id).await? } else { shop.get(id)? };
     let record = record.ok_or(ApiError::NotFound("invoice"))?;
-    Ok(Json(format::invoice_with(&shop, &record, has_methods)))
+    Ok(caller.dialect.answer(Subject::Invoice, format::invoice_with(&shop, &record, has_methods)))
 }
 
 pub(super) async fn update(
@@ -104,7 +105,8 @@ pub(super) async fn update(
     let metadata =
         metadata.ok_or_else(|| ApiError::invalid("metadata", "`metadata` is missing"))?;
     let record = shop.set_metadata(id, checked(metadata)?).await?;
-    Ok(Json(format::invoice(&shop, &record.ok_or(ApiError::NotFound("invoice"))?)))
+    let record = record.ok_or(ApiError::NotFound("invoice"))?;
+    Ok(caller.dialect.answer(Subject::Invoice, format::invoice(&shop, &record)))
 }
 
 pub(super) async fn payment_methods(
@@ -114,11 +116,13 @@ pub(super) async fn payment_methods(
     RawQuery(query): RawQuery,
 ) -> Answer {
     caller.can(Right::ViewInvoices)?;
-    let mut query = Members::of_query(query);
+    let mut query = Members::of_query(caller.dialect.query(query)?);
     let has_invalid = !query.flag("onlyAccountedPayments")?.unwrap_or(true);
     query.end_with_extras(&[])?;
     let record = shop.get_with_lightning(super::id(path, "invoice")?).await?;
-    Ok(Json(format::methods(&shop, &record.ok_or(ApiError::NotFound("invoice"))?, has_invalid)))
+    let record = record.ok_or(ApiError::NotFound("invoice"))?;
+    let methods = format::methods(&shop, &record, has_invalid);
+    Ok(caller.dialect.answer(Subject::PaymentMethods(&record), methods))
 }
 
 /// Each way to pay is active from the start, so this only checks that the invoice has it.
@@ -151,5 +155,6 @@ pub(super) async fn mark(
         _ => return Err(ApiError::invalid("status", "expected `Settled` or `Invalid`")),
     };
     let record = shop.decide(super::id(path, "invoice")?, decision, caller.info.label).await?;
-    Ok(Json(format::invoice(&shop, &record.ok_or(ApiError::NotFound("invoice"))?)))
+    let record = record.ok_or(ApiError::NotFound("invoice"))?;
+    Ok(caller.dialect.answer(Subject::Invoice, format::invoice(&shop, &record)))
 }

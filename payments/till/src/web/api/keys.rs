@@ -1,4 +1,4 @@
-//! Making, listing and revoking keys.
+//! Making, listing, changing and revoking keys.
 
 use axum::{
     Json,
@@ -7,10 +7,13 @@ use axum::{
 use serde_json::{Value, json};
 use warpline_money::Msat;
 
-use super::{Answer, Caller, error::ApiError, members::Members};
+use super::{Answer, Caller, dialect::Subject, error::ApiError, members::Members};
 use crate::{
     KeyInfo, Permission, Shop,
-    shop::{keys::key_id, rights::Key},
+    shop::{
+        keys::{Generation, key_id},
+        rights::Key,
+    },
 };
 
 /// Makes a key that allows no more than the caller's.
@@ -23,9 +26,15 @@ pub(super) async fn create(
     let (label, names) = (request.need("label")?, request.list::<String>("permissions")?);
     // In satoshis. This member is ours.
     let max_per_day = request.get("maxPerDay")?.map(Msat::from_sat);
+    let generation = match generation(&caller, &mut request)? {
+        Some(chosen) => chosen,
+        // Software that makes its own keys expects its own meanings from them.
+        None => shop.default_generation(&label)?.min(caller.rights.speaks()),
+    };
     // A misspelt limit would be none.
     request.end()?;
     let mut key = Key::from(KeyInfo { label, permissions: Vec::new(), max_per_day });
+    key.generation = Some(generation);
     for name in &names {
         key.allow(name).map_err(|error| ApiError::invalid("permissions", error))?;
     }
@@ -43,13 +52,48 @@ pub(super) async fn create(
     let others = shop.keys_with_ids()?.into_iter();
     let others = others.filter(|(_, it)| it.info.label == key.info.label);
     let others: Vec<_> = others.map(|(id, _)| id).collect();
-    let secret = shop.create_key_by(key.clone(), Some(caller.info.label)).await?;
-    let mut document = with_secret(&secret, &key);
+    let secret = shop.create_key_by(key.clone(), Some(caller.info.label.clone())).await?;
+    let mut document = with_secret(&caller, &secret, &key);
     document["othersWithLabel"] = json!(others);
     Ok(document)
 }
 
-/// The members `id`, `allows` and `maxPerDay` are ours.
+/// Reads the member `generation`. A newer one than the caller's could allow more, such as spending coins.
+fn generation(caller: &Caller, request: &mut Members) -> Result<Option<Generation>, ApiError> {
+    let chosen = request.get("generation")?;
+    if chosen > Some(caller.rights.speaks()) {
+        let problem = "a key cannot give a newer generation than its own: use `till key`";
+        return Err(ApiError::invalid("generation", problem));
+    }
+    Ok(chosen)
+}
+
+/// Chooses the generation of the key whose `id` is in the path. BTCPay Server has no such request.
+pub(super) async fn update(
+    caller: Caller,
+    State(shop): State<Shop>,
+    Path(id): Path<String>,
+    mut request: Members,
+) -> Answer {
+    check_manages(&caller, &shop, &id)?;
+    let missing = || ApiError::invalid("generation", "`generation` is missing");
+    let generation = generation(&caller, &mut request)?.ok_or_else(missing)?;
+    request.end()?;
+    let key = shop.set_generation(id.clone(), generation, caller.info.label).await?;
+    let fixed = || ApiError::invalid("generation", "the commands need the newest generation");
+    Ok(Json(describe(&id, &key.ok_or_else(fixed)?)))
+}
+
+/// Checks that the caller may change the key with this `id`.
+fn check_manages(caller: &Caller, shop: &Shop, id: &str) -> Result<(), ApiError> {
+    caller.can(Permission::Manage)?;
+    let found = shop.keys_with_ids()?.into_iter().find(|(other, _)| other == id);
+    let (_, other) = found.ok_or(ApiError::NotFound("key"))?;
+    // Otherwise a thief with the web shop's key could lock the merchant out.
+    other.rights().into_iter().try_for_each(|right| caller.can(right))
+}
+
+/// BTCPay Server has only the members `label` and `permissions`.
 fn describe(id: &str, key: &Key) -> Value {
     json!({
         "id": id,
@@ -57,17 +101,19 @@ fn describe(id: &str, key: &Key) -> Value {
         "permissions": key.btcpay_names(),
         "allows": key.rights().iter().map(ToString::to_string).collect::<Vec<_>>(),
         "maxPerDay": key.info.max_per_day.map(Msat::sat_ceil),
+        "generation": key.speaks(),
+        "generationAssumed": key.generation.is_none(),
     })
 }
 
-fn with_secret(secret: &str, key: &Key) -> Json<Value> {
+fn with_secret(caller: &Caller, secret: &str, key: &Key) -> Json<Value> {
     let mut document = describe(&key_id(secret), key);
     document["apiKey"] = json!(secret);
-    Json(document)
+    caller.dialect.answer(Subject::Key, document)
 }
 
 pub(super) async fn current(caller: Caller) -> Json<Value> {
-    with_secret(&caller.key, &caller.rights)
+    with_secret(&caller, &caller.key, &caller.rights)
 }
 
 /// Lists the keys without their secrets. BTCPay Server has no such request.
@@ -96,12 +142,8 @@ pub(super) async fn revoke(
     let id = if shop.check_key(&key)?.is_some() {
         key_id(&key)
     } else {
-        caller.can(Permission::Manage)?;
-        let found = shop.keys_with_ids()?.into_iter().find(|(id, _)| *id == key);
-        let (id, other) = found.ok_or(ApiError::NotFound("key"))?;
-        // Otherwise a thief with the web shop's key could lock the merchant out.
-        other.rights().into_iter().try_for_each(|right| caller.can(right))?;
-        id
+        check_manages(&caller, &shop, &key)?;
+        key
     };
     shop.revoke_key(id, caller.info.label).await?;
     Ok(())

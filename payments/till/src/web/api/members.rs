@@ -28,6 +28,8 @@ pub(super) struct Members {
     left: Vec<(String, Value)>,
     /// The paths that the handler has asked for.
     known: Vec<&'static str>,
+    /// The [`plain`] names of a query's empty parameters.
+    empty: Vec<String>,
 }
 
 impl Members {
@@ -47,21 +49,38 @@ impl Members {
     pub(super) fn of_query(query: Option<String>) -> Self {
         let (query, mut members) = (query.unwrap_or_default(), Self::default());
         for (name, value) in form_urlencoded::parse(query.as_bytes()) {
-            if !value.is_empty() {
-                members.add(name.split('[').next().unwrap_or_default(), value.into());
+            let name = name.split('[').next().unwrap_or_default();
+            match value.is_empty() {
+                true => members.empty.push(plain(name)),
+                false => members.add(name, value.into()),
             }
         }
         members
     }
 
-    fn add(&mut self, name: &str, value: Value) {
+    pub(super) fn add(&mut self, name: &str, value: Value) {
         if !value.is_null() {
             self.left.push((name.chars().take(MAX_NAME).collect(), value));
         }
     }
 
+    /// Whether the query has this parameter without a value. For a filter, that must not mean "all".
+    pub(super) fn has_empty(&self, name: &str) -> bool {
+        self.empty.contains(&plain(name))
+    }
+
+    /// Keeps only the members with one of the `exact` names, or with a `loose` one in any spelling.
+    pub(super) fn only(mut self, exact: &[&str], loose: &[&str]) -> Self {
+        self.left.retain(|(name, _)| {
+            exact.contains(&name.as_str()) || loose.iter().any(|it| plain(it) == plain(name))
+        });
+        self
+    }
+
     fn all(&mut self, path: &'static str) -> Vec<Value> {
-        self.known.push(path);
+        if !self.known.contains(&path) {
+            self.known.push(path);
+        }
         let wanted = plain(last(path));
         self.left.extract_if(.., |(name, _)| plain(name) == wanted).map(|it| it.1).collect()
     }
@@ -255,7 +274,7 @@ fn last(path: &str) -> &str {
 }
 
 /// A name without case and separators: `speed_policy` is `speedPolicy`.
-fn plain(name: &str) -> String {
+pub(super) fn plain(name: &str) -> String {
     name.to_lowercase().replace(['_', '-'], "")
 }
 

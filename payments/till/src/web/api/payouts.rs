@@ -10,13 +10,14 @@ use warpline_money::{Msat, TransferState};
 
 use super::{
     Answer, Caller,
+    dialect::Subject,
     error::ApiError,
     format::{refund_link, unit},
     members::Members,
     quotes::rate as rate_document,
 };
 use crate::{
-    Cashier, Permission, Preview, Purpose, Shop, Transfer,
+    Cashier, Permission, Preview, Shop, Transfer, TransferKind,
     cashier::PaymentOptions,
     destination::Destination,
     ledger::{Cause, Outgoing, Pull, payments::in_bitcoin, transfers::state_name},
@@ -36,7 +37,7 @@ pub(super) async fn pay(
     body: String,
 ) -> Answer {
     caller.can(Permission::Pay)?;
-    let mut request = Members::of_body(&body)?;
+    let mut request = caller.dialect.body(&body)?;
     let destination = destination(&mut request)?;
     // `currency` and `maxFee` (in satoshis) are ours.
     let amount = super::price(&mut request, "amount", "currency")?.map(|price| {
@@ -54,7 +55,7 @@ pub(super) async fn pay(
     // A client that gets no answer will send the request again.
     let once = super::once(&headers, &format!("pay {body}")).ok_or(ApiError::NoIdempotencyKey)?;
     let paid = cashier.pay_with(&destination, amount.transpose()?, options, &caller.info, once);
-    Ok(Json(format(cashier.shop(), &paid.await?)?))
+    answer(&caller, cashier.shop(), &paid.await?)
 }
 
 /// Reads the receiver, and checks that the shop would pay it in the way that the request names.
@@ -92,7 +93,7 @@ pub(super) async fn approve(
     if revision > cashier.shop().pull(id)?.revision() {
         return Err(ApiError::invalid("revision", "the payout has no such revision"));
     }
-    Ok(Json(format(cashier.shop(), &cashier.approve(id, revision, &caller.info).await?)?))
+    answer(&caller, cashier.shop(), &cashier.approve(id, revision, &caller.info).await?)
 }
 
 /// Rejects the claim of a pull payment, which stays open. BTCPay Server has no such request.
@@ -106,7 +107,7 @@ pub(super) async fn reject(
     let (by, reason) = (request.get("name")?, request.get("reason")?);
     request.end()?;
     let cause = Cause { by, reason, ..Cause::key(&caller.info.label) };
-    Ok(Json(format(cashier.shop(), &cashier.reject(super::id(path, "payout")?, cause).await?)?))
+    answer(&caller, cashier.shop(), &cashier.reject(super::id(path, "payout")?, cause).await?)
 }
 
 /// Says what a payment would cost. BTCPay Server has no such request.
@@ -133,7 +134,7 @@ pub(super) async fn list(
     RawQuery(query): RawQuery,
 ) -> Answer {
     caller.can(Right::ViewPayouts)?;
-    let mut query = Members::of_query(query);
+    let mut query = Members::of_query(caller.dialect.query(query)?);
     let has_cancelled = query.flag("includeCancelled")?.unwrap_or(true);
     query.end()?;
     let since = shop.now().time.saturating_sub(LIST_DAYS * 24 * 3_600);
@@ -154,13 +155,13 @@ pub(super) async fn list(
         Ok(description)
     };
     let list = transfers.iter().filter(is_listed).map(describe);
-    Ok(Json(list.collect::<Result<_, ApiError>>()?))
+    Ok(caller.dialect.answer(Subject::Payout, list.collect::<Result<_, ApiError>>()?))
 }
 
 pub(super) async fn get(caller: Caller, State(shop): State<Shop>, path: Path<String>) -> Answer {
     caller.can(Right::ViewPayouts)?;
     let transfer = shop.transfer(super::id(path, "payout")?)?;
-    Ok(Json(format(&shop, &transfer.ok_or(ApiError::NotFound("payout"))?)?))
+    answer(&caller, &shop, &transfer.ok_or(ApiError::NotFound("payout"))?)
 }
 
 /// A decision of a person.
@@ -203,7 +204,7 @@ pub(super) async fn release(
     decision.check()?;
     let Decision { name, reason, .. } = decision;
     let id = super::id(path, "payout")?;
-    Ok(Json(format(cashier.shop(), &cashier.release(id, &name, &reason, &caller.info).await?)?))
+    answer(&caller, cashier.shop(), &cashier.release(id, &name, &reason, &caller.info).await?)
 }
 
 pub(super) async fn cancel(
@@ -223,7 +224,7 @@ pub(super) async fn cancel(
     }
     let Decision { name, reason, bank_refused } = decision;
     let cancelled = cashier.cancel(id, &name, &reason, &caller.info, bank_refused).await?;
-    Ok(Json(format(cashier.shop(), &cancelled)?))
+    answer(&caller, cashier.shop(), &cancelled)
 }
 
 pub(super) async fn mark_paid(
@@ -235,7 +236,11 @@ pub(super) async fn mark_paid(
     caller.can(Permission::Pay)?;
     request.refuse("amount", "a payout can only be paid whole")?;
     let paid = cashier.paid_by_hand(super::id(path, "payout")?, &caller.info).await?;
-    Ok(Json(format(cashier.shop(), &paid)?))
+    answer(&caller, cashier.shop(), &paid)
+}
+
+fn answer(caller: &Caller, shop: &Shop, transfer: &Transfer) -> Answer {
+    Ok(caller.dialect.answer(Subject::Payout, format(shop, transfer)?))
 }
 
 /// The amount and the currency in which a transfer was ordered.
@@ -249,7 +254,7 @@ pub(super) fn original(transfer: &Transfer, pull: &Pull) -> (String, &'static st
 pub(super) fn format(shop: &Shop, transfer: &Transfer) -> Result<Value, ApiError> {
     let pull = shop.pull(transfer.id)?;
     let (amount, currency) = original(transfer, &pull);
-    let is_refund = matches!(transfer.purpose, Purpose::Refund { .. });
+    let is_refund = transfer.kind().claim_key().is_some();
     let (to, proof, problem) = match &transfer.state {
         TransferState::Open { problem, .. } => (None, None, problem.as_ref()),
         TransferState::Held { to, reason } => (Some(to), None, Some(reason)),
@@ -267,7 +272,7 @@ pub(super) fn format(shop: &Shop, transfer: &Transfer) -> Result<Value, ApiError
         TransferState::Sent { fee, .. } => Some(in_bitcoin(fee)),
         _ => None,
     };
-    let is_bank = matches!(transfer.purpose, Purpose::Remittance { is_bank: true, .. });
+    let is_bank = matches!(transfer.kind(), TransferKind::Remittance { is_bank: true, .. });
     let method = match transfer.state {
         _ if is_bank => BANK.to_owned(),
         _ if transfer.is_peg_out() => Method::Bitcoin.to_string(),
@@ -284,7 +289,7 @@ pub(super) fn format(shop: &Shop, transfer: &Transfer) -> Result<Value, ApiError
     Ok(json!({
         "id": transfer.id,
         "pullPaymentId": is_refund.then_some(transfer.id),
-        "type": transfer.purpose.name(),
+        "type": transfer.kind().name(),
         "revision": pull.revision(),
         "date": transfer.created_at,
         "destination": to,

@@ -4,7 +4,7 @@ use super::{error::ApiError, members::Members};
 use crate::ledger::statement::Period;
 
 /// The end of the year 9999, in Unix seconds. In milliseconds, every time since 1979 is larger.
-const LAST_S: u64 = 253_402_300_799;
+pub(super) const LAST_S: u64 = 253_402_300_799;
 
 pub(super) fn read(query: &mut Members) -> Result<Period, ApiError> {
     let (since, until) = (time(query, "startDate")?, time(query, "endDate")?);

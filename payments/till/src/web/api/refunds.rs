@@ -6,7 +6,7 @@ use axum::{
     http::HeaderMap,
 };
 use serde_json::json;
-use warpline_money::{Payment, RefundWish};
+use warpline_money::RefundWish;
 
 use super::{Answer, Caller, checkout::names, error::ApiError, members::Members, pull_payments};
 use crate::{
@@ -27,7 +27,7 @@ pub(super) async fn create(
     body: String,
 ) -> Answer {
     caller.can(Right::Propose)?;
-    let mut request = Members::of_body(&body)?;
+    let mut request = caller.dialect.body(&body)?;
     let wish = wish(&mut request)?;
     let options = RefundOptions {
         kept_percent: request.percent("subtractPercentage")?.unwrap_or_default(),
@@ -38,8 +38,8 @@ pub(super) async fn create(
     };
     request.end()?;
     let invoice = super::id(path, "invoice")?;
-    let payments = shop.get(invoice)?.map(|record| record.invoice.payments).unwrap_or_default();
-    if !options.kept_percent.is_zero() && payments.iter().any(Payment::is_issued) {
+    let has_issued = shop.get(invoice)?.is_some_and(|it| it.payments().any(|it| it.is_issued()));
+    if !options.kept_percent.is_zero() && has_issued {
         let problem = "the customer has paid with issued money: use `refundVariant: Custom`";
         return Err(ApiError::invalid("subtractPercentage", problem));
     }

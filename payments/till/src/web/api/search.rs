@@ -2,13 +2,10 @@
 
 use std::str::FromStr;
 
-use axum::{
-    Json,
-    extract::{RawQuery, State},
-};
+use axum::extract::{RawQuery, State};
 use warpline_money::Status;
 
-use super::{Answer, Caller, error::ApiError, format, members::Members, period};
+use super::{Answer, Caller, dialect::Subject, error::ApiError, format, members::Members, period};
 use crate::{
     Shop,
     shop::{rights::Right, search::Filter},
@@ -36,15 +33,21 @@ impl FromStr for Wanted {
     }
 }
 
-fn filter(query: &mut Members) -> Result<Filter, ApiError> {
+/// `None` if the query matches nothing. A client whose variable is unset sends an empty filter, and would
+/// take another customer's paid invoice for its own.
+fn filter(query: &mut Members) -> Result<Option<Filter>, ApiError> {
     let period = period::read(query)?;
-    Ok(Filter {
-        orders: query.list("orderId")?,
-        statuses: query.list("status")?.into_iter().map(|Wanted(status)| status).collect(),
-        text: query.get("textSearch")?,
-        from: period.since.unwrap_or(0),
-        until: period.until,
-    })
+    let mut orders = query.list("orderId")?;
+    orders.extend(query.has_empty("orderId").then(String::new));
+    let statuses: Vec<_> = query.list("status")?.into_iter().map(|Wanted(status)| status).collect();
+    let mut text = query.get::<String>("textSearch")?;
+    let has_empty = text.take_if(|text| text.trim().is_empty()).is_some()
+        || query.has_empty("textSearch")
+        || (query.has_empty("status") && statuses.is_empty());
+    // Beside an order or a text, an empty field of a form cannot add other orders.
+    let is_void = has_empty && orders.is_empty() && text.is_none();
+    let (from, until) = (period.since.unwrap_or(0), period.until);
+    Ok((!is_void).then_some(Filter { orders, statuses, text, from, until }))
 }
 
 pub(super) async fn list(
@@ -53,7 +56,7 @@ pub(super) async fn list(
     RawQuery(query): RawQuery,
 ) -> Answer {
     caller.can(Right::ViewInvoices)?;
-    let mut query = Members::of_query(query);
+    let mut query = Members::of_query(caller.dialect.query(query)?);
     let filter = filter(&mut query)?;
     let (skip, take) = (query.get("skip")?.unwrap_or(0), query.get("take")?);
     let has_methods = query.flag("includePaymentMethods")?.unwrap_or(false);
@@ -61,11 +64,12 @@ pub(super) async fn list(
     query.flag("includeArchived")?;
     query.end()?;
     let take = take.unwrap_or(DEFAULT_LIST).min(MAX_LIST + 1);
-    let records = shop.search(&filter, skip, take)?;
+    let records = filter.map_or(Ok(Vec::new()), |filter| shop.search(&filter, skip, take))?;
     if records.len() > MAX_LIST {
         // A client would take a shorter list for the last one.
         let problem = format!("an answer has at most {MAX_LIST} invoices: use `skip` for more");
         return Err(ApiError::invalid("take", problem));
     }
-    Ok(Json(records.iter().map(|it| format::invoice_with(&shop, it, has_methods)).collect()))
+    let invoices = records.iter().map(|it| format::invoice_with(&shop, it, has_methods));
+    Ok(caller.dialect.answer(Subject::Invoice, invoices.collect()))
 }

@@ -43,7 +43,12 @@ const UNSENT: [&str; 8] = [
 ];
 
 /// Reads a webhook, which keeps the secret of the `old` one.
-fn read(mut request: Members, id: String, old: Option<Webhook>) -> Result<Webhook, ApiError> {
+fn read(
+    caller: &Caller,
+    mut request: Members,
+    id: String,
+    old: Option<Webhook>,
+) -> Result<Webhook, ApiError> {
     let url = request.need("url")?;
     if !url.starts_with("https://") && !url.starts_with("http://") {
         return Err(ApiError::invalid("url", "expected an address that starts with https://"));
@@ -55,17 +60,20 @@ fn read(mut request: Members, id: String, old: Option<Webhook>) -> Result<Webhoo
         secret: secret.unwrap_or_else(webhooks::new_secret),
         is_enabled: request.flag("enabled")?.unwrap_or(true),
         is_retried: request.flag("automaticRedelivery")?.unwrap_or(true),
-        types: types(request.inner("authorizedEvents")?)?,
+        types: types(caller, request.inner("authorizedEvents")?)?,
     };
     request.end_with_topics(&[SPECIFIC], &TOPICS).map(|()| webhook)
 }
 
 /// The wanted types; `None` for all. A misspelt type would never be sent, and orders would wait.
-fn types(mut events: Members) -> Result<Option<Vec<String>>, ApiError> {
+fn types(caller: &Caller, mut events: Members) -> Result<Option<Vec<String>>, ApiError> {
     let (everything, names) = (events.flag("authorizedEvents.everything")?, events.list(SPECIFIC)?);
     events.end_with_topics(&[], &TOPICS)?;
     if everything.unwrap_or(names.is_empty()) {
         return Ok(None);
+    }
+    if caller.dialect.takes_any_event() {
+        return Ok(Some(names));
     }
     let refuse = |name: &str| {
         let types = webhooks::TYPES.join(", ");
@@ -102,7 +110,7 @@ fn find(shop: &Shop, id: &str) -> Result<Webhook, ApiError> {
 
 pub(super) async fn create(caller: Caller, State(shop): State<Shop>, request: Members) -> Answer {
     caller.can(Right::Webhooks)?;
-    let webhook = read(request, id::secret(), None)?;
+    let webhook = read(&caller, request, id::secret(), None)?;
     // Only this answer contains the secret.
     let mut answer = describe(&webhook);
     answer["secret"] = json!(webhook.secret);
@@ -132,7 +140,7 @@ pub(super) async fn update(
 ) -> Answer {
     caller.can(Right::Webhooks)?;
     let old = find(&shop, &id)?;
-    let webhook = read(request, id, Some(old))?;
+    let webhook = read(&caller, request, id, Some(old))?;
     let answer = describe(&webhook);
     shop.store().write(move |transaction| webhooks::save(transaction, &webhook)).await?;
     Ok(Json(answer))
@@ -158,7 +166,7 @@ pub(super) async fn deliveries(
 ) -> Answer {
     caller.can(Right::Webhooks)?;
     find(&shop, &id)?;
-    let mut query = Members::of_query(query);
+    let mut query = Members::of_query(caller.dialect.query(query)?);
     let count = query.get("count")?.unwrap_or(DEFAULT_DELIVERIES);
     query.end()?;
     let found = webhooks::deliveries(&shop.store().read()?, &id, count.min(MAX_DELIVERIES))?;

@@ -18,7 +18,10 @@ use super::{
 };
 use crate::{
     KeyInfo, Permission, SHOP_ID,
-    shop::rights::{Key, NameError, Right},
+    shop::{
+        keys::Generation,
+        rights::{Key, NameError, Right},
+    },
 };
 
 const MAX_NAME: usize = 100;
@@ -220,6 +223,8 @@ pub(super) async fn grant(visit: Visit) -> Answer {
     key.info.max_per_day = keys::daily_limit(&visit, key.can(Permission::Pay.into()))?;
     visit.confirm_password().await?;
     let names = key.btcpay_names();
+    // Plugins refuse the version and the permissions of generation 1, which a namesake may have.
+    key.generation = Some(Generation::NEWEST);
     let secret = visit.shop().create_key_by(key, Some(visit.label())).await?;
     let Some(receiver) = wish.receiver else {
         let notice = html! {

@@ -51,6 +51,7 @@ pub(super) async fn show(visit: Visit) -> Answer {
         let mut concerns = of_sources(shop);
         concerns.extend(of_money(shop, &sales.undecided)?);
         concerns.extend(of_webhooks(shop)?);
+        concerns.extend(of_keys(shop)?);
         concerns.extend(gap(shop)?);
         concerns.extend(backup(shop)?);
         Ok((sales.days, newest, concerns))
@@ -180,6 +181,15 @@ fn of_webhooks(shop: &Shop) -> Result<Vec<Concern>, StoreError> {
         }
     }
     Ok(concerns)
+}
+
+fn of_keys(shop: &Shop) -> Result<Option<Concern>, StoreError> {
+    let count = shop.keys_of_unknown_origin()?.len();
+    let text = format!(
+        "{} from an unknown release. Older software can bill in the wrong currency.",
+        counted(count, "API key comes", "API keys come")
+    );
+    Ok((count > 0).then(|| Concern::new(text).at("/office/keys", "Choose")))
 }
 
 fn gap(shop: &Shop) -> Result<Option<Concern>, StoreError> {

@@ -1,15 +1,18 @@
-//! The keys of the API: making one, and revoking one.
+//! The keys of the API: making one, choosing its generation, and revoking one.
 
 use axum::extract::Path;
-use maud::html;
+use maud::{Markup, html};
 use warpline_money::{Msat, Price, Unit};
 
 use super::{
-    layout::{copyable, fact, input, own_password, page},
+    layout::{copyable, fact, input, own_password, page, select},
     text,
     visit::{Answer, Refusal, Visit},
 };
-use crate::{KeyInfo, Permission, SHOP_ID, shop::rights::Key};
+use crate::{
+    KeyInfo, Permission, SHOP_ID,
+    shop::{keys::Generation, rights::Key},
+};
 
 pub(super) const PATH: &str = "/office/keys";
 const MAX_LABEL: usize = 100;
@@ -48,6 +51,7 @@ pub(super) async fn list(visit: Visit) -> Answer {
                                         (key.rights().iter().map(|it| it.meaning()).collect::<Vec<_>>().join("; "))
                                         @if let Some(max) = key.info.max_per_day { ". At most " (text::satoshis(max)) " a day" }
                                     }
+                                    @if !key.is_own { (generation_form(&visit, id, key)) }
                                 }
                                 form method="post" action={ (PATH) "/" (id) "/revoke" } data-confirm="Programs with this key will stop working. Revoke it?" {
                                     (visit.hidden())
@@ -70,6 +74,7 @@ pub(super) async fn list(visit: Visit) -> Answer {
                         }
                     }
                     (input(&visit, ("limit", "Daily limit in sat"), "", "Optional, for a key that sends money."))
+                    (generations(visit.field("generation"), Some("Newest, or that of a key with this name")))
                     (own_password("Your password", true))
                     button.button.primary { "Make the key" }
                 }
@@ -77,6 +82,36 @@ pub(super) async fn list(visit: Visit) -> Answer {
         }
     };
     page(&visit, "API keys", &content)
+}
+
+/// The field `generation`. `default` names the empty choice.
+fn generations(chosen: &str, default: Option<&str>) -> Markup {
+    let all = Generation::ALL.map(|it| (it.to_string(), it.meaning()));
+    let all = all.iter().map(|(number, meaning)| (number.as_str(), *meaning));
+    let options = default.map(|text| ("", text)).into_iter().chain(all);
+    select(("generation", "API generation"), chosen, options)
+}
+
+fn generation_form(visit: &Visit, id: &str, key: &Key) -> Markup {
+    html! {
+        details open[key.generation.is_none()] {
+            summary { "Generation " (key.speaks()) }
+            form.stack method="post" action={ (PATH) "/" (id) "/generation" } data-confirm="The generation decides the currency of an amount without one. Save it?" {
+                (visit.hidden())
+                @if key.generation.is_none() {
+                    p.hint { "The shop cannot tell which release made this key. Choose the release that its software was written for." }
+                }
+                (generations(&key.speaks().to_string(), None))
+                button.button.small { "Save the generation" }
+            }
+        }
+    }
+}
+
+pub(super) async fn set_generation(visit: Visit, Path(id): Path<String>) -> Answer {
+    let generation = visit.field("generation").parse().map_err(Refusal::invalid)?;
+    visit.shop().set_generation(id, generation, visit.label()).await?.ok_or(Refusal::NotFound)?;
+    visit.done(PATH, "The generation is saved.")
 }
 
 pub(super) async fn create(visit: Visit) -> Answer {
@@ -90,6 +125,8 @@ pub(super) async fn create(visit: Visit) -> Answer {
     let max_per_day = daily_limit(&visit, is_ticked("pay"))?;
     visit.confirm_password().await?;
     let mut key = Key::from(KeyInfo { label, permissions, max_per_day });
+    let generation = Some(visit.field("generation")).filter(|it| !it.is_empty());
+    key.generation = generation.map(str::parse).transpose().map_err(Refusal::invalid)?;
     if is_ticked(OFFER) {
         key.allow(OFFER).map_err(Refusal::failure)?;
     }

@@ -1,0 +1,80 @@
+//! Translates between the generation of a key and the newest one, which the handlers speak (ADR 0068).
+//!
+//! A request passes the translations from its generation upwards, and an answer passes them downwards.
+//! The `Idempotency-Key` covers the original body, so a retry is recognised after an upgrade.
+
+mod first;
+mod first_queries;
+
+use axum::{Json, http::request::Parts};
+use serde_json::Value;
+
+use super::{error::ApiError, members::Members};
+use crate::{Record, Shop, shop::keys::Generation};
+
+/// The method and the segments of the path, without `/api/v1` and the store.
+type Route<'a> = (&'a str, &'a [&'a str]);
+
+/// The subject of a document that differs between generations.
+#[derive(Clone, Copy)]
+pub(super) enum Subject<'a> {
+    Invoice,
+    PaymentMethods(&'a Record),
+    Payout,
+    Key,
+    Server,
+}
+
+/// The translator for one request.
+pub(super) struct Dialect {
+    generation: Generation,
+    method: String,
+    path: String,
+    shop: Shop,
+}
+
+impl Dialect {
+    pub(super) fn new(generation: Generation, request: &Parts, shop: &Shop) -> Self {
+        // A nested router has removed its own prefix.
+        let path = request.uri.path().trim_start_matches("/api/v1").trim_matches('/').to_owned();
+        Self { generation, method: request.method.to_string(), path, shop: shop.clone() }
+    }
+
+    fn segments(&self) -> Vec<&str> {
+        self.path.split('/').collect()
+    }
+
+    pub(super) fn body(&self, text: &str) -> Result<Members, ApiError> {
+        match self.generation {
+            Generation::First => first::body((&self.method, &self.segments()), text, &self.shop),
+            Generation::Second => Members::of_body(text),
+        }
+    }
+
+    pub(super) fn query(&self, query: Option<String>) -> Result<Option<String>, ApiError> {
+        match self.generation {
+            Generation::First => {
+                first_queries::translate(&self.segments(), &query.unwrap_or_default()).map(Some)
+            }
+            Generation::Second => Ok(query),
+        }
+    }
+
+    /// Translates a document, or each one in a list.
+    pub(super) fn answer(&self, subject: Subject<'_>, mut answer: Value) -> Json<Value> {
+        let documents = match &mut answer {
+            Value::Array(list) => list.as_mut_slice(),
+            document => std::slice::from_mut(document),
+        };
+        match self.generation {
+            Generation::First => documents.iter_mut().for_each(|it| first::answer(subject, it)),
+            Generation::Second => {}
+        }
+        Json(answer)
+    }
+
+    /// Whether a webhook can name events that the shop never sends. No newer request expresses this.
+    pub(super) fn takes_any_event(&self) -> bool {
+        self.generation == Generation::First
+    }
+}

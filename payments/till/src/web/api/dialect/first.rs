@@ -1,0 +1,215 @@
+//! The bodies and answers of generation 1, the API of release 420feae.
+//!
+//! This generation ignores unknown members. The options of later generations still count: a shop
+//! that overlooked `"approved": false` would pay against the caller's word.
+
+use rust_decimal::Decimal;
+use serde_json::{Map, Value, json};
+use warpline_money::Account;
+
+use super::{Route, Subject};
+use crate::{
+    CashierError, Permission, SHOP_ID, Shop,
+    destination::Destination,
+    options::Method,
+    shop::rights::Right,
+    web::api::{
+        checkout::{Checkout, TOLERANCE_PERCENT},
+        error::ApiError,
+        members::Members,
+    },
+};
+
+/// Reads a body as generation 2 would write it. Later routes need no translation.
+pub(super) fn body(route: Route<'_>, text: &str, shop: &Shop) -> Result<Members, ApiError> {
+    let only =
+        |exact: &[&str], later: &[&str]| Members::of_body(text).map(|it| it.only(exact, later));
+    match route {
+        ("POST", ["invoices"]) => {
+            let later = &["receipt", "additionalSearchTerms"];
+            invoice(only(&["amount", "currency", "metadata", "checkout"], later)?, shop)
+        }
+        ("PUT", ["invoices", _]) => only(&["metadata"], &[]),
+        ("POST", ["invoices", _, "status"]) => only(&["status"], &[]),
+        ("POST", ["invoices", _, "refund"]) => refund(text),
+        ("POST", ["payouts"]) => {
+            let later = &[
+                "amount",
+                "currency",
+                "maxFee",
+                "approved",
+                "payoutMethodId",
+                "paymentMethod",
+                "pullPaymentId",
+            ];
+            payout(only(&["destination", "metadata"], later)?, shop)
+        }
+        ("POST", ["payouts", "preview"]) => {
+            payout(only(&["destination"], &["amount", "currency"])?, shop)
+        }
+        ("DELETE", ["payouts", _]) | ("POST", ["payouts", _, "release"]) => {
+            only(&["name", "reason", "bankRefused"], &[])
+        }
+        ("POST", ["payouts", _, "mark-paid"]) => Ok(Members::default()),
+        ("POST", ["quotes"]) => quote(only(&["destination", "amount", "currency"], &[])?),
+        ("POST", ["webhooks"]) | ("PUT", ["webhooks", _]) => {
+            let known = &["url", "secret", "enabled", "automaticRedelivery", "authorizedEvents"];
+            webhook(only(known, &[])?)
+        }
+        ("POST", ["api-keys"]) => key(Members::of_body(text)?),
+        _ => Members::of_body(text),
+    }
+}
+
+/// An invoice has a price above zero, in bitcoin by default.
+fn invoice(mut request: Members, shop: &Shop) -> Result<Members, ApiError> {
+    let amount = request.number("amount")?.filter(|amount| *amount > Decimal::ZERO);
+    let problem = "expected a number above zero, such as \"12.50\"";
+    let amount = amount.ok_or_else(|| ApiError::invalid("amount", problem))?;
+    request.add("amount", amount.to_string().into());
+    let currency = request.get("currency")?.unwrap_or_else(|| "BTC".to_owned());
+    request.add("currency", currency.into());
+    let terms = checkout(request.object("checkout")?.unwrap_or_default(), shop);
+    request.add("checkout", terms.into());
+    let mut receipt = request.object("receipt").ok().flatten().unwrap_or_default();
+    receipt.retain(|name, value| {
+        value.is_boolean() && ["enabled", "showQR", "showPayments"].contains(&name.as_str())
+    });
+    request.add("receipt", receipt.into());
+    let words = request.list::<String>("additionalSearchTerms").unwrap_or_default();
+    request.add("additionalSearchTerms", words.into());
+    Ok(request)
+}
+
+/// Keeps each later option that the shop can obey, unless it lowers the price.
+fn checkout(mut wanted: Map<String, Value>, shop: &Shop) -> Map<String, Value> {
+    let own = ["expirationMinutes", "redirectURL"].map(|name| wanted.remove_entry(name));
+    let mut kept: Map<_, _> = own.into_iter().flatten().collect();
+    for name in [
+        "speedPolicy",
+        "paymentTolerance",
+        "paymentMethods",
+        "defaultPaymentMethod",
+        "monitoringMinutes",
+        "defaultLanguage",
+        "redirectAutomatically",
+    ] {
+        let Some(value) = wanted.remove(name) else { continue };
+        kept.insert(name.to_owned(), value);
+        let read = Checkout::read(kept.clone().into(), shop);
+        if !read.is_ok_and(|it| it.options.tolerance_percent <= Some(TOLERANCE_PERCENT.into())) {
+            kept.remove(name);
+        }
+    }
+    kept
+}
+
+/// A lost body or an empty variant is an error. In generation 2, both return all the money.
+fn refund(text: &str) -> Result<Members, ApiError> {
+    if !text.trim_start().starts_with('{') {
+        return Err(ApiError::invalid("body", "expected an object"));
+    }
+    let terms = [
+        "refundVariant",
+        "customAmount",
+        "customCurrency",
+        "subtractPercentage",
+        "paymentMethod",
+        "paymentMethods",
+        "payoutMethodId",
+        "payoutMethods",
+    ];
+    let mut request = Members::of_body(text)?.only(&["metadata"], &terms);
+    refuse_empty(&request, &["refundVariant", "subtractPercentage"])?;
+    let variant = request.get::<String>("refundVariant")?;
+    match &variant {
+        Some(name) if name.eq_ignore_ascii_case("custom") => {}
+        Some(_) => request.skip(&["customAmount", "customCurrency"]),
+        // The handler refuses `customAmount`, because this caller does not mean the whole payment.
+        None => request.skip(&["customCurrency"]),
+    }
+    request.add("refundVariant", variant.into());
+    Ok(request)
+}
+
+/// The permission `pay` covers only the Lightning wallet. With a hub, that wallet holds coins.
+fn payout(mut request: Members, shop: &Shop) -> Result<Members, ApiError> {
+    refuse_empty(&request, &["amount", "maxFee"])?;
+    let to = request.need("destination")?;
+    let has_hub = shop.lightning().is_some_and(|it| it.account() != Account::Lightning);
+    if !has_hub && Destination::read(&to, true).is_ok_and(|it| it.method() == Method::Coins) {
+        let problem =
+            "a key of API generation 1 cannot spend the coins of a chain: use a newer key";
+        return Err(CashierError::Destination(problem.to_owned()).into());
+    }
+    request.add("destination", to.into());
+    Ok(request)
+}
+
+fn quote(mut request: Members) -> Result<Members, ApiError> {
+    refuse_empty(&request, &["amount"])?;
+    let mut to = request.value("destination")?.unwrap_or_default();
+    if let Some(bank) = to.as_object_mut() {
+        bank.retain(|name, _| ["currency", "name", "account", "bic"].contains(&name.as_str()));
+    }
+    request.add("destination", to);
+    Ok(request)
+}
+
+/// An empty list of events means none.
+fn webhook(mut request: Members) -> Result<Members, ApiError> {
+    let mut events =
+        request.inner("authorizedEvents")?.only(&["everything", "specificEvents"], &[]);
+    let names = events.value("authorizedEvents.specificEvents")?;
+    let everything = events.flag("authorizedEvents.everything")?.unwrap_or(names.is_none());
+    request.add("authorizedEvents", json!({ "everything": everything, "specificEvents": names }));
+    Ok(request)
+}
+
+/// A name of BTCPay Server gives a whole permission, and an unknown name gives nothing.
+fn key(mut request: Members) -> Result<Members, ApiError> {
+    refuse_empty(&request, &["maxPerDay"])?;
+    let whole = |name: String| {
+        // This name promises that no money leaves without an approval.
+        if Right::Propose.btcpay_name().as_ref() == Some(&name) {
+            return Some(name);
+        }
+        let has = |it: &Permission| it.to_string() == name || it.btcpay_names().contains(&&*name);
+        Permission::ALL.into_iter().find(has).map(|it| it.to_string())
+    };
+    let names = request.list("permissions")?.into_iter().filter_map(whole).collect();
+    request.add("permissions", names);
+    if request.has("label", &"".into()) {
+        request.skip(&["label"]);
+        request.add("label", "unnamed".into());
+    }
+    Ok(request)
+}
+
+/// Generation 2 takes an empty text for the default.
+fn refuse_empty(request: &Members, names: &[&str]) -> Result<(), ApiError> {
+    match names.iter().find(|name| request.has(name, &"".into())) {
+        Some(name) => Err(ApiError::invalid(name, format!("`{name}` is empty: send a value"))),
+        None => Ok(()),
+    }
+}
+
+/// Translates a document of generation 2. Its additional members stay.
+pub(super) fn answer(subject: Subject<'_>, document: &mut Value) {
+    match subject {
+        Subject::Invoice if document["currency"] == "SATS" => document["currency"] = json!("sat"),
+        Subject::PaymentMethods(record) if record.rate.is_none() => document["rate"] = json!("1"),
+        Subject::Invoice | Subject::PaymentMethods(_) => {}
+        Subject::Payout => {
+            document["originalCurrency"] = document["payoutCurrency"].clone();
+            document["originalAmount"] = document["payoutAmount"].clone();
+        }
+        Subject::Key => {
+            let store = format!(":{SHOP_ID}");
+            for name in document["permissions"].as_array_mut().into_iter().flatten() {
+                *name = name.as_str().map(|it| it.trim_end_matches(&store)).into();
+            }
+        }
+        Subject::Server => document["version"] = document["tillVersion"].clone(),
+    }
+}

@@ -1,0 +1,80 @@
+//! The queries of generation 1, the API of release 420feae. It ignores unknown parameters.
+
+use crate::web::api::{error::ApiError, members::plain, period::LAST_S};
+
+/// A longer list of invoices is cut.
+const MAX_LIST: u64 = 1_000;
+const STATUSES: [&str; 5] = ["new", "processing", "settled", "expired", "invalid"];
+
+type Pairs = Vec<(String, String)>;
+
+/// Writes the query for the segments of a `path` as generation 2 would.
+pub(super) fn translate(path: &[&str], query: &str) -> Result<String, ApiError> {
+    let given: Pairs = form_urlencoded::parse(query.as_bytes()).into_owned().collect();
+    let has = |name| only(&given, &[name]).iter().any(|(_, value)| !value.is_empty());
+    let dated = |names| [only(&given, &["startDate", "endDate"]), only(&given, names)].concat();
+    let pairs = match path {
+        ["invoices"] => invoices(&given)?,
+        ["invoices", _] => only(&given, &["includePaymentMethods"]),
+        ["invoices", _, "payment-methods"] => {
+            let name = "onlyAccountedPayments";
+            vec![only(&given, &[name]).pop().unwrap_or_else(|| pair(name, false))]
+        }
+        ["payouts"] => only(&given, &["includeCancelled"]),
+        ["payouts", "bank-order"] => only(&given, &["currency", "again"]),
+        ["books.csv"] if has("currency") => dated(&["currency", "rate", "includeTax"]),
+        ["books.csv"] => dated(&["includeTax"]),
+        ["books.xml"] if has("token") => dated(&["account", "format", "token"]),
+        ["books.xml"] => dated(&["account", "format", "currency", "rate"]),
+        ["audit"] => only(&given, &["noted"]),
+        ["audit.csv" | "audit.jsonl"] => dated(&["about"]),
+        ["webhooks", _, "deliveries"] => only(&given, &["count"]),
+        _ => return Ok(query.to_owned()),
+    };
+    Ok(form_urlencoded::Serializer::new(String::new()).extend_pairs(pairs).finish())
+}
+
+/// The first parameter with each of the `names`, unless its value stands for the default.
+fn only(given: &Pairs, names: &[&str]) -> Pairs {
+    let counts = |(name, value): &&(String, String)| match name.as_str() {
+        "includePaymentMethods" | "includeCancelled" | "includeTax" | "onlyAccountedPayments" => {
+            value.to_lowercase().parse::<bool>().is_ok()
+        }
+        "count" => value.parse::<usize>().is_ok(),
+        "endDate" => !value.parse().is_ok_and(|time: u64| time > LAST_S),
+        _ => true,
+    };
+    let first = names.iter().filter_map(|name| given.iter().find(|(it, _)| it == name));
+    first.filter(counts).cloned().collect()
+}
+
+/// An unknown status and an impossible period match no invoice. The last of repeated numbers counts.
+fn invoices(given: &Pairs) -> Result<Pairs, ApiError> {
+    let number = |name: &str| {
+        let last = given.iter().rfind(|(it, _)| it == name).map(|(_, text)| text.parse::<u64>());
+        last.transpose().map_err(|error| ApiError::invalid(name, error))
+    };
+    // Each spelling of a filter counts, because an overlooked one would return other orders.
+    let filter = |wanted: &'static str| {
+        let is_wanted = move |name: &str| name.split('[').next().map(plain) == Some(plain(wanted));
+        given.iter().filter(move |(name, _)| is_wanted(name)).cloned()
+    };
+    let (since, until) = (number("startDate")?.unwrap_or(0), number("endDate")?);
+    let until = until.unwrap_or(LAST_S).min(LAST_S);
+    let (skip, take) = (number("skip")?, number("take")?);
+    let (mut pairs, unknown): (Pairs, Pairs) =
+        filter("status").partition(|(_, status)| STATUSES.contains(&&*status.to_lowercase()));
+    if since > until || (pairs.is_empty() && !unknown.is_empty()) {
+        return Ok(vec![pair("take", 0)]);
+    }
+    pairs.extend(filter("orderId").chain(filter("textSearch").take(1)));
+    pairs.extend([pair("startDate", since), pair("endDate", until)]);
+    pairs.extend(skip.map(|skip| pair("skip", skip)));
+    pairs.extend(take.map(|take| pair("take", take.min(MAX_LIST))));
+    pairs.extend(only(given, &["includePaymentMethods"]));
+    Ok(pairs)
+}
+
+fn pair(name: &str, value: impl ToString) -> (String, String) {
+    (name.to_owned(), value.to_string())
+}
