@@ -1,6 +1,9 @@
 //! What has happened to an invoice between two moments. A shop's software is told about it.
 
-use crate::{Invoice, Payment, PaymentSource, PaymentState, Status};
+use crate::{
+    PaymentState, Status,
+    invoice::{Invoice, Payment, PaymentSource},
+};
 
 /// Something that happened to an invoice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +50,7 @@ impl Moment<'_> {
 
     fn is_settled(&self, payment: &Payment) -> bool {
         let found = self.find(payment);
-        found.is_some_and(|it| self.invoice.terms.missing_confirmations(it, self.tip) == 0)
+        found.is_some_and(|it| self.invoice.terms.blocks_to_final(it.state, self.tip) == 0)
     }
 }
 
@@ -58,7 +61,8 @@ impl Moment<'_> {
 pub fn changes(before: Moment<'_>, after: Moment<'_>) -> Vec<Change> {
     let mut changes = Vec::new();
     for payment in &after.invoice.payments {
-        let (source, is_late) = (payment.source, after.invoice.terms.is_late(payment));
+        let (source, is_late) =
+            (payment.source, after.invoice.terms.is_late_at(payment.received_at));
         if before.find(payment).is_none() && after.find(payment).is_some() {
             changes.push(Change::PaymentReceived { source, is_late });
         }

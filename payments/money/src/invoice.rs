@@ -44,14 +44,16 @@ impl Terms {
         self.expires_at.saturating_add(GRACE_S)
     }
 
-    /// Whether a payment came after the end.
-    pub const fn is_late(&self, payment: &Payment) -> bool {
-        payment.received_at > self.last_second()
+    /// Whether a payment at this Unix time comes after the end.
+    #[doc(hidden)]
+    pub const fn is_late_at(&self, received_at: u64) -> bool {
+        received_at > self.last_second()
     }
 
     /// The number of blocks that a payment still needs, if the newest block has the height `tip`.
-    pub const fn missing_confirmations(&self, payment: &Payment, tip: u32) -> u32 {
-        let confirmations = match payment.state {
+    #[doc(hidden)]
+    pub const fn blocks_to_final(&self, state: PaymentState, tip: u32) -> u32 {
+        let confirmations = match state {
             PaymentState::Final => return 0,
             PaymentState::InBlock(height) => tip.saturating_add(1).saturating_sub(height),
             PaymentState::Unconfirmed | PaymentState::Gone => 0,
@@ -61,7 +63,7 @@ impl Terms {
 }
 
 /// The confirmations after which a payment of this size is final.
-pub(crate) const fn confirmations(amount: Msat) -> u32 {
+const fn confirmations(amount: Msat) -> u32 {
     match amount.sat_ceil() {
         0..=1_000_000 => 1,
         1_000_001..=10_000_000 => 3,
@@ -128,6 +130,12 @@ impl Payment {
     /// Whether the payer has paid with issued money, and not with bitcoin.
     pub const fn is_issued(&self) -> bool {
         matches!(self.source, PaymentSource::Issued { .. })
+    }
+
+    /// Whether this is one of the [final payments](Invoice::final_payments) of an invoice with these terms.
+    pub fn is_final_bitcoin(&self, terms: Terms, tip: u32) -> bool {
+        let confirmations = terms.confirmations.max(confirmations(self.amount));
+        !self.is_issued() && Terms { confirmations, ..terms }.blocks_to_final(self.state, tip) == 0
     }
 }
 
@@ -227,7 +235,7 @@ impl Invoice {
     pub fn summary(&self, now: u64, tip: u32) -> Summary {
         let Self { terms, payments, decision } = self;
         let (late, timely): (Vec<&Payment>, Vec<_>) =
-            payments.iter().partition(|it| terms.is_late(it));
+            payments.iter().partition(|it| terms.is_late_at(it.received_at));
         let is_gone = |payment: &&Payment| payment.state == PaymentState::Gone;
         let (gone, timely): (Vec<&Payment>, Vec<&Payment>) = timely.into_iter().partition(is_gone);
         // A replacement has the time of the payment that it replaces. Only one of them could arrive.
@@ -245,7 +253,7 @@ impl Invoice {
         let late: Vec<_> = late.into_iter().filter(|it| !is_gone(it)).collect();
         let sum = |payments: &[&Payment]| payments.iter().map(|it| it.amount).sum::<Msat>();
         let (paid, paid_late) = (sum(&timely), sum(&late));
-        let missing = |payment: &&Payment| terms.missing_confirmations(payment, tip);
+        let missing = |payment: &&Payment| terms.blocks_to_final(payment.state, tip);
         let is_enough = |amount: Msat| amount.plus(terms.max_shortfall) >= terms.amount;
         let certain: Vec<_> = timely.iter().copied().filter(|it| missing(it) == 0).collect();
         let status = match decision {

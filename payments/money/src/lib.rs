@@ -27,20 +27,31 @@ mod invoice;
 mod issued;
 mod ledger;
 mod rate;
+mod released;
 mod remittance;
 mod transfer;
 
 pub use iso_currency::Currency;
 
 pub use amount::{AmountError, Msat, Price, Unit};
-pub use change::{Change, Moment, changes};
-pub use invoice::{
-    Decision, Invoice, Payment, PaymentSource, PaymentState, Status, Summary, Terms,
-};
+pub use invoice::{Decision, PaymentState, Status, Summary, Terms};
 pub use issued::IssuedAmount;
-pub use ledger::{Account, Booking, balance};
 pub use rate::{Rate, RateError, SourcePrice, median};
+pub use released::{
+    Account, Booking, Change, Invoice, Moment, Payment, PaymentSource, balance, changes,
+};
 pub use remittance::{Margin, MarginError, Split};
 pub use transfer::{
     MAX_FLIGHT_S, Refund, RefundError, RefundWish, TransferState, TransferStep, Verdict,
 };
+
+/// The types that each payment method extends. Only Warpline's crates use them, so they can grow, and the compiler finds
+/// each `match` that lacks a new method.
+#[doc(hidden)]
+pub mod internal {
+    pub use crate::{
+        change::{Change, Moment, changes},
+        invoice::{Invoice, Payment, PaymentSource},
+        ledger::{Account, Booking, balance},
+    };
+}

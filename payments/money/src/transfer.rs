@@ -3,7 +3,10 @@
 use bitcoin::hashes::sha256;
 use serde::{Deserialize, Serialize};
 
-use crate::{Invoice, Msat, Payment, PaymentState, Price, Rate, Terms, invoice::confirmations};
+use crate::{
+    Msat, PaymentState, Price, Rate,
+    invoice::{Invoice, Payment},
+};
 
 /// After this time, no Lightning payment can arrive any more: eight days. Nodes on the way give up after at
 /// most 1,008 blocks.
@@ -347,11 +350,7 @@ impl Invoice {
     /// The bitcoin that the payer cannot take back any more, also if it came too late. A payment
     /// that is larger than the invoice needs as many confirmations as an invoice of its size.
     pub fn final_payments(&self, tip: u32) -> impl Iterator<Item = &Payment> {
-        self.payments.iter().filter(|it| !it.is_issued()).filter(move |payment| {
-            let confirmations = self.terms.confirmations.max(confirmations(payment.amount));
-            let terms = Terms { confirmations, ..self.terms };
-            terms.missing_confirmations(payment, tip) == 0
-        })
+        self.payments.iter().filter(move |it| it.is_final_bitcoin(self.terms, tip))
     }
 
     /// Plans a refund of bitcoin. `returned` is the sum of the shares of earlier ones, `then` the rate at
@@ -369,7 +368,7 @@ impl Invoice {
         today: Option<Rate>,
     ) -> Result<Refund, RefundError> {
         let (late, timely): (Vec<_>, Vec<_>) =
-            self.final_payments(tip).partition(|it| self.terms.is_late(it));
+            self.final_payments(tip).partition(|it| self.terms.is_late_at(it.received_at));
         let sum = |payments: Vec<&Payment>| payments.iter().map(|it| it.amount).sum::<Msat>();
         let (late, timely) = (sum(late), sum(timely));
         let received = timely.plus(late);
@@ -388,7 +387,7 @@ impl Invoice {
             RefundWish::AsPaid => Refund { amount: left, share: left },
             RefundWish::Excess => {
                 let issued = self.payments.iter().filter(|it| it.is_issued());
-                let is_timely = |it: &&Payment| !self.terms.is_late(it);
+                let is_timely = |it: &&Payment| !self.terms.is_late_at(it.received_at);
                 let issued = issued.filter(|it| it.state == PaymentState::Final);
                 let issued = issued.filter(is_timely).collect();
                 let price = self.terms.amount.minus(sum(issued));
@@ -428,7 +427,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::PaymentSource;
+    use crate::{Terms, invoice::PaymentSource};
 
     fn steps() -> impl Strategy<Value = Vec<TransferStep>> {
         use TransferStep::{
