@@ -49,6 +49,12 @@ pub enum AccountError {
     Bic(String),
 }
 
+impl AccountError {
+    /// The most characters of a name.
+    #[doc(hidden)]
+    pub const MAX_NAME: usize = MAX_NAME;
+}
+
 impl BankAccount {
     /// Describes an account. Its name is written with Latin letters. An IBAN names the bank, but other
     /// numbers need a BIC.

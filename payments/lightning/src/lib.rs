@@ -35,4 +35,6 @@ pub use options::{
 pub use recover::{Found, Recovery, RecoveryError};
 pub use start::{OpenError, StartError};
 pub use upstream::SourceError;
+#[doc(hidden)]
+pub use wallet::resolve_coded;
 pub use wallet::{SendLimits, resolve};

@@ -19,14 +19,36 @@ use ldk_node::lightning_invoice::Bolt11Invoice;
 use serde_json::Value;
 use url::Url;
 use warpline_http::{Client, Request, Settings};
-use warpline_till::http;
+use warpline_till::{Problem, http};
 
 /// The longest answer of a server in bytes.
 const MAX_ANSWER: u64 = 64 << 10;
 
 /// Addresses on a domain of their owner redirect to the service that keeps the wallet.
 const MAX_REDIRECTS: usize = 4;
-const NO_ANSWER: &str = "The server of this address does not answer.";
+
+// The library passes the errors of a resolver on as `&str`, so these codes stand for problems.
+const NO_ANSWER: &str = "no_answer";
+const REFUSES: &str = "refuses";
+const NO_HTTPS: &str = "no_https";
+const LOOPS: &str = "loops";
+const UNUSABLE: &str = "unusable";
+const NO_INVOICE: &str = "no_invoice";
+const NOT_FOR_PAYMENTS: &str = "not_for_payments";
+
+/// The problem of a code, or of a sentence of the library.
+pub(crate) fn problem(code: &str) -> Problem {
+    match code {
+        NO_ANSWER => Problem::ServerSilent,
+        REFUSES => Problem::ServerRefuses,
+        NO_HTTPS => Problem::ServerPlain,
+        LOOPS => Problem::ServerLoops,
+        UNUSABLE => Problem::ServerAnswer,
+        NO_INVOICE => Problem::ServerInvoice,
+        NOT_FOR_PAYMENTS => Problem::NotForPayments,
+        sentence => Problem::Uncoded(sentence.to_owned()),
+    }
+}
 
 pub(crate) struct Names {
     client: Client,
@@ -48,7 +70,7 @@ impl Names {
         let answer = tokio::task::spawn_blocking(move || follow(&client, url)).await;
         let answer = answer.unwrap_or(Err(NO_ANSWER))?;
         match answer["status"] == "ERROR" {
-            true => Err("The server of this address refuses the payment."),
+            true => Err(REFUSES),
             false => Ok(answer),
         }
     }
@@ -66,10 +88,9 @@ fn follow(client: &Client, mut url: String) -> Result<Value, &'static str> {
         let Some(location) = answer.location.filter(|_| is_redirect) else {
             return serde_json::from_slice(&answer.body).map_err(|_| NO_ANSWER);
         };
-        url =
-            target(&url, &location).ok_or("The server of this address redirects without HTTPS.")?;
+        url = target(&url, &location).ok_or(NO_HTTPS)?;
     }
-    Err("The server of this address redirects too often.")
+    Err(LOOPS)
 }
 
 /// The target of a redirect, if others cannot change its answer (LUD-01). Without HTTPS, it must stay
@@ -108,14 +129,14 @@ impl HrnResolver for Names {
 
     fn resolve_lnurl<'a>(&'a self, url: &'a str) -> HrnResolutionFuture<'a> {
         Box::pin(async move {
-            const ERROR: &str = "The server of this address has sent an unusable answer.";
             let answer = self.load(url.to_owned()).await?;
             let amount = |name: &str| {
-                Amount::from_milli_sats(answer[name].as_u64().ok_or(ERROR)?).map_err(|()| ERROR)
+                Amount::from_milli_sats(answer[name].as_u64().ok_or(UNUSABLE)?)
+                    .map_err(|()| UNUSABLE)
             };
-            let text = |name: &str| answer[name].as_str().ok_or(ERROR);
+            let text = |name: &str| answer[name].as_str().ok_or(UNUSABLE);
             if text("tag")? != "payRequest" {
-                return Err("This code does not take payments.");
+                return Err(NOT_FOR_PAYMENTS);
             }
             Ok(HrnResolution::LNURLPay {
                 min_value: amount("minSendable")?,
@@ -139,7 +160,7 @@ impl HrnResolver for Names {
             let url = format!("{callback}{separator}amount={}", amount.milli_sats());
             let answer = self.load(url).await?;
             let invoice = answer["pr"].as_str().and_then(|it| Bolt11Invoice::from_str(it).ok());
-            invoice.ok_or("The server of this address has sent no invoice.")
+            invoice.ok_or(NO_INVOICE)
         })
     }
 }
@@ -164,7 +185,10 @@ mod tests {
 
         let local = Names::new(Network::Regtest, true);
         assert_eq!(local.load(format!("{url}/4")).await.unwrap()["tag"], "payRequest");
-        assert!(local.load(format!("{url}/5")).await.unwrap_err().contains("too often"));
+        assert_eq!(
+            local.load(format!("{url}/5")).await.map_err(problem),
+            Err(Problem::ServerLoops)
+        );
         let public = Names::new(Network::Bitcoin, true);
         assert_eq!(public.load(format!("{url}/0")).await, Err(NO_ANSWER));
     }

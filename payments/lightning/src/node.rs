@@ -120,10 +120,15 @@ impl LightningNode {
     /// Reports payments to `shop`, until the task is cancelled.
     pub async fn report_to(&self, shop: Shop) {
         loop {
-            let news = self.next_news().await;
+            let (news, event) = self.next_event().await;
             let recorded = match news {
                 News::Received(payment) => shop.receive(payment).await,
-                News::Ended { order, outcome } => shop.finish(order, outcome).await,
+                News::Ended { order, outcome } => match event {
+                    Event::PaymentFailed { reason, .. } => {
+                        shop.fail(order, wallet::problem(reason)).await
+                    }
+                    _ => shop.finish(order, outcome).await,
+                },
                 // A shop makes no invoices for such payments.
                 News::Held(_) => Ok(()),
             };
@@ -134,10 +139,14 @@ impl LightningNode {
     /// Waits for news about a payment. They are repeated, also after a restart, until
     /// [`handled`](Self::handled) is called with a success.
     pub async fn next_news(&self) -> News {
+        self.next_event().await.0
+    }
+
+    async fn next_event(&self) -> (News, Event) {
         loop {
             let event = self.node.next_event_async().await;
             match self.news(&event) {
-                Some(news) => return news,
+                Some(news) => return (news, event),
                 None => self.handled(&Ok(())).await,
             }
         }
@@ -189,7 +198,7 @@ impl LightningNode {
                 (payment_id, Some(*payment_hash), Outcome::Paid { fee, preimage })
             }
             Event::PaymentFailed { payment_id, payment_hash, reason } => {
-                (payment_id, *payment_hash, wallet::failed(*reason))
+                (payment_id, *payment_hash, Outcome::failed(&wallet::problem(*reason)))
             }
             event => {
                 log(event);

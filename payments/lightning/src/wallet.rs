@@ -23,9 +23,12 @@ use ldk_node::{
     payment::{PaymentDetails, PaymentDirection, PaymentKind, PaymentStatus},
 };
 use warpline_money::Msat;
-use warpline_till::{Attempt, Balance, Later, Order, Outcome, Wallet};
+use warpline_till::{Attempt, Balance, Later, Order, Outcome, Problem, Wallet};
 
-use crate::{LightningNode, names::Names};
+use crate::{
+    LightningNode,
+    names::{self, Names},
+};
 
 /// After this time without news about a payment from before a restart, the node asks LDK again.
 const SILENCE: Duration = Duration::from_secs(600);
@@ -55,20 +58,40 @@ impl Wallet for LightningNode {
         to: &'a str,
         amount: Option<Msat>,
     ) -> Later<'a, Result<Order, String>> {
+        Box::pin(async move { self.resolve_coded(to, amount).await.map_err(|it| it.to_string()) })
+    }
+
+    fn resolve_coded<'a>(
+        &'a self,
+        to: &'a str,
+        amount: Option<Msat>,
+    ) -> Later<'a, Result<Order, Problem>> {
         let network = self.ldk().config().network;
-        Box::pin(resolve(to, amount, network, Some(self.ldk().node_id())))
+        Box::pin(resolve_coded(to, amount, network, Some(self.ldk().node_id())))
     }
 
     fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt> {
+        Box::pin(async move {
+            let attempt = self.pay_coded(order, max_fee, is_new).await;
+            attempt.unwrap_or_else(|it| Attempt::Ended(Outcome::failed(&it)))
+        })
+    }
+
+    fn pay_coded<'a>(
+        &'a self,
+        order: &'a Order,
+        max_fee: Msat,
+        is_new: bool,
+    ) -> Later<'a, Result<Attempt, Problem>> {
         let (node, order) = (self.clone(), order.clone());
         Box::pin(async move {
             // LDK waits for the disk.
             let limits = SendLimits { max_fee, max_blocks: None };
-            let pay = move || node.pay_within(&order, limits, is_new);
+            let pay = move || node.attempt(&order, limits, is_new);
             let attempt = tokio::task::spawn_blocking(pay).await;
             attempt.unwrap_or_else(|panic| {
                 tracing::error!(%panic, "the state of a payment is unknown");
-                Attempt::Pending
+                Ok(Attempt::Pending)
             })
         })
     }
@@ -85,22 +108,33 @@ pub async fn resolve(
     network: Network,
     own: Option<PublicKey>,
 ) -> Result<Order, String> {
+    resolve_coded(to, amount, network, own).await.map_err(|it| it.to_string())
+}
+
+/// Does [`resolve`], with a problem that pages can translate.
+#[doc(hidden)]
+pub async fn resolve_coded(
+    to: &str,
+    amount: Option<Msat>,
+    network: Network,
+    own: Option<PublicKey>,
+) -> Result<Order, Problem> {
     // A shop without a node of its own pays through a hub, which cannot pay offers.
     let names = Names::new(network, own.is_some());
     let instructions = PaymentInstructions::parse(to.trim(), network, &names, false).await;
     let fixed = match instructions.map_err(|error| explain(&error))? {
         PaymentInstructions::FixedAmount(fixed) => fixed,
         PaymentInstructions::ConfigurableAmount(open) => {
-            let amount = amount.ok_or("Say how much to send.")?;
+            let amount = amount.ok_or(Problem::NoAmount)?;
             let amount = Amount::from_milli_sats(amount.get());
-            let amount = amount.map_err(|()| "This is more than all bitcoin.")?;
-            open.set_amount(amount, &names).await.map_err(str::to_owned)?
+            let amount = amount.map_err(|()| Problem::TooMuch)?;
+            open.set_amount(amount, &names).await.map_err(names::problem)?
         }
     };
     let asked = fixed.ln_payment_amount().map(|it| Msat::new(it.milli_sats()));
-    let asked = asked.ok_or("This cannot be paid by Lightning.")?;
+    let asked = asked.ok_or(Problem::NoLightning)?;
     if let Some(amount) = amount.filter(|amount| *amount != asked) {
-        return Err(format!("This invoice is for {asked}. Make one for {amount}."));
+        return Err(Problem::InvoiceOtherAmount { asked, wanted: amount });
     }
     let order = |id, request| Order { id, request, amount: asked };
     let invoice = fixed.methods().iter().find_map(|method| match method {
@@ -108,7 +142,7 @@ pub async fn resolve(
         _ => None,
     });
     if invoice.is_some_and(|it| Some(it.recover_payee_pub_key()) == own) {
-        return Err("This invoice belongs to the shop itself.".to_owned());
+        return Err(Problem::OwnInvoice);
     }
     let invoice = invoice.map(|it| order(*it.payment_hash(), it.to_string()));
     let offer = fixed.methods().iter().find_map(|method| match method {
@@ -119,7 +153,7 @@ pub async fn resolve(
         }
         _ => None,
     });
-    invoice.or(offer).ok_or_else(|| "This cannot be paid by Lightning.".to_owned())
+    invoice.or(offer).ok_or(Problem::NoLightning)
 }
 
 /// The limits of a payment.
@@ -134,13 +168,18 @@ pub struct SendLimits {
 impl LightningNode {
     /// Pays an order, as [`Wallet::pay`] does. It waits for the disk.
     pub fn pay_within(&self, order: &Order, limits: SendLimits, is_new: bool) -> Attempt {
+        self.attempt(order, limits, is_new)
+            .unwrap_or_else(|it| Attempt::Ended(Outcome::failed(&it)))
+    }
+
+    /// An error means that no money has left, and none will. An unknown state is [`Attempt::Pending`].
+    fn attempt(&self, order: &Order, limits: SendLimits, is_new: bool) -> Result<Attempt, Problem> {
         if !is_new {
             return self.look_up(order, limits);
         }
         self.parts.chain.catch_up(self.ldk());
         if self.parts.chain.problem().is_some() {
-            let problem = "The shop's Lightning node cannot send at the moment. Try again later.";
-            return Attempt::Ended(Outcome::Failed { problem: problem.to_owned() });
+            return Err(Problem::NodeUnavailable);
         }
         self.started.lock().insert(order.id);
         self.start_payment(order, limits)
@@ -152,7 +191,7 @@ impl LightningNode {
     /// nothing for [`SILENCE`], the node sends the Lightning invoice again. LDK refuses that if it still
     /// knows the payment, because the identifier is the same. A payment that has failed after a restart
     /// is not sent again: see [`has_started`](Self::has_started).
-    fn look_up(&self, order: &Order, limits: SendLimits) -> Attempt {
+    fn look_up(&self, order: &Order, limits: SendLimits) -> Result<Attempt, Problem> {
         let id = PaymentId(order.id.to_byte_array());
         let is_invoice = Bolt11Invoice::from_str(&order.request).is_ok();
         let payment = match is_invoice {
@@ -163,31 +202,33 @@ impl LightningNode {
             }
         };
         match payment {
-            Some(payment) if payment.status == PaymentStatus::Succeeded => return paid(&payment),
+            Some(payment) if payment.status == PaymentStatus::Succeeded => {
+                return Ok(paid(&payment));
+            }
             Some(payment) if payment.status == PaymentStatus::Failed => {
                 return match self.has_started(order.id) {
-                    true => Attempt::Ended(failed(None)),
-                    false => Attempt::Pending,
+                    true => Err(Problem::NoRoute),
+                    false => Ok(Attempt::Pending),
                 };
             }
             _ => {}
         }
         let silent_since = *self.silent.lock().entry(order.id).or_insert_with(Instant::now);
         if !is_invoice || silent_since.elapsed() < SILENCE || self.parts.chain.problem().is_some() {
-            return Attempt::Pending;
+            return Ok(Attempt::Pending);
         }
         self.silent.lock().remove(&order.id);
         let sent = self.ldk().remove_payment(&id).map(|()| self.start_payment(order, limits));
         match sent {
             // Perhaps there is no way to the receiver at the moment, and the first payment can still arrive.
-            Ok(Attempt::Ended(Outcome::Failed { .. })) => drop(self.ldk().remove_payment(&id)),
+            Ok(Err(_)) => drop(self.ldk().remove_payment(&id)),
             Ok(_) => {}
             Err(error) => tracing::error!(%error, order = %order.id, "a payment stays unknown"),
         }
-        Attempt::Pending
+        Ok(Attempt::Pending)
     }
 
-    fn start_payment(&self, order: &Order, limits: SendLimits) -> Attempt {
+    fn start_payment(&self, order: &Order, limits: SendLimits) -> Result<Attempt, Problem> {
         let default = RouteParametersConfig::default();
         let max_blocks = limits.max_blocks.unwrap_or(default.max_total_cltv_expiry_delta);
         let route = RouteParametersConfig {
@@ -206,7 +247,7 @@ impl LightningNode {
             Err(NodeError::InvalidInvoice)
         };
         match started {
-            Ok(_) => Attempt::Pending,
+            Ok(_) => Ok(Attempt::Pending),
             Err(
                 error @ (NodeError::PaymentSendingFailed
                 | NodeError::InvoiceRequestCreationFailed
@@ -216,12 +257,12 @@ impl LightningNode {
                 | NodeError::InvalidOffer),
             ) => {
                 tracing::warn!(%error, order = %order.id, "a payment was not sent");
-                Attempt::Ended(failed(None))
+                Err(Problem::NoRoute)
             }
             // After other errors, the payment may be under way.
             Err(error) => {
                 tracing::error!(%error, order = %order.id, "the state of a payment is unknown");
-                Attempt::Pending
+                Ok(Attempt::Pending)
             }
         }
     }
@@ -265,29 +306,22 @@ fn offer_order(payment: &PaymentDetails) -> Option<sha256::Hash> {
     }
 }
 
-/// The end of a payment that has not arrived, with a sentence for the receiver.
-pub(crate) fn failed(reason: Option<PaymentFailureReason>) -> Outcome {
+/// Why a payment has not arrived.
+pub(crate) fn problem(reason: Option<PaymentFailureReason>) -> Problem {
     use PaymentFailureReason as Reason;
-    let problem = match reason {
-        Some(Reason::PaymentExpired | Reason::InvoiceRequestExpired) => {
-            "The invoice has expired. Make a new one."
-        }
-        Some(Reason::RecipientRejected | Reason::InvoiceRequestRejected) => {
-            "The receiving wallet has refused the payment."
-        }
-        _ => {
-            "The payment did not reach the wallet. Try again with a new invoice or another wallet."
-        }
-    };
-    Outcome::Failed { problem: problem.to_owned() }
+    match reason {
+        Some(Reason::PaymentExpired | Reason::InvoiceRequestExpired) => Problem::ExpiredInFlight,
+        Some(Reason::RecipientRejected | Reason::InvoiceRequestRejected) => Problem::Refused,
+        _ => Problem::NoRoute,
+    }
 }
 
-/// A sentence for a receiver whose text cannot be paid.
-fn explain(error: &ParseError) -> String {
+/// Why the text of a receiver cannot be paid.
+fn explain(error: &ParseError) -> Problem {
     match error {
-        ParseError::WrongNetwork => "This belongs to another bitcoin network.".to_owned(),
-        ParseError::InstructionsExpired => "This invoice has expired. Make a new one.".to_owned(),
-        ParseError::HrnResolutionError(reason) => (*reason).to_owned(),
-        _ => "This is not a Lightning invoice or address.".to_owned(),
+        ParseError::WrongNetwork => Problem::OtherNetwork,
+        ParseError::InstructionsExpired => Problem::Expired,
+        ParseError::HrnResolutionError(reason) => names::problem(reason),
+        _ => Problem::NoInvoice,
     }
 }

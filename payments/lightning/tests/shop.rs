@@ -23,8 +23,8 @@ use warpline_lightning::{
 use warpline_money::{Msat, RefundWish, Status, TransferState};
 use warpline_testkit::Browser;
 use warpline_till::{
-    Attempt, Cashier, Clock, InvoiceId, KeyInfo, Lightning as _, NewInvoice, Outcome, Purpose,
-    Rates, Record, Shop, ShopConfig, TransferId, Wallet as _,
+    Attempt, Cashier, Clock, InvoiceId, KeyInfo, Lightning as _, NewInvoice, Outcome, Rates,
+    Record, Shop, ShopConfig, TransferId, TransferKind, Wallet as _,
     gate::{self, GateConfig},
     open_store, pages,
 };
@@ -87,7 +87,7 @@ impl World {
         let key = KeyInfo::new("test", &[]);
         let refund =
             self.cashier.refund(invoice, wish, Default::default(), &key, None).await.unwrap();
-        let Purpose::Refund { key, .. } = refund.purpose else { panic!("{refund:?}") };
+        let TransferKind::Refund { key, .. } = refund.kind() else { panic!("{refund:?}") };
         assert!(self.shop.take_refund(key, to, Default::default()).await.unwrap());
         refund.id
     }

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 
 use redb::ReadTransaction;
 use rust_decimal::Decimal;
-use warpline_money::{Account, Currency, Msat, Rate};
+use warpline_money::{Currency, Msat, Rate, internal::Account};
 
 pub(crate) use self::sale::Sale;
 pub(crate) use crate::ledger::bookings::Entry;
@@ -124,8 +124,8 @@ impl Books<'_> {
         match source {
             Source::Invoice { id, .. } => {
                 let Some(record) = invoice(Some(id))? else { return Ok((entries, None)) };
-                let payments = record.invoice.final_payments(tip);
-                entries.extend(payments.flat_map(|it| bookings::received(&record, it, self.own)));
+                let payments = record.final_payments(tip);
+                entries.extend(payments.flat_map(|it| bookings::received(&record, &it, self.own)));
                 return Ok((entries, Some(record)));
             }
             Source::Transfer { id, .. } => {

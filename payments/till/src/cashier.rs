@@ -27,9 +27,9 @@ use warpline_money::{MAX_FLIGHT_S, Msat, Price, RefundError, TransferState, Tran
 pub use self::coin_wallet::{CoinError, CoinWallet};
 pub(crate) use self::refunds::RefundOptions;
 use crate::{
-    Attempt, Background, Balance, CashierError, KeyInfo, MarketRate, Once, Order, Purpose, Shop,
-    Transfer, TransferId, Wallet,
-    destination::{Destination, LinkError},
+    Attempt, Background, Balance, CashierError, KeyInfo, MarketRate, Once, Order, Payee, Problem,
+    Shop, Transfer, TransferId, TransferKind, Wallet,
+    destination::Destination,
     ledger::{Cause, Seen, TransferOptions, once, transfers},
     shop::MIN_OUTPUT,
     store::StoreError,
@@ -80,17 +80,15 @@ impl Cashier {
                 Box::new(move |to, amount| {
                     let wallet = Arc::clone(&wallet);
                     Box::pin(async move {
-                        let order = wallet.resolve(&to, amount).await?;
+                        let order = wallet.resolve_coded(&to, amount).await?;
                         let fee = wallet.fee(&order).await;
                         let limit = transfers::fee_limit(order.amount);
                         if let Some(fee) = fee.filter(|fee| *fee > limit) {
-                            return Err(format!(
-                                "The network asks for a fee of {fee} now. Send more, or try later."
-                            ));
+                            return Err(Problem::Fee(fee));
                         }
                         if order.amount > wallet.balance().sendable {
                             tracing::warn!(amount = %order.amount, "too little money for a remittance");
-                            return Err("The shop cannot send this much at the moment.".to_owned());
+                            return Err(Problem::NoFunds);
                         }
                         Ok(order)
                     })
@@ -205,7 +203,7 @@ impl Cashier {
             } else {
                 TransferState::Named { to }
             },
-            purpose: Purpose::Payment,
+            purpose: TransferKind::Payment.stored(),
             ordered_by: by.label.clone(),
             background: Background { metadata, ..Background::default() },
         };
@@ -301,6 +299,13 @@ impl Cashier {
         Ok(())
     }
 
+    async fn refuse(&self, id: TransferId, problem: Problem) -> Result<(), StoreError> {
+        let now = self.shop.now().time;
+        self.shop.store().write(move |it| transfers::refuse(it, id, now, problem)).await?;
+        self.shop.ledger().transfer_changed(id);
+        Ok(())
+    }
+
     /// Whether `to` is an address of the shop's bitcoin network.
     fn is_bitcoin(&self, to: &str) -> bool {
         let network = self.shop.config().network;
@@ -316,23 +321,23 @@ impl Cashier {
         if self.handle_coins(&transfer).await? {
             return Ok(());
         }
-        let Transfer { id, amount, max_fee, purpose, .. } = transfer;
+        let Transfer { id, amount, max_fee, .. } = transfer;
+        let kind = transfer.kind();
         let now = self.shop.now().time;
         match transfer.state {
             TransferState::Named { to } if amount < MIN_OUTPUT && self.is_bitcoin(&to) => {
-                let problem = "This is too little for a bitcoin address.".to_owned();
-                self.change(id, TransferStep::Refuse { problem }).await?;
+                self.refuse(id, Problem::TooLittle).await?;
             }
             TransferState::Named { .. } => _ = self.judge(&transfer).await?,
             TransferState::Allowed { to }
-                if matches!(purpose, Purpose::Remittance { is_bank: true, .. }) =>
+                if matches!(kind, TransferKind::Remittance { is_bank: true, .. }) =>
             {
                 self.change(id, TransferStep::LeaveToMerchant { to }).await?;
             }
             TransferState::Allowed { to } => {
                 let order = match &self.wallet {
-                    Some(wallet) => wallet.resolve(&to, Some(amount)).await,
-                    None => Err("This shop pays only to bitcoin addresses.".to_owned()),
+                    Some(wallet) => wallet.resolve_coded(&to, Some(amount)).await,
+                    None => Err(Problem::ShopPaysOnly(vec![Payee::Address])),
                 };
                 let step = match order {
                     Ok(order) => {
@@ -347,14 +352,14 @@ impl Cashier {
                     Err(_) if self.is_bitcoin(&to) || self.is_account(&to) => {
                         TransferStep::LeaveToMerchant { to }
                     }
-                    Err(problem) => TransferStep::Refuse { problem },
+                    Err(problem) => return self.refuse(id, problem).await,
                 };
                 self.change(id, step).await?;
             }
             TransferState::Sending { order, request, since, .. } => {
                 // The shop gives up a lost remittance by itself, and returns the money to the customer. A
                 // payment on a chain can arrive at any time.
-                let is_lost = matches!(purpose, Purpose::Remittance { .. })
+                let is_lost = matches!(kind, TransferKind::Remittance { .. })
                     && request.parse::<Address>().is_err()
                     && now >= since.saturating_add(MAX_FLIGHT_S);
                 let order = Order { id: order, request, amount };
@@ -362,17 +367,18 @@ impl Cashier {
                 let attempt = match &self.wallet {
                     Some(wallet) => {
                         let is_new = self.new.lock().remove(&order.id);
-                        wallet.pay(&order, max_fee, is_new).await
+                        wallet.pay_coded(&order, max_fee, is_new).await
                     }
-                    None => Attempt::Pending,
+                    None => Ok(Attempt::Pending),
                 };
                 match attempt {
-                    Attempt::Ended(outcome) => self.shop.finish(order.id, outcome).await?,
-                    Attempt::Pending if is_lost => {
+                    Err(problem) => self.shop.fail(order.id, problem).await?,
+                    Ok(Attempt::Ended(outcome)) => self.shop.finish(order.id, outcome).await?,
+                    Ok(Attempt::Pending) if is_lost => {
                         self.change(id, TransferStep::Cancel { at: now }).await?;
                     }
                     // The wallet reports the end. It is asked again in case the report gets lost.
-                    Attempt::Pending => _ = timeout(LOOK, changes.changed()).await,
+                    Ok(Attempt::Pending) => _ = timeout(LOOK, changes.changed()).await,
                 }
             }
             _ => {}
@@ -383,7 +389,7 @@ impl Cashier {
 
 /// The receiver in a text, and the amount: the `wanted` one, or that of a link.
 fn receiver(text: &str, wanted: Option<Msat>) -> Result<(String, Option<Msat>), CashierError> {
-    let refuse = |error: LinkError| CashierError::Destination(error.to_string());
+    let refuse = |error: Problem| CashierError::Destination(error.to_string());
     let destination = Destination::read(text, true).map_err(refuse)?;
     let amount = destination.amount(wanted).map_err(refuse)?;
     Ok((destination.to, amount))

@@ -15,8 +15,8 @@ use bitcoin::{Address, address::NetworkUnchecked};
 use warpline_money::Msat;
 
 use self::link::Link;
-pub(crate) use self::{check::Payable, expiry::expires_at, link::LinkError};
-use crate::options::Method;
+pub(crate) use self::{check::Payable, expiry::expires_at};
+use crate::{Problem, options::Method};
 
 /// The longest text in bytes. Offers are long.
 pub(crate) const MAX_LENGTH: usize = 4_096;
@@ -36,7 +36,7 @@ pub(crate) struct Destination {
 impl Destination {
     /// Reads a text. In a link with a bitcoin address and a way to pay by Lightning, `has_lightning`
     /// decides.
-    pub(crate) fn read(text: &str, has_lightning: bool) -> Result<Self, LinkError> {
+    pub(crate) fn read(text: &str, has_lightning: bool) -> Result<Self, Problem> {
         if text.len() > MAX_LENGTH {
             return Ok(Self { to: UNREADABLE.to_owned(), asked: None });
         }
@@ -54,7 +54,7 @@ impl Destination {
         }
         let others = ["lnurlw://", "lnurlc://", "keyauth://"];
         if others.iter().any(|scheme| without_scheme(&text, scheme).is_some()) {
-            return Err(LinkError::NotForPayments);
+            return Err(Problem::NotForPayments);
         }
         let to = usual(&without_scheme(&text, "lnurlp://").and_then(code).unwrap_or(text));
         // The link's amount is for its address, and may include a fee of the receiver for that way.
@@ -62,10 +62,10 @@ impl Destination {
     }
 
     /// The amount to pay: the `wanted` one, or else that of the link. Fails if they differ.
-    pub(crate) fn amount(&self, wanted: Option<Msat>) -> Result<Option<Msat>, LinkError> {
+    pub(crate) fn amount(&self, wanted: Option<Msat>) -> Result<Option<Msat>, Problem> {
         match (self.asked, wanted) {
             (Some(asked), Some(wanted)) if asked.sat_ceil() != wanted.sat_ceil() => {
-                Err(LinkError::OtherAmount { asked, wanted })
+                Err(Problem::LinkOtherAmount { asked, wanted })
             }
             _ => Ok(wanted.or(self.asked)),
         }
@@ -244,22 +244,22 @@ mod tests {
         ] {
             assert_eq!(destination(&link, true), ADDRESS, "{link}");
         }
-        let required = |name: &str| LinkError::Required(name.to_owned());
+        let required = |name: &str| Problem::LinkRequires(name.to_owned());
         for (query, expected) in [
             ("req-expires=1", required("req-expires")),
             ("Req%2DSp=sp1q", required("req-sp")),
             ("req-pop=app%3a", required("req-pop")),
-            ("label=a&LABEL=b", LinkError::Twice("label")),
-            ("amount=1&req-amount=1", LinkError::Twice("amount")),
-            ("amount=50,000.00", LinkError::Amount),
-            ("amount=-1", LinkError::Amount),
-            ("amount=0.000000001", LinkError::Amount),
-            (&format!("tb={ADDRESS}"), LinkError::Address("tb")),
+            ("label=a&LABEL=b", Problem::LinkTwice("label".to_owned())),
+            ("amount=1&req-amount=1", Problem::LinkTwice("amount".to_owned())),
+            ("amount=50,000.00", Problem::LinkAmount),
+            ("amount=-1", Problem::LinkAmount),
+            ("amount=0.000000001", Problem::LinkAmount),
+            (&format!("tb={ADDRESS}"), Problem::LinkAddress("tb".to_owned())),
         ] {
             let link = format!("bitcoin:{ADDRESS}?lightning=lnbc1b&{query}");
             assert_eq!(Destination::read(&link, true), Err(expected), "{query}");
         }
-        assert_eq!(Destination::read("bitcoin:?sp=sp1q", true), Err(LinkError::NoReceiver));
+        assert_eq!(Destination::read("bitcoin:?sp=sp1q", true), Err(Problem::LinkEmpty));
     }
 
     #[test]
@@ -287,6 +287,6 @@ mod tests {
             assert_eq!(bech32::decode(&destination(text, true)).unwrap().1, url.as_bytes());
         }
         let withdraw = Destination::read("lnurlw://example.org/take", true);
-        assert_eq!(withdraw, Err(LinkError::NotForPayments));
+        assert_eq!(withdraw, Err(Problem::NotForPayments));
     }
 }

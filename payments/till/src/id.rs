@@ -61,12 +61,6 @@ id! {
     InvoiceId
 }
 
-impl InvoiceId {
-    /// Stands in the refund of a pull payment, which has no invoice. [`Purpose`](crate::Purpose) is
-    /// exhaustive, so another variant would break the programs that match it.
-    pub(crate) const NONE: Self = Self(0);
-}
-
 id! {
     /// The identifier of a transfer, in the format of an [`InvoiceId`].
     TransferId

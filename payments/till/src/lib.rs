@@ -17,6 +17,7 @@ mod id;
 mod ledger;
 mod options;
 mod policy;
+mod problem;
 mod rates;
 mod receive;
 mod shop;
@@ -39,9 +40,13 @@ pub use ledger::remittances::{
     BankPayout, BankReceiver, Fee, Partner, Quote, QuoteError, Receiver, Remittance,
     RemittanceConfig,
 };
-pub use ledger::transfers::{Background, PegRequest, Purpose, Transfer};
+#[expect(deprecated, reason = "released programs use it")]
+pub use ledger::transfers::Purpose;
+pub use ledger::transfers::{Background, PegRequest, Transfer, TransferKind};
 pub use ledger::webhooks::SHOP_ID;
 pub use policy::Policy;
+#[doc(hidden)]
+pub use problem::{Payee, Problem};
 pub use rates::{MarketRate, RateFeed, RateSource, Rates, RatesError};
 pub use receive::bitcoin::{Payout, PayoutError};
 pub use receive::coins::CoinPayout;
@@ -50,6 +55,8 @@ pub use receive::lightning::{
     Description, Lightning, LightningError, LightningPayment, LightningWish, Requested,
 };
 pub use receive::sight::Health;
+#[doc(hidden)]
+pub use shop::ShopSetup;
 pub use shop::keys::{KeyInfo, Permission, UnknownPermission};
 pub use shop::users::{Role, UserError, Users};
 pub use shop::{

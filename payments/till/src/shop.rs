@@ -26,7 +26,7 @@ use redb::WriteTransaction;
 use serde_json::{Map, Value};
 use warpline_money::{
     Account, Currency, Decision, Msat, Payment, PaymentSource, PaymentState, Price, Rate, Summary,
-    Unit,
+    Unit, internal,
 };
 
 use self::preferences::Preferences;
@@ -43,7 +43,7 @@ use crate::{
     store::{Store, StoreError},
 };
 
-pub use config::{NewInvoice, ShopConfig};
+pub use config::{NewInvoice, ShopConfig, ShopSetup};
 pub use links::Links;
 pub use restore::{NextNumbers, Restored};
 pub use top_ups::AmountRefusal;
@@ -103,6 +103,13 @@ impl Shop {
         rates: Rates,
         lightning: Option<Arc<dyn Lightning>>,
     ) -> Result<Self, StoreError> {
+        Self::open_with(ShopSetup { config, store, clock, rates, lightning }).await
+    }
+
+    /// Does [`open`](Self::open) with all settings.
+    #[doc(hidden)]
+    pub async fn open_with(setup: ShopSetup) -> Result<Self, StoreError> {
+        let ShopSetup { config, store, clock, rates, lightning } = setup;
         let opened = store.write(|transaction| {
             record::create_tables(transaction)?;
             webhooks::create_tables(transaction)?;
@@ -206,7 +213,7 @@ impl Shop {
 
     pub(crate) fn books(&self) -> Books<'_> {
         let own = self.lightning().map_or(Account::Lightning, Lightning::account);
-        Books { ledger: self.ledger(), own }
+        Books { ledger: self.ledger(), own: internal::Account::of(own) }
     }
 
     pub(crate) fn issued(&self) -> issued::Issued<'_> {

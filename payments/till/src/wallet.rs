@@ -5,6 +5,8 @@ use std::{future::Future, pin::Pin};
 use bitcoin::hashes::sha256;
 use warpline_money::Msat;
 
+use crate::Problem;
+
 /// The future of an operation of a [`Wallet`].
 pub type Later<'a, T> = Pin<Box<dyn Future<Output = T> + Send + 'a>>;
 
@@ -30,6 +32,27 @@ pub trait Wallet: Send + Sync + 'static {
     /// perhaps before a crash: then this finds out what has become of it. An order is paid at most
     /// once. The wallet reports the end with [`Shop::finish`](crate::Shop::finish).
     fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt>;
+
+    /// Does [`resolve`](Self::resolve), with a problem that pages can translate.
+    #[doc(hidden)]
+    fn resolve_coded<'a>(
+        &'a self,
+        to: &'a str,
+        amount: Option<Msat>,
+    ) -> Later<'a, Result<Order, Problem>> {
+        Box::pin(async move { self.resolve(to, amount).await.map_err(Problem::Uncoded) })
+    }
+
+    /// Does [`pay`](Self::pay). An error means [`Outcome::Failed`]: no money has left the wallet, and none will.
+    #[doc(hidden)]
+    fn pay_coded<'a>(
+        &'a self,
+        order: &'a Order,
+        max_fee: Msat,
+        is_new: bool,
+    ) -> Later<'a, Result<Attempt, Problem>> {
+        Box::pin(async move { Ok(self.pay(order, max_fee, is_new).await) })
+    }
 }
 
 /// The money in a wallet.
@@ -80,6 +103,12 @@ pub enum Outcome {
 }
 
 impl Outcome {
+    /// A failure with the sentence of `problem`.
+    #[doc(hidden)]
+    pub fn failed(problem: &Problem) -> Self {
+        Self::Failed { problem: problem.to_string() }
+    }
+
     /// Whether no money has left.
     pub const fn is_failure(&self) -> bool {
         matches!(self, Self::Failed { .. })

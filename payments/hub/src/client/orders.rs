@@ -14,10 +14,10 @@ use redb::{ReadableTable as _, TableDefinition};
 use serde::{Deserialize, Serialize};
 use tokio::{task::spawn_blocking, time::sleep};
 use warpline_coin::{ChainNodeError, SignedTransaction};
-use warpline_lightning::{ldk_node::lightning_invoice::Bolt11Invoice, resolve};
+use warpline_lightning::{ldk_node::lightning_invoice::Bolt11Invoice, resolve_coded};
 use warpline_money::Msat;
 use warpline_till::{
-    Attempt, Balance, Later, Order, Outcome, Shop, Wallet,
+    Attempt, Balance, Later, Order, Outcome, Problem, Shop, Wallet,
     store::{self, Store, StoreError},
 };
 
@@ -298,17 +298,26 @@ impl Wallet for HubClient {
         to: &'a str,
         amount: Option<Msat>,
     ) -> Later<'a, Result<Order, String>> {
+        Box::pin(async move { self.resolve_coded(to, amount).await.map_err(|it| it.to_string()) })
+    }
+
+    fn resolve_coded<'a>(
+        &'a self,
+        to: &'a str,
+        amount: Option<Msat>,
+    ) -> Later<'a, Result<Order, Problem>> {
         Box::pin(async move {
             if to.trim().parse::<Address>().is_ok() {
                 let id = sha256::Hash::from_byte_array(rand::random());
-                let amount = amount.ok_or("Say how much to send.")?;
+                let amount = amount.ok_or(Problem::NoAmount)?;
                 return Ok(Order { id, request: to.trim().to_owned(), amount });
             }
-            let order = resolve(to, amount, self.inner.network, None).await?;
+            let order = resolve_coded(to, amount, self.inner.network, None).await?;
             match order.request.parse::<Bolt11Invoice>() {
                 Ok(_) => Ok(order),
                 Err(_) => {
-                    Err("The shop's hub cannot pay offers. Use a Lightning invoice.".to_owned())
+                    let sentence = "The shop's hub cannot pay offers. Use a Lightning invoice.";
+                    Err(Problem::Uncoded(sentence.to_owned()))
                 }
             }
         })

@@ -2,7 +2,10 @@
 
 use rust_decimal::Decimal;
 use serde_json::Value;
-use warpline_money::{Msat, Payment, PaymentSource, PaymentState, Price, Status};
+use warpline_money::{
+    Msat, PaymentState, Price, Status,
+    internal::{Payment, PaymentSource},
+};
 
 use crate::{
     Record,
@@ -27,10 +30,9 @@ impl Sale {
             return None;
         }
         let terms = record.invoice.terms;
-        let mut present =
-            record.invoice.payments.iter().filter(|it| it.state != PaymentState::Gone);
+        let mut present = record.payments().filter(|it| it.state != PaymentState::Gone);
         let (last, mut paid) = (present.clone().next_back()?, Msat::ZERO);
-        let completes = |payment: &&Payment| {
+        let completes = |payment: &Payment| {
             paid = paid.plus(payment.amount);
             paid.plus(terms.max_shortfall) >= terms.amount
         };

@@ -67,6 +67,7 @@ impl Cashier {
             let Some(mut transfer) = transfers::get_in(transaction, id)? else {
                 return Ok(Ok(None));
             };
+            let kind = transfer.kind();
             let (TransferState::Held { to, .. }, true) = (transfer.state, options.awaits_approval)
             else {
                 return Ok(Ok(None));
@@ -82,7 +83,7 @@ impl Cashier {
                 "to": to,
                 "transfer": id,
             });
-            let event = format!("{} approved", transfer.purpose.name());
+            let event = format!("{} approved", kind.name());
             audit::append(transaction, now, &event, details)?;
             transfer.state = TransferState::Named { to };
             TransferOptions { awaits_approval: false, ..options }.put(transaction, id)?;

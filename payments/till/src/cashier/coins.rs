@@ -6,7 +6,7 @@ use warpline_money::{Msat, TransferState, TransferStep};
 
 use super::{Cashier, CashierError, LOOK};
 use crate::{
-    CoinError, CoinWallet, Purpose, Transfer,
+    CoinError, CoinWallet, Transfer, TransferKind,
     destination::destination,
     ledger::{Cause, Outgoing},
     store::StoreError,
@@ -54,8 +54,8 @@ impl Cashier {
             sleep(pause.unwrap_or(LOOK)).await;
             return Ok(true);
         }
-        let (Some(coins), Purpose::Payment, TransferState::Allowed { to }) =
-            (&self.coins, transfer.purpose, &transfer.state)
+        let (Some(coins), TransferKind::Payment, TransferState::Allowed { to }) =
+            (&self.coins, transfer.kind(), &transfer.state)
         else {
             return Ok(false);
         };

@@ -9,7 +9,7 @@ use warpline_money::{Msat, Price, RefundError, TransferState, TransferStep};
 
 use super::{Cashier, CashierError, RefundOptions, first, insert};
 use crate::{
-    Background, InvoiceId, KeyInfo, Once, Purpose, RefundKey, Transfer, TransferId,
+    Background, KeyInfo, Once, RefundKey, Transfer, TransferId, TransferKind,
     ledger::{
         Cause, TransferOptions, audit,
         transfers::{self, pulls},
@@ -49,11 +49,7 @@ impl Cashier {
             max_fee: transfers::fee_limit(amount),
             created_at: now,
             state: TransferState::OPEN,
-            purpose: Purpose::Refund {
-                invoice: InvoiceId::NONE,
-                share: amount,
-                key: RefundKey::random(),
-            },
+            purpose: TransferKind::PullPayment { amount, key: RefundKey::random() }.stored(),
             ordered_by: by.label.clone(),
             background: Background { metadata, ..Background::default() },
         };

@@ -7,7 +7,7 @@ use warpline_money::{Msat, Rate, Refund, RefundError, RefundWish, Status, Transf
 
 use super::{Background, Cashier, CashierError, first, insert};
 use crate::{
-    InvoiceId, KeyInfo, Once, Purpose, Record, RefundKey, Transfer, TransferId,
+    InvoiceId, KeyInfo, Once, Record, RefundKey, Transfer, TransferId, TransferKind,
     ledger::{Pull, TransferOptions, record, transfers},
     options::Method,
     shop::MIN_OUTPUT,
@@ -60,7 +60,7 @@ impl Cashier {
                         it as `Invalid`";
             return Err(CashierError::WrongState(open));
         }
-        if record.invoice.final_payments(self.shop.height()).next().is_none()
+        if record.final_payments(self.shop.height()).next().is_none()
             && let Some(returns) = self.shop.issued().returns(invoice, wish).await?
         {
             return Err(CashierError::Issued(returns));
@@ -78,11 +78,16 @@ impl Cashier {
                 return Ok(Err(CashierError::NotFound("invoice")));
             };
             let returned = transfers::returned(transaction, invoice)?;
-            let refund =
-                match record.invoice.refund(wish, returned, shop.height(), record.rate, today) {
-                    Ok(refund) => refund,
-                    Err(error) => return Ok(Err(error.into())),
-                };
+            let refund = match record.whole_invoice().refund(
+                wish,
+                returned,
+                shop.height(),
+                record.rate,
+                today,
+            ) {
+                Ok(refund) => refund,
+                Err(error) => return Ok(Err(error.into())),
+            };
             let Some(refund) = reduced(refund, kept_percent) else {
                 return Ok(Err(CashierError::WrongState(
                     "the percentage leaves nothing to return",
@@ -100,7 +105,12 @@ impl Cashier {
                 max_fee: transfers::fee_limit(refund.amount),
                 created_at: now.time,
                 state: TransferState::OPEN,
-                purpose: Purpose::Refund { invoice, share: refund.share, key: RefundKey::random() },
+                purpose: TransferKind::Refund {
+                    invoice,
+                    share: refund.share,
+                    key: RefundKey::random(),
+                }
+                .stored(),
                 ordered_by: by.label.clone(),
                 background: Background { metadata, ..Background::default() },
             };

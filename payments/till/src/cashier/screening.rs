@@ -11,7 +11,7 @@ use warpline_money::{Msat, TransferState, TransferStep, Unit, Verdict};
 
 use super::{Cashier, CashierError};
 use crate::{
-    Background, KeyInfo, Purpose, Record, Transfer, TransferId,
+    Background, KeyInfo, Record, Transfer, TransferId, TransferKind,
     ledger::{Cause, Outgoing, TransferOptions, audit, remittances::bank, transfers},
     store::StoreError,
 };
@@ -47,15 +47,15 @@ impl Cashier {
             _ => None,
         };
         let invoice = transfer.invoice().map(|id| self.shop.get(id)).transpose()?.flatten();
-        let account = match (transfer.purpose, transfer.background.receiver.get("account")) {
-            (Purpose::Remittance { is_bank: true, .. }, Some(Value::String(account))) => {
+        let account = match (transfer.kind(), transfer.background.receiver.get("account")) {
+            (TransferKind::Remittance { is_bank: true, .. }, Some(Value::String(account))) => {
                 let number = account.chars().filter(|it| it.is_alphanumeric());
                 Some(number.collect::<String>().to_uppercase())
             }
             _ => None,
         };
         Ok(json!({
-            "type": transfer.purpose.name(),
+            "type": transfer.kind().name(),
             "transfer": transfer.id,
             "satoshis": audit::satoshis(transfer.amount),
             "value": rate.map(|rate| rate.value(transfer.amount).to_string()),
@@ -173,7 +173,7 @@ impl Cashier {
             max_fee: amount,
             created_at: now,
             state: TransferState::Named { to: to.to_string() },
-            purpose: Purpose::Withdrawal,
+            purpose: TransferKind::Withdrawal.stored(),
             ordered_by: label.to_owned(),
             background: Background::default(),
         };
@@ -194,5 +194,5 @@ impl Cashier {
 
 fn cause(name: &str, reason: &str, by: &KeyInfo) -> Cause {
     let text = |text: &str| Some(text.trim().to_owned()).filter(|text| !text.is_empty());
-    Cause { by: text(name), key: Some(by.label.clone()), reason: text(reason) }
+    Cause { by: text(name), reason: text(reason), ..Cause::key(&by.label) }
 }

@@ -2,6 +2,8 @@
 
 use bitcoin::{Address, Network, address::NetworkUnchecked};
 
+use crate::{Payee, Problem};
+
 /// The receivers that a shop can pay.
 #[derive(Clone, Copy)]
 pub(crate) struct Payable {
@@ -13,36 +15,31 @@ pub(crate) struct Payable {
 }
 
 impl Payable {
-    /// Checks the receiver `to` that the shop has read in `text`. The error is a sentence for its author.
-    pub(crate) fn check(self, text: &str, to: &str) -> Result<(), String> {
+    /// Checks the receiver `to` that the shop has read in `text`.
+    pub(crate) fn check(self, text: &str, to: &str) -> Result<(), Problem> {
         if let Ok(address) = to.parse::<Address<NetworkUnchecked>>() {
             return match address.is_valid_for_network(self.network) {
                 true => Ok(()),
-                false => Err(format!(
-                    "This address belongs to another network. The shop pays on the network `{}`.",
-                    self.network
-                )),
+                false => Err(Problem::AddressNetwork(self.network.to_string())),
             };
         }
-        let ways = match (self.has_lightning, self.has_accounts) {
-            (false, false) => "bitcoin addresses",
-            (false, true) => "bitcoin addresses and accounts on its chain",
-            (true, false) => "Lightning wallets and bitcoin addresses",
-            (true, true) => "Lightning wallets, bitcoin addresses and accounts on its chain",
-        };
-        let only = format!("This shop pays only to {ways}.");
-        let mistake =
-            |what| format!("This {what} has a typing error. Copy it from your wallet again.");
+        let payees = [
+            self.has_lightning.then_some(Payee::Wallet),
+            Some(Payee::Address),
+            self.has_accounts.then_some(Payee::Account),
+        ];
+        let payees: Vec<_> = payees.into_iter().flatten().collect();
+        let only = Problem::ShopPaysOnly(payees.clone());
         match () {
             () if to.starts_with("ln") || to.contains('@') => {
                 self.has_lightning.then_some(()).ok_or(only)
             }
             () if to.starts_with("0x") && !self.has_accounts => Err(only),
             () if to.starts_with("0x") => {
-                is_account(text.trim(), to).then_some(()).ok_or_else(|| mistake("account"))
+                is_account(text.trim(), to).then_some(()).ok_or(Problem::MistypedAccount)
             }
-            () if resembles_address(to) => Err(mistake("bitcoin address")),
-            () => Err(format!("This is not an address that the shop can read. It pays to {ways}.")),
+            () if resembles_address(to) => Err(Problem::MistypedAddress),
+            () => Err(Problem::Unreadable(payees)),
         }
     }
 }

@@ -5,30 +5,13 @@ use std::str::FromStr as _;
 use bitcoin::{Address, Amount, Denomination};
 use warpline_money::Msat;
 
+use crate::Problem;
+
 /// The parameters that a link can have only once.
 const SINGLE: [&str; 4] = ["amount", "label", "message", "pop"];
 /// The parameters with a SegWit address. Each is named after the start of its addresses.
 const SEGWIT: [&str; 3] = ["bc", "tb", "bcrt"];
 const LIGHTNING: [&str; 2] = ["lightning", "lno"];
-
-/// Why a link must not be paid. The messages are sentences for the receiver.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum LinkError {
-    #[error("This link requires `{0}`, which the shop does not support.")]
-    Required(String),
-    #[error("This link is invalid, because it has `{0}` twice.")]
-    Twice(&'static str),
-    #[error("This link is invalid, because its `amount` is not a number of bitcoin such as 0.001.")]
-    Amount,
-    #[error("This link is invalid, because its `{0}` is not an address that starts with `{0}1`.")]
-    Address(&'static str),
-    #[error("This link has no bitcoin address, Lightning invoice or offer.")]
-    NoReceiver,
-    #[error("This link is for {asked}. Make one for {wanted}.")]
-    OtherAmount { asked: Msat, wanted: Msat },
-    #[error("This code does not take payments.")]
-    NotForPayments,
-}
 
 /// The receivers in a link, the first of each kind.
 pub(super) struct Link {
@@ -39,7 +22,7 @@ pub(super) struct Link {
 
 impl Link {
     /// Reads the text after the scheme.
-    pub(super) fn read(link: &str) -> Result<Self, LinkError> {
+    pub(super) fn read(link: &str) -> Result<Self, Problem> {
         let link = link.trim_start_matches("//").split('#').next().unwrap_or_default();
         let (address, query) = link.split_once('?').unwrap_or((link, ""));
         let parameters = parameters(query)?;
@@ -47,11 +30,11 @@ impl Link {
             parameters.iter().filter(move |(name, _)| name == wanted).map(|(_, value)| value)
         };
         if let Some(name) = SINGLE.into_iter().find(|name| all(name).count() > 1) {
-            return Err(LinkError::Twice(name));
+            return Err(Problem::LinkTwice(name.to_owned()));
         }
         if let Some(name) = SEGWIT.into_iter().find(|name| !all(name).all(|it| is_segwit(it, name)))
         {
-            return Err(LinkError::Address(name));
+            return Err(Problem::LinkAddress(name.to_owned()));
         }
         let first = |names: &[&'static str]| {
             names.iter().flat_map(|name| all(name)).find(|value| !value.is_empty()).cloned()
@@ -59,7 +42,7 @@ impl Link {
         let address = Some(address.trim_end_matches('/').to_owned()).filter(|it| !it.is_empty());
         let (address, lightning) = (address.or_else(|| first(&SEGWIT)), first(&LIGHTNING));
         if address.is_none() && lightning.is_none() && !query.is_empty() {
-            return Err(LinkError::NoReceiver);
+            return Err(Problem::LinkEmpty);
         }
         let amount = first(&["amount"]).map(|text| amount(&text)).transpose()?;
         Ok(Self { address, lightning, amount: amount.filter(|amount| *amount > Msat::ZERO) })
@@ -74,7 +57,7 @@ impl Link {
 }
 
 /// The decoded parameters, with names in lower case and without `req-`.
-fn parameters(query: &str) -> Result<Vec<(String, String)>, LinkError> {
+fn parameters(query: &str) -> Result<Vec<(String, String)>, Problem> {
     // Only web forms write a space as `+`.
     let query = query.replace('+', "%2B");
     let read = form_urlencoded::parse(query.as_bytes()).map(|(name, value)| {
@@ -84,7 +67,7 @@ fn parameters(query: &str) -> Result<Vec<(String, String)>, LinkError> {
         let is_known = SINGLE.iter().chain(&SEGWIT).chain(&LIGHTNING).any(|it| *it == required);
         match is_known && required != "pop" {
             true => Ok((required.to_owned(), value.into())),
-            false => Err(LinkError::Required(name.escape_default().take(40).collect())),
+            false => Err(Problem::LinkRequires(name.escape_default().take(40).collect())),
         }
     });
     read.collect()
@@ -94,9 +77,9 @@ fn is_segwit(text: &str, prefix: &str) -> bool {
     text.to_ascii_lowercase().starts_with(&format!("{prefix}1")) && Address::from_str(text).is_ok()
 }
 
-fn amount(text: &str) -> Result<Msat, LinkError> {
+fn amount(text: &str) -> Result<Msat, Problem> {
     let is_decimal = text.bytes().all(|it| it.is_ascii_digit() || it == b'.');
     let amount = Amount::from_str_in(text, Denomination::Bitcoin).ok();
     let amount = amount.filter(|amount| is_decimal && *amount <= Amount::MAX_MONEY);
-    amount.map(Msat::from).ok_or(LinkError::Amount)
+    amount.map(Msat::from).ok_or(Problem::LinkAmount)
 }

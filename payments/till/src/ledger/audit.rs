@@ -13,12 +13,12 @@ use bitcoin::hashes::{Hash as _, sha256};
 use jiff::Timestamp;
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use serde_json::{Map, Value, json};
-use warpline_money::{Change, Decision, Msat, TransferState, TransferStep, Verdict};
+use warpline_money::{Decision, Msat, TransferState, TransferStep, Verdict, internal::Change};
 
 pub use self::check::{AuditError, check};
 pub(crate) use self::export::{Format, Selection, harmless};
 use super::{Pull, TransferOptions, payments::payment_id, record};
-use crate::{Background, Record, Transfer, store::StoreError};
+use crate::{Background, Problem, Record, Transfer, store::StoreError};
 
 /// The hash of the seal after an entry, and the entry.
 type Stored = ([u8; 32], &'static [u8]);
@@ -77,9 +77,15 @@ pub(crate) struct Cause {
     /// The label of the key in the request.
     pub(crate) key: Option<String>,
     pub(crate) reason: Option<String>,
+    /// The code of the sentence in a failing step.
+    pub(crate) problem: Option<Problem>,
 }
 
 impl Cause {
+    pub(crate) fn problem(problem: Problem) -> Self {
+        Self { problem: Some(problem), ..Self::default() }
+    }
+
     /// A request with a key of the API.
     pub(crate) fn key(label: &str) -> Self {
         Self { key: Some(label.to_owned()), ..Self::default() }
@@ -175,7 +181,7 @@ pub(crate) fn transfer(
         "to": to,
         "transfer": transfer.id,
     });
-    let event = format!("{} {}", transfer.purpose.name(), step.map_or("ordered", past));
+    let event = format!("{} {}", transfer.kind().name(), step.map_or("ordered", past));
     append(transaction, now, &event, details)
 }
 
@@ -207,7 +213,7 @@ pub(crate) fn received(
     change: &Change,
 ) -> Result<(), StoreError> {
     let Change::PaymentSettled { source, is_late } = change else { return Ok(()) };
-    let payment = record.invoice.payments.iter().find(|it| it.source == *source);
+    let payment = record.payments().find(|it| it.source == *source);
     let Some(payment) = payment else { return Ok(()) };
     let details = json!({
         "metadata": record.metadata,

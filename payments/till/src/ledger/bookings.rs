@@ -10,10 +10,13 @@ use bitcoin::{
 };
 use rust_decimal::Decimal;
 use warpline_bank::Kind;
-use warpline_money::{Account, Booking, Msat, Payment, PaymentSource, Rate, Split, TransferState};
+use warpline_money::{
+    Msat, Rate, Split, TransferState,
+    internal::{Account, Booking, Payment, PaymentSource},
+};
 
 use super::{journal, payments::payment_id, transfers::pulls::Pull};
-use crate::{Purpose, Record, Remittance, Transfer};
+use crate::{Record, Remittance, Transfer, TransferKind};
 
 /// A booking with its document.
 #[derive(Clone, Debug, PartialEq)]
@@ -135,21 +138,25 @@ pub(crate) fn sent(
         _ => return Vec::new(),
     };
     let customer = invoice.map_or(Account::Customers, customer);
-    let (from, to) = match transfer.purpose {
-        Purpose::Refund { .. } if preimage.is_none() => match destination.parse::<Address>() {
-            Ok(_) => (Account::Coins, customer),
-            Err(_) => (Account::Wallet, customer),
-        },
+    let (from, to) = match transfer.kind() {
+        TransferKind::Refund { .. } | TransferKind::PullPayment { .. } if preimage.is_none() => {
+            match destination.parse::<Address>() {
+                Ok(_) => (Account::Coins, customer),
+                Err(_) => (Account::Wallet, customer),
+            }
+        }
         // The shop owes the money to the partner that has paid.
-        Purpose::Remittance { is_bank: true, .. } => (Account::Others, customer),
-        Purpose::Refund { .. } | Purpose::Remittance { .. } => (own, customer),
-        Purpose::Payment if destination.parse::<Address>().is_ok() => {
+        TransferKind::Remittance { is_bank: true, .. } => (Account::Others, customer),
+        TransferKind::Refund { .. }
+        | TransferKind::PullPayment { .. }
+        | TransferKind::Remittance { .. } => (own, customer),
+        TransferKind::Payment if destination.parse::<Address>().is_ok() => {
             (Account::Coins, Account::Others)
         }
         // The journal has each of its steps.
-        Purpose::Withdrawal if transfer.is_peg_out() => return Vec::new(),
-        Purpose::Payment => (own, Account::Others),
-        Purpose::Withdrawal => (own, Account::Wallet),
+        TransferKind::Withdrawal if transfer.is_peg_out() => return Vec::new(),
+        TransferKind::Payment => (own, Account::Others),
+        TransferKind::Withdrawal => (own, Account::Wallet),
     };
     let payment = match preimage {
         // A payment of coins has the hash of its transaction instead of a preimage.
@@ -202,8 +209,8 @@ fn earned(
     let (income, loss) =
         ((Account::Customers, Account::Remittances), (Account::Remittances, Account::Customers));
     let amount = transfer.amount;
-    let parts = match transfer.purpose {
-        Purpose::Remittance { share, .. } => {
+    let parts = match transfer.kind() {
+        TransferKind::Remittance { share, .. } => {
             // The receiver may have got only a part.
             let [sent, whole] = [amount, split.sent].map(|it| Decimal::from(it.get()));
             let spread = split.part(sent.checked_div(whole).unwrap_or_default()).spread;
@@ -212,11 +219,13 @@ fn earned(
                 ("fee", income, amount.plus(spread), share.minus(amount).minus(spread)),
             ]
         }
-        Purpose::Refund { share, .. } => [
+        TransferKind::Refund { share, .. } => [
             ("difference", income, amount, share.minus(amount)),
             ("difference", loss, share, amount.minus(share)),
         ],
-        Purpose::Payment | Purpose::Withdrawal => [("", income, Msat::ZERO, Msat::ZERO); 2],
+        TransferKind::PullPayment { .. } | TransferKind::Payment | TransferKind::Withdrawal => {
+            [("", income, Msat::ZERO, Msat::ZERO); 2]
+        }
     };
     parts.into_iter()
 }

@@ -30,7 +30,7 @@ pub(super) fn invoice(
 ) -> Result<(), StoreError> {
     search::replace(transaction, before, std::slice::from_ref(record))?;
     // Payments are never removed from an invoice.
-    if record.invoice.payments.is_empty() { Ok(()) } else { books::invoice(transaction, record) }
+    if record.has_payments() { books::invoice(transaction, record) } else { Ok(()) }
 }
 
 /// Indexes the records of an earlier release. After an interruption, the next call starts again.
@@ -46,7 +46,7 @@ pub(crate) async fn complete(store: &Store) -> Result<(), StoreError> {
     in_batches(store, record::INVOICES, |transaction, batch: Vec<(_, Record)>| {
         let records: Vec<_> = batch.into_iter().map(|(_, record)| record).collect();
         search::replace(transaction, None, &records)?;
-        let mut paid = records.iter().filter(|it| !it.invoice.payments.is_empty());
+        let mut paid = records.iter().filter(|it| it.has_payments());
         paid.try_for_each(|record| books::invoice(transaction, record))
     })
     .await?;

@@ -6,7 +6,10 @@ use alloy_primitives::{B256, U256};
 use redb::{ReadTransaction, ReadableTable as _, Table, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_coin::{Receipt, WEI_PER_SAT};
-use warpline_money::{Account, Booking, Msat};
+use warpline_money::{
+    Msat,
+    internal::{Account, Booking},
+};
 
 use super::index;
 use crate::store::{self, StoreError};

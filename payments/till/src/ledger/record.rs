@@ -12,7 +12,8 @@ use bitcoin::{
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use warpline_money::{
-    Invoice, Moment, Msat, PaymentSource, Price, Rate, Summary, Terms, Unit, changes,
+    Invoice, Msat, Price, Rate, Summary, Terms, Unit,
+    internal::{self, Moment, Payment, PaymentSource, changes},
 };
 
 use super::{
@@ -119,16 +120,35 @@ impl Record {
         self.reported
     }
 
-    /// The invoice at a moment. Its time stands still at an unseen end.
-    pub(crate) fn moment(&self, Now { time, tip }: Now) -> Moment<'_> {
-        let end = if self.is_end_unseen { self.invoice.terms.last_second() } else { u64::MAX };
-        Moment { invoice: &self.invoice, now: time.min(end), tip }
+    /// The payments of all methods. Only a method's own watcher uses the field that stores them: `invoice` is
+    /// frozen, so a new method gets another field, which this function adds.
+    pub(crate) fn payments(&self) -> impl DoubleEndedIterator<Item = Payment> + Clone {
+        self.invoice.payments.iter().map(Payment::of)
+    }
+
+    pub(crate) fn has_payments(&self) -> bool {
+        self.payments().next().is_some()
+    }
+
+    /// The bitcoin that the payer cannot take back any more.
+    pub(crate) fn final_payments(&self, tip: u32) -> impl Iterator<Item = Payment> {
+        self.payments().filter(move |it| it.is_final_bitcoin(self.invoice.terms, tip))
+    }
+
+    /// The invoice with the [payments of all methods](Self::payments).
+    pub(crate) fn whole_invoice(&self) -> internal::Invoice {
+        let Invoice { terms, decision, .. } = self.invoice;
+        internal::Invoice { terms, payments: self.payments().collect(), decision }
+    }
+
+    /// The invoice's own time, which stands still at an unseen end.
+    pub(crate) fn time_at(&self, time: u64) -> u64 {
+        if self.is_end_unseen { time.min(self.invoice.terms.last_second()) } else { time }
     }
 
     /// The state of the invoice at a moment.
     pub(crate) fn summary(&self, now: Now) -> Summary {
-        let Moment { invoice, now, tip } = self.moment(now);
-        invoice.summary(now, tip)
+        self.whole_invoice().summary(self.time_at(now.time), now.tip)
     }
 
     /// Whether the price has a value in bitcoin. Otherwise, only issued money can pay it, and the amounts of the
@@ -171,7 +191,7 @@ impl Record {
         // Nodes on the route know the preimage of a paid invoice, and could keep a second payment.
         let is_paid = |request: &LightningRequest| {
             let source = PaymentSource::Lightning(request.payment_hash);
-            self.invoice.payments.iter().any(|payment| payment.source == source)
+            self.payments().any(|payment| payment.source == source)
         };
         let is_due = |it: &LightningRequest| it.amount == summary.due || self.awaits_amount();
         self.requests.iter().rfind(|it| is_due(it) && !is_paid(it))
@@ -262,14 +282,18 @@ pub(crate) fn update(
         watch_address(transaction, &mut record)?;
     }
     let (time, tip) = before.reported;
-    let happened = changes(before.moment(Now { time, tip }), record.moment(now));
+    let (old, new) = (before.whole_invoice(), record.whole_invoice());
+    let happened = changes(
+        Moment { invoice: &old, now: before.time_at(time), tip },
+        Moment { invoice: &new, now: record.time_at(now.time), tip: now.tip },
+    );
     record.reported = (now.time, now.tip);
     for change in &happened {
         audit::received(transaction, now.time, &record, change)?;
         webhooks::enqueue(transaction, &record, Some(change))?;
     }
     let mut confirming = transaction.open_table(CONFIRMING)?;
-    match record.invoice.is_final(now.tip) {
+    match new.is_final(now.tip) {
         true => drop(confirming.remove(id.0)?),
         false => drop(confirming.insert(id.0, ())?),
     }

@@ -18,7 +18,8 @@ use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use serde_json::Map;
 use warpline_money::{
-    Decision, Invoice, Margin, Msat, Price, RefundWish, Split, Status, TransferState, TransferStep,
+    Decision, Margin, Msat, Price, RefundWish, Split, Status, TransferState, TransferStep,
+    internal::Invoice,
 };
 
 pub(crate) use self::quotes::Quotes;
@@ -28,7 +29,7 @@ pub use self::{
 };
 use super::{Ledger, Now, record, transfers};
 use crate::{
-    Background, InvoiceId, Purpose, QuoteId, Rates, Record, RefundKey, Transfer, TransferId,
+    Background, InvoiceId, QuoteId, Rates, Record, RefundKey, Transfer, TransferId, TransferKind,
     store::StoreError,
 };
 
@@ -78,21 +79,21 @@ pub(crate) fn follow(
     let Some(remittance) = &record.remittance else { return Ok(()) };
     // A merchant can mark an invoice as settled, but that moves no money.
     let decision = record.invoice.decision.filter(|it| *it == Decision::Invalid);
-    let invoice = Invoice { decision, ..record.invoice.clone() };
-    let status = invoice.summary(record.moment(now).now, now.tip).status;
+    let invoice = Invoice { decision, ..record.whole_invoice() };
+    let status = invoice.summary(record.time_at(now.time), now.tip).status;
     if matches!(status, Status::New | Status::Processing) {
         return Ok(());
     }
     let known = transfers::of(transaction, record.id)?;
     let received: Msat = invoice.final_payments(now.tip).map(|it| it.amount).sum();
-    let order = |amount, state, purpose, receiver| {
+    let order = |amount, state, kind: TransferKind, receiver| {
         let transfer = Transfer {
             id: TransferId::random(),
             amount,
             max_fee: transfers::fee_limit(amount),
             created_at: now.time,
             state,
-            purpose,
+            purpose: kind.stored(),
             ordered_by: "remittances".to_owned(),
             background: Background { receiver, ..Background::default() },
         };
@@ -105,16 +106,19 @@ pub(crate) fn follow(
         let excess = received.minus(split.paid());
         let share = split.paid().plus(if excess < MIN_REFUND { excess } else { Msat::ZERO });
         let is_bank = bank.is_some();
-        let purpose = Purpose::Remittance { invoice: record.id, share, is_bank };
+        let kind = TransferKind::Remittance { invoice: record.id, share, is_bank };
         let receiver = bank.as_ref().map(BankPayout::receiver).unwrap_or_default();
-        let id = order(split.sent, TransferState::Named { to: to.clone() }, purpose, receiver)?;
+        let id = order(split.sent, TransferState::Named { to: to.clone() }, kind, receiver)?;
         if let Some(payout) = bank {
             bank::add(transaction, id, payout)?;
         }
     }
     // A Lightning node can report a failure first, and then the success.
     let has_arrived = known.iter().any(|it| {
-        matches!((&it.purpose, &it.state), (Purpose::Remittance { .. }, TransferState::Sent { .. }))
+        matches!(
+            (it.kind(), &it.state),
+            (TransferKind::Remittance { .. }, TransferState::Sent { .. })
+        )
     });
     let returned = transfers::returned(transaction, record.id)?;
     if has_arrived && returned > received {
@@ -128,15 +132,15 @@ pub(crate) fn follow(
     }
     // Everything else comes back, unless the merchant has cancelled that.
     let cancelled = known.iter().filter(|it| it.state == TransferState::Cancelled);
-    let cancelled = cancelled.filter_map(|it| match it.purpose {
-        Purpose::Refund { share, .. } => Some(share),
+    let cancelled = cancelled.filter_map(|it| match it.kind() {
+        TransferKind::Refund { share, .. } => Some(share),
         _ => None,
     });
     let returned = returned.plus(cancelled.sum());
     if let Ok(rest) = invoice.refund(RefundWish::AsPaid, returned, now.tip, None, None) {
         let (key, share) = (RefundKey::random(), rest.share);
-        let purpose = Purpose::Refund { invoice: record.id, share, key };
-        order(rest.amount, TransferState::OPEN, purpose, Map::new())?;
+        let kind = TransferKind::Refund { invoice: record.id, share, key };
+        order(rest.amount, TransferState::OPEN, kind, Map::new())?;
     }
     Ok(())
 }

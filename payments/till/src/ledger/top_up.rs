@@ -45,8 +45,9 @@ pub(super) fn follow(record: &mut Record) {
         return;
     }
     let old = record.invoice.terms;
-    let present = || record.invoice.payments.iter().filter(|it| it.state != PaymentState::Gone);
-    let timely: Msat = present().filter(|it| !old.is_late(it)).map(|it| it.amount).sum();
+    let present = || record.payments().filter(|it| it.state != PaymentState::Gone);
+    let timely: Msat =
+        present().filter(|it| !old.is_late_at(it.received_at)).map(|it| it.amount).sum();
     // Late money sets no price, but needs the confirmations of its size, too.
     let confirmations = Terms::new(present().map(|it| it.amount).sum(), 0, 0).confirmations;
     let usual = Terms::new(timely.max(ANY_AMOUNT), old.created_at, 0);

@@ -3,6 +3,7 @@
 //! Everything here is a record. The money itself is sent by the [`Cashier`](crate::Cashier).
 
 pub(crate) mod cover;
+mod kind;
 mod lists;
 mod options;
 mod outgoing;
@@ -19,7 +20,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 use warpline_money::{Msat, TransferState, TransferStep};
 
-pub use self::outgoing::PegRequest;
+#[expect(deprecated, reason = "the field `purpose` has this type")]
+pub use self::kind::Purpose;
+pub use self::{kind::TransferKind, outgoing::PegRequest};
 pub(crate) use self::{
     lists::{index, planned_withdrawal},
     options::TransferOptions,
@@ -27,7 +30,7 @@ pub(crate) use self::{
 };
 use super::{Cause, Ledger, Now, audit, record, settings, webhooks};
 use crate::{
-    InvoiceId, Order, Outcome, RefundKey, Remittance, TransferId,
+    InvoiceId, Order, Outcome, Problem, RefundKey, Remittance, TransferId,
     store::{self, StoreError},
 };
 
@@ -65,8 +68,8 @@ pub struct Transfer {
     pub created_at: u64,
     /// What has become of it.
     pub state: TransferState,
-    /// Why the shop sends it.
-    pub purpose: Purpose,
+    /// The stored form of the [`kind`](Self::kind).
+    pub purpose: kind::Stored,
     /// The label of the key that has ordered the transfer.
     pub ordered_by: String,
     /// What people and software have said about it.
@@ -88,58 +91,25 @@ pub struct Background {
     pub attempts: u32,
 }
 
-/// Why a shop sends money.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum Purpose {
-    /// A customer gets money back.
-    Refund {
-        /// The invoice that the customer has paid. A pull payment has none: zeros stand here, and
-        /// [`Transfer::invoice`] returns `None`.
-        invoice: InvoiceId,
-        /// The part of the received satoshis that this returns.
-        share: Msat,
-        /// Opens the customer's page.
-        key: RefundKey,
-    },
-    /// The shop sends a customer's money on.
-    Remittance {
-        /// The invoice that the customer has paid.
-        invoice: InvoiceId,
-        /// The part of the received satoshis that this settles, with the shop's fees.
-        share: Msat,
-        /// Whether a partner pays to a bank account, and not the shop's wallet.
-        is_bank: bool,
-    },
-    /// The merchant pays for something.
-    Payment,
-    /// The Lightning node or the peg of a chain sends the shop's money to the merchant's own wallet.
-    Withdrawal,
-}
-
-impl Purpose {
-    /// The name in the audit log and in questions to the policy.
-    pub(crate) const fn name(&self) -> &'static str {
-        match self {
-            Self::Refund { .. } => "refund",
-            Self::Remittance { .. } => "remittance",
-            Self::Payment => "payment",
-            Self::Withdrawal => "withdrawal",
-        }
-    }
-}
-
 impl Transfer {
+    /// Why the shop sends the money.
+    pub const fn kind(&self) -> TransferKind {
+        TransferKind::of(self.purpose)
+    }
+
     pub(crate) fn is_peg_out(&self) -> bool {
-        self.purpose == Purpose::Withdrawal && self.ordered_by == WITHDRAW_COINS
+        self.kind() == TransferKind::Withdrawal && self.ordered_by == WITHDRAW_COINS
     }
 
     /// The invoice whose money this is.
     pub fn invoice(&self) -> Option<InvoiceId> {
-        match self.purpose {
-            Purpose::Refund { invoice: InvoiceId::NONE, .. } => None,
-            Purpose::Refund { invoice, .. } | Purpose::Remittance { invoice, .. } => Some(invoice),
-            Purpose::Payment | Purpose::Withdrawal => None,
+        match self.kind() {
+            TransferKind::Refund { invoice, .. } | TransferKind::Remittance { invoice, .. } => {
+                Some(invoice)
+            }
+            TransferKind::PullPayment { .. } | TransferKind::Payment | TransferKind::Withdrawal => {
+                None
+            }
         }
     }
 }
@@ -176,7 +146,7 @@ pub(crate) fn insert(
     if let Some(invoice) = transfer.invoice() {
         transaction.open_table(OF_INVOICES)?.insert((invoice.0, id), ())?;
     }
-    if let Purpose::Refund { key, .. } = transfer.purpose {
+    if let Some(key) = transfer.kind().claim_key() {
         transaction.open_table(KEYS)?.insert(key.0, id)?;
     }
     put(transaction, transfer)?;
@@ -189,7 +159,9 @@ pub(crate) fn put(transaction: &WriteTransaction, transfer: &Transfer) -> Result
     let mut active = transaction.open_table(ACTIVE)?;
     // Only `till withdraw` starts a withdrawal.
     let is_started = matches!(transfer.state, TransferState::Sending { .. });
-    match transfer.state.is_under_way() && (transfer.purpose != Purpose::Withdrawal || is_started) {
+    match transfer.state.is_under_way()
+        && (transfer.kind() != TransferKind::Withdrawal || is_started)
+    {
         true => drop(active.insert(id, ())?),
         false => drop(active.remove(id)?),
     }
@@ -221,6 +193,17 @@ pub(crate) fn step(
     step_by(transaction, id, now, step, Cause::default())
 }
 
+/// The [`step`] for a receiver that cannot be paid.
+pub(crate) fn refuse(
+    transaction: &WriteTransaction,
+    id: TransferId,
+    now: u64,
+    problem: Problem,
+) -> Result<Option<Transfer>, StoreError> {
+    let step = TransferStep::Refuse { problem: problem.to_string() };
+    step_by(transaction, id, now, step, Cause::problem(problem))
+}
+
 /// The same as [`step`], with the person or the program that has decided.
 pub(crate) fn step_by(
     transaction: &WriteTransaction,
@@ -230,7 +213,7 @@ pub(crate) fn step_by(
     cause: Cause,
 ) -> Result<Option<Transfer>, StoreError> {
     let Some(mut transfer) = get_in(transaction, id)? else { return Ok(None) };
-    let is_refund = matches!(transfer.purpose, Purpose::Refund { .. });
+    let is_refund = transfer.kind().claim_key().is_some();
     let Some(state) = transfer.state.after(step.clone(), is_refund) else { return Ok(None) };
     let old = std::mem::replace(&mut transfer.state, state);
     if step == TransferStep::Release {
@@ -250,13 +233,17 @@ pub(crate) fn pay_part(
     cause: Cause,
 ) -> Result<Option<Transfer>, StoreError> {
     let Some(mut transfer) = get_in(transaction, id)? else { return Ok(None) };
-    let Purpose::Remittance { invoice, share, .. } = &mut transfer.purpose else { return Ok(None) };
-    let remittance = record::get_in(transaction, *invoice)?.and_then(|record| record.remittance);
+    let TransferKind::Remittance { invoice, is_bank, .. } = transfer.kind() else {
+        return Ok(None);
+    };
+    let remittance = record::get_in(transaction, invoice)?.and_then(|record| record.remittance);
     let Some(Remittance { split, .. }) = remittance else { return Ok(None) };
     let (split, step) = (split.part(part), TransferStep::PaidByBank { to, at: now });
     let (old, next) = (transfer.state.clone(), transfer.state.after(step.clone(), false));
     if transfer.amount != split.sent {
-        (transfer.amount, *share) = (split.sent, split.paid());
+        transfer.amount = split.sent;
+        transfer.purpose =
+            TransferKind::Remittance { invoice, share: split.paid(), is_bank }.stored();
     } else if next.is_none() {
         return Ok(None);
     }
@@ -274,6 +261,11 @@ fn change(
     cause: Cause,
 ) -> Result<Option<Transfer>, StoreError> {
     put(transaction, &transfer)?;
+    let options = TransferOptions::of(transaction, transfer.id)?;
+    if options.problem != cause.problem {
+        TransferOptions { problem: cause.problem.clone(), ..options }
+            .put(transaction, transfer.id)?;
+    }
     audit::transfer(transaction, now, &transfer, Some(&step), cause)?;
     if state_name(old) != state_name(&transfer.state) {
         webhooks::enqueue_transfer(transaction, &transfer, now)?;
@@ -307,8 +299,7 @@ pub(crate) fn order(
     // A wallet pays a Lightning invoice once. So two receivers would count on the same payment, and
     // a late report about the first attempt could be taken for one about the second.
     if orders.get(order.id.to_byte_array())?.is_some() {
-        let problem = "This invoice was used before. Make a new one.".to_owned();
-        return step(transaction, id, now, TransferStep::Refuse { problem });
+        return refuse(transaction, id, now, Problem::Used);
     }
     orders.insert(order.id.to_byte_array(), id.0)?;
     step(
@@ -347,9 +338,11 @@ pub(crate) fn returned(
 ) -> Result<Msat, StoreError> {
     let transfers = of(transaction, invoice)?.into_iter().filter(|it| it.state.is_promised());
     Ok(transfers
-        .map(|transfer| match transfer.purpose {
-            Purpose::Refund { share, .. } | Purpose::Remittance { share, .. } => share,
-            Purpose::Payment | Purpose::Withdrawal => Msat::ZERO,
+        .map(|transfer| match transfer.kind() {
+            TransferKind::Refund { share, .. } | TransferKind::Remittance { share, .. } => share,
+            TransferKind::PullPayment { .. } | TransferKind::Payment | TransferKind::Withdrawal => {
+                Msat::ZERO
+            }
         })
         .sum())
 }
@@ -403,6 +396,18 @@ impl Ledger {
         get(&self.store.read()?, id)
     }
 
+    /// Why the last attempt to pay a transfer has failed.
+    pub(crate) fn problem(&self, transfer: &Transfer) -> Result<Option<Problem>, StoreError> {
+        let (TransferState::Open { problem: Some(sentence), .. }
+        | TransferState::Failed { problem: sentence, .. }
+        | TransferState::Returned { problem: sentence, .. }) = &transfer.state
+        else {
+            return Ok(None);
+        };
+        let code = TransferOptions::read(&self.store.read()?, transfer.id)?.problem;
+        Ok(code.or_else(|| Some(Problem::Uncoded(sentence.clone()))))
+    }
+
     pub(crate) fn refund(&self, key: RefundKey) -> Result<Option<Transfer>, StoreError> {
         let id = self.store.read()?.open_table(KEYS)?.get(key.0)?.map(|id| id.value());
         id.map_or(Ok(None), |id| self.transfer(TransferId(id)))
@@ -417,6 +422,7 @@ impl Ledger {
         &self,
         order: sha256::Hash,
         outcome: Outcome,
+        problem: Option<Problem>,
     ) -> Result<(), StoreError> {
         let at = self.now().time;
         let finish = move |transaction: &WriteTransaction| {
@@ -431,7 +437,7 @@ impl Ledger {
                 Outcome::Failed { problem } => TransferStep::Fail { order, problem },
             };
             let is_paid = matches!(end, TransferStep::Succeed { .. });
-            let changed = step(transaction, id, at, end)?;
+            let changed = step_by(transaction, id, at, end, Cause { problem, ..Cause::default() })?;
             // The customer has named another destination after the shop had believed in a failure.
             if is_paid && changed.is_none() && !is_sent(transaction, id)? {
                 tracing::error!(transfer = %id, %order, "a payment has arrived after it was given up");
@@ -460,7 +466,7 @@ impl Ledger {
             max_fee: fee,
             created_at: at,
             state: TransferState::Sent { to: sent.to_string(), at, fee, preimage: None },
-            purpose: Purpose::Withdrawal,
+            purpose: TransferKind::Withdrawal.stored(),
             ordered_by: WITHDRAW.to_owned(),
             background: Background::default(),
         };

@@ -11,11 +11,14 @@ use base64::Engine as _;
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
-use warpline_money::{Change, Msat, PaymentSource, Status};
+use warpline_money::{
+    Msat, Status,
+    internal::{Change, PaymentSource},
+};
 
 use super::{payments, record::Now, transfers::state_name};
 use crate::{
-    InvoiceId, Purpose, Record, Transfer,
+    InvoiceId, Record, Transfer,
     store::{self, StoreError},
 };
 
@@ -138,7 +141,7 @@ pub(crate) fn enqueue_transfer(
     let event = json!({
         "payoutId": transfer.id,
         "payoutState": state_name(&transfer.state),
-        "pullPaymentId": matches!(transfer.purpose, Purpose::Refund { .. }).then_some(transfer.id),
+        "pullPaymentId": transfer.kind().claim_key().is_some().then_some(transfer.id),
         "invoiceId": transfer.invoice(),
     });
     enqueue_all(transaction, "PayoutUpdated", transfer.id.0, &event, time)
@@ -212,8 +215,8 @@ fn add(
 /// The type of a notification, as BTCPay Server names it, and the fields that only this type has.
 fn describe(record: &Record, change: Option<&Change>) -> Option<(&'static str, Value)> {
     let payment = |source: &PaymentSource, is_late: bool| {
-        let payment = record.invoice.payments.iter().find(|it| it.source == *source);
-        let payment = payment.map(|it| payments::payment(it, record, record.reported().1));
+        let payment = record.payments().find(|it| it.source == *source);
+        let payment = payment.map(|it| payments::payment(&it, record, record.reported().1));
         json!({
             "afterExpiration": is_late,
             "paymentMethodId": payments::method(source).to_string(),

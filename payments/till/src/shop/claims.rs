@@ -7,7 +7,8 @@ use warpline_money::{Msat, TransferState, TransferStep};
 
 use super::MIN_OUTPUT;
 use crate::{
-    Background, InvoiceId, Outcome, Purpose, RefundKey, Shop, Transfer, TransferId,
+    Background, InvoiceId, Outcome, Payee, Problem, RefundKey, Shop, Transfer, TransferId,
+    TransferKind,
     destination::{self, Destination, Payable, UNREADABLE},
     ledger::{
         Pull, TransferOptions,
@@ -70,7 +71,7 @@ impl Shop {
         let waits = |it: &Transfer| {
             let has_ended =
                 matches!(it.state, TransferState::Sent { .. } | TransferState::ByHand { .. });
-            it.state.is_promised() && !has_ended && it.purpose != Purpose::Withdrawal
+            it.state.is_promised() && !has_ended && it.kind() != TransferKind::Withdrawal
         };
         Ok(self
             .ledger()
@@ -87,7 +88,13 @@ impl Shop {
     /// # Errors
     /// Fails if the database fails. Report the end again then.
     pub async fn finish(&self, order: sha256::Hash, outcome: Outcome) -> Result<(), StoreError> {
-        self.ledger().finish(order, outcome).await
+        self.ledger().finish(order, outcome, None).await
+    }
+
+    /// Does [`finish`](Self::finish) for a failure with a code.
+    #[doc(hidden)]
+    pub async fn fail(&self, order: sha256::Hash, problem: Problem) -> Result<(), StoreError> {
+        self.ledger().finish(order, Outcome::failed(&problem), Some(problem)).await
     }
 
     /// Records where the customer wants a refund, and what else the customer has written. The cashier
@@ -139,7 +146,7 @@ impl Shop {
                 transfers::step(transaction, id, now, TransferStep::Name { to })?.is_some();
             let Some(problem) = problem else { return Ok(is_named) };
             // The refund is open again, and its page shows the reason.
-            transfers::step(transaction, id, now, TransferStep::Refuse { problem })?;
+            transfers::refuse(transaction, id, now, problem)?;
             Ok(false)
         };
         let is_named = self.store().write(named).await?;
@@ -149,30 +156,28 @@ impl Shop {
 }
 
 /// Refuses a receiver that could not be paid after the approval, while the customer is still on the page.
-fn check(to: String, refund: &Transfer, pull: &Pull, now: u64) -> Result<String, String> {
+fn check(to: String, refund: &Transfer, pull: &Pull, now: u64) -> Result<String, Problem> {
     let least = now.saturating_add(u64::from(pull.min_valid_days) * DAY_S);
     if pull.min_valid_days > 0 && destination::expires_at(&to).is_some_and(|end| end < least) {
-        let problem = "This Lightning invoice expires too soon. Use a Lightning address, or an invoice that is \
-                       valid for longer.";
-        return Err(problem.to_owned());
+        return Err(Problem::ExpiresSoon);
     }
     let is_address = to.parse::<Address<NetworkUnchecked>>().is_ok();
     if pull.needs_approval && is_address && refund.amount < MIN_OUTPUT {
-        return Err("This is too little for a bitcoin address.".to_owned());
+        return Err(Problem::TooLittle);
     }
     Ok(to)
 }
 
-/// The receiver in a customer's `text`, or a sentence that says why the refund cannot go there.
+/// The receiver in a customer's `text`, or why the refund cannot go there.
 /// The customer has seen the amount of the refund, so that of a link does not count.
 fn choose(
     text: &str,
     has_lightning: bool,
     payable: Payable,
     options: &TransferOptions,
-) -> Result<String, String> {
+) -> Result<String, Problem> {
     let by_lightning = has_lightning && options.allows(Method::Lightning);
-    let destination = Destination::read(text, by_lightning).map_err(|it| it.to_string())?;
+    let destination = Destination::read(text, by_lightning)?;
     if !destination.to.is_empty() {
         payable.check(text, &destination.to)?;
     }
@@ -180,9 +185,9 @@ fn choose(
         return Ok(destination.to);
     }
     let ways = options.methods.iter().map(|method| match method {
-        Method::Bitcoin => "a bitcoin address",
-        Method::Lightning => "a Lightning wallet",
-        Method::Coins | Method::Issued(_) => "an account on the chain",
+        Method::Bitcoin => Payee::Address,
+        Method::Lightning => Payee::Wallet,
+        Method::Coins | Method::Issued(_) => Payee::Account,
     });
-    Err(format!("This refund can go only to {}.", ways.collect::<Vec<_>>().join(" or ")))
+    Err(Problem::RefundGoesOnly(ways.collect()))
 }

@@ -1,14 +1,17 @@
 //! How a shop sells, and the wishes for an invoice.
 
+use std::sync::Arc;
+
 use bitcoin::{Address, Network, hashes::sha256};
 use redb::WriteTransaction;
 use serde_json::{Map, Value, json};
 use warpline_money::{Msat, Price, TransferStep, Unit};
 
 use crate::{
-    CoinPayout, IssuedMoney, Once, Payout, Policy, Quote, RemittanceConfig, Shop,
+    Clock, CoinPayout, IssuedMoney, Lightning, Once, Payout, Policy, Quote, Rates,
+    RemittanceConfig, Shop,
     ledger::{audit, settings, transfers},
-    store::StoreError,
+    store::{Store, StoreError},
 };
 
 const NOTED: &str = "settings in the audit log";
@@ -41,6 +44,17 @@ pub struct ShopConfig {
     pub policy: Option<Policy>,
     /// Whether webhooks can go to private addresses, such as a shop system on the same machine.
     pub has_private_webhooks: bool,
+}
+
+/// All that a shop opens with. [`ShopConfig`] is frozen, so a new setting is a field here, and [`Shop::open`] supplies
+/// its default.
+#[doc(hidden)]
+pub struct ShopSetup {
+    pub config: ShopConfig,
+    pub store: Store,
+    pub clock: Clock,
+    pub rates: Rates,
+    pub lightning: Option<Arc<dyn Lightning>>,
 }
 
 impl ShopConfig {

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redb::WriteTransaction;
-use warpline_money::{Change, Invoice, Msat, Price, Rate, Status, Terms, Unit};
+use warpline_money::{Invoice, Msat, Price, Rate, Status, Terms, Unit, internal::Change};
 
 use super::{CreateError, MIN_OUTPUT, NewInvoice, Shop};
 use crate::{
@@ -161,7 +161,11 @@ impl Shop {
     /// # Errors
     /// Fails if the receiver cannot be paid, or if there is no rate.
     pub async fn quote(&self, to: Receiver, price: Option<Price>) -> Result<Quote, QuoteError> {
-        self.remittances().quote(to, price, self.config().currency, &self.config().name).await
+        let config = self.config();
+        self.remittances()
+            .quote(to, price, config.currency, &config.name)
+            .await
+            .map_err(|it| it.error)
     }
 
     /// Returns an open quote; `None` if there is none, or if it was forgotten.

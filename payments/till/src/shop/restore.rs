@@ -9,7 +9,7 @@ use serde_json::json;
 use warpline_money::{TransferState, TransferStep, Verdict};
 
 use crate::{
-    Purpose, Shop, Transfer,
+    Shop, Transfer, TransferKind,
     ledger::{Cause, Outgoing, audit, record, remittances, settings, transfers, webhooks},
     store::{self, Store, StoreError},
 };
@@ -129,7 +129,7 @@ impl Shop {
         by: Option<String>,
     ) -> Result<(Verdict, Option<String>), StoreError> {
         let is_decided = transfer.background.released_by.is_some();
-        if is_decided || transfer.purpose == Purpose::Withdrawal {
+        if is_decided || transfer.kind() == TransferKind::Withdrawal {
             return Ok((verdict, by));
         }
         let newest = settings::read::<Option<u64>>(&self.store().read()?, RESTORED)?.flatten();
@@ -151,7 +151,7 @@ impl Shop {
 /// Whether the money can still go to another person.
 fn can_leave(transfer: &Transfer) -> bool {
     let is_sent = matches!(transfer.state, TransferState::Sent { .. });
-    transfer.state.is_promised() && !is_sent && transfer.purpose != Purpose::Withdrawal
+    transfer.state.is_promised() && !is_sent && transfer.kind() != TransferKind::Withdrawal
 }
 
 fn hold(

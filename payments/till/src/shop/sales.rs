@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use jiff::{Timestamp, ToSpan as _, civil::Date, tz::TimeZone};
 use rust_decimal::Decimal;
-use warpline_money::{Msat, PaymentSource, PaymentState, Status, Summary, Unit};
+use warpline_money::{Msat, PaymentState, Status, Summary, Unit, internal::PaymentSource};
 
 use crate::{InvoiceId, Record, Shop, store::StoreError};
 
@@ -103,7 +103,7 @@ fn value(record: &Record, summary: &Summary, own: Unit) -> (Unit, Decimal) {
 
 /// Whether a bitcoin transaction has paid to the address of an invoice.
 pub(super) fn has_used_address(record: &Record) -> bool {
-    let mut payments = record.invoice.payments.iter();
+    let mut payments = record.payments();
     payments
         .any(|it| matches!(it.source, PaymentSource::Bitcoin(_)) && it.state != PaymentState::Gone)
 }

@@ -9,7 +9,7 @@ use redb::WriteTransaction;
 use warpline_money::{Msat, TransferState, TransferStep};
 
 use crate::{
-    Purpose, Shop, Transfer,
+    Shop, Transfer, TransferKind,
     ledger::{Cause, audit, journal, transfers},
     store::StoreError,
 };
@@ -88,8 +88,8 @@ impl Shop {
 
     /// The withdrawal with one of these transactions.
     fn withdrawal(&self, transactions: &[Txid]) -> Result<Option<Transfer>, StoreError> {
-        let is_wanted = |transfer: &Transfer| match (&transfer.purpose, &transfer.state) {
-            (Purpose::Withdrawal, TransferState::Sent { to, .. }) => {
+        let is_wanted = |transfer: &Transfer| match (transfer.kind(), &transfer.state) {
+            (TransferKind::Withdrawal, TransferState::Sent { to, .. }) => {
                 to.parse().is_ok_and(|sent| transactions.contains(&sent))
             }
             _ => false,

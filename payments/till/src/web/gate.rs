@@ -212,7 +212,7 @@ impl Gate {
     /// Whether a paid invoice is for `path`, and is not too old.
     fn opens(&self, record: &Record, path: &str) -> bool {
         let is_for_path = record.metadata.get(PATH).and_then(Value::as_str) == Some(path);
-        let paid_at = record.invoice.payments.iter().map(|payment| payment.received_at).max();
+        let paid_at = record.payments().map(|payment| payment.received_at).max();
         let now = self.shop.now().time;
         // A Lightning invoice cannot be paid after its end.
         let latest = record.invoice.terms.expires_at;

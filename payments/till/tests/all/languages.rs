@@ -89,13 +89,13 @@ fn the_pages_use_exactly_the_keys_of_the_catalogue() {
         parts.is_some_and(|(group, it)| groups.contains(group) && !it.is_empty() && is_name(it))
     };
     let used: BTreeSet<_> = pages.split('"').filter(is_key).collect();
-    let is_found_by_text = |key: &str| key.starts_with("problem.") || key.starts_with("part.");
+    let is_found_by_text = |key: &str| ["part.fee", "part.spread", "part.payout"].contains(&key);
     let unused: Vec<_> = keys.difference(&used).filter(|key| !is_found_by_text(key)).collect();
     let unknown: Vec<_> = used.difference(&keys).collect();
     assert!(unused.is_empty() && unknown.is_empty(), "unused {unused:?}, unknown {unknown:?}");
 }
 
-/// A sentence that changes only in the code would lose its translations.
+/// The API and the English pages say the same.
 #[test]
 fn the_wallets_write_the_sentences_of_the_english_catalogue() {
     let code = ["src", "../lightning/src", "../bank/src"].map(|it| code(&folder(it)));

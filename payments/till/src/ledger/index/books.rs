@@ -8,7 +8,10 @@ use std::{collections::BTreeMap, ops::RangeInclusive};
 use redb::{ReadOnlyTable, ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
-use warpline_money::{Account, Currency, Msat, Payment, Rate, balance};
+use warpline_money::{
+    Currency, Msat, Rate,
+    internal::{Account, Payment, balance},
+};
 
 use super::search;
 use crate::{
@@ -179,10 +182,10 @@ fn code(currency: Currency) -> Code {
 }
 
 /// The rows of an invoice's payments that are final or in a block.
-fn rows(record: &Record) -> impl Iterator<Item = (&Payment, Row)> {
-    let payments = record.invoice.final_payments(u32::MAX);
+fn rows(record: &Record) -> impl Iterator<Item = (Payment, Row)> {
+    let payments = record.final_payments(u32::MAX);
     let entries =
-        payments.flat_map(|it| bookings::received(record, it, OWN).map(|entry| (it, entry)));
+        payments.flat_map(|it| bookings::received(record, &it, OWN).map(|entry| (it, entry)));
     (0..).zip(entries).filter_map(|(number, (payment, entry))| {
         Some((payment, Row::new(Source::of(record), number, &entry)?))
     })
@@ -291,7 +294,7 @@ impl View {
             let Some(record) = record::readable(record::get(&read, id))? else { continue };
             let source = Source::of(&record).key();
             for (payment, row) in rows(&record) {
-                if record.invoice.final_payments(tip).all(|it| it.source != payment.source) {
+                if record.final_payments(tip).all(|it| it.source != payment.source) {
                     pending.insert(Position { at: row.at, source, number: row.number }, row);
                 }
             }

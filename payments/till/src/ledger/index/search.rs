@@ -8,7 +8,7 @@ use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use redb::{ReadTransaction, TableDefinition, WriteTransaction};
 use serde_json::Value;
-use warpline_money::{Payment, PaymentState, Status, Terms};
+use warpline_money::{PaymentState, Status, Terms, internal::Payment};
 
 use crate::{
     InvoiceId, Record,
@@ -77,7 +77,7 @@ fn texts(record: &Record) -> impl Iterator<Item = (Kind, String)> {
     let codes = (own.into_iter().flatten())
         .chain(requests.flat_map(|it| [it.bolt11.clone(), it.payment_hash.to_string()]))
         .chain(record.offers.iter().map(|offer| offer.address.to_string()))
-        .chain(record.invoice.payments.iter().map(|it| payments::payment_id(&it.source)));
+        .chain(record.payments().map(|it| payments::payment_id(&it.source)));
     (record.order_id().into_iter().map(|it| (Kind::Order, it)))
         .chain(words.map(|it| (Kind::Word, it)))
         .chain(codes.map(|it| (Kind::Code, it)))
@@ -91,8 +91,8 @@ pub(crate) fn has_text(record: &Record, text: &str) -> bool {
 
 /// Whether an invoice has payments, but ends expired or invalid unless more money comes.
 pub(crate) fn has_failed(record: &Record) -> bool {
-    let status = record.invoice.summary(u64::MAX, u32::MAX).status;
-    !record.invoice.payments.is_empty() && matches!(status, Status::Expired | Status::Invalid)
+    let status = record.whole_invoice().summary(u64::MAX, u32::MAX).status;
+    record.has_payments() && matches!(status, Status::Expired | Status::Invalid)
 }
 
 const fn outcome(status: Status) -> &'static [u8] {
@@ -106,7 +106,7 @@ const fn outcome(status: Status) -> &'static [u8] {
 }
 
 fn keys(record: &Record) -> BTreeSet<Vec<u8>> {
-    let (invoice, terms) = (&record.invoice, record.invoice.terms);
+    let (invoice, terms) = (record.whole_invoice(), record.invoice.terms);
     let place = (terms.created_at, record.id.0);
     let mut keys: BTreeSet<_> =
         texts(record).map(|(kind, it)| kind.key(it.as_bytes(), place)).collect();

@@ -10,8 +10,7 @@ use warpline_money::{Currency, Msat, Price, Split, Unit};
 
 use super::{BankPayout, Remittance, Remittances};
 use crate::{
-    CreateError, Later, MarketRate, Order, QuoteId, RatesError,
-    destination::{Destination, LinkError},
+    CreateError, Later, MarketRate, Order, Problem, QuoteId, RatesError, destination::Destination,
     store::StoreError,
 };
 
@@ -27,7 +26,7 @@ const MAX_TEXT: usize = 4_096;
 
 /// Finds out how a receiver can be paid. The pages can have it, because it sends nothing.
 pub(crate) type Probe =
-    Box<dyn Fn(String, Option<Msat>) -> Later<'static, Result<Order, String>> + Send + Sync>;
+    Box<dyn Fn(String, Option<Msat>) -> Later<'static, Result<Order, Problem>> + Send + Sync>;
 
 /// The open quotes of a shop.
 #[derive(Default)]
@@ -135,6 +134,30 @@ impl From<StoreError> for QuoteError {
     }
 }
 
+/// A [`QuoteError`], with the code of its sentence about the receiver.
+pub(crate) struct NoQuote {
+    pub(crate) error: QuoteError,
+    pub(crate) problem: Option<Problem>,
+}
+
+impl From<QuoteError> for NoQuote {
+    fn from(error: QuoteError) -> Self {
+        Self { error, problem: None }
+    }
+}
+
+impl From<RatesError> for NoQuote {
+    fn from(error: RatesError) -> Self {
+        QuoteError::from(error).into()
+    }
+}
+
+impl From<Problem> for NoQuote {
+    fn from(problem: Problem) -> Self {
+        Self { error: QuoteError::Receiver(problem.to_string()), problem: Some(problem) }
+    }
+}
+
 impl Remittances<'_> {
     /// The shop with the `name` takes the fees. Its `currency` counts if there is no `price`.
     pub(crate) async fn quote(
@@ -143,14 +166,14 @@ impl Remittances<'_> {
         price: Option<Price>,
         currency: Unit,
         name: &str,
-    ) -> Result<Quote, QuoteError> {
+    ) -> Result<Quote, NoQuote> {
         let config = self.config.ok_or(QuoteError::Off)?;
         let texts = match &to {
             Receiver::Wallet(to) => [to, ""],
             Receiver::Bank(to) => [to.account.as_str(), &to.name],
         };
         if texts.into_iter().any(|text| text.contains(char::is_control) || text.len() > MAX_TEXT) {
-            return Err(QuoteError::Receiver("The receiver is unreadable.".to_owned()));
+            return Err(Problem::UnreadableReceiver.into());
         }
         let rate = match price.map_or(currency, Price::unit) {
             Unit::Currency(currency) => {
@@ -171,9 +194,8 @@ impl Remittances<'_> {
         };
         let (split, to, payout) = match to {
             Receiver::Wallet(to) => {
-                let refuse = |error: LinkError| QuoteError::Receiver(error.to_string());
-                let link = Destination::read(&to, true).map_err(refuse)?;
-                let amount = link.amount(split.map(|split| split.sent)).map_err(refuse)?;
+                let link = Destination::read(&to, true)?;
+                let amount = link.amount(split.map(|split| split.sent))?;
                 let (sent, to) = (self.probe(&link.to, amount).await?.amount, link.to);
                 let split = split.or_else(|| config.margin.split_for(sent));
                 (split.ok_or(QuoteError::TooMuch)?, to, None)
@@ -206,7 +228,7 @@ impl Remittances<'_> {
     }
 
     /// Finds out what arrives at a bank account.
-    async fn payout(&self, to: BankReceiver, split: &Split) -> Result<Payout, QuoteError> {
+    async fn payout(&self, to: BankReceiver, split: &Split) -> Result<Payout, NoQuote> {
         let BankReceiver { currency, name, account, bic } = to;
         let partner = self.partners().iter().find(|it| it.currency == currency);
         let partner = partner.ok_or(QuoteError::NoPartner(currency))?;
@@ -215,14 +237,14 @@ impl Remittances<'_> {
         let amount = Price::new(rate.rate.buys(split.sent) - partner.fee, unit);
         let amount = amount.map_err(|_| QuoteError::TooLittle)?;
         if let Some(max) = partner.max.filter(|max| amount.amount() > max.amount()) {
-            return Err(QuoteError::Limit(max));
+            return Err(QuoteError::Limit(max).into());
         }
         let bank = BankPayout { name, account, bic, amount, partner: partner.name.clone() };
         // A mistake in the account must not wait for the partner.
         let checked = BankTransfers::new([bank.transfer("quote".to_owned())], currency);
         checked.map_err(|error| match error {
-            TransferError::Account { problem, .. } => QuoteError::Receiver(problem.to_string()),
-            error => QuoteError::Receiver(error.to_string()),
+            TransferError::Account { problem, .. } => Problem::BankAccount(problem),
+            error => Problem::Uncoded(error.to_string()),
         })?;
         let fee = Price::new(partner.fee, unit).ok().map(|amount| Fee {
             name: "Payout".to_owned(),
@@ -232,12 +254,9 @@ impl Remittances<'_> {
         Ok(Payout { bank, fee, rate })
     }
 
-    async fn probe(&self, to: &str, amount: Option<Msat>) -> Result<Order, QuoteError> {
-        let probe = self.quotes.probe.get();
-        let probe = probe.ok_or_else(|| {
-            QuoteError::Receiver("This shop has no Lightning node that could pay.".to_owned())
-        })?;
-        probe(to.to_owned(), amount).await.map_err(QuoteError::Receiver)
+    async fn probe(&self, to: &str, amount: Option<Msat>) -> Result<Order, Problem> {
+        let probe = self.quotes.probe.get().ok_or(Problem::NoNode)?;
+        probe(to.to_owned(), amount).await
     }
 }
 

@@ -8,7 +8,7 @@ use redb::WriteTransaction;
 use warpline_money::{Msat, TransferState, TransferStep, Verdict};
 
 use crate::{
-    Purpose, Record, Transfer, TransferId,
+    Record, Transfer, TransferId, TransferKind,
     ledger::{Cause, audit, record, remittances::bank, settings, transfers, webhooks},
     store::StoreError,
 };
@@ -16,7 +16,8 @@ use crate::{
 /// The author of a hold in the audit log.
 const BY: &str = "the shop";
 const REASON: &str = "the invoice's final payments no longer cover it";
-/// The reason for a transfer that the merchant was told to pay.
+/// The reason for a transfer that the merchant was told to pay. Stored transfers are recognised by it, so it
+/// cannot change without a migration.
 const REASON_BY_HAND: &str = "the invoice's final payments no longer cover it. Do not pay it. If you have \
                               paid it already, record that with `till transfers --paid`";
 /// Why a person cannot release a transfer.
@@ -86,11 +87,11 @@ fn covers(
     transfer: &Transfer,
     tip: u32,
 ) -> Result<bool, StoreError> {
-    let (invoice, terms) = (&record.invoice, record.invoice.terms);
-    let received = if matches!(transfer.purpose, Purpose::Remittance { .. }) {
+    let (invoice, terms) = (record.whole_invoice(), record.invoice.terms);
+    let received = if matches!(transfer.kind(), TransferKind::Remittance { .. }) {
         // The onward payment needs only what settles the invoice.
         let payments = invoice.payments.iter();
-        let certain = payments.filter(|it| terms.missing_confirmations(it, tip) == 0);
+        let certain = payments.filter(|it| terms.blocks_to_final(it.state, tip) == 0);
         certain.map(|it| it.amount).sum::<Msat>().plus(terms.max_shortfall)
     } else {
         invoice.final_payments(tip).map(|it| it.amount).sum()

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
 use warpline_money::TransferState;
 
-use super::{Purpose, TIMELINE, Transfer, get, get_in};
+use super::{TIMELINE, Transfer, TransferKind, get, get_in};
 use crate::{
     TransferId,
     ledger::{Ledger, index::books},
@@ -27,7 +27,7 @@ pub(crate) fn index(transaction: &WriteTransaction, transfer: &Transfer) -> Resu
         true => drop(unfinished.insert(key, ())?),
         false => drop(unfinished.remove(key)?),
     }
-    if transfer.purpose == Purpose::Withdrawal {
+    if transfer.kind() == TransferKind::Withdrawal {
         transaction.open_table(WITHDRAWALS)?.insert(key, ())?;
     }
     books::transfer(transaction, transfer)
@@ -40,7 +40,7 @@ pub(crate) fn planned_withdrawal(
 ) -> Result<Option<Transfer>, StoreError> {
     let is_planned = |it: &Transfer| {
         let has_left = matches!(it.state, TransferState::Sending { .. });
-        it.purpose == Purpose::Withdrawal && it.ordered_by == label && !has_left
+        it.kind() == TransferKind::Withdrawal && it.ordered_by == label && !has_left
     };
     for entry in transaction.open_table(UNFINISHED)?.iter()?.rev() {
         let transfer = get_in(transaction, TransferId(entry?.0.value().1))?;

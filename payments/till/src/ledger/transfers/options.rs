@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::pulls::Pull;
 use crate::{
-    TransferId,
+    Problem, TransferId,
     options::Method,
     store::{self, StoreError},
 };
@@ -24,6 +24,9 @@ pub(crate) struct TransferOptions {
     pub(crate) awaits_approval: bool,
     /// The terms of a refund.
     pub(crate) pull: Pull,
+    /// The code of the sentence in the transfer's state. Each step replaces it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) problem: Option<Problem>,
 }
 
 impl TransferOptions {

@@ -15,16 +15,13 @@ use serde::{Deserialize, Serialize};
 use warpline_money::{Price, Rate, TransferState, TransferStep};
 
 use super::{Cause, Transfer, TransferOptions, change, get_in, step};
-use crate::{TransferId, store::StoreError};
+use crate::{Problem, TransferId, store::StoreError};
 
 /// The refunds that expire, by that time in Unix seconds.
 pub(super) const ENDS: TableDefinition<'_, (u64, u128), ()> = TableDefinition::new("refund ends");
 
 /// Why a claim is held.
 const UNAPPROVED: &str = "the customer's claim needs your approval";
-/// What the customer reads after a rejection.
-const REJECTED: &str =
-    "The shop has not approved this receiver. Name another one, or ask the shop.";
 
 /// The terms of a refund. The default pays the first claim without an approval, at any time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,7 +101,8 @@ pub(crate) fn reject(
     let waits = |it: &Transfer| is_claimed && matches!(it.state, TransferState::Held { .. });
     let Some(mut refund) = get_in(transaction, id)?.filter(waits) else { return Ok(None) };
     TransferOptions { awaits_approval: false, ..options }.put(transaction, id)?;
-    let problem = REJECTED.to_owned();
+    let problem = Problem::Rejected.to_string();
+    let cause = Cause { problem: Some(Problem::Rejected), ..cause };
     let open = TransferState::Open { problem: Some(problem.clone()), failed: None };
     let old = std::mem::replace(&mut refund.state, open);
     change(transaction, &old, refund, now, TransferStep::Refuse { problem }, cause)

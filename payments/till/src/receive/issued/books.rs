@@ -10,7 +10,7 @@ use jiff::Timestamp;
 use redb::WriteTransaction;
 use rust_decimal::Decimal;
 use warpline_bank::{Entry as Line, Kind, Statement};
-use warpline_money::{Account, IssuedAmount, Msat, RefundWish, Status, Unit};
+use warpline_money::{IssuedAmount, Msat, RefundWish, Status, Unit, internal::Account};
 
 use super::{Issued, IssuedMoney, Movement, REFUNDS, movements};
 use crate::{

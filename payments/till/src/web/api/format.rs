@@ -2,11 +2,13 @@
 
 use rust_decimal::{Decimal, RoundingStrategy};
 use serde_json::{Value, json};
-use warpline_money::{IssuedAmount, Msat, PaymentSource, PaymentState, Status, Summary, Unit};
+use warpline_money::{
+    IssuedAmount, Msat, PaymentState, Status, Summary, Unit, internal::PaymentSource,
+};
 
 use super::checkout;
 use crate::{
-    IssuedOffer, Purpose, Record, SHOP_ID, Shop, Transfer,
+    IssuedOffer, Record, SHOP_ID, Shop, Transfer,
     ledger::payments::{in_bitcoin, is_paid_late, method, payment},
     options::Method,
 };
@@ -20,10 +22,7 @@ pub(super) fn unit(unit: Unit, says_sats: bool) -> &'static str {
 
 /// The customer's page of a refund.
 pub(super) fn refund_link(shop: &Shop, transfer: &Transfer) -> Option<String> {
-    match transfer.purpose {
-        Purpose::Refund { key, .. } => Some(shop.refund_link(key)),
-        Purpose::Remittance { .. } | Purpose::Payment | Purpose::Withdrawal => None,
-    }
+    transfer.kind().claim_key().map(|key| shop.refund_link(key))
 }
 
 /// An invoice.
@@ -100,9 +99,9 @@ fn rate(record: &Record) -> Decimal {
 /// The payments in one way. A client that adds them up must not get a replaced transaction, unless
 /// it asks for it.
 fn payments(record: &Record, id: Method, tip: u32, has_invalid: bool) -> Vec<Value> {
-    let payments = record.invoice.payments.iter().filter(|it| method(&it.source) == id);
+    let payments = record.payments().filter(|it| method(&it.source) == id);
     let payments = payments.filter(|it| has_invalid || it.state != PaymentState::Gone);
-    payments.map(|it| payment(it, record, tip)).collect()
+    payments.map(|it| payment(&it, record, tip)).collect()
 }
 
 /// Why the invoice has its status.
@@ -127,7 +126,7 @@ pub(super) fn methods(shop: &Shop, record: &Record, has_invalid: bool) -> Value 
     let links = shop.links(record);
     let asked = |amount| in_bitcoin(if record.awaits_amount() { Msat::ZERO } else { amount });
     let describe = |id: Method, destination: String, link: Option<String>| {
-        let present = record.invoice.payments.iter().filter(|it| method(&it.source) == id);
+        let present = record.payments().filter(|it| method(&it.source) == id);
         let present = present.filter(|it| it.state != PaymentState::Gone);
         json!({
             "paymentMethodId": id.to_string(),
@@ -172,7 +171,7 @@ fn issued_method(
 ) -> Value {
     let (terms, id) = (&record.invoice.terms, Method::Issued(offer.price.currency));
     let price = |part| offer.due(terms, part).amount.to_string();
-    let paid = record.invoice.payments.iter().filter(|it| method(&it.source) == id);
+    let paid = record.payments().filter(|it| method(&it.source) == id);
     let paid = paid.filter(|it| it.state != PaymentState::Gone);
     let paid = paid.filter_map(|it| match it.source {
         PaymentSource::Issued { amount: IssuedAmount { amount, .. }, .. } => Some(amount),

@@ -13,7 +13,7 @@ use warpline_money::{Price, TransferState, Unit};
 
 use super::{Answer, Caller, error::ApiError, format, members::Members, payouts, refunds};
 use crate::{
-    Cashier, CashierError, Permission, Purpose, Shop, Transfer,
+    Cashier, CashierError, Permission, Shop, Transfer,
     cashier::RefundOptions,
     destination::Destination,
     ledger::{Cause, Pull},
@@ -159,8 +159,7 @@ pub(super) async fn claim(
     caller.can(Right::Propose)?;
     let refund = find(&shop, path)?;
     let pull = shop.pull(refund.id)?;
-    let (Purpose::Refund { key, .. }, true) = (refund.purpose, has_link(&caller, &refund, &pull))
-    else {
+    let (Some(key), true) = (refund.kind().claim_key(), has_link(&caller, &refund, &pull)) else {
         return Err(ApiError::Forbidden(Permission::Pay.into()));
     };
     let to = destination(&mut request)?;
@@ -204,7 +203,7 @@ fn destination(request: &mut Members) -> Result<String, ApiError> {
 }
 
 fn is_refund(transfer: &Transfer) -> bool {
-    matches!(transfer.purpose, Purpose::Refund { .. })
+    transfer.kind().claim_key().is_some()
 }
 
 fn is_claimed(refund: &Transfer) -> bool {

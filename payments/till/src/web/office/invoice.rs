@@ -4,7 +4,7 @@ use axum::extract::Path;
 use maud::{Markup, html};
 use serde_json::{Map, Value};
 use warpline_money::{
-    Decision, Msat, PaymentSource, PaymentState, Price, RefundWish, Status, Summary, Unit,
+    Decision, Msat, PaymentState, Price, RefundWish, Status, Summary, Unit, internal::PaymentSource,
 };
 
 use super::{
@@ -30,7 +30,7 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
         div.columns {
             div {
                 section.panel { h2 { "Details" } (details(shop, &record, &summary)) }
-                @if !record.invoice.payments.is_empty() {
+                @if record.has_payments() {
                     section.panel { h2 { "Payments" } (payments(shop, &record)) }
                 }
                 @if !refunds.is_empty() {
@@ -87,7 +87,7 @@ fn payments(shop: &Shop, record: &Record) -> Markup {
         table.rows {
             thead { tr { th { "Way" } th { "Date" } th { "State" } th.number { "Amount" } } }
             tbody {
-                @for payment in &record.invoice.payments {
+                @for payment in record.payments() {
                     @let (way, amount) = match payment.source {
                         PaymentSource::Bitcoin(_) => ("On-chain", text::satoshis(payment.amount)),
                         PaymentSource::Lightning(_) => ("Lightning", text::satoshis(payment.amount)),
@@ -98,12 +98,12 @@ fn payments(shop: &Shop, record: &Record) -> Markup {
                         td { (way) code.below { (payment_id(&payment.source)) } }
                         td.soft { (text::time(shop, payment.received_at)) }
                         td {
-                            @match terms.missing_confirmations(payment, shop.height()) {
+                            @match terms.blocks_to_final(payment.state, shop.height()) {
                                 _ if payment.state == PaymentState::Gone => span.badge.bad { "Replaced or lost" },
                                 0 => span.badge.good { "Final" },
                                 blocks => span.badge.waits { "Needs " (text::counted(blocks as usize, "block", "blocks")) },
                             }
-                            @if terms.is_late(payment) { " " span.badge.waits { "late" } }
+                            @if terms.is_late_at(payment.received_at) { " " span.badge.waits { "late" } }
                         }
                         td.number { (amount) }
                     }
@@ -161,7 +161,7 @@ fn decision(visit: &Visit, record: &Record, summary: &Summary, has_refunds: bool
                         " of the price."
                     }
                 }
-                @if !record.invoice.is_final(visit.shop().height()) {
+                @if !record.whole_invoice().is_final(visit.shop().height()) {
                     p.notice.bad { "A payment still needs confirmations, so the payer could take it back." }
                 }
                 @if has_refunds { p.notice.bad { "This invoice has a refund." } }

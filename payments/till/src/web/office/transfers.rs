@@ -12,7 +12,7 @@ use super::{
     visit::{Answer, Refusal, Visit, identifier},
 };
 use crate::{
-    Purpose, Shop, Transfer,
+    Shop, Transfer, TransferKind,
     ledger::{Cause, payments::in_bitcoin},
     web::pages::qr,
 };
@@ -62,7 +62,7 @@ pub(super) fn table(visit: &Visit, transfers: &[Transfer]) -> Result<Markup, Ref
 }
 
 fn title(shop: &Shop, transfer: &Transfer) -> Result<String, Refusal> {
-    let (name, kind) = (shop.pull(transfer.id)?.name, text::sentence(transfer.purpose.name()));
+    let (name, kind) = (shop.pull(transfer.id)?.name, text::sentence(transfer.kind().name()));
     let kind = kind.trim_end_matches('.');
     Ok(match transfer.invoice().map(|id| shop.get(id)).transpose()?.flatten() {
         Some(record) => format!("{kind}: {}", invoices::title(&record)),
@@ -120,7 +120,7 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
                 section.panel {
                     h2 { "Details" }
                     dl {
-                        @if let (Purpose::Refund { key, .. }, TransferState::Open { .. }) = (transfer.purpose, &transfer.state) {
+                        @if let (Some(key), TransferState::Open { .. }) = (transfer.kind().claim_key(), &transfer.state) {
                             (fact("Link for the customer", html! {
                                 (copyable("the link", &shop.refund_link(key)))
                                 span.hint { "Anybody who has this link can claim the money." }
@@ -160,13 +160,13 @@ fn decisions(visit: &Visit, transfer: &Transfer) -> Result<Markup, Refusal> {
         html! { button class={ "button " (class) } name="decision" value=(value) { (name) } }
     };
     let cancel = button("cancel", "danger", "Cancel the payout");
-    let is_bank = matches!(transfer.purpose, Purpose::Remittance { is_bank: true, .. });
+    let is_bank = matches!(transfer.kind(), TransferKind::Remittance { is_bank: true, .. });
     let content = match &transfer.state {
         TransferState::Held { .. } if visit.cashier().awaits_approval(transfer.id)? => html! {
             p { "Approve only a payout that you expect, to a receiver that you trust." }
             p.actions {
                 (button("approve", "primary", "Approve"))
-                @if matches!(transfer.purpose, Purpose::Refund { .. }) { (button("reject", "", "Ask for another receiver")) }
+                @if transfer.kind().claim_key().is_some() { (button("reject", "", "Ask for another receiver")) }
                 (cancel)
             }
         },

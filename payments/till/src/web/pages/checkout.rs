@@ -8,7 +8,7 @@ use axum::{
 };
 use maud::{Markup, html};
 use serde_json::json;
-use warpline_money::{Msat, PaymentSource, Status, Summary, Unit};
+use warpline_money::{Msat, Status, Summary, Unit, internal::PaymentSource};
 
 use super::{
     Framed, PageError,
@@ -155,7 +155,7 @@ pub(super) fn pay(
 
 /// A part of an invoice in satoshis, or in issued money if the payer uses it.
 fn part(words: &Language, record: &Record, part: Msat) -> String {
-    let paid = record.invoice.payments.iter().find_map(|payment| match payment.source {
+    let paid = record.payments().find_map(|payment| match payment.source {
         PaymentSource::Issued { amount, .. } => Some(amount.currency),
         _ => None,
     });
@@ -186,7 +186,7 @@ fn settled(words: &Language, record: &Record, summary: &Summary) -> Markup {
     html! {
         (outcome(Sign::Done, words.text("invoice.paid")))
         p.amount { (words.price(record.price)) }
-        @for payment in receipt::payments(record) { p.soft { (receipt::payment(words, payment)) } }
+        @for payment in receipt::payments(record) { p.soft { (receipt::payment(words, &payment)) } }
         @if summary.overpaid > Msat::ZERO {
             @let amount = part(words, record, summary.overpaid);
             p.notice { (words.fill("invoice.overpaid", &[("amount", &amount)])) }

@@ -1,20 +1,86 @@
 //! Tells a payer why a payment is not possible.
-//!
-//! Wallets and the ledger write their reasons in English, and the database and the API keep them so. The English
-//! catalogue repeats these sentences, so that a page finds their keys. An unknown sentence stays English.
 
 use maud::{Markup, html};
-use warpline_money::Price;
+use warpline_bank::AccountError;
+use warpline_money::Msat;
 
 use super::language::Language;
-use crate::{CreateError, QuoteError};
-
-/// The longest list of ways in bytes that is split into its parts.
-const MAX_PART_BYTES: usize = 200;
+use crate::{CreateError, Payee, Problem, QuoteError, problem::in_brackets};
 
 impl Language {
-    /// Translates a sentence of a wallet or the ledger.
-    pub(super) fn problem(&self, english: &str) -> Markup {
+    /// Why a receiver cannot be paid.
+    pub(super) fn problem(&self, problem: &Problem) -> Markup {
+        let text = |key| self.text(key).to_owned();
+        let with = |key, name: &str, value: &str| self.fill(key, &[(name, value)]);
+        let price = |amount: &Msat| self.price((*amount).into());
+        let other = |key, asked: &Msat, wanted: &Msat| {
+            self.fill(key, &[("asked", &price(asked)), ("amount", &price(wanted))])
+        };
+        let text = match problem {
+            Problem::Unreadable(it) => with("problem.unreadable", "ways", &self.all_of(it)),
+            Problem::ShopPaysOnly(it) => with("problem.only", "ways", &self.all_of(it)),
+            Problem::RefundGoesOnly(it) => with("problem.refund_only", "ways", &self.one_of(it)),
+            Problem::MistypedAddress => with("problem.typing", "what", self.text("part.address")),
+            Problem::MistypedAccount => with("problem.typing", "what", self.text("part.account")),
+            Problem::AddressNetwork(name) => with("problem.network", "name", name),
+            Problem::LinkRequires(name) => with("problem.link_requires", "name", name),
+            Problem::LinkTwice(name) => with("problem.link_twice", "name", name),
+            Problem::LinkAddress(name) => {
+                self.fill("problem.link_address", &[("name", name), ("start", &format!("{name}1"))])
+            }
+            Problem::LinkOtherAmount { asked, wanted } => {
+                other("problem.link_other", asked, wanted)
+            }
+            Problem::InvoiceOtherAmount { asked, wanted } => {
+                other("problem.invoice_other", asked, wanted)
+            }
+            Problem::Fee(fee) => with("problem.fee", "amount", &price(fee)),
+            Problem::Returned(it) => {
+                with("problem.returned", "reason", &in_brackets(it.as_deref()))
+            }
+            Problem::OtherNetwork => text("problem.other_network"),
+            Problem::LinkAmount => text("problem.link_amount"),
+            Problem::LinkEmpty => text("problem.link_empty"),
+            Problem::NotForPayments => text("problem.code"),
+            Problem::NoInvoice => text("problem.no_invoice"),
+            Problem::NoLightning => text("problem.no_lightning"),
+            Problem::Expired => text("problem.expired"),
+            Problem::ExpiredInFlight => text("problem.expired_since"),
+            Problem::Used => text("problem.used"),
+            Problem::ExpiresSoon => text("problem.soon"),
+            Problem::Rejected => text("problem.rejected"),
+            Problem::OwnInvoice => text("problem.own"),
+            Problem::NoAmount => text("problem.no_amount"),
+            Problem::TooMuch => text("problem.too_much"),
+            Problem::TooLittle => text("problem.too_little"),
+            Problem::NoFunds => text("problem.funds"),
+            Problem::NoNode => text("problem.no_node"),
+            Problem::NodeUnavailable => text("problem.node"),
+            Problem::Refused => text("problem.refused"),
+            Problem::NoRoute => text("problem.no_route"),
+            Problem::ServerSilent => text("problem.server_silent"),
+            Problem::ServerRefuses => text("problem.server_refuses"),
+            Problem::ServerPlain => text("problem.server_plain"),
+            Problem::ServerLoops => text("problem.server_loops"),
+            Problem::ServerAnswer => text("problem.server_answer"),
+            Problem::ServerInvoice => text("problem.server_invoice"),
+            Problem::UnreadableReceiver => text("problem.receiver"),
+            Problem::BankAccount(AccountError::Name(name)) => {
+                let count = AccountError::MAX_NAME.to_string();
+                self.fill("problem.name", &[("name", name), ("count", &count)])
+            }
+            Problem::BankAccount(AccountError::Iban(it)) => with("problem.iban", "account", it),
+            Problem::BankAccount(AccountError::NoBank(it)) => {
+                with("problem.no_bank", "account", it)
+            }
+            Problem::BankAccount(AccountError::Bic(it)) => with("problem.bic", "bic", it),
+            Problem::Uncoded(sentence) => return self.uncoded(sentence),
+        };
+        html! { (text) }
+    }
+
+    /// Records and wallets of earlier releases have only a sentence. It stays English unless the catalogue has it whole.
+    fn uncoded(&self, english: &str) -> Markup {
         let mut rest = english.chars();
         let first: String = rest.next().into_iter().flat_map(char::to_uppercase).collect();
         let sentence = format!("{first}{}.", rest.as_str().trim_end_matches('.'));
@@ -25,26 +91,45 @@ impl Language {
         }
     }
 
-    /// Translates a name, or a list of names.
+    /// Translates the name of a fee.
     pub(super) fn part(&self, english: &str) -> String {
-        let text = (english.len() <= MAX_PART_BYTES).then(|| self.translate("part.", english));
-        text.flatten().unwrap_or_else(|| english.to_owned())
+        self.translate("part.", english).unwrap_or(english).to_owned()
     }
 
-    /// Translates a text that fits the English text of a key which starts with `group`.
-    fn translate(&self, group: &str, english: &str) -> Option<String> {
-        let mut patterns = Self::english().texts.iter().filter(|(key, _)| key.starts_with(group));
-        let (key, values) = patterns.find_map(|(key, it)| Some((key, values(it, english)?)))?;
-        let local = |name, value: &str| match name {
-            "ways" | "what" | "first" | "second" => self.part(value),
-            "asked" | "amount" => {
-                value.parse::<Price>().map_or_else(|_| value.to_owned(), |it| self.price(it))
-            }
-            _ => value.to_owned(),
+    /// The text of the key in `group` that has this English text.
+    fn translate(&self, group: &str, english: &str) -> Option<&'static str> {
+        let mut texts = Self::english().texts.iter();
+        texts
+            .find(|(key, text)| key.starts_with(group) && *text == english)
+            .map(|(key, _)| self.text(key))
+    }
+
+    fn all_of(&self, payees: &[Payee]) -> String {
+        let [first, rest @ ..] = payees else { return String::new() };
+        let first = self.text(match first {
+            Payee::Wallet => "part.wallets",
+            Payee::Address => "part.addresses",
+            Payee::Account => "part.accounts",
+        });
+        let joint = match rest.len() {
+            0 => return first.to_owned(),
+            1 => "part.and",
+            _ => "part.list",
         };
-        let values: Vec<_> = values.into_iter().map(|(name, it)| (name, local(name, it))).collect();
-        let values: Vec<_> = values.iter().map(|(name, value)| (*name, value.as_str())).collect();
-        Some(self.fill(key, &values))
+        self.fill(joint, &[("first", first), ("second", &self.all_of(rest))])
+    }
+
+    fn one_of(&self, payees: &[Payee]) -> String {
+        let key = |payee: &Payee| match payee {
+            Payee::Wallet => "part.a_wallet",
+            Payee::Address => "part.an_address",
+            Payee::Account => "part.an_account",
+        };
+        let names = payees.iter().map(|it| self.text(key(it)).to_owned());
+        let join = |first: String, second: String| {
+            self.fill("part.or", &[("first", &first), ("second", &second)])
+        };
+        names.reduce(join).unwrap_or_default()
     }
 
     /// Why there is no invoice.
@@ -66,7 +151,7 @@ impl Language {
     pub(super) fn no_quote(&self, error: &QuoteError) -> Markup {
         let text = |key| self.text(key).to_owned();
         let text = match error {
-            QuoteError::Receiver(problem) => return self.problem(problem),
+            QuoteError::Receiver(problem) => return self.uncoded(problem),
             QuoteError::Create(error) => self.no_invoice(error),
             QuoteError::NoPartner(it) => self.fill("remit.no_partner", &[("code", it.code())]),
             QuoteError::Limit(max) => self.fill("remit.limit", &[("amount", &self.price(*max))]),
@@ -83,17 +168,33 @@ impl Language {
     }
 }
 
-/// The placeholders of `pattern` with their values in `text`. `None` if the text does not fit.
-fn values<'t>(pattern: &'t str, text: &'t str) -> Option<Vec<(&'t str, &'t str)>> {
-    let mut pieces = pattern.split(['{', '}']).peekable();
-    let (mut rest, mut values) = (text.strip_prefix(pieces.next()?)?, Vec::new());
-    while let (Some(name), Some(after)) = (pieces.next(), pieces.next()) {
-        let value;
-        (value, rest) = match pieces.peek() {
-            Some(_) => rest.split_once(after)?,
-            None => (rest.strip_suffix(after)?, ""),
-        };
-        values.push((name, value));
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_stored_problem_reads_the_same_in_the_api_and_on_an_english_page() {
+        let (asked, wanted) = (Msat::from_sat(5), Msat::from_sat(7));
+        for problem in [
+            Problem::Unreadable(vec![Payee::Wallet, Payee::Address, Payee::Account]),
+            Problem::ShopPaysOnly(vec![Payee::Address]),
+            Problem::RefundGoesOnly(vec![Payee::Address, Payee::Wallet]),
+            Problem::MistypedAccount,
+            Problem::LinkAddress("tb".to_owned()),
+            Problem::InvoiceOtherAmount { asked, wanted },
+            Problem::Fee(asked),
+            Problem::Returned(Some("AC04".to_owned())),
+        ] {
+            let stored = serde_json::from_value(serde_json::json!(problem)).unwrap();
+            let page = Language::english().problem(&stored).into_string();
+            assert_eq!(page.replace('\u{a0}', " "), problem.to_string());
+        }
     }
-    rest.is_empty().then_some(values)
+
+    #[test]
+    fn a_whole_sentence_of_an_earlier_release_is_translated() {
+        let german = |problem| Language::find("de").unwrap().problem(&problem).into_string();
+        let old = "The receiving wallet has refused the payment.".to_owned();
+        assert_eq!(german(Problem::Uncoded(old)), german(Problem::Refused));
+    }
 }

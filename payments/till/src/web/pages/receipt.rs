@@ -7,7 +7,10 @@ use axum::{extract::Path, http::StatusCode, response::Response};
 use maud::{Markup, html};
 use rust_decimal::{Decimal, RoundingStrategy::MidpointAwayFromZero};
 use serde_json::Value;
-use warpline_money::{Msat, Payment, PaymentSource, PaymentState, Price, Status, Unit};
+use warpline_money::{
+    Msat, PaymentState, Price, Status, Unit,
+    internal::{Payment, PaymentSource},
+};
 
 use super::{
     PageError,
@@ -49,7 +52,7 @@ pub(super) async fn show(visit: Visit, Path(invoice): Path<String>) -> Result<Re
             (sale(words, &record))
             dl { @if is_paid_in_bitcoin(&record) { (conversion(words, &record)) } }
             @for it in payments(&record).filter(|_| options.show_payments != Some(false)) {
-                p.payment { (payment(words, it)) code { (payment_id(&it.source)) } }
+                p.payment { (payment(words, &it)) code { (payment_id(&it.source)) } }
             }
             @if options.show_qr != Some(false) {
                 @let link = format!("{}/receipt", visit.shop.link(record.id));
@@ -143,8 +146,8 @@ fn number(value: &Value) -> Option<Decimal> {
 }
 
 /// The payments that have not disappeared.
-pub(super) fn payments(record: &Record) -> impl Iterator<Item = &Payment> {
-    record.invoice.payments.iter().filter(|payment| payment.state != PaymentState::Gone)
+pub(super) fn payments(record: &Record) -> impl Iterator<Item = Payment> {
+    record.payments().filter(|payment| payment.state != PaymentState::Gone)
 }
 
 pub(super) fn is_paid_in_bitcoin(record: &Record) -> bool {

@@ -16,7 +16,7 @@ use super::{
     lnurl, qr,
     visit::Visit,
 };
-use crate::{Purpose, Record, RefundKey, Shop, Transfer, ledger::Pull};
+use crate::{Problem, Record, RefundKey, Shop, Transfer, TransferKind, ledger::Pull};
 
 fn find(shop: &Shop, key: &str) -> Result<(RefundKey, Transfer), PageError> {
     let key = id(key)?;
@@ -31,16 +31,17 @@ pub(super) async fn show(visit: Visit, Path(key): Path<String>) -> Result<Respon
         None => visit,
     };
     let (words, pull) = (visit.language, visit.shop.pull(refund.id)?);
+    let problem = visit.shop.ledger().problem(&refund)?;
     let amount = html! {
         p.amount { (words.sat(refund.amount)) }
         @if let Some(price) = pull.price.filter(|it| it.unit() != Unit::Satoshi) { p.soft { (words.price(price)) } }
         @if let Some(value) = record.as_ref().and_then(|it| value(words, &refund, it)) { p.soft { (value) } }
     };
     let content = html! {
-        @if let TransferState::Open { problem, .. } = &refund.state {
+        @if let TransferState::Open { .. } = &refund.state {
             h2.subject { (words.text("refund.title")) }
             (amount)
-            (ask(&visit, key, &pull, problem.as_deref()))
+            (ask(&visit, key, &pull, problem.as_ref()))
         } @else {
             @let (sign, headline, text) = progress(&refund.state);
             (outcome(sign, words.text(headline)))
@@ -90,7 +91,7 @@ pub(super) async fn changes(
 
 /// The part of the customer's payment that a refund returns, in the currency and at the rate of the invoice.
 fn value(words: &Language, refund: &Transfer, record: &Record) -> Option<String> {
-    let (Purpose::Refund { share, .. }, Some(rate)) = (refund.purpose, record.rate) else {
+    let (TransferKind::Refund { share, .. }, Some(rate)) = (refund.kind(), record.rate) else {
         return None;
     };
     let amount = words.amount(rate.value(share), Unit::Currency(rate.currency));
@@ -115,7 +116,7 @@ const fn progress(state: &TransferState) -> (Sign, &'static str, &'static str) {
     }
 }
 
-fn ask(visit: &Visit, key: RefundKey, pull: &Pull, problem: Option<&str>) -> Markup {
+fn ask(visit: &Visit, key: RefundKey, pull: &Pull, problem: Option<&Problem>) -> Markup {
     let (shop, words) = (&visit.shop, visit.language);
     let url = format!("{}/wallet", shop.refund_link(key));
     let code = lnurl::encode(&url).filter(|_| shop.has_lightning() && !pull.needs_approval);

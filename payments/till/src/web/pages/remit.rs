@@ -25,8 +25,8 @@ use super::{
     visit::Visit,
 };
 use crate::{
-    BankReceiver, CreateError, MarketRate, Purpose, Quote, QuoteError, QuoteId, Receiver, Record,
-    Remittance, Transfer,
+    BankReceiver, CreateError, MarketRate, Problem, Quote, QuoteError, QuoteId, Receiver, Record,
+    Remittance, Transfer, TransferKind,
 };
 
 /// What a customer has typed into the form.
@@ -136,9 +136,13 @@ pub(super) async fn quote(
     if !public.allows() {
         return refuse(StatusCode::TOO_MANY_REQUESTS, html! { (words.text("error.busy")) });
     }
-    match shop.quote(typed.receiver(), price).await {
+    let config = shop.config();
+    match shop.remittances().quote(typed.receiver(), price, config.currency, &config.name).await {
         Ok(quote) => Redirect::to(&link(&visit, quote.remittance.key)).into_response(),
-        Err(error) => refuse(status(&error), words.no_quote(&error)),
+        Err(no) => {
+            let text = no.problem.as_ref().map(|it| words.problem(it));
+            refuse(status(&no.error), text.unwrap_or_else(|| words.no_quote(&no.error)))
+        }
     }
 }
 
@@ -165,10 +169,12 @@ pub(super) async fn show(visit: Visit, Path(text): Path<String>) -> Result<Respo
         let record = shop.get_with_lightning(record.id).await?.ok_or(PageError::NotFound)?;
         let remittance = record.remittance.as_ref().ok_or(PageError::NotFound)?;
         let transfers = shop.transfers_of(record.id)?;
-        let sent = transfers.iter().find(|it| matches!(it.purpose, Purpose::Remittance { .. }));
+        let sent = transfers.iter().find(|it| matches!(it.kind(), TransferKind::Remittance { .. }));
         let paid = sent.map(|it| shop.remittances().paid_out(it.id)).transpose()?.flatten();
-        let journey =
-            sent.map(|it| journey(visit.language, it, remittance, paid.unwrap_or_default()));
+        let problem = sent.map(|it| shop.ledger().problem(it)).transpose()?.flatten();
+        let journey = sent.map(|it| {
+            journey(visit.language, it, remittance, paid.unwrap_or_default(), problem.as_ref())
+        });
         return Ok(progress(&visit, &record, remittance, journey, &transfers));
     }
     let quote = shop.open_quote(key).filter(|quote| shop.now().time <= quote.expires_at);
@@ -312,6 +318,7 @@ fn journey(
     transfer: &Transfer,
     remittance: &Remittance,
     paid: Decimal,
+    problem: Option<&Problem>,
 ) -> Markup {
     let (arrives, bank) = (remittance.arrives(), remittance.bank.as_ref());
     let (sign, headline, text) = match (&transfer.state, bank) {
@@ -338,7 +345,7 @@ fn journey(
     html! {
         (outcome(sign, words.text(headline)))
         p.note {
-            @if let TransferState::Failed { problem, .. } | TransferState::Returned { problem, .. } = &transfer.state {
+            @if let Some(problem) = problem {
                 (words.problem(problem)) " "
             }
             (words.fill(text, &[("amount", &amount), ("paid", &paid), ("to", &to), ("partner", partner)]))
@@ -348,7 +355,7 @@ fn journey(
 
 /// Money that comes back to the customer.
 fn refund(visit: &Visit, transfer: &Transfer) -> Markup {
-    let Purpose::Refund { key, .. } = transfer.purpose else { return html! {} };
+    let Some(key) = transfer.kind().claim_key() else { return html! {} };
     let (words, link) = (visit.language, visit.link(&format!("/refund/{key}")));
     let text = |key| words.fill(key, &[("amount", &words.sat(transfer.amount))]);
     match &transfer.state {

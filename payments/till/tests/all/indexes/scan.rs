@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use warpline_money::{
     Account, Booking, Currency, Msat, PaymentSource, Rate, TransferState, balance,
 };
-use warpline_till::{Purpose, Record, Shop, Transfer};
+use warpline_till::{Record, Shop, Transfer, TransferKind};
 
 use super::{
     get,
@@ -149,9 +149,9 @@ impl Scan {
         }
         for transfer in &self.transfers {
             let TransferState::Sent { at, fee, .. } = transfer.state else { continue };
-            let to = match transfer.purpose {
-                Purpose::Payment => Account::Others,
-                Purpose::Withdrawal => Account::Wallet,
+            let to = match transfer.kind() {
+                TransferKind::Payment => Account::Others,
+                TransferKind::Withdrawal => Account::Wallet,
                 _ => Account::Customers,
             };
             let invoice = self.invoices.iter().find(|(it, _)| Some(it.id) == transfer.invoice());

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 use warpline_money::{Msat, TransferState};
-use warpline_till::{InvoiceId, Purpose, Role, Transfer};
+use warpline_till::{InvoiceId, Role, Transfer};
 
 use super::{HOSTILE, PASSWORD};
 use crate::world::{START, World};
@@ -18,7 +18,7 @@ fn path(id: InvoiceId) -> String {
 impl World {
     /// A refund that a customer has claimed for `to`, once it waits for the merchant.
     pub(super) async fn waiting_refund(&self, refund: Transfer, to: &str) -> String {
-        let Purpose::Refund { key, .. } = refund.purpose else { panic!("{refund:?}") };
+        let Some(key) = refund.kind().claim_key() else { panic!("{refund:?}") };
         let about = json!({ "name": HOSTILE }).as_object().unwrap().clone();
         assert!(self.shop.take_refund(key, to, about).await.unwrap());
         let state = || self.shop.transfer(refund.id).unwrap().unwrap().state;

@@ -10,7 +10,7 @@ use super::{
     payouts,
 };
 use crate::{
-    TransferId,
+    Problem, TransferId,
     ledger::{Cause, record, settings, transfers},
     store::{self, StoreError},
 };
@@ -173,9 +173,9 @@ fn follow(
     match state {
         _ if !is_new => {}
         PayoutState::Returned => {
-            let reason = known.reason.as_ref().map(|it| format!(" ({it})")).unwrap_or_default();
-            let problem = format!("The bank has returned the money{reason}.");
-            transfers::step(transaction, id, now, TransferStep::Return { at: now, problem })?;
+            let problem = Problem::Returned(known.reason.clone());
+            let step = TransferStep::Return { at: now, problem: problem.to_string() };
+            transfers::step_by(transaction, id, now, step, Cause::problem(problem))?;
         }
         PayoutState::Paid | PayoutState::PaidTooMuch | PayoutState::PartlyReturned => {
             known.pay(transaction, id, now, Cause::default())?;
@@ -197,7 +197,7 @@ fn is_paid_twice(transaction: &WriteTransaction, id: TransferId) -> Result<bool,
     let invoice = payout.invoice().map(|id| record::get_in(transaction, id)).transpose()?;
     let Some(record) = invoice.flatten() else { return Ok(false) };
     let tip = settings::height_in(transaction)?;
-    let received: Msat = record.invoice.final_payments(tip).map(|it| it.amount).sum();
+    let received: Msat = record.final_payments(tip).map(|it| it.amount).sum();
     let returned = transfers::returned(transaction, record.id)?;
     Ok(returned > received || !payout.state.is_promised())
 }

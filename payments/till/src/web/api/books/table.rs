@@ -3,7 +3,7 @@
 use std::{collections::BTreeSet, ops::RangeInclusive};
 
 use jiff::Timestamp;
-use warpline_money::{Currency, Msat, PaymentSource, Rate};
+use warpline_money::{Currency, Msat, Rate, internal::PaymentSource};
 
 use crate::{
     Record, Shop,
