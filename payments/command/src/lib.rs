@@ -8,6 +8,7 @@ mod claim;
 mod client;
 mod config;
 mod demo;
+mod deprecated;
 mod errands;
 mod folder;
 mod hub;
@@ -36,8 +37,10 @@ use std::{
     sync::atomic::{AtomicBool, Ordering},
 };
 
-use clap::{ArgMatches, Args as _, FromArgMatches, Subcommand};
+use clap::{ArgMatches, FromArgMatches, Subcommand};
 
+#[expect(deprecated, reason = "released programs use it")]
+pub use self::deprecated::TillCommand;
 use self::{
     audit::AuditCommand,
     backup::{
@@ -64,39 +67,8 @@ const LOG: &str =
 static IS_ENDING: AtomicBool = AtomicBool::new(false);
 
 /// All commands of a shop, as subcommands for clap.
-///
-/// Programs match on [`TillCommand`], so that enum cannot grow. This type has its commands, and those for
-/// backups, recovery and users.
 #[derive(Debug)]
 pub struct TillCommands(Choice);
-
-#[derive(Debug, Subcommand)]
-#[expect(clippy::large_enum_variant, reason = "a program has one command")]
-enum Choice {
-    #[command(flatten)]
-    Shop(TillCommand),
-    #[command(skip)]
-    Withdrawal(PathBuf, withdraw::Options),
-    /// Show the anchor reserve, with which a Lightning node bumps the fee of a force close, and its deposit address.
-    Reserve {
-        /// The folder of the shop or the hub.
-        #[arg(default_value = "till", value_name = "DIR")]
-        directory: PathBuf,
-    },
-    /// Write the invoices, the books, the settings and the seed phrase into one backup file. The shop can run
-    /// meanwhile.
-    Backup(BackupArgs),
-    /// Make a shop from a backup. It uses no address twice, and pays nothing twice without your decision.
-    Restore(RestoreArgs),
-    /// Recover funds from the seed phrase (BIP-39) after the loss of the database: let the peers force-close their
-    /// channels, and sweep all funds to your own wallet.
-    Recover(RecoverArgs),
-    /// Show or raise the derivation index (BIP-32) of the next bitcoin address.
-    NextAddress(NextAddressArgs),
-    /// Invite a user to the back office, or reset a password: print a one-time link. Also lists and removes users. The
-    /// shop need not run.
-    User(UserArgs),
-}
 
 impl TillCommands {
     /// Runs the command until it is done, or until SIGINT or SIGTERM.
@@ -104,31 +76,13 @@ impl TillCommands {
     /// # Errors
     /// Fails with an explanation for the user.
     pub fn run(self) -> anyhow::Result<()> {
-        if !matches!(self.0, Choice::Shop(_)) {
-            prepare(LOG);
-        }
-        match self.0 {
-            Choice::Shop(command) => command.run(),
-            Choice::Withdrawal(directory, options) => block_on(withdraw::run(&directory, options)),
-            Choice::Reserve { directory } => block_on(reserve::run(&directory)),
-            Choice::Backup(args) => block_on(backup::run(args)),
-            Choice::Restore(args) => block_on(restore::run(args)),
-            Choice::Recover(args) => {
-                let mut is_over = false;
-                block_on(async { recover::run(args).await.map(|()| is_over = true) })?;
-                anyhow::ensure!(is_over, "interrupted: run the command again to continue");
-                Ok(())
-            }
-            Choice::NextAddress(args) => block_on(restore::next_address(args)),
-            Choice::User(args) => block_on(users::run(args)),
-        }
+        self.0.run()
     }
 }
 
 impl Subcommand for TillCommands {
     fn augment_subcommands(command: clap::Command) -> clap::Command {
         Choice::augment_subcommands(command)
-            .mut_subcommand("withdraw", withdraw::Options::augment_args)
     }
 
     fn augment_subcommands_for_update(command: clap::Command) -> clap::Command {
@@ -142,12 +96,7 @@ impl Subcommand for TillCommands {
 
 impl FromArgMatches for TillCommands {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
-        Ok(Self(match (Choice::from_arg_matches(matches)?, matches.subcommand()) {
-            (Choice::Shop(TillCommand::Withdraw { directory }), Some((_, options))) => {
-                Choice::Withdrawal(directory, withdraw::Options::from_arg_matches(options)?)
-            }
-            (choice, _) => choice,
-        }))
+        Choice::from_arg_matches(matches).map(Self)
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
@@ -158,7 +107,7 @@ impl FromArgMatches for TillCommands {
 
 /// What a shop can do.
 #[derive(Debug, Subcommand)]
-pub enum TillCommand {
+enum Choice {
     /// Try a whole shop with its back office and a paying customer, on a simulated regtest network. It needs no bitcoin.
     Demo(DemoArgs),
     /// Set up a non-custodial shop: choose the network and your watch-only wallet, and create a seed phrase (BIP-39).
@@ -216,15 +165,32 @@ pub enum TillCommand {
         /// The folder of the shop.
         #[arg(default_value = "till", value_name = "DIR")]
         directory: PathBuf,
+        #[command(flatten)]
+        options: withdraw::Options,
     },
+    /// Show the anchor reserve, with which a Lightning node bumps the fee of a force close, and its deposit address.
+    Reserve {
+        /// The folder of the shop or the hub.
+        #[arg(default_value = "till", value_name = "DIR")]
+        directory: PathBuf,
+    },
+    /// Write the invoices, the books, the settings and the seed phrase into one backup file. The shop can run
+    /// meanwhile.
+    Backup(BackupArgs),
+    /// Make a shop from a backup. It uses no address twice, and pays nothing twice without your decision.
+    Restore(RestoreArgs),
+    /// Recover funds from the seed phrase (BIP-39) after the loss of the database: let the peers force-close their
+    /// channels, and sweep all funds to your own wallet.
+    Recover(RecoverArgs),
+    /// Show or raise the derivation index (BIP-32) of the next bitcoin address.
+    NextAddress(NextAddressArgs),
+    /// Invite a user to the back office, or reset a password: print a one-time link. Also lists and removes users. The
+    /// shop need not run.
+    User(UserArgs),
 }
 
-impl TillCommand {
-    /// Runs the command until it is done, or until SIGINT or SIGTERM.
-    ///
-    /// # Errors
-    /// Fails with an explanation for the user.
-    pub fn run(self) -> anyhow::Result<()> {
+impl Choice {
+    fn run(self) -> anyhow::Result<()> {
         prepare(match self {
             // The customer's Lightning nodes have nothing to tell.
             Self::Demo(_) => "error,ldk_node=off,lightning=off",
@@ -263,13 +229,22 @@ impl TillCommand {
             Self::Send(args) => block_on(serve::with_shop(args.directory.clone(), move |shop| {
                 transfers::send(&args, shop)
             })),
-            Self::Withdraw { directory } => {
-                block_on(withdraw::run(&directory, withdraw::Options::default()))
-            }
+            Self::Withdraw { directory, options } => block_on(withdraw::run(&directory, options)),
             Self::Demo(args) => block_on(demo::run(args)),
             Self::Hub(args) => block_on(hub::run(args)),
             Self::Serve { directory } => block_on(serve::run(directory, None)),
             Self::Gate(args) => block_on(serve::run(args.directory.clone(), Some(args))),
+            Self::Reserve { directory } => block_on(reserve::run(&directory)),
+            Self::Backup(args) => block_on(backup::run(args)),
+            Self::Restore(args) => block_on(restore::run(args)),
+            Self::Recover(args) => {
+                let mut is_over = false;
+                block_on(async { recover::run(args).await.map(|()| is_over = true) })?;
+                anyhow::ensure!(is_over, "interrupted: run the command again to continue");
+                Ok(())
+            }
+            Self::NextAddress(args) => block_on(restore::next_address(args)),
+            Self::User(args) => block_on(users::run(args)),
         }
     }
 }

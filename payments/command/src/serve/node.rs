@@ -16,7 +16,7 @@ use warpline_lightning::{LightningNode, NodeOptions, StopOnDrop};
 use warpline_money::Msat;
 use warpline_till::{
     Attempt, Balance, Later, Lightning, LightningError, LightningRequest, LightningWish, Order,
-    Outcome, Requested, Wallet, store::Store,
+    Outcome, Problem, Requested, Wallet, store::Store,
 };
 
 /// The pause after the first failed start. It doubles up to [`MAX_PAUSE`].
@@ -26,8 +26,6 @@ const MAX_PAUSE: Duration = Duration::from_secs(300);
 const FIRST_ATTEMPT: Duration = Duration::from_secs(15);
 /// The attempts of a command that needs the node.
 const ATTEMPTS: usize = 3;
-/// What the receiver of a payment reads while the node does not run.
-const NOT_RUNNING: &str = "The shop's Lightning node cannot send at the moment. Try again later.";
 
 /// Starts a node for a command, which should not wait for long.
 pub(crate) async fn start_soon(
@@ -199,18 +197,38 @@ impl Wallet for Slot {
         to: &'a str,
         amount: Option<Msat>,
     ) -> Later<'a, Result<Order, String>> {
+        Box::pin(async move { self.resolve_coded(to, amount).await.map_err(|it| it.to_string()) })
+    }
+
+    fn resolve_coded<'a>(
+        &'a self,
+        to: &'a str,
+        amount: Option<Msat>,
+    ) -> Later<'a, Result<Order, Problem>> {
         match self.node() {
-            Some(node) => node.resolve(to, amount),
-            None => Box::pin(ready(Err(NOT_RUNNING.to_owned()))),
+            Some(node) => node.resolve_coded(to, amount),
+            None => Box::pin(ready(Err(Problem::NodeUnavailable))),
         }
     }
 
     fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt> {
-        let failed = Attempt::Ended(Outcome::Failed { problem: NOT_RUNNING.to_owned() });
+        Box::pin(async move {
+            let attempt = self.pay_coded(order, max_fee, is_new).await;
+            attempt.unwrap_or_else(|it| Attempt::Ended(Outcome::failed(&it)))
+        })
+    }
+
+    fn pay_coded<'a>(
+        &'a self,
+        order: &'a Order,
+        max_fee: Msat,
+        is_new: bool,
+    ) -> Later<'a, Result<Attempt, Problem>> {
+        let failed = Err(Problem::NodeUnavailable);
         match self.node() {
-            Some(node) => node.pay(order, max_fee, is_new),
+            Some(node) => node.pay_coded(order, max_fee, is_new),
             // Only the node knows what has become of an order from before the last start.
-            None => Box::pin(ready(if is_new { failed } else { Attempt::Pending })),
+            None => Box::pin(ready(if is_new { failed } else { Ok(Attempt::Pending) })),
         }
     }
 }
