@@ -1,8 +1,17 @@
 //! Names of earlier releases. `docs/upgrading.md` lists those that cannot have an alias.
 
-use crate::StorageError;
+use crate::{MissingBlock, StorageError};
 
 impl StorageError {
+    /// The cause, if the database lacks a block because it has started from a snapshot.
+    #[deprecated(note = "match `kind()` with `StorageErrorKind::BeforeSnapshot`")]
+    pub fn missing_block(&self) -> Option<&MissingBlock> {
+        match self {
+            Self::Forked(error) => error.downcast_ref(),
+            _ => None,
+        }
+    }
+
     /// Alias of [`Self::TimedOut`]. Patterns cannot use it.
     #[deprecated(note = "use `StorageError::TimedOut`")]
     #[expect(non_upper_case_globals, reason = "it stands for a variant")]

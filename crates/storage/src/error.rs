@@ -5,9 +5,12 @@ use std::{io, path::PathBuf, sync::Arc};
 use alloy_primitives::{B256, hex};
 use warpline_trie::TrieError;
 
-use crate::tables::{FILE_NAME, SCHEMA_VERSION};
+use crate::{
+    gap::MissingBlock,
+    tables::{FILE_NAME, SCHEMA_VERSION},
+};
 
-/// Why a database operation failed.
+/// Why a database operation failed. [`kind`](Self::kind) tells all causes apart.
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {
     /// The folder contains no database.
@@ -99,8 +102,8 @@ pub enum StorageError {
         /// The reason.
         source: Arc<StorageError>,
     },
-    /// The data is on another node: the chain continues another one, whose state cannot be read, or the
-    /// database [lacks a block](StorageError::missing_block).
+    /// The data is on another node. The [`kind`](Self::kind) says whether that is the upstream node of a fork, or
+    /// a node with the blocks before a snapshot.
     #[error(transparent)]
     Forked(Box<dyn std::error::Error + Send + Sync>),
     /// The block is not a child of the head.
@@ -128,7 +131,65 @@ pub enum StorageError {
     },
 }
 
+/// The cause of a [`StorageError`]. That enum cannot grow, so only this one names each cause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StorageErrorKind {
+    /// The folder contains no database.
+    Absent,
+    /// The folder already contains a database.
+    Exists,
+    /// Another process has opened the database.
+    InUse,
+    /// The database has a schema that this program does not know.
+    Schema,
+    /// The stored data is damaged.
+    Damaged,
+    /// The block is after the head.
+    Ahead,
+    /// The state after the block was pruned.
+    Pruned,
+    /// The block is before the snapshot from which the database has started.
+    BeforeSnapshot(MissingBlock),
+    /// The upstream node of a forked chain has not supplied a value.
+    Upstream,
+    /// A search exceeded its deadline.
+    TimedOut,
+    /// The block is not a child of the head.
+    Disconnected,
+    /// The file system or redb has failed, without a sign of damage.
+    Io,
+}
+
 impl StorageError {
+    /// The cause. For a block that could not be written, it is the cause of that failure.
+    pub fn kind(&self) -> StorageErrorKind {
+        use StorageErrorKind as Kind;
+        match self {
+            Self::Absent { .. } => Kind::Absent,
+            Self::Exists { .. } => Kind::Exists,
+            Self::InUse { .. } => Kind::InUse,
+            Self::Schema { .. } => Kind::Schema,
+            Self::Open { source, .. } | Self::Redb(source) if is_damage(source) => Kind::Damaged,
+            Self::Open { .. } | Self::Redb(_) | Self::Io { .. } => Kind::Io,
+            Self::TimedOut => Kind::TimedOut,
+            Self::Trie(_) if self.is_timeout() => Kind::TimedOut,
+            Self::Trie(_) | Self::Damaged { .. } | Self::Missing { .. } => Kind::Damaged,
+            Self::Ahead { .. } => Kind::Ahead,
+            Self::Pruned { .. } => Kind::Pruned,
+            Self::Unwritten { source, .. } => source.kind(),
+            Self::Forked(error) => error
+                .downcast_ref::<MissingBlock>()
+                .map_or(Kind::Upstream, |it| Kind::BeforeSnapshot(*it)),
+            Self::Disconnected { .. } => Kind::Disconnected,
+        }
+    }
+
+    /// Programs of release 44ca2118 expect this cause in the variant `Forked`.
+    pub(crate) fn before_snapshot(block: MissingBlock) -> Self {
+        Self::Forked(Box::new(block))
+    }
+
     /// Whether the cause is [`StorageError::TimedOut`], possibly inside an error of a trie.
     pub fn is_timeout(&self) -> bool {
         match self {
@@ -143,22 +204,7 @@ impl StorageError {
     /// Whether the stored data is damaged. Other failures, such as missing permissions, may
     /// disappear without a new import.
     pub fn is_damage(&self) -> bool {
-        match self {
-            Self::Open { source, .. } | Self::Redb(source) => is_damage(source),
-            Self::Unwritten { source, .. } => source.is_damage(),
-            Self::Trie(_) => !self.is_timeout(),
-            Self::Damaged { .. } | Self::Missing { .. } => true,
-            Self::Absent { .. }
-            | Self::Exists { .. }
-            | Self::InUse { .. }
-            | Self::Schema { .. }
-            | Self::Ahead { .. }
-            | Self::Pruned { .. }
-            | Self::TimedOut
-            | Self::Forked(_)
-            | Self::Disconnected { .. }
-            | Self::Io { .. } => false,
-        }
+        self.kind() == StorageErrorKind::Damaged
     }
 
     pub(crate) fn damaged(table: &'static str, key: &[u8], source: alloy_rlp::Error) -> Self {

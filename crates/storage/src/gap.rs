@@ -6,8 +6,6 @@
 //!
 //! Each read of the gap fails. `None` or an empty list would claim that the chain has no such data.
 
-use crate::StorageError;
-
 /// Key of the last block of the gap in the table `meta`.
 pub(crate) const LAST_MISSING: &str = "last_missing";
 
@@ -23,14 +21,4 @@ pub struct MissingBlock {
     pub number: u64,
     /// The number of the last block that the database lacks.
     pub last: u64,
-}
-
-impl StorageError {
-    /// The cause, if the database lacks a block because it has started from a snapshot.
-    pub fn missing_block(&self) -> Option<&MissingBlock> {
-        match self {
-            Self::Forked(error) => error.downcast_ref(),
-            _ => None,
-        }
-    }
 }

@@ -37,7 +37,7 @@ pub use check::{CheckError, CheckReport};
 pub use codec::{StateEntry, StoredAccount, StoredHeader};
 pub use database::{Database, DatabaseOptions, Durability};
 pub use dump::{EntryVisitor, TableSize};
-pub use error::StorageError;
+pub use error::{StorageError, StorageErrorKind};
 pub use gap::MissingBlock;
 pub use genesis::GenesisBlock;
 pub use logs::{LogQuery, LogSearch};

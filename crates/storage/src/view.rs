@@ -124,11 +124,11 @@ impl View {
     /// Checks that the database [lacks](Self::lacks) no block of `range`.
     ///
     /// # Errors
-    /// An error with a [`missing_block`](StorageError::missing_block).
+    /// An error of the kind [`BeforeSnapshot`](crate::StorageErrorKind::BeforeSnapshot).
     pub fn require_blocks(&self, range: RangeInclusive<u64>) -> Result<(), StorageError> {
         let number = 1.max(*range.start());
         match self.last_missing.filter(|last| number <= *last && range.contains(&number)) {
-            Some(last) => Err(StorageError::Forked(Box::new(MissingBlock { number, last }))),
+            Some(last) => Err(StorageError::before_snapshot(MissingBlock { number, last })),
             None => Ok(()),
         }
     }

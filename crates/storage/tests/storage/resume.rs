@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use warpline_primitives::{Account, AccountDiff};
 use warpline_storage::{
     Database, DatabaseOptions, LogQuery, ResumeError, Resumption, StateEntry, StateView,
-    StorageError,
+    StorageError, StorageErrorKind,
 };
 
 use crate::common::{Step, address, assert_state, changes, commit_all, genesis, step};
@@ -66,7 +66,10 @@ proptest! {
             view.receipts(1).unwrap_err(),
             view.blocks_with_logs(&LogQuery::default(), 0..=at).unwrap_err(),
         ] {
-            prop_assert_eq!(error.missing_block().map(|it| it.last), Some(at - 1));
+            #[expect(deprecated, reason = "released programs call it")]
+            let missing = *error.missing_block().unwrap();
+            prop_assert_eq!(missing.last, at - 1);
+            prop_assert_eq!(error.kind(), StorageErrorKind::BeforeSnapshot(missing));
         }
         prop_assert!(matches!(new.resume(), Err(ResumeError::NotNew)));
     }

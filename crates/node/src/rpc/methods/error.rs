@@ -8,7 +8,7 @@ use jsonrpsee::types::{ErrorCode, ErrorObjectOwned};
 use warpline_calls::{CallError, SimulateError, TraceError, revert_reason};
 use warpline_engine::ExecutionError;
 use warpline_replay::{RpcFault, TransportError};
-use warpline_storage::StorageError;
+use warpline_storage::{StorageError, StorageErrorKind};
 use warpline_trie::TrieError;
 
 use super::{ArgumentError, Deadline, engine::EngineError};
@@ -421,7 +421,9 @@ impl RpcError {
             Self::NoAccessList(_) => NOT_FOUND,
             Self::NotFinal(_) => NOT_FINAL,
             Self::Pruned { .. } => PRUNED,
-            Self::Storage(error) if error.missing_block().is_some() => PRUNED,
+            Self::Storage(error) if matches!(error.kind(), StorageErrorKind::BeforeSnapshot(_)) => {
+                PRUNED
+            }
             Self::TooManyFilters { .. } | Self::FiltersTooLarge { .. } => LIMIT_EXCEEDED,
             Self::Reverted { .. } => REVERTED,
             Self::TimedOut(_) | Self::SearchTimedOut | Self::MinedPartly { .. } => TIMED_OUT,
