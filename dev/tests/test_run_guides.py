@@ -29,6 +29,13 @@ class Guides(unittest.TestCase):
         status, output = run(server + client + "## Second\n```sh\nfalse\n```\n")
         self.assertEqual(status, 0, output)
 
+    def test_a_marked_section_runs_in_the_same_shell(self):
+        first = "```sh\nNAME=missing\n```\n## Second\n" + SERVER + "```sh\nfalse\n```\n"
+        marked = first + "## Third\n<!-- this section runs too -->\n"
+        self.assert_fails(marked + "```sh\nls $NAME\n```\n", "line 15 ended with status 2")
+        status, output = run(marked + "```sh\ntrue\n```\n## Fourth\n```sh\nfalse\n```\n")
+        self.assertEqual(status, 0, output)
+
     def test_a_failed_command_is_named_with_its_line(self):
         self.assert_fails("```sh\ntrue\nls missing\ntrue\n```\n", "line 6 ended with status 2: ls missing")
         self.assert_fails("```sh\nfalse | cat\n```\n", "line 5")
