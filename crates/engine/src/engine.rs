@@ -10,9 +10,9 @@ use revm::bytecode::Bytecode;
 use warpline_primitives::{BlockOutput, CommitObserver, RecoveredBlock, SenderSource, StateSource};
 
 use crate::{
-    AccessListMode, BlockRules, BlockVm, Budget, BuiltBlock, EngineConfig, Ethereum,
-    ExecuteOptions, ExecutionError, InvalidBlock, Overlay, PoolError, Strategy, Technique,
-    Techniques, TracedBlock,
+    AccessListMode, BlockRules, BlockVm, Budget, BuiltBlock, DynSource, EngineConfig, Ethereum,
+    ExecuteOptions, ExecutionError, InvalidBlock, Overlay, PoolError, SourceError, Strategy,
+    Technique, Techniques, TracedBlock,
     block::{
         access_list::{Claims, ListSink},
         admission::Admission,
@@ -177,10 +177,20 @@ impl<V: BlockVm> Engine<V> {
     where
         <V::Factory as EvmFactory>::Tx: FromRecoveredTx<V::Transaction>,
     {
+        let pending = Senders { source: senders, tx_env: FromRecoveredTx::from_recovered_tx };
+        self.beside_recovery(senders, || {
+            self.execute_from(block, Some(pending), source, options.into())
+        })
+    }
+
+    /// Calls `execute` on this thread, while the other workers recover `senders`.
+    fn beside_recovery<T, E>(
+        &self,
+        senders: &dyn SenderSource,
+        execute: impl FnOnce() -> Result<T, ExecutionError<E>>,
+    ) -> Result<T, ExecutionError<E>> {
         let pool = self.pool();
         let width = pool.useful().min(pool.threads()).min(senders.open_parts());
-        let pending = Senders { source: senders, tx_env: FromRecoveredTx::from_recovered_tx };
-        let execute = || self.execute_from(block, Some(pending), source, options.into());
         let recover = || while senders.recover_part() {};
         ExecutionError::contain(|| {
             // Alone, a thread gains nothing by taking turns, and each step would push the other out of the caches.
@@ -206,6 +216,23 @@ impl<V: BlockVm> Engine<V> {
             let env = &self.vm.env(block);
             reference::execute_plainly(self.job(block, source, env, EarlyEnd::default()))
         })
+    }
+
+    /// As [`execute_plainly`](Self::execute_plainly), while the other workers recover `senders`.
+    #[doc(hidden)]
+    pub fn execute_plainly_recovering(
+        &self,
+        block: &RecoveredBlock<V::Transaction>,
+        senders: &dyn SenderSource,
+        source: &DynSource<'_>,
+    ) -> Result<BlockOutput<V::Receipt>, ExecutionError<SourceError>>
+    where
+        <V::Factory as EvmFactory>::Tx: FromRecoveredTx<V::Transaction>,
+    {
+        let env = &self.vm.env(block);
+        let mut job = self.job(block, &source, env, EarlyEnd::default());
+        job.senders = Some(Senders { source: senders, tx_env: FromRecoveredTx::from_recovered_tx });
+        self.beside_recovery(senders, || reference::execute_plainly(job))
     }
 
     /// Executes `block` with its own senders, or with pending ones.
@@ -464,6 +491,22 @@ impl Engine<Ethereum> {
         source: &S,
     ) -> Result<BlockOutput, ExecutionError<S::Error>> {
         let (spec, codes) = (self.vm.spec(), &self.shared.codes);
-        on_source(source, |source| reference::execute(spec, block, source, codes))
+        on_source(source, |source| {
+            reference::execute(spec, block, source, codes, reference::Purpose::Reference)
+        })
+    }
+
+    /// Executes `block` as the baseline of `warpline replay --whole`: in revm with a cache of Keccak hashes, while the
+    /// other workers recover `senders`.
+    #[doc(hidden)]
+    pub fn execute_baseline(
+        &self,
+        block: &RecoveredBlock,
+        senders: &dyn SenderSource,
+        source: &DynSource<'_>,
+    ) -> Result<BlockOutput, ExecutionError<SourceError>> {
+        let (spec, codes) = (self.vm.spec(), &self.shared.codes);
+        let purpose = reference::Purpose::Baseline(senders);
+        self.beside_recovery(senders, || reference::execute(spec, block, &source, codes, purpose))
     }
 }

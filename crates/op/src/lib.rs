@@ -42,4 +42,4 @@ pub use evm::{OpEvm, OpEvmFactory};
 pub use op_alloy_consensus::{OpDepositReceipt, OpReceiptEnvelope, OpTxEnvelope, TxDeposit};
 pub use precompiles::factory_of;
 pub use prices::upfront_fees;
-pub use vm::{OpStack, execute_reference};
+pub use vm::{OpStack, execute_baseline, execute_reference};

@@ -24,7 +24,7 @@ use warpline_engine::{
     BlockDb, BlockRules, BlockVm, ChargedVm, DeferringEvmFactory, DynSource, Engine,
     ExecutionError, Loops, Noted, SourceError, Transacted, analysed, bloom_of, erased, ethereum,
 };
-use warpline_primitives::StateSource;
+use warpline_primitives::{SenderSource, StateSource};
 
 use crate::{
     OpBlock, OpCharges, OpError, OpEvm, OpEvmFactory, OpOutput, OpTx, precompiles::factory_of,
@@ -262,4 +262,16 @@ pub fn execute_reference<S: StateSource>(
         engine.execute_plainly(block, &source)
     }
     execute(engine, block, &erased(source)).map_err(ExecutionError::typed)
+}
+
+/// Executes `block` as the baseline of `warpline replay --whole`: as [`execute_reference`], which has a cache of Keccak
+/// hashes, while the other workers recover `senders`.
+#[doc(hidden)]
+pub fn execute_baseline(
+    engine: &Engine<OpStack>,
+    block: &OpBlock,
+    senders: &dyn SenderSource,
+    source: &DynSource<'_>,
+) -> Result<OpOutput, ExecutionError<SourceError>> {
+    engine.execute_plainly_recovering(block, senders, source)
 }

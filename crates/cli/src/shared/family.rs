@@ -7,10 +7,12 @@ use alloy_evm::{EvmFactory, FromRecoveredTx};
 use alloy_rlp::{Decodable, Encodable};
 use warpline_chain::ChainConfig;
 use warpline_engine::{
-    BlockVm, ChargedVm, Engine, Ethereum, ExecuteOptions, ExecutionError, Strategy,
+    BlockVm, ChargedVm, Engine, Ethereum, ExecuteOptions, ExecutionError, Strategy, erased,
 };
 use warpline_op::{OpInput, OpStack};
-use warpline_primitives::{BlockOutput, CommitObserver, MemoryState, RecoveredBlock, StateSource};
+use warpline_primitives::{
+    BlockOutput, CommitObserver, MemoryState, RecoveredBlock, SenderSource, StateSource,
+};
 use warpline_replay::{
     BlockInput, Capture, Captured, Captures, ChainTest, InputError, Origin, ParentState,
     PendingSenders, Proof, ProofLevel, verify, verify_results,
@@ -55,6 +57,13 @@ pub(crate) trait Family:
         state: &S,
     ) -> Result<OutputOf<Self>, ExecutionError<S::Error>>;
 
+    /// Executes with revm and a cache of Keccak hashes, while other threads recover `senders`.
+    fn baseline(
+        engine: &Engine<Self>,
+        input: &InputOf<Self>,
+        senders: &dyn SenderSource,
+    ) -> Result<OutputOf<Self>, Failure>;
+
     /// Prepares the recovery of the senders.
     fn senders(input: &InputOf<Self>) -> PendingSenders<'_, Self::Transaction>;
 }
@@ -91,6 +100,14 @@ impl Family for Ethereum {
         engine.execute_reference(block, state)
     }
 
+    fn baseline(
+        engine: &Engine<Self>,
+        input: &InputOf<Self>,
+        senders: &dyn SenderSource,
+    ) -> Result<OutputOf<Self>, Failure> {
+        Ok(engine.execute_baseline(&input.block, senders, &erased(&input.parent))?)
+    }
+
     fn senders(input: &BlockInput) -> PendingSenders<'_> {
         PendingSenders::new(&input.block, &input.chain)
     }
@@ -123,6 +140,14 @@ impl Family for OpStack {
         state: &S,
     ) -> Result<OutputOf<Self>, ExecutionError<S::Error>> {
         warpline_op::execute_reference(engine, block, state)
+    }
+
+    fn baseline(
+        engine: &Engine<Self>,
+        input: &InputOf<Self>,
+        senders: &dyn SenderSource,
+    ) -> Result<OutputOf<Self>, Failure> {
+        Ok(warpline_op::execute_baseline(engine, &input.block, senders, &erased(&input.parent))?)
     }
 
     fn senders(input: &OpInput) -> PendingSenders<'_, Self::Transaction> {

@@ -14,7 +14,7 @@ use rayon::{ThreadPool, ThreadPoolBuilder, prelude::*};
 use warpline_crypto::Simd;
 use warpline_engine::{Engine, Strategy};
 use warpline_primitives::{RecoveredBlock, SenderSource as _};
-use warpline_replay::{ParentState, SignatureRange, VerifyError, decode_block_of};
+use warpline_replay::{ParentState, PendingSenders, SignatureRange, VerifyError, decode_block_of};
 use warpline_savings::report::{WholeBlocks, WholeSteps, WholeTimes};
 use warpline_terminal::{Printer, STRONG, Styled, counted, factor, ms, time};
 
@@ -23,14 +23,20 @@ use super::{
     measure::median,
 };
 
-/// The ways to validate a block.
+/// The two clients that validate a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
-    /// libsecp256k1 on all threads, plain revm, and scalar hashing.
+enum Side {
+    /// libsecp256k1, revm with a cache of Keccak hashes, and scalar hashing.
     Baseline,
-    /// Warpline, one step after the other.
-    Stepwise,
-    /// Warpline, which recovers the senders during the execution.
+    Warpline,
+}
+
+/// When a client recovers the senders.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Recovery {
+    /// Before the execution, so that each step has its own time.
+    Before,
+    /// During the execution.
     Overlapped,
 }
 
@@ -66,22 +72,25 @@ impl Validator {
             alloy_rlp::encode(BlockBody { transactions, ommers, withdrawals }.into_block(header));
         let senders = input.block.transactions.iter().map(Recovered::signer).collect();
         let mut subject = Subject { engine, rlp, senders, input: input.clone() };
-        let mut runs: [Vec<Laps>; 3] = Default::default();
+        let [mut baseline, mut own]: [[Vec<Laps>; 2]; 2] = Default::default();
         self.pool.install(|| {
             for _ in 0..repeat {
-                runs[0].push(as_baseline(|| subject.warm(Way::Baseline))?);
-                runs[1].push(subject.warm(Way::Stepwise)?);
-                runs[2].push(subject.warm(Way::Overlapped)?);
+                for (at, recovery) in
+                    [Recovery::Before, Recovery::Overlapped].into_iter().enumerate()
+                {
+                    baseline[at].push(as_baseline(|| subject.warm(Side::Baseline, recovery))?);
+                    own[at].push(subject.warm(Side::Warpline, recovery)?);
+                }
             }
             Ok::<(), Failure>(())
         })?;
-        let [baseline, stepwise, overlapped] = &runs;
+        let ([baseline_stepwise, baseline], [stepwise, overlapped]) = (&baseline, &own);
         let total = |runs: &[Laps]| median_ms(runs, |laps| laps.iter().sum());
         let steps = |runs: &[Laps]| std::array::from_fn(|step| median_ms(runs, |laps| laps[step]));
         let mut times = WholeTimes::default();
         (times.whole_ms, times.whole_baseline_ms) = (total(overlapped), total(baseline));
         times.whole_steps = WholeSteps::from_array(steps(stepwise));
-        times.whole_baseline_steps = WholeSteps::from_array(steps(baseline));
+        times.whole_baseline_steps = WholeSteps::from_array(steps(baseline_stepwise));
         Ok(times)
     }
 
@@ -117,12 +126,12 @@ struct Subject<'a, V: Family> {
 impl<V: Family> Subject<'_, V> {
     /// Validates twice, and returns the times of the second run. The first run after another kind finds cold caches
     /// and sleeping threads.
-    fn warm(&mut self, way: Way) -> Result<Laps, Failure> {
-        self.validate(way)?;
-        self.validate(way)
+    fn warm(&mut self, side: Side, when: Recovery) -> Result<Laps, Failure> {
+        self.validate(side, when)?;
+        self.validate(side, when)
     }
 
-    fn validate(&mut self, way: Way) -> Result<Laps, Failure> {
+    fn validate(&mut self, side: Side, when: Recovery) -> Result<Laps, Failure> {
         let Self { engine, rlp, input, .. } = self;
         let mut laps = Laps::default();
         let [decoding, witness, recovery, execution, roots, state_root] = &mut laps;
@@ -130,26 +139,30 @@ impl<V: Family> Subject<'_, V> {
         if let ParentState::Witness(state) = &mut input.parent {
             *state = timed(witness, || state.decoded_again())?;
         }
-        let (output, senders) = if way == Way::Overlapped {
-            timed(execution, || {
-                let senders = V::senders(input);
-                let output = engine.execute_recovering(
-                    &input.block,
-                    &senders,
-                    &input.parent,
-                    Strategy::Auto,
-                );
-                senders.finish().map(|senders| (output, senders))
-            })?
-        } else {
-            let senders = timed(recovery, || recover::<V>(input, way))?;
-            let output = timed(execution, || match way {
-                Way::Baseline => V::reference(engine, &input.block, &input.parent),
-                _ => engine.execute(&input.block, &input.parent),
-            });
-            (output, senders)
+        let pending = match side {
+            Side::Baseline => scalar_senders::<V>(input),
+            Side::Warpline => V::senders(input),
         };
-        let output = output?;
+        if when == Recovery::Before {
+            let parts = (0..pending.open_parts()).into_par_iter();
+            timed(recovery, || parts.for_each(|_| _ = pending.recover_part()));
+        }
+        let (output, senders) = match (side, when) {
+            (Side::Baseline, _) => {
+                (timed(execution, || V::baseline(engine, input, &pending))?, pending.finish()?)
+            }
+            (Side::Warpline, Recovery::Overlapped) => {
+                let execute = || {
+                    engine.execute_recovering(&input.block, &pending, &input.parent, Strategy::Auto)
+                };
+                (timed(execution, execute)?, pending.finish()?)
+            }
+            (Side::Warpline, Recovery::Before) => {
+                let senders = pending.finish()?;
+                name_senders(&mut input.block, &senders);
+                (timed(execution, || engine.execute(&input.block, &input.parent))?, senders)
+            }
+        };
         timed(roots, || check_other_roots::<V>(input, &output))?;
         if !timed(state_root, || check_state_root::<V>(input, &output))? {
             *state_root = Duration::ZERO;
@@ -168,29 +181,22 @@ fn timed<T>(lap: &mut Duration, step: impl FnOnce() -> T) -> T {
     result
 }
 
-/// Recovers the senders on all threads, and puts them into the block.
-fn recover<V: Family>(input: &mut InputOf<V>, way: Way) -> Result<Vec<Address>, Failure> {
-    let senders: Vec<Address> = if way == Way::Baseline {
-        let recover = match SignatureRange::at(&input.chain, input.number()) {
-            SignatureRange::Full => SignerRecoverable::recover_signer_unchecked,
-            SignatureRange::LowerHalf => SignerRecoverable::recover_signer,
-        };
-        input
-            .block
-            .transactions
-            .par_iter()
-            .map(|tx| recover(tx.inner()))
-            .collect::<Result<_, _>>()?
-    } else {
-        let senders = V::senders(input);
-        (0..senders.open_parts()).into_par_iter().for_each(|_| _ = senders.recover_part());
-        senders.finish()?
-    };
-    let RecoveredBlock { transactions, .. } = &mut input.block;
-    let signed = std::mem::take(transactions).into_iter().zip(&senders);
-    *transactions =
+/// Prepares the recovery of the senders by libsecp256k1.
+fn scalar_senders<V: Family>(input: &InputOf<V>) -> PendingSenders<'_, V::Transaction> {
+    match SignatureRange::at(&input.chain, input.number()) {
+        SignatureRange::Full => PendingSenders::with(&input.block, |part| {
+            part.iter().map(|tx| tx.inner().recover_signer_unchecked()).collect()
+        }),
+        SignatureRange::LowerHalf => PendingSenders::with(&input.block, |part| {
+            part.iter().map(|tx| tx.inner().recover_signer()).collect()
+        }),
+    }
+}
+
+fn name_senders<T>(block: &mut RecoveredBlock<T>, senders: &[Address]) {
+    let signed = std::mem::take(&mut block.transactions).into_iter().zip(senders);
+    block.transactions =
         signed.map(|(tx, sender)| Recovered::new_unchecked(tx.into_inner(), *sender)).collect();
-    Ok(senders)
 }
 
 /// Checks everything but the state root. Receipts before Byzantium contain state roots, so their root is left out.

@@ -5,10 +5,12 @@ mod any_chain;
 
 use std::sync::Arc;
 
-use alloy_consensus::{Receipt as ConsensusReceipt, TxType};
+use alloy_consensus::{
+    Receipt as ConsensusReceipt, ReceiptWithBloom, TxType, transaction::Recovered,
+};
 use alloy_eip7928::BlockAccessList;
 use alloy_evm::{
-    Evm, EvmFactory,
+    EthEvm, Evm, EvmFactory,
     block::{BlockExecutionError, BlockExecutionResult, BlockExecutor},
     eth::{
         EthBlockExecutionCtx, EthBlockExecutor, EthEvmFactory,
@@ -16,7 +18,7 @@ use alloy_evm::{
         receipt_builder::{ReceiptBuilder, ReceiptBuilderCtx},
     },
 };
-use alloy_primitives::{Address, B256, U256, map::AddressMap};
+use alloy_primitives::{Address, B256, Bloom, Log, U256, map::AddressMap};
 use parking_lot::Mutex;
 use revm::{
     Database, DatabaseRef,
@@ -28,8 +30,8 @@ use revm::{
 };
 use warpline_chain::{ChainSpec, EthereumHardforks, RequestContract};
 use warpline_primitives::{
-    Account, AccountDiff, BlockOutput, Receipt, RecoveredBlock, Slots, StateDiff, StateSource,
-    Transaction, WorkCounts,
+    Account, AccountDiff, BlockOutput, Receipt, RecoveredBlock, SenderSource, Slots, StateDiff,
+    StateSource, Transaction, WorkCounts,
 };
 
 pub(crate) use any_chain::execute_plainly;
@@ -37,9 +39,19 @@ pub(crate) use any_chain::execute_plainly;
 use super::{
     CodeCache, SystemContractMissing, account_of,
     ethereum::{ExecutorSpec, WithoutDao, env_of_header},
-    info_of,
+    hashes, info_of,
 };
 use crate::{ExecutionError, InvalidBlock, SourceError, loops};
+
+/// The purpose of an execution.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose<'s> {
+    /// Results are compared with it, so it shares no code with the engine's EVM.
+    Reference,
+    /// It stands for a client that works as reth does: it has a cache of Keccak hashes, and takes each sender as soon as
+    /// that is recovered.
+    Baseline(&'s dyn SenderSource),
+}
 
 /// Executes `block` with alloy-evm's block executor over revm's state.
 pub(crate) fn execute(
@@ -47,10 +59,11 @@ pub(crate) fn execute(
     block: &RecoveredBlock,
     source: &loops::Source<'_>,
     codes: &CodeCache,
+    purpose: Purpose<'_>,
 ) -> Result<BlockOutput, ExecutionError<SourceError>> {
     let irregular = irregular_change(spec, block, source).map_err(ExecutionError::StateRead)?;
     let source = Source { source, codes, irregular, failure: Mutex::new(None) };
-    let result = run(spec, block, &source);
+    let result = run(spec, block, &source, purpose);
     if let Some(error) = source.failure.into_inner() {
         return Err(ExecutionError::StateRead(error));
     }
@@ -84,6 +97,7 @@ fn run<S: StateSource>(
     spec: &Arc<ChainSpec>,
     block: &RecoveredBlock,
     source: &Source<'_, S>,
+    purpose: Purpose<'_>,
 ) -> Result<Ran, BlockExecutionError> {
     let header = &block.header;
     let env = env_of_header(spec, &block.header);
@@ -91,6 +105,14 @@ fn run<S: StateSource>(
     let has_list = spec.block_access_lists_at(header.timestamp);
     let db = if has_list { builder.with_bal_builder().build() } else { builder.build() };
     let evm = EthEvmFactory::default().create_evm(db, env);
+    let (evm, receipts) = match purpose {
+        Purpose::Reference => (evm, ReceiptsWith::PLAIN_BLOOMS),
+        Purpose::Baseline(_) => {
+            let mut inner = evm.into_inner();
+            hashes::install(&mut inner.instruction);
+            (EthEvm::new(inner, false), ReceiptsWith(hashes::bloom_of))
+        }
+    };
     let ctx = EthBlockExecutionCtx {
         parent_hash: header.parent_hash,
         parent_beacon_block_root: header.parent_beacon_block_root,
@@ -101,11 +123,15 @@ fn run<S: StateSource>(
         slot_number: header.slot_number,
     };
     let mut executor =
-        EthBlockExecutor::new(evm, ctx, WithoutDao(ExecutorSpec(Arc::clone(spec))), Receipts);
+        EthBlockExecutor::new(evm, ctx, WithoutDao(ExecutorSpec(Arc::clone(spec))), receipts);
     executor.apply_pre_execution_changes()?;
-    for tx in &block.transactions {
+    for (index, tx) in block.transactions.iter().enumerate() {
+        let sender = match purpose {
+            Purpose::Reference => tx.signer(),
+            Purpose::Baseline(senders) => senders.sender(index),
+        };
         executor.evm_mut().db_mut().bump_bal_index();
-        executor.execute_transaction(tx)?;
+        executor.execute_transaction(Recovered::new_unchecked(tx.inner(), sender))?;
     }
     if spec.is_prague_active_at_timestamp(header.timestamp) {
         // alloy-evm does not check that these contracts exist.
@@ -133,12 +159,29 @@ impl ReceiptBuilder for Receipts {
     type Receipt = Receipt;
 
     fn build_receipt<E: Evm>(&self, ctx: ReceiptBuilderCtx<'_, TxType, E>) -> Receipt {
+        ReceiptsWith::PLAIN_BLOOMS.build_receipt(ctx)
+    }
+}
+
+/// Makes receipts with this function for their blooms.
+struct ReceiptsWith(fn(&[Log]) -> Bloom);
+
+impl ReceiptsWith {
+    const PLAIN_BLOOMS: Self = Self(|logs| logs.iter().collect());
+}
+
+impl ReceiptBuilder for ReceiptsWith {
+    type Transaction = Transaction;
+    type Receipt = Receipt;
+
+    fn build_receipt<E: Evm>(&self, ctx: ReceiptBuilderCtx<'_, TxType, E>) -> Receipt {
         let receipt = ConsensusReceipt {
             status: ctx.result.is_success().into(),
             cumulative_gas_used: ctx.cumulative_gas_used,
             logs: ctx.result.into_logs(),
         };
-        super::ethereum::envelope(ctx.tx_type, receipt.with_bloom())
+        let logs_bloom = self.0(&receipt.logs);
+        super::ethereum::envelope(ctx.tx_type, ReceiptWithBloom { receipt, logs_bloom })
     }
 }
 

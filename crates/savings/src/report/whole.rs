@@ -50,17 +50,18 @@ impl AddAssign for WholeSteps {
 
 /// The times of one block or of several, in milliseconds.
 ///
-/// The baseline is a client on the same number of threads, with libsecp256k1, plain revm and scalar hashing.
+/// The baseline is a client on the same number of threads, with libsecp256k1, revm, a cache of Keccak hashes and scalar
+/// hashing. Both sides recover the senders during the execution.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 #[non_exhaustive]
 pub struct WholeTimes {
-    /// Warpline, which recovers the senders during the execution.
+    /// Warpline.
     pub whole_ms: f64,
     /// The baseline.
     pub whole_baseline_ms: f64,
     /// Warpline, if it takes one step after the other.
     pub whole_steps: WholeSteps,
-    /// The steps of the baseline.
+    /// The baseline, if it takes one step after the other.
     pub whole_baseline_steps: WholeSteps,
 }
 

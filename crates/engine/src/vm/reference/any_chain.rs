@@ -54,7 +54,7 @@ fn run<V: BlockVm, S: StateSource>(
         (BlockGas::default(), Vec::with_capacity(block.transactions.len()));
     for (index, tx) in block.transactions.iter().enumerate() {
         gas.check(index, tx.inner(), &rules)?;
-        let done = match evm.transact_raw(vm.tx_env(tx)) {
+        let done = match evm.transact_raw(job.tx_env(index)) {
             Ok(done) => done,
             Err(error) => return Err(refusal(index, error)?.into()),
         };

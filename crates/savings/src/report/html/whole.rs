@@ -24,8 +24,8 @@ pub(super) fn section(whole: &WholeBlocks) -> Markup {
                 }
             } }
             p.note {
-                "The baseline uses libsecp256k1 on all threads, plain revm and scalar hashing. Warpline's vector \
-                 instructions: " (whole.simd) ". The whole can take less than its steps, because Warpline recovers senders \
+                "The baseline uses libsecp256k1 on all threads, revm with a Keccak cache, and scalar hashing. Warpline's vector \
+                 instructions: " (whole.simd) ". The whole can take less than its steps, because both sides recover senders \
                  during the execution. Generated blocks do not count here."
             }
         }
