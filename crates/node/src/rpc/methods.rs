@@ -40,11 +40,12 @@ pub(crate) mod transactions;
 mod witness;
 mod work;
 
-use std::{io, sync::Arc};
+use std::{io, pin::Pin, sync::Arc};
 
 use jsonrpsee::{
     RpcModule,
     server::{Methods, RegisterMethodError},
+    types::Params,
 };
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -105,6 +106,15 @@ pub(super) fn for_consensus(node: Arc<Node>) -> Result<Methods, RegisterMethodEr
     methods.failure.map_or_else(|| Ok(methods.module.into()), Err)
 }
 
+/// A method that may block, without the types of its arguments and its result.
+type Blocking = dyn Fn(&Call, Option<&str>) -> Answer + Send + Sync;
+/// Starts a call of any method.
+type Start = dyn Fn(Arc<Node>, Params<'static>) -> Pin<Box<dyn Future<Output = Answer> + Send>>
+    + Send
+    + Sync;
+/// [`Arguments::respelled`] of a method.
+type Respelled = fn(Option<&str>) -> Option<String>;
+
 /// Collects methods, and remembers the first failure to add one.
 #[derive(Debug)]
 pub(crate) struct Registry {
@@ -145,30 +155,41 @@ impl Registry {
         weight: Weight,
         run: fn(&Call, A) -> Result<R, E>,
     ) -> &mut Self {
-        self.add(|module| {
-            let added = module.register_async_method(name, move |params, node, _| async move {
-                let deadline = Deadline::after(node.limits.call_time());
-                let call = Call { node: Arc::clone(&node), deadline };
-                let max_bytes = node.limits.response_bytes() as usize;
-                let is_brief = brief::is_brief(name, params.as_str());
-                let work = move || {
-                    let run = |params: Option<&str>| {
-                        let answer = run(&call, A::parse(params)?).map_err(E::into)?;
-                        Ok(to_json(&answer, max_bytes)?)
+        let answer = move |call: &Call, params: Option<&str>| -> Answer {
+            let answer = run(call, A::parse(params)?).map_err(E::into)?;
+            Ok(to_json(&answer, call.node.limits.response_bytes() as usize)?)
+        };
+        self.on_pool(name, weight, A::respelled, Arc::new(answer))
+    }
+
+    /// Not generic, so that all methods share one copy of the server's and the runtime's code.
+    fn on_pool(
+        &mut self,
+        name: &'static str,
+        weight: Weight,
+        respelled: Respelled,
+        answer: Arc<Blocking>,
+    ) -> &mut Self {
+        self.start_with(
+            name,
+            Arc::new(move |node, params| {
+                let answer = Arc::clone(&answer);
+                Box::pin(async move {
+                    let deadline = Deadline::after(node.limits.call_time());
+                    let call = Call { node: Arc::clone(&node), deadline };
+                    let is_brief = brief::is_brief(name, params.as_str());
+                    let work = move || {
+                        let run = |params: Option<&str>| answer(&call, params);
+                        let run = |params: Option<&str>| match call.node.settings.extension {
+                            Some(extension) => extension.run(&call, name, params, &run),
+                            None => run(params),
+                        };
+                        Ok(call.node.leniently(params.as_str(), respelled, run))
                     };
-                    let run = |params: Option<&str>| match call.node.settings.extension {
-                        Some(extension) => extension.run(&call, name, params, &run),
-                        None => run(params),
-                    };
-                    Ok(call.node.leniently::<A, _>(params.as_str(), run))
-                };
-                let result = node.run((weight, is_brief), deadline, work).await;
-                result
-                    .unwrap_or_else(|error| Err(error.into()))
-                    .map_err(|fault| node.reworded(fault).respond(name))
-            });
-            added.map(drop)
-        })
+                    node.run((weight, is_brief), deadline, work).await?
+                })
+            }),
+        )
     }
 
     /// Adds an asynchronous method. It occupies no thread of the pool while it waits.
@@ -183,16 +204,25 @@ impl Registry {
         E: Into<Fault>,
         F: Future<Output = Result<R, E>> + Send + 'static,
     {
-        self.add(|module| {
-            let added = module.register_async_method(name, move |params, node, _| async move {
-                let answer = async {
+        self.start_with(
+            name,
+            Arc::new(move |node, params| {
+                Box::pin(async move {
                     let max_bytes = node.limits.response_bytes() as usize;
                     let arguments =
-                        node.leniently::<A, _>(params.as_str(), |it| Ok(A::parse(it)?))?;
-                    let answer = run(Arc::clone(&node), arguments).await.map_err(E::into)?;
+                        node.leniently(params.as_str(), A::respelled, |it| Ok(A::parse(it)?))?;
+                    let answer = run(node, arguments).await.map_err(E::into)?;
                     Ok(to_json(&answer, max_bytes)?)
-                };
-                answer.await.map_err(|fault| node.reworded(fault).respond(name))
+                })
+            }),
+        )
+    }
+
+    fn start_with(&mut self, name: &'static str, start: Arc<Start>) -> &mut Self {
+        self.add(|module| {
+            let added = module.register_async_method(name, move |params, node, _| {
+                let answer = start(Arc::clone(&node), params);
+                async move { answer.await.map_err(|fault| node.reworded(fault).respond(name)) }
             });
             added.map(drop)
         })

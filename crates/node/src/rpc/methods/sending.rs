@@ -53,7 +53,8 @@ pub(in crate::rpc) fn send_all(node: &Arc<Node>) -> SendAll {
         let node = Arc::clone(&node);
         Box::pin(async move {
             let strictly = |parameters: Option<&str>| Ok(<(Bytes,)>::parse(parameters)?);
-            let parse = |it: Option<String>| node.leniently::<(Bytes,), _>(it.as_deref(), strictly);
+            let parse =
+                |it: Option<String>| node.leniently(it.as_deref(), <(Bytes,)>::respelled, strictly);
             let parsed: Vec<_> = parameters.into_iter().map(parse).collect();
             let raw = parsed.iter().flatten().map(|(raw,)| raw.clone()).collect();
             let mut sent = match send_together(&node, raw).await {

@@ -7,24 +7,23 @@ use serde::de::Error as _;
 use serde_json::value::RawValue;
 
 use super::{
-    super::{Fault, Node},
-    Argument, ArgumentError, Arguments, RpcError, Slot,
+    super::{Fault, Node, Respelled},
+    Argument, ArgumentError, RpcError, Slot,
 };
 use crate::dialect::Dialect;
 
 impl Node {
     /// Calls `run` with `params`. If they have a spelling that only a development node accepts, calls it again
     /// with their strict form.
-    pub(in crate::rpc::methods) fn leniently<A: Arguments, T>(
+    pub(in crate::rpc::methods) fn leniently<T>(
         &self,
         params: Option<&str>,
+        respelled: Respelled,
         run: impl Fn(Option<&str>) -> Result<T, Fault>,
     ) -> Result<T, Fault> {
         let answer = run(params);
         let strict = match &answer {
-            Err(Fault::Rpc(RpcError::Argument { .. })) if !self.follows_geth() => {
-                A::respelled(params)
-            }
+            Err(Fault::Rpc(RpcError::Argument { .. })) if !self.follows_geth() => respelled(params),
             _ => None,
         };
         strict.map_or(answer, |strict| run(Some(&strict)))
