@@ -7,88 +7,60 @@ use warpline_bitcoind::BitcoinNodeError;
 use warpline_coin::ChainNodeError;
 use warpline_peg::{ANCHOR_BLOCKS, BuildError, Group, Objection, Refusal, SignatureError};
 
-use crate::{fault::ChainFault, follower::FollowError};
+use crate::{fault::ChainFault, history::check::FollowFailure, peer_refusal::PeerRefusals};
 
-/// An operator does not sign, or cannot tell.
+/// An operator does not sign, or cannot tell. Public functions convert this to the frozen `OperatorError`.
 #[derive(Debug, thiserror::Error)]
-pub enum OperatorError {
-    /// The plan breaks a rule.
+pub(crate) enum OperatorFailure {
     #[error(transparent)]
     Refusal(#[from] Refusal),
-    /// The treasury was spent against the rules. No operator signs anything any more.
     #[error("{0}")]
     Gone(String),
-    /// The bitcoin network has replaced a block with credits.
     #[error(
         "the chain has credits from the bitcoin block {block}, which no longer exists or has not reached \
          this bitcoin node. If Bitcoin has replaced it, run `warpline peg replaced`, and start all nodes and \
          operators with the changed description"
     )]
-    Replaced {
-        /// The block that the chain names.
-        block: BlockHash,
-    },
-    /// The requests cannot be accepted.
+    Replaced { block: BlockHash },
     #[error("request {0} is not open, or cannot be paid now")]
     Request(u64),
-    /// Other requests were accepted meanwhile.
     #[error("the next position in the queue is {expected}, not {found}")]
-    Position {
-        /// The next position according to this operator's node.
-        expected: u64,
-        /// The position in the proposal.
-        found: u64,
-    },
-    /// The sweep has no payments. Such a sweep is useful only a week after the last one.
+    Position { expected: u64, found: u64 },
     #[error("the sweep does nothing, and the last one is less than {ANCHOR_BLOCKS} blocks old")]
     Useless,
-    /// Too few operators have signed.
     #[error("{signed} of {needed} operators have signed; the others say: {refusals}")]
-    Signatures {
-        /// The number of signatures.
-        signed: usize,
-        /// The number of signatures that are needed.
-        needed: usize,
-        /// The answers of the others.
-        refusals: String,
-    },
-    /// A signature of another operator is wrong.
+    Signatures { signed: usize, needed: usize, refusals: PeerRefusals },
     #[error(transparent)]
     WrongSignature(#[from] SignatureError),
-    /// The bitcoin node does not answer as expected.
     #[error(transparent)]
     Bitcoin(#[from] BitcoinNodeError),
-    /// The history cannot be updated.
     #[error(transparent)]
-    Follow(#[from] FollowError),
-    /// The chain's node does not answer as expected.
+    Follow(#[from] FollowFailure),
     #[error(transparent)]
     Chain(#[from] ChainNodeError),
-    /// A user reports a payment that does not exist.
     #[error("{payment} is no unspent output in a block that pays to {address}")]
-    NotPaid {
-        /// The output.
-        payment: OutPoint,
-        /// The address with the reported terms.
-        address: bitcoin::Address,
-    },
-    /// The list of addresses cannot be written, or the error carries a [`ChainFault`], an [`Objection`] or a
-    /// [`HandoverError`].
-    #[error("{}{}", subject(.0), .0)]
-    File(#[from] std::io::Error),
+    NotPaid { payment: OutPoint, address: bitcoin::Address },
+    #[error(transparent)]
+    Fault(#[from] ChainFault),
+    #[error(transparent)]
+    Handover(#[from] HandoverError),
+    #[error(transparent)]
+    Objection(Objection),
+    #[error("the list of addresses: {0}")]
+    File(#[from] io::Error),
 }
 
-impl OperatorError {
+impl OperatorFailure {
     /// What the verification of the chain has found; `None` for other errors.
-    pub fn fault(&self) -> Option<&ChainFault> {
+    pub(crate) const fn fault(&self) -> Option<&ChainFault> {
         match self {
-            Self::File(error) => error.get_ref()?.downcast_ref(),
+            Self::Fault(fault) => Some(fault),
             _ => None,
         }
     }
 
     /// Whether the operator probably signs nothing until people act.
-    pub fn is_lasting(&self) -> bool {
+    pub(crate) fn is_lasting(&self) -> bool {
         matches!(self, Self::Gone(_) | Self::Replaced { .. })
             || self.fault().is_some_and(ChainFault::is_lasting)
     }
@@ -144,38 +116,18 @@ pub enum HandoverError {
     },
 }
 
-fn subject(error: &io::Error) -> &'static str {
-    let is_carried = error.get_ref().is_some_and(|it| {
-        it.is::<ChainFault>() || it.is::<Objection>() || it.is::<HandoverError>()
-    });
-    if is_carried { "" } else { "the list of addresses: " }
-}
-
-// Programs match all variants of `OperatorError`, so a fault travels in an existing one.
-impl From<ChainFault> for OperatorError {
-    fn from(fault: ChainFault) -> Self {
-        Self::File(io::Error::other(fault))
-    }
-}
-
-impl From<HandoverError> for OperatorError {
-    fn from(error: HandoverError) -> Self {
-        Self::File(io::Error::other(error))
-    }
-}
-
-impl From<Objection> for OperatorError {
+impl From<Objection> for OperatorFailure {
     fn from(objection: Objection) -> Self {
         match objection {
             Objection::Rule(refusal) => Self::Refusal(refusal),
             Objection::Useless => Self::Useless,
-            other => Self::File(io::Error::other(other)),
+            other => Self::Objection(other),
         }
     }
 }
 
 /// The error of a plan that cannot be built.
-impl From<BuildError> for OperatorError {
+impl From<BuildError> for OperatorFailure {
     fn from(error: BuildError) -> Self {
         Self::Refusal(error.into())
     }

@@ -24,8 +24,8 @@ use warpline_bitcoind::BitcoinNode;
 use warpline_chain::ContractUpgrade;
 use warpline_peg::{HandoverProof, Peg, PegIn, Terms, Treasury};
 
-pub use crate::history::check::FollowError;
 use crate::{
+    FollowError,
     bitcoin_source::BitcoinSource,
     config::PegConfig,
     description::{Description, DescriptionError},
@@ -33,7 +33,7 @@ use crate::{
     forced::Published,
     history::{
         History,
-        check::{Comparison, Mismatch},
+        check::{Comparison, FollowFailure, Mismatch},
         file::{BlockChanges, HistoryFile, Swept},
     },
 };
@@ -94,7 +94,7 @@ impl Follower {
         node: BitcoinNode,
         path: &Path,
     ) -> Result<Self, FollowError> {
-        Self::new(description, Arc::new(node), || HistoryFile::open(path))
+        Ok(Self::new(description, Arc::new(node), || HistoryFile::open(path))?)
     }
 
     #[cfg(test)]
@@ -102,7 +102,7 @@ impl Follower {
         description: &Description,
         node: Arc<dyn BitcoinSource>,
         saved: Vec<BlockChanges>,
-    ) -> Result<Self, FollowError> {
+    ) -> Result<Self, FollowFailure> {
         Self::new(description, node, || Ok((HistoryFile::Memory(saved.clone()), saved)))
     }
 
@@ -119,8 +119,8 @@ impl Follower {
         description: &Description,
         node: Arc<dyn BitcoinSource>,
         open: impl FnOnce() -> io::Result<(HistoryFile, Vec<BlockChanges>)>,
-    ) -> Result<Self, FollowError> {
-        let first = description.treasury.ok_or(FollowError::NoTreasury)?;
+    ) -> Result<Self, FollowFailure> {
+        let first = description.treasury.ok_or(FollowFailure::NoTreasury)?;
         let (file, lines) = open()?;
         let mut history = History::new(description, first, file);
         // The blocks from this height on are read again.
@@ -176,7 +176,7 @@ impl Follower {
         let _reading = self.reading.lock();
         let is_lasting = |it: &Mismatch| !matches!(it, Mismatch::Behind { .. });
         match self.compare() {
-            Err(error) if error.mismatch().is_some_and(is_lasting) => Err(error),
+            Err(error) if error.mismatch().is_some_and(is_lasting) => Err(error.into()),
             _ => Ok(()),
         }
     }
@@ -190,7 +190,7 @@ impl Follower {
         let thread = thread::Builder::new().name("bitcoin".into());
         thread.spawn(move || {
             let mut reported = None;
-            while let Some(updated) = follower.upgrade().map(|it| it.update()) {
+            while let Some(updated) = follower.upgrade().map(|it| it.try_update()) {
                 // The log has each kind of failure once, because a failure may last for hours.
                 let failure = updated.err();
                 let kind =
@@ -202,7 +202,7 @@ impl Follower {
                 }
                 reported = kind;
                 let is_behind =
-                    |it: FollowError| matches!(it.mismatch(), Some(Mismatch::Behind { .. }));
+                    |it: FollowFailure| matches!(it.mismatch(), Some(Mismatch::Behind { .. }));
                 thread::sleep(if failure.is_none_or(is_behind) { INTERVAL } else { RETRY });
             }
         })?;
@@ -215,12 +215,17 @@ impl Follower {
     /// Fails if the node does not answer, if the history cannot be written, or with a [`Mismatch`]. Blocks
     /// read so far stay.
     pub fn update(&self) -> Result<(), FollowError> {
+        Ok(self.try_update()?)
+    }
+
+    pub(crate) fn try_update(&self) -> Result<(), FollowFailure> {
         let _reading = self.reading.lock();
         let result = self.read_all();
         let mut progress = self.progress();
         progress.has_caught_up |= result.is_ok();
         progress.failure = result.as_ref().err().map(ToString::to_string);
-        if let Err(Some(Mismatch::History { .. })) = result.as_ref().map_err(FollowError::mismatch)
+        if let Err(Some(Mismatch::History { .. })) =
+            result.as_ref().map_err(FollowFailure::mismatch)
         {
             progress.is_sound = Some(false);
         } else if result.is_ok() {
@@ -229,7 +234,7 @@ impl Follower {
         result
     }
 
-    fn read_all(&self) -> Result<(), FollowError> {
+    fn read_all(&self) -> Result<(), FollowFailure> {
         let has_caught_up = self.progress().has_caught_up;
         for _ in 0..MAX_PASSES {
             let (comparison, next) = self.compare()?;
@@ -258,7 +263,7 @@ impl Follower {
     }
 
     /// Compares the history with the node, and returns the height of the first block to read.
-    fn compare(&self) -> Result<(Comparison<'_>, u32), FollowError> {
+    fn compare(&self) -> Result<(Comparison<'_>, u32), FollowFailure> {
         let state = self.node.state()?;
         let (expected, found) = (self.description.network, state.network);
         if expected != found {
@@ -280,7 +285,7 @@ impl Follower {
     }
 
     /// Adds blocks. Returns false if the node's chain changes meanwhile.
-    fn read(&self, heights: Range<u32>) -> Result<bool, FollowError> {
+    fn read(&self, heights: Range<u32>) -> Result<bool, FollowFailure> {
         for height in heights {
             let block = match self.node.block_at(height) {
                 Err(_) if self.node.block_hash(height)?.is_none() => return Ok(false),
@@ -296,7 +301,7 @@ impl Follower {
         Ok(true)
     }
 
-    fn changes(&self, height: u32, block: &Block) -> Result<BlockChanges, FollowError> {
+    fn changes(&self, height: u32, block: &Block) -> Result<BlockChanges, FollowFailure> {
         let (mut treasury, mut peg, mut gone) = {
             let history = self.history.read();
             (history.treasury(), Arc::clone(history.peg()), history.gone().is_some())
@@ -348,7 +353,7 @@ impl Follower {
         peg: &Peg,
         treasury: &Treasury,
         transaction: &Transaction,
-    ) -> Result<Swept, FollowError> {
+    ) -> Result<Swept, FollowFailure> {
         let id = transaction.compute_txid();
         let outputs: Vec<TxOut> = self.node.spent_outputs(height, id)?;
         Ok(match peg.settle(treasury, transaction, &outputs) {

@@ -26,9 +26,11 @@ mod follower;
 mod forced;
 mod history;
 mod operator;
+mod peer_refusal;
 mod peers;
 mod proposal;
 mod questions;
+mod released;
 mod rounds;
 mod server;
 #[cfg(test)]
@@ -41,11 +43,9 @@ pub use chain::{ChainNode, ChainNodeError};
 pub use config::{FirstTreasury, PEG_ADDRESS, PegConfig, Replaced, account};
 pub use cover::{Cover, ParseWriteOffError, WriteOff};
 pub use description::{Description, DescriptionError, Replacement};
-pub use error::{HandoverError, OperatorError};
+pub use error::HandoverError;
 pub use fault::ChainFault;
-pub use follower::{
-    FollowError, Follower, replaced::ReplacedError, treasury_record::TreasuryRecord,
-};
+pub use follower::{Follower, replaced::ReplacedError, treasury_record::TreasuryRecord};
 pub use forced::ForcedRequest;
 pub use history::{check::Mismatch, file::stored_anchor};
 pub use operator::{
@@ -56,6 +56,7 @@ pub use operator::{
 };
 pub use peers::{Acceptance, PeerResult, Peers};
 pub use questions::{DepositAddress, Explanation};
+pub use released::{FollowError, OperatorError};
 pub use rounds::Rounds;
 pub use server::routes;
 pub use verifier::verify_chain;

@@ -23,6 +23,7 @@ use warpline_peg::{
 use warpline_primitives::Key;
 
 use crate::{
+    OperatorError,
     addresses::AddressBook,
     chain::{
         ChainNode,
@@ -30,7 +31,7 @@ use crate::{
         source::ChainSource,
     },
     cover::{Cover, WriteOff, sum},
-    error::OperatorError,
+    error::OperatorFailure,
     fault::ChainFault,
     follower::Follower,
     operator::{replacement::Wish, requests::Memory},
@@ -136,20 +137,23 @@ impl Operator {
     }
 
     /// The block for a new proposal.
-    pub(crate) fn newest(&self) -> Result<Anchor, OperatorError> {
+    pub(crate) fn newest(&self) -> Result<Anchor, OperatorFailure> {
         self.verifier.newest(self.nodes())
     }
 
     /// Verifies the chain, and compares its coins with the treasury.
-    pub(crate) fn cover(&self) -> Result<Cover, OperatorError> {
+    pub(crate) fn cover(&self) -> Result<Cover, OperatorFailure> {
         Ok(self.verifier.verify(self.nodes(), None)?.cover)
     }
 
     /// Verifies all new blocks, unless `is_stopped` returns true first. Fails if the chain allows no signature.
-    pub(crate) fn follow_chain(&self, is_stopped: impl Fn() -> bool) -> Result<(), OperatorError> {
+    pub(crate) fn follow_chain(
+        &self,
+        is_stopped: impl Fn() -> bool,
+    ) -> Result<(), OperatorFailure> {
         loop {
             let cover = self.cover();
-            match cover.as_ref().err().and_then(OperatorError::fault) {
+            match cover.as_ref().err().and_then(OperatorFailure::fault) {
                 Some(ChainFault::Verifying { verified, head }) if !is_stopped() => {
                     tracing::info!(verified, head, "verifying the chain");
                 }
@@ -163,11 +167,15 @@ impl Operator {
     /// # Errors
     /// Fails with the first broken rule, or if a node does not answer.
     pub fn sign(&self, sweep: &Sweep) -> Result<Vec<Signature>, OperatorError> {
+        Ok(self.try_sign(sweep)?)
+    }
+
+    pub(crate) fn try_sign(&self, sweep: &Sweep) -> Result<Vec<Signature>, OperatorFailure> {
         Ok(self.judge(sweep)?.sign(&self.key))
     }
 
     /// Checks a sweep with this operator's nodes, and records that the operator signs on its block.
-    pub(crate) fn judge(&self, sweep: &Sweep) -> Result<Unsigned, OperatorError> {
+    pub(crate) fn judge(&self, sweep: &Sweep) -> Result<Unsigned, OperatorFailure> {
         let verified = self.verifier.verify(self.nodes(), Some(&sweep.anchor))?;
         // The rules compare the treasury after the sweep with what the chain owes. A check of the treasury
         // before it would keep out the deposit that fills the reserve.
@@ -182,14 +190,18 @@ impl Operator {
         &self,
         anchor: &Anchor,
         peg_ins: &[PegIn],
-    ) -> Result<Situation, OperatorError> {
+    ) -> Result<Situation, OperatorFailure> {
         self.facts_of(&self.verifier.verify(self.nodes(), Some(anchor))?, peg_ins)
     }
 
-    fn facts_of(&self, verified: &Verified, peg_ins: &[PegIn]) -> Result<Situation, OperatorError> {
+    fn facts_of(
+        &self,
+        verified: &Verified,
+        peg_ins: &[PegIn],
+    ) -> Result<Situation, OperatorFailure> {
         let Verified { cover, height, gone, peg, .. } = verified;
         if let Some(reason) = gone {
-            return Err(OperatorError::Gone(reason.clone()));
+            return Err(OperatorFailure::Gone(reason.clone()));
         }
         cover.check_coins()?;
         let node = self.bitcoin.node();
@@ -228,6 +240,10 @@ impl Operator {
     /// Fails if a request is not open or cannot be paid, if the list is empty or repeats a request, if the chain
     /// has a [fault](ChainFault), or if a node does not answer.
     pub fn accept(&self, acceptance: &Acceptance) -> Result<Bytes, OperatorError> {
+        Ok(self.try_accept(acceptance)?)
+    }
+
+    pub(crate) fn try_accept(&self, acceptance: &Acceptance) -> Result<Bytes, OperatorFailure> {
         Ok(self.sign_acceptance(acceptance)?.1)
     }
 
@@ -235,22 +251,22 @@ impl Operator {
     pub(crate) fn sign_acceptance(
         &self,
         acceptance: &Acceptance,
-    ) -> Result<(B256, Bytes), OperatorError> {
+    ) -> Result<(B256, Bytes), OperatorFailure> {
         let Acceptance { position, ids } = acceptance;
         if ids.is_empty() || BTreeSet::from_iter(ids).len() < ids.len() {
             return Err(ChainFault::RequestList.into());
         }
         if let Some(surplus) = ids.get(MAX_ACCEPTED) {
-            return Err(OperatorError::Request(*surplus));
+            return Err(OperatorFailure::Request(*surplus));
         }
         let verified = self.verifier.verify(self.nodes(), None)?;
         let facts = self.facts_of(&verified, &[])?;
         let Cover { block: at, accepted_requests: expected, accepted, .. } = verified.cover;
         if expected != *position {
-            return Err(OperatorError::Position { expected, found: *position });
+            return Err(OperatorFailure::Position { expected, found: *position });
         }
         let requests = ids.iter().map(|id| Ok((*id, self.open_request(*id, &at)?)));
-        let requests = requests.collect::<Result<Vec<_>, OperatorError>>()?;
+        let requests = requests.collect::<Result<Vec<_>, OperatorFailure>>()?;
         let peg_outs: Vec<_> = requests.iter().map(|(id, it)| (*id, it.peg_out())).collect();
         let accepted = sum(peg_outs.iter().map(|(_, it)| it.amount).chain([accepted]))?;
         Cover { accepted, ..verified.cover }.check()?;
@@ -273,10 +289,10 @@ impl Operator {
         Ok((digest, Bytes::from(self.account.sign_hash(digest).as_bytes())))
     }
 
-    fn open_request(&self, id: u64, at: &Anchor) -> Result<Request, OperatorError> {
+    fn open_request(&self, id: u64, at: &Anchor) -> Result<Request, OperatorFailure> {
         let call = requestsFromCall { id: U256::from(id), count: U256::ONE };
         let found = self.chain.view(&call, at)?.pop();
-        found.filter(|it| it.state == State::Open).ok_or(OperatorError::Request(id))
+        found.filter(|it| it.state == State::Open).ok_or(OperatorFailure::Request(id))
     }
 }
 

@@ -22,7 +22,7 @@ use serde_json::Value;
 use warpline_http::{Client, Failure, Header, Reach, Request, Settings, shown};
 use warpline_peg::{Handover, Sweep};
 
-use crate::addresses::Notice;
+use crate::{addresses::Notice, peer_refusal::PeerRefusal};
 
 /// The header with the key of the asking operator, and its signature over path and body.
 pub(crate) const SIGNED: &str = "x-operator";
@@ -57,7 +57,7 @@ pub(crate) struct SignedAcceptance {
 }
 
 /// Takes an answer or a refusal, and returns whether the answers suffice.
-pub(crate) type Take<'a, T> = &'a mut dyn FnMut(Result<T, String>) -> bool;
+pub(crate) type Take<'a, T> = &'a mut dyn FnMut(Result<T, PeerRefusal>) -> bool;
 
 /// The operators that the owner of `key` asks for signatures. A call ends when `take` has enough.
 pub(crate) trait Signers {
@@ -180,7 +180,7 @@ impl Peers {
         let (start, mut answers) = (Instant::now(), Vec::new());
         self.ask(Question::new(key, path, body), |index, answer| {
             let rest = if answer.is_ok() { GRACE + start.elapsed() * 2 } else { TIMEOUT };
-            answers.push((index, answer));
+            answers.push((index, answer.map_err(|it| it.message)));
             Some(rest)
         });
         answers.sort_by_key(|(index, _)| *index);
@@ -197,7 +197,7 @@ impl Peers {
     fn ask<T: DeserializeOwned + Send + 'static>(
         &self,
         question: Question,
-        mut take: impl FnMut(usize, Result<T, String>) -> Option<Duration>,
+        mut take: impl FnMut(usize, Result<T, PeerRefusal>) -> Option<Duration>,
     ) {
         let (question, (sender, answers)) = (Arc::new(question), mpsc::channel());
         let start = |(index, peer): (usize, &Arc<Peer>)| {
@@ -245,7 +245,7 @@ impl Peer {
     fn spawn(
         self: &Arc<Self>,
         ask: impl FnOnce(&Self) + Send + 'static,
-    ) -> Result<JoinHandle<()>, String> {
+    ) -> Result<JoinHandle<()>, PeerRefusal> {
         let open = {
             let mut state = self.state.lock();
             state.abandoned.retain(|it| !it.is_finished());
@@ -260,14 +260,18 @@ impl Peer {
     }
 
     /// Notes that the peer does not answer, and returns the message.
-    fn fail(&self, reason: impl fmt::Display) -> String {
+    fn fail(&self, reason: impl fmt::Display) -> PeerRefusal {
         let error = format!("{}: {reason}", shown(&self.url));
         let last = &mut self.state.lock().last;
         (last.is_reachable, last.error) = (Some(false), Some(error.clone()));
-        error
+        error.into()
     }
 
-    fn ask<T: DeserializeOwned>(&self, client: &Client, question: &Question) -> Result<T, String> {
+    fn ask<T: DeserializeOwned>(
+        &self,
+        client: &Client,
+        question: &Question,
+    ) -> Result<T, PeerRefusal> {
         let mut request = match question.body.as_deref() {
             None => Request::get(&self.url),
             Some(body) => Request::post(&self.url, body),
@@ -276,20 +280,25 @@ impl Peer {
             request = request.header(Header::new(SIGNED, signed));
         }
         let (request, start) = (request.path(question.path.as_str()), Instant::now());
-        let answer = client.fetch(&request);
+        let answer = client.send(&request);
         // A reverse proxy answers with 502 or 504 for a peer that is down.
-        let is_reachable = answer.as_ref().err().is_none_or(
-            |it| matches!(it.failure, Failure::Status { status, .. } if !matches!(status, 502 | 504)),
-        );
-        let answer = answer.map_err(|error| error.to_string()).and_then(|answer| {
-            serde_json::from_slice(&answer.body).map_err(|error| {
-                let (url, cause) = (shown(&self.url), request.quote(&error.to_string()));
-                format!("{url} does not answer as an operator, so check the URL: {cause}")
-            })
-        });
+        let is_reachable = answer.as_ref().is_ok_and(|it| !matches!(it.status, 502 | 504));
+        let answer =
+            answer.map_err(|error| PeerRefusal::from(error.to_string())).and_then(|answer| {
+                let url = shown(&self.url);
+                if !answer.is_success() {
+                    let message = format!("{url} answers with {}", answer.refusal(&request));
+                    return Err(PeerRefusal::read(message, &answer.body));
+                }
+                serde_json::from_slice(&answer.body).map_err(|error| {
+                    let cause = request.quote(&error.to_string());
+                    format!("{url} does not answer as an operator, so check the URL: {cause}")
+                        .into()
+                })
+            });
         let mut state = self.state.lock();
         state.last.is_reachable = Some(is_reachable);
-        state.last.error = answer.as_ref().err().cloned();
+        state.last.error = answer.as_ref().err().map(|it| it.message.clone());
         if is_reachable {
             state.last.answered_at =
                 SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|it| it.as_secs());

@@ -3,7 +3,6 @@
 use std::{
     cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
-    ops::RangeInclusive,
 };
 
 use alloy_consensus::crypto::secp256k1::recover_signer;
@@ -14,7 +13,9 @@ use warpline_peg::{Anchor, Group, PegIn, RECLAIM_BLOCKS, Terms, Unsigned};
 
 use crate::{
     Acceptance, ChainFault, Operator, OperatorError,
+    error::OperatorFailure,
     operator::requests::Sent,
+    peer_refusal::{Code, PeerRefusal, PeerRefusals},
     peers::{Peers, SignedAcceptance, SignedSweep, Signers, Take},
 };
 
@@ -30,7 +31,7 @@ impl Operator {
     /// # Errors
     /// Fails if too few operators agree, or if a node does not answer.
     pub fn propose_acceptance(&self, peers: &Peers) -> Result<Option<B256>, OperatorError> {
-        self.acceptance_round(peers)
+        Ok(self.acceptance_round(peers)?)
     }
 
     /// Lets the operators sign the next sweep, and sends it. Returns the identifier of the transaction, or
@@ -39,13 +40,13 @@ impl Operator {
     /// # Errors
     /// Fails if too few operators agree, or if a node does not answer.
     pub fn propose_sweep(&self, peers: &Peers) -> Result<Option<Txid>, OperatorError> {
-        self.sweep_round(peers)
+        Ok(self.sweep_round(peers)?)
     }
 
     pub(crate) fn acceptance_round(
         &self,
         peers: &dyn Signers,
-    ) -> Result<Option<B256>, OperatorError> {
+    ) -> Result<Option<B256>, OperatorFailure> {
         let at = self.newest()?;
         let (position, ids) = {
             let mut requests = self.memory.requests.lock();
@@ -75,10 +76,12 @@ impl Operator {
             let parsed = Signature::from_raw(&signature).ok().filter(|_| is_usual);
             let signer = parsed.and_then(|it| recover_signer(&it, digest).ok());
             if signer != Some(account) {
-                return Err(format!("the signature of {operator} is wrong"));
+                // The digest depends on the requests that the signer's node has.
+                let message = format!("the signature of {operator} is wrong");
+                return Err(PeerRefusal { message, code: Code::OtherBranch });
             }
             if !group.keys().contains(&operator) {
-                return Err(format!("the contract has no operator {operator}"));
+                return Err(format!("the contract has no operator {operator}").into());
             }
             signatures.insert(account, signature);
             Ok(operator)
@@ -96,16 +99,16 @@ impl Operator {
     }
 
     /// The operators that the contract knows. It learns of a handover only after the confirmations.
-    fn accepting_group(&self, at: &Anchor) -> Result<Group, OperatorError> {
+    fn accepting_group(&self, at: &Anchor) -> Result<Group, OperatorFailure> {
         let (generation, peg) =
             (self.chain.slot(OperatorChange::generation_slot(), at)?, self.bitcoin.present_peg());
         let found = peg.generations().find(|it| U256::from(it.generation()) == generation);
         Ok(found.ok_or(ChainFault::Unconfirmed(at.block))?.operators().clone())
     }
 
-    pub(crate) fn sweep_round(&self, peers: &dyn Signers) -> Result<Option<Txid>, OperatorError> {
+    pub(crate) fn sweep_round(&self, peers: &dyn Signers) -> Result<Option<Txid>, OperatorFailure> {
         let anchor = self.newest()?;
-        self.bitcoin.update()?;
+        self.bitcoin.try_update()?;
         let mut waiting = self.waiting()?;
         let situation = self.facts(&anchor, &waiting)?;
         let policy = self.sweep_policy(&situation)?;
@@ -124,14 +127,14 @@ impl Operator {
             let peg = &situation.peg;
             match &error {
                 // Former operators that are away hold up only the deposits to their addresses.
-                OperatorError::Signatures { .. }
+                OperatorFailure::Signatures { .. }
                     if unsigned.signers().is_met_by(unsigned.signed()) =>
                 {
                     waiting.retain(|it| peg.holder(it).operators().is_met_by(unsigned.signed()));
                 }
                 // The others may estimate other fees, or run a release that refuses direct payments.
-                OperatorError::Signatures { refusals, .. } => {
-                    rate = compromise(sweep.fee_rate, refusals);
+                OperatorFailure::Signatures { refusals, .. } => {
+                    rate = compromise(sweep.fee_rate, refusals.codes());
                     waiting.retain(|it| it.terms != Terms::treasury());
                 }
                 // Former operators may have spent such a deposit in the mempool.
@@ -149,16 +152,19 @@ impl Operator {
         &self,
         unsigned: &mut Unsigned,
         ask: impl FnOnce(Take<'_, SignedSweep>),
-    ) -> Result<(), OperatorError> {
+    ) -> Result<(), OperatorFailure> {
         let own = SignedSweep { operator: self.public_key(), signatures: unsigned.sign(&self.key) };
         let groups: Vec<_> = unsigned.groups().to_vec();
         collect(&groups, own, ask, |SignedSweep { operator, signatures }| {
-            unsigned.add(operator, signatures).map(|()| operator).map_err(|error| error.to_string())
+            unsigned
+                .add(operator, signatures)
+                .map(|()| operator)
+                .map_err(|error| error.to_string().into())
         })
     }
 
     /// The peg-ins that the next sweep may take in. Worthless ones must not keep others out.
-    fn waiting(&self) -> Result<Vec<PegIn>, OperatorError> {
+    fn waiting(&self) -> Result<Vec<PegIn>, OperatorFailure> {
         let mut waiting = {
             let history = self.bitcoin.history();
             history.waiting(history.next_height().saturating_sub(RECLAIM_BLOCKS.into()))
@@ -192,13 +198,13 @@ pub(crate) fn collect<T>(
     groups: &[Group],
     own: T,
     ask: impl FnOnce(Take<'_, T>),
-    mut add: impl FnMut(T) -> Result<XOnlyPublicKey, String>,
-) -> Result<(), OperatorError> {
-    let (mut signers, mut refusals) = (BTreeSet::new(), Vec::new());
-    let mut take = |answer: Result<T, String>| {
+    mut add: impl FnMut(T) -> Result<XOnlyPublicKey, PeerRefusal>,
+) -> Result<(), OperatorFailure> {
+    let (mut signers, mut refusals) = (BTreeSet::new(), Vec::<PeerRefusal>::new());
+    let mut take = |answer: Result<T, PeerRefusal>| {
         match answer.and_then(&mut add) {
             Ok(signer) if signers.insert(signer) => {}
-            Ok(signer) => refusals.push(format!("{signer} has signed already")),
+            Ok(signer) => refusals.push(format!("{signer} has signed already").into()),
             Err(refusal) => refusals.push(refusal),
         }
         groups.iter().all(|it| it.is_met_by(&signers))
@@ -211,28 +217,28 @@ pub(crate) fn collect<T>(
         groups[index].keys().iter().partition(|it| signers.contains(it));
     // The refusals name URLs, which say little about newcomers and former operators.
     if index > 0 || signed.len() < signers.len() {
-        refusals.extend(absent.iter().map(|key| format!("{key} has not signed")));
+        refusals
+            .extend(absent.iter().map(|key| PeerRefusal::from(format!("{key} has not signed"))));
     }
     let (signed, needed) = (signed.len(), groups[index].threshold());
-    Err(OperatorError::Signatures { signed, needed, refusals: refusals.join("; ") })
+    Err(OperatorFailure::Signatures { signed, needed, refusals: PeerRefusals(refusals) })
 }
 
 /// The rate that most of the refusing operators would sign, as close to `own` as possible. It is only a
 /// hint: the proposer's own policy bounds the plan.
-fn compromise(own: FeeRate, refusals: &str) -> FeeRate {
-    let ranges: Vec<_> = refusals.split("; ").filter_map(wanted_rates).collect();
+fn compromise(own: FeeRate, refusals: impl Iterator<Item = Code>) -> FeeRate {
+    let wanted = |code| match code {
+        Code::FeeRate { min_sat_per_kwu: min, max_sat_per_kwu: max } if min <= max => {
+            Some(min..=max)
+        }
+        _ => None,
+    };
+    let ranges: Vec<_> = refusals.filter_map(wanted).collect();
     let own = own.to_sat_per_kwu();
     let ends = ranges.iter().flat_map(|it| [*it.start(), *it.end()]);
     let support = |rate: &u64| ranges.iter().filter(|it| it.contains(rate)).count();
     let best = ends.max_by_key(|rate| (support(rate), Reverse(rate.abs_diff(own))));
     FeeRate::from_sat_per_kwu(best.unwrap_or(own))
-}
-
-/// The rates in the text of [`warpline_peg::Refusal::FeeRate`]. Operators send refusals only as text.
-fn wanted_rates(refusal: &str) -> Option<RangeInclusive<u64>> {
-    let (_, rest) = refusal.split_once("the fee rate must be between ")?;
-    let (min, max) = rest.split_once(" sat/kwu")?.0.split_once(" and ")?;
-    Some(min.parse().ok()?..=max.parse().ok()?).filter(|it| !it.is_empty())
 }
 
 #[cfg(test)]
@@ -245,10 +251,7 @@ mod tests {
     fn a_second_plan_has_the_rate_that_most_operators_sign() {
         let rate = FeeRate::from_sat_per_kwu;
         let refusal = |&(min, max): &(u64, u64)| {
-            format!(
-                "a peer: {}",
-                Refusal::FeeRate { min: rate(min), max: rate(max), found: rate(5_000) }
-            )
+            Code::of(&Refusal::FeeRate { min: rate(min), max: rate(max), found: rate(5_000) })
         };
         for (ranges, expected) in [
             (vec![], 5_000),
@@ -256,8 +259,7 @@ mod tests {
             (vec![(300, 1_500), (300, 4_000)], 1_500),
             (vec![(6_000, 20_000), (7_000, 30_000), (0, 1)], 7_000),
         ] {
-            let refusals: Vec<_> = ranges.iter().map(refusal).collect();
-            assert_eq!(compromise(rate(5_000), &refusals.join("; ")), rate(expected));
+            assert_eq!(compromise(rate(5_000), ranges.iter().map(refusal)), rate(expected));
         }
     }
 }

@@ -38,12 +38,22 @@ pub struct Explanation {
     /// The amount of a paid request less its fee. The operator knows it until the receiver spends the output.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub received_sat: Option<u64>,
+    /// The fee that a request needs now, if the reason is `fee`. Operators up to release 44ca2118 send none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub needed_sat: Option<u64>,
 }
 
 impl Explanation {
     pub(crate) fn new(reason: &str, message: String) -> Self {
         let reason = reason.to_owned();
-        Self { reason, message, state: None, transaction: None, received_sat: None }
+        Self {
+            reason,
+            message,
+            state: None,
+            transaction: None,
+            received_sat: None,
+            needed_sat: None,
+        }
     }
 
     pub(crate) fn in_state(self, state: &str) -> Self {
@@ -53,7 +63,12 @@ impl Explanation {
 
 impl From<Wait> for Explanation {
     fn from(wait: Wait) -> Self {
-        Self::new(serde_json::json!(wait)["reason"].as_str().unwrap_or("other"), wait.to_string())
+        let needed_sat = if let Wait::Fee { needed_sat } = wait { Some(needed_sat) } else { None };
+        let json = serde_json::json!(wait);
+        Self {
+            needed_sat,
+            ..Self::new(json["reason"].as_str().unwrap_or("other"), wait.to_string())
+        }
     }
 }
 

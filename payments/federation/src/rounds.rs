@@ -11,8 +11,10 @@ use bitcoin::{OutPoint, Txid};
 use warpline_peg::URGENT_BLOCKS;
 
 use crate::{
-    Operator, OperatorError,
+    Operator,
+    error::OperatorFailure,
     operator::requests::Sent,
+    peer_refusal::Code,
     peers::{PeerResult, Peers, Signers},
 };
 
@@ -40,8 +42,8 @@ impl Default for Rounds {
 /// What a turn has sent.
 #[derive(Debug)]
 pub(crate) struct Turn {
-    pub(crate) acceptance: Result<Option<B256>, OperatorError>,
-    pub(crate) sweep: Result<Option<Txid>, OperatorError>,
+    pub(crate) acceptance: Result<Option<B256>, OperatorFailure>,
+    pub(crate) sweep: Result<Option<Txid>, OperatorFailure>,
 }
 
 impl Operator {
@@ -85,7 +87,7 @@ impl Operator {
     /// Proposes an acceptance, and a handover or a sweep if one is due. Reads no clock.
     pub(crate) fn turn(&self, peers: &dyn Signers, rounds: Rounds) -> Turn {
         let acceptance = self.acceptance_round(peers);
-        let sweep = self.bitcoin.update().map_err(OperatorError::from).and_then(|()| {
+        let sweep = self.bitcoin.try_update().map_err(OperatorFailure::from).and_then(|()| {
             if let Some(handover) = self.handover_round(peers) {
                 tracing::info!(transaction = %handover, "handing the treasury over");
                 return Ok(Some(handover));
@@ -131,7 +133,7 @@ impl Operator {
     /// The treasury, and its spender in the mempool; `None` if the node does not answer.
     fn treasury_state(&self) -> Option<(OutPoint, Option<Txid>)> {
         let treasury =
-            || self.bitcoin.update().ok().map(|()| self.bitcoin.history().treasury().outpoint);
+            || self.bitcoin.try_update().ok().map(|()| self.bitcoin.history().treasury().outpoint);
         let spender = self.bitcoin.node().mempool_spender(treasury()?).ok()?;
         // A new block may have taken the spender out of the mempool.
         Some((treasury()?, spender.map(|it| it.transaction.compute_txid())))
@@ -140,7 +142,7 @@ impl Operator {
 
 /// Logs the result of a proposal. Returns the reason of a failure, unless another operator was faster.
 fn report(
-    result: Result<Option<impl Display>, OperatorError>,
+    result: Result<Option<impl Display>, OperatorFailure>,
     sent: &str,
     failed: &str,
     is_overtaken: impl FnOnce() -> bool,
@@ -160,14 +162,12 @@ fn report(
     None
 }
 
-/// Adds the likely cause to the refusals of operators that see another chain. They arrive only as text.
-fn explain(error: &OperatorError) -> String {
-    let is_symptom = |it: &str| {
-        it.contains("of the anchor is unknown")
-            || (it.starts_with("the signature of") && it.ends_with("is wrong"))
-    };
+/// Adds the likely cause to the refusals of operators that see another chain.
+fn explain(error: &OperatorFailure) -> String {
     match error {
-        OperatorError::Signatures { refusals, .. } if refusals.split("; ").any(is_symptom) => {
+        OperatorFailure::Signatures { refusals, .. }
+            if refusals.codes().any(|it| it == Code::OtherBranch) =>
+        {
             format!(
                 "{error}. If this repeats, the operators' nodes are probably on different branches: check \
              that only one node runs with --mine"

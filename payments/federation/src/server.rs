@@ -42,11 +42,13 @@ use warpline_limits::{JsonLimit, JsonLimitError};
 use warpline_peg::HandoverProof;
 
 use crate::{
-    DepositAddress, Explanation, Notice, Operator, OperatorError,
+    DepositAddress, Explanation, Notice, Operator,
+    error::OperatorFailure,
     operator::{
         sharing::{self, SignedPage},
         status::Status,
     },
+    peer_refusal::Code,
     peers::{self, SIGNED, SignedAcceptance, SignedSweep},
 };
 
@@ -65,7 +67,7 @@ enum Refused {
     #[error(transparent)]
     Limit(#[from] JsonLimitError),
     #[error(transparent)]
-    Operator(#[from] OperatorError),
+    Operator(#[from] OperatorFailure),
     #[error(
         "the operator cannot answer, because its task has panicked or was cancelled: see its log"
     )]
@@ -79,12 +81,19 @@ impl IntoResponse for Refused {
             Self::Limit(_) => StatusCode::PAYLOAD_TOO_LARGE,
             Self::Format(_) => StatusCode::BAD_REQUEST,
             Self::Operator(
-                OperatorError::Bitcoin(_) | OperatorError::Chain(_) | OperatorError::Follow(_),
+                OperatorFailure::Bitcoin(_)
+                | OperatorFailure::Chain(_)
+                | OperatorFailure::Follow(_),
             ) => StatusCode::SERVICE_UNAVAILABLE,
             Self::Operator(_) => StatusCode::CONFLICT,
             Self::Task(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
-        (status, Json(json!({ "error": self.to_string() }))).into_response()
+        let mut body = json!(match &self {
+            Self::Operator(OperatorFailure::Refusal(refusal)) => Code::of(refusal),
+            _ => Code::Other,
+        });
+        body["error"] = self.to_string().into();
+        (status, Json(body)).into_response()
     }
 }
 
@@ -142,7 +151,7 @@ impl Public {
 
     async fn ask<A: Send + 'static>(
         self,
-        answer: impl FnOnce(&Operator) -> Result<A, OperatorError> + Send + 'static,
+        answer: impl FnOnce(&Operator) -> Result<A, OperatorFailure> + Send + 'static,
     ) -> Result<Json<A>, Refused> {
         let permit = self.questions.acquire_owned().await;
         let task = spawn_blocking(move || {
@@ -188,15 +197,15 @@ async fn address(
     let notice: Notice = serde_json::from_slice(&body)?;
     let answer = move |operator: &Operator| {
         let ((address, peg_in), swept) = match operator.take_notice(&notice) {
-            Err(error @ OperatorError::NotPaid { payment, .. }) => {
-                operator.bitcoin.update()?;
+            Err(error @ OperatorFailure::NotPaid { payment, .. }) => {
+                operator.bitcoin.try_update()?;
                 let swept = operator.explain_swept(payment, &notice.terms).ok_or(error)?;
                 (operator.take_notice(&Notice { paid: None, ..notice })?, Some(swept))
             }
             taken => (taken?, None),
         };
         // The notice is on disk, even if the chain's node cannot explain the wait now.
-        let waits = peg_in.and_then(|it| operator.why_deposit_waits(&it).ok()).map(Into::into);
+        let waits = peg_in.and_then(|it| operator.try_why_deposit_waits(&it).ok()).map(Into::into);
         let custody = Some(operator.bitcoin.description().custody_id());
         Ok(DepositAddress { address: address.to_string(), custody, waits: swept.or(waits) })
     };
@@ -209,7 +218,7 @@ async fn address_book(asked: Asked) -> Result<Json<SignedPage>, Refused> {
 
 async fn sweep(asked: Asked) -> Result<Json<SignedSweep>, Refused> {
     answer(asked, Operator::proposers, |operator, sweep| {
-        let signatures = operator.sign(&sweep)?;
+        let signatures = operator.try_sign(&sweep)?;
         Ok(SignedSweep { operator: operator.public_key(), signatures })
     })
     .await
@@ -217,7 +226,7 @@ async fn sweep(asked: Asked) -> Result<Json<SignedSweep>, Refused> {
 
 async fn acceptance(asked: Asked) -> Result<Json<SignedAcceptance>, Refused> {
     answer(asked, present, |operator, acceptance| {
-        let signature = operator.accept(&acceptance)?;
+        let signature = operator.try_accept(&acceptance)?;
         Ok(SignedAcceptance { operator: operator.public_key(), signature })
     })
     .await
@@ -236,7 +245,7 @@ async fn handover(asked: Asked) -> Result<Json<SignedSweep>, Refused> {
 }
 
 async fn vote(asked: Asked) -> Result<Json<()>, Refused> {
-    answer(asked, |operator| vec![operator.public_key()], Operator::vote).await
+    answer(asked, |operator| vec![operator.public_key()], Operator::try_vote).await
 }
 
 /// The keys that may propose.
@@ -248,7 +257,7 @@ fn present(operator: &Operator) -> Vec<XOnlyPublicKey> {
 async fn answer<Q, A>(
     (State(operator), uri, headers, body): Asked,
     askers: fn(&Operator) -> Vec<XOnlyPublicKey>,
-    answer: impl FnOnce(&Operator, Q) -> Result<A, OperatorError> + Send + 'static,
+    answer: impl FnOnce(&Operator, Q) -> Result<A, OperatorFailure> + Send + 'static,
 ) -> Result<Json<A>, Refused>
 where
     Q: DeserializeOwned + Send + 'static,
@@ -261,4 +270,22 @@ where
     JsonLimit::REQUEST.check(&body)?;
     let question = serde_json::from_slice(&body)?;
     Ok(Json(spawn_blocking(move || answer(&operator, question)).await??))
+}
+
+#[cfg(test)]
+mod tests {
+    use bitcoin::FeeRate;
+    use warpline_peg::Refusal;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_refusal_has_its_code_beside_its_sentence() {
+        let [min, max, found] = [300, 1_500, 5_000].map(FeeRate::from_sat_per_kwu);
+        let refusal = Refusal::FeeRate { min, max, found };
+        let expected = json!({ "error": refusal.to_string(), "code": "fee_rate", "min_sat_per_kwu": 300, "max_sat_per_kwu": 1_500 });
+        let body = Refused::Operator(refusal.into()).into_response().into_body();
+        let body = axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        assert_eq!(serde_json::from_slice::<serde_json::Value>(&body).unwrap(), expected);
+    }
 }

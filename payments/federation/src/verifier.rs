@@ -24,9 +24,10 @@ use parking_lot::Mutex;
 use warpline_peg::{Anchor, Peg, Refusal, Treasury};
 
 use crate::{
+    OperatorError,
     chain::ChainNode,
     cover::{Cover, WriteOff, sum},
-    error::OperatorError,
+    error::OperatorFailure,
     fault::ChainFault,
     follower::Follower,
     verifier::{
@@ -62,7 +63,7 @@ pub fn verify_chain(
     let verifier = Verifier { write_off, reads_all_blocks: true, ..Verifier::default() };
     loop {
         let result = verifier.verify(Nodes { bitcoin, chain: node }, None);
-        match result.as_ref().err().and_then(OperatorError::fault) {
+        match result.as_ref().err().and_then(OperatorFailure::fault) {
             Some(ChainFault::Verifying { verified, head }) => progress(*verified, *head),
             _ => return Ok(result?.cover),
         }
@@ -112,8 +113,8 @@ struct Sweeps {
 }
 
 impl Sweeps {
-    fn read(bitcoin: &Follower) -> Result<Self, OperatorError> {
-        bitcoin.update()?;
+    fn read(bitcoin: &Follower) -> Result<Self, OperatorFailure> {
+        bitcoin.try_update()?;
         let history = bitcoin.history();
         let mut sweeps = Self {
             height: history.next_height().saturating_sub(1),
@@ -154,8 +155,8 @@ impl Sweeps {
     fn require(
         &self,
         held: &Held,
-        contains: impl Fn(&Anchor) -> Result<bool, OperatorError>,
-    ) -> Result<(), OperatorError> {
+        contains: impl Fn(&Anchor) -> Result<bool, OperatorFailure>,
+    ) -> Result<(), OperatorFailure> {
         let anchors = self.anchors().map(|it| (it, ChainFault::MissingAnchor(it)));
         let final_block = held.final_block.map(|it| (it, ChainFault::LeftFinalBlock(it)));
         let signed = held
@@ -183,12 +184,12 @@ impl Verifier {
     }
 
     /// The node's newest block, after the node has had time to reach Bitcoin's anchors.
-    pub(crate) fn newest(&self, nodes: Nodes<'_>) -> Result<Anchor, OperatorError> {
+    pub(crate) fn newest(&self, nodes: Nodes<'_>) -> Result<Anchor, OperatorFailure> {
         self.await_block(nodes, Sweeps::read(nodes.bitcoin)?.floor())?;
         Ok(nodes.chain.newest()?)
     }
 
-    fn await_block(&self, nodes: Nodes<'_>, number: u64) -> Result<(), OperatorError> {
+    fn await_block(&self, nodes: Nodes<'_>, number: u64) -> Result<(), OperatorFailure> {
         if self.awaited.load(Ordering::Acquire) != number {
             nodes.chain.await_block(number)?;
             self.awaited.store(number, Ordering::Release);
@@ -201,7 +202,7 @@ impl Verifier {
         &self,
         nodes: Nodes<'_>,
         at: Option<&Anchor>,
-    ) -> Result<Verified, OperatorError> {
+    ) -> Result<Verified, OperatorFailure> {
         // A proposal that names a future block must not hold the lock while it waits.
         if let Some(at) = at {
             nodes.chain.await_block(at.block)?;
@@ -219,9 +220,9 @@ impl Verifier {
         let allowed = sweeps.floor().max(head.block.saturating_sub(MAX_ANCHOR_AGE))..=head.block;
         let number = if allowed.contains(&at.block) { at.block } else { head.block };
         let followed = self.follow(&mut state, nodes, &sweeps, &head, number);
-        if let Err(OperatorError::Replaced { .. }) = followed {
+        if let Err(OperatorFailure::Replaced { .. }) = followed {
             nodes.bitcoin.report_replaced(head.block, |number| {
-                Ok::<_, OperatorError>(
+                Ok::<_, OperatorFailure>(
                     nodes.chain.block(number)?.ok_or(ChainFault::Broken(number))?.up_to(),
                 )
             })?;
@@ -248,7 +249,7 @@ impl Verifier {
         sweeps: &Sweeps,
         head: &Anchor,
         number: u64,
-    ) -> Result<(), OperatorError> {
+    ) -> Result<(), OperatorFailure> {
         let (mut held, anchored) = (state.store.record().held, sweeps.anchored());
         held.signed.take_if(|it| it.until <= sweeps.height || it.block.block <= anchored);
         // The node's word comes first, so that a node with an empty disk does not cost the checkpoints.
@@ -299,7 +300,7 @@ impl Verifier {
         nodes: Nodes<'_>,
         sweeps: &Sweeps,
         checkpoint: &Checkpoint,
-    ) -> Result<Cover, OperatorError> {
+    ) -> Result<Cover, OperatorFailure> {
         let (block, treasury) = (checkpoint.block, sweeps.treasury);
         let (backed, unbacked) = checkpoint.credited(&nodes.bitcoin.history())?;
         let backed = sum([nodes.bitcoin.description().genesis_coins(), backed])?;
@@ -343,7 +344,7 @@ impl Verifier {
         &self,
         nodes: Nodes<'_>,
         verified: &Verified,
-    ) -> Result<(), OperatorError> {
+    ) -> Result<(), OperatorFailure> {
         let state = &mut *self.state.lock();
         let (held, block) = (state.store.record().held, verified.cover.block);
         let earlier = held.signed.map_or(block, |it| it.block);
@@ -374,7 +375,7 @@ fn check_overdue(
     nodes: Nodes<'_>,
     at: &Checkpoint,
     identity: Identity,
-) -> Result<(), OperatorError> {
+) -> Result<(), OperatorFailure> {
     let overdue = nodes.bitcoin.history().overdue_requests(at.up_to, identity.chain_id);
     if overdue.is_empty() || identity.peg_id.is_none() {
         return Ok(());

@@ -183,6 +183,7 @@ impl World {
     ) -> Result<Follower, String> {
         let node = Arc::clone(&self.node);
         let follower = Follower::in_memory(description, node, saved);
+        let follower = follower.map_err(crate::FollowError::from);
         follower.and_then(|it| it.check_start().map(|()| it)).map_err(|it| it.to_string())
     }
 

@@ -16,13 +16,16 @@ const MAX_MOVE: u32 = 144;
 
 /// Why the bitcoin network cannot be followed.
 #[derive(Debug, thiserror::Error)]
-pub enum FollowError {
+pub(crate) enum FollowFailure {
     /// The bitcoin node does not answer as expected.
     #[error(transparent)]
     Node(#[from] BitcoinNodeError),
-    /// The file with the history cannot be read or written, or there is a [`mismatch`](Self::mismatch).
+    /// The file with the history cannot be read or written.
     #[error("the history of the treasury: {0}")]
     File(io::Error),
+    /// The description, the history and the bitcoin node disagree.
+    #[error("the history of the treasury: {0}")]
+    Mismatch(Mismatch),
     /// The description has no first treasury.
     #[error(
         "the description of the peg has no treasury yet: pay the first one, and run `peg start`"
@@ -33,23 +36,25 @@ pub enum FollowError {
     OtherChain,
 }
 
-impl FollowError {
+impl FollowFailure {
     /// How description, history and bitcoin node disagree, if that is the cause.
-    pub fn mismatch(&self) -> Option<&Mismatch> {
-        let Self::File(error) = self else { return None };
-        error.get_ref()?.downcast_ref()
+    pub(crate) const fn mismatch(&self) -> Option<&Mismatch> {
+        match self {
+            Self::Mismatch(mismatch) => Some(mismatch),
+            _ => None,
+        }
     }
 }
 
-impl From<io::Error> for FollowError {
+impl From<io::Error> for FollowFailure {
     fn from(error: io::Error) -> Self {
         Self::File(error)
     }
 }
 
-impl From<Mismatch> for FollowError {
+impl From<Mismatch> for FollowFailure {
     fn from(mismatch: Mismatch) -> Self {
-        Self::File(io::Error::other(mismatch))
+        Self::Mismatch(mismatch)
     }
 }
 
@@ -125,16 +130,16 @@ impl Comparison<'_> {
             || state.headers > state.height.saturating_add(tolerated)
     }
 
-    pub(crate) fn behind(&self) -> FollowError {
+    pub(crate) fn behind(&self) -> FollowFailure {
         Mismatch::Behind { height: self.state.height }.into()
     }
 
-    fn damaged(&self, height: u32) -> FollowError {
+    fn damaged(&self, height: u32) -> FollowFailure {
         Mismatch::History { height, file: self.history.read().file().name() }.into()
     }
 
     /// The height from which the node's blocks must be read. The history agrees with the node below it.
-    pub(crate) fn first_to_read(&self) -> Result<u32, FollowError> {
+    pub(crate) fn first_to_read(&self) -> Result<u32, FollowFailure> {
         let (first, newest) = {
             let history = self.history.read();
             (history.first().height, history.newest())
@@ -151,7 +156,7 @@ impl Comparison<'_> {
             return Err(self.behind());
         }
         if tip < first {
-            return Err(if self.is_syncing(0) { self.behind() } else { FollowError::OtherChain });
+            return Err(if self.is_syncing(0) { self.behind() } else { FollowFailure::OtherChain });
         }
         let mut next = newest.map_or(first, |(height, _)| height.min(tip) + 1);
         while next > first {
@@ -170,7 +175,7 @@ impl Comparison<'_> {
     }
 
     /// Checks the value and the script of the first treasury, unless its block is pruned.
-    pub(crate) fn check_first_treasury(&self) -> Result<(), FollowError> {
+    pub(crate) fn check_first_treasury(&self) -> Result<(), FollowFailure> {
         let first = self.history.read().first();
         if first.height < self.state.first_block {
             return Ok(());
@@ -190,7 +195,7 @@ impl Comparison<'_> {
     }
 
     /// Checks the stored blocks below `end`: all hashes, and the oldest and newest sweep that the node has.
-    pub(crate) fn check_stored(&self, end: u32) -> Result<(), FollowError> {
+    pub(crate) fn check_stored(&self, end: u32) -> Result<(), FollowFailure> {
         let first = self.history.read().first();
         for (height, hash) in (first.height..).zip(self.node.block_hashes(first.height..end)?) {
             if self.history.read().hash_at(height) != Some(hash) {
@@ -219,7 +224,7 @@ impl Comparison<'_> {
     }
 
     /// Checks the current treasury against the UTXO set. The history must end with the node's newest block.
-    pub(crate) fn check_treasury(&self) -> Result<(), FollowError> {
+    pub(crate) fn check_treasury(&self) -> Result<(), FollowFailure> {
         let (treasury, height, is_gone) = {
             let history = self.history.read();
             (history.treasury(), history.last_sweep(), history.gone().is_some())

@@ -16,6 +16,7 @@ use warpline_peg::{PegIn, RECLAIM_BLOCKS, Refusal, Terms};
 use crate::{
     HandoverError, Notice, Operator, OperatorError,
     addresses::{Entry, Line, Position},
+    error::OperatorFailure,
 };
 
 /// The most addresses in a page, and the most payments.
@@ -55,9 +56,9 @@ impl Operator {
     pub(crate) fn take_notice(
         &self,
         notice: &Notice,
-    ) -> Result<(Address, Option<PegIn>), OperatorError> {
+    ) -> Result<(Address, Option<PegIn>), OperatorFailure> {
         if let Some(reason) = self.bitcoin.history().gone() {
-            return Err(OperatorError::Gone(format!("the peg has stopped: {reason}")));
+            return Err(OperatorFailure::Gone(format!("the peg has stopped: {reason}")));
         }
         self.check_serves()?;
         let Notice { terms, paid } = *notice;
@@ -66,7 +67,7 @@ impl Operator {
             let found = self.bitcoin.node().unspent(&[payment])?.pop().flatten();
             let found = found.filter(|(it, _)| self.pays(it, &terms));
             let Some((output, _)) = found else {
-                return Err(OperatorError::NotPaid { payment, address });
+                return Err(OperatorFailure::NotPaid { payment, address });
             };
             self.check_size(peg_in.insert(PegIn {
                 outpoint: payment,
@@ -82,10 +83,10 @@ impl Operator {
     }
 
     /// Checks that the operator knows the present addresses, and that its peers listen to it.
-    fn check_serves(&self) -> Result<(), OperatorError> {
+    fn check_serves(&self) -> Result<(), OperatorFailure> {
         let has_caught_up = self.bitcoin.progress().has_caught_up;
         if !has_caught_up && self.bitcoin.description().version() > 1 {
-            self.bitcoin.update()?;
+            self.bitcoin.try_update()?;
         }
         let (history, key) = (self.bitcoin.history(), self.public_key());
         let is_member = history.open_pegs().any(|it| it.operators().keys().contains(&key));
@@ -106,7 +107,7 @@ impl Operator {
         &self,
         page: &Page,
         cursor: &mut Cursor,
-    ) -> Result<bool, OperatorError> {
+    ) -> Result<bool, OperatorFailure> {
         if !page.addresses.is_empty() {
             self.learn(&page.addresses[..page.addresses.len().min(PAGE)])?;
         }
@@ -119,7 +120,7 @@ impl Operator {
 
     /// Searches earlier blocks for payments to addresses from peers. After each new bitcoin block, it also
     /// checks the reported payments again. Returns whether more blocks must be searched.
-    pub(crate) fn review_deposits(&self) -> Result<bool, OperatorError> {
+    pub(crate) fn review_deposits(&self) -> Result<bool, OperatorFailure> {
         let mut reviewed = self.addresses.reviewed.lock();
         let newest = self.bitcoin.history().newest().map(|(_, hash)| hash);
         if *reviewed != newest {
@@ -147,7 +148,7 @@ impl Operator {
         seen.map(|it| (it.outpoint, it.terms)).chain(self.addresses.paid()).collect()
     }
 
-    fn learn(&self, entries: &[Entry]) -> Result<(), OperatorError> {
+    fn learn(&self, entries: &[Entry]) -> Result<(), OperatorFailure> {
         // A peer must not place its addresses ahead of all later ones.
         let next = self.bitcoin.node().state()?.height.saturating_add(1);
         let _searching = self.addresses.reviewed.lock();
@@ -161,7 +162,7 @@ impl Operator {
     }
 
     /// Searches up to the node's newest block, because the follower may be in the middle of that one.
-    fn search(&self, from: u32) -> Result<bool, OperatorError> {
+    fn search(&self, from: u32) -> Result<bool, OperatorFailure> {
         let node = self.bitcoin.node();
         let state = node.state()?;
         let oldest = state.height.saturating_sub(RECLAIM_BLOCKS.into()).max(state.first_block);
@@ -184,7 +185,7 @@ impl Operator {
     fn add_payments(
         &self,
         payments: &[(OutPoint, Terms)],
-    ) -> Result<HashSet<OutPoint>, OperatorError> {
+    ) -> Result<HashSet<OutPoint>, OperatorFailure> {
         let outpoints: Vec<_> = payments.iter().map(|(outpoint, _)| *outpoint).collect();
         let found = self.bitcoin.node().unspent(&outpoints)?;
         let (mut lines, mut added) = (Vec::new(), HashSet::new());

@@ -2,7 +2,7 @@
 
 use warpline_peg::{PegOut, Policy, Unconfirmed};
 
-use crate::{Operator, OperatorError, operator::Situation};
+use crate::{Operator, error::OperatorFailure, operator::Situation};
 
 impl Operator {
     /// The policy for requests, which does not depend on the mempool.
@@ -18,7 +18,7 @@ impl Operator {
     pub(crate) fn sweep_policy<'a>(
         &'a self,
         situation: &'a Situation,
-    ) -> Result<Policy<'a>, OperatorError> {
+    ) -> Result<Policy<'a>, OperatorFailure> {
         let facts = &situation.facts;
         let entry = self.bitcoin.node().mempool_spender(facts.treasury.outpoint)?;
         let mut policy = self.policy(situation);
@@ -38,11 +38,11 @@ impl Operator {
         &self,
         facts: &Situation,
         requests: &[(u64, PegOut)],
-    ) -> Result<(), OperatorError> {
+    ) -> Result<(), OperatorFailure> {
         let peg_outs: Vec<_> = requests.iter().map(|(_, it)| it.clone()).collect();
         match requests.iter().min_by_key(|(_, it)| it.max_fee) {
             Some((id, _)) if !self.policy(facts).accepts(&peg_outs) => {
-                Err(OperatorError::Request(*id))
+                Err(OperatorFailure::Request(*id))
             }
             _ => Ok(()),
         }

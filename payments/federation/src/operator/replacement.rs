@@ -19,6 +19,7 @@ use warpline_peg::{Group, Handover, Peg, Unsigned};
 
 use crate::{
     HandoverError, Operator, OperatorError, Peers,
+    error::OperatorFailure,
     peers::{SignedSweep, Signers, is_same_url},
     proposal::collect,
     verifier::{Verified, record::replace_file},
@@ -106,8 +107,12 @@ impl Operator {
     ///
     /// # Errors
     /// Fails with a [`HandoverError`], or if this operator could not sign the handover now.
-    pub fn vote(&self, mut vote: Vote) -> Result<(), OperatorError> {
-        self.bitcoin.update()?;
+    pub fn vote(&self, vote: Vote) -> Result<(), OperatorError> {
+        Ok(self.try_vote(vote)?)
+    }
+
+    pub(crate) fn try_vote(&self, mut vote: Vote) -> Result<(), OperatorFailure> {
+        self.bitcoin.try_update()?;
         let peg = self.bitcoin.present_peg();
         if let Some(operators) = &vote.operators {
             let key = self.public_key();
@@ -173,7 +178,7 @@ impl Operator {
     pub(crate) fn sign_handover(
         &self,
         handover: &Handover,
-    ) -> Result<Vec<Signature>, OperatorError> {
+    ) -> Result<Vec<Signature>, OperatorFailure> {
         let (mut unsigned, peg) = self.judge_handover(handover)?;
         if peg.operators().keys().contains(&self.public_key()) {
             for key in handover.newcomers(&peg).iter().flat_map(Group::keys) {
@@ -186,7 +191,7 @@ impl Operator {
 
     /// Checks a handover against the vote and the nodes, and records that the operator signs on its block. Also
     /// returns the present operators.
-    fn judge_handover(&self, handover: &Handover) -> Result<(Unsigned, Arc<Peg>), OperatorError> {
+    fn judge_handover(&self, handover: &Handover) -> Result<(Unsigned, Arc<Peg>), OperatorFailure> {
         let (unsigned, verified) = self.check_handover(handover)?;
         let vote = self.wish.vote.lock().clone();
         let wanted = vote.operators.filter(|_| vote.handovers == verified.peg.generation());
@@ -197,7 +202,7 @@ impl Operator {
         Ok((unsigned, verified.peg))
     }
 
-    fn check_handover(&self, handover: &Handover) -> Result<(Unsigned, Verified), OperatorError> {
+    fn check_handover(&self, handover: &Handover) -> Result<(Unsigned, Verified), OperatorFailure> {
         let verified = self.verifier.verify(self.nodes(), Some(&handover.anchor))?;
         verified.identity.peg_id.ok_or(HandoverError::OldChain)?;
         let situation = self.facts_of(&verified, &[])?;
@@ -231,7 +236,7 @@ impl Operator {
             })?;
             Ok(Some(self.bitcoin.node().send(&unsigned.complete()?)?))
         };
-        let sent: Result<_, OperatorError> = send();
+        let sent: Result<_, OperatorFailure> = send();
         // A vote that has arrived during the round must not show the failure of the earlier one.
         let vote = self.wish.vote.lock();
         if vote.time_ms == voted_ms {
@@ -247,7 +252,7 @@ impl Operator {
         handover: &Handover,
         newcomers: Group,
         unsigned: &mut Unsigned,
-    ) -> Result<Vec<(XOnlyPublicKey, Signature)>, OperatorError> {
+    ) -> Result<Vec<(XOnlyPublicKey, Signature)>, OperatorFailure> {
         let own = SignedSweep { operator: self.public_key(), signatures: unsigned.sign(&self.key) };
         let mut consents = Vec::new();
         let add = |SignedSweep { operator, signatures }| {
@@ -265,8 +270,8 @@ impl Operator {
             add,
         )
         .map_err(|error| match error {
-            OperatorError::Signatures { signed, needed, refusals } => {
-                HandoverError::Newcomers { signed, needed, refusals }.into()
+            OperatorFailure::Signatures { signed, needed, refusals } => {
+                HandoverError::Newcomers { signed, needed, refusals: refusals.to_string() }.into()
             }
             other => other,
         })?;

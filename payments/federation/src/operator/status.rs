@@ -117,11 +117,12 @@ impl Operator {
         let checked = cover.and_then(|cover| {
             status.add(&cover);
             cover.check()?;
-            status.quote = Some(self.quote()?);
-            let open = self.waiting_requests(LISTED_REQUESTS)?.into_iter().map(|(id, it, wait)| {
-                let (amount, max_fee) = (it.amount.to_sat(), it.max_fee.to_sat());
-                OpenRequest { id, amount, max_fee, waits: wait.into() }
-            });
+            status.quote = Some(self.try_quote()?);
+            let open =
+                self.try_waiting_requests(LISTED_REQUESTS)?.into_iter().map(|(id, it, wait)| {
+                    let (amount, max_fee) = (it.amount.to_sat(), it.max_fee.to_sat());
+                    OpenRequest { id, amount, max_fee, waits: wait.into() }
+                });
             status.open_requests = Some(open.collect());
             Ok(())
         });

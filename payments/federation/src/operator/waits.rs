@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use warpline_peg::{PegIn, PegOut, Policy, Refusal, Selection};
 
-use crate::{Operator, OperatorError, operator::requests::Requests};
+use crate::{Operator, OperatorError, error::OperatorFailure, operator::requests::Requests};
 
 /// Why a request or a deposit waits. The text form says what to do.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -144,6 +144,10 @@ impl Operator {
     /// # Errors
     /// Fails if a node does not answer, or if the operator signs nothing.
     pub fn quote(&self) -> Result<Quote, OperatorError> {
+        Ok(self.try_quote()?)
+    }
+
+    pub(crate) fn try_quote(&self) -> Result<Quote, OperatorFailure> {
         // No address has a longer script.
         let taproot = self.bitcoin.peg().treasury_address().script_pubkey();
         self.survey(|policy, requests, _| Quote {
@@ -163,6 +167,10 @@ impl Operator {
     /// # Errors
     /// Fails as [`quote`](Self::quote).
     pub fn why_request_waits(&self, id: u64) -> Result<Option<Wait>, OperatorError> {
+        Ok(self.try_why_request_waits(id)?)
+    }
+
+    pub(crate) fn try_why_request_waits(&self, id: u64) -> Result<Option<Wait>, OperatorFailure> {
         let found = self.chain.open_requests(id, 1, &self.newest()?)?.pop().flatten();
         found.map(|it| self.survey(|policy, _, chosen| reason(id, &it, policy, chosen))).transpose()
     }
@@ -172,6 +180,13 @@ impl Operator {
     /// # Errors
     /// Fails as [`quote`](Self::quote).
     pub fn waiting_requests(&self, max: usize) -> Result<Vec<(u64, PegOut, Wait)>, OperatorError> {
+        Ok(self.try_waiting_requests(max)?)
+    }
+
+    pub(crate) fn try_waiting_requests(
+        &self,
+        max: usize,
+    ) -> Result<Vec<(u64, PegOut, Wait)>, OperatorFailure> {
         self.survey(|policy, requests, chosen| {
             let oldest = requests.open().take(max);
             oldest.map(|(id, it)| (id, it.clone(), reason(id, it, policy, chosen))).collect()
@@ -183,6 +198,10 @@ impl Operator {
     /// # Errors
     /// Fails as [`quote`](Self::quote).
     pub fn why_deposit_waits(&self, deposit: &PegIn) -> Result<Wait, OperatorError> {
+        Ok(self.try_why_deposit_waits(deposit)?)
+    }
+
+    pub(crate) fn try_why_deposit_waits(&self, deposit: &PegIn) -> Result<Wait, OperatorFailure> {
         let facts = self.facts(&self.newest()?, &[*deposit])?;
         Ok(match self.policy(&facts).check_peg_in(deposit) {
             Ok(()) => Wait::Turn,
@@ -204,7 +223,7 @@ impl Operator {
     fn survey<T>(
         &self,
         look: impl FnOnce(&Policy<'_>, &Requests, &Selection) -> T,
-    ) -> Result<T, OperatorError> {
+    ) -> Result<T, OperatorFailure> {
         let at = self.newest()?;
         let facts = self.facts(&at, &[])?;
         let policy = self.policy(&facts);

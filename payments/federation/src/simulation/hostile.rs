@@ -203,7 +203,7 @@ impl World {
         let Some(operator) = self.signers[at].operator.clone() else { return };
         let answer = match self.questions.choose(&mut self.dice).cloned() {
             None => return,
-            Some(Question::Acceptance(acceptance)) => operator.accept(&acceptance).map(drop),
+            Some(Question::Acceptance(acceptance)) => operator.try_accept(&acceptance).map(drop),
             Some(Question::Sweep(mut sweep)) => {
                 if self.dice.random_ratio(3, 4) {
                     sweep.treasury = operator.bitcoin.treasury();

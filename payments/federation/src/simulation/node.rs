@@ -169,7 +169,7 @@ impl Node {
     }
 
     pub(super) fn read_bitcoin(&mut self) {
-        if self.follower.as_ref().is_some_and(|it| it.update().is_ok()) {
+        if self.follower.as_ref().is_some_and(|it| it.try_update().is_ok()) {
             self.seen = self.bitcoind.read(Bitcoin::sweeps).unwrap();
             self.guard.note_anchor(&Branch(&self.disk.head)).unwrap();
         }

@@ -16,13 +16,13 @@ use super::{
     ledger::{Block, CHAIN_ID, Transaction},
 };
 use crate::{
-    Acceptance, AddressBook, ChainNodeError, Description, Follower, HandoverError, Operator,
-    OperatorError, Vote,
+    Acceptance, AddressBook, ChainNodeError, Description, Follower, HandoverError, Operator, Vote,
     addresses::Saved,
     chain::{
         contract::acceptCall,
         source::{ChainBlock, ChainSource},
     },
+    error::OperatorFailure,
     history::BlockChanges,
     operator::deposits::Cursor,
     peers::{SignedAcceptance, SignedSweep, Signers, Take},
@@ -188,15 +188,15 @@ pub(super) enum Question {
 pub(super) struct Reached {
     pub(super) operators: Vec<(usize, Arc<Operator>)>,
     pub(super) questions: RefCell<Vec<Question>>,
-    pub(super) refusals: RefCell<Vec<(usize, OperatorError)>>,
+    pub(super) refusals: RefCell<Vec<(usize, OperatorFailure)>>,
 }
 
 impl Reached {
-    fn ask<T>(&self, take: Take<'_, T>, ask: impl Fn(&Operator) -> Result<T, OperatorError>) {
+    fn ask<T>(&self, take: Take<'_, T>, ask: impl Fn(&Operator) -> Result<T, OperatorFailure>) {
         for (index, operator) in &self.operators {
             let answer = ask(operator).map_err(|error| {
                 self.refusals.borrow_mut().push((*index, error));
-                format!("operator {index} refuses")
+                format!("operator {index} refuses").into()
             });
             if take(answer) {
                 break;
@@ -212,14 +212,17 @@ impl Signers for Reached {
             if !it.proposers().contains(&key.x_only_public_key().0) {
                 return Err(HandoverError::NoOperator.into());
             }
-            Ok(SignedSweep { operator: it.public_key(), signatures: it.sign(sweep)? })
+            Ok(SignedSweep { operator: it.public_key(), signatures: it.try_sign(sweep)? })
         });
     }
 
     fn accept(&self, _: &Keypair, acceptance: &Acceptance, take: Take<'_, SignedAcceptance>) {
         self.questions.borrow_mut().push(Question::Acceptance(acceptance.clone()));
         self.ask(take, |it| {
-            Ok(SignedAcceptance { operator: it.public_key(), signature: it.accept(acceptance)? })
+            Ok(SignedAcceptance {
+                operator: it.public_key(),
+                signature: it.try_accept(acceptance)?,
+            })
         });
     }
 

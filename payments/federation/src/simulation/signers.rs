@@ -13,10 +13,11 @@ use warpline_peg::{Anchor, Refusal, Sweep, Terms};
 use self::stage::{MAKER, Stage, USER, public};
 use super::ledger::{Block, CHAIN_ID};
 use crate::{
-    Acceptance, ChainFault, Description, OperatorError, PegConfig, WriteOff,
+    Acceptance, ChainFault, Description, PegConfig, WriteOff,
     chain::contract::{
         Request, State, acceptedCall, digestCall, digestInputsCall, requestsFromCall,
     },
+    error::OperatorFailure,
     verifier::{
         HOLD_BLOCKS,
         trail::{BATCH, MAX_WALK},
@@ -64,8 +65,8 @@ fn wrong_credits_stop_a_signer_until_its_node_leaves_them() {
             cheat(&mut stage);
             let sweep = Sweep { anchor: stage.operator.newest().unwrap(), ..sweep.clone() };
             for operator in [&stage.operator, &stage.wiped()] {
-                assert_fault!(operator.accept(&acceptance), WrongCredits { .. });
-                assert_fault!(operator.sign(&sweep), WrongCredits { .. });
+                assert_fault!(operator.try_accept(&acceptance), WrongCredits { .. });
+                assert_fault!(operator.try_sign(&sweep), WrongCredits { .. });
             }
             stage.fork(&honest);
             stage.check().unwrap();
@@ -109,10 +110,10 @@ fn a_chain_with_repeated_credits_continues_after_a_write_off_and_a_top_up() {
     }
     stage.operator = stage.wiped().with_write_off(loss);
     let acceptance = stage.request(1_900_000);
-    assert_fault!(stage.operator.accept(&acceptance), Uncovered { .. });
+    assert_fault!(stage.operator.try_accept(&acceptance), Uncovered { .. });
     stage.deposit(Terms::RESERVE, 600_000);
     stage.settle();
-    assert!(stage.submit(&acceptance, stage.operator.accept(&acceptance).unwrap()));
+    assert!(stage.submit(&acceptance, stage.operator.try_accept(&acceptance).unwrap()));
     stage.settle();
     assert_eq!(stage.operator.cover().unwrap().paid.to_sat(), 1_900_000);
 
@@ -135,22 +136,22 @@ fn a_wiped_signer_and_old_messages_pay_nothing_twice() {
         for _ in 0..2 {
             let wiped = stage.wiped();
             let (anchor, treasury) = (wiped.newest().unwrap(), wiped.bitcoin.treasury());
-            assert_fault!(wiped.accept(&acceptance), MissingAnchor(_));
+            assert_fault!(wiped.try_accept(&acceptance), MissingAnchor(_));
             assert_fault!(
-                wiped.sign(&Sweep { anchor, treasury, ..sweep.clone() }),
+                wiped.try_sign(&Sweep { anchor, treasury, ..sweep.clone() }),
                 MissingAnchor(_)
             );
             stage.bitcoin.lock().mine();
         }
         stage.show(&honest);
         let wiped = stage.wiped();
-        assert!(matches!(wiped.accept(&acceptance), Err(OperatorError::Position { .. })));
+        assert!(matches!(wiped.try_accept(&acceptance), Err(OperatorFailure::Position { .. })));
         assert!(matches!(
-            wiped.sign(&sweep),
-            Err(OperatorError::Refusal(Refusal::Treasury { .. }))
+            wiped.try_sign(&sweep),
+            Err(OperatorFailure::Refusal(Refusal::Treasury { .. }))
         ));
-        let again = wiped.sign(&Sweep { treasury: wiped.bitcoin.treasury(), ..sweep });
-        assert!(matches!(again, Err(OperatorError::Refusal(Refusal::UnknownPegOut { .. }))));
+        let again = wiped.try_sign(&Sweep { treasury: wiped.bitcoin.treasury(), ..sweep });
+        assert!(matches!(again, Err(OperatorFailure::Refusal(Refusal::UnknownPegOut { .. }))));
     }
 }
 
@@ -177,8 +178,8 @@ fn anchors_never_go_back() {
     let mut stage = Stage::new(Description::new);
     stage.deposit(USER.into(), 100_000);
     let anchor = Anchor { block: 0, hash: stage.head().at(0).unwrap().hash.0 };
-    let signed = stage.operator.sign(&Sweep { anchor, ..stage.plan() });
-    assert!(matches!(signed, Err(OperatorError::Refusal(Refusal::Anchor { .. }))), "{signed:?}");
+    let signed = stage.operator.try_sign(&Sweep { anchor, ..stage.plan() });
+    assert!(matches!(signed, Err(OperatorFailure::Refusal(Refusal::Anchor { .. }))), "{signed:?}");
 }
 
 #[test]
@@ -204,7 +205,7 @@ fn an_acceptance_is_final_and_later_blocks_are_not() {
 fn an_unused_signature_holds_a_signer_for_a_few_bitcoin_blocks() {
     let mut stage = Stage::new(Description::new);
     let (backup, acceptance) = (stage.head(), stage.request(400_000));
-    stage.operator.accept(&acceptance).unwrap();
+    stage.operator.try_accept(&acceptance).unwrap();
     stage.fork(&backup);
     stage.restart();
     for _ in 0..HOLD_BLOCKS {
@@ -220,7 +221,7 @@ fn a_signer_ignores_the_digest_of_its_node() {
     for mut stage in BOTH_VERSIONS.map(Stage::new) {
         stage.node.lock().lie = Some((digestCall::SELECTOR, vec![7; 32]));
         let acceptance = stage.request(400_000);
-        assert!(stage.submit(&acceptance, stage.operator.accept(&acceptance).unwrap()));
+        assert!(stage.submit(&acceptance, stage.operator.try_accept(&acceptance).unwrap()));
     }
 }
 
@@ -240,7 +241,7 @@ fn lies_about_the_contract_give_no_usable_signature() {
     };
     let accept = |selector, answer| {
         stage.node.lock().lie = Some((selector, answer));
-        stage.operator.accept(&acceptance)
+        stage.operator.try_accept(&acceptance)
     };
     assert_fault!(
         accept(requestsFromCall::SELECTOR, requests(600_000).abi_encode()),
@@ -265,7 +266,7 @@ fn an_empty_or_repeating_list_is_refused() {
     let mut stage = Stage::new(Description::from);
     stage.request(50_000);
     for ids in [vec![], vec![0, 0]] {
-        assert_fault!(stage.operator.accept(&Acceptance { position: 0, ids }), RequestList);
+        assert_fault!(stage.operator.try_accept(&Acceptance { position: 0, ids }), RequestList);
     }
 }
 
@@ -372,10 +373,10 @@ fn no_signature_leaves_before_its_record_is_on_disk() {
     stage.check().unwrap();
     fs::create_dir(&obstacle).unwrap();
     for _ in 0..2 {
-        assert_fault!(stage.operator.accept(&acceptance), Record { .. });
+        assert_fault!(stage.operator.try_accept(&acceptance), Record { .. });
     }
     fs::remove_dir(&obstacle).unwrap();
-    stage.operator.accept(&acceptance).unwrap();
+    stage.operator.try_accept(&acceptance).unwrap();
     stage.fork(&backup);
     assert_fault!(stage.wiped().with_record(&path).unwrap().cover(), LeftSignedBlock { .. });
 

@@ -27,7 +27,7 @@ use super::{
     operators::{Question, Reached, SIGNERS, Signer},
     oracle::{Oracle, Violation},
 };
-use crate::{ChainFault, Description, FirstTreasury, OperatorError, PegConfig, Rounds};
+use crate::{ChainFault, Description, FirstTreasury, PegConfig, Rounds, error::OperatorFailure};
 
 pub(super) const MACHINES: usize = 4;
 const RESERVE: Amount = Amount::from_sat(100_000);
@@ -211,7 +211,7 @@ impl World {
         self.conditions[at].refusal = refusal;
     }
 
-    pub(super) fn report_signer(&mut self, at: usize, error: &OperatorError) {
+    pub(super) fn report_signer(&mut self, at: usize, error: &OperatorFailure) {
         self.is_censor_reported |= matches!(error.fault(), Some(ChainFault::Ignored(_)));
         match error.fault() {
             Some(fault) => self.journal.count("signer", at, fault),

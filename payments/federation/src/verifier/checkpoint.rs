@@ -12,7 +12,7 @@ use crate::{
     chain::source::ChainBlock,
     cover::sum,
     description::Description,
-    error::OperatorError,
+    error::OperatorFailure,
     fault::ChainFault,
     history::{GWEI_PER_SAT, History},
 };
@@ -56,7 +56,7 @@ impl Checkpoint {
         block: &ChainBlock,
         description: &Description,
         history: &History,
-    ) -> Result<Self, OperatorError> {
+    ) -> Result<Self, OperatorFailure> {
         let (number, header) = (self.block.block + 1, &block.header);
         if header.number != number
             || header.parent_hash != self.block.hash
@@ -139,9 +139,9 @@ impl Checkpoint {
 }
 
 /// Checks that the history has the bitcoin block that a block of the chain names.
-pub(crate) fn check_known(history: &History, up_to: B256) -> Result<(), OperatorError> {
+pub(crate) fn check_known(history: &History, up_to: B256) -> Result<(), OperatorFailure> {
     let block = BlockHash::from_byte_array(up_to.0);
-    history.height_of(up_to).map(drop).ok_or(OperatorError::Replaced { block })
+    history.height_of(up_to).map(drop).ok_or(OperatorFailure::Replaced { block })
 }
 
 /// The amount of a credit, rounded up.

@@ -6,7 +6,7 @@ use warpline_contracts::PEG_V2;
 use warpline_peg::Anchor;
 
 use crate::{
-    chain::source::ChainSource, error::OperatorError, fault::ChainFault, verifier::trail::Nodes,
+    chain::source::ChainSource, error::OperatorFailure, fault::ChainFault, verifier::trail::Nodes,
 };
 
 /// A chain that has passed the check.
@@ -27,7 +27,7 @@ impl Identity {
         nodes: Nodes<'_>,
         at: &Anchor,
         known: Option<Self>,
-    ) -> Result<Self, OperatorError> {
+    ) -> Result<Self, OperatorFailure> {
         let (chain, description) = (nodes.chain, nodes.bitcoin.description());
         let peg_id = B256::from(chain.slot(PEG_V2.slot("pegId"), at)?);
         let identity = Self {

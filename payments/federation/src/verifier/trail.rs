@@ -12,7 +12,7 @@ use crate::{
         contract::Accepted,
         source::{ChainBlock, ChainSource},
     },
-    error::OperatorError,
+    error::OperatorFailure,
     fault::ChainFault,
     follower::Follower,
     history::History,
@@ -69,7 +69,7 @@ impl Trail {
         wanted: &[u64],
         proven_from: Option<u64>,
         last_missing: u64,
-    ) -> Result<Checkpoint, OperatorError> {
+    ) -> Result<Checkpoint, OperatorFailure> {
         let missing = wanted.iter().filter(|it| self.get(**it).is_none()).min();
         let end = missing.map_or(head.block, |it| head.block.min(*it));
         self.0.retain(|number, _| *number <= end);
@@ -99,7 +99,7 @@ impl Trail {
         chain: &dyn ChainSource,
         head: &Anchor,
         last_missing: u64,
-    ) -> Result<Checkpoint, OperatorError> {
+    ) -> Result<Checkpoint, OperatorFailure> {
         while let Some(last) = self.last() {
             let is_missing = (1..=last_missing).contains(&last.block.block);
             if last.block == *head || is_missing || chain.contains(&last.block)? {
@@ -119,7 +119,7 @@ impl Trail {
         last: &Checkpoint,
         proven_from: u64,
         last_missing: u64,
-    ) -> Result<Option<Checkpoint>, OperatorError> {
+    ) -> Result<Option<Checkpoint>, OperatorFailure> {
         let (start, anchor) = {
             let history = nodes.bitcoin.history();
             let near = if last.block.block < last_missing { 0 } else { BATCH };
@@ -150,7 +150,7 @@ impl Trail {
         nodes: Nodes<'_>,
         mut last: Checkpoint,
         head: u64,
-    ) -> Result<Checkpoint, OperatorError> {
+    ) -> Result<Checkpoint, OperatorFailure> {
         let (first, end) = (last.block.block + 1, head.min(last.block.block + BATCH));
         if first > end {
             return Ok(last);
@@ -199,7 +199,10 @@ fn is_anchored(history: &History, checkpoint: &Checkpoint) -> bool {
 
 /// The hashes of the blocks with an acceptance. The bloom filter is only a hint, because any contract can set
 /// its bits.
-fn acceptances(chain: &dyn ChainSource, blocks: &[ChainBlock]) -> Result<Vec<B256>, OperatorError> {
+fn acceptances(
+    chain: &dyn ChainSource,
+    blocks: &[ChainBlock],
+) -> Result<Vec<B256>, OperatorFailure> {
     let mut bits = Bloom::from(BloomInput::Raw(PEG_ADDRESS.as_slice()));
     bits.accrue(BloomInput::Raw(Accepted::SIGNATURE_HASH.as_slice()));
     let hinted = blocks.iter().filter(|it| it.header.logs_bloom.contains(&bits));

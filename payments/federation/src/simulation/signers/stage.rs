@@ -15,12 +15,12 @@ use warpline_peg::{Anchor, Facts, Group, Limits, Sweep, Terms};
 use warpline_primitives::Key;
 
 use crate::{
-    Acceptance, AddressBook, Description, FirstTreasury, Follower, Notice, Operator, OperatorError,
-    PegConfig,
+    Acceptance, AddressBook, Description, FirstTreasury, Follower, Notice, Operator, PegConfig,
     chain::{
         contract::{acceptCall, withdrawCall},
         source::{ChainBlock, ChainSource},
     },
+    error::OperatorFailure,
     simulation::{
         bitcoin_network::{Bitcoin, Bitcoind},
         ledger::{Block, CHAIN_ID, Transaction},
@@ -244,7 +244,7 @@ impl Stage {
     /// Requests a withdrawal, and lets the operator accept it. Returns the signature.
     pub(super) fn withdraw(&mut self, amount_sat: u64) -> Bytes {
         let acceptance = self.request(amount_sat);
-        let signature = self.operator.accept(&acceptance).unwrap();
+        let signature = self.operator.try_accept(&acceptance).unwrap();
         assert!(self.submit(&acceptance, signature.clone()));
         signature
     }
@@ -259,10 +259,10 @@ impl Stage {
     }
 
     /// Puts the next sweep into the mempool.
-    pub(super) fn sweep(&self) -> Result<Sweep, OperatorError> {
+    pub(super) fn sweep(&self) -> Result<Sweep, OperatorFailure> {
         let sweep = self.plan();
         let mut unsigned = sweep.build(self.operator.bitcoin.peg())?;
-        unsigned.add(public(1), self.operator.sign(&sweep)?)?;
+        unsigned.add(public(1), self.operator.try_sign(&sweep)?)?;
         self.operator.bitcoin.node().send(&unsigned.complete()?)?;
         Ok(sweep)
     }
@@ -274,7 +274,7 @@ impl Stage {
         self.grow(1);
     }
 
-    pub(super) fn check(&self) -> Result<(), OperatorError> {
+    pub(super) fn check(&self) -> Result<(), OperatorFailure> {
         self.operator.follow_chain(|| false)
     }
 }

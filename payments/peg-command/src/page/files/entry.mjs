@@ -93,7 +93,7 @@ function details(root, session, { entry, title, change, stage, label }) {
 function withdrawal(root, session, { withdrawal, change }) {
   if (!withdrawal) return undefined;
   const { id, address, max_fee_sat } = withdrawal;
-  const { state = "open", message, transaction, received_sat } = session.requests.get(id) ?? {};
+  const { state = "open", message, transaction, received_sat, needed_sat } = session.requests.get(id) ?? {};
   const amount = -BigInt(change);
   if (state === "cancelled")
     return { title: "Withdrawal cancelled", parts: [notice("info", "The coins are in your account again.")], rows: [] };
@@ -106,7 +106,11 @@ function withdrawal(root, session, { withdrawal, change }) {
       steps: [{ name: "Cancel", to: settings.peg, data: encode("cancel(uint256)", id) }],
     });
   const names = ["You have asked for it", "The operators accept it", "A bitcoin block has the payment"];
-  const detail = message && sentence(message.replace("raise --max-fee", "ask again"));
+  // The operator's own sentence about a fee names an option of the command line.
+  const detail = needed_sat
+    ? `A withdrawal needs a fee of ${sat(fromSat(needed_sat))} now. Wait for lower fees or for other ` +
+      "withdrawals that share the fee, or cancel the request and ask again."
+    : message && sentence(message);
   return {
     title: state === "paid" ? "Withdrawn" : "Withdrawal under way",
     parts: [

@@ -8,7 +8,8 @@ import { recall, remember } from "./storage.mjs";
  * Amounts in strings are wei, and amounts in numbers are satoshis.
  * @typedef {{ block: number, balance: string, nonce: number }} Point
  * @typedef {{ id: string, lock: string, refund: string, terms: Record<"hash" | "amount" | "deadline", string> }} Swap
- * @typedef {{ reason: string, message: string, state?: string, transaction?: string, received_sat?: number }} Explanation
+ * @typedef {{ reason: string, message: string, state?: string, transaction?: string, received_sat?: number,
+ *   needed_sat?: number }} Explanation
  *
  * @typedef {object} Entry One change of the balance.
  * @property {"deposit" | "sent" | "received" | "other"} kind

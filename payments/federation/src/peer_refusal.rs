@@ -1,0 +1,121 @@
+//! Why another operator gives no signature: a sentence for people, and a code for the proposer.
+//!
+//! A code is only a hint, because a peer can lie. The proposer's own policy bounds each plan.
+
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+use warpline_peg::Refusal;
+
+/// The members beside `error` in the body of a refusal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "code", rename_all = "snake_case")]
+pub(crate) enum Code {
+    /// The peer signs only fee rates in this range.
+    FeeRate { min_sat_per_kwu: u64, max_sat_per_kwu: u64 },
+    /// The peer's node seems to have other blocks.
+    OtherBranch,
+    /// Any other cause, or a code of a later release.
+    #[serde(other)]
+    Other,
+}
+
+impl Code {
+    pub(crate) fn of(refusal: &Refusal) -> Self {
+        match refusal {
+            Refusal::FeeRate { min, max, .. } => Self::FeeRate {
+                min_sat_per_kwu: min.to_sat_per_kwu(),
+                max_sat_per_kwu: max.to_sat_per_kwu(),
+            },
+            Refusal::Anchor { .. } => Self::OtherBranch,
+            _ => Self::Other,
+        }
+    }
+
+    /// Operators up to release 44ca2118 send only these sentences.
+    fn of_older_peer(message: &str) -> Option<Self> {
+        if message.contains("of the anchor is unknown") {
+            return Some(Self::OtherBranch);
+        }
+        let (_, rest) = message.split_once("the fee rate must be between ")?;
+        let (min, max) = rest.split_once(" sat/kwu")?.0.split_once(" and ")?;
+        Some(Self::FeeRate {
+            min_sat_per_kwu: min.parse().ok()?,
+            max_sat_per_kwu: max.parse().ok()?,
+        })
+    }
+}
+
+/// A peer has refused, has not answered, or has sent an unusable signature.
+#[derive(Debug)]
+pub(crate) struct PeerRefusal {
+    pub(crate) message: String,
+    pub(crate) code: Code,
+}
+
+impl PeerRefusal {
+    /// Reads the code in the `body` of a refusal.
+    pub(crate) fn read(message: String, body: &[u8]) -> Self {
+        let code = serde_json::from_slice(body).ok().or_else(|| Code::of_older_peer(&message));
+        Self { message, code: code.unwrap_or(Code::Other) }
+    }
+}
+
+impl From<String> for PeerRefusal {
+    fn from(message: String) -> Self {
+        Self { message, code: Code::Other }
+    }
+}
+
+/// The refusals of one round.
+#[derive(Debug)]
+pub(crate) struct PeerRefusals(pub(crate) Vec<PeerRefusal>);
+
+impl PeerRefusals {
+    pub(crate) fn codes(&self) -> impl Iterator<Item = Code> {
+        self.0.iter().map(|it| it.code)
+    }
+}
+
+impl fmt::Display for PeerRefusals {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let messages: Vec<_> = self.0.iter().map(|it| it.message.as_str()).collect();
+        f.write_str(&messages.join("; "))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bitcoin::FeeRate;
+
+    use super::*;
+
+    const FEE: &str = "the fee rate must be between 300 and 1500 sat/kwu, found 5000";
+
+    #[test]
+    fn the_sentence_counts_only_without_a_code() {
+        let range = Code::FeeRate { min_sat_per_kwu: 300, max_sat_per_kwu: 1_500 };
+        let coded =
+            r#"{"error":"no","code":"fee_rate","min_sat_per_kwu":300,"max_sat_per_kwu":1500}"#;
+        for (message, body, expected) in [
+            ("no", coded, range),
+            ("no", r#"{"error":"no","code":"other_branch"}"#, Code::OtherBranch),
+            (FEE, r#"{"code":"of_a_later_release","more":1}"#, Code::Other),
+            (FEE, "{}", range),
+            ("block 2 of the anchor is unknown here or too old", "{}", Code::OtherBranch),
+            ("Bad Gateway", "<html>", Code::Other),
+        ] {
+            assert_eq!(
+                PeerRefusal::read(message.to_owned(), body.as_bytes()).code,
+                expected,
+                "{body}"
+            );
+        }
+    }
+
+    #[test]
+    fn an_older_proposer_still_gets_its_sentence() {
+        let [min, max, found] = [300, 1_500, 5_000].map(FeeRate::from_sat_per_kwu);
+        assert_eq!(Refusal::FeeRate { min, max, found }.to_string(), FEE);
+    }
+}
