@@ -8,7 +8,15 @@ from collections.abc import Iterable
 from itertools import groupby
 from pathlib import Path
 
-from listing import Crate, Fact
+import recipes
+from listing import Crate, Fact, is_closed
+
+ADVICE = {
+    "broken": "Restore broken items. A listed item cannot be hidden.",
+    "closed": "Mark closed types #[non_exhaustive], or #[doc(hidden)] if users do not need them.",
+    "added": "Record added items with `.ci/api --update`, or mark them #[doc(hidden)].",
+    "recipe": "A recipe in ARCHITECTURE.md must link to types that can grow.",
+}
 
 
 def lines(facts: Iterable[Fact]) -> list[str]:
@@ -23,41 +31,56 @@ def parse(listing: list[str]) -> set[Fact]:
     return {(path, fact) for path, facts in items for fact in facts.split(" | ")}
 
 
+def renamed(text: str, new_names: dict[str, str]) -> str:
+    return re.sub(r"\w+", lambda word: new_names.get(word[0], word[0]), text)
+
+
 def broken(listed: set[Fact], found: set[Fact], new_names: dict[str, str]) -> set[Fact]:
     """Returns the facts that no longer hold. An alias may stand in for a renamed type."""
-
-    def renamed(text: str) -> str:
-        return re.sub(r"\w+", lambda word: new_names.get(word[0], word[0]), text)
-
-    current = {(path, renamed(fact)) for path, fact in found}
+    current = {(path, renamed(fact, new_names)) for path, fact in found}
     aliases = {path for path, fact in found if re.match(r"type.* = ", fact)}
 
     def holds(path: str, fact: str) -> bool:
         if path in aliases or path.rpartition("::")[0] in aliases:
-            path = renamed(path)
-        return (path, renamed(fact)) in current
+            path = renamed(path, new_names)
+        return (path, renamed(fact, new_names)) in current
 
     return {fact for fact in listed - found if not holds(*fact)}
 
 
-def compare(documents: Iterable[Path], folder: Path, *, update: bool) -> list[str]:
-    """Returns the differences as the lines of a message. An update records additions instead."""
+def read(documents: Iterable[Path]) -> dict[str, Crate]:
     crates: dict[str, Crate] = {}
     for document in documents:
         crates[document.stem] = Crate(json.loads(document.read_bytes()), crates)
+    return crates
+
+
+def compare(crates: dict[str, Crate], folder: Path, *, update: bool) -> list[str]:
+    """Returns the differences as the lines of a message. An update records additions instead."""
+    facts = {name: crate.facts() for name, crate in crates.items()}
+    facts = {name: facts[name] | crate.dependencies() for name, crate in crates.items()}
     new_names = dict(pair for crate in crates.values() for pair in crate.new_names())
+    listings = {file.stem: file.read_text().splitlines() for file in folder.glob("*.txt")}
+
+    def shape(path: str, fact: str) -> str:
+        return renamed(f"{path.rpartition('::')[2]}: {fact}", new_names)
+
+    # A recorded type stays closed when it gets another name or path.
+    recorded = {shape(*fact) for listing in listings.values() for fact in parse(listing)}
     problems = []
-    for name in sorted({*crates, *(file.stem for file in folder.glob("*.txt"))}):
-        file = folder / f"{name}.txt"
-        listing = file.read_text().splitlines() if file.exists() else []
-        listed, found = parse(listing), crates[name].facts() if name in crates else set()
+    for name in sorted({*crates, *listings}):
+        listing = listings.get(name, [])
+        listed, found = parse(listing), facts.get(name, set())
+        closed = {it[0] for it in found if is_closed(it[1]) and shape(*it) not in recorded}
+        closed -= {path for path, _ in listed}
         added = lines(found - listed)
         problems += [f"broken {name}::{it}" for it in lines(broken(listed, found, new_names))]
+        problems += [f"closed {name}::{path}" for path in sorted(closed)]
         if not update:
             problems += [f"added {name}::{line}" for line in added]
-        elif added:
+        elif added and not closed:
             listing = sorted(listing + added, key=lambda line: line.split(": ")[0].split("::"))
-            file.write_text("\n".join(listing) + "\n")
+            (folder / f"{name}.txt").write_text("\n".join(listing) + "\n")
     return problems
 
 
@@ -72,10 +95,12 @@ def main() -> None:
         for target in package["targets"]
         if "lib" in target["kind"]
     ]
-    problems = compare(documents, Path(metadata["workspace_root"], "interface/rust"), update=update)
+    root, crates = Path(metadata["workspace_root"]), read(documents)
+    problems = compare(crates, root / "interface/rust", update=update)
+    problems += recipes.check(root / "ARCHITECTURE.md", crates.values())
     if problems:
-        advice = "Restore broken items. Record added items with `.ci/api --update`."
-        sys.exit("\n".join([*problems, "The public API differs from interface/rust.", advice]))
+        advice = sorted({ADVICE[problem.split()[0]] for problem in problems})
+        sys.exit("\n".join([*problems, *advice]))
 
 
 if __name__ == "__main__":

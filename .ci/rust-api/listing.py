@@ -2,9 +2,13 @@
 
 A compatible change only adds facts. So a set that must not grow is a single fact: the fields of a
 struct literal, the variants of an exhaustive enum, and the required items of a trait.
+
+rustdoc omits items with `#[doc(hidden)]`, so they have no facts.
 """
 
+import re
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 
 from signatures import Json, Signatures, variant
 
@@ -20,13 +24,33 @@ def braced(names: Iterable[str]) -> str:
     return "{" + ", ".join(sorted(names)) + "}"
 
 
+def is_closed(fact: str) -> bool:
+    """Whether a fact forbids another variant or field of its type."""
+    return re.match(r"exhaustive \{|\{\w+: ", fact) is not None
+
+
+def compatible_version(library: Path) -> str:
+    """Returns the part of a compiled dependency's version that compatible updates keep.
+
+    A workspace can have several versions of a crate. rustc's list of source files says which it is.
+    """
+    sources = library.with_name(library.stem.removeprefix("lib") + ".d")
+    root = sources.read_text().partition(": ")[2].partition(".rs")[0]
+    versions: list[str] = re.findall(r"/[\w-]+?-(?=\d+\.\d+\.\d)((?:0\.){0,2}\d+)", root)
+    if not versions:
+        raise ValueError(f"{sources} names no folder with a version")
+    return versions[-1]
+
+
 class Crate:
     """The JSON of a crate. `workspace` has all crates by name, to follow re-exports."""
 
     def __init__(self, document: Json, workspace: dict[str, "Crate"]) -> None:
         self.document = document
         self.workspace = workspace
-        self.text = Signatures(document["paths"])
+        self.text = Signatures(document["paths"], set())
+        # The files and the names of the described types that cannot grow.
+        self.frozen: set[tuple[str, str]] = set()
         own = {key: it for key, it in document["paths"].items() if key in document["index"]}
         self.definitions = {(it["kind"], *it["path"]): int(key) for key, it in own.items()}
 
@@ -36,6 +60,11 @@ class Crate:
 
     def facts(self) -> set[Fact]:
         return set(self.describe(self.document["root"], ""))
+
+    def dependencies(self) -> set[Fact]:
+        """The versions of the crates that the facts name. A user needs the same ones."""
+        used = (self.document["external_crates"][str(key)] for key in self.text.dependencies)
+        return {(f"extern {it['name']}", compatible_version(Path(it["path"]))) for it in used}
 
     def new_names(self) -> Iterator[tuple[str, str]]:
         """Pairs of an alias and its target, from `type Old = New` and `use New as Old`."""
@@ -77,7 +106,10 @@ class Crate:
         elif kind in ("struct", "enum", "trait"):
             yield path, kind + "".join(self.text.generics(inner["generics"]))
             contents = {"struct": self.fields, "enum": self.variants, "trait": self.trait}
-            yield from contents[kind](item, path)
+            facts = list(contents[kind](item, path))
+            if any(is_closed(fact) for _, fact in facts):
+                self.frozen.add((item["span"]["filename"], item["name"]))
+            yield from facts
             for block in inner.get("impls", []):
                 yield from self.implementation(self.item(block)["inner"]["impl"], key, path)
         else:
@@ -148,7 +180,7 @@ class Crate:
         target, head = self.text.type(block["for"]), block["for"].get("resolved_path", {})
         if head.get("id") != owner and self.find(head.get("id")):
             return  # rustdoc lists `impl From<A> for B` under both types.
-        text = Signatures(self.text.paths, target)
+        text = Signatures(self.text.paths, self.text.dependencies, target)
         scope = "" if target == self.item(owner)["name"] else f" for {target}"
         scope = "" if block["is_synthetic"] else scope + text.generics(block["generics"])[1]
         members = [self.item(key) for key in block["items"]]

@@ -23,16 +23,21 @@ class Signatures:
     """Writes the signatures of one crate."""
 
     paths: Json
+    # The numbers of the dependencies whose types the signatures have named so far.
+    dependencies: set[int]
     self_type: str = "Self"
 
     def name(self, path: Json) -> str:
-        """Own types have no prefix. Others have their family of crates, as in `alloy::Address`."""
+        """Own types have no prefix. Others have their crate, as in `alloy_consensus::Header`."""
         known = self.paths.get(str(path["id"]))
         parts: list[str] = known["path"] if known else ["warpline", path["path"].split("::")[-1]]
         family, name = parts[0].split("_")[0], parts[-1]
-        if family in ("std", "core", "alloc"):
+        if parts[0] in ("std", "core", "alloc"):
             return f"{parts[1]}::{name}" if parts[1] in ("io", "fmt") else name
-        return name if family == "warpline" else f"{family}::{name}"
+        if not known or family == "warpline":
+            return name
+        self.dependencies.add(known["crate_id"])
+        return f"{parts[0]}::{name}"
 
     def path(self, path: Json) -> str:
         return self.name(path) + self.arguments(path["args"])

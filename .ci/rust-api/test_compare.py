@@ -5,7 +5,9 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from compare import compare
+import recipes
+from compare import compare, lines, read
+from listing import Crate
 
 TYPE = "pub struct A(u8); impl A { pub fn get(&self) -> u8 { self.0 } }"
 USER = "pub fn f(_: A) {}"
@@ -31,6 +33,9 @@ BREAKING = {
     "new_variant_field": ("pub enum A { B(u8) }", "pub enum A { B(u8, u8) }"),
     "new_non_exhaustive": ("pub enum A { B }", "#[non_exhaustive] pub enum A { B }"),
     "new_required_item": ("pub trait A {}", "pub trait A { fn f(&self); }"),
+    "hidden_type": (TYPE, "#[doc(hidden)]" + TYPE),
+    "hidden_method": (TYPE, TYPE.replace("pub fn", "#[doc(hidden)] pub fn")),
+    "hidden_new_variant": ("pub enum A { B }", "pub enum A { B, #[doc(hidden)] C }"),
     "new_supertrait": ("pub trait A {}", "pub trait A: Send {}"),
 }
 COMPATIBLE = {
@@ -44,6 +49,8 @@ COMPATIBLE = {
     "new_derive": (TYPE, "#[derive(Clone)]" + TYPE),
     "open_struct": ("pub struct A { a: u8 }", "pub struct A { a: u8, pub b: u8 }"),
     "open_enum": ("#[non_exhaustive] pub enum A { B }", "#[non_exhaustive] pub enum A { B, C }"),
+    "renamed_closed": ("pub enum C { X }", "pub enum D { X } pub type C = D;"),
+    "changed_hidden": ("#[doc(hidden)] pub enum A { B }", "#[doc(hidden)] pub enum A { C }"),
     "provided_item": ("pub trait A {}", "pub trait A { fn f(&self) {} }"),
 }
 WRAPPER = Path(__file__).with_name("rustdoc").resolve()
@@ -58,19 +65,43 @@ class Changes(unittest.TestCase):
         for tool in (["rustc", "--emit=metadata"], RUSTDOC):
             self.build(tool, "warpline_other", f"mod inner {{ {TYPE} }} pub use inner::A;")
 
-    def build(self, tool: list[str], name: str, source: str) -> None:
-        options = ["-", "--edition=2024", "--crate-type=lib", "--out-dir=.", "-Awarnings", "-L."]
-        command = [*tool, *options, "--crate-name", name]
-        subprocess.run(command, input=source.encode(), cwd=self.folder, check=True, timeout=300)
+    def build(self, tool: list[str], name: str, source: str, file: str = "lib.rs") -> None:
+        options = ["--edition=2024", "--crate-type=lib", "--out-dir=.", "-Awarnings", "-L."]
+        (self.folder / file).write_text(source)
+        command = [*tool, file, *options, "--crate-name", name]
+        subprocess.run(command, cwd=self.folder, check=True, timeout=300)
+
+    def crates(self) -> dict[str, Crate]:
+        return read(self.folder.glob("*.json"))
+
+    def release(self) -> None:
+        """Records the first version with its closed types, which an update would refuse."""
+        self.check(0, update=False)
+        for name, crate in self.crates().items():
+            (self.folder / f"{name}.txt").write_text("\n".join(lines(crate.facts())))
+
+    def update(self, source: str, *options: str) -> list[str]:
+        self.build([*RUSTDOC, *options], "warpline_cases", source)
+        return compare(self.crates(), self.folder, update=True)
+
+    def use_header(self, name: str, version: str) -> list[str]:
+        """Updates the lists with a function that takes the type `Header` of a dependency."""
+        package = self.folder / f"{name}-{version}"
+        package.mkdir()
+        rustc = ["rustc", "--emit=metadata,dep-info"]
+        self.build(rustc, name, "pub struct Header;", str(package / "lib.rs"))
+        library = self.folder / f"lib{name}.rmeta"
+        return self.update(f"pub fn f(_: {name}::Header) {{}}", f"--extern={name}={library}")
 
     def check(self, version: int, *, update: bool) -> list[str]:
         cases = (BREAKING | COMPATIBLE).items()
         source = "".join(f"pub mod {name} {{ {versions[version]} }}" for name, versions in cases)
         self.build([*RUSTDOC, "--extern=warpline_other"], "warpline_cases", source)
-        return compare(self.folder.glob("*.json"), self.folder, update=update)
+        return compare(self.crates(), self.folder, update=update)
 
     def test_only_breaking_changes_fail_after_an_update(self) -> None:
-        self.assertEqual(self.check(0, update=True), [])
+        self.release()
+        self.assertEqual(self.check(0, update=False), [])
         for update in (True, False):
             problems = self.check(1, update=update)
             self.assertEqual({line.split("::")[1] for line in problems}, set(BREAKING), problems)
@@ -79,6 +110,36 @@ class Changes(unittest.TestCase):
         self.assertIn("added warpline_other::A::get: fn(&self) -> u8", self.check(0, update=False))
 
     def test_a_removed_crate_fails(self) -> None:
-        self.check(0, update=True)
-        problems = compare([], self.folder, update=True)
+        self.release()
+        problems = compare({}, self.folder, update=True)
         self.assertIn("broken warpline_other::A::get: fn(&self) -> u8", problems)
+
+    def test_a_new_type_must_be_able_to_grow(self) -> None:
+        types = ["pub enum E { V }", "pub struct S { pub a: u8 }", "pub struct T(pub u8);"]
+        listing = self.folder / "warpline_cases.txt"
+        expected = [f"closed warpline_cases::{name}" for name in "EST"]
+        self.assertEqual(self.update("".join(types)), expected)
+        self.assertEqual(self.update("".join(f"#[doc(hidden)] {it}" for it in types)), [])
+        self.assertFalse(listing.exists())
+        self.assertEqual(self.update("".join(f"#[non_exhaustive] {it}" for it in types)), [])
+        self.assertIn("E: V | enum", listing.read_text())
+
+    def test_types_of_related_dependencies_differ(self) -> None:
+        self.assertEqual(self.use_header("alloy_consensus", "1.0.0"), [])
+        problems = self.use_header("alloy_rlp", "1.0.0")
+        self.assertIn("broken warpline_cases::f: fn(alloy_consensus::Header)", problems)
+
+    def test_only_an_incompatible_version_of_a_public_dependency_fails(self) -> None:
+        self.assertEqual(self.use_header("alloy_rlp", "0.3.1"), [])
+        self.assertEqual(self.use_header("alloy_rlp", "0.3.12"), [])
+        problems = self.use_header("alloy_rlp", "0.4.0")
+        self.assertEqual(problems, ["broken warpline_cases::extern alloy_rlp: 0.3"])
+
+    def test_a_recipe_cannot_extend_a_frozen_or_missing_type(self) -> None:
+        self.update("pub enum A { V } #[non_exhaustive] pub enum B { V } enum C { V }")
+        page = self.folder / "page.md"
+        page.write_text(" ".join(f"[`{name}`](lib.rs)" for name in "ABCD"))
+        self.assertEqual(
+            list(recipes.check(page, self.crates().values())),
+            ["recipe A: the type in lib.rs is frozen", "recipe D: lib.rs does not define it"],
+        )
