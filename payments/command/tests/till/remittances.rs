@@ -19,11 +19,11 @@ use tempfile::TempDir;
 use warpline_lightning::{
     LocalNetwork,
     ldk_node::{
-        lightning::{ln::channelmanager::PaymentId, types::payment::PaymentSecret},
+        lightning::types::payment::PaymentSecret,
         lightning_invoice::{
             Bolt11Invoice, Bolt11InvoiceDescription, Currency, Description, InvoiceBuilder,
         },
-        payment::PaymentStatus,
+        payment::{PaymentDirection, PaymentStatus},
     },
 };
 
@@ -249,56 +249,99 @@ async fn a_worker_sends_pesos_to_a_bank_account() {
     assert!(error.contains("keep one partner for PHP"), "{error}");
 }
 
+/// A remittance that its amount identifies in the receiver's wallet.
+struct Sent {
+    link: String,
+    invoice: Value,
+    msat: u64,
+    /// A wallet takes an invoice only once, so only an offer shows a second payment.
+    is_offer: bool,
+}
+
+impl Business {
+    /// Orders a remittance, without paying for it. Each `number` gives another amount.
+    fn remittance(&self, number: usize, is_offer: bool) -> Sent {
+        let (wallet, msat) = (self.network.customer().ldk(), 1_000_000 + 10_000 * number as u64);
+        let text = Bolt11InvoiceDescription::Direct(Description::new("Ana".to_owned()).unwrap());
+        let to = match is_offer {
+            true => wallet.bolt12_payment().receive(msat, "Ana", None, None).unwrap().to_string(),
+            false => wallet.bolt11_payment().receive(msat, &text, 3_600).unwrap().to_string(),
+        };
+        let quote = call(&self.directory, "/quotes", Some(&json!({ "destination": to }))).unwrap();
+        let path = format!("/quotes/{}/invoice", quote["id"].as_str().unwrap());
+        let invoice = call(&self.directory, &path, Some(&json!({}))).unwrap();
+        Sent { link: quote["checkoutLink"].as_str().unwrap().to_owned(), invoice, msat, is_offer }
+    }
+
+    /// Whether the receiver has the money. Fails if it came twice.
+    fn has_arrived(&self, sent: &Sent) -> bool {
+        let payments = self.network.customer().ldk().list_payments_with_filter(|it| {
+            (it.direction, it.status) == (PaymentDirection::Inbound, PaymentStatus::Succeeded)
+                && it.amount_msat.is_some_and(|msat| msat / 10_000 == sent.msat / 10_000)
+        });
+        assert!(payments.len() <= 1, "sent twice: {payments:?}");
+        !payments.is_empty()
+    }
+
+    /// Waits until the customer's page agrees with the receiver's wallet. Unless the remittance `can_wait`, it
+    /// must arrive or come back. Without an open channel, the shop cannot learn of either.
+    fn until_end(&self, sent: &Sent, can_wait: bool, is_open: bool) {
+        until("the end of a remittance", || {
+            let (text, has_arrived) = (page(&sent.link), self.has_arrived(sent));
+            let is_refunded = text.contains("/refund/");
+            assert!(!(is_refunded && has_arrived), "sent and refunded: {text}");
+            let may_be_unknown = !is_open || (can_wait && !has_arrived);
+            is_refunded
+                || (has_arrived && text.contains("Arrived"))
+                || (may_be_unknown && text.contains("On its way"))
+        });
+    }
+}
+
 /// Customers send money while the business is killed again and again. Each payment arrives once, or comes
-/// back, or the page says that it is on its way.
+/// back. It stays on its way only if the shop cannot know its fate.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_business_sends_nothing_twice() {
     let mut business = Business::new().await;
     let (node, address) = business.shop.as_ref().unwrap().node.unwrap();
-    let mut sent = Vec::new();
-    for kill in 0..kills(3) {
-        if !reconnected(&business.network, node, true).await {
-            break;
-        }
-        for _ in 0..4 {
-            let text =
-                Bolt11InvoiceDescription::Direct(Description::new("Ana".to_owned()).unwrap());
-            let receiver = business.network.customer().ldk().bolt11_payment();
-            let invoice = receiver.receive(1_000_000, &text, 3_600).unwrap();
-            let wish = json!({ "destination": invoice.to_string() });
-            let quote = call(&business.directory, "/quotes", Some(&wish)).unwrap();
-            let path = format!("/quotes/{}/invoice", quote["id"].as_str().unwrap());
-            let order = call(&business.directory, &path, Some(&json!({}))).unwrap();
-            business.pay_by_lightning(&order).await;
-            let link = quote["checkoutLink"].as_str().unwrap().to_owned();
-            if sent.is_empty() {
-                until("the first remittance", || page(&link).contains("Arrived"));
+    let (mut sent, mut is_open) = (Vec::new(), true);
+    for kill in 0..=kills(3) {
+        let first = sent.len();
+        let later = business.remittance(first + 4, false);
+        for number in first..first + 4 {
+            let remittance = business.remittance(number, number % 2 == 1);
+            business.pay_by_lightning(&remittance.invoice).await;
+            // The first kill finds no payment under way, so that the channel is likely to stay open.
+            if kill == 0 {
+                until("a remittance", || page(&remittance.link).contains("Arrived"));
             }
-            sent.push((link, PaymentId(invoice.payment_hash().to_byte_array())));
+            sent.push(remittance);
         }
-        std::thread::sleep(std::time::Duration::from_millis(13 * (kill % 17)));
+        let pause_ms = if kill == 0 { 500 } else { 13 * ((kill - 1) % 17) };
+        std::thread::sleep(std::time::Duration::from_millis(pause_ms));
         business.shop = None;
         until("the provider notices the kill", || !business.network.has_channel(node));
+        let log = printed(&business.directory, &["audit", "export", "--format", "jsonl"]);
         business.shop = Some(Serving::start(&business.directory));
         business.network.connect(node, address).await.unwrap();
+        // LDK closes a channel if it was killed between two writes.
+        is_open = reconnected(&business.network, node, true).await;
+        if !is_open {
+            break;
+        }
+        business.pay_by_lightning(&later.invoice).await;
+        sent.push(later);
+        for remittance in &sent[first..] {
+            // The shop distrusts the failure of a payment from before the kill, and LDK waits minutes for
+            // the answer to an offer.
+            let id = remittance.invoice["id"].as_str().unwrap();
+            let had_started = log.lines().any(|it| it.contains(id) && it.contains(" started\""));
+            business.until_end(remittance, had_started || remittance.is_offer, is_open);
+        }
     }
-    let has_arrived = |id: &PaymentId| {
-        let payment = business.network.customer().ldk().payment(id);
-        payment.is_some_and(|it| it.status == PaymentStatus::Succeeded)
-    };
-    // LDK closes a channel if it was killed between two writes. The shop then cannot learn from its peer
-    // whether a payment in that channel has arrived.
-    let is_closed = !reconnected(&business.network, node, true).await;
-    let mut arrived = 0;
-    for (link, id) in &sent {
-        until("an end", || {
-            let text = page(link);
-            let is_refunded = text.contains("/refund/");
-            assert!(!(is_refunded && has_arrived(id)), "{text}");
-            text.contains("Arrived") == has_arrived(id) || is_closed && text.contains("On its way")
-        });
-        arrived += u32::from(has_arrived(id));
+    for remittance in &sent {
+        business.until_end(remittance, true, is_open);
     }
+    let arrived = sent.iter().filter(|it| business.has_arrived(it)).count();
     println!("{arrived} of {} remittances have arrived", sent.len());
-    assert!(arrived > 0);
 }
