@@ -16,6 +16,7 @@ use alloy_eips::BlockNumHash;
 use warpline_chain::ChainConfig;
 use warpline_storage::{StoredHeader, View};
 
+#[cfg(unix)]
 pub(crate) use self::write::Prepared;
 pub use self::{
     error::SnapshotFileError,
