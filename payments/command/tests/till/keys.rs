@@ -1,6 +1,9 @@
 //! `till key`.
 
+use std::path::Path;
+
 use warpline_regtest::Regtest;
+use warpline_testkit::sample;
 
 use crate::{Serving, init, printed, till};
 
@@ -31,4 +34,39 @@ async fn a_merchant_lists_and_revokes_keys_while_the_shop_runs_or_not() {
     printed(folder, &["key", "web", "--revoke"]);
     assert!(refusal(&["key", "web", "--revoke"]).contains("no key has this name"));
     assert_eq!(printed(folder, &["key", "--list"]).lines().count(), 1);
+}
+
+/// The line of `till key --list` for each key with this name, without the identifier.
+fn listed(folder: &Path, name: &str) -> Vec<String> {
+    let (list, name) = (printed(folder, &["key", "--list"]), format!("\"{name}\"  "));
+    list.lines().filter_map(|line| Some(line.split_once(&name)?.1.to_owned())).collect()
+}
+
+#[test]
+fn the_keys_of_420feae_and_their_replacements_have_generation_1() {
+    let folder = sample("420feae/shop");
+    let folder = folder.path();
+    printed(folder, &["key", "first key", "--allow", "sell,view,manage"]);
+    assert_eq!(listed(folder, "first key"), ["sell,view,manage  generation 1"; 2]);
+    assert_eq!(listed(folder, "till commands"), ["sell,view,manage,pay,release"]);
+    let note = String::from_utf8(till(folder, &["key", "new"]).stderr).unwrap();
+    assert!(note.contains("has API generation 2"), "{note}");
+    printed(folder, &["key", "old", "--generation", "1"]);
+    assert_eq!(listed(folder, "old"), ["sell,view  generation 1"]);
+    printed(folder, &["key", "old", "--set-generation", "2"]);
+    assert_eq!(listed(folder, "old"), ["sell,view"]);
+    for (name, generation) in [("till commands", "1"), ("old", "99"), ("nobody", "1")] {
+        assert!(!till(folder, &["key", name, "--set-generation", generation]).status.success());
+    }
+}
+
+#[test]
+fn the_owner_chooses_for_a_key_that_either_release_may_have_made() {
+    let folder = sample("44ca2118/migrated-shop");
+    let folder = folder.path();
+    let warnings = || String::from_utf8(till(folder, &["key", "--list"]).stderr).unwrap();
+    assert!(warnings().contains("which release made the key \"first key\""));
+    assert_eq!(listed(folder, "first key"), ["sell,view,manage"]);
+    printed(folder, &["key", "first key", "--set-generation", "2"]);
+    assert!(!warnings().contains("first key") && !warnings().contains("till commands"));
 }

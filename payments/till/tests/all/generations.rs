@@ -107,6 +107,11 @@ async fn an_old_key_sends_no_more_than_it_asks_for() {
     let coins = json!({ "destination": format!("0x{:040}", 1), "amount": "0.00002" });
     let (_, refusal) = old.send("POST", "/stores/till/payouts", &coins).await;
     assert!(refusal["message"].as_str().unwrap().contains("cannot spend the coins"), "{refusal}");
+    let bank = json!({ "currency": "PHP", "name": "", "account": "12345678" });
+    for (path, to, code) in [("payouts", json!(""), "not-paid"), ("quotes", bank, "no-quote")] {
+        let (path, body) = (format!("/stores/till/{path}"), json!({ "destination": to }));
+        assert_eq!(old.send("POST", &path, &body).await.1["code"], code);
+    }
     for row in [
         (Value::Null, "422", "0.00005"),
         (json!({ "refundVariant": "" }), "422", "0.00005"),

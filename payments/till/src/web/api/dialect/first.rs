@@ -9,7 +9,7 @@ use warpline_money::Account;
 
 use super::{Route, Subject};
 use crate::{
-    CashierError, Permission, SHOP_ID, Shop,
+    CashierError, Permission, QuoteError, SHOP_ID, Shop,
     destination::Destination,
     options::Method,
     shop::rights::Right,
@@ -135,6 +135,10 @@ fn refund(text: &str) -> Result<Members, ApiError> {
 /// The permission `pay` covers only the Lightning wallet. With a hub, that wallet holds coins.
 fn payout(mut request: Members, shop: &Shop) -> Result<Members, ApiError> {
     refuse_empty(&request, &["amount", "maxFee"])?;
+    // Clients show the `message` of this error to a customer who has left a field empty.
+    if request.has("destination", &"".into()) {
+        return Err(CashierError::Destination("Name the receiver.".to_owned()).into());
+    }
     let to = request.need("destination")?;
     let has_hub = shop.lightning().is_some_and(|it| it.account() != Account::Lightning);
     if !has_hub && Destination::read(&to, true).is_ok_and(|it| it.method() == Method::Coins) {
@@ -149,6 +153,9 @@ fn payout(mut request: Members, shop: &Shop) -> Result<Members, ApiError> {
 fn quote(mut request: Members) -> Result<Members, ApiError> {
     refuse_empty(&request, &["amount"])?;
     let mut to = request.value("destination")?.unwrap_or_default();
+    if to["name"] == "" || to["account"] == "" {
+        return Err(QuoteError::Receiver("Name the receiver and the account.".to_owned()).into());
+    }
     if let Some(bank) = to.as_object_mut() {
         bank.retain(|name, _| ["currency", "name", "account", "bic"].contains(&name.as_str()));
     }
