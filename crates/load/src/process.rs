@@ -2,7 +2,8 @@
 
 use std::{
     env, fs,
-    net::{Ipv4Addr, TcpListener},
+    net::{Ipv4Addr, TcpListener, UdpSocket},
+    ops::Range,
     path::PathBuf,
     process::{self, Child, Command, Stdio},
     sync::atomic::{AtomicU32, Ordering},
@@ -22,12 +23,15 @@ const PATIENCE: Duration = Duration::from_secs(60);
 const LOOK: Duration = Duration::from_millis(50);
 /// Milliseconds in a tick of `/proc` (proc(5)). It is the same on all common processors.
 const TICK_MS: u64 = 10;
+/// These lie below the ephemeral ports, which any connection could take before the node listens.
+const PORTS: Range<u16> = 20_000..27_000;
 
 /// A node that this command has started. Dropping it stops the node.
 pub(super) struct Spawned {
     pub(super) url: String,
     child: Child,
     directory: PathBuf,
+    _port_lock: UdpSocket,
 }
 
 impl Spawned {
@@ -39,7 +43,7 @@ impl Spawned {
             "--spawn {command:?} has no {{port}}: add it where the node expects its port, for \
              example `anvil --port {{port}}`"
         );
-        let port = free_port().context("no free port")?;
+        let (port, lock) = reserve_port().with_context(|| format!("no free port in {PORTS:?}"))?;
         let count = COUNT.fetch_add(1, Ordering::Relaxed);
         let directory = env::temp_dir().join(format!("warpline-load-{}-{count}", process::id()));
         fs::create_dir(&directory).with_context(|| directory.display().to_string())?;
@@ -55,7 +59,7 @@ impl Spawned {
             .spawn()
             .context("cannot start a shell for --spawn")?;
         let url = format!("http://127.0.0.1:{port}");
-        let mut spawned = Self { url, child, directory };
+        let mut spawned = Self { url, child, directory, _port_lock: lock };
         spawned.wait_until_ready(&line)?;
         Ok(spawned)
     }
@@ -96,8 +100,12 @@ impl Drop for Spawned {
     }
 }
 
-fn free_port() -> std::io::Result<u16> {
-    Ok(TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port())
+/// A free TCP port. The UDP port with the same number is a lock, which keeps other runs of this command away.
+fn reserve_port() -> Option<(u16, UdpSocket)> {
+    PORTS.into_iter().find_map(|port| {
+        let lock = UdpSocket::bind((Ipv4Addr::LOCALHOST, port)).ok()?;
+        TcpListener::bind((Ipv4Addr::LOCALHOST, port)).is_ok().then_some((port, lock))
+    })
 }
 
 /// Processor time of a process and its descendants, because `pid` may be a script that runs the
@@ -195,6 +203,12 @@ mod tests {
         let pids = family.iter().map(ToString::to_string);
         Command::new("kill").args(pids).status().unwrap();
         child.wait().unwrap();
+    }
+
+    #[test]
+    fn two_nodes_get_different_ports_before_either_listens() {
+        let (first, second) = (reserve_port().unwrap(), reserve_port().unwrap());
+        assert_ne!(first.0, second.0);
     }
 
     #[test]
