@@ -148,11 +148,7 @@ fn call(directory: &Path, path: &str, body: Option<&Value>) -> Option<Value> {
 }
 
 fn until(what: &str, mut is_true: impl FnMut() -> bool) {
-    let start = Instant::now();
-    while !is_true() {
-        assert!(start.elapsed() < PATIENCE, "{what}: not within a minute");
-        std::thread::sleep(Duration::from_millis(20));
-    }
+    warpline_testkit::wait_for(what, || is_true().then_some(()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -4,7 +4,6 @@ use std::{
     fs,
     process::Stdio,
     sync::atomic::{AtomicUsize, Ordering},
-    time::{Duration, Instant},
 };
 
 use serde_json::json;
@@ -174,11 +173,7 @@ fn an_interrupted_fetch_can_continue() {
         .stdout(Stdio::null())
         .spawn()
         .unwrap();
-    let start = Instant::now();
-    while TRACED.load(Ordering::Relaxed) < 3 {
-        assert!(start.elapsed() < Duration::from_secs(60), "no request for the third block");
-        std::thread::sleep(Duration::from_millis(5));
-    }
+    warpline_testkit::wait_for("block 3", || (TRACED.load(Ordering::Relaxed) >= 3).then_some(()));
     child.kill().unwrap();
     child.wait().unwrap();
 

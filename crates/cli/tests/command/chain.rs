@@ -254,11 +254,9 @@ fn a_node_imports_serves_and_stops_at_sigterm() {
     let config = config.to_str().unwrap();
     let files = ["--chain", genesis.to_str().unwrap(), "--import", chain.to_str().unwrap()];
     let mut node = Node::start(data.path(), &[&files[..], &["--config", config]].concat());
-    let start = Instant::now();
-    while node.call("eth_blockNumber", &json!([]))["result"] != "0x36" {
-        assert!(start.elapsed() < Duration::from_secs(60), "the import does not end");
-        thread::sleep(Duration::from_millis(20));
-    }
+    warpline_testkit::wait_for("the end of the import", || {
+        (node.call("eth_blockNumber", &json!([]))["result"] == "0x36").then_some(())
+    });
     let block = node.call("debug_getRawHeader", &json!(["0x1"]));
     assert!(block["result"].is_string(), "{block}");
     let version = node.call("web3_clientVersion", &json!([]));
@@ -319,14 +317,11 @@ fn a_second_signal_stops_a_node_at_once() {
     let mut answer = [0; 12];
     client.read_exact(&mut answer).unwrap();
     assert_eq!(&answer, b"HTTP/1.1 100");
-    let status = loop {
+    let status = warpline_testkit::wait_for("the end of the node", || {
         let id = node.child.id().to_string();
         Command::new("kill").args(["-INT", &id]).status().unwrap();
-        thread::sleep(Duration::from_millis(100));
-        if let Some(status) = node.child.try_wait().unwrap() {
-            break status;
-        }
-    };
+        node.child.try_wait().unwrap()
+    });
     assert_eq!(status.code(), Some(130));
     assert!(run(data.path(), &["db", "check"]).contains("no damage: 1 block"));
 }

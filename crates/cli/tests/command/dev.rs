@@ -232,6 +232,8 @@ fn no_receipt_is_lost_when_the_node_is_killed() {
     let mut receipts = Vec::new();
     for kill in 0..kills.unwrap_or(5) {
         let dev = Dev::start(&["--datadir", data]);
+        // On a busy machine, the clients may get no receipt before the kill.
+        receipts.push(dev.send(json!({ "from": ALICE, "to": BOB })));
         let new = thread::scope(|scope| {
             let clients = [ALICE, BOB].map(|sender| scope.spawn(|| dev.pay_until_killed(sender)));
             // The kill comes before, during or after the first write to the database.
@@ -250,7 +252,6 @@ fn no_receipt_is_lost_when_the_node_is_killed() {
         receipts.drain(..receipts.len().saturating_sub(100));
         dev.stop();
     }
-    assert!(!receipts.is_empty());
     let mut check = Command::new(crate::program());
     let checked = check.args(["db", "check", "--datadir", data]).output().unwrap();
     let checked = String::from_utf8(checked.stdout).unwrap();

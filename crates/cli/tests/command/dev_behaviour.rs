@@ -5,8 +5,6 @@ use std::{
     fs::{self, File},
     path::Path,
     process::Command,
-    thread,
-    time::Duration,
 };
 
 use serde_json::{Value, json};
@@ -114,13 +112,7 @@ fn a_base_fee_of_zero_stays_after_a_full_block() {
 
 /// Waits until the file has this text.
 fn wait_for(log: &Path, text: &str) {
-    for _ in 0..3000 {
-        if fs::read_to_string(log).unwrap().contains(text) {
-            return;
-        }
-        thread::sleep(Duration::from_millis(20));
-    }
-    panic!("no {text:?} in {}", fs::read_to_string(log).unwrap());
+    warpline_testkit::wait_for(text, || fs::read_to_string(log).unwrap().find(text));
 }
 
 #[test]

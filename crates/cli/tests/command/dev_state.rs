@@ -5,8 +5,6 @@ use std::{
     os::unix::fs::{PermissionsExt as _, symlink},
     path::{Path, PathBuf},
     process::{Command, Stdio},
-    thread,
-    time::Duration,
 };
 
 use alloy_primitives::{B256, U256, hex};
@@ -61,11 +59,8 @@ pub(crate) fn send(dev: &Dev, transaction: Value) -> Value {
     hash
 }
 
-/// `Dev::start` has set a deadline for the process.
 fn wait(is_done: impl Fn() -> bool) {
-    while !is_done() {
-        thread::sleep(Duration::from_millis(10));
-    }
+    warpline_testkit::wait_for("the node", || is_done().then_some(()));
 }
 
 /// Makes [`HEIGHT`] blocks with several kinds of transactions. Returns their hashes.

@@ -13,7 +13,6 @@ use std::{
         atomic::{AtomicUsize, Ordering},
     },
     thread,
-    time::Duration,
 };
 
 use alloy_primitives::{Address, B256, U256};
@@ -459,8 +458,10 @@ fn a_fork_continues_on_its_own() {
 
     // A deleted contract does not come back, also when the block is in the database.
     fork.call("anvil_setCode", json!([pool(2), "0x"]));
-    fork.call("anvil_mine", json!([1]));
-    thread::sleep(Duration::from_millis(1_500));
+    // A node keeps at most 1,024 unwritten blocks, so the last of these waits until the first is written.
+    for _ in 0..41 {
+        fork.call("anvil_mine", json!([25]));
+    }
     assert_eq!(fork.call("eth_getCode", json!([pool(2), "latest"])), "0x");
     assert_eq!(fork.call("eth_getCode", json!([pool(1), "latest"])), json!(POOL));
     let snapshot = fork.call("evm_snapshot", json!([]));

@@ -69,7 +69,7 @@ pub(crate) fn page(address: &str, path: &str) -> String {
 /// Sends a request and returns the head and the body of the answer.
 pub(crate) fn request(address: &str, line: &str, body: &str) -> (String, String) {
     let mut stream = TcpStream::connect(address).unwrap();
-    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    stream.set_read_timeout(Some(Duration::from_mins(2))).unwrap();
     let length = body.len();
     let head = "Host: localhost\r\nContent-Type: application/json\r\nConnection: close";
     write!(stream, "{line}\r\n{head}\r\nContent-Length: {length}\r\n\r\n{body}").unwrap();

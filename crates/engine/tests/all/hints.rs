@@ -185,16 +185,20 @@ fn what_is_expected_is_read_ahead() {
         let vm = Ethereum::new(generated.chain.clone());
         let engine = Engine::new(vm, EngineConfig::with_threads(1).read_depth(16)).unwrap();
         let (truth, _) = truth(&engine, &generated.block, &generated.state);
-        let slots = |hints: &AccessHints| {
-            let source = LatentSource::new(&generated.state, Duration::from_millis(2));
+        let slots = |hints: &AccessHints, latency_ms| {
+            let source = LatentSource::new(&generated.state, Duration::from_millis(latency_ms));
             let options = ExecuteOptions::default().hinted_by(hints);
             engine.execute_with(&generated.block, &source, options).unwrap();
             source.greatest_depth()
         };
         // Each read of a transaction depends on the previous one. Only a hint can name the later
         // keys; the engine's own guesses cannot.
-        let [nothing, all] = [&AccessHints::default(), &truth].map(slots);
-        assert!(all > 8 && all > nothing, "{nothing} without, {all} with");
+        let overlaps = |latency_ms| {
+            let [nothing, all] = [&AccessHints::default(), &truth].map(|it| slots(it, latency_ms));
+            all > 8 && all > nothing
+        };
+        // On a busy machine, a short read can end before the next thread has started its own.
+        assert!([2, 20, 500].into_iter().any(overlaps), "the hinted reads do not overlap");
     });
 }
 

@@ -244,9 +244,8 @@ fn blocks_at_an_interval_may_be_empty() {
     let number = || run(&sequencer, |builder| builder.head().header.number);
     while number() < 3 {}
     add(&sequencer, &[signed(1, 0, |_| {})]);
-    while sequencer.with_pool(|pool| pool.counts()) != (0, 0) {
-        std::thread::sleep(Duration::from_millis(1));
-    }
+    let is_empty = || sequencer.with_pool(|pool| pool.counts()) == (0, 0);
+    warpline_testkit::wait_for("an empty mempool", || is_empty().then_some(()));
     let view = thread.stop().reader().view();
     let count = |number| view.block(number).unwrap().unwrap().transactions.len();
     let counts: Vec<_> = (1..=view.head().header.number).map(count).collect();

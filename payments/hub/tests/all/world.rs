@@ -233,12 +233,7 @@ pub(crate) async fn start_chain_at() -> (oneshot::Sender<()>, ChainNode, String)
     let first = node.clone();
     // The time of the genesis block is 0.
     let is_started = move || first.newest().unwrap().number.to::<u64>() > 0;
-    let wait = move || {
-        while !is_started() {
-            std::thread::sleep(Duration::from_millis(20));
-        }
-    };
-    run(wait).await;
+    run(move || warpline_testkit::wait_for("block 1", || is_started().then_some(()))).await;
     (stop, node, url)
 }
 

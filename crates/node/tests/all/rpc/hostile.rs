@@ -8,6 +8,7 @@ use std::{
 
 use serde_json::json;
 use warpline_node::config::RpcConfig;
+use warpline_testkit::wait_for;
 
 use super::{
     client::{Http, Ws},
@@ -209,7 +210,7 @@ fn the_number_of_connections_is_limited() {
             stream
         })
         .collect();
-    let refused = until(|| {
+    let refused = wait_for("a refusal", || {
         let response = Http::connect(node.http).post(CHAIN_ID);
         (response.status == 503).then_some(response)
     });
@@ -218,9 +219,11 @@ fn the_number_of_connections_is_limited() {
     let mut sockets = vec![node.ws()];
     assert_eq!(sockets[0].call("eth_chainId", "[]")["result"], "0x539");
     drop(slow);
-    until(|| (Http::connect(node.http).post(CHAIN_ID).status == 200).then_some(()));
+    wait_for("a free connection", || {
+        (Http::connect(node.http).post(CHAIN_ID).status == 200).then_some(())
+    });
 
-    let refused = until(|| {
+    let refused = wait_for("a refusal", || {
         let (ws, response) = Ws::try_connect(node.ws, "");
         sockets.push(ws);
         (response.status != 101).then_some(response.status)
@@ -229,17 +232,7 @@ fn the_number_of_connections_is_limited() {
     assert_eq!(sockets.len(), 5);
     assert_eq!(sockets[0].call("eth_chainId", "[]")["result"], "0x539");
     drop(sockets);
-    until(|| (Ws::try_connect(node.ws, "").1.status == 101).then_some(()));
-}
-
-fn until<T>(mut attempt: impl FnMut() -> Option<T>) -> T {
-    for _ in 0..1000 {
-        if let Some(found) = attempt() {
-            return found;
-        }
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    panic!("timed out");
+    wait_for("a free connection", || (Ws::try_connect(node.ws, "").1.status == 101).then_some(()));
 }
 
 #[test]
@@ -310,7 +303,12 @@ fn unread_responses_do_not_fill_the_memory() {
         batches.send(&batch);
     }
     assert_answers(&node);
-    std::thread::sleep(Duration::from_secs(3));
+    // Work is the clock. Without flow control, each silent client would get at least as many responses as this
+    // one, which waits for each: 200 MB.
+    let mut reading = node.http();
+    for _ in 0..250 {
+        assert!(reading.post(&call).body.len() > 800_000);
+    }
     if let Some((before, now)) = before.zip(memory_mb()) {
         assert!(now < before + 150, "{before} MB, then {now} MB");
     }
