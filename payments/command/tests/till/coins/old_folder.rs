@@ -43,7 +43,7 @@ async fn the_scripts_of_an_old_shop_keep_their_decimal_point() {
     let _shop = world.serve();
     world.sell(1_000_000);
     let send = format!("send 12.345 sat {ANA} --yes");
-    let books = "books --format camt.053 --currency EUR --rate 81250.125";
+    let books = "books --format camt.053 --currency EUR --rate 81250.000";
     for line in ["invoice 12.345 sat", &send, books] {
         world.refuses(line, "two amounts");
     }
@@ -64,8 +64,11 @@ async fn a_withdrawal_can_keep_the_coins() {
     world.refuses("withdraw --keep-coins", "has no Lightning node");
     let lightning = format!("[lightning]\nlisten = \"127.0.0.1:{}\"\n[chain]", free_port());
     world.edit("[chain]", &lightning);
-    let esplora = |url: &str| format!("esplora = \"{url}\"");
-    world.edit(&esplora(&world.url), &esplora(&format!("http://{}", world.bitcoin.address())));
+    let port = world.bitcoin.address().port();
+    let node = format!(
+        "node = {{ host = '127.0.0.1', port = {port}, user = 'user', password = 'password' }}"
+    );
+    world.edit(&format!("esplora = \"{}\"", world.url), &node);
     world.refuses("withdraw --keep-coins", "no money in the Lightning node");
     assert_eq!(
         [world.account(0), CoinWallet::PEG].map(|it| world.sat(it)),
