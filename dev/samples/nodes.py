@@ -45,9 +45,20 @@ def run(*command: object) -> str:
     return done.stdout
 
 
+def pack(folder: Path, archive: Path) -> None:
+    archive.parent.mkdir(parents=True, exist_ok=True)
+    run("tar", "--numeric-owner", "-I", "zstd -19 --long=25", "-cf", archive, "-C", folder, ".")
+
+
 def free_port() -> int:
-    with socket.create_server(("127.0.0.1", 0)) as server:
-        return int(server.getsockname()[1])
+    """Reserves a port as `warpline_testkit::free_port` does: the UDP port is the lock until the exit."""
+    for port in reversed(range(20_000, 27_000)):
+        with contextlib.suppress(OSError), socket.socket(type=socket.SOCK_DGRAM) as lock:
+            lock.bind(("127.0.0.1", port))
+            socket.create_server(("127.0.0.1", port)).close()
+            lock.detach()
+            return port
+    raise RuntimeError("no port is free")
 
 
 class Node(contextlib.AbstractContextManager["Node"]):
