@@ -2,19 +2,27 @@
 """Lets a release write a sample of a node's files, with its own answers about their contents.
 
 `database` is an imported chain, `node` a killed node with a block log, `dump` a state dump, and
-`cluster` three killed machines. The script needs tar and zstd.
+`cluster` three killed machines. `copies` has a backup, a snapshot, a database from that snapshot, and
+an index of addresses. `consensus` is a killed node of a consensus client, and `fork` a fork's cache.
+The script needs tar and zstd.
 
 A node makes no block while its head is in the future. If the tests may run with an earlier date,
-wrap the release in a script that sets its clock back with libfaketime.
+wrap the release in a script that sets its clock back with libfaketime, except for `consensus`.
 """
 
 import argparse
+import base64
+import hmac
 import json
+import os
 import shutil
 import tempfile
+import time
 from pathlib import Path
+from typing import Any
 
-from nodes import CHAIN_ID, Node, Wallet, cluster, order, run
+from counterparts import request
+from nodes import CHAIN_ID, Node, Wallet, cluster, free_port, order, pack, run
 
 # With the words (first, count, value), the contract sets `count` slots and logs the value.
 # Without input, it destroys itself.
@@ -44,12 +52,12 @@ def fill(node: Node, wallet: Wallet) -> list[str]:
     return contracts
 
 
-def write_answers(path: Path, node: Node, accounts: list[str]) -> None:
-    """Writes [method, params, result] for all blocks, receipts and logs, and for old states."""
+def write_answers(path: Path, node: Node, accounts: list[str], first: int = 0) -> None:
+    """Writes [method, params, result] for all logs, and for blocks, receipts and states from `first`."""
     calls: list[tuple[str, list[object]]] = [("eth_blockNumber", [])]
     calls += [("eth_getLogs", [{"fromBlock": "0x0", "address": it}]) for it in accounts]
     calls += [("eth_getLogs", [{"fromBlock": "0x0", "topics": [it]}]) for it in SLOTS]
-    for number in map(hex, range(node.head() + 1)):
+    for number in map(hex, range(first, node.head() + 1)):
         block = node.call("eth_getBlockByNumber", number, False)
         calls += [("eth_getBlockByHash", [block["hash"], True])]
         calls += [("eth_getTransactionReceipt", [it]) for it in block["transactions"]]
@@ -101,6 +109,9 @@ def write_node(release: Path, wallet: Wallet, out: Path, scratch: Path) -> None:
 def write_dump(release: Path, wallet: Wallet, out: Path) -> None:
     with Node(release, "dev", "--chain-id", CHAIN_ID, "--state", out / "state.json") as node:
         contracts = fill(node, wallet)
+        head = node.call("eth_getBlockByNumber", "latest", False)
+        receipt = node.call("eth_getTransactionReceipt", head["transactions"][0])
+        (out / "receipt.json").write_text(json.dumps(receipt))
         (out / "state.hex").write_text(node.call("anvil_dumpState"))
         node.stop()
     (out / "next.hex").write_text(store(wallet, contracts[0], 0, 1, 8))
@@ -115,9 +126,75 @@ def write_cluster(release: Path, wallet: Wallet, out: Path) -> None:
     (out / "next.hex").write_text(store(wallet, contracts[0], 0, 1, 8))
 
 
+def write_copies(release: Path, wallet: Wallet, out: Path) -> None:
+    genesis, snapshot = wallet.write_genesis(out, equalTimestamps=True), out / "chain.snapshot"
+    data, started, first = ["--datadir", out / "data"], ["--datadir", out / "started"], 4
+    with Node(release, "node", "--chain", genesis, *data, "--mine", "auto", "--http.api", "all") as node:
+        accounts = [*fill(node, wallet), wallet.accounts[0]]
+        write_answers(out / "answers.json", node, accounts)
+        run(release, "db", "backup", out / "backup", *data)
+        run(release, "db", "snapshot", snapshot, "--block", first, *data)
+        trusted = node.call("eth_getBlockByNumber", hex(first), False)["hash"]
+        searches = {it: node.call("ots_searchTransactionsAfter", it, 0, 25) for it in accounts}
+        node.stop()
+    run(release, "export", out / "later.rlp", "--first", first + 1, *data)
+    run(release, "init", genesis, "--snapshot", snapshot, "--block-hash", trusted, *started)
+    run(release, "import", out / "later.rlp", *started)
+    with Node(release, "node", *started) as node:
+        write_answers(out / "started.json", node, accounts, first)
+        node.stop()
+    (out / "hash.txt").write_text(trusted)
+    (out / "searches.json").write_text(json.dumps(searches))
+    (out / "next.hex").write_text(store(wallet, accounts[0], 0, 1, 8))
+
+
+def write_consensus(release: Path, wallet: Wallet, out: Path) -> None:
+    """Block 1 is final, block 2 is safe and the head, and block 3 is only valid."""
+    genesis, port, secret = wallet.write_genesis(out, cancunTime=0), free_port(), bytes([7] * 32)
+    (out / "secret").write_text(secret.hex())
+
+    def engine(method: str, *params: object) -> Any:
+        parts = [{"alg": "HS256", "typ": "JWT"}, {"iat": int(time.time())}]
+        signed = b".".join(base64.urlsafe_b64encode(json.dumps(it).encode()).rstrip(b"=") for it in parts)
+        token = signed + b"." + base64.urlsafe_b64encode(hmac.digest(secret, signed, "sha256")).rstrip(b"=")
+        body = json.dumps({"jsonrpc": "2.0", "id": 1, "method": f"engine_{method}V3", "params": params})
+        return json.loads(request(port, "POST", "/", body, {"authorization": f"Bearer {token.decode()}"})[1])["result"]
+
+    options = ["--datadir", out / "data", "--authrpc.port", port, "--authrpc.jwtsecret", out / "secret"]
+    with Node(release, "node", "--chain", genesis, *options) as node:
+        hashes, zero = [node.call("eth_getBlockByNumber", "0x0", False)["hash"]], f"0x{0:064x}"
+        fixed = {"prevRandao": zero, "parentBeaconBlockRoot": zero, "suggestedFeeRecipient": zero[:42]}
+        for number in (1, 2, 3):
+            node.call("eth_sendRawTransaction", wallet.sign(number, data=CREATE))
+            head, final = hashes[-1], hashes[max(number - 2, 0)]
+            state = {"headBlockHash": head, "safeBlockHash": head, "finalizedBlockHash": final}
+            job = engine("forkchoiceUpdated", state, {**fixed, "withdrawals": [], "timestamp": hex(12 * number)})
+            block = engine("getPayload", job["payloadId"])["executionPayload"]
+            assert block["transactions"] and engine("newPayload", block, [], zero)["status"] == "VALID"
+            hashes.append(block["blockHash"])
+    (out / "hashes.json").write_text(json.dumps(hashes))
+
+
+def write_fork(release: Path, wallet: Wallet, out: Path, scratch: Path) -> None:
+    os.environ["XDG_CACHE_HOME"] = str(out)
+    genesis = wallet.write_genesis(scratch, equalTimestamps=True)
+    with Node(release, "node", "--chain", genesis, "--datadir", scratch, "--mine", "auto") as remote:
+        contracts, url = fill(remote, wallet), f"http://127.0.0.1:{remote.port}"
+        calls = [("eth_getStorageAt", [it, slot, "latest"]) for it in contracts for slot in SLOTS]
+        for method in ("eth_getCode", "eth_getBalance", "eth_getTransactionCount"):
+            calls += [(method, [it, "latest"]) for it in contracts]
+        fork = ["--fork-url", url, "--fork-block-number", remote.head(), "--fork-chain-id", CHAIN_ID]
+        for options in (fork, [*fork, "--fork-verify"]):
+            with Node(release, "dev", *options) as node:
+                answers = [[name, it, node.call(name, *it)] for name, it in calls]
+                node.stop()
+    (out / "answers.json").write_text(json.dumps(answers))
+    (out / "url.txt").write_text(url)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("kind", choices=["database", "node", "dump", "cluster"])
+    parser.add_argument("kind", choices=["database", "node", "dump", "cluster", "copies", "consensus", "fork"])
     parser.add_argument("release", type=Path, help="the program that writes the sample")
     parser.add_argument("folder", type=Path, help="samples/COMMIT")
     parser.add_argument("--miner", type=Path, help="a later program, if the release cannot mine")
@@ -135,9 +212,13 @@ def main() -> None:
                 write_dump(release, wallet, out)
             case "cluster":
                 write_cluster(release, wallet, out)
-        args.folder.mkdir(parents=True, exist_ok=True)
-        archive = args.folder / f"{args.kind}.tar.zst"
-        run("tar", "--numeric-owner", "-I", "zstd -19 --long=25", "-cf", archive, "-C", out, ".")
+            case "copies":
+                write_copies(release, wallet, out)
+            case "consensus":
+                write_consensus(release, wallet, out)
+            case "fork":
+                write_fork(release, wallet, out, scratch)
+        pack(out, args.folder / f"{args.kind}.tar.zst")
 
 
 if __name__ == "__main__":

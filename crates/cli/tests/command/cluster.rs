@@ -137,16 +137,18 @@ fn an_operator_builds_changes_and_recovers_a_cluster() {
 
 #[test]
 fn the_killed_cluster_of_an_earlier_release_continues() {
-    let cluster = Cluster::new(sample("420feae/cluster"));
-    let old = read_json(&cluster.path().join("status.json"));
-    let nodes = [0, 1, 2].map(|machine| cluster.start(machine));
-    for (machine, node) in nodes.iter().enumerate() {
-        let new = cluster.wait_for(machine, |new| new["finalized"] == old["head"]);
-        assert_eq!((&new["cluster"], voters(&new)), (&old["cluster"], voters(&old)));
-        assert_answers(node, &cluster.path().join("answers.json"));
+    for name in ["420feae/cluster", "44ca2118/cluster"] {
+        let cluster = Cluster::new(sample(name));
+        let old = read_json(&cluster.path().join("status.json"));
+        let nodes = [0, 1, 2].map(|machine| cluster.start(machine));
+        for (machine, node) in nodes.iter().enumerate() {
+            let new = cluster.wait_for(machine, |new| new["finalized"] == old["head"]);
+            assert_eq!((&new["cluster"], voters(&new)), (&old["cluster"], voters(&old)));
+            assert_answers(node, &cluster.path().join("answers.json"));
+        }
+        let receipt = send_next(&nodes[1], cluster.path());
+        nodes.iter().for_each(|node| assert_has(node, &receipt));
     }
-    let receipt = send_next(&nodes[1], cluster.path());
-    nodes.iter().for_each(|node| assert_has(node, &receipt));
 }
 
 #[test]

@@ -30,10 +30,15 @@ struct Driven {
 impl Driven {
     /// Starts the node whose database is `name` in `folder`.
     fn start(folder: &Path, name: &str, more: &[&str]) -> Self {
-        let (genesis, secret) = (folder.join("genesis.json"), folder.join("secret"));
         let config = json!({ "chainId": 7, "terminalTotalDifficulty": 0, "cancunTime": 0 });
-        fs::write(&genesis, json!({ "config": config }).to_string()).unwrap();
-        fs::write(&secret, "07".repeat(32)).unwrap();
+        fs::write(folder.join("genesis.json"), json!({ "config": config }).to_string()).unwrap();
+        fs::write(folder.join("secret"), "07".repeat(32)).unwrap();
+        Self::open(folder, name, more)
+    }
+
+    /// Starts it with the genesis file and the secret that `folder` has.
+    fn open(folder: &Path, name: &str, more: &[&str]) -> Self {
+        let (genesis, secret) = (folder.join("genesis.json"), folder.join("secret"));
         let (genesis, secret) = (genesis.to_str().unwrap(), secret.to_str().unwrap());
         let options = ["--chain", genesis, "--authrpc.port=0", "--authrpc.jwtsecret", secret];
         let mut node = Node::start(&folder.join(name), &[&options, more].concat());
@@ -85,6 +90,18 @@ impl Driven {
     fn make_chain(&self, length: u64) -> Vec<Value> {
         (1..=length).map(|number| self.make(&self.hash("latest"), 12 * number)).collect()
     }
+}
+
+#[test]
+fn the_valid_and_final_blocks_of_an_earlier_release_stay() {
+    let sample = warpline_testkit::sample("44ca2118/consensus");
+    let hashes = crate::upgrade_node::read_json(&sample.path().join("hashes.json"));
+    let node = Driven::open(sample.path(), "data", &[]);
+    for (tag, number) in [("finalized", 1), ("safe", 2), ("latest", 2)] {
+        assert_eq!(node.hash(tag), hashes[number], "{tag}");
+    }
+    assert_eq!(node.choose(&json!({ "blockHash": hashes[3] }), None), "VALID");
+    assert_eq!(node.hash("latest"), hashes[3]);
 }
 
 #[test]

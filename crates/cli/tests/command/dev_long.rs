@@ -13,6 +13,7 @@ use crate::{
     dev_state::{anvil, send},
     node::{Node, page},
     upgrade_node::until,
+    upgrade_node::{DATABASES, extends, read_json},
 };
 
 /// Creates a contract that logs the first word of its input as a topic, and calls the address in that word.
@@ -221,7 +222,7 @@ fn transactions_are_found_without_their_states() {
 
 #[test]
 fn databases_of_earlier_releases_are_searched_completely() {
-    for name in ["2a652f1/database", "420feae/database"] {
+    for name in DATABASES {
         let sample = warpline_testkit::sample(name);
         let genesis = sample.path().join("genesis.json");
         let node =
@@ -236,6 +237,18 @@ fn databases_of_earlier_releases_are_searched_completely() {
             let filter = json!([{ "fromBlock": "0x0", "fromAddress": [caller] }]);
             assert_eq!(node.call("trace_filter", filter).0, json!(expected), "{name}: {caller}");
         }
+    }
+}
+
+#[test]
+fn the_index_of_an_earlier_release_is_not_built_again() {
+    let sample = warpline_testkit::sample("44ca2118/copies");
+    let node = Counting::start(&sample.path().join("data"), &[]);
+    for (account, old) in read_json(&sample.path().join("searches.json")).as_object().unwrap() {
+        let (new, [.., indexed]) =
+            node.call("ots_searchTransactionsAfter", json!([account, 0, 25]));
+        assert!(old["txs"][0].is_object() && extends(&new, old), "old: {old}\nnew: {new}");
+        assert_eq!(indexed, 0);
     }
 }
 

@@ -3,6 +3,7 @@
 //! A round has two halves. The first leaves waiting withdrawals in a folder, and the second pays
 //! them. A sample is the first half by a release: see `dev/samples/payments.sh`.
 
+mod handover;
 pub(crate) mod world;
 
 use std::{env, path::Path};
@@ -23,22 +24,18 @@ const MAX_FEE_SAT: u64 = 5_000;
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_deposits_withdraws_and_cancels() {
     let folder = tempfile::tempdir().unwrap();
-    let writer = env::var_os("WARPLINE_RELEASE").map_or(crate::program().into(), Into::into);
-    let bitcoin = Regtest::simulate().await.unwrap();
-    let world = World { program: writer, folder: folder.path().into(), bitcoin };
+    let world = writer(folder.path()).await;
     leave_withdrawals(&world);
-    if let Some(to) = env::var_os("WARPLINE_SAMPLES") {
-        let mut copy = std::process::Command::new("cp");
-        copy.arg("-R").arg(folder.path()).arg(Path::new(&to).join("peg"));
-        assert!(copy.status().unwrap().success());
-    }
+    keep_sample(folder.path(), "peg");
     pay_withdrawals(&World::restore(folder.path()).await, &world.program);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_waiting_withdrawals_of_420feae_are_paid_once() {
-    let folder = sample("420feae/peg");
-    pay_withdrawals(&World::restore(folder.path()).await, crate::program());
+async fn the_waiting_withdrawals_of_each_release_are_paid_once() {
+    for name in ["420feae/peg", "44ca2118/peg"] {
+        let folder = sample(name);
+        pay_withdrawals(&World::restore(folder.path()).await, crate::program());
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -98,6 +95,21 @@ async fn newer_files_are_refused_before_anything_is_written() {
             assert!(files_in(folder.path()).unwrap() == before, "{file}: {command} writes");
         }
         world.write(file, &old);
+    }
+}
+
+/// A new network with the release that writes a sample, or else with the program under test.
+async fn writer(folder: &Path) -> World {
+    let program = env::var_os("WARPLINE_RELEASE").map_or(crate::program().into(), Into::into);
+    World { program, folder: folder.into(), bitcoin: Regtest::simulate().await.unwrap() }
+}
+
+fn keep_sample(folder: &Path, name: &str) {
+    if let Some(to) = env::var_os("WARPLINE_SAMPLES") {
+        let mut copy = std::process::Command::new("cp");
+        assert!(
+            copy.arg("-R").arg(folder).arg(Path::new(&to).join(name)).status().unwrap().success()
+        );
     }
 }
 

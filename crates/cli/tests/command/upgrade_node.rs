@@ -10,12 +10,15 @@ use std::{
 };
 
 use assert_cmd::assert::Assert;
-use redb::TableDefinition;
+use redb::{ReadableDatabase as _, TableDefinition};
 use serde_json::{Value, json};
 use warpline_storage::SCHEMA_VERSION;
 use warpline_testkit::sample;
 
 use crate::{dev::Dev, node::Node, stderr, stdout, warpline};
+
+pub(crate) const DATABASES: [&str; 3] =
+    ["2a652f1/database", "420feae/database", "44ca2118/database"];
 
 /// Commands that read the chain in a database.
 const COMMANDS: [&str; 7] = [
@@ -71,7 +74,7 @@ pub(crate) fn send_next(node: &Node, folder: &Path) -> Value {
 }
 
 /// Whether `new` equals `old`, except for additional members of objects.
-fn extends(new: &Value, old: &Value) -> bool {
+pub(crate) fn extends(new: &Value, old: &Value) -> bool {
     match (new, old) {
         (Value::Object(new), Value::Object(old)) => {
             old.iter().all(|(name, old)| new.get(name).is_some_and(|new| extends(new, old)))
@@ -99,6 +102,14 @@ fn assert_export(folder: &Path) {
     assert!(new == old, "the exported blocks differ");
 }
 
+/// The version of the database in `data`.
+pub(crate) fn schema(data: &Path) -> u32 {
+    let database = redb::Database::open(data.join("warpline.redb")).unwrap();
+    let table = TableDefinition::<&str, &[u8]>::new("meta");
+    let meta = database.begin_read().unwrap().open_table(table).unwrap();
+    u32::from_be_bytes(meta.get("schema").unwrap().unwrap().value().try_into().unwrap())
+}
+
 /// Sets a value in a redb file, and leaves the file as a killed process does.
 pub(crate) fn put_and_crash(path: &Path, table: &str, key: &str, value: &[u8]) {
     let database = redb::Database::open(path).unwrap();
@@ -124,7 +135,7 @@ pub(crate) fn assert_refused(file: &Path, version: u32, command: impl FnOnce() -
 
 #[test]
 fn old_databases_keep_their_contents_and_take_more_blocks() {
-    for name in ["2a652f1/database", "420feae/database"] {
+    for name in DATABASES {
         let sample = sample(name);
         let (folder, data) = (sample.path(), sample.path().join("data"));
         let genesis = folder.join("genesis.json");
@@ -141,6 +152,53 @@ fn old_databases_keep_their_contents_and_take_more_blocks() {
         on_data(folder, "import later.rlp").success();
         on_data(folder, "db check").success();
         assert_answers(&start(), &folder.join("later.json"));
+    }
+}
+
+#[test]
+fn old_backups_and_snapshots_give_the_same_chain() {
+    let sample = sample("44ca2118/copies");
+    let folder = sample.path();
+    assert_eq!(["data", "started"].map(|name| schema(&folder.join(name))), [2, 4]);
+    let hash = fs::read_to_string(folder.join("hash.txt")).unwrap();
+    let snapshot = format!("--snapshot chain.snapshot --block-hash {hash}");
+    run(folder, "db restore backup --datadir restored").success();
+    run(folder, &format!("init genesis.json {snapshot} --datadir new")).success();
+    run(folder, "import later.rlp --datadir new").success();
+    for (data, answers) in
+        [("restored", "answers.json"), ("new", "started.json"), ("started", "started.json")]
+    {
+        let node = Node::start(&folder.join(data), &["--mine", "auto"]);
+        assert_answers(&node, &folder.join(answers));
+        send_next(&node, folder);
+        drop(node);
+        run(folder, &format!("db check --datadir {data}")).success();
+    }
+}
+
+#[test]
+#[cfg(feature = "rpc")]
+fn an_old_fork_cache_answers_without_its_node() {
+    use alloy_primitives::{hex, keccak256};
+
+    let sample = sample("44ca2118/fork");
+    let folder = sample.path();
+    // The names of the files start with a hash of the URL, whose port may be in use now.
+    let old_url = fs::read_to_string(folder.join("url.txt")).unwrap();
+    let url = format!("http://127.0.0.1:{}", warpline_testkit::free_port());
+    let calls: Vec<(String, Value, Value)> =
+        serde_json::from_value(read_json(&folder.join("answers.json"))).unwrap();
+    for (ending, option) in [("jsonl", None), ("proven.jsonl", Some("--fork-verify"))] {
+        let [old, new] = [&old_url, &url].map(|url| {
+            folder.join(format!("warpline/forks/{}-8.{ending}", hex::encode(&keccak256(url)[..8])))
+        });
+        fs::rename(old, new).unwrap();
+        let mut command = std::process::Command::new(crate::program());
+        command.args(["dev", "-f", &url, "--fork-block-number", "8", "--fork-chain-id", "7003"]);
+        let fork = Dev::start_command(command.args(option).env("XDG_CACHE_HOME", folder));
+        for (method, params, old) in &calls {
+            assert_eq!(&fork.call(method, params.clone()), old, "{method} {params}");
+        }
     }
 }
 
@@ -165,19 +223,21 @@ fn each_command_refuses_a_newer_database() {
 
 #[test]
 fn a_killed_node_continues_after_its_block_log() {
-    assert_export(sample("420feae/node").path());
-    let sample = sample("420feae/node");
-    let (folder, data) = (sample.path(), sample.path().join("data"));
-    let answers = folder.join("answers.json");
-    fs::copy(data.join("warpline.redb"), folder.join("warpline.redb")).unwrap();
-    let without_log = result(&Node::start(folder, &[]), "eth_blockNumber", &json!([]));
-    assert_ne!(without_log, read_json(&answers)[0][2]);
+    for name in ["420feae/node", "44ca2118/node"] {
+        assert_export(sample(name).path());
+        let sample = sample(name);
+        let (folder, data) = (sample.path(), sample.path().join("data"));
+        let answers = folder.join("answers.json");
+        fs::copy(data.join("warpline.redb"), folder.join("warpline.redb")).unwrap();
+        let without_log = result(&Node::start(folder, &[]), "eth_blockNumber", &json!([]));
+        assert_ne!(without_log, read_json(&answers)[0][2]);
 
-    let node = Node::start(&data, &["--mine", "auto"]);
-    assert_answers(&node, &answers);
-    send_next(&node, folder);
-    drop(node);
-    on_data(folder, "db check").success();
+        let node = Node::start(&data, &["--mine", "auto"]);
+        assert_answers(&node, &answers);
+        send_next(&node, folder);
+        drop(node);
+        on_data(folder, "db check").success();
+    }
 }
 
 #[test]
@@ -196,24 +256,36 @@ fn each_command_refuses_a_newer_block_log() {
 
 #[test]
 fn old_state_dumps_keep_all_accounts() {
-    let sample = sample("420feae/dump");
-    let text = |name| fs::read_to_string(sample.path().join(name)).unwrap();
-    let file = sample.path().join("state.json");
-    let from_file = Dev::start(&["--chain-id", "7003", "--state", file.to_str().unwrap()]);
-    let from_call = Dev::start(&["--chain-id", "7003"]);
-    from_call.call("anvil_loadState", json!([text("state.hex")]));
-    let old = read_json(&file);
-    for dev in [from_file, from_call] {
-        let packed = dev.call("anvil_dumpState", json!([]));
-        let packed = alloy_primitives::hex::decode(packed.as_str().unwrap()).unwrap();
-        let new: Value =
-            serde_json::from_reader(flate2::read::GzDecoder::new(&packed[..])).unwrap();
-        assert!(extends(&new["accounts"], &old["accounts"]), "old: {old}\nnew: {new}");
-        assert_eq!(new["warpline_version"], 1);
-        let hash = dev.call("eth_sendRawTransaction", json!([text("next.hex")]));
-        let receipt = dev.call("eth_getTransactionReceipt", json!([hash]));
-        assert_eq!(receipt["logs"].as_array().unwrap().len(), 1, "{receipt}");
+    for name in ["420feae/dump", "44ca2118/dump"] {
+        let sample = sample(name);
+        let text = |name| fs::read_to_string(sample.path().join(name)).unwrap();
+        let file = sample.path().join("state.json");
+        let from_file = Dev::start(&["--chain-id", "7003", "--state", file.to_str().unwrap()]);
+        let from_call = Dev::start(&["--chain-id", "7003"]);
+        from_call.call("anvil_loadState", json!([text("state.hex")]));
+        let old = read_json(&file);
+        for dev in [from_file, from_call] {
+            let packed = dev.call("anvil_dumpState", json!([]));
+            let packed = alloy_primitives::hex::decode(packed.as_str().unwrap()).unwrap();
+            let new: Value =
+                serde_json::from_reader(flate2::read::GzDecoder::new(&packed[..])).unwrap();
+            assert!(extends(&new["accounts"], &old["accounts"]), "old: {old}\nnew: {new}");
+            assert_eq!(new["warpline_version"], 1);
+            let hash = dev.call("eth_sendRawTransaction", json!([text("next.hex")]));
+            let receipt = dev.call("eth_getTransactionReceipt", json!([hash]));
+            assert_eq!(receipt["logs"].as_array().unwrap().len(), 1, "{receipt}");
+        }
     }
+}
+
+#[test]
+fn an_old_state_dump_keeps_its_blocks() {
+    let sample = sample("44ca2118/dump");
+    let file = sample.path().join("state.json");
+    let dev = Dev::start(&["--chain-id", "7003", "--state", file.to_str().unwrap()]);
+    let old = read_json(&sample.path().join("receipt.json"));
+    let new = dev.call("eth_getTransactionReceipt", json!([old["transactionHash"]]));
+    assert!(extends(&new, &old), "old: {old}\nnew: {new}");
 }
 
 #[test]

@@ -4,6 +4,7 @@
 //! also holds the channel's peer and the bitcoin blocks. `dev/samples/payments.sh` lets a release
 //! write it.
 
+mod office;
 pub(crate) mod payer;
 mod peer;
 mod world;
@@ -27,7 +28,17 @@ const OPEN_REFUND_SAT: u64 = 3_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_shop_of_420feae_keeps_its_channel_refunds_and_vouchers() {
-    continue_shop(sample("420feae/shop").path()).await;
+    continue_shop(sample("420feae/shop").path(), |_| ()).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_shop_of_44ca2118_also_keeps_its_keys_users_and_backup() {
+    continue_shop(sample("44ca2118/shop").path(), office::assert_kept).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_shop_that_44ca2118_has_migrated_keeps_the_contents_of_both_releases() {
+    continue_shop(sample("44ca2118/migrated-shop").path(), office::assert_kept).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -36,14 +47,33 @@ async fn a_new_sample_can_be_written_and_continued() {
     let (release, bitcoin) = (env::var_os("WARPLINE_RELEASE"), Regtest::simulate().await.unwrap());
     let world = World { release, folder: folder.path().into(), bitcoin };
     tokio::task::block_in_place(|| write_shop(&world));
+    keep_and_continue(folder.path(), "shop").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_new_sample_can_be_migrated_and_continued() {
+    let folder = sample("420feae/shop");
+    let release = env::var_os("WARPLINE_RELEASE");
+    let world = World { release, ..World::restore(folder.path()).await };
+    tokio::task::block_in_place(|| {
+        let payer = Payer::start(&world.folder);
+        payer.deposit(&world.read("fees.txt"));
+        let gate = world.gate(&payer);
+        office::write(&world);
+        gate.stop();
+    });
+    keep_and_continue(folder.path(), "migrated-shop").await;
+}
+
+async fn keep_and_continue(folder: &Path, name: &str) {
     // The first peer may still have its database open, so the shop continues in a copy.
     let spare = tempfile::tempdir().unwrap();
     let kept = env::var_os("WARPLINE_SAMPLES");
     for to in kept.iter().map(Path::new).chain([spare.path()]) {
-        let copied = Command::new("cp").arg("-R").arg(folder.path()).arg(to.join("shop")).status();
+        let copied = Command::new("cp").arg("-R").arg(folder).arg(to.join(name)).status();
         assert!(copied.unwrap().success());
     }
-    continue_shop(&spare.path().join("shop")).await;
+    continue_shop(&spare.path().join(name), office::assert_kept).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -152,11 +182,12 @@ fn write_shop(world: &World) {
     world.write("books.csv", &world.till("books"));
     world.write("audit.jsonl", &world.till("audit export --format jsonl"));
     world.write("channel.txt", &peer.settled_channel());
+    office::write(world);
     gate.stop();
     world.bitcoin.save(&world.folder.join("bitcoin.blocks")).unwrap();
 }
 
-async fn continue_shop(folder: &Path) {
+async fn continue_shop(folder: &Path, assert_more: fn(&World)) {
     let world = &World::restore(folder).await;
     tokio::task::block_in_place(|| {
         let (payer, peer) = (Payer::start(&world.folder), Peer::start(world));
@@ -166,6 +197,7 @@ async fn continue_shop(folder: &Path) {
 
         let mut gate = world.gate(&payer);
         assert_old_contents(world);
+        assert_more(world);
         peer.reconnect(&mut gate);
         sell(world, &peer, 7_000);
         let open = serde_json::from_str(&world.read("refund.json")).unwrap();
