@@ -90,6 +90,10 @@ pub(crate) fn run(args: &SurveyArgs) -> anyhow::Result<u8> {
         (Ask::Parallel, None) => Question::Parallel,
         (_, None) => Question::Agree,
     };
+    ensure!(
+        cfg!(unix) || args.inputs.iter().all(|input| input.as_os_str() != "-"),
+        "a survey cannot read standard input on this system: name files or directories"
+    );
     let inputs: Vec<PathBuf> = args.inputs.iter().map(|input| path_of(input)).collect();
     let is_pipe =
         |input: &&PathBuf| input.metadata().is_ok_and(|input| !input.is_file() && !input.is_dir());
