@@ -17,6 +17,8 @@
     reason = "benchmarks print their results"
 )]
 
+mod listing;
+
 use std::{env, path::PathBuf, sync::Arc, time::Instant};
 
 use alloy_consensus::{
@@ -57,6 +59,9 @@ const CHAIN: &str = r#"{"config": {"chainId": 1337, "homesteadBlock": 0, "eip150
     "terminalTotalDifficulty": 0, "shanghaiTime": 0}, "gasLimit": "0x5f5e100"}"#;
 
 fn main() -> Result<(), Failure> {
+    if listing::print_if_asked() {
+        return Ok(());
+    }
     // `cargo bench` passes `--bench`. Without it, this is a quick test.
     let is_bench = env::args().any(|argument| argument == "--bench");
     let default = |bench, test| if is_bench { bench } else { test };

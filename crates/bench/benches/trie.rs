@@ -9,6 +9,8 @@
 //! threads. The time includes applying the block and committing the trie, which computes the root
 //! and the list of nodes to write.
 
+mod listing;
+
 use std::{
     env,
     sync::Arc,
@@ -186,6 +188,9 @@ impl Stored {
 
 #[expect(clippy::print_stdout, reason = "benchmarks print their results")]
 fn main() -> Result<(), Failure> {
+    if listing::print_if_asked() {
+        return Ok(());
+    }
     let arguments: Vec<String> = env::args().skip(1).collect();
     // `cargo bench` passes `--bench`. Without it, this is a quick test.
     let measured = arguments.iter().any(|argument| argument == "--bench");

@@ -24,7 +24,13 @@ mod port;
 mod rpc;
 mod servers;
 
-use std::{fs, io, net::SocketAddr, path::Path, sync::Arc};
+use std::{
+    fs,
+    io::{self, Write as _},
+    net::SocketAddr,
+    path::Path,
+    sync::Arc,
+};
 
 use bitcoin::{Address, Amount, Block, FeeRate, ScriptBuf, Transaction, Txid, consensus};
 use parking_lot::Mutex;
@@ -46,12 +52,23 @@ enum Node {
     Core(Box<Bitcoind>),
 }
 
+/// Adds the name of the running test to the file `WARPLINE_REGTEST_USERS`. CI repeats these tests with Bitcoin Core.
+fn note_the_test() -> io::Result<()> {
+    let (Some(path), Ok(test)) =
+        (std::env::var_os("WARPLINE_REGTEST_USERS"), std::env::var("NEXTEST_TEST_NAME"))
+    else {
+        return Ok(());
+    };
+    fs::File::options().create(true).append(true).open(path)?.write_all((test + "\n").as_bytes())
+}
+
 impl Regtest {
     /// Starts a network with some blocks on a free port of this machine.
     ///
     /// # Errors
     /// Fails if there is no free port, or if Bitcoin Core does not start.
     pub async fn start() -> io::Result<Self> {
+        note_the_test()?;
         match std::env::var_os("BITCOIND_EXE") {
             Some(executable) => Self::start_core(Path::new(&executable)),
             None => Self::simulate().await,
