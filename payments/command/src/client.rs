@@ -2,7 +2,7 @@
 
 use std::{
     io::{self, Write as _},
-    path::PathBuf,
+    path::{Path, PathBuf},
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -153,22 +153,22 @@ pub struct KeyArgs {
 
 pub(crate) fn key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
     match (&args.label, args.set_generation) {
-        (None, _) => list_keys(access),
+        (None, _) => list_keys(&args.directory, access),
         (Some(name), Some(generation)) => set_generation(name, generation, access),
         (Some(name), None) if args.revoke => revoke_key(name, access),
         (Some(_), None) => make_key(args, access),
     }
 }
 
-pub(crate) fn warn_of_unknown_origin(id: &str, label: &str) {
+pub(crate) fn warn_of_unknown_origin(id: &str, label: &str, directory: &Path) {
     anstream::eprintln!(
         "warning: the shop cannot tell which release made the key {label:?}. It keeps API generation 2: an amount \
-         without a currency has the shop's currency. To confirm this: till key {id} --set-generation 2. For software \
-         written for release 420feae, which means BTC, choose 1"
+         without a currency has the shop's currency. To confirm this: till key {id} --set-generation 2 --directory \
+         {directory:?}. For software written for release 420feae, which means BTC, choose 1"
     );
 }
 
-fn list_keys(access: &Access) -> anyhow::Result<()> {
+fn list_keys(directory: &Path, access: &Access) -> anyhow::Result<()> {
     let newest = &call(access, "/api-keys/current", None)?["generation"];
     for key in call(access, "/api-keys", None)?.as_array().into_iter().flatten() {
         let allows = key["allows"].as_array().into_iter().flatten().filter_map(Value::as_str);
@@ -180,7 +180,7 @@ fn list_keys(access: &Access) -> anyhow::Result<()> {
         let older = older.map(|it| format!("  generation {it}")).unwrap_or_default();
         anstream::println!("{id}  {name}  {allows}{}{older}", limit.unwrap_or_default());
         if key["generationAssumed"] == true {
-            warn_of_unknown_origin(id, name.as_str().unwrap_or_default());
+            warn_of_unknown_origin(id, name.as_str().unwrap_or_default(), directory);
         }
     }
     Ok(())
@@ -229,11 +229,15 @@ fn make_key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
     let key = call(access, "/api-keys", Some(&body))?;
     anstream::println!("{}", key["apiKey"].as_str().unwrap_or_default());
     let (keys, generation) = (call(access, "/api-keys", None)?, &key["generation"]);
-    let is_mixed = keys.as_array().into_iter().flatten().any(|it| it["generation"] != *generation);
-    if is_mixed && args.generation.is_none() {
+    let has_older = keys
+        .as_array()
+        .into_iter()
+        .flatten()
+        .any(|it| it["generation"].as_u64() < generation.as_u64());
+    if has_older && args.generation.is_none() {
         anstream::eprintln!(
             "note: this key has API generation {generation}, unlike others in `till key --list`. If it replaces one \
-             of them, choose that generation with --set-generation"
+             of them, choose that generation with --set-generation: in generation 1, an amount without a currency is BTC"
         );
     }
     for id in key["othersWithLabel"].as_array().into_iter().flatten().filter_map(Value::as_str) {

@@ -292,7 +292,7 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
     shop.remove_keys(OWN_KEY.to_owned()).await?;
     let access = admit(shop, &directory, settings.api).await?;
     for (id, label) in shop.keys_of_unknown_origin()? {
-        crate::client::warn_of_unknown_origin(&id, &label);
+        crate::client::warn_of_unknown_origin(&id, &label, &directory);
     }
     if let Some(address) = opened.lightning.as_ref().and_then(LightningNode::address) {
         anstream::println!("node   {address}");

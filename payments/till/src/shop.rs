@@ -114,6 +114,7 @@ impl Shop {
             record::create_tables(transaction)?;
             webhooks::create_tables(transaction)?;
             transaction.open_table(keys::KEYS)?;
+            transaction.open_table(keys::FORMER)?;
             bitcoin::create_tables(transaction)?;
             transaction.open_table(coins::WATCHED)?;
             transaction.open_table(journal::JOURNAL)?;

@@ -53,6 +53,9 @@ fn the_keys_of_420feae_and_their_replacements_have_generation_1() {
     assert!(note.contains("has API generation 2"), "{note}");
     printed(folder, &["key", "old", "--generation", "1"]);
     assert_eq!(listed(folder, "old"), ["sell,view  generation 1"]);
+    printed(folder, &["key", "old", "--revoke"]);
+    printed(folder, &["key", "old"]);
+    assert_eq!(listed(folder, "old"), ["sell,view  generation 1"]);
     printed(folder, &["key", "old", "--set-generation", "2"]);
     assert_eq!(listed(folder, "old"), ["sell,view"]);
     for (name, generation) in [("till commands", "1"), ("old", "99"), ("nobody", "1")] {
@@ -67,6 +70,9 @@ fn the_owner_chooses_for_a_key_that_either_release_may_have_made() {
     let warnings = || String::from_utf8(till(folder, &["key", "--list"]).stderr).unwrap();
     assert!(warnings().contains("which release made the key \"first key\""));
     assert_eq!(listed(folder, "first key"), ["sell,view,manage"]);
+    printed(folder, &["key", "first key", "--revoke"]);
+    printed(folder, &["key", "first key"]);
+    assert!(warnings().contains("which release made the key \"first key\""));
     printed(folder, &["key", "first key", "--set-generation", "2"]);
     assert!(!warnings().contains("first key") && !warnings().contains("till commands"));
 }

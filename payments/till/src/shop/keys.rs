@@ -25,6 +25,8 @@ use crate::{
 const NAME: &str = "keys";
 /// The keys by their hash. The database does not contain the keys themselves.
 pub(super) const KEYS: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
+/// The last removed key with each label, by the hash of the label.
+pub(super) const FORMER: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new("former keys");
 
 /// What a key allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, Serialize, Deserialize)]
@@ -113,7 +115,7 @@ impl KeyInfo {
 impl Shop {
     /// Makes a key for the private API, and returns it. The shop keeps only its hash.
     ///
-    /// The key has the newest API generation, or that of an existing key with its label.
+    /// The key has the newest API generation, or that of an existing or removed key with its label.
     ///
     /// # Errors
     /// Fails if the database fails.
@@ -129,7 +131,7 @@ impl Shop {
     ) -> Result<String, StoreError> {
         let (now, mut info): (_, Key) = (self.now().time, info.into());
         if info.generation.is_none() {
-            info.generation = Some(self.default_generation(&info.info.label)?);
+            info.generation = self.default_generation(&info.info.label)?;
         }
         let add = self.store().write(move |transaction| {
             let key = id::secret();
@@ -140,10 +142,14 @@ impl Shop {
         add.await
     }
 
-    /// The generation for a new key. A key with the label of another one serves the same software.
-    pub(crate) fn default_generation(&self, label: &str) -> Result<Generation, StoreError> {
+    /// The generation for a new key. A key with the label of another one serves the same software, also if the owner
+    /// has revoked that one first. `None` if its origin is unknown.
+    pub(crate) fn default_generation(&self, label: &str) -> Result<Option<Generation>, StoreError> {
         let namesakes = self.keys_with_ids()?.into_iter().filter(|(_, it)| it.info.label == label);
-        Ok(namesakes.map(|(_, key)| key.speaks()).max().unwrap_or(Generation::NEWEST))
+        let newest = namesakes.map(|(_, key)| key).max_by_key(|key| (key.speaks(), key.generation));
+        let former: Option<Key> =
+            store::get(&self.store().read()?.open_table(FORMER)?, NAME, hash(label))?;
+        Ok(newest.or(former).map_or(Some(Generation::NEWEST), |key| key.generation))
     }
 
     /// Changes the generation of the key with this [identifier](key_id), and returns the key. `None` if
@@ -195,6 +201,7 @@ impl Shop {
             let mut keys = transaction.open_table(KEYS)?;
             for (hash, info) in all(&keys)?.into_iter().filter(|(hash, _)| short(hash) == id) {
                 keys.remove(hash)?;
+                remember(transaction, &info)?;
                 audit::append(
                     transaction,
                     now,
@@ -216,10 +223,15 @@ impl Shop {
         let removed = self.store().write(move |transaction| {
             let mut keys = transaction.open_table(KEYS)?;
             let before = keys.len()?;
-            let is_other = |info: &[u8]| {
-                store::decode::<KeyInfo>(info, NAME).is_ok_and(|info| info.label != label)
-            };
-            keys.retain(|_, info| is_other(info))?;
+            let mut former = None;
+            keys.retain(|_, key| match store::decode::<Key>(key, NAME) {
+                Ok(key) if key.info.label == label => {
+                    former = Some(key);
+                    false
+                }
+                key => key.is_ok(),
+            })?;
+            former.map_or(Ok(()), |key| remember(transaction, &key))?;
             let removed = before - keys.len()?;
             if removed > 0 {
                 let details = json!({ "key": label, "number": removed });
@@ -257,6 +269,10 @@ impl Shop {
         // The time of this search depends on the hash, so an attacker learns nothing about keys.
         store::get(&self.store().read()?.open_table(KEYS)?, NAME, hash(key))
     }
+}
+
+fn remember(transaction: &redb::WriteTransaction, removed: &Key) -> Result<(), StoreError> {
+    store::put(&mut transaction.open_table(FORMER)?, NAME, hash(&removed.info.label), removed)
 }
 
 /// All keys with their hashes.

@@ -26,15 +26,16 @@ pub(super) async fn create(
     let (label, names) = (request.need("label")?, request.list::<String>("permissions")?);
     // In satoshis. This member is ours.
     let max_per_day = request.get("maxPerDay")?.map(Msat::from_sat);
+    let (own, default) = (caller.rights.speaks(), shop.default_generation(&label)?);
     let generation = match generation(&caller, &mut request)? {
-        Some(chosen) => chosen,
         // Software that makes its own keys expects its own meanings from them.
-        None => shop.default_generation(&label)?.min(caller.rights.speaks()),
+        None if own < default.unwrap_or(Generation::ASSUMED) => Some(own),
+        chosen => chosen.or(default),
     };
     // A misspelt limit would be none.
     request.end()?;
     let mut key = Key::from(KeyInfo { label, permissions: Vec::new(), max_per_day });
-    key.generation = Some(generation);
+    key.generation = generation;
     for name in &names {
         key.allow(name).map_err(|error| ApiError::invalid("permissions", error))?;
     }
