@@ -234,7 +234,8 @@ impl<'a> Watcher<'a> {
             },
             amount: journal::in_msat(wei),
             fee: Msat::ZERO,
-            received_at: block.timestamp.to(),
+            // The chain's clock can be ahead. A payment in the future would be late, and in no statement.
+            received_at: self.ledger.now().time.min(block.timestamp.to()),
             state: PaymentState::Final,
         };
         let watched = Watched { recorded: funds, since: block.number.to(), ..watched };

@@ -29,6 +29,15 @@ fn word_after(text: &str, label: &str) -> String {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_payment_is_in_time_and_in_the_books_if_the_clock_of_the_chain_is_ahead() {
+    let world = World::new().await;
+    let _shop = world.serve();
+    world.payer.chain.ask("evm_increaseTime", &json!([24 * 3_600]));
+    world.sell(1_000_000);
+    world.says("books --format camt.053 --currency EUR --rate 81250", ">812.50<");
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_shop_pays_accounts_with_the_coins_of_open_invoices() {
     let world = World::new().await;
     let _shop = world.serve();
