@@ -262,8 +262,8 @@ fn change(
 ) -> Result<Option<Transfer>, StoreError> {
     put(transaction, &transfer)?;
     let options = TransferOptions::of(transaction, transfer.id)?;
-    if options.problem != cause.problem {
-        TransferOptions { problem: cause.problem.clone(), ..options }
+    if options.problem != cause.problem || options.was_by_hand {
+        TransferOptions { problem: cause.problem.clone(), was_by_hand: false, ..options }
             .put(transaction, transfer.id)?;
     }
     audit::transfer(transaction, now, &transfer, Some(&step), cause)?;

@@ -142,8 +142,8 @@ impl Shop {
         add.await
     }
 
-    /// The generation for a new key. A key with the label of another one serves the same software, also if the owner
-    /// has revoked that one first. `None` if its origin is unknown.
+    /// The generation for a new key. Keys with the same label serve the same software, so the new key takes the
+    /// generation of such a key, also of a revoked one. `None` if the shop does not know that generation.
     pub(crate) fn default_generation(&self, label: &str) -> Result<Option<Generation>, StoreError> {
         let namesakes = self.keys_with_ids()?.into_iter().filter(|(_, it)| it.info.label == label);
         let newest = namesakes.map(|(_, key)| key).max_by_key(|key| (key.speaks(), key.generation));

@@ -3,6 +3,7 @@
 //! One version covers all tables: those of the shop, of Lightning, of a hub and of vouchers. It
 //! also covers the file `till.age`.
 
+mod holds;
 mod key_origins;
 
 use std::{
@@ -40,8 +41,13 @@ use super::{StoreError, age, builder};
 /// transactions, because they follow from records that only the ledger can read.
 ///
 /// Version 5 has the generations of API keys. An older program would ignore them, and bill in another currency.
-pub(super) const STEPS: &[Step<StoreError>] =
-    &[age::change_type, |_| Ok(()), |_| Ok(()), key_origins::mark];
+/// It also marks the held transfers that the merchant may have paid by hand.
+pub(super) const STEPS: &[Step<StoreError>] = &[
+    age::change_type,
+    |_| Ok(()),
+    |_| Ok(()),
+    |it| key_origins::mark(it).and_then(|()| holds::mark(it)),
+];
 
 const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
 

@@ -399,7 +399,7 @@ const ADDRESS: &str = "bcrt1qw508d6qejxtdg4y5r3zarvary0c5xw7kygt080";
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_refund_does_not_outlive_its_payment() {
-    let world = World::with_lightning().await;
+    let mut world = World::with_lightning().await;
     let invoice = world.invoice("100", "EUR").await;
     let payment = world.pay(invoice, 200_000);
     world.bitcoin.mine(1);
@@ -414,8 +414,10 @@ async fn a_refund_does_not_outlive_its_payment() {
     world.bitcoin.remove_blocks(1);
     assert!(world.bitcoin.forget(payment));
     world.bitcoin.mine_empty(2);
-    let is_lost = || world.record(invoice).invoice.final_payments(world.shop.height()).count() == 0;
-    world.until_later("a lost payment", is_lost).await;
+    let is_lost = |world: &World| {
+        world.record(invoice).invoice.final_payments(world.shop.height()).count() == 0
+    };
+    world.until_later("a lost payment", || is_lost(&world)).await;
     world.post(&format!("/refund/{}", key(&open)), "to=lncustomer").await;
     let path =
         |refund: &Value, action| format!("/payouts/{}{action}", refund["id"].as_str().unwrap());
@@ -428,13 +430,15 @@ async fn a_refund_does_not_outlive_its_payment() {
         assert!(status == 409 && error.to_string().contains("no longer cover"), "{error}");
     }
     assert_eq!(world.payments(), []);
+    // A restore changes the reasons of both holds.
+    world.restore().await;
     // The merchant can have paid only the first one before the hold.
     assert_eq!(world.call("POST", &path(&open, "/mark-paid"), Value::Null).await.0, 409);
     assert_eq!(world.call("POST", &path(&by_hand, "/mark-paid"), Value::Null).await.0, 200);
 
     world.pay(invoice, 200_000);
     world.bitcoin.mine(1);
-    world.until_later("a new payment", || !is_lost()).await;
+    world.until_later("a new payment", || !is_lost(&world)).await;
     assert_eq!(world.call("POST", &path(&open, "/release"), decision).await.0, 200);
     world.until_page(key(&open), "The money was sent.").await;
 }

@@ -7,6 +7,7 @@
 use redb::WriteTransaction;
 use warpline_money::{Msat, TransferState, TransferStep, Verdict};
 
+use super::options::TransferOptions;
 use crate::{
     Record, Transfer, TransferId, TransferKind,
     ledger::{Cause, audit, record, remittances::bank, settings, transfers, webhooks},
@@ -16,8 +17,7 @@ use crate::{
 /// The author of a hold in the audit log.
 const BY: &str = "the shop";
 const REASON: &str = "the invoice's final payments no longer cover it";
-/// The reason for a transfer that the merchant was told to pay. Stored transfers are recognised by it, so it
-/// cannot change without a migration.
+/// The reason for a transfer that the merchant was told to pay.
 const REASON_BY_HAND: &str = "the invoice's final payments no longer cover it. Do not pay it. If you have \
                               paid it already, record that with `till transfers --paid`";
 /// Why a person cannot release a transfer.
@@ -44,6 +44,9 @@ pub(crate) fn hold_uncovered(
         {
             continue;
         }
+        let was_by_hand = matches!(transfer.state, TransferState::ByHand { .. });
+        TransferOptions { was_by_hand, ..TransferOptions::of(transaction, transfer.id)? }
+            .put(transaction, transfer.id)?;
         let state = TransferState::Held { to: to.clone(), reason: reason.clone() };
         let held = Transfer { state, ..transfer };
         transfers::put(transaction, &held)?;
@@ -72,7 +75,7 @@ pub(crate) fn must_stay(
 pub(crate) fn admit_paid(transaction: &WriteTransaction, id: TransferId) -> Result<(), StoreError> {
     let Some(transfer) = transfers::get_in(transaction, id)? else { return Ok(()) };
     match transfer.state.clone() {
-        TransferState::Held { to, reason } if reason == REASON_BY_HAND => {
+        TransferState::Held { to, .. } if TransferOptions::of(transaction, id)?.was_by_hand => {
             let state = TransferState::ByHand { to };
             transfers::put(transaction, &Transfer { state, ..transfer })
         }

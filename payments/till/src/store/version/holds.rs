@@ -1,0 +1,69 @@
+//! The step to version 5 for held transfers. Earlier versions tell only by the reason's sentence that the merchant may
+//! have paid one by hand.
+
+use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
+use serde_json::{Map, Value};
+
+use crate::store::{StoreError, decode, get, put};
+
+const TRANSFERS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new("transfers");
+const NAME: &str = "transfer options";
+const OPTIONS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
+/// The start of that sentence. A restore appends its own reason.
+const BY_HAND: &str = "the invoice's final payments no longer cover it. Do not pay it.";
+
+pub(super) fn mark(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    let mut table = transaction.open_table(OPTIONS)?;
+    for entry in transaction.open_table(TRANSFERS)?.iter()? {
+        let (id, transfer) = entry?;
+        // The ledger reports a damaged record when it reads it.
+        let Ok(transfer) = decode::<Value>(transfer.value(), "transfers") else { continue };
+        if transfer["state"]["held"]["reason"].as_str().is_some_and(|it| it.starts_with(BY_HAND)) {
+            let mut options: Map<_, _> = get(&table, NAME, id.value())?.unwrap_or_default();
+            options.insert("was_by_hand".to_owned(), true.into());
+            put(&mut table, NAME, id.value(), &options)?;
+        }
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+    use warpline_money::TransferState;
+
+    use super::*;
+    use crate::{
+        TransferId,
+        ledger::transfers::TransferOptions,
+        options::Method,
+        store::{Store, version},
+    };
+
+    #[test]
+    fn only_a_transfer_that_the_merchant_was_told_to_pay_is_marked() {
+        let uncovered = "the invoice's final payments no longer cover it";
+        let told = format!(
+            "{uncovered}. Do not pay it. If you have paid it already, record that with `till transfers --paid`"
+        );
+        let restored = format!("{told}; the shop was restored from a backup");
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("till.redb");
+        let database = redb::Database::create(&path).unwrap();
+        let transaction = database.begin_write().unwrap();
+        version::write(&transaction, 4).unwrap();
+        let options = TransferOptions { methods: vec![Method::Lightning], ..Default::default() };
+        for (id, reason) in (0..).zip([uncovered.to_owned(), told, restored]) {
+            let held = json!({ "state": TransferState::Held { to: "ana".to_owned(), reason } });
+            put(&mut transaction.open_table(TRANSFERS).unwrap(), "transfers", id, &held).unwrap();
+            options.put(&transaction, TransferId(id)).unwrap();
+        }
+        transaction.commit().unwrap();
+        drop(database);
+        let store = Store::open(&path).unwrap();
+        for (id, was_by_hand) in (0..).zip([false, true, true]) {
+            let found = TransferOptions::read(&store.read().unwrap(), TransferId(id)).unwrap();
+            assert_eq!(found, TransferOptions { was_by_hand, ..options.clone() });
+        }
+    }
+}
