@@ -304,22 +304,25 @@ fn unread_responses_do_not_fill_the_memory() {
     }
     assert_answers(&node);
     // Work is the clock. Without flow control, each silent client would get at least as many responses as this
-    // one, which waits for each: 200 MB.
-    let mut reading = node.http();
-    for _ in 0..250 {
-        assert!(reading.post(&call).body.len() > 800_000);
-    }
-    if let Some((before, now)) = before.zip(memory_mb()) {
-        assert!(now < before + 150, "{before} MB, then {now} MB");
-    }
-    assert_answers(&node);
-    // The node continues when the client reads.
+    // one, which waits for each.
+    let wait_for_responses = |count| {
+        let mut reading = node.http();
+        (0..count).for_each(|_| assert!(reading.post(&call).body.len() > 800_000));
+    };
+    wait_for_responses(30);
+    // The node continues when the client reads. This comes first, because it drops a silent client after a minute.
     for _ in 0..100 {
         assert_eq!(unread.receive()["result"].as_str().unwrap().len(), 800_002);
     }
     for _ in 0..20 {
         assert_eq!(batches.receive().as_array().unwrap().len(), 4);
     }
+    // These are 200 MB.
+    wait_for_responses(250);
+    if let Some((before, now)) = before.zip(memory_mb()) {
+        assert!(now < before + 150, "{before} MB, then {now} MB");
+    }
+    assert_answers(&node);
 }
 
 #[test]
