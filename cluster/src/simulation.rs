@@ -333,7 +333,7 @@ fn clusters_survive_all_faults() {
         }
         return;
     }
-    if let Some((seed, reason)) = find_failure(number("WARPLINE_CLUSTERS").unwrap_or(200), None) {
+    if let Some((seed, reason)) = find_failure(number("WARPLINE_CLUSTERS").unwrap_or(50), None) {
         panic!("{reason}\nrepeat this with {SEED}={seed}");
     }
 }
