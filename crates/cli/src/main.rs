@@ -6,9 +6,7 @@ mod shared;
 
 use std::process::ExitCode;
 
-use anyhow::Context as _;
-use warpline_crypto::Simd;
-use warpline_terminal::{SUCCESS, UNUSABLE, complain, is_broken_pipe};
+use warpline_replay_command::process;
 
 use crate::{cli::Command, commands::*, shared::datadir::guarded};
 
@@ -18,18 +16,9 @@ use crate::{cli::Command, commands::*, shared::datadir::guarded};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    warpline_crypto::install();
-    let start =
-        || if dev::anvil::is_the_name() { dev::run_as_anvil() } else { run(cli::command()?) };
-    match select_simd().and_then(|()| start()) {
-        Ok(code) => code.into(),
-        // The reader closed the pipe, as `head` does. This is not an error.
-        Err(error) if is_broken_pipe(&error) => SUCCESS.into(),
-        Err(error) => {
-            complain(&error);
-            UNUSABLE.into()
-        }
-    }
+    process::run(
+        || if dev::anvil::is_the_name() { dev::run_as_anvil() } else { run(cli::command()?) },
+    )
 }
 
 /// Runs the command and returns the exit status.
@@ -61,15 +50,7 @@ fn run(command: Command) -> anyhow::Result<u8> {
         #[cfg(feature = "peg")]
         Command::Peg(command) => peg::run(&command),
         #[cfg(feature = "payments")]
-        Command::Till(command) => command.run().map(|()| SUCCESS),
+        Command::Till(command) => command.run().map(|()| warpline_terminal::SUCCESS),
         Command::Completions { shell } => cli::print_completions(shell),
     }
-}
-
-/// Obeys `WARPLINE_SIMD`, which names the vector instructions to use.
-fn select_simd() -> anyhow::Result<()> {
-    let Some(name) = std::env::var_os("WARPLINE_SIMD").filter(|name| !name.is_empty()) else {
-        return Ok(());
-    };
-    name.to_string_lossy().parse().and_then(Simd::select).context("WARPLINE_SIMD")
 }

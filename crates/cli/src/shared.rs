@@ -1,20 +1,15 @@
 //! Options and helpers of several commands. Nothing here imports a command.
 //!
-//! A new chain family goes into `family`. `warpline_terminal` has the exit statuses, tables and output files.
+//! `warpline_terminal` has the exit statuses, tables and output files.
 
-pub(crate) mod block_chain;
-pub(crate) mod compare;
+pub(crate) mod abi;
 pub(crate) mod datadir;
-pub(crate) mod embedded;
-pub(crate) mod family;
 pub(crate) mod features;
 pub(crate) mod genesis;
-pub(crate) mod json;
-pub(crate) mod measure;
-pub(crate) mod options;
 #[cfg(feature = "peg")]
 pub(crate) mod peg;
-#[cfg_attr(not(feature = "rpc"), expect(dead_code, reason = "only `rpc` connects to nodes"))]
-pub(crate) mod remote;
 pub(crate) mod serve;
-pub(crate) mod whole;
+
+pub(crate) use warpline_replay_command::{
+    block_chain, compare, embedded, family, json, measure, options, remote, whole,
+};

@@ -38,7 +38,7 @@ use self::{
     notes::Source,
     summary::Summary,
 };
-use crate::shared::{datadir::guarded, options::read_abis, serve::serve};
+use crate::shared::{abi::read_abis, datadir::guarded, serve::serve};
 
 /// The end of `warpline dev --help`. `anvil --help` has the same options, but no examples.
 pub(crate) const EXAMPLES: &str = "Examples:

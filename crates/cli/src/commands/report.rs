@@ -12,6 +12,7 @@ use indicatif::ProgressBar;
 use warpline_calls::{InspectOptions, SlotKeys, slot_keys};
 use warpline_engine::{Engine, EngineConfig, Ethereum};
 use warpline_node::abi::Abis;
+use warpline_replay_command::replay;
 use warpline_savings::{
     BlockAnalysis, BlockRecord, CorePrice, Market, Names, Variant,
     report::{Report, Settings, WholeBlocks, WholeTimes},
@@ -24,10 +25,11 @@ use warpline_workloads::{Size, Workload, generate};
 
 use self::record::Subject;
 use crate::shared::{
+    abi::read_abis,
     block_chain::ChainArgs,
     embedded,
-    family::{self, Family, Input, InputOf, of_any_family},
-    options::{MAX_THREADS, read_abis, workload_parser},
+    family::{self, AnyBlock, Family, Input, InputOf, of_any_family},
+    options::{MAX_THREADS, workload_parser},
     whole::Validator,
 };
 
@@ -188,28 +190,23 @@ pub(crate) struct Companion {
 }
 
 impl Companion {
-    /// Starts a report to `path`, which must not be `taken`, the file of `--json`. `prints` enables
-    /// messages.
-    pub(crate) fn new(
-        path: &Path,
-        taken: Option<&Path>,
-        (threads, repeat): (usize, u32),
-        prints: bool,
-    ) -> anyhow::Result<Self> {
+    /// Starts a report to `path`, which must not be the file of `--json`.
+    pub(crate) fn new(path: &Path, setting: replay::Setting<'_>) -> anyhow::Result<Self> {
+        let replay::Setting { json, threads, repeat, prints } = setting;
         let session = Session::new(&[u16::try_from(threads)?], repeat.max(3), prints)?;
         Ok(Self {
             session: Session { is_companion: true, ..session },
-            files: Files::create(path, taken)?,
+            files: Files::create(path, json)?,
         })
     }
+}
 
-    /// Adds a verified block.
-    pub(crate) fn block<V: Family>(&mut self, vm: &V, input: &InputOf<V>) -> anyhow::Result<()> {
-        self.session.block(vm, input)
+impl replay::Companion for Companion {
+    fn block(&mut self, block: &AnyBlock) -> anyhow::Result<()> {
+        of_any_family!(block, |vm, input| self.session.block(vm, input))
     }
 
-    /// Writes the report if it has blocks. Returns whether it includes all of them.
-    pub(crate) fn finish(self) -> anyhow::Result<bool> {
+    fn finish(self: Box<Self>) -> anyhow::Result<bool> {
         let complete = self.session.failed == 0;
         let prices = Prices::new(&PriceArgs::default())?;
         if !self.session.finish(self.files, prices)? && complete {

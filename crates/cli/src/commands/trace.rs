@@ -23,9 +23,8 @@ use warpline_terminal::{BAD, Output, Styled, ensure_other, status};
 use warpline_workloads::{SealedCase, default_chain};
 
 use crate::shared::{
-    block_chain::ChainArgs,
+    block_chain::{ChainArgs, warn},
     family::{self, Family, Input, InputOf, of_any_family, proven},
-    genesis::warn,
     options::{ConditionArgs, EngineArgs},
 };
 

@@ -1,14 +1,16 @@
 //! The chain that `init` and `node` take, with the checks and warnings for its genesis file.
 
-use std::{cell::OnceCell, ffi::OsString, fmt, io::Write as _, path::PathBuf};
+use std::{cell::OnceCell, ffi::OsString, fmt, path::PathBuf};
 
 use alloy_primitives::B256;
 use anyhow::Context as _;
-use warpline_chain::{Genesis, GenesisError, GenesisForm, GenesisWarning, RequestContract};
+use warpline_chain::{Genesis, GenesisError, GenesisForm, RequestContract};
 use warpline_limits::FileLimit;
 use warpline_node::{Adopted, ChainSource, OpenError};
 use warpline_primitives::StateSource as _;
 use warpline_storage::{Database, GenesisBlock};
+
+use super::block_chain::{warn, warn_of_unknown_fields};
 
 /// A chain on the command line: `mainnet`, or the path of a genesis file.
 #[derive(Clone, Debug)]
@@ -111,13 +113,6 @@ impl Definition<'_> {
     }
 }
 
-/// Tells the user about the fields of a genesis file that have no effect.
-pub(crate) fn warn_of_unknown_fields(file: &impl fmt::Display, warnings: &[GenesisWarning]) {
-    for warning in warnings {
-        warn(file, warning);
-    }
-}
-
 fn warn_of_missing(file: &ChainArg, RequestContract { fork, eip, address, .. }: &RequestContract) {
     warn(
         file,
@@ -126,11 +121,6 @@ fn warn_of_missing(file: &ChainArg, RequestContract { fork, eip, address, .. }: 
              chain stops there"
         ),
     );
-}
-
-pub(crate) fn warn(file: &impl fmt::Display, warning: &impl fmt::Display) {
-    // A closed pipe must not stop the command.
-    let _ = writeln!(std::io::stderr(), "warning: {file}: {warning}");
 }
 
 impl From<OsString> for ChainArg {

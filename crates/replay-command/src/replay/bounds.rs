@@ -19,7 +19,7 @@ use super::{
     json::{BlockRow, BoundReport, BoundsReport, Exceeded},
     summary::is_long,
 };
-use crate::shared::options::Mode;
+use crate::options::Mode;
 
 /// Rounding error of the figures in the file: a speed-up of 1.004 does not exceed a bound of 1.00.
 const ROUNDING: f64 = 0.005;

@@ -7,7 +7,7 @@ use warpline_replay::ProofLevel;
 use warpline_terminal::{BAD, GOOD, Printer, STRONG, Styled, counted, print_read_depth};
 
 use super::json::{BlockRow, Levels, LongBlocks, Summary, Tests};
-use crate::shared::{
+use crate::{
     family::level_name,
     measure::{BUSY, PARTLY_BUSY},
 };

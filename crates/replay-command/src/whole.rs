@@ -44,14 +44,14 @@ enum Recovery {
 type Laps = [Duration; 6];
 
 /// The threads for all steps but the execution, which has those of the engine.
-pub(crate) struct Validator {
+pub struct Validator {
     pool: ThreadPool,
     threads: usize,
 }
 
 impl Validator {
     /// Starts `threads` threads, but no more than the machine has cores.
-    pub(crate) fn new(threads: usize) -> anyhow::Result<Self> {
+    pub fn new(threads: usize) -> anyhow::Result<Self> {
         let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         Ok(Self {
             pool: ThreadPoolBuilder::new().num_threads(threads.min(cores)).build()?,
@@ -60,7 +60,7 @@ impl Validator {
     }
 
     /// The medians of `repeat` validations in each way, in turn. `input` must be valid.
-    pub(crate) fn measure<V: Family>(
+    pub fn measure<V: Family>(
         &self,
         engine: &Engine<V>,
         input: &InputOf<V>,
@@ -95,7 +95,7 @@ impl Validator {
     }
 
     /// Adds up the times of blocks.
-    pub(crate) fn sum(&self, each: impl IntoIterator<Item = WholeTimes>) -> WholeBlocks {
+    pub fn sum(&self, each: impl IntoIterator<Item = WholeTimes>) -> WholeBlocks {
         WholeBlocks::new(self.threads, Simd::active().name(), each)
     }
 }
@@ -139,27 +139,28 @@ impl<V: Family> Subject<'_, V> {
         if let ParentState::Witness(state) = &mut input.parent {
             *state = timed(witness, || state.decoded_again())?;
         }
-        let pending = match side {
+        let pending = timed(recovery, || match side {
             Side::Baseline => scalar_senders::<V>(input),
             Side::Warpline => V::senders(input),
-        };
+        });
         if when == Recovery::Before {
             let parts = (0..pending.open_parts()).into_par_iter();
             timed(recovery, || parts.for_each(|_| _ = pending.recover_part()));
         }
         let (output, senders) = match (side, when) {
-            (Side::Baseline, _) => {
-                (timed(execution, || V::baseline(engine, input, &pending))?, pending.finish()?)
-            }
+            (Side::Baseline, _) => (
+                timed(execution, || V::baseline(engine, input, &pending))?,
+                timed(recovery, || pending.finish())?,
+            ),
             (Side::Warpline, Recovery::Overlapped) => {
                 let execute = || {
                     engine.execute_recovering(&input.block, &pending, &input.parent, Strategy::Auto)
                 };
-                (timed(execution, execute)?, pending.finish()?)
+                (timed(execution, execute)?, timed(recovery, || pending.finish())?)
             }
             (Side::Warpline, Recovery::Before) => {
-                let senders = pending.finish()?;
-                name_senders(&mut input.block, &senders);
+                let senders = timed(recovery, || pending.finish())?;
+                timed(recovery, || name_senders(&mut input.block, &senders));
                 (timed(execution, || engine.execute(&input.block, &input.parent))?, senders)
             }
         };
@@ -177,7 +178,7 @@ impl<V: Family> Subject<'_, V> {
 fn timed<T>(lap: &mut Duration, step: impl FnOnce() -> T) -> T {
     let start = Instant::now();
     let result = step();
-    *lap = start.elapsed();
+    *lap += start.elapsed();
     result
 }
 
@@ -217,7 +218,7 @@ fn check_state_root<V: Family>(input: &InputOf<V>, output: &OutputOf<V>) -> Resu
 }
 
 /// Prints the table of the steps, and a sentence about the whole. Without a speed-up, it prints only times.
-pub(crate) fn print(printer: &Printer, whole: &WholeBlocks) -> std::io::Result<()> {
+pub fn print(printer: &Printer, whole: &WholeBlocks) -> std::io::Result<()> {
     if whole.blocks == 0 {
         return Ok(());
     }

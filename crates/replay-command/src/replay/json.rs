@@ -7,7 +7,7 @@ use serde::{Serialize, Serializer};
 use warpline_replay::{ProofLevel, ProofLimit};
 use warpline_savings::report::{WholeBlocks, WholeTimes};
 
-use crate::shared::{
+use crate::{
     json::{EngineInfo, Unusable},
     measure::{is_busy, one_core_ms},
 };

@@ -4,13 +4,13 @@ use serde::Serialize;
 
 /// The engine that produced the results.
 #[derive(Debug, Serialize)]
-pub(crate) struct EngineInfo {
-    pub(crate) version: &'static str,
-    pub(crate) threads: usize,
+pub struct EngineInfo {
+    pub version: &'static str,
+    pub threads: usize,
 }
 
 /// An input that could not be used.
 #[derive(Debug, Serialize)]
-pub(crate) struct Unusable {
-    pub(crate) error: String,
+pub struct Unusable {
+    pub error: String,
 }

@@ -4,13 +4,13 @@
 //! This module does the input and output. `warpline_replay` chooses the requests and decodes the
 //! answers.
 
-pub(crate) mod args;
-pub(crate) mod cache;
+pub mod args;
+pub mod cache;
 #[cfg(feature = "rpc")]
 mod http;
-pub(crate) mod range;
-pub(crate) mod rotation;
-pub(crate) mod sink;
+pub mod range;
+pub mod rotation;
+pub mod sink;
 mod state;
 
 use std::{
@@ -29,7 +29,7 @@ use alloy_primitives::B256;
 use anyhow::Context as _;
 use warpline_chain::{ChainConfig, ChainSpec};
 #[cfg(feature = "rpc")]
-pub(crate) use warpline_http::shown;
+pub use warpline_http::shown;
 use warpline_replay::{
     BlockHead, Capture, CapturedState, FetchError, IndexRow, JsonRpc, Origin, RemoteNode, Sample,
     StateFrom, chain_id_of,
@@ -43,30 +43,30 @@ use self::{
 };
 use super::{block_chain::Named, family::AnyBlock};
 
-pub(crate) type Connection = Arc<dyn JsonRpc + Send + Sync>;
+pub type Connection = Arc<dyn JsonRpc + Send + Sync>;
 
 /// Connects to another node.
 ///
 /// # Errors
 /// If the URL or a header is unusable, or this build cannot connect to nodes.
 #[cfg(feature = "rpc")]
-pub(crate) fn connect(url: &str, link: &Link) -> anyhow::Result<Connection> {
+pub fn connect(url: &str, link: &Link) -> anyhow::Result<Connection> {
     Ok(Arc::new(http::Http::open(url, link)?))
 }
 
 #[cfg(not(feature = "rpc"))]
-pub(crate) fn connect(_: &str, _: &Link) -> anyhow::Result<Connection> {
+pub fn connect(_: &str, _: &Link) -> anyhow::Result<Connection> {
     anyhow::bail!("this build cannot connect to nodes: build it with the feature `rpc`")
 }
 
 /// Stands in for the URL without its secrets.
 #[cfg(not(feature = "rpc"))]
-pub(crate) fn shown(_: &str) -> String {
+pub fn shown(_: &str) -> String {
     "…".to_owned()
 }
 
 /// Connects to the node of `--follow`, if there is one. The follower itself waits for a node that is down.
-pub(crate) fn follow(url: Option<&str>, headers: &[String]) -> anyhow::Result<Option<Connection>> {
+pub fn follow(url: Option<&str>, headers: &[String]) -> anyhow::Result<Option<Connection>> {
     let link = Link {
         url_option: "--follow",
         header_option: "--follow-header",
@@ -85,17 +85,17 @@ const RECONSIDER: Duration = Duration::from_millis(200);
 
 /// Which blocks to fetch.
 #[derive(Clone, Copy)]
-pub(crate) struct Request<'a> {
-    pub(crate) range: &'a BlockRange,
+pub struct Request<'a> {
+    pub range: &'a BlockRange,
     /// Fetch only a sample of the range.
-    pub(crate) sample: Option<Sample>,
+    pub sample: Option<Sample>,
     /// A directory that may already have some of the blocks.
-    pub(crate) earlier: Option<&'a Path>,
+    pub earlier: Option<&'a Path>,
 }
 
 impl<'a> Request<'a> {
     /// All blocks in `range`.
-    pub(crate) const fn all(range: &'a BlockRange) -> Self {
+    pub const fn all(range: &'a BlockRange) -> Self {
         Self { range, sample: None, earlier: None }
     }
 }
@@ -127,43 +127,43 @@ impl Numbers {
 }
 
 /// A block from the node or the cache.
-pub(crate) struct Fetched {
+pub struct Fetched {
     /// The row for the index of a directory.
-    pub(crate) row: IndexRow,
-    pub(crate) input: AnyBlock,
+    pub row: IndexRow,
+    pub input: AnyBlock,
     /// The block encoded as a capture.
-    pub(crate) bytes: Vec<u8>,
+    pub bytes: Vec<u8>,
     /// Whether the state is a witness rather than a snapshot.
-    pub(crate) is_witness: bool,
+    pub is_witness: bool,
     /// Whether the block was downloaded. From a cached block, only the header is.
-    pub(crate) is_new: bool,
+    pub is_new: bool,
     /// Path of the file in the cache.
     kept: Option<PathBuf>,
     /// Why the cache could not store the block.
-    pub(crate) unkept: Option<anyhow::Error>,
+    pub unkept: Option<anyhow::Error>,
     /// A remark for the user.
-    pub(crate) note: Option<String>,
+    pub note: Option<String>,
 }
 
 impl Fetched {
     /// Deletes the block from the cache because it failed verification. Returns a message for the
     /// user.
-    pub(crate) fn forget(&self) -> Option<String> {
+    pub fn forget(&self) -> Option<String> {
         self.kept.as_deref().map(cache::forget)
     }
 }
 
 /// A block that could not be fetched.
 #[derive(Debug)]
-pub(crate) struct NotFetched {
-    pub(crate) number: u64,
-    pub(crate) error: anyhow::Error,
+pub struct NotFetched {
+    pub number: u64,
+    pub error: anyhow::Error,
     /// Whether the remaining blocks would fail as well.
-    pub(crate) is_final: bool,
+    pub is_final: bool,
 }
 
 /// An iterator over the blocks of a node, in order.
-pub(crate) struct Fetching {
+pub struct Fetching {
     numbers: Numbers,
     /// The position of the next block.
     next: u64,
@@ -178,7 +178,7 @@ pub(crate) struct Fetching {
 ///
 /// # Errors
 /// If the node does not answer, the rules of its chain are unknown, or the range is empty.
-pub(crate) fn fetch(url: &str, request: Request<'_>, args: &NodeArgs) -> anyhow::Result<Fetching> {
+pub fn fetch(url: &str, request: Request<'_>, args: &NodeArgs) -> anyhow::Result<Fetching> {
     let (rpc, shown) = (connect(url, &args.link())?, shown(url));
     let id = chain_id_of(&rpc)?;
     let (chain, genesis) = chain(id, args)?;
@@ -224,12 +224,12 @@ pub(crate) fn fetch(url: &str, request: Request<'_>, args: &NodeArgs) -> anyhow:
 
 impl Fetching {
     /// Takes the reason why the cache cannot be used. Fetching works without it.
-    pub(crate) fn take_uncached(&mut self) -> Option<anyhow::Error> {
+    pub fn take_uncached(&mut self) -> Option<anyhow::Error> {
         self.uncached.take()
     }
 
     /// The number of blocks to fetch.
-    pub(crate) fn total(&self) -> u64 {
+    pub fn total(&self) -> u64 {
         self.numbers.count()
     }
 }

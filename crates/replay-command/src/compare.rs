@@ -45,25 +45,25 @@ enum Disagreement {
 }
 
 /// The result and the figures of a block.
-pub(crate) struct Comparison<R = Receipt> {
+pub struct Comparison<R = Receipt> {
     /// The common result, or the difference.
-    pub(crate) result: Result<BlockOutput<R>, CaseError>,
+    pub result: Result<BlockOutput<R>, CaseError>,
     /// Whether both ways gave the same result; `None` if only one was executed, or the input lacks
     /// state that both need.
-    pub(crate) identical: Option<bool>,
+    pub identical: Option<bool>,
     /// Time of the sequential execution, if it succeeded.
-    pub(crate) sequential: Option<Duration>,
+    pub sequential: Option<Duration>,
     /// Time of the parallel execution, if it succeeded.
-    pub(crate) parallel: Option<Duration>,
+    pub parallel: Option<Duration>,
     /// Work of the parallel execution.
-    pub(crate) work: WorkCounts,
+    pub work: WorkCounts,
     /// Largest number of concurrent reads in the parallel execution, if reads are slow.
-    pub(crate) read_depth: Option<usize>,
+    pub read_depth: Option<usize>,
 }
 
 /// Executes the block in the ways that the mode asks for, and compares the results. The parallel
 /// execution uses `strategy`.
-pub(crate) fn both_ways<V: Family>(
+pub fn both_ways<V: Family>(
     subject: &Subject<'_, ParentState, V>,
     mode: Mode,
     strategy: Strategy,
@@ -100,7 +100,7 @@ pub(crate) fn both_ways<V: Family>(
 
 /// As [`both_ways`], for the block of a blockchain test. Such a block runs on all workers, even if it
 /// is small, because the test is there to find bugs. An observer gets an execution of its own.
-pub(crate) fn test_block(
+pub fn test_block(
     engine: &Engine<Ethereum>,
     input: &BlockInput,
     mode: Mode,
@@ -191,7 +191,7 @@ fn is_too_large(error: &(dyn Error + Send + Sync + 'static)) -> bool {
 }
 
 /// The message of `error`. It blames the input if that lacks a part of the parent state.
-pub(crate) fn explained(error: &CaseError) -> String {
+pub fn explained(error: &CaseError) -> String {
     match error {
         CaseError::Failed(cause) if lacks_state(&**cause) => {
             format!(

@@ -18,7 +18,7 @@ const PAUSE: Duration = Duration::from_secs(30);
 const REVERTED: i64 = 3;
 
 /// Nodes that take turns. The first request goes to the first node.
-pub(crate) struct Rotation {
+pub struct Rotation {
     nodes: Vec<Node>,
     turn: AtomicUsize,
 }
@@ -32,7 +32,7 @@ struct Node {
 
 impl Rotation {
     /// Takes two connections to each node: one without retries, and one with them.
-    pub(crate) fn of(nodes: Vec<(Connection, Connection)>) -> Connection {
+    pub fn of(nodes: Vec<(Connection, Connection)>) -> Connection {
         let node = |(hasty, patient)| Node { hasty, patient, failed_at: Mutex::default() };
         Arc::new(Self { nodes: nodes.into_iter().map(node).collect(), turn: AtomicUsize::new(0) })
     }

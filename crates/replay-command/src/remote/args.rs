@@ -9,25 +9,25 @@ use clap::{Args, ValueEnum};
 use warpline_replay::StateFrom;
 
 use super::range::BlockRange;
-use crate::shared::block_chain::ChainArgs;
+use crate::block_chain::ChainArgs;
 
 /// Options to read blocks from a node instead of files.
 #[derive(Args, Debug)]
-pub(crate) struct RemoteArgs {
+pub struct RemoteArgs {
     /// Read blocks from the node with this JSON-RPC URL.
     #[arg(long, value_name = "URL", requires = "blocks", conflicts_with = "inputs")]
-    pub(crate) rpc: Option<String>,
+    pub rpc: Option<String>,
     /// The blocks to read: a number, `latest`, `A..=B`, or `A..B` without B. Either end can be
     /// `latest`.
     #[arg(long, value_name = "A..=B", requires = "rpc")]
-    pub(crate) blocks: Option<BlockRange>,
+    pub blocks: Option<BlockRange>,
     #[command(flatten)]
-    pub(crate) node: NodeArgs,
+    pub node: NodeArgs,
 }
 
 /// Options for requests to a node, and for the cache.
 #[derive(Args, Debug)]
-pub(crate) struct NodeArgs {
+pub struct NodeArgs {
     /// Cache directory for fetched blocks [default: $XDG_CACHE_HOME/warpline/blocks or
     /// ~/.cache/warpline/blocks].
     #[arg(long, value_name = "DIR")]
@@ -36,7 +36,7 @@ pub(crate) struct NodeArgs {
     #[arg(long, conflicts_with = "cache")]
     no_cache: bool,
     #[command(flatten)]
-    pub(crate) chain: ChainArgs,
+    pub chain: ChainArgs,
     /// Source of the state before each block. With `witness`, the replay can verify the state root;
     /// with `traces`, usually only the receipts.
     #[arg(long, value_enum, value_name = "WAY", default_value_t = Way::Any)]
@@ -74,29 +74,29 @@ enum Way {
 
 /// How a command connects to a node. The limits are those of `warpline_http::Settings`.
 #[derive(Clone)]
-pub(crate) struct Link {
+pub struct Link {
     /// The option with the URL, for messages.
-    pub(crate) url_option: &'static str,
+    pub url_option: &'static str,
     /// The option with the headers, for messages.
-    pub(crate) header_option: &'static str,
+    pub header_option: &'static str,
     /// Whether errors may advise the options of [`NodeArgs`].
-    pub(crate) has_fetch_options: bool,
+    pub has_fetch_options: bool,
     /// Lines such as `Name: value`. clap does not parse them, because its errors repeat the value.
-    pub(crate) headers: Vec<String>,
-    pub(crate) timeout: Duration,
-    pub(crate) deadline: Duration,
-    pub(crate) retries: u32,
-    pub(crate) reconnects: u32,
-    pub(crate) first_delay: Duration,
+    pub headers: Vec<String>,
+    pub timeout: Duration,
+    pub deadline: Duration,
+    pub retries: u32,
+    pub reconnects: u32,
+    pub first_delay: Duration,
     /// The least delay after a rate limit, for each refused call.
-    pub(crate) time_per_call: Duration,
-    pub(crate) batch: usize,
-    pub(crate) max_bytes: u64,
+    pub time_per_call: Duration,
+    pub batch: usize,
+    pub max_bytes: u64,
 }
 
 impl Link {
     /// The usual limits for `--rpc`.
-    pub(crate) fn new(headers: &[String], retries: u32) -> Self {
+    pub fn new(headers: &[String], retries: u32) -> Self {
         Self {
             url_option: "--rpc",
             header_option: "--rpc-header",
@@ -115,7 +115,7 @@ impl Link {
 }
 
 impl NodeArgs {
-    pub(crate) fn link(&self) -> Link {
+    pub fn link(&self) -> Link {
         Link {
             has_fetch_options: true,
             timeout: Duration::from_secs(self.rpc_timeout.into()),
@@ -125,7 +125,7 @@ impl NodeArgs {
         }
     }
 
-    pub(crate) const fn state_from(&self) -> StateFrom {
+    pub const fn state_from(&self) -> StateFrom {
         match self.state {
             Way::Any => StateFrom::Any,
             Way::Witness => StateFrom::Witness,
@@ -134,7 +134,7 @@ impl NodeArgs {
     }
 
     /// The value of `--cache`, and whether the cache is enabled.
-    pub(crate) fn cache(&self) -> (Option<&Path>, bool) {
+    pub fn cache(&self) -> (Option<&Path>, bool) {
         (self.cache.as_deref(), !self.no_cache)
     }
 }

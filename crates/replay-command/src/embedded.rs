@@ -7,7 +7,7 @@ macro_rules! captures {
     ($($number:literal)*) => {
         [$((
             stringify!($number),
-            include_bytes!(concat!("../../blocks/", $number, ".capture")).as_slice(),
+            include_bytes!(concat!("../blocks/", $number, ".capture")).as_slice(),
         )),*]
     };
 }
@@ -17,12 +17,12 @@ static BLOCKS: [(&str, &[u8]); 10] = captures![
 ];
 
 /// Decodes the embedded blocks one by one.
-pub(crate) fn blocks() -> impl Iterator<Item = Result<BlockInput, InputError>> {
+pub fn blocks() -> impl Iterator<Item = Result<BlockInput, InputError>> {
     captures().map(|captured| captured.and_then(|(origin, capture)| capture.into_input(origin)))
 }
 
 /// The embedded blocks with their origins.
-pub(crate) fn captures() -> impl Iterator<Item = Result<(Origin, Capture), InputError>> {
+pub fn captures() -> impl Iterator<Item = Result<(Origin, Capture), InputError>> {
     BLOCKS.iter().map(|(number, bytes)| {
         let origin = Origin::file("embedded").with_member(*number);
         match Capture::decode(bytes) {

@@ -11,7 +11,7 @@ use warpline_replay::{
 use warpline_terminal::ms;
 
 use super::{ReplayArgs, json::BlockRow};
-use crate::shared::{
+use crate::{
     compare::{self, Comparison},
     family::{Family, InputOf},
     measure::Subject,

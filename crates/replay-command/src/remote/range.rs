@@ -6,7 +6,7 @@ use anyhow::ensure;
 
 /// A range of blocks.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct BlockRange {
+pub struct BlockRange {
     first: Bound,
     last: Bound,
     /// Whether the range includes `last`.
@@ -64,7 +64,7 @@ impl BlockRange {
     ///
     /// # Errors
     /// If the range is empty or ends after the newest block.
-    pub(crate) fn resolve(&self, newest: u64) -> anyhow::Result<RangeInclusive<u64>> {
+    pub fn resolve(&self, newest: u64) -> anyhow::Result<RangeInclusive<u64>> {
         let number = |bound| match bound {
             Bound::Number(number) => number,
             Bound::Latest => newest,

@@ -25,59 +25,59 @@ use super::{
 };
 
 /// `report` repeats a short execution until this time is spent.
-pub(crate) const SIDE: Duration = Duration::from_millis(300);
+pub const SIDE: Duration = Duration::from_millis(300);
 /// `report` repeats an execution at most this often.
-pub(crate) const MAX_RUNS: u32 = 200;
+pub const MAX_RUNS: u32 = 200;
 
 /// Below this share of processor time, a measured speed-up means nothing.
 const LEAST_CORE_SHARE: f64 = 0.9;
 /// What to tell the user then.
-pub(crate) const BUSY: &str =
+pub const BUSY: &str =
     "The machine is too busy to judge the speed. Close other programs and run this again.";
 /// What to tell the user if only some measurements were disturbed.
-pub(crate) const PARTLY_BUSY: &str =
+pub const PARTLY_BUSY: &str =
     "Other programs disturbed the blocks marked `busy`, which do not count for the speed-up.";
 
 /// One execution.
-pub(crate) struct Timed<R = Receipt> {
-    pub(crate) output: BlockOutput<R>,
-    pub(crate) took: Duration,
+pub struct Timed<R = Receipt> {
+    pub output: BlockOutput<R>,
+    pub took: Duration,
     /// Largest number of concurrent reads of the parent state, if reads are slow.
-    pub(crate) read_depth: Option<usize>,
+    pub read_depth: Option<usize>,
 }
 
 /// Medians over repeated executions; `None` for a way that was not measured.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Medians {
+pub struct Medians {
     /// The engine's sequential path.
-    pub(crate) sequential: Option<Duration>,
+    pub sequential: Option<Duration>,
     /// A second series of the same, to compare the first one with.
-    pub(crate) again: Option<Duration>,
+    pub again: Option<Duration>,
     /// The plain revm loop.
-    pub(crate) revm: Option<Duration>,
-    pub(crate) parallel: Option<Duration>,
+    pub revm: Option<Duration>,
+    pub parallel: Option<Duration>,
     /// Processor time of the parallel execution.
-    pub(crate) cpu: Option<Duration>,
+    pub cpu: Option<Duration>,
     /// See [`core_share`].
-    pub(crate) core_share: f64,
+    pub core_share: f64,
     /// Largest number of concurrent reads in any parallel execution, if reads are slow.
-    pub(crate) read_depth: Option<usize>,
+    pub read_depth: Option<usize>,
 }
 
 impl Medians {
     /// Time of the faster way to execute one transaction after the other.
-    pub(crate) fn one_core(&self) -> Option<Duration> {
+    pub fn one_core(&self) -> Option<Duration> {
         [self.sequential, self.revm].into_iter().flatten().min()
     }
 
     /// How many times as fast the parallel execution is.
-    pub(crate) fn speedup(&self) -> Option<f64> {
+    pub fn speedup(&self) -> Option<f64> {
         quotient(self.one_core(), self.parallel)
     }
 
     /// The speed-up of the sequential path over itself. Its distance from 1 is the error of a
     /// measured speed-up.
-    pub(crate) fn noise(&self) -> Option<f64> {
+    pub fn noise(&self) -> Option<f64> {
         quotient(self.sequential, self.again)
     }
 }
@@ -87,7 +87,7 @@ impl Medians {
 ///
 /// Times alone do not show this: on two cores, one busy program slows the parallel execution only,
 /// and the sequential one looks perfectly stable.
-pub(crate) fn core_share(threads: usize) -> f64 {
+pub fn core_share(threads: usize) -> f64 {
     const PROBE: Duration = Duration::from_millis(5);
     let cores = thread::available_parallelism().map_or(1, usize::from);
     let spin = || {
@@ -108,15 +108,15 @@ pub(crate) fn core_share(threads: usize) -> f64 {
 }
 
 /// Whether other programs took so much processor time that a speed-up cannot be judged.
-pub(crate) fn is_busy(core_share: f64) -> bool {
+pub fn is_busy(core_share: f64) -> bool {
     core_share < LEAST_CORE_SHARE
 }
 
 /// A block, the state it starts from and the engine that executes it.
-pub(crate) struct Subject<'a, S, V: Family = Ethereum> {
-    pub(crate) engine: &'a Engine<V>,
-    pub(crate) block: &'a BlockOf<V>,
-    pub(crate) state: &'a S,
+pub struct Subject<'a, S, V: Family = Ethereum> {
+    pub engine: &'a Engine<V>,
+    pub block: &'a BlockOf<V>,
+    pub state: &'a S,
     /// Artificial delay of the first read of each key.
     latency: Option<Duration>,
     /// The access list that the parallel execution uses.
@@ -127,7 +127,7 @@ pub(crate) struct Subject<'a, S, V: Family = Ethereum> {
 
 impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
     /// A block under `conditions`, without an access list so far.
-    pub(crate) fn new(
+    pub fn new(
         engine: &'a Engine<V>,
         block: &'a BlockOf<V>,
         state: &'a S,
@@ -138,12 +138,12 @@ impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
     }
 
     /// A block without special conditions.
-    pub(crate) const fn plain(engine: &'a Engine<V>, block: &'a BlockOf<V>, state: &'a S) -> Self {
+    pub const fn plain(engine: &'a Engine<V>, block: &'a BlockOf<V>, state: &'a S) -> Self {
         Self { engine, block, state, latency: None, list: None, hints: None }
     }
 
     /// Executes in parallel from `list`. Builds the access list first if there is none.
-    pub(crate) fn use_list(
+    pub fn use_list(
         &mut self,
         list: Option<&BlockAccessList>,
     ) -> Result<(), ExecutionError<S::Error>> {
@@ -165,16 +165,13 @@ impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
     }
 
     /// Gives `hints` to the parallel execution.
-    pub(crate) const fn hinted_by(mut self, hints: &'a AccessHints) -> Self {
+    pub const fn hinted_by(mut self, hints: &'a AccessHints) -> Self {
         self.hints = Some(hints);
         self
     }
 
     /// Executes once.
-    pub(crate) fn once(
-        &self,
-        strategy: Strategy,
-    ) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
+    pub fn once(&self, strategy: Strategy) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
         let list = self.list.as_ref().filter(|_| strategy != Strategy::Sequential);
         let mode = list.map_or(AccessListMode::ByFork, |list| AccessListMode::Verify(list));
         let mut options = ExecuteOptions::from(strategy).access_list(mode);
@@ -194,7 +191,7 @@ impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
     }
 
     /// Executes once with the plain revm loop and revm's default cryptography.
-    pub(crate) fn reference(&self) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
+    pub fn reference(&self) -> Result<Timed<V::Receipt>, ExecutionError<S::Error>> {
         warpline_crypto::with_defaults(|| self.plain_revm())
     }
 
@@ -212,11 +209,7 @@ impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
 
     /// Measures `repeat` executions of each way that the mode asks for, in turn. To compare, it
     /// measures the plain revm loop as well.
-    pub(crate) fn repeatedly(
-        &self,
-        repeat: u32,
-        mode: Mode,
-    ) -> Result<Medians, ExecutionError<S::Error>> {
+    pub fn repeatedly(&self, repeat: u32, mode: Mode) -> Result<Medians, ExecutionError<S::Error>> {
         let (sequentially, in_parallel) = ways(mode);
         let mut samples = Samples::default();
         for _ in 0..repeat {
@@ -245,10 +238,7 @@ impl<'a, S: StateSource, V: Family> Subject<'a, S, V> {
     }
 
     /// Measures the parallel path on one worker: the median of `repeat` executions.
-    pub(crate) fn on_one_worker(
-        &self,
-        repeat: u32,
-    ) -> Result<Option<Duration>, ExecutionError<S::Error>> {
+    pub fn on_one_worker(&self, repeat: u32) -> Result<Option<Duration>, ExecutionError<S::Error>> {
         self.once(Strategy::Parallel(1))?;
         let runs = (0..repeat).map(|_| Ok(self.once(Strategy::Parallel(1))?.took));
         Ok(median(runs.collect::<Result<_, ExecutionError<S::Error>>>()?))
@@ -288,7 +278,7 @@ impl Samples {
 }
 
 /// The middle sample, or the mean of the two in the middle; `None` without samples.
-pub(crate) fn median(mut samples: Vec<Duration>) -> Option<Duration> {
+pub fn median(mut samples: Vec<Duration>) -> Option<Duration> {
     samples.sort_unstable();
     let middle = samples.len() / 2;
     let upper = *samples.get(middle)?;
@@ -300,7 +290,7 @@ fn quotient(one: Option<Duration>, other: Option<Duration>) -> Option<f64> {
 }
 
 /// Time of the faster way to execute one transaction after the other.
-pub(crate) fn one_core_ms(sequential_ms: Option<f64>, revm_ms: Option<f64>) -> Option<f64> {
+pub fn one_core_ms(sequential_ms: Option<f64>, revm_ms: Option<f64>) -> Option<f64> {
     [sequential_ms, revm_ms].into_iter().flatten().reduce(f64::min)
 }
 

@@ -7,20 +7,18 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, ensure};
 use clap::{Args, ValueEnum};
 use warpline_engine::EngineConfig;
-use warpline_node::abi::Abis;
 use warpline_workloads::{MAX_OUTSTANDING, Workload};
 
 /// A larger number is a typing error: no machine has that many cores.
-pub(crate) const MAX_THREADS: i64 = 1024;
+pub const MAX_THREADS: i64 = 1024;
 
 /// One second.
-pub(crate) const MAX_LATENCY_US: i64 = 1_000_000;
+pub const MAX_LATENCY_US: i64 = 1_000_000;
 
 #[derive(Args, Debug)]
-pub(crate) struct EngineArgs {
+pub struct EngineArgs {
     /// Number of worker threads; 0 for one for each core.
     #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u16).range(..=MAX_THREADS))]
     threads: u16,
@@ -32,7 +30,7 @@ pub(crate) struct EngineArgs {
 }
 
 impl EngineArgs {
-    pub(crate) fn config(&self, conditions: ConditionArgs) -> EngineConfig {
+    pub fn config(&self, conditions: ConditionArgs) -> EngineConfig {
         let reads = if conditions.read_latency().is_some() { MAX_OUTSTANDING } else { 0 };
         let config = EngineConfig::with_threads(self.threads.into()).read_depth(reads);
         config.pin(self.pin == Switch::On)
@@ -41,34 +39,34 @@ impl EngineArgs {
 
 /// The value of an option that is on or off.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Switch {
+pub enum Switch {
     On,
     Off,
 }
 
 /// Special conditions for the execution of blocks.
 #[derive(Args, Clone, Copy, Debug, Default)]
-pub(crate) struct ConditionArgs {
+pub struct ConditionArgs {
     /// Simulate a slow database: the first read of each key takes N microseconds, and at most 32 reads
     /// run at once.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=MAX_LATENCY_US))]
-    pub(crate) read_latency_us: Option<u32>,
+    pub read_latency_us: Option<u32>,
     /// Use the access list of each block (EIP-7928) for parallel execution, and verify the list. If a
     /// block has no list, one is built first, unless it would exceed the size that the gas limit allows.
     #[arg(long)]
-    pub(crate) with_access_list: bool,
+    pub with_access_list: bool,
 }
 
 impl ConditionArgs {
     /// Delay of the first read of each key.
-    pub(crate) fn read_latency(self) -> Option<Duration> {
+    pub fn read_latency(self) -> Option<Duration> {
         self.read_latency_us.map(|us| Duration::from_micros(us.into()))
     }
 }
 
 /// The ways in which `replay` and `bench` execute a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Mode {
+pub enum Mode {
     /// In parallel and sequentially, comparing the results.
     Compare,
     /// In parallel only.
@@ -78,7 +76,7 @@ pub(crate) enum Mode {
 }
 
 /// Whether the mode executes sequentially, and whether in parallel.
-pub(crate) const fn ways(mode: Mode) -> (bool, bool) {
+pub const fn ways(mode: Mode) -> (bool, bool) {
     match mode {
         Mode::Compare => (true, true),
         Mode::Parallel => (false, true),
@@ -87,12 +85,12 @@ pub(crate) const fn ways(mode: Mode) -> (bool, bool) {
 }
 
 /// The paths in a form for messages.
-pub(crate) fn list(paths: &[PathBuf]) -> String {
+pub fn list(paths: &[PathBuf]) -> String {
     let names: Vec<_> = paths.iter().map(|path| path.display().to_string()).collect();
     names.join(", ")
 }
 
-pub(crate) fn workload_parser() -> impl clap::builder::TypedValueParser<Value = Workload> {
+pub fn workload_parser() -> impl clap::builder::TypedValueParser<Value = Workload> {
     use clap::builder::TypedValueParser as _;
     let names = Workload::ALL.map(|workload| {
         clap::builder::PossibleValue::new(workload.name()).help(workload.describe())
@@ -102,14 +100,14 @@ pub(crate) fn workload_parser() -> impl clap::builder::TypedValueParser<Value = 
 
 /// The path of a file, or `-` for standard input or output.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum FileArg {
+pub enum FileArg {
     Standard,
     File(PathBuf),
 }
 
 impl FileArg {
     /// The path; `None` for `-`.
-    pub(crate) fn path(&self) -> Option<&Path> {
+    pub fn path(&self) -> Option<&Path> {
         match self {
             Self::Standard => None,
             Self::File(path) => Some(path),
@@ -130,17 +128,4 @@ impl fmt::Display for FileArg {
             Self::File(path) => path.display().fmt(f),
         }
     }
-}
-
-/// Reads the artefacts that `--abi` names.
-pub(crate) fn read_abis(paths: &[PathBuf]) -> anyhow::Result<Abis> {
-    let mut abis = Abis::default();
-    for path in paths {
-        abis.read(path).with_context(|| format!("--abi: cannot read {}", path.display()))?;
-    }
-    ensure!(
-        paths.is_empty() || abis.contracts() > 0,
-        "--abi: no artefacts there. Compile the project first, or name another folder"
-    );
-    Ok(abis)
 }

@@ -1,15 +1,19 @@
 //! `--chain` of the commands that read blocks: a public chain by its name, or a genesis file.
 
-use std::path::{Path, PathBuf};
+use std::{
+    fmt,
+    io::Write as _,
+    path::{Path, PathBuf},
+};
 
 use anyhow::Context as _;
 use clap::Args;
-use warpline_chain::{ChainConfig, ChainSpec, Genesis};
+use warpline_chain::{ChainConfig, ChainSpec, Genesis, GenesisWarning};
 use warpline_limits::FileLimit;
 
 /// The chain of the blocks.
 #[derive(Args, Debug)]
-pub(crate) struct ChainArgs {
+pub struct ChainArgs {
     /// The chain of the blocks: a name such as `sepolia`, `hoodi`, `op-mainnet`, `base` or `unichain`, a genesis file,
     /// or a `rollup.json` [default: the one with their chain id].
     #[arg(long, value_name = "NAME|FILE")]
@@ -20,12 +24,12 @@ pub(crate) struct ChainArgs {
 }
 
 /// A chain that the user has named.
-pub(crate) struct Named<'a> {
+pub struct Named<'a> {
     /// The value of the option.
-    pub(crate) name: &'a Path,
-    pub(crate) config: ChainConfig,
+    pub name: &'a Path,
+    pub config: ChainConfig,
     /// `None` for a built-in chain and for a rollup.
-    pub(crate) genesis: Option<Genesis>,
+    pub genesis: Option<Genesis>,
 }
 
 impl ChainArgs {
@@ -33,7 +37,7 @@ impl ChainArgs {
     ///
     /// # Errors
     /// If the rules of the chain are not supported, or its file cannot be read.
-    pub(crate) fn named(&self) -> anyhow::Result<Option<Named<'_>>> {
+    pub fn named(&self) -> anyhow::Result<Option<Named<'_>>> {
         let Some(name) = self.chain.as_deref().or(self.genesis.as_deref()) else { return Ok(None) };
         let word = self.chain.as_deref().and_then(Path::to_str);
         if let Some(id) = word.and_then(ChainSpec::id_of_name) {
@@ -49,7 +53,7 @@ impl ChainArgs {
     }
 
     /// What to check if a block fails under the rules of a file.
-    pub(crate) fn advice(&self) -> Option<String> {
+    pub fn advice(&self) -> Option<String> {
         let is_built_in = |name: &&PathBuf| name.to_str().and_then(ChainSpec::id_of_name).is_some();
         let file =
             self.chain.as_ref().filter(|name| !is_built_in(name)).or(self.genesis.as_ref())?;
@@ -63,7 +67,7 @@ impl ChainArgs {
     ///
     /// # Errors
     /// As [`named`](Self::named). Also fails if there is a chain, but no input.
-    pub(crate) fn of_files(&self, inputs: &[PathBuf]) -> anyhow::Result<Option<ChainConfig>> {
+    pub fn of_files(&self, inputs: &[PathBuf]) -> anyhow::Result<Option<ChainConfig>> {
         let named = self.named()?;
         anyhow::ensure!(
             named.is_none() || !inputs.is_empty(),
@@ -86,6 +90,18 @@ fn read(name: &Path) -> anyhow::Result<Named<'_>> {
             (Named { name, config: genesis.chain().clone(), genesis: Some(genesis) }, warnings)
         }
     };
-    super::genesis::warn_of_unknown_fields(&name.display(), &warnings);
+    warn_of_unknown_fields(&name.display(), &warnings);
     Ok(named)
+}
+
+/// Tells the user about the fields of a genesis file that have no effect.
+pub fn warn_of_unknown_fields(file: &impl fmt::Display, warnings: &[GenesisWarning]) {
+    for warning in warnings {
+        warn(file, warning);
+    }
+}
+
+pub fn warn(file: &impl fmt::Display, warning: &impl fmt::Display) {
+    // A closed pipe must not stop the command.
+    let _ = writeln!(std::io::stderr(), "warning: {file}: {warning}");
 }

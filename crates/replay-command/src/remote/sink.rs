@@ -11,14 +11,14 @@ use warpline_replay::{CaptureFolder, IndexRow};
 use warpline_terminal::Unfinished;
 
 /// The output of captures.
-pub(crate) enum Sink {
+pub enum Sink {
     Folder(CaptureFolder),
     File(Unfinished),
 }
 
 impl Sink {
     /// Opens `path`, which is a directory or a file: see [`is_folder`].
-    pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
+    pub fn open(path: &Path) -> anyhow::Result<Self> {
         if is_folder(path) {
             return Ok(Self::Folder(CaptureFolder::open(path)?));
         }
@@ -27,7 +27,7 @@ impl Sink {
     }
 
     /// Writes the capture of a block. A directory keeps only one of several equal captures.
-    pub(crate) fn write(&mut self, row: IndexRow, bytes: &[u8]) -> anyhow::Result<()> {
+    pub fn write(&mut self, row: IndexRow, bytes: &[u8]) -> anyhow::Result<()> {
         match self {
             Self::File(file) => file.write_all(bytes).context("cannot write the captures"),
             Self::Folder(folder) => Ok(folder.add(row, bytes).map(|_| ())?),
@@ -35,7 +35,7 @@ impl Sink {
     }
 
     /// Completes the output.
-    pub(crate) fn finish(self) -> anyhow::Result<()> {
+    pub fn finish(self) -> anyhow::Result<()> {
         match self {
             Self::Folder(folder) => Ok(folder.sync()?),
             Self::File(file) => file.finish().context("cannot write the captures"),
@@ -44,7 +44,7 @@ impl Sink {
 
     /// Completes an output without some of the blocks. A single file gets the ending `.partial`, so
     /// that it does not replace a complete one, and its path is returned.
-    pub(crate) fn finish_partial(self) -> anyhow::Result<Option<PathBuf>> {
+    pub fn finish_partial(self) -> anyhow::Result<Option<PathBuf>> {
         let Self::File(file) = self else { return self.finish().map(|()| None) };
         let mut target = file.target().to_owned();
         target.as_mut_os_string().push(".partial");

@@ -9,7 +9,7 @@ use warpline_replay::{
     BlockHead, Capture, CapturedState, FetchError, JsonRpc, Origin, RemoteNode, StateFrom,
 };
 
-use crate::shared::family::{AnyBlock, of_any_family};
+use crate::family::{AnyBlock, of_any_family};
 
 /// Fetches a block with its parent state. Also returns a remark if the witness is unusable.
 pub(super) fn capture<R: JsonRpc>(

@@ -19,13 +19,13 @@ use warpline_replay::{
 };
 use warpline_trie::StateTrie;
 
-pub(crate) type Failure = Box<dyn Error + Send + Sync>;
-pub(crate) type InputOf<V> = BlockInput<<V as BlockVm>::Transaction>;
-pub(crate) type BlockOf<V> = RecoveredBlock<<V as BlockVm>::Transaction>;
-pub(crate) type OutputOf<V> = BlockOutput<<V as BlockVm>::Receipt>;
+pub type Failure = Box<dyn Error + Send + Sync>;
+pub type InputOf<V> = BlockInput<<V as BlockVm>::Transaction>;
+pub type BlockOf<V> = RecoveredBlock<<V as BlockVm>::Transaction>;
+pub type OutputOf<V> = BlockOutput<<V as BlockVm>::Receipt>;
 
 /// A kind of chain.
-pub(crate) trait Family:
+pub trait Family:
     ChargedVm<
         Factory: EvmFactory<Tx: FromRecoveredTx<<Self as BlockVm>::Transaction>>,
         Transaction: Clone + Decodable + Encodable + SignerRecoverable,
@@ -160,25 +160,26 @@ fn no_trie() -> ParentState {
 }
 
 /// A block of any family, with its virtual machine.
-pub(crate) enum AnyBlock {
+pub enum AnyBlock {
     Ethereum(Ethereum, Box<BlockInput>),
     OpStack(OpStack, Box<OpInput>),
 }
 
 /// Evaluates an expression for the virtual machine and the input in an [`AnyBlock`].
+#[macro_export]
 macro_rules! of_any_family {
     ($block:expr, |$vm:pat_param, $input:ident| $value:expr) => {
         match $block {
-            $crate::shared::family::AnyBlock::Ethereum($vm, $input) => $value,
-            $crate::shared::family::AnyBlock::OpStack($vm, $input) => $value,
+            $crate::family::AnyBlock::Ethereum($vm, $input) => $value,
+            $crate::family::AnyBlock::OpStack($vm, $input) => $value,
         }
     };
 }
-pub(crate) use of_any_family;
+pub use of_any_family;
 
 impl AnyBlock {
     /// Prepares a captured block for execution.
-    pub(crate) fn of(capture: Capture, origin: Origin) -> Result<Self, InputError> {
+    pub fn of(capture: Capture, origin: Origin) -> Result<Self, InputError> {
         Ok(match OpStack::new(capture.chain.clone()) {
             Ok(vm) => Self::OpStack(vm, Box::new(warpline_op::input_of(capture, origin)?)),
             Err(_) => capture.into_input(origin)?.into(),
@@ -193,14 +194,14 @@ impl From<BlockInput> for AnyBlock {
 }
 
 /// As [`warpline_replay::Input`], for blocks of any family.
-pub(crate) enum Input {
+pub enum Input {
     Block(AnyBlock),
     ChainTest(Box<ChainTest>),
     Skipped(Origin),
 }
 
 /// The inputs in `paths`; see [`warpline_replay::Inputs::of_chain`].
-pub(crate) fn inputs(
+pub fn inputs(
     paths: &[PathBuf],
     chain: Option<ChainConfig>,
 ) -> impl Iterator<Item = Result<Input, InputError>> {
@@ -214,7 +215,7 @@ pub(crate) fn inputs(
 }
 
 /// Executes a block sequentially and verifies the output.
-pub(crate) fn proven<V: Family>(
+pub fn proven<V: Family>(
     engine: &Engine<V>,
     input: &InputOf<V>,
 ) -> Result<(OutputOf<V>, Proof), Failure> {
@@ -225,7 +226,7 @@ pub(crate) fn proven<V: Family>(
 }
 
 /// The part of the header that proves a result of this level.
-pub(crate) const fn level_name(level: ProofLevel) -> &'static str {
+pub const fn level_name(level: ProofLevel) -> &'static str {
     match level {
         ProofLevel::StateRoot => "state root",
         ProofLevel::ReceiptsRoot => "receipts root",

@@ -160,7 +160,7 @@ fn fetched_again(path: &Path, reason: &dyn std::fmt::Display) -> String {
 }
 
 /// The folder for cached files of one kind (XDG base directory specification).
-pub(crate) fn users_cache(kind: &str) -> Option<PathBuf> {
+pub fn users_cache(kind: &str) -> Option<PathBuf> {
     let absolute = |name| env::var_os(name).map(PathBuf::from).filter(|path| path.is_absolute());
     let caches = absolute("XDG_CACHE_HOME").or_else(|| match cfg!(windows) {
         true => Some(absolute("LOCALAPPDATA")?.join("cache")),

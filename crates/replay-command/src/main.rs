@@ -1,0 +1,25 @@
+//! `warpline replay` as a program of its own, which builds without the node.
+
+use std::process::ExitCode;
+
+use clap::Parser;
+use warpline_replay_command::{process, replay};
+
+/// The allocator of `warpline`, so that both programs measure the same times.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Execute blocks in parallel and sequentially, verify the results, and show the speed-up.
+#[derive(Debug, Parser)]
+#[command(name = "replay", version = warpline_version::VERSION, max_term_width = 100)]
+#[command(
+    after_help = "This is `warpline replay` without --report. `cargo run --release -- help` lists all commands."
+)]
+struct Cli {
+    #[command(flatten)]
+    replay: replay::ReplayArgs,
+}
+
+fn main() -> ExitCode {
+    process::run(|| replay::run(&Cli::parse().replay, &|_| Ok(None)))
+}
