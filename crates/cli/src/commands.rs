@@ -2,7 +2,7 @@
 //!
 //! A command imports from `shared`, and not from `cli` or other commands. Only `replay --report` runs `report`.
 //! `load`, `peg` and `till` are crates: `crates/load`, `payments/peg-command` and `payments/command`.
-//! The module `peg` adds the demo, which needs the last two.
+//! The module `peg` adds the demo, which needs the last two. `replay` wraps `crates/replay-command`.
 
 pub(crate) mod analyze;
 pub(crate) mod audit;
