@@ -236,10 +236,19 @@ impl Peers {
         numbers[majority(voters.len()).min(numbers.len()) - 1]
     }
 
-    /// The highest number of a newest block.
+    /// The highest number of a newest block. The blocks of a machine with a wrong state are not those of the cluster.
     pub(crate) fn highest(&self) -> u64 {
+        self.highest_among(|peer| !peer.is_wrong)
+    }
+
+    /// As [`highest`](Self::highest), but only of the machines that could stand for election now.
+    pub(crate) fn highest_of_candidates(&self) -> u64 {
+        self.highest_among(|peer| !peer.is_wrong && peer.is_reachable())
+    }
+
+    fn highest_among(&self, counts: impl Fn(&&Peer) -> bool) -> u64 {
         let state = self.state.lock();
-        state.peers.values().map(|peer| peer.number).max().unwrap_or_default()
+        state.peers.values().filter(counts).map(|peer| peer.number).max().unwrap_or_default()
     }
 
     pub(crate) fn get(&self, id: MemberId) -> Option<Peer> {
@@ -325,6 +334,17 @@ mod tests {
             let ids: String = (1..hashes.len()).filter(is_wrong).map(|id| id.to_string()).collect();
             assert_eq!((found, &*ids), (expected, wrong), "{hashes}");
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn the_blocks_of_a_wrong_or_silent_machine_prevent_no_election() {
+        let peers = peers(&[block(7, b'a')]);
+        peers.record(1, 7, &answer(Some(block(30, b'b'))), 0);
+        peers.record(2, 7, &Compared { number: 20, ..answer(Some(block(7, b'a'))) }, 0);
+        assert_eq!(peers.judge(ME, &voters(3)), Judgement::Right);
+        assert_eq!((peers.highest(), peers.highest_of_candidates()), (20, 20));
+        tokio::time::advance(super::UNREACHABLE).await;
+        assert_eq!((peers.highest(), peers.highest_of_candidates()), (20, 0));
     }
 
     #[test]

@@ -127,10 +127,12 @@ impl<R: Replica, C: Connect> Seat<R, C> {
             && self.has_started()?;
         self.may_lead.send_if_modified(|current| std::mem::replace(current, may_lead) != may_lead);
 
-        let lag = self.peers.highest().saturating_sub(self.replica.head().number);
+        let head = self.replica.head().number;
+        let lag = self.peers.highest().saturating_sub(head);
+        let is_behind = self.peers.highest_of_candidates().saturating_sub(head) > MAX_LAG;
         let is_leader = self.raft.metrics().borrow().state == ServerState::Leader;
         let config = self.raft.runtime_config();
-        config.elect(may_lead && lag <= MAX_LAG && self.peers.needs_leader(me, voters));
+        config.elect(may_lead && !is_behind && self.peers.needs_leader(me, voters));
         // Without heartbeats, the others elect a new leader.
         config.heartbeat(!is_leader || may_lead || voters.len() == 1);
 
