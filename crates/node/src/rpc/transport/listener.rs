@@ -226,7 +226,7 @@ async fn accept(
         let flow_control = FlowControl::new(unsent.clone());
         let stream = Stream::new(tcp, flow_control.clone(), place);
         let endpoint = is_served.then(|| Arc::clone(&endpoint));
-        tokio::spawn(serve(stream, flow_control, endpoint, IDLE_TIMEOUT, stopped.clone()));
+        spawn_connection(stream, flow_control, endpoint, stopped.clone());
     }
 }
 
@@ -251,10 +251,22 @@ async fn accept_ipc(
         let socket = ipc::translate(client, endpoint.screen, flow_control.clone());
         let stream = Stream::new(socket, flow_control.clone(), place);
         let endpoint = Some(Arc::clone(&endpoint));
-        tokio::spawn(serve(stream, flow_control, endpoint, IDLE_TIMEOUT, stopped.clone()));
+        spawn_connection(stream, flow_control, endpoint, stopped.clone());
     }
     // The process may end as soon as `stopped` is dropped.
     drop(socket);
+}
+
+/// rustc compiles an async function in the crate that polls it. This plain function keeps the HTTP server in this
+/// crate, which is optimised for speed, and saves a copy in each crate that starts a node.
+#[inline(never)]
+fn spawn_connection(
+    stream: Stream,
+    flow_control: FlowControl,
+    endpoint: Option<Arc<Endpoint>>,
+    stopped: StopHandle,
+) {
+    tokio::spawn(serve(stream, flow_control, endpoint, IDLE_TIMEOUT, stopped));
 }
 
 /// Serves a connection until it is closed or becomes a WebSocket. Without an `endpoint`, every
