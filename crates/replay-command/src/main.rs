@@ -1,6 +1,6 @@
 //! `warpline replay` as a program of its own, which builds without the node.
 
-use std::process::ExitCode;
+use std::{path::PathBuf, process::ExitCode};
 
 use clap::Parser;
 use warpline_replay_command::{process, replay};
@@ -18,8 +18,18 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 struct Cli {
     #[command(flatten)]
     replay: replay::ReplayArgs,
+    /// Accepted only to name the program that has this option.
+    #[arg(long, hide = true)]
+    report: Option<PathBuf>,
 }
 
 fn main() -> ExitCode {
-    process::run(|| replay::run(&Cli::parse().replay, &|_| Ok(None)))
+    process::run(|| {
+        let cli = Cli::parse();
+        anyhow::ensure!(
+            cli.report.is_none(),
+            "this program writes no report: run `cargo run --release -- replay --report FILE`"
+        );
+        replay::run(&cli.replay, &|_| Ok(None))
+    })
 }

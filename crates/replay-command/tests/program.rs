@@ -14,3 +14,11 @@ fn the_small_program_verifies_the_built_in_blocks() {
     assert_eq!(blocks.filter(|it| it["verified"] == true && it["identical"] == true).count(), 10);
     assert_eq!(report["engine"]["version"], warpline_version::VERSION);
 }
+
+#[test]
+fn the_small_program_names_the_command_that_writes_reports() {
+    let mut replay = Command::new(env!("CARGO_BIN_EXE_replay"));
+    let output = replay.args(["--report", "page.html"]).output().unwrap();
+    assert_eq!(output.status.code(), Some(2));
+    assert!(String::from_utf8_lossy(&output.stderr).contains("-- replay --report"), "{output:?}");
+}

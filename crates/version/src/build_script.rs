@@ -15,7 +15,12 @@ pub fn run() {
     let features = if features.is_empty() { "none".to_owned() } else { features.join(", ") };
     let version = crate::VERSION;
     println!("cargo::rustc-env=WARPLINE_VERSION={version} (commit {commit}; features: {features})");
-    // The main thread has 8 MiB of stack on Linux and macOS, but 1 MiB on Windows.
+    set_stack_size();
+}
+
+/// The main thread has 8 MiB of stack on Linux and macOS, but 1 MiB on Windows.
+pub fn set_stack_size() {
+    println!("cargo::rerun-if-changed=build.rs");
     if env::var("CARGO_CFG_TARGET_ENV").is_ok_and(|name| name == "msvc") {
         println!("cargo::rustc-link-arg-bins=/STACK:{}", 8 << 20);
     }
