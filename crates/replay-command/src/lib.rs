@@ -14,4 +14,5 @@ pub mod process;
 #[cfg_attr(not(feature = "rpc"), allow(dead_code, reason = "only `rpc` connects to nodes"))]
 pub mod remote;
 pub mod replay;
+pub mod results;
 pub mod whole;

@@ -27,6 +27,7 @@ use crate::{
     json::{EngineInfo, Unusable},
     options::{ConditionArgs, EngineArgs, Mode, list},
     remote::{self, Fetching, NotFetched, Request, args::RemoteArgs},
+    results::json_target,
     whole::{self, Validator},
 };
 
@@ -111,7 +112,7 @@ pub fn run(args: &ReplayArgs, companion: StartCompanion<'_>) -> anyhow::Result<u
         anyhow::bail!("--whole chooses its own ways of execution: leave out --mode");
     }
     let bounds = Bounds::open(args)?;
-    let target = Target::open(args.json.as_deref())?;
+    let target = json_target(args.json.as_deref(), args.bounds.as_deref())?;
     let prints = !matches!(target, Some(Target::Stdout));
     let mut session = Session::new(args, bounds, prints)?;
     let (json, threads) = (args.json.as_deref(), session.engine.threads());

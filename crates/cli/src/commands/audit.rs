@@ -11,6 +11,7 @@ use alloy_primitives::Bytes;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
 use warpline_replay::{BlockInput, Capture, Captured, Captures, Origin};
+use warpline_replay_command::results;
 use warpline_terminal::{BAD, FAINT, Printer, STRONG, Styled, Target, ms, print_unusable, status};
 
 use self::{
@@ -65,7 +66,7 @@ pub(crate) struct AuditArgs {
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &AuditArgs) -> anyhow::Result<u8> {
-    let target = Target::open(args.json.as_deref())?;
+    let target = results::json_target(args.json.as_deref(), None)?;
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
     let mut session =
         Session { args, printer, rows: Vec::new(), unusable: Vec::new(), skipped: None };

@@ -9,6 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use warpline_engine::{Engine, Ethereum, Strategy};
 use warpline_primitives::{BlockOutput, StateSource, WorkCounts};
+use warpline_replay_command::results;
 use warpline_terminal::{
     FAILURE, Printer, STRONG, SUCCESS, Styled, Target, Watch, complain, factor, ms,
     print_read_depth, speedup, time,
@@ -82,7 +83,7 @@ const SEED: u64 = 1;
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
     let chain = args.chain.of_files(&args.blocks)?;
-    let target = Target::open(args.json.as_deref())?;
+    let target = results::json_target(args.json.as_deref(), None)?;
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
     let engine = Engine::new(Ethereum::mainnet(), args.engine.config(args.conditions))?;
     let shapes = args.workloads.is_empty() && args.blocks.is_empty();

@@ -18,6 +18,7 @@ use indicatif::ProgressBar;
 use warpline_engine::{Engine, Ethereum};
 use warpline_limits::FileLimit;
 use warpline_replay::{ChainTest, Input, InputError, Inputs, Origin, Verdict, run_chain_test};
+use warpline_replay_command::results;
 use warpline_terminal::{
     BAD, FAINT, Printer, Styled, Target, failed_case, is_broken_pipe, spinner,
 };
@@ -74,7 +75,7 @@ pub(crate) fn run(args: &ConformanceArgs) -> anyhow::Result<u8> {
         );
     }
     let skips = skips(args)?;
-    let target = Target::open(args.json.as_deref())?;
+    let target = results::json_target(args.json.as_deref(), args.skips.as_deref())?;
     let mut session = Session::new(args, skips, !matches!(target, Some(Target::Stdout)))?;
     thread::scope(|scope| {
         // When this closure returns, it drops the receiver, which ends the reading thread. If the

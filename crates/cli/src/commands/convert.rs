@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, path::PathBuf};
 
 use clap::Args;
 use warpline_replay::{Capture, Captured, CapturedState, Captures, IndexRow, Origin};
+use warpline_replay_command::results;
 use warpline_terminal::{BAD, FAINT, Printer, STRONG, Styled, counted, print_unusable, status};
 
 use crate::shared::{block_chain::ChainArgs, options::list, remote::sink::Sink};
@@ -30,6 +31,10 @@ pub(crate) struct ConvertArgs {
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ConvertArgs) -> anyhow::Result<u8> {
     let chain = args.chain.of_files(&args.inputs)?;
+    // A conversion in place loses no block.
+    if !args.inputs.contains(&args.out) {
+        results::ensure_only_captures(&args.out)?;
+    }
     let mut session = Session {
         sink: Sink::open(&args.out)?,
         printer: Printer::new(true),

@@ -12,7 +12,7 @@ use indicatif::ProgressBar;
 use warpline_calls::{InspectOptions, SlotKeys, slot_keys};
 use warpline_engine::{Engine, EngineConfig, Ethereum};
 use warpline_node::abi::Abis;
-use warpline_replay_command::replay;
+use warpline_replay_command::{replay, results};
 use warpline_savings::{
     BlockAnalysis, BlockRecord, CorePrice, Market, Names, Variant,
     report::{Report, Settings, WholeBlocks, WholeTimes},
@@ -532,7 +532,10 @@ impl Files {
             name.push(end);
             PathBuf::from(name)
         };
-        let open = |path: PathBuf| Planned::new(&path).map(|file| (path, file));
+        let open = |path: PathBuf| {
+            results::ensure_no_blocks(&path)?;
+            Planned::new(&path).map(|file| (path, file))
+        };
         let json = beside(".json");
         if taken == Some(json.as_path()) {
             bail!("--json and --report both write {}: choose another name", json.display());

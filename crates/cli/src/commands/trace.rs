@@ -19,6 +19,7 @@ use warpline_engine::{Engine, Ethereum};
 use warpline_replay::{
     BlockInput, CompleteState, InputError, Ommers, Origin, ParentState, ParentStateError,
 };
+use warpline_replay_command::results;
 use warpline_terminal::{BAD, Output, Styled, ensure_other, status};
 use warpline_workloads::{SealedCase, default_chain};
 
@@ -92,6 +93,7 @@ pub(crate) fn run(args: &TraceArgs) -> anyhow::Result<u8> {
     let engine = Engine::new(Ethereum::mainnet(), config)?;
     let inputs: Vec<&Path> = args.inputs.iter().map(PathBuf::as_path).collect();
     let output = Output::open(args.out.as_deref(), &inputs)?;
+    args.out.as_deref().map(results::ensure_no_blocks).transpose()?;
     let mut session = Session { wanted: args.tx, tracing, engine, output, written: 0, failed: 0 };
     let mut unusable = 0;
     if args.inputs.is_empty() {

@@ -257,3 +257,58 @@ fn a_report_on_no_blocks_leaves_the_older_one() {
         assert_eq!(names(folder.path()), ["empty", "older.html"], "{command:?}");
     }
 }
+
+/// In `--json blocks/*`, the shell makes the first block the output.
+#[test]
+fn no_result_replaces_a_file_with_blocks() {
+    let block = Sample::of_mainnet().snapshot();
+    let folder = inputs::folder(&[("1.json", &block), ("2.json", &block)]);
+    write(&folder, &["convert", "1.json", "--out"], "1.capture").success();
+    let before = contents(folder.path());
+    for command in [
+        "replay --json 1.json",
+        "replay --json 1.capture",
+        "replay --json 2.json",
+        "replay --report 1.html",
+        "report --out 1.html",
+        "convert --out 1.json",
+        "audit --json 1.json",
+        "conformance --json 1.json",
+        "trace --out 1.json",
+        "bench --ablate --json 1.json --blocks",
+        "analyze predict --json 1.json",
+        "analyze predict --save 1.json",
+    ] {
+        let words: Vec<_> = command.split(' ').collect();
+        let message = stderr(&write(&folder, &words, "2.json").code(2));
+        assert!(message.contains("contains blocks"), "{command}: {message}");
+        assert_eq!(contents(folder.path()), before, "{command}");
+    }
+}
+
+#[test]
+fn a_result_replaces_an_older_result() {
+    let folder = inputs::folder(&[("1.json", &Sample::of_mainnet().snapshot())]);
+    for command in [
+        "replay --repeat 1 --json out.json",
+        "report --repeat 1 --threads 1 --out out.html",
+        "convert --out out.capture",
+        "trace --out out.json",
+        "analyze predict --json out.json --save model",
+    ] {
+        let words: Vec<_> = command.split(' ').collect();
+        write(&folder, &words, "1.json").success();
+        write(&folder, &words, "1.json").success();
+    }
+}
+
+#[test]
+fn no_analysis_replaces_its_contract() {
+    let folder = TempDir::new().unwrap();
+    fs::write(folder.path().join("code.hex"), "0x600054").unwrap();
+    for option in ["--json", "--dot"] {
+        let refused = write(&folder, &["analyze", "contract", "code.hex", option], "./code.hex");
+        assert!(stderr(&refused.code(2)).contains("is an input"), "{option}");
+        assert_eq!(fs::read(folder.path().join("code.hex")).unwrap(), b"0x600054");
+    }
+}

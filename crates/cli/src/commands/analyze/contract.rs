@@ -11,7 +11,7 @@ use warpline_analysis::{
     bytecode::{Contract, Names, Wording},
     layout::Layout,
 };
-use warpline_terminal::{Planned, Printer, SUCCESS, Target};
+use warpline_terminal::{Planned, Printer, SUCCESS, Target, ensure_other};
 
 use super::ContractArgs;
 
@@ -36,6 +36,10 @@ pub(super) fn run(args: &ContractArgs) -> anyhow::Result<u8> {
     let mut source = given.names;
     if let Some(path) = &args.abi {
         source.extend(names::read(path, &given.code)?);
+    }
+    for output in args.json.iter().chain(&args.dot) {
+        let mut inputs = args.input.path().into_iter().chain(args.abi.as_deref());
+        inputs.try_for_each(|input| ensure_other(output, input))?;
     }
     let target = Target::open(args.json.as_deref())?;
     let subject = Subject {

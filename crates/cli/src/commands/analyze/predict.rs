@@ -19,6 +19,7 @@ use warpline_analysis::predict::{Config, LoadError, Predictor, Score, Sources};
 use warpline_engine::{Engine, Ethereum, Strategy};
 use warpline_primitives::{AccessHints, Chance};
 use warpline_replay::{BlockInput, Input, Inputs};
+use warpline_replay_command::results;
 use warpline_terminal::{
     FAILURE, FAINT, Output, Printer, STRONG, SUCCESS, Styled, Target, complain, ms,
 };
@@ -84,7 +85,7 @@ const SOURCES: [(Sources, &str); 3] =
 /// Runs the command and returns the exit status.
 pub(super) fn run(args: &PredictArgs) -> anyhow::Result<u8> {
     check_replaced(args)?;
-    let target = Target::open(args.json.as_deref())?;
+    let target = results::json_target(args.json.as_deref(), args.load.as_deref())?;
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
     let blocks = in_order(args)?;
     let engine = Engine::new(Ethereum::mainnet(), args.engine.config(args.conditions()))?;
@@ -141,8 +142,9 @@ fn load(args: &PredictArgs) -> anyhow::Result<Predictor> {
     Predictor::load(file, Config::default()).with_context(cannot)
 }
 
-/// Fails if `--save` would replace a model of a newer release.
+/// Fails if `--save` would replace blocks, or a model of a newer release.
 fn check_replaced(args: &PredictArgs) -> anyhow::Result<()> {
+    args.save.as_deref().map(results::ensure_no_blocks).transpose()?;
     if let Some(path) = args.save.as_ref().filter(|path| path.is_file())
         && let Ok(file) = File::open(path)
         && let Err(newer @ LoadError::Version { .. }) = Predictor::load(file, Config::default())
