@@ -86,17 +86,18 @@ def compare(crates: dict[str, Crate], folder: Path, *, update: bool) -> list[str
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("folder", type=Path, help="the folder with rustdoc's JSON")
     parser.add_argument("--update", action="store_true", help="record additions")
-    update = parser.parse_args().update
+    options = parser.parse_args()
     metadata = json.load(sys.stdin)
     documents = [
-        Path(metadata["target_directory"], "doc", f"{target['name']}.json")
+        options.folder / f"{target['name']}.json"
         for package in metadata["packages"]
         for target in package["targets"]
         if "lib" in target["kind"]
     ]
     root, crates = Path(metadata["workspace_root"]), read(documents)
-    problems = compare(crates, root / "interface/rust", update=update)
+    problems = compare(crates, root / "interface/rust", update=options.update)
     problems += recipes.check(root / "ARCHITECTURE.md", crates.values())
     if problems:
         advice = sorted({ADVICE[problem.split()[0]] for problem in problems})
