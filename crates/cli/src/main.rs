@@ -8,7 +8,11 @@ use std::process::ExitCode;
 
 use warpline_replay_command::process;
 
-use crate::{cli::Command, commands::*, shared::datadir::guarded};
+use crate::{
+    cli::Command,
+    commands::*,
+    shared::datadir::{guarded, logged},
+};
 
 /// Each block allocates and frees much memory on several threads. The system's allocator would
 /// return it to the kernel and fault it in again for the next block.
@@ -36,9 +40,9 @@ fn run(command: Command) -> anyhow::Result<u8> {
         Command::Node(args) => guarded(|| node::run(&args)),
         Command::Dev(args) => guarded(|| dev::run(&args)),
         Command::Init(args) => init::run(&args),
-        Command::Import(args) => guarded(|| import::run(&args)),
-        Command::Export(args) => guarded(|| export::run(&args)),
-        Command::Db(command) => guarded(|| db::run(&command)),
+        Command::Import(args) => logged(|| import::run(&args)),
+        Command::Export(args) => logged(|| export::run(&args)),
+        Command::Db(command) => logged(|| db::run(&command)),
         Command::Fuzz(args) => fuzz::run(&args),
         Command::Analyze(command) => analyze::run(&command),
         #[cfg(feature = "rpc")]

@@ -20,6 +20,27 @@ pub fn truncate(file: &File, path: &Path, length: u64) -> io::Result<()> {
     }
 }
 
+/// Fills `bytes` from `offset` on. Several threads can read one file at a time.
+pub fn read_at(file: &File, bytes: &mut [u8], offset: u64) -> io::Result<()> {
+    #[cfg(unix)]
+    return std::os::unix::fs::FileExt::read_exact_at(file, bytes, offset);
+    #[cfg(windows)]
+    match std::os::windows::fs::FileExt::seek_read(file, bytes, offset)? {
+        count if count == bytes.len() => Ok(()),
+        0 => Err(io::ErrorKind::UnexpectedEof.into()),
+        count => read_at(file, &mut bytes[count..], offset + count as u64),
+    }
+}
+
+/// Passes all of `input` to `visit`, in pieces.
+pub fn read_all(mut input: impl io::Read, mut visit: impl FnMut(&[u8])) -> io::Result<()> {
+    let mut buffer = vec![0; 1 << 18];
+    while let count @ 1.. = input.read(&mut buffer)? {
+        visit(&buffer[..count]);
+    }
+    Ok(())
+}
+
 /// Locks a folder until the result is dropped. Returns `None` if the folder is locked already.
 ///
 /// Windows cannot lock a folder. There, the file `stand_in` holds the lock, and disappears with it.

@@ -4,7 +4,7 @@
 //! warpline db backup                              node
 //! listens at DATADIR/backup-XXXXXXXX.sock   ◀──   sees the Unix socket, and connects
 //! removes the socket                              writes its newest blocks to the database
-//! writes and checks the copy                ◀──   sends all tables of one view
+//! copies the files, and checks the copy     ◀──   lists its files, and keeps them meanwhile
 //! ```
 //!
 //! `warpline db snapshot` gets the state after one block in the same way.
@@ -82,6 +82,21 @@ pub fn request_state(
     #[cfg(not(unix))]
     {
         let _ = (directory, number);
+        Err(RequestError::Socket(io::ErrorKind::Unsupported.into()))
+    }
+}
+
+/// The files of a database, and the connection during which its node keeps them.
+type Files = (Vec<warpline_storage::CheckpointFile>, Box<dyn Send>);
+
+/// As [`request`], for a list of files to copy.
+#[doc(hidden)]
+pub fn request_files(directory: &Path) -> Result<Files, RequestError> {
+    #[cfg(unix)]
+    return unix::request_files(directory);
+    #[cfg(not(unix))]
+    {
+        let _ = directory;
         Err(RequestError::Socket(io::ErrorKind::Unsupported.into()))
     }
 }

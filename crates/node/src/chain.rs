@@ -17,12 +17,14 @@
 
 mod build;
 mod descendants;
+mod durability;
 mod edit;
 mod execute;
 pub(crate) mod expected;
 mod finality;
 mod forced;
 pub(crate) mod fork;
+mod history;
 mod kept;
 mod layers;
 mod left;
@@ -58,6 +60,7 @@ pub use self::{
     build::{BlockAttributes, BuildError, NewBlock, Publish},
     edit::{Edit, Snapshot},
     finality::Finality,
+    history::History,
     log::{encode_block, has_log},
     open::{Adopted, ChainSource, OpenError},
     view::{ChainState, ChainView},
@@ -68,7 +71,6 @@ use self::{
     descendants::Descendants,
     execute::Executed,
     kept::KeptTries,
-    log::BlockLog,
     peg::Peg,
     recent::RecentBlock,
     side::{Branch, SideBlock, SideBlocks},
@@ -269,48 +271,6 @@ impl Chain {
         Ok(self.view.number(hash)?.is_some())
     }
 
-    /// Logs new blocks beside the database, so that a crash loses no block that a reader has seen.
-    /// A database in memory has no log.
-    ///
-    /// # Errors
-    /// Fails if the log cannot be written.
-    pub fn log_blocks(&self) -> Result<(), StorageError> {
-        if let Some(directory) = self.database().path().parent() {
-            self.writer.log_to(BlockLog::create(directory)?);
-        }
-        Ok(())
-    }
-
-    /// Imports the blocks of the log that the database lacks since a crash, and deletes the log.
-    fn restore_log(&mut self) -> Result<(), ImportError> {
-        let path = self.database().path().to_owned();
-        let Some(directory) = path.parent().filter(|directory| has_log(directory)) else {
-            return Ok(());
-        };
-        let head = self.head().header.number;
-        self.set_restoring(true);
-        let damaged = log::read(directory, |block| {
-            match self.import(IncomingBlock { block, encoded_len: None }) {
-                Ok(_) => Ok(true),
-                // A power failure can bring back an old file.
-                Err(ImportError::Rejected(Rejection::UnknownParent { .. })) => Ok(false),
-                Err(error) if error.peg_refusal().is_some() => Ok(false),
-                Err(error) => Err(error),
-            }
-        })?;
-        self.set_restoring(false);
-        self.finish()?;
-        for damage in &damaged {
-            tracing::error!(%damage, "the rest of this log is kept as a file that ends in .damaged");
-        }
-        log::remove(directory, &damaged)?;
-        let restored = self.head().header.number.saturating_sub(head);
-        if restored > 0 {
-            tracing::info!(blocks = restored, "restored blocks after a crash");
-        }
-        Ok(())
-    }
-
     /// The receiver of later changes of the head.
     pub(crate) fn events(&self) -> Option<EventSender> {
         self.events.clone()
@@ -351,7 +311,7 @@ impl Chain {
             return self.extend(incoming);
         }
         // Side branches start in the database.
-        self.finish()?;
+        self.commit()?;
         if !is_known {
             self.add_side_block(incoming, None)?;
         }
@@ -372,6 +332,13 @@ impl Chain {
     /// Fails if a block cannot be written. It stays part of the chain until the program ends.
     pub fn finish(&mut self) -> Result<(), StorageError> {
         self.reader().written(None)?;
+        self.view = self.reader().view();
+        Ok(())
+    }
+
+    /// Waits until the database has all blocks of the chain. A crash can leave them to its log.
+    fn commit(&mut self) -> Result<(), StorageError> {
+        self.reader().committed(None)?;
         self.view = self.reader().view();
         Ok(())
     }
@@ -410,7 +377,7 @@ impl Chain {
             trie.set_source(Arc::new(self.view.stored().state()));
             return Ok(trie);
         }
-        self.finish()?;
+        self.commit()?;
         Ok(self.view.state().trie())
     }
 
@@ -482,8 +449,6 @@ impl Chain {
         let new_side_blocks = removed.iter().map(|removed| SideBlock::unexecuted(removed));
         let new_side_blocks = new_side_blocks.collect();
         let added: Vec<_> = branch.executed().collect();
-        // Otherwise, a power failure could bring back the removed blocks.
-        self.writer.sync_log()?;
         let mut writer = self.database().writer()?;
         writer.revert_to(ancestor)?;
         let blocks = added.iter().map(|(block, executed)| executed.stored(&block.incoming.block));

@@ -157,7 +157,9 @@ impl Followed {
             let import_all = move |chain: &mut Chain| {
                 blocks.into_iter().try_for_each(|block| import(chain, credits.as_deref(), block))
             };
-            self.sequencer.run(|builder| builder.change_chain(import_all)).await??;
+            self.sequencer
+                .run(|builder| builder.change_chain(|it| it.with_one_sync(import_all)))
+                .await???;
         }
         fetched.map(|()| count).map_err(|error| match error {
             FollowError::Peg(Refusal::Final(block)) if Some(block) == chosen => {

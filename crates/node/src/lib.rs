@@ -27,8 +27,8 @@ mod vm;
 
 pub use chain::{
     Adopted, BlockAttributes, BlockOnParent, BuildError, Chain, ChainOptions, ChainReader,
-    ChainSource, ChainState, ChainView, Edit, Finality, ImportError, Imported, IncomingBlock,
-    NewBlock, OpenError, Publish, Snapshot, encode_block, has_log,
+    ChainSource, ChainState, ChainView, Edit, Finality, History, ImportError, Imported,
+    IncomingBlock, NewBlock, OpenError, Publish, Snapshot, encode_block, has_log,
 };
 pub use dev::{accounts::DevAccounts, dump::StateDump, fork, journal, options::DevOptions};
 pub use health::{Concern, Condition, Health};

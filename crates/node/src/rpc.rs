@@ -110,6 +110,7 @@ impl RpcServer {
 async fn review_health(reader: ChainReader, stopped: impl Future<Output = ()>) {
     let mut stopped = std::pin::pin!(stopped);
     while tokio::time::timeout(REVIEW_INTERVAL, &mut stopped).await.is_err() {
+        reader.review_database();
         reader.health().review(reader.view().head().header.number);
     }
 }

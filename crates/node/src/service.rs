@@ -302,9 +302,14 @@ fn prepare(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Result
     let has_consensus = config.rpc.authrpc.enabled;
     let follows = config.follow.is_some() && !has_consensus;
     let is_in_cluster = config.agreement.is_some();
-    // An operator may sign on a block of which its follower soon has the only copy.
-    if !is_in_cluster && (config.sequencer.is_some() || (follows && chain.peg().is_some())) {
+    if is_in_cluster {
+        chain.keep_for_cluster();
+        chain.log_unsynced()?;
+    } else if config.sequencer.is_some() || follows {
         chain.log_blocks()?;
+    }
+    if !(has_peers || follows || has_consensus || is_in_cluster) {
+        chain.check_complete()?;
     }
     if has_consensus {
         chain.keep_promises()?;
@@ -350,7 +355,8 @@ async fn take_blocks(
         let (paths, stopped) = (config.imports.clone(), stopped.clone());
         let has_peers = !peers.is_empty();
         let import = move |chain: &mut Chain| {
-            import_files(chain, &paths, || !*stopped.borrow());
+            // The health reports a failed sync.
+            let _ = chain.with_one_sync(|chain| import_files(chain, &paths, || !*stopped.borrow()));
             chain.set_awaits_peers(has_peers);
         };
         sequencer.run(|builder| builder.change_chain(import)).await?;
@@ -433,7 +439,7 @@ async fn measure_tables(database: Database) {
         ticks.tick().await;
         let database = database.clone();
         let measure =
-            move || database.view().map(|view| chain_metrics::tables(&view, database.path()));
+            move || database.view().map(|view| chain_metrics::tables(&view, database.file_bytes()));
         // After a failure, the next measurement may succeed.
         let _ = spawn_blocking(measure).await;
     }

@@ -20,7 +20,7 @@ use alloy_primitives::{Address, B256};
 use alloy_rlp::{Decodable as _, Encodable as _};
 use redb::{ReadableDatabase as _, ReadableTable, TableDefinition, WriteTransaction};
 
-use crate::{Database, StorageError, TransactionPlace, codec::Malformed, database::open_error};
+use crate::{Database, StorageError, TransactionPlace, codec::Malformed, directory::open_error};
 
 /// The name contains the version of the tables, so a release ignores the files of other versions.
 const FILE_NAME: &str = "addresses-1.redb";

@@ -1,35 +1,37 @@
 //! Reads single transactions and receipts of a block, without decoding the others.
-//!
-//! A read notices only damage in the items that it decodes, and in the RLP headers of the others.
 
-use std::{cell::OnceCell, sync::Arc};
+use std::{cell::RefCell, marker::PhantomData};
 
 use alloy_consensus::{Header, transaction::Recovered};
 use alloy_eips::eip4895::Withdrawals;
-use alloy_primitives::Address;
+use alloy_primitives::{Address, Log};
 use alloy_rlp::{Decodable as _, Encodable as _};
-use redb::AccessGuard;
 use warpline_primitives::{Receipt, RecoveredBlock, Transaction};
 
 use crate::{
-    StorageError, StoredHeader, View,
+    StorageError, StoredHeader,
     codec::{self, Malformed},
-    offsets::{List, Offsets},
-    view::{damaged, missing},
+    packed::{CHUNK, Chunk, Packed},
+    store::{Record, Tables},
+    tables::Table,
 };
-
-type Value<'v> = AccessGuard<'v, &'static [u8]>;
 
 /// A block in the database, whose parts are decoded on demand.
 ///
-/// The time to read a transaction or a receipt does not depend on the size of the block. Only the
-/// first read of a block loads its pages and finds its items.
+/// The time to read a transaction or a receipt does not depend on the size of the block.
+#[derive(Debug)]
 pub struct StoredBlock<'v> {
-    view: &'v View,
-    header: StoredHeader,
-    body: OnceCell<(Value<'v>, Arc<Offsets>)>,
-    receipts: OnceCell<(Value<'v>, Arc<Offsets>)>,
-    senders: Value<'v>,
+    reader: BlockReader,
+    senders: Vec<Address>,
+    view: PhantomData<&'v ()>,
+}
+
+/// A [`StoredBlock`] that also reads its senders on demand.
+#[doc(hidden)]
+pub struct BlockReader {
+    pub(crate) packed: Packed,
+    /// The chunk of the last read, with its index.
+    last: RefCell<Option<(usize, Chunk)>>,
 }
 
 /// A receipt with the totals of the earlier receipts of its block.
@@ -51,36 +53,24 @@ impl PlacedReceipt {
     }
 }
 
-impl View {
-    /// Opens block `number` to read some of its parts. Returns `None` after the head.
-    ///
-    /// # Errors
-    /// Fails if the database cannot be read.
-    pub fn open_block(&self, number: u64) -> Result<Option<StoredBlock<'_>>, StorageError> {
-        let Some(header) = self.header(number)? else { return Ok(None) };
-        let senders = self.senders.get(number)?.ok_or_else(|| missing("senders", number))?;
-        if !senders.value().len().is_multiple_of(Address::len_bytes()) {
-            return Err(damaged("senders", number, Malformed::UnexpectedLength));
-        }
-        let (body, receipts) = (OnceCell::new(), OnceCell::new());
-        Ok(Some(StoredBlock { view: self, header, body, receipts, senders }))
-    }
-}
-
 impl StoredBlock<'_> {
+    pub(crate) fn new(reader: BlockReader) -> Result<Self, StorageError> {
+        Ok(Self { senders: reader.senders()?, reader, view: PhantomData })
+    }
+
     /// The header.
     pub const fn header(&self) -> &StoredHeader {
-        &self.header
+        self.reader.header()
     }
 
     /// The senders of the transactions, in block order.
     pub fn senders(&self) -> impl ExactSizeIterator<Item = Address> {
-        self.sender_bytes().iter().map(Address::from)
+        self.senders.iter().copied()
     }
 
     /// Number of transactions.
     pub fn transaction_count(&self) -> usize {
-        self.sender_bytes().len()
+        self.senders.len()
     }
 
     /// Returns transaction `index` with its sender, or `None` after the last transaction.
@@ -91,12 +81,7 @@ impl StoredBlock<'_> {
         &self,
         index: usize,
     ) -> Result<Option<Recovered<Transaction>>, StorageError> {
-        let Some(sender) = self.sender_bytes().get(index) else { return Ok(None) };
-        let (body, offsets) = self.list(List::Transactions)?;
-        let rlp = offsets.item(body, index).ok_or(Malformed::InputTooShort);
-        let transaction = rlp.and_then(alloy_rlp::decode_exact);
-        let transaction = transaction.map_err(|error| self.damaged("bodies", error))?;
-        Ok(Some(crate::with_sender(transaction, sender.into())))
+        self.reader.transaction(index)
     }
 
     /// Returns receipt `index`, or `None` after the last receipt.
@@ -104,15 +89,7 @@ impl StoredBlock<'_> {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn receipt(&self, index: usize) -> Result<Option<PlacedReceipt>, StorageError> {
-        let (receipts, offsets) = self.list(List::Receipts)?;
-        let Some(rlp) = offsets.item(receipts, index) else { return Ok(None) };
-        let damaged = |error| self.damaged("receipts", error);
-        let previous = index.checked_sub(1).and_then(|previous| offsets.item(receipts, previous));
-        Ok(Some(PlacedReceipt {
-            receipt: codec::decode_receipt(rlp).map_err(damaged)?,
-            gas_before: previous.map_or(Ok(0), codec::cumulative_gas).map_err(damaged)?,
-            logs_before: offsets.logs_before(index),
-        }))
+        self.reader.receipt(index)
     }
 
     /// Returns the number of receipts.
@@ -120,7 +97,7 @@ impl StoredBlock<'_> {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn receipt_count(&self) -> Result<usize, StorageError> {
-        Ok(self.list(List::Receipts)?.1.len())
+        Ok(self.reader.receipt_count())
     }
 
     /// Returns the block with only its first `count` transactions. The header is that of the whole
@@ -129,17 +106,7 @@ impl StoredBlock<'_> {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn truncated(&self, count: usize) -> Result<RecoveredBlock, StorageError> {
-        let (body, _) = self.list(List::Transactions)?;
-        let (ommers, withdrawals) =
-            after_transactions(body).map_err(|error| self.damaged("bodies", error))?;
-        let transactions = (0..count).map_while(|index| self.transaction(index).transpose());
-        Ok(RecoveredBlock {
-            header: self.header.header.clone(),
-            hash: self.header.hash,
-            transactions: transactions.collect::<Result<_, _>>()?,
-            ommers,
-            withdrawals,
-        })
+        self.reader.truncated(count)
     }
 
     /// Returns the length of the RLP of the whole block in bytes.
@@ -147,55 +114,144 @@ impl StoredBlock<'_> {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn encoded_len(&self) -> Result<usize, StorageError> {
-        let (mut body, _) = self.list(List::Transactions)?;
-        let body = alloy_rlp::Header::decode(&mut body);
-        let body = body.map_err(|error| self.damaged("bodies", error))?;
-        let payload_length = self.header.header.length() + body.payload_length;
-        Ok(alloy_rlp::Header { list: true, payload_length }.length_with_payload())
-    }
-
-    fn sender_bytes(&self) -> &[[u8; 20]] {
-        self.senders.value().as_chunks().0
-    }
-
-    /// Returns the stored value that contains `list`, and the positions of the items.
-    fn list(&self, list: List) -> Result<(&[u8], &Offsets), StorageError> {
-        let (view, number) = (self.view, self.header.header.number);
-        let (cell, table, name) = match list {
-            List::Transactions => (&self.body, &view.bodies, "bodies"),
-            List::Receipts => (&self.receipts, &view.receipts, "receipts"),
-        };
-        if let Some((value, offsets)) = cell.get() {
-            return Ok((value.value(), offsets));
-        }
-        let value = table.get(number)?.ok_or_else(|| missing(name, number))?;
-        let find = || Offsets::find(list, value.value());
-        let offsets = view.offsets.get((self.header.hash, list), find);
-        let offsets = offsets.map_err(|error| self.damaged(name, error))?;
-        if list == List::Transactions && offsets.len() != self.transaction_count() {
-            return Err(self.damaged("senders", Malformed::UnexpectedLength));
-        }
-        let (value, offsets) = cell.get_or_init(|| (value, offsets));
-        Ok((value.value(), offsets))
-    }
-
-    fn damaged(&self, table: &'static str, error: Malformed) -> StorageError {
-        damaged(table, self.header.header.number, error)
+        Ok(self.reader.encoded_len())
     }
 }
 
-/// Decodes the ommers and the withdrawals of a stored body.
-fn after_transactions(mut body: &[u8]) -> Result<(Vec<Header>, Option<Withdrawals>), Malformed> {
-    let mut fields = alloy_rlp::Header::decode_bytes(&mut body, true)?;
-    codec::raw_item(&mut fields)?;
+impl BlockReader {
+    pub(crate) fn new(record: Record) -> Result<Self, StorageError> {
+        Ok(Self { packed: Packed::open(record)?, last: RefCell::default() })
+    }
+
+    pub(crate) fn find(tables: &impl Tables, number: u64) -> Result<Option<Self>, StorageError> {
+        match tables.record(Table::Blocks, &number.to_be_bytes())?.map(Self::new).transpose()? {
+            Some(block) if block.header().header.number != number => Err(block.packed.damaged()),
+            block => Ok(block),
+        }
+    }
+
+    pub const fn header(&self) -> &StoredHeader {
+        &self.packed.header
+    }
+
+    pub const fn transaction_count(&self) -> usize {
+        self.packed.transaction_count()
+    }
+
+    pub const fn receipt_count(&self) -> usize {
+        self.packed.receipt_count()
+    }
+
+    pub fn senders(&self) -> Result<Vec<Address>, StorageError> {
+        let senders = self.packed.senders(0..self.packed.chunks())?;
+        Ok(senders.as_chunks::<20>().0.iter().map(Address::from).collect())
+    }
+
+    pub fn transaction(
+        &self,
+        index: usize,
+    ) -> Result<Option<Recovered<Transaction>>, StorageError> {
+        if index >= self.transaction_count() {
+            return Ok(None);
+        }
+        self.in_chunk(index / CHUNK, |chunk| {
+            sent(chunk)?.nth(index % CHUNK).map(decode).transpose()
+        })
+    }
+
+    pub fn receipt(&self, index: usize) -> Result<Option<PlacedReceipt>, StorageError> {
+        if index >= self.receipt_count() {
+            return Ok(None);
+        }
+        self.in_chunk(index / CHUNK, |chunk| {
+            let receipts = chunk.receipts()?;
+            let Some([before @ .., receipt]) = receipts.get(..=index % CHUNK) else {
+                return Err(Malformed::InputTooShort);
+            };
+            let gas = before.last().map_or(Ok(chunk.gas_before), |it| codec::cumulative_gas(it))?;
+            let logs: usize =
+                before.iter().map(|it| codec::count_logs(it)).sum::<Result<_, _>>()?;
+            let receipt = codec::decode_receipt(receipt)?;
+            Ok(Some(PlacedReceipt::new(receipt, gas, chunk.logs_before + logs)))
+        })
+    }
+
+    pub fn receipts(&self) -> Result<Vec<Receipt>, StorageError> {
+        self.each_receipt(codec::decode_receipt)
+    }
+
+    /// The logs of each receipt. This computes no bloom, which takes most of the time of a receipt.
+    pub fn logs(&self) -> Result<Vec<Vec<Log>>, StorageError> {
+        self.each_receipt(codec::decode_logs)
+    }
+
+    fn each_receipt<T>(
+        &self,
+        decode: fn(&[u8]) -> Result<T, Malformed>,
+    ) -> Result<Vec<T>, StorageError> {
+        let mut all = Vec::with_capacity(self.receipt_count());
+        for chunk in 0..self.packed.chunks() {
+            let add = |receipt: &[u8]| decode(receipt).map(|it| all.push(it));
+            self.in_chunk(chunk, |chunk| chunk.receipts()?.into_iter().try_for_each(add))?;
+        }
+        Ok(all)
+    }
+
+    pub fn truncated(&self, count: usize) -> Result<RecoveredBlock, StorageError> {
+        let count = count.min(self.transaction_count());
+        let mut transactions = Vec::with_capacity(count);
+        for chunk in 0..count.div_ceil(CHUNK) {
+            self.in_chunk(chunk, |chunk| {
+                let mut wanted = sent(chunk)?.take(count - transactions.len());
+                wanted.try_for_each(|it| decode(it).map(|it| transactions.push(it)))
+            })?;
+        }
+        let (ommers, withdrawals) =
+            after_transactions(self.packed.rest()).map_err(|_| self.packed.damaged())?;
+        let StoredHeader { header, hash, .. } = self.header().clone();
+        Ok(RecoveredBlock { header, hash, transactions, ommers, withdrawals })
+    }
+
+    pub fn encoded_len(&self) -> usize {
+        let payload_length = self.header().header.length() + self.packed.body_bytes();
+        alloy_rlp::Header { list: true, payload_length }.length_with_payload()
+    }
+
+    fn in_chunk<T>(
+        &self,
+        index: usize,
+        read: impl FnOnce(&Chunk) -> Result<T, Malformed>,
+    ) -> Result<T, StorageError> {
+        let mut last = self.last.borrow_mut();
+        let chunk = match last.take() {
+            Some((known, chunk)) if known == index => chunk,
+            _ => self.packed.chunk(index)?,
+        };
+        read(&last.insert((index, chunk)).1).map_err(|_| self.packed.damaged())
+    }
+}
+
+/// The RLP of a transaction, and its sender.
+type Sent<'c> = (&'c [u8], &'c [u8; 20]);
+
+fn sent(chunk: &Chunk) -> Result<impl Iterator<Item = Sent<'_>>, Malformed> {
+    Ok(chunk.transactions()?.into_iter().zip(chunk.senders.as_chunks().0))
+}
+
+fn decode((rlp, sender): Sent<'_>) -> Result<Recovered<Transaction>, Malformed> {
+    Ok(crate::with_sender(alloy_rlp::decode_exact(rlp)?, sender.into()))
+}
+
+/// Decodes the ommers and the withdrawals of a body.
+fn after_transactions(mut fields: &[u8]) -> Result<(Vec<Header>, Option<Withdrawals>), Malformed> {
     let ommers = Vec::decode(&mut fields)?;
     let withdrawals = (!fields.is_empty()).then(|| alloy_rlp::decode_exact(fields));
     Ok((ommers, withdrawals.transpose()?))
 }
 
-impl std::fmt::Debug for StoredBlock<'_> {
+impl std::fmt::Debug for BlockReader {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let number = self.header.header.number;
-        f.debug_struct("StoredBlock").field("number", &number).finish_non_exhaustive()
+        let number = self.header().header.number;
+        f.debug_struct("BlockReader").field("number", &number).finish_non_exhaustive()
     }
 }

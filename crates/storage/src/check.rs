@@ -12,7 +12,7 @@ mod state;
 
 use alloy_primitives::B256;
 
-use crate::{Database, StorageError};
+use crate::{Database, StorageError, View, tables::Table};
 
 /// The numbers of checked objects.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -139,6 +139,9 @@ impl Database {
     }
 }
 
-fn check_count(table: &'static str, expected: u64, found: u64) -> Result<(), CheckError> {
-    if expected == found { Ok(()) } else { Err(CheckError::Count { table, expected, found }) }
+impl View {
+    fn check_count(&self, table: Table, expected: u64) -> Result<(), CheckError> {
+        let (found, table) = (self.tables.len(table)?, table.name());
+        if expected == found { Ok(()) } else { Err(CheckError::Count { table, expected, found }) }
+    }
 }

@@ -4,11 +4,11 @@ use alloy_consensus::{
     Eip658Value, Header, Receipt as ReceiptBody, ReceiptEnvelope, ReceiptWithBloom, TxReceipt as _,
     TxType, constants::KECCAK_EMPTY,
 };
-use alloy_eips::{Typed2718 as _, eip4895::Withdrawals};
-use alloy_primitives::{Address, B256, Bytes, Log, U256};
+use alloy_eips::Typed2718 as _;
+use alloy_primitives::{B256, Bytes, Log, U256};
 use alloy_rlp::{Decodable, Encodable, RlpDecodable, RlpEncodable};
 use alloy_trie::EMPTY_ROOT_HASH;
-use warpline_primitives::{Account, Receipt, Transaction};
+use warpline_primitives::{Account, Receipt, RecoveredBlock};
 
 /// An account with its storage root.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +41,18 @@ pub struct StoredHeader {
     pub total_difficulty: U256,
 }
 
-#[derive(Debug, RlpDecodable, RlpEncodable)]
-#[rlp(trailing)]
-pub(crate) struct StoredBody {
-    pub(crate) transactions: Vec<Transaction>,
-    pub(crate) ommers: Vec<Header>,
-    pub(crate) withdrawals: Option<Withdrawals>,
+/// The encoded parts of a block.
+#[derive(Debug)]
+pub(crate) struct BlockValues {
+    /// Hash, total difficulty and RLP of the header.
+    pub(crate) header: Vec<u8>,
+    /// The RLP of transactions, ommers and withdrawals.
+    pub(crate) body: Vec<u8>,
+    /// The concatenated senders of the transactions.
+    pub(crate) senders: Vec<u8>,
+    /// The RLP of the receipts without blooms.
+    pub(crate) receipts: Vec<u8>,
+    pub(crate) access_list: Option<Vec<u8>>,
 }
 
 /// A receipt without its bloom, which can be computed from the logs.
@@ -69,6 +75,24 @@ pub(crate) fn raw_item<'a>(rest: &mut &'a [u8]) -> Result<&'a [u8], Malformed> {
     let (item, next) = rest.split_at_checked(length).ok_or(Malformed::InputTooShort)?;
     *rest = next;
     Ok(item)
+}
+
+/// Splits a list from `rest`, and returns its items.
+pub(crate) fn items<'a>(rest: &mut &'a [u8]) -> Result<Vec<&'a [u8]>, Malformed> {
+    match alloy_rlp::Header::decode_raw(rest)? {
+        alloy_rlp::PayloadView::List(items) => Ok(items),
+        alloy_rlp::PayloadView::String(_) => Err(Malformed::UnexpectedString),
+    }
+}
+
+/// Encodes a list of encoded items.
+pub(crate) fn list(items: &[&[u8]]) -> Vec<u8> {
+    let header =
+        alloy_rlp::Header { list: true, payload_length: items.iter().map(|it| it.len()).sum() };
+    let mut out = Vec::with_capacity(header.length_with_payload());
+    header.encode(&mut out);
+    items.iter().for_each(|item| out.extend_from_slice(item));
+    out
 }
 
 /// Accounts are encoded like in the trie, but the hash of empty storage or code becomes an empty
@@ -120,11 +144,6 @@ impl StoredHeader {
         self.header.encode(&mut out);
         out
     }
-
-    pub(crate) fn decode(bytes: &[u8]) -> Result<Self, Malformed> {
-        let (hash, total_difficulty, rlp) = split_header(bytes)?;
-        Ok(Self { header: alloy_rlp::decode_exact(rlp)?, hash, total_difficulty })
-    }
 }
 
 /// Splits a stored header into hash, total difficulty and RLP.
@@ -134,16 +153,11 @@ pub(crate) fn split_header(bytes: &[u8]) -> Result<(B256, U256, &[u8]), Malforme
     Ok((B256::from_slice(hash), U256::from_be_slice(difficulty), rlp))
 }
 
-pub(crate) fn encode_senders(senders: impl Iterator<Item = Address>) -> Vec<u8> {
-    senders.flat_map(|sender| sender.into_array()).collect()
-}
-
-pub(crate) fn decode_senders(bytes: &[u8]) -> Result<Vec<Address>, Malformed> {
-    let (senders, rest) = bytes.as_chunks::<20>();
-    if !rest.is_empty() {
-        return Err(Malformed::UnexpectedLength);
-    }
-    Ok(senders.iter().map(Address::from).collect())
+pub(crate) fn encode_body(block: &RecoveredBlock) -> Vec<u8> {
+    let mut transactions = Vec::new();
+    block.transactions.iter().for_each(|it| it.inner().encode(&mut transactions));
+    let withdrawals = block.withdrawals.as_ref().map(alloy_rlp::encode).unwrap_or_default();
+    list(&[&list(&[&transactions]), &alloy_rlp::encode(&block.ommers), &withdrawals])
 }
 
 pub(crate) fn encode_receipts(receipts: &[Receipt]) -> Vec<u8> {
@@ -151,9 +165,10 @@ pub(crate) fn encode_receipts(receipts: &[Receipt]) -> Vec<u8> {
     alloy_rlp::encode(&stored)
 }
 
-pub(crate) fn decode_receipts(bytes: &[u8]) -> Result<Vec<Receipt>, Malformed> {
-    let stored: Vec<StoredReceipt> = alloy_rlp::decode_exact(bytes)?;
-    stored.into_iter().map(StoredReceipt::into_receipt).collect()
+pub(crate) fn decode_logs(receipt: &[u8]) -> Result<Vec<Log>, Malformed> {
+    let mut fields = after_outcome(receipt)?;
+    raw_item(&mut fields)?;
+    alloy_rlp::decode_exact(fields)
 }
 
 pub(crate) fn decode_receipt(bytes: &[u8]) -> Result<Receipt, Malformed> {

@@ -1,29 +1,29 @@
 //! Creates and opens databases.
 
 use std::{
-    fs, io,
     path::{Path, PathBuf},
     sync::Arc,
 };
 
-use redb::{Builder, DatabaseError, ReadableDatabase};
+use redb::{ReadableDatabase as _, backends::InMemoryBackend};
 
 use crate::{
-    SnapshotError, StorageError, View, Writer,
+    Checkpoint, StorageError, View, Writer,
+    directory::{self, Lock, builder, open_error},
     genesis::GenesisBlock,
-    offsets::OffsetCache,
-    schema::{self, SCHEMA, WITHOUT_PEG},
-    snapshot,
-    tables::FILE_NAME,
+    legacy,
+    schema::{self, SCHEMA},
+    store::{self, Backend, Batch, Disk, Memory, Store, Tables as _},
+    tables::{CONFIRMED, FILE_NAME, FOLDER_NAME, HEAD, SCHEMA_VERSION, Table},
 };
 
 /// How to open a database.
 #[derive(Clone, Copy, Debug)]
 pub struct DatabaseOptions {
-    /// Size of the page cache in bytes. The operating system has its own cache, too.
+    /// Upper bound in bytes on the caches and write buffers of the database, and of a node that runs on it. The
+    /// operating system has its own cache, too.
     pub cache_bytes: usize,
-    /// Whether to verify the checksums of all pages, which reads the whole file. Otherwise, damage
-    /// on the disk may stay unnoticed.
+    /// Whether to verify the checksums of all files first. Otherwise, only a read finds damage in its bytes.
     pub check_integrity: bool,
 }
 
@@ -33,24 +33,30 @@ impl Default for DatabaseOptions {
     }
 }
 
-/// A chain with its state, in a single file. Cheap to clone: all clones share the same database.
+/// A chain with its state, in a data directory or in memory. Cheap to clone: all clones share the same database.
 ///
 /// One [`Writer`] can change the database while any number of [`View`]s read it. Only one process
-/// can open the file at a time.
+/// can open the directory at a time.
 #[derive(Clone, Debug)]
 pub struct Database {
     inner: Arc<Inner>,
 }
 
 struct Inner {
-    redb: redb::Database,
+    store: Arc<Store>,
     path: PathBuf,
-    offsets: Arc<OffsetCache>,
+    cache_bytes: usize,
+    /// Dropped after the store has written its last file.
+    _lock: Option<Lock>,
 }
 
 impl Database {
-    fn new(redb: redb::Database, path: PathBuf) -> Self {
-        Self { inner: Arc::new(Inner { redb, path, offsets: Arc::default() }) }
+    /// The name of the folder with the tables, beside [`FILE_NAME`](Self::FILE_NAME).
+    pub const FOLDER_NAME: &str = FOLDER_NAME;
+
+    fn without_file(store: Arc<Store>) -> Self {
+        let (path, cache_bytes) = (PathBuf::new(), DatabaseOptions::default().cache_bytes);
+        Self { inner: Arc::new(Inner { store, path, cache_bytes, _lock: None }) }
     }
 
     /// Creates a database with the genesis block in `directory`.
@@ -63,33 +69,15 @@ impl Database {
         genesis: &GenesisBlock,
         options: DatabaseOptions,
     ) -> Result<Self, StorageError> {
-        let io = |source| StorageError::Io { path: directory.to_owned(), source };
-        fs::create_dir_all(directory).map_err(io)?;
-        let path = directory.join(FILE_NAME);
-        if path.exists() {
-            return Err(StorageError::Exists { path });
+        if Self::exists(directory) {
+            return Err(StorageError::Exists { path: directory.join(FILE_NAME) });
         }
-        // The file has a temporary name until it is complete, so that a crash leaves no broken
-        // database.
-        let unfinished = directory.join(format!("{FILE_NAME}.{}", std::process::id()));
-        match fs::remove_file(&unfinished) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(io(error)),
-            _ => {}
-        }
-        let redb =
-            builder(options).create(&unfinished).map_err(|error| open_error(&path, error))?;
-        let database = Self::new(redb, unfinished.clone());
-        database.create_tables(genesis)?;
-        drop(database);
-        // Unlike a rename, this does not replace a database that another process has created
-        // meanwhile.
-        let linked = fs::hard_link(&unfinished, &path);
-        fs::remove_file(&unfinished).map_err(io)?;
-        linked.map_err(|error| match error.kind() {
-            io::ErrorKind::AlreadyExists => StorageError::Exists { path: path.clone() },
-            _ => io(error),
+        directory::require_no_tables(directory, "is missing")?;
+        let fill = |store: &Arc<Store>| Self::without_file(Arc::clone(store)).put_genesis(genesis);
+        directory::build(directory, options.cache_bytes, fill).map_err(|error| match error {
+            StorageError::InUse { path } => StorageError::Exists { path },
+            error => error,
         })?;
-        warpline_format::disk::sync_folder(directory).map_err(io)?;
         Self::open(directory, options)
     }
 
@@ -103,25 +91,35 @@ impl Database {
     /// # Errors
     /// [`StorageError::Absent`] if there is no database, [`StorageError::InUse`] if another process
     /// has opened it, [`StorageError::Schema`] if its schema is newer, and
-    /// [`StorageError::Open`] if it is damaged or cannot be read. [`StorageError::Io`] if a
-    /// migration cannot write; the next call then repeats it.
+    /// [`StorageError::Open`] or [`StorageError::Io`] if a file is damaged or cannot be read. If a
+    /// migration cannot write, the next call repeats it.
     pub fn open(directory: &Path, options: DatabaseOptions) -> Result<Self, StorageError> {
-        let path = directory.join(FILE_NAME);
-        let length = match fs::metadata(&path) {
-            Ok(metadata) => metadata.len(),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Err(StorageError::Absent { path });
-            }
-            Err(source) => return Err(StorageError::Io { path, source }),
-        };
-        let (builder, failed) = (builder(options), |error| open_error(&path, error));
-        // redb writes to each file that it opens, so a newer one is refused first.
-        if length > 0 {
-            schema::check(&warpline_format::inspect(&builder, &path).map_err(failed)?)?;
+        let DatabaseOptions { cache_bytes, check_integrity } = options;
+        let (store, lock) = directory::open(directory, cache_bytes, check_integrity)?;
+        let inner =
+            Inner { store, path: directory.join(FILE_NAME), cache_bytes, _lock: Some(lock) };
+        Self { inner: Arc::new(inner) }.recover()
+    }
+
+    /// Refuses unfinished tables, and notes how far the log must lead.
+    fn recover(self) -> Result<Self, StorageError> {
+        let mut writer = self.writer()?;
+        let found =
+            writer.batch.array(Table::Meta, SCHEMA.as_bytes())?.map_or(0, u32::from_be_bytes);
+        if found != SCHEMA_VERSION {
+            return Err(StorageError::Schema { found });
         }
-        let redb = builder.open(&path).map_err(failed)?;
-        schema::migrate(&redb, &path)?;
-        Ok(Self::new(redb, path))
+        let known = writer
+            .batch
+            .number(Table::Meta, CONFIRMED)?
+            .max(writer.batch.number(Table::Own, HEAD)?);
+        if let Some(confirmed) =
+            self.disk().and_then(Disk::confirmed).filter(|it| Some(*it) > known)
+        {
+            writer.set_lost_until(Some(confirmed))?;
+            writer.commit(Durability::Durable)?;
+        }
+        Ok(self)
     }
 
     /// Opens a database on any storage, and creates it if the storage is empty. Tests use this to
@@ -133,14 +131,18 @@ impl Database {
         backend: impl redb::StorageBackend,
         genesis: &GenesisBlock,
     ) -> Result<Self, StorageError> {
-        let database = Self::without_file(backend)?;
-        let is_new = database.inner.redb.begin_read()?.list_tables()?.next().is_none();
-        if is_new {
-            database.create_tables(genesis)?;
-        } else {
-            schema::migrate(&database.inner.redb, database.path())?;
+        let redb = on_redb(backend)?;
+        let old = redb.begin_read()?;
+        let is_new = !old.list_tables()?.any(|table| redb::TableHandle::name(&table) == "meta");
+        let found = (!is_new).then(|| schema::check(&redb)).transpose()?;
+        let database = Self::without_file(Store::new(Backend::Memory(Memory::new(redb)?)));
+        match found {
+            None => database.put_genesis(genesis)?,
+            Some(SCHEMA_VERSION) => {}
+            Some(found) => legacy::migrate(&old, found, Batch::begin(&database.inner.store)?)
+                .map_err(|cause| directory::interrupted(database.path(), found, cause))?,
         }
-        Ok(database)
+        database.recover()
     }
 
     /// Creates a database in memory.
@@ -148,7 +150,7 @@ impl Database {
     /// # Errors
     /// The errors of [`create`](Self::create).
     pub fn in_memory(genesis: &GenesisBlock) -> Result<Self, StorageError> {
-        Self::on_backend(redb::backends::InMemoryBackend::new(), genesis)
+        Self::on_backend(InMemoryBackend::new(), genesis)
     }
 
     /// Creates a database in memory with the contents of `view`.
@@ -156,26 +158,33 @@ impl Database {
     /// # Errors
     /// Fails if the view cannot be read.
     pub fn copy_of(view: &View) -> Result<Self, StorageError> {
-        let database = Self::without_file(redb::backends::InMemoryBackend::new())?;
-        snapshot::copy(view, &database.inner.redb).map_err(|error| match error {
-            SnapshotError::Storage(error) => error,
-            error => StorageError::Io { path: PathBuf::new(), source: io::Error::other(error) },
-        })?;
-        Ok(database)
+        let store = Store::new(Backend::Memory(Memory::new(on_redb(InMemoryBackend::new())?)?));
+        let mut batch = Batch::begin(&store)?;
+        batch.set(Table::Own, HEAD, Some(&view.head().header.number.to_be_bytes()), true);
+        for table in Table::ALL.into_iter().filter(|it| !matches!(it, Table::Own | Table::Segments))
+        {
+            for entry in view.tables.all(table) {
+                let (key, value) = entry?;
+                if !table.has_records() {
+                    batch.add(table, &key, &value);
+                    continue;
+                }
+                let (is_marked, record) =
+                    (store::is_marked(&value), view.tables.open(table, value)?);
+                let data = match table {
+                    Table::Blocks => record.read(0..record.len())?,
+                    _ => record.data()?.into(),
+                };
+                batch.add_record(table, &key, &data, is_marked);
+            }
+            batch.commit(true)?;
+        }
+        Ok(Self::without_file(store))
     }
 
-    fn without_file(backend: impl redb::StorageBackend) -> Result<Self, StorageError> {
-        let path = PathBuf::new();
-        let options = DatabaseOptions { cache_bytes: 16 << 20, ..DatabaseOptions::default() };
-        let redb = builder(options)
-            .create_with_backend(backend)
-            .map_err(|error| open_error(&path, error))?;
-        Ok(Self::new(redb, path))
-    }
-
-    fn create_tables(&self, genesis: &GenesisBlock) -> Result<(), StorageError> {
-        let mut writer = Writer::begin(self, &self.inner.redb)?;
-        writer.put_meta(SCHEMA, &WITHOUT_PEG.to_be_bytes())?;
+    fn put_genesis(&self, genesis: &GenesisBlock) -> Result<(), StorageError> {
+        let mut writer = self.writer()?;
+        writer.put_meta(SCHEMA, &SCHEMA_VERSION.to_be_bytes())?;
         writer.put_genesis(genesis)?;
         if !genesis.is_forked && genesis.header.number > 0 {
             writer.start_at(genesis.header.number)?;
@@ -183,7 +192,7 @@ impl Database {
         writer.commit(Durability::Durable)
     }
 
-    /// The path of the file.
+    /// The path of the file [`FILE_NAME`](Self::FILE_NAME); empty for a database in memory.
     pub fn path(&self) -> &Path {
         &self.inner.path
     }
@@ -193,7 +202,7 @@ impl Database {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn view(&self) -> Result<Arc<View>, StorageError> {
-        View::new(&self.inner.redb, Arc::clone(&self.inner.offsets)).map(Arc::new)
+        View::new(self.inner.store.snapshot()?).map(Arc::new)
     }
 
     /// Starts a write transaction. Waits until the previous one has ended.
@@ -201,7 +210,82 @@ impl Database {
     /// # Errors
     /// Fails if the transaction cannot be started.
     pub fn writer(&self) -> Result<Writer, StorageError> {
-        Writer::begin(self, &self.inner.redb)
+        Ok(Writer { batch: Batch::begin(&self.inner.store)?, database: self.clone() })
+    }
+
+    pub(crate) fn disk(&self) -> Option<&Disk> {
+        self.inner.store.disk()
+    }
+}
+
+#[doc(hidden)]
+impl Database {
+    /// Whether an older release has created the database.
+    pub fn is_migrated(&self) -> Result<bool, StorageError> {
+        Ok(self.inner.store.snapshot()?.get(Table::Own, legacy::MIGRATED)?.is_some())
+    }
+
+    /// Opens the database in `directory` after a check of all files. After damage, it sets the tables aside, and
+    /// starts new ones that have lost all blocks.
+    pub fn open_or_restart(
+        directory: &Path,
+        genesis: &GenesisBlock,
+        options: DatabaseOptions,
+    ) -> Result<Self, StorageError> {
+        directory::mend_marker(directory)?;
+        let open =
+            |check_integrity| Self::open(directory, DatabaseOptions { check_integrity, ..options });
+        match open(true) {
+            Err(error) if error.is_damage() && directory.join(FOLDER_NAME).exists() => {
+                tracing::error!(%error, "the database starts again, and gets its blocks from other nodes");
+            }
+            opened => return opened,
+        }
+        let view = open(false).and_then(|database| database.view()).ok();
+        let head = view.map(|view| view.lost_until().unwrap_or(view.head().header.number));
+        directory::replace(directory, options.cache_bytes, |store, newest| {
+            let database = Self::without_file(Arc::clone(store));
+            database.put_genesis(genesis)?;
+            let mut writer = database.writer()?;
+            writer.set_lost_until(head.max(newest).filter(|last| *last > 0))?;
+            writer.commit(Durability::Durable)
+        })?;
+        open(false)
+    }
+
+    /// See [`DatabaseOptions::cache_bytes`].
+    pub fn cache_bytes(&self) -> usize {
+        self.inner.cache_bytes
+    }
+
+    /// The size of the files in bytes; `None` in memory.
+    pub fn file_bytes(&self) -> Option<u64> {
+        self.disk().map(Disk::bytes)
+    }
+
+    /// The first damage that any read has found, or else the write that has ended all writing.
+    pub fn fault(&self) -> Option<StorageError> {
+        self.disk()?.check().err()
+    }
+
+    /// Makes the deferred commits of a database on a disk durable.
+    pub fn flush(&self) -> Result<(), StorageError> {
+        self.disk().map_or(Ok(()), Disk::make_durable)
+    }
+
+    /// Waits for the compactions that are due.
+    pub fn settle(&self) -> Result<(), StorageError> {
+        self.disk().map_or(Ok(()), Disk::settle)
+    }
+
+    /// Lists the files for a backup; `None` in memory.
+    pub fn checkpoint(&self) -> Result<Option<Checkpoint>, StorageError> {
+        self.disk().map(Disk::checkpoint).transpose()
+    }
+
+    /// Creates the file [`FILE_NAME`](Self::FILE_NAME) for a copy of a checkpoint.
+    pub fn write_version(path: &Path) -> Result<(), StorageError> {
+        directory::write_marker(path)
     }
 }
 
@@ -211,23 +295,12 @@ pub enum Durability {
     /// The commit returns when the data is on the disk. No crash or power failure can lose it.
     Durable,
     /// The commit returns early, and views see it. After a power failure, the database is in the
-    /// state of the last durable commit.
+    /// state of the last durable commit, or of a later one.
     Deferred,
 }
 
-pub(crate) fn builder(options: DatabaseOptions) -> Builder {
-    let mut builder = redb::Database::builder();
-    builder.set_cache_size(options.cache_bytes);
-    builder.set_check_integrity_on_open(options.check_integrity);
-    builder
-}
-
-pub(crate) fn open_error(path: &Path, error: DatabaseError) -> StorageError {
-    let path = path.to_owned();
-    match error {
-        DatabaseError::DatabaseAlreadyOpen => StorageError::InUse { path },
-        error => StorageError::Open { path, source: Box::new(error.into()) },
-    }
+fn on_redb(backend: impl redb::StorageBackend) -> Result<redb::Database, StorageError> {
+    builder().create_with_backend(backend).map_err(|error| open_error(Path::new(""), error))
 }
 
 impl std::fmt::Debug for Inner {

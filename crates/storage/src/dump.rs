@@ -1,8 +1,15 @@
 //! Lists, counts and measures the raw entries of all tables.
+//!
+//! The record of a block appears as five tables, and a record in a segment file as the value of its key.
 
-use redb::{Key, ReadOnlyTable, ReadableTable, ReadableTableMetadata, Value};
+use std::collections::BTreeMap;
 
-use crate::{StorageError, View};
+use crate::{
+    StorageError, View,
+    packed::Packed,
+    store::Tables as _,
+    tables::{NAMES, Table},
+};
 
 /// The size of a table.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,102 +20,38 @@ pub struct TableSize {
     pub entries: u64,
     /// Total length of all keys and values in bytes.
     pub stored_bytes: u64,
-    /// Size of the table in the file in bytes.
+    /// Size of the table in the files in bytes. Tables that are compressed together share that size by their
+    /// lengths.
     pub file_bytes: u64,
 }
 
 /// Receives the table name, key and value of each entry.
 pub type EntryVisitor<'v> = &'v mut dyn FnMut(&'static str, &[u8], &[u8]);
 
-/// Converts keys and values to bytes. The bytes of keys sort like the keys.
-trait AsEntry: Value {
-    fn entry_bytes(value: &Self::SelfType<'_>) -> Vec<u8>;
-}
-
-impl AsEntry for u64 {
-    fn entry_bytes(value: &u64) -> Vec<u8> {
-        value.to_be_bytes().to_vec()
-    }
-}
-
-impl AsEntry for (u64, u32) {
-    fn entry_bytes((block, index): &(u64, u32)) -> Vec<u8> {
-        [&block.to_be_bytes()[..], &index.to_be_bytes()].concat()
-    }
-}
-
-impl AsEntry for () {
-    fn entry_bytes((): &()) -> Vec<u8> {
-        Vec::new()
-    }
-}
-
-impl AsEntry for &'static [u8] {
-    fn entry_bytes(value: &&[u8]) -> Vec<u8> {
-        value.to_vec()
-    }
-}
-
-impl AsEntry for &'static str {
-    fn entry_bytes(value: &&str) -> Vec<u8> {
-        value.as_bytes().to_vec()
-    }
-}
-
-impl<const N: usize> AsEntry for &'static [u8; N] {
-    fn entry_bytes(value: &&[u8; N]) -> Vec<u8> {
-        value.to_vec()
-    }
-}
-
-trait AnyTable {
-    fn size(&self, name: &'static str) -> Result<TableSize, StorageError>;
-    fn entries(&self) -> Result<u64, StorageError>;
-    fn visit(&self, name: &'static str, visitor: EntryVisitor<'_>) -> Result<(), StorageError>;
-}
-
-impl<K: Key + AsEntry + 'static, V: AsEntry + 'static> AnyTable for ReadOnlyTable<K, V> {
-    fn size(&self, name: &'static str) -> Result<TableSize, StorageError> {
-        let stats = self.stats()?;
-        let file_bytes = stats.stored_bytes() + stats.metadata_bytes() + stats.fragmented_bytes();
-        Ok(TableSize { name, entries: self.len()?, stored_bytes: stats.stored_bytes(), file_bytes })
-    }
-
-    fn entries(&self) -> Result<u64, StorageError> {
-        Ok(self.len()?)
-    }
-
-    fn visit(&self, name: &'static str, visitor: EntryVisitor<'_>) -> Result<(), StorageError> {
-        for entry in self.iter()? {
-            let (key, value) = entry?;
-            visitor(name, &K::entry_bytes(&key.value()), &V::entry_bytes(&value.value()));
-        }
-        Ok(())
-    }
-}
-
 impl View {
-    fn tables(&self) -> [(&'static str, &dyn AnyTable); 18] {
-        [
-            ("meta", &self.meta),
-            ("headers", &self.headers),
-            ("numbers", &self.numbers),
-            ("bodies", &self.bodies),
-            ("senders", &self.senders),
-            ("receipts", &self.receipts),
-            ("access_lists", &self.access_lists),
-            ("transactions", &self.transactions),
-            ("logs", &self.logs),
-            ("accounts", &self.accounts),
-            ("slots", &self.slots),
-            ("codes", &self.codes),
-            ("nodes", &self.nodes),
-            ("account_history", &self.account_history),
-            ("slot_history", &self.slot_history),
-            ("node_history", &self.node_history),
-            ("changes", &self.changes),
-            ("tries", &self.tries),
-        ]
+    /// The keys and values of the table `name`.
+    pub(crate) fn entries(
+        &self,
+        name: &'static str,
+    ) -> impl Iterator<Item = Result<[Vec<u8>; 2], StorageError>> {
+        let table = Table::named(name);
+        self.tables.all(table).map(move |entry| {
+            let (key, value) = entry?;
+            let block = || {
+                let record = self.tables.record(Table::Blocks, &key)?;
+                Packed::open(record.ok_or_else(|| StorageError::missing(name, &key))?)
+            };
+            let value = match name {
+                "headers" => block()?.header.encode(),
+                "bodies" => block()?.values()?.body,
+                "senders" => block().and_then(|it| it.senders(0..it.chunks()))?,
+                "receipts" => block()?.values()?.receipts,
+                "access_lists" => block()?.access_list()?.unwrap_or_default(),
+                _ if table.has_records() => self.tables.open(table, value)?.data()?,
+                _ => value.to_vec(),
+            };
+            Ok([key.to_vec(), value])
+        })
     }
 
     /// Returns the number of entries of each table, without reading them.
@@ -116,15 +59,46 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn table_entries(&self) -> Result<Vec<(&'static str, u64)>, StorageError> {
-        self.tables().into_iter().map(|(name, table)| Ok((name, table.entries()?))).collect()
+        NAMES.into_iter().map(|name| Ok((name, self.tables.count(Table::named(name))?))).collect()
     }
 
-    /// Returns the sizes of all tables. This reads every page of the database.
+    /// Returns the sizes of all tables. This reads the whole database.
     ///
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn table_sizes(&self) -> Result<Vec<TableSize>, StorageError> {
-        self.tables().into_iter().map(|(name, table)| table.size(name)).collect()
+        let home = |name| if name == "access_lists" { Table::Blocks } else { Table::named(name) };
+        // For each table: the length of its contents, of its entries in the tree, and of its records.
+        let mut totals: BTreeMap<Table, [u64; 3]> = BTreeMap::new();
+        let mut sizes = Vec::new();
+        for name in NAMES {
+            let mut size = TableSize { name, entries: 0, stored_bytes: 0, file_bytes: 0 };
+            for entry in self.entries(name) {
+                size.entries += 1;
+                size.stored_bytes += entry?.iter().map(|it| it.len() as u64).sum::<u64>();
+            }
+            totals.entry(home(name)).or_default()[0] += size.stored_bytes;
+            sizes.push(size);
+        }
+        for (table, [contents, in_tree, records]) in &mut totals {
+            if !table.has_records() {
+                *in_tree = *contents;
+                continue;
+            }
+            for entry in self.tables.all(*table) {
+                let (key, value) = entry?;
+                *in_tree += (key.len() + value.len()) as u64;
+                *records += self.tables.open(*table, value)?.file_bytes();
+            }
+        }
+        let all_in_tree = totals.values().map(|it| it[1]).sum();
+        let tree_bytes = self.tables.tree_bytes().unwrap_or(all_in_tree);
+        for size in &mut sizes {
+            let [contents, in_tree, records] = totals[&home(size.name)];
+            let bytes = records + share(tree_bytes, in_tree, all_in_tree);
+            size.file_bytes = share(bytes, size.stored_bytes, contents);
+        }
+        Ok(sizes)
     }
 
     /// Passes all entries of the named tables to `visitor`, in order. Without names, this covers
@@ -137,9 +111,11 @@ impl View {
         names: &[impl AsRef<str>],
         visitor: EntryVisitor<'_>,
     ) -> Result<(), StorageError> {
-        for (name, table) in self.tables() {
+        for name in NAMES {
             if names.is_empty() || names.iter().any(|requested| requested.as_ref() == name) {
-                table.visit(name, visitor)?;
+                for entry in self.entries(name) {
+                    entry.map(|[key, value]| visitor(name, &key, &value))?;
+                }
             }
         }
         Ok(())
@@ -147,6 +123,10 @@ impl View {
 
     /// The names of all tables.
     pub fn table_names(&self) -> [&'static str; 18] {
-        self.tables().map(|(name, _)| name)
+        NAMES
     }
+}
+
+fn share(bytes: u64, part: u64, whole: u64) -> u64 {
+    u64::try_from(u128::from(bytes) * u128::from(part) / u128::from(whole.max(1))).unwrap_or(bytes)
 }

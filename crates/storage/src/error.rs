@@ -1,12 +1,16 @@
 //! Errors of the database.
 
-use std::{io, path::PathBuf, sync::Arc};
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use alloy_primitives::{B256, hex};
 use warpline_trie::TrieError;
 
 use crate::{
-    gap::MissingBlock,
+    gap::{ExpiredBlock, MissingBlock},
     tables::{FILE_NAME, SCHEMA_VERSION},
 };
 
@@ -103,7 +107,7 @@ pub enum StorageError {
         source: Arc<StorageError>,
     },
     /// The data is on another node. The [`kind`](Self::kind) says whether that is the upstream node of a fork, or
-    /// a node with the blocks before a snapshot.
+    /// a node with older blocks.
     #[error(transparent)]
     Forked(Box<dyn std::error::Error + Send + Sync>),
     /// The block is not a child of the head.
@@ -121,7 +125,7 @@ pub enum StorageError {
     /// A trie cannot be read or changed.
     #[error(transparent)]
     Trie(#[from] TrieError),
-    /// The file system failed.
+    /// The file system failed. The source has the kind `InvalidData` if the file is damaged.
     #[error("{}: {source}", .path.display())]
     Io {
         /// Path of the file or folder.
@@ -151,6 +155,8 @@ pub enum StorageErrorKind {
     Pruned,
     /// The block is before the snapshot from which the database has started.
     BeforeSnapshot(MissingBlock),
+    /// The database has removed the block, because it keeps only a window of history.
+    Expired(ExpiredBlock),
     /// The upstream node of a forked chain has not supplied a value.
     Upstream,
     /// A search exceeded its deadline.
@@ -171,6 +177,7 @@ impl StorageError {
             Self::InUse { .. } => Kind::InUse,
             Self::Schema { .. } => Kind::Schema,
             Self::Open { source, .. } | Self::Redb(source) if is_damage(source) => Kind::Damaged,
+            Self::Io { source, .. } if source.kind() == io::ErrorKind::InvalidData => Kind::Damaged,
             Self::Open { .. } | Self::Redb(_) | Self::Io { .. } => Kind::Io,
             Self::TimedOut => Kind::TimedOut,
             Self::Trie(_) if self.is_timeout() => Kind::TimedOut,
@@ -178,9 +185,9 @@ impl StorageError {
             Self::Ahead { .. } => Kind::Ahead,
             Self::Pruned { .. } => Kind::Pruned,
             Self::Unwritten { source, .. } => source.kind(),
-            Self::Forked(error) => error
-                .downcast_ref::<MissingBlock>()
-                .map_or(Kind::Upstream, |it| Kind::BeforeSnapshot(*it)),
+            Self::Forked(error) => (error.downcast_ref().copied().map(Kind::BeforeSnapshot))
+                .or_else(|| error.downcast_ref().copied().map(Kind::Expired))
+                .unwrap_or(Kind::Upstream),
             Self::Disconnected { .. } => Kind::Disconnected,
         }
     }
@@ -205,6 +212,10 @@ impl StorageError {
     /// disappear without a new import.
     pub fn is_damage(&self) -> bool {
         self.kind() == StorageErrorKind::Damaged
+    }
+
+    pub(crate) fn io(path: &Path) -> impl Fn(io::Error) -> Self {
+        move |source| Self::Io { path: path.to_owned(), source }
     }
 
     pub(crate) fn damaged(table: &'static str, key: &[u8], source: alloy_rlp::Error) -> Self {

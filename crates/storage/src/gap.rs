@@ -1,4 +1,4 @@
-//! The blocks that a database lacks because it has started from a snapshot.
+//! The blocks that a database lacks because it has started from a snapshot, or because they have expired.
 //!
 //! ```text
 //! block 0   (gap)   blocks of the snapshot   later blocks
@@ -8,6 +8,8 @@
 
 /// Key of the last block of the gap in the table `meta`.
 pub(crate) const LAST_MISSING: &str = "last_missing";
+/// The table `meta` has this key if blocks have expired.
+pub(crate) const EXPIRES: &str = "expires";
 
 /// A read needs a block from before the snapshot at which the database has started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -17,6 +19,20 @@ pub(crate) const LAST_MISSING: &str = "last_missing";
 )]
 #[non_exhaustive]
 pub struct MissingBlock {
+    /// The number of the requested block.
+    pub number: u64,
+    /// The number of the last block that the database lacks.
+    pub last: u64,
+}
+
+/// A read needs a block that the database has removed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "pruned history unavailable: block {number} has expired, and this node lacks the blocks 1 to {last}. Use an \
+     archive node"
+)]
+#[non_exhaustive]
+pub struct ExpiredBlock {
     /// The number of the requested block.
     pub number: u64,
     /// The number of the last block that the database lacks.

@@ -1,6 +1,6 @@
 //! The database of a node: blocks, the current state and its tries, and the history of both.
 //!
-//! A [`Database`] is a single file (redb). A [`Writer`] adds a block with its receipts, state, trie
+//! A [`Database`] is a folder with segment files and an LSM tree. A [`Writer`] adds a block with its receipts, state, trie
 //! nodes and indices in one transaction. A [`View`] is a snapshot for any number of threads. From a
 //! view, a [`StateView`] gives the state after any block whose history is available. It is a
 //! [`StateSource`](warpline_primitives::StateSource) for the engine and a
@@ -13,20 +13,25 @@ mod codec;
 mod database;
 mod deposit;
 mod deprecated;
+mod directory;
 mod dump;
 mod entries;
 mod error;
+mod frame;
 mod gap;
 mod genesis;
+mod legacy;
+mod log;
 mod logs;
 mod nodes;
-mod offsets;
+mod packed;
 mod past;
 mod peg;
 mod schema;
 mod senders;
 mod snapshot;
 mod state;
+mod store;
 mod tables;
 mod view;
 mod write;
@@ -38,7 +43,7 @@ pub use codec::{StateEntry, StoredAccount, StoredHeader};
 pub use database::{Database, DatabaseOptions, Durability};
 pub use dump::{EntryVisitor, TableSize};
 pub use error::{StorageError, StorageErrorKind};
-pub use gap::MissingBlock;
+pub use gap::{ExpiredBlock, MissingBlock};
 pub use genesis::GenesisBlock;
 pub use logs::{LogQuery, LogSearch};
 pub use senders::{is_impersonated, with_sender};
@@ -47,3 +52,8 @@ pub use state::StateView;
 pub use tables::SCHEMA_VERSION;
 pub use view::{TransactionPlace, View};
 pub use write::{ExecutedBlock, ResumeError, Resumption, Writer};
+#[doc(hidden)]
+pub use {
+    block::BlockReader,
+    store::{Checkpoint, CheckpointFile},
+};

@@ -3,11 +3,13 @@
 use std::{cmp::Reverse, collections::BinaryHeap, ops::RangeInclusive};
 
 use alloy_primitives::{Address, B256};
+use parking_lot::Mutex;
 
 use crate::{
     StorageError, View,
     codec::Malformed,
-    tables::{LogTerm, log_key, version_of},
+    store::{self, LAST_KEY},
+    tables::{LogTerm, Table, log_key, version_of},
 };
 
 /// The work of a lookup from the root of the index, as a multiple of a step to the next entry.
@@ -46,21 +48,22 @@ impl LogQuery {
 pub struct LogSearch<'v> {
     view: &'v View,
     last: u64,
-    conditions: Vec<Condition<'v>>,
+    conditions: Vec<Condition>,
     work: u64,
 }
 
 /// The terms of which a log needs one.
-struct Condition<'v> {
-    cursors: Vec<(LogTerm, Entries<'v>)>,
+struct Condition {
+    cursors: Vec<(LogTerm, Entries)>,
     /// The next block of each cursor that has one, with the cursor's index.
     next: BinaryHeap<Reverse<(u64, usize)>>,
 }
 
-type Entries<'v> = redb::Range<'v, &'static [u8], ()>;
+/// The mutex is never locked. It only makes a search `Sync`.
+type Entries = Mutex<store::Entries>;
 
-fn next_block(entries: &mut Entries<'_>) -> Result<Option<u64>, StorageError> {
-    Ok(entries.next().transpose()?.map(|(key, _)| version_of(key.value())))
+fn next_block(entries: &mut Entries) -> Result<Option<u64>, StorageError> {
+    Ok(entries.get_mut().next().transpose()?.map(|(key, _)| version_of(&key)))
 }
 
 impl LogSearch<'_> {
@@ -84,7 +87,7 @@ impl LogSearch<'_> {
                 let (mut found, mut steps) = (Some(block), 0);
                 while found.is_some_and(|found| found < number) {
                     if steps == MAX_STEPS {
-                        *entries = self.view.log_entries(*term, number..=self.last)?;
+                        *entries = self.view.log_entries(*term, number..=self.last);
                         self.work += LOOKUP_WORK;
                     }
                     found = next_block(entries)?;
@@ -128,7 +131,7 @@ impl View {
         for terms in conditions {
             let (mut cursors, mut next) = (Vec::new(), BinaryHeap::new());
             for (index, term) in terms.into_iter().enumerate() {
-                let mut entries = self.log_entries(term, first..=last)?;
+                let mut entries = self.log_entries(term, first..=last);
                 next.extend(next_block(&mut entries)?.map(|block| Reverse((block, index))));
                 cursors.push((term, entries));
                 search.work += LOOKUP_WORK;
@@ -160,13 +163,9 @@ impl View {
         Ok(found)
     }
 
-    fn log_entries(
-        &self,
-        term: LogTerm,
-        range: RangeInclusive<u64>,
-    ) -> Result<Entries<'_>, StorageError> {
+    fn log_entries(&self, term: LogTerm, range: RangeInclusive<u64>) -> Entries {
         let (first, last) = (log_key(term, *range.start()), log_key(term, *range.end()));
-        Ok(self.logs.range::<&[u8]>(&*first..=&*last)?)
+        Mutex::new(self.tables.range(Table::Logs, &first, &last))
     }
 
     /// Lists all contracts that have logs. `None` if there are more than [`MAX_CONTRACTS`].
@@ -174,9 +173,11 @@ impl View {
         let mut contracts = Vec::new();
         // The entries of contracts are the last ones of the table.
         let mut start = log_key(LogTerm::Address(Address::ZERO), 0);
-        while let Some((key, _)) = self.logs.range::<&[u8]>(&*start..)?.next().transpose()? {
-            let address = key.value().get(1..=Address::len_bytes()).map(Address::from_slice);
-            let damaged = || StorageError::damaged("logs", key.value(), Malformed::InputTooShort);
+        while let Some((key, _)) =
+            self.tables.range(Table::Logs, &start, LAST_KEY).next().transpose()?
+        {
+            let address = key.get(1..=Address::len_bytes()).map(Address::from_slice);
+            let damaged = || StorageError::damaged("logs", &key, Malformed::InputTooShort);
             let term = LogTerm::Address(address.ok_or_else(damaged)?);
             if contracts.len() == MAX_CONTRACTS {
                 return Ok(None);

@@ -3,7 +3,7 @@
 //! The database stores branches and extensions with more than [`MAX_UNSTORED`] leaves below them. Others
 //! are made from their accounts or slots, which are adjacent in the tables. Most changed nodes of a
 //! large trie have few leaves, so this saves most of the writing. A database from schema 1 also has
-//! nodes with few leaves. Each stays valid until a block changes it, and is then removed.
+//! nodes with few leaves. Each stays valid, and is removed when it loses a leaf.
 //!
 //! The history of a node has one version per group of blocks that changed it:
 //!
@@ -27,7 +27,9 @@ use warpline_trie::{
 use crate::{
     StateView, StorageError,
     codec::{Malformed, raw_item},
-    tables::{node_key, versioned_node},
+    state::{decode_account, decode_slot},
+    store::Tables as _,
+    tables::{Table, node_key, versioned},
 };
 
 /// Largest number of leaves below a node that is not stored. Making such a node takes a hash for each
@@ -167,19 +169,19 @@ impl StateView {
         if let Some(past) = self.past()? {
             return past.node(self, trie, path);
         }
-        let key = node_key(trie, path);
-        let current = self.view().nodes.get(&*key)?;
-        let current = current.as_ref().map(|node| node.value());
+        let (key, tables) = (node_key(trie, path), &self.view().tables);
+        let current = tables.get(Table::Nodes, &key)?;
+        let current = current.as_deref();
         if self.is_head() {
             return Ok(current.map(<[u8]>::to_vec));
         }
         let damaged = |error| StorageError::damaged("node_history", &key, error);
-        let first = versioned_node(&key, self.number() + 1);
-        let last = versioned_node(&key, u64::MAX);
-        let history = &self.view().node_history;
+        let first = versioned(&key, self.number() + 1);
+        let last = versioned(&key, u64::MAX);
         let mut node = Rebuild::default();
-        for entry in history.range::<&[u8]>(&*first..=&*last)? {
-            if let Progress::Complete(node) = node.add(entry?.1.value()).map_err(damaged)? {
+        for entry in tables.range(Table::NodeHistory, &first, &last) {
+            let version = tables.open(Table::NodeHistory, entry?.1)?.data()?;
+            if let Progress::Complete(node) = node.add(&version).map_err(damaged)? {
                 return Ok(node);
             }
         }
@@ -195,20 +197,23 @@ impl StateView {
         Ok(node_above(path.len(), self.leaves_below(trie, path)?))
     }
 
-    /// The accounts or slots below `path`, as leaves.
+    /// The accounts or slots below `path`, as leaves. There are few, because the node above them
+    /// would be stored otherwise.
     fn leaves_below(&self, trie: TrieKey, path: &Nibbles) -> Result<Vec<Leaf>, StorageError> {
-        Ok(match trie {
-            TrieKey::Accounts => {
-                let accounts = self.accounts_below(path)?.into_iter();
-                accounts
-                    .map(|(key, it)| (key, account_leaf(&it.account, it.storage_root)))
-                    .collect()
+        let mut leaves = Vec::new();
+        self.each_leaf(trie, path, |key, value| {
+            if leaves.len() == MAX_UNSTORED {
+                return Err(StorageError::missing("nodes", &node_key(trie, path)));
             }
-            TrieKey::Storage(account) => {
-                let slots = self.slots_below(account, path)?.into_iter();
-                slots.map(|(key, value)| (key, storage_leaf(value))).collect()
-            }
-        })
+            let leaf = match trie {
+                TrieKey::Accounts => decode_account(key, value)
+                    .map(|it| account_leaf(&it.account, it.storage_root))?,
+                TrieKey::Storage(_) => storage_leaf(decode_slot(key, value)?),
+            };
+            leaves.push((key, leaf));
+            Ok(())
+        })?;
+        Ok(leaves)
     }
 }
 

@@ -22,7 +22,12 @@ use warpline_trie::{
     DamagedNode, NodeUpdates, TrieError, TrieId, TrieKey, account_leaf, change_leaves, storage_leaf,
 };
 
-use crate::{StateView, StorageError, StoredAccount, write::ChangedSlots};
+use crate::{
+    StateView, StorageError, StoredAccount,
+    store::LAST_KEY,
+    tables::{Table, version_of},
+    write::ChangedSlots,
+};
 
 /// What distinguishes the tries of a state from later ones that are stored.
 #[derive(Debug)]
@@ -38,8 +43,9 @@ impl PastTries {
     /// Returns `None` if the database stores the tries of `state`.
     pub(crate) fn of(state: &StateView) -> Result<Option<Self>, StorageError> {
         let (view, number) = (state.view(), state.number());
-        let last = match view.tries.range(number + 1..)?.next().transpose()? {
-            Some((last, first)) if first.value() <= number => last.value(),
+        let mut groups = view.tables.range(Table::Tries, &(number + 1).to_be_bytes(), LAST_KEY);
+        let last = match groups.next().transpose()? {
+            Some((last, first)) if version_of(&first) <= number => version_of(&last),
             _ => return Ok(None),
         };
         let mut changed: BTreeMap<B256, BTreeSet<B256>> = BTreeMap::new();

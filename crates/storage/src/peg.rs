@@ -1,9 +1,13 @@
 //! What the node of a chain with a peg stores and reads besides blocks.
 
 use alloy_primitives::U256;
-use redb::ReadableTable as _;
 
-use crate::{StorageError, StoredAccount, View, Writer, schema::WITH_PEG};
+use crate::{
+    StorageError, View, Writer,
+    state::decode_account,
+    store::Tables as _,
+    tables::{Table, hash_in},
+};
 
 /// Key of the peg's record in the table `meta`.
 const PEG: &str = "peg";
@@ -14,7 +18,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn peg_record(&self) -> Result<Option<Box<[u8]>>, StorageError> {
-        Ok(self.meta.get(PEG)?.map(|record| record.value().into()))
+        Ok(self.tables.get(Table::Meta, PEG.as_bytes())?.map(|record| (*record).into()))
     }
 
     /// Returns the sum of all balances after the head in wei, at most `U256::MAX`. Reads all accounts.
@@ -22,23 +26,20 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn total_balance(&self) -> Result<U256, StorageError> {
-        self.accounts.iter()?.try_fold(U256::ZERO, |total, entry| {
+        self.tables.all(Table::Accounts).try_fold(U256::ZERO, |total, entry| {
             let (key, value) = entry?;
-            let stored = StoredAccount::decode(value.value())
-                .map_err(|error| StorageError::damaged("accounts", key.value(), error))?;
+            let stored = decode_account(hash_in(&key), &value)?;
             Ok(total.saturating_add(stored.account.balance))
         })
     }
 }
 
 impl Writer {
-    /// Stores the node's record of the peg. From then on, releases that would ignore the record refuse
-    /// the database.
+    /// Stores the node's record of the peg.
     ///
     /// # Errors
     /// Fails if the database cannot be written.
     pub fn put_peg_record(&mut self, record: &[u8]) -> Result<(), StorageError> {
-        self.raise_schema(WITH_PEG)?;
         self.put_meta(PEG, record)
     }
 }

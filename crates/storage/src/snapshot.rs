@@ -6,7 +6,8 @@
 //! key      length (8 bytes) ++ bytes                      a value has the same form
 //! ```
 //!
-//! The stream passes between two running programs and is never stored, so it has no migrations.
+//! The stream passes between two running programs and is never stored, so it has no migrations. It has the
+//! [older tables](crate::legacy), because callers expect a single file. Opening that file migrates it.
 
 use std::{
     fs::File,
@@ -14,22 +15,19 @@ use std::{
     path::Path,
 };
 
-use redb::{
-    Key, ReadOnlyTable, ReadableTable as _, ReadableTableMetadata as _, TableDefinition, Value,
-};
-
 use crate::{
     Database, DatabaseOptions, StorageError, View,
-    database::{builder, open_error},
-    schema,
-    tables::{self, FILE_NAME},
+    directory::{self, builder, open_error},
+    legacy::{Access, Row},
+    schema::SCHEMA,
+    tables::{FILE_NAME, NAMES, Table},
 };
 
 /// The schema in the stream. Later schemas have the same tables, and `meta` has the schema of the database.
 const STREAM_SCHEMA: u32 = 3;
 
-/// Approximate size of one write transaction. redb keeps a list of its pages in memory.
-const TRANSACTION_BYTES: usize = 256 << 20;
+/// Approximate size of one write transaction.
+const TRANSACTION_BYTES: usize = 32 << 20;
 
 /// Why a snapshot cannot be sent or received.
 #[derive(Debug, thiserror::Error)]
@@ -71,13 +69,13 @@ impl View {
     /// Fails if the database cannot be read, or if `out` fails.
     pub fn send_snapshot(&self, out: &mut dyn Write) -> Result<(), SnapshotError> {
         out.write_all(&STREAM_SCHEMA.to_be_bytes()).map_err(SnapshotError::Stream)?;
-        TABLES.iter().try_for_each(|table| (table.send)(self, out))?;
+        NAMES.into_iter().try_for_each(|name| send(self, name, out))?;
         out.flush().map_err(SnapshotError::Stream)
     }
 }
 
 impl Database {
-    /// The name of the database's file in its directory.
+    /// The name of the file that marks a directory as a database, and has its version.
     pub const FILE_NAME: &str = FILE_NAME;
 
     /// Creates the file `path` from the output of [`View::send_snapshot`].
@@ -96,8 +94,11 @@ impl Database {
         }
         File::create_new(path)
             .map_err(|source| StorageError::Io { path: path.to_owned(), source })?;
-        let redb = builder(options).create(path).map_err(|error| open_error(path, error))?;
-        TABLES.iter().try_for_each(|table| (table.receive)(input, &redb))
+        let redb = builder()
+            .set_cache_size(options.cache_bytes)
+            .create(path)
+            .map_err(|error| open_error(path, error))?;
+        NAMES.into_iter().try_for_each(|name| receive(input, &redb, name))
     }
 
     /// Locks the database in `directory` without writing to it.
@@ -105,84 +106,46 @@ impl Database {
     /// # Errors
     /// The errors of [`open`](Self::open).
     pub fn lock(directory: &Path, options: DatabaseOptions) -> Result<ReadLock, StorageError> {
-        let path = directory.join(FILE_NAME);
-        if matches!(path.try_exists(), Ok(false)) {
-            return Err(StorageError::Absent { path });
-        }
-        let open = warpline_format::inspect(&builder(options), &path);
-        let open = open.map_err(|error| open_error(&path, error))?;
-        schema::check(&open)?;
+        let (open, _) = directory::inspect(&directory.join(FILE_NAME), options.check_integrity)?;
         Ok(ReadLock { _open: open })
     }
 }
 
-/// Copies all tables of `view` into an empty database.
-pub(crate) fn copy(view: &View, redb: &redb::Database) -> Result<(), SnapshotError> {
-    TABLES.iter().try_for_each(|table| {
-        let mut stream = Vec::new();
-        (table.send)(view, &mut stream)?;
-        (table.receive)(&mut &stream[..], redb)
-    })
-}
-
-/// Both directions for one table.
-struct Transfer {
-    send: fn(&View, &mut dyn Write) -> Result<(), SnapshotError>,
-    receive: fn(&mut dyn Read, &redb::Database) -> Result<(), SnapshotError>,
-}
-
-macro_rules! transfers {
-    ($($field:ident: $table:ident),+) => {[$(Transfer {
-        send: |view, out| send(&view.$field, out),
-        receive: |input, redb| receive(input, redb, tables::$table),
-    }),+]};
-}
-
-const TABLES: [Transfer; 18] = transfers!(
-    meta: META, headers: HEADERS, numbers: NUMBERS, bodies: BODIES, senders: SENDERS,
-    receipts: RECEIPTS, access_lists: ACCESS_LISTS, transactions: TRANSACTIONS, logs: LOGS,
-    accounts: ACCOUNTS, slots: SLOTS, codes: CODES, nodes: NODES, account_history: ACCOUNT_HISTORY,
-    slot_history: SLOT_HISTORY, node_history: NODE_HISTORY, changes: CHANGES, tries: TRIES
-);
-
-// A new table does not compile until snapshots contain it.
-const _: fn(&View) -> [&'static str; TABLES.len()] = View::table_names;
-
-fn send<K: Key + 'static, V: Value + 'static>(
-    table: &ReadOnlyTable<K, V>,
-    out: &mut dyn Write,
-) -> Result<(), SnapshotError> {
+fn send(view: &View, name: &'static str, out: &mut dyn Write) -> Result<(), SnapshotError> {
     let mut write = |bytes: &[u8]| out.write_all(bytes).map_err(SnapshotError::Stream);
-    write(&table.len()?.to_be_bytes())?;
-    for entry in table.iter()? {
-        let (key, value) = entry?;
-        for bytes in [K::as_bytes(&key.value()).as_ref(), V::as_bytes(&value.value()).as_ref()] {
+    // The oldest schema that knows a gap, or the record of a peg.
+    let schema = if view.lacks(1) { 4 } else { 2 + u32::from(view.peg_record()?.is_some()) };
+    let access = Access::of(name);
+    write(&view.tables.len(Table::named(name))?.to_be_bytes())?;
+    for entry in view.entries(name) {
+        let [key, mut value] = entry?;
+        if name == "meta" && key == SCHEMA.as_bytes() {
+            value = schema.to_be_bytes().into();
+        }
+        for bytes in access.swapped(&key, &value) {
             write(&(bytes.len() as u64).to_be_bytes())?;
-            write(bytes)?;
+            write(&bytes)?;
         }
     }
     Ok(())
 }
 
-fn receive<K: Key + 'static, V: Value + 'static>(
-    input: &mut dyn Read,
-    redb: &redb::Database,
-    definition: TableDefinition<'_, K, V>,
-) -> Result<(), SnapshotError> {
+fn receive(input: &mut dyn Read, redb: &redb::Database, name: &str) -> Result<(), SnapshotError> {
     let mut remaining = u64::from_be_bytes(array(input).map_err(SnapshotError::Stream)?);
-    let (mut key, mut value) = (Vec::new(), Vec::new());
+    let access = Access::of(name);
     loop {
-        let transaction = redb.begin_write()?;
-        let mut table = transaction.open_table(definition)?;
-        let mut bytes = 0;
+        let (mut rows, mut bytes) = (Vec::new(), 0);
         while remaining > 0 && bytes < TRANSACTION_BYTES {
-            field(input, K::fixed_width(), &mut key).map_err(SnapshotError::Stream)?;
-            field(input, V::fixed_width(), &mut value).map_err(SnapshotError::Stream)?;
-            table.insert(K::from_bytes(&key), V::from_bytes(&value))?;
-            bytes += key.len() + value.len();
+            let mut row = Row::default();
+            for (value, width) in row.iter_mut().zip(access.widths) {
+                field(input, width, value).map_err(SnapshotError::Stream)?;
+                bytes += value.len();
+            }
+            rows.push(row);
             remaining -= 1;
         }
-        drop(table);
+        let transaction = redb.begin_write()?;
+        (access.write)(&transaction, name, &rows)?;
         transaction.commit()?;
         if remaining == 0 {
             return Ok(());

@@ -13,9 +13,9 @@ use warpline_trie::{StateTrie, TrieKey};
 use crate::{
     StorageError, View,
     codec::{self, StoredAccount},
-    nodes::MAX_UNSTORED,
     past::PastTries,
-    tables::{node_key, slot_key, versioned},
+    store::{Cursor, Tables as _, Value},
+    tables::{Table, hash_in, leaf_keys, slot_key, version_of, versioned},
 };
 
 /// The state after a block. Cheap to clone.
@@ -29,20 +29,6 @@ pub struct StateView {
     deadline: Option<Instant>,
     /// What the tries need if the database stores only later ones. Computed when needed.
     past: Arc<OnceLock<Option<PastTries>>>,
-}
-
-/// Returns the smallest and the largest key that start with `path`.
-pub(crate) fn bounds(path: &Nibbles) -> (B256, B256) {
-    let (mut first, mut last) = (B256::ZERO, B256::repeat_byte(0xff));
-    for (index, nibble) in path.iter().enumerate() {
-        let (byte, is_high) = (index / 2, index % 2 == 0);
-        let put = |hash: &mut B256, rest: u8| {
-            hash[byte] = if is_high { nibble << 4 | rest } else { hash[byte] & 0xf0 | nibble };
-        };
-        put(&mut first, 0);
-        put(&mut last, 0xf);
-    }
-    (first, last)
 }
 
 impl StateView {
@@ -111,146 +97,87 @@ impl StateView {
         Ok(self.past.get().and_then(Option::as_ref))
     }
 
-    /// Reads an account by its hashed address.
-    pub(crate) fn hashed_account(&self, key: B256) -> Result<Option<StoredAccount>, StorageError> {
+    /// Reads a stored account or slot.
+    fn value(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
         if !self.is_head {
-            let history = &self.view.account_history;
-            let (first, last): ([u8; 40], [u8; 40]) =
-                (versioned(&key.0, self.number + 1), versioned(&key.0, u64::MAX));
-            if let Some(entry) = history.range::<&[u8; 40]>(&first..=&last)?.next() {
-                let (key, old) = entry?;
-                let old = old.value();
-                let decode = |bytes| {
-                    StoredAccount::decode(bytes).map_err(|error| {
-                        StorageError::damaged("account_history", key.value(), error)
-                    })
-                };
-                return (!old.is_empty()).then(|| decode(old)).transpose();
+            let (first, last) = (versioned(key, self.number + 1), versioned(key, u64::MAX));
+            if let Some(entry) = self.view.tables.range(table.history(), &first, &last).next() {
+                return Ok(Some(entry?.1).filter(|old| !old.is_empty()));
             }
         }
-        let Some(stored) = self.view.accounts.get(&key.0)? else { return Ok(None) };
-        decode_account(key, stored.value()).map(Some)
+        self.view.tables.get(table, key)
+    }
+
+    /// Reads an account by its hashed address.
+    pub(crate) fn hashed_account(&self, key: B256) -> Result<Option<StoredAccount>, StorageError> {
+        self.value(Table::Accounts, &key.0)?.map(|stored| decode_account(key, &stored)).transpose()
     }
 
     /// Reads a slot by its hashed address and hashed slot number.
     pub(crate) fn hashed_slot(&self, account: B256, slot: B256) -> Result<U256, StorageError> {
-        let key = slot_key(account, slot);
-        if !self.is_head {
-            let history = &self.view.slot_history;
-            let (first, last): ([u8; 72], [u8; 72]) =
-                (versioned(&key, self.number + 1), versioned(&key, u64::MAX));
-            if let Some(entry) = history.range::<&[u8; 72]>(&first..=&last)?.next() {
-                let (key, old) = entry?;
-                return codec::decode_slot(old.value())
-                    .map_err(|error| StorageError::damaged("slot_history", key.value(), error));
-            }
-        }
-        let Some(stored) = self.view.slots.get(&key)? else { return Ok(U256::ZERO) };
-        decode_slot(&key, stored.value())
+        let stored = self.value(Table::Slots, &slot_key(account, slot))?;
+        stored.map_or(Ok(U256::ZERO), |stored| decode_slot(slot, &stored))
     }
 
-    /// Returns all accounts whose hashed addresses start with `path`, in order. There are only a few,
-    /// because the node above them would be stored otherwise.
-    ///
-    /// Some may have been removed since, and the current accounts may be newer. So this searches the
-    /// current accounts first, and then the history.
-    pub(crate) fn accounts_below(
+    /// Passes the hashed keys below `path` that have a value in this state to `visit`, in order, with that value.
+    pub(crate) fn each_leaf<E: From<StorageError>>(
         &self,
+        trie: TrieKey,
         path: &Nibbles,
-    ) -> Result<Vec<(B256, StoredAccount)>, StorageError> {
-        let (first, last) = bounds(path);
-        let mut found = Vec::new();
-        for entry in self.view.accounts.range::<&[u8; 32]>(&first.0..=&last.0)? {
-            self.check_deadline()?;
-            let (key, current) = entry?;
-            let key = B256::from(*key.value());
-            let account = match self.is_head {
-                true => Some(decode_account(key, current.value())?),
-                false => self.hashed_account(key)?,
-            };
-            found.extend(account.map(|account| (key, account)));
-            check_few(TrieKey::Accounts, path, found.len())?;
-        }
-        if self.is_head {
-            return Ok(found);
-        }
-        let (mut next, end): ([u8; 40], [u8; 40]) =
-            (versioned(&first.0, 0), versioned(&last.0, u64::MAX));
-        while let Some(entry) =
-            self.view.account_history.range::<&[u8; 40]>(&next..=&end)?.next().transpose()?
-        {
-            self.check_deadline()?;
-            let key = B256::from_slice(&entry.0.value()[..32]);
-            if self.view.accounts.get(&key.0)?.is_none() {
-                found.extend(self.hashed_account(key)?.map(|account| (key, account)));
-                check_few(TrieKey::Accounts, path, found.len())?;
-            }
-            next = versioned(&key.0, u64::MAX);
-        }
-        found.sort_unstable_by_key(|(key, _)| *key);
-        Ok(found)
-    }
-
-    /// Like [`accounts_below`](Self::accounts_below), for the slots of an account.
-    pub(crate) fn slots_below(
-        &self,
-        account: B256,
-        path: &Nibbles,
-    ) -> Result<Vec<(B256, U256)>, StorageError> {
-        let trie = TrieKey::Storage(account);
-        let (first, last) = bounds(path);
-        let (first, last) = (slot_key(account, first), slot_key(account, last));
-        let mut found = Vec::new();
-        let read = |slot: B256| {
-            let value = self.hashed_slot(account, slot)?;
-            Ok::<_, StorageError>((!value.is_zero()).then_some((slot, value)))
+        mut visit: impl FnMut(B256, &[u8]) -> Result<(), E>,
+    ) -> Result<(), E> {
+        let (table, first, last) = leaf_keys(trie, path);
+        let mut current = self.view.tables.range(table, &first, &last);
+        let mut entry = current.next().transpose()?;
+        let history = || {
+            let last = versioned(&last, u64::MAX);
+            Cursor::new(move |first| self.view.tables.range(table.history(), first, &last))
         };
-        for entry in self.view.slots.range::<&[u8; 64]>(&first..=&last)? {
-            self.check_deadline()?;
-            let (key, current) = entry?;
-            let slot = B256::from_slice(&key.value()[32..]);
-            found.extend(match self.is_head {
-                true => Some((slot, decode_slot(key.value(), current.value())?)),
-                false => read(slot)?,
-            });
-            check_few(trie, path, found.len())?;
-        }
-        if self.is_head {
-            return Ok(found);
-        }
-        let (mut next, end): ([u8; 72], [u8; 72]) =
-            (versioned(&first, 0), versioned(&last, u64::MAX));
-        while let Some(entry) =
-            self.view.slot_history.range::<&[u8; 72]>(&next..=&end)?.next().transpose()?
-        {
-            self.check_deadline()?;
-            let slot = B256::from_slice(&entry.0.value()[32..64]);
-            let key = slot_key(account, slot);
-            if self.view.slots.get(&key)?.is_none() {
-                found.extend(read(slot)?);
-                check_few(trie, path, found.len())?;
+        let mut history = (!self.is_head).then(history);
+        // Finds the next key that a later block has changed, with its value in this state.
+        let mut next_changed = |mut from: Vec<u8>| {
+            let Some(history) = &mut history else { return Ok::<_, StorageError>(None) };
+            while let Some((version, old)) = history.seek(&from)? {
+                self.check_deadline()?;
+                let key = &version[..version.len().min(first.len())];
+                if version_of(version) > self.number {
+                    return Ok(Some((key.to_vec(), old.to_vec())));
+                }
+                from = versioned(key, self.number + 1);
             }
-            next = versioned(&key, u64::MAX);
+            Ok(None)
+        };
+        let mut changed = next_changed(first.clone())?;
+        loop {
+            self.check_deadline()?;
+            let current_key = entry.as_ref().map(|(key, _)| &**key);
+            if let Some((key, old)) =
+                changed.take_if(|it| current_key.is_none_or(|key| *it.0 <= *key))
+            {
+                if !old.is_empty() {
+                    visit(hash_in(&key), &old)?;
+                }
+                if current_key == Some(&key) {
+                    entry = current.next().transpose()?;
+                }
+                changed = next_changed(versioned(&key, u64::MAX))?;
+            } else if let Some((key, value)) = entry {
+                visit(hash_in(&key), &value)?;
+                entry = current.next().transpose()?;
+            } else {
+                return Ok(());
+            }
         }
-        found.sort_unstable_by_key(|(slot, _)| *slot);
-        Ok(found)
     }
 }
 
-fn decode_account(key: B256, stored: &[u8]) -> Result<StoredAccount, StorageError> {
+pub(crate) fn decode_account(key: B256, stored: &[u8]) -> Result<StoredAccount, StorageError> {
     let decoded = StoredAccount::decode(stored);
     decoded.map_err(|error| StorageError::damaged("accounts", &key.0, error))
 }
 
-fn decode_slot(key: &[u8; 64], stored: &[u8]) -> Result<U256, StorageError> {
-    codec::decode_slot(stored).map_err(|error| StorageError::damaged("slots", key, error))
-}
-
-/// Fails if `found` accounts or slots below `path` are so many that the node above them should be
-/// stored.
-fn check_few(trie: TrieKey, path: &Nibbles, found: usize) -> Result<(), StorageError> {
-    let is_stored = found > MAX_UNSTORED;
-    if is_stored { Err(StorageError::missing("nodes", &node_key(trie, path))) } else { Ok(()) }
+pub(crate) fn decode_slot(key: B256, stored: &[u8]) -> Result<U256, StorageError> {
+    codec::decode_slot(stored).map_err(|error| StorageError::damaged("slots", &key.0, error))
 }
 
 impl StateSource for StateView {
@@ -270,9 +197,9 @@ impl StateSource for StateView {
     }
 
     fn code(&self, code_hash: B256) -> Result<Bytes, StorageError> {
-        let code = self.view.codes.get(&code_hash.0)?;
+        let code = self.view.tables.get(Table::Codes, &code_hash.0)?;
         let code = code.ok_or_else(|| StorageError::missing("codes", &code_hash.0))?;
-        Ok(Bytes::copy_from_slice(code.value()))
+        Ok(Bytes::copy_from_slice(&code))
     }
 
     fn block_hash(&self, number: u64) -> Result<B256, StorageError> {

@@ -15,59 +15,145 @@
 //! a group: see [`crate::past`].
 
 use alloy_primitives::{Address, B256};
-use redb::TableDefinition;
 use warpline_trie::{Nibbles, TrieKey};
 
 /// The newest version of the tables and their encodings. Opening an older database migrates it.
-pub const SCHEMA_VERSION: u32 = 4;
+pub const SCHEMA_VERSION: u32 = 5;
 
-/// Name of the file in the data directory.
+/// Name of the file with the version, in the data directory.
 pub(crate) const FILE_NAME: &str = "warpline.redb";
+/// Name of the folder with the tables, beside that file.
+pub(crate) const FOLDER_NAME: &str = "warpline.db";
 
-/// Single values by name.
-pub(crate) const META: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("meta");
-/// Block number to hash, total difficulty and RLP of the header.
-pub(crate) const HEADERS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("headers");
-/// Block hash to block number.
-pub(crate) const NUMBERS: TableDefinition<'_, &[u8; 32], u64> = TableDefinition::new("numbers");
-/// Block number to the RLP of transactions, ommers and withdrawals.
-pub(crate) const BODIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("bodies");
-/// Block number to the concatenated senders of the transactions.
-pub(crate) const SENDERS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("senders");
-/// Block number to the RLP of the receipts without blooms.
-pub(crate) const RECEIPTS: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("receipts");
-/// Block number to the RLP of the access list (EIP-7928), for blocks that have one.
-pub(crate) const ACCESS_LISTS: TableDefinition<'_, u64, &[u8]> =
-    TableDefinition::new("access_lists");
-/// Transaction hash to block number and index.
-pub(crate) const TRANSACTIONS: TableDefinition<'_, &[u8; 32], (u64, u32)> =
-    TableDefinition::new("transactions");
-/// The index of logs: see [`log_key`].
-pub(crate) const LOGS: TableDefinition<'_, &[u8], ()> = TableDefinition::new("logs");
-/// Hashed address to the account and its storage root.
-pub(crate) const ACCOUNTS: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("accounts");
-/// [`slot_key`] to the value without leading zeros.
-pub(crate) const SLOTS: TableDefinition<'_, &[u8; 64], &[u8]> = TableDefinition::new("slots");
-/// Code hash to code.
-pub(crate) const CODES: TableDefinition<'_, &[u8; 32], &[u8]> = TableDefinition::new("codes");
-/// [`node_key`] to the RLP of a branch or extension node. Nodes with few leaves are not stored: see
-/// [`crate::nodes`].
-pub(crate) const NODES: TableDefinition<'_, &[u8], &[u8]> = TableDefinition::new("nodes");
-/// Hashed address and block to the account before the block. Empty if there was none.
-pub(crate) const ACCOUNT_HISTORY: TableDefinition<'_, &[u8; 40], &[u8]> =
-    TableDefinition::new("account_history");
-/// [`slot_key`] and block to the value before the block. Empty for zero.
-pub(crate) const SLOT_HISTORY: TableDefinition<'_, &[u8; 72], &[u8]> =
-    TableDefinition::new("slot_history");
-/// [`node_key`] and the last block of a [group](TRIES) to the node before the group, encoded as
-/// described in [`crate::nodes`].
-pub(crate) const NODE_HISTORY: TableDefinition<'_, &[u8], &[u8]> =
-    TableDefinition::new("node_history");
-/// Block number to the keys of all entries that the block changed.
-pub(crate) const CHANGES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("changes");
-/// The last block of each group to its first block. The blocks of a group share a stored trie, that
-/// after the last block.
-pub(crate) const TRIES: TableDefinition<'_, u64, u64> = TableDefinition::new("tries");
+/// Key of the number of the head in [`Table::Own`].
+pub(crate) const HEAD: &[u8] = b"head";
+/// Key in the table `meta` of the last block that the log had confirmed before a crash, until the head reaches it.
+pub(crate) const CONFIRMED: &str = "confirmed";
+
+/// The tables as users see them.
+pub(crate) const NAMES: [&str; 18] = [
+    "meta",
+    "headers",
+    "numbers",
+    "bodies",
+    "senders",
+    "receipts",
+    "access_lists",
+    "transactions",
+    "logs",
+    "accounts",
+    "slots",
+    "codes",
+    "nodes",
+    "account_history",
+    "slot_history",
+    "node_history",
+    "changes",
+    "tries",
+];
+
+/// The stored tables. Their order is part of the format. Numbers in keys and values are big-endian.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Table {
+    /// [`HEAD`], and each table to its number of entries.
+    Own,
+    /// Single values by name.
+    Meta,
+    /// Block number to the [record](crate::packed) of the block, which is marked if it has transactions.
+    Blocks,
+    /// The numbers of the blocks whose records have an access list (EIP-7928).
+    AccessLists,
+    /// Block number to a record with the keys of all entries that the block changed.
+    Changes,
+    /// The last block of each group to its first block. The blocks of a group share a stored trie, that
+    /// after the last block.
+    Tries,
+    /// Hashed address to the account and its storage root.
+    Accounts,
+    /// [`slot_key`] to the value without leading zeros.
+    Slots,
+    /// [`node_key`] to the RLP of a branch or extension node. Nodes with few leaves are not stored: see
+    /// [`crate::nodes`].
+    Nodes,
+    /// Code hash to code.
+    Codes,
+    /// Block hash to block number.
+    Numbers,
+    /// Transaction hash to block number (8 bytes) and index (4 bytes).
+    Transactions,
+    /// The index of logs: see [`log_key`].
+    Logs,
+    /// Hashed address and block to the account before the block. Empty if there was none.
+    AccountHistory,
+    /// [`slot_key`] and block to the value before the block. Empty for zero.
+    SlotHistory,
+    /// [`node_key`] and the last block of a group to a record of the node before the group, encoded as
+    /// described in [`crate::nodes`].
+    NodeHistory,
+    /// The name of a stream to its segment files.
+    Segments,
+}
+
+impl Table {
+    pub(crate) const ALL: [Self; 17] = {
+        use Table::*;
+        [
+            Own,
+            Meta,
+            Blocks,
+            AccessLists,
+            Changes,
+            Tries,
+            Accounts,
+            Slots,
+            Nodes,
+            Codes,
+            Numbers,
+            Transactions,
+            Logs,
+            AccountHistory,
+            SlotHistory,
+            NodeHistory,
+            Segments,
+        ]
+    };
+
+    pub(crate) const fn name(self) -> &'static str {
+        match self {
+            Self::Own => "own",
+            Self::Meta => "meta",
+            Self::Blocks => "headers",
+            Self::AccessLists => "access_lists",
+            Self::Changes => "changes",
+            Self::Tries => "tries",
+            Self::Accounts => "accounts",
+            Self::Slots => "slots",
+            Self::Nodes => "nodes",
+            Self::Codes => "codes",
+            Self::Numbers => "numbers",
+            Self::Transactions => "transactions",
+            Self::Logs => "logs",
+            Self::AccountHistory => "account_history",
+            Self::SlotHistory => "slot_history",
+            Self::NodeHistory => "node_history",
+            Self::Segments => "segments",
+        }
+    }
+
+    /// The table with the keys of one of the [`NAMES`].
+    pub(crate) fn named(name: &str) -> Self {
+        Self::ALL.into_iter().find(|table| table.name() == name).unwrap_or(Self::Blocks)
+    }
+
+    pub(crate) const fn has_records(self) -> bool {
+        matches!(self, Self::Blocks | Self::Changes | Self::NodeHistory)
+    }
+
+    /// The table with the old values of `Accounts` or `Slots`.
+    pub(crate) const fn history(self) -> Self {
+        if matches!(self, Self::Accounts) { Self::AccountHistory } else { Self::SlotHistory }
+    }
+}
 
 /// Returns the key of a slot: the hashed address and the hashed slot number.
 pub(crate) fn slot_key(account: B256, slot: B256) -> [u8; 64] {
@@ -77,13 +163,39 @@ pub(crate) fn slot_key(account: B256, slot: B256) -> [u8; 64] {
     key
 }
 
-/// Returns the history key for `key` before `block`. `M` must be `N + 8`.
-pub(crate) fn versioned<const N: usize, const M: usize>(key: &[u8; N], block: u64) -> [u8; M] {
-    const { assert!(M == N + 8) };
-    let mut versioned = [0; M];
-    versioned[..N].copy_from_slice(key);
-    versioned[N..].copy_from_slice(&block.to_be_bytes());
-    versioned
+/// Returns the history key for `key` before `block`.
+pub(crate) fn versioned(key: &[u8], block: u64) -> Vec<u8> {
+    [key, &block.to_be_bytes()].concat()
+}
+
+/// Returns the hash at the end of the key of an account or a slot.
+pub(crate) fn hash_in(key: &[u8]) -> B256 {
+    key.last_chunk().map_or(B256::ZERO, B256::from)
+}
+
+/// Returns the table and the first and last key of the leaves below `path`.
+pub(crate) fn leaf_keys(trie: TrieKey, path: &Nibbles) -> (Table, Vec<u8>, Vec<u8>) {
+    let (first, last) = bounds(path);
+    match trie {
+        TrieKey::Accounts => (Table::Accounts, first.to_vec(), last.to_vec()),
+        TrieKey::Storage(it) => {
+            (Table::Slots, slot_key(it, first).into(), slot_key(it, last).into())
+        }
+    }
+}
+
+/// Returns the smallest and the largest key that start with `path`.
+pub(crate) fn bounds(path: &Nibbles) -> (B256, B256) {
+    let (mut first, mut last) = (B256::ZERO, B256::repeat_byte(0xff));
+    for (index, nibble) in path.iter().enumerate() {
+        let (byte, is_high) = (index / 2, index % 2 == 0);
+        let put = |hash: &mut B256, rest: u8| {
+            hash[byte] = if is_high { nibble << 4 | rest } else { hash[byte] & 0xf0 | nibble };
+        };
+        put(&mut first, 0);
+        put(&mut last, 0xf);
+    }
+    (first, last)
 }
 
 /// Marks the end of the path in the key of a node. It is larger than every nibble, so that the
@@ -110,14 +222,6 @@ pub(crate) fn node_key(trie: TrieKey, path: &Nibbles) -> Vec<u8> {
     key.extend(path.iter());
     key.push(END_OF_PATH);
     key
-}
-
-/// Returns the history key for the node before `block`.
-pub(crate) fn versioned_node(key: &[u8], block: u64) -> Vec<u8> {
-    let mut versioned = Vec::with_capacity(key.len() + 8);
-    versioned.extend_from_slice(key);
-    versioned.extend_from_slice(&block.to_be_bytes());
-    versioned
 }
 
 /// Returns the block number at the end of a key.

@@ -3,50 +3,31 @@
 use std::{ops::RangeInclusive, sync::Arc};
 
 use alloy_primitives::{B256, Bytes, U256};
-use redb::{ReadOnlyTable, ReadableDatabase, ReadableTable};
 use warpline_primitives::{Receipt, RecoveredBlock};
 
 use crate::{
-    StateView, StorageError, StoredHeader,
-    codec::{self, StoredBody},
-    gap::{LAST_MISSING, MissingBlock},
-    offsets::OffsetCache,
-    tables,
-    write::{Changed, loaded},
+    BlockReader, StateView, StorageError, StoredBlock, StoredHeader,
+    gap::{EXPIRES, ExpiredBlock, LAST_MISSING, MissingBlock},
+    store::{self, Snapshot, Tables},
+    tables::{CONFIRMED, HEAD, Table, version_of},
+    write::{Changed, EARLIEST_STATE, loaded},
 };
 
 /// A snapshot of the database, which any number of threads can read.
 ///
-/// While a view exists, the file cannot reuse the pages that it sees. So a view should be
-/// short-lived.
+/// While a view exists, the database keeps the files that it sees. So a view should be short-lived.
 ///
 /// Each method that reads blocks by their numbers fails if the database [lacks](Self::lacks) one of them.
 pub struct View {
-    pub(crate) meta: ReadOnlyTable<&'static str, &'static [u8]>,
-    pub(crate) headers: ReadOnlyTable<u64, &'static [u8]>,
-    pub(crate) numbers: ReadOnlyTable<&'static [u8; 32], u64>,
-    pub(crate) bodies: ReadOnlyTable<u64, &'static [u8]>,
-    pub(crate) senders: ReadOnlyTable<u64, &'static [u8]>,
-    pub(crate) receipts: ReadOnlyTable<u64, &'static [u8]>,
-    pub(crate) access_lists: ReadOnlyTable<u64, &'static [u8]>,
-    pub(crate) transactions: ReadOnlyTable<&'static [u8; 32], (u64, u32)>,
-    pub(crate) logs: ReadOnlyTable<&'static [u8], ()>,
-    pub(crate) accounts: ReadOnlyTable<&'static [u8; 32], &'static [u8]>,
-    pub(crate) slots: ReadOnlyTable<&'static [u8; 64], &'static [u8]>,
-    pub(crate) codes: ReadOnlyTable<&'static [u8; 32], &'static [u8]>,
-    pub(crate) nodes: ReadOnlyTable<&'static [u8], &'static [u8]>,
-    pub(crate) account_history: ReadOnlyTable<&'static [u8; 40], &'static [u8]>,
-    pub(crate) slot_history: ReadOnlyTable<&'static [u8; 72], &'static [u8]>,
-    pub(crate) node_history: ReadOnlyTable<&'static [u8], &'static [u8]>,
-    pub(crate) changes: ReadOnlyTable<u64, &'static [u8]>,
-    pub(crate) tries: ReadOnlyTable<u64, u64>,
-    pub(crate) offsets: Arc<OffsetCache>,
+    pub(crate) tables: Snapshot,
     head: StoredHeader,
     earliest_state: u64,
     /// The first block, if the database has [`loaded`] blocks or does not begin with block 0.
     pub(crate) loaded_from: Option<u64>,
     /// The last block of the [gap](crate::gap), if there is one.
     pub(crate) last_missing: Option<u64>,
+    has_expired: bool,
+    lost_until: Option<u64>,
     /// The root of the state after the head.
     head_root: B256,
 }
@@ -61,43 +42,31 @@ pub struct TransactionPlace {
 }
 
 impl View {
-    pub(crate) fn new(
-        redb: &redb::Database,
-        offsets: Arc<OffsetCache>,
-    ) -> Result<Self, StorageError> {
-        let transaction = redb.begin_read()?;
-        let headers = transaction.open_table(tables::HEADERS)?;
-        let meta = transaction.open_table(tables::META)?;
-        let head = last_header(&headers)?;
-        let earliest_state = earliest_state(&meta)?;
-        let loaded_from = loaded::first_block(&meta)?;
-        let head_root = loaded::root(&meta, head.header.number)?.unwrap_or(head.header.state_root);
+    pub(crate) fn new(tables: Snapshot) -> Result<Self, StorageError> {
+        let head = last_header(&tables)?;
         Ok(Self {
-            last_missing: loaded::entry(&meta, LAST_MISSING)?.map(u64::from_be_bytes),
-            meta,
-            headers,
-            numbers: transaction.open_table(tables::NUMBERS)?,
-            bodies: transaction.open_table(tables::BODIES)?,
-            senders: transaction.open_table(tables::SENDERS)?,
-            receipts: transaction.open_table(tables::RECEIPTS)?,
-            access_lists: transaction.open_table(tables::ACCESS_LISTS)?,
-            transactions: transaction.open_table(tables::TRANSACTIONS)?,
-            logs: transaction.open_table(tables::LOGS)?,
-            accounts: transaction.open_table(tables::ACCOUNTS)?,
-            slots: transaction.open_table(tables::SLOTS)?,
-            codes: transaction.open_table(tables::CODES)?,
-            nodes: transaction.open_table(tables::NODES)?,
-            account_history: transaction.open_table(tables::ACCOUNT_HISTORY)?,
-            slot_history: transaction.open_table(tables::SLOT_HISTORY)?,
-            node_history: transaction.open_table(tables::NODE_HISTORY)?,
-            changes: transaction.open_table(tables::CHANGES)?,
-            tries: transaction.open_table(tables::TRIES)?,
-            offsets,
+            earliest_state: tables.number(Table::Meta, EARLIEST_STATE)?.unwrap_or_default(),
+            loaded_from: tables.number(Table::Meta, loaded::FIRST_BLOCK)?,
+            last_missing: tables.number(Table::Meta, LAST_MISSING)?,
+            lost_until: tables.number(Table::Meta, CONFIRMED)?,
+            has_expired: tables.get(Table::Meta, EXPIRES.as_bytes())?.is_some(),
+            head_root: loaded::root(&tables, head.header.number)?.unwrap_or(head.header.state_root),
             head,
-            earliest_state,
-            loaded_from,
-            head_root,
+            tables,
         })
+    }
+
+    /// Whether the database has removed old blocks. An unknown hash may then belong to one of them.
+    #[doc(hidden)]
+    pub const fn has_expired(&self) -> bool {
+        self.has_expired
+    }
+
+    /// The last block that the node has confirmed, if it is after the head. Once the node has executed its log,
+    /// that means damage.
+    #[doc(hidden)]
+    pub const fn lost_until(&self) -> Option<u64> {
+        self.lost_until
     }
 
     /// The last block of the chain.
@@ -110,13 +79,13 @@ impl View {
         self.loaded_from.unwrap_or(0)
     }
 
-    /// The number of the first block from which the database has all later ones. Before it, a database that
-    /// has started from a snapshot has only block 0.
+    /// The number of the first block from which the database has all later ones. Before it, only block 0
+    /// remains after a snapshot or an expiry.
     pub fn complete_from(&self) -> u64 {
         self.last_missing.map_or_else(|| self.first_block(), |last| last + 1)
     }
 
-    /// Whether block `number` is before the snapshot from which the database has started.
+    /// Whether block `number` has expired, or is before the snapshot from which the database has started.
     pub fn lacks(&self, number: u64) -> bool {
         self.last_missing.is_some_and(|last| (1..=last).contains(&number))
     }
@@ -124,10 +93,14 @@ impl View {
     /// Checks that the database [lacks](Self::lacks) no block of `range`.
     ///
     /// # Errors
-    /// An error of the kind [`BeforeSnapshot`](crate::StorageErrorKind::BeforeSnapshot).
+    /// An error of the kind [`BeforeSnapshot`](crate::StorageErrorKind::BeforeSnapshot) or
+    /// [`Expired`](crate::StorageErrorKind::Expired).
     pub fn require_blocks(&self, range: RangeInclusive<u64>) -> Result<(), StorageError> {
         let number = 1.max(*range.start());
         match self.last_missing.filter(|last| number <= *last && range.contains(&number)) {
+            Some(last) if self.has_expired => {
+                Err(StorageError::Forked(Box::new(ExpiredBlock { number, last })))
+            }
             Some(last) => Err(StorageError::before_snapshot(MissingBlock { number, last })),
             None => Ok(()),
         }
@@ -144,9 +117,24 @@ impl View {
     /// Fails if the database cannot be read.
     pub fn chain_config(&self) -> Result<Box<[u8]>, StorageError> {
         let name = crate::write::CHAIN_CONFIG;
-        let config = self.meta.get(name)?;
+        let config = self.tables.get(Table::Meta, name.as_bytes())?;
         let config = config.ok_or_else(|| StorageError::missing("meta", name.as_bytes()))?;
-        Ok(config.value().into())
+        Ok((*config).into())
+    }
+
+    /// Opens block `number` to read some of its parts. Returns `None` after the head.
+    ///
+    /// # Errors
+    /// Fails if the database cannot be read.
+    pub fn open_block(&self, number: u64) -> Result<Option<StoredBlock<'_>>, StorageError> {
+        self.reader(number)?.map(StoredBlock::new).transpose()
+    }
+
+    /// As [`open_block`](Self::open_block), without reading the senders.
+    #[doc(hidden)]
+    pub fn reader(&self, number: u64) -> Result<Option<BlockReader>, StorageError> {
+        self.require_blocks(number..=number)?;
+        BlockReader::find(&self.tables, number)
     }
 
     /// Returns the header of block `number`, or `None` after the head.
@@ -154,10 +142,10 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn header(&self, number: u64) -> Result<Option<StoredHeader>, StorageError> {
-        self.require_blocks(number..=number)?;
-        let Some(stored) = self.headers.get(number)? else { return Ok(None) };
-        let decoded = StoredHeader::decode(stored.value());
-        decoded.map(Some).map_err(|error| damaged("headers", number, error))
+        if number == self.head.header.number {
+            return Ok(Some(self.head.clone()));
+        }
+        Ok(self.reader(number)?.map(|block| block.packed.header))
     }
 
     /// Returns the hash of block `number`, or `None` after the head.
@@ -165,11 +153,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn hash(&self, number: u64) -> Result<Option<B256>, StorageError> {
-        self.require_blocks(number..=number)?;
-        let Some(stored) = self.headers.get(number)? else { return Ok(None) };
-        let (hash, ..) = codec::split_header(stored.value())
-            .map_err(|error| damaged("headers", number, error))?;
-        Ok(Some(hash))
+        Ok(self.header(number)?.map(|header| header.hash))
     }
 
     /// Returns the total difficulty up to and including block `number`, or `None` after the head.
@@ -177,11 +161,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn total_difficulty(&self, number: u64) -> Result<Option<U256>, StorageError> {
-        self.require_blocks(number..=number)?;
-        let Some(stored) = self.headers.get(number)? else { return Ok(None) };
-        let (_, difficulty, _) = codec::split_header(stored.value())
-            .map_err(|error| damaged("headers", number, error))?;
-        Ok(Some(difficulty))
+        Ok(self.header(number)?.map(|header| header.total_difficulty))
     }
 
     /// Returns the number of the block with this hash, or `None` if it is not part of the chain.
@@ -189,7 +169,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn number(&self, hash: B256) -> Result<Option<u64>, StorageError> {
-        Ok(self.numbers.get(&hash.0)?.map(|number| number.value()))
+        self.tables.number(Table::Numbers, hash)
     }
 
     /// Returns block `number` with the senders of its transactions, or `None` after the head.
@@ -197,27 +177,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn block(&self, number: u64) -> Result<Option<RecoveredBlock>, StorageError> {
-        let Some(StoredHeader { header, hash, .. }) = self.header(number)? else { return Ok(None) };
-        let body = self.bodies.get(number)?;
-        let body = body.ok_or_else(|| missing("bodies", number))?;
-        let body: StoredBody = alloy_rlp::decode_exact(body.value())
-            .map_err(|error| damaged("bodies", number, error))?;
-        let senders = self.senders.get(number)?;
-        let senders = senders.ok_or_else(|| missing("senders", number))?;
-        let senders = codec::decode_senders(senders.value())
-            .map_err(|error| damaged("senders", number, error))?;
-        if senders.len() != body.transactions.len() {
-            return Err(damaged("senders", number, alloy_rlp::Error::UnexpectedLength));
-        }
-        let transactions = body.transactions.into_iter().zip(senders);
-        let transactions = transactions.map(|(tx, from)| crate::with_sender(tx, from));
-        Ok(Some(RecoveredBlock {
-            header,
-            hash,
-            transactions: transactions.collect(),
-            ommers: body.ommers,
-            withdrawals: body.withdrawals,
-        }))
+        self.reader(number)?.map(|block| block.truncated(usize::MAX)).transpose()
     }
 
     /// Lists the blocks of `range` that have transactions, without decoding any block.
@@ -229,10 +189,13 @@ impl View {
         range: RangeInclusive<u64>,
     ) -> Result<impl DoubleEndedIterator<Item = Result<u64, StorageError>> + '_, StorageError> {
         self.require_blocks(range.clone())?;
-        let entries = (!range.is_empty()).then(|| self.senders.range(range)).transpose()?;
-        Ok(entries.into_iter().flatten().filter_map(|entry| match entry {
-            Ok((number, senders)) => (!senders.value().is_empty()).then(|| Ok(number.value())),
-            Err(error) => Some(Err(error.into())),
+        let entries = self.tables.range(
+            Table::Blocks,
+            &range.start().to_be_bytes(),
+            &range.end().to_be_bytes(),
+        );
+        Ok(entries.filter_map(|entry| {
+            entry.map(|(key, value)| store::is_marked(&value).then(|| version_of(&key))).transpose()
         }))
     }
 
@@ -241,10 +204,7 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn receipts(&self, number: u64) -> Result<Option<Vec<Receipt>>, StorageError> {
-        self.require_blocks(number..=number)?;
-        let Some(stored) = self.receipts.get(number)? else { return Ok(None) };
-        let receipts = codec::decode_receipts(stored.value());
-        receipts.map(Some).map_err(|error| damaged("receipts", number, error))
+        self.reader(number)?.map(|block| block.receipts()).transpose()
     }
 
     /// Returns the RLP of the access list (EIP-7928) of block `number`, if it has one.
@@ -252,9 +212,8 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn access_list(&self, number: u64) -> Result<Option<Bytes>, StorageError> {
-        self.require_blocks(number..=number)?;
-        let list = self.access_lists.get(number)?;
-        Ok(list.map(|list| Bytes::copy_from_slice(list.value())))
+        let Some(block) = self.reader(number)? else { return Ok(None) };
+        Ok(block.packed.access_list()?.map(Into::into))
     }
 
     /// Returns the position of the transaction with this hash, or `None` if it is not part of the
@@ -263,10 +222,10 @@ impl View {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn transaction(&self, hash: B256) -> Result<Option<TransactionPlace>, StorageError> {
-        let place = self.transactions.get(&hash.0)?;
-        Ok(place.map(|place| {
-            let (block, index) = place.value();
-            TransactionPlace { block, index: index as usize }
+        let place = self.tables.array::<12>(Table::Transactions, &hash.0)?;
+        Ok(place.map(|[block @ .., a, b, c, d]| TransactionPlace {
+            block: u64::from_be_bytes(block),
+            index: u32::from_be_bytes([a, b, c, d]) as usize,
         }))
     }
 
@@ -284,15 +243,13 @@ impl View {
             return Err(StorageError::Pruned { number, earliest: self.earliest_state });
         }
         let header = self.header(number)?.ok_or_else(|| missing("headers", number))?.header;
-        let root = self.loaded_from.map_or(Ok(None), |_| loaded::root(&self.meta, number))?;
+        let root = self.loaded_from.map_or(Ok(None), |_| loaded::root(&self.tables, number))?;
         Ok(StateView::new(Arc::clone(self), number, root.unwrap_or(header.state_root)))
     }
 
     /// Returns the keys that block `number` changed.
     pub(crate) fn changed(&self, number: u64) -> Result<Changed, StorageError> {
-        let changed = self.changes.get(number)?.ok_or_else(|| missing("changes", number))?;
-        let decoded = alloy_rlp::decode_exact(changed.value());
-        decoded.map_err(|error| damaged("changes", number, error))
+        Changed::read(&self.tables, number)?.ok_or_else(|| missing("changes", number))
     }
 
     /// Returns the state after the head.
@@ -301,21 +258,9 @@ impl View {
     }
 }
 
-pub(crate) fn last_header(
-    headers: &impl ReadableTable<u64, &'static [u8]>,
-) -> Result<StoredHeader, StorageError> {
-    let (number, stored) = headers.last()?.ok_or_else(|| missing("headers", 0))?;
-    StoredHeader::decode(stored.value()).map_err(|error| damaged("headers", number.value(), error))
-}
-
-pub(crate) fn earliest_state(
-    meta: &impl ReadableTable<&'static str, &'static [u8]>,
-) -> Result<u64, StorageError> {
-    let name = crate::write::EARLIEST_STATE;
-    let Some(stored) = meta.get(name)? else { return Ok(0) };
-    let number = stored.value().try_into().map(u64::from_be_bytes);
-    let source = alloy_rlp::Error::UnexpectedLength;
-    number.map_err(|_| StorageError::damaged("meta", name.as_bytes(), source))
+pub(crate) fn last_header(tables: &impl Tables) -> Result<StoredHeader, StorageError> {
+    let number = tables.number(Table::Own, HEAD)?.unwrap_or_default();
+    Ok(BlockReader::find(tables, number)?.ok_or_else(|| missing("headers", number))?.packed.header)
 }
 
 pub(crate) fn damaged(table: &'static str, number: u64, error: alloy_rlp::Error) -> StorageError {

@@ -2,7 +2,6 @@
 
 mod blocks;
 mod forked;
-mod history;
 pub(crate) mod loaded;
 mod nodes;
 mod prune;
@@ -14,17 +13,19 @@ pub(crate) use blocks::terms;
 pub use resume::{ResumeError, Resumption};
 pub(crate) use state::{Changed, ChangedSlots};
 
-use std::{iter, panic::resume_unwind, sync::mpsc::sync_channel, thread};
+use std::iter;
 
 use alloy_eip7928::BlockAccessList;
 use alloy_primitives::U256;
-use redb::WriteTransaction;
 use warpline_primitives::{Receipt, RecoveredBlock, StateDiff};
 use warpline_trie::{StateTrie, TrieUpdates};
 
 use crate::{
-    Database, Durability, StorageError, StoredHeader, genesis::GenesisBlock, schema::SCHEMA,
-    tables, view::last_header,
+    Database, Durability, StorageError, StoredHeader,
+    genesis::GenesisBlock,
+    store::{Batch, Tables as _},
+    tables::{CONFIRMED, Table},
+    view::last_header,
 };
 
 /// Key of the chain configuration in the table `meta`.
@@ -35,12 +36,6 @@ pub(crate) const EARLIEST_STATE: &str = "earliest_state";
 /// Maximum number of changes in a group of several blocks. A proof about a state inside the group must
 /// put back up to this many values.
 const MAX_GROUP_CHANGES: usize = 1 << 15;
-
-/// With fewer changes, a second thread saves less time than its start takes.
-const MIN_PARALLEL_CHANGES: usize = 1 << 10;
-
-/// Upper bound on the groups whose history waits in memory for the second thread.
-const MAX_WAITING_GROUPS: usize = 4;
 
 /// A block with the results of its execution.
 #[derive(Clone, Copy, Debug)]
@@ -60,31 +55,19 @@ pub struct ExecutedBlock<'a> {
 }
 
 /// A write transaction. Views see its changes after the commit. Without a commit, it changes
-/// nothing.
+/// nothing. It keeps its changes in memory until then.
 pub struct Writer {
-    transaction: WriteTransaction,
-    database: Database,
+    pub(crate) batch: Batch,
+    pub(crate) database: Database,
 }
 
 impl Writer {
-    pub(crate) fn begin(database: &Database, redb: &redb::Database) -> Result<Self, StorageError> {
-        let mut transaction = redb.begin_write()?;
-        // Without this, opening the database after a crash reads the whole file.
-        transaction.set_quick_repair(true);
-        Ok(Self { transaction, database: database.clone() })
-    }
-
     /// Commits all changes.
     ///
     /// # Errors
     /// Fails if the file cannot be written. The database is then unchanged.
     pub fn commit(mut self, durability: Durability) -> Result<(), StorageError> {
-        let durability = match durability {
-            Durability::Durable => redb::Durability::Immediate,
-            Durability::Deferred => redb::Durability::None,
-        };
-        self.transaction.set_durability(durability)?;
-        Ok(self.transaction.commit()?)
+        self.batch.commit(durability == Durability::Durable)
     }
 
     /// Returns the last block, including the changes of this transaction.
@@ -92,7 +75,7 @@ impl Writer {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn head(&self) -> Result<StoredHeader, StorageError> {
-        last_header(&self.transaction.open_table(tables::HEADERS)?)
+        last_header(&self.batch)
     }
 
     /// Appends consecutive blocks to the head.
@@ -117,41 +100,20 @@ impl Writer {
             }
             (number, hash) = (header.number, block.hash);
         }
-        if blocks.iter().map(ExecutedBlock::changes).sum::<usize>() >= MIN_PARALLEL_CHANGES
-            && let Some(written) = self.put_on_two_threads(blocks)
-        {
-            return written;
+        if self.batch.number(Table::Meta, CONFIRMED)?.is_some_and(|confirmed| confirmed <= number) {
+            self.set_lost_until(None)?;
         }
         self.put_blocks(blocks)?;
-        groups(blocks).try_for_each(|group| self.put_history(self.put_states(group)?))
+        groups(blocks).try_for_each(|group| self.put_states(group, true))
     }
 
-    /// Writes the states, while a second thread writes the blocks and the history. The threads share
-    /// no table. Returns `None`, and writes nothing, if the thread cannot be started.
-    fn put_on_two_threads(&self, blocks: &[ExecutedBlock<'_>]) -> Option<Result<(), StorageError>> {
-        thread::scope(|scope| {
-            let (sender, receiver) = sync_channel(MAX_WAITING_GROUPS);
-            let put = move || {
-                self.put_blocks(blocks)?;
-                receiver.into_iter().try_for_each(|history| self.put_history(history))
-            };
-            let second = thread::Builder::new().name("history".into()).spawn_scoped(scope, put);
-            let second = second.ok()?;
-            let states = groups(blocks).try_for_each(|group| {
-                // This fails only if the second thread has failed, which then reports the error.
-                let _ = sender.send(self.put_states(group)?);
-                Ok(())
-            });
-            drop(sender);
-            let history = second.join().unwrap_or_else(|panic| resume_unwind(panic));
-            // After a failure of the disk in one thread, the other one only learns of "a previous error".
-            Some(match states {
-                Err(StorageError::Redb(error)) if matches!(*error, redb::Error::PreviousIo) => {
-                    history.and(Err(StorageError::Redb(error)))
-                }
-                states => states.and(history),
-            })
-        })
+    /// Sets the last block after the head that the node has confirmed.
+    #[doc(hidden)]
+    pub fn set_lost_until(&mut self, last: Option<u64>) -> Result<(), StorageError> {
+        let last = last.map(u64::to_be_bytes);
+        self.batch
+            .replace(Table::Meta, CONFIRMED.as_bytes(), last.as_ref().map(|it| &it[..]))
+            .map(drop)
     }
 
     /// Replaces the configuration of the chain.
@@ -162,19 +124,11 @@ impl Writer {
         self.put_meta(CHAIN_CONFIG, config)
     }
 
-    /// Gives the database the schema `version`, unless it has a higher one.
-    pub(crate) fn raise_schema(&mut self, version: u32) -> Result<(), StorageError> {
-        let stored = loaded::entry(&self.transaction.open_table(tables::META)?, SCHEMA)?;
-        self.put_meta(SCHEMA, &stored.map_or(0, u32::from_be_bytes).max(version).to_be_bytes())
-    }
-
     pub(crate) fn put_meta(&mut self, name: &str, value: &[u8]) -> Result<(), StorageError> {
-        self.transaction.open_table(tables::META)?.insert(name, value)?;
-        Ok(())
+        self.batch.replace(Table::Meta, name.as_bytes(), Some(value)).map(drop)
     }
 
     pub(crate) fn put_genesis(&mut self, genesis: &GenesisBlock) -> Result<(), StorageError> {
-        self.create_tables()?;
         self.put_chain_config(&genesis.config)?;
         let mut trie = StateTrie::default();
         trie.apply(&genesis.state)?;
@@ -200,34 +154,7 @@ impl Writer {
         };
         self.put_blocks(&[executed])?;
         // No state precedes this block, so the block has no history.
-        self.put_states(&[executed])?;
-        self.transaction.open_table(tables::CHANGES)?.remove(block.header.number)?;
-        self.transaction.open_table(tables::TRIES)?.remove(block.header.number)?;
-        Ok(())
-    }
-
-    /// Creates all tables, because a view cannot open a table that does not exist.
-    fn create_tables(&mut self) -> Result<(), StorageError> {
-        let transaction = &self.transaction;
-        transaction.open_table(tables::META)?;
-        transaction.open_table(tables::HEADERS)?;
-        transaction.open_table(tables::NUMBERS)?;
-        transaction.open_table(tables::BODIES)?;
-        transaction.open_table(tables::SENDERS)?;
-        transaction.open_table(tables::RECEIPTS)?;
-        transaction.open_table(tables::ACCESS_LISTS)?;
-        transaction.open_table(tables::TRANSACTIONS)?;
-        transaction.open_table(tables::LOGS)?;
-        transaction.open_table(tables::ACCOUNTS)?;
-        transaction.open_table(tables::SLOTS)?;
-        transaction.open_table(tables::CODES)?;
-        transaction.open_table(tables::NODES)?;
-        transaction.open_table(tables::ACCOUNT_HISTORY)?;
-        transaction.open_table(tables::SLOT_HISTORY)?;
-        transaction.open_table(tables::NODE_HISTORY)?;
-        transaction.open_table(tables::CHANGES)?;
-        transaction.open_table(tables::TRIES)?;
-        Ok(())
+        self.put_states(&[executed], false)
     }
 }
 

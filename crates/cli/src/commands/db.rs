@@ -1,6 +1,7 @@
 //! `warpline db`: checks, sizes, contents, backups and snapshots of a database.
 
 mod backup;
+mod shorten;
 mod snapshot;
 
 use std::{io::Write as _, path::PathBuf};
@@ -28,6 +29,10 @@ pub(crate) enum DbCommand {
     /// Write the state after one block to a file, from which `warpline init --snapshot` starts a new node. The
     /// node may be running.
     Snapshot(snapshot::SnapshotArgs),
+    /// Remove old blocks, receipts and states now, and give their space back.
+    Prune(shorten::PruneArgs),
+    /// Remove the newest blocks, for example those that a wrong clock has dated in the future.
+    Rewind(shorten::RewindArgs),
 }
 
 /// The arguments of `db export`.
@@ -52,6 +57,8 @@ pub(crate) fn run(command: &DbCommand) -> anyhow::Result<u8> {
         DbCommand::Backup(args) => backup::backup(args),
         DbCommand::Restore(args) => backup::restore(args),
         DbCommand::Snapshot(args) => snapshot::run(args),
+        DbCommand::Prune(args) => shorten::prune(args),
+        DbCommand::Rewind(args) => shorten::rewind(args),
     }
 }
 

@@ -70,6 +70,7 @@ pub(crate) fn run(args: &ImportArgs) -> anyhow::Result<u8> {
     let stop = Stop::at_signals()?;
     let mut chain =
         Chain::open(&directory, args.datadir.options(), engine, args.taking_in.options())?;
+    chain.set_history(args.taking_in.history);
     #[cfg(feature = "peg")]
     args.peg.bind_once(&mut chain)?;
     if let Some(guard) = chain.peg() {

@@ -390,9 +390,8 @@ pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
     #[cfg(feature = "peg")]
     args.peg.source.check_versions(&args.datadir.directory()?)?;
     let engine = args.engine.config(ConditionArgs::default());
-    let chain = Chain::in_database(args.database()?, engine, args.taking_in.options())?;
-    #[cfg(feature = "peg")]
-    let mut chain = chain;
+    let mut chain = Chain::in_database(args.database()?, engine, args.taking_in.options())?;
+    chain.set_history(args.taking_in.history);
     #[cfg(feature = "peg")]
     let peers = args.peg.start(&mut chain, args.mining.mine.is_some(), is_in_cluster)?;
     #[cfg(not(feature = "peg"))]

@@ -6,12 +6,13 @@ use std::{
     env,
     panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
+    time::Duration,
 };
 
 use anyhow::Context as _;
 use clap::Args;
 use warpline_engine::EngineConfig;
-use warpline_node::{Chain, ChainOptions, has_log};
+use warpline_node::{Chain, ChainOptions, History, has_log};
 use warpline_storage::{Database, DatabaseOptions, StorageError, View};
 
 pub(crate) use self::staging::Staging;
@@ -22,10 +23,11 @@ pub(crate) struct DatadirArgs {
     /// Directory of the database [default: $XDG_DATA_HOME/warpline or ~/.local/share/warpline].
     #[arg(long, value_name = "DIR", env = "WARPLINE_DATADIR")]
     datadir: Option<PathBuf>,
-    /// Size of the database's page cache, in MiB. The system's file cache is not included.
+    /// Upper bound on the caches and write buffers of the database and the Raft log, in MiB. The system's file
+    /// cache is not included.
     #[arg(long = "db.cache", value_name = "MIB", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(16..))]
     cache_mib: u32,
-    /// Verify the checksums of all pages first. This reads the whole database.
+    /// Verify the checksums of all files first. This reads the whole database.
     #[arg(long = "db.verify")]
     verify: bool,
 }
@@ -61,7 +63,7 @@ impl DatadirArgs {
         self.open_with(self.options())
     }
 
-    /// Opens the database and verifies the checksums of all pages.
+    /// Opens the database and verifies the checksums of all files.
     ///
     /// # Errors
     /// As [`open`](Self::open).
@@ -88,9 +90,10 @@ pub(crate) fn open_recovered(
     options: DatabaseOptions,
 ) -> anyhow::Result<Database> {
     let database = Database::open(directory, options)?;
-    if has_log(directory) {
+    if has_log(directory) || database.view()?.lost_until().is_some() {
         // Opening the chain restores the blocks that a killed node had not written.
-        Chain::in_database(database.clone(), EngineConfig::default(), ChainOptions::default())?;
+        Chain::in_database(database.clone(), EngineConfig::default(), ChainOptions::default())?
+            .check_complete()?;
     }
     Ok(database)
 }
@@ -104,6 +107,10 @@ pub(crate) fn block_range(view: &View) -> String {
 /// Options for importing blocks.
 #[derive(Args, Debug)]
 pub(crate) struct TakingInArgs {
+    /// The blocks, receipts and states to keep: all, a number of blocks, a time such as `12h` or `30d`, or
+    /// the minimum. Older ones are deleted for good.
+    #[arg(long, value_name = "archive|minimal|BLOCKS|TIME", default_value = "archive", value_parser = history)]
+    pub(crate) history: History,
     /// Keep only the states of the newest N blocks, at least 64 [default: all]. A longer
     /// reorganisation is then impossible.
     #[arg(long = "prune.blocks", value_name = "N", value_parser = clap::value_parser!(u64).range(64..))]
@@ -121,6 +128,25 @@ impl TakingInArgs {
             verify_pow: self.verify_pow,
             ..ChainOptions::default()
         }
+    }
+}
+
+/// Parses the value of `--history`.
+pub(crate) fn history(text: &str) -> Result<History, &'static str> {
+    let (number, unit) =
+        text.split_at(text.find(|it: char| !it.is_ascii_digit()).unwrap_or(text.len()));
+    let time =
+        |count: u64, unit_s| Ok(History::Time(Duration::from_secs(count.saturating_mul(unit_s))));
+    // `m` could mean minutes, months or millions.
+    match (number.parse::<u64>(), &*unit.trim().to_ascii_lowercase()) {
+        (_, "archive") if number.is_empty() => Ok(History::Archive),
+        (_, "minimal") if number.is_empty() => Ok(History::Minimal),
+        (Ok(count @ 64..), "" | "blocks") => Ok(History::Blocks(count)),
+        (Ok(count @ 1..), "h" | "hour" | "hours") => time(count, 3600),
+        (Ok(count @ 1..), "d" | "day" | "days") => time(count, 86_400),
+        _ => Err(
+            "expected archive, minimal, at least 64 blocks, or hours or days such as 12h or 30d",
+        ),
     }
 }
 
@@ -158,6 +184,12 @@ pub(crate) fn ensure_independent(directory: &Path) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// As [`guarded`], for a command without a log of its own. It shows the progress of a migration.
+pub(crate) fn logged(command: impl FnOnce() -> anyhow::Result<u8>) -> anyhow::Result<u8> {
+    warpline_terminal::logs::init_with("RUST_LOG", "warpline_storage=info", false)?;
+    guarded(command)
+}
+
 /// Runs a command on a database and reports a panic as an error: redb panics on a damaged page.
 pub(crate) fn guarded(command: impl FnOnce() -> anyhow::Result<u8>) -> anyhow::Result<u8> {
     let result = panic::catch_unwind(AssertUnwindSafe(command));
@@ -166,4 +198,24 @@ pub(crate) fn guarded(command: impl FnOnce() -> anyhow::Result<u8>) -> anyhow::R
             "internal error: run `warpline db check` to see whether the database is damaged"
         ))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_ambiguous_history_is_refused() {
+        let days = History::Time(Duration::from_secs(30 * 86_400));
+        let found = ["Archive", "minimal", "64", "30d", "720 hours"].map(history);
+        assert_eq!(
+            found,
+            [History::Archive, History::Minimal, History::Blocks(64), days, days].map(Ok)
+        );
+        for text in
+            ["", "30", "3m", "0d", "1.5d", "100,000", "-1", "7minimal", "99999999999999999999"]
+        {
+            assert!(history(text).is_err(), "{text}");
+        }
+    }
 }

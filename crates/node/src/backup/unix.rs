@@ -21,7 +21,7 @@ use tokio::{
     task::{JoinSet, spawn_blocking},
     time::{sleep, timeout},
 };
-use warpline_storage::{Database, SnapshotError, View};
+use warpline_storage::{CheckpointFile, Database, SnapshotError, View};
 
 use super::RequestError;
 use crate::{
@@ -33,7 +33,7 @@ use crate::{
 const INTERVAL: Duration = Duration::from_secs(1);
 /// The time in which a node must connect.
 const ANSWER: Duration = Duration::from_secs(30);
-/// The longest pause of a transfer. The database reuses no pages while its snapshot is open.
+/// The longest pause of a transfer. The database keeps old files while its snapshot is open.
 const STALL: Duration = Duration::from_secs(300);
 /// The most transfers at a time.
 const MAX_TRANSFERS: usize = 4;
@@ -45,6 +45,8 @@ const SUFFIX: &str = ".sock";
 const SNAPSHOT: u8 = 1;
 /// The byte of a request for a snapshot file. After the answer, the command names the block, and gets a second answer.
 const STATE: u8 = 2;
+/// The byte of a request for the list of files. The node keeps them until the command closes the connection.
+const FILES: u8 = 3;
 
 /// The open directory of a database.
 struct Directory {
@@ -108,6 +110,16 @@ pub(super) fn request(directory: &Path) -> Result<BufReader<net::UnixStream>, Re
     let stream = stream.ok_or(RequestError::NoAnswer)?;
     ask(&stream, &[SNAPSHOT], RequestError::Refused)?;
     Ok(BufReader::with_capacity(BUFFER_BYTES, stream))
+}
+
+pub(super) fn request_files(directory: &Path) -> Result<super::Files, RequestError> {
+    let stream = await_node(directory).map_err(RequestError::Socket)?;
+    let (mut stream, mut list) = (stream.ok_or(RequestError::NoAnswer)?, Vec::new());
+    ask(&stream, &[FILES], RequestError::Refused)?;
+    stream.read_to_end(&mut list).map_err(RequestError::Socket)?;
+    let files =
+        alloy_rlp::decode_exact(list).map_err(|it| RequestError::Socket(io::Error::other(it)))?;
+    Ok((files, Box::new(stream)))
 }
 
 pub(super) fn request_state(
@@ -202,13 +214,21 @@ fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), Snapsh
     if stream.read_exact(&mut request).is_err() {
         return Ok(());
     }
-    if request != [SNAPSHOT] && request != [STATE] {
+    if !matches!(request, [SNAPSHOT | STATE | FILES]) {
         return write!(stream, "the node is older than the command").map_err(SnapshotError::Stream);
     }
     // A new view also has the values that were written without a block.
     let written = reader.written(Some(Instant::now() + STALL / 2));
     let view = written.and_then(|_| reader.database().view());
     let view = view.inspect_err(|error| _ = write!(stream, "{error}"))?;
+    if request == [FILES] {
+        let checkpoint = reader.database().checkpoint();
+        let checkpoint = checkpoint.inspect_err(|error| _ = write!(stream, "{error}"))?;
+        tracing::info!(head = view.head().header.number, "listed the files for a backup");
+        drop(view);
+        let files = checkpoint.as_ref().map(|it| it.files.clone()).unwrap_or_default();
+        return send_files(files, stream).map_err(SnapshotError::Stream);
+    }
     stream.write_all(&[SNAPSHOT]).map_err(SnapshotError::Stream)?;
     if request == [STATE] {
         return send_state(&view, stream).map_err(|it| SnapshotError::Stream(io::Error::other(it)));
@@ -216,6 +236,14 @@ fn send(reader: &ChainReader, mut stream: &net::UnixStream) -> Result<(), Snapsh
     view.send_snapshot(&mut BufWriter::with_capacity(BUFFER_BYTES, stream))?;
     tracing::info!(head = view.head().header.number, "sent a snapshot for a backup");
     Ok(())
+}
+
+fn send_files(files: Vec<CheckpointFile>, mut stream: &net::UnixStream) -> io::Result<()> {
+    stream.write_all(&[&[SNAPSHOT], &*alloy_rlp::encode(files)].concat())?;
+    stream.shutdown(Shutdown::Write)?;
+    // A large copy takes hours.
+    stream.set_read_timeout(None)?;
+    io::copy(&mut stream, &mut io::sink()).map(drop)
 }
 
 fn send_state(view: &Arc<View>, mut stream: &net::UnixStream) -> Result<(), SnapshotFileError> {

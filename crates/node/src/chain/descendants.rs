@@ -143,7 +143,7 @@ impl Chain {
         }
         if parent != self.head().hash && !self.descendants.0.contains_key(&parent) {
             // Side branches start in the database.
-            self.finish()?;
+            self.commit()?;
             self.add_side_block(incoming, list)?;
             return Ok(Imported::SideBranch);
         }
@@ -218,7 +218,7 @@ impl Chain {
         if self.header_of(hash)?.is_none() {
             return Ok(None);
         }
-        self.finish()?;
+        self.commit()?;
         let branch = self.execute_branch(hash)?;
         self.reorganise(&branch).map(Some)
     }

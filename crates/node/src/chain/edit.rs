@@ -140,8 +140,7 @@ impl Chain {
             self.trie = self.kept_tries.return_to(snapshot.hash);
             return Ok(());
         }
-        self.finish()?;
-        self.writer.sync_log()?;
+        self.commit()?;
         let mut writer = self.database().writer()?;
         writer.revert_to(snapshot.number)?;
         writer.commit(Durability::Durable)?;

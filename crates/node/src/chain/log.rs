@@ -1,14 +1,7 @@
-//! A log of the blocks that the database may not have yet.
-//!
-//! Writing a block to the database changes many pages. Appending it to a file takes one system
-//! call. So the node appends a block to the log before clients see it, and writes it to the
-//! database later. After a crash, the node executes the blocks of the log again, which also proves
-//! their state roots.
+//! Files with records of blocks: those for a consensus client, and the log `blocks-N.log` that a killed older
+//! release leaves behind. The [database](Database::log) has the log of this release.
 //!
 //! ```text
-//! blocks-901.log   record 901, 902 ... 964    deleted when the database has block 964
-//! blocks-965.log   record 965, 966 ...        new blocks
-//!
 //! record   length of the payload (4 bytes) ++ CRC-32 of the payload (4 bytes) ++ payload
 //! payload  RLP of the content ++ RLP of the version (absent: 1)
 //! content  in version 1, the list: block, senders of its transactions
@@ -16,31 +9,19 @@
 //!
 //! Later versions may change only the content. So every release can tell a newer record from a
 //! damaged one. The version comes last, where release 420feae ignores it.
-//!
-//! If the process is killed, the operating system still writes the file. A power failure can lose
-//! records that are not synced yet. A thread syncs the newest file as often as the disk allows.
 
 use std::{
-    fs::{self, File, OpenOptions},
-    io::{self, Write as _},
+    fs, io,
     path::{Path, PathBuf},
-    sync::Arc,
-    thread,
-    time::Duration,
 };
 
 use alloy_consensus::{Block, BlockBody};
 use alloy_primitives::Address;
 use alloy_rlp::{Decodable, Encodable, RlpDecodable, RlpEncodable};
-use parking_lot::{Condvar, Mutex};
-use warpline_format::{Newer, disk};
+use warpline_format::Newer;
 use warpline_primitives::{RecoveredBlock, Transaction};
-use warpline_storage::StorageError;
+use warpline_storage::{Database, StorageError};
 
-use crate::health::{Concern, Health};
-
-/// The node is not ready while a write or a sync of the log takes longer.
-pub(super) const MAX_WRITE_TIME: Duration = Duration::from_secs(30);
 /// The version of a record's content.
 const VERSION: u32 = 1;
 const HEADER_BYTES: usize = 8;
@@ -74,137 +55,6 @@ enum UnknownRecord {
 struct Payload {
     block: Block<Transaction>,
     senders: Vec<Address>,
-}
-
-/// The files of the log. Dropping it keeps them.
-#[derive(Debug)]
-pub(super) struct BlockLog {
-    directory: PathBuf,
-    /// Older files with the number of their last block.
-    older: Vec<(PathBuf, u64)>,
-    /// The newest file. `None` until there is a block.
-    current: Option<LogFile>,
-    syncer: Arc<Syncer>,
-}
-
-#[derive(Debug)]
-struct LogFile {
-    path: PathBuf,
-    file: Arc<File>,
-    /// The length of all complete records.
-    length: u64,
-    /// The number of the last block.
-    last: u64,
-}
-
-impl BlockLog {
-    /// Starts a log in `directory`, which must have none.
-    pub(super) fn create(directory: &Path) -> Result<Self, StorageError> {
-        let syncer = Arc::new(Syncer::default());
-        let shared = Arc::clone(&syncer);
-        let thread = thread::Builder::new().name("sync".into()).spawn(move || shared.run());
-        thread.map_err(|source| StorageError::Io { path: directory.to_owned(), source })?;
-        Ok(Self { directory: directory.to_owned(), older: Vec::new(), current: None, syncer })
-    }
-
-    /// Reports failed syncs to `health`.
-    pub(super) fn report_to(&self, health: Health) {
-        self.syncer.state.lock().health = health;
-    }
-
-    /// Appends a block.
-    pub(super) fn append(&mut self, block: &RecoveredBlock) -> Result<(), StorageError> {
-        let number = block.number();
-        if self.current.is_none() {
-            let path = self.directory.join(format!("blocks-{number}.log"));
-            let file = OpenOptions::new().create(true).append(true).open(&path);
-            let file = file.map_err(|source| StorageError::Io { path: path.clone(), source })?;
-            self.current = Some(LogFile { path, file: Arc::new(file), length: 0, last: number });
-        }
-        let Some(LogFile { path, file, length, last }) = &mut self.current else { return Ok(()) };
-        let record = encode(block);
-        if let Err(source) = (&**file).write_all(&record) {
-            // Later records must not follow an incomplete one.
-            let _ = disk::truncate(file, path, *length);
-            return Err(StorageError::Io { path: path.clone(), source });
-        }
-        *length += record.len() as u64;
-        *last = number;
-        self.syncer.sync(file);
-        Ok(())
-    }
-
-    /// Makes the deletion of files durable.
-    pub(super) fn sync_directory(&self) -> Result<(), StorageError> {
-        let synced = disk::sync_folder(&self.directory);
-        synced.map_err(|source| StorageError::Io { path: self.directory.clone(), source })
-    }
-
-    /// Lets later blocks go to a new file.
-    pub(super) fn rotate(&mut self) {
-        self.older.extend(self.current.take().map(|LogFile { path, last, .. }| (path, last)));
-    }
-
-    /// Deletes the older files whose last block is at most `number`: the database has their blocks.
-    pub(super) fn forget(&mut self, number: u64) {
-        self.older.retain(|(path, last)| {
-            // A file that stays is harmless: its blocks are known after a restart.
-            *last > number || fs::remove_file(path).is_err()
-        });
-    }
-}
-
-impl Drop for BlockLog {
-    fn drop(&mut self) {
-        self.syncer.end();
-    }
-}
-
-/// Syncs files on a thread of its own.
-#[derive(Debug, Default)]
-struct Syncer {
-    state: Mutex<Pending>,
-    changed: Condvar,
-}
-
-#[derive(Debug, Default)]
-struct Pending {
-    files: Vec<Arc<File>>,
-    ends: bool,
-    health: Health,
-}
-
-impl Syncer {
-    fn sync(&self, file: &Arc<File>) {
-        let mut state = self.state.lock();
-        if !state.files.iter().any(|waiting| Arc::ptr_eq(waiting, file)) {
-            state.files.push(Arc::clone(file));
-            self.changed.notify_one();
-        }
-    }
-
-    fn end(&self) {
-        self.state.lock().ends = true;
-        self.changed.notify_one();
-    }
-
-    fn run(&self) {
-        let mut state = self.state.lock();
-        loop {
-            match state.files.pop() {
-                Some(file) => {
-                    let (health, sync) = (state.health.clone(), || file.sync_data());
-                    let sync = || health.watch_write(Concern::BlockLogSync, MAX_WRITE_TIME, sync);
-                    let synced = parking_lot::MutexGuard::unlocked(&mut state, sync);
-                    if let Err(error) = synced {
-                        tracing::error!(%error, "the block log cannot be synced");
-                    }
-                }
-                None if state.ends => return,
-                None => self.changed.wait(&mut state),
-            }
-        }
-    }
 }
 
 pub(super) fn encode(block: &RecoveredBlock) -> Vec<u8> {
@@ -312,7 +162,7 @@ fn files(directory: &Path) -> Result<Vec<PathBuf>, StorageError> {
 
 /// Whether `directory` has a log. The database beside it may then lack the newest blocks.
 pub fn has_log(directory: &Path) -> bool {
-    files(directory).is_ok_and(|files| !files.is_empty())
+    Database::has_log(directory) || files(directory).is_ok_and(|files| !files.is_empty())
 }
 
 /// Deletes the log, after the database has its blocks. Damaged files are kept under other names.
@@ -400,13 +250,9 @@ mod tests {
 
     /// Writes `count` blocks to two files, and returns the second one.
     fn write(directory: &Path, count: u64) -> PathBuf {
-        let mut log = BlockLog::create(directory).unwrap();
-        for number in 1..=count {
-            log.append(&block(number)).unwrap();
-            if number == 1 {
-                log.rotate();
-            }
-        }
+        fs::write(directory.join("blocks-1.log"), encode(&block(1))).unwrap();
+        let later: Vec<_> = (2..=count).flat_map(|number| encode(&block(number))).collect();
+        fs::write(directory.join("blocks-2.log"), later).unwrap();
         directory.join("blocks-2.log")
     }
 
@@ -467,21 +313,5 @@ mod tests {
             let error = read::<StorageError>(directory.path(), |_| panic!("a block")).unwrap_err();
             assert!(error.to_string().contains(expected) && !error.is_damage(), "{error}");
         }
-    }
-
-    #[test]
-    fn files_are_deleted_when_the_database_has_their_blocks() {
-        let directory = tempfile::tempdir().unwrap();
-        let mut log = BlockLog::create(directory.path()).unwrap();
-        for number in 1..=4 {
-            log.append(&block(number)).unwrap();
-            log.rotate();
-        }
-        log.append(&block(5)).unwrap();
-        log.forget(3);
-        assert_eq!(numbers(directory.path()), (vec![4, 5], Vec::new()));
-        drop(log);
-        remove(directory.path(), &[]).unwrap();
-        assert!(!has_log(directory.path()));
     }
 }

@@ -1,6 +1,6 @@
 //! Metrics of the import: blocks, work and time.
 
-use std::{path::Path, time::Instant};
+use std::time::Instant;
 
 use metrics::{
     Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
@@ -46,7 +46,7 @@ pub(crate) fn describe() {
         "time from the end of the execution to the state root"
     );
     describe_histogram!(COMMIT_SECONDS, Unit::Seconds, "time to write the blocks of a transaction");
-    describe_gauge!(FILE_BYTES, Unit::Bytes, "size of the database file");
+    describe_gauge!(FILE_BYTES, Unit::Bytes, "size of the files of the database");
     describe_gauge!(TABLE_ENTRIES, "entries in the database, by table");
     describe_gauge!(PEG_ANCHOR, "number of the last block that Bitcoin anchors");
     describe_gauge!(PEG_FINAL, "number of the last block that was anchored or has an acceptance");
@@ -123,14 +123,14 @@ pub(crate) fn head(number: u64) {
     gauge!(HEAD).set(number as f64);
 }
 
-/// Records the entries of each table and the size of the file, as far as they can be read. The
+/// Records the entries of each table and the size of the files, as far as they can be read. The
 /// sizes of the tables are left out, because that would mean reading them whole.
 #[expect(clippy::cast_precision_loss, reason = "precise enough for a graph")]
-pub(crate) fn tables(view: &View, path: &Path) {
+pub(crate) fn tables(view: &View, file_bytes: Option<u64>) {
     for (table, entries) in view.table_entries().unwrap_or_default() {
         gauge!(TABLE_ENTRIES, "table" => table).set(entries as f64);
     }
-    if let Ok(file) = std::fs::metadata(path) {
-        gauge!(FILE_BYTES).set(file.len() as f64);
+    if let Some(bytes) = file_bytes {
+        gauge!(FILE_BYTES).set(bytes as f64);
     }
 }

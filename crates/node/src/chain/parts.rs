@@ -1,12 +1,12 @@
 //! Reads single transactions and receipts of a block, in memory or in the database.
 
-use std::sync::Arc;
+use std::{borrow::Cow, sync::Arc};
 
 use alloy_consensus::{Transaction as _, transaction::Recovered};
-use alloy_primitives::Address;
+use alloy_primitives::{Address, Log};
 use alloy_rlp::Encodable as _;
 use warpline_primitives::{RecoveredBlock, Transaction};
-use warpline_storage::{PlacedReceipt, StorageError, StoredBlock, StoredHeader};
+use warpline_storage::{BlockReader, PlacedReceipt, StorageError, StoredHeader};
 
 use super::recent::RecentBlock;
 use crate::rollup::Encoded;
@@ -19,7 +19,7 @@ pub(crate) struct BlockParts<'v>(Source<'v>);
 #[derive(Debug)]
 enum Source<'v> {
     Recent(&'v RecentBlock),
-    Stored(Box<StoredBlock<'v>>),
+    Stored(Box<BlockReader>),
 }
 
 impl<'v> BlockParts<'v> {
@@ -27,7 +27,7 @@ impl<'v> BlockParts<'v> {
         Self(Source::Recent(block))
     }
 
-    pub(super) fn stored(block: StoredBlock<'v>) -> Self {
+    pub(super) fn stored(block: BlockReader) -> Self {
         Self(Source::Stored(Box::new(block)))
     }
 
@@ -48,7 +48,7 @@ impl<'v> BlockParts<'v> {
     pub(crate) fn receipt_count(&self) -> Result<usize, StorageError> {
         match &self.0 {
             Source::Recent(block) => Ok(block.contents.receipts.len()),
-            Source::Stored(block) => block.receipt_count(),
+            Source::Stored(block) => Ok(block.receipt_count()),
         }
     }
 
@@ -71,6 +71,16 @@ impl<'v> BlockParts<'v> {
         }
     }
 
+    /// Returns the logs of each receipt.
+    pub(crate) fn logs(&self) -> Result<Vec<Cow<'v, [Log]>>, StorageError> {
+        Ok(match &self.0 {
+            Source::Recent(block) => {
+                block.contents.receipts.iter().map(|it| it.logs().into()).collect()
+            }
+            Source::Stored(block) => block.logs()?.into_iter().map(Into::into).collect(),
+        })
+    }
+
     /// Returns the index of the transaction of `sender` with this nonce, if the block has it.
     pub(crate) fn index_of_nonce(
         &self,
@@ -84,7 +94,7 @@ impl<'v> BlockParts<'v> {
             }
             Source::Stored(block) => block,
         };
-        let sent = block.senders().enumerate().filter(|(_, other)| *other == sender);
+        let sent = block.senders()?.into_iter().enumerate().filter(|(_, other)| *other == sender);
         let sent: Vec<_> = sent.map(|(index, _)| index).collect();
         // The nonces of a sender grow within a block, but authorizations (EIP-7702) leave gaps.
         let mut sent = &sent[..];
@@ -128,7 +138,7 @@ impl<'v> BlockParts<'v> {
     pub(crate) fn encoded_len(&self) -> Result<usize, StorageError> {
         let block = match &self.0 {
             Source::Recent(block) => &block.contents.block,
-            Source::Stored(block) => return block.encoded_len(),
+            Source::Stored(block) => return Ok(block.encoded_len()),
         };
         let list = |payload_length| alloy_rlp::Header { list: true, payload_length };
         let transactions = list(block.transactions.iter().map(|tx| Encoded(tx).length()).sum());

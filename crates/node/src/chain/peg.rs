@@ -283,11 +283,12 @@ impl Chain {
 
     fn write_record(&mut self, record: Record) -> Result<Record, StorageError> {
         // After a crash, the record must not name a block that the database lacks.
-        self.finish()?;
+        self.commit()?;
         let mut writer = self.database().writer()?;
         writer.put_peg_record(&serde_json::to_vec(&record).map_err(|it| self.failure(it))?)?;
         writer.commit(Durability::Durable)?;
         self.view = self.writer.reload()?;
+        self.keep_from(record.final_block());
         Ok(record)
     }
 }

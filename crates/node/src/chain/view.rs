@@ -25,8 +25,7 @@ use super::{
 
 /// A snapshot of the chain, which any number of threads can read.
 ///
-/// While it exists, the database cannot reuse the space of the pages that it sees. So it should be
-/// short-lived.
+/// While it exists, the database keeps the files that it sees. So it should be short-lived.
 #[derive(Debug)]
 pub struct ChainView {
     stored: Arc<View>,
@@ -37,23 +36,45 @@ pub struct ChainView {
     /// The other chain that this one continues.
     fork: Option<Arc<Fork>>,
     finality: Finality,
+    /// The last block on the disk, while later ones wait for a common sync.
+    synced: Option<u64>,
 }
 
 impl ChainView {
     pub(super) fn new(stored: Arc<View>, fork: Option<Arc<Fork>>) -> Self {
         let finality = Finality::default();
-        Self { stored, recent: Vec::new(), edits: Arc::default(), fork, finality }
+        Self { stored, recent: Vec::new(), edits: Arc::default(), fork, finality, synced: None }
     }
 
     /// The same chain with other blocks in memory.
     fn with(&self, stored: &Arc<View>, recent: Vec<Arc<RecentBlock>>) -> Self {
         let (edits, fork) = (Arc::clone(&self.edits), self.fork.clone());
-        Self { stored: Arc::clone(stored), recent, edits, fork, finality: self.finality }
+        Self {
+            stored: Arc::clone(stored),
+            recent,
+            edits,
+            fork,
+            finality: self.finality,
+            synced: self.synced,
+        }
     }
 
     /// Which blocks are final.
     pub const fn finality(&self) -> Finality {
         self.finality
+    }
+
+    /// The last block that is final and on the disk.
+    pub(crate) fn finalized(&self) -> Option<u64> {
+        self.finality.finalized(self.head().header.number.min(self.synced.unwrap_or(u64::MAX)))
+    }
+
+    pub(super) const fn synced(&self) -> Option<u64> {
+        self.synced
+    }
+
+    pub(super) fn with_synced(&self, synced: Option<u64>) -> Self {
+        Self { synced, ..self.with(&self.stored, self.recent.clone()) }
     }
 
     /// This view with other final blocks.
@@ -68,7 +89,7 @@ impl ChainView {
     }
 
     /// The first block from which the node has all later ones. It is after `first_block` if
-    /// the node has started from a snapshot.
+    /// the node has started from a snapshot, or if blocks have expired.
     pub fn complete_from(&self) -> u64 {
         self.first_block().max(self.stored.complete_from())
     }
@@ -233,7 +254,7 @@ impl ChainView {
     pub(crate) fn parts(&self, number: u64) -> Result<Option<BlockParts<'_>>, StorageError> {
         match self.recent_block(number) {
             Some(block) => Ok(Some(BlockParts::recent(block))),
-            None => Ok(self.stored.open_block(number)?.map(BlockParts::stored)),
+            None => Ok(self.stored.reader(number)?.map(BlockParts::stored)),
         }
     }
 
@@ -307,8 +328,8 @@ impl ChainView {
             Some(block) => self.state_with(number, self.stored.state(), block.layers.clone()),
             None => {
                 let stored = self.stored.state_at(number)?;
-                let hash = self.stored.hash(number)?.unwrap_or_default();
-                self.state_with(number, stored, self.written_layers(hash))
+                let hash = self.fork.as_ref().map_or(Ok(None), |_| self.stored.hash(number))?;
+                self.state_with(number, stored, self.written_layers(hash.unwrap_or_default()))
             }
         })
     }

@@ -3,12 +3,12 @@
 //! ```text
 //! Chain ── publish ──▶ ChainView ──▶ readers
 //!                          │
-//!                          ▼ after a second without new blocks, after 512 blocks, 256 MiB or ten
-//!                      database       seconds, or when a caller waits for it
+//!                          ▼ after ten seconds, 512 blocks or an eighth of the cache, or when a caller
+//!                      database       waits for it. Without a log, also after a second without new blocks
 //! ```
 //!
 //! One transaction for many blocks is faster than one for each, because they change the same values and
-//! the same pages.
+//! the same trie nodes.
 //!
 //! After a failure of the disk, the database accepts no changes until it is opened again. The
 //! blocks then stay in memory, where readers see them, and new ones are refused.
@@ -28,23 +28,28 @@ use warpline_storage::{Database, Durability, StorageError, View};
 use super::{
     finality::Finality,
     fork::Fork,
+    history::Expiry,
     layers::Layers,
-    log::{BlockLog, MAX_WRITE_TIME},
     metrics::{Phase, timed},
     recent::RecentBlock,
     rules::RuleHistory,
     view::ChainView,
 };
-use crate::health::{Concern, Health};
+use crate::health::{Concern, Condition, Health};
 
-/// The writer starts after this time without a new block.
+/// Without a log, the writer starts after this time without a new block.
 const PAUSE: Duration = Duration::from_secs(1);
 /// Maximum time that a new block waits for the writer to start.
 const MAX_WAIT: Duration = Duration::from_secs(10);
 /// Number of unwritten blocks at which the writer starts early.
 const BATCH_BLOCKS: usize = 512;
-/// Approximate size of unwritten blocks at which the writer starts early.
-const BATCH_BYTES: usize = 256 << 20;
+/// The share of the database's cache that unwritten blocks fill when the writer starts early.
+const BATCH_SHARE: usize = 8;
+/// Upper bounds on what a start after a crash executes again. The size of the memtable is a third one.
+const MAX_LOGGED_BLOCKS: u64 = 8192;
+const MAX_LOGGED_GAS: u64 = 4_000_000_000;
+/// The node is not ready while a write or a sync of the log takes longer.
+const MAX_WRITE_TIME: Duration = Duration::from_secs(30);
 /// Maximum number of unwritten batches. New blocks wait until the disk has caught up.
 const MAX_BATCHES: usize = 2;
 /// The node is not ready while the write of a batch takes longer.
@@ -67,6 +72,16 @@ pub(crate) struct Move {
     pub(crate) head: u64,
 }
 
+/// Whether the database logs new blocks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Logging {
+    /// No, so each commit waits for the disk.
+    Off,
+    Unsynced,
+    /// Readers see a block after the disk has confirmed it.
+    Synced,
+}
+
 #[derive(Debug)]
 struct Shared {
     last_move: Mutex<Move>,
@@ -74,9 +89,6 @@ struct Shared {
     health: Health,
     rules: RuleHistory,
     state: Mutex<State>,
-    /// Contains all blocks that the database may lack. `None` if the node can get them again.
-    /// Locked before `state`.
-    log: Mutex<Option<BlockLog>>,
     /// Signals a new due time to the writer, and the end of a transaction to waiting callers.
     changed: Condvar,
 }
@@ -86,6 +98,11 @@ struct State {
     view: Arc<ChainView>,
     /// Approximate size of the unwritten blocks in memory.
     bytes: usize,
+    batch_bytes: usize,
+    logging: Logging,
+    expiry: Expiry,
+    /// The blocks and their gas since the last durable commit.
+    logged: (u64, u64),
     /// When the writer starts. `None` if it has nothing to write, or cannot write.
     due: Option<Instant>,
     /// When the writer starts at the latest, if `due` is set.
@@ -114,6 +131,10 @@ impl ChainReader {
         let state = State {
             view,
             bytes: 0,
+            batch_bytes: (database.cache_bytes() / BATCH_SHARE).max(1),
+            logging: Logging::Off,
+            expiry: Expiry::default(),
+            logged: (0, 0),
             due: None,
             deadline: Instant::now(),
             failure: None,
@@ -121,7 +142,7 @@ impl ChainReader {
             ends: false,
             has_ended: false,
         };
-        let (state, log, changed) = (Mutex::new(state), Mutex::default(), Condvar::new());
+        let (state, changed) = (Mutex::new(state), Condvar::new());
         let health = Health::default();
         let rules = RuleHistory::default();
         let shared = Arc::new(Shared {
@@ -130,7 +151,6 @@ impl ChainReader {
             health: health.clone(),
             rules,
             state,
-            log,
             changed,
         });
         Ok(Self { shared: Arc::new(RwLock::new(shared)), health })
@@ -214,6 +234,28 @@ impl ChainReader {
     /// # Errors
     /// [`StorageError::TimedOut`] at the deadline. Also fails if the blocks cannot be written.
     pub fn written(&self, deadline: Option<Instant>) -> Result<Arc<ChainView>, StorageError> {
+        let view = self.committed(deadline)?;
+        self.database().flush().map(|()| view)
+    }
+
+    /// Tells the node's health about damage that any read has found, and about a failed compaction.
+    pub(crate) fn review_database(&self) {
+        match self.database().fault() {
+            Some(fault) if fault.is_damage() => {
+                _ = self.health.set(Condition::Unfit(fault.to_string()))
+            }
+            Some(fault) => self
+                .health
+                .raise(Concern::Database, format_args!("blocks cannot be written: {fault}")),
+            None => {}
+        }
+    }
+
+    /// As [`written`](Self::written), but a crash can leave the blocks to the log.
+    pub(crate) fn committed(
+        &self,
+        deadline: Option<Instant>,
+    ) -> Result<Arc<ChainView>, StorageError> {
         let shared = self.shared();
         let mut state = shared.state.lock();
         let head = state.view.head().header.number;
@@ -243,10 +285,11 @@ impl Writer {
     ) -> Result<Self, StorageError> {
         let reader = ChainReader::with_fork(database, fork)?;
         let shared = reader.shared();
+        shared.state.lock().expiry.keep_states = keep_states;
         let writing = Arc::clone(&shared);
         let thread = thread::Builder::new()
             .name("write".into())
-            .spawn(move || writing.write_until_the_end(keep_states));
+            .spawn(move || writing.write_until_the_end());
         let thread = thread.map_err(|source| {
             let path = reader.database().path().to_owned();
             StorageError::Io { path, source }
@@ -263,10 +306,26 @@ impl Writer {
         self.shared.rules.set(first, rules);
     }
 
-    /// Logs all later blocks.
-    pub(super) fn log_to(&self, log: BlockLog) {
-        log.report_to(self.shared.health.clone());
-        *self.shared.log.lock() = Some(log);
+    pub(super) fn set_logging(&self, logging: Logging) {
+        self.shared.state.lock().logging = logging;
+    }
+
+    pub(super) fn change_expiry<T>(&self, change: impl FnOnce(&mut Expiry) -> T) -> T {
+        change(&mut self.shared.state.lock().expiry)
+    }
+
+    /// Lets readers see the next blocks before the disk has them, until [`sync`](Self::sync).
+    pub(super) fn defer_sync(&self) {
+        let view = &mut self.shared.state.lock().view;
+        *view = Arc::new(view.with_synced(view.synced().or(Some(view.head().header.number))));
+    }
+
+    /// Waits until the log has all blocks on the disk.
+    pub(super) fn sync(&self) -> Result<(), StorageError> {
+        self.shared.sync_log()?;
+        let view = &mut self.shared.state.lock().view;
+        *view = Arc::new(view.with_synced(None));
+        Ok(())
     }
 
     /// Makes `block`, a child of the head, the new head. Waits if too many blocks are unwritten.
@@ -285,12 +344,14 @@ impl Writer {
         while state.has_batches(MAX_BATCHES) {
             shared.wait_for_batch(&mut state, None)?;
         }
+        let (logging, is_deferred) = (state.logging, state.view.synced().is_some());
         drop(state);
-        // Locked until the block is published, so that the writer starts no new file in between.
-        let mut log = shared.log.lock();
-        if let Some(log) = log.as_mut().filter(|_| is_logged) {
-            let append = || log.append(&block.contents.block);
+        if is_logged && logging != Logging::Off {
+            let append = || shared.database.log(&block.stored());
             shared.health.watch_write(Concern::BlockLog, MAX_WRITE_TIME, append)?;
+            if logging == Logging::Synced && !is_deferred {
+                shared.sync_log()?;
+            }
         }
         // A machine of a cluster makes no more attempts after another one has taken the lead.
         shared.health.clear(Concern::Mining);
@@ -340,12 +401,7 @@ impl Writer {
 
     /// Whether new blocks are logged.
     pub(super) fn has_log(&self) -> bool {
-        self.shared.log.lock().is_some()
-    }
-
-    /// Makes sure that no power failure brings back old blocks of the log. All blocks must be written.
-    pub(super) fn sync_log(&self) -> Result<(), StorageError> {
-        self.shared.log.lock().as_ref().map_or(Ok(()), BlockLog::sync_directory)
+        self.shared.state.lock().logging != Logging::Off
     }
 
     /// Replaces the chain by that in the database. There must be no unwritten blocks.
@@ -388,7 +444,9 @@ impl State {
         if self.due.is_none() {
             self.deadline = now + MAX_WAIT;
         }
-        let due = if self.has_batches(1) { now } else { self.deadline.min(now + PAUSE) };
+        // Each commit stores the old nodes of a trie.
+        let pause = if self.logging == Logging::Off { PAUSE } else { MAX_WAIT };
+        let due = if self.has_batches(1) { now } else { self.deadline.min(now + pause) };
         match self.due {
             // A caller waits for the writer.
             Some(before) if before <= now => false,
@@ -399,9 +457,22 @@ impl State {
         }
     }
 
+    /// Decides whether the commit of the blocks in memory waits for the disk.
+    fn next_durability(&mut self) -> Durability {
+        let (blocks, gas) = &mut self.logged;
+        for block in self.view.recent() {
+            (*blocks, *gas) = (*blocks + 1, gas.saturating_add(block.header.header.gas_used));
+        }
+        if self.logging != Logging::Off && *blocks < MAX_LOGGED_BLOCKS && *gas < MAX_LOGGED_GAS {
+            return Durability::Deferred;
+        }
+        self.logged = (0, 0);
+        Durability::Durable
+    }
+
     /// Whether the unwritten blocks fill `count` batches.
     fn has_batches(&self, count: usize) -> bool {
-        self.view.recent().len() >= count * BATCH_BLOCKS || self.bytes >= count * BATCH_BYTES
+        self.view.recent().len() >= count * BATCH_BLOCKS || self.bytes >= count * self.batch_bytes
     }
 }
 
@@ -420,6 +491,10 @@ impl Drop for Ending<'_> {
 }
 
 impl Shared {
+    fn sync_log(&self) -> Result<(), StorageError> {
+        self.health.watch_write(Concern::BlockLogSync, MAX_WRITE_TIME, || self.database.sync_log())
+    }
+
     /// Lets the writer start, and waits until it has ended a batch.
     fn wait_for_batch(
         &self,
@@ -443,7 +518,7 @@ impl Shared {
         Ok(())
     }
 
-    fn write_until_the_end(&self, keep_states: Option<u64>) {
+    fn write_until_the_end(&self) {
         let _ending = Ending(self);
         let mut state = self.state.lock();
         loop {
@@ -451,15 +526,18 @@ impl Shared {
                 Some(due) if !state.ends && due > Instant::now() => {
                     self.changed.wait_until(&mut state, due);
                 }
-                Some(_) => self.write_batch(&mut state, keep_states),
-                None if state.ends => return,
+                Some(_) => self.write_batch(&mut state),
+                None if state.ends => break,
                 None => self.changed.wait(&mut state),
             }
         }
+        drop(state);
+        // After a failure, the log still has the blocks.
+        let _ = self.database.flush();
     }
 
     /// Writes the blocks that are in memory. The chain may publish more meanwhile.
-    fn write_batch(&self, state: &mut MutexGuard<'_, State>, keep_states: Option<u64>) {
+    fn write_batch(&self, state: &mut MutexGuard<'_, State>) {
         state.due = None;
         // A caller can wait for a batch that has just ended.
         if state.view.recent().is_empty() {
@@ -468,18 +546,12 @@ impl Shared {
             return;
         }
         state.is_writing = true;
+        let (view, expiry, durability) =
+            (Arc::clone(&state.view), state.expiry, state.next_durability());
         let written = MutexGuard::unlocked(state, || {
-            let mut log = self.log.lock();
-            log.iter_mut().for_each(BlockLog::rotate);
-            // Under the lock of the log, so that the older files contain exactly these blocks.
-            let view = Arc::clone(&self.state.lock().view);
-            drop(log);
-            let blocks = view.recent();
-            let commit = || timed(Phase::Commit, || write(&self.database, blocks, keep_states));
-            let written = self.health.watch_write(Concern::Database, MAX_BATCH_TIME, commit)?;
-            let number = written.head().header.number;
-            self.log.lock().iter_mut().for_each(|log| log.forget(number));
-            Ok(written)
+            let commit =
+                || timed(Phase::Commit, || write(&self.database, &view, expiry, durability));
+            self.health.watch_write(Concern::Database, MAX_BATCH_TIME, commit)
         });
         state.is_writing = false;
         match written {
@@ -497,26 +569,21 @@ impl Shared {
             }
         }
         self.changed.notify_all();
+        // This frees the blocks and can delete files, for which no reader should wait.
+        MutexGuard::unlocked(state, || drop(view));
     }
 }
 
-/// Writes `blocks`, and returns a view that contains them.
+/// Writes the blocks that `view` has in memory, and returns a view of the database that contains them.
 fn write(
     database: &Database,
-    blocks: &[Arc<RecentBlock>],
-    keep_states: Option<u64>,
+    view: &ChainView,
+    expiry: Expiry,
+    durability: Durability,
 ) -> Result<Arc<View>, StorageError> {
-    /// States to remove for each new block. With more than one, surplus states disappear in time.
-    const PRUNED_PER_BLOCK: u64 = 4;
-    if let Some(last) = blocks.last() {
-        let mut writer = database.writer()?;
-        let executed: Vec<_> = blocks.iter().map(|block| block.stored()).collect();
-        writer.append(&executed)?;
-        if let Some(keep) = keep_states {
-            let max = PRUNED_PER_BLOCK * blocks.len() as u64;
-            writer.prune(last.number().saturating_sub(keep), max)?;
-        }
-        writer.commit(Durability::Durable)?;
-    }
+    let mut writer = database.writer()?;
+    writer.append(&view.recent().iter().map(|block| block.stored()).collect::<Vec<_>>())?;
+    expiry.apply(&mut writer, view)?;
+    writer.commit(durability)?;
     database.view()
 }

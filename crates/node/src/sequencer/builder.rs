@@ -88,9 +88,9 @@ impl Builder {
         &self.chain
     }
 
-    /// Whether the chain's peg keeps this node from making blocks. The node's health names the reason.
+    /// Whether the chain's peg, or a loss of blocks, keeps this node from making blocks. The node's health names the reason.
     pub fn is_held_back(&self) -> bool {
-        self.chain.check_make().is_err()
+        self.chain.check_make().is_err() || self.chain.check_complete().is_err()
     }
 
     /// Lets `change` import blocks, and then tells the pool about the new head.

@@ -189,12 +189,11 @@ fn the_upgrade_also_applies_on_side_branches_and_in_recovery() {
     let [folder, crashed] = [(); 2].map(|()| tempdir().unwrap());
     drop(bound(Some(crashed.path()), &bitcoin));
     let mut maker = bound(Some(folder.path()), &bitcoin);
-    // The second name keeps the log after the maker has deleted it.
-    let [log, kept] = [&folder, &crashed].map(|it| it.path().join("blocks-1.log"));
-    fs::write(&log, "").unwrap();
-    fs::hard_link(log, kept).unwrap();
     maker.log_blocks().unwrap();
     let block = try_make(&mut maker, credits(0, 1), acceptance()).unwrap();
+    // The other database gets only the log.
+    let log = "warpline.db/blocks/0000000000000000.seg";
+    fs::copy(folder.path().join(log), crashed.path().join(log)).unwrap();
     refused(bound(None, &Bitcoin::at(2)).import(block.clone()), "state root");
     let mut follower = bound(None, &bitcoin);
     make(&mut follower, credits(0, 2));

@@ -1,16 +1,19 @@
 //! Checks blocks and their indices.
 
-use std::collections::BTreeSet;
-
 use alloy_consensus::proofs::{
     calculate_ommers_root, calculate_receipt_root, calculate_transaction_root,
     calculate_withdrawals_root,
 };
 use alloy_primitives::B256;
-use redb::ReadableTableMetadata;
 
-use super::{CheckError, CheckReport, check_count};
-use crate::{StoredHeader, TransactionPlace, View, tables::log_key, view::missing, write::terms};
+use super::{CheckError, CheckReport};
+use crate::{
+    StoredHeader, TransactionPlace, View,
+    store::Tables as _,
+    tables::{Table, log_key},
+    view::missing,
+    write::terms,
+};
 
 impl View {
     pub(super) fn check_blocks(&self, report: &mut CheckReport) -> Result<(), CheckError> {
@@ -30,13 +33,10 @@ impl View {
             terms += self.check_block(number, report)?;
             parent = Some(stored);
         }
-        check_count("headers", report.blocks, self.headers.len()?)?;
-        check_count("numbers", report.blocks, self.numbers.len()?)?;
-        check_count("bodies", report.blocks, self.bodies.len()?)?;
-        check_count("senders", report.blocks, self.senders.len()?)?;
-        check_count("receipts", report.blocks, self.receipts.len()?)?;
-        check_count("transactions", report.transactions, self.transactions.len()?)?;
-        check_count("logs", terms, self.logs.len()?)
+        self.check_count(Table::Blocks, report.blocks)?;
+        self.check_count(Table::Numbers, report.blocks)?;
+        self.check_count(Table::Transactions, report.transactions)?;
+        self.check_count(Table::Logs, terms)
     }
 
     /// Checks the body, receipts and indices of a block. Returns the number of its entries in the
@@ -65,9 +65,9 @@ impl View {
                 return Err(CheckError::Index { number, index: "transactions" });
             }
         }
-        let terms: BTreeSet<_> = terms(&receipts).into_iter().collect();
+        let terms = terms(receipts.iter().flat_map(|receipt| receipt.logs()));
         for term in &terms {
-            if self.logs.get(&*log_key(*term, number))?.is_none() {
+            if self.tables.get(Table::Logs, &log_key(*term, number))?.is_none() {
                 return Err(CheckError::Index { number, index: "logs" });
             }
         }

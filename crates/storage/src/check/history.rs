@@ -2,15 +2,14 @@
 
 use alloy_primitives::keccak256;
 use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
-use redb::{ReadableTable as _, ReadableTableMetadata as _};
 use warpline_trie::TrieKey;
 
-use super::{CheckError, CheckReport, check_count};
+use super::{CheckError, CheckReport};
 use crate::{
     View, nodes,
-    tables::{node_key, slot_key, versioned, versioned_node},
+    store::Tables as _,
+    tables::{Table, node_key, version_of, versioned},
     view::{damaged, missing},
-    write::ChangedSlots,
 };
 
 impl View {
@@ -19,41 +18,32 @@ impl View {
         let (earliest, head) = (self.earliest_state(), self.head().header.number);
         let root_key = node_key(TrieKey::Accounts, &Nibbles::default());
         // The root node of the account trie. The loop undoes one group after another.
-        let mut root = self.nodes.get(&*root_key)?.map(|node| node.value().to_vec());
+        let mut root = self.tables.get(Table::Nodes, &root_key)?.map(|node| node.to_vec());
         for block in (earliest + 1..=head).rev() {
             let changed = self.changed(block)?;
-            for key in &changed.accounts {
-                let version_key: [u8; 40] = versioned(&key.0, block);
-                let version = self.account_history.get(&version_key)?;
-                version.ok_or_else(|| missing("account_history", block))?;
-                accounts += 1;
-            }
-            for ChangedSlots { account, slots: changed_slots } in &changed.slots {
-                for slot in changed_slots {
-                    let version_key: [u8; 72] = versioned(&slot_key(*account, *slot), block);
-                    let version = self.slot_history.get(&version_key)?;
-                    version.ok_or_else(|| missing("slot_history", block))?;
-                    slots += 1;
-                }
+            for (table, key) in changed.keys() {
+                let version = self.tables.get(table.history(), &versioned(&key, block))?;
+                version.ok_or_else(|| missing(table.history().name(), block))?;
+                *if table == Table::Accounts { &mut accounts } else { &mut slots } += 1;
             }
             for key in &changed.nodes {
-                let version = self.node_history.get(&*versioned_node(key, block))?;
-                let version = version.ok_or_else(|| missing("node_history", block))?;
+                let version = self.tables.record(Table::NodeHistory, &versioned(key, block))?;
+                let version = version.ok_or_else(|| missing("node_history", block))?.data()?;
                 if *key == *root_key {
-                    root = nodes::revert(version.value(), root.as_deref())
+                    root = nodes::revert(&version, root.as_deref())
                         .map_err(|error| damaged("node_history", block, error))?;
                 }
                 count += 1;
             }
-            if let Some(first) = self.tries.get(block)? {
-                self.check_root(first.value().saturating_sub(1), root.as_deref())?;
+            if let Some(first) = self.tables.number(Table::Tries, block.to_be_bytes())? {
+                self.check_root(first.saturating_sub(1), root.as_deref())?;
             }
         }
         self.check_groups()?;
-        check_count("changes", head - earliest, self.changes.len()?)?;
-        check_count("account_history", accounts, self.account_history.len()?)?;
-        check_count("slot_history", slots, self.slot_history.len()?)?;
-        check_count("node_history", count, self.node_history.len()?)?;
+        self.check_count(Table::Changes, head - earliest)?;
+        self.check_count(Table::AccountHistory, accounts)?;
+        self.check_count(Table::SlotHistory, slots)?;
+        self.check_count(Table::NodeHistory, count)?;
         report.versions = accounts + slots + count;
         Ok(())
     }
@@ -70,12 +60,13 @@ impl View {
     /// Checks that each block with a history belongs to a group with a stored trie.
     fn check_groups(&self) -> Result<(), CheckError> {
         let mut next = self.head().header.number;
-        for group in self.tries.iter()?.rev() {
-            let (last, first) = group?;
-            if last.value() != next || first.value() > next {
+        for group in self.tables.all(Table::Tries).rev() {
+            let (last, first) =
+                group.map(|(last, first)| (version_of(&last), version_of(&first)))?;
+            if last != next || first > next {
                 return Err(missing("tries", next).into());
             }
-            next = first.value().saturating_sub(1);
+            next = first.saturating_sub(1);
         }
         let is_complete = next <= self.earliest_state();
         is_complete.then_some(()).ok_or_else(|| missing("tries", next).into())

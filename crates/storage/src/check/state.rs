@@ -7,24 +7,30 @@ use alloy_trie::{
     EMPTY_ROOT_HASH, HashBuilder, KECCAK_EMPTY, Nibbles, TrieAccount,
     nodes::{RlpNode, TrieNode},
 };
-use redb::{ReadableTable, ReadableTableMetadata};
 use warpline_trie::TrieKey;
 
-use super::{CheckError, CheckReport, check_count};
+use super::{CheckError, CheckReport};
 use crate::{
-    StateView, StorageError, StoredAccount, View, codec,
-    tables::{node_key, slot_key},
+    StateView, StorageError, View,
+    state::{decode_account, decode_slot},
+    store::Tables as _,
+    tables::{Table, hash_in, leaf_keys, node_key},
 };
 
 impl View {
     pub(super) fn check_state(&self, report: &mut CheckReport) -> Result<(), CheckError> {
         let mut builder = HashBuilder::default();
-        for entry in self.accounts.iter()? {
+        for entry in self.tables.all(Table::Accounts) {
             let (key, stored) = entry?;
-            let key = B256::from(*key.value());
-            let stored = StoredAccount::decode(stored.value())
-                .map_err(|error| StorageError::damaged("accounts", key.as_slice(), error))?;
-            let (expected, found) = (stored.storage_root, self.root_of_slots(key, report)?);
+            let key = hash_in(&key);
+            let stored = decode_account(key, &stored)?;
+            // The count below finds the slots of an account that should have none.
+            let expected = stored.storage_root;
+            let found = if expected == EMPTY_ROOT_HASH {
+                expected
+            } else {
+                self.root_of_slots(key, report)?
+            };
             if expected != found {
                 return Err(CheckError::StorageRoot { account: key, expected, found });
             }
@@ -35,7 +41,7 @@ impl View {
             builder.add_leaf(Nibbles::unpack(key), &alloy_rlp::encode(leaf));
             report.accounts += 1;
         }
-        check_count("slots", report.slots, self.slots.len()?)?;
+        self.check_count(Table::Slots, report.slots)?;
         let (expected, found) = (self.head().header.state_root, builder.root());
         if expected == found { Ok(()) } else { Err(CheckError::StateRoot { expected, found }) }
     }
@@ -43,13 +49,11 @@ impl View {
     /// Computes the storage root of an account from its slots.
     fn root_of_slots(&self, account: B256, report: &mut CheckReport) -> Result<B256, CheckError> {
         let mut builder = HashBuilder::default();
-        let first = slot_key(account, B256::ZERO);
-        let last = slot_key(account, B256::repeat_byte(0xff));
-        for entry in self.slots.range::<&[u8; 64]>(&first..=&last)? {
+        let (table, first, last) = leaf_keys(TrieKey::Storage(account), &Nibbles::default());
+        for entry in self.tables.range(table, &first, &last) {
             let (key, value) = entry?;
-            let value = codec::decode_slot(value.value())
-                .map_err(|error| StorageError::damaged("slots", key.value(), error))?;
-            let slot = Nibbles::unpack(&key.value()[32..]);
+            let (slot, value) =
+                (Nibbles::unpack(hash_in(&key)), decode_slot(hash_in(&key), &value)?);
             builder.add_leaf(slot, alloy_rlp::encode_fixed_size(&value).as_ref());
             report.slots += 1;
         }
@@ -60,9 +64,9 @@ impl View {
         if hash == KECCAK_EMPTY {
             return Ok(());
         }
-        let code = self.codes.get(&hash.0)?;
+        let code = self.tables.get(Table::Codes, &hash.0)?;
         let code = code.ok_or_else(|| StorageError::missing("codes", hash.as_slice()))?;
-        let is_intact = keccak256(code.value()) == hash;
+        let is_intact = keccak256(&*code) == hash;
         is_intact.then_some(()).ok_or(CheckError::Code { hash })
     }
 
@@ -74,15 +78,14 @@ impl View {
         let state = self.state();
         let mut walk = Walk { state: &state, nodes: 0 };
         walk.trie(TrieKey::Accounts, state.root())?;
-        for entry in self.accounts.iter()? {
+        for entry in self.tables.all(Table::Accounts) {
             let (key, stored) = entry?;
-            let key = B256::from(*key.value());
-            let stored = StoredAccount::decode(stored.value())
-                .map_err(|error| StorageError::damaged("accounts", key.as_slice(), error))?;
+            let key = hash_in(&key);
+            let stored = decode_account(key, &stored)?;
             walk.trie(TrieKey::Storage(key), stored.storage_root)?;
         }
         report.nodes = walk.nodes;
-        check_count("nodes", walk.nodes, self.nodes.len()?)
+        self.check_count(Table::Nodes, walk.nodes)
     }
 }
 
@@ -126,8 +129,8 @@ impl Walk<'_> {
     fn stores_nodes_below(&self, trie: TrieKey, path: &Nibbles) -> Result<bool, CheckError> {
         let key = node_key(trie, path);
         // The last byte of the key is larger than every nibble.
-        let below = &key[..key.len() - 1]..&key[..];
-        Ok(self.state.view().nodes.range::<&[u8]>(below)?.next().transpose()?.is_some())
+        let mut below = self.state.view().tables.range(Table::Nodes, &key[..key.len() - 1], &key);
+        Ok(below.next().transpose()?.is_some())
     }
 
     /// Checks the children of a node. Small children are embedded in `rlp` instead of being stored.

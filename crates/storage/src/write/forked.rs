@@ -3,7 +3,7 @@
 use alloy_primitives::B256;
 
 use super::Writer;
-use crate::{StorageError, StoredHeader, tables};
+use crate::{StorageError, StoredHeader, packed, tables::Table, view::damaged};
 
 impl Writer {
     /// Gives the `first` block, which has no children yet, the `hash` that it has on the other chain. Many chains
@@ -16,11 +16,14 @@ impl Writer {
         first: &StoredHeader,
         hash: B256,
     ) -> Result<(), StorageError> {
-        let (number, stored) = (first.header.number, StoredHeader { hash, ..first.clone() });
-        self.transaction.open_table(tables::HEADERS)?.insert(number, &*stored.encode())?;
-        let mut numbers = self.transaction.open_table(tables::NUMBERS)?;
-        numbers.remove(&first.hash.0)?;
-        numbers.insert(&hash.0, number)?;
-        Ok(())
+        let (number, key) = (first.header.number, &first.header.number.to_be_bytes());
+        let mut block = self.block(number)?.packed.values()?;
+        block.header = StoredHeader { hash, ..first.clone() }.encode();
+        let record =
+            packed::pack(&block, false).map_err(|error| damaged("headers", number, error))?;
+        self.batch.discard(Table::Blocks, key);
+        self.batch.add_record(Table::Blocks, key, &record, !block.senders.is_empty());
+        self.batch.replace(Table::Numbers, &first.hash.0, None)?;
+        self.batch.replace(Table::Numbers, &hash.0, Some(key)).map(drop)
     }
 }

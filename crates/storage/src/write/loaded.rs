@@ -4,13 +4,16 @@
 //! state. Only databases in memory get these entries.
 
 use alloy_primitives::B256;
-use redb::ReadableTable;
 
 use super::{EARLIEST_STATE, ExecutedBlock, Writer};
-use crate::{StorageError, tables};
+use crate::{
+    StorageError,
+    store::{LAST_KEY, Tables},
+    tables::{Table, version_of},
+};
 
 /// Key of the number of the first block in the table `meta`. Only a database with such blocks has it.
-const FIRST_BLOCK: &str = "first_block";
+pub(crate) const FIRST_BLOCK: &str = "first_block";
 
 /// Key of the root of the state after block `number`. The keys sort like the numbers.
 fn root_key(number: u64) -> String {
@@ -31,18 +34,18 @@ impl Writer {
         let Some(last) = blocks.last() else { return Ok(()) };
         let (old_first, old_head) = (self.first_block()?, self.head()?.header.number);
         // A forked chain has no history before its first block.
-        let earliest = crate::view::earliest_state(&self.transaction.open_table(tables::META)?)?;
+        let earliest = self.earliest_state()?;
         self.put_meta(EARLIEST_STATE, &earliest.max(old_first).to_be_bytes())?;
         self.prune(old_head, u64::MAX)?;
         for number in (from.max(old_first)..=old_head).rev() {
             self.remove_block(number)?;
         }
         self.remove_roots_from(0)?;
+        // The new blocks can have lower numbers than the pruned ones.
+        self.batch.keep_from(Table::Changes, 0);
         self.put_blocks(blocks)?;
-        self.put_states(&[*last])?;
+        self.put_states(&[*last], false)?;
         let number = last.block.number();
-        self.transaction.open_table(tables::CHANGES)?.remove(number)?;
-        self.transaction.open_table(tables::TRIES)?.remove(number)?;
         self.put_meta(EARLIEST_STATE, &number.to_be_bytes())?;
         self.put_root(last)
     }
@@ -69,38 +72,16 @@ impl Writer {
 
     /// Forgets the roots of the blocks from `first` on.
     pub(super) fn remove_roots_from(&mut self, first: u64) -> Result<(), StorageError> {
-        let (first, last) = (root_key(first), root_key(u64::MAX));
-        let mut meta = self.transaction.open_table(tables::META)?;
-        Ok(meta.retain_in(first.as_str()..=last.as_str(), |_, _| false)?)
+        self.batch.clear(Table::Meta, root_key(first).as_bytes(), root_key(u64::MAX).as_bytes())
     }
 
-    fn first_block(&self) -> Result<u64, StorageError> {
-        let headers = self.transaction.open_table(tables::HEADERS)?;
-        Ok(headers.first()?.map_or(0, |(number, _)| number.value()))
+    pub(super) fn first_block(&self) -> Result<u64, StorageError> {
+        let first = self.batch.range(Table::Blocks, &[], LAST_KEY).next().transpose()?;
+        Ok(first.map_or(0, |(number, _)| version_of(&number)))
     }
-}
-
-/// The number of the first block, if the database has loaded blocks or does not begin with block 0.
-pub(crate) fn first_block(
-    meta: &impl ReadableTable<&'static str, &'static [u8]>,
-) -> Result<Option<u64>, StorageError> {
-    Ok(entry(meta, FIRST_BLOCK)?.map(u64::from_be_bytes))
 }
 
 /// The root of the stored state after block `number`, if that is a loaded block.
-pub(crate) fn root(
-    meta: &impl ReadableTable<&'static str, &'static [u8]>,
-    number: u64,
-) -> Result<Option<B256>, StorageError> {
-    Ok(entry(meta, &root_key(number))?.map(B256::new))
-}
-
-pub(crate) fn entry<const N: usize>(
-    meta: &impl ReadableTable<&'static str, &'static [u8]>,
-    name: &str,
-) -> Result<Option<[u8; N]>, StorageError> {
-    let Some(stored) = meta.get(name)? else { return Ok(None) };
-    let source = alloy_rlp::Error::UnexpectedLength;
-    let value = stored.value().try_into();
-    value.map(Some).map_err(|_| StorageError::damaged("meta", name.as_bytes(), source))
+pub(crate) fn root(tables: &impl Tables, number: u64) -> Result<Option<B256>, StorageError> {
+    Ok(tables.array(Table::Meta, root_key(number).as_bytes())?.map(B256::new))
 }

@@ -4,64 +4,40 @@ use std::collections::BTreeMap;
 
 use alloy_primitives::{B256, Bytes};
 use alloy_trie::Nibbles;
-use redb::{ReadableTable, Table, WriteTransaction};
 use warpline_trie::{NodeUpdates, StorageUpdates, TrieKey};
 
-use super::{ExecutedBlock, Writer, history::History};
+use super::{ExecutedBlock, Writer};
 use crate::{
     StorageError,
     nodes::{self, MAX_UNSTORED},
-    state::bounds,
-    tables::{self, node_key, slot_key, trie_prefix, versioned_node},
+    store::{Cursor, LAST_KEY, Tables as _},
+    tables::{Table, bounds, leaf_keys, node_key, trie_prefix, versioned},
 };
 
-/// Receives the key of a changed node, with its old and its new RLP.
-type Changed<'c> =
-    &'c mut dyn FnMut(Vec<u8>, Option<&[u8]>, Option<&[u8]>) -> Result<(), StorageError>;
+/// The keys of nodes that may have changed, with their RLP before a group.
+pub(super) type OldNodes = BTreeMap<Vec<u8>, Option<Vec<u8>>>;
 
-/// For each trie, the changed keys that had no leaf before a group, in order.
-pub(super) type NewLeaves = BTreeMap<TrieKey, Vec<B256>>;
+/// The keys that a trie may have gained in a group, and those that it has lost, in order.
+#[derive(Debug, Default)]
+pub(super) struct Leaves {
+    pub(super) gained: Vec<B256>,
+    pub(super) lost: Vec<B256>,
+}
 
 /// The path of a node, and its new RLP unless the node is removed.
 type Change<'u> = (Nibbles, Option<&'u [u8]>);
 
-/// Changes the stored nodes. The accounts and slots must be those of the new trie.
-pub(super) struct NodeTable<'t> {
-    nodes: Table<'t, &'static [u8], &'static [u8]>,
-    accounts: Table<'t, &'static [u8; 32], &'static [u8]>,
-    slots: Table<'t, &'static [u8; 64], &'static [u8]>,
-}
-
-/// Finds the subtrees without a stored node. Most changed nodes are in such subtrees, and one lookup
-/// serves all of them up to the next stored node.
-#[derive(Default)]
-struct Gaps {
-    /// The stored key that ends the current gap. It is empty before the first lookup.
-    end: Vec<u8>,
-}
-
 impl Writer {
-    /// Writes the trie after the last of some consecutive blocks, which is block `last`. Returns the
-    /// keys of the changed nodes.
+    /// Writes the trie after the last of some consecutive blocks.
     pub(super) fn put_nodes(
-        &self,
-        last: u64,
+        &mut self,
         blocks: &[ExecutedBlock<'_>],
-        new_leaves: &NewLeaves,
-        history: &mut History,
-    ) -> Result<Vec<Bytes>, StorageError> {
-        let new_in = |trie| Some(new_leaves.get(&trie).map_or(&[][..], Vec::as_slice));
-        let mut changed = Vec::new();
-        let mut put = |key: Vec<u8>, old: Option<&[u8]>, new: Option<&[u8]>| {
-            let version = nodes::version(old, new)
-                .map_err(|error| StorageError::damaged("nodes", &key, error))?;
-            history.nodes.push((versioned_node(&key, last), version));
-            changed.push(key.into());
-            Ok(())
-        };
-        let mut nodes = NodeTable::open(&self.transaction)?;
+        leaves: &BTreeMap<TrieKey, Leaves>,
+    ) -> Result<OldNodes, StorageError> {
+        let (mut old, same) = (OldNodes::new(), Leaves::default());
+        let leaves = |trie| Some(leaves.get(&trie).unwrap_or(&same));
         let accounts = blocks.iter().map(|block| &block.trie.accounts);
-        nodes.apply(TrieKey::Accounts, false, new_in(TrieKey::Accounts), accounts, &mut put)?;
+        self.change_trie(TrieKey::Accounts, false, leaves(TrieKey::Accounts), accounts, &mut old)?;
         let mut storages: BTreeMap<B256, Vec<&StorageUpdates>> = BTreeMap::new();
         for (account, updates) in blocks.iter().flat_map(|block| &block.trie.storages) {
             storages.entry(*account).or_default().push(updates);
@@ -70,31 +46,39 @@ impl Writer {
             let is_wiped = updates.first().is_some_and(|updates| updates.wiped);
             let updates = updates.iter().map(|updates| &updates.nodes);
             let trie = TrieKey::Storage(account);
-            nodes.apply(trie, is_wiped, new_in(trie), updates, &mut put)?;
+            self.change_trie(trie, is_wiped, leaves(trie), updates, &mut old)?;
         }
-        changed.sort_unstable();
+        Ok(old)
+    }
+
+    /// Writes the history of the group that ends with block `last`. Returns the keys of the changed nodes.
+    pub(super) fn put_old_nodes(
+        &mut self,
+        last: u64,
+        old: OldNodes,
+    ) -> Result<Vec<Bytes>, StorageError> {
+        let mut changed = Vec::new();
+        for (key, old) in old {
+            let new = self.batch.get(Table::Nodes, &key)?;
+            if old.as_deref() != new.as_deref() {
+                let version = nodes::version(old.as_deref(), new.as_deref())
+                    .map_err(|error| StorageError::damaged("nodes", &key, error))?;
+                self.batch.add_record(Table::NodeHistory, &versioned(&key, last), &version, false);
+                changed.push(key.into());
+            }
+        }
         Ok(changed)
     }
-}
 
-impl<'t> NodeTable<'t> {
-    pub(super) fn open(transaction: &'t WriteTransaction) -> Result<Self, StorageError> {
-        Ok(Self {
-            nodes: transaction.open_table(tables::NODES)?,
-            accounts: transaction.open_table(tables::ACCOUNTS)?,
-            slots: transaction.open_table(tables::SLOTS)?,
-        })
-    }
-
-    /// Applies updates of a trie in order. `is_wiped` removes all its old nodes first. `new_leaves` are
-    /// the sorted keys that the trie may have gained, if the caller knows them.
-    pub(super) fn apply<'u>(
+    /// Applies updates of a trie in order. The accounts and slots must be those of the new trie. `is_wiped` removes
+    /// all its old nodes first. Without `leaves`, any keys may have come or gone.
+    pub(super) fn change_trie<'u>(
         &mut self,
         trie: TrieKey,
         is_wiped: bool,
-        new_leaves: Option<&[B256]>,
+        leaves: Option<&Leaves>,
         updates: impl Iterator<Item = &'u NodeUpdates>,
-        changed: Changed<'_>,
+        old: &mut OldNodes,
     ) -> Result<(), StorageError> {
         let mut changes: Vec<Change<'_>> = Vec::new();
         if is_wiped {
@@ -115,96 +99,50 @@ impl<'t> NodeTable<'t> {
         });
         // The path of the last node with few leaves. All nodes below it have few, too.
         let mut few: Option<Nibbles> = None;
-        let mut gaps = Gaps::default();
+        let mut stored = Cursor::new(|first| self.batch.range(Table::Nodes, first, LAST_KEY));
+        let mut writes = Vec::new();
         for (index, &(path, rlp)) in changes.iter().enumerate() {
             let key = node_key(trie, &path);
-            let is_in_gap = gaps.contains(&self.nodes, &key)?;
+            // The last byte is larger than every nibble, so the keys of the subtree end with `key`.
+            let had_many = stored.seek(&key[..key.len() - 1])?.is_some_and(|next| *next.0 <= *key);
             let mut new = rlp.filter(|_| few.is_none_or(|few| !path.starts_with(&few)));
             if new.is_some() {
-                // A subtree without a stored node had few leaves.
-                let stays_few = is_in_gap && new_leaves.is_some_and(|new| !has_below(new, &path));
-                if stays_few
-                    || !proves_many_leaves(&path, &changes[index..])
-                        && self.has_few_leaves(trie, &path)?
-                {
+                let has_many = match leaves.map(|it| if had_many { &it.lost } else { &it.gained }) {
+                    Some(keys) if !has_below(keys, &path) => had_many,
+                    _ => {
+                        proves_many_leaves(&path, &changes[index..])
+                            || self.has_many_leaves(trie, &path)?
+                    }
+                };
+                if !has_many {
                     (few, new) = (Some(path), None);
                 }
             }
-            if new.is_some() || !is_in_gap {
-                self.put(key, new, changed)?;
+            if new.is_some() || had_many {
+                writes.push((key, new));
             }
+        }
+        drop(stored);
+        for (key, new) in writes {
+            let before = self.batch.replace(Table::Nodes, &key, new)?;
+            old.entry(key).or_insert_with(|| before.map(|it| it.to_vec()));
         }
         Ok(())
     }
 
-    /// Replaces or removes a node.
-    fn put(
-        &mut self,
-        key: Vec<u8>,
-        new: Option<&[u8]>,
-        changed: Changed<'_>,
-    ) -> Result<(), StorageError> {
-        let old = match new {
-            Some(rlp) => self.nodes.insert(&*key, rlp)?,
-            None => self.nodes.remove(&*key)?,
-        };
-        let old = old.as_ref().map(|old| old.value());
-        if old == new { Ok(()) } else { changed(key, old, new) }
-    }
-
-    /// Whether the node at `path` has so few leaves below it that it is not stored.
-    fn has_few_leaves(&self, trie: TrieKey, path: &Nibbles) -> Result<bool, StorageError> {
-        let (first, last) = bounds(path);
-        let mut count = 0;
-        match trie {
-            TrieKey::Accounts => {
-                let leaves = self.accounts.range::<&[u8; 32]>(&first.0..=&last.0)?;
-                for leaf in leaves.take(MAX_UNSTORED + 1) {
-                    leaf?;
-                    count += 1;
-                }
-            }
-            TrieKey::Storage(account) => {
-                let (first, last) = (slot_key(account, first), slot_key(account, last));
-                let leaves = self.slots.range::<&[u8; 64]>(&first..=&last)?;
-                for leaf in leaves.take(MAX_UNSTORED + 1) {
-                    leaf?;
-                    count += 1;
-                }
-            }
-        }
-        Ok(count <= MAX_UNSTORED)
+    /// Whether the node at `path` has so many leaves below it that it is stored.
+    fn has_many_leaves(&self, trie: TrieKey, path: &Nibbles) -> Result<bool, StorageError> {
+        let (table, first, last) = leaf_keys(trie, path);
+        let mut leaves = self.batch.range(table, &first, &last).take(MAX_UNSTORED + 1);
+        Ok(leaves.try_fold(0, |count, leaf| leaf.map(|_| count + 1))? > MAX_UNSTORED)
     }
 
     /// Returns the paths of all stored nodes of a trie.
     fn paths_of(&self, trie: TrieKey) -> Result<Vec<Nibbles>, StorageError> {
-        let prefix = trie_prefix(trie);
-        let mut paths = Vec::new();
-        for entry in self.nodes.range::<&[u8]>(&*prefix..)? {
-            let (key, _) = entry?;
-            // The last byte marks the end of the path.
-            let Some([path @ .., _]) = key.value().strip_prefix(&*prefix) else { break };
-            paths.push(Nibbles::from_nibbles(path));
-        }
-        Ok(paths)
-    }
-}
-
-impl Gaps {
-    /// Whether no node is stored at or below `key`. The caller must ask in the order of the paths, and
-    /// change a node only after it has asked for it.
-    fn contains(
-        &mut self,
-        nodes: &Table<'_, &'static [u8], &'static [u8]>,
-        key: &[u8],
-    ) -> Result<bool, StorageError> {
-        // The last byte is larger than every nibble, so the keys of the subtree are `start..=key`.
-        let start = &key[..key.len() - 1];
-        if *self.end < *start {
-            let next = nodes.range::<&[u8]>(start..)?.next().transpose()?;
-            self.end = next.map_or_else(|| vec![u8::MAX], |(key, _)| key.value().to_vec());
-        }
-        Ok(*self.end > *key)
+        let (prefix, root) = (trie_prefix(trie), node_key(trie, &Nibbles::default()));
+        // The last byte marks the end of the path.
+        let path = |key: &[u8]| Nibbles::from_nibbles(&key[prefix.len()..key.len() - 1]);
+        self.batch.range(Table::Nodes, &prefix, &root).map(|entry| Ok(path(&entry?.0))).collect()
     }
 }
 

@@ -1,13 +1,11 @@
-//! Removes old states.
+//! Removes old states and old blocks.
 
-use super::{
-    EARLIEST_STATE, Writer,
-    state::{Changed, ChangedSlots},
-};
+use super::{EARLIEST_STATE, Writer};
 use crate::{
     StorageError,
-    tables::{self, slot_key, versioned, versioned_node},
-    view::earliest_state,
+    gap::{EXPIRES, LAST_MISSING},
+    store::Tables as _,
+    tables::{Table, versioned},
 };
 
 impl Writer {
@@ -17,39 +15,56 @@ impl Writer {
     /// # Errors
     /// Fails if the database cannot be read or written.
     pub fn prune(&mut self, earliest: u64, max: u64) -> Result<u64, StorageError> {
-        let first = earliest_state(&self.transaction.open_table(tables::META)?)?;
-        let head = self.head()?.header.number;
+        let (first, head) = (self.earliest_state()?, self.head()?.header.number);
         let until = earliest.min(head).min(first.saturating_add(max));
         if until <= first {
             return Ok(first);
         }
         for block in first + 1..=until {
-            self.remove_history(block)?;
+            let changed = self.take_changes(block)?;
+            for (table, key) in changed.keys() {
+                self.batch.discard(table.history(), &versioned(&key, block));
+            }
+            for key in changed.nodes {
+                self.batch.discard(Table::NodeHistory, &versioned(&key, block));
+            }
+            self.batch.replace(Table::Tries, &block.to_be_bytes(), None)?;
         }
+        self.batch.keep_from(Table::Changes, until + 1);
         self.put_meta(EARLIEST_STATE, &until.to_be_bytes())?;
         Ok(until)
     }
 
-    /// Removes the history entries of `block`.
-    fn remove_history(&mut self, block: u64) -> Result<(), StorageError> {
-        let Changed { accounts, slots, nodes } = self.take_changes(block)?;
-        let tables = &self.transaction;
-        let mut history = tables.open_table(tables::ACCOUNT_HISTORY)?;
-        for key in accounts {
-            history.remove(&versioned::<32, 40>(&key.0, block))?;
+    /// Removes the states before block `states`, and then the blocks before `blocks` with their receipts and index
+    /// entries. Block 0 stays, and so do the blocks whose hashes a remaining state can read.
+    ///
+    /// The work is bounded by the size of this transaction so far. Returns whether more remains to be removed.
+    #[doc(hidden)]
+    pub fn expire(&mut self, states: u64, blocks: u64) -> Result<bool, StorageError> {
+        /// The opcode `BLOCKHASH` reaches this far.
+        const READABLE_HASHES: u64 = 256;
+        const MIN_WORK_BYTES: usize = 8 << 20;
+        let work = self.batch.bytes().max(MIN_WORK_BYTES);
+        let (states, limit) = (states.min(self.head()?.header.number), self.batch.bytes() + work);
+        let mut earliest = self.earliest_state()?;
+        while earliest < states && self.batch.bytes() < limit {
+            earliest = self.prune(states, 1)?;
         }
-        let mut history = tables.open_table(tables::SLOT_HISTORY)?;
-        for ChangedSlots { account, slots } in slots {
-            for slot in slots {
-                let key = slot_key(account, slot);
-                history.remove(&versioned::<64, 72>(&key, block))?;
-            }
+        let blocks = blocks.min(earliest.saturating_sub(READABLE_HASHES));
+        let missing = self.batch.number(Table::Meta, LAST_MISSING)?;
+        let mut next =
+            missing.map_or_else(|| self.first_block().map(|it| it.max(1)), |it| Ok(it + 1))?;
+        while next < blocks && self.batch.bytes() < limit + work {
+            self.remove_block(next)?;
+            self.put_meta(LAST_MISSING, &next.to_be_bytes())?;
+            self.put_meta(EXPIRES, &[])?;
+            next += 1;
+            self.batch.keep_from(Table::Blocks, next);
         }
-        let mut history = tables.open_table(tables::NODE_HISTORY)?;
-        for key in nodes {
-            history.remove(&*versioned_node(&key, block))?;
-        }
-        tables.open_table(tables::TRIES)?.remove(block)?;
-        Ok(())
+        Ok(earliest < states || next < blocks)
+    }
+
+    pub(super) fn earliest_state(&self) -> Result<u64, StorageError> {
+        Ok(self.batch.number(Table::Meta, EARLIEST_STATE)?.unwrap_or_default())
     }
 }

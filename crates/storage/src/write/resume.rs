@@ -8,7 +8,6 @@ mod sorted_trie;
 use alloy_eip7928::BlockAccessList;
 use alloy_primitives::{B256, U256, keccak256};
 use alloy_trie::KECCAK_EMPTY;
-use redb::ReadableTable as _;
 use warpline_primitives::{Receipt, RecoveredBlock, StateDiff};
 use warpline_trie::{Nibbles, TrieKey, TrieUpdates, account_leaf, storage_leaf};
 
@@ -17,12 +16,13 @@ use super::{EARLIEST_STATE, ExecutedBlock, Writer};
 use crate::{
     Database, Durability, StateEntry, StorageError, StoredAccount, codec,
     gap::LAST_MISSING,
-    schema::{FROM_SNAPSHOT, SCHEMA},
-    tables::{self, node_key, slot_key},
+    schema::SCHEMA,
+    store::{LAST_KEY, Tables as _},
+    tables::{SCHEMA_VERSION, Table, node_key, slot_key},
 };
 
-/// The accounts, slots and codes of one transaction. It bounds the memory, for a state of any size.
-const BATCH_ENTRIES: usize = 1 << 16;
+/// The size of one transaction. It bounds the memory, for a state of any size.
+const BATCH_BYTES: usize = 8 << 20;
 /// The schema of an unfinished database.
 const UNFINISHED: u32 = 0;
 
@@ -79,21 +79,11 @@ pub struct Resumption {
     /// The account whose slots arrive, and their trie.
     account: Option<(B256, StoredAccount)>,
     slots: SortedTrie,
-    batch: Batch,
 }
 
-/// Rows that wait for their tables.
-#[derive(Debug, Default)]
-struct Batch {
-    entries: usize,
-    accounts: Vec<(B256, Vec<u8>)>,
-    slots: Vec<([u8; 64], Vec<u8>)>,
-    nodes: Vec<(Vec<u8>, Vec<u8>)>,
-}
-
-impl Batch {
+impl Writer {
     fn nodes_of(&mut self, trie: TrieKey) -> impl FnMut(Nibbles, &[u8]) + '_ {
-        move |path, rlp| self.nodes.push((node_key(trie, &path), rlp.to_vec()))
+        move |path, rlp| self.batch.add(Table::Nodes, &node_key(trie, &path), rlp)
     }
 }
 
@@ -107,14 +97,12 @@ impl Database {
         if writer.head()?.header.number > 0 {
             return Err(ResumeError::NotNew);
         }
-        writer.transaction.delete_table(tables::ACCOUNTS)?;
-        writer.transaction.delete_table(tables::SLOTS)?;
-        writer.transaction.delete_table(tables::CODES)?;
-        writer.transaction.delete_table(tables::NODES)?;
-        writer.create_tables()?;
+        for table in [Table::Accounts, Table::Slots, Table::Codes, Table::Nodes] {
+            writer.batch.clear(table, &[], LAST_KEY)?;
+        }
         writer.put_meta(SCHEMA, &UNFINISHED.to_be_bytes())?;
-        let (accounts, slots, batch) = Default::default();
-        Ok(Resumption { writer, first_block: u64::MAX, accounts, account: None, slots, batch })
+        let (accounts, slots) = Default::default();
+        Ok(Resumption { writer, first_block: u64::MAX, accounts, account: None, slots })
     }
 }
 
@@ -133,7 +121,10 @@ impl Resumption {
         self.first_block = self.first_block.min(block.number());
         let (state, trie) = (&StateDiff::default(), &TrieUpdates::default());
         let block = ExecutedBlock { block, total_difficulty, receipts, state, trie, access_list };
-        self.writer.put_blocks(&[block])
+        let head = self.writer.head()?.header.number.max(block.block.number());
+        self.writer.put_blocks(&[block])?;
+        self.writer.set_head(head);
+        Ok(())
     }
 
     /// Writes the entries of a state, in the order of [`StateView::visit`](crate::StateView::visit), and compares
@@ -148,34 +139,37 @@ impl Resumption {
     ) -> Result<(), E> {
         for entry in entries {
             self.put(entry?)?;
-            if self.batch.entries >= BATCH_ENTRIES {
-                self = self.commit_batch().map_err(ResumeError::Storage)?;
+            if self.writer.batch.bytes() >= BATCH_BYTES {
+                self.writer.batch.commit(false).map_err(ResumeError::Storage)?;
             }
         }
         Ok(self.commit(peg_record)?)
     }
 
     fn put(&mut self, entry: StateEntry) -> Result<(), ResumeError> {
-        self.batch.entries += 1;
         let is_in_place = match (entry, self.account) {
             (StateEntry::Account(key, stored), _) => {
                 self.close_account()?;
                 self.account = Some((key, stored));
-                self.batch.accounts.push((key, stored.encode()));
+                self.writer.batch.add(Table::Accounts, &key.0, &stored.encode());
                 let leaf = account_leaf(&stored.account, stored.storage_root);
-                self.accounts.push(key, leaf, &mut self.batch.nodes_of(TrieKey::Accounts))
+                self.accounts.push(key, leaf, &mut self.writer.nodes_of(TrieKey::Accounts))
             }
             (StateEntry::Code(code), Some((key, stored))) => {
                 let hash = stored.account.code_hash;
                 if keccak256(&code) != hash {
                     return Err(ResumeError::Code(key));
                 }
-                self.writer.transaction.open_table(tables::CODES)?.insert(&hash.0, &**code)?;
+                self.writer.batch.replace(Table::Codes, &hash.0, Some(&code))?;
                 true
             }
             (StateEntry::Slot(slot, value), Some((key, _))) if !value.is_zero() => {
-                self.batch.slots.push((slot_key(key, slot), codec::encode_slot(value)));
-                let mut store = self.batch.nodes_of(TrieKey::Storage(key));
+                self.writer.batch.add(
+                    Table::Slots,
+                    &slot_key(key, slot),
+                    &codec::encode_slot(value),
+                );
+                let mut store = self.writer.nodes_of(TrieKey::Storage(key));
                 self.slots.push(slot, storage_leaf(value), &mut store)
             }
             (StateEntry::Code(_) | StateEntry::Slot(..), _) => false,
@@ -186,56 +180,29 @@ impl Resumption {
     /// Checks that the last account has its code and all its slots.
     fn close_account(&mut self) -> Result<(), ResumeError> {
         let Some((account, stored)) = self.account.take() else { return Ok(()) };
-        let found = self.slots.finish(&mut self.batch.nodes_of(TrieKey::Storage(account)));
+        let found = self.slots.finish(&mut self.writer.nodes_of(TrieKey::Storage(account)));
         if found != stored.storage_root {
             return Err(ResumeError::StorageRoot { account, expected: stored.storage_root, found });
         }
         let hash = stored.account.code_hash;
-        let has_code = hash == KECCAK_EMPTY
-            || self.writer.transaction.open_table(tables::CODES)?.get(&hash.0)?.is_some();
+        let has_code =
+            hash == KECCAK_EMPTY || self.writer.batch.get(Table::Codes, &hash.0)?.is_some();
         has_code.then_some(()).ok_or(ResumeError::Code(account))
-    }
-
-    fn write_batch(&mut self) -> Result<(), StorageError> {
-        let Batch { accounts, slots, nodes, .. } = std::mem::take(&mut self.batch);
-        let mut table = self.writer.transaction.open_table(tables::ACCOUNTS)?;
-        for (key, value) in accounts {
-            table.insert(&key.0, &*value)?;
-        }
-        let mut table = self.writer.transaction.open_table(tables::SLOTS)?;
-        for (key, value) in slots {
-            table.insert(&key, &*value)?;
-        }
-        let mut table = self.writer.transaction.open_table(tables::NODES)?;
-        for (key, value) in nodes {
-            table.insert(&*key, &*value)?;
-        }
-        Ok(())
-    }
-
-    /// Ends the transaction, because redb keeps a list of its pages in memory.
-    fn commit_batch(mut self) -> Result<Self, StorageError> {
-        self.write_batch()?;
-        let database = self.writer.database.clone();
-        self.writer.commit(Durability::Durable)?;
-        self.writer = database.writer()?;
-        Ok(self)
     }
 
     fn commit(mut self, peg_record: Option<&[u8]>) -> Result<(), ResumeError> {
         self.close_account()?;
-        let found = self.accounts.finish(&mut self.batch.nodes_of(TrieKey::Accounts));
+        let found = self.accounts.finish(&mut self.writer.nodes_of(TrieKey::Accounts));
         let head = self.writer.head()?.header;
         if found != head.state_root {
             return Err(ResumeError::StateRoot { expected: head.state_root, found });
         }
-        self.write_batch()?;
         let mut writer = self.writer;
         if (2..=head.number).contains(&self.first_block) {
             writer.put_meta(LAST_MISSING, &(self.first_block - 1).to_be_bytes())?;
         }
         writer.put_meta(EARLIEST_STATE, &head.number.to_be_bytes())?;
-        writer.put_meta(SCHEMA, &FROM_SNAPSHOT.to_be_bytes())?;
+        writer.put_meta(SCHEMA, &SCHEMA_VERSION.to_be_bytes())?;
         peg_record.map_or(Ok(()), |record| writer.put_peg_record(record))?;
         Ok(writer.commit(Durability::Durable)?)
     }

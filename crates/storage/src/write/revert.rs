@@ -1,20 +1,16 @@
 //! Removes blocks from the end of the chain.
 
-use std::{collections::BTreeMap, iter, sync::Arc};
+use std::{iter, sync::Arc};
 
 use alloy_primitives::Bytes;
-use redb::ReadableTable;
 use warpline_trie::{NodeUpdates, TrieKey};
 
-use super::{
-    Writer,
-    nodes::NodeTable,
-    state::{Changed, ChangedSlots},
-};
+use super::{Writer, nodes::OldNodes, state::Changed};
 use crate::{
     StorageError, nodes,
-    tables::{self, slot_key, versioned, versioned_node},
-    view::{damaged, missing},
+    store::Tables as _,
+    tables::{Table, version_of, versioned},
+    view::missing,
 };
 
 /// A group of blocks with a stored trie.
@@ -45,10 +41,10 @@ impl Writer {
             let changed = self.take_changes(block)?;
             self.revert_state(block, &changed)?;
             self.remove_block(block)?;
-            let mut tries = self.transaction.open_table(tables::TRIES)?;
-            let first = tries.remove(block)?.map(|first| first.value());
-            drop(tries);
-            let Some(first) = first else { continue };
+            self.set_head(block - 1);
+            self.batch.end_log();
+            let first = self.batch.replace(Table::Tries, &block.to_be_bytes(), None)?;
+            let Some(first) = first.map(|first| version_of(&first)) else { continue };
             let group = Group { first, last: block, nodes: changed.nodes };
             if first <= number {
                 divided = Some(group);
@@ -64,63 +60,33 @@ impl Writer {
 
     /// Restores the accounts and slots before a block.
     fn revert_state(&mut self, block: u64, changed: &Changed) -> Result<(), StorageError> {
-        let tables = &self.transaction;
-        let mut current = tables.open_table(tables::ACCOUNTS)?;
-        let mut history = tables.open_table(tables::ACCOUNT_HISTORY)?;
-        for key in &changed.accounts {
-            let old_key: [u8; 40] = versioned(&key.0, block);
-            let old = history.remove(&old_key)?;
-            let old = old.ok_or_else(|| StorageError::missing("account_history", &old_key))?;
-            match old.value() {
-                [] => drop(current.remove(&key.0)?),
-                old => drop(current.insert(&key.0, old)?),
-            }
-        }
-
-        let mut current = tables.open_table(tables::SLOTS)?;
-        let mut history = tables.open_table(tables::SLOT_HISTORY)?;
-        let keys = changed.slots.iter().flat_map(|ChangedSlots { account, slots }| {
-            slots.iter().map(|slot| slot_key(*account, *slot))
-        });
-        for key in keys {
-            let old_key: [u8; 72] = versioned(&key, block);
-            let old = history.remove(&old_key)?;
-            let old = old.ok_or_else(|| StorageError::missing("slot_history", &old_key))?;
-            match old.value() {
-                [] => drop(current.remove(&key)?),
-                old => drop(current.insert(&key, old)?),
-            }
+        for (table, key) in changed.keys() {
+            let old_key = versioned(&key, block);
+            let old = self.batch.replace(table.history(), &old_key, None)?;
+            let old = old.ok_or_else(|| StorageError::missing(table.history().name(), &old_key))?;
+            self.batch.replace(table, &key, Some(&*old).filter(|old| !old.is_empty()))?;
         }
         Ok(())
     }
 
     /// Restores the trie before a group.
     fn revert_nodes(&mut self, group: &Group) -> Result<(), StorageError> {
-        let old = self.take_old_nodes(group)?;
-        let mut current = self.transaction.open_table(tables::NODES)?;
-        for (key, old) in old {
-            match old {
-                None => drop(current.remove(&*key)?),
-                Some(old) => drop(current.insert(&*key, &*old)?),
-            }
+        for (key, old) in self.take_old_nodes(group)? {
+            self.batch.replace(Table::Nodes, &key, old.as_deref())?;
         }
         Ok(())
     }
 
     /// Removes the history of the nodes that a group changed. Returns the nodes before the group.
-    fn take_old_nodes(
-        &mut self,
-        group: &Group,
-    ) -> Result<BTreeMap<Vec<u8>, Option<Vec<u8>>>, StorageError> {
-        let current = self.transaction.open_table(tables::NODES)?;
-        let mut history = self.transaction.open_table(tables::NODE_HISTORY)?;
+    fn take_old_nodes(&mut self, group: &Group) -> Result<OldNodes, StorageError> {
         let old = group.nodes.iter().map(|key| {
-            let old_key = versioned_node(key, group.last);
-            let version = history.remove(&*old_key)?;
+            let old_key = versioned(key, group.last);
+            let version = self.batch.record(Table::NodeHistory, &old_key)?;
             let version = version.ok_or_else(|| StorageError::missing("node_history", &old_key))?;
-            let current = current.get(key.as_ref())?;
-            let old = nodes::revert(version.value(), current.as_ref().map(|node| node.value()))
-                .map_err(|error| StorageError::damaged("node_history", &old_key, error))?;
+            self.batch.discard(Table::NodeHistory, &old_key);
+            let old =
+                nodes::revert(&version.data()?, self.batch.get(Table::Nodes, key)?.as_deref())
+                    .map_err(|error| StorageError::damaged("node_history", &old_key, error))?;
             Ok((key.to_vec(), old))
         });
         old.collect()
@@ -135,43 +101,24 @@ impl Writer {
         changes: &[(TrieKey, Arc<NodeUpdates>)],
     ) -> Result<(), StorageError> {
         let mut old = self.take_old_nodes(&group)?;
-        let mut changed = |key: Vec<u8>, before: Option<&[u8]>, _: Option<&[u8]>| {
-            old.entry(key).or_insert_with(|| before.map(<[u8]>::to_vec));
-            Ok(())
-        };
-        let mut table = NodeTable::open(&self.transaction)?;
         for (trie, nodes) in changes {
-            table.apply(*trie, false, None, iter::once(&**nodes), &mut changed)?;
+            self.change_trie(*trie, false, None, iter::once(&**nodes), &mut old)?;
         }
-        drop(table);
         // Without the changes of the block, the states before it are pruned.
-        let mut all_changes = self.transaction.open_table(tables::CHANGES)?;
-        let Some(stored) = all_changes.get(number)?.map(|changes| changes.value().to_vec()) else {
-            return Ok(());
-        };
-        let mut stored: Changed =
-            alloy_rlp::decode_exact(stored).map_err(|error| damaged("changes", number, error))?;
-        let current = self.transaction.open_table(tables::NODES)?;
-        let mut history = self.transaction.open_table(tables::NODE_HISTORY)?;
-        for (key, old) in old {
-            let new = current.get(&*key)?;
-            let new = new.as_ref().map(|new| new.value());
-            if old.as_deref() != new {
-                let version = nodes::version(old.as_deref(), new)
-                    .map_err(|error| StorageError::damaged("nodes", &key, error))?;
-                history.insert(&*versioned_node(&key, number), &*version)?;
-                stored.nodes.push(key.into());
-            }
+        if self.batch.get(Table::Changes, &number.to_be_bytes())?.is_some() {
+            let changed =
+                Changed { nodes: self.put_old_nodes(number, old)?, ..self.take_changes(number)? };
+            self.put_changes(number, &changed);
+            self.batch.add(Table::Tries, &number.to_be_bytes(), &group.first.to_be_bytes());
         }
-        all_changes.insert(number, &*alloy_rlp::encode(&stored))?;
-        self.transaction.open_table(tables::TRIES)?.insert(number, group.first)?;
         Ok(())
     }
 
     /// Removes and returns the list of keys that a block changed.
     pub(super) fn take_changes(&mut self, block: u64) -> Result<Changed, StorageError> {
-        let mut changes = self.transaction.open_table(tables::CHANGES)?;
-        let changed = changes.remove(block)?.ok_or_else(|| missing("changes", block))?;
-        alloy_rlp::decode_exact(changed.value()).map_err(|error| damaged("changes", block, error))
+        let changed =
+            Changed::read(&self.batch, block)?.ok_or_else(|| missing("changes", block))?;
+        self.batch.discard(Table::Changes, &block.to_be_bytes());
+        Ok(changed)
     }
 }

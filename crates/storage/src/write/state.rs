@@ -1,17 +1,20 @@
 //! Writes the changed accounts and slots, and their history.
 
+use std::collections::BTreeMap;
+
 use alloy_primitives::{B256, Bytes, U256};
 use alloy_rlp::{RlpDecodable, RlpEncodable};
-use alloy_trie::EMPTY_ROOT_HASH;
-use redb::{ReadableTable, Table};
+use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
 use warpline_crypto::keccak256_each;
 use warpline_primitives::AccountDiff;
 use warpline_trie::TrieKey;
 
-use super::{ExecutedBlock, Writer, history::History, nodes::NewLeaves};
+use super::{ExecutedBlock, Writer, nodes::Leaves};
 use crate::{
     StorageError, StoredAccount, codec,
-    tables::{self, slot_key, versioned},
+    store::Tables,
+    tables::{Table, hash_in, leaf_keys, slot_key, versioned},
+    view::damaged,
 };
 
 /// The keys that a block changed. Reverting and pruning need them to find the history entries.
@@ -30,6 +33,25 @@ pub(crate) struct ChangedSlots {
     pub(crate) slots: Vec<B256>,
 }
 
+impl Changed {
+    pub(crate) fn read(tables: &impl Tables, block: u64) -> Result<Option<Self>, StorageError> {
+        let Some(record) = tables.record(Table::Changes, &block.to_be_bytes())? else {
+            return Ok(None);
+        };
+        alloy_rlp::decode_exact(record.data()?)
+            .map(Some)
+            .map_err(|error| damaged("changes", block, error))
+    }
+
+    /// The keys of the accounts and slots, with their tables.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = (Table, Vec<u8>)> {
+        let slots = self.slots.iter().flat_map(|ChangedSlots { account, slots }| {
+            slots.iter().map(|slot| (Table::Slots, slot_key(*account, *slot).into()))
+        });
+        self.accounts.iter().map(|key| (Table::Accounts, key.to_vec())).chain(slots)
+    }
+}
+
 /// The change of an account by a block of a group.
 struct AccountChange<'e> {
     /// The hashed address.
@@ -44,53 +66,68 @@ struct Group {
     first: u64,
     /// One element for each block.
     changed: Vec<Changed>,
-    history: History,
-    new_leaves: NewLeaves,
+    has_history: bool,
+    leaves: BTreeMap<TrieKey, Leaves>,
 }
-
-struct SlotTable<'t>(Table<'t, &'static [u8; 64], &'static [u8]>);
 
 impl Writer {
     /// Writes the states of consecutive blocks, and the trie after the last one. Only the first block
-    /// may remove all slots of an account. Returns the old values, which the caller must write.
-    pub(super) fn put_states(&self, blocks: &[ExecutedBlock<'_>]) -> Result<History, StorageError> {
-        let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else {
-            return Ok(History::default());
-        };
+    /// may remove all slots of an account. `has_history` also writes the old values.
+    pub(super) fn put_states(
+        &mut self,
+        blocks: &[ExecutedBlock<'_>],
+        has_history: bool,
+    ) -> Result<(), StorageError> {
+        let (Some(first), Some(last)) = (blocks.first(), blocks.last()) else { return Ok(()) };
         let (first, last) = (first.block.number(), last.block.number());
-        let tables = &self.transaction;
-        let mut new_codes: Vec<_> = blocks.iter().flat_map(|block| block.state.codes()).collect();
-        new_codes.sort_unstable_by_key(|(hash, _)| **hash);
-        let mut codes = tables.open_table(tables::CODES)?;
-        for (hash, code) in new_codes {
-            codes.insert(&hash.0, code.as_ref())?;
+        for (hash, code) in blocks.iter().flat_map(|block| block.state.codes()) {
+            self.batch.replace(Table::Codes, &hash.0, Some(code))?;
         }
-        drop(codes);
-
         let changed = blocks.iter().map(|_| Changed::default()).collect();
-        let mut group =
-            Group { first, changed, history: History::default(), new_leaves: NewLeaves::new() };
+        let mut group = Group { first, changed, has_history, leaves: BTreeMap::new() };
         self.put_accounts(blocks, &mut group)?;
-        let Group { mut changed, mut history, new_leaves, .. } = group;
-        if let Some(changed) = changed.last_mut() {
-            changed.nodes = self.put_nodes(last, blocks, &new_leaves, &mut history)?;
+        let old_nodes = self.put_nodes(blocks, &group.leaves)?;
+        if has_history {
+            group.changed[blocks.len() - 1].nodes = self.put_old_nodes(last, old_nodes)?;
+            (first..).zip(&group.changed).for_each(|(number, it)| self.put_changes(number, it));
+            self.batch.add(Table::Tries, &last.to_be_bytes(), &first.to_be_bytes());
         }
-        let mut changes = tables.open_table(tables::CHANGES)?;
-        for (number, changed) in (first..).zip(&changed) {
-            changes.insert(number, &*alloy_rlp::encode(changed))?;
+        Ok(())
+    }
+
+    pub(super) fn put_changes(&mut self, block: u64, changed: &Changed) {
+        self.batch.add_record(
+            Table::Changes,
+            &block.to_be_bytes(),
+            &alloy_rlp::encode(changed),
+            false,
+        );
+    }
+
+    /// Replaces an account or a slot. An empty value removes it.
+    fn put_leaf(
+        &mut self,
+        trie: TrieKey,
+        key: &[u8],
+        value: &[u8],
+        existed: bool,
+        group: &mut Group,
+    ) {
+        let table = if trie == TrieKey::Accounts { Table::Accounts } else { Table::Slots };
+        self.batch.set(table, key, Some(value).filter(|it| !it.is_empty()), existed);
+        if !existed {
+            group.leaves.entry(trie).or_default().gained.push(hash_in(key));
+        } else if value.is_empty() {
+            group.leaves.entry(trie).or_default().lost.push(hash_in(key));
         }
-        tables.open_table(tables::TRIES)?.insert(last, first)?;
-        Ok(history)
     }
 
     /// Writes accounts and slots in the order of their keys, which is fastest.
     fn put_accounts(
-        &self,
+        &mut self,
         blocks: &[ExecutedBlock<'_>],
         group: &mut Group,
     ) -> Result<(), StorageError> {
-        let mut accounts = self.transaction.open_table(tables::ACCOUNTS)?;
-        let mut slots = SlotTable(self.transaction.open_table(tables::SLOTS)?);
         let changes = blocks.iter().enumerate().flat_map(|(block, executed)| {
             let keys = keccak256_each(executed.state.accounts().map(|(address, _)| address));
             let accounts = executed.state.accounts().zip(keys);
@@ -100,19 +137,24 @@ impl Writer {
         changes.sort_unstable_by_key(|change| (change.key, change.block));
         for changes in changes.chunk_by(|a, b| a.key == b.key) {
             let key = changes[0].key;
-            let mut stored = accounts.get(&key.0)?.map_or_else(Vec::new, |old| old.value().into());
-            let mut storage_root = EMPTY_ROOT_HASH;
-            if stored.is_empty() {
-                group.new_leaves.entry(TrieKey::Accounts).or_default().push(key);
-            } else {
+            let mut stored =
+                self.batch.get(Table::Accounts, &key.0)?.map_or_else(Vec::new, |old| old.to_vec());
+            let (mut storage_root, existed) = (EMPTY_ROOT_HASH, !stored.is_empty());
+            if existed {
                 let decoded = StoredAccount::decode(&stored)
                     .map_err(|error| StorageError::damaged("accounts", &key.0, error))?;
                 storage_root = decoded.storage_root;
             }
             let is_wiped = storage_root != EMPTY_ROOT_HASH && changes[0].wipes_storage();
-            slots.put(changes, is_wiped, group)?;
+            self.put_slots(changes, is_wiped, group)?;
             for &AccountChange { block, diff, .. } in changes {
-                group.history.accounts.push((versioned(&key.0, group.number(block)), stored));
+                if group.has_history {
+                    self.batch.add(
+                        Table::AccountHistory,
+                        &versioned(&key.0, group.number(block)),
+                        &stored,
+                    );
+                }
                 group.changed[block].accounts.push(key);
                 let changed = blocks[block].trie.storages.get(&key);
                 storage_root = changed.map_or(storage_root, |storage| storage.root);
@@ -121,10 +163,7 @@ impl Writer {
                     None => Vec::new(),
                 };
             }
-            match &*stored {
-                [] => drop(accounts.remove(&key.0)?),
-                stored => drop(accounts.insert(&key.0, stored)?),
-            }
+            self.put_leaf(TrieKey::Accounts, &key.0, &stored, existed, group);
         }
         Ok(())
     }
@@ -151,9 +190,9 @@ impl Group {
     }
 }
 
-impl SlotTable<'_> {
+impl Writer {
     /// Writes the changed slots of an account. `is_wiped` removes all its old slots first.
-    fn put(
+    fn put_slots(
         &mut self,
         changes: &[AccountChange<'_>],
         is_wiped: bool,
@@ -162,10 +201,9 @@ impl SlotTable<'_> {
         let account = changes[0].key;
         let mut values: Vec<(B256, usize, U256)> = Vec::new();
         if is_wiped {
-            let (first, end) =
-                (slot_key(account, B256::ZERO), slot_key(account, B256::repeat_byte(0xff)));
-            for entry in self.0.range::<&[u8; 64]>(&first..=&end)? {
-                values.push((B256::from_slice(&entry?.0.value()[32..]), 0, U256::ZERO));
+            let (table, first, last) = leaf_keys(TrieKey::Storage(account), &Nibbles::default());
+            for entry in self.batch.range(table, &first, &last) {
+                values.push((hash_in(&entry?.0), 0, U256::ZERO));
             }
         }
         for &AccountChange { block, diff, .. } in changes {
@@ -186,21 +224,20 @@ impl SlotTable<'_> {
         for versions in values.chunk_by(|a, b| a.0 == b.0) {
             let slot = versions[0].0;
             let key = slot_key(account, slot);
-            let old = match versions.last() {
-                Some((.., value)) if !value.is_zero() => {
-                    self.0.insert(&key, &*codec::encode_slot(*value))?
-                }
-                _ => self.0.remove(&key)?,
-            };
-            if old.is_none() {
-                group.new_leaves.entry(TrieKey::Storage(account)).or_default().push(slot);
-            }
-            let mut stored = old.map_or_else(Vec::new, |old| old.value().into());
+            let old = self.batch.get(Table::Slots, &key)?;
+            let mut stored = old.as_deref().unwrap_or_default().to_vec();
             for (_, block, value) in versions {
-                group.history.slots.push((versioned(&key, group.number(*block)), stored));
+                if group.has_history {
+                    self.batch.add(
+                        Table::SlotHistory,
+                        &versioned(&key, group.number(*block)),
+                        &stored,
+                    );
+                }
                 group.add_slot(*block, account, slot);
                 stored = codec::encode_slot(*value);
             }
+            self.put_leaf(TrieKey::Storage(account), &key, &stored, old.is_some(), group);
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use redb::{ReadableTable as _, TableDefinition};
 use warpline_primitives::{Receipt, RecoveredBlock, Transaction};
 use warpline_storage::{Database, DatabaseOptions, Durability, PlacedReceipt};
 
-use crate::common::{Step, address, append_after, commit, genesis, step};
+use crate::common::{Step, address, append_after, as_one_file, commit, genesis, step};
 
 const OPTIONS: DatabaseOptions = DatabaseOptions { cache_bytes: 16 << 20, check_integrity: false };
 
@@ -85,7 +85,8 @@ fn the_parts_of_a_block_equal_the_whole_block() {
     for (count, ommers, withdrawals) in
         [(0, 0, None), (1, 2, None), (10, 0, Some(0)), (3_000, 1, Some(3))]
     {
-        let database = Database::in_memory(&genesis().0).unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let database = Database::create(folder.path(), &genesis().0, OPTIONS).unwrap();
         let mut step = block(&database, 0..count);
         step.block.ommers = vec![Header::default(); ommers];
         step.block.withdrawals =
@@ -120,7 +121,7 @@ fn a_read_decodes_no_other_transaction_or_receipt() {
     let (wanted, others) = (50, (0..100).filter(|index| *index != 50));
     let transactions = others.clone().map(|it| alloy_rlp::encode(&*step.block.transactions[it]));
     let logs = others.flat_map(|index| step.receipts[index].logs()).map(alloy_rlp::encode);
-    let redb = redb::Database::open(folder.path().join("warpline.redb")).unwrap();
+    let redb = redb::Database::open(as_one_file(folder.path())).unwrap();
     let transaction = redb.begin_write().unwrap();
     for (name, items) in
         [("bodies", transactions.collect::<Vec<_>>()), ("receipts", logs.collect())]

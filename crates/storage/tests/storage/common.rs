@@ -1,6 +1,12 @@
 //! Builds chains of random changes, with the expected state after each block.
 
-use std::{collections::BTreeMap, slice, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+    slice,
+    sync::Arc,
+};
 
 use alloy_consensus::{
     Header, Receipt as ReceiptBody, ReceiptEnvelope, constants::EMPTY_OMMER_ROOT_HASH,
@@ -224,14 +230,17 @@ pub(crate) type Entries = Vec<(&'static str, Vec<u8>, Vec<u8>)>;
 
 /// Returns all entries of all tables.
 pub(crate) fn dump(database: &Database) -> Entries {
+    try_dump(database).unwrap()
+}
+
+pub(crate) fn try_dump(database: &Database) -> Result<Entries, StorageError> {
     let mut entries = Vec::new();
     let none: [&str; 0] = [];
-    let view = database.view().unwrap();
+    let view = database.view()?;
     view.visit_entries(&none, &mut |table, key, value| {
         entries.push((table, key.to_vec(), value.to_vec()));
-    })
-    .unwrap();
-    entries
+    })?;
+    Ok(entries)
 }
 
 /// Compares the whole state after block `number`, read both directly and through the trie.
@@ -258,4 +267,19 @@ pub(crate) fn assert_state(view: &Arc<View>, number: u64, expected: &MemoryState
         assert_eq!(trie.account(address).unwrap(), expected.account(address).unwrap(), "{here:?}");
         assert_eq!(trie.storage_root(address).unwrap(), full.storage_root(address).unwrap());
     }
+}
+
+/// Gives the database in `folder` the form of schema 2, and returns its file.
+pub(crate) fn as_one_file(folder: &Path) -> PathBuf {
+    let (mut stream, file) = (Vec::new(), folder.join(Database::FILE_NAME));
+    Database::open(folder, Default::default())
+        .unwrap()
+        .view()
+        .unwrap()
+        .send_snapshot(&mut stream)
+        .unwrap();
+    fs::remove_dir_all(folder.join(Database::FOLDER_NAME)).unwrap();
+    fs::remove_file(&file).unwrap();
+    Database::receive_snapshot(&mut &*stream, &file, Default::default()).unwrap();
+    file
 }

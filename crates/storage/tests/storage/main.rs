@@ -4,6 +4,7 @@
 
 mod blocks;
 mod common;
+mod files;
 mod history;
 mod migration;
 mod nodes;

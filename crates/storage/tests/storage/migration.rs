@@ -11,8 +11,8 @@ use warpline_trie::{NodeUpdates, StateTrie, TrieUpdates};
 
 use crate::{
     common::{
-        Change, Entries, Step, assert_state, changes, commit, commit_all, diff_of, dump, genesis,
-        step,
+        Change, Entries, Step, as_one_file, assert_state, changes, commit, commit_all, diff_of,
+        dump, genesis, step,
     },
     power_loss::{Recording, after_crash},
 };
@@ -113,7 +113,7 @@ fn migrated_blocks_can_be_reverted_and_pruned() {
 
 /// Gives a database the form of schema 1, with all nodes of `trie`.
 fn downgrade(folder: &Path, trie: &TrieUpdates) {
-    let redb = redb::Database::open(folder.join("warpline.redb")).unwrap();
+    let redb = redb::Database::open(as_one_file(folder)).unwrap();
     let transaction = redb.begin_write().unwrap();
     transaction.delete_table(TableDefinition::<u64, u64>::new("tries")).unwrap();
     let meta = TableDefinition::<&str, &[u8]>::new("meta");

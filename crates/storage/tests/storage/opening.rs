@@ -2,7 +2,7 @@
 
 use std::fs;
 
-use crate::common::{Change, commit, dump, genesis, step};
+use crate::common::{Change, as_one_file, commit, dump, genesis, step};
 use redb::TableDefinition;
 use warpline_storage::{Database, DatabaseOptions, SCHEMA_VERSION, StorageError};
 
@@ -34,7 +34,7 @@ fn creating_leaves_no_temporary_files() {
     let database = Database::create(folder.path(), &genesis().0, OPTIONS).unwrap();
     assert_eq!(database.view().unwrap().head().header.number, 0);
     let files: Vec<_> = fs::read_dir(folder.path()).unwrap().collect();
-    assert_eq!(files.len(), 1, "{files:?}");
+    assert_eq!(files.len(), 2, "{files:?}");
 }
 
 #[test]
@@ -71,7 +71,7 @@ fn other_files_are_refused() {
 
 /// Flips single bits. Each is either found by the checksums, or in an unused part of the file.
 #[test]
-fn checksums_find_damage() {
+fn a_migration_hides_no_damage() {
     let folder = tempfile::tempdir().unwrap();
     let (block, state) = genesis();
     let database = Database::create(folder.path(), &block, OPTIONS).unwrap();
@@ -81,14 +81,15 @@ fn checksums_find_damage() {
     commit(&database, &step(&header, &state, &changes)).unwrap();
     let (path, before) = (database.path().to_owned(), dump(&database));
     drop(database);
+    as_one_file(folder.path());
     let intact = fs::read(&path).unwrap();
     let mut found = 0;
     for at in (0..intact.len()).step_by(intact.len() / 97) {
         let mut bytes = intact.clone();
         bytes[at] ^= 0x10;
         fs::write(&path, &bytes).unwrap();
-        let options = DatabaseOptions { check_integrity: true, ..OPTIONS };
-        match Database::open(folder.path(), options) {
+        let _ = fs::remove_dir_all(folder.path().join(Database::FOLDER_NAME));
+        match Database::open(folder.path(), OPTIONS) {
             Ok(database) => assert_eq!(dump(&database), before, "byte {at}"),
             Err(StorageError::Open { .. }) => found += 1,
             Err(error) => panic!("byte {at}: {error}"),

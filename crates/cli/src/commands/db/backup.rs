@@ -4,6 +4,7 @@
 //! name, check it as `db check` does, and then rename it.
 
 mod manifest;
+mod tables;
 
 use std::{
     fs::{self, File},
@@ -14,10 +15,11 @@ use std::{
 use alloy_eips::BlockNumHash;
 use anyhow::{Context as _, ensure};
 use clap::Args;
+use warpline_node::has_log;
 use warpline_storage::{Database, DatabaseOptions, StorageError};
 use warpline_terminal::{Printer, SUCCESS};
 
-use self::manifest::Manifest;
+use self::{manifest::Manifest, tables::Copied};
 use crate::shared::datadir::{
     CLUSTER_LOG, DatadirArgs, Staging, TREASURY_HISTORY, block_range, open_recovered,
 };
@@ -35,6 +37,10 @@ pub(crate) struct BackupArgs {
     /// The directory for the backup. It must be new or empty.
     #[arg(value_name = "BACKUP")]
     backup: PathBuf,
+    /// An earlier backup on the same file system. Unchanged files become hard links to its files, so only new
+    /// data is copied. Each backup stays complete when the other is deleted.
+    #[arg(long, value_name = "BACKUP")]
+    base: Option<PathBuf>,
     #[command(flatten)]
     datadir: DatadirArgs,
 }
@@ -52,8 +58,9 @@ pub(crate) struct RestoreArgs {
 /// Runs `db backup` and returns the exit status.
 pub(crate) fn backup(args: &BackupArgs) -> anyhow::Result<u8> {
     let (source, name) = (args.datadir.directory()?, args.backup.display());
-    let (blocks, notes) = write_backup(&source, &args.backup, args.datadir.options())
-        .with_context(|| format!("no backup was written to {name}"))?;
+    let (blocks, notes) =
+        write_backup(&source, &args.backup, args.base.as_deref(), args.datadir.options())
+            .with_context(|| format!("no backup was written to {name}"))?;
     let printer = Printer::new(true);
     printer.line(format_args!("backed up to {name}: {blocks}"))?;
     notes.iter().try_for_each(|note| printer.line(note))?;
@@ -64,8 +71,10 @@ pub(crate) fn backup(args: &BackupArgs) -> anyhow::Result<u8> {
 fn write_backup(
     source: &Path,
     target: &Path,
+    base: Option<&Path>,
     options: DatabaseOptions,
 ) -> anyhow::Result<(String, Vec<String>)> {
+    base.map(Manifest::read).transpose().context("--base")?;
     let lock = match Database::lock(source, options) {
         Err(StorageError::InUse { .. }) => None,
         lock => Some(lock?),
@@ -73,12 +82,22 @@ fn write_backup(
     let is_stopped = lock.is_some();
     let staging = Staging::create(target)?;
     let copied = staging.path().join(UNFINISHED);
-    if is_stopped {
+    let mut notes = Vec::new();
+    if tables::exist(source) {
+        let (files, _node) = match is_stopped {
+            true => (tables::list(source)?, None),
+            false => warpline_node::backup::request_files(source).map(|it| (it.0, Some(it.1)))?,
+        };
+        let Copied { new, shared } = tables::copy(&files, [source, staging.path()], base)?;
+        notes.extend(
+            base.map(|it| format!("copied {new} bytes, and shares {shared} with {}", it.display())),
+        );
+        Database::write_version(&copied)?;
+    } else if is_stopped {
         copy(&source.join(Database::FILE_NAME), &copied)?;
     } else {
         Database::receive_snapshot(&mut warpline_node::backup::request(source)?, &copied, options)?;
     }
-    let mut notes = Vec::new();
     // After the database, so that the treasury's history has all bitcoin blocks that the chain names.
     for name in file_names(source)? {
         let is_block_log = name.starts_with("blocks-") && name.ends_with(".log");
@@ -103,7 +122,14 @@ fn write_backup(
         ));
     }
     drop(lock);
-    let (head, blocks) = check(staging.path(), options)?;
+    let (head, blocks) = match base {
+        _ if !tables::exist(source) && !has_log(staging.path()) => {
+            check_aside(staging.path(), options)?
+        }
+        None => check(staging.path(), options, true)?,
+        Some(_) => check(staging.path(), options, false)
+            .context("the database or --base has a damaged file")?,
+    };
     let mut files = file_names(staging.path())?;
     files.retain(|name| name != Database::FILE_NAME);
     let damaged = files.iter().filter(|name| name.ends_with(".damaged"));
@@ -126,7 +152,7 @@ pub(crate) fn restore(args: &RestoreArgs) -> anyhow::Result<u8> {
     } else if target.join(TREASURY_HISTORY).exists() {
         "If this node makes blocks, start it with --peg.peer, so that it fetches the newer blocks first."
     } else {
-        "If this node makes blocks, first fetch the newer blocks from another node with --follow."
+        "If this node makes blocks, start it with --peer, so that it fetches the newer blocks first."
     })?;
     Ok(SUCCESS)
 }
@@ -140,7 +166,10 @@ fn write_datadir(backup: &Path, target: &Path, options: DatabaseOptions) -> anyh
     }
     manifest.check_files(staging.path())?;
     copy(&backup.join(Database::FILE_NAME), &staging.path().join(UNFINISHED))?;
-    let (head, blocks) = check(staging.path(), options)?;
+    if tables::exist(backup) {
+        tables::copy(&tables::list(backup)?, [backup, staging.path()], None)?;
+    }
+    let (head, blocks) = check(staging.path(), options, true)?;
     ensure!(
         head == manifest.head(),
         "the database has changed since the backup: expected blocks up to {}, head {}, found {blocks}",
@@ -151,11 +180,34 @@ fn write_datadir(backup: &Path, target: &Path, options: DatabaseOptions) -> anyh
     Ok(blocks)
 }
 
-/// Gives the copied database its name, checks all of it, and returns its head with a description of its blocks.
-fn check(directory: &Path, options: DatabaseOptions) -> anyhow::Result<(BlockNumHash, String)> {
+/// As [`check`], but leaves the file of an older release in its format, so that this release can still restore it.
+fn check_aside(
+    directory: &Path,
+    options: DatabaseOptions,
+) -> anyhow::Result<(BlockNumHash, String)> {
+    let (file, aside) = (directory.join(UNFINISHED), directory.join("check"));
+    fs::create_dir(&aside)?;
+    // A migration replaces the file, and never writes to it.
+    fs::hard_link(&file, aside.join(UNFINISHED))
+        .or_else(|_| copy(&file, &aside.join(UNFINISHED)))?;
+    let checked = check(&aside, options, true)?;
+    fs::remove_dir_all(aside)?;
+    fs::rename(file, directory.join(Database::FILE_NAME))?;
+    Ok(checked)
+}
+
+/// Gives the copied database its name, and verifies all checksums. `is_thorough` also computes all roots and
+/// indices again. Returns the head with a description of the blocks.
+fn check(
+    directory: &Path,
+    options: DatabaseOptions,
+    is_thorough: bool,
+) -> anyhow::Result<(BlockNumHash, String)> {
     fs::rename(directory.join(UNFINISHED), directory.join(Database::FILE_NAME))?;
     let database = open_recovered(directory, DatabaseOptions { check_integrity: true, ..options })?;
-    database.check(|_| {}).context("the copy fails `warpline db check`")?;
+    if is_thorough {
+        database.check(|_| {}).context("the copy fails `warpline db check`")?;
+    }
     let view = database.view()?;
     let head = BlockNumHash::new(view.head().header.number, view.head().hash);
     Ok((head, format!("{}, head {}", block_range(&view), head.hash)))

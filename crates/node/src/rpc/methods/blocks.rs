@@ -54,7 +54,7 @@ pub(crate) fn find(view: &ChainView, id: BlockId) -> Result<Option<u64>, RpcErro
                 Some(view.finality().safe(head).ok_or(RpcError::NotFinal(tag))?.max(first))
             }
             BlockNumberOrTag::Finalized => {
-                Some(view.finality().finalized(head).ok_or(RpcError::NotFinal(tag))?.max(first))
+                Some(view.finalized().ok_or(RpcError::NotFinal(tag))?.max(first))
             }
             BlockNumberOrTag::Earliest => Some(first),
             BlockNumberOrTag::Number(number) => (first..=head).contains(&number).then_some(number),

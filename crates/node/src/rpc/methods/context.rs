@@ -167,6 +167,6 @@ impl Call {
         if self.view().fork().is_some() {
             return Err(RpcError::ForkHasNoTries);
         }
-        Ok(self.context().reader.written(Some(self.deadline.at()))?)
+        Ok(self.context().reader.committed(Some(self.deadline.at()))?)
     }
 }

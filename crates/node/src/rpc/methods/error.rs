@@ -421,7 +421,12 @@ impl RpcError {
             Self::NoAccessList(_) => NOT_FOUND,
             Self::NotFinal(_) => NOT_FINAL,
             Self::Pruned { .. } => PRUNED,
-            Self::Storage(error) if matches!(error.kind(), StorageErrorKind::BeforeSnapshot(_)) => {
+            Self::Storage(error)
+                if matches!(
+                    error.kind(),
+                    StorageErrorKind::BeforeSnapshot(_) | StorageErrorKind::Expired(_)
+                ) =>
+            {
                 PRUNED
             }
             Self::TooManyFilters { .. } | Self::FiltersTooLarge { .. } => LIMIT_EXCEEDED,

@@ -143,18 +143,28 @@ impl LogFilter {
         receipts: &[Receipt],
         is_removed: bool,
     ) -> Vec<rpc::Log> {
+        self.among(block, receipts.iter().map(Receipt::logs), is_removed)
+    }
+
+    /// As [`logs_of`](Self::logs_of), from the logs of each receipt.
+    fn among<'l>(
+        &self,
+        block: &RecoveredBlock,
+        receipts: impl Iterator<Item = &'l [alloy_primitives::Log]>,
+        is_removed: bool,
+    ) -> Vec<rpc::Log> {
         let mut found = Vec::new();
         let mut logs_before = 0;
-        for (index, receipt) in receipts.iter().enumerate().take(block.transactions.len()) {
+        for (index, receipt) in receipts.enumerate().take(block.transactions.len()) {
             let mut logs = RpcLogs::new(block, index, logs_before).removed(is_removed);
-            for log in receipt.logs() {
+            for log in receipt {
                 if self.matches(log) {
                     found.push(logs.next(log.clone()));
                 } else {
                     logs.skip();
                 }
             }
-            logs_before += receipt.logs().len();
+            logs_before += receipt.len();
         }
         found
     }
@@ -325,20 +335,19 @@ fn logs_of_block(
     filter: &LogFilter,
     number: u64,
 ) -> Result<(Vec<rpc::Log>, u64), RpcError> {
-    let receipts = view.receipts(number)?.ok_or_else(|| blocks::missing(number))?;
-    let mut logs = receipts.iter().flat_map(|receipt| receipt.logs());
-    if !logs.any(|log| filter.matches(log)) {
-        // Avoids reading the transactions.
-        let items: usize = receipts.iter().map(|receipt| 1 + receipt.logs().len()).sum();
+    let block = view.parts(number)?.ok_or_else(|| blocks::missing(number))?;
+    let receipts = block.logs()?;
+    let Some(last) = receipts.iter().rposition(|logs| logs.iter().any(|log| filter.matches(log)))
+    else {
+        let items: usize = receipts.iter().map(|logs| 1 + logs.len()).sum();
         return Ok((Vec::new(), BLOCK_WORK + ITEM_WORK * items as u64));
-    }
-    let block = blocks::block(view, number)?;
-    if block.transactions.len() != receipts.len() {
-        let (transactions, receipts) = (block.transactions.len(), receipts.len());
+    };
+    if block.transaction_count() != receipts.len() {
+        let (transactions, receipts) = (block.transaction_count(), receipts.len());
         let problem = Inconsistency::Receipts { transactions, receipts };
         return Err(RpcError::Inconsistent { number, problem });
     }
-    Ok((filter.logs_of(&block, &receipts, false), 0))
+    Ok((filter.among(&*block.with_first(last + 1)?, receipts.iter().map(|logs| &**logs), false), 0))
 }
 
 /// Returns all logs that match `filter`. After a limit, the error names a range that stays below it.

@@ -76,7 +76,7 @@ fn simulate(
 ) -> Result<Vec<RpcSimulatedBlock>, RpcError> {
     let (payload, withdrawals) = simulation.into_parts();
     // Only the database has tries.
-    let view = call.context().reader.written(Some(call.deadline.at()))?;
+    let view = call.context().reader.committed(Some(call.deadline.at()))?;
     if !call.node.follows_geth() {
         let mut calls = payload.block_state_calls.iter().flat_map(|block| &block.calls);
         calls.try_for_each(super::request::check_type)?;

@@ -20,7 +20,7 @@ const VERSION: u32 = 1;
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Manifest {
     version: u32,
-    /// The head of the database. Its file has its own checksums, and changes whenever a command opens it.
+    /// The head of the database. Its files have their own checksums.
     block: u64,
     hash: B256,
     /// The SHA-256 of each other file, by name.

@@ -1,0 +1,113 @@
+//! Keeps new blocks through a crash: the database logs each one before readers see it, and the next start executes
+//! the log again. That also proves its state roots.
+
+use warpline_primitives::RecoveredBlock;
+use warpline_replay::Rejection;
+use warpline_storage::StorageError;
+
+use super::{Chain, ImportError, IncomingBlock, has_log, log, writer::Logging};
+
+/// The log has lost blocks for which clients have receipts.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error(
+    "the confirmed blocks {} to {last} are lost, because a file in warpline.db/blocks is damaged. Fetch \
+     them from another node with --peer URL, or give them up with `warpline db rewind {head}`",
+    head + 1
+)]
+struct Lost {
+    head: u64,
+    last: u64,
+}
+
+impl Chain {
+    /// From now on, each block is on the disk before a reader sees it. A database in memory has no log.
+    ///
+    /// # Errors
+    /// Fails if the earlier blocks cannot be written.
+    pub fn log_blocks(&self) -> Result<(), StorageError> {
+        self.log(Logging::Synced)
+    }
+
+    /// As [`log_blocks`](Self::log_blocks), without waiting for the disk. Another log must have the blocks.
+    pub(crate) fn log_unsynced(&self) -> Result<(), StorageError> {
+        self.log(Logging::Unsynced)
+    }
+
+    fn log(&self, logging: Logging) -> Result<(), StorageError> {
+        if self.database().path().parent().is_some() {
+            self.reader().written(None)?;
+            self.writer.set_logging(logging);
+        }
+        Ok(())
+    }
+
+    /// Lets `import` add blocks that exist elsewhere, and then waits for the disk once. Until then, none of them
+    /// is `finalized`.
+    pub(crate) fn with_one_sync<T>(
+        &mut self,
+        import: impl FnOnce(&mut Self) -> T,
+    ) -> Result<T, StorageError> {
+        self.writer.defer_sync();
+        let result = import(self);
+        self.writer.sync().map(|()| result)
+    }
+
+    /// Fails if the node has confirmed blocks that the chain lacks. New blocks would replace them.
+    #[doc(hidden)]
+    pub fn check_complete(&self) -> Result<(), StorageError> {
+        let head = self.head().header.number;
+        let Some(last) = self.view.stored().lost_until().filter(|last| *last > head) else {
+            return Ok(());
+        };
+        let path = self.database().path().parent().map(Into::into).unwrap_or_default();
+        let source = std::io::Error::new(std::io::ErrorKind::InvalidData, Lost { head, last });
+        Err(StorageError::Io { path, source })
+    }
+
+    /// Imports the blocks that only a log has since a crash.
+    pub(super) fn restore_log(&mut self) -> Result<(), ImportError> {
+        let (database, head) = (self.database(), self.head().header.number);
+        let Some(directory) = database.path().parent().filter(|it| has_log(it)) else {
+            return Ok(());
+        };
+        self.set_restoring(true);
+        let damaged = log::read(directory, |block| match self.restore_block(block) {
+            Ok(()) => Ok(true),
+            // A power failure can bring back an old file.
+            Err(ImportError::Rejected(Rejection::UnknownParent { .. })) => Ok(false),
+            Err(error) if error.peg_refusal().is_some() => Ok(false),
+            Err(error) => Err(error),
+        })?;
+        let confirmed = self.view.stored().lost_until();
+        for block in database.logged() {
+            let block = block?;
+            let is_confirmed = confirmed >= Some(block.number());
+            match self.restore_block(block) {
+                Ok(()) => {}
+                Err(error @ ImportError::Storage(_)) => return Err(error),
+                Err(error) if is_confirmed => return Err(error),
+                // The crash has interrupted a commit, for example of a block with edits.
+                Err(error) => {
+                    tracing::warn!(%error, "an unconfirmed block of the log is left out");
+                    break;
+                }
+            }
+        }
+        self.set_restoring(false);
+        self.commit()?;
+        database.end_log()?;
+        for damage in &damaged {
+            tracing::error!(%damage, "the rest of this log is kept as a file that ends in .damaged");
+        }
+        log::remove(directory, &damaged)?;
+        let restored = self.head().header.number.saturating_sub(head);
+        if restored > 0 {
+            tracing::info!(blocks = restored, "restored blocks after a crash");
+        }
+        Ok(())
+    }
+
+    fn restore_block(&mut self, block: RecoveredBlock) -> Result<(), ImportError> {
+        self.import(IncomingBlock { block, encoded_len: None }).map(drop)
+    }
+}

@@ -1,0 +1,245 @@
+//! The files of a database in its data directory, and the steps that create them.
+//!
+//! ```text
+//! 1. warpline.db.new/   gets all tables, from a genesis block or from an older file
+//! 2. warpline.redb      is created or replaced, with only the version. From here on, the new database counts
+//! 3. warpline.db/       gets its name
+//! ```
+//!
+//! After a crash before step 2, the next start begins again. After a later one, it does step 3.
+
+use std::{
+    fs::{self, File},
+    io,
+    ops::Bound::Unbounded,
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use redb::{
+    Builder, DatabaseError, ReadableDatabase as _, StorageBackend as _, backends::FileBackend,
+};
+use warpline_format::disk::{lock_folder, sync_folder};
+
+use crate::{
+    StorageError, legacy,
+    packed::Packed,
+    schema,
+    store::{Backend, Batch, Disk, Store},
+    tables::{FILE_NAME, FOLDER_NAME, SCHEMA_VERSION},
+};
+
+/// A migration reads each page once, so a larger cache would not help.
+const REDB_CACHE_BYTES: usize = 16 << 20;
+/// The file with only the version is smaller.
+const SMALL_FILE_BYTES: u64 = 2 << 20;
+
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "cannot migrate from schema {found} to {SCHEMA_VERSION} ({cause}). No data is lost: check the \
+     disk and its free space, and run the command again"
+)]
+struct Interrupted {
+    found: u32,
+    cause: StorageError,
+}
+
+/// The error for a migration of the file at `path` that has failed.
+pub(crate) fn interrupted(path: &Path, found: u32, cause: StorageError) -> StorageError {
+    match cause {
+        cause @ StorageError::InUse { .. } => cause,
+        cause if cause.is_damage() => cause,
+        cause => StorageError::io(path)(io::Error::other(Interrupted { found, cause })),
+    }
+}
+
+pub(crate) fn builder() -> Builder {
+    let mut builder = redb::Database::builder();
+    builder.set_cache_size(REDB_CACHE_BYTES);
+    builder
+}
+
+pub(crate) fn open_error(path: &Path, error: DatabaseError) -> StorageError {
+    let path = path.to_owned();
+    match error {
+        DatabaseError::DatabaseAlreadyOpen => StorageError::InUse { path },
+        error => StorageError::Open { path, source: Box::new(error.into()) },
+    }
+}
+
+/// Opens the redb file at `path` without changing it, and returns it with its schema. It keeps writers away.
+pub(crate) fn inspect(
+    path: &Path,
+    is_thorough: bool,
+) -> Result<(redb::Database, u32), StorageError> {
+    let length = fs::metadata(path).map(|it| it.len()).map_err(|source| match source.kind() {
+        io::ErrorKind::NotFound => StorageError::Absent { path: path.to_owned() },
+        _ => StorageError::io(path)(source),
+    })?;
+    if length == 0 {
+        return Err(open_error(path, io::Error::from(io::ErrorKind::UnexpectedEof).into()));
+    }
+    let mut builder = builder();
+    // Otherwise, redb believes a damaged page or panics.
+    builder.set_check_integrity_on_open(is_thorough || length <= SMALL_FILE_BYTES);
+    let redb = warpline_format::inspect(&builder, path).map_err(|it| open_error(path, it))?;
+    schema::check(&redb).map(|schema| (redb, schema))
+}
+
+/// Keeps all other processes away, also those of older releases.
+#[derive(Debug)]
+pub(crate) struct Lock(FileBackend);
+
+impl Lock {
+    fn take(path: &Path) -> Result<Self, StorageError> {
+        let file = File::options().read(true).write(true).open(path);
+        let file = file.map_err(Into::into).and_then(FileBackend::new);
+        let lock = Self(file.map_err(|error| open_error(path, error))?);
+        // Some file systems have no locks.
+        match lock.0.try_lock_range(Unbounded, Unbounded) {
+            Ok(false) => Err(StorageError::InUse { path: path.to_owned() }),
+            Ok(true) | Err(_) => Ok(lock),
+        }
+    }
+}
+
+impl Drop for Lock {
+    fn drop(&mut self) {
+        // A child process can have a copy of the descriptor.
+        let _ = self.0.close();
+    }
+}
+
+fn unfinished(directory: &Path) -> PathBuf {
+    directory.join(FOLDER_NAME).with_added_extension("new")
+}
+
+/// Opens the tables in `directory`, after a migration if necessary. `budget` is memory in bytes.
+pub(crate) fn open(
+    directory: &Path,
+    budget: usize,
+    is_thorough: bool,
+) -> Result<(Arc<Store>, Lock), StorageError> {
+    let (path, folder) = (directory.join(FILE_NAME), directory.join(FOLDER_NAME));
+    let found = inspect(&path, false)?.1;
+    if found < SCHEMA_VERSION {
+        require_no_tables(directory, "is from an older release")?;
+        tracing::info!(from = found, to = SCHEMA_VERSION, "migrating the schema of the database");
+        // A reader, such as a backup, needs the file as it is.
+        drop(Lock::take(&path)?);
+        let migrated = build(directory, budget, |store| {
+            // Fresh checksums must not hide damage.
+            let (old, schema) = inspect(&path, true)?;
+            legacy::migrate(&old.begin_read()?, schema, Batch::begin(store)?)?;
+            Ok(old)
+        });
+        migrated.map_err(|cause| interrupted(&path, found, cause))?;
+        tracing::info!("migrated the database");
+    }
+    let lock = Lock::take(&path)?;
+    if !folder.exists() && unfinished(directory).exists() {
+        let named =
+            fs::rename(unfinished(directory), &folder).and_then(|()| sync_folder(directory));
+        named.map_err(StorageError::io(&folder))?;
+    }
+    let disk = Disk::open(&folder, budget, is_thorough, Packed::parse)?;
+    Ok((Store::new(Backend::Disk(disk.into())), lock))
+}
+
+/// Fails if new tables would replace a chain.
+pub(crate) fn require_no_tables(directory: &Path, problem: &str) -> Result<(), StorageError> {
+    let folder = directory.join(FOLDER_NAME);
+    let advice = format!(
+        "this folder has a chain, but {FILE_NAME} beside it {problem}. Move the folder away, or keep its \
+         chain by copying {FILE_NAME} from any new data directory"
+    );
+    if folder.exists() { Err(StorageError::io(&folder)(io::Error::other(advice))) } else { Ok(()) }
+}
+
+/// Does steps 1 and 2. The result of `fill` lives until the end, so that it can hold a lock.
+pub(crate) fn build<T>(
+    directory: &Path,
+    budget: usize,
+    fill: impl FnOnce(&Arc<Store>) -> Result<T, StorageError>,
+) -> Result<(), StorageError> {
+    let (path, folder) = (directory.join(FILE_NAME), unfinished(directory));
+    let (io, in_use) = (StorageError::io(&folder), || StorageError::InUse { path: path.clone() });
+    fs::create_dir_all(&folder).map_err(&io)?;
+    let lock = lock_folder(&folder, &folder.with_added_extension("lock")).map_err(&io)?;
+    let _lock = lock.ok_or_else(in_use)?;
+    if path.exists() && inspect(&path, false)?.1 == SCHEMA_VERSION {
+        // Another process was faster.
+        return Err(in_use());
+    }
+    let marker = folder.join(FILE_NAME);
+    let _held =
+        prepare(directory, budget, |store| write_marker(&marker).and_then(|()| fill(store)))?;
+    fs::rename(marker, &path).and_then(|()| sync_folder(directory)).map_err(&io)
+}
+
+/// Does step 1.
+fn prepare<T>(
+    directory: &Path,
+    budget: usize,
+    fill: impl FnOnce(&Arc<Store>) -> Result<T, StorageError>,
+) -> Result<T, StorageError> {
+    let folder = unfinished(directory);
+    let io = StorageError::io(&folder);
+    let prepare = || {
+        for entry in
+            fs::create_dir_all(&folder).and_then(|()| fs::read_dir(&folder)).map_err(&io)?
+        {
+            let old = entry.map_err(&io)?.path();
+            fs::remove_file(&old).or_else(|_| fs::remove_dir_all(&old)).map_err(&io)?;
+        }
+        let store = Store::new(Backend::Disk(Disk::create(&folder, budget, Packed::parse)?.into()));
+        let held = fill(&store)?;
+        store.disk().map_or(Ok(()), Disk::settle)?;
+        sync_folder(directory).map_err(&io)?;
+        // The data directory can be new, too. Its parent need not be readable.
+        let _ = sync_folder(&directory.join(".."));
+        Ok(held)
+    };
+    // After a full disk, the operator needs the space back.
+    prepare().inspect_err(|_: &StorageError| drop(fs::remove_dir_all(&folder)))
+}
+
+/// Replaces damaged tables, which stay under another name. `fill` also gets the newest block in their files.
+pub(crate) fn replace(
+    directory: &Path,
+    budget: usize,
+    fill: impl FnOnce(&Arc<Store>, Option<u64>) -> Result<(), StorageError>,
+) -> Result<(), StorageError> {
+    let (_lock, folder) = (Lock::take(&directory.join(FILE_NAME))?, directory.join(FOLDER_NAME));
+    let aside = folder.with_added_extension("damaged");
+    if aside.exists() {
+        let advice = "this folder is from earlier damage: check the disk, and delete the folder";
+        return Err(StorageError::io(&aside)(io::Error::other(advice)));
+    }
+    prepare(directory, budget, |store| fill(store, Disk::newest_block(&folder, Packed::parse)))?;
+    fs::rename(&folder, aside)
+        .and_then(|()| sync_folder(directory))
+        .map_err(StorageError::io(&folder))
+}
+
+/// Replaces a damaged file with the version. The tables have their version, too.
+pub(crate) fn mend_marker(directory: &Path) -> Result<(), StorageError> {
+    let (path, folder) = (directory.join(FILE_NAME), directory.join(FOLDER_NAME));
+    if !folder.exists() || !inspect(&path, false).is_err_and(|error| error.is_damage()) {
+        return Ok(());
+    }
+    let (_lock, new) = (Lock::take(&path)?, folder.join(FILE_NAME));
+    File::create(&new).map_err(StorageError::io(&new))?;
+    write_marker(&new)?;
+    fs::rename(new, &path).map_err(StorageError::io(&path))
+}
+
+/// Creates the redb file that has only the version.
+pub(crate) fn write_marker(path: &Path) -> Result<(), StorageError> {
+    let mut redb = builder().create(path).map_err(|error| open_error(path, error))?;
+    let transaction = redb.begin_write()?;
+    schema::mark(&transaction)?;
+    transaction.commit()?;
+    redb.compact().map_err(|error| StorageError::Redb(Box::new(error.into())))?;
+    Ok(())
+}

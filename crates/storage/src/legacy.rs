@@ -1,0 +1,150 @@
+//! Schemas 1 to 4: all tables in one redb file. This module copies such a file into the current tables, and writes
+//! one for programs that ask for a single file.
+//!
+//! Keys and values have the encodings that [`View::visit_entries`](crate::View::visit_entries) shows, except that
+//! redb stores numbers in little-endian order.
+
+use std::time::{Duration, Instant};
+
+use redb::{
+    Key, ReadTransaction, ReadableTable as _, ReadableTableMetadata as _, TableDefinition, Value,
+    WriteTransaction,
+};
+
+use crate::{
+    StorageError,
+    codec::BlockValues,
+    packed,
+    schema::SCHEMA,
+    store::Batch,
+    tables::{HEAD, NAMES, SCHEMA_VERSION, Table},
+};
+
+/// [`Table::Own`] has this key after a migration.
+pub(crate) const MIGRATED: &[u8] = b"migrated";
+/// The size of one commit of a migration.
+const BATCH_BYTES: usize = 32 << 20;
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+type Bytes = &'static [u8];
+type Visit<'v> = &'v mut dyn FnMut(&[u8], &[u8]) -> Result<(), StorageError>;
+pub(crate) type Row = [Vec<u8>; 2];
+
+/// Reads and writes a table, whose types redb checks.
+pub(crate) struct Access {
+    read: fn(&ReadTransaction, &str, Visit<'_>) -> Result<(), StorageError>,
+    pub(crate) write: fn(&WriteTransaction, &str, &[Row]) -> Result<(), StorageError>,
+    /// The lengths of a key and a value, if they are fixed.
+    pub(crate) widths: [Option<usize>; 2],
+}
+
+impl Access {
+    pub(crate) fn of(name: &str) -> Self {
+        match name {
+            "meta" => Self::new::<&str, Bytes>(),
+            "numbers" => Self::new::<&[u8; 32], u64>(),
+            "transactions" => Self::new::<&[u8; 32], (u64, u32)>(),
+            "logs" => Self::new::<Bytes, ()>(),
+            "accounts" | "codes" => Self::new::<&[u8; 32], Bytes>(),
+            "slots" => Self::new::<&[u8; 64], Bytes>(),
+            "nodes" | "node_history" => Self::new::<Bytes, Bytes>(),
+            "account_history" => Self::new::<&[u8; 40], Bytes>(),
+            "slot_history" => Self::new::<&[u8; 72], Bytes>(),
+            "tries" => Self::new::<u64, u64>(),
+            _ => Self::new::<u64, Bytes>(),
+        }
+    }
+
+    fn new<K: Key + 'static, V: Value + 'static>() -> Self {
+        Self {
+            read: |transaction, name, visit| {
+                for entry in transaction.open_table(TableDefinition::<K, V>::new(name))?.iter()? {
+                    let (key, value) = entry?;
+                    visit(
+                        K::as_bytes(&key.value()).as_ref(),
+                        V::as_bytes(&value.value()).as_ref(),
+                    )?;
+                }
+                Ok(())
+            },
+            write: |transaction, name, rows| {
+                let mut table = transaction.open_table(TableDefinition::<K, V>::new(name))?;
+                for [key, value] in rows {
+                    table.insert(K::from_bytes(key), V::from_bytes(value))?;
+                }
+                Ok(())
+            },
+            widths: [K::fixed_width(), V::fixed_width()],
+        }
+    }
+
+    /// Converts an entry between both orders of bytes. Only numbers have these widths.
+    pub(crate) fn swapped(&self, key: &[u8], value: &[u8]) -> Row {
+        let mut row = [key.to_vec(), value.to_vec()];
+        for (field, _) in row.iter_mut().zip(self.widths).filter(|it| matches!(it.1, Some(8 | 12)))
+        {
+            field.chunks_mut(8).for_each(<[u8]>::reverse);
+        }
+        row
+    }
+}
+
+/// Copies a database of `schema` into empty tables. On a disk, this takes many commits.
+pub(crate) fn migrate(
+    old: &ReadTransaction,
+    schema: u32,
+    mut batch: Batch,
+) -> Result<(), StorageError> {
+    let tables = old.list_tables()?.map(|it| Ok(old.open_untyped_table(it)?.len()?));
+    let entries = tables.sum::<Result<u64, StorageError>>()?;
+    let (mut done, mut reported) = (0, Instant::now());
+    // Schema 1 stores a trie for each block with a history. Its further trie nodes stay valid.
+    for name in NAMES.into_iter().filter(|name| schema > 1 || *name != "tries") {
+        let (access, table) = (Access::of(name), Table::named(name));
+        (access.read)(old, name, &mut |key, value| {
+            let [key, value] = access.swapped(key, value);
+            match table {
+                Table::Blocks if name == "headers" => copy_block(old, &key, value, &mut batch)?,
+                Table::Blocks => {}
+                Table::AccessLists => batch.add(table, &key, &[]),
+                _ if table.has_records() => batch.add_record(table, &key, &value, false),
+                _ => batch.add(table, &key, &value),
+            }
+            if schema == 1 && table == Table::Changes {
+                batch.add(Table::Tries, &key, &key);
+            }
+            done += 1;
+            if batch.is_on_disk() && batch.bytes() >= BATCH_BYTES {
+                batch.commit(false)?;
+                if reported.elapsed() >= PROGRESS_INTERVAL {
+                    reported = Instant::now();
+                    tracing::info!(table = name, "migrated {done} of {entries} entries");
+                }
+            }
+            Ok(())
+        })?;
+    }
+    batch.replace(Table::Meta, SCHEMA.as_bytes(), Some(&SCHEMA_VERSION.to_be_bytes()))?;
+    batch.set(Table::Own, MIGRATED, Some(&[]), true);
+    batch.commit(true)
+}
+
+fn copy_block(
+    old: &ReadTransaction,
+    key: &[u8],
+    header: Vec<u8>,
+    batch: &mut Batch,
+) -> Result<(), StorageError> {
+    let read = |name| -> Result<_, StorageError> {
+        let table = old.open_table(TableDefinition::<u64, Bytes>::new(name))?;
+        Ok(table.get(crate::tables::version_of(key))?.map(|it| it.value().to_vec()))
+    };
+    let part = |name| read(name)?.ok_or_else(|| StorageError::missing(name, key));
+    let (body, senders, receipts) = (part("bodies")?, part("senders")?, part("receipts")?);
+    let block = BlockValues { header, body, senders, receipts, access_list: read("access_lists")? };
+    let record = packed::pack(&block, batch.is_on_disk());
+    let record = record.map_err(|error| StorageError::damaged("bodies", key, error))?;
+    batch.add_record(Table::Blocks, key, &record, !block.senders.is_empty());
+    batch.set(Table::Own, HEAD, Some(key), true);
+    Ok(())
+}

@@ -1,0 +1,42 @@
+//! The write-ahead log: the newest segment file takes a block before any commit does.
+
+use std::path::Path;
+
+use warpline_primitives::RecoveredBlock;
+
+use crate::{
+    BlockReader, Database, Durability, ExecutedBlock, StorageError,
+    store::{self, Disk},
+    tables::FOLDER_NAME,
+};
+
+#[doc(hidden)]
+impl Database {
+    /// Whether the database in `directory` may have blocks in its log.
+    pub fn has_log(directory: &Path) -> bool {
+        store::has_log(&directory.join(FOLDER_NAME))
+    }
+
+    /// Appends a child of the last logged block, or of the head. A later commit of it writes no second copy.
+    pub fn log(&self, block: &ExecutedBlock<'_>) -> Result<(), StorageError> {
+        self.disk().map_or(Ok(()), |disk| disk.log(block.id(), &block.pack(true)?))
+    }
+
+    /// Waits until the disk has all logged blocks.
+    pub fn sync_log(&self) -> Result<(), StorageError> {
+        self.disk().map_or(Ok(()), Disk::sync_log)
+    }
+
+    /// The blocks that only the log has, oldest first.
+    pub fn logged(&self) -> impl Iterator<Item = Result<RecoveredBlock, StorageError>> + use<> {
+        let records = self.disk().map(Disk::log_records).unwrap_or_default();
+        records.into_iter().map(|record| BlockReader::new(record)?.truncated(usize::MAX))
+    }
+
+    /// Gives up the blocks that only the log has.
+    pub fn end_log(&self) -> Result<(), StorageError> {
+        let mut writer = self.writer()?;
+        writer.batch.end_log();
+        writer.commit(Durability::Durable)
+    }
+}

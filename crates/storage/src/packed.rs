@@ -1,0 +1,305 @@
+//! The record of a block. A reader takes only the [frames](crate::frame) that it needs.
+//!
+//! ```text
+//! outline        the header, ommers and withdrawals, and the ends of the chunks
+//! senders ...    20 bytes for each transaction, one frame for each chunk
+//! chunk ...      32 transactions and their receipts, compressed together because logs repeat the calldata
+//! access list    if the block has one
+//! ```
+
+use std::{ops::Range, sync::LazyLock};
+
+use alloy_consensus::constants::{EMPTY_OMMER_ROOT_HASH, EMPTY_ROOT_HASH};
+use alloy_eips::eip7685::EMPTY_REQUESTS_HASH;
+use alloy_primitives::{Address, B64, B256, Bloom, Bytes, U256, keccak256};
+use alloy_rlp::{EMPTY_LIST_CODE, Header, RlpDecodable, RlpEncodable, encode};
+
+use crate::{
+    StorageError, StoredHeader,
+    codec::{self, BlockValues, Malformed, items, list},
+    frame,
+    store::{BlockId, Record},
+};
+
+/// The transactions in a chunk. Reading one of them decompresses all.
+pub(crate) const CHUNK: usize = 32;
+const SENDER_BYTES: usize = 20;
+/// One read of this size gets most outlines.
+const FIRST_READ_BYTES: usize = 1024;
+
+/// Common fields of a header. No field is a list, so the first codes of lists stand for these.
+static COMMON_FIELDS: LazyLock<[Vec<u8>; 7]> = LazyLock::new(|| {
+    [
+        encode(EMPTY_OMMER_ROOT_HASH),
+        encode(EMPTY_ROOT_HASH),
+        encode(EMPTY_REQUESTS_HASH),
+        encode(Bloom::ZERO),
+        encode(B256::ZERO),
+        encode(Address::ZERO),
+        encode(B64::ZERO),
+    ]
+});
+/// Stands for the hash of the parent's hash, which a sole sequencer takes as its random value.
+const HASHED_PARENT: u8 = 0xff;
+
+#[derive(Debug, RlpDecodable, RlpEncodable)]
+struct Outline {
+    header: Bytes,
+    /// Empty for the hash of the header of a block without transactions.
+    hash: Bytes,
+    total_difficulty: U256,
+    /// The fields of the body after the transactions.
+    rest: Bytes,
+    transactions: usize,
+    transaction_bytes: usize,
+    receipts: usize,
+    /// For each chunk: its end after the senders, and the gas and the logs before it. Each has 8 bytes.
+    chunks: Bytes,
+    access_list_bytes: usize,
+}
+
+/// Makes the record of a block. In memory, compression would cost more time than it saves space.
+pub(crate) fn pack(block: &BlockValues, compresses: bool) -> Result<Vec<u8>, Malformed> {
+    let put = |out: &mut Vec<u8>, data: &[u8], known: &[u8]| match compresses {
+        true => frame::compressed(out, data, known),
+        false => frame::plain(out, data),
+    };
+    let (hash, total_difficulty, header) = codec::split_header(&block.header)?;
+    let mut rest = Header::decode_bytes(&mut &*block.body, true)?;
+    let (transactions, receipts) = (items(&mut rest)?, items(&mut &*block.receipts)?);
+    if block.senders.len() != SENDER_BYTES * transactions.len() {
+        return Err(Malformed::UnexpectedLength);
+    }
+    let (mut senders, mut data, mut chunks) = (Vec::new(), Vec::new(), Vec::new());
+    let (mut gas, mut logs) = (0, 0);
+    for chunk in 0..transactions.len().max(receipts.len()).div_ceil(CHUNK) {
+        let sent = indices(chunk, transactions.len());
+        let own = &block.senders[SENDER_BYTES * sent.start..SENDER_BYTES * sent.end];
+        frame::plain(&mut senders, own);
+        let receipts = &receipts[indices(chunk, receipts.len())];
+        put(&mut data, &[list(&transactions[sent]), list(receipts)].concat(), &as_topics(own));
+        chunks.extend([data.len() as u64, gas, logs].map(u64::to_be_bytes).as_flattened());
+        for receipt in receipts {
+            (gas, logs) =
+                (codec::cumulative_gas(receipt)?, logs + codec::count_logs(receipt)? as u64);
+        }
+    }
+    let chunk_bytes = data.len();
+    block.access_list.iter().for_each(|list| put(&mut data, list, &[]));
+    let is_implied = compresses && transactions.is_empty() && keccak256(header) == hash;
+    let outline = encode(Outline {
+        header: shorten(header, is_implied)?.into(),
+        hash: if is_implied { Bytes::new() } else { hash.into() },
+        total_difficulty,
+        rest: rest.to_vec().into(),
+        transactions: transactions.len(),
+        transaction_bytes: transactions.iter().map(|it| it.len()).sum(),
+        receipts: receipts.len(),
+        chunks: chunks.into(),
+        access_list_bytes: data.len() - chunk_bytes,
+    });
+    let mut record = Vec::with_capacity(outline.len() + senders.len() + data.len() + 16);
+    match logs {
+        // The bloom is mostly zeros.
+        1..16 => put(&mut record, &outline, &[]),
+        _ => frame::plain(&mut record, &outline),
+    }
+    record.extend(senders);
+    record.extend(data);
+    Ok(record)
+}
+
+/// The indices that a chunk has of `count` items.
+fn indices(chunk: usize, count: usize) -> Range<usize> {
+    count.min(CHUNK * chunk)..count.min(CHUNK * (chunk + 1))
+}
+
+/// The senders as logs have them.
+fn as_topics(senders: &[u8]) -> Vec<u8> {
+    let topics =
+        senders.as_chunks::<SENDER_BYTES>().0.iter().map(|it| B256::left_padding_from(it).0);
+    topics.collect::<Vec<_>>().into_flattened()
+}
+
+/// The RLP of the hash of the first field of a header.
+fn hashed_parent(fields: &[u8]) -> Vec<u8> {
+    encode(keccak256(fields.get(1..=B256::len_bytes()).unwrap_or_default()))
+}
+
+fn shorten(mut header: &[u8], may_hash: bool) -> Result<Vec<u8>, Malformed> {
+    let (fields, mut short) = (items(&mut header)?, Vec::new());
+    let hashed = fields.first().filter(|_| may_hash).map(|parent| hashed_parent(parent));
+    for field in fields {
+        match (EMPTY_LIST_CODE..).zip(&*COMMON_FIELDS).find(|(_, common)| *common == field) {
+            Some((code, _)) => short.push(code),
+            None if field[0] >= EMPTY_LIST_CODE => return Err(Malformed::UnexpectedList),
+            None if hashed.as_deref() == Some(field) => short.push(HASHED_PARENT),
+            None => short.extend_from_slice(field),
+        }
+    }
+    Ok(short)
+}
+
+fn expand(mut short: &[u8]) -> Result<Vec<u8>, Malformed> {
+    let mut fields = Vec::with_capacity(FIRST_READ_BYTES);
+    while let [code, rest @ ..] = short {
+        match code.checked_sub(EMPTY_LIST_CODE).map(|index| COMMON_FIELDS.get(usize::from(index))) {
+            None => {
+                fields.extend_from_slice(codec::raw_item(&mut short)?);
+                continue;
+            }
+            Some(Some(common)) => fields.extend_from_slice(common),
+            Some(None) => fields.extend(hashed_parent(&fields)),
+        }
+        short = rest;
+    }
+    Ok(list(&[&fields]))
+}
+
+/// An open record.
+pub(crate) struct Packed {
+    record: Record,
+    outline: Outline,
+    outline_bytes: usize,
+    pub(crate) header: StoredHeader,
+}
+
+/// Consecutive transactions and receipts in their stored encodings.
+pub(crate) struct Chunk {
+    pub(crate) senders: Vec<u8>,
+    data: Vec<u8>,
+    pub(crate) gas_before: u64,
+    pub(crate) logs_before: usize,
+}
+
+impl Chunk {
+    pub(crate) fn transactions(&self) -> Result<Vec<&[u8]>, Malformed> {
+        items(&mut &*self.data)
+    }
+
+    pub(crate) fn receipts(&self) -> Result<Vec<&[u8]>, Malformed> {
+        let mut rest = &*self.data;
+        codec::raw_item(&mut rest)?;
+        items(&mut rest)
+    }
+}
+
+impl Packed {
+    pub(crate) fn open(record: Record) -> Result<Self, StorageError> {
+        let mut start = record.read(0..record.len().min(FIRST_READ_BYTES))?;
+        let outline_bytes = frame::length(&start).ok_or_else(|| record.damaged())?;
+        if outline_bytes > start.len() {
+            start = record.read(0..outline_bytes)?;
+        }
+        let decode = || {
+            let outline = frame::open(&start[..outline_bytes], &[])?;
+            let outline: Outline = alloy_rlp::decode_exact(outline).ok()?;
+            let rlp = expand(&outline.header).ok()?;
+            let header = StoredHeader {
+                hash: B256::try_from(&**outline.hash).unwrap_or_else(|_| keccak256(&rlp)),
+                header: alloy_rlp::decode_exact(rlp).ok()?,
+                total_difficulty: outline.total_difficulty,
+            };
+            Some((outline, header))
+        };
+        let (outline, header) = decode().ok_or_else(|| record.damaged())?;
+        Ok(Self { record, outline, outline_bytes, header })
+    }
+
+    /// Checks all frames of the block with which `record` starts, and returns the block with its length.
+    pub(crate) fn parse(record: Record) -> Result<(BlockId, usize), StorageError> {
+        let block = Self::open(record)?;
+        block.values()?;
+        let id = BlockId::new(block.header.header.number, block.header.hash);
+        Ok((id, block.chunk_start(block.chunks()) + block.outline.access_list_bytes))
+    }
+
+    pub(crate) fn damaged(&self) -> StorageError {
+        self.record.damaged()
+    }
+
+    pub(crate) const fn transaction_count(&self) -> usize {
+        self.outline.transactions
+    }
+
+    pub(crate) const fn receipt_count(&self) -> usize {
+        self.outline.receipts
+    }
+
+    /// The fields of the body after the transactions.
+    pub(crate) fn rest(&self) -> &[u8] {
+        &self.outline.rest
+    }
+
+    /// The length of all fields of the body.
+    pub(crate) fn body_bytes(&self) -> usize {
+        let transactions = Header { list: true, payload_length: self.outline.transaction_bytes };
+        transactions.length_with_payload() + self.rest().len()
+    }
+
+    pub(crate) fn chunks(&self) -> usize {
+        self.totals().len()
+    }
+
+    fn totals(&self) -> &[[[u8; 8]; 3]] {
+        self.outline.chunks.as_chunks().0.as_chunks().0
+    }
+
+    fn senders_start(&self, chunk: usize) -> usize {
+        let senders = indices(chunk, self.outline.transactions).start;
+        self.outline_bytes + frame::HEADER_BYTES * chunk + SENDER_BYTES * senders
+    }
+
+    fn chunk_start(&self, chunk: usize) -> usize {
+        let before = self.totals()[..chunk].last().map_or(0, |[end, ..]| size(*end));
+        self.senders_start(self.chunks()).saturating_add(before)
+    }
+
+    /// The senders of some chunks.
+    pub(crate) fn senders(&self, chunks: Range<usize>) -> Result<Vec<u8>, StorageError> {
+        let start = self.senders_start(chunks.start);
+        let frames = self.record.read(start..self.senders_start(chunks.end))?;
+        let mut senders = Vec::with_capacity(frames.len());
+        for chunk in chunks {
+            let frame =
+                &frames[self.senders_start(chunk) - start..self.senders_start(chunk + 1) - start];
+            senders.extend_from_slice(&frame::open(frame, &[]).ok_or_else(|| self.damaged())?);
+        }
+        Ok(senders)
+    }
+
+    pub(crate) fn chunk(&self, chunk: usize) -> Result<Chunk, StorageError> {
+        let [_, gas, logs] = *self.totals().get(chunk).ok_or_else(|| self.damaged())?;
+        let senders = self.senders(chunk..chunk + 1)?;
+        let part = self.chunk_start(chunk)..self.chunk_start(chunk + 1);
+        let data = self.record.frame(part, &as_topics(&senders))?;
+        Ok(Chunk { senders, data, gas_before: u64::from_be_bytes(gas), logs_before: size(logs) })
+    }
+
+    pub(crate) fn access_list(&self) -> Result<Option<Vec<u8>>, StorageError> {
+        let (start, length) = (self.chunk_start(self.chunks()), self.outline.access_list_bytes);
+        (length > 0).then(|| self.record.frame(start..start + length, &[])).transpose()
+    }
+
+    /// The argument of [`pack`].
+    pub(crate) fn values(&self) -> Result<BlockValues, StorageError> {
+        let (mut transactions, mut senders, mut receipts) = (Vec::new(), Vec::new(), Vec::new());
+        for chunk in 0..self.chunks() {
+            let chunk = self.chunk(chunk)?;
+            transactions.extend(chunk.transactions().map_err(|_| self.damaged())?.concat());
+            receipts.extend(chunk.receipts().map_err(|_| self.damaged())?.concat());
+            senders.extend(chunk.senders);
+        }
+        Ok(BlockValues {
+            header: self.header.encode(),
+            body: list(&[&list(&[&transactions]), self.rest()]),
+            senders,
+            receipts: list(&[&receipts]),
+            access_list: self.access_list()?,
+        })
+    }
+}
+
+fn size(bytes: [u8; 8]) -> usize {
+    usize::try_from(u64::from_be_bytes(bytes)).unwrap_or(usize::MAX)
+}

@@ -1,0 +1,177 @@
+//! Sorted tables with snapshots and atomic commits, on a disk or in memory. This layer does not interpret entries.
+//!
+//! ```text
+//! Batch ── commit ──▶ Disk     keys and small values in an LSM tree, records in segment files
+//!                  or Memory   everything in redb
+//! ```
+
+mod batch;
+mod compaction;
+mod cursor;
+mod disk;
+mod faults;
+mod log;
+mod manifest;
+mod memory;
+mod record;
+mod segments;
+mod tree;
+
+use std::{ops::Deref, sync::Arc};
+
+use lsm_tree::Slice;
+use parking_lot::{Condvar, Mutex};
+
+#[doc(hidden)]
+pub use self::disk::{Checkpoint, CheckpointFile};
+pub(crate) use self::{
+    batch::Batch,
+    cursor::Cursor,
+    disk::Disk,
+    log::{BlockId, has_log},
+    memory::Memory,
+    record::{Record, is_marked},
+};
+use crate::{StorageError, codec::Malformed, tables::Table};
+
+/// No key is larger.
+pub(crate) const LAST_KEY: &[u8] = &[u8::MAX; 128];
+
+/// A key or a value, without a copy.
+pub(crate) enum Value {
+    Shared(Slice),
+    /// A key of the LSM tree, whose first byte is its table.
+    Prefixed(Slice),
+    Page(redb::AccessGuard<'static, &'static [u8]>),
+}
+
+impl Deref for Value {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::Shared(bytes) => bytes,
+            Self::Prefixed(bytes) => &bytes[1..],
+            Self::Page(guard) => guard.value(),
+        }
+    }
+}
+
+/// A key with its value.
+pub(crate) type Entry = Result<(Value, Value), StorageError>;
+pub(crate) type Entries = Box<dyn DoubleEndedIterator<Item = Entry> + Send>;
+
+/// Reads that a [`Snapshot`] and a [`Batch`] have in common.
+pub(crate) trait Tables {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError>;
+
+    /// Opens the record that a `value` of `table` contains or points to.
+    fn open(&self, table: Table, value: Value) -> Result<Record, StorageError>;
+
+    fn record(&self, table: Table, key: &[u8]) -> Result<Option<Record>, StorageError> {
+        self.get(table, key)?.map(|value| self.open(table, value)).transpose()
+    }
+
+    /// Reads a value of `N` bytes.
+    fn array<const N: usize>(
+        &self,
+        table: Table,
+        key: &[u8],
+    ) -> Result<Option<[u8; N]>, StorageError> {
+        let damaged = |_| StorageError::damaged(table.name(), key, Malformed::UnexpectedLength);
+        self.get(table, key)?.map(|value| (*value).try_into().map_err(damaged)).transpose()
+    }
+
+    fn number(&self, table: Table, key: impl AsRef<[u8]>) -> Result<Option<u64>, StorageError> {
+        Ok(self.array(table, key.as_ref())?.map(u64::from_be_bytes))
+    }
+
+    /// The number of entries, as the last commit has counted them.
+    fn count(&self, table: Table) -> Result<u64, StorageError> {
+        Ok(self.number(Table::Own, [table as u8])?.unwrap_or_default())
+    }
+}
+
+/// The contents after one commit.
+pub(crate) enum Snapshot {
+    Memory(memory::Snapshot),
+    Disk(Arc<disk::Snapshot>),
+}
+
+impl Snapshot {
+    /// The entries with the keys from `first` to `last`.
+    pub(crate) fn range(&self, table: Table, first: &[u8], last: &[u8]) -> Entries {
+        match self {
+            _ if first > last => Box::new(std::iter::empty()),
+            Self::Memory(it) => it.range(table, first, last),
+            Self::Disk(it) => it.tree.range(table, first, last),
+        }
+    }
+
+    pub(crate) fn all(&self, table: Table) -> Entries {
+        self.range(table, &[], LAST_KEY)
+    }
+
+    /// Counts the entries by reading them.
+    pub(crate) fn len(&self, table: Table) -> Result<u64, StorageError> {
+        self.all(table).try_fold(0, |count, entry| entry.map(|_| count + 1))
+    }
+
+    /// The size of the files of the LSM tree in bytes; `None` in memory.
+    pub(crate) fn tree_bytes(&self) -> Option<u64> {
+        match self {
+            Self::Memory(_) => None,
+            Self::Disk(it) => Some(it.tree.bytes),
+        }
+    }
+}
+
+impl Tables for Snapshot {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
+        match self {
+            Self::Memory(it) => it.get(table, key),
+            Self::Disk(it) => it.tree.get(table, key),
+        }
+    }
+
+    fn open(&self, table: Table, value: Value) -> Result<Record, StorageError> {
+        let segments = match self {
+            Self::Memory(_) => &[],
+            Self::Disk(it) => it.segments(table),
+        };
+        Record::new(table, value, segments)
+    }
+}
+
+pub(crate) enum Backend {
+    Memory(Memory),
+    Disk(Box<Disk>),
+}
+
+/// A backend with one [`Batch`] at a time.
+pub(crate) struct Store {
+    backend: Backend,
+    /// A batch can move between threads, which the guard of a mutex cannot.
+    has_batch: Mutex<bool>,
+    batch_ended: Condvar,
+}
+
+impl Store {
+    pub(crate) fn new(backend: Backend) -> Arc<Self> {
+        Arc::new(Self { backend, has_batch: Mutex::default(), batch_ended: Condvar::new() })
+    }
+
+    pub(crate) const fn disk(&self) -> Option<&Disk> {
+        match &self.backend {
+            Backend::Memory(_) => None,
+            Backend::Disk(disk) => Some(disk),
+        }
+    }
+
+    pub(crate) fn snapshot(&self) -> Result<Snapshot, StorageError> {
+        match &self.backend {
+            Backend::Memory(it) => it.snapshot().map(Snapshot::Memory),
+            Backend::Disk(it) => Ok(Snapshot::Disk(it.snapshot())),
+        }
+    }
+}

@@ -1,0 +1,191 @@
+//! The changes of one commit. They stay in memory until then, and reads through the batch see them.
+
+use std::{collections::BTreeMap, iter, mem, ops::Bound, sync::Arc};
+
+use lsm_tree::Slice;
+
+use super::{Backend, BlockId, Entry, Record, Snapshot, Store, Tables, Value, record};
+use crate::{StorageError, tables::Table};
+
+/// The new values of each table. `None` removes an entry.
+pub(super) type Rows = [BTreeMap<Slice, Option<Slice>>; Table::ALL.len()];
+
+/// What a backend must write.
+#[derive(Default)]
+pub(super) struct Changes {
+    pub(super) rows: Rows,
+    /// The last block that has come from the log.
+    pub(super) logged: Option<BlockId>,
+    /// Whether the chain has departed from the log, whose blocks then no longer count.
+    pub(super) ends_log: bool,
+    /// The first block that still needs its record in `Blocks`, and in the history. 0 changes nothing.
+    pub(super) kept_from: [u64; 2],
+}
+
+pub(crate) struct Batch {
+    store: Arc<Store>,
+    base: Snapshot,
+    changes: Changes,
+    /// The change in the number of entries of each table.
+    growth: [i64; Table::ALL.len()],
+    bytes: usize,
+}
+
+impl Batch {
+    /// Waits until the previous batch has ended.
+    pub(crate) fn begin(store: &Arc<Store>) -> Result<Self, StorageError> {
+        let mut has_batch = store.has_batch.lock();
+        store.batch_ended.wait_while(&mut has_batch, |it| *it);
+        let (base, (changes, growth)) = (store.snapshot()?, Default::default());
+        *has_batch = true;
+        Ok(Self { store: Arc::clone(store), base, changes, growth, bytes: 0 })
+    }
+
+    /// The approximate size of the changes in memory.
+    pub(crate) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn is_on_disk(&self) -> bool {
+        self.store.disk().is_some()
+    }
+
+    /// Replaces or removes an entry without reading it. `existed` keeps the count right.
+    pub(crate) fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>, existed: bool) {
+        const ENTRY_BYTES: usize = 100;
+        self.growth[table as usize] += i64::from(value.is_some()) - i64::from(existed);
+        self.bytes += ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len);
+        if existed || value.is_some() {
+            self.changes.rows[table as usize].insert(key.into(), value.map(Into::into));
+        }
+    }
+
+    /// Adds an entry with a new key.
+    pub(crate) fn add(&mut self, table: Table, key: &[u8], value: &[u8]) {
+        self.set(table, key, Some(value), false);
+    }
+
+    /// Removes an entry that exists.
+    pub(crate) fn discard(&mut self, table: Table, key: &[u8]) {
+        self.set(table, key, None, true);
+    }
+
+    /// Replaces or removes an entry, and returns the old value.
+    pub(crate) fn replace(
+        &mut self,
+        table: Table,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<Option<Value>, StorageError> {
+        let old = self.get(table, key)?;
+        if old.as_deref() != value {
+            self.set(table, key, value, old.is_some());
+        }
+        Ok(old)
+    }
+
+    /// Adds a record with a new key, which ends with the number of its block. The table itself has the mark, so
+    /// a search for marked records opens none.
+    pub(crate) fn add_record(&mut self, table: Table, key: &[u8], data: &[u8], is_marked: bool) {
+        self.changes.ends_log |= table == Table::Blocks;
+        self.add(table, key, &record::inline(data, is_marked));
+    }
+
+    /// Adds the record of a block from the log. Returns false if the log lacks the block.
+    pub(crate) fn add_logged(&mut self, block: BlockId, is_marked: bool) -> bool {
+        let Some(place) = self.store.disk().and_then(|it| it.logged(block)) else { return false };
+        self.changes.logged = Some(block);
+        self.add(Table::Blocks, &block.number.to_be_bytes(), &record::pointer(place, is_marked));
+        true
+    }
+
+    /// Gives up the blocks that only the log has.
+    pub(crate) const fn end_log(&mut self) {
+        self.changes.ends_log = true;
+    }
+
+    /// Promises that no record of `table` before block `number` remains, so that their files can go. Both tables
+    /// of the history share their files.
+    pub(crate) fn keep_from(&mut self, table: Table, number: u64) {
+        self.changes.kept_from[super::disk::stream_of(table)] = number;
+    }
+
+    /// The entries with the keys from `first` to `last`, which is not smaller.
+    pub(crate) fn range<'b>(
+        &'b self,
+        table: Table,
+        first: &[u8],
+        last: &[u8],
+    ) -> impl Iterator<Item = Entry> + use<'b> {
+        let bounds = (Bound::Included(first), Bound::Included(last));
+        let mut new = self.changes.rows[table as usize].range::<[u8], _>(bounds).peekable();
+        let mut old = self.base.range(table, first, last).peekable();
+        iter::from_fn(move || {
+            loop {
+                let Some(&(key, value)) = new.peek() else { return old.next() };
+                let is_before = |it: &Entry| it.as_ref().map_or(true, |it| *it.0 < **key);
+                if let Some(entry) = old.next_if(is_before) {
+                    return Some(entry);
+                }
+                old.next_if(|it| it.as_ref().is_ok_and(|it| *it.0 == **key));
+                new.next();
+                if let Some(value) = value {
+                    return Some(Ok((Value::Shared(key.clone()), Value::Shared(value.clone()))));
+                }
+            }
+        })
+    }
+
+    /// Removes the entries with the keys from `first` to `last`.
+    pub(crate) fn clear(
+        &mut self,
+        table: Table,
+        first: &[u8],
+        last: &[u8],
+    ) -> Result<(), StorageError> {
+        let entries: Vec<_> = self.range(table, first, last).collect::<Result<_, _>>()?;
+        entries.iter().for_each(|(key, _)| self.discard(table, key));
+        Ok(())
+    }
+
+    /// Writes the changes, and leaves an empty batch on the new contents.
+    pub(crate) fn commit(&mut self, is_durable: bool) -> Result<(), StorageError> {
+        for (table, growth) in Table::ALL.into_iter().zip(mem::take(&mut self.growth)) {
+            if growth != 0 {
+                let count = self.count(table)?.saturating_add_signed(growth);
+                self.set(Table::Own, &[table as u8], Some(&count.to_be_bytes()), true);
+            }
+        }
+        let changes = mem::take(&mut self.changes);
+        match &self.store.backend {
+            Backend::Memory(it) => it.commit(changes.rows, is_durable)?,
+            Backend::Disk(it) => it.commit(changes, is_durable)?,
+        }
+        (self.base, self.bytes) = (self.store.snapshot()?, 0);
+        Ok(())
+    }
+}
+
+impl Tables for Batch {
+    fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
+        match self.changes.rows[table as usize].get(key) {
+            Some(value) => Ok(value.clone().map(Value::Shared)),
+            None => self.base.get(table, key),
+        }
+    }
+
+    fn open(&self, table: Table, value: Value) -> Result<Record, StorageError> {
+        match self.store.disk() {
+            // A block from the log can be in a file that the base does not know.
+            Some(disk) if table == Table::Blocks => Record::new(table, value, &disk.block_files()),
+            _ => self.base.open(table, value),
+        }
+    }
+}
+
+impl Drop for Batch {
+    fn drop(&mut self) {
+        *self.store.has_batch.lock() = false;
+        self.store.batch_ended.notify_one();
+    }
+}

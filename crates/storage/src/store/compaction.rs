@@ -1,0 +1,166 @@
+//! Decides which levels of the LSM tree to merge, and runs these merges in the background.
+//!
+//! The limits follow from the size of the last level, as with RocksDB's dynamic levels. So most bytes are in that
+//! level, and removed entries give their space back also if the tree shrinks.
+
+use std::{
+    io,
+    panic::{AssertUnwindSafe, catch_unwind},
+    sync::Arc,
+    thread::{self, JoinHandle},
+};
+
+use lsm_tree::compaction::{Leveled, PullDown};
+use parking_lot::{Condvar, Mutex, MutexGuard};
+
+use super::tree::{LEVELS, Shape, Tree};
+use crate::StorageError;
+
+const LAST: usize = LEVELS - 1;
+/// A level may have this fraction of the next one.
+const RATIO: u64 = 6;
+/// A level with a smaller limit stays empty.
+const MIN_LEVEL_BYTES: u64 = 16 << 20;
+/// Level 0 is merged at this number of flushes.
+const FLUSHES: usize = 4;
+/// A further flush waits for that merge.
+const MAX_FLUSHES: usize = 12;
+/// A merge into a larger level takes only some files. That bounds its time, and the free space that it needs.
+const WHOLE_LEVEL_BYTES: u64 = 1 << 30;
+const MIN_FILE_BYTES: u64 = 64 << 20;
+/// Files grow with the tree, because lsm-tree needs cubic time in their number to choose some.
+const FILES_PER_LEVEL: u64 = 512;
+/// One thread is left for level 0 during a long merge.
+const THREADS: usize = 2;
+
+/// The threads. Dropping this value stops them.
+pub(super) struct Compactor {
+    shared: Arc<Shared>,
+    threads: Vec<JoinHandle<()>>,
+}
+
+struct Shared {
+    tree: Tree,
+    /// The levels that a thread reads or writes.
+    busy: Mutex<[bool; LEVELS]>,
+    changed: Condvar,
+}
+
+impl Compactor {
+    pub(super) fn start(tree: Tree) -> io::Result<Self> {
+        let shared = Arc::new(Shared { tree, busy: Mutex::default(), changed: Condvar::new() });
+        let mut compactor = Self { shared, threads: Vec::new() };
+        for _ in 0..THREADS {
+            let shared = Arc::clone(&compactor.shared);
+            let thread = thread::Builder::new().name("compaction".into());
+            compactor.threads.push(thread.spawn(move || shared.run())?);
+        }
+        Ok(compactor)
+    }
+
+    /// Starts the merges that are due after a flush, and waits if they are far behind.
+    pub(super) fn keep_up(&self) {
+        self.wait_while(|shape| shape.flushes >= MAX_FLUSHES);
+    }
+
+    /// Waits until no merge is due.
+    pub(super) fn settle(&self) {
+        self.wait_while(|shape| next(shape, [false; LEVELS]).is_some());
+    }
+
+    fn wait_while(&self, is_behind: impl Fn(Shape) -> bool) {
+        let Shared { tree, busy, changed } = &*self.shared;
+        let mut busy = busy.lock();
+        changed.notify_all();
+        changed.wait_while(&mut busy, |_| tree.faults.check().is_ok() && is_behind(tree.shape()));
+    }
+}
+
+impl Drop for Compactor {
+    fn drop(&mut self) {
+        self.shared.tree.stop();
+        self.wait_while(|_| false);
+        self.threads.drain(..).for_each(|thread| drop(thread.join()));
+    }
+}
+
+impl Shared {
+    fn run(&self) {
+        let (tree, mut busy) = (&self.tree, self.busy.lock());
+        while !tree.is_stopped() && tree.faults.check().is_ok() {
+            let Some((from, to)) = next(tree.shape(), *busy) else {
+                self.changed.wait(&mut busy);
+                continue;
+            };
+            busy[from..=to].fill(true);
+            let merge = AssertUnwindSafe(|| merge(tree, from, to));
+            // The faults of the tree have the cause of an error.
+            if MutexGuard::unlocked(&mut busy, || catch_unwind(merge)).is_err() {
+                tree.failed(io::Error::other("a compaction has panicked").into());
+            }
+            busy[from..=to].fill(false);
+            self.changed.notify_all();
+        }
+        self.changed.notify_all();
+    }
+}
+
+/// The level that is furthest above its limit, and the level that takes its entries.
+fn next(shape: Shape, busy: [bool; LEVELS]) -> Option<(usize, usize)> {
+    let limit = |level: usize| (level..LAST).fold(shape.bytes[LAST], |bytes, _| bytes / RATIO);
+    let is_used = |level: &usize| shape.bytes[*level] > 0 || limit(*level) >= MIN_LEVEL_BYTES;
+    let top = (1..LAST).find(is_used).unwrap_or(LAST);
+    let percent = |level: usize| shape.bytes[level] * 100 / limit(level).max(1);
+    let merges = (top..LAST).map(|level| (percent(level), level, level + 1));
+    let merges = merges.chain([((shape.flushes * 100 / FLUSHES) as u64, 0, top)]);
+    let due = merges.filter(|(percent, from, to)| *percent >= 100 && !busy[*from] && !busy[*to]);
+    due.max().map(|(_, from, to)| (from, to))
+}
+
+fn merge(tree: &Tree, from: usize, to: usize) -> Result<(), StorageError> {
+    let before = tree.shape().bytes;
+    if from > 0 && before[to] > WHOLE_LEVEL_BYTES {
+        // lsm-tree takes the level that is furthest above its limit, and counts levels from the first one with
+        // files. That level's limit is the product of the two other settings. These ratios let `from` win.
+        let above = (1..from).skip_while(|level| before[*level] == 0).count();
+        let ratios = (1..LAST).map(|level| match level {
+            _ if level == above => 1e-6,
+            _ if level == above + 1 => 1e12,
+            _ => 1.0,
+        });
+        let strategy = Leveled::default()
+            .with_table_target_size((before[LAST] / FILES_PER_LEVEL).max(MIN_FILE_BYTES))
+            .with_l0_threshold(if above == 0 { 1 } else { u8::MAX })
+            .with_level_ratio_policy(ratios.collect());
+        tree.compact(strategy)?;
+        if tree.shape().bytes != before {
+            return Ok(());
+        }
+    }
+    let [from, to] = [from, to].map(|level| u8::try_from(level).unwrap_or(u8::MAX));
+    tree.compact(PullDown(from, to))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_fullest_free_level_is_merged() {
+        for (flushes, mib, busy, expected) in [
+            (3, [0, 0, 0], None, None),
+            (4, [0, 0, 50], None, Some((0, 6))),
+            (4, [0, 0, 100], None, Some((0, 5))),
+            (4, [0, 50, 600], None, Some((0, 4))),
+            (4, [0, 200, 600], None, Some((5, 6))),
+            (4, [0, 200, 600], Some(6), Some((0, 4))),
+            // After the tree has shrunk, new entries must not pass older ones.
+            (8, [1, 1, 50], None, Some((0, 4))),
+            (0, [9, 1, 50], None, Some((4, 5))),
+        ] {
+            let bytes = [0, 0, 0, 0, mib[0], mib[1], mib[2]].map(|it: u64| it << 20);
+            let busy = std::array::from_fn(|level| Some(level) == busy);
+            assert_eq!(next(Shape { bytes, flushes }, busy), expected, "{flushes} {mib:?}");
+        }
+    }
+}

@@ -1,0 +1,101 @@
+//! Checks the files of the LSM tree without opening it.
+//!
+//! lsm-tree verifies each block that it reads. But it trusts its manifest, by which it deletes files, and it
+//! allocates memory for the directory of a file before it verifies that. Its errors name no file either.
+//!
+//! ```text
+//! current     number and checksum of the manifest
+//! vNUMBER     the manifest: the files of each level with their checksums
+//! tables/ID   sorted entries, which never change
+//! ```
+
+use std::{
+    fs::{self, File},
+    io::{self, Read},
+    path::{Path, PathBuf},
+};
+
+use warpline_format::disk;
+use xxhash_rust::xxh3::{Xxh3, xxh3_128};
+
+use super::faults::Faults;
+use crate::StorageError;
+
+pub(super) const CURRENT: &str = "current";
+
+/// The contents of the file [`CURRENT`] for a manifest.
+fn current(number: u64, manifest: &[u8]) -> Vec<u8> {
+    [&number.to_le_bytes()[..], &xxh3_128(manifest).to_le_bytes(), &[0]].concat()
+}
+
+/// Checks the manifest and the directory of each file. With `is_thorough`, it reads all bytes.
+pub(super) fn check(folder: &Path, is_thorough: bool, faults: &Faults) -> Result<(), StorageError> {
+    let path = folder.join(CURRENT);
+    let found = fs::read(&path).map_err(|error| faults.unread(&path, error))?;
+    let number = array(&mut &*found).map_err(|error| faults.unread(&path, error))?;
+    let number = u64::from_le_bytes(number);
+    let manifest = folder.join(format!("v{number}"));
+    match fs::read(&manifest) {
+        Ok(bytes) if current(number, &bytes) == found => {}
+        Err(error) if !super::faults::is_loss(&error) => {
+            return Err(faults.unread(&manifest, error));
+        }
+        _ => return Err(faults.damaged(&path, format_args!("or {} is", manifest.display()))),
+    }
+    for (path, checksum) in files(&manifest).map_err(|error| faults.unread(&manifest, error))? {
+        let checked =
+            if is_thorough { check_file(&path, checksum) } else { check_directory(&path) };
+        checked.map_err(|error| faults.unread(&path, error))?;
+    }
+    Ok(())
+}
+
+/// The files of a manifest with their checksums.
+fn files(manifest: &Path) -> io::Result<Vec<(PathBuf, u128)>> {
+    let reader = sfa::Reader::new(manifest).map_err(io::Error::other)?;
+    let section = reader.toc().section(b"tables").ok_or(io::ErrorKind::InvalidData)?;
+    let (input, mut files) = (&mut section.buf_reader(manifest)?, Vec::new());
+    for _level in 0..u8::from_le_bytes(array(input)?) {
+        for _run in 0..u8::from_le_bytes(array(input)?) {
+            for _file in 0..u32::from_le_bytes(array(input)?) {
+                let (id, [_kind], checksum) = (array(input)?, array(input)?, array(input)?);
+                let _sequence_number = array::<8>(input)?;
+                let name = format!("tables/{}", u64::from_le_bytes(id));
+                files.push((manifest.with_file_name(name), u128::from_le_bytes(checksum)));
+            }
+        }
+    }
+    Ok(files)
+}
+
+pub(super) fn check_file(path: &Path, checksum: u128) -> io::Result<()> {
+    let mut hasher = Xxh3::new();
+    disk::read_all(File::open(path)?, |bytes| hasher.update(bytes))?;
+    require(hasher.digest128() == checksum)
+}
+
+/// A file ends with its directory and a trailer, whose last fields are the directory's checksum, start and length.
+fn check_directory(path: &Path) -> io::Result<()> {
+    const MAX_DIRECTORY_BYTES: u64 = 1 << 16;
+    let (file, mut trailer) = (File::open(path)?, [0; 32]);
+    let end = file.metadata()?.len().saturating_sub(trailer.len() as u64);
+    disk::read_at(&file, &mut trailer, end)?;
+    let input = &mut &trailer[..];
+    let checksum = u128::from_le_bytes(array(input)?);
+    let [start, length] = [array(input)?, array(input)?].map(u64::from_le_bytes);
+    require(start < end)?;
+    let mut directory = vec![0; length.min(MAX_DIRECTORY_BYTES) as usize];
+    disk::read_at(&file, &mut directory, start)?;
+    require(xxh3_128(&directory) == checksum)
+}
+
+fn require(is_intact: bool) -> io::Result<()> {
+    is_intact
+        .then_some(())
+        .ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, "wrong checksum"))
+}
+
+fn array<const N: usize>(input: &mut impl Read) -> io::Result<[u8; N]> {
+    let mut bytes = [0; N];
+    input.read_exact(&mut bytes).map(|()| bytes)
+}

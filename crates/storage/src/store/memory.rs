@@ -1,0 +1,76 @@
+//! Tables without a folder: redb keeps them in memory, or on a storage of the caller.
+
+use std::iter;
+
+use redb::{ReadOnlyTable, ReadableDatabase as _, TableDefinition};
+
+use super::{Entries, Value, batch::Rows};
+use crate::{StorageError, schema, tables::Table};
+
+type Bytes = &'static [u8];
+
+pub(crate) struct Memory(redb::Database);
+
+pub(crate) struct Snapshot(Vec<ReadOnlyTable<Bytes, Bytes>>);
+
+/// The names differ from those of older schemas, whose tables the same storage can have.
+fn definition(table: Table) -> TableDefinition<'static, Bytes, Bytes> {
+    TableDefinition::new(&"0123456789abcdefghij"[table as usize..][..1])
+}
+
+impl Memory {
+    /// Creates the tables that `redb` lacks.
+    pub(crate) fn new(redb: redb::Database) -> Result<Self, StorageError> {
+        let mut transaction = redb.begin_write()?;
+        transaction.set_durability(redb::Durability::None)?;
+        for table in Table::ALL {
+            transaction.open_table(definition(table))?;
+        }
+        transaction.commit()?;
+        Ok(Self(redb))
+    }
+
+    pub(super) fn snapshot(&self) -> Result<Snapshot, StorageError> {
+        let transaction = self.0.begin_read()?;
+        let tables = Table::ALL.into_iter().map(|it| transaction.open_table(definition(it)));
+        Ok(Snapshot(tables.collect::<Result<_, _>>()?))
+    }
+
+    pub(super) fn commit(&self, rows: Rows, is_durable: bool) -> Result<(), StorageError> {
+        let mut transaction = self.0.begin_write()?;
+        // Without this, opening the storage after a crash reads all of it.
+        transaction.set_quick_repair(true);
+        if !is_durable {
+            transaction.set_durability(redb::Durability::None)?;
+        }
+        for (table, rows) in Table::ALL.into_iter().zip(rows).filter(|it| !it.1.is_empty()) {
+            if table == Table::Meta && rows.contains_key(schema::SCHEMA.as_bytes()) {
+                schema::mark(&transaction)?;
+            }
+            let mut table = transaction.open_table(definition(table))?;
+            for (key, value) in rows {
+                match value {
+                    Some(value) => table.insert(&*key, &*value)?,
+                    None => table.remove(&*key)?,
+                };
+            }
+        }
+        Ok(transaction.commit()?)
+    }
+}
+
+impl Snapshot {
+    pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
+        Ok(self.0[table as usize].get(key)?.map(Value::Page))
+    }
+
+    pub(super) fn range(&self, table: Table, first: &[u8], last: &[u8]) -> Entries {
+        match self.0[table as usize].range::<&[u8]>(first..=last) {
+            Ok(entries) => Box::new(entries.map(|entry| {
+                let (key, value) = entry?;
+                Ok((Value::Page(key), Value::Page(value)))
+            })),
+            Err(error) => Box::new(iter::once(Err(error.into()))),
+        }
+    }
+}

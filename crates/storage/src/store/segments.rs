@@ -1,0 +1,263 @@
+//! A stream of records in segment files. Only the newest file grows, and expiry deletes whole files.
+//!
+//! Positions count from the first byte that the stream ever had. The name of a file has the position of its first
+//! byte, and no record spans two files.
+
+use std::{
+    fs::{self, File},
+    io::{self, Read as _, Write as _},
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use alloy_rlp::{RlpDecodable, RlpEncodable};
+use quick_cache::sync::Cache;
+use warpline_format::disk;
+
+use super::faults::Faults;
+use crate::StorageError;
+
+/// A file is full at this share of its stream. So expiry and backups work in small steps, and files stay few.
+const FILES_PER_STREAM: u64 = 16;
+const MIN_FILE_BYTES: u64 = 64 << 10;
+const MAX_FILE_BYTES: u64 = 1 << 30;
+/// Upper bound on the files of a stream that are open for reading.
+const OPEN_FILES: usize = 128;
+
+pub(super) fn file_name(start: u64) -> String {
+    format!("{start:016}.seg")
+}
+
+/// The place of a record in its stream, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Place {
+    pub(super) position: u64,
+    pub(super) length: usize,
+}
+
+/// The contents of a file at some time.
+#[derive(Clone, Copy, Debug, Default, RlpDecodable, RlpEncodable)]
+pub(super) struct Extent {
+    pub(super) start: u64,
+    pub(super) length: u64,
+    /// The CRC-32 of all these bytes.
+    checksum: u32,
+    /// The highest block to which a record belongs.
+    last_block: u64,
+}
+
+impl Extent {
+    /// An empty file.
+    pub(super) fn at(start: u64) -> Self {
+        Self { start, ..Self::default() }
+    }
+
+    pub(super) const fn end(&self) -> u64 {
+        self.start + self.length
+    }
+}
+
+/// A file. After its expiry, it stays until the last snapshot with it is dropped.
+pub(crate) struct Segment {
+    pub(super) start: u64,
+    pub(super) path: PathBuf,
+    is_expired: AtomicBool,
+    open: Arc<Cache<u64, Arc<File>>>,
+    faults: Arc<Faults>,
+}
+
+impl Segment {
+    pub(super) fn read(&self, position: u64, length: usize) -> Result<Vec<u8>, StorageError> {
+        let mut bytes = vec![0; length];
+        self.open
+            .get_or_insert_with(&self.start, || File::open(&self.path).map(Arc::new))
+            .and_then(|file| disk::read_at(&file, &mut bytes, position - self.start))
+            .map_err(|error| self.faults.unread(&self.path, error))?;
+        Ok(bytes)
+    }
+
+    pub(super) fn damaged(&self, position: u64) -> StorageError {
+        self.faults.damaged(&self.path, format_args!("record at byte {}", position - self.start))
+    }
+
+    pub(super) fn expire(&self) {
+        // The reference count orders this before the drop.
+        self.is_expired.store(true, Ordering::Relaxed);
+    }
+
+    /// Checks the length of the file, and with `is_thorough` all its bytes.
+    fn check(&self, extent: &Extent, is_thorough: bool) -> io::Result<()> {
+        if fs::metadata(&self.path)?.len() < extent.length {
+            return Err(io::ErrorKind::UnexpectedEof.into());
+        }
+        if is_thorough {
+            let mut hasher = crc32fast::Hasher::new();
+            disk::read_all(File::open(&self.path)?.take(extent.length), |it| hasher.update(it))?;
+            if hasher.finalize() != extent.checksum {
+                return Err(io::Error::new(io::ErrorKind::InvalidData, "wrong checksum"));
+            }
+        }
+        Ok(())
+    }
+}
+
+impl Drop for Segment {
+    fn drop(&mut self) {
+        self.open.remove(&self.start);
+        if *self.is_expired.get_mut() {
+            // The next start removes a file that stays.
+            let _ = fs::remove_file(&self.path);
+        }
+    }
+}
+
+pub(super) struct Stream {
+    folder: PathBuf,
+    /// The files, oldest first, and the contents of each.
+    pub(super) segments: Arc<Vec<Arc<Segment>>>,
+    pub(super) extents: Vec<Extent>,
+    /// The newest file, if it has bytes that the disk has not confirmed.
+    unsynced: Option<File>,
+    open: Arc<Cache<u64, Arc<File>>>,
+    faults: Arc<Faults>,
+}
+
+impl Stream {
+    /// Opens the files of `extents`. Bytes after them stay until [`trim`](Self::trim).
+    pub(super) fn open(
+        folder: PathBuf,
+        extents: &[Extent],
+        is_thorough: bool,
+        faults: Arc<Faults>,
+    ) -> Result<Self, StorageError> {
+        let (open, (segments, known)) = (Arc::new(Cache::new(OPEN_FILES)), Default::default());
+        let mut stream = Self { folder, segments, extents: known, unsynced: None, open, faults };
+        for extent in extents {
+            let segment = stream.push(*extent);
+            let checked = segment.check(extent, is_thorough);
+            checked.map_err(|error| stream.faults.unread(&segment.path, error))?;
+        }
+        Ok(stream)
+    }
+
+    fn path(&self, start: u64) -> PathBuf {
+        self.folder.join(file_name(start))
+    }
+
+    fn push(&mut self, extent: Extent) -> Arc<Segment> {
+        let segment = self.segment(extent.start, Arc::clone(&self.faults));
+        Arc::make_mut(&mut self.segments).push(Arc::clone(&segment));
+        self.extents.push(extent);
+        segment
+    }
+
+    fn segment(&self, start: u64, faults: Arc<Faults>) -> Arc<Segment> {
+        let (path, open) = (self.path(start), Arc::clone(&self.open));
+        Arc::new(Segment { start, path, is_expired: false.into(), open, faults })
+    }
+
+    /// The contents of the newest file.
+    pub(super) fn newest(&self) -> Extent {
+        self.extents.last().copied().unwrap_or_default()
+    }
+
+    /// Returns the file that continues the stream after a crash, with its further bytes. Damage in these bytes
+    /// is no fault of the database.
+    pub(super) fn tail(&mut self) -> Result<Option<(Arc<Segment>, Place)>, StorageError> {
+        let position = self.newest().end();
+        if (self.extents.is_empty() || self.newest().length > 0) && self.path(position).exists() {
+            self.push(Extent::at(position));
+        }
+        let Some(newest) = self.extents.last() else { return Ok(None) };
+        let segment = self.segment(newest.start, Arc::default());
+        let length = fs::metadata(&segment.path).map_err(StorageError::io(&segment.path))?.len();
+        let length = usize::try_from(length - newest.length).unwrap_or(usize::MAX);
+        Ok((length > 0).then_some((segment, Place { position, length })))
+    }
+
+    /// Counts `bytes` as the next ones of the newest file.
+    pub(super) fn note(&mut self, bytes: &[u8], last_block: u64) -> Place {
+        let position = self.newest().end();
+        if let Some(extent) = self.extents.last_mut() {
+            let mut hasher = crc32fast::Hasher::new_with_initial(extent.checksum);
+            hasher.update(bytes);
+            extent.checksum = hasher.finalize();
+            extent.length += bytes.len() as u64;
+            extent.last_block = extent.last_block.max(last_block);
+        }
+        Place { position, length: bytes.len() }
+    }
+
+    /// The segment files in the folder that are not part of the stream, in order.
+    pub(super) fn strays(&self) -> io::Result<Vec<(u64, PathBuf)>> {
+        let start = |path: &Path| path.file_name()?.to_str()?.strip_suffix(".seg")?.parse().ok();
+        let is_stray =
+            |start: &u64| self.extents.binary_search_by_key(start, |it| it.start).is_err();
+        let mut strays = Vec::new();
+        for entry in fs::read_dir(&self.folder)? {
+            let path = entry?.path();
+            strays.extend(start(&path).filter(is_stray).map(|start| (start, path)));
+        }
+        strays.sort_unstable();
+        Ok(strays)
+    }
+
+    /// Removes all bytes that are not part of the stream, and makes the others durable.
+    pub(super) fn trim(&self) -> Result<(), StorageError> {
+        let trim = || {
+            fs::create_dir_all(&self.folder)?;
+            self.strays()?.into_iter().try_for_each(|(_, path)| fs::remove_file(path))?;
+            if let Some(newest) = self.extents.last() {
+                let file = File::options().write(true).open(self.path(newest.start))?;
+                if file.metadata()?.len() > newest.length {
+                    file.set_len(newest.length)?;
+                }
+                file.sync_all()?;
+            }
+            disk::sync_folder(&self.folder)
+        };
+        trim().map_err(StorageError::io(&self.folder))
+    }
+
+    /// Appends whole records. After a failure, the stream is as before.
+    pub(super) fn append(&mut self, bytes: &[u8], last_block: u64) -> Result<Place, StorageError> {
+        let kept = self.newest().end() - self.extents.first().map_or(0, |it| it.start);
+        let full = (kept / FILES_PER_STREAM).clamp(MIN_FILE_BYTES, MAX_FILE_BYTES);
+        if self.extents.last().is_none_or(|it| it.length >= full) {
+            self.sync()?;
+            let start = self.newest().end();
+            File::create(self.path(start)).map_err(StorageError::io(&self.path(start)))?;
+            disk::sync_folder(&self.folder)
+                .map_err(|it| self.faults.unwritten(&self.folder, &it))?;
+            self.push(Extent::at(start));
+        }
+        let (path, length) = (self.path(self.newest().start), self.newest().length);
+        let file =
+            self.unsynced.take().map_or_else(|| File::options().append(true).open(&path), Ok);
+        let file = self.unsynced.insert(file.map_err(StorageError::io(&path))?);
+        if let Err(source) = file.write_all(bytes) {
+            disk::truncate(file, &path, length).map_err(|it| self.faults.unwritten(&path, &it))?;
+            return Err(StorageError::Io { path, source });
+        }
+        Ok(self.note(bytes, last_block))
+    }
+
+    /// Waits for the disk. A failure is final: the system may have dropped the bytes, and report success next time.
+    pub(super) fn sync(&mut self) -> Result<(), StorageError> {
+        self.faults.check()?;
+        let synced = self.unsynced.take().map_or(Ok(()), |file| file.sync_data());
+        synced.map_err(|error| self.faults.unwritten(&self.path(self.newest().start), &error))
+    }
+
+    /// Takes out the oldest files as long as they have only records of blocks before `number`, and end before
+    /// `position`.
+    pub(super) fn take_before(&mut self, number: u64, position: u64) -> Vec<Arc<Segment>> {
+        let is_old = |it: &&Extent| it.last_block < number && it.end() < position;
+        let count = self.extents.iter().take_while(is_old).count();
+        self.extents.drain(..count);
+        Arc::make_mut(&mut self.segments).drain(..count).collect()
+    }
+}

@@ -1,0 +1,288 @@
+//! The LSM tree with all tables. The first byte of a key is its table, so one flush is atomic for all of them.
+//!
+//! A [`Snapshot`] holds the memtable and the files of its own time. A snapshot by sequence number would also keep
+//! each later memtable and file, and its reads would wait while a compaction syncs the manifest.
+
+use std::{
+    fs, io,
+    ops::Bound,
+    path::{Path, PathBuf},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+};
+
+use lsm_tree::{
+    AbstractTree as _, AnyTree, Cache, Config, DescriptorTable, InternalValue, SeqNo,
+    SequenceNumberCounter, Slice,
+    compaction::{
+        CompactionFilter, CompactionStrategy, Factory, ItemAccessor, Verdict, filter::Context,
+    },
+    config::PinningPolicy,
+    table::filter::standard_bloom,
+};
+use smallvec::SmallVec;
+
+use super::{
+    Entries, Value,
+    batch::Rows,
+    faults::{Faults, is_loss},
+    manifest,
+};
+use crate::{StorageError, tables::Table};
+
+/// Upper bound on the files of the tree that are open for reading.
+const OPEN_FILES: usize = 256;
+/// No snapshot needs an old entry from a new file.
+const KEEPS_NO_OLD_ENTRY: SeqNo = SeqNo::MAX;
+pub(super) const LEVELS: usize = 7;
+
+#[derive(Clone)]
+pub(super) struct Tree {
+    tree: AnyTree,
+    sequence: SequenceNumberCounter,
+    folder: Arc<Path>,
+    stop: Stop,
+    pub(super) faults: Arc<Faults>,
+}
+
+/// The sizes of the levels.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Shape {
+    pub(super) bytes: [u64; LEVELS],
+    /// The number of flushes in level 0. A read looks at each of them.
+    pub(super) flushes: usize,
+}
+
+type Get = dyn Fn(&[u8]) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
+
+/// The closures hold types that lsm-tree does not export.
+pub(super) struct Snapshot {
+    get: Box<Get>,
+    range: Box<dyn Fn(Key, Key) -> Entries + Send + Sync>,
+    files: Arc<Files>,
+    pub(super) bytes: u64,
+}
+
+/// The files of one version of the tree. They stay on the disk while this value exists.
+pub(super) struct Files {
+    tables: Vec<lsm_tree::Table>,
+    folder: Arc<Path>,
+    faults: Arc<Faults>,
+}
+
+/// A name and the contents.
+type SmallFile = (String, Vec<u8>);
+type Key = SmallVec<[u8; 96]>;
+
+fn key_in(table: Table, key: &[u8]) -> Key {
+    let mut whole = Key::from_slice(&[table as u8]);
+    whole.extend_from_slice(key);
+    whole
+}
+
+impl Tree {
+    /// Opens the tree, or creates it if `folder` has none.
+    pub(super) fn open(
+        folder: &Path,
+        cache_bytes: usize,
+        faults: Arc<Faults>,
+    ) -> Result<Self, StorageError> {
+        let (sequence, stop) = (SequenceNumberCounter::default(), Stop::default());
+        // Only level 0 has its indices and Bloom filters in memory. The cache takes pages of the others.
+        let (pinned, paged) =
+            (PinningPolicy::new([true, false]), PinningPolicy::new([false, true]));
+        let opened = Config::new(folder, sequence.clone(), SequenceNumberCounter::default())
+            .use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes as u64)))
+            .use_descriptor_table(Some(Arc::new(DescriptorTable::new(OPEN_FILES))))
+            .index_block_pinning_policy(pinned.clone())
+            .filter_block_pinning_policy(pinned)
+            .index_block_partitioning_policy(paged.clone())
+            .filter_block_partitioning_policy(paged)
+            .with_compaction_filter_factory(Some(Arc::new(stop.clone())))
+            .open();
+        let tree = opened.map_err(|error| match error {
+            lsm_tree::Error::Io(error) if !is_loss(&error) => StorageError::io(folder)(error),
+            error => manifest::check(folder, true, &faults)
+                .err()
+                .unwrap_or_else(|| faults.damaged(folder, error)),
+        })?;
+        sequence.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
+        Ok(Self { tree, sequence, folder: folder.into(), stop, faults })
+    }
+
+    /// No write or flush may run meanwhile.
+    pub(super) fn snapshot(&self) -> Snapshot {
+        let whole = self.tree.get_version_history_lock().latest_version();
+        let (version, sequence) = (self.tree.current_version(), self.sequence.get());
+        let memtable = Arc::clone(&whole.active_memtable);
+        let files = Arc::new(self.files(version.iter_tables()));
+        let get = move |key: &[u8]| {
+            if let Some(entry) = memtable.get(key, sequence) {
+                return Ok(Some(entry));
+            }
+            let hash = standard_bloom::Builder::get_hash(key);
+            let runs = version.iter_levels().flat_map(|level| level.iter());
+            let mut tables = runs.filter_map(|run| run.get_for_key(key));
+            tables.find_map(|table| table.get(key, sequence, hash).transpose()).transpose()
+        };
+        let blamed = Arc::clone(&files);
+        let range = move |first: Key, last: Key| -> Entries {
+            let (keys, files) = (first..=last, Arc::clone(&blamed));
+            let entries =
+                lsm_tree::Tree::create_internal_range(whole.clone(), &keys, sequence, None);
+            Box::new(entries.map(move |entry| match entry {
+                Ok(it) => Ok((Value::Prefixed(it.key.user_key), Value::Shared(it.value))),
+                Err(error) => Err(files.blame(error, keys.start(), keys.end())),
+            }))
+        };
+        Snapshot {
+            get: Box::new(get),
+            range: Box::new(range),
+            files,
+            bytes: self.tree.disk_space(),
+        }
+    }
+
+    fn files<'t>(&self, tables: impl Iterator<Item = &'t lsm_tree::Table>) -> Files {
+        let (folder, faults) = (Arc::clone(&self.folder), Arc::clone(&self.faults));
+        Files { tables: tables.cloned().collect(), folder, faults }
+    }
+
+    /// Adds entries to the memtable, and returns its size in bytes.
+    pub(super) fn write(&self, rows: Rows) -> u64 {
+        let (memtable, sequence) = (self.tree.active_memtable(), self.sequence.next());
+        for (table, rows) in Table::ALL.into_iter().zip(rows) {
+            for (key, value) in rows {
+                let key = Slice::from(&*key_in(table, &key));
+                memtable.insert(match value {
+                    Some(value) => InternalValue::from_components(
+                        key,
+                        value,
+                        sequence,
+                        lsm_tree::ValueType::Value,
+                    ),
+                    None => InternalValue::new_tombstone(key, sequence),
+                });
+            }
+        }
+        memtable.size()
+    }
+
+    /// Writes the memtable to level 0, and waits for the disk.
+    pub(super) fn flush(&self) -> Result<(), StorageError> {
+        self.tree.flush_active_memtable(KEEPS_NO_OLD_ENTRY).map_err(|error| self.failed(error))
+    }
+
+    pub(super) fn shape(&self) -> Shape {
+        let version = self.tree.current_version();
+        let bytes = std::array::from_fn(|level| version.level(level).map_or(0, |it| it.size()));
+        Shape { bytes, flushes: version.l0().run_count() }
+    }
+
+    pub(super) fn compact(
+        &self,
+        strategy: impl CompactionStrategy + 'static,
+    ) -> Result<(), StorageError> {
+        self.tree.compact(Arc::new(strategy), KEEPS_NO_OLD_ENTRY).map_err(|it| self.failed(it))
+    }
+
+    /// Lets running and later compactions fail. The next start removes their files.
+    pub(super) fn stop(&self) {
+        self.stop.0.store(true, Ordering::Relaxed);
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.stop.0.load(Ordering::Relaxed)
+    }
+
+    /// Reports a failed flush or compaction.
+    pub(super) fn failed(&self, error: lsm_tree::Error) -> StorageError {
+        match error {
+            lsm_tree::Error::Io(error) if error.kind() != io::ErrorKind::UnexpectedEof => {
+                self.faults.unwritten(&self.folder, &error)
+            }
+            error => {
+                self.files(self.tree.current_version().iter_tables()).blame(error, &[], &[0xff])
+            }
+        }
+    }
+
+    /// Returns the current files, and the two that make them a tree.
+    pub(super) fn pin(&self) -> Result<(Files, [SmallFile; 2]), StorageError> {
+        loop {
+            let version = self.tree.current_version();
+            let name = format!("v{}", version.id());
+            let read = [&*name, manifest::CURRENT].map(|name| fs::read(self.folder.join(name)));
+            // A compaction replaces both files.
+            if version.id() == self.tree.current_version().id() {
+                let [list, current] = read.map(|it| it.map_err(StorageError::io(&self.folder)));
+                let small = [(name, list?), (manifest::CURRENT.into(), current?)];
+                return Ok((self.files(version.iter_tables()), small));
+            }
+        }
+    }
+}
+
+impl Snapshot {
+    pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
+        let key = key_in(table, key);
+        let entry = (self.get)(&key).map_err(|error| self.files.blame(error, &key, &key))?;
+        Ok(entry.filter(|it| !it.is_tombstone()).map(|it| Value::Shared(it.value)))
+    }
+
+    pub(super) fn range(&self, table: Table, first: &[u8], last: &[u8]) -> Entries {
+        (self.range)(key_in(table, first), key_in(table, last))
+    }
+}
+
+impl Files {
+    /// The paths within the folder of the tree.
+    pub(super) fn names(&self) -> impl Iterator<Item = String> {
+        self.tables.iter().map(|it| format!("tables/{}", it.id()))
+    }
+
+    /// Finds the file that has failed a read of the keys from `first` to `last`.
+    fn blame(&self, error: lsm_tree::Error, first: &[u8], last: &[u8]) -> StorageError {
+        match error {
+            lsm_tree::Error::Io(error) if !is_loss(&error) => StorageError::io(&self.folder)(error),
+            error => self.faults.damage().unwrap_or_else(|| {
+                let keys = (Bound::Included(first), Bound::Included(last));
+                let tables = self.tables.iter();
+                let mut tables =
+                    tables.filter(|it| it.metadata.key_range.overlaps_with_bounds(&keys));
+                let damage = tables.find_map(|it| {
+                    let error = manifest::check_file(&it.path, it.checksum().into_u128()).err()?;
+                    Some((PathBuf::clone(&it.path), error.to_string()))
+                });
+                let (path, cause) =
+                    damage.unwrap_or((self.folder.to_path_buf(), error.to_string()));
+                self.faults.damaged(&path, cause)
+            }),
+        }
+    }
+}
+
+/// Ends a compaction early. lsm-tree installs the result of a compaction that its own signal has stopped.
+#[derive(Clone, Default)]
+struct Stop(Arc<AtomicBool>);
+
+impl Factory for Stop {
+    fn name(&self) -> &'static str {
+        "stop"
+    }
+
+    fn make_filter(&self, _: &Context) -> Box<dyn CompactionFilter> {
+        Box::new(self.clone())
+    }
+}
+
+impl CompactionFilter for Stop {
+    fn filter_item(&mut self, _: ItemAccessor<'_>, _: &Context) -> lsm_tree::Result<Verdict> {
+        match self.0.load(Ordering::Relaxed) {
+            true => Err(io::Error::other("the database is closed").into()),
+            false => Ok(Verdict::Keep),
+        }
+    }
+}

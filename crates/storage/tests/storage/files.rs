@@ -1,0 +1,235 @@
+//! The files of a database: damage, the log after a crash, expiry, and checkpoints.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+};
+
+use alloy_primitives::U256;
+use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
+use tempfile::{TempDir, tempdir};
+use warpline_storage::{
+    Database, DatabaseOptions, Durability, ExecutedBlock, StorageError, StorageErrorKind,
+};
+use warpline_testkit::files_in;
+
+use crate::common::{
+    Change, Step, append_after, assert_state, commit_all, dump, genesis, step, try_dump,
+};
+
+const OPTIONS: DatabaseOptions = DatabaseOptions { cache_bytes: 16 << 20, check_integrity: false };
+const THOROUGH: DatabaseOptions = DatabaseOptions { check_integrity: true, ..OPTIONS };
+
+/// A new database, and blocks for it that change the same accounts.
+fn chain(blocks: usize) -> (TempDir, Database, Vec<Step>) {
+    let (folder, (block, mut state)) = (tempdir().unwrap(), genesis());
+    let database = Database::create(folder.path(), &block, OPTIONS).unwrap();
+    let (mut header, mut dice) =
+        (database.view().unwrap().head().header.clone(), StdRng::seed_from_u64(1));
+    let mut next = |_| {
+        let mut set = |at: u8| {
+            (
+                at % 3,
+                Change::Set { balance: at, slot: dice.random_range(0..40), value: dice.random() },
+            )
+        };
+        let next = step(&header, &state, &(0..12).map(&mut set).collect::<Vec<_>>());
+        (header, state) = (next.block.header.clone(), next.state.clone());
+        next
+    };
+    let steps = (0..blocks).map(&mut next).collect();
+    (folder, database, steps)
+}
+
+/// The names and contents of all files, as `kill -9` would leave them.
+fn files(folder: &Path) -> Vec<(PathBuf, Vec<u8>)> {
+    let relative = |path: PathBuf| path.strip_prefix(folder).unwrap_or(&path).to_owned();
+    files_in(folder).unwrap().into_iter().map(|(path, bytes)| (relative(path), bytes)).collect()
+}
+
+fn folder_with(files: &[(PathBuf, Vec<u8>)]) -> TempDir {
+    let folder = tempdir().unwrap();
+    for (name, bytes) in files {
+        fs::create_dir_all(folder.path().join(name).parent().unwrap()).unwrap();
+        fs::write(folder.path().join(name), bytes).unwrap();
+    }
+    folder
+}
+
+fn log(database: &Database, Step { block, receipts, diff: state, .. }: &Step) {
+    let (total_difficulty, trie) = (U256::ZERO, &Default::default());
+    let block = ExecutedBlock { block, total_difficulty, receipts, state, trie, access_list: None };
+    database.log(&block).unwrap();
+}
+
+#[test]
+fn a_damaged_file_is_named_and_gives_no_wrong_entry() {
+    let (folder, database, steps) = chain(12);
+    steps.chunks(3).for_each(|steps| {
+        commit_all(&database, steps).unwrap();
+        database.settle().unwrap();
+    });
+    let expected = dump(&database);
+    drop(database);
+    let (intact, mut dice) = (files(folder.path()), StdRng::seed_from_u64(2));
+    for trial in 0..40 * intact.len() {
+        let (mut damaged, index) = (intact.clone(), trial % intact.len());
+        let (name, bytes) = (intact[index].0.to_str().unwrap(), &mut damaged[index].1);
+        // The end of a file of the tree has its metadata.
+        let from = if dice.random() { bytes.len().saturating_sub(300) } else { 0 };
+        let at = dice.random_range(from..bytes.len());
+        match trial / intact.len() {
+            0 if name != Database::FILE_NAME => drop(damaged.remove(index)),
+            1 => bytes.truncate(at),
+            _ => bytes[at] ^= 1 << dice.random_range(0..8),
+        }
+        let folder = folder_with(&damaged);
+        let is_named = |error: StorageError| {
+            let is_damage = error.is_damage() || name == Database::FILE_NAME;
+            assert!(is_damage && error.to_string().contains(name), "{name}, byte {at}: {error}");
+        };
+        match Database::open(folder.path(), OPTIONS).map(|it| (try_dump(&it), it)) {
+            Ok((Ok(found), _)) => assert!(found == expected, "{name}, byte {at}"),
+            Ok((Err(error), database)) => {
+                is_named(error);
+                is_named(database.writer().unwrap().commit(Durability::Durable).unwrap_err());
+            }
+            Err(error) => is_named(error),
+        }
+        // Most bytes of that file are unused.
+        if name != Database::FILE_NAME {
+            is_named(Database::open(folder.path(), THOROUGH).unwrap_err());
+        }
+    }
+}
+
+#[test]
+fn the_log_tells_a_torn_block_from_a_damaged_one() {
+    let (folder, database, steps) = chain(4);
+    let is_log = |file: &&mut (PathBuf, Vec<u8>)| file.0.parent().unwrap().ends_with("blocks");
+    let mut ends = Vec::new();
+    for step in &steps {
+        log(&database, step);
+        if step.block.number() == 3 {
+            database.sync_log().unwrap();
+        }
+        ends.push(files(folder.path()).iter_mut().find(is_log).unwrap().1.len());
+    }
+    commit_all(&database, &steps[..1]).unwrap();
+    let mut writer = database.writer().unwrap();
+    append_after(&mut writer, &database.view().unwrap().state(), &steps[1..2]).unwrap();
+    writer.commit(Durability::Deferred).unwrap();
+    let killed = files(folder.path());
+    for at in (ends[0]..ends[3]).step_by(29) {
+        let mut files = killed.clone();
+        let bytes = &mut files.iter_mut().find(is_log).unwrap().1;
+        assert_eq!(bytes.len(), ends[3], "a commit has written a logged block again");
+        if at % 2 == 0 {
+            bytes.truncate(at)
+        } else {
+            bytes[at] ^= 4
+        }
+        let (folder, intact) = (folder_with(&files), ends.partition_point(|end| *end <= at));
+        let database = Database::open(folder.path(), THOROUGH).unwrap();
+        let logged = database.logged().map(|it| it.unwrap().hash);
+        assert!(logged.eq(steps[1..intact].iter().map(|it| it.block.hash)), "byte {at}");
+        commit_all(&database, &steps[1..intact]).unwrap();
+        drop(database);
+        let database = Database::open(folder.path(), THOROUGH).unwrap();
+        assert_eq!(database.view().unwrap().lost_until(), (intact < 3).then_some(3), "byte {at}");
+        commit_all(&database, &steps[intact..]).unwrap();
+        assert_eq!(database.view().unwrap().lost_until(), None);
+        assert!(!Database::has_log(folder.path()));
+        assert_eq!(database.check(|_| {}).unwrap().blocks, 5);
+    }
+}
+
+#[test]
+fn removed_blocks_do_not_return_from_the_log() {
+    let (folder, database, steps) = chain(3);
+    steps.iter().for_each(|step| log(&database, step));
+    database.sync_log().unwrap();
+    commit_all(&database, &steps[..2]).unwrap();
+    let mark = files(folder.path()).into_iter().find(|it| it.0.ends_with("confirmed")).unwrap();
+    let mut writer = database.writer().unwrap();
+    writer.revert_to(1).unwrap();
+    writer.commit(Durability::Durable).unwrap();
+    // A power failure can bring back a deleted file.
+    let folder = folder_with(&[files(folder.path()), vec![mark]].concat());
+    let database = Database::open(folder.path(), THOROUGH).unwrap();
+    assert_eq!((database.logged().count(), database.view().unwrap().lost_until()), (0, None));
+}
+
+#[test]
+fn a_window_keeps_the_disk_flat_while_old_views_and_checkpoints_stay_whole() {
+    let (folder, database, steps) = chain(2000);
+    let advance = |steps: &[Step]| {
+        for steps in steps.chunks(50) {
+            let mut writer = database.writer().unwrap();
+            append_after(&mut writer, &database.view().unwrap().state(), steps).unwrap();
+            let first = steps[0].block.number();
+            assert!(!writer.expire(first, first).unwrap());
+            writer.commit(Durability::Durable).unwrap();
+            database.settle().unwrap();
+        }
+        files(folder.path()).iter().map(|it| it.1.len()).sum::<usize>()
+    };
+    let early = advance(&steps[..600]);
+    let (view, checkpoint) = (database.view().unwrap(), database.checkpoint().unwrap().unwrap());
+    let expected = dump(&database);
+    advance(&steps[600..1400]);
+    assert_state(&view, 560, &steps[559].state);
+    drop(view);
+    let copies = checkpoint.files.iter().map(|file| {
+        let name = Path::new(Database::FOLDER_NAME).join(&file.name);
+        let mut bytes = file
+            .contents
+            .clone()
+            .map_or_else(|| fs::read(folder.path().join(&name)).unwrap(), Into::into);
+        bytes.truncate(file.length.try_into().unwrap());
+        (name, bytes)
+    });
+    let copy = folder_with(&copies.collect::<Vec<_>>());
+    Database::write_version(&copy.path().join(Database::FILE_NAME)).unwrap();
+    assert!(dump(&Database::open(copy.path(), THOROUGH).unwrap()) == expected);
+    drop(checkpoint);
+
+    let late = advance(&steps[1400..]);
+    assert!(late < early + early / 3, "{early} bytes, and then {late}");
+    let view = database.view().unwrap();
+    assert_eq!((view.earliest_state(), view.complete_from()), (1951, 1951 - 256));
+    assert!(view.block(0).unwrap().is_some());
+    assert!(
+        matches!(view.receipts(7).unwrap_err().kind(), StorageErrorKind::Expired(it) if it.number == 7)
+    );
+    assert_state(&view, 1951, &steps[1950].state);
+    database.check(|_| {}).unwrap();
+    let counted = view.table_sizes().unwrap().into_iter().map(|it| (it.name, it.entries));
+    assert_eq!(view.table_entries().unwrap(), counted.collect::<Vec<_>>());
+}
+
+#[test]
+fn a_migration_continues_after_each_step_and_replaces_no_chain() {
+    let (new, database, steps) = chain(3);
+    commit_all(&database, &steps).unwrap();
+    let (expected, mut stream, old) = (dump(&database), Vec::new(), tempdir().unwrap());
+    database.view().unwrap().send_snapshot(&mut stream).unwrap();
+    Database::receive_snapshot(&mut &*stream, &old.path().join(Database::FILE_NAME), OPTIONS)
+        .unwrap();
+    let (old, new) = (files(old.path()), files(new.path()));
+    let rename = |name: &Path| name.to_str().unwrap().replace(".db", ".db.new").into();
+    let unnamed: Vec<_> = new.iter().map(|it| (rename(&it.0), it.1.clone())).collect();
+    for files in
+        [old.clone(), [&unnamed[..2], &old].concat(), [&unnamed[..], &old].concat(), unnamed]
+    {
+        let folder = folder_with(&files);
+        assert!(dump(&Database::open(folder.path(), THOROUGH).unwrap()) == expected);
+        assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 2);
+    }
+    let mixed = folder_with(&[new, old].concat());
+    let error = Database::open(mixed.path(), OPTIONS).unwrap_err().to_string();
+    assert!(error.contains("is from an older release"), "{error}");
+    fs::remove_file(mixed.path().join(Database::FILE_NAME)).unwrap();
+    let error = Database::create(mixed.path(), &genesis().0, OPTIONS).unwrap_err().to_string();
+    assert!(error.contains("is missing"), "{error}");
+}
