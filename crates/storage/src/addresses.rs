@@ -10,6 +10,8 @@
 //! Each run has the hash of its last block, which depends on all earlier blocks. So the chain can change without
 //! telling the index, even under another program: a reader notices the other hash, and shortens the run.
 
+mod checked;
+
 use std::{
     fs, io, iter,
     ops::RangeInclusive,
@@ -20,10 +22,15 @@ use alloy_primitives::{Address, B256};
 use alloy_rlp::{Decodable as _, Encodable as _};
 use redb::{ReadableDatabase as _, ReadableTable, TableDefinition, WriteTransaction};
 
-use crate::{Database, StorageError, TransactionPlace, codec::Malformed, directory::open_error};
+use crate::{
+    Database, StorageError, TransactionPlace,
+    codec::Malformed,
+    directory::{builder, open_error},
+};
 
 /// The name contains the version of the tables, so a release ignores the files of other versions.
-const FILE_NAME: &str = "addresses-1.redb";
+const FILE_NAME: &str = "addresses-2.redb";
+const OLDER_FILE_NAME: &str = "addresses-1.redb";
 const CACHE_BYTES: usize = 16 << 20;
 /// Adjacent runs become one run if they have at most this many entries together.
 const MAX_MERGED_ENTRIES: u64 = 1 << 16;
@@ -164,7 +171,8 @@ pub struct AddressIndex {
 impl AddressIndex {
     /// Whether the directory of `database` has an index.
     pub fn exists(database: &Database) -> bool {
-        path_of(database).is_some_and(|path| path.exists())
+        path_of(database)
+            .is_some_and(|it| it.exists() || it.with_file_name(OLDER_FILE_NAME).exists())
     }
 
     /// Opens the index beside `database`. Creates an empty one if there is none, or if it cannot be read.
@@ -186,7 +194,22 @@ impl AddressIndex {
     fn open_at(path: Option<PathBuf>) -> Result<Self, StorageError> {
         let mut builder = redb::Database::builder();
         let redb = match &path {
-            Some(path) => builder.set_cache_size(CACHE_BYTES).create(path),
+            Some(path) => {
+                migrate(&path.with_file_name(OLDER_FILE_NAME), path)?;
+                let file = fs::File::options()
+                    .read(true)
+                    .write(true)
+                    .create(true)
+                    .truncate(false)
+                    .open(path);
+                redb::backends::FileBackend::new(file.map_err(StorageError::io(path))?).and_then(
+                    |file| {
+                        builder
+                            .set_cache_size(CACHE_BYTES)
+                            .create_with_backend(checked::CheckedFile(file))
+                    },
+                )
+            }
             None => builder
                 .set_cache_size(CACHE_BYTES / 16)
                 .create_with_backend(redb::backends::InMemoryBackend::new()),
@@ -352,6 +375,14 @@ fn decode(
 
 fn damaged(error: Malformed) -> StorageError {
     StorageError::damaged(FILE_NAME, &[], error)
+}
+
+/// Gives the pages of an `older` file their checksums, if they are intact.
+fn migrate(older: &Path, path: &Path) -> Result<(), StorageError> {
+    if warpline_format::inspect(builder().set_check_integrity_on_open(true), older).is_ok() {
+        checked::copy(older, path).map_err(StorageError::io(path))?;
+    }
+    remove(older)
 }
 
 /// `None` for a database in memory.

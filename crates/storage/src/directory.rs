@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! 1. warpline.db.new/   gets all tables, from a genesis block or from an older file
-//! 2. warpline.redb      is created or replaced, with only the version. From here on, the new database counts
+//! 2. warpline.redb      is created or replaced, with only the version. This step commits the new database
 //! 3. warpline.db/       gets its name
 //! ```
 //!
@@ -121,7 +121,14 @@ pub(crate) fn open(
     is_thorough: bool,
 ) -> Result<(Arc<Store>, Lock), StorageError> {
     let (path, folder) = (directory.join(FILE_NAME), directory.join(FOLDER_NAME));
-    let found = inspect(&path, false)?.1;
+    let found = match inspect(&path, false) {
+        // The tables have their version, too.
+        Err(error) if error.is_damage() && folder.exists() && !is_thorough => {
+            tracing::warn!(%error, "this file has only the version: check the disk, and copy the file from a new data directory");
+            SCHEMA_VERSION
+        }
+        inspected => inspected?.1,
+    };
     if found < SCHEMA_VERSION {
         require_no_tables(directory, "is from an older release")?;
         tracing::info!(from = found, to = SCHEMA_VERSION, "migrating the schema of the database");

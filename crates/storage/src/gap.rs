@@ -28,13 +28,13 @@ pub struct MissingBlock {
 /// A read needs a block that the database has removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "pruned history unavailable: block {number} has expired, and this node lacks the blocks 1 to {last}. Use an \
-     archive node"
+    "pruned history unavailable: the blocks 1 to {last} have expired{}. Use an archive node",
+    if .number.is_some() { "" } else { ", and no later one has this hash" }
 )]
 #[non_exhaustive]
 pub struct ExpiredBlock {
-    /// The number of the requested block.
-    pub number: u64,
+    /// The number of the requested block; `None` for a request by a hash, which may also be unknown.
+    pub number: Option<u64>,
     /// The number of the last block that the database lacks.
     pub last: u64,
 }

@@ -56,10 +56,12 @@ impl View {
         })
     }
 
-    /// Whether the database has removed old blocks. An unknown hash may then belong to one of them.
+    /// Fails if an unknown hash can belong to an expired block.
     #[doc(hidden)]
-    pub const fn has_expired(&self) -> bool {
-        self.has_expired
+    pub fn require_hashes(&self) -> Result<(), StorageError> {
+        let expired =
+            |last| Err(StorageError::Forked(Box::new(ExpiredBlock { number: None, last })));
+        self.last_missing.filter(|_| self.has_expired).map_or(Ok(()), expired)
     }
 
     /// The last block that the node has confirmed, if it is after the head. Once the node has executed its log,
@@ -99,7 +101,7 @@ impl View {
         let number = 1.max(*range.start());
         match self.last_missing.filter(|last| number <= *last && range.contains(&number)) {
             Some(last) if self.has_expired => {
-                Err(StorageError::Forked(Box::new(ExpiredBlock { number, last })))
+                Err(StorageError::Forked(Box::new(ExpiredBlock { number: Some(number), last })))
             }
             Some(last) => Err(StorageError::before_snapshot(MissingBlock { number, last })),
             None => Ok(()),

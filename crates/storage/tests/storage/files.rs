@@ -104,6 +104,17 @@ fn a_damaged_file_is_named_and_gives_no_wrong_entry() {
 }
 
 #[test]
+fn a_damaged_version_file_leaves_the_chain_readable() {
+    let (folder, database, steps) = chain(2);
+    commit_all(&database, &steps).unwrap();
+    let expected = dump(&database);
+    drop(database);
+    fs::write(folder.path().join(Database::FILE_NAME), "no database").unwrap();
+    assert!(dump(&Database::open(folder.path(), OPTIONS).unwrap()) == expected);
+    assert!(Database::open(folder.path(), THOROUGH).unwrap_err().is_damage());
+}
+
+#[test]
 fn the_log_tells_a_torn_block_from_a_damaged_one() {
     let (folder, database, steps) = chain(4);
     let is_log = |file: &&mut (PathBuf, Vec<u8>)| file.0.parent().unwrap().ends_with("blocks");
@@ -200,7 +211,7 @@ fn a_window_keeps_the_disk_flat_while_old_views_and_checkpoints_stay_whole() {
     assert_eq!((view.earliest_state(), view.complete_from()), (1951, 1951 - 256));
     assert!(view.block(0).unwrap().is_some());
     assert!(
-        matches!(view.receipts(7).unwrap_err().kind(), StorageErrorKind::Expired(it) if it.number == 7)
+        matches!(view.receipts(7).unwrap_err().kind(), StorageErrorKind::Expired(it) if it.number == Some(7))
     );
     assert_state(&view, 1951, &steps[1950].state);
     database.check(|_| {}).unwrap();

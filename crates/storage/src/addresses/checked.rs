@@ -1,0 +1,97 @@
+//! A file for redb in which each page ends with a checksum, because redb verifies none when it reads.
+//!
+//! Pages no longer start at sectors, so a power failure can damage an old one. That suits only a cache.
+
+use std::{fs::File, io, ops::Range, path::Path};
+
+use redb::{StorageBackend, backends::FileBackend};
+
+const PAGE: usize = 4096;
+const STORED_PAGE: usize = PAGE + 4;
+
+#[derive(Debug)]
+pub(super) struct CheckedFile(pub(super) FileBackend);
+
+/// With this start and end, a page that was never written has the checksum 0.
+fn checksum(page: &[u8]) -> [u8; 4] {
+    let mut hasher = crc32fast::Hasher::new_with_initial(u32::MAX);
+    hasher.update(page);
+    (!hasher.finalize()).to_be_bytes()
+}
+
+/// The place in the file of the first page of an access, and the place of the access in its pages.
+fn locate(offset: u64, length: usize) -> (u64, Range<usize>) {
+    let start = usize::try_from(offset % PAGE as u64).unwrap_or_default();
+    (offset / PAGE as u64 * STORED_PAGE as u64, start..start + length)
+}
+
+/// Copies a plain file of redb.
+pub(super) fn copy(from: &Path, to: &Path) -> io::Result<()> {
+    let (from, mut page) = (File::open(from)?, [0; PAGE]);
+    let to = CheckedFile(FileBackend::new(File::create(to)?).map_err(io::Error::other)?);
+    for offset in (0..from.metadata()?.len()).step_by(PAGE) {
+        warpline_format::disk::read_at(&from, &mut page, offset)?;
+        to.write(offset, &page)?;
+    }
+    to.sync_data()
+}
+
+impl CheckedFile {
+    fn pages(&self, position: u64, bytes: usize) -> io::Result<Vec<u8>> {
+        let (mut stored, mut pages) = (vec![0; bytes.div_ceil(PAGE) * STORED_PAGE], Vec::new());
+        self.0.read(position, &mut stored)?;
+        for (page, found) in stored.chunks(STORED_PAGE).map(|it| it.split_at(PAGE)) {
+            if found != checksum(page) {
+                let message = format!("{} is damaged, and starts again", super::FILE_NAME);
+                return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+            }
+            pages.extend_from_slice(page);
+        }
+        Ok(pages)
+    }
+}
+
+impl StorageBackend for CheckedFile {
+    fn len(&self) -> io::Result<u64> {
+        Ok(self.0.len()?.div_ceil(STORED_PAGE as u64) * PAGE as u64)
+    }
+
+    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+        let (position, part) = locate(offset, out.len());
+        self.pages(position, part.end).map(|pages| out.copy_from_slice(&pages[part]))
+    }
+
+    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+        let (position, part) = locate(offset, data.len());
+        let is_whole = part.start == 0 && part.end.is_multiple_of(PAGE);
+        let mut pages = if is_whole { vec![0; part.end] } else { self.pages(position, part.end)? };
+        pages[part].copy_from_slice(data);
+        let stored: Vec<_> = pages.chunks(PAGE).map(|it| [it, &checksum(it)].concat()).collect();
+        self.0.write(position, &stored.concat())
+    }
+
+    fn set_len(&self, length: u64) -> io::Result<()> {
+        self.0.set_len(length.div_ceil(PAGE as u64) * STORED_PAGE as u64)
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.0.sync_data()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_read_gets_what_was_written_or_an_error() {
+        let file = CheckedFile(FileBackend::new(tempfile::tempfile().unwrap()).unwrap());
+        file.set_len(3 * PAGE as u64).unwrap();
+        file.write(4094, &[1, 2, 3]).unwrap();
+        let mut found = [9; 5];
+        file.read(4093, &mut found).unwrap();
+        assert_eq!((found, file.len().unwrap()), ([0, 1, 2, 3, 0], 3 * PAGE as u64));
+        file.0.write(5000, &[8]).unwrap();
+        assert_eq!(file.read(4093, &mut found).unwrap_err().kind(), io::ErrorKind::InvalidData);
+    }
+}
