@@ -2,6 +2,8 @@
 //!
 //! Each change is on the disk before the call returns. The chain's own database may lag behind: after a crash,
 //! the machine executes the blocks of the log again, starting at the last [`Note`].
+//!
+//! Each entry and each value ends with the CRC-32 of its key and itself, because redb verifies pages only at the start.
 
 use std::{
     fmt::Debug,
@@ -22,7 +24,7 @@ use openraft::{
 };
 use redb::{
     Database, Durability, ReadableDatabase as _, ReadableTable as _, ReadableTableMetadata as _,
-    TableDefinition, TableError,
+    TableDefinition, TableError, WriteTransaction,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use warpline_format::{Newer, Step, inspect, migrate};
@@ -33,13 +35,15 @@ use crate::{
 };
 
 /// The version of the tables and their values, including the [`Note`], which is Raft's snapshot.
-const FORMAT_VERSION: u32 = 1;
+const FORMAT_VERSION: u32 = 2;
 /// The migrations. The first one leads from version 1 to 2.
-const STEPS: [Step<LogError>; FORMAT_VERSION as usize - 1] = [];
+const STEPS: [Step<LogError>; FORMAT_VERSION as usize - 1] = [add_checksums];
 
 const ENTRIES: TableDefinition<'_, u64, &[u8]> = TableDefinition::new("entries");
 const VALUES: TableDefinition<'_, &str, &[u8]> = TableDefinition::new("values");
 
+/// The log's share of the cache of a node.
+pub(crate) const CACHE_SHARE: usize = 32;
 /// Upper bound on the size of a message with several blocks, in bytes.
 const MAX_READ: usize = 4 << 20;
 
@@ -71,6 +75,9 @@ pub(crate) struct Note {
     pub(crate) head: BlockNumHash,
 }
 
+/// A member that has forgotten a vote or an entry would void the guarantees of Raft.
+const ADVICE: &str = "Empty the file cluster.redb, remove this machine with `warpline cluster remove`, and add it again";
+
 /// Why the log cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum LogError {
@@ -86,7 +93,7 @@ pub enum LogError {
     )]
     Failed,
     /// A value is damaged.
-    #[error("the cluster's log is damaged: {0}")]
+    #[error("the cluster's log is damaged: {0}. {ADVICE}")]
     Damaged(#[from] postcard::Error),
 }
 
@@ -108,23 +115,38 @@ pub(crate) struct Log(Arc<Database>, Arc<AtomicBool>);
 
 impl Log {
     /// Opens or creates the log. An older one is migrated, and a newer one is refused unchanged.
-    pub(crate) fn open(path: &Path) -> Result<Self, Failure> {
-        let mut stored = None;
-        if path.exists() {
-            let unchanged = inspect(&Database::builder(), path).map_err(LogError::Open)?;
-            stored = Self::new(unchanged).get(VERSION)?;
+    pub(crate) fn open(path: &Path, cache_bytes: usize) -> Result<Self, Failure> {
+        let (mut builder, mut found) = (Database::builder(), None);
+        builder.set_cache_size(cache_bytes);
+        if path.metadata().is_ok_and(|file| file.len() > 0) {
+            let unchanged = match inspect(builder.set_check_integrity_on_open(true), path) {
+                Err(redb::DatabaseError::Storage(error @ redb::StorageError::Corrupted(_))) => {
+                    return Err(format!("{} is damaged: {error}. {ADVICE}", path.display()).into());
+                }
+                unchanged => Self::new(unchanged.map_err(LogError::Open)?),
+            };
+            found = unchanged.value(VERSION, |bytes| Ok(postcard::from_bytes(bytes)?))?;
         }
-        let found = stored.unwrap_or(1);
+        let found = found.unwrap_or(1);
         Newer::check(path, found, FORMAT_VERSION)?;
-        let log = Self::new(Database::create(path).map_err(LogError::Open)?);
-        if stored.is_none() {
-            log.put(VERSION, &found)?;
-        }
+        let log = Self::new(
+            builder.set_check_integrity_on_open(false).create(path).map_err(LogError::Open)?,
+        );
         migrate(&log.0, found, &STEPS, |transaction, version| {
-            transaction.open_table(VALUES)?.insert(VERSION, &*postcard::to_stdvec(&version)?)?;
+            transaction
+                .open_table(VALUES)?
+                .insert(VERSION, &*seal(VERSION.as_bytes(), &version)?)?;
             Ok(())
         })?;
+        warpline_format::disk::sync_folder(&path.with_file_name("."))?;
         Ok(log)
+    }
+
+    /// After a commit in one phase, redb takes a damaged page for a torn one, and silently returns to the commit before.
+    fn begin_write(&self) -> Result<WriteTransaction, LogError> {
+        let mut transaction = self.0.begin_write()?;
+        transaction.set_two_phase_commit(true);
+        Ok(transaction)
     }
 
     fn new(database: Database) -> Self {
@@ -138,6 +160,14 @@ impl Log {
     }
 
     pub(crate) fn get<T: DeserializeOwned>(&self, name: &str) -> Result<Option<T>, LogError> {
+        self.value(name, |bytes| unseal(name.as_bytes(), bytes))
+    }
+
+    fn value<T>(
+        &self,
+        name: &str,
+        decode: impl Fn(&[u8]) -> Result<T, LogError>,
+    ) -> Result<Option<T>, LogError> {
         if self.1.load(Ordering::Relaxed) {
             return Err(LogError::Failed);
         }
@@ -147,7 +177,7 @@ impl Log {
             values => values?,
         };
         let value = values.get(name)?;
-        Ok(value.map(|value| postcard::from_bytes(value.value())).transpose()?)
+        value.map(|value| decode(value.value())).transpose()
     }
 
     pub(crate) fn put<T: Serialize>(&self, name: &str, value: &T) -> Result<(), LogError> {
@@ -162,9 +192,9 @@ impl Log {
         value: &T,
         durability: Durability,
     ) -> Result<(), LogError> {
-        let mut transaction = self.0.begin_write()?;
+        let mut transaction = self.begin_write()?;
         transaction.set_durability(durability)?;
-        transaction.open_table(VALUES)?.insert(name, &*postcard::to_stdvec(value)?)?;
+        transaction.open_table(VALUES)?.insert(name, &*seal(name.as_bytes(), value)?)?;
         Ok(transaction.commit()?)
     }
 
@@ -181,21 +211,22 @@ impl Log {
         };
         let (mut entries, mut bytes) = (Vec::new(), 0);
         for entry in table.range(range)? {
-            let (_, entry) = entry?;
+            let (index, entry) = entry?;
             bytes += entry.value().len();
             if bytes > max_bytes && !entries.is_empty() {
                 break;
             }
-            entries.push(postcard::from_bytes(entry.value())?);
+            entries.push(unseal(&index.value().to_be_bytes(), entry.value())?);
         }
         Ok(entries)
     }
 
     fn write(&self, entries: impl IntoIterator<Item = LogEntry>) -> Result<(), LogError> {
-        let transaction = self.0.begin_write()?;
+        let transaction = self.begin_write()?;
         let mut table = transaction.open_table(ENTRIES)?;
         for entry in entries {
-            table.insert(entry.get_log_id().index, &*postcard::to_stdvec(&entry)?)?;
+            let index = entry.get_log_id().index;
+            table.insert(index, &*seal(&index.to_be_bytes(), &entry)?)?;
         }
         drop(table);
         Ok(transaction.commit()?)
@@ -203,10 +234,10 @@ impl Log {
 
     /// Removes the entries in `range`. `purged` is the last one if these are the oldest entries.
     fn remove(&self, range: impl RangeBounds<u64>, purged: Option<LogId>) -> Result<(), LogError> {
-        let transaction = self.0.begin_write()?;
+        let transaction = self.begin_write()?;
         transaction.open_table(ENTRIES)?.retain_in(range, |_, _| false)?;
         if let Some(purged) = purged {
-            let purged = postcard::to_stdvec(&purged)?;
+            let purged = seal(PURGED.as_bytes(), &purged)?;
             transaction.open_table(VALUES)?.insert(PURGED, &*purged)?;
         }
         Ok(transaction.commit()?)
@@ -237,8 +268,8 @@ impl Log {
         let last = match transaction.open_table(ENTRIES) {
             Err(TableError::TableDoesNotExist(_)) => None,
             table => match table?.last()? {
-                Some((_, entry)) => {
-                    let entry: LogEntry = postcard::from_bytes(entry.value())?;
+                Some((index, entry)) => {
+                    let entry: LogEntry = unseal(&index.value().to_be_bytes(), entry.value())?;
                     Some(entry.log_id)
                 }
                 None => None,
@@ -246,6 +277,42 @@ impl Log {
         };
         Ok(LogState { last_purged_log_id, last_log_id: last.or(last_purged_log_id) })
     }
+}
+
+fn checksum(key: &[u8], bytes: &[u8]) -> [u8; 4] {
+    let mut hasher = crc32fast::Hasher::new_with_initial(crc32fast::hash(key));
+    hasher.update(bytes);
+    hasher.finalize().to_be_bytes()
+}
+
+fn seal(key: &[u8], value: &impl Serialize) -> Result<Vec<u8>, LogError> {
+    let mut bytes = postcard::to_stdvec(value)?;
+    bytes.extend(checksum(key, &bytes));
+    Ok(bytes)
+}
+
+fn unseal<T: DeserializeOwned>(key: &[u8], sealed: &[u8]) -> Result<T, LogError> {
+    match sealed.split_last_chunk() {
+        Some((bytes, found)) if *found == checksum(key, bytes) => Ok(postcard::from_bytes(bytes)?),
+        _ => Err(postcard::Error::DeserializeBadCrc.into()),
+    }
+}
+
+/// Leads from version 1 to 2.
+fn add_checksums(transaction: &WriteTransaction) -> Result<(), LogError> {
+    let sealed = |key: &[u8], bytes: &[u8]| [bytes, &checksum(key, bytes)].concat();
+    let (mut values, mut entries) =
+        (transaction.open_table(VALUES)?, transaction.open_table(ENTRIES)?);
+    for name in [IDENTITY, NOTE, FENCE, VOTE, COMMITTED, PURGED] {
+        let value = values.get(name)?.map(|it| sealed(name.as_bytes(), it.value()));
+        value.map(|value| values.insert(name, &*value)).transpose()?;
+    }
+    let indices: Result<Vec<_>, _> = entries.iter()?.map(|it| it.map(|it| it.0.value())).collect();
+    for index in indices? {
+        let entry = entries.get(index)?.map(|it| sealed(&index.to_be_bytes(), it.value()));
+        entry.map(|entry| entries.insert(index, &*entry)).transpose()?;
+    }
+    Ok(())
 }
 
 fn read_failed(error: LogError) -> StorageError {
@@ -379,6 +446,28 @@ mod tests {
         let state = log.state().unwrap();
         assert_eq!((state.last_purged_log_id, state.last_log_id), (Some(id(5)), Some(id(7))));
         assert_eq!(log.read(.., usize::MAX).unwrap().len(), 2);
+    }
+
+    #[test]
+    fn a_flipped_bit_in_the_last_entry_is_noticed_by_a_read_and_after_a_crash() {
+        let folder = tempfile::tempdir().unwrap();
+        let [path, killed] = ["log", "killed"].map(|name| folder.path().join(name));
+        let log = Log::open(&path, 0).unwrap();
+        for index in 0..3_u8 {
+            let payload = EntryPayload::Normal(crate::raft::Entry([0xa0 + index; 64].into()));
+            log.write([LogEntry {
+                log_id: LogId::new(CommittedLeaderId::new(1, 1), index.into()),
+                payload,
+            }])
+            .unwrap();
+        }
+        let mut bytes = std::fs::read(&path).unwrap();
+        let at = bytes.windows(64).position(|it| it == [0xa2; 64]).unwrap();
+        bytes[at] ^= 1;
+        [&path, &killed].iter().for_each(|file| std::fs::write(file, &bytes).unwrap());
+        assert!(matches!(log.read(2.., usize::MAX), Err(LogError::Damaged(_))));
+        let error = Log::open(&killed, 0).unwrap_err().to_string();
+        assert!(error.contains("killed is damaged"), "{error}");
     }
 
     #[test]

@@ -4,9 +4,10 @@ use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
 use alloy_eips::BlockNumHash;
 use alloy_primitives::Bytes;
-use openraft::{Config, SnapshotPolicy, raft::AppendEntriesResponse};
+use openraft::{Config, EntryPayload, SnapshotPolicy, raft::AppendEntriesResponse};
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
+use warpline_node::Condition;
 
 use crate::{
     Failure, Outcome, Replica,
@@ -88,6 +89,17 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         let heads = Heads::default();
         let machine = Machine::new(replica.clone(), log.clone(), heads.clone())?;
         let network = Network::new(connector, identity, address);
+        // After damage, the chain can be behind the log, which no longer has the blocks between.
+        while let Some(Note { meta, head }) = log.get(NOTE)?
+            && replica.head().number < head.number
+        {
+            let others = meta.last_membership.nodes().filter(|(id, _)| **id != identity.id);
+            let sources = others.map(|(id, member)| network.client(*id, member)).collect();
+            if let Err(error) = catch_up(&replica, sources, head).await {
+                replica.report(Condition::NotReady(format!("cannot get the lost blocks: {error}")));
+                tokio::time::sleep(BELIEVED).await;
+            }
+        }
         let raft = Raft::new(identity.id, config, network.clone(), log.clone(), machine).await?;
         Ok(Arc::new(Self {
             peers: Peers::new(heads.clone()),
@@ -186,6 +198,12 @@ impl<R: Replica, C: Connect> Seat<R, C> {
     ) -> Result<Response, Failure> {
         Ok(match request {
             Request::Append(request) => {
+                // The clocks of a majority have allowed the committed entries.
+                let mut open =
+                    request.entries.iter().filter(|it| Some(it.log_id) > request.leader_commit);
+                if open.any(|it| matches!(&it.payload, EntryPayload::Normal(it) if self.replica.is_from_the_future(&it.0))) {
+                    return Err("the block is from the future: correct the clock of one of these machines".into());
+                }
                 let response = self.raft.append_entries(request).await?;
                 // A machine that no longer leads may not know it yet.
                 if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
@@ -210,12 +228,18 @@ impl<R: Replica, C: Connect> Seat<R, C> {
                     let others = members.filter(|(id, _)| *id != from && **id != self.id());
                     let sources = [(from, &sender)].into_iter().chain(others);
                     let sources = sources.map(|(id, it)| self.network.client(*id, it)).collect();
-                    self.catch_up(sources, head).await?;
+                    let catching_up = self.catching_up.try_lock();
+                    let _catching_up =
+                        catching_up.map_err(|_| "the machine is still catching up")?;
+                    catch_up(&self.replica, sources, head).await?;
                 }
                 self.prepare(&request.meta, head).await?;
                 Response::Snapshot(self.raft.install_snapshot(request).await?)
             }
             Request::Compare { index } => {
+                if let Hello::Member { from, .. } = hello {
+                    self.peers.hear(*from);
+                }
                 let members = self.membership().members;
                 let is_member =
                     |id: MemberId| members.is_empty() || members.iter().any(|it| it.0 == id);
@@ -253,33 +277,31 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         Ok(())
     }
 
-    /// Gets blocks from other machines and executes them, until the chain contains `target`.
-    async fn catch_up(
-        &self,
-        mut sources: Vec<Client<C>>,
-        target: BlockNumHash,
-    ) -> Result<(), Failure> {
-        let catching_up = self.catching_up.try_lock();
-        let _catching_up = catching_up.map_err(|_| "the machine is still catching up")?;
-        tracing::info!(target = target.number, "catching up with the cluster");
-        while !self.replica.contains(target)? {
-            let first = self.replica.head().number + 1;
-            if first > target.number {
-                return Err(OTHER_CHAIN.into());
-            }
-            for block in blocks_from(&mut sources, first).await? {
-                if !matches!(self.replica.apply(block).await?, Outcome::Applied(_)) {
-                    return Err(OTHER_CHAIN.into());
-                }
-            }
-        }
-        Ok(())
-    }
-
     /// Whether the machine has a position in the cluster's log.
     pub(crate) fn has_started(&self) -> Result<bool, LogError> {
         Ok(self.log.get::<Note>(NOTE)?.is_some())
     }
+}
+
+/// Gets blocks from other machines and executes them, until the chain contains `target`.
+async fn catch_up<C: Connect>(
+    replica: &impl Replica,
+    mut sources: Vec<Client<C>>,
+    target: BlockNumHash,
+) -> Result<(), Failure> {
+    tracing::info!(target = target.number, "catching up with the cluster");
+    while !replica.contains(target)? {
+        let first = replica.head().number + 1;
+        if first > target.number {
+            return Err(OTHER_CHAIN.into());
+        }
+        for block in blocks_from(&mut sources, first).await? {
+            if !matches!(replica.apply(block).await?, Outcome::Applied(_)) {
+                return Err(OTHER_CHAIN.into());
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Asks one machine after the other for blocks, because a leader that has started from a snapshot lacks old

@@ -104,10 +104,16 @@ impl Replica for NodeChain {
     async fn held_back(&self) {
         loop {
             sleep(PEG_GRACE).await;
-            if matches!(self.sequencer.run(|builder| builder.is_held_back()).await, Ok(true)) {
+            if self.health.fails_to_build()
+                || matches!(self.sequencer.run(|builder| builder.is_held_back()).await, Ok(true))
+            {
                 return;
             }
         }
+    }
+
+    fn is_from_the_future(&self, block: &Bytes) -> bool {
+        self.sequencer.is_from_the_future(block)
     }
 
     async fn apply(&self, block: Bytes) -> Result<Outcome, Failure> {

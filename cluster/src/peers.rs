@@ -21,6 +21,8 @@ use crate::{
 
 /// A machine that has not answered for this time counts as unreachable.
 const UNREACHABLE: Duration = Duration::from_secs(1);
+/// After this time without a question or an answer, the connections in that direction count as cut.
+const CUT: Duration = Duration::from_secs(5);
 /// The largest difference of clocks that is allowed, in milliseconds.
 const MAX_CLOCK_DIFFERENCE: u64 = 2000;
 
@@ -44,6 +46,8 @@ struct State {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Peer {
     answered: Option<Instant>,
+    /// When it last asked this machine, or began to answer.
+    asked: Option<Instant>,
     has_leader: bool,
     /// Whether it counts this machine among the members.
     knows_this: bool,
@@ -98,6 +102,9 @@ impl Peers {
         let mut state = self.state.lock();
         let State { peers, disputed, .. } = &mut *state;
         let peer = peers.entry(from).or_default();
+        if !peer.is_reachable() {
+            peer.asked = Some(Instant::now());
+        }
         peer.answered = Some(Instant::now());
         (peer.has_leader, peer.number) = (answer.has_leader, answer.number);
         peer.knows_this = answer.is_member;
@@ -120,6 +127,23 @@ impl Peers {
         if *disputed == Some(index) {
             peer.disputed = Some(theirs);
         }
+    }
+
+    /// Notes a question of another machine.
+    pub(crate) fn hear(&self, from: MemberId) {
+        self.state.lock().peers.entry(from).or_default().asked = Some(Instant::now());
+    }
+
+    /// Whether so many machines answer this one, but cannot call it, that the rest is no majority.
+    pub(crate) fn is_cut_off(&self, me: MemberId, voters: &BTreeSet<MemberId>) -> bool {
+        let is_heard = |peer: &Peer| peer.asked.is_some_and(|at| at.elapsed() < CUT);
+        self.reaches_majority(me, voters)
+            && self.count(me, voters, is_heard) < majority(voters.len())
+    }
+
+    /// Whether a machine calls this one, but does not answer it.
+    pub(crate) fn cannot_call(&self, id: MemberId) -> bool {
+        self.get(id).is_some_and(|peer| peer.answered.is_none_or(|at| at.elapsed() >= CUT))
     }
 
     /// Forgets a machine that has left the cluster.
@@ -415,6 +439,20 @@ mod tests {
                 "{others:?}"
             );
         }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_machine_is_cut_off_if_most_others_answer_but_never_ask() {
+        let (peers, voters) = (peers(&[block(1, b'a')]), voters(3));
+        for half_second in 0..20 {
+            [1, 2].into_iter().for_each(|id| peers.record(id, 1, &answer(None), 0));
+            assert_eq!(peers.is_cut_off(ME, &voters), half_second >= 10);
+            tokio::time::advance(super::UNREACHABLE / 2).await;
+        }
+        peers.hear(2);
+        assert!(!peers.is_cut_off(ME, &voters) && !peers.cannot_call(2));
+        tokio::time::advance(super::CUT).await;
+        assert!(!peers.is_cut_off(ME, &voters) && peers.cannot_call(2));
     }
 
     #[tokio::test(start_paused = true)]

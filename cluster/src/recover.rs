@@ -8,7 +8,7 @@ use warpline_replay::decode_block;
 
 use crate::{
     Failure,
-    log::{IDENTITY, Identity, Log, NOTE, Note},
+    log::{CACHE_SHARE, IDENTITY, Identity, Log, NOTE, Note},
     start::random_id,
 };
 
@@ -26,11 +26,18 @@ pub fn recover(path: &Path, chain: &mut Chain) -> Result<(), Failure> {
     if !path.exists() {
         return Err("this machine belongs to no cluster".into());
     }
-    let log = Log::open(path)?;
+    let cache_bytes = chain.database().cache_bytes() / CACHE_SHARE;
+    let log = Log::open(path, cache_bytes)?;
     let old: Option<Identity> = log.get(IDENTITY)?;
     let old =
         old.filter(|old| old.cluster.is_some()).ok_or("this machine belongs to no cluster")?;
     let note: Option<Note> = log.get(NOTE)?;
+    if note.as_ref().is_some_and(|note| note.head.number > chain.head().header.number) {
+        return Err(
+            "the database lacks blocks that the cluster has confirmed: recover another machine"
+                .into(),
+        );
+    }
     let first = note.and_then(|note| note.meta.last_log_id).map_or(0, |last| last.index + 1);
     for entry in log.read(first.., usize::MAX)? {
         if let EntryPayload::Normal(block) = entry.payload {
@@ -54,7 +61,7 @@ pub fn recover(path: &Path, chain: &mut Chain) -> Result<(), Failure> {
     let new_path = path.with_extension("new");
     // From an earlier attempt.
     let _ = fs::remove_file(&new_path);
-    let new = Log::open(&new_path)?;
+    let new = Log::open(&new_path, cache_bytes)?;
     let identity = Identity {
         id: random_id(),
         cluster: Some(random_id()),

@@ -46,9 +46,14 @@ pub trait Replica: Clone + Send + Sync + 'static {
     /// If the node stops.
     fn next_block(&self) -> impl Future<Output = Result<Bytes, Failure>> + Send;
 
-    /// Waits until a rule of the chain keeps this machine from making blocks. Another one may be able to.
+    /// Waits until a rule of the chain or a fault keeps this machine from making blocks. Another one may be able to.
     fn held_back(&self) -> impl Future<Output = ()> + Send {
         std::future::pending()
+    }
+
+    /// Whether the timestamp of a block is too far ahead of this machine's clock.
+    fn is_from_the_future(&self, _block: &Bytes) -> bool {
+        false
     }
 
     /// Executes a block, and adds it to the chain if it is a valid child of the head. A block that the chain

@@ -15,7 +15,7 @@ use warpline_node::{
 
 use crate::{
     Failure, Keys, Replica,
-    log::{IDENTITY, Identity, Log},
+    log::{CACHE_SHARE, IDENTITY, Identity, Log},
     member::Seat,
     metrics,
     node::NodeChain,
@@ -100,8 +100,8 @@ async fn run(
     let listener =
         listener.map_err(|error| format!("cannot listen at {}: {error}", config.listen))?;
     tracing::info!(address = %config.listen, "waiting for the machines of the cluster");
+    let log = Log::open(&config.log, reader.database().cache_bytes() / CACHE_SHARE)?;
     let replica = NodeChain::new(sequencer, reader, health, config.clock_ahead_ms)?;
-    let log = Log::open(&config.log)?;
     metrics::describe();
     let identity = identity(&log, config.rules)?;
     let connector = Tcp(config.keys);

@@ -118,6 +118,11 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         if has_leader && let Some(finalized) = self.peers.finalize(me, voters) {
             self.replica.finalize(finalized);
         }
+        // The others could not pass on their transactions.
+        let is_cut_off = self.peers.is_cut_off(me, voters);
+        if is_cut_off && self.leader() == Some(me) {
+            self.rest();
+        }
         let rests = self.rests_until.lock().is_some_and(|until| until > Instant::now());
         let has_right_clock = self.peers.has_right_clock(me, voters);
         let may_lead = !rests
@@ -154,7 +159,11 @@ impl<R: Replica, C: Connect> Seat<R, C> {
         let condition = match fence {
             Some(reason) => Condition::Unfit(reason),
             None if self.was_removed() => Condition::Retired(REMOVED.into()),
+            None if is_cut_off => Condition::NotReady("most machines cannot reach this one".into()),
             None if !has_leader => Condition::NotReady("the cluster has no leader".into()),
+            None if self.leader().is_some_and(|leader| self.peers.cannot_call(leader)) => {
+                Condition::NotReady("this machine cannot reach the leader".into())
+            }
             None if lag > MAX_LAG => {
                 // Without the exact number, which would change the condition and be logged ten times a second.
                 Condition::NotReady(format!("more than {MAX_LAG} blocks behind"))

@@ -32,3 +32,23 @@ tests:
           - {labels: '{alertname="PegPeerUnreachable", instance="broken"}', value: 1}
           - {labels: '{alertname="PegWithdrawalsStuck", instance="broken"}', value: 1}
           - {labels: '{alertname="PegProposalsFail", instance="broken"}', value: 1}
+  - name: a stalled cluster raises alerts, and an idle node does not
+    interval: 1m
+    input_series:
+      - {series: 'warpline_head_age_seconds{instance="idle"}', values: 300+0x20}
+      - {series: 'warpline_txpool_transactions{instance="idle",state="pending"}', values: 0+0x20}
+      - {series: 'warpline_head_age_seconds{instance="stalled"}', values: 0+60x20}
+      - {series: 'warpline_txpool_transactions{instance="stalled",state="pending"}', values: 9500+0x20}
+      - {series: 'warpline_txpool_fullness{instance="stalled"}', values: 0.95+0x20}
+      - {series: 'warpline_storage_is_damaged{instance="stalled"}', values: 1+0x20}
+      - {series: 'warpline_cluster_is_leader{instance="stalled"}', values: 0+0x20}
+      - {series: 'warpline_cluster_is_fenced{instance="stalled"}', values: 1+0x20}
+      - {series: 'warpline_cluster_term{instance="stalled"}', values: 1+1x20}
+      - {series: 'warpline_cluster_members{instance="stalled"}', values: 3+0x20}
+      - {series: 'warpline_cluster_reachable_members{instance="stalled"}', values: 1+0x20}
+    promql_expr_test:
+      - expr: count by (instance) (ALERTS{alertstate="firing"})
+        eval_time: 20m
+        exp_samples:
+          - {labels: '{instance="stalled"}', value: 7}
+          - {labels: '{}', value: 1}

@@ -123,3 +123,50 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: Credits repeat. Read the log of the node, and run `warpline peg audit`.
+      - alert: NodeDamaged
+        expr: warpline_storage_is_damaged == 1
+        labels: {severity: critical}
+        annotations:
+          summary: A file of the database is damaged. `/ready` names it.
+      - alert: NodeHeadStalled
+        expr: warpline_head_age_seconds > 60 and ignoring(state) warpline_txpool_transactions{state="pending"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Transactions wait, and no block comes. Read `/ready` of the sequencer.
+      - alert: NodeHeadOld
+        expr: warpline_head_age_seconds > 600
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: No block has come for ten minutes. Remove this rule for a chain with `--mine auto`.
+      - alert: MempoolNearlyFull
+        expr: warpline_txpool_fullness > 0.9
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: The mempool will refuse or evict transactions. Raise the gas limit or the `--txpool` limits.
+  - name: warpline-cluster
+    rules:
+      - alert: ClusterWithoutLeader
+        expr: max by (job) (warpline_cluster_is_leader) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: No member makes blocks. Run `warpline cluster status`.
+      - alert: ClusterMemberUnreachable
+        expr: warpline_cluster_reachable_members < warpline_cluster_members
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A member does not answer. Another failure can stop the chain.
+      - alert: ClusterMemberFenced
+        expr: warpline_cluster_is_fenced == 1
+        labels: {severity: critical}
+        annotations:
+          summary: The member has computed another state than the majority. Replace it.
+      - alert: ClusterElectionsRepeat
+        expr: delta(warpline_cluster_term[15m]) > 5
+        labels: {severity: warning}
+        annotations:
+          summary: The leader keeps changing. Check the members' logs, clocks and network.

@@ -30,6 +30,11 @@ pub trait PegRules: fmt::Debug + Send + Sync {
     /// Fails while the bitcoin node is unreachable or behind.
     fn check_connection(&self) -> Result<(), PegError>;
 
+    /// The timestamp of the newest bitcoin block in seconds, if it is known.
+    fn bitcoin_time(&self) -> Option<u64> {
+        None
+    }
+
     /// The hash that Bitcoin anchors for the block with this number, if any.
     fn anchor_at(&self, number: u64) -> Option<B256>;
 

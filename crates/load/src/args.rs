@@ -46,12 +46,19 @@ pub struct LoadArgs {
     /// When to send the next transaction.
     #[arg(long, value_enum, default_value_t = Mode::Flood)]
     pub(crate) mode: Mode,
+    /// Send this many transactions per second instead of as many as possible. The time of a transaction starts
+    /// when it is due, also if the node has delayed its sending.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    pub(crate) rate: Option<u32>,
     /// Measured time, such as 60s or 5m.
     #[arg(long = "for", value_name = "TIME", default_value = "60s", value_parser = duration)]
     pub(crate) time: Duration,
     /// Number of accounts that send and receive transactions.
     #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(2..=10_000_000))]
     pub(crate) accounts: u32,
+    /// Percentage of the transactions that pay a new account, so that the state grows.
+    #[arg(long, value_name = "PERCENT", default_value_t = 0, value_parser = clap::value_parser!(u8).range(..=100))]
+    pub(crate) new_holders: u8,
     /// Number of connections. Each sends from its own share of the accounts.
     #[arg(long, value_name = "N", default_value_t = 4, value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) connections: u16,

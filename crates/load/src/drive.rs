@@ -236,10 +236,16 @@ impl<'a> Drive<'a> {
         window.open();
         thread::scope(|scope| {
             let mut threads = Vec::with_capacity(lanes.len() + 1);
-            for (peer, lane) in lanes {
+            let (begun, count) = (Instant::now(), lanes.len());
+            for (index, (peer, lane)) in lanes.iter_mut().enumerate() {
                 threads.push(scope.spawn(move || {
                     closing(window, || match args.mode {
-                        Mode::Flood => flood(peer, lane, window, args.batch.into()),
+                        Mode::Flood => flood(
+                            peer,
+                            lane,
+                            window,
+                            schedule(args, begun, (index..).step_by(count)),
+                        ),
                         Mode::Wait => wait(peer, lane, window),
                     })
                 }));
@@ -303,16 +309,40 @@ fn watch(
     Ok(())
 }
 
-/// Sends batches as soon as the node has answered, while the window allows it.
+/// The size of each batch of a lane, and with `--rate` its time. `turns` are the lane's numbers among all batches.
+fn schedule(
+    args: &LoadArgs,
+    begun: Instant,
+    turns: impl Iterator<Item = usize>,
+) -> impl Iterator<Item = (usize, Option<Instant>)> {
+    /// A low rate gets smaller batches, so that the load is even.
+    const MIN_BATCHES_PER_SECOND: usize = 20;
+    let most =
+        args.rate.map_or(usize::MAX, |rate| (rate as usize).div_ceil(MIN_BATCHES_PER_SECOND));
+    let (batch, rate) = (most.min(args.batch.into()), args.rate);
+    turns.map(move |turn| {
+        (batch, rate.map(|rate| begun + Duration::from_secs((turn * batch) as u64) / rate))
+    })
+}
+
+/// Sends each batch when it is due and the node has answered, while the window allows it.
 fn flood(
     peer: &Peer,
     lane: &mut Lane<'_>,
     window: &Window,
-    batch: usize,
+    batches: impl Iterator<Item = (usize, Option<Instant>)>,
 ) -> Result<Tally, LoadError> {
     let mut tally = Tally::default();
-    while window.enter(batch as u64) {
-        let sent = lane.take(batch);
+    for (batch, due) in batches {
+        while let Some(left) = due.and_then(|due| due.checked_duration_since(Instant::now()))
+            && !window.is_closed()
+        {
+            thread::sleep(left.min(RETRY));
+        }
+        if !window.enter(batch as u64) {
+            break;
+        }
+        let sent = lane.take(batch, due.unwrap_or_else(Instant::now));
         if sent.len() < batch {
             window.leave((batch - sent.len()) as u64);
             window.state().is_dry = true;
@@ -348,7 +378,7 @@ fn deliver(peer: &Peer, sent: &[Payload], tally: &mut Tally) -> Result<(), LoadE
 fn wait(peer: &Peer, lane: &mut Lane<'_>, window: &Window) -> Result<Tally, LoadError> {
     let mut tally = Tally::default();
     while !window.is_closed() {
-        let [payload] = lane.take(1) else {
+        let [payload] = lane.take(1, Instant::now()) else {
             window.state().is_dry = true;
             break;
         };

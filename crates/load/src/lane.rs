@@ -55,13 +55,12 @@ impl<'a> Lane<'a> {
         self.times.reserve(self.ready.len());
     }
 
-    /// Takes up to `count` transactions, and notes that they are sent now.
-    pub(super) fn take(&mut self, count: usize) -> &[Payload] {
+    /// Takes up to `count` transactions, and notes that they are sent at this time.
+    pub(super) fn take(&mut self, count: usize, at: Instant) -> &[Payload] {
         let range: Range<_> = self.sent..self.ready.len().min(self.sent + count);
         self.sent = range.end;
         let taken = &self.ready[range];
-        let now = Instant::now();
-        self.times.extend(taken.iter().map(|payload| (payload.hash, now)));
+        self.times.extend(taken.iter().map(|payload| (payload.hash, at)));
         taken
     }
 
@@ -77,6 +76,10 @@ fn payload(ground: &Ground, own: &[Key], index: usize) -> Payload {
     let from = &own[index % own.len()];
     let nonce = (index / own.len()) as u64;
     let seed = u64::from_be_bytes(from.address[..8].try_into().unwrap_or_default()) ^ nonce;
-    let to = keys[Random::new(seed).index(keys.len())].address;
+    let mut random = Random::new(seed);
+    let to = keys[random.index(keys.len())].address;
+    if random.index(100) < ground.new_holders.into() {
+        return kind.first_transfer(*terms, from, nonce, from.address.create(nonce));
+    }
     kind.transfer(*terms, from, nonce, to)
 }

@@ -28,6 +28,10 @@ use self::{
 
 /// Runs the command and returns the exit status.
 pub fn run(args: &LoadArgs) -> anyhow::Result<u8> {
+    anyhow::ensure!(
+        args.rate.is_none() || matches!(args.mode, args::Mode::Flood),
+        "--rate needs --mode flood"
+    );
     let target = Target::open(args.json.as_deref())?;
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
     let mut nodes = nodes(args);

@@ -108,7 +108,10 @@ pub(super) fn measure(
         clippy::cast_sign_loss,
         reason = "no node takes 2^52 transactions per second"
     )]
-    let needed = (rate * seconds * RESERVE) as usize + args.outstanding as usize;
+    let needed =
+        (args.rate.map_or(rate * RESERVE, |fixed| (f64::from(fixed) * 1.1).min(rate * RESERVE))
+            * seconds) as usize
+            + args.outstanding as usize;
     progress.set_message(format!("signing {needed} transactions"));
     drive.stock(needed);
 

@@ -37,6 +37,8 @@ pub(super) struct Ground {
     pub(super) keys: Vec<Key>,
     pub(super) kind: LoadKind,
     pub(super) terms: Terms,
+    /// The percentage of transactions to a new account.
+    pub(super) new_holders: u8,
 }
 
 /// Deploys the contracts, funds the accounts, and adds the state of `--state`.
@@ -75,7 +77,13 @@ pub(super) fn prepare(
     let keys: Vec<_> =
         (0..args.accounts).into_par_iter().map(|it| funder.account(it.into())).collect();
     site.fund(&mut funder, &keys, U256::from(share), progress)?;
-    Ok(Ground { funder, keys, kind, terms: Terms { chain_id, max_fee } })
+    Ok(Ground {
+        funder,
+        keys,
+        kind,
+        terms: Terms { chain_id, max_fee },
+        new_holders: args.new_holders,
+    })
 }
 
 /// The highest fee at which an account with `share` wei can pay for all its outstanding
@@ -169,29 +177,24 @@ impl Site<'_> {
         Ok(())
     }
 
-    /// Sends transactions and waits until all have succeeded.
-    fn settle(&mut self, mut payloads: &[Payload]) -> Result<(), LoadError> {
-        while !payloads.is_empty() {
-            let accepted = self.submit(payloads)?;
-            let (some, rest) = payloads.split_at(accepted);
-            self.await_receipts(some)?;
-            payloads = rest;
-        }
-        Ok(())
-    }
-
-    /// Sends transactions until the node refuses one, for example because its pool allows an
-    /// account no more. Returns the number of accepted ones.
-    fn submit(&self, payloads: &[Payload]) -> Result<usize, LoadError> {
+    /// Sends transactions and waits until all have succeeded. Also waits while the node's pool has no room.
+    fn settle(&mut self, payloads: &[Payload]) -> Result<(), LoadError> {
+        let mut settled = 0;
         for (index, payload) in payloads.iter().enumerate() {
-            let refusals = self.peer.submit(&[payload])?;
-            match refusals.into_iter().next() {
-                Some(refusal) if index == 0 => return Err(LoadError::Refused(refusal.message)),
-                Some(_) => return Ok(index),
-                None => {}
+            let begun = Instant::now();
+            while let Some(refusal) = self.peer.submit(&[payload])?.pop() {
+                let message = refusal.message.to_ascii_lowercase();
+                let is_full = ["is full", "account limit"].iter().any(|it| message.contains(it));
+                if settled == index && (!is_full || begun.elapsed() > PATIENCE) {
+                    return Err(LoadError::Refused(refusal.message));
+                }
+                // A node can show a receipt a moment before its pool has room again.
+                self.await_receipts(&payloads[settled..index])?;
+                settled = index;
+                thread::sleep(LOOK);
             }
         }
-        Ok(payloads.len())
+        self.await_receipts(&payloads[settled..])
     }
 
     fn await_receipts(&self, payloads: &[Payload]) -> Result<(), LoadError> {

@@ -29,7 +29,7 @@ mod kept;
 mod layers;
 mod left;
 mod loaded;
-mod log;
+pub(crate) mod log;
 pub(crate) mod metrics;
 pub(crate) mod open;
 mod parts;

@@ -1,14 +1,22 @@
 //! Follows another node: fetches, executes and verifies each of its new blocks.
 //!
 //! The other node chooses the chain. After a reorganisation of the other node, this node finds the
-//! last common block and imports the new branch.
+//! last common block and imports the new branch, unless that would remove a final block.
 
+mod finality;
 mod gaps;
+pub(crate) mod range;
+mod upstreams;
 
-use std::{fmt, mem, sync::Arc, time::Duration};
+use std::{
+    fmt, mem,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use alloy_eips::BlockNumHash;
-use alloy_primitives::{Address, B256, U64};
+use alloy_primitives::{Address, B256, Bytes, U64};
+use parking_lot::Mutex;
 use serde_json::json;
 use tokio::{sync::watch, task::spawn_blocking};
 use warpline_chain::{CreditSource, Credits};
@@ -18,16 +26,23 @@ use warpline_replay::{
 };
 use warpline_storage::StorageError;
 
+pub(crate) use self::upstreams::Upstreams;
+use self::{
+    finality::Position,
+    range::{BlockRange, Numbered},
+};
 use crate::{
-    Builder, Chain, ChainReader, ChainView, Finality, ImportError, IncomingBlock, Sequencer,
-    Stopped, chain::metrics, peg::Refusal, upstream::Upstream,
+    Builder, Chain, ChainReader, ChainView, ImportError, IncomingBlock, Sequencer, Stopped,
+    chain::metrics, peg::Refusal, upstream::Upstream,
 };
 
 /// The time between two requests for new blocks.
 const INTERVAL: Duration = Duration::from_millis(250);
 /// The time between a failure and the next attempt.
 const RETRY: Duration = Duration::from_secs(1);
-/// The maximum number of blocks that are fetched before they are imported.
+/// The time until a node that has refused a range gets that question again. It may have been upgraded.
+const RANGE_RETRY: Duration = Duration::from_secs(600);
+/// The maximum number of blocks that are fetched one by one before they are imported.
 const FETCHED_BLOCKS: u64 = 16;
 
 /// A connection to the node to follow.
@@ -78,6 +93,14 @@ pub(crate) enum FollowError {
     #[error("block {0} is not part of the other node's chain")]
     Lacks(B256),
     #[error(
+        "the finalized block {} ({}) is not part of the other node's chain. If that node has lost blocks, start it \
+         with --peer and the URL of this one. To give the block up, run `warpline db rewind` here",
+        .0.number, .0.hash
+    )]
+    LacksFinal(BlockNumHash),
+    #[error("block {number} is {ahead_s} s ahead of this node's clock: correct the wrong clock")]
+    Future { number: u64, ahead_s: u64 },
+    #[error(
         "the chains differ in more than {MAX_REPLACED} blocks: keep this --datadir, and start again \
          with a new one"
     )]
@@ -105,6 +128,10 @@ pub(crate) struct Followed {
     credits: Option<Arc<dyn CreditSource>>,
     reader: ChainReader,
     sequencer: Sequencer,
+    /// When the node has last refused the method for ranges.
+    lacks_ranges: Arc<Mutex<Option<Instant>>>,
+    /// The last block that an upstream node has called final.
+    last_final: Arc<Mutex<Option<u64>>>,
 }
 
 impl Followed {
@@ -116,45 +143,122 @@ impl Followed {
     ) -> Self {
         let chain = sequencer.chain_config().clone();
         let remote = RemoteNode::new(Arc::clone(&connection), chain, StateFrom::default());
-        Self { connection, remote: Arc::new(remote), credits, reader, sequencer }
+        let (lacks_ranges, last_final) = Default::default();
+        Self {
+            connection,
+            remote: Arc::new(remote),
+            credits,
+            reader,
+            sequencer,
+            lacks_ranges,
+            last_final,
+        }
     }
 
-    /// Follows the other node until `stopped` is true. After a failure, it tries again.
-    pub(crate) async fn follow(self, stopped: watch::Receiver<bool>) {
-        let upstream = Upstream::new(self.reader.clone(), Arc::clone(&self.connection));
-        let round = || async {
-            let imported = self.next_blocks(upstream.clone()).await;
-            imported.inspect(|_| upstream.imported()).inspect_err(|error| upstream.failed(error))
+    /// The clock of the other node in seconds, if it tells.
+    pub(crate) fn time(&self) -> Option<u64> {
+        Some(BlockRange::fetch(&self.connection, 0, 0).ok()?.time.to())
+    }
+
+    /// Asks for the blocks after the head, up to block `last`. `None` if the node must be asked for each one.
+    fn range(&self, last: u64) -> Result<Option<BlockRange>, FetchError> {
+        if self.lacks_ranges.lock().is_some_and(|since| since.elapsed() < RANGE_RETRY) {
+            return Ok(None);
+        }
+        let head = self.reader.view().head().header.number;
+        match BlockRange::fetch(
+            &self.connection,
+            head + 1,
+            last.saturating_sub(head).min(range::MAX_BLOCKS),
+        ) {
+            Ok(range) => return Ok(Some(range)),
+            // A proxy can refuse an unknown method with any status of HTTP.
+            Err(FetchError::Transport(_)) => drop(self.remote.latest()?),
+            Err(_) => {}
+        }
+        // The first request may have failed by chance.
+        *self.lacks_ranges.lock() = self.time().is_none().then(Instant::now);
+        Ok(None)
+    }
+
+    /// Asks a node without ranges for its position.
+    fn position(&self) -> Result<Position, FetchError> {
+        let head = self.remote.latest()?;
+        let block =
+            range::ask(&self.connection, "eth_getBlockByNumber", json!(["finalized", false]));
+        let block: Option<Numbered> = match block {
+            Err(error @ FetchError::Transport(_)) => return Err(error),
+            block => block.ok().flatten(),
         };
-        let messages = ("cannot follow the other node", "following the other node again");
-        repeat(round, messages, stopped).await;
+        Ok(Position { head, finalized: block.map(|block| block.number.to()) })
     }
 
     async fn next_blocks(&self, upstream: Upstream) -> Result<usize, FollowError> {
-        let remote = Arc::clone(&self.remote);
-        let latest = move || remote.latest().inspect(|latest| upstream.announces(*latest));
-        self.import_towards(spawn_blocking(latest).await??).await
+        let this = self.clone();
+        let ask = move || {
+            let range = this.range(u64::MAX)?;
+            let of = |it: &BlockRange| {
+                Ok(Position { head: it.head.to(), finalized: it.finalized.map(|it| it.to()) })
+            };
+            let position = range.as_ref().map_or_else(|| this.position(), of)?;
+            upstream.announces(position.head);
+            Ok::<_, FetchError>((position, range))
+        };
+        let (position, range) = spawn_blocking(ask).await??;
+        let has_own_rule = self.is_for_development()
+            || self.sequencer.run(|it| it.chain().peg().is_some()).await?;
+        if has_own_rule {
+            return self.import_next(position.head, range).await;
+        }
+        self.expect(position);
+        let count = self.import_next(position.head, range).await?;
+        self.confirm(position, self.reader.view().head().header.number.min(position.head));
+        Ok(count)
+    }
+
+    fn is_for_development(&self) -> bool {
+        self.sequencer.chain_config().rules_at_genesis().is_for_development()
     }
 
     /// Imports the next blocks of the other node, at most up to block `latest`. Returns their number.
     /// The blocks before a refused one stay.
     pub(crate) async fn import_towards(&self, latest: u64) -> Result<usize, FollowError> {
-        let of_peg = |builder: &mut Builder| builder.chain().peg()?.record().final_block();
-        let chosen = final_by_consensus(&self.reader.view())?;
-        let blocks = [self.sequencer.run(of_peg).await?, chosen];
-        let final_block = blocks.into_iter().flatten().max_by_key(|block| block.number);
         let this = self.clone();
+        self.import_next(latest, spawn_blocking(move || this.range(latest)).await??).await
+    }
+
+    async fn import_next(
+        &self,
+        latest: u64,
+        range: Option<BlockRange>,
+    ) -> Result<usize, FollowError> {
+        let of_peg = |builder: &mut Builder| builder.chain().peg()?.record().final_block();
+        let (pegged, chosen) = (self.sequencer.run(of_peg).await?, self.final_block()?);
+        let final_block = [pegged, chosen].into_iter().flatten().max_by_key(|block| block.number);
+        let (this, view) = (self.clone(), self.reader.view());
+        let head = view.head().hash;
         let fetch = move || {
             let mut blocks = Vec::new();
-            let heads = new_heads(&this.remote, &this.reader.view(), latest, final_block);
-            let add = |head| this.fetch(&head).map(|block| blocks.push(block));
-            let fetched = heads.and_then(|heads| heads.into_iter().try_for_each(add));
+            let mut add = |block: Result<_, _>| {
+                block.and_then(|it| this.check_time(it)).map(|it| blocks.push(it))
+            };
+            let fetched = match range.filter(|range| continues(range, head)) {
+                Some(range) => (view.head().header.number + 1..)
+                    .zip(&range.blocks)
+                    .try_for_each(|(number, rlp)| add(this.decode(rlp, number))),
+                None => new_heads(&this.remote, &view, latest, final_block)
+                    .and_then(|heads| heads.iter().try_for_each(|head| add(this.fetch(head)))),
+            };
             (blocks, fetched)
         };
         let (blocks, fetched) = spawn_blocking(fetch).await?;
         let (count, credits) = (blocks.len(), self.credits.clone());
         if count > 0 {
             let import_all = move |chain: &mut Chain| {
+                // Another upstream node was faster, and its blocks may be final.
+                if chain.head().hash != head {
+                    return Ok(());
+                }
                 blocks.into_iter().try_for_each(|block| import(chain, credits.as_deref(), block))
             };
             self.sequencer
@@ -163,16 +267,31 @@ impl Followed {
         }
         fetched.map(|()| count).map_err(|error| match error {
             FollowError::Peg(Refusal::Final(block)) if Some(block) == chosen => {
-                FollowError::Lacks(block.hash)
+                FollowError::LacksFinal(block)
             }
             error => error,
         })
     }
 
+    fn check_time(&self, incoming: IncomingBlock) -> Result<IncomingBlock, FollowError> {
+        let header = &incoming.block.header;
+        match self
+            .sequencer
+            .clock()
+            .too_early(header.timestamp)
+            .filter(|_| !self.is_for_development())
+        {
+            Some(ahead_s) => Err(FollowError::Future { number: header.number, ahead_s }),
+            None => Ok(incoming),
+        }
+    }
+
     pub(crate) fn fetch(&self, head: &BlockHead) -> Result<IncomingBlock, FollowError> {
-        let (rlp, number) = (self.remote.encoded_block(head)?, head.header.number);
-        let block =
-            decode_block_in_parallel(&rlp, self.sequencer.chain_config().rules_at_genesis());
+        self.decode(&self.remote.encoded_block(head)?, head.header.number)
+    }
+
+    fn decode(&self, rlp: &Bytes, number: u64) -> Result<IncomingBlock, FollowError> {
+        let block = decode_block_in_parallel(rlp, self.sequencer.chain_config().rules_at_genesis());
         let block = block.map_err(|error| FollowError::Import {
             number,
             source: ImportError::Rejected(error.into()),
@@ -216,10 +335,18 @@ async fn repeat<F: Future<Output = Result<usize, FollowError>>>(
     }
 }
 
-/// The last block that a consensus client has made final.
-fn final_by_consensus(view: &ChainView) -> Result<Option<BlockNumHash>, StorageError> {
-    let Finality::Blocks { finalized: Some(number), .. } = view.finality() else { return Ok(None) };
-    Ok(view.hash(number)?.map(|hash| BlockNumHash { number, hash }))
+/// Whether `range` has only descendants of the block `head`, each the child of the one before.
+fn continues(range: &BlockRange, head: B256) -> bool {
+    let child = |parent: B256, rlp: &Bytes| {
+        let mut block = alloy_rlp::Header::decode_bytes(&mut &rlp[..], true).ok()?;
+        let header = alloy_consensus::Header::decode_sealed(&mut block).ok()?;
+        (header.parent_hash == parent).then(|| header.hash())
+    };
+    range
+        .blocks
+        .iter()
+        .try_fold(head, child)
+        .is_some_and(|last| last != head || range.head_hash == head)
 }
 
 fn import(
@@ -266,6 +393,9 @@ fn new_heads(
         if let Some(block) = final_block.filter(|_| heads.is_empty())
             && (number <= block.number || remote.head(block.number)?.hash != block.hash)
         {
+            if view.hash(0)? != Some(remote.head(0)?.hash) {
+                return Err(FollowError::OtherChain);
+            }
             let refusal = Refusal::Final(block);
             metrics::refused(&refusal);
             return Err(refusal.into());

@@ -11,8 +11,6 @@ use tokio::{sync::watch, time::Instant};
 
 /// The longest silence of a working consensus client: five slots of Ethereum.
 const CONSENSUS_SILENCE: Duration = Duration::from_secs(60);
-/// The longest wait of a working block maker for its clock, in seconds.
-const MAX_CLOCK_LAG_S: u64 = 10;
 
 /// Tells the servers of a node whether it can serve clients. Clones share the condition.
 #[derive(Clone, Debug, Default)]
@@ -78,10 +76,14 @@ pub enum Concern {
     Consensus,
     /// The node fails to make blocks.
     Mining,
-    /// The clock is too far behind the head for a new block.
+    /// The clock is too far behind the head, is ahead of Bitcoin, or has jumped.
     Clock,
     /// The node cannot follow the rules of its peg, for example without its bitcoin node.
     Peg,
+    /// The file of the mempool cannot be written.
+    Mempool,
+    /// A sequencer waits for its peers. It is syncing.
+    Peers,
 }
 
 /// The progress of a node that may lack blocks, as block numbers.
@@ -94,7 +96,7 @@ pub(crate) struct SyncProgress {
 
 impl Concern {
     const fn is_syncing(self) -> bool {
-        matches!(self, Self::Import | Self::Upstream | Self::CatchUp | Self::Payloads)
+        matches!(self, Self::Import | Self::Upstream | Self::CatchUp | Self::Payloads | Self::Peers)
     }
 }
 
@@ -205,14 +207,17 @@ impl Health {
         written
     }
 
-    /// Reports how many seconds a block maker must wait until its clock reaches the head's timestamp.
-    pub(crate) fn set_clock_lag(&self, lag_s: u64) {
-        if lag_s > MAX_CLOCK_LAG_S {
-            let reason = format!("cannot make blocks: the clock is {lag_s} s behind the head");
-            self.raise(Concern::Clock, reason);
-        } else {
-            self.clear(Concern::Clock);
-        }
+    /// Whether a fault of this machine keeps it from making blocks.
+    #[doc(hidden)]
+    pub fn fails_to_build(&self) -> bool {
+        use Concern::{BlockLog, Clock, Database, Mining};
+        matches!(*self.0.condition.borrow(), Condition::Unfit(_))
+            || self
+                .0
+                .state
+                .lock()
+                .due()
+                .any(|it| matches!(it.0, Database | BlockLog | Mining | Clock))
     }
 
     /// Reports that the head is the block that the consensus client has just chosen.

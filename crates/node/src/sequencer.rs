@@ -13,6 +13,8 @@ mod agreed;
 mod builder;
 pub(crate) mod clock;
 mod consensus;
+mod journal;
+mod schedule;
 mod settings;
 mod upcoming;
 mod waiting;
@@ -91,6 +93,8 @@ pub(crate) struct Shared {
     chain: ChainConfig,
     decoder: Decoder,
     pub(crate) pool: Mutex<Pool>,
+    /// Locked after `pool`.
+    journal: Mutex<Option<journal::Journal>>,
     /// Announces the hashes of new transactions that the next block can contain.
     arrivals: broadcast::Sender<Arc<[B256]>>,
     /// Receives all transactions that the pool accepts.
@@ -164,6 +168,7 @@ impl Sequencer {
             chain: chain.config().clone(),
             decoder,
             pool: Mutex::new(Pool::new(config.pool.clone())),
+            journal: Mutex::default(),
             arrivals: broadcast::Sender::new(MAX_WAITING_ARRIVALS),
             relay: OnceLock::new(),
             waiting: Mutex::default(),
@@ -175,7 +180,11 @@ impl Sequencer {
             choices: Mutex::default(),
             clock: config.clock.clone(),
         });
+        if shared.follows_geth() && !chain.config().rules_at_genesis().is_for_development() {
+            config.clock.guard();
+        }
         let mut builder = Builder {
+            awaits_peers: false,
             chain,
             shared: Arc::clone(&shared),
             mining: config.mining,
@@ -261,9 +270,12 @@ impl Sequencer {
         // One lock for all. The sequencer takes it only between blocks.
         let mut pool = self.shared.pool.lock();
         let state = self.shared.reader.view().state();
-        let mut dropped = Vec::new();
+        let (mut dropped, mut new) = (Vec::new(), Vec::new());
+        let database = self.shared.reader.database();
         let add = |transaction: Result<PooledTransaction, AddError>| {
             let transaction = Arc::new(transaction?);
+            // No block would take it before a restart.
+            database.fault().map_or(Ok(()), Err)?;
             let (hash, sender) = (*transaction.hash(), transaction.sender());
             let account = match pool.is_known(&sender) {
                 true => None,
@@ -273,6 +285,7 @@ impl Sequencer {
             if let Some(admission) = &self.shared.admission {
                 admission.accepted(&transaction);
             }
+            new.push(Arc::clone(&transaction));
             if let Some(relay) = self.shared.relay.get() {
                 // This fails only if the receiver is gone.
                 let _ = relay.send(transaction);
@@ -287,6 +300,9 @@ impl Sequencer {
             Ok(Accepted { hash, waits_for, outcome })
         };
         let added: Vec<_> = transactions.into_iter().map(add).collect();
+        if let Some(journal) = &mut *self.shared.journal.lock() {
+            journal.add(&new, &pool, self.shared.reader.health());
+        }
         drop(pool);
         self.shared.tell_dropped(dropped.into_iter().map(|(it, why)| (it, why.into())).collect());
         if self.shared.arrivals.receiver_count() > 0 {

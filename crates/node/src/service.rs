@@ -2,6 +2,7 @@
 
 mod catch_up;
 mod peg;
+mod servers;
 pub(crate) mod start;
 
 use std::{
@@ -19,19 +20,20 @@ use std::{
 use metrics_exporter_prometheus::BuildError;
 use tokio::{
     sync::watch,
-    task::{JoinError, JoinHandle, spawn_blocking},
+    task::{JoinError, spawn_blocking},
 };
 use tracing::{error, info, warn};
 use warpline_chain::CreditSource;
 use warpline_engine::{Engine, EngineConfig, Ethereum, PoolError};
 use warpline_replay::ChainFile;
-use warpline_storage::{Database, StorageError};
+use warpline_storage::StorageError;
 
+use self::servers::Servers;
 use crate::{
     Chain, ChainReader, Concern, Finality, Health, ImportFileError, ImportProgress, Mining,
     Sequencer, SequencerConfig, Stopped,
     abi::Abis,
-    chain::{metrics as chain_metrics, open::has_only_access_lists},
+    chain::open::has_only_access_lists,
     config::RpcConfig,
     dev::{
         dump::StateFile,
@@ -39,11 +41,10 @@ use crate::{
         journal::{self, Print},
     },
     event,
-    follow::{BlockMaker, Connection, Followed},
+    follow::{BlockMaker, Connection, Followed, Upstreams},
     import_file,
-    metrics::{self, MetricsServer},
     peg::Refusal,
-    rpc::{RpcContext, RpcServer, RpcServerError},
+    rpc::{RpcContext, RpcServerError},
 };
 
 /// Events that wait for a slow receiver. They contain whole blocks. A receiver that misses events
@@ -55,9 +56,6 @@ const GRACE: Duration = Duration::from_secs(5);
 
 /// Interval between two progress messages of an import.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Interval between two measurements of the database.
-const TABLES_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Size of the cache of analysed code for calls.
 const CALL_CODE_CACHE_BYTES: usize = 64 << 20;
@@ -188,18 +186,20 @@ pub async fn run(
     run_with_peers(chain, config, Vec::new(), started, shutdown).await
 }
 
-/// As [`run`]. The block maker of a chain with a peg [catches up](crate::peg::catch_up) with `peers` before
-/// it makes a block.
+/// As [`run`]. A block maker [catches up](crate::peg::catch_up) with `peers` before it makes a block. A follower
+/// turns to them when its upstream node fails.
 ///
 /// # Errors
-/// As [`run`]. Also fails if there are peers, but the chain has no peg.
+/// As [`run`].
 pub async fn run_with_peers(
     mut chain: Chain,
     config: ServiceConfig,
-    peers: Vec<Connection>,
+    mut peers: Vec<Connection>,
     started: impl FnOnce(Listening),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServiceError> {
+    let upstreams =
+        config.follow.clone().map(|first| Upstreams::new(first, std::mem::take(&mut peers)));
     prepare(&mut chain, &config, !peers.is_empty())?;
     let checks_peg = chain.peg().is_some_and(|guard| guard.source().is_ok());
     let events = event::channel(MAX_WAITING_EVENTS);
@@ -214,14 +214,23 @@ pub async fn run_with_peers(
     let SequencerConfig { dump_to, dev, .. } = &mut sequencer_config;
     let state_file = StateFile::take(dump_to, dev.as_deref(), &chain, &engine)?;
     let (sequencer, mut thread) =
-        Sequencer::start(chain, sequencer_config).map_err(ServiceError::Thread)?;
+        Sequencer::start_after_peers(chain, sequencer_config, !peers.is_empty())
+            .map_err(ServiceError::Thread)?;
+    if let Some(directory) = reader.database().path().parent()
+        && config.sequencer.as_ref().is_some_and(|it| it.dev.is_none())
+    {
+        sequencer.restore_pool(directory)?;
+    }
     let context = RpcContext {
         reader: reader.clone(),
         chain: rules,
         engine,
         events,
         sequencer: makes_blocks.then(|| sequencer.clone()),
-        block_maker: config.follow.clone().filter(|_| !config.rpc.authrpc.enabled).map(BlockMaker),
+        block_maker: upstreams
+            .clone()
+            .filter(|_| !config.rpc.authrpc.enabled)
+            .map(|it| BlockMaker(it)),
         min_tip: config.min_tip,
         abis: Arc::clone(&config.abis),
         forker: config.forker.clone(),
@@ -242,7 +251,7 @@ pub async fn run_with_peers(
     let agreement = agreement.map(|run| run(sequencer.clone(), reader.clone(), health.clone()));
 
     let (stop, stopped) = watch::channel(false);
-    let change = take_blocks(&config, peers, &sequencer, &reader, stopped);
+    let change = take_blocks(&config, upstreams, peers, &sequencer, &reader, stopped);
     let mines = config.sequencer.as_ref().is_some_and(|it| it.mining != Mining::Manual);
     let agree = async {
         match agreement {
@@ -258,6 +267,7 @@ pub async fn run_with_peers(
         () = thread.ended() => {}
         () = state_file.save_regularly(&sequencer) => {}
         _ = change => {}
+        _ = servers::tend(&sequencer) => {}
         _ = peg::watch(&sequencer, &health, mines), if checks_peg => {}
         ended = agree => agreed = ended,
     }
@@ -271,6 +281,7 @@ pub async fn run_with_peers(
         // For example because a named pipe has no writer.
         warn!("an import does not end");
     }
+    sequencer.save_pool(true);
     let written = spawn_blocking(move || reader.written(None)).await??;
     info!(head = written.head().header.number, "stopped");
     chain.ok().transpose()?;
@@ -326,9 +337,10 @@ fn prepare_peg(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Re
     }
     // A new block must not compete with those of the files either.
     chain.set_awaits_peers(has_peers || !config.imports.is_empty());
-    let Some(guard) = chain.peg() else {
-        return if has_peers { Err(Refusal::NoPeg) } else { Ok(()) };
-    };
+    if has_peers {
+        chain.reader().health().raise(Concern::Peers, "the node waits for the blocks of its peers");
+    }
+    let Some(guard) = chain.peg() else { return Ok(()) };
     let adds_blocks = has_peers
         || config.sequencer.is_some()
         || config.follow.is_some()
@@ -345,6 +357,7 @@ fn prepare_peg(chain: &mut Chain, config: &ServiceConfig, has_peers: bool) -> Re
 /// Imports the files, and then the blocks of other nodes, until the node stops.
 async fn take_blocks(
     config: &ServiceConfig,
+    upstreams: Option<Arc<Upstreams>>,
     peers: Vec<Connection>,
     sequencer: &Sequencer,
     reader: &ChainReader,
@@ -364,11 +377,11 @@ async fn take_blocks(
     let followed = |connection| {
         Followed::new(connection, config.credits.clone(), reader.clone(), sequencer.clone())
     };
-    if let Some(connection) = config.follow.clone() {
+    if let Some(upstreams) = upstreams {
         if config.rpc.authrpc.enabled {
-            followed(connection).fill_gaps(stopped).await;
+            followed(upstreams as Connection).fill_gaps(stopped).await;
         } else {
-            followed(connection).follow(stopped).await;
+            upstreams.follow(followed, stopped).await;
         }
     } else if !peers.is_empty() {
         let maker = catch_up::Maker {
@@ -380,69 +393,6 @@ async fn take_blocks(
         return maker.keep_up().await;
     }
     pending().await
-}
-
-/// The running servers of a node.
-struct Servers {
-    rpc: RpcServer,
-    metrics: Option<MetricsServer>,
-    table_metrics: Option<JoinHandle<()>>,
-}
-
-impl Servers {
-    async fn start(
-        context: RpcContext,
-        config: &ServiceConfig,
-        health: Health,
-    ) -> Result<Self, ServiceError> {
-        let database = context.reader.database();
-        let recorder = config.metrics.is_some().then(metrics::install).transpose()?;
-        chain_metrics::describe();
-        // The chain was opened before the recorder was installed.
-        chain_metrics::head(context.reader.view().head().header.number);
-        let rpc = RpcServer::start(&config.rpc, context).await?;
-        rpc.stop_if_unfit(health.clone());
-        let Some((address, recorder)) = config.metrics.zip(recorder) else {
-            return Ok(Self { rpc, metrics: None, table_metrics: None });
-        };
-        let metrics = MetricsServer::start(address, recorder, database.clone(), health)
-            .await
-            .map_err(|source| ServiceError::Metrics { address, source })?;
-        let table_metrics = tokio::spawn(measure_tables(database));
-        Ok(Self { rpc, metrics: Some(metrics), table_metrics: Some(table_metrics) })
-    }
-
-    fn listening(&self) -> Listening {
-        Listening {
-            http: self.rpc.http(),
-            ws: self.rpc.ws(),
-            authrpc: self.rpc.authrpc(),
-            metrics: self.metrics.as_ref().map(MetricsServer::address),
-        }
-    }
-
-    async fn stop(self) {
-        self.rpc.stop(GRACE).await;
-        if let Some(table_metrics) = self.table_metrics {
-            table_metrics.abort();
-        }
-        if let Some(metrics) = self.metrics {
-            metrics.stop(GRACE).await;
-        }
-    }
-}
-
-/// Measures the tables of the database at regular intervals.
-async fn measure_tables(database: Database) {
-    let mut ticks = tokio::time::interval(TABLES_INTERVAL);
-    loop {
-        ticks.tick().await;
-        let database = database.clone();
-        let measure =
-            move || database.view().map(|view| chain_metrics::tables(&view, database.file_bytes()));
-        // After a failure, the next measurement may succeed.
-        let _ = spawn_blocking(measure).await;
-    }
 }
 
 /// Creates an engine for calls and traces. With its own threads, they do not delay new blocks.

@@ -280,6 +280,24 @@ impl Pool {
     /// Development tools often send the gas limit of a whole block. So with a [`Policy`], each transaction
     /// counts as a plain payment.
     pub fn candidates(&self, gas: u64) -> Vec<Arc<PooledTransaction>> {
+        self.best(gas, if self.policy.is_some() { PAYMENT_GAS } else { u64::MAX })
+    }
+
+    /// As [`candidates`](Self::candidates), but enough of them to use `gas`, whatever their gas limits say.
+    #[doc(hidden)]
+    pub fn candidates_to_use(&self, gas: u64) -> Vec<Arc<PooledTransaction>> {
+        self.best(gas, PAYMENT_GAS)
+    }
+
+    /// The largest share of a limit that the transactions take, from 0 to 1.
+    #[doc(hidden)]
+    pub fn fullness(&self) -> f64 {
+        let share = |used: usize, limit: usize| used as f64 / limit.max(1) as f64;
+        share(self.hashes.len(), self.limits.transactions).max(share(self.bytes, self.limits.bytes))
+    }
+
+    /// Each transaction counts with its gas limit, or with `most`.
+    fn best(&self, gas: u64, most: u64) -> Vec<Arc<PooledTransaction>> {
         // One entry a sender: the rank of its next transaction.
         let next = self.senders.iter().filter_map(|(address, sender)| {
             let next = sender.next()?;
@@ -287,7 +305,6 @@ impl Pool {
         });
         let mut best: BinaryHeap<_> = next.collect();
         let (mut found, mut left) = (Vec::new(), gas);
-        let most = if self.policy.is_some() { PAYMENT_GAS } else { u64::MAX };
         while left > 0
             && let Some(mut top) = best.peek_mut()
         {

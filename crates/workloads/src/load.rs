@@ -83,10 +83,18 @@ impl LoadKind {
 
     /// Signs a transfer of the smallest amount.
     pub fn transfer(self, terms: Terms, from: &Key, nonce: u64, to: Address) -> Payload {
+        self.transfer_with(self.gas_limit(), terms, from, nonce, to)
+    }
+
+    /// As [`transfer`](Self::transfer), to an account without tokens, whose slot needs more gas.
+    #[doc(hidden)]
+    pub fn first_transfer(self, terms: Terms, from: &Key, nonce: u64, to: Address) -> Payload {
+        self.transfer_with(self.gas_limit() + 20_000, terms, from, nonce, to)
+    }
+
+    fn transfer_with(self, gas: u64, terms: Terms, from: &Key, nonce: u64, to: Address) -> Payload {
         let call = match self {
-            Self::Tokens(token) => {
-                Call::contract(token, transfer_input(to, U256::ONE), self.gas_limit())
-            }
+            Self::Tokens(token) => Call::contract(token, transfer_input(to, U256::ONE), gas),
             Self::Ether => Call::pay(to, U256::ONE),
         };
         terms.sign(from, nonce, call)

@@ -29,12 +29,22 @@ pub struct NodeState {
     /// The height of the first block that is not pruned.
     #[serde(rename = "pruneheight", default)]
     pub first_block: u32,
+    /// The timestamp of the newest validated block in seconds. Bitcoin Core reports it since version 23.
+    pub time: Option<u64>,
 }
 
 impl NodeState {
     /// The state of a node that has all blocks.
     pub const fn new(network: Network, height: u32, best: BlockHash) -> Self {
-        Self { network, height, best, headers: height, is_initial_download: false, first_block: 0 }
+        Self {
+            network,
+            height,
+            best,
+            headers: height,
+            is_initial_download: false,
+            first_block: 0,
+            time: None,
+        }
     }
 }
 

@@ -402,12 +402,27 @@ impl ChainNode {
         Ok(self.submit(&signed)?)
     }
 
-    /// Sends a signed transaction.
+    /// Sends a signed transaction. Waits up to ten seconds for room in a full mempool.
     ///
     /// # Errors
     /// Fails if the node does not answer, or if it refuses the transaction, for example because it has it.
     pub fn submit(&self, transaction: &SignedTransaction) -> Result<B256, ChainNodeError> {
-        self.ask("eth_sendRawTransaction", json!([transaction.encoded]))
+        const ATTEMPTS: u32 = 40;
+        const PAUSE: std::time::Duration = std::time::Duration::from_millis(250);
+        /// These refusals have no code of their own. The words are those of Geth.
+        const FULL: [&str; 2] = ["txpool is full", "account limit exceeded"];
+        let send = || self.ask("eth_sendRawTransaction", json!([transaction.encoded]));
+        for _ in 0..ATTEMPTS {
+            match send() {
+                Err(ChainNodeError::Refused { message, .. })
+                    if FULL.iter().any(|it| message.contains(it)) =>
+                {
+                    std::thread::sleep(PAUSE)
+                }
+                sent => return sent,
+            }
+        }
+        send()
     }
 
     /// The number of transactions that an account has sent, according to the block `at`, for example `latest`.

@@ -70,6 +70,8 @@ pub(crate) struct Progress {
     /// Whether the stored blocks agree with the node; `None` before the comparison.
     is_sound: Option<bool>,
     pub(crate) has_caught_up: bool,
+    /// The timestamp of the node's newest block.
+    pub(crate) time: Option<u64>,
     /// Why the last update has failed.
     pub(crate) failure: Option<String>,
     /// The newest replaced block that the log names.
@@ -269,6 +271,7 @@ impl Follower {
         if expected != found {
             return Err(Mismatch::Network { expected, found }.into());
         }
+        self.progress().time = state.time;
         let is_current = self.history().newest() == Some((state.height, state.best));
         let comparison = Comparison { node: self.node(), state, history: &self.history };
         let next = comparison.first_to_read()?;

@@ -68,8 +68,12 @@ pub(crate) fn run(args: &ImportArgs) -> anyhow::Result<u8> {
     args.peg.check_versions(&directory)?;
     // Listen before the database opens, so that no signal is missed.
     let stop = Stop::at_signals()?;
-    let mut chain =
-        Chain::open(&directory, args.datadir.options(), engine, args.taking_in.options())?;
+    let mut chain = Chain::open(
+        &directory,
+        args.datadir.options(),
+        engine,
+        args.taking_in.options(&args.datadir),
+    )?;
     chain.set_history(args.taking_in.history);
     #[cfg(feature = "peg")]
     args.peg.bind_once(&mut chain)?;

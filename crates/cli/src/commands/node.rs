@@ -3,29 +3,31 @@
 #[cfg(feature = "cluster")]
 mod cluster;
 mod config;
+mod mining;
 
 use std::{
     net::{IpAddr, SocketAddr},
     path::{Path, PathBuf},
     sync::{Arc, LazyLock},
+    time::Duration,
 };
 
-use alloy_primitives::Address;
 use anyhow::Context as _;
-use clap::{ArgGroup, Args, Parser, ValueEnum, builder::PossibleValue};
+use clap::{Args, Parser, ValueEnum, builder::PossibleValue};
 use warpline_node::{
-    Chain, Mining, SequencerConfig,
+    Chain,
     config::{AuthRpcConfig, HttpConfig, Namespace, RpcConfig, RpcLimits, WsConfig},
+    follow::Connection,
     service::{Listening, ServiceConfig},
 };
 use warpline_storage::Database;
-use warpline_terminal::{Printer, duration, logs};
+use warpline_terminal::{Printer, logs};
 
 use crate::shared::{
     datadir::{DatadirArgs, TakingInArgs, ensure_independent, ensure_no_backup},
     genesis::ChainArg,
     options::{ConditionArgs, EngineArgs},
-    remote,
+    remote::{self, args::Link},
     serve::serve,
 };
 pub(crate) use config::with_file;
@@ -46,6 +48,10 @@ pub(crate) struct NodeArgs {
     pub(crate) config: Option<PathBuf>,
     #[command(flatten)]
     datadir: DatadirArgs,
+    /// Verify the checksums of all files first. After damage, set the database aside, and execute all blocks
+    /// again from --follow, --peer or the cluster.
+    #[arg(long = "db.heal", requires = "chain")]
+    heal: bool,
     /// The chain: `mainnet`, or a genesis file in geth's format [default: the chain of the
     /// database]. If the database does not exist, it is created.
     #[arg(long, value_name = "mainnet|FILE")]
@@ -58,14 +64,15 @@ pub(crate) struct NodeArgs {
     #[command(flatten)]
     taking_in: TakingInArgs,
     /// Import each new block of the node with this JSON-RPC URL, after executing and verifying it. With a consensus
-    /// client, import only the blocks that this client needs and does not send.
+    /// client, import only the blocks that this client needs and does not send. Can be repeated: the node starts with
+    /// the last URL, and turns to another one when that fails.
     #[arg(long, value_name = "URL", conflicts_with = "mine")]
-    follow: Option<String>,
+    follow: Vec<String>,
     /// A header for the requests of --follow, such as `X-Api-Key: VALUE`. Can be repeated.
     #[arg(long = "follow-header", value_name = "HEADER", requires = "follow")]
     follow_header: Vec<String>,
     #[command(flatten)]
-    mining: MiningArgs,
+    mining: mining::MiningArgs,
     #[cfg(feature = "cluster")]
     #[command(flatten)]
     cluster: cluster::NodeClusterArgs,
@@ -86,41 +93,6 @@ pub(crate) struct NodeArgs {
     metrics: Option<SocketAddr>,
     #[command(flatten)]
     logs: logs::LogArgs,
-}
-
-#[derive(Args, Debug)]
-#[command(next_help_heading = "Sequencer and mempool")]
-#[command(group = ArgGroup::new("builder").args(["mine", "authrpc", "authrpc_addr", "authrpc_port", "authrpc_jwtsecret"]).multiple(true))]
-struct MiningArgs {
-    /// Keep a mempool and make a block at this interval, such as `250ms` or `12s`. With
-    /// `auto`, make a block as soon as there are transactions. No other node may make blocks of
-    /// this chain.
-    #[arg(long, value_name = "auto|TIME", value_parser = mining, conflicts_with = "consensus")]
-    mine: Option<Mining>,
-    /// The fee recipient, which earns the priority fees (tips).
-    #[arg(long, value_name = "ADDRESS", requires = "mine", default_value_t = Address::ZERO)]
-    beneficiary: Address,
-    /// The lowest priority fee that the mempool accepts, in wei per gas. Followers learn it from this node
-    /// [default: 0, and 500000 with `--peg.config`].
-    #[arg(long = "txpool.minimum-priority-fee", value_name = "WEI")]
-    min_tip: Option<u128>,
-    /// The gas limit that new blocks approach [default: that of the newest block].
-    #[arg(long = "builder.gaslimit", value_name = "GAS", requires = "builder")]
-    gas_limit: Option<u64>,
-}
-
-fn mining(text: &str) -> Result<Mining, String> {
-    if text == "auto" { Ok(Mining::Automatic) } else { duration(text).map(Mining::Interval) }
-}
-
-impl MiningArgs {
-    /// How the node makes blocks. With a consensus client, it makes them only for this client.
-    fn sequencer(&self, has_consensus: bool) -> Option<SequencerConfig> {
-        let &Self { mine, beneficiary, gas_limit, .. } = self;
-        let config = SequencerConfig::default();
-        let mining = mine.or_else(|| has_consensus.then_some(Mining::Manual));
-        mining.map(|mining| SequencerConfig { mining, beneficiary, gas_limit, ..config })
-    }
 }
 
 #[derive(Args, Debug)]
@@ -260,7 +232,7 @@ struct LimitArgs {
     /// Number of threads that answer requests; 0 for two for each core.
     #[arg(long = "rpc.threads", value_name = "N", default_value_t = RpcLimits::default().threads)]
     rpc_threads: usize,
-    /// Maximum number of requests that wait for a thread.
+    /// Maximum number of requests of each kind that wait for a thread.
     #[arg(long = "rpc.max-waiting", value_name = "N", default_value_t = RpcLimits::default().max_waiting)]
     max_waiting: usize,
 }
@@ -341,8 +313,23 @@ impl NodeArgs {
     const fn adds_blocks(&self) -> bool {
         self.mining.mine.is_some()
             || self.authrpc.is_enabled()
-            || self.follow.is_some()
+            || !self.follow.is_empty()
             || !self.import.is_empty()
+    }
+
+    /// The connections to the upstream nodes of a follower, or to the peers of a sequencer.
+    fn peers(&self) -> anyhow::Result<Vec<Connection>> {
+        const PEER_DEADLINE: Duration = Duration::from_secs(10);
+        let peers = self.mining.peers.iter().map(|url| ("--peer", url));
+        #[cfg(feature = "peg")]
+        let peers = peers.chain(self.peg.peg_peer.iter().map(|url| ("--peg.peer", url)));
+        let peers = peers.map(|(url_option, url)| {
+            let link =
+                Link { url_option, deadline: PEER_DEADLINE, reconnects: 0, ..Link::new(&[], 0) };
+            remote::connect(url, &link)
+        });
+        let follow = |url: &String| remote::follow(Some(url), &self.follow_header).transpose();
+        peers.chain(self.follow.iter().filter_map(follow)).collect()
     }
 
     fn min_tip(&self) -> u128 {
@@ -370,7 +357,14 @@ impl NodeArgs {
             chain.check_new(&source)?;
             return Ok(Database::create(&directory, &genesis, self.datadir.options())?);
         }
-        let database = Database::open(&directory, self.datadir.options())?;
+        let database = match self.heal {
+            true => Database::open_or_restart(
+                &directory,
+                &source.genesis_block()?,
+                self.datadir.options(),
+            )?,
+            false => Database::open(&directory, self.datadir.options())?,
+        };
         source.adopt(&database).with_context(|| format!("{} with {chain}", directory.display()))?;
         Ok(database)
     }
@@ -389,23 +383,30 @@ pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
     }
     #[cfg(feature = "peg")]
     args.peg.source.check_versions(&args.datadir.directory()?)?;
+    let mut peers = args.peers()?;
+    let follow = if args.follow.is_empty() { None } else { peers.pop() };
+    anyhow::ensure!(
+        !args.heal || is_in_cluster || follow.is_some() || !peers.is_empty(),
+        "--db.heal needs another node with the blocks: add --peer URL to a sequencer, or --follow URL"
+    );
     let engine = args.engine.config(ConditionArgs::default());
-    let mut chain = Chain::in_database(args.database()?, engine, args.taking_in.options())?;
+    let mut chain =
+        Chain::in_database(args.database()?, engine, args.taking_in.options(&args.datadir))?;
     chain.set_history(args.taking_in.history);
     #[cfg(feature = "peg")]
-    let peers = args.peg.start(&mut chain, args.mining.mine.is_some(), is_in_cluster)?;
-    #[cfg(not(feature = "peg"))]
-    let peers = Vec::new();
+    args.peg.start(&mut chain, args.mining.mine.is_some(), is_in_cluster || !peers.is_empty())?;
     if let Some(guard) = chain.peg().filter(|_| args.adds_blocks()) {
         guard.source()?;
     }
     let config = ServiceConfig {
         rpc: args.rpc(&args.datadir.directory()?),
         metrics: args.metrics,
-        sequencer: args.mining.sequencer(args.authrpc.is_enabled()),
+        sequencer: args
+            .mining
+            .sequencer(args.authrpc.is_enabled(), chain.database().is_migrated()?),
         min_tip: args.min_tip(),
         credits: None,
-        follow: remote::follow(args.follow.as_deref(), &args.follow_header)?,
+        follow,
         imports: args.import.clone(),
         journal: None,
         abis: Arc::default(),
@@ -446,13 +447,15 @@ fn announce(listening: Listening) {
 
 #[cfg(test)]
 mod tests {
+    use warpline_node::Mining;
+
     use super::*;
 
     #[test]
     fn a_consensus_client_replaces_mining() {
         let parse = |options: &[&str]| {
             NodeArgs::try_parse_from([&["node"], options].concat()).map(|args| {
-                let mining = args.mining.sequencer(args.authrpc.is_enabled());
+                let mining = args.mining.sequencer(args.authrpc.is_enabled(), false);
                 (args.rpc(Path::new("data")).authrpc, mining.map(|config| config.mining))
             })
         };

@@ -3,7 +3,6 @@
 use std::{
     path::{Path, PathBuf},
     sync::Arc,
-    time::Duration,
 };
 
 use alloy_primitives::{B256, U256};
@@ -12,19 +11,12 @@ use clap::Args;
 use warpline_chain::{PEG_ADDRESS, PegError, PeggedChain};
 use warpline_engine::EngineConfig;
 use warpline_federation::{Description, Follower};
-use warpline_node::{Chain, ChainOptions, follow::Connection, peg::Refusal};
+use warpline_node::{Chain, ChainOptions, peg::Refusal};
 use warpline_peg_command::{bitcoin_node, read_key};
 use warpline_primitives::StateSource as _;
 use warpline_storage::{Database, GenesisBlock};
 
-use super::{
-    datadir::TREASURY_HISTORY,
-    genesis::ChainArg,
-    remote::{self, args::Link},
-};
-
-/// The time in which a peer must answer a request.
-const PEER_DEADLINE: Duration = Duration::from_secs(10);
+use super::{datadir::TREASURY_HISTORY, genesis::ChainArg};
 
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Federated Bitcoin sidechain")]
@@ -53,9 +45,9 @@ pub(crate) struct NodePegArgs {
     /// The JSON-RPC of another node of the chain. A sequencer catches up with these nodes before it makes
     /// a block. Can be repeated.
     #[arg(long = "peg.peer", value_name = "URL", requires_all = ["peg_config", "mine"], conflicts_with_all = ["follow", "consensus"])]
-    peg_peer: Vec<String>,
+    pub(crate) peg_peer: Vec<String>,
     /// Make blocks without asking other nodes. After a start from an old disk, they may refuse these blocks.
-    #[arg(long = "peg.alone", requires_all = ["peg_config", "mine"], conflicts_with_all = ["peg_peer", "follow", "consensus"])]
+    #[arg(long = "peg.alone", requires_all = ["peg_config", "mine"], conflicts_with_all = ["peg_peer", "peers", "follow", "consensus"])]
     peg_alone: bool,
 }
 
@@ -133,16 +125,16 @@ impl PegArgs {
 }
 
 impl NodePegArgs {
-    /// Lets `chain` check blocks from now on, and returns the connections to the peers.
+    /// Lets `chain` check blocks from now on.
     pub(crate) fn start(
         &self,
         chain: &mut Chain,
         mines: bool,
-        is_in_cluster: bool,
-    ) -> anyhow::Result<Vec<Connection>> {
-        let is_alone = mines && !is_in_cluster && self.peg_peer.is_empty();
+        has_others: bool,
+    ) -> anyhow::Result<()> {
+        let is_alone = mines && !has_others;
         let follower = self.source.bind(chain, &self.peg_maker_key, is_alone)?;
-        let Some(follower) = follower else { return Ok(Vec::new()) };
+        let Some(follower) = follower else { return Ok(()) };
         let has_makers = follower.description().has_makers();
         ensure!(
             !(mines && has_makers && self.peg_maker_key.is_empty()),
@@ -155,13 +147,7 @@ impl NodePegArgs {
             tracing::warn!("{advice}");
         }
         follower.follow()?;
-        let link = Link {
-            url_option: "--peg.peer",
-            deadline: PEER_DEADLINE,
-            reconnects: 0,
-            ..Link::new(&[], 0)
-        };
-        self.peg_peer.iter().map(|url| remote::connect(url, &link)).collect()
+        Ok(())
     }
 }
 

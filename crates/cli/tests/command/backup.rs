@@ -155,6 +155,9 @@ fn an_interrupted_backup_leaves_nothing_under_its_name() {
     let mut answer = vec![1];
     database.view().unwrap().send_snapshot(&mut answer).unwrap();
     answer.pop();
+    // The node of an older release has no such folder, and sends all tables.
+    let [tables, aside] = ["data/warpline.db", "aside"].map(|name| folder.join(name));
+    fs::rename(&tables, &aside).unwrap();
     let unfinished = folder.join(".backup.warpline-unfinished");
 
     for (answer, reason) in [(&answer[..], "broke off"), (b"broken disk", "broken disk")] {
@@ -173,6 +176,7 @@ fn an_interrupted_backup_leaves_nothing_under_its_name() {
     child.kill().unwrap();
     child.wait().unwrap();
     assert!(!folder.join("backup").exists() && !Database::exists(&unfinished));
+    fs::rename(aside, tables).unwrap();
     drop(database);
     // A process that another test is starting can hold the lock for a moment.
     wait_for("the lock", || Database::lock(&folder.join("data"), DatabaseOptions::default()).ok());

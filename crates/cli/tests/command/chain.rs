@@ -136,10 +136,11 @@ fn damage_is_reported() {
     let folder = rpc_compat();
     let data = initialised(&folder);
     run(data.path(), &["import", folder.join("chain.rlp").to_str().unwrap()]);
-    let path = data.path().join("warpline.redb");
+    let mut segments = fs::read_dir(data.path().join("warpline.db/blocks")).unwrap();
+    let path = segments.next().unwrap().unwrap().path();
     let mut bytes = fs::read(&path).unwrap();
     let length = bytes.len();
-    for byte in bytes.iter_mut().skip(8192).step_by(512) {
+    for byte in bytes.iter_mut().step_by(512) {
         *byte ^= 0xff;
     }
     fs::write(&path, &bytes).unwrap();

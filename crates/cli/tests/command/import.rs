@@ -55,12 +55,13 @@ fn blocks_lost_to_a_full_disk_are_not_reported_as_imported() {
     let file = folder.join("chain.rlp");
     let data = initialised(&folder);
     let arguments = ["import", file.to_str().unwrap(), "--datadir", "."];
-    // 512 KiB, more than the genesis block takes.
-    let assert = limited(1024, &arguments, data.path()).code(2);
+    // 32 KiB, more than the genesis block takes.
+    let assert = limited(64, &arguments, data.path()).code(2);
     let (said, complaint) = (stdout(&assert), stderr(&assert));
     assert!(!said.contains("imported"), "{said}");
-    let named = complaint.contains("chain.rlp: block ");
-    assert!(named && complaint.contains("cannot be written: database: "), "{complaint}");
+    for part in ["chain.rlp: block ", "cannot be written: ", "warpline.db", "File too large"] {
+        assert!(complaint.contains(part), "{complaint}");
+    }
     let stats = run(data.path(), &["db", "stats"]);
     assert!(stats.contains(&format!("blocks 0 to {},", head(&said))), "{said}{stats}");
 }

@@ -39,6 +39,7 @@ mod load;
 #[cfg(feature = "rpc")]
 mod mock;
 mod node;
+mod operating;
 mod other_chains;
 mod output;
 mod page;

@@ -81,9 +81,10 @@ async fn a_chain_of_420feae_advances_only_with_the_options() {
     run(world, "init genesis.json --datadir new");
     assert_refused(world, "import chain.rlp --datadir new", "add --peg.config");
     run(world, &format!("import chain.rlp --datadir new {}", options(world)));
-    // Release 420feae reads no schema after 2.
-    for (name, schema) in [("node", "\"0x00000002\""), ("new", "\"0x00000003\"")] {
-        assert!(run(world, &format!("db export meta --datadir {name}")).contains(schema));
+    // Only a chain that was bound to its peg has the entry `peg`.
+    for (name, has_record) in [("node", false), ("new", true)] {
+        let (meta, peg) = (run(world, &format!("db export meta --datadir {name}")), "\"0x706567\"");
+        assert_eq!(meta.contains(peg), has_record, "{name}");
     }
 
     let expected: Value = serde_json::from_str(&world.read("expected.json")).unwrap();

@@ -275,9 +275,17 @@ async fn operators_and_nodes_show_their_state_and_serve_the_metrics_of_the_alert
     let words = rules.split(|it: char| !it.is_alphanumeric() && it != '_');
     let names: Vec<_> = words.filter(|it| it.starts_with("warpline_")).collect();
     assert!(names.contains(&"warpline_peg_has_anchor"));
+    let (of_cluster, names): (Vec<_>, _) =
+        names.into_iter().partition(|it| it.contains("_cluster_"));
+    let described =
+        fs::read_to_string(ALERTS.replace("prometheus/alerts.yml", "node/metrics.md")).unwrap();
+    assert!(
+        of_cluster.iter().all(|name| described.contains(&format!("`{name}`"))),
+        "{of_cluster:?}"
+    );
     for name in names {
         let served = || metrics(&b.url) + &metrics(&format!("http://127.0.0.1:{port}"));
-        wait_for(name, || served().contains(&format!("\n{name} ")).then_some(()));
+        wait_for(name, || served().replace('{', " ").contains(&format!("\n{name} ")).then_some(()));
     }
 
     drop((a, node));

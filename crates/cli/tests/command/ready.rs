@@ -30,10 +30,15 @@ impl Watched {
         Self { metrics: node.announced("metrics: http://"), node }
     }
 
+    /// The head and the body of the answer of `/ready`.
+    pub(crate) fn readiness(&self) -> (String, String) {
+        request(&self.metrics, "GET /ready HTTP/1.1", "")
+    }
+
     /// Waits for these answers of `/ready` and `eth_syncing`, and returns the latter.
-    fn await_state(&self, status: u16, text: &str, is_syncing: bool) -> Value {
+    pub(crate) fn await_state(&self, status: u16, text: &str, is_syncing: bool) -> Value {
         until(|| {
-            let (head, body) = request(&self.metrics, "GET /ready HTTP/1.1", "");
+            let (head, body) = self.readiness();
             let syncing = self.node.call("eth_syncing", &json!([]))["result"].take();
             let fits = head.starts_with(&format!("HTTP/1.1 {status}"))
                 && body.contains(text)
@@ -77,13 +82,17 @@ fn a_node_is_ready_only_after_a_complete_import() {
 fn a_maker_that_cannot_make_blocks_is_not_ready() {
     let sample = sample("420feae/node");
     let folder = sample.path();
-    run(folder, "init genesis.json --datadir disk").success();
-    let maker = Watched::start(&folder.join("disk"), &["--mine", "2s"]);
+    let maker = Watched::start(&folder.join("data"), &["--mine", "auto"]);
     maker.await_ready();
-    // The node cannot create the next file of its block log.
-    fs::rename(folder.join("disk"), folder.join("unmounted")).unwrap();
+    // The node cannot create the file that marks its log.
+    let obstacle = folder.join("data/warpline.db/confirmed");
+    fs::create_dir(&obstacle).unwrap();
+    maker.node.call(
+        "eth_sendRawTransaction",
+        &json!([fs::read_to_string(folder.join("next.hex")).unwrap()]),
+    );
     maker.await_state(503, "blocks cannot be written", false);
-    fs::rename(folder.join("unmounted"), folder.join("disk")).unwrap();
+    fs::remove_dir(obstacle).unwrap();
     maker.await_ready();
 
     let mut genesis = read_json(&folder.join("genesis.json"));

@@ -1,4 +1,4 @@
-//! Files with records of blocks: those for a consensus client, and the log `blocks-N.log` that a killed older
+//! Files with records: those for a consensus client, the mempool, and the log `blocks-N.log` that a killed older
 //! release leaves behind. The [database](Database::log) has the log of this release.
 //!
 //! ```text
@@ -63,7 +63,7 @@ pub(super) fn encode(block: &RecoveredBlock) -> Vec<u8> {
 }
 
 /// The record of a `content`, which is an RLP list.
-pub(super) fn record_of(content: &impl Encodable) -> Vec<u8> {
+pub(crate) fn record_of(content: &impl Encodable) -> Vec<u8> {
     let mut payload = alloy_rlp::encode(content);
     VERSION.encode(&mut payload);
     frame(&payload)
@@ -138,6 +138,29 @@ pub(super) fn read_record<T: Decodable>(path: &Path) -> Result<Option<T>, Storag
     };
     let unknown = |error| failed(io::Error::new(io::ErrorKind::Unsupported, error));
     content(path, payload).map(Some).map_err(unknown)
+}
+
+/// As [`read_record`], for the intact records of a file with any number of them.
+pub(crate) fn read_records<T: Decodable>(path: &Path) -> Result<Vec<T>, StorageError> {
+    let failed = |source| StorageError::Io { path: path.to_owned(), source };
+    let bytes = match fs::read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+        read => read.map_err(failed)?,
+    };
+    let (mut records, mut rest, mut skipped) = (Vec::new(), &bytes[..], 0);
+    while !rest.is_empty() {
+        let Some(payload) = unframe(rest) else {
+            (rest, skipped) = (&rest[1..], skipped + 1);
+            continue;
+        };
+        let unknown = |error| failed(io::Error::new(io::ErrorKind::Unsupported, error));
+        records.push(content(path, payload).map_err(unknown)?);
+        rest = &rest[HEADER_BYTES + payload.len()..];
+    }
+    if skipped > 0 {
+        tracing::error!(file = %path.display(), bytes = skipped, "damaged records are left out");
+    }
+    Ok(records)
 }
 
 /// As [`read_record`], for a block.

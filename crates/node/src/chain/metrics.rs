@@ -8,10 +8,17 @@ use metrics::{
 use warpline_primitives::WorkCounts;
 use warpline_storage::View;
 
-use super::{ImportError, Imported};
-use crate::peg::{Guard, Refusal};
+use super::{ChainReader, ImportError, Imported};
+use crate::{
+    peg::{Guard, Refusal},
+    pool::Pool,
+};
 
 const HEAD: &str = "warpline_head_block";
+const HEAD_AGE: &str = "warpline_head_age_seconds";
+const IS_DAMAGED: &str = "warpline_storage_is_damaged";
+const POOLED: &str = "warpline_txpool_transactions";
+const POOL_FULLNESS: &str = "warpline_txpool_fullness";
 const BLOCKS: &str = "warpline_blocks_total";
 const GAS: &str = "warpline_gas_total";
 const TRANSACTIONS: &str = "warpline_transactions_total";
@@ -33,6 +40,10 @@ const PEG_REFUSED: &str = "warpline_peg_refused_blocks_total";
 /// Registers the descriptions. Call it after the recorder is installed.
 pub(crate) fn describe() {
     describe_gauge!(HEAD, "number of the newest block");
+    describe_gauge!(HEAD_AGE, Unit::Seconds, "time since the timestamp of the newest block");
+    describe_gauge!(IS_DAMAGED, "1 if a file of the database is damaged");
+    describe_gauge!(POOLED, "transactions in the mempool, by state");
+    describe_gauge!(POOL_FULLNESS, "largest used share of a limit of the mempool, from 0 to 1");
     describe_counter!(BLOCKS, "imported blocks, by outcome");
     describe_counter!(GAS, "gas used by executed blocks");
     describe_counter!(TRANSACTIONS, "transactions of executed blocks");
@@ -54,6 +65,19 @@ pub(crate) fn describe() {
     describe_gauge!(PEG_CONNECTED, "1 if the bitcoin node answers and is not behind");
     describe_gauge!(PEG_REPEATED, "1 if the chain has credited a deposit twice");
     describe_counter!(PEG_REFUSED, "attempts to add a block or branch against the peg's rules");
+}
+
+/// Records what changes without a new block. `now` is in seconds since 1970.
+pub(crate) fn node(reader: &ChainReader, now: u64) {
+    gauge!(HEAD_AGE).set(now as f64 - reader.view().head().header.timestamp as f64);
+    gauge!(IS_DAMAGED).set(u8::from(reader.database().fault().is_some_and(|it| it.is_damage())));
+}
+
+pub(crate) fn pool(pool: &Pool) {
+    let (pending, queued) = pool.counts();
+    gauge!(POOLED, "state" => "pending").set(pending as f64);
+    gauge!(POOLED, "state" => "queued").set(queued as f64);
+    gauge!(POOL_FULLNESS).set(pool.fullness());
 }
 
 pub(crate) fn peg(guard: &Guard, has_anchor: bool) {

@@ -5,13 +5,16 @@
 
 use std::sync::Arc;
 
-use alloy_primitives::{B256, U64};
-use serde::Deserialize;
+use alloy_primitives::B256;
 use serde_json::json;
 use tokio::{sync::watch, task::spawn_blocking};
-use warpline_replay::{FetchError, JsonRpc, RpcRequest};
+use warpline_replay::{FetchError, JsonRpc};
 
-use super::{FollowError, Followed, repeat};
+use super::{
+    FollowError, Followed,
+    range::{Numbered, ask},
+    repeat,
+};
 
 impl Followed {
     /// Fills gaps until `stopped` is true. After a failure, it tries again.
@@ -38,24 +41,14 @@ impl Followed {
 
 /// The number of the block `hash`; `None` if the other node does not have the block.
 fn number_of(connection: &impl JsonRpc, hash: B256) -> Result<Option<u64>, FetchError> {
-    #[derive(Deserialize)]
-    struct Block {
-        number: U64,
-    }
-    let method = "eth_getBlockByHash";
-    let request = RpcRequest { method, params: json!([hash, false]) };
-    let answer = connection.send(&[request]).map_err(FetchError::Transport)?.pop();
-    let answer = answer.ok_or(FetchError::Answers { expected: 1, found: 0 })?;
-    let answer = answer.map_err(|fault| FetchError::Refused { method, fault })?;
-    let block = serde_json::from_str::<Option<Block>>(answer.get());
-    let block = block.map_err(|reason| FetchError::Answer { method, reason })?;
+    let block: Option<Numbered> = ask(connection, "eth_getBlockByHash", json!([hash, false]))?;
     Ok(block.map(|block| block.number.to()))
 }
 
 #[cfg(test)]
 mod tests {
     use serde_json::value::RawValue;
-    use warpline_replay::{RpcAnswer, RpcFault, TransportError};
+    use warpline_replay::{RpcAnswer, RpcFault, RpcRequest, TransportError};
 
     use super::*;
 

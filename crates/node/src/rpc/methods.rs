@@ -16,6 +16,7 @@ mod debug;
 mod engine;
 mod error;
 pub(crate) mod execution;
+mod expired;
 mod extension;
 mod fault;
 pub(crate) mod fees;
@@ -178,6 +179,8 @@ impl Registry {
                     let deadline = Deadline::after(node.limits.call_time());
                     let call = Call { node: Arc::clone(&node), deadline };
                     let is_brief = brief::is_brief(name, params.as_str());
+                    let is_follower = node.context.block_maker.is_some();
+                    let weight = weight.of_call(name, params.as_str(), is_follower);
                     let work = move || {
                         let run = |params: Option<&str>| answer(&call, params);
                         let run = |params: Option<&str>| match call.node.settings.extension {

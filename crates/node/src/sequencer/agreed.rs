@@ -2,7 +2,8 @@
 
 use std::{fs, io, path::PathBuf, sync::Arc, thread, time::Instant};
 
-use alloy_consensus::Block;
+use alloy_consensus::{Block, Header};
+use alloy_rlp::Decodable as _;
 use tokio::sync::oneshot;
 use warpline_engine::Strategy;
 use warpline_primitives::{RecoveredBlock, Transaction};
@@ -42,6 +43,13 @@ impl Sequencer {
 }
 
 impl Sequencer {
+    /// Whether the block with this RLP is too far ahead of the clock.
+    #[doc(hidden)]
+    pub fn is_from_the_future(&self, mut rlp: &[u8]) -> bool {
+        let header = alloy_rlp::Header::decode(&mut rlp).and_then(|_| Header::decode(&mut rlp));
+        header.is_ok_and(|header| self.clock().too_early(header.timestamp).is_some())
+    }
+
     /// Decodes a block after the merge, and [recovers](Self::recover) the senders of its transactions.
     ///
     /// # Errors

@@ -27,6 +27,8 @@ use crate::{
 /// Pause after an attempt that made no block. Without it, automatic mining would try again at once
 /// and fill the log with errors.
 pub(super) const RETRY: Duration = Duration::from_millis(250);
+/// A block from a crowded pool ends after this time.
+const MAX_BUILD_TIME: Duration = Duration::from_secs(5);
 /// A node is not ready after it has failed to make a block for this time.
 const FAILURE_GRACE: Duration = Duration::from_secs(3);
 /// After this many blocks, the sequencer removes expired transactions, and clients that no longer
@@ -34,10 +36,6 @@ const FAILURE_GRACE: Duration = Duration::from_secs(3);
 const CLEAN_UP_EVERY: u64 = 64;
 /// How long the answer about the pending block stays the same, except on development nodes.
 const PREVIEW_TIME: Duration = Duration::from_secs(1);
-/// Interval at which the sequencer checks whether the clock allows another block.
-const CLOCK_CHECK: Duration = Duration::from_millis(20);
-/// Interval at which the sequencer looks for new credits if only transactions lead to blocks.
-const CREDIT_CHECK: Duration = Duration::from_secs(1);
 /// The gas limit may change by less than the parent's limit divided by this number.
 const GAS_LIMIT_BOUND_DIVISOR: u64 = 1024;
 /// The highest gas limit of a block on public chains.
@@ -67,6 +65,8 @@ pub struct Builder {
     pub next_block: NextBlock,
     /// How often a task has returned the chain to its first block.
     pub(crate) resets: u64,
+    /// Whether the node must first get the blocks of its peers.
+    pub(super) awaits_peers: bool,
     /// When the thread last tried to make a block without a request.
     pub(super) last: Instant,
     /// The last [pending](super::Sequencer::pending) chain with its time, until the chain changes.
@@ -86,11 +86,6 @@ pub struct NextBlock {
 impl Builder {
     pub(crate) const fn chain(&self) -> &Chain {
         &self.chain
-    }
-
-    /// Whether the chain's peg, or a loss of blocks, keeps this node from making blocks. The node's health names the reason.
-    pub fn is_held_back(&self) -> bool {
-        self.chain.check_make().is_err() || self.chain.check_complete().is_err()
     }
 
     /// Lets `change` import blocks, and then tells the pool about the new head.
@@ -171,38 +166,6 @@ impl Builder {
             }
             watch.notice(&self.shared);
         }
-    }
-
-    /// How long the thread may wait for messages. `None` if only a message can lead to a block.
-    fn time_to_next_block(&self) -> Option<Duration> {
-        let health = self.chain.reader().health();
-        if self.awaits_agreement && !self.is_asked_for_block() {
-            health.set_clock_lag(0);
-            return None;
-        }
-        let time = match self.mining {
-            Mining::Automatic if self.shared.pool.lock().has_candidates() || self.has_credits() => {
-                Some(Duration::ZERO)
-            }
-            Mining::Automatic => {
-                health.clear(Concern::Mining);
-                (self.credits.is_some() || self.chain.peg().is_some()).then_some(CREDIT_CHECK)
-            }
-            Mining::Interval(_)
-                if self.mines_at_once() && self.shared.pool.lock().has_candidates() =>
-            {
-                Some(Duration::ZERO)
-            }
-            Mining::Interval(interval) => Some(interval.saturating_sub(self.last.elapsed())),
-            Mining::Manual => None,
-        };
-        // Without equal timestamps, several blocks a second would be ahead of the clock.
-        let must_wait = !self.chain.config().rules_at_genesis().allows_equal_timestamps()
-            && self.head().header.timestamp >= self.clock.now();
-        let lag = || self.head().header.timestamp.saturating_sub(self.clock.now());
-        health.set_clock_lag(if must_wait && time.is_some() { lag() } else { 0 });
-        let time = if must_wait { time?.max(CLOCK_CHECK) } else { time? };
-        Some(if time.is_zero() && self.is_held_back() { RETRY } else { time })
     }
 
     /// Tells the node's health why no block was made, and pauses. The disk may have room again later.
@@ -288,10 +251,25 @@ impl Builder {
         Ok(())
     }
 
-    /// Transactions for the next block, the best first. They have about twice the gas of a block,
-    /// because some may be invalid or not fit.
+    /// Transactions for the next block, the best first. They are more than a block takes, because only the
+    /// execution shows how much gas they use.
     pub fn candidates(&self) -> Vec<Arc<PooledTransaction>> {
-        self.shared.pool.lock().candidates(self.next_gas_limit().saturating_mul(2))
+        let (pool, head) = (self.shared.pool.lock(), &self.head().header);
+        let gas = self.next_gas_limit().saturating_mul(2);
+        // Any number of candidates can have gas limits that no longer fit. So only a full block, which its senders
+        // have paid for, saves the next one from looking at the whole pool.
+        let was_full = head.gas_used >= head.gas_limit - head.gas_limit / 8;
+        pool.candidates_to_use(if was_full || !self.shared.follows_geth() { gas } else { u64::MAX })
+    }
+
+    /// Limits the time for `candidates` if far more of them wait than can fit.
+    fn budget(&self, candidates: &[Arc<PooledTransaction>]) -> Budget {
+        let declared = candidates.iter().map(|it| u128::from(it.bid().gas_limit)).sum::<u128>();
+        let is_crowded =
+            self.shared.follows_geth() && declared > 3 * u128::from(self.next_gas_limit());
+        let mut budget = Budget::default();
+        budget.deadline = is_crowded.then(|| Instant::now() + MAX_BUILD_TIME);
+        budget
     }
 
     /// The credits that the source offers for the next block.
@@ -355,7 +333,7 @@ impl Builder {
         }
         let candidates = self.candidates();
         let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
-        let view = self.chain.preview(self.attributes(), transactions, Budget::default())?;
+        let view = self.chain.preview(self.attributes(), transactions, self.budget(&candidates))?;
         self.preview = self.shared.follows_geth().then(|| (Instant::now(), Arc::clone(&view)));
         Ok(view)
     }
@@ -414,7 +392,7 @@ impl Builder {
     ) -> Result<NewBlock, BuildError> {
         let transactions = candidates.iter().map(|pooled| pooled.transaction().clone()).collect();
         let before = self.observer.building(&self.chain);
-        let new = self.chain.build(attributes, transactions, Budget::default(), publish)?;
+        let new = self.chain.build(attributes, transactions, self.budget(candidates), publish)?;
         if publish == Publish::Never {
             return Ok(new);
         }

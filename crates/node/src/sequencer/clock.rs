@@ -2,10 +2,16 @@
 
 use std::{
     sync::Arc,
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use parking_lot::Mutex;
+
+/// A block may be this far ahead of the clock of a node that takes it, in seconds. Geth allowed as much before the
+/// merge.
+pub(crate) const MAX_AHEAD_S: u64 = 15;
+/// The largest step of the wall clock that new blocks follow.
+const MAX_STEP: Duration = Duration::from_secs(5);
 
 /// The time of new blocks, in seconds since 1970. Development tools move it. Clones share the time.
 #[derive(Clone, Debug, Default)]
@@ -20,6 +26,30 @@ struct Times {
     /// The time that a client has set since the last block. It takes the place of the head's timestamp, which
     /// may be later.
     floor: Option<u64>,
+    /// `None` on a development node, which follows each jump.
+    guard: Option<Guard>,
+}
+
+/// Compares the wall clock with the monotonic one. A chain cannot go back, so one block after a jump would stop it.
+#[derive(Clone, Copy, Debug)]
+struct Guard {
+    /// The latest time that the wall clock has plausibly shown, and when.
+    wall: Duration,
+    at: Instant,
+}
+
+impl Guard {
+    /// The time for new blocks, if the two clocks show these times.
+    fn time(&mut self, wall: Duration, at: Instant) -> Duration {
+        let elapsed = at.saturating_duration_since(self.at);
+        let expected = self.wall.saturating_add(elapsed);
+        // Both clocks can drift apart by 0.1 %.
+        if wall.saturating_sub(expected) > MAX_STEP + elapsed / 1000 {
+            return expected;
+        }
+        *self = Self { wall: wall.max(expected), at };
+        wall
+    }
 }
 
 /// What happens if the clock is not ahead of the head.
@@ -45,12 +75,17 @@ pub(crate) struct Shown {
 }
 
 impl Times {
-    fn now(&self) -> u64 {
-        machine_time().saturating_add_signed(self.offset)
+    fn machine_time(&mut self) -> u64 {
+        let wall = wall_time();
+        self.guard.as_mut().map_or(wall, |guard| guard.time(wall, Instant::now())).as_secs()
+    }
+
+    fn now(&mut self) -> u64 {
+        self.machine_time().saturating_add_signed(self.offset)
     }
 
     fn set(&mut self, time: u64) {
-        self.offset = time.checked_signed_diff(machine_time()).unwrap_or(i64::MAX);
+        self.offset = time.checked_signed_diff(self.machine_time()).unwrap_or(i64::MAX);
     }
 }
 
@@ -65,6 +100,38 @@ impl Clock {
     /// The time in seconds.
     pub fn now(&self) -> u64 {
         self.0.lock().now()
+    }
+
+    /// From now on, the clock ignores jumps of the machine's clock into the future.
+    pub(super) fn guard(&self) {
+        self.0.lock().guard = Some(Guard { wall: wall_time(), at: Instant::now() });
+    }
+
+    pub(super) fn is_guarded(&self) -> bool {
+        self.0.lock().guard.is_some()
+    }
+
+    /// The seconds by which the clock of the machine has jumped ahead.
+    pub(super) fn ignored_jump(&self) -> Option<u64> {
+        let jump = wall_time().as_secs().saturating_sub(self.0.lock().machine_time());
+        (jump > 0).then_some(jump)
+    }
+
+    /// Accepts a jump up to the `timestamp` of a block that another node has made.
+    pub(super) fn believe(&self, timestamp: u64) {
+        let times = &mut *self.0.lock();
+        let wall = Duration::from_secs(timestamp.saturating_sub_signed(times.offset));
+        if let Some(guard) =
+            times.guard.as_mut().filter(|it| wall > it.wall.saturating_add(it.at.elapsed()))
+        {
+            *guard = Guard { wall, at: Instant::now() };
+        }
+    }
+
+    /// By how many seconds a block of another node is ahead of the clock of the machine, if that is too much.
+    pub(crate) fn too_early(&self, timestamp: u64) -> Option<u64> {
+        let now = wall_time().as_secs().saturating_add_signed(self.0.lock().offset);
+        timestamp.checked_sub(now).filter(|ahead| *ahead > MAX_AHEAD_S)
     }
 
     /// Sets the time.
@@ -95,7 +162,7 @@ impl Clock {
     /// The timestamp for the child of a block with the timestamp `parent`. An `interval` in seconds takes the
     /// place of the clock.
     pub(super) fn time_after(&self, parent: u64, interval: Option<u64>, pace: Pace) -> u64 {
-        let times = self.0.lock();
+        let mut times = self.0.lock();
         let last = times.floor.unwrap_or(parent);
         let after_interval = interval.map(|interval| last.saturating_add(interval));
         let wanted = times.next.or(after_interval).unwrap_or_else(|| times.now());
@@ -110,7 +177,7 @@ impl Clock {
 
     /// The time of the next block, if it is made now.
     pub fn next(&self) -> u64 {
-        let times = self.0.lock();
+        let mut times = self.0.lock();
         times.next.unwrap_or_else(|| times.now())
     }
 
@@ -120,7 +187,7 @@ impl Clock {
     }
 
     pub(crate) fn shown(&self) -> Shown {
-        let times = self.0.lock();
+        let mut times = self.0.lock();
         Shown { time: times.now(), next: times.next, floor: times.floor }
     }
 
@@ -155,6 +222,34 @@ impl Clock {
     }
 }
 
-fn machine_time() -> u64 {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
+fn wall_time() -> Duration {
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_jump_into_the_future_is_ignored() {
+        let (start, seconds) = (Instant::now(), Duration::from_secs);
+        let mut guard = Guard { wall: seconds(1000), at: start };
+        // The monotonic clock, the wall clock, and the time of a block.
+        for (elapsed, wall, expected) in [
+            (1, 1001, 1001),
+            (2, 1006, 1006),
+            (3, 999_000, 1007),
+            (9, 999_006, 1013),
+            (10, 1014, 1014),
+            (11, 5, 5),
+            (12, 1016, 1016),
+            (100_012, 101_066, 101_066),
+        ] {
+            assert_eq!(
+                guard.time(seconds(wall), start + seconds(elapsed)),
+                seconds(expected),
+                "{elapsed}"
+            );
+        }
+    }
 }

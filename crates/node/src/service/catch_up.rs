@@ -17,9 +17,10 @@ use warpline_storage::StorageError;
 
 use super::peg::{INTERVAL, wait_for_bitcoin};
 use crate::{
-    Builder, ChainReader, Sequencer, Stopped,
+    Builder, ChainReader, Concern, Sequencer, Stopped,
     follow::{FollowError, Followed},
     peg::{Blocks as _, CatchUp, Peer, QUEUE_SLOT, Refusal, Standing, after_import, catch_up},
+    sequencer::clock::MAX_AHEAD_S,
 };
 
 /// How long a maker waits for all its peers.
@@ -67,7 +68,7 @@ impl Maker {
                     tracing::warn!(
                         peer = index + 1,
                         block,
-                        "a --peg.peer stays on another branch, which can stall the peg: check that \
+                        "a peer stays on another branch, which can stall a peg: check that \
                          only one node runs with --mine"
                     );
                 }
@@ -80,12 +81,11 @@ impl Maker {
             let checked = builder.chain().peg().map(|guard| guard.check_chain(builder.chain()));
             matches!(checked, Some(Err(Refusal::LacksAnchor(_))))
         };
-        let set_awaits = |awaits| {
-            self.sequencer.run(move |it| it.change_chain(|chain| chain.set_awaits_peers(awaits)))
-        };
+        let set_awaits = |awaits| self.sequencer.run(move |it| it.set_awaits_peers(awaits));
         loop {
             self.catch_up().await?;
             tracing::info!(head = self.reader.view().head_number(), "caught up with the peers");
+            self.reader.health().clear(Concern::Peers);
             set_awaits(false).await?;
             while !self.sequencer.run(lacks_anchor).await? {
                 sleep(INTERVAL).await;
@@ -103,7 +103,10 @@ impl Maker {
             let mut reasons: BTreeSet<_> = notes.into_iter().map(describe).collect();
             reasons.extend(round.as_ref().err().map(ToString::to_string));
             for reason in reasons.difference(&logged) {
-                tracing::warn!(reason, "cannot catch up from --peg.peer");
+                tracing::warn!(reason, "cannot catch up from the peers");
+                self.reader
+                    .health()
+                    .raise(Concern::Peers, format_args!("cannot catch up: {reason}"));
             }
             logged = reasons;
             match round {
@@ -122,7 +125,12 @@ impl Maker {
             let (own, head) = (self.standing(anchor)?, self.reader.view().head().hash);
             let index = match catch_up(own, &peers, started.elapsed() >= GRACE) {
                 CatchUp::Import(index) => index,
-                decision => return Ok(decision == CatchUp::Done),
+                CatchUp::Wait => return Ok(false),
+                CatchUp::Done if self.is_in_cluster => return Ok(true),
+                CatchUp::Done => {
+                    self.sequencer.run(|it| it.chain().check_complete()).await??;
+                    return self.has_right_clock(&peers, notes).await;
+                }
             };
             let Peer::Has(claim) = peers[index] else { return Ok(false) };
             if self.is_in_cluster {
@@ -156,6 +164,29 @@ impl Maker {
                 None => return Ok(false),
             }
         }
+    }
+
+    /// False if most of the peers that tell their time would refuse a new block as one from the future.
+    async fn has_right_clock(
+        &self,
+        peers: &[Peer],
+        notes: &mut Notes,
+    ) -> Result<bool, FollowError> {
+        let mut balance = 0;
+        for index in (0..peers.len()).filter(|index| peers[*index] != Peer::Failed) {
+            let (peer, now) = (self.peers[index].clone(), self.sequencer.clock().now());
+            match spawn_blocking(move || peer.time()).await?.map(|time| now.saturating_sub(time)) {
+                Some(ahead) if ahead > MAX_AHEAD_S => {
+                    notes.push((
+                        index,
+                        "its clock is behind that of this node: correct the wrong one".into(),
+                    ));
+                    balance -= 1;
+                }
+                known => balance += i32::from(known.is_some()),
+            }
+        }
+        Ok(balance >= 0)
     }
 
     /// Whether a member of a cluster believes a peer that claims a better chain up to block `head`. The peer

@@ -67,6 +67,15 @@ impl Sequencer {
     /// # Errors
     /// Fails if the thread cannot be started, or if the source of credits does not fit the chain's peg.
     pub fn start(chain: Chain, config: SequencerConfig) -> io::Result<(Self, SequencerThread)> {
+        Self::start_after_peers(chain, config, false)
+    }
+
+    /// As [`start`](Self::start). With `has_peers`, the sequencer makes no block until it has caught up.
+    pub(super) fn start_after_peers(
+        chain: Chain,
+        config: SequencerConfig,
+        has_peers: bool,
+    ) -> io::Result<(Self, SequencerThread)> {
         let tracker = Tracker::new(config.dev.clone(), &chain, &config.clock, config.dump_to);
         let settings = Settings {
             mining: config.mining,
@@ -82,6 +91,9 @@ impl Sequencer {
             observer: Box::new(tracker),
         };
         Self::spawn(chain, settings, |builder| {
+            if has_peers {
+                builder.set_awaits_peers(true);
+            }
             config.load.map_or(Ok(()), |dump| builder.load(dump).map_err(io::Error::other))
         })
     }

@@ -318,3 +318,13 @@ fn the_pending_block_has_the_waiting_transactions_and_changes_nothing() {
     let new = mine(&sequencer, 24);
     assert_eq!(new.block.transactions.len(), 2);
 }
+
+#[test]
+fn high_gas_limits_keep_no_payment_out_of_a_block() {
+    const GAS_LIMIT: u64 = 400_000;
+    let sequencer = start(GAS_LIMIT, SequencerConfig::default());
+    let greedy = |it: &mut TxEip1559| (it.gas_limit, it.max_priority_fee_per_gas) = (GAS_LIMIT, 2);
+    add(&sequencer, &(0..60).map(|nonce| signed(1, nonce, greedy)).collect::<Vec<_>>());
+    add(&sequencer, &(2..=SENDERS).map(|sender| signed(sender, 0, |_| {})).collect::<Vec<_>>());
+    assert_eq!(mine(&sequencer, 1).block.transactions.len(), usize::from(SENDERS));
+}

@@ -51,6 +51,10 @@ impl PegRules for Follower {
         }
     }
 
+    fn bitcoin_time(&self) -> Option<u64> {
+        self.progress().time
+    }
+
     fn anchor_at(&self, number: u64) -> Option<B256> {
         self.unrefuted_history()?.anchor_at(number)
     }

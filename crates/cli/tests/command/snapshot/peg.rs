@@ -73,7 +73,7 @@ async fn a_node_from_an_anchored_snapshot_makes_blocks_and_serves_operators() {
     assert_refused(folder, &audit, "has started from a snapshot");
     drop(new);
     output(folder, "db check --datadir new");
-    assert!(output(folder, "db export meta --datadir new").contains("\"0x00000004\""));
+    assert!(output(folder, "db export meta --datadir new").contains("\"0x00000005\""));
 }
 
 #[tokio::test(flavor = "multi_thread")]

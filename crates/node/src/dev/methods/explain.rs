@@ -230,7 +230,8 @@ struct Change {
 /// Executes a transaction again, and names the variables that it changes.
 fn explain_transaction(call: &Call, (hash,): (B256,)) -> Result<Changes, RpcError> {
     let view = call.view();
-    let (block, index) = find_for_trace(&view, hash)?.ok_or(RpcError::UnknownTransaction(hash))?;
+    let (block, index) =
+        find_for_trace(call, &view, hash)?.ok_or(RpcError::UnknownTransaction(hash))?;
     let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
     let state = state.expecting(|| Expected::block(&block, engine.vm().spec()));
     let keys = keys_of(call, &engine, &block, &state)?;

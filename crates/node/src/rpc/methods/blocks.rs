@@ -15,6 +15,7 @@ use super::{
     Argument, ArgumentError, Call, Inconsistency, Quantity, Registry, RpcError, args::spelling,
     transactions,
 };
+use crate::follow::range::{self, BlockRange};
 use crate::{ChainView, chain::BlockParts, rollup};
 
 pub(super) type RpcBlock = rpc::Block<transactions::RpcTransaction>;
@@ -33,7 +34,37 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_getUncleCountByBlockNumber", uncle_count::<NumberOrTag>)
         .light("eth_getUncleByBlockHashAndIndex", uncle::<B256>)
         .light("eth_getUncleByBlockNumberAndIndex", uncle::<NumberOrTag>)
+        .light(range::METHOD, raw_range)
         .light("eth_getBlockAccessList", access_list);
+}
+
+/// Returns at most `count` blocks from `first` on.
+fn raw_range(
+    call: &Call,
+    (Quantity(first), Quantity(count)): (Quantity, Quantity),
+) -> Result<BlockRange, RpcError> {
+    /// An answer ends before it exceeds this size, unless it has a single block.
+    const MAX_BYTES: usize = 2 << 20;
+    let (view, mut blocks, mut bytes) = (call.view(), Vec::new(), 0);
+    let (head, max_bytes) =
+        (view.head(), MAX_BYTES.min(call.limits().response_bytes() as usize / 3));
+    for number in
+        (first..=head.header.number).take_while(|it| it - first < count.min(range::MAX_BLOCKS))
+    {
+        let Some(block) = view.parts(number)? else { break };
+        bytes += block.encoded_len()?;
+        if bytes > max_bytes && number > first {
+            break;
+        }
+        blocks.push(crate::encode_block(&*block.with_first(usize::MAX)?).into());
+    }
+    Ok(BlockRange {
+        blocks,
+        head: U64::from(head.header.number),
+        head_hash: head.hash,
+        finalized: view.finalized().map(U64::from),
+        time: U64::from(crate::Clock::default().now()),
+    })
 }
 
 /// Returns the number of the block with this id, or `None` if the chain has no such block. Fails with
@@ -47,7 +78,7 @@ pub(crate) fn find(view: &ChainView, id: BlockId) -> Result<Option<u64>, RpcErro
     let first = if follows_fork { 0 } else { view.first_block() };
     Ok(match id {
         // The database has only canonical blocks, so `require_canonical` changes nothing.
-        BlockId::Hash(hash) => view.number(hash.block_hash)?,
+        BlockId::Hash(hash) => super::expired::block_number(view, hash.block_hash)?,
         BlockId::Number(tag) => match tag {
             BlockNumberOrTag::Latest | BlockNumberOrTag::Pending => Some(head),
             BlockNumberOrTag::Safe => {

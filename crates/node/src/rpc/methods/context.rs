@@ -9,8 +9,9 @@ use warpline_chain::ChainConfig;
 use warpline_engine::Engine;
 
 use super::{
-    Deadline, RpcError, Settings, Weight, addresses::Addresses, engine::Consensus, fees::TipCache,
-    filters::Filters, pool::ThreadPool, position::RemovedBlocks, stored_filter::FilterBudget,
+    Deadline, RpcError, Settings, Weight, addresses::Addresses, engine::Consensus, expired::Taken,
+    fees::TipCache, filters::Filters, pool::ThreadPool, position::RemovedBlocks,
+    stored_filter::FilterBudget,
 };
 use crate::{
     Builder, ChainReader, ChainView, Sequencer, abi::Abis, chain::fork::Forker, config::RpcLimits,
@@ -65,6 +66,7 @@ pub(crate) struct Node {
     pub(crate) limits: RpcLimits,
     pub(crate) pool: ThreadPool,
     pub(super) addresses: Addresses,
+    pub(super) taken: Taken,
     pub(super) filters: Filters,
     pub(super) filter_budget: FilterBudget,
     pub(super) removed_blocks: RemovedBlocks,
@@ -90,6 +92,7 @@ impl Node {
             pool: ThreadPool::new(threads, limits.max_waiting),
             filters: Filters::new(limits.max_filters),
             addresses: Addresses::default(),
+            taken: Taken::default(),
             filter_budget: FilterBudget::default(),
             removed_blocks: RemovedBlocks::default(),
             tip: Mutex::default(),

@@ -190,7 +190,8 @@ impl LogFilter {
     ) -> Result<RangeInclusive<u64>, RpcError> {
         let (from, to) = match self.scope {
             Scope::Block(hash) => {
-                let number = view.number(hash)?.ok_or_else(|| RpcError::unknown_hash(hash))?;
+                let number = super::expired::block_number(view, hash)?
+                    .ok_or_else(|| RpcError::unknown_hash(hash))?;
                 return Ok(number..=number);
             }
             Scope::Range(from, to) => (from.unwrap_or_default(), to.unwrap_or_default()),

@@ -126,7 +126,7 @@ pub(crate) fn block_transactions(
 /// Traces the calls of a transaction. `None` if it is not part of the chain.
 fn frame(call: &Call, hash: B256) -> Result<Option<CallFrame>, RpcError> {
     let view = call.view();
-    let Some((block, index)) = find_for_trace(&view, hash)? else { return Ok(None) };
+    let Some((block, index)) = find_for_trace(call, &view, hash)? else { return Ok(None) };
     let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
     let tracer = GethDebugTracingOptions::call_tracer(CallConfig::default());
     let deadline = call.deadline.within(call.limits().evm_time());

@@ -1,8 +1,7 @@
 //! Threads that run methods, apart from the async threads that serve connections.
 //!
-//! A method may block on the disk or run for a long time. Light methods, heavy methods and
-//! subscriptions each have their own limit of threads, so a light method never waits for a heavy
-//! one. Calls above the limit of waiting calls fail at once.
+//! A method may block on the disk or run for a long time. Each [`Weight`] has its own threads and
+//! its own queue, so a wallet never waits for an indexer. Calls above the limit of waiting calls fail at once.
 //!
 //! A call fails at its [`Deadline`], even if its method still runs. The method checks the deadline
 //! from time to time, and occupies its thread until it returns.
@@ -62,26 +61,51 @@ pub(crate) enum Weight {
     Heavy,
     /// Reads for subscriptions.
     Subscription,
+    /// Whole blocks, for indexers and followers.
+    Blocks,
+    /// `eth_call`.
+    Call,
+    /// The gas of a transaction that a wallet is about to send.
+    Estimate,
+    /// Waiting for the upstream node of a follower.
+    Upstream,
+}
+
+/// Upper bound on the threads that wait for an upstream node.
+const UPSTREAM_THREADS: usize = 64;
+
+impl Weight {
+    /// The weight of one call of a method that has this weight otherwise.
+    pub(super) fn of_call(self, method: &str, params: Option<&str>, is_follower: bool) -> Self {
+        let has = |word| params.is_some_and(|params| params.contains(word));
+        match method {
+            "eth_call" => Self::Call,
+            "eth_estimateGas" | "eth_createAccessList" => Self::Estimate,
+            "eth_getBlockByHash" | "eth_getBlockByNumber" if has("true") => Self::Blocks,
+            crate::follow::range::METHOD => Self::Blocks,
+            "eth_getTransactionCount" if is_follower && has("pending") => Self::Upstream,
+            _ => self,
+        }
+    }
 }
 
 /// Limits the threads that run methods. tokio owns the threads.
 #[derive(Debug)]
 pub(crate) struct ThreadPool {
-    light: Arc<Semaphore>,
-    heavy: Arc<Semaphore>,
-    subscriptions: Arc<Semaphore>,
-    waiting: Semaphore,
+    /// In the order of the weights.
+    threads: [Arc<Semaphore>; 7],
+    waiting: [Semaphore; 7],
 }
 
 impl ThreadPool {
-    /// Creates a pool with `threads` for light methods, and half as many for each other kind. At
-    /// most `max_waiting` calls wait for a thread.
+    /// Creates a pool with `threads` for light methods and for blocks, and half as many for each other kind. At
+    /// most `max_waiting` calls of each kind wait for a thread.
     pub(super) fn new(threads: usize, max_waiting: usize) -> Self {
+        let half = threads.div_ceil(2);
+        let counts = [threads, half, half, threads, half, half, UPSTREAM_THREADS];
         Self {
-            light: Arc::new(Semaphore::new(threads.max(1))),
-            heavy: Arc::new(Semaphore::new(threads.div_ceil(2).max(1))),
-            subscriptions: Arc::new(Semaphore::new(threads.div_ceil(2).max(1))),
-            waiting: Semaphore::new(max_waiting.clamp(1, Semaphore::MAX_PERMITS)),
+            threads: counts.map(|count| Arc::new(Semaphore::new(count.max(1)))),
+            waiting: counts.map(|_| Semaphore::new(max_waiting.clamp(1, Semaphore::MAX_PERMITS))),
         }
     }
 
@@ -97,7 +121,7 @@ impl ThreadPool {
         work: impl FnOnce() -> Result<T, RpcError> + Send + 'static,
     ) -> Result<T, RpcError> {
         deadline.check()?;
-        let waiting = self.waiting.try_acquire().map_err(|_| RpcError::Busy)?;
+        let waiting = self.waiting[weight as usize].try_acquire().map_err(|_| RpcError::Busy)?;
         let thread = tokio::time::timeout_at(deadline.at().into(), self.thread(weight)).await;
         let thread = thread.map_err(|_| deadline.error())??;
         drop(waiting);
@@ -122,12 +146,7 @@ impl ThreadPool {
 
     /// Waits for the right to use a thread.
     async fn thread(&self, weight: Weight) -> Result<OwnedSemaphorePermit, RpcError> {
-        let threads = match weight {
-            Weight::Light => &self.light,
-            Weight::Heavy => &self.heavy,
-            Weight::Subscription => &self.subscriptions,
-        };
-        Arc::clone(threads).acquire_owned().await.map_err(|_| RpcError::Busy)
+        Arc::clone(&self.threads[weight as usize]).acquire_owned().await.map_err(|_| RpcError::Busy)
     }
 }
 
@@ -195,15 +214,16 @@ mod tests {
             let _ = wait.recv();
             Ok(())
         }));
-        while pool.light.available_permits() > 0 {
+        while pool.threads[0].available_permits() > 0 {
             tokio::task::yield_now().await;
         }
         let waiting = run(Box::new(|| Ok(())));
-        while pool.waiting.available_permits() > 0 {
+        while pool.waiting[0].available_permits() > 0 {
             tokio::task::yield_now().await;
         }
         let refused = pool.run(Weight::Light, Deadline::after(LONG), || Ok(()));
         assert!(matches!(refused.await, Err(RpcError::Busy)));
+        pool.run(Weight::Estimate, Deadline::after(LONG), || Ok(())).await.unwrap();
         drop(end);
         running.await.unwrap().unwrap();
         waiting.await.unwrap().unwrap();

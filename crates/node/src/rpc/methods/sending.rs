@@ -43,7 +43,9 @@ async fn add(
     // Blobs are longer.
     let is_small = matches!(&raw[..], [only] if only.len() <= SMALL_INPUT);
     let work = move || Ok(sequencer.add_encoded(&raw, wants_outcomes));
-    node.run((Weight::Light, is_small), deadline, work).await
+    let added = node.run((Weight::Light, is_small), deadline, work).await?;
+    node.taken.note(&node.context.reader.view(), added.iter().flatten().map(|it| it.hash));
+    Ok(added)
 }
 
 /// Returns the function that answers consecutive `eth_sendRawTransaction` calls of a batch.
@@ -100,12 +102,14 @@ async fn forward(
     let request = |raw| RpcRequest { method: "eth_sendRawTransaction", params: json!([raw]) };
     let requests: Vec<_> = raw.iter().map(request).collect();
     let work = move |_: &Call| connection.send(&requests).map_err(RpcError::BlockMaker);
-    let answers = node.on_pool(Weight::Light, work).await?;
+    let answers = node.on_pool(Weight::Upstream, work).await?;
     let hash = |answer: RpcAnswer| {
         let hash = answer.map_err(RpcError::NotForwarded)?;
         serde_json::from_str(hash.get()).map_err(|error| RpcError::BlockMaker(error.into()))
     };
-    Ok(answers.into_iter().map(hash).collect())
+    let hashes: Vec<Result<B256, _>> = answers.into_iter().map(hash).collect();
+    node.taken.note(&node.context.reader.view(), hashes.iter().flatten().copied());
+    Ok(hashes)
 }
 
 /// Waits up to [`MAX_WAIT`] for the outcomes that the caller has requested.
@@ -132,12 +136,17 @@ async fn send_and_wait(
     node: Arc<Node>,
     (raw, milliseconds): (Bytes, Option<Quantity>),
 ) -> Result<impl Serialize, RpcError> {
-    let sequencer = node.sequencer()?;
     let time = milliseconds.map(|Quantity(time)| Duration::from_millis(time));
     let time = time.filter(|time| !time.is_zero() && *time <= node.limits.call_time());
     // anvil waits longer, and also for a transaction whose predecessor has not arrived yet.
     let is_patient = node.follows_anvil();
     let time = time.unwrap_or(if is_patient { node.limits.call_time() } else { DEFAULT_SYNC_TIME });
+    let Some(sequencer) = &node.context.sequencer else {
+        let hash = send(Arc::clone(&node), (raw,)).await?;
+        let arrival = tokio::time::timeout(time, arrival(&node, hash)).await;
+        arrival.map_err(|_| RpcError::NoReceipt { hash, time })??;
+        return wait_for_receipt(node, hash, None, time).await;
+    };
     let added = add(&node, sequencer, vec![raw], true).await?.pop();
     let Accepted { hash, waits_for, outcome } = added.ok_or(RpcError::Panicked)??;
     if let Some(waits_for) = waits_for.filter(|_| !is_patient) {
@@ -145,6 +154,22 @@ async fn send_and_wait(
     }
     let outcome = outcome.or_else(|| sequencer.outcome_of(hash));
     wait_for_receipt(node, hash, outcome, time).await
+}
+
+/// Waits until a follower has the block of a transaction.
+async fn arrival(node: &Arc<Node>, hash: B256) -> Result<(), RpcError> {
+    loop {
+        let mut events = node.context.events.subscribe();
+        if node
+            .on_pool(Weight::Light, move |call| Ok(call.view().transaction(hash)?))
+            .await?
+            .is_some()
+        {
+            return Ok(());
+        }
+        // Missed events, too, are a reason to look again.
+        let _ = events.recv().await;
+    }
 }
 
 /// Waits up to `time` for the receipt of a transaction. Without an `outcome`, the transaction has left the pool.

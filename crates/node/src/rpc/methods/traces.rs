@@ -105,7 +105,8 @@ pub(super) fn trace_transaction(
     let options = or_default(options);
     let deadline = deadline(call, &options, 1, call.limits().evm_time())?;
     let view = call.view();
-    let (block, index) = find_for_trace(&view, hash)?.ok_or(RpcError::UnknownTransaction(hash))?;
+    let (block, index) =
+        find_for_trace(call, &view, hash)?.ok_or(RpcError::UnknownTransaction(hash))?;
     let Parent { state, engine, .. } = Parent::of(call, &view, &block.header)?;
     let memory = Some(&call.node.trace_memory);
     let limits = InspectOptions { deadline: Some(deadline.at()), cancellation: None, memory };

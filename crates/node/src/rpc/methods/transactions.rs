@@ -231,8 +231,12 @@ pub(super) fn by_sender_and_nonce(
 type Place<'v> = (BlockParts<'v>, usize);
 
 /// Returns the block of the transaction with this hash, and the index of the transaction.
-fn find_by_hash(view: &ChainView, hash: B256) -> Result<Option<Place<'_>>, RpcError> {
-    let Some(place) = view.transaction(hash)? else { return Ok(None) };
+fn find_by_hash<'v>(
+    call: &Call,
+    view: &'v ChainView,
+    hash: B256,
+) -> Result<Option<Place<'v>>, RpcError> {
+    let Some(place) = super::expired::transaction(call, view, hash)? else { return Ok(None) };
     let block = blocks::parts(view, place.block)?;
     if block.transaction_count() <= place.index {
         return Err(missing(&block, place.index));
@@ -243,10 +247,11 @@ fn find_by_hash(view: &ChainView, hash: B256) -> Result<Option<Place<'_>>, RpcEr
 /// Returns the block of the transaction with this hash, and the index of the transaction. The block
 /// may lack the later transactions, because a trace does not execute them.
 pub(crate) fn find_for_trace(
+    call: &Call,
     view: &ChainView,
     hash: B256,
 ) -> Result<Option<(Arc<RecoveredBlock>, usize)>, RpcError> {
-    let Some((block, index)) = find_by_hash(view, hash)? else { return Ok(None) };
+    let Some((block, index)) = find_by_hash(call, view, hash)? else { return Ok(None) };
     Ok(Some((block.with_first(index + 1)?, index)))
 }
 
@@ -274,7 +279,7 @@ fn encoded((block, index): Place<'_>) -> Result<Bytes, RpcError> {
 fn by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<RpcTransaction>, RpcError> {
     // The pool first: a transaction leaves it only after it has become part of the chain.
     let pooled = pending::transaction(call, &hash);
-    let mined = find_by_hash(&call.view(), hash)?.map(into_rpc).transpose()?;
+    let mined = find_by_hash(call, &call.view(), hash)?.map(into_rpc).transpose()?;
     Ok(mined.or(pooled))
 }
 
@@ -288,7 +293,7 @@ fn by_index<Id: Into<BlockId>>(
 /// Returns the encoded transaction with this hash.
 pub(super) fn raw_by_hash(call: &Call, (hash,): (B256,)) -> Result<Option<Bytes>, RpcError> {
     let waiting = super::pending::raw_of_dev(call, &hash);
-    Ok(find_by_hash(&call.view(), hash)?.map(encoded).transpose()?.or(waiting))
+    Ok(find_by_hash(call, &call.view(), hash)?.map(encoded).transpose()?.or(waiting))
 }
 
 fn raw_by_index<Id: Into<BlockId>>(
@@ -399,7 +404,7 @@ fn shown(call: &Call, rules: &ChainSpec, header: &Header, mut receipt: RpcReceip
 /// Returns the receipt of the transaction with this hash. `None` if it is not part of the chain.
 pub(super) fn receipt(call: &Call, (hash,): (B256,)) -> Result<Option<ShownReceipt>, RpcError> {
     let view = call.view();
-    let Some((block, index)) = find_by_hash(&view, hash)? else { return Ok(None) };
+    let Some((block, index)) = find_by_hash(call, &view, hash)? else { return Ok(None) };
     let rules = call.context().rules().rules_for(&block.header().header);
     let receipt = Mined::read(&block, index)?.read_receipt(&rules, &block)?;
     Ok(Some(shown(call, &rules, &block.header().header, receipt)))

@@ -1,0 +1,245 @@
+//! A sequencer and its followers over time: restarts, damage, expiry, and a way back.
+#![cfg(all(unix, feature = "rpc"))]
+
+use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
+
+use alloy_primitives::{Address, B256, U64};
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use warpline_testkit::{files_in, free_port};
+use warpline_workloads::{Key, LoadKind, Payload, Terms};
+
+use crate::{
+    ready::Watched,
+    stderr, stdout,
+    upgrade_node::{read_json, result, run, until},
+};
+
+/// A folder with a genesis file, and a data directory for each node.
+struct World(TempDir);
+
+fn payer() -> Key {
+    Key::new(B256::with_last_byte(1))
+}
+
+fn payment(nonce: u64) -> Payload {
+    let terms = Terms { chain_id: 7, max_fee: 10_000_000_000 };
+    LoadKind::Ether.transfer(terms, &payer(), nonce, Address::repeat_byte(7))
+}
+
+impl World {
+    fn new() -> Self {
+        let config = json!({"chainId": 7, "terminalTotalDifficulty": 0, "shanghaiTime": 0, "equalTimestamps": true});
+        let alloc = json!({payer().address.to_string(): {"balance": "0xffffffffffffffffff"}});
+        let world = Self(tempfile::tempdir().unwrap());
+        let genesis = json!({"config": config, "gasLimit": "0x1c9c380", "alloc": alloc});
+        fs::write(world.path().join("genesis.json"), genesis.to_string()).unwrap();
+        world
+    }
+
+    fn path(&self) -> &Path {
+        self.0.path()
+    }
+
+    fn start(&self, name: &str, options: &str) -> Watched {
+        let chain = format!("--chain={}", self.path().join("genesis.json").display());
+        Watched::start(
+            &self.path().join(name),
+            &options.split_whitespace().chain([&*chain]).collect::<Vec<_>>(),
+        )
+    }
+
+    /// Flips a bit in the middle of the first segment file with blocks.
+    fn damage(&self, name: &str) {
+        let path = self.path().join(name).join(FIRST_SEGMENT);
+        let mut bytes = fs::read(&path).unwrap();
+        let middle = bytes.len() / 2;
+        bytes[middle] ^= 1;
+        fs::write(path, bytes).unwrap();
+    }
+
+    #[track_caller]
+    fn refuses(&self, line: &str, reason: &str) {
+        let error = stderr(&run(self.path(), line).code(2));
+        assert!(error.contains(reason), "{line}: {error}");
+    }
+}
+
+const FIRST_SEGMENT: &str = "warpline.db/blocks/0000000000000000.seg";
+
+impl Watched {
+    fn url(&self) -> String {
+        format!("http://{}", self.node.http)
+    }
+
+    fn send(&self, nonce: u64) -> Value {
+        self.node.call("eth_sendRawTransaction", &json!([payment(nonce).raw]))
+    }
+
+    fn pay(&self, nonce: u64) -> Value {
+        let answer =
+            self.node.call("eth_sendRawTransactionSync", &json!([payment(nonce).raw, 30_000]));
+        assert_eq!(answer["result"]["status"], "0x1", "{answer}");
+        answer["result"].clone()
+    }
+
+    fn receipt(&self, nonce: u64) -> Value {
+        result(&self.node, "eth_getTransactionReceipt", &json!([payment(nonce).hash]))
+    }
+
+    fn await_block(&self, number: u64) {
+        result(&self.node, "eth_getBlockByNumber", &json!([U64::from(number), false]));
+    }
+}
+
+#[test]
+fn a_payroll_survives_a_killed_sequencer() {
+    let world = World::new();
+    let maker = world.start("maker", "--mine 60m");
+    (0..500).for_each(|nonce| assert_eq!(maker.send(nonce)["result"], json!(payment(nonce).hash)));
+    drop(maker);
+    world.start("maker", "--mine auto").receipt(499);
+    let limited = world.start("maker", "--mine 60m --txpool.max-account-slots 1");
+    assert!(limited.send(500)["result"].is_string());
+    assert!(limited.send(501).to_string().contains("account limit exceeded"));
+}
+
+#[test]
+fn a_follower_turns_to_another_upstream_node_and_keeps_its_final_blocks() {
+    let (world, port) = (World::new(), free_port());
+    let making = format!("--mine auto --http.port {port}");
+    let maker = world.start("maker", &making);
+    let relay = world.start("relay", &format!("--follow {}", maker.url()));
+    let following = format!("--follow {} --follow {}", maker.url(), relay.url());
+    let follower = world.start("follower", &following);
+    follower.pay(0);
+    drop(relay);
+    let receipt = follower.pay(1);
+    drop((maker, follower));
+
+    world.refuses(
+        "db rewind 1 --datadir maker",
+        "would remove blocks 2 to 2 with 1 readable transaction",
+    );
+    world.refuses("db rewind --yes --datadir maker", "no block would be removed");
+    run(world.path(), "db rewind 1 --yes --datadir maker").success();
+    let other = Address::repeat_byte(9);
+    let maker =
+        world.start("maker", &format!("--mine 100ms --beneficiary {other} --http.port {port}"));
+    maker.await_block(3);
+    let follower = world.start("follower", &following);
+    follower.await_syncing("the finalized block 2");
+    assert_eq!(follower.receipt(1), receipt);
+}
+
+#[test]
+fn blocks_from_the_future_are_not_followed_and_can_be_removed() {
+    let world = World::new();
+    let mut genesis = read_json(&world.path().join("genesis.json"));
+    genesis["timestamp"] = json!("0xffffffffff");
+    fs::write(world.path().join("genesis.json"), genesis.to_string()).unwrap();
+    // A program can choose any timestamp, and a child can have that of its parent.
+    let source = warpline_node::ChainSource::Json(genesis.to_string().into());
+    let (data, block) = (world.path().join("maker"), source.genesis_block().unwrap());
+    let database = warpline_storage::Database::create(&data, &block, Default::default()).unwrap();
+    let mut chain =
+        warpline_node::Chain::in_database(database, Default::default(), Default::default())
+            .unwrap();
+    let (timestamp, gas_limit) = (block.header.timestamp, block.header.gas_limit);
+    let attributes = warpline_node::BlockAttributes { timestamp, gas_limit, ..Default::default() };
+    chain
+        .build(attributes, Vec::new(), Default::default(), warpline_node::Publish::Always)
+        .unwrap();
+    drop(chain);
+
+    let maker = world.start("maker", "--mine 10ms");
+    maker.await_state(503, "warpline db rewind", false);
+    let follower = world.start("follower", &format!("--follow {}", maker.url()));
+    assert_eq!(follower.await_syncing("s ahead of this node's clock")["currentBlock"], "0x0");
+    drop(maker);
+    let printed = stdout(&run(world.path(), "db rewind --yes --datadir maker").success());
+    assert!(printed.contains("removed blocks 1 to 1 "), "{printed}");
+}
+
+#[test]
+fn a_damaged_sequencer_leaves_service_and_heals_from_its_follower() {
+    let world = World::new();
+    let maker = world.start("maker", "--mine auto");
+    let follower = world.start("follower", &format!("--follow {}", maker.url()));
+    let receipts: Vec<_> = (0..5).map(|nonce| follower.pay(nonce)).collect();
+    let heals = |options: &str| {
+        let maker =
+            world.start("maker", &format!("--mine auto --peer {} {options}", follower.url()));
+        maker.await_ready();
+        assert_eq!((0..5).map(|nonce| maker.receipt(nonce)).collect::<Vec<_>>(), receipts);
+        drop(maker);
+        run(world.path(), "db check --datadir maker").success();
+    };
+    drop(maker);
+    // Only the log has the blocks.
+    world.damage("maker");
+    for command in ["node --mine auto", "db backup backup"] {
+        world
+            .refuses(&format!("{command} --datadir maker"), "the confirmed blocks 3 to 5 are lost");
+    }
+    heals("");
+
+    world.damage("maker");
+    let maker = world.start("maker", "--mine auto");
+    world.refuses("db backup backup --datadir maker", FIRST_SEGMENT);
+    let answer = maker.node.call("eth_getTransactionReceipt", &json!([payment(2).hash]));
+    assert!(answer["error"].is_object(), "{answer}");
+    until(|| {
+        Some(maker.readiness()).filter(|it| it.1.contains(FIRST_SEGMENT)).ok_or("ready".into())
+    });
+    drop(maker);
+    world.refuses(
+        "node --mine auto --chain genesis.json --db.heal --datadir maker",
+        "needs another node",
+    );
+    heals("--db.heal");
+}
+
+#[test]
+fn expired_data_gets_an_error_and_backups_share_their_files() {
+    let world = World::new();
+    let maker = world.start("maker", "--mine 1ms");
+    let old = maker.pay(0);
+    maker.await_block(
+        serde_json::from_value::<U64>(old["blockNumber"].clone()).unwrap().to::<u64>() + 1000,
+    );
+    run(world.path(), "db backup first --datadir maker").success();
+    let new = maker.pay(1);
+    run(world.path(), "db backup second --base first --datadir maker").success();
+    drop(maker);
+    assert_eq!(fs::metadata(world.path().join("second").join(FIRST_SEGMENT)).unwrap().nlink(), 2);
+    fs::remove_dir_all(world.path().join("first")).unwrap();
+    run(world.path(), "db restore second --datadir window").success();
+    assert_eq!(world.start("window", "").receipt(1), new);
+    world.damage("second");
+    world.refuses("db restore second --datadir other", FIRST_SEGMENT);
+
+    let size =
+        || files_in(&world.path().join("window")).unwrap().values().map(Vec::len).sum::<usize>();
+    let before = size();
+    run(world.path(), "db prune --history 64 --datadir window").success();
+    assert!(size() < before && !world.path().join("window").join(FIRST_SEGMENT).exists());
+    let window = world.start("window", "--mine 60m --history 64 --http.api all");
+    let (hash, block, number) = (&old["transactionHash"], &old["blockHash"], &old["blockNumber"]);
+    for (method, params) in [
+        ("eth_getTransactionReceipt", json!([hash])),
+        ("eth_getTransactionByHash", json!([hash])),
+        ("debug_traceTransaction", json!([hash])),
+        ("trace_transaction", json!([hash])),
+        ("eth_getBlockByHash", json!([block, false])),
+        ("eth_getBlockByNumber", json!([number, false])),
+        ("eth_getBlockReceipts", json!([number])),
+        ("eth_getBalance", json!([Address::ZERO, number])),
+        ("eth_getLogs", json!([{"fromBlock": "0x0"}])),
+        ("eth_getLogs", json!([{"blockHash": block}])),
+    ] {
+        assert_eq!(window.node.call(method, &params)["error"]["code"], 4444, "{method}");
+    }
+    let waiting = window.node.call("eth_getTransactionReceipt", &json!([window.send(2)["result"]]));
+    assert_eq!(waiting.get("result"), Some(&Value::Null), "{waiting}");
+}
