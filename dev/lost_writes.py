@@ -1,0 +1,125 @@
+"""Rebuilds a folder as a power failure can leave it, from the system calls that strace has recorded.
+
+A file keeps what it had at its last fsync, and any part of the rest. A folder keeps the names that it had at some
+time since its last fsync.
+"""
+
+import os
+import random
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import NamedTuple
+
+TRACED = "openat,write,writev,sendto,pwrite64,ftruncate,fsync,fdatasync,/^(rename|unlink|mkdir)"
+STRACE = ["strace", "--follow-forks", "--successful-only", "-qq", "-y", "-xx", "-s99999999", f"--trace={TRACED}"]
+SECTOR = 512
+
+
+class Call(NamedTuple):
+    name: str
+    arguments: str
+    result: int
+
+    def strings(self, pattern: str = r'"([^"]*)"') -> list[bytes]:
+        return [bytes.fromhex(it.replace("\\x", "")) for it in re.findall(pattern, self.arguments)]
+
+    def path(self) -> str:
+        """The file behind the descriptor, or else the first path."""
+        found = self.strings(r"^\d+<([\\x0-9a-f]+)>") if self.arguments[0].isdigit() else self.strings()
+        return os.path.normpath(found[0].decode()) if found else ""
+
+
+def calls(trace: Path) -> Iterator[Call]:
+    with trace.open() as lines:
+        for line in lines:
+            if match := re.match(r"\d+ +(\w+)\((.*)\) += (\d+)", line):
+                yield Call(match[1], match[2], int(match[3]))
+
+
+class File:
+    def __init__(self) -> None:
+        self.data, self.synced = bytearray(), b""
+
+    def sync(self) -> None:
+        self.synced = bytes(self.data)
+
+    def save(self, path: Path, dice: random.Random, kept: float) -> None:
+        """Each change after the last sync stays with the probability `kept`."""
+        lengths = sorted([len(self.synced), len(self.data)])
+        length = len(self.data) if kept == 1 else dice.randint(*lengths) if dice.random() < kept else len(self.synced)
+        left = bytearray(self.synced[:length].ljust(length, b"\0"))
+        for start in range(0, min(length, len(self.data)), SECTOR):
+            if dice.random() < kept:
+                sector = self.data[start : min(length, start + SECTOR)]
+                left[start : start + len(sector)] = sector
+        path.write_bytes(left)
+
+
+class Folder:
+    def __init__(self) -> None:
+        self.versions: list[dict[str, File | Folder]] = [{}]
+
+    def change(self) -> dict[str, "File | Folder"]:
+        self.versions.append(dict(self.versions[-1]))
+        return self.versions[-1]
+
+    def sync(self) -> None:
+        del self.versions[:-1]
+
+    def save(self, path: Path, dice: random.Random, kept: float) -> None:
+        path.mkdir()
+        names = self.versions[-1] if kept == 1 else dice.choice(self.versions) if kept else self.versions[0]
+        for name, entry in names.items():
+            entry.save(path / name, dice, kept)
+
+
+class Disk:
+    """The contents of `root`, which was empty at first."""
+
+    def __init__(self, root: Path) -> None:
+        self.root, self.top = root, Folder()
+        # The position of each descriptor; `None` if it appends.
+        self.open: dict[int, tuple[File | Folder, int | None]] = {}
+
+    def concerns(self, call: Call) -> bool:
+        return Path(call.path()).is_relative_to(self.root) and not call.path().endswith(".sock")
+
+    def folder(self, path: Path) -> Folder:
+        found = self.top if path == self.root else self.folder(path.parent).versions[-1][path.name]
+        assert isinstance(found, Folder), path
+        return found
+
+    def apply(self, call: Call) -> None:
+        path = Path(call.path())
+        if call.name == "openat":
+            if path != self.root and path.name not in self.folder(path.parent).versions[-1]:
+                self.folder(path.parent).change()[path.name] = File()
+            entry = self.top if path == self.root else self.folder(path.parent).versions[-1][path.name]
+            if "O_TRUNC" in call.arguments and isinstance(entry, File):
+                entry.data.clear()
+            self.open[call.result] = entry, None if "O_APPEND" in call.arguments else 0
+        elif call.name.startswith("mkdir"):
+            self.folder(path.parent).change()[path.name] = Folder()
+        elif call.name.startswith("unlink"):
+            del self.folder(path.parent).change()[path.name]
+        elif call.name.startswith("rename"):
+            names, new = self.folder(path.parent).change(), Path(call.strings()[1].decode())
+            (names if new.parent == path.parent else self.folder(new.parent).change())[new.name] = names.pop(path.name)
+        else:
+            self.use(int(call.arguments.split("<")[0]), call)
+
+    def use(self, descriptor: int, call: Call) -> None:
+        file, position = self.open[descriptor]
+        if call.name.endswith("sync"):
+            return file.sync()
+        assert isinstance(file, File)
+        number = int(call.arguments.rsplit(" ", 1)[1])
+        if call.name == "ftruncate":
+            file.data = file.data[:number].ljust(number, b"\0")
+            return
+        start = number if call.name == "pwrite64" else len(file.data) if position is None else position
+        file.data = file.data.ljust(start, b"\0")
+        file.data[start : start + call.result] = b"".join(call.strings())[: call.result]
+        if call.name != "pwrite64" and position is not None:
+            self.open[descriptor] = file, start + call.result
