@@ -19,7 +19,6 @@ use crate::{
 /// A block in the database, whose parts are decoded on demand.
 ///
 /// The time to read a transaction or a receipt does not depend on the size of the block.
-#[derive(Debug)]
 pub struct StoredBlock<'v> {
     reader: BlockReader,
     senders: Vec<Address>,
@@ -247,6 +246,12 @@ fn after_transactions(mut fields: &[u8]) -> Result<(Vec<Header>, Option<Withdraw
     let ommers = Vec::decode(&mut fields)?;
     let withdrawals = (!fields.is_empty()).then(|| alloy_rlp::decode_exact(fields));
     Ok((ommers, withdrawals.transpose()?))
+}
+
+impl std::fmt::Debug for StoredBlock<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_tuple("StoredBlock").field(&self.reader).finish_non_exhaustive()
+    }
 }
 
 impl std::fmt::Debug for BlockReader {
