@@ -1,4 +1,4 @@
-//! A frame: bytes with a checksum, compressed where that pays. Segment files consist of frames.
+//! A frame holds plain or compressed bytes and a checksum. Segment files consist of frames.
 //!
 //! ```text
 //! frame   CRC-32 of the rest (4 bytes) ++ length of the frame (4 bytes) ++ kind (1 byte) ++ data

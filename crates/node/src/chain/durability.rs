@@ -20,7 +20,7 @@ struct Lost {
 }
 
 impl Chain {
-    /// From now on, each block is on the disk before a reader sees it. A database in memory has no log.
+    /// Makes the chain sync each new block before a reader sees it. A database in memory has no log.
     ///
     /// # Errors
     /// Fails if the earlier blocks cannot be written.

@@ -102,7 +102,7 @@ impl Clock {
         self.0.lock().now()
     }
 
-    /// From now on, the clock ignores jumps of the machine's clock into the future.
+    /// Makes this clock ignore forward jumps of the machine's clock.
     pub(super) fn guard(&self) {
         self.0.lock().guard = Some(Guard { wall: wall_time(), at: Instant::now() });
     }
