@@ -14,6 +14,7 @@ mod log;
 mod manifest;
 mod memory;
 mod record;
+mod row_cache;
 mod segments;
 mod tree;
 

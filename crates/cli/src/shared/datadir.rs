@@ -124,7 +124,7 @@ pub(crate) struct TakingInArgs {
 impl TakingInArgs {
     pub(crate) fn options(&self, datadir: &DatadirArgs) -> ChainOptions {
         /// With one trie node for this much of the cache, the nodes take a small share of it.
-        const CACHE_BYTES_PER_NODE: usize = 4096;
+        const CACHE_BYTES_PER_NODE: usize = 2048;
         ChainOptions {
             keep_states: self.prune_blocks,
             verify_pow: self.verify_pow,

@@ -17,17 +17,21 @@ use super::tree::{LEVELS, Shape, Tree};
 use crate::StorageError;
 
 const LAST: usize = LEVELS - 1;
-/// A level may have this fraction of the next one.
-const RATIO: u64 = 6;
-/// A level with a smaller limit stays empty.
-const MIN_LEVEL_BYTES: u64 = 16 << 20;
+/// Tests reach each kind of merge with a small tree.
+const MIB: u64 = if cfg!(test) { 1 << 9 } else { 1 << 20 };
+/// A level may have this fraction of the next one. A low ratio rewrites each entry least often.
+const MIN_RATIO: u64 = 4;
+/// The ratio rises in a tree whose first level would exceed this, because each merge of level 0 rewrites that level.
+const MAX_FIRST_BYTES: u64 = 256 * MIB;
+/// A level with a smaller limit stays empty. One merge of level 0 would overfill it.
+const MIN_LEVEL_BYTES: u64 = 64 * MIB;
 /// Level 0 is merged at this number of flushes.
 const FLUSHES: usize = 4;
 /// A further flush waits for that merge.
 const MAX_FLUSHES: usize = 12;
 /// A merge into a larger level takes only some files. That bounds its time, and the free space that it needs.
-const WHOLE_LEVEL_BYTES: u64 = 1 << 30;
-const MIN_FILE_BYTES: u64 = 64 << 20;
+const WHOLE_LEVEL_BYTES: u64 = 1024 * MIB;
+const MIN_FILE_BYTES: u64 = 64 * MIB;
 /// Files grow with the tree, because lsm-tree needs cubic time in their number to choose some.
 const FILES_PER_LEVEL: u64 = 512;
 /// One thread is left for level 0 during a long merge.
@@ -107,7 +111,10 @@ impl Shared {
 
 /// The level that is furthest above its limit, and the level that takes its entries.
 fn next(shape: Shape, busy: [bool; LEVELS]) -> Option<(usize, usize)> {
-    let limit = |level: usize| (level..LAST).fold(shape.bytes[LAST], |bytes, _| bytes / RATIO);
+    let share =
+        |level: usize, ratio| (level..LAST).fold(shape.bytes[LAST], |bytes, _| bytes / ratio);
+    let ratio = (MIN_RATIO..u64::MAX).find(|ratio| share(1, *ratio) <= MAX_FIRST_BYTES)?;
+    let limit = |level| share(level, ratio);
     let is_used = |level: &usize| shape.bytes[*level] > 0 || limit(*level) >= MIN_LEVEL_BYTES;
     let top = (1..LAST).find(is_used).unwrap_or(LAST);
     let percent = |level: usize| shape.bytes[level] * 100 / limit(level).max(1);
@@ -143,22 +150,66 @@ fn merge(tree: &Tree, from: usize, to: usize) -> Result<(), StorageError> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::{BTreeMap, BTreeSet};
+
+    use alloy_primitives::keccak256;
+
     use super::*;
+    use crate::{
+        store::{LAST_KEY, batch::Rows},
+        tables::Table,
+    };
+
+    #[test]
+    fn a_large_tree_merges_parts_of_its_levels_and_keeps_the_newest_values() {
+        let folder = tempfile::tempdir().unwrap();
+        let tree = Tree::open(folder.path(), 0, Arc::default()).unwrap();
+        let files = || {
+            let size = |name: &str| folder.path().join(name).metadata().unwrap().len();
+            tree.pin().unwrap().0.names().map(|name| (size(&name), name)).collect::<BTreeSet<_>>()
+        };
+        let (mut expected, mut partial) = (BTreeMap::new(), 0);
+        for flush in 0..200_u32 {
+            let mut rows = Rows::default();
+            for index in 100 * flush..100 * (flush + 1) {
+                let key = keccak256(if index % 4 == 0 { index / 3 } else { index }.to_be_bytes());
+                let words = (0..12).map(|word| keccak256((12 * index + word).to_le_bytes()));
+                let value = (index % 8 != 0).then(|| words.flatten().collect::<Vec<_>>());
+                rows[Table::Codes as usize].insert(key.0.into(), value.clone().map(Into::into));
+                expected.insert(key.to_vec(), value);
+            }
+            tree.write(rows);
+            tree.flush().unwrap();
+            while let Some((from, to)) = next(tree.shape(), [false; LEVELS]) {
+                let (before, bytes) = (files(), tree.shape().bytes);
+                merge(&tree, from, to).unwrap();
+                assert!(tree.shape().bytes[from] < bytes[from], "{from} of {bytes:?}");
+                let written: u64 = files().difference(&before).map(|it| it.0).sum();
+                partial += usize::from(written < bytes[to] / 8);
+            }
+        }
+        assert!(partial > 20, "{partial}");
+        let found = tree.snapshot().range(Table::Codes, &[], LAST_KEY).map(Result::unwrap);
+        let expected = expected.into_iter().filter_map(|(key, value)| Some((key, value?)));
+        assert!(found.map(|(key, value)| (key.to_vec(), value.to_vec())).eq(expected));
+    }
 
     #[test]
     fn the_fullest_free_level_is_merged() {
         for (flushes, mib, busy, expected) in [
             (3, [0, 0, 0], None, None),
             (4, [0, 0, 50], None, Some((0, 6))),
-            (4, [0, 0, 100], None, Some((0, 5))),
-            (4, [0, 50, 600], None, Some((0, 4))),
-            (4, [0, 200, 600], None, Some((5, 6))),
-            (4, [0, 200, 600], Some(6), Some((0, 4))),
+            (4, [0, 0, 300], None, Some((0, 5))),
+            (4, [0, 50, 1200], None, Some((0, 4))),
+            (4, [0, 400, 1200], None, Some((5, 6))),
+            (4, [0, 400, 1200], Some(6), Some((0, 4))),
+            // Terabytes need a higher ratio.
+            (0, [0, 600_000, 4_000_000], None, Some((5, 6))),
             // After the tree has shrunk, new entries must not pass older ones.
             (8, [1, 1, 50], None, Some((0, 4))),
             (0, [9, 1, 50], None, Some((4, 5))),
         ] {
-            let bytes = [0, 0, 0, 0, mib[0], mib[1], mib[2]].map(|it: u64| it << 20);
+            let bytes = [0, 0, 0, 0, mib[0], mib[1], mib[2]].map(|it: u64| it * MIB);
             let busy = std::array::from_fn(|level| Some(level) == busy);
             assert_eq!(next(Shape { bytes, flushes }, busy), expected, "{flushes} {mib:?}");
         }

@@ -4,6 +4,7 @@
 //! each later memtable and file, and its reads would wait while a compaction syncs the manifest.
 
 use std::{
+    cell::LazyCell,
     fs, io,
     ops::Bound,
     path::{Path, PathBuf},
@@ -14,12 +15,12 @@ use std::{
 };
 
 use lsm_tree::{
-    AbstractTree as _, AnyTree, Cache, Config, DescriptorTable, InternalValue, SeqNo,
-    SequenceNumberCounter, Slice,
+    AbstractTree as _, AnyTree, Cache, CompressionType, Config, DescriptorTable, InternalValue,
+    SeqNo, SequenceNumberCounter, Slice,
     compaction::{
         CompactionFilter, CompactionStrategy, Factory, ItemAccessor, Verdict, filter::Context,
     },
-    config::PinningPolicy,
+    config::{CompressionPolicy, PinningPolicy},
     table::filter::standard_bloom,
 };
 use smallvec::SmallVec;
@@ -29,6 +30,7 @@ use super::{
     batch::Rows,
     faults::{Faults, is_loss},
     manifest,
+    row_cache::RowCache,
 };
 use crate::{StorageError, tables::Table};
 
@@ -36,6 +38,8 @@ use crate::{StorageError, tables::Table};
 const OPEN_FILES: usize = 256;
 /// No snapshot needs an old entry from a new file.
 const KEEPS_NO_OLD_ENTRY: SeqNo = SeqNo::MAX;
+/// The share of the cache for single values. Pages get the rest.
+const ROW_SHARE: usize = 3;
 pub(super) const LEVELS: usize = 7;
 
 #[derive(Clone)]
@@ -44,6 +48,7 @@ pub(super) struct Tree {
     sequence: SequenceNumberCounter,
     folder: Arc<Path>,
     stop: Stop,
+    rows: Arc<RowCache>,
     pub(super) faults: Arc<Faults>,
 }
 
@@ -62,6 +67,8 @@ pub(super) struct Snapshot {
     get: Box<Get>,
     range: Box<dyn Fn(Key, Key) -> Entries + Send + Sync>,
     files: Arc<Files>,
+    rows: Arc<RowCache>,
+    commit: u64,
     pub(super) bytes: u64,
 }
 
@@ -93,9 +100,11 @@ impl Tree {
         // Only level 0 has its indices and Bloom filters in memory. The cache takes pages of the others.
         let (pinned, paged) =
             (PinningPolicy::new([true, false]), PinningPolicy::new([false, true]));
+        let row_bytes = cache_bytes / ROW_SHARE;
         let opened = Config::new(folder, sequence.clone(), SequenceNumberCounter::default())
-            .use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes as u64)))
+            .use_cache(Arc::new(Cache::with_capacity_bytes((cache_bytes - row_bytes) as u64)))
             .use_descriptor_table(Some(Arc::new(DescriptorTable::new(OPEN_FILES))))
+            .data_block_compression_policy(CompressionPolicy::all(CompressionType::Lz4))
             .index_block_pinning_policy(pinned.clone())
             .filter_block_pinning_policy(pinned)
             .index_block_partitioning_policy(paged.clone())
@@ -109,7 +118,8 @@ impl Tree {
                 .unwrap_or_else(|| faults.damaged(folder, error)),
         })?;
         sequence.set(tree.get_highest_seqno().map_or(1, |highest| highest + 1));
-        Ok(Self { tree, sequence, folder: folder.into(), stop, faults })
+        let rows = Arc::new(RowCache::new(row_bytes));
+        Ok(Self { tree, sequence, folder: folder.into(), stop, rows, faults })
     }
 
     /// No write or flush may run meanwhile.
@@ -141,6 +151,8 @@ impl Tree {
             get: Box::new(get),
             range: Box::new(range),
             files,
+            rows: Arc::clone(&self.rows),
+            commit: self.rows.last_commit(),
             bytes: self.tree.disk_space(),
         }
     }
@@ -153,9 +165,13 @@ impl Tree {
     /// Adds entries to the memtable, and returns its size in bytes.
     pub(super) fn write(&self, rows: Rows) -> u64 {
         let (memtable, sequence) = (self.tree.active_memtable(), self.sequence.next());
+        let commit = LazyCell::new(|| self.rows.begin_commit());
         for (table, rows) in Table::ALL.into_iter().zip(rows) {
             for (key, value) in rows {
                 let key = Slice::from(&*key_in(table, &key));
+                if RowCache::takes(table) {
+                    self.rows.put(*commit, &key, value.clone());
+                }
                 memtable.insert(match value {
                     Some(value) => InternalValue::from_components(
                         key,
@@ -228,8 +244,13 @@ impl Tree {
 impl Snapshot {
     pub(super) fn get(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
         let key = key_in(table, key);
-        let entry = (self.get)(&key).map_err(|error| self.files.blame(error, &key, &key))?;
-        Ok(entry.filter(|it| !it.is_tombstone()).map(|it| Value::Shared(it.value)))
+        let read = || match (self.get)(&key) {
+            Ok(entry) => Ok(entry.filter(|it| !it.is_tombstone()).map(|it| it.value)),
+            Err(error) => Err(self.files.blame(error, &key, &key)),
+        };
+        let value =
+            if RowCache::takes(table) { self.rows.get(self.commit, &key, read) } else { read() };
+        Ok(value?.map(Value::Shared))
     }
 
     pub(super) fn range(&self, table: Table, first: &[u8], last: &[u8]) -> Entries {

@@ -1,0 +1,96 @@
+//! The newest values of often used keys. A lookup in the tree asks each level, and gets slower as the history grows.
+//!
+//! Each commit replaces its keys here, so an entry is right for all snapshots from its own commit on.
+
+use lsm_tree::Slice;
+use parking_lot::RwLock;
+use quick_cache::{Weighter, sync::Cache};
+
+use crate::tables::Table;
+
+/// The memory of an entry without its key and value.
+const ENTRY_BYTES: usize = 128;
+
+pub(super) struct RowCache {
+    rows: Cache<Box<[u8]>, Row, Bytes>,
+    /// The number of the last commit that has begun.
+    commit: RwLock<u64>,
+}
+
+#[derive(Clone)]
+struct Row {
+    since: u64,
+    value: Option<Slice>,
+}
+
+#[derive(Clone)]
+struct Bytes;
+
+impl Weighter<Box<[u8]>, Row> for Bytes {
+    fn weight(&self, key: &Box<[u8]>, row: &Row) -> u64 {
+        (ENTRY_BYTES + key.len() + row.value.as_deref().map_or(0, <[u8]>::len)) as u64
+    }
+}
+
+impl RowCache {
+    pub(super) fn new(bytes: usize) -> Self {
+        let rows = Cache::with_weighter(bytes / (2 * ENTRY_BYTES), bytes as u64, Bytes);
+        Self { rows, commit: RwLock::new(0) }
+    }
+
+    pub(super) const fn takes(table: Table) -> bool {
+        matches!(table, Table::Accounts | Table::Slots | Table::Nodes | Table::Blocks)
+    }
+
+    pub(super) fn last_commit(&self) -> u64 {
+        *self.commit.read()
+    }
+
+    /// Begins a commit, which then [puts](Self::put) each of its keys.
+    pub(super) fn begin_commit(&self) -> u64 {
+        let mut commit = self.commit.write();
+        *commit += 1;
+        *commit
+    }
+
+    pub(super) fn put(&self, commit: u64, key: &[u8], value: Option<Slice>) {
+        self.rows.insert(key.into(), Row { since: commit, value });
+    }
+
+    /// The value after `commit`. `read` finds it in the tree.
+    pub(super) fn get<E>(
+        &self,
+        commit: u64,
+        key: &[u8],
+        read: impl FnOnce() -> Result<Option<Slice>, E>,
+    ) -> Result<Option<Slice>, E> {
+        if let Some(row) = self.rows.get(key).filter(|row| row.since <= commit) {
+            return Ok(row.value);
+        }
+        let (value, last) = (read()?, self.commit.read());
+        if *last == commit {
+            // Without a copy, the value would keep its whole page in memory.
+            self.put(commit, key, value.as_deref().map(Slice::from));
+        }
+        Ok(value)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_reader_neither_sees_nor_undoes_a_later_commit() {
+        let (cache, old) = (RowCache::new(1 << 20), Ok(Some(Slice::from("old"))));
+        let overtaken = || {
+            cache.put(cache.begin_commit(), b"key", None);
+            old.clone()
+        };
+        assert_eq!(cache.get(0, b"key", overtaken), old);
+        assert_eq!(cache.get(0, b"key", || Err("read")), Err("read"));
+        assert_eq!(cache.get(1, b"key", || Err("read")), Ok(None));
+        assert_eq!(cache.get(1, b"other", || old.clone()), old);
+        assert_eq!(cache.get(cache.begin_commit(), b"other", || Err("read")), old);
+    }
+}
