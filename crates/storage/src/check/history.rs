@@ -35,7 +35,10 @@ impl View {
                 }
                 count += 1;
             }
-            if let Some(first) = self.tables.number(Table::Tries, block.to_be_bytes())? {
+            if let Some(first) = self.tables.number(Table::Tries, block.to_be_bytes())?
+                // The oldest group can start with expired blocks.
+                && !self.lacks(first.saturating_sub(1))
+            {
                 self.check_root(first.saturating_sub(1), root.as_deref())?;
             }
         }

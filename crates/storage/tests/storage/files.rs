@@ -244,3 +244,15 @@ fn a_migration_continues_after_each_step_and_replaces_no_chain() {
     let error = Database::create(mixed.path(), &genesis().0, OPTIONS).unwrap_err().to_string();
     assert!(error.contains("is missing"), "{error}");
 }
+
+#[test]
+fn a_group_whose_first_blocks_have_expired_passes_the_check() {
+    let (_folder, database, steps) = chain(270);
+    commit_all(&database, &steps[..2]).unwrap();
+    commit_all(&database, &steps[2..]).unwrap();
+    let mut writer = database.writer().unwrap();
+    assert!(!writer.expire(265, 265).unwrap());
+    writer.commit(Durability::Durable).unwrap();
+    assert!(database.view().unwrap().lacks(2));
+    database.check(|_| {}).unwrap();
+}
