@@ -268,6 +268,21 @@ impl AddressIndex {
         self.part_at(number, chain)
     }
 
+    /// Removes the runs that end before block `number`. Later runs reuse their space.
+    #[doc(hidden)]
+    pub fn expire(&mut self, number: u64) -> Result<(), StorageError> {
+        loop {
+            let runs = self.redb.begin_read()?.open_table(RUNS)?;
+            let first = runs.first()?.map_or(0, |(first, _)| first.value());
+            let Some(run) = Run::before(&runs, first)?.filter(|run| run.last < number) else {
+                return Ok(());
+            };
+            let transaction = self.begin_write()?;
+            run.take(&transaction)?;
+            transaction.commit()?;
+        }
+    }
+
     /// Returns the transactions of an indexed part that have one of `terms`, in the order of the chain.
     ///
     /// # Errors

@@ -125,4 +125,8 @@ fn the_index_of_addresses_loses_few_blocks_and_survives_damage() {
     assert_eq!(added(&chain), 8);
     fs::write(folder.path().join("addresses-2.redb"), "no index").unwrap();
     assert_eq!(added(&chain), 5000);
+    for (first, removed) in [(4999, 0), (5000, 5000)] {
+        AddressIndex::open(&database).unwrap().expire(first).unwrap();
+        assert_eq!(added(&chain), removed);
+    }
 }

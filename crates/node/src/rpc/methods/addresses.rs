@@ -134,7 +134,9 @@ impl<'c> Search<'c> {
         call.node.addresses.is_used.store(true, Ordering::Relaxed);
         let index = call.node.addresses.index.try_lock_until(call.deadline.at());
         let mut index = index.ok_or(call.deadline.error())?;
-        let hashes = |number| view.hash(number);
+        // The start of a run can have expired.
+        let hashes =
+            |number| if view.stored().lacks(number) { Ok(None) } else { view.hash(number) };
         let Some(next) = self.order.next(&mut self.left.clone()) else { return Ok(()) };
         let part = with_index(call, &mut index, |index| index.part_at(next, &hashes))?;
         let (first, last) = self.left.clone().into_inner();
@@ -142,6 +144,7 @@ impl<'c> Search<'c> {
         if !part.is_indexed {
             let (blocks, entries) = self.collect(blocks)?;
             self.step = MAX_STEP.min(2 * self.step);
+            with_index(call, &mut index, |index| index.expire(view.complete_from()))?;
             return with_index(call, &mut index, |index| index.add(blocks, entries, &hashes));
         }
         let mut places = with_index(call, &mut index, |index| index.find(&part, &self.terms))?;

@@ -89,7 +89,16 @@ fn page(
     let (mut pages, mut count, mut reached_end) = (Vec::new(), 0, range.is_empty());
     let mut search = Search::new(call, view, terms, range, order);
     while count < size && !reached_end {
-        let hit = search.next_hit()?;
+        let hit = match search.next_hit() {
+            // The next page gets the error.
+            Err(RpcError::Storage(error))
+                if count > 0
+                    && matches!(error.kind(), warpline_storage::StorageErrorKind::Expired(_)) =>
+            {
+                break;
+            }
+            hit => hit?,
+        };
         reached_end = hit.as_ref().is_none_or(|(number, _)| *number == end);
         let Some((number, mut indices)) = hit else { break };
         count += indices.len();
