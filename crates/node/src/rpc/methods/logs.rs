@@ -1,6 +1,6 @@
 //! `eth_getLogs`, and the filters that select logs.
 
-use std::ops::RangeInclusive;
+use std::{convert::Infallible, ops::RangeInclusive};
 
 use alloy_eips::BlockNumberOrTag;
 use alloy_primitives::{Address, B256};
@@ -143,30 +143,35 @@ impl LogFilter {
         receipts: &[Receipt],
         is_removed: bool,
     ) -> Vec<rpc::Log> {
-        self.among(block, receipts.iter().map(Receipt::logs), is_removed)
+        let receipts = receipts.iter().map(Receipt::logs).take(block.transactions.len());
+        let start = |index, before| Ok(RpcLogs::new(block, index, before).removed(is_removed));
+        let Ok(found) = self.among::<Infallible>(receipts, start);
+        found
     }
 
-    /// As [`logs_of`](Self::logs_of), from the logs of each receipt.
-    fn among<'l>(
+    /// As [`logs_of`](Self::logs_of), from the logs of each receipt. `start` gets the index of a transaction with a
+    /// matching log, and the number of logs before it.
+    fn among<'l, E>(
         &self,
-        block: &RecoveredBlock,
         receipts: impl Iterator<Item = &'l [alloy_primitives::Log]>,
-        is_removed: bool,
-    ) -> Vec<rpc::Log> {
+        start: impl Fn(usize, usize) -> Result<RpcLogs, E>,
+    ) -> Result<Vec<rpc::Log>, E> {
         let mut found = Vec::new();
         let mut logs_before = 0;
-        for (index, receipt) in receipts.enumerate().take(block.transactions.len()) {
-            let mut logs = RpcLogs::new(block, index, logs_before).removed(is_removed);
-            for log in receipt {
-                if self.matches(log) {
-                    found.push(logs.next(log.clone()));
-                } else {
-                    logs.skip();
+        for (index, receipt) in receipts.enumerate() {
+            if let Some(first) = receipt.iter().position(|log| self.matches(log)) {
+                let mut logs = start(index, logs_before + first)?;
+                for log in &receipt[first..] {
+                    if self.matches(log) {
+                        found.push(logs.next(log.clone()));
+                    } else {
+                        logs.skip();
+                    }
                 }
             }
             logs_before += receipt.len();
         }
-        found
+        Ok(found)
     }
 
     /// The blocks to which the numbers of the filter limit it. Tags are no limit.
@@ -338,17 +343,17 @@ fn logs_of_block(
 ) -> Result<(Vec<rpc::Log>, u64), RpcError> {
     let block = view.parts(number)?.ok_or_else(|| blocks::missing(number))?;
     let receipts = block.logs()?;
-    let Some(last) = receipts.iter().rposition(|logs| logs.iter().any(|log| filter.matches(log)))
-    else {
+    if !receipts.iter().any(|logs| logs.iter().any(|log| filter.matches(log))) {
         let items: usize = receipts.iter().map(|logs| 1 + logs.len()).sum();
         return Ok((Vec::new(), BLOCK_WORK + ITEM_WORK * items as u64));
-    };
+    }
     if block.transaction_count() != receipts.len() {
         let (transactions, receipts) = (block.transaction_count(), receipts.len());
         let problem = Inconsistency::Receipts { transactions, receipts };
         return Err(RpcError::Inconsistent { number, problem });
     }
-    Ok((filter.among(&*block.with_first(last + 1)?, receipts.iter().map(|logs| &**logs), false), 0))
+    let start = |index, before| RpcLogs::read(&block, index, before);
+    Ok((filter.among(receipts.iter().map(|logs| &**logs), start)?, 0))
 }
 
 /// Returns all logs that match `filter`. After a limit, the error names a range that stays below it.

@@ -356,6 +356,15 @@ impl RpcLogs {
         Mined::of(block, index).logs(logs_before)
     }
 
+    /// As [`new`](Self::new), and decodes only this transaction.
+    pub(super) fn read(
+        block: &BlockParts<'_>,
+        index: usize,
+        logs_before: usize,
+    ) -> Result<Self, RpcError> {
+        Ok(Mined::read(block, index)?.logs(logs_before))
+    }
+
     /// Marks the logs as removed: their block is no longer part of the chain.
     pub(super) const fn removed(self, is_removed: bool) -> Self {
         Self { is_removed, ..self }
