@@ -301,7 +301,7 @@ impl Sequencer {
         };
         let added: Vec<_> = transactions.into_iter().map(add).collect();
         if let Some(journal) = &mut *self.shared.journal.lock() {
-            journal.add(&new, &pool, self.shared.reader.health());
+            journal.add(&new, self.shared.reader.health());
         }
         drop(pool);
         self.shared.tell_dropped(dropped.into_iter().map(|(it, why)| (it, why.into())).collect());

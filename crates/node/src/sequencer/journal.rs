@@ -1,6 +1,6 @@
 //! Keeps the mempool through a restart, in the file `mempool` of the data directory.
 //!
-//! Each record has accepted transactions, and is written before their sender gets the answer. The file is not synced,
+//! Each record has accepted transactions, and is written before their sender gets the answer. It is not synced,
 //! so a power failure can lose the newest ones. At the start, the pool checks all of them again.
 
 use std::{
@@ -14,11 +14,7 @@ use alloy_primitives::Bytes;
 use warpline_storage::StorageError;
 
 use super::Sequencer;
-use crate::{
-    Concern, Health,
-    chain::log,
-    pool::{Pool, PooledTransaction},
-};
+use crate::{Concern, Health, chain::log, pool::PooledTransaction};
 
 const FILE_NAME: &str = "mempool";
 /// The file starts again after it has grown by this much, and by its size at the last start.
@@ -30,6 +26,8 @@ pub(super) struct Journal {
     /// `None` after a failure, until the whole pool is written again.
     file: Option<File>,
     room_bytes: usize,
+    /// The records that have come since a new file was begun.
+    backlog: Option<Vec<u8>>,
 }
 
 fn records(transactions: &[Arc<PooledTransaction>]) -> Vec<u8> {
@@ -37,25 +35,36 @@ fn records(transactions: &[Arc<PooledTransaction>]) -> Vec<u8> {
 }
 
 impl Journal {
-    /// Saves transactions that `pool` has accepted.
-    pub(super) fn add(&mut self, new: &[Arc<PooledTransaction>], pool: &Pool, health: &Health) {
+    /// Saves transactions that the pool has accepted.
+    pub(super) fn add(&mut self, new: &[Arc<PooledTransaction>], health: &Health) {
         let records = records(new);
-        let saved = match (&mut self.file, self.room_bytes.checked_sub(records.len())) {
-            (Some(file), Some(room)) => file.write_all(&records).map(|()| self.room_bytes = room),
-            _ => self.rewrite(pool).map(|()| health.clear(Concern::Mempool)),
-        };
-        if let Err(error) = saved {
+        self.room_bytes = self.room_bytes.saturating_sub(records.len());
+        self.backlog.iter_mut().for_each(|backlog| backlog.extend(&records));
+        if let Some(Err(error)) = self.file.as_mut().map(|file| file.write_all(&records)) {
             self.file = None;
-            health.raise(Concern::Mempool, format_args!("{}: {error}", self.path.display()));
+            self.report(&error, health);
         }
     }
 
-    fn rewrite(&mut self, pool: &Pool) -> io::Result<()> {
-        let (new, records) = (self.path.with_extension("new"), records(&pool.transactions()));
-        let mut file = File::create(&new)?;
-        file.write_all(&records)?;
-        fs::rename(new, &self.path)?;
-        (self.file, self.room_bytes) = (Some(file), GROWTH_BYTES + records.len());
+    fn report(&self, error: &io::Error, health: &Health) {
+        health.raise(Concern::Mempool, format_args!("{}: {error}", self.path.display()));
+    }
+
+    /// Returns the path for a new file, if one is due.
+    fn begin_file(&mut self, is_forced: bool) -> Option<PathBuf> {
+        let is_due = is_forced || self.file.is_none() || self.room_bytes == 0;
+        (is_due && self.backlog.is_none()).then(|| {
+            self.backlog = Some(Vec::new());
+            self.path.with_extension("new")
+        })
+    }
+
+    /// Puts a new file in the place of the old one.
+    fn end_file(&mut self, path: &Path, file: io::Result<File>, bytes: usize) -> io::Result<()> {
+        let (backlog, mut file) = (self.backlog.take(), file?);
+        file.write_all(&backlog.unwrap_or_default())?;
+        fs::rename(path, &self.path)?;
+        (self.file, self.room_bytes) = (Some(file), GROWTH_BYTES + bytes);
         Ok(())
     }
 }
@@ -74,19 +83,57 @@ impl Sequencer {
             (0, 0) => {}
             (transactions, 0) => tracing::info!(transactions, "restored the mempool"),
             (transactions, dropped) => {
-                tracing::warn!(transactions, dropped, "restored the mempool within its limits")
+                let old = path.with_extension("old");
+                fs::copy(&path, &old).map_err(|source| StorageError::Io { path: old, source })?;
+                let advice = "to get all back, stop the node, rename mempool.old to mempool, and raise the --txpool limits";
+                tracing::warn!(transactions, dropped, "restored a part of the mempool: {advice}");
             }
         }
-        *self.shared.journal.lock() = Some(Journal { path, file: None, room_bytes: 0 });
+        *self.shared.journal.lock() =
+            Some(Journal { path, file: None, room_bytes: 0, backlog: None });
+        self.save_pool(true);
         Ok(())
     }
 
-    /// Writes the pool again if a write has failed, or if the node `stops`.
-    pub(crate) fn save_pool(&self, stops: bool) {
-        let pool = self.shared.pool.lock();
-        if let Some(journal) = &mut *self.shared.journal.lock() {
-            journal.file.take_if(|_| stops);
-            journal.add(&[], &pool, self.shared.reader.health());
+    /// Writes the whole pool to a new file, if the old one has grown or failed. No sender waits for that.
+    pub(crate) fn save_pool(&self, is_forced: bool) {
+        let (pool, journal) = (self.shared.pool.lock(), &self.shared.journal);
+        let Some(path) = journal.lock().as_mut().and_then(|it| it.begin_file(is_forced)) else {
+            return;
+        };
+        let transactions = pool.transactions();
+        drop(pool);
+        let (records, health) = (records(&transactions), self.shared.reader.health());
+        let file = File::create(&path).and_then(|mut file| {
+            file.write_all(&records)?;
+            // Otherwise, a power failure could leave an empty file in the place of all transactions.
+            file.sync_data().map(|()| file)
+        });
+        if let Some(journal) = &mut *journal.lock() {
+            match journal.end_file(&path, file, records.len()) {
+                Ok(()) => health.clear(Concern::Mempool),
+                Err(error) => journal.report(&error, health),
+            }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_file_gets_the_backlog_and_a_failed_one_is_tried_again() {
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join(FILE_NAME);
+        let mut journal = Journal { path: path.clone(), file: None, room_bytes: 0, backlog: None };
+        let new = journal.begin_file(false).unwrap();
+        assert_eq!(journal.begin_file(true), None);
+        journal.end_file(&new, Err(io::ErrorKind::StorageFull.into()), 0).unwrap_err();
+        assert_eq!(journal.begin_file(false).as_ref(), Some(&new));
+        journal.backlog = Some(b"meanwhile".to_vec());
+        journal.end_file(&new, File::create(&new), 0).unwrap();
+        assert_eq!(fs::read(path).unwrap(), b"meanwhile");
+        assert_eq!(journal.begin_file(false), None);
     }
 }

@@ -81,7 +81,7 @@ async fn measure_tables(database: Database) {
     }
 }
 
-/// Measures the head and the mempool, and saves the mempool again after a full disk.
+/// Measures the head and the mempool, and renews the file of the mempool.
 pub(super) async fn tend(sequencer: &Sequencer) -> Infallible {
     loop {
         let sequencer = sequencer.clone();
