@@ -94,7 +94,7 @@ pub(crate) enum FollowError {
     Lacks(B256),
     #[error(
         "the finalized block {} ({}) is not part of the other node's chain. If that node has lost blocks, start it \
-         with --peer and the URL of this one. To give the block up, run `warpline db rewind` here",
+         with --peer and the URL of this one. If it has made other blocks, one of the two needs `warpline db rewind`",
         .0.number, .0.hash
     )]
     LacksFinal(BlockNumHash),

@@ -54,11 +54,16 @@ impl Cluster {
     }
 
     fn start(&self, machine: usize) -> Node {
+        self.start_with(machine, &[])
+    }
+
+    fn start_with(&self, machine: usize, options: &[&str]) -> Node {
         let path = |name: &str| self.path().join(name).display().to_string();
         let (genesis, keys) = (path("genesis.json"), path(&format!("{machine}.pem")));
         let chain = ["--chain", &genesis, "--mine", "auto"];
         let member = ["--cluster.listen", ADDRESSES[machine], "--cluster.keys", &keys];
-        let mut node = Node::start(path(&machine.to_string()).as_ref(), &[chain, member].concat());
+        let mut node =
+            Node::start(path(&machine.to_string()).as_ref(), &[&chain, &member, options].concat());
         // A full pipe would stop the node.
         let mut log = node.child.stderr.take().unwrap();
         thread::spawn(move || io::copy(&mut log, &mut io::sink()));
@@ -136,7 +141,7 @@ fn an_operator_builds_changes_and_recovers_a_cluster() {
 }
 
 #[test]
-fn the_killed_cluster_of_an_earlier_release_continues() {
+fn the_killed_cluster_of_an_earlier_release_continues_and_heals_a_member() {
     for name in ["420feae/cluster", "44ca2118/cluster"] {
         let cluster = Cluster::new(sample(name));
         let old = read_json(&cluster.path().join("status.json"));
@@ -148,6 +153,13 @@ fn the_killed_cluster_of_an_earlier_release_continues() {
         }
         let receipt = send_next(&nodes[1], cluster.path());
         nodes.iter().for_each(|node| assert_has(node, &receipt));
+
+        let [damaged, _second, _third] = nodes;
+        drop(damaged);
+        fs::write(cluster.path().join("0/warpline.db/tree/current"), "damaged").unwrap();
+        let healed = cluster.start_with(0, &["--db.heal"]);
+        assert_has(&healed, &receipt);
+        assert_eq!(voters(&cluster.wait_for(0, |_| true)), voters(&old));
     }
 }
 

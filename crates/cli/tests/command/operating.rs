@@ -1,7 +1,13 @@
 //! A sequencer and its followers over time: restarts, damage, expiry, and a way back.
 #![cfg(all(unix, feature = "rpc"))]
 
-use std::{fs, os::unix::fs::MetadataExt as _, path::Path};
+use std::{
+    fs,
+    os::unix::fs::MetadataExt as _,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::Path,
+    process::Command,
+};
 
 use alloy_primitives::{Address, B256, U64};
 use serde_json::{Value, json};
@@ -98,6 +104,8 @@ fn a_payroll_survives_a_killed_sequencer() {
     let maker = world.start("maker", "--mine 60m");
     (0..500).for_each(|nonce| assert_eq!(maker.send(nonce)["result"], json!(payment(nonce).hash)));
     drop(maker);
+    drop(world.start("maker", "--mine 60m --txpool.max-count 10"));
+    fs::rename(world.path().join("maker/mempool.old"), world.path().join("maker/mempool")).unwrap();
     world.start("maker", "--mine auto").receipt(499);
     let limited = world.start("maker", "--mine 60m --txpool.max-account-slots 1");
     assert!(limited.send(500)["result"].is_string());
@@ -130,6 +138,16 @@ fn a_follower_turns_to_another_upstream_node_and_keeps_its_final_blocks() {
     let follower = world.start("follower", &following);
     follower.await_syncing("the finalized block 2");
     assert_eq!(follower.receipt(1), receipt);
+
+    // Neither the longer nor the shorter branch wins by itself.
+    drop(follower);
+    let shorter = world.start("follower", &format!("--mine auto --peer {}", maker.url()));
+    shorter.await_syncing("warpline db rewind 1`");
+    assert_eq!(shorter.receipt(1), receipt);
+    drop(maker);
+    world
+        .start("maker", &format!("--mine auto --peer {}", shorter.url()))
+        .await_syncing("warpline db rewind 1`");
 }
 
 #[test]
@@ -215,7 +233,16 @@ fn expired_data_gets_an_error_and_backups_share_their_files() {
     assert_eq!(fs::metadata(world.path().join("second").join(FIRST_SEGMENT)).unwrap().nlink(), 2);
     fs::remove_dir_all(world.path().join("first")).unwrap();
     run(world.path(), "db restore second --datadir window").success();
-    assert_eq!(world.start("window", "").receipt(1), new);
+    let search = |node: &Watched, blocks: [&Value; 2]| {
+        let filter = json!([{"fromBlock": blocks[0], "toBlock": blocks[1], "fromAddress": [payer().address]}]);
+        let answer = node.node.call("trace_filter", &filter);
+        answer["result"].as_array().unwrap_or_else(|| panic!("{answer}")).len()
+    };
+    let archive = world.start("window", "--http.api all");
+    assert_eq!(archive.receipt(1), new);
+    let head = result(&archive.node, "eth_blockNumber", &json!([]));
+    assert_eq!(search(&archive, [&json!("0x1"), &head]), 2);
+    drop(archive);
     world.damage("second");
     world.refuses("db restore second --datadir other", FIRST_SEGMENT);
 
@@ -242,4 +269,41 @@ fn expired_data_gets_an_error_and_backups_share_their_files() {
     }
     let waiting = window.node.call("eth_getTransactionReceipt", &json!([window.send(2)["result"]]));
     assert_eq!(waiting.get("result"), Some(&Value::Null), "{waiting}");
+    drop(window);
+    // The index of addresses has a run that starts with expired blocks.
+    let window = world.start("window", "--mine auto --history 64 --http.api all");
+    assert_eq!(search(&window, [&window.receipt(2)["blockNumber"]; 2]), 1);
+    let page =
+        result(&window.node, "ots_searchTransactionsBefore", &json!([payer().address, 0, 25]));
+    assert_eq!(
+        (&page["txs"][0]["hash"], &page["lastPage"]),
+        (&json!(payment(2).hash), &json!(false))
+    );
+}
+
+#[test]
+#[ignore = "needs faketime"]
+fn a_sequencer_waits_while_its_clock_is_ahead_of_its_peer() {
+    let (world, port) = (World::new(), free_port());
+    // With `faketime` as its parent, the node would outlive the test.
+    let library = Command::new("faketime")
+        .args(["-m", "-f", "-1d", "printenv", "LD_PRELOAD"])
+        .output()
+        .unwrap();
+    let mut late = Command::new(env!("CARGO_BIN_EXE_warpline"))
+        .args(
+            format!("node --chain genesis.json --datadir late --http --http.port {port}")
+                .split(' '),
+        )
+        .env("LD_PRELOAD", str::from_utf8(&library.stdout).unwrap().trim())
+        .envs([("FAKETIME", "-1d"), ("DONT_FAKE_MONOTONIC", "1")])
+        .current_dir(world.path())
+        .spawn()
+        .unwrap();
+    let maker = world.start("maker", &format!("--mine 10ms --peer http://127.0.0.1:{port}"));
+    let progress = catch_unwind(AssertUnwindSafe(|| maker.await_syncing("its clock is behind")));
+    late.kill().and_then(|()| late.wait()).unwrap();
+    assert_eq!(progress.unwrap()["currentBlock"], "0x0");
+    let _corrected = world.start("late", &format!("--http.port {port}"));
+    maker.await_block(1);
 }

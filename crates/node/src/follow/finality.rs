@@ -46,6 +46,11 @@ impl Followed {
         }
     }
 
+    /// Lets no import remove a block up to `number`.
+    pub(crate) fn keep_up_to(&self, number: u64) {
+        *self.last_final.lock() = Some(number);
+    }
+
     /// The last block that an upstream node or a consensus client has made final.
     pub(super) fn final_block(&self) -> Result<Option<BlockNumHash>, StorageError> {
         let view = self.reader.view();

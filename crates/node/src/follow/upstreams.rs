@@ -84,7 +84,12 @@ impl Upstreams {
         if head() == before
             && (latest > before || latest == before && current.1.elapsed() > PATIENCE)
         {
-            tracing::warn!(head = latest, "turning to another upstream node");
+            // A URL can contain a key. The first connection is the last `--follow`.
+            tracing::warn!(
+                position = if index == 0 { self.connections.len() } else { index },
+                head = latest,
+                "turning to another upstream node"
+            );
             *current = (index, Instant::now());
         }
         Ok(())

@@ -121,12 +121,27 @@ impl Maker {
     async fn round(&self, started: Instant, notes: &mut Notes) -> Result<bool, FollowError> {
         let anchor = self.sequencer.run(|builder| builder.chain().peg()?.last_anchor()).await?;
         let mut peers = self.ask_all(anchor, notes).await?;
+        // Without a peg, each block of each node is final. So only an operator can choose between two branches.
+        let is_all_final =
+            !self.is_in_cluster && self.sequencer.run(|it| it.chain().peg().is_none()).await?;
+        let binding = if is_all_final { peers.clone() } else { Vec::new() };
         loop {
+            if !self.shares_branch(&binding, notes).await? {
+                return Ok(false);
+            }
             let (own, head) = (self.standing(anchor)?, self.reader.view().head().hash);
             let index = match catch_up(own, &peers, started.elapsed() >= GRACE) {
                 CatchUp::Import(index) => index,
                 CatchUp::Wait => return Ok(false),
                 CatchUp::Done if self.is_in_cluster => return Ok(true),
+                // The notes say why the import has failed.
+                CatchUp::Done
+                    if binding
+                        .iter()
+                        .any(|it| matches!(it, Peer::Has(it) if it.head > own.head)) =>
+                {
+                    return Ok(false);
+                }
                 CatchUp::Done => {
                     self.sequencer.run(|it| it.chain().check_complete()).await??;
                     return self.has_right_clock(&peers, notes).await;
@@ -143,6 +158,9 @@ impl Maker {
                 continue;
             }
             self.reader.health().set_highest_block(claim.head);
+            if is_all_final {
+                self.peers[index].keep_up_to(own.head);
+            }
             let imported = import(&self.peers[index], claim.head).await;
             let reached = self.standing(anchor)?;
             if reached < own {
@@ -164,6 +182,23 @@ impl Maker {
                 None => return Ok(false),
             }
         }
+    }
+
+    /// False if one of the peers that have answered shows other blocks than this node.
+    async fn shares_branch(&self, peers: &[Peer], notes: &mut Notes) -> Result<bool, FollowError> {
+        for index in (0..peers.len()).filter(|index| peers[*index] != Peer::Failed) {
+            let (peer, reader) = (self.peers[index].clone(), self.reader.clone());
+            if let Some(last) = spawn_blocking(move || last_before_fork(&peer, &reader)).await? {
+                let advice =
+                    format!("run `warpline db rewind {last}` on the node whose blocks you give up");
+                notes.push((
+                    index,
+                    format!("it has other finalized blocks after block {last}: {advice}"),
+                ));
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     /// False if most of the peers that tell their time would refuse a new block as one from the future.
@@ -266,6 +301,19 @@ fn differing_block(peer: &Followed, reader: &ChainReader) -> Result<Option<u64>,
     let number = peer.remote.latest()?.min(reader.view().head_number());
     let hash = peer.remote.head(number)?.hash;
     Ok(reader.view().hash(number)?.is_some_and(|own| own != hash).then_some(number))
+}
+
+/// The last common block, if later ones differ. A block that one of the nodes cannot show counts as common.
+fn last_before_fork(peer: &Followed, reader: &ChainReader) -> Option<u64> {
+    let (mut common, mut other) = (0, differing_block(peer, reader).ok()??);
+    while common + 1 < other {
+        let middle = u64::midpoint(common, other);
+        match (peer.remote.head(middle), reader.view().hash(middle)) {
+            (Ok(head), Ok(Some(own))) if head.hash != own => other = middle,
+            _ => common = middle,
+        }
+    }
+    Some(common)
 }
 
 /// Asks a peer for the rank of its chain.

@@ -221,3 +221,14 @@ async fn an_agreed_block_is_void_only_if_its_credits_are_wrong() {
     *bitcoin.height.lock() = 2;
     assert!(matches!(apply(credits(0, 2)).await, Ok(Verdict::Applied)));
 }
+
+#[tokio::test]
+async fn a_clock_far_ahead_of_bitcoin_holds_a_sequencer_back() {
+    let (bitcoin, config) = (Bitcoin::at(1), SequencerConfig::default());
+    let config = SequencerConfig { mining: warpline_node::Mining::Manual, ..config };
+    let (sequencer, _) = Sequencer::start(bound(None, &bitcoin), config).unwrap();
+    for (hours, expected) in [(25, true), (3, false)] {
+        *bitcoin.time.lock() = Some(sequencer.clock().now() - hours * 3600);
+        assert_eq!(sequencer.run(|builder| builder.is_held_back()).await.unwrap(), expected);
+    }
+}

@@ -25,6 +25,7 @@ pub(crate) const USER: Address = Address::repeat_byte(7);
 #[derive(Debug, Default)]
 pub(crate) struct Bitcoin {
     pub(crate) height: Mutex<u8>,
+    pub(crate) time: Mutex<Option<u64>>,
     pub(crate) anchor: Mutex<Option<BlockNumHash>>,
     /// The key of the only block maker.
     pub(crate) maker: Option<B256>,
@@ -83,6 +84,10 @@ impl PegRules for Bitcoin {
 
     fn check_connection(&self) -> Result<(), PegError> {
         Ok(())
+    }
+
+    fn bitcoin_time(&self) -> Option<u64> {
+        *self.time.lock()
     }
 
     fn anchor_at(&self, number: u64) -> Option<B256> {
