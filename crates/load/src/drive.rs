@@ -334,6 +334,8 @@ fn flood(
 ) -> Result<Tally, LoadError> {
     let mut tally = Tally::default();
     for (batch, due) in batches {
+        // A fixed rate leaves time for this, and can run for hours.
+        due.inspect(|_| lane.stock(batch));
         while let Some(left) = due.and_then(|due| due.checked_duration_since(Instant::now()))
             && !window.is_closed()
         {

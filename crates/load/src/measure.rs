@@ -2,7 +2,8 @@
 //!
 //! 1. The chain is prepared.
 //! 2. The warm-up sends for some seconds. Its rate determines how many transactions to sign.
-//! 3. While nothing is sent, all transactions for the rest of the measurement are signed.
+//! 3. While nothing is sent, all transactions for the rest of the measurement are signed. At a fixed rate, each
+//!    batch is signed shortly before it is due.
 //! 4. The clock starts and stops when a block appears, so that only whole blocks count.
 //! 5. The blocks are fetched, and their transactions are compared with the sent ones.
 
@@ -108,12 +109,11 @@ pub(super) fn measure(
         clippy::cast_sign_loss,
         reason = "no node takes 2^52 transactions per second"
     )]
-    let needed =
-        (args.rate.map_or(rate * RESERVE, |fixed| (f64::from(fixed) * 1.1).min(rate * RESERVE))
-            * seconds) as usize
-            + args.outstanding as usize;
-    progress.set_message(format!("signing {needed} transactions"));
-    drive.stock(needed);
+    let needed = (rate * RESERVE * seconds) as usize + args.outstanding as usize;
+    if args.rate.is_none() {
+        progress.set_message(format!("signing {needed} transactions"));
+        drive.stock(needed);
+    }
 
     progress.set_message(format!("measuring for {} s", args.time.as_secs_f64()));
     let (start, end, tally) = timed(&mut drive, args.time, pid).map_err(explain)?;

@@ -34,7 +34,9 @@ pub(super) enum LoadError {
     Refused(String),
     #[error("transaction {hash} has no receipt after {seconds} s: does the node build blocks?")]
     NoReceipt { hash: B256, seconds: u64 },
-    #[error("transaction {0} failed in its block, but all transactions should succeed")]
+    #[error(
+        "transaction {0} failed in its block, but all transactions should succeed: has the chain reached the fork Cancun?"
+    )]
     Reverted(B256),
     #[error("the node's blocks contain no new transactions for {seconds} s")]
     Stalled { seconds: u64 },
