@@ -38,7 +38,8 @@ pub fn duration(text: &str) -> Result<Duration, String> {
         "ms" => 1,
         "s" => 1_000,
         "m" => 60_000,
-        _ => return Err("expected a number and a unit, such as 500ms, 60s or 5m".to_owned()),
+        "h" => 3_600_000,
+        _ => return Err("expected a number and a unit, such as 500ms, 60s, 5m or 3h".to_owned()),
     };
     let ms = number.parse::<u64>().ok().and_then(|number| number.checked_mul(unit_ms));
     match ms {
@@ -55,7 +56,8 @@ mod tests {
     fn times_have_a_unit() {
         let ms = |text| duration(text).map(|time| time.as_millis());
         assert_eq!([ms("60s"), ms("500ms"), ms("5m")], [Ok(60_000), Ok(500), Ok(300_000)]);
-        for text in ["", "60", "s", "0s", "-1s", "1h", "99999999999999999999s"] {
+        assert_eq!(ms("3h"), ms("180m"));
+        for text in ["", "60", "s", "0s", "-1s", "25h", "99999999999999999999s"] {
             assert!(ms(text).is_err(), "{text}");
         }
     }

@@ -47,6 +47,8 @@ pub fn init_with(variable: &str, filter: &str, on_stdout: bool) -> anyhow::Resul
 fn begin(format: Format, filter: EnvFilter, on_stdout: bool) -> anyhow::Result<()> {
     // ureq logs whole requests, with their keys.
     let filter = filter.add_directive("ureq=off".parse()?);
+    // The database reports the failures of its tree, which calls each start a recovery.
+    let filter = filter.add_directive("lsm_tree=off".parse()?);
     let (writer, choice) = match on_stdout {
         true => (BoxMakeWriter::new(stdout), anstream::AutoStream::choice(&stdout())),
         false => (BoxMakeWriter::new(stderr), anstream::AutoStream::choice(&stderr())),

@@ -169,7 +169,8 @@ fn write_datadir(backup: &Path, target: &Path, options: DatabaseOptions) -> anyh
     if tables::exist(backup) {
         tables::copy(&tables::list(backup)?, [backup, staging.path()], None)?;
     }
-    let (head, blocks) = check(staging.path(), options, true)?;
+    let (head, blocks) = check(staging.path(), options, true)
+        .context("its copy fails the check, so try another backup")?;
     ensure!(
         head == manifest.head(),
         "the database has changed since the backup: expected blocks up to {}, head {}, found {blocks}",

@@ -45,9 +45,9 @@ impl Manifest {
     pub(super) fn read(directory: &Path) -> anyhow::Result<Self> {
         let path = directory.join(Self::FILE_NAME);
         let name = path.display();
-        let text = FileLimit::LIST
-            .read_text(&path)
-            .with_context(|| format!("a complete backup from `warpline db backup` has {name}"))?;
+        let text = FileLimit::LIST.read_text(&path).with_context(|| {
+            format!("this is not a complete backup from `warpline db backup`: cannot read {name}")
+        })?;
         let damaged = || format!("{name} is damaged");
         let json: Value = serde_json::from_str(&text).with_context(damaged)?;
         let version = json["version"].as_u64().with_context(damaged)?;
