@@ -32,6 +32,7 @@ class Node:
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=self.errors, text=True, process_group=0)
         assert self.process.stdout
         self.address = next((it for line in self.process.stdout for it in re.findall(r"127\.0\.0\.1:\d+", line)), "")
+        self.link = http.client.HTTPConnection(self.address, timeout=300)
 
     @classmethod
     def on(cls, program: Sequence[str], data: Path, *options: str | Path) -> Self:
@@ -54,9 +55,8 @@ class Node:
 
     def ask_all(self, questions: Sequence[Question]) -> list[Any]:
         calls = [{"jsonrpc": "2.0", "id": at, "method": it[0], "params": it[1]} for at, it in enumerate(questions)]
-        link = http.client.HTTPConnection(self.address, timeout=300)
-        link.request("POST", "/", json.dumps(calls), {"Content-Type": "application/json"})
-        return sorted(json.load(link.getresponse()), key=lambda answer: answer["id"])
+        self.link.request("POST", "/", json.dumps(calls), {"Content-Type": "application/json"})
+        return sorted(json.load(self.link.getresponse()), key=lambda answer: answer["id"])
 
     def ask(self, method: str, *params: Any) -> Any:
         [answer] = self.ask_all([(method, list(params))])
