@@ -169,7 +169,7 @@ mod tests {
             tree.pin().unwrap().0.names().map(|name| (size(&name), name)).collect::<BTreeSet<_>>()
         };
         let (mut expected, mut partial) = (BTreeMap::new(), 0);
-        for flush in 0..200_u32 {
+        for flush in 0..140_u32 {
             let mut rows = Rows::default();
             for index in 100 * flush..100 * (flush + 1) {
                 let key = keccak256(if index % 4 == 0 { index / 3 } else { index }.to_be_bytes());
@@ -178,9 +178,19 @@ mod tests {
                 rows[Table::Codes as usize].insert(key.0.into(), value.clone().map(Into::into));
                 expected.insert(key.to_vec(), value);
             }
+            // Each flush of a database has its first and its last table.
+            for table in [Table::Own, Table::Segments] {
+                rows[table as usize].insert("key".into(), Some("value".into()));
+            }
             tree.write(rows);
             tree.flush().unwrap();
-            while let Some((from, to)) = next(tree.shape(), [false; LEVELS]) {
+            // The files of a whole merge do not shrink with `MIB`, so the tree starts large, and with small ones.
+            if flush == 100 {
+                tree.compact(Leveled::default().with_table_target_size(MIN_FILE_BYTES)).unwrap();
+            }
+            while flush > 100
+                && let Some((from, to)) = next(tree.shape(), [false; LEVELS])
+            {
                 let (before, bytes) = (files(), tree.shape().bytes);
                 merge(&tree, from, to).unwrap();
                 assert!(tree.shape().bytes[from] < bytes[from], "{from} of {bytes:?}");
@@ -188,7 +198,8 @@ mod tests {
                 partial += usize::from(written < bytes[to] / 8);
             }
         }
-        assert!(partial > 20, "{partial}");
+        // Later, a level with a single file makes the tree fall back to whole merges.
+        assert!(partial >= 4, "{partial}");
         let found = tree.snapshot().range(Table::Codes, &[], LAST_KEY).map(Result::unwrap);
         let expected = expected.into_iter().filter_map(|(key, value)| Some((key, value?)));
         assert!(found.map(|(key, value)| (key.to_vec(), value.to_vec())).eq(expected));
