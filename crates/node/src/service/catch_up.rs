@@ -303,7 +303,7 @@ fn differing_block(peer: &Followed, reader: &ChainReader) -> Result<Option<u64>,
     Ok(reader.view().hash(number)?.is_some_and(|own| own != hash).then_some(number))
 }
 
-/// The last common block, if later ones differ. A block that one of the nodes cannot show counts as common.
+/// The last common block, if the two chains have forked. An expired or unreadable block counts as common.
 fn last_before_fork(peer: &Followed, reader: &ChainReader) -> Option<u64> {
     let (mut common, mut other) = (0, differing_block(peer, reader).ok()??);
     while common + 1 < other {
