@@ -1,8 +1,9 @@
-//! Multiplication on the curve BN254 (EIP-196).
+//! Addition and multiplication on the curve BN254 (EIP-196).
 
+use alloy_primitives::U256;
 use ark_bn254::{Fq, Fr, G1Affine, G1Projective, g1::Config};
-use ark_ec::{AffineRepr as _, CurveGroup as _, scalar_mul::glv::GLVConfig as _};
-use ark_ff::{AdditiveGroup as _, BigInt, PrimeField as _};
+use ark_ec::{AffineRepr as _, scalar_mul::glv::GLVConfig as _};
+use ark_ff::{AdditiveGroup as _, BigInt, Field as _, PrimeField as _};
 
 /// The bits of a [`Digits`] entry, with its sign.
 const WIDTH: u32 = 5;
@@ -13,15 +14,45 @@ const MULTIPLES: usize = 1 << (WIDTH - 2);
 ///
 /// Returns `None` if the point is infinite or invalid.
 pub(crate) fn multiply(point: &[u8], scalar: &[u8]) -> Option<[u8; 64]> {
-    let (x, y) = point.split_at_checked(32)?;
+    bytes_of(product(point_of(point)?, Fr::from_be_bytes_mod_order(scalar))?)
+}
+
+/// Returns the sum, or `None` if a point is infinite or invalid.
+pub(crate) fn add(one: &[u8], other: &[u8]) -> Option<[u8; 64]> {
+    bytes_of(point_of(one)? + point_of(other)?)
+}
+
+fn point_of(bytes: &[u8]) -> Option<G1Affine> {
+    let (x, y) = bytes.split_at_checked(32)?;
     let point = G1Affine::new_unchecked(coordinate(x)?, coordinate(y)?);
     // The infinite point has the coordinates (0, 0), which `is_on_curve` accepts.
-    if !point.is_on_curve() || point.x == Fq::ZERO && point.y == Fq::ZERO {
-        return None;
+    (point.is_on_curve() && (point.x, point.y) != (Fq::ZERO, Fq::ZERO)).then_some(point)
+}
+
+/// The affine form of finite points, for one inversion. ruint inverts several times as fast as arkworks.
+fn affine<const N: usize>(points: [G1Projective; N]) -> Option<[G1Affine; N]> {
+    let mut product = Fq::ONE;
+    let before = points.map(|point| {
+        let next = product * point.z;
+        std::mem::replace(&mut product, next)
+    });
+    let inverse =
+        U256::from_limbs(product.into_bigint().0).inv_mod(U256::from_limbs(Fq::MODULUS.0))?;
+    let mut inverse = Fq::from_bigint(BigInt(inverse.into_limbs()))?;
+    let mut affine = [G1Affine::identity(); N];
+    for ((affine, point), before) in affine.iter_mut().zip(points).zip(before).rev() {
+        let own = inverse * before;
+        let square = own.square();
+        *affine = G1Affine::new_unchecked(point.x * square, point.y * square * own);
+        inverse *= point.z;
     }
-    let product = product(point, Fr::from_be_bytes_mod_order(scalar)).into_affine();
+    Some(affine)
+}
+
+fn bytes_of(point: G1Projective) -> Option<[u8; 64]> {
     let mut bytes = [0; 64];
-    if let Some((x, y)) = product.xy() {
+    if point.z != Fq::ZERO {
+        let (x, y) = affine([point])?[0].xy()?;
         for (bytes, coordinate) in bytes
             .chunks_exact_mut(8)
             .zip([x, y].iter().flat_map(|it| it.into_bigint().0.into_iter().rev()))
@@ -43,7 +74,7 @@ fn coordinate(bytes: &[u8]) -> Option<Fq> {
 /// The curve has an endomorphism `φ` with `φ(P) = λ·P` that costs a single multiplication. The product is
 /// `a·P + b·φ(P)`, where `a` and `b` have half as many bits as the scalar (Gallant, Lambert and Vanstone,
 /// "Faster Point Multiplication on Elliptic Curves with Efficient Endomorphisms", 2001).
-fn product(point: G1Affine, scalar: Fr) -> G1Projective {
+fn product(point: G1Affine, scalar: Fr) -> Option<G1Projective> {
     let (a, b) = Config::scalar_decomposition(scalar);
     let (a, b) = (Digits::new(a), Digits::new(b));
 
@@ -52,8 +83,8 @@ fn product(point: G1Affine, scalar: Fr) -> G1Projective {
     for i in 1..MULTIPLES {
         multiples[i] = multiples[i - 1] + double;
     }
-    let multiples = G1Projective::normalize_batch(&multiples);
-    let images: Vec<_> = multiples.iter().map(Config::endomorphism_affine).collect();
+    let multiples = affine(multiples)?;
+    let images = multiples.each_ref().map(Config::endomorphism_affine);
 
     let mut sum = G1Projective::ZERO;
     for place in (0..a.count.max(b.count)).rev() {
@@ -66,7 +97,7 @@ fn product(point: G1Affine, scalar: Fr) -> G1Projective {
             }
         }
     }
-    sum
+    Some(sum)
 }
 
 const fn index(digit: i8) -> usize {
@@ -107,7 +138,7 @@ mod tests {
     use proptest::prelude::*;
     use revm::precompile::{Crypto as _, DefaultCrypto};
 
-    use super::multiply;
+    use super::{add, multiply};
 
     const ORDER: &str = "0x30644e72e131a029b85045b68181585d2833e84879b9709143e1f593f0000001";
 
@@ -121,6 +152,9 @@ mod tests {
     fn check(point: &[u8; 64], scalar: U256) {
         let scalar = scalar.to_be_bytes::<32>();
         let expected = DefaultCrypto.bn254_g1_mul(point, &scalar);
+        let other = expected.clone().unwrap_or(*point);
+        let sum = DefaultCrypto.bn254_g1_add(point, &other).ok();
+        assert_eq!(add(point, &other), sum.filter(|_| other != [0; 64]));
         match multiply(point, &scalar) {
             Some(product) => assert_eq!(Ok(product), expected),
             None => assert!(expected.is_err() || *point == [0; 64]),

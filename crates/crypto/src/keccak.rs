@@ -5,7 +5,7 @@
 
 use std::cmp::Reverse;
 
-use alloy_primitives::{B256, keccak256};
+use alloy_primitives::B256;
 
 use crate::{
     Simd,
@@ -40,6 +40,50 @@ pub fn keccak256_each<T: AsRef<[u8]>>(inputs: impl IntoIterator<Item = T>) -> Ve
     hash_each(Simd::active(), inputs.iter().map(AsRef::as_ref).enumerate().collect())
 }
 
+/// The Keccak-256 hash of one input. With AVX-512, even a single lane is faster than scalar code.
+#[doc(hidden)]
+pub fn keccak256(input: impl AsRef<[u8]>) -> B256 {
+    hash_one(Simd::active(), input.as_ref())
+}
+
+fn hash_one(simd: Simd, input: &[u8]) -> B256 {
+    let in_lane =
+        matches!(simd, Simd::Avx512 | Simd::Avx512Ifma).then(|| lanes::run(simd, One(input)));
+    in_lane.flatten().unwrap_or_else(|| alloy_primitives::keccak256(input))
+}
+
+/// Hashes the same input in all lanes.
+struct One<'a>(&'a [u8]);
+
+impl Kernel for One<'_> {
+    type Output = B256;
+    const MULTIPLIES: bool = false;
+
+    fn lanes(&self) -> usize {
+        1
+    }
+
+    fn run<V: Lanes>(self) -> B256 {
+        let (blocks, rest) = self.0.as_chunks();
+        let (last, mut hash) = (padded(rest), [[0; MAX_LANES]; 4]);
+        V::enabled(
+            #[inline(always)]
+            || {
+                let mut state = [V::splat(0); 25];
+                for index in 0..=blocks.len() {
+                    let words = blocks.get(index).unwrap_or(&last).as_chunks().0;
+                    unroll!(at in [0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16] {
+                        state[at] = state[at].xor(V::splat(u64::from_le_bytes(words[at])));
+                    });
+                    permute(&mut state);
+                }
+                unroll!(at in [0 1 2 3] { state[at].store(&mut hash[at]) });
+            },
+        );
+        hash_in(&hash, 0)
+    }
+}
+
 /// An input, and the index of its hash.
 type Input<'a> = (usize, &'a [u8]);
 
@@ -56,13 +100,13 @@ fn hash_each(simd: Simd, mut inputs: Vec<Input<'_>>) -> Vec<B256> {
     while let [(index, input), rest @ ..] = inputs
         && 3 * blocks(input) > 2 * total
     {
-        hashes[*index] = keccak256(input);
+        hashes[*index] = hash_one(simd, input);
         total -= blocks(input);
         inputs = rest;
     }
     if !inputs.is_empty() && lanes::run(simd, Many { inputs, hashes: &mut hashes }).is_none() {
         for (index, input) in inputs {
-            hashes[*index] = keccak256(input);
+            hashes[*index] = hash_one(simd, input);
         }
     }
     hashes
@@ -76,17 +120,21 @@ struct Many<'a> {
 
 impl Kernel for Many<'_> {
     type Output = ();
+    const MULTIPLIES: bool = false;
 
     fn lanes(&self) -> usize {
         self.inputs.len()
     }
 
-    #[inline(always)]
     fn run<V: Lanes>(self) {
         let mut waiting = self.inputs.iter().copied();
         // The part of each lane's input that it has not absorbed.
         let mut unread: [Option<Input<'_>>; MAX_LANES] = [None; MAX_LANES];
-        let mut state = [V::splat(0); 25];
+        let mut state = [V::enabled(
+            #[inline(always)]
+            || V::splat(0),
+        ); 25];
+        let mut words = [[0; MAX_LANES]; 4];
         let mut blocks = [[0; MAX_LANES]; RATE / 8];
         loop {
             let mut continues = [0; MAX_LANES];
@@ -109,14 +157,19 @@ impl Kernel for Many<'_> {
             if is_idle {
                 return;
             }
-            let continues = V::load(&continues);
-            unroll!(at in [0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16] {
-                state[at] = state[at].and(continues).xor(V::load(&blocks[at]));
-            });
-            unroll!(at in [17 18 19 20 21 22 23 24] { state[at] = state[at].and(continues) });
-            permute(&mut state);
-            let mut words = [[0; MAX_LANES]; 4];
-            unroll!(at in [0 1 2 3] { state[at].store(&mut words[at]) });
+            // Only this part has the vector's features. The compiler would use wide instructions for the copies above.
+            V::enabled(
+                #[inline(always)]
+                || {
+                    let continues = V::load(&continues);
+                    unroll!(at in [0 1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16] {
+                        state[at] = state[at].and(continues).xor(V::load(&blocks[at]));
+                    });
+                    unroll!(at in [17 18 19 20 21 22 23 24] { state[at] = state[at].and(continues) });
+                    permute(&mut state);
+                    unroll!(at in [0 1 2 3] { state[at].store(&mut words[at]) });
+                },
+            );
             for (lane, index) in ends[..V::COUNT].iter().enumerate() {
                 if let Some(index) = index {
                     self.hashes[*index] = hash_in(&words, lane);
@@ -176,7 +229,7 @@ fn round<V: Lanes>(state: &[V; 25], constant: u64) -> [V; 25] {
         let mut row = parity;
         unroll!(x in [0 1 2 3 4] {
             let from = (x + 3 * y) % 5 + 5 * x;
-            row[x] = state[from].xor(effect[from % 5]).rotate_left(ROTATIONS[from]);
+            row[x] = state[from].xor_and_rotate(effect[from % 5], ROTATIONS[from]);
         });
         unroll!(x in [0 1 2 3 4] {
             next[x + 5 * y] = row[x].xor(row[(x + 1) % 5].and_not(row[(x + 2) % 5]));
@@ -193,10 +246,11 @@ mod tests {
     use super::*;
 
     fn assert_hashes(inputs: &[&[u8]]) {
-        let expected: Vec<_> = inputs.iter().map(keccak256).collect();
+        let expected: Vec<_> = inputs.iter().map(alloy_primitives::keccak256).collect();
         for simd in Simd::supported() {
             let found = hash_each(simd, inputs.iter().copied().enumerate().collect());
             assert_eq!(found, expected, "{simd}");
+            assert!(inputs.iter().map(|it| hash_one(simd, it)).eq(found), "{simd}");
         }
     }
 

@@ -5,9 +5,26 @@
 //! calls each instruction as a function. For this reason, the algorithms use plain loops instead of iterator
 //! adapters.
 
+/// Defines methods that consist of instructions.
+#[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+macro_rules! instructions {
+    ($(fn $name:ident($($parameters:tt)*) $(-> $result:ty)? $body:block)*) => {$(
+        #[inline(always)]
+        fn $name($($parameters)*) $(-> $result)? {
+            // SAFETY: the processor has the instructions, by the invariant of the calling module. Loads and stores
+            // are unaligned, and cover at most the 64 bytes of their `Words`.
+            unsafe { $body }
+        }
+    )*};
+}
+
+#[cfg(target_arch = "aarch64")]
+mod neon;
 #[cfg(target_arch = "x86_64")]
 mod x86;
 
+#[cfg(target_arch = "aarch64")]
+pub(crate) use neon::run;
 #[cfg(target_arch = "x86_64")]
 pub(crate) use x86::run;
 
@@ -21,6 +38,9 @@ pub(crate) type Words = [u64; MAX_LANES];
 pub(crate) trait Lanes: Copy {
     /// The number of lanes.
     const COUNT: usize;
+    /// Whether [`add_low52`](Self::add_low52) and [`add_high52`](Self::add_high52) are single instructions. Otherwise
+    /// they are a model of those, on which tests run.
+    const HAS_IFMA: bool = false;
 
     /// Calls `work` in a function of its own, which may use this vector's instructions.
     fn enabled<T>(work: impl FnOnce() -> T) -> T;
@@ -44,6 +64,31 @@ pub(crate) trait Lanes: Copy {
     fn select(self, set: Self, clear: Self) -> Self;
     fn rotate_left(self, bits: u32) -> Self;
 
+    #[inline(always)]
+    fn xor_and_rotate(self, other: Self, bits: u32) -> Self {
+        self.xor(other).rotate_left(bits)
+    }
+
+    /// This vector with one lane of `other`. `lane` is a constant.
+    #[inline(always)]
+    fn with_lane(self, lane: usize, other: Self) -> Self {
+        let mut mask = [0; MAX_LANES];
+        mask[lane] = u64::MAX;
+        Self::load(&mask).select(other, self)
+    }
+
+    /// Adds the low 52 bits of a product. Only the low 52 bits of each factor count.
+    #[inline(always)]
+    fn add_low52(self, a: Self, b: Self) -> Self {
+        self.add(product52(a, b).0)
+    }
+
+    /// Adds the high 52 bits of the same product.
+    #[inline(always)]
+    fn add_high52(self, a: Self, b: Self) -> Self {
+        self.add(product52(a, b).1)
+    }
+
     /// The same value, hidden from the optimiser. Without this, the optimiser computes all products of a
     /// long sum first, and runs out of registers.
     fn opaque(self) -> Self;
@@ -56,19 +101,32 @@ pub(crate) trait Lanes: Copy {
     }
 }
 
+/// The low and the high half of a product of 104 bits.
+#[inline(always)]
+fn product52<V: Lanes>(a: V, b: V) -> (V, V) {
+    let mask = V::splat((1 << 26) - 1);
+    let (a0, a1, b0, b1) = (a.and(mask), a.shr(26).and(mask), b.and(mask), b.shr(26).and(mask));
+    let low = a0.mul32(b0);
+    let middle = a0.mul32(b1).add(a1.mul32(b0)).add(low.shr(26));
+    (low.and(mask).add(middle.and(mask).shl(26)), a1.mul32(b1).add(middle.shr(26)))
+}
+
 /// An algorithm on vectors of any type.
+#[cfg_attr(target_arch = "aarch64", expect(dead_code, reason = "one vector type runs all kernels"))]
 pub(crate) trait Kernel {
     type Output;
+    /// Whether products take most of the time. Otherwise, bit operations do.
+    const MULTIPLIES: bool;
 
     /// The number of lanes that the input can fill.
     fn lanes(&self) -> usize;
 
-    /// Runs within [`Lanes::enabled`].
+    /// Calls [`Lanes::enabled`] for its work on vectors.
     fn run<V: Lanes>(self) -> Self::Output;
 }
 
 /// Returns `None`, because this architecture has no vector code.
-#[cfg(not(target_arch = "x86_64"))]
+#[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
 pub(crate) fn run<K: Kernel>(_: crate::Simd, _: K) -> Option<K::Output> {
     None
 }

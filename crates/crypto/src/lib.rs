@@ -15,7 +15,7 @@
 //! ```
 
 #![cfg_attr(
-    not(target_arch = "x86_64"),
+    not(any(target_arch = "x86_64", target_arch = "aarch64")),
     allow(dead_code, reason = "no vector type runs the algorithms")
 )]
 
@@ -30,7 +30,12 @@ mod precompiles;
 mod secp256k1;
 mod simd;
 
+#[doc(hidden)]
+pub use keccak::keccak256;
 pub use keccak::keccak256_each;
+#[cfg(feature = "precompiles")]
+#[doc(hidden)]
+pub use precompiles::with_default_curves;
 #[cfg(feature = "precompiles")]
 pub use precompiles::{install, with_defaults};
 pub use secp256k1::recover_signers;

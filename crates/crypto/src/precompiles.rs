@@ -12,6 +12,7 @@ use crate::{bn254, modexp};
 /// | Precompile | Instead of revm's default |
 /// |---|---|
 /// | 5, modular exponentiation | Montgomery multiplication for odd moduli of up to 256 bits, and Euclid's algorithm for inverses |
+/// | 6, addition on BN254 | Lehmer's algorithm for the inverse |
 /// | 7, multiplication on BN254 | half as many doublings, by the curve's endomorphism |
 ///
 /// ```
@@ -27,32 +28,56 @@ pub fn install() -> bool {
 /// Calls `work` while the precompiles on this thread use revm's default functions. Benchmarks compare
 /// with this.
 pub fn with_defaults<T>(work: impl FnOnce() -> T) -> T {
+    with(Own::Nothing, work)
+}
+
+/// As [`with_defaults`], but keeps the faster exponentiation. It stands for GMP in the baseline of whole blocks.
+#[doc(hidden)]
+pub fn with_default_curves<T>(work: impl FnOnce() -> T) -> T {
+    with(Own::Powers, work)
+}
+
+/// The functions of this crate that a thread uses.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Own {
+    Nothing,
+    Powers,
+    All,
+}
+
+fn with<T>(own: Own, work: impl FnOnce() -> T) -> T {
     /// Ends the exception, also after a panic.
-    struct End(bool);
+    struct End(Own);
     impl Drop for End {
         fn drop(&mut self) {
-            USES_DEFAULTS.set(self.0);
+            OWN.set(self.0);
         }
     }
-    let _end = End(USES_DEFAULTS.replace(true));
+    let _end = End(OWN.replace(own));
     work()
 }
 
 thread_local! {
-    static USES_DEFAULTS: Cell<bool> = const { Cell::new(false) };
+    static OWN: Cell<Own> = const { Cell::new(Own::All) };
 }
 
 #[derive(Debug)]
 struct Faster;
 
 impl Crypto for Faster {
+    fn bn254_g1_add(&self, one: &[u8], other: &[u8]) -> Result<[u8; 64], PrecompileHalt> {
+        let sum = if OWN.get() == Own::All { bn254::add(one, other) } else { None };
+        sum.map_or_else(|| DefaultCrypto.bn254_g1_add(one, other), Ok)
+    }
+
     fn bn254_g1_mul(&self, point: &[u8], scalar: &[u8]) -> Result<[u8; 64], PrecompileHalt> {
-        let product = if USES_DEFAULTS.get() { None } else { bn254::multiply(point, scalar) };
+        let product = if OWN.get() == Own::All { bn254::multiply(point, scalar) } else { None };
         product.map_or_else(|| DefaultCrypto.bn254_g1_mul(point, scalar), Ok)
     }
 
     fn modexp(&self, base: &[u8], exp: &[u8], modulus: &[u8]) -> Result<Vec<u8>, PrecompileHalt> {
-        let power = if USES_DEFAULTS.get() { None } else { modexp::power(base, exp, modulus) };
+        let power =
+            if OWN.get() == Own::Nothing { None } else { modexp::power(base, exp, modulus) };
         power.map_or_else(|| DefaultCrypto.modexp(base, exp, modulus), |power| Ok(power.into()))
     }
 }

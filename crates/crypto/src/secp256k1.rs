@@ -28,6 +28,7 @@ use crate::{
     lanes::{self, Kernel, Lanes},
 };
 use digits::Halves;
+use field::{NARROW, WIDE};
 use modulus::{ORDER, PRIME};
 use sum::{Sum, Terms};
 
@@ -38,7 +39,7 @@ const BATCH: usize = 64;
 ///
 /// The results are those of libsecp256k1. Like that library, the function accepts a high `s`, which Ethereum
 /// forbids in transactions since Homestead (EIP-2). It runs on the calling thread. Batches of 16 or more
-/// signatures reach nearly the full speed. The first batch of a process prepares a table of 288 KiB.
+/// signatures reach nearly the full speed. The first batch of a process prepares a table of 320 KiB.
 pub fn recover_signers(signed: &[(Signature, B256)]) -> Vec<Option<Address>> {
     recover_with(Simd::active(), signed)
 }
@@ -64,15 +65,24 @@ fn by_library(signature: &Signature, hash: &B256) -> Option<Address> {
 
 /// The signers that the lanes can find. The list is empty without vector instructions.
 fn in_lanes(simd: Simd, signed: &[(Signature, B256)]) -> Vec<Option<Address>> {
-    if simd == Simd::Portable {
+    // By llvm-mca, two lanes of NEON are slower than the library.
+    if matches!(simd, Simd::Portable | Simd::Neon) {
         return Vec::new();
     }
+    signers_by(signed, |terms| lanes::run(simd, Sums(terms)).unwrap_or_default())
+}
+
+/// The signers whose public keys `sums` finds.
+fn signers_by(
+    signed: &[(Signature, B256)],
+    sums: impl FnOnce(&[Terms]) -> Vec<Option<Sum>>,
+) -> Vec<Option<Address>> {
     let is_scalar = |number: U256| !number.is_zero() && number < ORDER.value;
     let is_in_range =
         |index: &usize| is_scalar(signed[*index].0.r()) && is_scalar(signed[*index].0.s());
     let indices: Vec<usize> = (0..signed.len()).filter(is_in_range).collect();
     let terms = terms_of(indices.iter().map(|index| &signed[*index]));
-    let sums = lanes::run(simd, Sums(&terms)).unwrap_or_default();
+    let sums = sums(&terms);
     let found = indices.into_iter().zip(sums).filter_map(|(index, sum)| Some((index, sum?)));
     let (indices, sums): (Vec<usize>, Vec<Sum>) = found.unzip();
     let mut signers = vec![None; signed.len()];
@@ -114,17 +124,22 @@ struct Sums<'a>(&'a [Terms]);
 
 impl Kernel for Sums<'_> {
     type Output = Vec<Option<Sum>>;
+    const MULTIPLIES: bool = true;
 
     fn lanes(&self) -> usize {
         self.0.len()
     }
 
-    #[inline(always)]
     fn run<V: Lanes>(self) -> Self::Output {
-        let mut sums = Vec::with_capacity(self.0.len());
-        for terms in self.0.chunks(V::COUNT) {
-            sum::append::<V>(terms, &mut sums);
-        }
-        sums
+        V::enabled(
+            #[inline(always)]
+            || {
+                if V::HAS_IFMA {
+                    sum::sums::<V, WIDE>(self.0)
+                } else {
+                    sum::sums::<V, NARROW>(self.0)
+                }
+            },
+        )
     }
 }

@@ -12,19 +12,17 @@ use crate::Simd;
 
 /// Runs `kernel` with the instructions of `simd`. Returns `None` for [`Simd::Portable`].
 pub(crate) fn run<K: Kernel>(simd: Simd, kernel: K) -> Option<K::Output> {
-    fn on<V: Lanes, K: Kernel>(kernel: K) -> K::Output {
-        V::enabled(
-            #[inline(always)]
-            || kernel.run::<V>(),
-        )
-    }
-    match simd.min(Simd::best()) {
-        Simd::Portable => None,
-        // A few wide instructions lower the clock of some processors for a millisecond. So small batches, such as
-        // those during an execution, use none.
-        Simd::Avx512 if kernel.lanes() > Avx2::COUNT => Some(on::<Avx512, K>(kernel)),
-        Simd::Avx2 | Simd::Avx512 => Some(on::<Avx2, K>(kernel)),
-    }
+    // A few wide instructions lower the clock of some processors for a millisecond. So small batches, such as
+    // those during an execution, use none.
+    let is_small = kernel.lanes() <= Avx2::COUNT;
+    Some(match simd {
+        _ if !simd.is_supported() => return None,
+        Simd::Portable | Simd::Neon => return None,
+        Simd::Avx512Ifma if K::MULTIPLIES => kernel.run::<Ifma>(),
+        Simd::Avx512 | Simd::Avx512Ifma if !is_small => kernel.run::<Avx512>(),
+        Simd::Avx512 | Simd::Avx512Ifma if const { !K::MULTIPLIES } => kernel.run::<Avx512Half>(),
+        Simd::Avx2 | Simd::Avx512 | Simd::Avx512Ifma => kernel.run::<Avx2>(),
+    })
 }
 
 /// The same reference, hidden from the optimiser.
@@ -39,25 +37,29 @@ fn hidden<T>(value: &T) -> &T {
     }
 }
 
-/// Defines methods that consist of instructions.
-macro_rules! instructions {
-    ($(fn $name:ident($($parameters:tt)*) $(-> $result:ty)? $body:block)*) => {$(
-        #[inline(always)]
-        fn $name($($parameters)*) $(-> $result)? {
-            // SAFETY: the processor has the instructions, by the invariant of this module. Loads and stores
-            // are unaligned, and cover at most the 64 bytes of their `Words`.
-            unsafe { $body }
-        }
-    )*};
-}
-
 /// Defines a vector type. The optimiser joins shifts to rotations, and bit operations to ternary ones, where
 /// the features allow it.
 macro_rules! vector {
+    ($(#[$doc:meta])* $name:ident, 4 lanes, $registers:literal registers, $features:literal) => {
+        vector! {
+            $(#[$doc])* $name(__m256i), 4, $features, $registers ymm_reg,
+            _mm256_set1_epi64x _mm256_loadu_si256 _mm256_storeu_si256 _mm256_add_epi64 _mm256_sub_epi64
+            _mm256_mul_epu32 _mm256_and_si256 _mm256_or_si256 _mm256_xor_si256 _mm256_andnot_si256
+            _mm256_sllv_epi64 _mm256_srlv_epi64,
+        }
+    };
+    ($(#[$doc:meta])* $name:ident, 8 lanes, $features:literal, $($more:tt)*) => {
+        vector! {
+            $(#[$doc])* $name(__m512i), 8, $features, 32 zmm_reg,
+            _mm512_set1_epi64 _mm512_loadu_si512 _mm512_storeu_si512 _mm512_add_epi64 _mm512_sub_epi64
+            _mm512_mul_epu32 _mm512_and_si512 _mm512_or_si512 _mm512_xor_si512 _mm512_andnot_si512
+            _mm512_sllv_epi64 _mm512_srlv_epi64, $($more)*
+        }
+    };
     (
         $(#[$doc:meta])* $name:ident($inner:ty), $count:literal, $features:literal, $registers:literal $register:ident,
         $splat:ident $load:ident $store:ident $add:ident $sub:ident $mul:ident
-        $and:ident $or:ident $xor:ident $and_not:ident $shl:ident $shr:ident
+        $and:ident $or:ident $xor:ident $and_not:ident $shl:ident $shr:ident, $($more:tt)*
     ) => {
         $(#[$doc])*
         #[derive(Clone, Copy)]
@@ -83,6 +85,7 @@ macro_rules! vector {
 
         impl Lanes for $name {
             const COUNT: usize = $count;
+            $($more)*
 
             #[inline(always)]
             fn enabled<T>(work: impl FnOnce() -> T) -> T {
@@ -119,18 +122,20 @@ macro_rules! vector {
     };
 }
 
-vector! {
-    /// Four lanes in 16 registers.
-    Avx2(__m256i), 4, "avx2", 16 ymm_reg,
-    _mm256_set1_epi64x _mm256_loadu_si256 _mm256_storeu_si256 _mm256_add_epi64 _mm256_sub_epi64
-    _mm256_mul_epu32 _mm256_and_si256 _mm256_or_si256 _mm256_xor_si256 _mm256_andnot_si256
-    _mm256_sllv_epi64 _mm256_srlv_epi64
-}
+vector! { Avx2, 4 lanes, 16 registers, "avx2" }
 
 vector! {
-    /// Eight lanes in 32 registers.
-    Avx512(__m512i), 8, "avx2,avx512f,avx512vl", 32 zmm_reg,
-    _mm512_set1_epi64 _mm512_loadu_si512 _mm512_storeu_si512 _mm512_add_epi64 _mm512_sub_epi64
-    _mm512_mul_epu32 _mm512_and_si512 _mm512_or_si512 _mm512_xor_si512 _mm512_andnot_si512
-    _mm512_sllv_epi64 _mm512_srlv_epi64
+    /// Keccak needs half as many instructions as with AVX2, and keeps its state in registers.
+    Avx512Half, 4 lanes, 32 registers, "avx2,avx512f,avx512vl"
+}
+
+vector! { Avx512, 8 lanes, "avx2,avx512f,avx512vl", }
+
+vector! {
+    Ifma, 8 lanes, "avx2,avx512f,avx512vl,avx512ifma",
+    const HAS_IFMA: bool = true;
+    instructions! {
+        fn add_low52(self, a: Self, b: Self) -> Self { Self(_mm512_madd52lo_epu64(self.0, a.0, b.0)) }
+        fn add_high52(self, a: Self, b: Self) -> Self { Self(_mm512_madd52hi_epu64(self.0, a.0, b.0)) }
+    }
 }

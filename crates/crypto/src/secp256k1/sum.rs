@@ -9,7 +9,7 @@ use alloy_primitives::{U256, uint};
 
 use super::{
     digits::{BITS, Halves},
-    field::{Field, LIMBS, limbs_of, number_in},
+    field::{Field, WIDE, number_in},
     modulus::PRIME,
     point::{Affine, Jacobian},
 };
@@ -102,118 +102,155 @@ impl Step {
     }
 }
 
-/// Appends the sum of each of `terms`, which fit into the lanes. A sum is `None` if the curve has no point `R`, or
-/// if an addition was exceptional.
-#[inline(always)]
-pub(super) fn append<V: Lanes>(terms: &[Terms], sums: &mut Vec<Option<Sum>>) {
-    let (one, beta) = (Field::<V>::splat(U256::ONE), Field::splat(BETA));
-    let (point, errors) = lift(terms);
-    let (multiples, scale) = point.odd_multiples(POINT_MULTIPLES, &one);
-    let mut tables = [[[[0; MAX_LANES]; LIMBS]; POINT_MULTIPLES]; 2];
-    for (index, multiple) in multiples.iter().enumerate() {
-        tables[0][index] = packed(&multiple.x, &multiple.y);
-        tables[1][index] = packed(&Field::mul(&multiple.x, &beta), &multiple.y);
-    }
-    let generators = generators::<V>();
+/// The words of a [packed](pack) point. Narrow limbs leave the last one unused.
+const PACKED: usize = 2 * WIDE;
 
-    let first: Affine<V> =
-        look_up(FIRST_STEP, terms, |index, limb, lane| tables[0][index][limb][lane]);
+/// The sum of each of `terms`. A sum is `None` if the curve has no point `R`, or if an addition was exceptional.
+#[inline(always)]
+pub(super) fn sums<V: Lanes, const N: usize>(terms: &[Terms]) -> Vec<Option<Sum>> {
+    let (mut xs, mut sums) = (Vec::new(), Vec::with_capacity(terms.len()));
+    for terms in terms.chunks(V::COUNT) {
+        xs.push(Field::<V, N>::load(terms.iter().map(|terms| terms.x)));
+    }
+    let mut tables = [[[[0; MAX_LANES]; PACKED]; POINT_MULTIPLES]; 2];
+    for ((terms, x), [root, error]) in terms.chunks(V::COUNT).zip(&xs).zip(&roots_at(&xs)) {
+        let (roots, mut is_other) = (root.store(), [0; MAX_LANES]);
+        for (lane, terms) in terms.iter().enumerate() {
+            is_other[lane] = mask(number_in(&roots, lane).bit(0) != terms.is_y_odd);
+        }
+        let point = Affine { x: *x, y: root.negate_if(V::load(&is_other)).normalized() };
+        let (errors, [x, y, z]) = (error.store(), sum_of(terms, &point, &mut tables));
+        sums.extend((0..terms.len()).map(|lane| {
+            let sum =
+                Sum { x: number_in(&x, lane), y: number_in(&y, lane), z: number_in(&z, lane) };
+            (number_in(&errors, lane).is_zero() && !sum.z.is_zero()).then_some(sum)
+        }));
+    }
+    sums
+}
+
+/// The coordinates of the sums of `terms`, which fit into the lanes. `tables` is room for the multiples of `point`.
+#[inline(always)]
+fn sum_of<V: Lanes, const N: usize>(
+    terms: &[Terms],
+    point: &Affine<V, N>,
+    tables: &mut [[[Words; PACKED]; POINT_MULTIPLES]; 2],
+) -> [[Words; N]; 3] {
+    let (one, beta) = (Field::splat(U256::ONE), Field::splat(BETA));
+    let (multiples, scale) = point.odd_multiples(POINT_MULTIPLES, &one);
+    for (index, multiple) in multiples.iter().enumerate() {
+        pack(&multiple.x, &multiple.y, &mut tables[0][index]);
+        pack(&Field::mul(&multiple.x, &beta), &multiple.y, &mut tables[1][index]);
+    }
+    let generators = generators::<V, N>();
+
+    let first = look_up(FIRST_STEP, terms, &tables[0]);
     let mut sum = Jacobian { x: first.x, y: first.y.normalized(), z: one };
     for step in steps() {
         match *step {
             Step::Double => sum.double(),
-            Step::AddPoint { half, .. } => {
-                let table = &tables[half];
-                sum.add(&look_up(*step, terms, |index, limb, lane| table[index][limb][lane]), None);
-            }
+            Step::AddPoint { half, .. } => sum.add(&look_up(*step, terms, &tables[half]), None),
             Step::AddGenerator { half, .. } => {
-                let mut multiple = look_up(*step, terms, |index, limb, _| generators[index][limb]);
+                let mut multiple = look_up(*step, terms, generators);
                 if half == 1 {
-                    multiple.x = Field::mul(&multiple.x, &beta);
+                    multiple.x.set(&Field::mul(&multiple.x, &beta));
                 }
                 sum.add(&multiple, Some(&scale));
             }
         }
     }
-
-    let (x, y, z) = (sum.x.store(), sum.y.store(), Field::mul(&sum.z, &scale).store());
-    sums.extend((0..terms.len()).map(|lane| {
-        let sum = Sum { x: number_in(&x, lane), y: number_in(&y, lane), z: number_in(&z, lane) };
-        (number_in(&errors, lane).is_zero() && !sum.z.is_zero()).then_some(sum)
-    }));
+    [sum.x.store(), sum.y.store(), Field::mul(&sum.z, &scale).store()]
 }
 
-/// The points `R`, and `y² - x³ - 7`. That is zero in the lanes whose point exists.
+/// For each `x`, a y-coordinate and `y² - x³ - 7`. That is zero in the lanes whose point exists.
 #[inline(always)]
-fn lift<V: Lanes>(terms: &[Terms]) -> (Affine<V>, [Words; LIMBS]) {
-    let x = Field::<V>::load(terms.iter().map(|terms| terms.x));
-    let (root, error) = root_at(&x);
-    let (roots, mut is_other) = (root.store(), [0; MAX_LANES]);
-    for (lane, terms) in terms.iter().enumerate() {
-        is_other[lane] = mask(number_in(&roots, lane).bit(0) != terms.is_y_odd);
+pub(super) fn roots_at<V: Lanes, const N: usize>(xs: &[Field<V, N>]) -> Vec<[Field<V, N>; 2]> {
+    let (mut squares, mut roots) = (Vec::with_capacity(xs.len()), Vec::with_capacity(xs.len()));
+    for x in xs {
+        squares.push(Field::mul_add(&Field::square(x), x, &Field::splat(U256::from(7))));
     }
-    (Affine { x, y: root.negate_if(V::load(&is_other)).normalized() }, error.store())
+    for (root, square) in Field::square_roots(&squares).iter().zip(&squares) {
+        roots.push([*root, Field::square_add(root, &square.negate(1))]);
+    }
+    roots
 }
 
-/// A y-coordinate for `x`, and `y² - x³ - 7`.
+/// Stores two coordinates of magnitude 1. Wide limbs of `y` follow those of `x`, and narrow ones take the upper 32 bits.
 #[inline(always)]
-pub(super) fn root_at<V: Lanes>(x: &Field<V>) -> (Field<V>, Field<V>) {
-    let square = Field::mul_add(&Field::square(x), x, &Field::splat(U256::from(7)));
-    let root = square.square_root();
-    (root, Field::square_add(&root, &square.negate(1)))
+fn pack<V: Lanes, const N: usize>(x: &Field<V, N>, y: &Field<V, N>, words: &mut [Words; PACKED]) {
+    for at in 0..N {
+        if const { N == WIDE } {
+            x.0[at].store(&mut words[at]);
+            y.0[at].store(&mut words[N + at]);
+        } else {
+            x.0[at].xor(y.0[at].shl(32)).store(&mut words[at]);
+        }
+    }
 }
 
-/// Two coordinates of magnitude 1 in one list of limbs, `y` in the upper 32 bits.
-#[inline(always)]
-fn packed<V: Lanes>(x: &Field<V>, y: &Field<V>) -> [Words; LIMBS] {
-    let mut both = *x;
-    unroll!(at in [0 1 2 3 4 5 6 7 8] { both.0[at] = x.0[at].xor(y.0[at].shl(32)) });
-    both.store()
+/// A word of a table: one for each lane, or the same for all.
+trait Word {
+    fn load<V: Lanes>(&self) -> V;
 }
 
-/// The multiple that each lane adds in `step`. `table` returns a [`packed`] limb by index, limb and lane.
+impl Word for Words {
+    #[inline(always)]
+    fn load<V: Lanes>(&self) -> V {
+        V::load(self)
+    }
+}
+
+impl Word for u64 {
+    #[inline(always)]
+    fn load<V: Lanes>(&self) -> V {
+        V::splat(*self)
+    }
+}
+
+/// The multiple that each lane adds in `step`, from a `table` of [packed](pack) points.
 #[inline(always)]
-fn look_up<V: Lanes>(
+fn look_up<V: Lanes, const N: usize>(
     step: Step,
     terms: &[Terms],
-    table: impl Fn(usize, usize, usize) -> u64,
-) -> Affine<V> {
-    let (mut indices, mut is_negative) = ([0; MAX_LANES], [0; MAX_LANES]);
-    for (lane, terms) in terms.iter().enumerate() {
-        if let Some(digit) = step.digit(terms) {
-            (indices[lane], is_negative[lane]) = (digit.index, mask(digit.is_negative));
+    table: &[[impl Word; PACKED]],
+) -> Affine<V, N> {
+    let (mut words, mut is_negative) = ([V::splat(0); PACKED], V::splat(0));
+    unroll!(lane in [0 1 2 3 4 5 6 7] {
+        if lane < V::COUNT && let Some(digit) = step.digit(terms.get(lane).unwrap_or(&terms[0])) {
+            let point = &table[digit.index];
+            is_negative = is_negative.with_lane(lane, V::splat(mask(digit.is_negative)));
+            unroll!(at in [0 1 2 3 4 5 6 7 8 9] { words[at] = words[at].with_lane(lane, point[at].load()) });
         }
-    }
-    let (mut x, mut y) = (Field([V::splat(0); LIMBS]), Field([V::splat(0); LIMBS]));
-    unroll!(limb in [0 1 2 3 4 5 6 7 8] {
-        let mut words = [0; MAX_LANES];
-        for lane in 0..V::COUNT {
-            words[lane] = table(indices[lane], limb, lane);
-        }
-        let both = V::load(&words);
-        (x.0[limb], y.0[limb]) = (both.and(V::splat(u32::MAX.into())), both.shr(32));
     });
-    Affine { x, y: y.negate_if(V::load(&is_negative)) }
+    let (mut x, mut y) = (Field([V::splat(0); N]), Field([V::splat(0); N]));
+    for at in 0..N {
+        (x.0[at], y.0[at]) = if const { N == WIDE } {
+            (words[at], words[N + at])
+        } else {
+            (words[at].and(V::splat(u32::MAX.into())), words[at].shr(32))
+        };
+    }
+    Affine { x, y: y.negate_if(is_negative).factor() }
 }
 
 const fn mask(is_set: bool) -> u64 {
     if is_set { u64::MAX } else { 0 }
 }
 
-/// The odd multiples of the generator, [`packed`].
-fn generators<V: Lanes>() -> &'static [[u64; LIMBS]] {
-    static MULTIPLES: OnceLock<Vec<[u64; LIMBS]>> = OnceLock::new();
-    MULTIPLES.get_or_init(|| {
+/// The odd multiples of the generator, [packed](pack).
+fn generators<V: Lanes, const N: usize>() -> &'static [[u64; PACKED]] {
+    static MULTIPLES: [OnceLock<Vec<[u64; PACKED]>>; 2] = [const { OnceLock::new() }; 2];
+    MULTIPLES[usize::from(N == WIDE)].get_or_init(|| {
         V::enabled(
             #[inline(always)]
-            || compute_generators::<V>(),
+            || compute_generators::<V, N>(),
         )
     })
 }
 
 #[inline(always)]
-fn compute_generators<V: Lanes>() -> Vec<[u64; LIMBS]> {
-    let generator = Affine::<V> { x: Field::splat(GENERATOR[0]), y: Field::splat(GENERATOR[1]) };
+fn compute_generators<V: Lanes, const N: usize>() -> Vec<[u64; PACKED]> {
+    let generator = Affine::<V, N> { x: Field::splat(GENERATOR[0]), y: Field::splat(GENERATOR[1]) };
     let (multiples, scale) = generator.odd_multiples(GENERATOR_MULTIPLES, &Field::splat(U256::ONE));
     let z = number_in(&scale.store(), 0);
     let inverse = PRIME.inverses(vec![z])[0];
@@ -221,8 +258,9 @@ fn compute_generators<V: Lanes>() -> Vec<[u64; LIMBS]> {
     for multiple in &multiples {
         let (x, y) = (number_in(&multiple.x.store(), 0), number_in(&multiple.y.store(), 0));
         let (x, y) = Sum { x, y, z }.affine(inverse);
-        let (x, y) = (limbs_of(x), limbs_of(y));
-        table.push(std::array::from_fn(|at| x[at] | y[at] << 32));
+        let mut words = [[0; MAX_LANES]; PACKED];
+        pack::<V, N>(&Field::splat(x), &Field::splat(y), &mut words);
+        table.push(words.map(|lanes| lanes[0]));
     }
     table
 }

@@ -4,7 +4,7 @@ use ::secp256k1::{PublicKey, SecretKey};
 use alloy_primitives::{keccak256, uint};
 
 use super::{
-    field::{Field, LIMB_MASK, LIMBS, TOP_MASK, number_in},
+    field::{Field, limb_bits, limbs_of, number_in},
     sum::{FIRST_STEP, Step, steps},
     *,
 };
@@ -21,14 +21,50 @@ fn random(seed: u64, part: u8) -> U256 {
 
 /// Numbers near the powers of two, the primes and their halves.
 fn edges() -> Vec<U256> {
-    let powers = [0, 29, 32, 64, 127, 128, 129, 130, 232, 255].map(|bits: usize| U256::ONE << bits);
+    let powers =
+        [0, 29, 32, 52, 64, 127, 128, 129, 130, 208, 232, 255].map(|bits: usize| U256::ONE << bits);
     let others = [N, N >> 1_usize, PRIME.value, PRIME.value - N, LAMBDA, N - LAMBDA, U256::MAX];
     let near = |edge: U256| [edge - U256::ONE, edge, edge + U256::ONE];
     powers.into_iter().chain(others).flat_map(near).collect()
 }
 
-fn vectors() -> impl Iterator<Item = Simd> {
-    Simd::supported().filter(|simd| *simd != Simd::Portable)
+/// A way to compute in lanes.
+#[derive(Clone, Copy, Debug)]
+enum Path {
+    Native(Simd),
+    /// Wide limbs, on the model of IFMA.
+    Model(Simd),
+}
+
+fn paths() -> Vec<Path> {
+    let vectors = || Simd::supported().filter(|simd| *simd != Simd::Portable);
+    let model = vectors().last().filter(|simd| *simd != Simd::Avx512Ifma);
+    vectors().map(Path::Native).chain(model.map(Path::Model)).collect()
+}
+
+impl Path {
+    fn signers(self, signed: &[Signed]) -> Vec<Option<Address>> {
+        struct WideSums<'a>(&'a [Terms]);
+        impl Kernel for WideSums<'_> {
+            type Output = Vec<Option<Sum>>;
+            const MULTIPLIES: bool = true;
+
+            fn lanes(&self) -> usize {
+                MAX_LANES
+            }
+
+            fn run<V: Lanes>(self) -> Self::Output {
+                V::enabled(
+                    #[inline(always)]
+                    || sum::sums::<V, WIDE>(self.0),
+                )
+            }
+        }
+        signers_by(signed, |terms| match self {
+            Self::Native(simd) => lanes::run(simd, Sums(terms)).unwrap(),
+            Self::Model(simd) => lanes::run(simd, WideSums(terms)).unwrap(),
+        })
+    }
 }
 
 /// Compares all paths with the library. Returns the number of valid signatures, and the most of them that the
@@ -37,11 +73,11 @@ fn compare(signed: &[Signed]) -> (usize, usize) {
     let expected: Vec<_> =
         signed.iter().map(|(signature, hash)| by_library(signature, hash)).collect();
     let mut most_left = 0;
-    for simd in vectors() {
-        let found = signed.chunks(BATCH).flat_map(|batch| in_lanes(simd, batch));
+    for path in paths() {
+        let found = signed.chunks(BATCH).flat_map(|batch| path.signers(batch));
         let mut left = 0;
         for ((found, expected), signed) in found.zip(&expected).zip(signed) {
-            assert!(found.is_none() || found == *expected, "{simd}: {signed:?}");
+            assert!(found.is_none() || found == *expected, "{path:?}: {signed:?}");
             left += usize::from(found != *expected);
         }
         most_left = most_left.max(left);
@@ -153,10 +189,10 @@ fn each_exceptional_addition_goes_to_the_library() {
         let expected: Vec<_> =
             signed.iter().map(|(signature, hash)| by_library(signature, hash)).collect();
         assert_eq!(expected.iter().flatten().count(), signed.len() - 1, "one key is infinity");
-        for simd in vectors() {
-            for batch in signed.chunks(BATCH) {
-                assert_eq!(in_lanes(simd, batch), vec![None; batch.len()], "{simd}");
-            }
+        for path in paths() {
+            assert_eq!(path.signers(&signed), vec![None; signed.len()], "{path:?}");
+        }
+        for simd in Simd::supported() {
             assert_eq!(recover_with(simd, &signed), expected, "{simd}");
         }
     }
@@ -185,39 +221,57 @@ fn products_of_extreme_limbs_are_right() {
     struct Products;
     impl Kernel for Products {
         type Output = ();
+        const MULTIPLIES: bool = true;
 
         fn lanes(&self) -> usize {
             MAX_LANES
         }
 
         fn run<V: Lanes>(self) {
-            let prime = PRIME.value;
-            let extreme = |seed: u64, part: u8| {
-                let choices = [0, 1, LIMB_MASK, LIMB_MASK, LIMB_MASK - 8, LIMB_MASK - 976];
-                let bytes = random(seed, part).to_le_bytes::<32>();
-                let mut limbs: [u64; LIMBS] =
-                    std::array::from_fn(|at| choices[usize::from(bytes[at]) % 6]);
-                // Every eighth number is near 2²⁵⁶. The lowest limb of a product may exceed 29 bits.
-                limbs[2..].iter_mut().filter(|_| bytes[9] < 32).for_each(|limb| *limb = LIMB_MASK);
-                limbs[0] += u64::from(bytes[10] % 2) << 24;
-                limbs[LIMBS - 1] &= TOP_MASK;
-                let shift = |sum: U256, limb: &u64| {
-                    sum.mul_mod(U256::from(1 << 29), prime).add_mod(U256::from(*limb), prime)
-                };
-                (Field(limbs.map(V::splat)), limbs.iter().rev().fold(U256::ZERO, shift))
-            };
-            let value = |field: Field<V>| number_in(&field.store(), V::COUNT - 1);
-            for seed in 0..5_000 {
-                let ((a, of_a), (b, of_b)) = (extreme(seed, 0), extreme(seed, 1));
-                let difference = of_a.add_mod(prime - of_b, prime);
-                assert_eq!(value(a), of_a);
-                assert_eq!(value(a.sub(&a).normalized()), U256::ZERO);
-                assert_eq!(value(Field::square(&a)), of_a.mul_mod(of_a, prime));
-                assert_eq!(value(Field::mul(&a.sub(&b), &b)), difference.mul_mod(of_b, prime));
+            extreme_products::<V, NARROW>();
+            extreme_products::<V, WIDE>();
+            // Intel's manual defines VPMADD52LUQ and VPMADD52HUQ in this way.
+            for seed in 0..1_000 {
+                let [sum, a, b, _] =
+                    if seed == 0 { U256::MAX } else { random(seed, 0) }.into_limbs();
+                let product = u128::from(a % (1 << 52)) * u128::from(b % (1 << 52));
+                let halves = [product % (1 << 52), product >> 52];
+                let expected = halves.map(|half| sum.wrapping_add(half.try_into().unwrap()));
+                let [sum, a, b] = [sum, a, b].map(V::splat);
+                let found = Field([sum.add_low52(a, b), sum.add_high52(a, b)]).store();
+                assert_eq!(found.map(|words| words[0]), expected);
             }
         }
     }
     for simd in Simd::supported() {
         assert_eq!(lanes::run(simd, Products).is_some(), simd != Simd::Portable);
+    }
+}
+
+fn extreme_products<V: Lanes, const LIMBS: usize>() {
+    let (prime, full) = (PRIME.value, limbs_of::<LIMBS>(U256::MAX));
+    let extreme = |seed: u64, part: u8| {
+        let bytes = random(seed, part).to_le_bytes::<32>();
+        let mut limbs: [u64; LIMBS] = std::array::from_fn(|at| {
+            let choices = [0, 1, full[at], full[at], full[at] - 976, limbs_of::<LIMBS>(prime)[at]];
+            // Every eighth number is near 2²⁵⁶.
+            if at > 1 && bytes[9] < 32 { full[at] } else { choices[usize::from(bytes[at]) % 6] }
+        });
+        // One limb of a product may exceed its bits.
+        let (at, excess) = if LIMBS == WIDE { (4, 1 << 7) } else { (0, 1 << 24) };
+        limbs[at] += u64::from(bytes[10] % 2) * excess;
+        let shift = |sum: U256, limb: &u64| {
+            sum.mul_mod(U256::ONE << limb_bits(LIMBS), prime).add_mod(U256::from(*limb), prime)
+        };
+        (Field(limbs.map(V::splat)), limbs.iter().rev().fold(U256::ZERO, shift))
+    };
+    let value = |field: Field<V, LIMBS>| number_in(&field.store(), V::COUNT - 1);
+    for seed in 0..5_000 {
+        let ((a, of_a), (b, of_b)) = (extreme(seed, 0), extreme(seed, 1));
+        let difference = of_a.add_mod(prime - of_b, prime);
+        assert_eq!(value(a), of_a);
+        assert_eq!(value(a.sub(&a).normalized()), U256::ZERO);
+        assert_eq!(value(Field::square(&a)), of_a.mul_mod(of_a, prime));
+        assert_eq!(value(Field::mul(&a.sub(&b).factor(), &b)), difference.mul_mod(of_b, prime));
     }
 }
