@@ -153,7 +153,12 @@ pub fn import_file_durably(
         Ok(decoder) => match import_all(chain, &blocks, durable_every, &mut progress) {
             // The decoder has ended: after the last block, or with a panic.
             Ok((done, Ended::EndOfFile)) => match decoder.join() {
-                Ok(()) => Ok(done),
+                // Unmerged files would slow down each read until the node writes again.
+                Ok(()) => chain
+                    .finish()
+                    .and_then(|()| chain.database().settle())
+                    .map(|()| done)
+                    .map_err(Into::into),
                 Err(panic) => resume_unwind(panic),
             },
             Ok((done, Ended::Stopped)) => Ok(done),

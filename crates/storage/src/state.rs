@@ -5,8 +5,9 @@ use std::{
     time::Instant,
 };
 
-use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
+use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_trie::{EMPTY_ROOT_HASH, Nibbles};
+use warpline_crypto::keccak256;
 use warpline_primitives::{Account, StateSource};
 use warpline_trie::{StateTrie, TrieKey};
 
@@ -97,25 +98,14 @@ impl StateView {
         Ok(self.past.get().and_then(Option::as_ref))
     }
 
-    /// Reads a stored account or slot.
-    fn value(&self, table: Table, key: &[u8]) -> Result<Option<Value>, StorageError> {
-        if !self.is_head {
-            let (first, last) = (versioned(key, self.number + 1), versioned(key, u64::MAX));
-            if let Some(entry) = self.view.tables.range(table.history(), &first, &last).next() {
-                return Ok(Some(entry?.1).filter(|old| !old.is_empty()));
-            }
-        }
-        self.view.tables.get(table, key)
-    }
-
     /// Reads an account by its hashed address.
     pub(crate) fn hashed_account(&self, key: B256) -> Result<Option<StoredAccount>, StorageError> {
-        self.value(Table::Accounts, &key.0)?.map(|stored| decode_account(key, &stored)).transpose()
+        self.view.hashed_account_at(self.number, key)
     }
 
     /// Reads a slot by its hashed address and hashed slot number.
     pub(crate) fn hashed_slot(&self, account: B256, slot: B256) -> Result<U256, StorageError> {
-        let stored = self.value(Table::Slots, &slot_key(account, slot))?;
+        let stored = self.view.value_at(self.number, Table::Slots, &slot_key(account, slot))?;
         stored.map_or(Ok(U256::ZERO), |stored| decode_slot(slot, &stored))
     }
 
@@ -168,6 +158,45 @@ impl StateView {
                 return Ok(());
             }
         }
+    }
+}
+
+impl View {
+    /// An account after block `number`. Unlike [`state_at`](Self::state_at), this reads no header.
+    #[doc(hidden)]
+    pub fn account_at(
+        &self,
+        number: u64,
+        address: Address,
+    ) -> Result<Option<Account>, StorageError> {
+        self.require_state(number)?;
+        Ok(self.hashed_account_at(number, keccak256(address))?.map(|stored| stored.account))
+    }
+
+    fn hashed_account_at(
+        &self,
+        number: u64,
+        key: B256,
+    ) -> Result<Option<StoredAccount>, StorageError> {
+        self.value_at(number, Table::Accounts, &key.0)?
+            .map(|stored| decode_account(key, &stored))
+            .transpose()
+    }
+
+    /// Reads a stored account or slot.
+    fn value_at(
+        &self,
+        number: u64,
+        table: Table,
+        key: &[u8],
+    ) -> Result<Option<Value>, StorageError> {
+        if number != self.head().header.number {
+            let (first, last) = (versioned(key, number + 1), versioned(key, u64::MAX));
+            if let Some(old) = self.tables.first_version(table.history(), &first, &last)? {
+                return Ok(Some(old).filter(|old| !old.is_empty()));
+            }
+        }
+        self.tables.get(table, key)
     }
 }
 

@@ -15,6 +15,7 @@ mod manifest;
 mod memory;
 mod record;
 mod row_cache;
+mod rows;
 mod segments;
 mod tree;
 
@@ -107,6 +108,22 @@ impl Snapshot {
             Self::Memory(it) => it.range(table, first, last),
             Self::Disk(it) => it.tree.range(table, first, last),
         }
+    }
+
+    /// The first value in a range where no key is ever added below one that stays, as with the versions of an
+    /// account. Level 0 is newer than all others. So if they have an entry, it needs only its Bloom filters.
+    pub(crate) fn first_version(
+        &self,
+        table: Table,
+        first: &[u8],
+        last: &[u8],
+    ) -> Result<Option<Value>, StorageError> {
+        if let Self::Disk(it) = self
+            && let Some(value) = it.tree.oldest(table, first, last)?
+        {
+            return Ok(Some(value));
+        }
+        self.range(table, first, last).next().map(|entry| Ok(entry?.1)).transpose()
     }
 
     pub(crate) fn all(&self, table: Table) -> Entries {

@@ -237,6 +237,13 @@ impl View {
     /// [`StorageError::Ahead`] after the head, and [`StorageError::Pruned`] if the state was
     /// pruned.
     pub fn state_at(self: &Arc<Self>, number: u64) -> Result<StateView, StorageError> {
+        self.require_state(number)?;
+        let header = self.header(number)?.ok_or_else(|| missing("headers", number))?.header;
+        let root = self.loaded_from.map_or(Ok(None), |_| loaded::root(&self.tables, number))?;
+        Ok(StateView::new(Arc::clone(self), number, root.unwrap_or(header.state_root)))
+    }
+
+    pub(crate) fn require_state(&self, number: u64) -> Result<(), StorageError> {
         let head = self.head.header.number;
         if number > head {
             return Err(StorageError::Ahead { number, head });
@@ -244,9 +251,7 @@ impl View {
         if number < self.earliest_state {
             return Err(StorageError::Pruned { number, earliest: self.earliest_state });
         }
-        let header = self.header(number)?.ok_or_else(|| missing("headers", number))?.header;
-        let root = self.loaded_from.map_or(Ok(None), |_| loaded::root(&self.tables, number))?;
-        Ok(StateView::new(Arc::clone(self), number, root.unwrap_or(header.state_root)))
+        self.require_blocks(number..=number)
     }
 
     /// Returns the keys that block `number` changed.

@@ -334,6 +334,21 @@ impl ChainView {
         })
     }
 
+    /// An account after block `number`.
+    pub(crate) fn account_at(
+        self: &Arc<Self>,
+        number: u64,
+        address: Address,
+    ) -> Result<Option<Account>, StorageError> {
+        if self.recent_block(number).is_none()
+            && self.fork.is_none()
+            && !self.edits.contains_key(&number)
+        {
+            return self.stored.account_at(number, address);
+        }
+        self.state_at(number)?.account(address)
+    }
+
     /// Returns the state after the head.
     pub fn state(self: &Arc<Self>) -> ChainState {
         self.state_with(self.head().header.number, self.stored.state(), self.layers())

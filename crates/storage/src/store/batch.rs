@@ -1,14 +1,14 @@
 //! The changes of one commit. They stay in memory until then, and reads through the batch see them.
 
-use std::{collections::BTreeMap, iter, mem, ops::Bound, sync::Arc};
+use std::{iter, mem, sync::Arc};
 
-use lsm_tree::Slice;
-
-use super::{Backend, BlockId, Entry, Record, Snapshot, Store, Tables, Value, record};
+use super::{
+    Backend, BlockId, Entry, Record, Snapshot, Store, Tables, Value, record, rows::TableRows,
+};
 use crate::{StorageError, tables::Table};
 
-/// The new values of each table. `None` removes an entry.
-pub(super) type Rows = [BTreeMap<Slice, Option<Slice>>; Table::ALL.len()];
+/// The new values of each table.
+pub(super) type Rows = [TableRows; Table::ALL.len()];
 
 /// What a backend must write.
 #[derive(Default)]
@@ -117,8 +117,7 @@ impl Batch {
         first: &[u8],
         last: &[u8],
     ) -> impl Iterator<Item = Entry> + use<'b> {
-        let bounds = (Bound::Included(first), Bound::Included(last));
-        let mut new = self.changes.rows[table as usize].range::<[u8], _>(bounds).peekable();
+        let mut new = self.changes.rows[table as usize].range(first, last).peekable();
         let mut old = self.base.range(table, first, last).peekable();
         iter::from_fn(move || {
             loop {

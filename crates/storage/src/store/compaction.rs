@@ -206,6 +206,48 @@ mod tests {
     }
 
     #[test]
+    fn the_shortcut_to_a_version_agrees_with_a_search_after_reverts_and_expiry() {
+        let folder = tempfile::tempdir().unwrap();
+        let tree = Tree::open(folder.path(), 0, Arc::default()).unwrap();
+        let (table, mut versions, mut shortcuts) =
+            (Table::AccountHistory, BTreeMap::<u8, u8>::new(), 0);
+        for step in 0..120_u8 {
+            let (dice, mut rows) = (keccak256([step]), Rows::default());
+            let row = &mut rows[table as usize];
+            let removed = match dice[0] % 8 {
+                0 => [versions.pop_first(), None],
+                1 | 2 => [versions.pop_last(), versions.pop_last()],
+                _ => [None; 2],
+            };
+            removed.into_iter().flatten().for_each(|(block, _)| row.insert([block].into(), None));
+            let block = versions.keys().last().unwrap_or(&0) + 1 + dice[1] % 3;
+            versions.insert(block, step);
+            row.insert([block].into(), Some([step].into()));
+            tree.write(rows);
+            if step % 2 == 0 {
+                tree.flush().unwrap();
+            }
+            for (every, from, to) in [(6, 0, 5), (30, 5, 6)] {
+                if step % every == 0 {
+                    merge(&tree, from, to).unwrap();
+                }
+            }
+            let snapshot = tree.snapshot();
+            for first in 0..block + 4 {
+                if let Some(found) = snapshot.oldest(table, &[first], LAST_KEY).unwrap() {
+                    assert_eq!(
+                        found.first(),
+                        versions.range(first..).next().map(|it| it.1),
+                        "{step} {first}"
+                    );
+                    shortcuts += 1;
+                }
+            }
+        }
+        assert!(shortcuts > 1000, "{shortcuts}");
+    }
+
+    #[test]
     fn the_fullest_free_level_is_merged() {
         for (flushes, mib, busy, expected) in [
             (3, [0, 0, 0], None, None),

@@ -44,11 +44,11 @@ impl Memory {
             transaction.set_durability(redb::Durability::None)?;
         }
         for (table, rows) in Table::ALL.into_iter().zip(rows).filter(|it| !it.1.is_empty()) {
-            if table == Table::Meta && rows.contains_key(schema::SCHEMA.as_bytes()) {
+            if table == Table::Meta && rows.get(schema::SCHEMA.as_bytes()).is_some() {
                 schema::mark(&transaction)?;
             }
             let mut table = transaction.open_table(definition(table))?;
-            for (key, value) in rows {
+            for (key, value) in rows.into_entries() {
                 match value {
                     Some(value) => table.insert(&*key, &*value)?,
                     None => table.remove(&*key)?,

@@ -62,9 +62,13 @@ pub(super) struct Shape {
 
 type Get = dyn Fn(&[u8]) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
 
+type Oldest = dyn Fn(Slice, Slice) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
+
 /// The closures hold types that lsm-tree does not export.
 pub(super) struct Snapshot {
     get: Box<Get>,
+    /// The first entry of a range below level 0, unless a later write has its key.
+    oldest: Box<Oldest>,
     range: Box<dyn Fn(Key, Key) -> Entries + Send + Sync>,
     files: Arc<Files>,
     rows: Arc<RowCache>,
@@ -128,14 +132,32 @@ impl Tree {
         let (version, sequence) = (self.tree.current_version(), self.sequence.get());
         let memtable = Arc::clone(&whole.active_memtable);
         let files = Arc::new(self.files(version.iter_tables()));
-        let get = move |key: &[u8]| {
+        let runs = version.iter_levels().flat_map(|level| level.iter());
+        let runs: Arc<[_]> = runs.cloned().collect();
+        let (newest, count) = (Arc::clone(&runs), runs.len());
+        let get_above = move |key: &[u8], run: usize| {
             if let Some(entry) = memtable.get(key, sequence) {
                 return Ok(Some(entry));
             }
             let hash = standard_bloom::Builder::get_hash(key);
-            let runs = version.iter_levels().flat_map(|level| level.iter());
-            let mut tables = runs.filter_map(|run| run.get_for_key(key));
+            let mut tables = newest[..run].iter().filter_map(|run| run.get_for_key(key));
             tables.find_map(|table| table.get(key, sequence, hash).transpose()).transpose()
+        };
+        let get = get_above.clone();
+        let flushes = version.l0().run_count();
+        let oldest = move |first: Slice, mut last: Slice| {
+            let mut found = None;
+            // A partial merge can take later keys further down than earlier ones, so each level counts.
+            for run in runs[flushes..].iter().rev() {
+                let keys = first.clone()..=last.clone();
+                let Some((low, high)) = run.range_overlap_indexes(&keys) else { continue };
+                let entry =
+                    run[low..=high].iter().find_map(|table| table.range(keys.clone()).next());
+                if let Some(entry) = entry.transpose()? {
+                    last = found.insert(entry).key.user_key.clone();
+                }
+            }
+            Ok(if found.is_some() && get_above(&last, flushes)?.is_none() { found } else { None })
         };
         let blamed = Arc::clone(&files);
         let range = move |first: Key, last: Key| -> Entries {
@@ -148,7 +170,8 @@ impl Tree {
             }))
         };
         Snapshot {
-            get: Box::new(get),
+            get: Box::new(move |key| get(key, count)),
+            oldest: Box::new(oldest),
             range: Box::new(range),
             files,
             rows: Arc::clone(&self.rows),
@@ -167,7 +190,7 @@ impl Tree {
         let (memtable, sequence) = (self.tree.active_memtable(), self.sequence.next());
         let commit = LazyCell::new(|| self.rows.begin_commit());
         for (table, rows) in Table::ALL.into_iter().zip(rows) {
-            for (key, value) in rows {
+            for (key, value) in rows.into_entries() {
                 let key = Slice::from(&*key_in(table, &key));
                 if RowCache::takes(table) {
                     self.rows.put(*commit, &key, value.clone());
@@ -251,6 +274,19 @@ impl Snapshot {
         let value =
             if RowCache::takes(table) { self.rows.get(self.commit, &key, read) } else { read() };
         Ok(value?.map(Value::Shared))
+    }
+
+    /// See [`first_version`](super::Snapshot::first_version). `None` leaves the answer to a search of all levels.
+    pub(super) fn oldest(
+        &self,
+        table: Table,
+        first: &[u8],
+        last: &[u8],
+    ) -> Result<Option<Value>, StorageError> {
+        let [first, last] = [first, last].map(|key| key_in(table, key));
+        let entry = (self.oldest)(Slice::from(&*first), Slice::from(&*last));
+        let entry = entry.map_err(|error| self.files.blame(error, &first, &last))?;
+        Ok(entry.filter(|it| !it.is_tombstone()).map(|it| Value::Shared(it.value)))
     }
 
     pub(super) fn range(&self, table: Table, first: &[u8], last: &[u8]) -> Entries {

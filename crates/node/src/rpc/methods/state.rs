@@ -36,7 +36,10 @@ pub(crate) fn state(call: &Call, id: Option<BlockId>) -> Result<ChainState, RpcE
 }
 
 fn account(call: &Call, address: Address, id: Option<BlockId>) -> Result<Account, RpcError> {
-    Ok(state(call, id)?.account(address)?.unwrap_or_default())
+    let view = call.view_of(id);
+    let number = resolve(&view, id)?;
+    call.check_history(&view, number)?;
+    Ok(view.account_at(number, address)?.unwrap_or_default())
 }
 
 fn balance(call: &Call, (address, block): (Address, Option<BlockId>)) -> Result<U256, RpcError> {

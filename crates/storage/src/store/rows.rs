@@ -1,0 +1,46 @@
+//! The new values of a table, in the order of their keys.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use lsm_tree::Slice;
+
+/// `None` removes an entry.
+///
+/// Writers go through their keys in ascending order, and a `BTreeMap` searches each node from its start. With
+/// reversed keys, such a search takes one comparison in each node.
+#[derive(Default)]
+pub(super) struct TableRows(BTreeMap<Reverse<Slice>, Option<Slice>>);
+
+impl TableRows {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn insert(&mut self, key: Slice, value: Option<Slice>) {
+        self.0.insert(Reverse(key), value);
+    }
+
+    pub(super) fn get(&self, key: &[u8]) -> Option<&Option<Slice>> {
+        self.0.get(&Reverse(key.into()))
+    }
+
+    /// The keys from `first` to `last`, which is not smaller.
+    pub(super) fn range(
+        &self,
+        first: &[u8],
+        last: &[u8],
+    ) -> impl Iterator<Item = (&Slice, &Option<Slice>)> + use<'_> {
+        self.0
+            .range(Reverse(Slice::from(last))..=Reverse(first.into()))
+            .rev()
+            .map(|(key, value)| (&key.0, value))
+    }
+
+    pub(super) fn iter_mut(&mut self) -> impl Iterator<Item = (&Slice, &mut Option<Slice>)> {
+        self.0.iter_mut().rev().map(|(key, value)| (&key.0, value))
+    }
+
+    pub(super) fn into_entries(self) -> impl Iterator<Item = (Slice, Option<Slice>)> {
+        self.0.into_iter().rev().map(|(key, value)| (key.0, value))
+    }
+}
