@@ -4,32 +4,37 @@ use alloy_eips::eip2718::Encodable2718;
 use alloy_primitives::B256;
 use alloy_rlp::Encodable;
 use alloy_trie::Nibbles;
+use rayon::prelude::*;
 
 use crate::{
-    batch::{Batch, Child},
-    walk::nibble,
+    batch::{Batch, Child, Encoding},
+    walk::{each, nibble},
 };
+
+/// The items of a subtree that one thread hashes. Fewer would not fill the lanes.
+const ITEMS_PER_PART: usize = 64;
+
+/// Appends the item with an index to a buffer.
+type Encode<'a> = &'a (dyn Fn(usize, &mut Vec<u8>) + Sync);
 
 /// The root of a list of transactions or receipts, each in the form of EIP-2718.
 ///
-/// The result is that of `alloy_consensus::proofs`, but the nodes are hashed in vector lanes.
+/// The result is that of `alloy_consensus::proofs`, but the nodes are hashed in vector lanes. The threads of the current
+/// rayon pool share a long list.
 pub fn list_root<'a, T: Encodable2718 + 'a>(items: impl IntoIterator<Item = &'a T>) -> B256 {
     let items: Vec<&T> = items.into_iter().collect();
     root_of(items.len(), &|index, out| items[index].encode_2718(out))
 }
 
-/// The root of `count` items, of which `encode` appends one to a buffer.
-fn root_of(count: usize, encode: &dyn Fn(usize, &mut Vec<u8>)) -> B256 {
-    let mut value = Vec::new();
+fn root_of(count: usize, encode: Encode<'_>) -> B256 {
     // The RLP of 0 is 0x80, which sorts after that of 127.
-    let sorted = (1..count.min(128)).chain(0..count.min(1)).chain(128..count);
-    let keys = sorted.map(|index| {
-        value.clear();
-        index.encode(&mut value);
-        (Nibbles::unpack(&value), index)
+    let short = count.min(128);
+    let keys = each(count, count > 16 * ITEMS_PER_PART, |at| {
+        let (index, mut rlp) = (if at < short { (at + 1) % short } else { at }, [0; 9]);
+        index.encode(&mut &mut rlp[..]);
+        (Nibbles::unpack(&rlp[..index.length()]), index)
     });
-    let keys: Vec<_> = keys.collect();
-    let mut builder = Builder { batch: Batch::default(), value, encode };
+    let mut builder = Builder::new(encode);
     let root = builder.add(&keys, 0);
     builder.batch.root_hash(root)
 }
@@ -37,10 +42,20 @@ fn root_of(count: usize, encode: &dyn Fn(usize, &mut Vec<u8>)) -> B256 {
 struct Builder<'a> {
     batch: Batch,
     value: Vec<u8>,
-    encode: &'a dyn Fn(usize, &mut Vec<u8>),
+    encode: Encode<'a>,
 }
 
-impl Builder<'_> {
+impl<'a> Builder<'a> {
+    fn new(encode: Encode<'a>) -> Self {
+        Self { batch: Batch::default(), value: Vec::new(), encode }
+    }
+
+    /// Hashes the subtree of each group of keys.
+    fn finish(mut self, groups: &[&[(Nibbles, usize)]], depth: usize) -> Vec<Encoding> {
+        let tops: Vec<_> = groups.iter().filter_map(|keys| self.add(keys, depth)).collect();
+        tops.into_iter().map(self.batch.finish()).collect()
+    }
+
     /// Adds the subtree of sorted keys that share their first `depth` nibbles, and returns the index of its top
     /// node. No key is the beginning of another one, as with all RLP.
     fn add(&mut self, keys: &[(Nibbles, usize)], depth: usize) -> Option<usize> {
@@ -51,11 +66,19 @@ impl Builder<'_> {
             return Some(self.batch.leaf(&first.slice(depth..), &self.value));
         }
         let fork = first.common_prefix_length(last);
-        let mut children = [Child::Empty; 16];
-        for group in keys.chunk_by(|(one, _), (other, _)| nibble(one, fork) == nibble(other, fork))
-        {
-            children[usize::from(nibble(&group[0].0, fork))] =
-                Child::New(self.add(group, fork + 1)?);
+        let groups = keys.chunk_by(|(one, _), (other, _)| nibble(one, fork) == nibble(other, fork));
+        let groups: Vec<_> = groups.collect();
+        let mut hashed = Vec::new();
+        if keys.len() >= 2 * ITEMS_PER_PART {
+            let parts = groups.par_chunks((groups.len() * ITEMS_PER_PART).div_ceil(keys.len()));
+            hashed = parts.map(|part| Self::new(self.encode).finish(part, fork + 1)).collect();
+        }
+        let (mut children, mut hashed) = ([Child::Empty; 16], hashed.iter().flatten());
+        for group in groups {
+            children[usize::from(nibble(&group[0].0, fork))] = match hashed.next() {
+                Some(encoding) => encoding.as_child(),
+                None => Child::New(self.add(group, fork + 1)?),
+            };
         }
         let branch = self.batch.branch(&children);
         if fork == depth {

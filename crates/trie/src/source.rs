@@ -6,8 +6,9 @@
 
 use std::{error::Error, fmt, sync::Arc};
 
-use alloy_primitives::{B256, Bytes, keccak256};
+use alloy_primitives::{B256, Bytes};
 use alloy_trie::Nibbles;
+use warpline_crypto::keccak256;
 
 use crate::{
     DamagedNode, TrieError, TrieId,

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
-use alloy_primitives::{Address, B256, Bytes, U256, keccak256, map::B256Map};
+use alloy_primitives::{Address, B256, Bytes, U256, map::B256Map};
 use alloy_trie::{Nibbles, TrieAccount};
 use rayon::prelude::*;
+use warpline_crypto::keccak256;
 use warpline_primitives::Account;
 
 use crate::{

@@ -19,6 +19,21 @@ pub(crate) const KEY_NIBBLES: usize = 64;
 /// tests, so that few keys are enough to cover the parallel code.
 pub(crate) const MIN_PARALLEL_KEYS: usize = if cfg!(test) { 3 } else { 96 };
 
+/// About as many reads of memory as a core can wait for at once.
+const KEYS_IN_TURN: usize = 16;
+
+/// Calls `work` with each index below `count`. If `parallel`, the current rayon pool shares many indices.
+pub(crate) fn each<T: Send>(
+    count: usize,
+    parallel: bool,
+    work: impl Fn(usize) -> T + Sync + Send,
+) -> Vec<T> {
+    if parallel && count >= MIN_PARALLEL_KEYS {
+        return (0..count).into_par_iter().with_min_len(MIN_PARALLEL_KEYS / 3).map(work).collect();
+    }
+    (0..count).map(work).collect()
+}
+
 /// The context of an operation on one trie.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Walk<'a> {
@@ -98,7 +113,8 @@ impl Walk<'_> {
     pub(crate) fn fetch(&self, root: &mut Link, keys: &[Nibbles]) -> Result<(), TrieError> {
         // Skip keys whose nodes are all loaded: `fetch_below` would copy nodes that this trie
         // shares with its clones.
-        let needed: Vec<_> = keys.iter().filter(|key| needs_loading(root, key)).copied().collect();
+        let parts: Vec<_> = keys.chunks(KEYS_IN_TURN).collect();
+        let needed = each(parts.len(), self.parallel, |at| unloaded(root, parts[at])).concat();
         self.fetch_below(root, &needed, 0)
     }
 
@@ -189,25 +205,29 @@ impl Walk<'_> {
     }
 }
 
-/// Whether the path to `key` leads to a node that is not loaded.
-fn needs_loading(root: &Link, key: &Nibbles) -> bool {
-    let (mut link, mut depth) = (root, 0);
-    loop {
-        let Link::Node(loaded) = link else { return matches!(link, Link::Hash(_)) };
-        match &*loaded.node {
-            Node::Leaf { .. } => return false,
-            Node::Extension { path, child } => {
-                depth += path.len();
-                link = child;
-            }
-            Node::Branch(children) if depth < KEY_NIBBLES => {
-                link = children.get(nibble(key, depth));
-                depth += 1;
-            }
-            // The node is too deep. The operation that uses the key will report it.
-            Node::Branch(_) => return false,
+/// The keys whose paths lead to a node that is not loaded. The keys take their steps in turn, so that the processor
+/// waits for the memory of all at once.
+fn unloaded(root: &Link, keys: &[Nibbles]) -> Vec<Nibbles> {
+    let (mut places, mut has_moved) = ([(root, 0); KEYS_IN_TURN], true);
+    while std::mem::take(&mut has_moved) {
+        for ((link, depth), key) in places.iter_mut().zip(keys) {
+            let Link::Node(loaded) = link else { continue };
+            (*link, *depth) = match &*loaded.node {
+                Node::Extension { path, child } => (&**child, *depth + path.len()),
+                Node::Branch(children) if *depth < KEY_NIBBLES => {
+                    (children.get(nibble(key, *depth)), *depth + 1)
+                }
+                // The operation that uses the key will report a branch that is too deep.
+                Node::Branch(_) | Node::Leaf { .. } => continue,
+            };
+            has_moved = true;
         }
     }
+    keys.iter()
+        .zip(places)
+        .filter(|(_, (link, _))| matches!(link, Link::Hash(_)))
+        .map(|(key, _)| *key)
+        .collect()
 }
 
 /// The nibble of `key` at `depth`, which must be less than the length of the key.

@@ -18,11 +18,14 @@ use crate::{
     node::Link,
     source::Source,
     update::{Change, Effect},
-    walk::MIN_PARALLEL_KEYS,
+    walk::{MIN_PARALLEL_KEYS, each},
 };
 
 /// The result of changes to a storage trie, before it replaces the old trie.
 struct ChangedStorage {
+    /// The index of the account's change.
+    at: usize,
+    slots: Vec<Change>,
     root: Link,
     effect: Effect,
     /// Whether the old storage was cleared first.
@@ -71,38 +74,36 @@ impl StateTrie {
         mut changes: Vec<HashedChange>,
         get: fn(&mut Link) -> Link,
     ) -> Result<(), TrieError> {
-        let keys: Vec<_> = changes.iter().map(|change| Nibbles::unpack(change.key)).collect();
+        let (count, parallel) = (changes.len(), !self.sequential);
         // Each path is walked twice, and a database should read it once.
         if matches!(self.source, Source::Database(_)) {
-            self.fetch_accounts(&keys)?;
+            self.fetch_accounts(&each(count, parallel, |at| Nibbles::unpack(changes[at].key)))?;
         }
-        let root_before =
-            |change: &HashedChange| Ok(self.leaf(change.key)?.unwrap_or_default().storage_root);
-        let roots: Vec<B256> = changes.iter().map(root_before).collect::<Result<_, TrieError>>()?;
-        let storages = changes
-            .iter()
-            .zip(&roots)
-            .map(|(change, root)| self.storage_before(change, *root, get));
+        let mut roots = each(count, parallel, |at| {
+            Ok::<_, Box<TrieError>>(self.leaf(changes[at].key)?.unwrap_or_default().storage_root)
+        })
+        .into_iter()
+        .collect::<Result<Vec<_>, _>>()
+        .map_err(|error| *error)?;
+        let storages = changes.iter_mut().enumerate();
+        let storages =
+            storages.filter_map(|(at, change)| self.storage_before((at, change), roots[at], get));
         let mut storages: Vec<_> = storages.collect();
-        self.change_storages(&mut changes, &mut storages)?;
-        let mut leaves = Vec::with_capacity(changes.len());
-        for (((key, change), storage), before) in
-            keys.into_iter().zip(&changes).zip(&storages).zip(roots)
-        {
-            let root = storage.as_ref().map_or(before, |storage| storage.root.root_hash());
-            let value = change.account.as_ref().map(|account| account_leaf(account, root));
-            leaves.push(Change { key, value });
-        }
+        self.change_storages(&changes, &mut storages)?;
+        storages.iter().for_each(|storage| roots[storage.at] = storage.root.root_hash());
+        let mut leaves = each(count, parallel, |at| {
+            let value =
+                changes[at].account.as_ref().map(|account| account_leaf(account, roots[at]));
+            Change { key: Nibbles::unpack(changes[at].key), value }
+        });
         let mut accounts = get(&mut self.accounts);
         let effect = self.accounts_walk().update(&mut accounts, &mut leaves, 0)?;
         self.accounts = accounts;
         self.unhashed += leaves.len();
         self.uncommitted.weight += leaves.len();
         self.uncommitted.stale.extend(effect.stale);
-        for (change, storage) in changes.iter().zip(storages) {
-            if let Some(storage) = storage {
-                self.put_storage(change.key, storage);
-            }
+        for storage in storages {
+            self.put_storage(changes[storage.at].key, storage);
         }
         Ok(())
     }
@@ -181,7 +182,7 @@ impl StateTrie {
     /// account's storage root.
     fn storage_before(
         &mut self,
-        change: &HashedChange,
+        (at, change): (usize, &mut HashedChange),
         root: B256,
         get: fn(&mut Link) -> Link,
     ) -> Option<ChangedStorage> {
@@ -195,33 +196,32 @@ impl StateTrie {
             Some(storage) => get(&mut storage.root),
             None => Link::root(root),
         };
-        Some(ChangedStorage { root, effect: Effect::default(), wiped, existed, weight })
+        let slots = change.account.map_or_else(Vec::new, |_| mem::take(&mut change.slots));
+        Some(ChangedStorage { at, slots, root, effect: Effect::default(), wiped, existed, weight })
     }
 
     /// Changes the slots of all storage tries, and then hashes these tries together.
     fn change_storages(
         &self,
-        changes: &mut [HashedChange],
-        storages: &mut [Option<ChangedStorage>],
+        changes: &[HashedChange],
+        storages: &mut [ChangedStorage],
     ) -> Result<(), TrieError> {
-        let weight: usize = changes.iter().map(|change| change.slots.len()).sum();
-        let remaining =
-            changes.iter_mut().zip(&mut *storages).filter(|(change, _)| change.account.is_some());
-        let work = remaining.filter_map(|(change, storage)| Some((change, storage.as_mut()?)));
-        let update = |(change, storage): (&mut HashedChange, &mut ChangedStorage)| {
-            let walk = self.storage_walk(change.address, change.key);
-            storage.effect = walk.update(&mut storage.root, &mut change.slots, 0)?;
+        let weight: usize = storages.iter().map(|storage| storage.weight).sum();
+        let update = |storage: &mut ChangedStorage| {
+            let walk = self.storage_walk(changes[storage.at].address, changes[storage.at].key);
+            storage.effect =
+                walk.update(&mut storage.root, &mut mem::take(&mut storage.slots), 0)?;
             Ok::<(), TrieError>(())
         };
         if self.weight(weight) < MIN_PARALLEL_KEYS {
-            work.into_iter().try_for_each(update)?;
+            storages.iter_mut().try_for_each(update)?;
         } else {
             // Finish all storages before looking for errors, so that the reported error does not depend
             // on the order in which threads finish.
-            let results: Vec<_> = work.collect::<Vec<_>>().into_par_iter().map(update).collect();
+            let results: Vec<_> = storages.par_iter_mut().map(update).collect();
             results.into_iter().collect::<Result<(), _>>()?;
         }
-        let roots = storages.iter_mut().flatten().map(|it| (&mut it.root, self.weight(it.weight)));
+        let roots = storages.iter_mut().map(|it| (&mut it.root, self.weight(it.weight)));
         encode_all(roots.collect());
         Ok(())
     }

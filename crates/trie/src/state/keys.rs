@@ -6,7 +6,7 @@ use rayon::prelude::*;
 use warpline_crypto::keccak256_each;
 use warpline_primitives::{Account, StateDiff};
 
-use crate::{leaf::storage_leaf, update::Change};
+use crate::{leaf::storage_leaf, update::Change, walk::each};
 
 /// The keys that one thread hashes at a time. They take longer than waking a thread does.
 const KEYS_PER_PART: usize = if cfg!(test) { 3 } else { 512 };
@@ -34,34 +34,30 @@ impl HashedChange {
     /// The changes of `diff`, sorted by key.
     pub(super) fn of(diff: &StateDiff, parallel: bool) -> Vec<Self> {
         let accounts: Vec<_> = diff.accounts().collect();
-        let addresses: Vec<Address> = accounts.iter().map(|(address, _)| **address).collect();
-        let slots = accounts.iter().flat_map(|(_, change)| change.storage.iter());
-        let (slots, values): (Vec<B256>, Vec<&U256>) =
-            slots.map(|(slot, value)| (B256::from(*slot), value)).unzip();
-        let mut slots =
-            hashes_of(&slots, parallel).into_iter().zip(values).map(|(key, value)| Change {
-                key: Nibbles::unpack(key),
-                value: (!value.is_zero()).then(|| storage_leaf(*value)),
+        let keys = hashes_of(&accounts, parallel, |(address, _)| **address);
+        let (mut slots, mut order) = (Vec::new(), Vec::with_capacity(keys.len()));
+        for (key, account) in keys.iter().flatten().zip(&accounts) {
+            order.push((key, account, slots.len()));
+            slots.extend(&account.1.storage);
+        }
+        let slot_keys = hashes_of(&slots, parallel, |(slot, _)| B256::from(*slot));
+        sort(&mut order, parallel, |(key, ..)| U256::from_be_bytes(key.0));
+        each(order.len(), parallel, |at| {
+            let (key, (address, change), first) = order[at];
+            let mut slots = each(change.storage.len(), parallel, |at| {
+                let (at, value) = (first + at, slots[first + at].1);
+                let key = Nibbles::unpack(slot_keys[at / KEYS_PER_PART][at % KEYS_PER_PART]);
+                Change { key, value: (!value.is_zero()).then(|| storage_leaf(value)) }
             });
-        let keys = hashes_of(&addresses, parallel);
-        let changes = accounts.into_iter().zip(keys).map(|((address, change), key)| {
-            let mut slots: Vec<_> = slots.by_ref().take(change.storage.len()).collect();
-            if parallel && slots.len() > KEYS_PER_PART {
-                slots.par_sort_unstable_by_key(|change| change.key);
-            } else {
-                slots.sort_unstable_by_key(|change| change.key);
-            }
+            sort(&mut slots, parallel, |change| change.key);
             Self {
-                address: *address,
-                key,
+                address: **address,
+                key: *key,
                 account: change.account,
                 wiped: change.storage_wiped,
                 slots,
             }
-        });
-        let mut changes: Vec<_> = changes.collect();
-        changes.sort_unstable_by_key(|change| change.key);
-        changes
+        })
     }
 }
 
@@ -80,9 +76,23 @@ impl HashedKeys {
     }
 }
 
-fn hashes_of<T: AsRef<[u8]> + Sync>(inputs: &[T], parallel: bool) -> Vec<B256> {
-    if parallel && inputs.len() > KEYS_PER_PART {
-        return inputs.par_chunks(KEYS_PER_PART).flat_map_iter(keccak256_each).collect();
+/// The hashes, in parts of [`KEYS_PER_PART`].
+fn hashes_of<T: Sync, B: AsRef<[u8]>>(
+    items: &[T],
+    parallel: bool,
+    bytes: fn(&T) -> B,
+) -> Vec<Vec<B256>> {
+    let hash = |part: &[T]| keccak256_each(part.iter().map(bytes));
+    if parallel && items.len() > KEYS_PER_PART {
+        return items.par_chunks(KEYS_PER_PART).map(hash).collect();
     }
-    keccak256_each(inputs)
+    items.chunks(KEYS_PER_PART).map(hash).collect()
+}
+
+fn sort<T: Send, K: Ord>(items: &mut [T], parallel: bool, key: impl Fn(&T) -> K + Sync) {
+    if parallel && items.len() > KEYS_PER_PART {
+        items.par_sort_unstable_by_key(key);
+    } else {
+        items.sort_unstable_by_key(key);
+    }
 }
