@@ -14,3 +14,4 @@ pub(crate) mod overlay;
 pub(crate) mod position;
 pub(crate) mod sinks;
 pub(crate) mod step;
+pub(crate) mod writes;

@@ -21,6 +21,7 @@ use crate::{
         hints::BoundedHints,
         job::{BlockResult, Job, OutputResult, Senders},
         sinks::{Resumable, Sinks},
+        writes,
     },
     hooks::Hooks,
     loops::{Planned, Source, on_source},
@@ -243,13 +244,20 @@ impl<V: BlockVm> Engine<V> {
         source: &S,
         options: ExecuteOptions<'_>,
     ) -> Result<BlockOutput<V::Receipt>, ExecutionError<S::Error>> {
-        let ExecuteOptions { strategy, observer, access_list, cancellation, activity, hints } =
-            options;
+        let ExecuteOptions {
+            strategy,
+            observer,
+            access_list,
+            cancellation,
+            activity,
+            hints,
+            on_writes,
+        } = options;
         let early_end = EarlyEnd { cancellation, deadline: None };
         on_source(source, |source| {
             let env = &self.vm.env(block);
             let job = self.job(block, source, env, early_end);
-            let job = Job { activity, hints, senders, ..job };
+            let job = Job { activity, hints, on_writes, senders, ..job };
             let sinks = match access_list {
                 AccessListMode::Verify(list) => {
                     return self.run_from_list(job, strategy, list, observer);
@@ -307,13 +315,20 @@ impl<V: BlockVm> Engine<V> {
         budget: Budget,
         options: impl Into<ExecuteOptions<'o>>,
     ) -> Result<BuiltBlock<V::Receipt>, ExecutionError<S::Error>> {
-        let ExecuteOptions { strategy, observer, access_list, cancellation, activity, hints } =
-            options.into();
+        let ExecuteOptions {
+            strategy,
+            observer,
+            access_list,
+            cancellation,
+            activity,
+            hints,
+            on_writes,
+        } = options.into();
         let early_end = EarlyEnd { cancellation, deadline: budget.deadline };
         on_source(source, |source| {
             let env = &self.vm.env(draft);
             let job = self.job(draft, source, env, early_end);
-            let mut job = Job { activity, hints, ..job };
+            let mut job = Job { activity, hints, on_writes, ..job };
             job.rules.gas_limit = job.rules.gas_limit.min(budget.gas);
             let sinks = Sinks::new(observer, access_list.builds(&job.rules));
             let admission = Admission::new(job.rules, Some(budget));
@@ -341,6 +356,7 @@ impl<V: BlockVm> Engine<V> {
             techniques,
             activity: None,
             hints: None,
+            on_writes: None,
             senders: None,
         }
     }
@@ -372,6 +388,7 @@ impl<V: BlockVm> Engine<V> {
         let transactions = job.block.transactions.len();
         let claims = Claims::new(list, transactions, job.block.header.gas_limit)
             .map_err(InvalidBlock::AccessList)?;
+        writes::report_list(list, job.on_writes);
         let width = match strategy {
             Strategy::Sequential => None,
             Strategy::Parallel(width) => Some(width),
@@ -419,7 +436,7 @@ impl<V: BlockVm> Engine<V> {
         memory.hook(hooks.clone());
         prepare(&mut memory);
         let result = work(Resources { pool, memory: &memory, hooks });
-        memory.reset();
+        memory.reset(pool);
         memories.lock().push(memory);
         result
     }

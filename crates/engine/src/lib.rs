@@ -56,6 +56,7 @@ mod model;
 mod parallel;
 mod pool;
 mod sequential;
+mod serial;
 mod states;
 mod sync;
 #[cfg(feature = "testing")]
@@ -77,6 +78,8 @@ pub use listed::parts::{Part, PartError, ranges_by_gas};
 pub use loops::Loops;
 pub use parallel::techniques::{Technique, Techniques};
 pub use pool::PoolError;
+#[doc(hidden)]
+pub use serial::serial_time;
 pub use states::States;
 pub use trace::{AccountTrace, Progress, SlotTrace, TracedBlock, TransactionTrace};
 pub use vm::{

@@ -3,9 +3,12 @@
 use std::{
     ops::Range,
     sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    time::{Duration, Instant},
 };
 
 use parking_lot::Mutex;
+
+use crate::serial;
 
 /// A persistent pool. The calling thread is one of its workers, so never more than `threads`
 /// threads run.
@@ -108,7 +111,9 @@ impl Pool {
         if self.others.is_none() {
             return crate::sync::run(width.min(self.workers), work);
         }
+        let start = (width > 1 && serial::is_measured()).then(Instant::now);
         self.beside(width, &work, &work);
+        start.inspect(|start| serial::note(start.elapsed(), Duration::ZERO));
     }
 
     /// Runs `own` on the calling thread, and `work` on `width - 1` other workers. Returns when all are done.
@@ -152,6 +157,7 @@ impl Pool {
     ) -> Vec<T> {
         let next = AtomicUsize::new(0);
         let results = Mutex::new(Vec::new());
+        let (is_measured, times) = (width > 1 && serial::is_measured(), Mutex::new(Vec::new()));
         self.run(width, || {
             let mut result = start();
             loop {
@@ -160,10 +166,13 @@ impl Pool {
                 if index >= count {
                     break;
                 }
+                let start = is_measured.then(Instant::now);
                 work(&mut result, index);
+                start.inspect(|start| times.lock().push(start.elapsed()));
             }
             results.lock().push(result);
         });
+        serial::note(Duration::ZERO, times.into_inner().into_iter().max().unwrap_or_default());
         results.into_inner()
     }
 }

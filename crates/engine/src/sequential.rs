@@ -25,7 +25,8 @@ pub(crate) fn execute<V: BlockVm, S: StateSource>(
     mut traces: Option<&mut Vec<TransactionTrace>>,
 ) -> BlockResult<V, S> {
     let Job { vm, block, source, env, rules, codes, .. } = job;
-    let overlay = Overlay::new(source, codes, &rules, sinks.follow_fees());
+    let overlay = Overlay::new(source, codes, &rules, sinks.follow_fees())
+        .for_transactions(block.transactions.len());
     let mut evm = vm.factory().create_evm(overlay, env.clone());
     let mut ledger = Ledger::new(admission, sinks, block.transactions.len());
 

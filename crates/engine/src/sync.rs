@@ -77,3 +77,17 @@ mod model {
         });
     }
 }
+
+/// A value that workers change often, in cache lines of its own. Otherwise each change would take its neighbours
+/// out of the other cores' caches.
+#[derive(Debug)]
+#[repr(align(128))]
+pub(crate) struct Alone<T>(pub(crate) T);
+
+impl<T> std::ops::Deref for Alone<T> {
+    type Target = T;
+
+    fn deref(&self) -> &T {
+        &self.0
+    }
+}

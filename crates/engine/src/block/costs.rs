@@ -34,6 +34,9 @@ const PARALLEL_TRANSACTION_NS: u64 = 1_400;
 /// The time of a batch in nanoseconds. It is so short that other workers do not wait long for its end,
 /// and so long that its transactions find shared data in the worker's caches.
 const BATCH_NS: u64 = 30_000;
+/// In a large block, batches grow until those of all workers take this time. Each change of the committing worker
+/// moves the ledger between the caches. Long batches at the start would look like conflicts to the speed check.
+const ROUND_NS: u64 = 400_000;
 /// The least number of batches per worker, so that all workers end at about the same time.
 const BATCHES: u64 = 8;
 /// Blocks of up to this length are examined completely. In longer ones, samples of [`SAMPLE`]
@@ -157,7 +160,8 @@ impl<'b, T: Transaction> Batches<'b, T> {
         };
         let longest_ns = longest_ns.unwrap_or_default();
         let share = total_ns / (width.max(1) as u64 * BATCHES);
-        Self { block, costs, total_ns, longest_ns, batch_ns: share.min(BATCH_NS) }
+        let most_ns = BATCH_NS.max(ROUND_NS / width.max(1) as u64);
+        Self { block, costs, total_ns, longest_ns, batch_ns: share.min(most_ns) }
     }
 
     /// The same block in batches of one transaction.
@@ -212,10 +216,10 @@ impl<'b, T: Transaction> Batches<'b, T> {
 
     /// The end of the batch that starts at `from`: greater than `from`, and at most `limit`.
     pub(crate) fn end(&self, from: usize, limit: usize) -> usize {
-        let mut ns = 0;
+        let (mut ns, batch_ns) = (0, self.batch_ns.min(BATCH_NS * (1 + from / SMALL) as u64));
         let rest = (from..).zip(&self.block.transactions[from..limit]);
         let takes = rest.take_while(|(at, tx)| {
-            let takes = ns == 0 || ns < self.batch_ns;
+            let takes = ns == 0 || ns < batch_ns;
             ns += self.costs.of_transaction(*at, tx.inner());
             takes
         });

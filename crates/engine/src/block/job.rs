@@ -11,6 +11,7 @@ use crate::{
     block::{
         admission::{Admission, Finished},
         cancel::EarlyEnd,
+        writes::OnWrites,
     },
     vm::{BlockVm, CodeCache, EnvOf, HaltOf},
 };
@@ -28,6 +29,7 @@ pub(crate) struct Job<'b, V: BlockVm, S> {
     /// The log for the activity of the workers.
     pub(crate) activity: Option<&'b ActivityLog>,
     pub(crate) hints: Option<&'b AccessHints>,
+    pub(crate) on_writes: OnWrites<'b>,
     /// The senders, if those in `block` do not count.
     pub(crate) senders: Option<Senders<'b, V>>,
 }

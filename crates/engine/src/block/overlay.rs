@@ -93,6 +93,12 @@ impl<'s, S: StateSource> Overlay<'s, S> {
         }
     }
 
+    /// This overlay, with room for the accounts of so many transactions.
+    pub(crate) fn for_transactions(mut self, count: usize) -> Self {
+        self.accounts.reserve(count + count.min(256));
+        self
+    }
+
     /// What the beneficiary is owed.
     pub(crate) const fn fees(&self) -> Fees {
         self.fees

@@ -60,12 +60,12 @@ impl<'o> Sinks<'o> {
         &mut self,
         index: usize,
         state: &EvmState,
-        changes: Option<StateDiff>,
+        changes: Option<Box<StateDiff>>,
         fee: Option<FeePayment>,
     ) -> Result<(), InvalidBlock> {
         self.list.step(state, fee)?;
         if let Some(changes) = changes {
-            self.observe(index, changes, fee);
+            self.observe(index, *changes, fee);
         }
         Ok(())
     }

@@ -1,6 +1,9 @@
 //! The parallel execution of a block: [`execute`].
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::{
+    panic::{AssertUnwindSafe, catch_unwind},
+    time::Instant,
+};
 
 use warpline_primitives::{CommitStep, StateSource, WorkCounts};
 
@@ -29,7 +32,8 @@ use crate::{
         worker::Worker,
     },
     pool::{Pool, panic_message},
-    sync::{Mutex, atomic::AtomicUsize},
+    serial::{self, CommitTimes},
+    sync::{Alone, Mutex, atomic::AtomicUsize},
     vm::BlockVm,
 };
 
@@ -83,6 +87,7 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
         ledger: Ledger::new(admission, sinks, transactions),
         fees: Fees::none(job.rules.deletes_empty_accounts),
         speed_check: None,
+        times: None,
         hands_over: false,
         error: None,
     };
@@ -96,7 +101,12 @@ pub(crate) fn execute<'b, V: BlockVm, S: StateSource>(
     let mut least = MIN_IN_ORDER;
     loop {
         commits.speed_check = may_hand_over.then(SpeedCheck::start);
+        commits.times = serial::is_measured().then(CommitTimes::default);
+        let start = Instant::now();
         commits = run.in_parallel((pool, workers), commits, &mut work)?;
+        if let Some(times) = commits.times.take() {
+            times.note(start.elapsed());
+        }
         let next = run.scheduler.next_commit();
         match run.in_order(next, least, &mut commits, (pool, &mut work))? {
             After::Parallel(next) => run.scheduler = run.scheduler.resume_at(next),
@@ -119,7 +129,7 @@ impl<'b, V: BlockVm, S: StateSource> Run<'b, V, S> {
         commits: Commits<'o, V::Receipt, S::Error>,
         work: &mut WorkCounts,
     ) -> Result<Commits<'o, V::Receipt, S::Error>, ExecutionError<S::Error>> {
-        let commits = Mutex::new(commits);
+        let commits = Alone(Mutex::new(commits));
         let counts = Mutex::new(std::mem::take(work));
         pool.run(workers, || {
             let work = || {
@@ -138,7 +148,7 @@ impl<'b, V: BlockVm, S: StateSource> Run<'b, V, S> {
             }
         });
         *work = counts.into_inner();
-        let mut commits = commits.into_inner();
+        let mut commits = commits.0.into_inner();
         if let Some(error) = commits.error.take() {
             return Err(error);
         }

@@ -38,7 +38,7 @@ use crate::{
 /// The least number of transactions that run in order before the workers return for the first time.
 /// It doubles each time, so that a misleading block loses little.
 pub(super) const MIN_IN_ORDER: usize = 64;
-/// The distance between two samples, in transactions.
+/// The least distance between two samples, in transactions. It grows while they find conflicts.
 const STRIDE: usize = 128;
 /// The number of transactions in a sample.
 const SAMPLE: usize = 16;
@@ -75,12 +75,15 @@ impl<V: BlockVm, S: StateSource> Run<'_, V, S> {
         // With this type, the sequential path and this one share their machine code.
         let before: &dyn StateSource<Error = S::Error> =
             if is_long { &Filtered { state, keys: memory.keys() } } else { &state };
-        let overlay = Overlay::new(&before, codes, &rules, ledger.sinks.follow_fees());
+        let overlay = Overlay::new(&before, codes, &rules, ledger.sinks.follow_fees())
+            .for_transactions(block.transactions.len() - first.get());
         let mut evm = vm.factory().create_evm(overlay.owing(commits.fees), env.clone());
         let mut sample = Sample::default();
         let mut next = first.get();
         while next < block.transactions.len() && ledger.end.is_none() {
-            let place = (next - first.get()).checked_sub(least).map(|past| past % STRIDE);
+            let place = (next - first.get())
+                .checked_sub(least)
+                .map(|past| past % STRIDE.max((past + 1).next_power_of_two() / 4).min(4 * STRIDE));
             let start = self.job.activity.map(ActivityLog::now);
             let outcome = ledger.execute(&self.job, &mut evm, next, None)?;
             if let TxOutcome::Included { journal, gas_used } = outcome {

@@ -33,6 +33,7 @@ use warpline_primitives::{Account, StateDiff};
 use crate::{
     block::{load::Loaded, position::Version},
     hooks::{Hooks, Site},
+    pool::Pool,
     sync::{
         Mutex, MutexGuard,
         atomic::{AtomicBool, AtomicU32, Ordering},
@@ -182,10 +183,10 @@ impl Memory {
     }
 
     /// Removes everything but the allocations.
-    pub(crate) fn reset(&mut self) {
+    pub(crate) fn reset(&mut self, pool: &Pool) {
         self.keeps_versions = false;
-        self.accounts.clear();
-        self.slots.clear();
+        self.accounts.clear(pool);
+        self.slots.clear(pool);
         *self.wiped.get_mut() = false;
         self.codes.get_mut().clear();
         *self.has_codes.get_mut() = false;

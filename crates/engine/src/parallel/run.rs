@@ -20,6 +20,7 @@ use crate::{
         scheduler::Scheduler,
         speed_check::SpeedCheck,
     },
+    serial::CommitTimes,
     sync::{
         Mutex,
         atomic::{AtomicUsize, Ordering::Relaxed},
@@ -51,6 +52,7 @@ pub(crate) struct Commits<'o, R, E> {
     /// Measures whether several workers are faster than one. `None` if the workers should finish the
     /// block in any case.
     pub(crate) speed_check: Option<SpeedCheck>,
+    pub(crate) times: Option<CommitTimes>,
     /// Whether a single worker should continue.
     pub(crate) hands_over: bool,
     pub(crate) error: Option<ExecutionError<E>>,

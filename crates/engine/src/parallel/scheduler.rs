@@ -39,7 +39,7 @@ use crate::{
     block::position::{TxIndex, Version},
     hooks::{Hooks, Site},
     sync::{
-        Mutex,
+        Alone, Mutex,
         atomic::{
             AtomicBool, AtomicU32, AtomicUsize,
             Ordering::{Acquire, Relaxed, SeqCst},
@@ -106,15 +106,15 @@ pub(crate) struct Scheduler {
     entries: Vec<Entry>,
     pub(crate) conflicts: Conflicts,
     /// The first transaction that no worker has taken.
-    cursor: AtomicU32,
+    cursor: Alone<AtomicU32>,
     /// The number of committed transactions.
-    committed: AtomicU32,
+    committed: Alone<AtomicU32>,
     /// Transactions to look at before new ones: freed ones and suspects.
     ready: Mutex<BinaryHeap<Reverse<TxIndex>>>,
     /// The length of `ready`, readable without the lock.
     ready_len: AtomicUsize,
     /// Whether a worker holds the commit role.
-    committing: AtomicBool,
+    committing: Alone<AtomicBool>,
     halted: AtomicBool,
     parking: parking::Parking,
     /// The permits to run, if there are more workers than threads may run.
@@ -129,11 +129,11 @@ impl Scheduler {
         Self {
             entries: (0..transactions).map(|_| Entry::default()).collect(),
             conflicts: Conflicts::default(),
-            cursor: AtomicU32::new(0),
-            committed: AtomicU32::new(0),
+            cursor: Alone(AtomicU32::new(0)),
+            committed: Alone(AtomicU32::new(0)),
             ready: Mutex::default(),
             ready_len: AtomicUsize::new(0),
-            committing: AtomicBool::new(false),
+            committing: Alone(AtomicBool::new(false)),
             halted: AtomicBool::new(false),
             parking: parking::Parking::default(),
             permits,

@@ -7,7 +7,7 @@
 use std::cell::RefCell;
 
 use alloy_evm::{Database, eth::EthEvmContext};
-use alloy_primitives::{B256, Bloom, BloomInput, Log, keccak256};
+use alloy_primitives::{B256, Bloom, BloomInput, Log};
 use revm::{
     bytecode::opcode::KECCAK256,
     context::Cfg as _,
@@ -18,7 +18,7 @@ use revm::{
     },
 };
 use smallvec::SmallVec;
-use warpline_crypto::keccak256_each;
+use warpline_crypto::{keccak256, keccak256_each};
 
 /// The number of hashes that a thread keeps.
 const ENTRIES: usize = 1 << ENTRY_BITS;
@@ -82,12 +82,15 @@ fn keccak256_of_memory<DB: Database>(
     let InstructionContext { interpreter, host } = context;
     let operand =
         |depth| interpreter.stack.peek(depth).ok().and_then(|it| usize::try_from(it).ok());
-    if let (Some(offset), Some(len @ 1..=LONGEST)) = (operand(0), operand(1))
+    if let (Some(offset), Some(len @ 1..)) = (operand(0), operand(1))
         && offset.checked_add(len).is_some_and(|end| end <= interpreter.memory.len())
     {
         gas!(interpreter, host.cfg.gas_params().keccak256_cost(len));
         let bytes = interpreter.memory.slice_len(offset, len);
-        let hash = HASHES.with_borrow_mut(|hashes| hashes.of(&bytes));
+        let hash = match len {
+            ..=LONGEST => HASHES.with_borrow_mut(|hashes| hashes.of(&bytes)),
+            _ => keccak256(&*bytes),
+        };
         drop(bytes);
         interpreter.stack.pop()?;
         return interpreter.stack.set(0, hash.into());

@@ -17,6 +17,7 @@ use alloy_evm::{
         dao_fork::{DAO_HARDFORK_ACCOUNTS, DAO_HARDFORK_BENEFICIARY},
         receipt_builder::{ReceiptBuilder, ReceiptBuilderCtx},
     },
+    precompiles::{DynPrecompile, Precompile as _},
 };
 use alloy_primitives::{Address, B256, Bloom, Log, U256, map::AddressMap};
 use parking_lot::Mutex;
@@ -25,6 +26,8 @@ use revm::{
     bytecode::Bytecode,
     context::DBErrorMarker,
     database::{BundleState, State, WrapDatabaseRef, states::bundle_state::BundleRetention},
+    precompile::PrecompileOutput,
+    primitives::HashMap,
     primitives::KECCAK_EMPTY,
     state::AccountInfo,
 };
@@ -48,8 +51,8 @@ use crate::{ExecutionError, InvalidBlock, SourceError, loops};
 pub(crate) enum Purpose<'s> {
     /// Results are compared with it, so it shares no code with the engine's EVM.
     Reference,
-    /// It stands for a client that works as reth does: it has a cache of Keccak hashes, and takes each sender as soon as
-    /// that is recovered.
+    /// It stands for a client that works as reth does: it has caches of Keccak hashes and of precompiles, and takes each
+    /// sender as soon as that is recovered.
     Baseline(&'s dyn SenderSource),
 }
 
@@ -110,6 +113,7 @@ fn run<S: StateSource>(
         Purpose::Baseline(_) => {
             let mut inner = evm.into_inner();
             hashes::install(&mut inner.instruction);
+            inner.precompiles.map_cacheable_precompiles(|_, precompile| cached(precompile));
             (EthEvm::new(inner, false), ReceiptsWith(hashes::bloom_of))
         }
     };
@@ -148,6 +152,22 @@ fn run<S: StateSource>(
     db.merge_transitions(BundleRetention::PlainState);
     let access_list = db.take_built_alloy_bal();
     Ok(Ran { result, bundle: db.take_bundle(), access_list })
+}
+
+/// The same precompile, which computes each successful call only once.
+fn cached(precompile: DynPrecompile) -> DynPrecompile {
+    let known = Mutex::new(HashMap::<Vec<u8>, PrecompileOutput>::default());
+    DynPrecompile::new(precompile.precompile_id().clone(), move |input| {
+        let (mut known, data) = (known.lock(), input.data);
+        if let Some(output) = known.get(data).filter(|output| output.gas_used <= input.gas) {
+            return Ok(PrecompileOutput { reservoir: input.reservoir, ..output.clone() });
+        }
+        let output = precompile.call(input)?;
+        if output.status.is_success() {
+            known.insert(data.to_vec(), output.clone());
+        }
+        Ok(output)
+    })
 }
 
 /// Makes the receipts of [`Ethereum`](super::Ethereum) for alloy-evm's block executors.

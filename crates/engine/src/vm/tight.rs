@@ -78,6 +78,9 @@ static PUSH_MASKS: [U256; 33] = {
     masks
 };
 
+/// Solidity computes the mask of an address in this way, at nearly each use of one.
+const ADDRESS_MASK: [u8; 8] = [PUSH1, 1, PUSH1, 1, PUSH1, 160, SHL, SUB];
+
 /// A running frame. Each method that returns `None` has changed nothing.
 struct Machine<'a> {
     /// revm pads the code, so that it ends with a `STOP` outside the data of any `PUSH`.
@@ -153,6 +156,9 @@ impl Machine<'_> {
     #[inline(always)]
     fn push(&mut self, op: u8) -> Option<()> {
         if op == PUSH1 {
+            if self.code.get(self.pc..)?.first_chunk() == Some(&ADDRESS_MASK) {
+                return self.push_address_mask();
+            }
             let value = *self.code.get(self.pc + 1)?;
             return self.paid(cost(PUSH1), 2, |stack| stack.push(small(value.into())));
         }
@@ -163,6 +169,16 @@ impl Machine<'_> {
         // The word that ends with the data. Near the start of the code there is none.
         let word = U256::from_be_bytes::<32>(*self.code.get(..=self.pc + len)?.last_chunk()?);
         self.paid(cost(PUSH32), 1 + len, |stack| stack.push(word & PUSH_MASKS[len]))
+    }
+
+    #[inline(always)]
+    fn push_address_mask(&mut self) -> Option<()> {
+        if !self.stack.has_room(3) || !self.spec.is_enabled_in(SpecId::PETERSBURG) {
+            return None;
+        }
+        self.paid(3 * cost(PUSH1) + cost(SHL) + cost(SUB), ADDRESS_MASK.len(), |stack| {
+            stack.push(PUSH_MASKS[20])
+        })
     }
 
     /// Executes a `PUSH2`, together with a jump after it. Compilers write most jumps in this way.
@@ -197,6 +213,7 @@ impl Machine<'_> {
             ADD => self.binary(ADD, U256::wrapping_add),
             MUL => self.binary(MUL, U256::wrapping_mul),
             SUB => self.binary(SUB, U256::wrapping_sub),
+            DIV => self.divide(),
             LT => self.binary(LT, |a, b| flag(a < b)),
             GT => self.binary(GT, |a, b| flag(a > b)),
             SLT => self.binary(SLT, |a, b| flag(signed(a) < signed(b))),
@@ -223,6 +240,16 @@ impl Machine<'_> {
             }
             _ => None,
         }
+    }
+
+    /// Executes a `DIV` by a power of two, with which compilers unpack slots.
+    #[inline(always)]
+    fn divide(&mut self) -> Option<()> {
+        let divisor = self.stack.get(1)?;
+        if is_zero(divisor) || !is_zero(divisor & divisor.wrapping_sub(U256::ONE)) {
+            return None;
+        }
+        self.binary(DIV, |a, divisor| a.wrapping_shr(divisor.trailing_zeros()))
     }
 
     #[inline(always)]

@@ -1,7 +1,9 @@
 //! All ways to execute a block give the same output, for every generated workload and the default
 //! chain.
 
-use warpline_engine::{Engine, EngineConfig, Ethereum, Strategy, Technique, Techniques};
+use warpline_engine::{
+    Engine, EngineConfig, Ethereum, ExecuteOptions, Strategy, Technique, Techniques,
+};
 use warpline_primitives::{MemoryState, StateSource};
 use warpline_testkit::{Plan, check_block};
 use warpline_workloads::{Size, Workload, default_chain, generate};
@@ -31,6 +33,31 @@ fn transfers_to_one_recipient() {
 #[test]
 fn independent_token_transfers() {
     check(Workload::Erc20Independent, 150);
+}
+
+#[test]
+fn a_large_contract_gets_its_whole_diff_and_workers_report_its_keys() {
+    let generated = generate(Workload::Erc20Independent, Size::Transactions(4_200), 42);
+    let (block, state) = (&generated.block, &generated.state);
+    let engine =
+        Engine::new(Ethereum::new(generated.chain), EngineConfig::with_threads(2)).unwrap();
+    let engine = engine.with_techniques(Techniques::default().without(Technique::Handover));
+    let expected = engine.execute_reference(block, state).unwrap();
+    // The second run has the memory that the workers have cleared.
+    for strategy in [Strategy::Parallel(2), Strategy::Parallel(2), Strategy::Sequential] {
+        let ((sender, keys), mut options) =
+            (std::sync::mpsc::channel(), ExecuteOptions::from(strategy));
+        let report = |keys| sender.send(keys).unwrap();
+        options.on_writes = Some(&report);
+        expected.compare(&engine.execute_with(block, state, options).unwrap()).unwrap();
+        let mut reported = 0;
+        for (address, slots) in keys.try_iter().flatten() {
+            let changed = &expected.state.account(&address).unwrap().storage;
+            assert!(slots.iter().all(|slot| changed.contains_key(slot)));
+            reported += slots.len();
+        }
+        assert!(reported > 8_000, "{reported}");
+    }
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //!
 //! Large blocks have many changes, so the workers share the work in two passes. The first pass sorts
 //! the written slots by the part of the result that they belong to. The second pass builds each part
-//! from these slots and from the accounts, which the table already keeps in the same parts.
+//! from these slots and from the accounts, which the table already keeps in the same parts. The workers also
+//! share the slots of each large contract, by their highest bits.
 
 use std::{array, sync::OnceLock};
 
@@ -15,11 +16,25 @@ use crate::{block::position::Version, pool::Pool};
 /// With fewer entries, waking other workers does not pay.
 const PARALLEL_FROM: usize = 1024;
 
+/// An account with this many written slots is large.
+const LARGE: usize = 2048;
+/// The ranges of slots that workers sort separately.
+const RANGES: usize = 16;
+
 // The lowest bits of an account's shard are its part, so that each part consists of whole shards.
 const _: () = assert!(StateDiff::SHARDS.is_power_of_two() && StateDiff::SHARDS <= table::SHARDS);
 
 /// The written slots of each part: the handles of account and slot.
 type Written = [Vec<(u32, u32)>; StateDiff::SHARDS];
+
+/// The changes of the accounts in a shard of the result.
+#[derive(Default)]
+struct Part {
+    accounts: AddressIndexMap<AccountDiff>,
+    new_codes: Vec<B256>,
+    /// The handles of each large account, whose slots `accounts` lacks.
+    large: Vec<Vec<(u32, u32)>>,
+}
 
 impl Memory {
     /// The differences between the highest versions and the parent state, collected by up to `width`
@@ -35,17 +50,22 @@ impl Memory {
             tables.sort_slots(shard, written);
         });
 
-        let parts: [OnceLock<(AddressIndexMap<AccountDiff>, Vec<B256>)>; StateDiff::SHARDS] =
-            array::from_fn(|_| OnceLock::new());
+        let parts: [OnceLock<Part>; StateDiff::SHARDS] = array::from_fn(|_| OnceLock::new());
         pool.for_each(width, StateDiff::SHARDS, |at| {
             // Each part is set once.
             let _ = parts[at].set(tables.part(at, &written));
         });
         let mut new_codes = Vec::new();
         let mut diff = StateDiff::from_shards(parts.map(|part| {
-            let (accounts, codes) = part.into_inner().unwrap_or_default();
-            new_codes.extend(codes);
-            accounts
+            let mut part = part.into_inner().unwrap_or_default();
+            new_codes.append(&mut part.new_codes);
+            for handles in std::mem::take(&mut part.large) {
+                part.set_storage(
+                    tables.account(&handles),
+                    tables.large_storage(&handles, pool, width),
+                );
+            }
+            part.accounts
         }));
         for hash in new_codes {
             if let Some(code) = self.code(&hash) {
@@ -78,41 +98,72 @@ impl Tables<'_> {
         }
     }
 
-    /// One part of the result, and the hashes of the code that was created there.
-    fn part(&self, at: usize, written: &[Written]) -> (AddressIndexMap<AccountDiff>, Vec<B256>) {
+    fn part(&self, at: usize, written: &[Written]) -> Part {
         let shards = self.accounts.iter().skip(at).step_by(StateDiff::SHARDS);
-        let mut part = AddressIndexMap::default();
+        let mut part = Part::default();
         // An upper bound. Counting the changes would read all entries twice.
-        part.reserve(shards.clone().map(|shard| shard.entries.len()).sum());
-        let mut new_codes = Vec::new();
+        part.accounts.reserve(shards.clone().map(|shard| shard.entries.len()).sum());
         let is_written = |entry: &&AccountEntry| entry.cell.is_written() || !entry.wipes.is_empty();
         for entry in shards.flat_map(|shard| &shard.entries).filter(is_written) {
             let end = End::of(entry);
             if end.before != end.after || end.is_wiped() {
-                new_codes.extend(end.new_code());
-                part.insert(entry.address, end.diff());
+                part.new_codes.extend(end.new_code());
+                part.accounts.insert(entry.address, end.diff());
             }
         }
         let mut handles: Vec<_> = written.iter().flat_map(|parts| &parts[at]).copied().collect();
-        handles.sort_unstable();
+        handles.sort_unstable_by_key(|(account, _)| *account);
         for handles in handles.chunk_by(|(one, _), (next, _)| one == next) {
-            let (shard, index) = table::shard_and_index(handles[0].0);
-            let entry = &self.accounts[shard].entries[index];
-            let end = End::of(entry);
-            if end.after.is_none() {
-                continue;
-            }
-            let slots = handles.iter().map(|(_, handle)| {
-                let (shard, index) = table::shard_and_index(*handle);
-                &self.slots[shard].entries[index]
-            });
-            let storage: Slots = slots.filter_map(|slot| end.changed(slot)).collect();
-            if !storage.is_empty() {
-                let account = part.entry(entry.address).or_insert_with(|| end.diff());
-                account.storage = storage;
+            if handles.len() < LARGE {
+                part.set_storage(self.account(handles), self.changed(handles).collect());
+            } else {
+                part.large.push(handles.to_vec());
             }
         }
-        (part, new_codes)
+        part
+    }
+
+    fn account(&self, handles: &[(u32, u32)]) -> &AccountEntry {
+        let (shard, index) = table::shard_and_index(handles[0].0);
+        &self.accounts[shard].entries[index]
+    }
+
+    /// The changed slots among `handles`, which are those of one account.
+    fn changed(&self, handles: &[(u32, u32)]) -> impl Iterator<Item = (U256, U256)> {
+        let end = End::of(self.account(handles));
+        handles.iter().filter_map(move |(_, handle)| {
+            let (shard, index) = table::shard_and_index(*handle);
+            end.changed(&self.slots[shard].entries[index]).filter(|_| end.after.is_some())
+        })
+    }
+
+    fn large_storage(&self, handles: &[(u32, u32)], pool: &Pool, width: usize) -> Slots {
+        let pieces: Vec<_> = handles.chunks(LARGE / 8).collect();
+        let found = pool.fold(width, pieces.len(), <[Vec<_>; RANGES]>::default, |ranges, at| {
+            for change in self.changed(pieces[at]) {
+                ranges[usize::from(change.0.byte(31)) * RANGES / 256].push(change);
+            }
+        });
+        let sorted = pool.fold(width, RANGES, Vec::new, |sorted, at| {
+            sorted.push((
+                at,
+                found.iter().flat_map(|ranges| &ranges[at]).copied().collect::<Slots>(),
+            ));
+        });
+        let mut sorted: Vec<_> = sorted.into_iter().flatten().collect();
+        sorted.sort_unstable_by_key(|(at, _)| *at);
+        let mut all = Vec::with_capacity(handles.len());
+        sorted.iter().for_each(|(_, range)| all.extend(range));
+        all.into_iter().collect()
+    }
+}
+
+impl Part {
+    fn set_storage(&mut self, entry: &AccountEntry, storage: Slots) {
+        if !storage.is_empty() {
+            self.accounts.entry(entry.address).or_insert_with(|| End::of(entry).diff()).storage =
+                storage;
+        }
     }
 }
 

@@ -3,7 +3,7 @@
 use hashbrown::HashTable;
 
 use super::Guard;
-use crate::sync::Mutex;
+use crate::{pool::Pool, sync::Mutex};
 
 const SHARD_BITS: u32 = if cfg!(feature = "model") { 4 } else { 6 };
 /// The number of shards of each table.
@@ -100,10 +100,22 @@ impl<E> Shards<E> {
         handle(Self::shard(hash), index)
     }
 
-    pub(super) fn clear(&mut self) {
+    pub(super) fn clear(&mut self, pool: &Pool)
+    where
+        E: Send,
+    {
+        /// Fewer entries are in the caches, and dropped sooner than a worker wakes.
+        const PARALLEL_FROM: usize = 8192;
+        if self.0.iter_mut().map(|shard| shard.0.get_mut().entries.len()).sum::<usize>()
+            >= PARALLEL_FROM
+        {
+            pool.for_each(pool.threads().min(pool.useful()), SHARDS, |shard| {
+                self.0[shard].0.lock().entries.clear()
+            });
+        }
         for shard in &mut self.0 {
             let table = shard.0.get_mut();
-            if !table.entries.is_empty() {
+            if !table.index.is_empty() {
                 table.index.clear();
                 table.entries.clear();
             }

@@ -4,6 +4,8 @@
 //! hold, its result becomes final. Otherwise the holder executes it again, on final values. Then it adds
 //! gas, fees and the receipt to the block's ledger.
 
+use std::time::Instant;
+
 use alloy_primitives::{Address, U256};
 use warpline_primitives::{Account, StateSource};
 
@@ -20,10 +22,11 @@ use crate::{
         memory::{Changed, Writer},
         mode::{Interruption, Mode},
         publish::remove,
-        record::Done,
+        record::{Done, Record},
         run::{Commits, Run},
         scheduler::{CommitClaim, CommitRole},
     },
+    sync::MutexGuard,
     vm::{BlockVm, refusal},
 };
 
@@ -43,6 +46,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
                 scheduler.halt();
                 break;
             }
+            let start = commits.times.is_some().then(Instant::now);
             let claimed = own.then_some(&mut self.claimed);
             let Some((tx, claim)) = role.begin(claimed) else { break };
             let keep = match claim {
@@ -66,6 +70,9 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
                 scheduler.push(freed);
             }
             self.send_to_suspects();
+            if let Some((times, start)) = commits.times.as_mut().zip(start) {
+                times.add(matches!(claim, CommitClaim::Executed), start.elapsed());
+            }
         }
         Ok(())
     }
@@ -73,9 +80,11 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
     /// Validates `tx`, the next transaction. If that fails, prepares it for another execution and
     /// returns `false`.
     fn validate_or_restart(&mut self, role: &CommitRole<'_>, tx: TxIndex, fees: &Fees) -> bool {
-        let done = self.run.records[tx.get()].lock().done.is_some();
+        let record = self.run.records[tx.get()].lock();
         let sabotaged = self.run.scheduler.hooks.skips_validation(tx.0);
-        let is_valid = done && (self.validate_final(tx, fees) || sabotaged);
+        let is_valid = Some(record)
+            .filter(|it| it.done.is_some())
+            .is_some_and(|record| self.validate_final(tx, record, fees) || sabotaged);
         if !is_valid {
             role.restart(tx);
         }
@@ -84,9 +93,14 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
 
     /// Like [`validate_early`](Self::validate_early), on final values. The beneficiary is owed `fees`.
     /// Stores in `corrections` the balances that the commit must correct.
-    fn validate_final(&mut self, tx: TxIndex, fees: &Fees) -> bool {
+    fn validate_final(
+        &mut self,
+        tx: TxIndex,
+        record: MutexGuard<'_, Record<V::Receipt>>,
+        fees: &Fees,
+    ) -> bool {
         self.counts.validations += 1;
-        let Run { memory, job, records, .. } = self.run;
+        let Run { memory, job, .. } = self.run;
         let version = tx.version();
         let beneficiary = job.rules.beneficiary;
         let with_fees = |address: Address, account: Option<Account>| {
@@ -94,7 +108,6 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
         };
         let corrections = &mut self.corrections;
         corrections.clear();
-        let record = records[tx.get()].lock();
         let accounts_are_valid = record.reads.accounts.iter().all(|read| {
             let delta = memory.validate_account(read, version, with_fees);
             let needed = delta.filter(|delta| read.deferred_delta.is_some() || !delta.is_zero());
@@ -112,7 +125,7 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
 
     /// Corrects the balances in `corrections`. The rest of the result of `tx` is valid.
     fn correct_balances(&mut self, tx: TxIndex) {
-        let Run { memory, records, .. } = self.run;
+        let Run { memory, records, observed, listed, .. } = self.run;
         let version = tx.version();
         for (read, delta) in self.corrections.drain(..) {
             match (read.deferred_delta, read.seen) {
@@ -123,7 +136,9 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
                 }
                 _ => memory.correct_balance(read.at, version, delta),
             }
-            if let Some(done) = &mut records[tx.get()].lock().done {
+            if (*observed || *listed)
+                && let Some(done) = &mut records[tx.get()].lock().done
+            {
                 done.correct_balance(read.address, delta);
             }
         }
@@ -231,7 +246,6 @@ impl<'o, V: BlockVm, S: StateSource> Worker<'_, 'o, V, S> {
             }
             None => None,
         };
-        let changes = changes.map(|changes| *changes);
         commits.ledger.sinks.transaction(position, &journal, changes, fee)?;
         Ok(())
     }

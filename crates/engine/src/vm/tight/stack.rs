@@ -48,6 +48,11 @@ impl<'a> Stack<'a> {
         self.height == FULL
     }
 
+    #[inline(always)]
+    pub(super) const fn has_room(&self, words: usize) -> bool {
+        self.height + words * LIMBS <= FULL
+    }
+
     /// The first limb of the word at `depth`.
     #[inline(always)]
     fn index(&self, depth: u8) -> Option<usize> {

@@ -53,7 +53,7 @@ impl Dice {
     fn program(&mut self) -> Vec<u8> {
         let (mut code, mut jumps) = (Vec::new(), Vec::new());
         for _ in 0..self.below(50) {
-            match self.below(24) {
+            match self.below(25) {
                 0..=8 => code.push(PLAIN[self.below(PLAIN.len())]),
                 9..=11 => code.push(DUP1 + self.byte(16)),
                 12..=13 => code.push(SWAP1 + self.byte(16)),
@@ -70,6 +70,7 @@ impl Dice {
                     code.push([JUMP, JUMPI, JUMPI][self.below(3)]);
                 }
                 22 => code.push([MLOAD, MSTORE, JUMP, JUMPI, JUMPDEST][self.below(5)]),
+                23 => code.extend(super::ADDRESS_MASK),
                 _ => code.push(self.byte(256)),
             }
         }
