@@ -15,4 +15,5 @@ pub mod process;
 pub mod remote;
 pub mod replay;
 pub mod results;
+pub mod serial;
 pub mod whole;

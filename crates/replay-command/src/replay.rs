@@ -50,7 +50,7 @@ pub struct ReplayArgs {
     /// The ways of execution.
     #[arg(long, value_enum, default_value_t = Mode::Compare)]
     mode: Mode,
-    /// Also measure each block end to end (decoding to roots), beside a client with libsecp256k1, plain revm and
+    /// Also measure each block end to end (decoding to roots), beside a client with libsecp256k1, revm and
     /// scalar hashing. The ten built-in blocks get the totals of this by default.
     #[arg(long, conflicts_with_all = ["read_latency_us", "with_access_list"])]
     whole: bool,

@@ -13,10 +13,14 @@ use alloy_primitives::Address;
 use rayon::{ThreadPool, ThreadPoolBuilder, prelude::*};
 use warpline_crypto::Simd;
 use warpline_engine::{Engine, Strategy};
-use warpline_primitives::{RecoveredBlock, SenderSource as _};
-use warpline_replay::{ParentState, PendingSenders, SignatureRange, VerifyError, decode_block_of};
+use warpline_primitives::{RecoveredBlock, SenderSource};
+use warpline_replay::{
+    BlockDecodeError, ParentState, PendingSenders, SignatureRange, VerifyError,
+    pipeline::{self, Steps, decode_signed},
+};
 use warpline_savings::report::{WholeBlocks, WholeSteps, WholeTimes};
 use warpline_terminal::{Printer, STRONG, Styled, counted, factor, ms, time};
+use warpline_trie::StateTrie;
 
 use super::{
     family::{Failure, Family, InputOf, OutputOf},
@@ -26,18 +30,18 @@ use super::{
 /// The two clients that validate a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Side {
-    /// libsecp256k1, revm with a cache of Keccak hashes, and scalar hashing.
+    /// libsecp256k1, revm with caches, and scalar hashing.
     Baseline,
     Warpline,
 }
 
-/// When a client recovers the senders.
+/// How the steps follow each other.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Recovery {
-    /// Before the execution, so that each step has its own time.
-    Before,
-    /// During the execution.
-    Overlapped,
+enum Order {
+    /// One after the other, so that each has its own time.
+    Stepwise,
+    /// As in a node.
+    Pipeline,
 }
 
 /// The time of each step, in the order of [`WholeSteps::NAMES`].
@@ -66,20 +70,15 @@ impl Validator {
         input: &InputOf<V>,
         repeat: u32,
     ) -> Result<WholeTimes, Failure> {
-        let RecoveredBlock { header, transactions, ommers, withdrawals, .. } = input.block.clone();
-        let transactions = transactions.into_iter().map(Recovered::into_inner).collect();
-        let rlp =
-            alloy_rlp::encode(BlockBody { transactions, ommers, withdrawals }.into_block(header));
         let senders = input.block.transactions.iter().map(Recovered::signer).collect();
-        let mut subject = Subject { engine, rlp, senders, input: input.clone() };
+        let mut subject =
+            Subject { engine, rlp: rlp_of(&input.block), senders, input: input.clone() };
         let [mut baseline, mut own]: [[Vec<Laps>; 2]; 2] = Default::default();
         self.pool.install(|| {
             for _ in 0..repeat {
-                for (at, recovery) in
-                    [Recovery::Before, Recovery::Overlapped].into_iter().enumerate()
-                {
-                    baseline[at].push(as_baseline(|| subject.warm(Side::Baseline, recovery))?);
-                    own[at].push(subject.warm(Side::Warpline, recovery)?);
+                for (at, order) in [Order::Stepwise, Order::Pipeline].into_iter().enumerate() {
+                    baseline[at].push(as_baseline(|| subject.warm(Side::Baseline, order))?);
+                    own[at].push(subject.warm(Side::Warpline, order)?);
                 }
             }
             Ok::<(), Failure>(())
@@ -100,15 +99,21 @@ impl Validator {
     }
 }
 
+pub(crate) fn rlp_of<T: alloy_rlp::Encodable + Clone>(block: &RecoveredBlock<T>) -> Vec<u8> {
+    let RecoveredBlock { header, transactions, ommers, withdrawals, .. } = block.clone();
+    let transactions = transactions.into_iter().map(Recovered::into_inner).collect();
+    alloy_rlp::encode(BlockBody { transactions, ommers, withdrawals }.into_block(header))
+}
+
 fn median_ms(runs: &[Laps], time: impl Fn(&Laps) -> Duration) -> f64 {
     ms(median(runs.iter().map(time).collect()).unwrap_or_default())
 }
 
-/// Calls `work` without vector instructions, and with revm's own precompiles.
+/// Calls `work` without vector instructions, and with revm's own functions for curves.
 fn as_baseline<T>(work: impl FnOnce() -> Result<T, Failure>) -> Result<T, Failure> {
     let active = Simd::active();
     Simd::Portable.select()?;
-    let result = warpline_crypto::with_defaults(work);
+    let result = warpline_crypto::with_default_curves(work);
     active.select()?;
     result
 }
@@ -126,16 +131,16 @@ struct Subject<'a, V: Family> {
 impl<V: Family> Subject<'_, V> {
     /// Validates twice, and returns the times of the second run. The first run after another kind finds cold caches
     /// and sleeping threads.
-    fn warm(&mut self, side: Side, when: Recovery) -> Result<Laps, Failure> {
-        self.validate(side, when)?;
-        self.validate(side, when)
+    fn warm(&mut self, side: Side, order: Order) -> Result<Laps, Failure> {
+        self.validate(side, order)?;
+        self.validate(side, order)
     }
 
-    fn validate(&mut self, side: Side, when: Recovery) -> Result<Laps, Failure> {
+    fn validate(&mut self, side: Side, order: Order) -> Result<Laps, Failure> {
         let Self { engine, rlp, input, .. } = self;
         let mut laps = Laps::default();
         let [decoding, witness, recovery, execution, roots, state_root] = &mut laps;
-        input.block = timed(decoding, || decode_block_of(rlp))?;
+        input.block = timed(decoding, || decode_signed(rlp))?;
         if let ParentState::Witness(state) = &mut input.parent {
             *state = timed(witness, || state.decoded_again())?;
         }
@@ -143,31 +148,22 @@ impl<V: Family> Subject<'_, V> {
             Side::Baseline => scalar_senders::<V>(input),
             Side::Warpline => V::senders(input),
         });
-        if when == Recovery::Before {
+        let client = Client { engine, input, side };
+        let senders = if order == Order::Pipeline {
+            timed(execution, || pipeline::validate(&client, pending, ()))?.0
+        } else {
             let parts = (0..pending.open_parts()).into_par_iter();
             timed(recovery, || parts.for_each(|_| _ = pending.recover_part()));
-        }
-        let (output, senders) = match (side, when) {
-            (Side::Baseline, _) => (
-                timed(execution, || V::baseline(engine, input, &pending))?,
-                timed(recovery, || pending.finish())?,
-            ),
-            (Side::Warpline, Recovery::Overlapped) => {
-                let execute = || {
-                    engine.execute_recovering(&input.block, &pending, &input.parent, Strategy::Auto)
-                };
-                (timed(execution, execute)?, timed(recovery, || pending.finish())?)
+            let output = timed(execution, || client.execute(&pending, &mut ()))?;
+            let (body, receipts) = timed(roots, || {
+                rayon::join(|| client.check_body(), || client.check_receipts(&output))
+            });
+            body.and(receipts)?;
+            if timed(state_root, || client.check_state(&output, ()))?.is_none() {
+                *state_root = Duration::ZERO;
             }
-            (Side::Warpline, Recovery::Before) => {
-                let senders = timed(recovery, || pending.finish())?;
-                timed(recovery, || name_senders(&mut input.block, &senders));
-                (timed(execution, || engine.execute(&input.block, &input.parent))?, senders)
-            }
+            timed(recovery, || pending.finish())?
         };
-        timed(roots, || check_other_roots::<V>(input, &output))?;
-        if !timed(state_root, || check_state_root::<V>(input, &output))? {
-            *state_root = Duration::ZERO;
-        }
         if senders != self.senders {
             return Err("two ways of recovery give different senders".into());
         }
@@ -194,27 +190,56 @@ fn scalar_senders<V: Family>(input: &InputOf<V>) -> PendingSenders<'_, V::Transa
     }
 }
 
-fn name_senders<T>(block: &mut RecoveredBlock<T>, senders: &[Address]) {
-    let signed = std::mem::take(&mut block.transactions).into_iter().zip(senders);
-    block.transactions =
-        signed.map(|(tx, sender)| Recovered::new_unchecked(tx.into_inner(), *sender)).collect();
+/// The steps of one side for one block.
+struct Client<'a, V: Family> {
+    engine: &'a Engine<V>,
+    input: &'a InputOf<V>,
+    side: Side,
 }
 
-/// Checks everything but the state root. Receipts before Byzantium contain state roots, so their root is left out.
-fn check_other_roots<V: Family>(input: &InputOf<V>, output: &OutputOf<V>) -> Result<(), Failure> {
-    let (body, results) = rayon::join(|| V::check(input), || V::verify_receipts(input, output));
-    body.and(results)
-}
+impl<V: Family> Steps for Client<'_, V> {
+    type Trie = ();
+    type Output = OutputOf<V>;
+    /// `None` for a snapshot, and for a witness that lacks a node for the root.
+    type After = Option<StateTrie>;
+    type Error = Failure;
 
-/// Checks the state root. Returns `false` for a snapshot, and for a witness that lacks a node for it.
-fn check_state_root<V: Family>(input: &InputOf<V>, output: &OutputOf<V>) -> Result<bool, Failure> {
-    let after = input.parent.trie().and_then(|trie| trie.clone().applied(&output.state).ok());
-    let Some(mut after) = after else { return Ok(false) };
-    let (expected, found) = (input.block.header.state_root, after.root());
-    if found != expected {
-        return Err(VerifyError::StateRoot { expected, found }.into());
+    fn unsigned(error: BlockDecodeError) -> Failure {
+        error.into()
     }
-    V::verify_state(input, &after).map(|()| true)
+
+    fn check_body(&self) -> Result<(), Failure> {
+        V::check(self.input)
+    }
+
+    fn execute(&self, senders: &dyn SenderSource, (): &mut ()) -> Result<OutputOf<V>, Failure> {
+        let Self { engine, input, side } = self;
+        match side {
+            Side::Baseline => V::baseline(engine, input, senders),
+            Side::Warpline => Ok(engine.execute_recovering(
+                &input.block,
+                senders,
+                &input.parent,
+                Strategy::Auto,
+            )?),
+        }
+    }
+
+    /// Receipts before Byzantium contain state roots, so their root is left out.
+    fn check_receipts(&self, output: &OutputOf<V>) -> Result<(), Failure> {
+        V::verify_receipts(self.input, output)
+    }
+
+    fn check_state(&self, output: &OutputOf<V>, (): ()) -> Result<Self::After, Failure> {
+        let after =
+            self.input.parent.trie().and_then(|trie| trie.clone().applied(&output.state).ok());
+        let Some(mut after) = after else { return Ok(None) };
+        let (expected, found) = (self.input.block.header.state_root, after.root());
+        if found != expected {
+            return Err(VerifyError::StateRoot { expected, found }.into());
+        }
+        V::verify_state(self.input, &after).map(|()| Some(after))
+    }
 }
 
 /// Prints the table of the steps, and a sentence about the whole. Without a speed-up, it prints only times.

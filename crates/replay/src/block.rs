@@ -1,15 +1,22 @@
 //! Decodes blocks from RLP and recovers the senders of their transactions.
 
-use std::ops::Range;
+use std::{
+    mem,
+    ops::Range,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+};
 
-use alloy_consensus::{Block, crypto::RecoveryError, transaction::Recovered};
+use alloy_consensus::{Block, Header, crypto::RecoveryError, transaction::Recovered};
 use alloy_primitives::{Address, B256};
 use alloy_rlp::Decodable;
 use rayon::prelude::*;
 use warpline_chain::ChainSpec;
-use warpline_primitives::{RecoveredBlock, Transaction};
+use warpline_primitives::{RecoveredBlock, SenderSource as _, Transaction};
 
-use crate::senders::{SENDERS_PER_PART, SignatureRange, senders_of, with_hashes};
+use crate::senders::{PendingSenders, SignatureRange, hashes_of_signed, senders_of, with_hash};
+
+/// The transactions that a thread decodes, hashes or moves at a time. Fewer take less time than waking it.
+const TRANSACTIONS_PER_PART: usize = 128;
 
 /// A block cannot be decoded, or the sender of a transaction cannot be recovered.
 ///
@@ -45,7 +52,7 @@ pub fn decode_block(rlp: &[u8], chain: &ChainSpec) -> Result<RecoveredBlock, Blo
     decode_with_senders(rlp, 0..usize::MAX, chain)
 }
 
-/// As [`decode_block`], but the threads of the current rayon pool share the senders.
+/// As [`decode_block`], but the threads of the current rayon pool share the work.
 ///
 /// # Errors
 /// As [`decode_block`].
@@ -53,11 +60,85 @@ pub fn decode_block_in_parallel(
     rlp: &[u8],
     chain: &ChainSpec,
 ) -> Result<RecoveredBlock, BlockDecodeError> {
-    let (block, hash) = decode_exact(rlp)?;
-    let range = SignatureRange::at(chain, block.header.number);
-    let parts = block.body.transactions.par_chunks(SENDERS_PER_PART);
-    let senders: Vec<_> = parts.flat_map_iter(|part| senders_of(part, range)).collect();
-    assemble(hashed(block), hash, senders)
+    let mut block = with_hashes(decode_signed(rlp)?);
+    recover_unknown(&mut block, chain)?;
+    Ok(block)
+}
+
+/// As [`decode_block_of`], on the current rayon pool.
+pub fn decode_signed<T: Decodable + Clone + Send + Sync>(
+    rlp: &[u8],
+) -> Result<RecoveredBlock<T>, BlockDecodeError> {
+    // alloy's decoder decides on each error, and on each unusual encoding.
+    decode_in_parts(rlp).map_or_else(|| decode_block_of(rlp), Ok)
+}
+
+fn decode_in_parts<T: Decodable + Clone + Send + Sync>(
+    mut rlp: &[u8],
+) -> Option<RecoveredBlock<T>> {
+    let mut fields = alloy_rlp::Header::decode_bytes(&mut rlp, true).ok()?;
+    let (header, hash) = Header::decode_sealed(&mut fields).ok()?.into_parts();
+    let alloy_rlp::PayloadView::List(items) = alloy_rlp::Header::decode_raw(&mut fields).ok()?
+    else {
+        return None;
+    };
+    let ommers = Vec::decode(&mut fields).ok()?;
+    let withdrawals =
+        (!fields.is_empty()).then(|| alloy_rlp::decode_exact(fields)).transpose().ok()?;
+    // With a stand-in for errors, the threads can write straight into the list.
+    let (stand_in, has_failed) =
+        (alloy_rlp::decode_exact::<T>(items.first()?).ok()?, AtomicBool::new(!rlp.is_empty()));
+    let transactions = items.par_iter().with_min_len(TRANSACTIONS_PER_PART).map(|item| {
+        let decoded =
+            alloy_rlp::decode_exact(item).inspect_err(|_| has_failed.store(true, Relaxed));
+        Recovered::new_unchecked(decoded.unwrap_or_else(|_| stand_in.clone()), Address::ZERO)
+    });
+    let block =
+        RecoveredBlock { header, hash, transactions: transactions.collect(), ommers, withdrawals };
+    (!has_failed.into_inner()).then_some(block)
+}
+
+/// The same block, whose transactions know their hashes. Uses the current rayon pool.
+pub fn with_hashes(mut block: RecoveredBlock) -> RecoveredBlock {
+    block.transactions.par_chunks_mut(TRANSACTIONS_PER_PART).for_each(add_hashes);
+    block
+}
+
+fn add_hashes(transactions: &mut [Recovered<Transaction>]) {
+    let hashes = hashes_of_signed(transactions);
+    replace_each(transactions, |at, transaction| transaction.map(|it| with_hash(it, hashes[at])));
+}
+
+/// Gives each transaction its sender. Uses the current rayon pool.
+pub fn name_senders<T: Clone + Send>(block: &mut RecoveredBlock<T>, senders: &[Address]) {
+    assert_eq!(block.transactions.len(), senders.len(), "each transaction has a sender");
+    let size = 16 * TRANSACTIONS_PER_PART;
+    block.transactions.par_chunks_mut(size).zip(senders.par_chunks(size)).for_each(
+        |(part, senders)| {
+            replace_each(part, |at, it| Recovered::new_unchecked(it.into_inner(), senders[at]));
+        },
+    );
+}
+
+/// Changes items in place, by a function that consumes them.
+fn replace_each<T: Clone>(items: &mut [T], change: impl Fn(usize, T) -> T) {
+    let Some(mut spare) = items.first().cloned() else { return };
+    for (at, item) in items.iter_mut().enumerate() {
+        let changed = change(at, mem::replace(item, spare));
+        spare = mem::replace(item, changed);
+    }
+}
+
+/// Recovers each sender that `block` names as the zero address, on the current rayon pool.
+pub fn recover_unknown(
+    block: &mut RecoveredBlock,
+    chain: &ChainSpec,
+) -> Result<(), BlockDecodeError> {
+    let pending = PendingSenders::unknown(block, chain);
+    (0..pending.open_parts()).into_par_iter().for_each(|_| _ = pending.recover_part());
+    let senders = pending.finish()?;
+    name_senders(block, &senders);
+    Ok(())
 }
 
 /// Decodes the RLP of a block, and names the zero address as each sender. [`PendingSenders`](crate::PendingSenders)
@@ -101,13 +182,10 @@ pub(crate) fn decode_with_senders(
     let (block, hash) = decode_exact(rlp)?;
     let wanted = block.body.transactions.iter().take(indices.end).skip(indices.start);
     let senders = senders_of(wanted, SignatureRange::at(chain, block.header.number));
-    assemble(hashed(block), hash, (0..indices.start).map(|_| Ok(Address::ZERO)).chain(senders))
-}
-
-/// The same block, whose transactions know their hashes.
-fn hashed(mut block: Block<Transaction>) -> Block<Transaction> {
-    block.body.transactions = with_hashes(block.body.transactions).collect();
-    block
+    let mut block =
+        assemble(block, hash, (0..indices.start).map(|_| Ok(Address::ZERO)).chain(senders))?;
+    add_hashes(&mut block.transactions);
+    Ok(block)
 }
 
 /// Gives the first transactions these senders, and all others the zero address.

@@ -42,6 +42,8 @@ mod input;
 mod json;
 mod origin;
 mod parent;
+#[doc(hidden)]
+pub mod pipeline;
 mod read;
 mod remote;
 mod roots;

@@ -83,14 +83,24 @@ pub fn senders_of_signed(
     signed.iter().zip(recover_signers(&signed)).map(sender).collect()
 }
 
-/// Gives the transactions their hashes, which alloy would otherwise compute one by one.
-pub(crate) fn with_hashes(transactions: Vec<Transaction>) -> impl Iterator<Item = Transaction> {
-    let hashes = hashes_of(&transactions, |it, out| it.encode_2718(out));
-    transactions.into_iter().zip(hashes).map(|(transaction, hash)| {
-        each_type!(transaction, signed => {
-            let signature = *signed.signature();
-            Signed::new_unchecked(signed.strip_signature(), signature, hash).into()
-        })
+/// As [`senders_of`], but only for the transactions that name the zero address.
+fn unknown_of(part: &[Recovered<Transaction>], range: SignatureRange) -> Senders {
+    let unknown = part.iter().filter(|it| it.signer().is_zero());
+    let mut found = senders_of(unknown.map(Recovered::inner), range).into_iter();
+    part.iter()
+        .filter_map(|it| if it.signer().is_zero() { found.next() } else { Some(Ok(it.signer())) })
+        .collect()
+}
+
+/// The hashes that alloy would compute one by one.
+pub(crate) fn hashes_of_signed(transactions: &[Recovered<Transaction>]) -> Vec<B256> {
+    hashes_of(transactions, |it, out| it.encode_2718(out))
+}
+
+pub(crate) fn with_hash(transaction: Transaction, hash: B256) -> Transaction {
+    each_type!(transaction, signed => {
+        let signature = *signed.signature();
+        Signed::new_unchecked(signed.strip_signature(), signature, hash).into()
     })
 }
 
@@ -114,6 +124,7 @@ pub struct PendingSenders<'b, T = Transaction> {
     block: &'b RecoveredBlock<T>,
     recover: fn(&[Recovered<T>]) -> Senders,
     parts: Vec<OnceLock<Senders>>,
+    part_len: usize,
     /// The first part that no thread has started. Relaxed, because each part synchronises its own readers.
     next: AtomicUsize,
 }
@@ -132,14 +143,29 @@ impl<'b> PendingSenders<'b> {
             };
         Self::with(block, recover)
     }
+
+    /// As [`new`](Self::new), but only the zero address stands for an unknown sender.
+    #[doc(hidden)]
+    pub fn unknown(block: &'b RecoveredBlock, chain: &ChainSpec) -> Self {
+        match SignatureRange::at(chain, block.number()) {
+            SignatureRange::Full => {
+                Self::with(block, |part| unknown_of(part, SignatureRange::Full))
+            }
+            SignatureRange::LowerHalf => {
+                Self::with(block, |part| unknown_of(part, SignatureRange::LowerHalf))
+            }
+        }
+    }
 }
 
 impl<'b, T> PendingSenders<'b, T> {
     /// Prepares the recovery for a chain with other transactions. `recover` returns one result for each of its
     /// transactions.
     pub fn with(block: &'b RecoveredBlock<T>, recover: fn(&[Recovered<T>]) -> Senders) -> Self {
-        let parts = block.transactions.chunks(SENDERS_PER_PART).map(|_| OnceLock::new()).collect();
-        Self { block, recover, parts, next: AtomicUsize::new(0) }
+        // Longer parts share more inversions, and a long block still has one for each thread.
+        let part_len = SENDERS_PER_PART * (block.transactions.len() / 256).clamp(1, 4);
+        let parts = block.transactions.chunks(part_len).map(|_| OnceLock::new()).collect();
+        Self { block, recover, parts, part_len, next: AtomicUsize::new(0) }
     }
 
     /// All senders in block order. Recovers the missing ones first.
@@ -159,17 +185,17 @@ impl<'b, T> PendingSenders<'b, T> {
     /// Recovers a part, or waits for the thread that does.
     fn part(&self, number: usize) -> &[Result<Address, RecoveryError>] {
         self.parts[number].get_or_init(|| {
-            let rest = &self.block.transactions[number * SENDERS_PER_PART..];
-            (self.recover)(&rest[..rest.len().min(SENDERS_PER_PART)])
+            let rest = &self.block.transactions[number * self.part_len..];
+            (self.recover)(&rest[..rest.len().min(self.part_len)])
         })
     }
 }
 
 impl<T: Sync> SenderSource for PendingSenders<'_, T> {
     fn sender(&self, index: usize) -> Address {
-        let number = index / SENDERS_PER_PART;
+        let number = index / self.part_len;
         while self.parts[number].get().is_none() && self.recover_part() {}
-        self.part(number)[index % SENDERS_PER_PART].as_ref().copied().unwrap_or_default()
+        self.part(number)[index % self.part_len].as_ref().copied().unwrap_or_default()
     }
 
     fn recover_part(&self) -> bool {

@@ -1,13 +1,20 @@
 //! The part of a state that an execution witness proves.
 
-use std::sync::{Arc, OnceLock};
+use std::{
+    cmp::Reverse,
+    sync::{Arc, OnceLock},
+};
 
 use alloy_primitives::{Address, B256, Bytes};
+use rayon::prelude::*;
+use warpline_crypto::keccak256_each;
 use warpline_primitives::MemoryState;
 use warpline_trie::{AccountLeaf, StateTrie, TrieError};
 
 /// The number of places in which an address may be kept.
 const PROBES: usize = 4;
+/// One code for each lane of the widest vector.
+const CODES_PER_PART: usize = 8;
 
 /// A partial state trie with codes and ancestor hashes.
 #[derive(Clone, Debug)]
@@ -38,14 +45,27 @@ impl WitnessState {
         Ok(Self::of(trie, Arc::new(known), state_root, nodes))
     }
 
-    /// The same state, for which the current rayon pool hashes and decodes all nodes again. It shares only the
-    /// codes and block hashes with this one. Measurements call this, so that no work survives a repetition.
+    /// The same state, for which the current rayon pool hashes all nodes and codes again. Measurements call this, so
+    /// that no work survives a repetition.
     ///
     /// # Errors
     /// As [`new`](Self::new).
     pub fn decoded_again(&self) -> Result<Self, TrieError> {
-        let trie = StateTrie::from_witness_in_parallel(self.state_root, &self.nodes)?;
-        Ok(Self::of(trie, Arc::clone(&self.known), self.state_root, Arc::clone(&self.nodes)))
+        let mut codes: Vec<_> = self.known.codes().iter().collect();
+        // Codes of about the same length keep all lanes busy.
+        codes.sort_unstable_by_key(|(_, code)| Reverse(code.len()));
+        let check = |part: &[(&B256, &Bytes)]| {
+            let hashes = keccak256_each(part.iter().map(|(_, code)| code));
+            assert!(
+                part.iter().map(|(hash, _)| *hash).eq(&hashes),
+                "each code is kept by its hash"
+            );
+        };
+        let (trie, ()) = rayon::join(
+            || StateTrie::from_witness_in_parallel(self.state_root, &self.nodes),
+            || codes.par_chunks(CODES_PER_PART).with_max_len(1).for_each(check),
+        );
+        Ok(Self::of(trie?, Arc::clone(&self.known), self.state_root, Arc::clone(&self.nodes)))
     }
 
     fn of(trie: StateTrie, known: Arc<MemoryState>, state_root: B256, nodes: Arc<[Bytes]>) -> Self {

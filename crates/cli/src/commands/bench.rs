@@ -9,7 +9,7 @@ use clap::Args;
 use serde::Serialize;
 use warpline_engine::{Engine, Ethereum, Strategy};
 use warpline_primitives::{BlockOutput, StateSource, WorkCounts};
-use warpline_replay_command::results;
+use warpline_replay_command::{results, serial};
 use warpline_terminal::{
     FAILURE, Printer, STRONG, SUCCESS, Styled, Target, Watch, complain, factor, ms,
     print_read_depth, speedup, time,
@@ -29,6 +29,7 @@ use crate::shared::{
   warpline bench game-naive game-parallel         the same calls to two versions of a contract
   warpline bench --txs 1000 --json rows.json      smaller blocks, results to a file
   warpline bench swaps-hot --mode sequential      one way of execution, with its peak memory
+  warpline bench mixed --serial                   what more cores could give at most
   warpline bench --ablate --blocks mainnet/       real blocks, without each technique in turn
 
 Columns:
@@ -64,6 +65,10 @@ pub(crate) struct BenchArgs {
     /// without each of them, and with none.
     #[arg(long, conflicts_with_all = ["mode", "with_access_list"])]
     ablate: bool,
+    /// Also measure the share of each step that stays on one thread, and compute the ceiling of the
+    /// speed-up on any number of cores. Needs two threads.
+    #[arg(long, conflicts_with_all = ["mode", "with_access_list", "read_latency_us", "ablate"])]
+    serial: bool,
     /// Files, directories and archives with blocks to measure. Their times are added up in one row.
     /// Workloads are then measured only if they are named.
     #[arg(long, value_name = "INPUT", requires = "ablate")]
@@ -86,6 +91,10 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
     let target = results::json_target(args.json.as_deref(), None)?;
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
     let engine = Engine::new(Ethereum::mainnet(), args.engine.config(args.conditions))?;
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    if args.serial && engine.threads().min(cores) < 2 {
+        anyhow::bail!("--serial needs at least two threads on two cores: raise --threads");
+    }
     let shapes = args.workloads.is_empty() && args.blocks.is_empty();
     let chosen = if shapes { &Workload::SHAPES[..] } else { &args.workloads };
     if args.ablate {
@@ -122,6 +131,9 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
                 code = FAILURE;
             }
         }
+    }
+    for row in rows.iter().filter(|_| args.serial) {
+        serial::print(&printer, row.workload, &row.serial)?;
     }
     if rows.iter().any(|row| is_busy(row.core_share)) {
         printer.line(BUSY)?;
@@ -197,6 +209,11 @@ fn measure(
         executions: work.executions,
         reexecutions: work.reexecutions,
         validations: work.validations,
+        serial: if args.serial {
+            serial::measure(&engine, block, state, args.repeat)?
+        } else {
+            Vec::new()
+        },
     })
 }
 
@@ -270,4 +287,6 @@ struct BenchRow {
     executions: u64,
     reexecutions: u64,
     validations: u64,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    serial: Vec<serial::Share>,
 }

@@ -164,3 +164,23 @@ fn the_error_for_an_unknown_workload_lists_the_known_ones() {
         "{message}"
     );
 }
+
+#[test]
+fn serial_shares_add_up_and_need_two_cores() {
+    let args =
+        ["bench", "erc20-independent", "--txs", "300", "--repeat", "1", "--serial", "--threads"];
+    assert!(stderr(&warpline().args(args).arg("1").assert().code(2)).contains("two threads"));
+    let run = warpline().args(args).args(["2", "--json", "-"]).assert();
+    if std::thread::available_parallelism().unwrap().get() == 1 {
+        run.code(2);
+        return;
+    }
+    let report = json(&run.code(0));
+    let (whole, steps) = report["rows"][0]["serial"].as_array().unwrap().split_last().unwrap();
+    assert_eq!((steps.len(), &whole["step"]), (4, &Value::from("whole")));
+    let sum = |member: &str| steps.iter().map(|it| it[member].as_f64().unwrap()).sum::<f64>();
+    assert!(
+        (whole["ceiling"].as_f64().unwrap() * sum("serial_ms") / sum("one_thread_ms") - 1.0).abs()
+            < 0.01
+    );
+}
