@@ -10,7 +10,7 @@ use alloy_primitives::Bytes;
 use parking_lot::Mutex;
 use tokio::{sync::mpsc::UnboundedReceiver, task::spawn_blocking, time::sleep};
 use warpline_node::{
-    ChainReader, Concern, Condition, Finality, Health, IncomingBlock, Sequencer, Verdict,
+    Arrival, ChainReader, Concern, Condition, Finality, Health, IncomingBlock, Sequencer, Verdict,
     encode_block, header_of, pool::PooledTransaction,
 };
 
@@ -61,15 +61,14 @@ impl NodeChain {
         })
     }
 
-    /// Decodes a block, and recovers the senders of its transactions.
-    async fn decode(&self, rlp: Bytes) -> Result<Option<IncomingBlock>, Failure> {
+    async fn decode(&self, rlp: Bytes) -> Result<Option<Arrival>, Failure> {
         let made = self.made.lock().take();
         if let Some((_, block)) = made.filter(|(made, _)| *made == rlp) {
-            return Ok(Some(block));
+            return Ok(Some(block.into()));
         }
         let sequencer = self.sequencer.clone();
-        let decode = move || match sequencer.decode_block(&rlp) {
-            Ok(block) => Some(IncomingBlock { block, encoded_len: Some(rlp.len()) }),
+        let decode = move || match sequencer.arrival_of(&rlp) {
+            Ok(arrival) => Some(arrival),
             Err(error) => {
                 tracing::error!(%error, "a block of the cluster cannot be decoded");
                 None
@@ -128,10 +127,10 @@ impl Replica for NodeChain {
             return Ok(Outcome::Applied(id));
         }
         let verdict = loop {
-            let Some(incoming) = self.decode(block.clone()).await? else {
+            let Some(arrival) = self.decode(block.clone()).await? else {
                 return Ok(Outcome::Void);
             };
-            let applied = self.sequencer.run(|builder| builder.apply(incoming)).await?;
+            let applied = self.sequencer.run(|builder| builder.apply_arrival(arrival)).await?;
             // For example, this machine's bitcoin node is behind that of the leader.
             let Some(refusal) = applied.as_ref().err().and_then(|error| error.peg_refusal()) else {
                 break applied?;

@@ -15,6 +15,7 @@
 //! An invalid block changes nothing. Readers see the chain before or after a block, never in
 //! between. The database gets new blocks later, many at a time: see [`writer`].
 
+mod arrival;
 mod build;
 mod descendants;
 mod durability;
@@ -39,6 +40,7 @@ mod promised;
 mod recent;
 mod rules;
 mod side;
+mod steps;
 mod view;
 pub(crate) mod witness;
 mod writer;
@@ -57,6 +59,7 @@ use warpline_storage::{Database, Durability, StorageError, StoredHeader};
 use warpline_trie::StateTrie;
 
 pub use self::{
+    arrival::Arrival,
     build::{BlockAttributes, BuildError, NewBlock, Publish},
     edit::{Edit, Snapshot},
     finality::Finality,
@@ -294,26 +297,30 @@ impl Chain {
     /// [`ImportError::Rejected`] for an invalid block. After any other error, the block may be
     /// valid and can be imported again.
     pub fn import(&mut self, incoming: IncomingBlock) -> Result<Imported, ImportError> {
-        let imported = self.import_unmeasured(incoming);
+        self.import_arrival(incoming.into())
+    }
+
+    pub(crate) fn import_arrival(&mut self, arrival: Arrival) -> Result<Imported, ImportError> {
+        let imported = self.import_unmeasured(arrival);
         metrics::imported(&imported);
         imported
     }
 
-    fn import_unmeasured(&mut self, incoming: IncomingBlock) -> Result<Imported, ImportError> {
+    fn import_unmeasured(&mut self, arrival: Arrival) -> Result<Imported, ImportError> {
         // The writer may have brought blocks to the database.
         self.view = self.reader().view();
-        let hash = incoming.block.hash;
+        let hash = arrival.block().hash;
         if self.view.number(hash)?.is_some() {
             return Ok(Imported::Known);
         }
         let is_known = self.side_blocks.contains(hash);
-        if !is_known && incoming.block.header.parent_hash == self.head().hash {
-            return self.extend(incoming);
+        if !is_known && arrival.block().header.parent_hash == self.head().hash {
+            return self.extend(arrival);
         }
         // Side branches start in the database.
         self.commit()?;
         if !is_known {
-            self.add_side_block(incoming, None)?;
+            self.add_side_block(self.recovered(arrival)?, None)?;
         }
         let branch = self.execute_branch(hash)?;
         // Blocks that were executed again take more memory than before.
@@ -356,12 +363,13 @@ impl Chain {
     }
 
     /// Executes a child of the head, and makes it the new head.
-    fn extend(&mut self, incoming: IncomingBlock) -> Result<Imported, ImportError> {
+    fn extend(&mut self, arrival: Arrival) -> Result<Imported, ImportError> {
         let trie = self.take_trie()?;
         let state = self.view.state();
         let parent = self.captures.clone().map(|captures| (captures, trie.clone()));
-        let (executed, trie) = self.execute(&incoming, self.view.head(), &state, trie)?;
-        let block = self.publish(incoming.block, executed, trie)?;
+        let (block, executed, trie) =
+            self.execute_arrival((arrival, None), self.view.head(), &state, trie)?;
+        let block = self.publish(block, executed, trie)?;
         if let Some((captures, trie)) = parent {
             // This fails only if there is no receiver.
             let _ = captures.send(BlockOnParent { block: Arc::clone(&block.block), state, trie });

@@ -22,7 +22,6 @@ use tokio::{sync::watch, task::spawn_blocking};
 use warpline_chain::{CreditSource, Credits};
 use warpline_replay::{
     BlockHead, FetchError, JsonRpc, Rejection, RemoteNode, RpcRequest, StateFrom, VerifyError,
-    decode_block_in_parallel,
 };
 use warpline_storage::StorageError;
 
@@ -32,7 +31,7 @@ use self::{
     range::{BlockRange, Numbered},
 };
 use crate::{
-    Builder, Chain, ChainReader, ChainView, ImportError, IncomingBlock, Sequencer, Stopped,
+    Arrival, Builder, Chain, ChainReader, ChainView, ImportError, Sequencer, Stopped,
     chain::metrics, peg::Refusal, upstream::Upstream,
 };
 
@@ -245,7 +244,7 @@ impl Followed {
             let fetched = match range.filter(|range| continues(range, head)) {
                 Some(range) => (view.head().header.number + 1..)
                     .zip(&range.blocks)
-                    .try_for_each(|(number, rlp)| add(this.decode(rlp, number))),
+                    .try_for_each(|(number, rlp)| add(Self::decode(rlp, number))),
                 None => new_heads(&this.remote, &view, latest, final_block)
                     .and_then(|heads| heads.iter().try_for_each(|head| add(this.fetch(head)))),
             };
@@ -273,8 +272,8 @@ impl Followed {
         })
     }
 
-    fn check_time(&self, incoming: IncomingBlock) -> Result<IncomingBlock, FollowError> {
-        let header = &incoming.block.header;
+    fn check_time(&self, incoming: Arrival) -> Result<Arrival, FollowError> {
+        let header = &incoming.block().header;
         match self
             .sequencer
             .clock()
@@ -286,17 +285,15 @@ impl Followed {
         }
     }
 
-    pub(crate) fn fetch(&self, head: &BlockHead) -> Result<IncomingBlock, FollowError> {
-        self.decode(&self.remote.encoded_block(head)?, head.header.number)
+    pub(crate) fn fetch(&self, head: &BlockHead) -> Result<Arrival, FollowError> {
+        Self::decode(&self.remote.encoded_block(head)?, head.header.number)
     }
 
-    fn decode(&self, rlp: &Bytes, number: u64) -> Result<IncomingBlock, FollowError> {
-        let block = decode_block_in_parallel(rlp, self.sequencer.chain_config().rules_at_genesis());
-        let block = block.map_err(|error| FollowError::Import {
+    fn decode(rlp: &Bytes, number: u64) -> Result<Arrival, FollowError> {
+        Arrival::decode(rlp).map_err(|error| FollowError::Import {
             number,
             source: ImportError::Rejected(error.into()),
-        })?;
-        Ok(IncomingBlock { block, encoded_len: Some(rlp.len()) })
+        })
     }
 }
 
@@ -352,9 +349,9 @@ fn continues(range: &BlockRange, head: B256) -> bool {
 fn import(
     chain: &mut Chain,
     credits: Option<&dyn CreditSource>,
-    incoming: IncomingBlock,
+    incoming: Arrival,
 ) -> Result<(), FollowError> {
-    let (block, number) = (&incoming.block, incoming.block.number());
+    let (block, number) = (incoming.block(), incoming.block().number());
     if let Some(source) = credits.filter(|_| chain.peg().is_none())
         && let Some(parent) = chain.header_of(block.header.parent_hash)?
     {
@@ -365,7 +362,7 @@ fn import(
         let checked = source.check(&parent, &credits).map_err(Refusal::Credits);
         checked.map_err(|refusal| FollowError::Import { number, source: refusal.into() })?;
     }
-    chain.import(incoming).map(drop).map_err(|source| match source {
+    chain.import_arrival(incoming).map(drop).map_err(|source| match source {
         ImportError::Rejected(Rejection::Verification(VerifyError::StateRoot { .. }))
             if chain.peg().is_some() =>
         {

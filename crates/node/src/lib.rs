@@ -25,6 +25,8 @@ pub mod snapshot;
 mod upstream;
 mod vm;
 
+#[doc(hidden)]
+pub use chain::Arrival;
 pub use chain::{
     Adopted, BlockAttributes, BlockOnParent, BuildError, Chain, ChainOptions, ChainReader,
     ChainSource, ChainState, ChainView, Edit, Finality, History, ImportError, Imported,

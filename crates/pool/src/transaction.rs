@@ -360,7 +360,9 @@ impl Decoder {
         let decode = |part| PooledTransaction::decode_together(part, rules);
         // Blobs take far longer than signatures, so each of their transactions is a part of its own.
         let has_blobs = raw.iter().any(|raw| raw.len() > MAX_TRANSACTION_LEN);
-        let part = if has_blobs { 1 } else { SENDERS_PER_PART };
+        // On few cores, waking another thread costs more than it gives.
+        let parts = (8 / self.threads.current_num_threads()).max(1);
+        let part = if has_blobs { 1 } else { parts * SENDERS_PER_PART };
         if raw.len() <= part {
             return decode(raw);
         }

@@ -15,7 +15,7 @@ use alloy_primitives::{Address, B256, Bloom, Bytes};
 use alloy_rlp::Encodable;
 use warpline_chain::{ChainSpec, EthereumHardforks as _, HeaderError, MAX_BLOCK_RLP_LEN, Tip};
 use warpline_engine::{Budget, BuiltBlock, ExecuteOptions, ExecutionError, Skipped};
-use warpline_primitives::{BlockOutput, CommitObserver, Receipt, RecoveredBlock, Transaction};
+use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, Transaction};
 use warpline_storage::{StorageError, StoredHeader};
 use warpline_trie::StateTrie;
 
@@ -23,7 +23,7 @@ use super::{
     Chain, ChainView, Expected,
     execute::Executed,
     metrics::{self, Phase, timed},
-    prefetch::{self, Prefetcher},
+    prefetch,
     recent::RecentBlock,
 };
 use crate::rollup;
@@ -200,8 +200,8 @@ impl Chain {
         let rules = self.rules_after(&parent);
         let mut draft = draft(&rules, &parent, attributes, candidates)?;
         budget.bytes = budget.bytes.min(max_bytes(&draft));
-        let trie = self.take_trie()?;
-        let (built, mut trie) = self.execute_draft(&rules, &mut draft, budget, trie);
+        let mut trie = self.take_trie()?;
+        let built = self.execute_draft(&rules, &mut draft, budget, &mut trie);
         let BuiltBlock { included, skipped, mut output, .. } = built?;
         if !self.edited.is_empty() {
             let mut state = self.edited.clone();
@@ -230,24 +230,20 @@ impl Chain {
         rules: &Arc<ChainSpec>,
         draft: &mut RecoveredBlock,
         budget: Budget,
-        trie: StateTrie,
-    ) -> (Result<BuiltBlock<Receipt>, BuildError>, StateTrie) {
+        trie: &mut StateTrie,
+    ) -> Result<BuiltBlock<Receipt>, BuildError> {
         let engine = self.engine.with_vm(crate::vm::ethereum(Arc::clone(rules)));
         let state = self.view.state().expecting(|| Expected::block(draft, rules));
-        let is_large = prefetch::is_worthwhile(draft.transactions.len());
-        let mut build = |observer: Option<&mut Prefetcher>| {
+        prefetch::prefetch_during(trie, draft.transactions.len(), |on_writes| {
             let mut options = ExecuteOptions::from(self.strategy);
-            if let Some(observer) = observer {
-                options = options.observed_by(observer as &mut dyn CommitObserver);
-            }
+            options.on_writes = on_writes;
             let built =
                 timed(Phase::Execute, || rollup::build(&engine, draft, &state, budget, options));
             built.map_err(|error| match error {
                 ExecutionError::StateRead(error) => BuildError::Storage(error),
                 error => BuildError::Failed(Box::new(error)),
             })
-        };
-        if is_large { prefetch::prefetch_during(trie, build) } else { (build(None), trie) }
+        })
     }
 }
 

@@ -21,11 +21,12 @@ use warpline_storage::StorageError;
 use warpline_trie::StateTrie;
 
 use super::{
-    BlockAttributes, BuildError, Chain, ChainView, ImportError, Imported, IncomingBlock, NewBlock,
-    Publish,
+    Arrival, BlockAttributes, BuildError, Chain, ChainView, ImportError, Imported, IncomingBlock,
+    NewBlock, Publish,
     build::Sealed,
     execute::Executed,
     metrics,
+    promised::Promise,
     recent::RecentBlock,
     side::{MAX_BLOCKS, MAX_BYTES, SideBlock, no_room, without_source},
 };
@@ -122,35 +123,49 @@ impl Chain {
         incoming: IncomingBlock,
         list: Option<BlockAccessList>,
     ) -> Result<Imported, ImportError> {
-        let promise = self.promise_of(&incoming.block)?;
-        let verified = self.verify_unmeasured(incoming, list);
+        self.verify_arrival(incoming.into(), list)
+    }
+
+    pub(crate) fn verify_arrival(
+        &mut self,
+        arrival: Arrival,
+        list: Option<BlockAccessList>,
+    ) -> Result<Imported, ImportError> {
+        let mut promise = None;
+        let verified = self.verify_unmeasured(arrival, list, &mut promise);
         metrics::imported(&verified);
         let imported = verified?;
         promise.map(|promise| self.keep(promise)).transpose()?;
         Ok(imported)
     }
 
+    /// Sets `promise` as soon as the senders are known.
     fn verify_unmeasured(
         &mut self,
-        incoming: IncomingBlock,
+        arrival: Arrival,
         list: Option<BlockAccessList>,
+        promise: &mut Option<Promise>,
     ) -> Result<Imported, ImportError> {
         // The writer may have brought blocks to the database.
         self.view = self.reader().view();
-        let (hash, parent) = (incoming.block.hash, incoming.block.header.parent_hash);
-        if self.descendants.accept(hash) || self.header_of(hash)?.is_some() {
-            return Ok(Imported::Known);
-        }
-        if parent != self.head().hash && !self.descendants.0.contains_key(&parent) {
+        let (hash, parent) = (arrival.block().hash, arrival.block().header.parent_hash);
+        let is_known = self.descendants.accept(hash) || self.header_of(hash)?.is_some();
+        if is_known || parent != self.head().hash && !self.descendants.0.contains_key(&parent) {
+            let incoming = self.recovered(arrival)?;
+            *promise = self.promise_of(&incoming.block)?;
+            if is_known {
+                return Ok(Imported::Known);
+            }
             // Side branches start in the database.
             self.commit()?;
             self.add_side_block(incoming, list)?;
             return Ok(Imported::SideBranch);
         }
         let (view, trie) = self.chain_until(parent)?;
-        let (executed, trie) =
-            self.execute_listed((&incoming, list), view.head(), &view.state(), trie)?;
-        self.add_descendant(incoming.block, executed, trie, &view, false)?;
+        let (block, executed, trie) =
+            self.execute_arrival((arrival, list), view.head(), &view.state(), trie)?;
+        *promise = self.promise_of(&block)?;
+        self.add_descendant(block, executed, trie, &view, false)?;
         Ok(Imported::SideBranch)
     }
 

@@ -4,25 +4,18 @@ use std::sync::Arc;
 
 use alloy_consensus::Header;
 use alloy_eip7928::BlockAccessList;
-use alloy_primitives::B256;
+use alloy_primitives::{Address, B256};
 use alloy_rlp::Encodable;
-use warpline_chain::{ChainSpec, EthereumHardforks, Tip};
-use warpline_engine::{AccessListMode, ExecuteOptions, ExecutionError};
-use warpline_primitives::{
-    BlockOutput, CommitObserver, Receipt, RecoveredBlock, StateDiff, StateSource,
-};
-use warpline_replay::{
-    Rejection, TransactionRoots, VerifyError, pre_byzantium_receipts, verify_output,
-};
+use warpline_chain::{ChainSpec, Tip};
+use warpline_primitives::{Receipt, RecoveredBlock, StateDiff};
+use warpline_replay::{PendingSenders, Rejection, pipeline, pre_byzantium_receipts};
 use warpline_storage::{ExecutedBlock, StorageError, StoredHeader};
 use warpline_trie::{StateTrie, TrieUpdates};
 
 use super::{
-    Chain, ImportError, IncomingBlock,
-    metrics::{self, Phase, timed},
-    prefetch::{self, Prefetcher},
+    Arrival, Chain, ImportError, IncomingBlock, metrics,
+    steps::{NodeSteps, State},
 };
-use crate::rollup;
 
 /// An ommer's parent is at most this many generations before the block.
 const OMMER_GENERATIONS: usize = 7;
@@ -67,57 +60,67 @@ impl Executed {
 }
 
 impl Chain {
-    /// Checks and executes a block on `state`, whose trie is `trie`. Returns the trie after the
-    /// block, too.
-    pub(super) fn execute<S: StateSource<Error = StorageError>>(
-        &self,
-        incoming: &IncomingBlock,
-        parent: &StoredHeader,
-        state: &S,
-        trie: StateTrie,
-    ) -> Result<(Executed, StateTrie), ImportError> {
-        self.execute_listed((incoming, None), parent, state, trie)
+    pub(crate) fn recovered(&self, arrival: Arrival) -> Result<IncomingBlock, Rejection> {
+        Ok(arrival.recovered(self.config.rules_at_genesis())?)
     }
 
-    /// As [`execute`](Self::execute). If the block has brought its access list, the engine uses and verifies it.
-    pub(super) fn execute_listed<S: StateSource<Error = StorageError>>(
+    /// As [`execute_listed`](Self::execute_listed). Also returns the block with all its senders.
+    pub(super) fn execute_arrival(
+        &self,
+        (arrival, list): (Arrival, Option<BlockAccessList>),
+        parent: &StoredHeader,
+        state: &State<'_>,
+        trie: StateTrie,
+    ) -> Result<(RecoveredBlock, Executed, StateTrie), ImportError> {
+        let rules = self.config.rules_at_genesis();
+        // A rollup executes a converted block, which names its senders.
+        if !arrival.is_pending || rules.op_stack().is_some() {
+            let incoming = self.recovered(arrival)?;
+            let (executed, trie) = self.execute_listed((&incoming, list), parent, state, trie)?;
+            return Ok((incoming.block, executed, trie));
+        }
+        let mut incoming = arrival.incoming;
+        let senders = PendingSenders::unknown(&incoming.block, rules);
+        let (senders, executed, trie) =
+            self.validate((&incoming, list), senders, parent, state, trie)?;
+        pipeline::name_senders(&mut incoming.block, &senders);
+        Ok((incoming.block, executed, trie))
+    }
+
+    /// Checks and executes a block on `state`, whose trie is `trie`. Returns the trie after the block, too. If the
+    /// block has brought its access list, the engine uses and verifies it.
+    pub(super) fn execute_listed(
         &self,
         (incoming, list): (&IncomingBlock, Option<BlockAccessList>),
         parent: &StoredHeader,
-        state: &S,
+        state: &State<'_>,
         trie: StateTrie,
     ) -> Result<(Executed, StateTrie), ImportError> {
-        let block = &incoming.block;
-        let rules = self.rules_after(parent);
-        self.check(incoming, parent, &rules)?;
-        self.check_deadlines(block, &parent.header, state)?;
-
-        let pre_byzantium = !rules.is_byzantium_active_at_block(block.number());
-        let mut roots = pre_byzantium.then(|| TransactionRoots::new(trie.clone()));
-        let (output, trie) = self.run(&rules, (block, list.as_ref()), state, trie, roots.as_mut());
-        let mut output = output?;
-        output.access_list = output.access_list.or(list);
-        rules.validate_body(block, incoming.encoded_len).map_err(Rejection::Body)?;
-        let roots = match &roots {
-            Some(roots) => roots.roots().map_err(|error| StorageError::Trie(error.clone()))?,
-            None => &[],
-        };
-        verify_output(block, &rules, &output, roots).map_err(Rejection::Verification)?;
-        self.change_contract(block, state, &mut output.state)?;
-        metrics::executed(block.transactions.len(), output.gas_used, &output.work);
-        let committed = timed(Phase::Root, || {
-            let mut trie = trie.applied(&output.state)?;
-            Ok((trie.commit(), trie))
+        let senders = PendingSenders::with(&incoming.block, |part| {
+            part.iter().map(|it| Ok(it.signer())).collect()
         });
-        let (updates, trie) = committed.map_err(StorageError::Trie)?;
-        let (expected, found) = (block.header.state_root, updates.root);
-        if expected != found {
-            return Err(Rejection::Verification(VerifyError::StateRoot { expected, found }).into());
-        }
-        let receipts = if pre_byzantium {
-            pre_byzantium_receipts(&output.receipts, roots)
-        } else {
-            output.receipts
+        let (_, executed, trie) = self.validate((incoming, list), senders, parent, state, trie)?;
+        Ok((executed, trie))
+    }
+
+    fn validate(
+        &self,
+        (incoming, list): (&IncomingBlock, Option<BlockAccessList>),
+        senders: PendingSenders<'_>,
+        parent: &StoredHeader,
+        state: &State<'_>,
+        trie: StateTrie,
+    ) -> Result<(Vec<Address>, Executed, StateTrie), ImportError> {
+        let (block, rules) = (&incoming.block, self.rules_after(parent));
+        self.check(incoming, parent, &rules)?;
+        self.check_deadlines(block, &parent.header, &state)?;
+        let steps = NodeSteps { chain: self, rules: &rules, incoming, list: list.into(), state };
+        let (senders, (output, roots), (updates, trie)) =
+            pipeline::validate(&steps, senders, trie)?;
+        metrics::executed(block.transactions.len(), output.gas_used, &output.work);
+        let receipts = match roots {
+            Some(roots) => pre_byzantium_receipts(&output.receipts, &roots),
+            None => output.receipts,
         };
         let executed = Executed {
             tip: Tip {
@@ -129,45 +132,7 @@ impl Chain {
             access_list: output.access_list,
             updates,
         };
-        Ok((executed, trie))
-    }
-
-    /// Executes a block, and meanwhile loads the nodes that the state root needs into `trie`.
-    fn run<S: StateSource<Error = StorageError>>(
-        &self,
-        rules: &Arc<ChainSpec>,
-        (block, list): (&RecoveredBlock, Option<&BlockAccessList>),
-        state: &S,
-        trie: StateTrie,
-        roots: Option<&mut TransactionRoots>,
-    ) -> (Result<BlockOutput, ImportError>, StateTrie) {
-        let engine = self.engine.with_vm(crate::vm::ethereum(Arc::clone(rules)));
-        let execute = |observer: Option<&mut dyn CommitObserver>| {
-            let mut options = ExecuteOptions::from(self.strategy);
-            if let Some(list) = list {
-                options = options.access_list(AccessListMode::Verify(list));
-            }
-            if let Some(observer) = observer {
-                options = options.observed_by(observer);
-            }
-            let output = timed(Phase::Execute, || rollup::execute(&engine, block, state, options));
-            output.map_err(|error| match error {
-                ExecutionError::InvalidBlock(error) => {
-                    ImportError::Rejected(Rejection::Execution(Box::new(error)))
-                }
-                ExecutionError::StateRead(error) => ImportError::Storage(error),
-                error => ImportError::Failed(Box::new(error)),
-            })
-        };
-        match roots {
-            Some(roots) => (execute(Some(roots)), trie),
-            None if prefetch::is_worthwhile(block.transactions.len()) => {
-                prefetch::prefetch_during(trie, |prefetcher: Option<&mut Prefetcher>| {
-                    execute(prefetcher.map(|prefetcher| prefetcher as &mut dyn CommitObserver))
-                })
-            }
-            None => (execute(None), trie),
-        }
+        Ok((senders, executed, trie))
     }
 
     /// Returns the rules for children of `parent`.
@@ -175,9 +140,7 @@ impl Chain {
         self.config.rules_after(parent.header.number, parent.total_difficulty)
     }
 
-    /// Checks all rules that need no execution, except for the roots of the body. Those are checked
-    /// after the execution, so that a block that breaks both kinds of rules is refused for the
-    /// execution.
+    /// Checks all rules that need no execution, except for the roots of the body.
     fn check(
         &self,
         incoming: &IncomingBlock,

@@ -22,6 +22,7 @@ mod fault;
 pub(crate) mod fees;
 mod filters;
 mod history;
+mod intake;
 mod logs;
 pub(crate) mod node;
 pub(crate) mod otterscan;

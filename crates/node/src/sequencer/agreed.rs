@@ -2,17 +2,17 @@
 
 use std::{fs, io, path::PathBuf, sync::Arc, thread, time::Instant};
 
-use alloy_consensus::{Block, Header};
+use alloy_consensus::Header;
 use alloy_rlp::Decodable as _;
 use tokio::sync::oneshot;
 use warpline_engine::Strategy;
-use warpline_primitives::{RecoveredBlock, Transaction};
+use warpline_primitives::RecoveredBlock;
 use warpline_replay::{BlockDecodeError, CaptureError, Rejection};
 
 use super::{Builder, Mining, Sequencer, Stopped, builder::RETRY};
 use crate::{
-    BlockOnParent, BuildError, ImportError, IncomingBlock, Publish, chain::witness::WitnessError,
-    peg::Refusal,
+    Arrival, BlockOnParent, BuildError, ImportError, IncomingBlock, Publish,
+    chain::witness::WitnessError, peg::Refusal,
 };
 
 /// What became of a block on which the machines have agreed.
@@ -55,16 +55,13 @@ impl Sequencer {
     /// # Errors
     /// If the bytes are not exactly one block, or a signature is invalid.
     pub fn decode_block(&self, rlp: &[u8]) -> Result<RecoveredBlock, BlockDecodeError> {
-        let mut rest = rlp;
-        let (block, hash) = Block::<Transaction>::decode_sealed(&mut rest)?.into_parts();
-        if !rest.is_empty() {
-            return Err(BlockDecodeError::TrailingBytes { count: rest.len() });
-        }
-        let transactions = self.recover(block.body.transactions);
-        let transactions =
-            transactions.map_err(|(index, source)| BlockDecodeError::Sender { index, source })?;
-        let (ommers, withdrawals) = (block.body.ommers, block.body.withdrawals);
-        Ok(RecoveredBlock { header: block.header, hash, transactions, ommers, withdrawals })
+        Ok(self.arrival_of(rlp)?.recovered(self.chain_config().rules_at_genesis())?.block)
+    }
+
+    /// Decodes a block. Its execution recovers the senders that the pool does not know.
+    #[doc(hidden)]
+    pub fn arrival_of(&self, rlp: &[u8]) -> Result<Arrival, BlockDecodeError> {
+        Arrival::decode(rlp).map(|it| self.with_pooled_senders(it))
     }
 }
 
@@ -111,7 +108,13 @@ impl Builder {
     /// If the database or the engine fails. The block may be valid, so the node must not continue.
     /// After a [refusal of the peg](ImportError::peg_refusal), apply the same block again later.
     pub fn apply(&mut self, incoming: IncomingBlock) -> Result<Verdict, ImportError> {
-        let (hash, parent) = (incoming.block.hash, incoming.block.header.parent_hash);
+        self.apply_arrival(incoming.into())
+    }
+
+    /// As [`apply`](Self::apply).
+    #[doc(hidden)]
+    pub fn apply_arrival(&mut self, arrival: Arrival) -> Result<Verdict, ImportError> {
+        let (hash, parent) = (arrival.block().hash, arrival.block().header.parent_hash);
         if self.chain.has(hash)? {
             return Ok(Verdict::Applied);
         }
@@ -119,23 +122,29 @@ impl Builder {
             return Ok(Verdict::Stale);
         }
         self.preview = None;
-        let imported = self.chain.import(incoming.clone());
+        let imported = self.chain.import_arrival(arrival.clone());
         let refusal = imported.as_ref().err().and_then(ImportError::peg_refusal);
         let has_wrong_credits = refusal.map(Refusal::has_wrong_credits);
+        let void = |rejection: Rejection| {
+            tracing::error!(%hash, %rejection, "the machines agreed on an invalid block");
+            Verdict::Void(rejection)
+        };
         match imported {
             Ok(_) => {}
             // The other machines may know more about Bitcoin, or have a newer description. If this one
             // skipped the block, its chain would differ from theirs.
             Err(error) if has_wrong_credits == Some(false) => return Err(error),
             Err(ImportError::Rejected(rejection)) if has_wrong_credits.is_some() => {
-                tracing::error!(%hash, %rejection, "the machines agreed on an invalid block");
-                return Ok(Verdict::Void(rejection));
+                return Ok(void(rejection));
             }
-            Err(ImportError::Rejected(rejection)) => {
-                if !self.repeat(incoming, &rejection)? {
-                    return Ok(Verdict::Void(rejection));
+            Err(ImportError::Rejected(rejection)) => match self.chain.recovered(arrival) {
+                Ok(incoming) => {
+                    if !self.repeat(incoming, &rejection)? {
+                        return Ok(Verdict::Void(rejection));
+                    }
                 }
-            }
+                Err(rejection) => return Ok(void(rejection)),
+            },
             Err(error) => return Err(error),
         }
         let new = self.chain.head_block();

@@ -4,15 +4,16 @@ use std::sync::Arc;
 
 use alloy_consensus::{crypto::RecoveryError, transaction::Recovered};
 use alloy_eip7928::BlockAccessList;
-use alloy_primitives::{B256, Bytes};
+use alloy_primitives::{Address, B256, Bytes};
 use warpline_engine::Budget;
 use warpline_primitives::Transaction;
+use warpline_replay::pipeline;
 use warpline_storage::StorageError;
 
 use super::{Builder, Outcome, Sequencer, Stopped};
 use crate::{
-    BlockAttributes, BuildError, ChainView, Finality, ImportError, Imported, IncomingBlock,
-    NewBlock, pool::PooledTransaction,
+    Arrival, BlockAttributes, BuildError, ChainView, Finality, ImportError, Imported,
+    IncomingBlock, NewBlock, pool::PooledTransaction,
 };
 
 /// The blocks that a consensus client has chosen, by their hashes.
@@ -83,13 +84,28 @@ impl Sequencer {
         &self,
         transactions: Vec<Transaction>,
     ) -> Result<Vec<Recovered<Transaction>>, (usize, RecoveryError)> {
-        let known: Vec<_> = self.with_pool(|pool| {
-            let sender = |transaction: &Transaction| {
-                pool.get(transaction.tx_hash()).map(|pooled| pooled.sender())
-            };
-            transactions.iter().map(sender).collect()
-        });
+        let known = self.pooled_senders(&transactions);
         self.shared.decoder.recover_all(transactions, &known)
+    }
+
+    fn pooled_senders<'t>(
+        &self,
+        transactions: impl IntoIterator<Item = &'t Transaction>,
+    ) -> Vec<Option<Address>> {
+        self.with_pool(|pool| {
+            transactions.into_iter().map(|it| Some(pool.get(it.tx_hash())?.sender())).collect()
+        })
+    }
+
+    /// Names the pending senders that the pool knows.
+    pub(crate) fn with_pooled_senders(&self, mut arrival: Arrival) -> Arrival {
+        let block = &mut arrival.incoming.block;
+        let known = self.pooled_senders(block.transactions.iter().map(Recovered::inner));
+        pipeline::name_senders(
+            block,
+            &known.into_iter().map(Option::unwrap_or_default).collect::<Vec<_>>(),
+        );
+        arrival
     }
 
     /// Follows the choice of a consensus client. Transactions of removed blocks return to the pool,
@@ -126,10 +142,10 @@ impl Builder {
     /// As [`Chain::verify_listed`](crate::Chain::verify_listed).
     pub(crate) fn verify_listed(
         &mut self,
-        incoming: IncomingBlock,
+        arrival: Arrival,
         list: Option<BlockAccessList>,
     ) -> Result<Imported, ImportError> {
-        self.chain.verify_listed(incoming, list)
+        self.chain.verify_arrival(arrival, list)
     }
 
     /// Whether the block was made with proof of work. `None` if it is unknown.

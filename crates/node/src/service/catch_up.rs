@@ -241,7 +241,7 @@ impl Maker {
                     "unsigned blocks cannot prove its claim: if it is false, remove this --peg.peer",
                 );
             };
-            let block = peer.fetch(&peer.remote.head(head)?)?.block;
+            let block = peer.fetch(&peer.remote.head(head)?)?.incoming.block;
             if view.contains(BlockNumHash::new(block.number(), block.hash))? {
                 return Err("this machine has its newest block".into());
             }

@@ -302,6 +302,37 @@ fn blocks_wait_until_the_machines_agree() {
 }
 
 #[test]
+fn the_execution_recovers_the_senders_that_the_pool_lacks() {
+    let config = SequencerConfig {
+        mining: Mining::Automatic,
+        awaits_agreement: true,
+        ..SequencerConfig::default()
+    };
+    let leader = start(30_000_000, config.clone());
+    let (follower, thread) = Sequencer::start(chain(30_000_000, 2), config).unwrap();
+    let sent: Vec<_> = (0..10)
+        .flat_map(|nonce| (1..=SENDERS).map(move |key| signed(key, nonce, |_| {})))
+        .collect();
+    add(&leader, &sent);
+    add(&follower, &sent[..21]);
+    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    let block = runtime.block_on(leader.next_block()).unwrap();
+    let apply = |block: &RecoveredBlock| {
+        let arrival = follower.arrival_of(&encode_block(block)).unwrap();
+        run(&follower, |builder| builder.apply_arrival(arrival)).unwrap()
+    };
+    let mut forged = RecoveredBlock::clone(&block);
+    let last = forged.transactions[79].inner_mut();
+    let signature = Signature::new(U256::from(5), U256::ONE, false);
+    *last = Signed::new_unhashed(last.as_eip1559().unwrap().tx().clone(), signature).into();
+    let verdict = apply(&forged);
+    assert!(format!("{verdict:?}").starts_with("Void(Decode(Sender { index: 79"), "{verdict:?}");
+    assert!(matches!(apply(&block), Verdict::Applied));
+    let stored = thread.stop().reader().view().block(1).unwrap().unwrap();
+    assert_eq!(stored.transactions, block.transactions);
+}
+
+#[test]
 fn the_pending_block_has_the_waiting_transactions_and_changes_nothing() {
     let sequencer = start(30_000_000, SequencerConfig::default());
     let pending = || sequencer.pending(Instant::now() + Duration::from_secs(60)).unwrap();

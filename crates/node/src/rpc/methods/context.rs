@@ -9,8 +9,15 @@ use warpline_chain::ChainConfig;
 use warpline_engine::Engine;
 
 use super::{
-    Deadline, RpcError, Settings, Weight, addresses::Addresses, engine::Consensus, expired::Taken,
-    fees::TipCache, filters::Filters, pool::ThreadPool, position::RemovedBlocks,
+    Deadline, RpcError, Settings, Weight,
+    addresses::Addresses,
+    engine::Consensus,
+    expired::Taken,
+    fees::TipCache,
+    filters::Filters,
+    intake::{Intake, Single},
+    pool::ThreadPool,
+    position::RemovedBlocks,
     stored_filter::FilterBudget,
 };
 use crate::{
@@ -67,6 +74,8 @@ pub(crate) struct Node {
     pub(crate) pool: ThreadPool,
     pub(super) addresses: Addresses,
     pub(super) taken: Taken,
+    /// For callers that do not wait for an outcome, and for those that do.
+    pub(super) intakes: [Arc<Intake<Single>>; 2],
     pub(super) filters: Filters,
     pub(super) filter_budget: FilterBudget,
     pub(super) removed_blocks: RemovedBlocks,
@@ -93,6 +102,7 @@ impl Node {
             filters: Filters::new(limits.max_filters),
             addresses: Addresses::default(),
             taken: Taken::default(),
+            intakes: [Intake::new(), Intake::new()],
             filter_budget: FilterBudget::default(),
             removed_blocks: RemovedBlocks::default(),
             tip: Mutex::default(),

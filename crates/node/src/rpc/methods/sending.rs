@@ -11,7 +11,9 @@ use warpline_replay::{RpcAnswer, RpcRequest};
 
 use super::{
     Arguments as _, Call, Deadline, Fault, Node, Quantity, Registry, RpcError, Weight,
-    brief::SMALL_INPUT, transactions,
+    brief::SMALL_INPUT,
+    intake::{Single, Turn},
+    transactions,
 };
 use crate::{
     Accepted, AddError, Outcome, Sequencer,
@@ -39,9 +41,61 @@ async fn add(
     wants_outcomes: bool,
 ) -> Result<Vec<Result<Accepted, AddError>>, RpcError> {
     let deadline = Deadline::after(node.limits.call_time());
-    let sequencer = sequencer.clone();
-    // Blobs are longer.
-    let is_small = matches!(&raw[..], [only] if only.len() <= SMALL_INPUT);
+    // Blobs, and the other node of a fork, would delay all other callers.
+    if !is_small(&raw) || node.context.reader.view().fork().is_some() {
+        return add_at_once(node, sequencer, raw, wants_outcomes, deadline).await;
+    }
+    let (caller, answer) = oneshot::channel();
+    let single = Single { raw: raw[0].clone(), caller };
+    if let Some(turn) = node.intakes[usize::from(wants_outcomes)].push(single)? {
+        // A task of its own goes on if this client leaves.
+        tokio::spawn(add_singles(turn, Arc::clone(node), sequencer.clone(), wants_outcomes));
+    }
+    let answer = tokio::time::timeout_at(deadline.at().into(), answer)
+        .await
+        .map_err(|_| deadline.error())?;
+    Ok(vec![answer.map_err(|_| RpcError::Panicked)??])
+}
+
+fn is_small(raw: &[Bytes]) -> bool {
+    matches!(raw, [only] if only.len() <= SMALL_INPUT)
+}
+
+async fn add_singles(
+    first: Turn<Single>,
+    node: Arc<Node>,
+    sequencer: Sequencer,
+    wants_outcomes: bool,
+) {
+    let mut next = Some(first);
+    while let Some(turn) = next {
+        // The runtime first reads the requests that have already arrived.
+        tokio::task::yield_now().await;
+        let (raw, callers): (_, Vec<_>) =
+            turn.take().into_iter().map(|it| (it.raw, it.caller)).unzip();
+        let deadline = Deadline::after(node.limits.call_time());
+        let mut added =
+            add_at_once(&node, &sequencer, raw, wants_outcomes, deadline).await.map(Vec::into_iter);
+        next = turn.renewed();
+        for caller in callers {
+            // This fails only if the client has left.
+            let _ = caller.send(match &mut added {
+                Ok(added) => added.next().ok_or(RpcError::Panicked),
+                Err(RpcError::Busy) => Err(RpcError::Busy),
+                Err(_) => deadline.check().and(Err(RpcError::Panicked)),
+            });
+        }
+    }
+}
+
+async fn add_at_once(
+    node: &Arc<Node>,
+    sequencer: &Sequencer,
+    raw: Vec<Bytes>,
+    wants_outcomes: bool,
+    deadline: Deadline,
+) -> Result<Vec<Result<Accepted, AddError>>, RpcError> {
+    let (sequencer, is_small) = (sequencer.clone(), is_small(&raw));
     let work = move || Ok(sequencer.add_encoded(&raw, wants_outcomes));
     let added = node.run((Weight::Light, is_small), deadline, work).await?;
     node.taken.note(&node.context.reader.view(), added.iter().flatten().map(|it| it.hash));

@@ -32,9 +32,11 @@ const SEND: &str = "eth_sendRawTransaction";
 /// of time series.
 const UNKNOWN: &str = "unknown";
 
-/// Adds this middleware to jsonrpsee.
+/// Adds this middleware to jsonrpsee, which clones it several times for each request.
 #[derive(Clone)]
-pub(super) struct CallLayer {
+pub(super) struct CallLayer(pub(super) Arc<Calls>);
+
+pub(super) struct Calls {
     pub(super) methods: Methods,
     pub(super) send_all: SendAll,
     pub(super) limits: RpcLimits,
@@ -44,12 +46,12 @@ pub(super) struct CallLayer {
 #[derive(Clone)]
 pub(super) struct CallService<S> {
     jsonrpsee: S,
-    layer: CallLayer,
+    layer: Arc<Calls>,
 }
 
 impl std::fmt::Debug for CallLayer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("CallLayer").field("limits", &self.limits).finish_non_exhaustive()
+        f.debug_struct("CallLayer").field("limits", &self.0.limits).finish_non_exhaustive()
     }
 }
 
@@ -57,7 +59,7 @@ impl<S> Layer<S> for CallLayer {
     type Service = CallService<S>;
 
     fn layer(&self, jsonrpsee: S) -> CallService<S> {
-        CallService { jsonrpsee, layer: self.clone() }
+        CallService { jsonrpsee, layer: Arc::clone(&self.0) }
     }
 }
 

@@ -22,7 +22,7 @@ use tower_http::cors::{AllowOrigin, Any, CorsLayer};
 use super::{
     access::{Access, allows_origin},
     body,
-    calls::{CallLayer, SendAll},
+    calls::{CallLayer, Calls, SendAll},
     flow_control::FlowControl,
     refusal::Refusal,
     screen::Screen,
@@ -211,9 +211,9 @@ impl Offers<'_> {
 
     fn offer(self, server: ServerConfigBuilder, methods: Methods) -> Offer {
         let (send_all, limits) = (Arc::clone(self.send_all), self.config.rpc.clone());
-        let calls = CallLayer { methods: methods.clone(), send_all, limits, dialect: self.dialect };
+        let calls = Calls { methods: methods.clone(), send_all, limits, dialect: self.dialect };
         let builder = ServerBuilder::with_config(server.build())
-            .set_rpc_middleware(RpcServiceBuilder::new().layer(calls))
+            .set_rpc_middleware(RpcServiceBuilder::new().layer(CallLayer(Arc::new(calls))))
             .to_service_builder();
         Offer { builder, methods, stopped: self.stopped.clone() }
     }

@@ -8,6 +8,7 @@ use alloy_eips::{Decodable2718 as _, eip4895::Withdrawal};
 use alloy_primitives::{B256, Bytes, U64, U256, keccak256};
 use alloy_rlp::Encodable as _;
 use alloy_rpc_types_engine::{ExecutionPayloadSidecar, ExecutionPayloadV1};
+use rayon::prelude::*;
 use serde::{Deserialize, Serialize};
 use warpline_primitives::{RecoveredBlock, Transaction};
 use warpline_trie::list_root;
@@ -81,8 +82,10 @@ impl Payload {
         let decode = |(index, raw): (usize, &Bytes)| {
             Transaction::decode_2718_exact(raw).map_err(|_| PayloadError::Transaction(index))
         };
-        let transactions = self.base.transactions.iter().enumerate().map(decode);
-        let transactions = transactions.collect::<Result<Vec<_>, _>>()?;
+        let transactions =
+            self.base.transactions.par_iter().with_min_len(128).enumerate().map(decode);
+        let transactions =
+            transactions.collect::<Vec<_>>().into_iter().collect::<Result<Vec<_>, _>>()?;
         let (expected, base_fee) = (self.base.block_hash, self.base.base_fee_per_gas);
         // The chain's rules limit the extra data. Without it, alloy refuses only a large base fee.
         let extra_data = mem::take(&mut self.base.extra_data);

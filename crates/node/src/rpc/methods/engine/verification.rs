@@ -2,8 +2,9 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
+use alloy_consensus::transaction::Recovered;
 use alloy_eips::eip7685::Requests;
-use alloy_primitives::{B256, Bytes};
+use alloy_primitives::{Address, B256, Bytes};
 use alloy_rpc_types_engine::{
     CancunPayloadFields, ExecutionPayloadSidecar, PayloadStatus, PayloadStatusEnum,
     PraguePayloadFields,
@@ -12,7 +13,7 @@ use parking_lot::Mutex;
 use serde_json::{Value, json};
 use warpline_chain::ChainSpec;
 use warpline_primitives::RecoveredBlock;
-use warpline_replay::{BlockDecodeError, Rejection};
+use warpline_replay::Rejection;
 use warpline_storage::StorageError;
 
 use super::{
@@ -21,7 +22,7 @@ use super::{
     valid,
 };
 use crate::{
-    Builder, ImportError, IncomingBlock,
+    Arrival, Builder, ImportError,
     rpc::methods::{Deadline, Json, Node, Registry, RpcError, Weight},
 };
 
@@ -224,20 +225,16 @@ async fn execute(
     let DecodedPayload { header, body, encoded_len, access_list } = decoded;
     let parent = header.parent_hash;
     let sequencer = node.sequencer()?.clone();
-    let recover = move || Ok(sequencer.recover(body.transactions));
-    let recovered = node.pool.run(Weight::Light, deadline, recover).await?;
-    let verify = move |builder: &mut Builder| {
-        let transactions = match recovered {
-            Ok(transactions) => transactions,
-            Err((index, source)) => {
-                let error = Rejection::from(BlockDecodeError::Sender { index, source });
-                return (Err(error.into()), builder.has_proof_of_work(parent));
-            }
-        };
-        let withdrawals = body.withdrawals;
+    let prepare = move || {
+        let unknown = |transaction| Recovered::new_unchecked(transaction, Address::ZERO);
+        let (transactions, withdrawals) =
+            (body.transactions.into_iter().map(unknown).collect(), body.withdrawals);
         let block = RecoveredBlock { header, hash, transactions, ommers: Vec::new(), withdrawals };
-        let incoming = IncomingBlock { block, encoded_len: Some(encoded_len) };
-        (builder.verify_listed(incoming, access_list), builder.has_proof_of_work(parent))
+        Ok(sequencer.with_pooled_senders(Arrival::pending(block, encoded_len)))
+    };
+    let arrival = node.pool.run(Weight::Light, deadline, prepare).await?;
+    let verify = move |builder: &mut Builder| {
+        (builder.verify_listed(arrival, access_list), builder.has_proof_of_work(parent))
     };
     let (verified, parent_has_work) = node.with_builder(verify).await?;
     let Some(parent_has_work) = parent_has_work? else {
