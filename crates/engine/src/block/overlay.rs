@@ -93,7 +93,7 @@ impl<'s, S: StateSource> Overlay<'s, S> {
         }
     }
 
-    /// This overlay, with room for the accounts of so many transactions.
+    /// This overlay, with room for the accounts of `count` transactions.
     pub(crate) fn for_transactions(mut self, count: usize) -> Self {
         self.accounts.reserve(count + count.min(256));
         self

@@ -121,13 +121,12 @@ mod tests {
     }
 
     #[test]
-    fn batches_cover_a_long_block_evenly() {
-        let block = block(&[GAS; 1_500]);
-        let (plan, mut start) = (plan(&block, 2), 0);
-        while start < 1_500 {
-            let end = batch_end(&plan, start, 1_500);
-            assert!(end > start && end - start <= 30_000 / 1_100 + 1, "{start}..{end}");
-            start = end;
+    fn batches_grow_along_a_long_block_unless_workers_are_many() {
+        let block = block(&[GAS; 4_000]);
+        for (width, lengths) in [(2, [28, 28, 55, 182]), (16, [28; 4])] {
+            let plan = plan(&block, width);
+            let length = |start| batch_end(&plan, start, 4_000) - start;
+            assert_eq!([0, 511, 512, 3_600].map(length), lengths);
         }
     }
 

@@ -29,7 +29,7 @@ pub(super) const fn is_worthwhile(transactions: usize) -> bool {
     transactions >= MIN_TRANSACTIONS
 }
 
-/// Runs `work`, which executes so many `transactions` and reports their keys, and loads nodes into `trie`.
+/// Runs `work`, which executes this number of `transactions` and reports their keys, and loads nodes into `trie`.
 pub(super) fn prefetch_during<T>(
     trie: &mut StateTrie,
     transactions: usize,
