@@ -1,4 +1,4 @@
-//! The one order in which a block is validated: by `replay`, an import, a follower, a cluster and the Engine API.
+//! The one order in which a block is validated: by `replay --whole`, an import, a follower, a cluster and the Engine API.
 //!
 //! ```text
 //! calling thread   decode ─▶ execute ───────────────────▶ state root ──┬─▶ verdict

@@ -110,8 +110,9 @@ impl Snapshot {
         }
     }
 
-    /// The first value in a range where no key is ever added below one that stays, as with the versions of an
-    /// account. Level 0 is newer than all others. So if they have an entry, it needs only its Bloom filters.
+    /// The first value in a range of versions. Writers must add each version above all remaining versions.
+    ///
+    /// Level 0 has the newest writes. If a deeper level has an entry, level 0 can only replace or remove that entry.
     pub(crate) fn first_version(
         &self,
         table: Table,

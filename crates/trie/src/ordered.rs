@@ -11,7 +11,7 @@ use crate::{
     walk::{each, nibble},
 };
 
-/// The items of a subtree that one thread hashes. Fewer would not fill the lanes.
+/// A thread hashes about this many items at a time. Fewer items would not fill the lanes.
 const ITEMS_PER_PART: usize = 64;
 
 /// Appends the item with an index to a buffer.

@@ -16,7 +16,7 @@ const ACCOUNTS_PER_CALL: usize = 128;
 type Keys = Vec<(Address, Vec<U256>)>;
 pub(crate) type OnWrites<'a> = Option<&'a (dyn Fn(Keys) + Sync)>;
 
-/// The keys that one thread has not reported yet.
+/// A worker's unreported keys.
 #[derive(Debug, Default)]
 pub(crate) struct Writes(Keys);
 
