@@ -69,6 +69,9 @@ macro_rules! vector {
             #[inline(never)]
             #[target_feature(enable = $features)]
             fn call<T>(work: impl FnOnce() -> T) -> T {
+                // Only a variable makes the compiler align the stack. Spilled vectors would otherwise cross cache lines.
+                let aligned = std::mem::MaybeUninit::<Self>::uninit();
+                hidden(&aligned);
                 work()
             }
 

@@ -87,6 +87,7 @@ pub(super) fn square<V: Lanes, const N: usize>(
     column: usize,
     mut sum: V,
 ) -> V {
+    let a = V::in_memory(a);
     unroll!(at in [0 1 2 3 4 5 6 7 8] {
         let other = column.wrapping_sub(at);
         if other <= at {
