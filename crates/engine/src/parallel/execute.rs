@@ -124,7 +124,7 @@ impl<'b, V: BlockVm, S: StateSource> Run<'b, V, S> {
     /// should continue. Afterwards only committed transactions have versions in the memory.
     #[expect(clippy::type_complexity, reason = "the type is used here only")]
     fn in_parallel<'o>(
-        &self,
+        &mut self,
         (pool, workers): (&Pool, usize),
         commits: Commits<'o, V::Receipt, S::Error>,
         work: &mut WorkCounts,
@@ -164,9 +164,9 @@ impl<'b, V: BlockVm, S: StateSource> Run<'b, V, S> {
     }
 
     /// Removes what transactions from `first` on have written. All workers have stopped.
-    fn remove_from(&self, first: usize) {
-        for (index, record) in self.records.iter().enumerate().skip(first) {
-            let written = std::mem::take(&mut *record.lock()).written;
+    fn remove_from(&mut self, first: usize) {
+        for (index, record) in self.records.iter_mut().enumerate().skip(first) {
+            let written = std::mem::take(record.get_mut()).written;
             remove(self.memory, TxIndex::new(index).version(), written, &mut Vec::new());
         }
     }

@@ -51,7 +51,7 @@ impl<S: StateSource> StateSource for StateBefore<'_, S> {
     }
 }
 
-/// A [`StateBefore`] for many reads while the memory does not change. It asks the memory only for keys that are there,
+/// A [`StateBefore`] for many reads while the memory does not change. It asks the memory only for keys that may be there,
 /// because each question takes a lock.
 pub(crate) struct Filtered<'b, S> {
     pub(crate) state: StateBefore<'b, S>,

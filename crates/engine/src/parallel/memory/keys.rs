@@ -1,42 +1,61 @@
-//! A list of the locations in the memory, which a reader consults without a lock.
+//! A filter of the locations in the memory, which a reader consults without a lock.
 
-use alloy_primitives::{
-    Address, U256,
-    map::{AddressMap, U256Set},
-};
+use alloy_primitives::{Address, U256};
 
 use super::{Memory, table};
 
-/// For each account in the memory its slots there, or `None` if its storage was cleared.
+/// A Bloom filter with one hash, and a word for each location. A false positive costs only a lock.
 #[derive(Debug)]
-pub(crate) struct Keys(AddressMap<Option<U256Set>>);
+pub(crate) struct Keys {
+    /// Their number is a power of two.
+    words: Vec<u64>,
+    /// Whether the storage of any account was cleared. The memory knows all slots of such an account.
+    has_wipes: bool,
+}
 
 impl Keys {
     /// Whether the memory may know the account.
     pub(crate) fn has_account(&self, address: Address) -> bool {
-        self.0.contains_key(&address)
+        self.has(address, U256::MAX)
     }
 
     /// Whether the memory may know the value of the slot.
     pub(crate) fn has_slot(&self, address: Address, slot: U256) -> bool {
-        let slots = self.0.get(&address);
-        slots.is_some_and(|slots| slots.as_ref().is_none_or(|slots| slots.contains(&slot)))
+        self.has(address, slot) || self.has_wipes && self.has_account(address)
+    }
+
+    fn has(&self, address: Address, slot: U256) -> bool {
+        let (word, bit) = self.place(address, slot);
+        self.words[word] & bit != 0
+    }
+
+    fn add(&mut self, address: Address, slot: U256) {
+        let (word, bit) = self.place(address, slot);
+        self.words[word] |= bit;
+    }
+
+    fn place(&self, address: Address, slot: U256) -> (usize, u64) {
+        let key = U256::from_be_bytes(address.into_word().0) ^ slot;
+        let hash = key.as_limbs()[0].wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        ((hash >> 32) as usize & (self.words.len() - 1), 1 << (hash >> 58))
     }
 }
 
 impl Memory {
     /// The locations that are in the memory now. No transaction is being executed.
     pub(crate) fn keys(&self) -> Keys {
-        let accounts = self.accounts.all();
-        let entries = accounts.iter().flat_map(|shard| &shard.entries);
-        let mut keys: AddressMap<_> =
-            entries.map(|it| (it.address, it.wipes.is_empty().then(U256Set::default))).collect();
-        for entry in self.slots.all().iter().flat_map(|shard| &shard.entries) {
-            let (shard, index) = table::shard_and_index(entry.account.0);
-            if let Some(Some(slots)) = keys.get_mut(&accounts[shard].entries[index].address) {
-                slots.insert(entry.slot);
-            }
+        let (accounts, slots) = (self.accounts.all(), self.slots.all());
+        let count = accounts.iter().map(|shard| shard.entries.len()).sum::<usize>()
+            + slots.iter().map(|shard| shard.entries.len()).sum::<usize>();
+        let mut keys = Keys { words: vec![0; count.next_power_of_two()], has_wipes: false };
+        for entry in accounts.iter().flat_map(|shard| &shard.entries) {
+            keys.add(entry.address, U256::MAX);
+            keys.has_wipes |= !entry.wipes.is_empty();
         }
-        Keys(keys)
+        for entry in slots.iter().flat_map(|shard| &shard.entries) {
+            let (shard, index) = table::shard_and_index(entry.account.0);
+            keys.add(accounts[shard].entries[index].address, entry.slot);
+        }
+        keys
     }
 }
