@@ -513,7 +513,7 @@ impl Engine<Ethereum> {
         })
     }
 
-    /// Executes `block` as the baseline of `warpline replay --whole`: in revm with a cache of Keccak hashes, while the
+    /// Executes `block` as the baseline of `warpline replay --whole`: in revm with caches, while the
     /// other workers recover `senders`.
     #[doc(hidden)]
     pub fn execute_baseline(

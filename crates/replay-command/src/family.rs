@@ -57,7 +57,7 @@ pub trait Family:
         state: &S,
     ) -> Result<OutputOf<Self>, ExecutionError<S::Error>>;
 
-    /// Executes with revm and a cache of Keccak hashes, while other threads recover `senders`.
+    /// Executes with revm and its caches, while other threads recover `senders`.
     fn baseline(
         engine: &Engine<Self>,
         input: &InputOf<Self>,

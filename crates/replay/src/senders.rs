@@ -19,7 +19,7 @@ use warpline_primitives::{RecoveredBlock, SenderSource, Transaction};
 use crate::BlockDecodeError;
 
 /// The transactions that a thread should pass to [`senders_of`] at once. Fewer would repeat the work that they
-/// share. More would divide a block unevenly among the threads.
+/// share. More would divide a short block unevenly among the threads.
 pub const SENDERS_PER_PART: usize = 16;
 
 /// For each transaction, its sender or the error of its signature.

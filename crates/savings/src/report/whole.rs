@@ -50,7 +50,7 @@ impl AddAssign for WholeSteps {
 
 /// The times of one block or of several, in milliseconds.
 ///
-/// The baseline is a client on the same number of threads, with libsecp256k1, revm, a cache of Keccak hashes and scalar
+/// The baseline is a client on the same number of threads, with libsecp256k1, revm with caches, and scalar
 /// hashing. Both sides recover the senders during the execution.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 #[non_exhaustive]

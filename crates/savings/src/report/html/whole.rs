@@ -24,7 +24,7 @@ pub(super) fn section(whole: &WholeBlocks) -> Markup {
                 }
             } }
             p.note {
-                "The baseline uses libsecp256k1 on all threads, revm with a Keccak cache, and scalar hashing. Warpline's vector \
+                "The baseline uses libsecp256k1 on all threads, revm with caches, and scalar hashing. Warpline's vector \
                  instructions: " (whole.simd) ". The whole can take less than its steps, because both sides recover senders \
                  during the execution. Generated blocks do not count here."
             }
