@@ -71,7 +71,7 @@ pub(crate) struct BenchArgs {
     serial: bool,
     /// Files, directories and archives with blocks to measure. Their times are added up in one row.
     /// Workloads are then measured only if they are named.
-    #[arg(long, value_name = "INPUT", requires = "ablate")]
+    #[arg(long, value_name = "INPUT", requires = "ablate", conflicts_with_all = ["mode", "with_access_list", "serial"])]
     blocks: Vec<PathBuf>,
     #[command(flatten)]
     chain: ChainArgs,
@@ -93,7 +93,10 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
     let engine = Engine::new(Ethereum::mainnet(), args.engine.config(args.conditions))?;
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     if args.serial && engine.threads().min(cores) < 2 {
-        anyhow::bail!("--serial needs at least two threads on two cores: raise --threads");
+        anyhow::bail!(
+            "--serial needs at least two threads and two cores, and has {} and {cores}",
+            engine.threads()
+        );
     }
     let shapes = args.workloads.is_empty() && args.blocks.is_empty();
     let chosen = if shapes { &Workload::SHAPES[..] } else { &args.workloads };
@@ -133,7 +136,15 @@ pub(crate) fn run(args: &BenchArgs) -> anyhow::Result<u8> {
         }
     }
     for row in rows.iter().filter(|_| args.serial) {
-        serial::print(&printer, row.workload, &row.serial)?;
+        let missing =
+            |cause| printer.line(format_args!("\n{} has no ceiling: {cause}", row.workload));
+        if row.width < 2 {
+            missing("the engine has chosen one worker, so raise --txs")?;
+        } else if is_busy(row.core_share) {
+            missing("the machine is busy")?;
+        } else {
+            serial::print(&printer, row.workload, &row.serial)?;
+        }
     }
     if rows.iter().any(|row| is_busy(row.core_share)) {
         printer.line(BUSY)?;

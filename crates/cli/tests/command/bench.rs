@@ -184,3 +184,12 @@ fn serial_shares_add_up_and_need_two_cores() {
             < 0.01
     );
 }
+
+#[test]
+fn blocks_are_refused_where_nothing_would_measure_them() {
+    for option in ["--serial", "--mode=parallel", "--with-access-list"] {
+        let run =
+            warpline().args(["bench", "mixed", "--txs=1", "--blocks=missing", option]).assert();
+        assert!(stderr(&run.code(2)).contains("--blocks"), "{option}");
+    }
+}
