@@ -22,7 +22,7 @@ use bitcoin::{Block, OutPoint, Transaction, TxOut, key::Keypair};
 use parking_lot::{Mutex, MutexGuard, RwLock, RwLockReadGuard};
 use warpline_bitcoind::BitcoinNode;
 use warpline_chain::ContractUpgrade;
-use warpline_peg::{HandoverProof, Peg, PegIn, Terms, Treasury};
+use warpline_peg::{Anchor, HandoverProof, Peg, PegIn, Terms, Treasury};
 
 use crate::{
     FollowError,
@@ -337,14 +337,21 @@ impl Follower {
         })
     }
 
-    /// The outputs of a block that pay watched addresses, including that of the treasury.
+    /// The outputs of a block that pay watched addresses, including that of the treasury. No sweep's treasury counts,
+    /// because another peg can have the same keys.
     pub(crate) fn payments_in(&self, block: &Block) -> Vec<PegIn> {
         let addresses = &*self.addresses.read();
         let outputs = block.txdata.iter().flat_map(|transaction| {
             let id = std::cell::LazyCell::new(|| transaction.compute_txid());
             (0..).zip(&transaction.output).filter_map(move |(index, output)| {
                 let terms = addresses.get(&output.script_pubkey)?;
-                Some(PegIn { outpoint: OutPoint::new(*id, index), value: output.value, terms })
+                let is_treasury =
+                    index == 0 && terms == Terms::treasury() && Anchor::of(transaction).is_some();
+                (!is_treasury).then(|| PegIn {
+                    outpoint: OutPoint::new(*id, index),
+                    value: output.value,
+                    terms,
+                })
             })
         });
         outputs.collect()

@@ -8,6 +8,7 @@ pub(crate) mod replacement;
 pub(crate) mod requests;
 pub(crate) mod sharing;
 pub(crate) mod status;
+mod strays;
 pub(crate) mod waits;
 
 use std::{collections::BTreeSet, io, path::Path, sync::Arc};
@@ -206,10 +207,13 @@ impl Operator {
         cover.check_coins()?;
         let node = self.bitcoin.node();
         let coins: Vec<_> = peg_ins.iter().map(|it| it.outpoint).collect();
-        let coins = coins.iter().zip(node.unspent(&coins)?).filter_map(|(outpoint, found)| {
+        let coins = peg_ins.iter().zip(node.unspent(&coins)?).filter_map(|(it, found)| {
             let (output, confirmations) = found?;
             let height = (height + 1).saturating_sub(confirmations);
-            Some((*outpoint, Coin { output, height }))
+            let coin = Coin { output, height };
+            let is_foreign = peg.is_treasury(&coin.output.script_pubkey)
+                && self.may_be_treasury(it.outpoint, &coin);
+            (!is_foreign).then_some((it.outpoint, coin))
         });
         let (lowest_fee_rate, usual_fee_rate) = node.fee_rates(WANTED_WITHIN)?;
         let peg_outs =

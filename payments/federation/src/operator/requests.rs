@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bitcoin::Amount;
+use bitcoin::{Amount, Txid};
 use parking_lot::Mutex;
 use warpline_peg::{Anchor, PegOut, Policy, Selection};
 
@@ -34,6 +34,8 @@ pub(crate) struct Memory {
     pub(crate) peers: Mutex<Option<Peers>>,
     /// The number of consecutive turns in which a proposal has failed, and the last reason.
     pub(crate) failures: Mutex<(u64, Option<String>)>,
+    /// For transactions whose first output pays to the treasury's address.
+    pub(crate) is_sweep: Mutex<BTreeMap<Txid, bool>>,
 }
 
 /// An index of the open requests.

@@ -6,9 +6,9 @@ use alloy_consensus::Header;
 use bitcoin::{Amount, OutPoint};
 use tokio::process::Command;
 use warpline_federation::{Notice, OperatorError};
-use warpline_peg::Terms;
+use warpline_peg::{Anchor, PegIn, Refusal, Sweep, Terms, Treasury};
 
-use crate::world::{CONFIRMATIONS, World, account, public, sat};
+use crate::world::{CONFIRMATIONS, World, account, key, public, sat};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bitcoin_comes_in_is_paid_and_goes_out() {
@@ -156,5 +156,39 @@ async fn a_request_with_too_many_values_is_refused() {
     let send = move || warpline_http::Client::new(settings).send(&request);
     let answer = tokio::task::spawn_blocking(send).await.unwrap().unwrap();
     assert!(answer.text().contains("too many JSON values: the limit is"), "{}", answer.text());
+    world.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_sweep_takes_the_treasury_of_another_peg_with_the_same_keys() {
+    let world = World::new(1, 1).await;
+    let (node, operator) = (world.nodes[1].clone(), Arc::clone(&world.operators[0]));
+    let block = world.run(move || node.newest().unwrap()).await;
+    let first = OutPoint::new(world.bitcoin.pay(&world.peg.treasury_address(), sat(900_000)), 0);
+    let other = Sweep {
+        treasury: Treasury::first(first, sat(900_000)),
+        peg_ins: Vec::new(),
+        peg_outs: Vec::new(),
+        anchor: Anchor { block: block.number.to(), hash: block.hash.0 },
+        fee_rate: bitcoin::FeeRate::from_sat_per_vb_u32(2),
+    };
+    let mut unsigned = other.build(&world.peg).unwrap();
+    unsigned.add(public(1), unsigned.sign(&key(1))).unwrap();
+    let outpoint = OutPoint::new(world.bitcoin.send(&unsigned.complete().unwrap()).unwrap(), 0);
+    world.bitcoin.mine(1);
+
+    let (own, terms) = (world.config.treasury.unwrap(), Terms::treasury());
+    let peg_ins = vec![PegIn { outpoint, value: unsigned.transaction().output[0].value, terms }];
+    let theft = Sweep { treasury: Treasury::first(own.output, own.value), peg_ins, ..other };
+    let refusal = world.run(move || {
+        operator.notice(&Notice { terms, paid: Some(outpoint) }).unwrap();
+        operator.sign(&theft).unwrap_err()
+    });
+    assert_eq!(refusal.await.to_string(), Refusal::NoSuchPegIn(outpoint).to_string());
+    assert!(!world.sweep(0).await);
+
+    world.bitcoin.pay(&world.peg.treasury_address(), sat(50_000));
+    world.bitcoin.mine(1);
+    assert!(world.sweep(0).await, "a direct payment goes into the reserve");
     world.stop().await;
 }

@@ -1,0 +1,25 @@
+//! Tells a direct payment to the treasury's address from the treasury of another peg with the same keys.
+
+use bitcoin::OutPoint;
+use warpline_peg::{Anchor, Coin};
+
+use crate::Operator;
+
+impl Operator {
+    /// Whether a sweep may have made this output. That is assumed while the bitcoin node does not show its block.
+    pub(super) fn may_be_treasury(&self, outpoint: OutPoint, coin: &Coin) -> bool {
+        if outpoint.vout != 0 {
+            return false;
+        }
+        let mut is_sweep = self.memory.is_sweep.lock();
+        if !is_sweep.contains_key(&outpoint.txid)
+            && let Ok(block) = self.bitcoin.node().block_at(coin.height)
+        {
+            let payers = block.txdata.iter().filter(|it| {
+                it.output.first().is_some_and(|it| it.script_pubkey == coin.output.script_pubkey)
+            });
+            is_sweep.extend(payers.map(|it| (it.compute_txid(), Anchor::of(it).is_some())));
+        }
+        is_sweep.get(&outpoint.txid) != Some(&false)
+    }
+}
