@@ -18,7 +18,7 @@ use clap::Args;
 use indicatif::ProgressBar;
 use warpline_chain::Genesis;
 use warpline_federation::{
-    ChainNode, Description, Follower, TreasuryRecord, WriteOff, verify_chain,
+    ChainNode, Description, Follower, OperatorError, TreasuryRecord, WriteOff, verify_chain,
 };
 use warpline_limits::FileLimit;
 use warpline_terminal::{FAILURE, Printer, SUCCESS, Target, ensure_other, is_broken_pipe};
@@ -89,7 +89,11 @@ fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> 
             report.problems.extend(cover.check().err().map(|fault| fault.to_string()));
             report.compare(Liabilities::new(&cover, extra_sat));
         }
-        Err(error) if error.fault().is_some() => report.problems.push(error.to_string()),
+        Err(error)
+            if error.fault().is_some() || matches!(error, OperatorError::Replaced { .. }) =>
+        {
+            report.problems.push(error.to_string())
+        }
         Err(error) => return Err(error.into()),
     }
     match advance_to_anchor(ledger, &node, &record, &bar) {

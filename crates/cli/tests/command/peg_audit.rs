@@ -92,6 +92,12 @@ async fn the_audit_finds_each_coin_and_keeps_its_interface() {
     let mut interface = Interface::default();
     interface.add_json("warpline.peg-audit.v1", &report);
     interface.check("reports/peg-audit");
+
+    world.bitcoin.remove_blocks(1);
+    world.bitcoin.mine_empty(2);
+    let replaced = audit(&world, &node, "--chain genesis.json", 1);
+    assert!(replaced["problems"].to_string().contains("peg replaced"), "{replaced}");
+    assert!(entry(&replaced, &user)["owed_sat"].as_u64().unwrap() > 290_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -16,7 +16,7 @@ impl Description {
     }
 
     /// Removes each entry `[[makers]]` that the chain has passed with the former makers. It reads the first
-    /// and the last block of each entry, up to the number `head`.
+    /// and the last block of each entry, up to the number `head`. On a node from a snapshot, it starts at the oldest block.
     ///
     /// # Errors
     /// Fails if the node lacks such a block, or if the former makers have not signed it either.
@@ -32,10 +32,16 @@ impl Description {
             }
             Err(error) => Err(DescriptionError::Unreadable(error.into())),
         };
+        let missing = (node as &dyn ChainSource)
+            .last_missing()
+            .map_err(|error| DescriptionError::Unreadable(error.into()))?;
         let changes = self.maker_changes();
         for (index, &from) in changes.iter().enumerate().filter(|(_, from)| **from <= head) {
             let last = changes.get(index + 1).map_or(head, |next| head.min(next - 1));
-            let blocks = [read(from)?, read(last)?];
+            if last <= missing {
+                continue;
+            }
+            let blocks = [read(from.max(missing + 1))?, read(last)?];
             let Some(wrong) = blocks.iter().find(|it| !self.fits(it)) else { continue };
             self.makers.retain(|it| it.from != from);
             if !blocks.iter().all(|it| self.fits(it)) {

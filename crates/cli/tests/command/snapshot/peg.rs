@@ -71,6 +71,9 @@ async fn a_node_from_an_anchored_snapshot_makes_blocks_and_serves_operators() {
     });
     let audit = format!("peg audit peg.toml --rpc {} --bitcoin {}", new.url, world.bitcoin_url());
     assert_refused(folder, &audit, "has started from a snapshot");
+    let next =
+        format!("makers peg.toml --rpc {} --block 9000000 --makers {}", new.url, world.key("next"));
+    assert!(world.peg(&next).starts_with("These sequencers sign from block 9000000"));
     drop(new);
     output(folder, "db check --datadir new");
     assert!(output(folder, "db export meta --datadir new").contains("\"0x00000005\""));
