@@ -93,7 +93,7 @@ fn check_recipient(peg: &Description, recipient: Account) -> anyhow::Result<()> 
         "{recipient} is a system contract or a reserved account, and coins there are lost: use the account \
          that `warpline peg key` or your wallet shows"
     );
-    Ok(())
+    crate::pay::destination::refuse_sub_address(recipient)
 }
 
 /// The operators of new addresses. All that have answered must name the same ones.

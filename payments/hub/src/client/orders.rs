@@ -160,6 +160,9 @@ impl HubClient {
         let Inner { node, key, orders, .. } = &*self.inner;
         let failed = |problem: String| Ok(Attempt::Ended(Outcome::Failed { problem }));
         if let Ok(to) = order.request.parse::<Address>() {
+            if warpline_coin::issued::tag(to).is_some() {
+                return failed(format!("{to} is a sub-address, which takes only issued money."));
+            }
             let fee = self.gas_fee()?;
             if fee > max_fee {
                 return failed(format!("The chain asks for a fee of {fee}."));

@@ -58,6 +58,10 @@ async fn two_equal_orders_never_share_a_transaction() {
     let client = HubClient::new(&url, Network::Regtest, lossy, key(CUSTOMER), store).unwrap();
     let ana = key(83).address;
     let orders = ["first", "second"].map(|name| order(name, ana.to_string()));
+    let refused = client.pay(&order("lost", format!("0x{}", "fd".repeat(20))), MAX_FEE, true).await;
+    assert!(
+        matches!(refused, Attempt::Ended(Outcome::Failed { problem }) if problem.contains("sub-address"))
+    );
 
     assert_eq!(client.pay(&orders[0], MAX_FEE, true).await, Attempt::Pending);
     loses.store(false, Relaxed);

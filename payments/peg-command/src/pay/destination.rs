@@ -220,7 +220,16 @@ pub(crate) fn account(text: &str) -> anyhow::Result<Account> {
         !account.starts_with(&[0; 16]) && account != alloy_eips::eip4788::SYSTEM_ADDRESS,
         "{account} is a reserved account, and coins there are lost"
     );
+    refuse_sub_address(account)?;
     Ok(account)
+}
+
+pub(crate) fn refuse_sub_address(account: Account) -> anyhow::Result<()> {
+    ensure!(
+        warpline_coin::issued::tag(account).is_none(),
+        "{account} is a sub-address for issued money, and coins there are lost: ask for an account that takes bitcoin"
+    );
+    Ok(())
 }
 
 /// The parameters of a query, with their names in lower case.
@@ -307,6 +316,7 @@ mod tests {
             (ACCOUNT.replace("69", "96"), "checksum"),
             (ACCOUNT[..41].to_owned(), "40 hexadecimal digits"),
             (format!("0x{:040}", 1), "reserved"),
+            (format!("0x00000003{}00000000002a", "fd".repeat(10)), "sub-address"),
             (format!("ethereum:{ACCOUNT}@1"), "for the chain 1,"),
             (format!("ethereum:{ACCOUNT}/transfer?uint256=1"), "token"),
             (format!("ethereum:{ACCOUNT}?amount=1"), "unknown parameter"),

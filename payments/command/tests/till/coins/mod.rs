@@ -48,6 +48,7 @@ async fn a_shop_pays_accounts_with_the_coins_of_open_invoices() {
         (16_999, ANA.to_string(), "must also cover the fee"),
         (5, ANA.to_string().replacen('B', "C", 1), "checksum"),
         (5, Address::ZERO.to_string(), "nobody has its key"),
+        (5, Address::repeat_byte(0xfd).to_string(), "sub-address"),
         (5, world.account(0).to_string(), "the shop's own"),
         (5, CHANNELS_ADDRESS.to_string(), "nothing was sent"),
         (5, "lnbcrt1".to_owned(), "pays only accounts"),

@@ -59,6 +59,9 @@ impl CoinWallet {
         if to.starts_with(&[0; 16]) || to == self.token {
             return Err(CoinError::Receiver("nobody has its key"));
         }
+        if warpline_coin::issued::tag(to).is_some() {
+            return Err(CoinError::Receiver("it is a sub-address, which takes only issued money"));
+        }
         if to == self.account {
             return Err(CoinError::Receiver("it is the shop's own"));
         }
