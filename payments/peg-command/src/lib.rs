@@ -14,10 +14,12 @@ mod operators;
 mod options;
 mod page;
 mod pay;
+mod payout;
 mod progress;
 mod replace;
 mod setup;
 mod user;
+mod weakness;
 
 use clap::Subcommand;
 use warpline_terminal::SUCCESS;
@@ -66,7 +68,11 @@ pub enum PegCommand {
     /// Take back an unswept deposit after its timelock of two weeks. It needs no operator.
     Reclaim(exit::ReclaimArgs),
     /// Pay out the treasury with the emergency multisig, after its timelock of 90 days without a sweep.
-    Emergency(exit::EmergencyArgs),
+    Emergency(payout::EmergencyArgs),
+    /// Print PSBTs that pay out the treasury, for the operators or the emergency keys to sign with Bitcoin Core.
+    Payout(payout::PayoutArgs),
+    /// Print the output descriptor of the treasury, with which Bitcoin Core can watch or spend it.
+    Descriptor(payout::DescriptorArgs),
 }
 
 /// Runs an action.
@@ -91,7 +97,9 @@ pub fn run(command: &PegCommand) -> anyhow::Result<u8> {
         PegCommand::Status(args) => user::status(args)?,
         PegCommand::Audit(args) => return audit::run(args),
         PegCommand::Reclaim(args) => exit::reclaim(args)?,
-        PegCommand::Emergency(args) => exit::emergency(args)?,
+        PegCommand::Emergency(args) => payout::emergency(args)?,
+        PegCommand::Payout(args) => payout::payout(args)?,
+        PegCommand::Descriptor(args) => payout::descriptor(args)?,
     }
     Ok(SUCCESS)
 }

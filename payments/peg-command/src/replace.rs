@@ -17,6 +17,7 @@ use super::{
     advice::{note, url_argument, warn},
     key::read_key,
     operators::Status,
+    weakness::of_operators,
 };
 
 /// An acceptance costs about 7 satoshis.
@@ -99,12 +100,7 @@ pub(super) fn replace(args: &ReplaceArgs) -> anyhow::Result<()> {
     for it in present.keys().iter().filter(|it| !wanted.keys().contains(it)) {
         printer.line(format_args!("It removes {it}."))?;
     }
-    if 2 * threshold <= count {
-        warn(format_args!("{threshold} of {count} is no majority, and can take all bitcoin"));
-    }
-    if count > 1 && threshold == count {
-        warn(format_args!("with {count} of {count}, one lost key freezes the treasury"));
-    }
+    of_operators(&wanted, &peg.emergency).for_each(warn);
     for (url, status) in args.peers.iter().zip(Peers::new(args.peers.clone()).status()) {
         if !status.is_ok_and(|it| Status::check(it, url, &peg).is_ok()) {
             warn(format_args!(

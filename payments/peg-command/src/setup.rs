@@ -66,6 +66,7 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
         description = description.with_makers(1, args.makers.clone())?;
     }
     write_new(&args.file, &description.to_toml(), false)?;
+    super::weakness::of_peg(&description).for_each(warn);
     if args.makers.is_empty() {
         advise_makers();
     }

@@ -10,7 +10,7 @@ use std::{
 };
 
 use bitcoin::{
-    Address, Network, OutPoint, ScriptBuf,
+    Address, Network, OutPoint, PrivateKey, ScriptBuf,
     key::{Secp256k1, TweakedPublicKey},
     opcodes::all::{OP_CHECKSIGVERIFY, OP_CSV, OP_DROP},
     script::Builder,
@@ -18,7 +18,7 @@ use bitcoin::{
     taproot::{ControlBlock, LeafVersion, TaprootBuilder, TaprootSpendInfo},
     transaction::InputWeightPrediction,
 };
-use miniscript::descriptor::Tr;
+use miniscript::descriptor::{Tr, checksum::desc_checksum};
 use serde::{Deserialize, Serialize};
 
 pub(crate) static SECP: LazyLock<Secp256k1<All>> = LazyLock::new(Secp256k1::new);
@@ -229,6 +229,18 @@ impl Peg {
     /// keys.
     pub const fn descriptor(&self) -> &Tr<XOnlyPublicKey> {
         &self.treasury
+    }
+
+    /// The [descriptor](Self::descriptor) with a secret key in place of its public one; `None` if it has no such key.
+    #[doc(hidden)]
+    pub fn secret_descriptor(&self, key: PrivateKey) -> Option<String> {
+        let public = format!("{:#}", self.treasury);
+        let secret =
+            public.replace(&key.inner.x_only_public_key(&SECP).0.to_string(), &key.to_wif());
+        desc_checksum(&secret)
+            .ok()
+            .filter(|_| secret != public)
+            .map(|sum| format!("{secret}#{sum}"))
     }
 
     /// The address of the treasury. Payments after the first one are peg-ins with

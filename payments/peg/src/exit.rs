@@ -1,4 +1,4 @@
-//! Ways out without the operators, after a time lock.
+//! Ways out without the chain.
 
 use bitcoin::{Amount, FeeRate, OutPoint, ScriptBuf, Sequence, TxOut, transaction::predict_weight};
 
@@ -7,6 +7,19 @@ use crate::{
     signing::Unsigned,
     sweep::{BuildError, PegIn, Treasury, remainder, sum},
 };
+
+/// So many outputs of any address fit into a standard transaction, beside the input of the largest group.
+const PAYMENTS_PER_PART: usize = 1_900;
+
+/// The keys that sign a [payout](Peg::payout).
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Signers {
+    /// The operators, at any time.
+    Operators,
+    /// The emergency keys, when the treasury has [`EMERGENCY_BLOCKS`] confirmations.
+    Emergency,
+}
 
 impl Peg {
     /// Returns a peg-in to its owner, if no sweep has taken it in. [`Terms::owner`](crate::Terms::owner)
@@ -25,7 +38,7 @@ impl Peg {
         let script_pubkey = self.peg_in_script(&peg_in.terms);
         let coin = TxOut { value: peg_in.value, script_pubkey };
         let input = (peg_in.outpoint, coin, self.reclaim_leaf(&peg_in.terms));
-        spend(RECLAIM_BLOCKS, input, Vec::new(), to, fee_rate)
+        spend(Sequence::from_height(RECLAIM_BLOCKS), input, Vec::new(), to, fee_rate)
     }
 
     /// Pays out the treasury with the emergency keys. What `payments` leave goes to `rest`.
@@ -35,6 +48,7 @@ impl Peg {
     ///
     /// # Errors
     /// Fails if the treasury does not suffice, or if there are too many payments for one transaction.
+    /// [`payout`](Self::payout) takes any number.
     pub fn emergency(
         &self,
         treasury: &Treasury,
@@ -42,15 +56,64 @@ impl Peg {
         rest: ScriptBuf,
         fee_rate: FeeRate,
     ) -> Result<Unsigned, BuildError> {
-        let coin = TxOut { value: treasury.value, script_pubkey: self.treasury_script() };
-        let input = (treasury.outpoint, coin, self.emergency_leaf().clone());
-        spend(EMERGENCY_BLOCKS, input, payments, rest, fee_rate)
+        let input = self.input(treasury.outpoint, treasury.value, self.emergency_leaf());
+        spend(Sequence::from_height(EMERGENCY_BLOCKS), input, payments, rest, fee_rate)
+    }
+
+    /// Pays out the treasury, which ends the peg. The last output of the first transaction pays the remainder to `rest`.
+    ///
+    /// If the payments need several transactions, the first one splits the treasury. Each other one spends a part, which
+    /// the same signers hold without a timelock. Sign all, send the first, and send the others after its confirmation.
+    ///
+    /// # Errors
+    /// Fails if the treasury does not suffice, or if there are more than four million payments.
+    pub fn payout(
+        &self,
+        signers: Signers,
+        treasury: &Treasury,
+        payments: &[TxOut],
+        rest: ScriptBuf,
+        fee_rate: FeeRate,
+    ) -> Result<Vec<Unsigned>, BuildError> {
+        let (sequence, leaf) = match signers {
+            Signers::Operators => (Sequence::ENABLE_RBF_NO_LOCKTIME, self.treasury_leaf()),
+            Signers::Emergency => (Sequence::from_height(EMERGENCY_BLOCKS), self.emergency_leaf()),
+        };
+        let input = self.input(treasury.outpoint, treasury.value, leaf);
+        match spend(sequence, input.clone(), payments.to_vec(), rest.clone(), fee_rate) {
+            Err(BuildError::Weight { .. }) => {}
+            whole => return Ok(vec![whole?]),
+        }
+        let holder = Self::new(leaf.signers.clone(), self.emergency_keys().clone(), self.network());
+        let (parts, leaf) = (payments.chunks(PAYMENTS_PER_PART), holder.treasury_leaf());
+        let funds = parts.clone().map(|part| {
+            // Nodes round the size up to whole virtual bytes, and a part has no change that could add to its fee.
+            let size = predict_weight([leaf.input()], part.iter().map(|it| it.script_pubkey.len()))
+                .to_vbytes_ceil();
+            let fee = fee_rate.fee_vb(size).ok_or(BuildError::Impossible)?;
+            Ok(TxOut {
+                value: sum(part.iter().map(|it| it.value).chain([fee]))?,
+                script_pubkey: holder.treasury_script(),
+            })
+        });
+        let funds = funds.collect::<Result<Vec<_>, _>>()?;
+        let split = spend(sequence, input, funds.clone(), rest, fee_rate)?;
+        let id = split.transaction().compute_txid();
+        let parts = (0..).zip(funds).zip(parts).map(|((at, coin), part)| {
+            let input = (OutPoint::new(id, at), coin, leaf.clone());
+            Unsigned::new(Sequence::ENABLE_RBF_NO_LOCKTIME, vec![input], part.to_vec())
+        });
+        [Ok(split)].into_iter().chain(parts).collect()
+    }
+
+    fn input(&self, outpoint: OutPoint, value: Amount, leaf: &Leaf) -> (OutPoint, TxOut, Leaf) {
+        (outpoint, TxOut { value, script_pubkey: self.treasury_script() }, leaf.clone())
     }
 }
 
-/// Spends one output after `blocks` confirmations.
+/// Spends one output.
 fn spend(
-    blocks: u16,
+    sequence: Sequence,
     input: (OutPoint, TxOut, Leaf),
     mut outputs: Vec<TxOut>,
     rest: ScriptBuf,
@@ -61,5 +124,5 @@ fn spend(
     let fee: Amount = fee_rate.fee_wu(weight).ok_or(BuildError::Impossible)?;
     let used = sum(outputs.iter().map(|it| it.value).chain([fee]))?;
     outputs.push(TxOut { value: remainder(input.1.value, used, &rest)?, script_pubkey: rest });
-    Unsigned::new(Sequence::from_height(blocks), vec![input], outputs)
+    Unsigned::new(sequence, vec![input], outputs)
 }

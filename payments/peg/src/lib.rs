@@ -109,6 +109,7 @@ mod text;
 pub use acceptance::{MAX_ACCEPTED, Selection};
 pub use credits::{Credit, NotASweep, Settlement};
 pub use custody::{EMERGENCY_BLOCKS, Group, GroupError, Peg, RECLAIM_BLOCKS, Terms};
+pub use exit::Signers;
 pub use handover::{FORMER_BLOCKS, Handover, HandoverProof};
 pub use policy::{ANCHOR_BLOCKS, Objection, Policy, URGENT_BLOCKS, Unconfirmed};
 pub use rules::{Coin, Facts, Limits, MAX_PEG_OUTS, Refusal, judge};

@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use bitcoin::{
-    ScriptBuf, Sequence, Transaction, TxIn, TxOut, Weight, Witness,
+    Psbt, ScriptBuf, Sequence, Transaction, TxIn, TxOut, Weight, Witness,
     absolute::LockTime,
     hashes::Hash as _,
     key::Keypair,
     secp256k1::{Message, XOnlyPublicKey, schnorr::Signature},
     sighash::{Prevouts, SighashCache, TapSighashType},
-    taproot::TapLeafHash,
+    taproot::{ControlBlock, LeafVersion, TapLeafHash},
     transaction::{Version, predict_weight},
 };
 
@@ -98,8 +98,7 @@ impl Unsigned {
         }
         let mut cache = SighashCache::new(&transaction);
         let mut message = |(index, leaf): (usize, &Leaf)| {
-            let leaf =
-                TapLeafHash::from_script(&leaf.script, bitcoin::taproot::LeafVersion::TapScript);
+            let leaf = TapLeafHash::from_script(&leaf.script, LeafVersion::TapScript);
             let (spent, kind) = (Prevouts::All(&spent), TapSighashType::Default);
             let hash = cache.taproot_script_spend_signature_hash(index, &spent, leaf, kind);
             Message::from_digest(hash.expect("each input has its output").to_byte_array())
@@ -148,6 +147,22 @@ impl Unsigned {
     /// The keys of which some must sign the first input. There can be further [`groups`](Self::groups).
     pub const fn signers(&self) -> &Group {
         &self.signers
+    }
+
+    /// The transaction for another signer (BIP 174 and BIP 371), without any signature.
+    ///
+    /// # Panics
+    /// Never: the transaction has no witness, and each leaf has a valid proof.
+    pub fn psbt(&self) -> Psbt {
+        let mut psbt =
+            Psbt::from_unsigned_tx(self.transaction.clone()).expect("no input is signed");
+        for ((input, spent), leaf) in psbt.inputs.iter_mut().zip(&self.spent).zip(&self.leaves) {
+            let control = ControlBlock::decode(&leaf.control).expect("the leaf has encoded it");
+            input.witness_utxo = Some(spent.clone());
+            input.tap_internal_key = Some(control.internal_key);
+            input.tap_scripts.insert(control, (leaf.script.clone(), LeafVersion::TapScript));
+        }
+        psbt
     }
 
     /// Signs all inputs. The same key always makes the same signatures.

@@ -58,6 +58,8 @@ mod peg_node;
 #[cfg(feature = "payments")]
 mod peg_page;
 #[cfg(feature = "peg")]
+mod peg_payout;
+#[cfg(feature = "peg")]
 mod peg_replace;
 #[cfg(feature = "peg")]
 mod peg_setup;

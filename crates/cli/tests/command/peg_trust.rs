@@ -161,7 +161,10 @@ fn three_operators_can_freeze_and_take_all_but_not_unseen() {
 fn emergency_keys_can_pay_only_after_90_days_without_a_sweep() {
     let Sidechain { node, world, _folder, .. } = Sidechain::new();
     drop(node);
-    world.write("payments.csv", &format!("address,satoshis\n{},400000\n", wallet(USER)));
+    world.write(
+        "payments.csv",
+        &format!("address,satoshis\n{}", format!("{},400\n", wallet(USER)).repeat(2_500)),
+    );
     let (url, rest) = (world.bitcoin_url(), wallet(THIEF));
     let line = format!(
         "emergency peg.toml --key emergency.key --bitcoin {url} --to {rest} --fee-rate 2 --payments payments.csv"
@@ -171,9 +174,11 @@ fn emergency_keys_can_pay_only_after_90_days_without_a_sweep() {
     let error = world.refusal(&format!("peg {line}"));
     assert!(error.contains(&format!("{} confirmations", EMERGENCY_BLOCKS - 1)), "{error}");
     world.bitcoin.mine(1);
-    world.peg(&line);
-    world.bitcoin.mine(1);
-    assert_eq!(world.bitcoin.coins_at(&wallet(USER)).to_sat(), 400_000);
+    for (sent, paid) in [(1, 0), (2, 1_000_000)] {
+        assert_eq!(world.peg(&line).matches("sent:").count(), sent);
+        world.bitcoin.mine(1);
+        assert_eq!(world.bitcoin.coins_at(&wallet(USER)).to_sat(), paid);
+    }
     crate::peg_audit::assert_balances_remain(&world);
 }
 

@@ -7,5 +7,6 @@ mod bitcoin_core;
 mod handover;
 mod hostile;
 mod members;
+mod payout;
 mod policy;
 mod random;

@@ -1,0 +1,269 @@
+//! Pays out the treasury without the chain: with Warpline's signatures, or as PSBTs for another signer.
+
+mod payments;
+
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context as _, ensure};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use bitcoin::{
+    Address, FeeRate, OutPoint, PrivateKey, TxOut, XOnlyPublicKey, address::NetworkUnchecked,
+    secp256k1::schnorr::Signature,
+};
+use clap::{Args, ValueEnum};
+use warpline_federation::Description;
+use warpline_peg::{EMERGENCY_BLOCKS, Peg, Signers, Treasury, Unsigned};
+use warpline_terminal::Printer;
+
+use super::{
+    advice::{note, quoted, warn},
+    exit::ExitArgs,
+    key::read_key,
+    options::{BitcoinArgs, checked},
+};
+
+#[derive(Args, Debug)]
+pub struct EmergencyArgs {
+    #[command(flatten)]
+    exit: ExitArgs,
+    #[command(flatten)]
+    payments: PaymentArgs,
+    /// What this command has printed for another emergency key. Can be repeated.
+    #[arg(long = "signature", value_name = "KEY:SIGNATURE")]
+    signatures: Vec<String>,
+}
+
+#[derive(Args, Debug)]
+struct PaymentArgs {
+    /// Payments to users: a CSV file with the columns `address` and `satoshis`. The rest goes to `--to`.
+    /// `warpline peg audit` lists what each user owns.
+    #[arg(long, value_name = "FILE", required_unless_present = "direct")]
+    payments: Option<PathBuf>,
+    /// Instead of the treasury, spend this direct payment to its address, which no sweep has taken in.
+    #[arg(long, value_name = "TRANSACTION:OUTPUT")]
+    direct: Option<OutPoint>,
+}
+
+pub(super) fn emergency(
+    EmergencyArgs { exit, payments, signatures }: &EmergencyArgs,
+) -> anyhow::Result<()> {
+    let (config, key) = (Description::read(&exit.file)?, read_key(&exit.key)?);
+    let fee_rate =
+        exit.fee_rate.context("add --fee-rate: all keys must sign the same transaction")?;
+    exit.bitcoin.node_on(config.network)?;
+    let (own, ExitArgs { file, bitcoin, to, .. }) = (key.x_only_public_key().0, exit);
+    ensure!(
+        config.emergency.keys().contains(&own),
+        "{} is not an emergency key of this peg",
+        exit.key.display()
+    );
+    let command =
+        format!("emergency {} --key {}", quoted(file.display()), quoted(exit.key.display()));
+    let order = Order { config: &config, file, bitcoin, payments, to, fee_rate, command };
+    let Plan { mut transactions, due, confirmations } = order.plan(Signers::Emergency)?;
+    let signed: Vec<_> =
+        transactions.iter().flat_map(|it| it.sign(&key)).map(|it| it.to_string()).collect();
+    let printed = format!("{own}:{}", signed.join(","));
+    for text in signatures.iter().chain([&printed]) {
+        add_signatures(&mut transactions, text).context("--signature")?;
+    }
+    let printer = Printer::new(true);
+    if signatures.len() + 1 < config.emergency.threshold() {
+        return Ok(printer.line(format_args!("--signature {printed}"))?);
+    }
+    if let Some(confirmations) = confirmations {
+        let what = if payments.direct.is_some() { "payment" } else { "last sweep" };
+        ensure!(
+            confirmations >= EMERGENCY_BLOCKS.into(),
+            "the {what} has {confirmations} confirmations, and the emergency keys can spend it after {EMERGENCY_BLOCKS}"
+        );
+    }
+    due.into_iter().try_for_each(|at| exit.send(&transactions[at]))?;
+    if confirmations.is_some() && transactions.len() > 1 {
+        warn("no user is paid yet: repeat this command when the transaction has a confirmation");
+    }
+    Ok(())
+}
+
+/// `text` has a key, and its signature of each transaction.
+fn add_signatures(transactions: &mut [Unsigned], text: &str) -> anyhow::Result<()> {
+    let parsed = text.split_once(':').and_then(|(key, signatures)| {
+        let signatures = signatures.split(',').map(|it| it.parse::<Signature>().ok());
+        Some((key.parse::<XOnlyPublicKey>().ok()?, signatures.collect::<Option<Vec<_>>>()?))
+    });
+    let (key, signatures) = parsed.context("expected KEY:SIGNATURE")?;
+    ensure!(
+        signatures.len() == transactions.len(),
+        "{key} has signed {} of {} transactions: copy its whole line, and use the same --payments",
+        signatures.len(),
+        transactions.len()
+    );
+    Ok(transactions
+        .iter_mut()
+        .zip(signatures)
+        .try_for_each(|(it, signature)| it.add(key, vec![signature]))?)
+}
+
+#[derive(Args, Debug)]
+pub struct PayoutArgs {
+    /// The file with the description of the peg.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// The keys that will sign.
+    #[arg(long, value_enum)]
+    signers: SignersArg,
+    #[command(flatten)]
+    payments: PaymentArgs,
+    /// The address that receives the rest.
+    #[arg(long, value_name = "ADDRESS")]
+    to: Address<NetworkUnchecked>,
+    /// The fee rate in satoshis per virtual byte.
+    #[arg(long, value_name = "SAT/VB", value_parser = clap::value_parser!(u32).range(1..))]
+    fee_rate: u32,
+    #[command(flatten)]
+    bitcoin: BitcoinArgs,
+}
+
+#[derive(Clone, Copy, Debug, ValueEnum)]
+enum SignersArg {
+    Operators,
+    Emergency,
+}
+
+pub(super) fn payout(args: &PayoutArgs) -> anyhow::Result<()> {
+    let PayoutArgs { file, payments, to, bitcoin, .. } = args;
+    let (signers, name) = match args.signers {
+        SignersArg::Operators => (Signers::Operators, "operators"),
+        SignersArg::Emergency => (Signers::Emergency, "emergency"),
+    };
+    let (config, command) =
+        (&Description::read(file)?, format!("payout {} --signers {name}", quoted(file.display())));
+    let plan = Order { config, file, bitcoin, payments, to, fee_rate: args.fee_rate, command }
+        .plan(signers)?;
+    if payments.direct.is_none() {
+        warn("a payout ends the peg for ever");
+    }
+    if let (Signers::Emergency, Some(found)) = (signers, plan.confirmations)
+        && found < EMERGENCY_BLOCKS.into()
+    {
+        note(format_args!(
+            "the timelock ends in {} bitcoin blocks",
+            u32::from(EMERGENCY_BLOCKS) - found
+        ));
+    }
+    let printer = Printer::new(true);
+    Ok(plan
+        .transactions
+        .iter()
+        .try_for_each(|it| printer.line(STANDARD.encode(it.psbt().serialize())))?)
+}
+
+#[derive(Args, Debug)]
+pub struct DescriptorArgs {
+    /// The file with the description of the peg.
+    #[arg(value_name = "FILE")]
+    file: PathBuf,
+    /// Put this secret key of an operator or an emergency holder into the descriptor, so that Bitcoin Core can sign.
+    #[arg(long, value_name = "FILE")]
+    key: Option<PathBuf>,
+    #[command(flatten)]
+    bitcoin: BitcoinArgs,
+}
+
+pub(super) fn descriptor(args: &DescriptorArgs) -> anyhow::Result<()> {
+    let config = Description::read(&args.file)?;
+    let key = args.key.as_deref().map(read_key).transpose()?;
+    let peg = args.bitcoin.history(&config, &args.file)?.present_peg();
+    let Some(key) = key else { return Ok(Printer::new(true).line(peg.descriptor())?) };
+    let text = peg.secret_descriptor(PrivateKey::new(key.secret_key(), config.network));
+    let text =
+        text.context("--key is neither a present operator's key nor an emergency key of this peg")?;
+    warn("this descriptor contains your secret key without encryption: show it to nobody");
+    Ok(Printer::new(true).line(text)?)
+}
+
+/// What all signers must agree on.
+struct Order<'a> {
+    config: &'a Description,
+    file: &'a Path,
+    bitcoin: &'a BitcoinArgs,
+    payments: &'a PaymentArgs,
+    to: &'a Address<NetworkUnchecked>,
+    /// In satoshis per virtual byte.
+    fee_rate: u32,
+    /// The start of the user's command, for hints.
+    command: String,
+}
+
+struct Plan {
+    transactions: Vec<Unsigned>,
+    /// The transactions whose input is an unspent output in a block.
+    due: Vec<usize>,
+    /// Those of the treasury; `None` if the first transaction has spent it.
+    confirmations: Option<u32>,
+}
+
+impl Order<'_> {
+    fn plan(&self, signers: Signers) -> anyhow::Result<Plan> {
+        let (peg, treasury, confirmations) = self.coin()?;
+        let to = checked(self.to, self.config.network)?;
+        let payments = self.payments.payments.as_deref().map(|path| payments::read(path, &peg));
+        let payments = payments.transpose()?.unwrap_or_default();
+        let fee_rate = FeeRate::from_sat_per_vb_u32(self.fee_rate);
+        let transactions =
+            peg.payout(signers, &treasury, &payments, to.script_pubkey(), fee_rate)?;
+        let inputs: Vec<_> =
+            transactions.iter().map(|it| it.transaction().input[0].previous_output).collect();
+        let found = self.bitcoin.node()?.unspent(&inputs)?.into_iter().enumerate();
+        let due: Vec<_> = found.filter_map(|(at, it)| it.map(|_| at)).collect();
+        ensure!(
+            !due.is_empty(),
+            "{} is spent. If a payout is unfinished, use its payments, --to and --fee-rate",
+            treasury.outpoint
+        );
+        let paid: u64 = payments.iter().map(|it| it.value.to_sat()).sum();
+        let rest = transactions[0].transaction().output.last().map_or(0, |it| it.value.to_sat());
+        let (count, fee) = (payments.len(), treasury.value.to_sat() - paid - rest);
+        note(format_args!(
+            "{count} payments take {paid} satoshis, the fees {fee}, and {to} gets {rest}"
+        ));
+        Ok(Plan { transactions, due, confirmations })
+    }
+
+    /// The output to spend, with its operators, and its confirmations unless it is spent.
+    fn coin(&self) -> anyhow::Result<(Peg, Treasury, Option<u32>)> {
+        let (node, direct) = (self.bitcoin.node_on(self.config.network)?, self.payments.direct);
+        let history = self.bitcoin.history(self.config, self.file)?;
+        let (treasury, strays, present) =
+            (history.treasury(), history.strays(), history.present_peg());
+        let outpoint = direct.unwrap_or(treasury.outpoint);
+        ensure!(
+            direct != Some(treasury.outpoint),
+            "--direct: {outpoint} is the treasury: use --payments"
+        );
+        let unknown = || format!("{outpoint} is spent, or does not pay to this peg's treasury");
+        let Some((output, confirmations)) = node.unspent(&[outpoint])?.pop().flatten() else {
+            let strays = strays.iter().map(|it| Treasury::first(it.outpoint, it.value));
+            let spent = strays.chain([treasury]).find(|it| it.outpoint == outpoint);
+            return Ok((Peg::clone(&present), spent.with_context(unknown)?, None));
+        };
+        let others: Vec<_> =
+            strays.iter().map(|it| it.outpoint).filter(|it| *it != outpoint).collect();
+        let (Self { command, fee_rate, .. }, to) = (self, self.to.assume_checked_ref());
+        for (other, found) in others.iter().zip(node.unspent(&others)?) {
+            let Some((TxOut { value, .. }, _)) = found else { continue };
+            warn(format_args!(
+                "another {value} lie at the treasury's address: `warpline peg {command} --direct {other} --to {to} \
+                 --fee-rate {fee_rate} --bitcoin URL` takes them"
+            ));
+        }
+        let holder = present
+            .generations()
+            .find(|it| it.treasury_address().script_pubkey() == output.script_pubkey);
+        Ok((
+            holder.with_context(unknown)?.clone(),
+            Treasury::first(outpoint, output.value),
+            Some(confirmations),
+        ))
+    }
+}

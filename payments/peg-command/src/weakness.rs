@@ -1,0 +1,86 @@
+//! Settings of a peg with which few keys can take or freeze the bitcoin.
+
+use bitcoin::Network;
+use warpline_federation::PegConfig;
+use warpline_peg::Group;
+
+/// The warnings for a new peg. Test networks get none.
+pub(super) fn of_peg(peg: &PegConfig) -> impl Iterator<Item = String> {
+    let PegConfig { operators, emergency, confirmations, .. } = peg;
+    let (threshold, count) = (emergency.threshold(), emergency.keys().len());
+    let fixed = [
+        (threshold == 1 || 2 * threshold <= count).then(|| format!(
+            "{threshold} of {count} emergency keys can take all bitcoin after 90 days without a sweep: name \
+             several keys, and a majority in --emergency-threshold"
+        )),
+        (threshold == count).then(|| "one lost emergency key closes the last way out: add a spare key".to_owned()),
+        (*confirmations < 6).then(|| format!(
+            "with --confirmations {confirmations}, a short reorganisation of Bitcoin can leave coins without cover: use 6"
+        )),
+    ];
+    let fixed = fixed.into_iter().flatten().map(|it| it + ". This setting can never change");
+    of_operators(operators, emergency).chain(fixed).filter(|_| peg.network == Network::Bitcoin)
+}
+
+pub(super) fn of_operators(operators: &Group, emergency: &Group) -> impl Iterator<Item = String> {
+    let (threshold, count) = (operators.threshold(), operators.keys().len());
+    let shared = operators.keys().iter().find(|it| emergency.keys().contains(it));
+    let all = [
+        (count == 1).then(|| "a single operator can take or lose all bitcoin".to_owned()),
+        (2 * threshold <= count)
+            .then(|| format!("{threshold} of {count} is no majority, and can take all bitcoin")),
+        (count > 1 && threshold == count)
+            .then(|| format!("with {count} of {count}, one lost key freezes the treasury")),
+        shared.map(|key| {
+            format!(
+                "the operator {key} also has an emergency key, so both are lost or stolen together"
+            )
+        }),
+    ];
+    all.into_iter().flatten()
+}
+
+#[cfg(test)]
+mod tests {
+    use bitcoin::key::{Keypair, Secp256k1};
+
+    use super::*;
+
+    #[test]
+    fn each_weak_setting_on_mainnet_gets_its_warning() {
+        let key = |byte| {
+            Keypair::from_seckey_slice(&Secp256k1::new(), &[byte; 32])
+                .unwrap()
+                .x_only_public_key()
+                .0
+        };
+        for (operators, emergency, confirmations, expected) in [
+            ((3, 1..6), (2, 7..10), 6, None),
+            ((2, 1..6), (2, 7..10), 6, Some("no majority")),
+            ((5, 1..6), (2, 7..10), 6, Some("freezes")),
+            ((1, 1..2), (2, 7..10), 6, Some("single operator")),
+            ((3, 1..6), (1, 7..10), 6, Some("1 of 3 emergency")),
+            ((3, 1..6), (3, 7..10), 6, Some("spare key")),
+            ((3, 1..6), (2, 5..8), 6, Some("also has")),
+            ((3, 1..6), (2, 7..10), 5, Some("--confirmations 5")),
+        ] {
+            let [operators, emergency] = [operators, emergency]
+                .map(|(needed, keys)| Group::new(needed, keys.map(key).collect()).unwrap());
+            let peg = PegConfig {
+                network: Network::Bitcoin,
+                confirmations,
+                operators,
+                emergency,
+                replaced: Vec::new(),
+                treasury: None,
+            };
+            let found: Vec<_> = of_peg(&peg).collect();
+            assert!(
+                found.len() == expected.iter().len()
+                    && expected.is_none_or(|it| found[0].contains(it)),
+                "{found:?}"
+            );
+            assert_eq!(of_peg(&PegConfig { network: Network::Signet, ..peg }).count(), 0);
+        }
+    }
+}
