@@ -50,17 +50,16 @@ pub(super) fn emergency(
     let (config, key) = (Description::read(&exit.file)?, read_key(&exit.key)?);
     let fee_rate =
         exit.fee_rate.context("add --fee-rate: all keys must sign the same transaction")?;
-    exit.bitcoin.node_on(config.network)?;
     let (own, ExitArgs { file, bitcoin, to, .. }) = (key.x_only_public_key().0, exit);
+    let command =
+        format!("emergency {} --key {}", quoted(file.display()), quoted(exit.key.display()));
+    let order = Order { config: &config, file, bitcoin, payments, to, fee_rate, command };
+    let Plan { mut transactions, due, confirmations } = order.plan(Signers::Emergency)?;
     ensure!(
         config.emergency.keys().contains(&own),
         "{} is not an emergency key of this peg",
         exit.key.display()
     );
-    let command =
-        format!("emergency {} --key {}", quoted(file.display()), quoted(exit.key.display()));
-    let order = Order { config: &config, file, bitcoin, payments, to, fee_rate, command };
-    let Plan { mut transactions, due, confirmations } = order.plan(Signers::Emergency)?;
     let signed: Vec<_> =
         transactions.iter().flat_map(|it| it.sign(&key)).map(|it| it.to_string()).collect();
     let printed = format!("{own}:{}", signed.join(","));

@@ -339,6 +339,9 @@ async fn the_emergency_keys_leave_out_no_user_and_no_output() {
     for (list, cause) in [
         (format!("{ann},5000"), "can spend it after"),
         (format!("Address;Satoshis\r\n{ann}; 5000\r\n;\r\n"), "can spend it after"),
+        (format!("owed,satoshis,address\n  \n7000,5000,{ann}\n"), "can spend it after"),
+        (format!("{ann},5000\nTotal,5000"), "row 2: \"Total\" is no bitcoin address"),
+        (format!("{ann},5000\n{ann},500,000"), "row 2: expected 2 columns"),
         (format!("{ann},5001"), "error: --signature"),
         (format!("{ann},0.5"), "row 1: expected whole satoshis"),
     ] {

@@ -7,24 +7,45 @@ use bitcoin::{Amount, TxOut};
 use warpline_limits::FileLimit;
 use warpline_peg::Peg;
 
-use crate::options::payee;
+use crate::{advice::warn, options::payee};
 
 pub(super) fn read(path: &Path, peg: &Peg) -> anyhow::Result<Vec<TxOut>> {
     let name = path.display();
     let text = FileLimit::LIST.read_text(path).with_context(|| name.to_string())?;
     let delimiter = text.bytes().find(|it| b",;\t".contains(it)).unwrap_or(b',');
     let mut reader = csv::ReaderBuilder::new();
-    reader.has_headers(false).trim(csv::Trim::All).delimiter(delimiter);
-    let mut payments = Vec::new();
-    for (index, row) in reader.from_reader(text.as_bytes()).deserialize().enumerate() {
+    reader.has_headers(false).flexible(true).trim(csv::Trim::All).delimiter(delimiter);
+    let (mut payments, mut columns, mut width) = (Vec::new(), [0, 1], None);
+    for (index, row) in reader.from_reader(text.as_bytes()).records().enumerate() {
         let place = || format!("{name}, row {}", index + 1);
-        let (address, sat): (String, String) = row.with_context(place)?;
-        // In a file without a header, the first row is a user's payment.
-        let is_header = index == 0 && !format!("{address}{sat}").contains(char::is_numeric);
-        if is_header || (address.is_empty() && sat.is_empty()) {
+        let row = row.with_context(place)?;
+        if row.as_slice().is_empty() {
             continue;
         }
-        let to = payee(&address.parse().with_context(place)?, peg).with_context(place)?;
+        let (is_first, width) = (width.is_none(), *width.get_or_insert(row.len().max(2)));
+        ensure!(
+            row.len() == width,
+            "{}: expected {width} columns, with `address` and `satoshis`",
+            place()
+        );
+        // In a file without a header, the first row is a user's payment.
+        if is_first && !row.iter().take(2).any(|it| it.contains(char::is_numeric)) {
+            let named = ["address", "satoshis"]
+                .map(|name| row.iter().position(|it| it.eq_ignore_ascii_case(name)));
+            if let [Some(address), Some(sat)] = named {
+                columns = [address, sat];
+            }
+            continue;
+        }
+        let [address, sat] = columns.map(|at| &row[at]);
+        if address.is_empty() && sat.is_empty() {
+            continue;
+        }
+        let parsed = address
+            .parse()
+            .ok()
+            .with_context(|| format!("{}: {address:?} is no bitcoin address", place()))?;
+        let to = payee(&parsed, peg).with_context(place)?;
         let sat = sat.parse().with_context(|| format!("{}: expected whole satoshis", place()))?;
         let min = to.script_pubkey().minimal_non_dust().to_sat();
         ensure!(
@@ -33,6 +54,15 @@ pub(super) fn read(path: &Path, peg: &Peg) -> anyhow::Result<Vec<TxOut>> {
             place()
         );
         payments.push(TxOut { value: Amount::from_sat(sat), script_pubkey: to.script_pubkey() });
+    }
+    if payments.is_empty() {
+        warn(format_args!("{name} has no payment, so everything goes to --to"));
+    } else if width > Some(2) {
+        warn(format_args!(
+            "only the columns {} and {} of {name} count",
+            columns[0] + 1,
+            columns[1] + 1
+        ));
     }
     Ok(payments)
 }
