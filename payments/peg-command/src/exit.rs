@@ -16,7 +16,7 @@ use super::{
     replace::public_key,
 };
 
-/// What both ways need.
+/// The options of `reclaim` and `emergency`.
 #[derive(Args, Debug)]
 pub(super) struct ExitArgs {
     /// The file with the description of the peg.

@@ -8,7 +8,7 @@ use crate::{
     sweep::{BuildError, PegIn, Treasury, remainder, sum},
 };
 
-/// So many outputs of any address fit into a standard transaction, beside the input of the largest group.
+/// A standard transaction holds this many payments, even with the longest addresses and the largest group.
 const PAYMENTS_PER_PART: usize = 1_900;
 
 /// The keys that sign a [payout](Peg::payout).
@@ -48,7 +48,7 @@ impl Peg {
     ///
     /// # Errors
     /// Fails if the treasury does not suffice, or if there are too many payments for one transaction.
-    /// [`payout`](Self::payout) takes any number.
+    /// [`payout`](Self::payout) splits a longer list.
     pub fn emergency(
         &self,
         treasury: &Treasury,

@@ -34,7 +34,7 @@ pub(crate) struct Memory {
     pub(crate) peers: Mutex<Option<Peers>>,
     /// The number of consecutive turns in which a proposal has failed, and the last reason.
     pub(crate) failures: Mutex<(u64, Option<String>)>,
-    /// For transactions whose first output pays to the treasury's address.
+    /// Caches which transactions to the treasury's address are sweeps, of any peg.
     pub(crate) is_sweep: Mutex<BTreeMap<Txid, bool>>,
 }
 
