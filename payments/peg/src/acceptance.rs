@@ -34,7 +34,7 @@ pub struct Selection {
 impl Policy<'_> {
     /// The fee with which a request for this script pays for a sweep of its own now.
     pub fn lone_fee(&self, script: &Script) -> Amount {
-        lone_fee(self.fee_rate(), self.empty_weight(), script)
+        lone_fee(self.fee_rate(), self.named_weight(), script)
     }
 
     /// The largest request that fits into the daily limit after a day without peg-outs.
@@ -76,7 +76,7 @@ impl Policy<'_> {
         open: impl IntoIterator<Item = (u64, &'r PegOut)>,
         overtaken: impl Fn(u64) -> Amount,
     ) -> Selection {
-        let (rate, empty, max) = (self.fee_rate(), self.empty_weight(), self.max_peg_out());
+        let (rate, empty, max) = (self.fee_rate(), self.named_weight(), self.max_peg_out());
         let open = open.into_iter().filter(|(_, it)| {
             has_headroom(it, rate) && it.check(0).is_ok() && !self.pays_treasury(it)
         });
@@ -118,19 +118,22 @@ impl Policy<'_> {
     }
 
     /// Whether a sweep can be sent with the accepted peg-outs and these. Behind a queue that cannot be
-    /// paid, a request stays open, so that its sender can cancel it.
+    /// paid, a request stays open, so that its sender can cancel it. From version 3 on, only the daily limit counts.
     fn can_follow_queue(&self, requests: &[PegOut]) -> bool {
+        if self.peg.has_version_3 {
+            return sum(requests.iter().map(|it| it.amount)).is_ok_and(|it| it <= self.available());
+        }
         let peg_outs = [&self.facts.peg_outs, requests].concat();
         self.can_pay(&Sweep { peg_outs, ..self.empty(self.facts.min_fee_rate()) })
     }
 }
 
 /// An output has eight bytes for its value, and one for the length of an address's script.
-fn output_weight(script: &Script) -> Weight {
+pub(crate) fn output_weight(script: &Script) -> Weight {
     Weight::from_wu((script.len() as u64).saturating_add(9).saturating_mul(4))
 }
 
-fn lone_fee(rate: FeeRate, empty: Weight, script: &Script) -> Amount {
+pub(crate) fn lone_fee(rate: FeeRate, empty: Weight, script: &Script) -> Amount {
     fee_at(rate, empty.checked_add(output_weight(script)).unwrap_or(Weight::MAX))
 }
 

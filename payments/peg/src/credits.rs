@@ -103,8 +103,9 @@ impl Peg {
             return Err(NotASweep::NoTreasury);
         }
         let sweep = treasury.sweep.saturating_add(1);
-        let anchor = Anchor::read(&anchor.script_pubkey).filter(|(_, number, handover)| {
-            *number == sweep && handover.is_empty() == next.is_none()
+        let is_named = !peg_outs.is_empty() && Self::named_by(transaction).len() == peg_outs.len();
+        let anchor = Anchor::read(&anchor.script_pubkey).filter(|(_, number, extra)| {
+            *number == sweep && extra.is_empty() == (next.is_none() && !is_named)
         });
         let (anchor, ..) = anchor.ok_or(NotASweep::NoAnchor { expected: sweep })?;
         // The other outputs of a handover are keys.

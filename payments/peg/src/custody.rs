@@ -10,13 +10,15 @@ use std::{
 };
 
 use bitcoin::{
-    Address, Network, OutPoint, PrivateKey, ScriptBuf,
-    key::{Secp256k1, TweakedPublicKey},
+    Address, Amount, Network, OutPoint, PrivateKey, ScriptBuf,
+    amount::serde::as_sat,
+    hashes::Hash as _,
+    key::{Secp256k1, TapTweak as _, TweakedPublicKey},
     opcodes::all::{OP_CHECKSIGVERIFY, OP_CSV, OP_DROP},
     script::Builder,
     secp256k1::{All, XOnlyPublicKey},
-    taproot::{ControlBlock, LeafVersion, TaprootBuilder, TaprootSpendInfo},
-    transaction::InputWeightPrediction,
+    taproot::{ControlBlock, LeafVersion, TapNodeHash, TaprootBuilder, TaprootSpendInfo},
+    transaction::{InputWeightPrediction, Version},
 };
 use miniscript::descriptor::{Tr, checksum::desc_checksum};
 use serde::{Deserialize, Serialize};
@@ -163,6 +165,19 @@ impl Terms {
     }
 }
 
+/// A payment from the chain to a bitcoin address.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct PegOut {
+    /// The script of the address.
+    pub script: ScriptBuf,
+    /// What the chain has taken from the sender.
+    #[serde(with = "as_sat")]
+    pub amount: Amount,
+    /// The highest fee that the receiver pays. The reserve pays the rest.
+    #[serde(with = "as_sat")]
+    pub max_fee: Amount,
+}
+
 /// The operators of a chain, and the emergency keys.
 #[derive(Clone, Debug)]
 pub struct Peg {
@@ -178,6 +193,9 @@ pub struct Peg {
     pub(crate) generation: u32,
     /// The generation of each known peg-in that former operators hold.
     pub(crate) holders: HashMap<OutPoint, u32>,
+    pub(crate) has_version_3: bool,
+    /// The unpaid peg-outs, with their positions.
+    pub(crate) queue: Arc<[(u64, PegOut)]>,
 }
 
 impl Peg {
@@ -186,8 +204,57 @@ impl Peg {
     /// # Panics
     /// Never: all groups have a valid script.
     pub fn new(operators: Group, emergency: Group, network: Network) -> Self {
+        Self::with_internal_key(
+            operators,
+            emergency,
+            network,
+            NO_KEY.parse().expect("a point on the curve"),
+        )
+    }
+
+    /// A new peg with the rules of version 3 (ADR 0074). Pegs with different salts share no address.
+    ///
+    /// The salt shifts the internal key by a known amount, so its private key stays unknown (BIP 341).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_version_3(self, salt: Option<[u8; 32]>) -> Self {
+        let key = *self.treasury.internal_key();
+        let shift = |salt: [u8; 32]| key.tap_tweak(&SECP, Some(TapNodeHash::hash(&salt))).0.into();
+        Self {
+            has_version_3: true,
+            ..Self::with_internal_key(
+                self.operators,
+                self.emergency,
+                self.network,
+                salt.map_or(key, shift),
+            )
+        }
+    }
+
+    /// The same kind of peg with other operators, and without a past.
+    pub(crate) fn held_by(&self, operators: Group) -> Self {
+        let peg = Self::with_internal_key(
+            operators,
+            self.emergency.clone(),
+            self.network,
+            *self.treasury.internal_key(),
+        );
+        Self { has_version_3: self.has_version_3, ..peg }
+    }
+
+    /// The version of sweeps and handovers. In version 3, a child in the mempool has at most 1,000 vB (BIP 431).
+    pub(crate) const fn transaction_version(&self) -> Version {
+        if self.has_version_3 { Version(3) } else { Version::TWO }
+    }
+
+    fn with_internal_key(
+        operators: Group,
+        emergency: Group,
+        network: Network,
+        key: XOnlyPublicKey,
+    ) -> Self {
         let late = format!("and_v(v:older({EMERGENCY_BLOCKS}),{emergency})");
-        let descriptor = format!("tr({NO_KEY},{{{operators},{late}}})");
+        let descriptor = format!("tr({key},{{{operators},{late}}})");
         let treasury: Tr<XOnlyPublicKey> = descriptor.parse().expect("a valid descriptor");
         let info = treasury.spend_info();
         let scripts = treasury.iter_scripts().zip([&operators, &emergency]);
@@ -207,6 +274,8 @@ impl Peg {
             former: None,
             generation: 0,
             holders: HashMap::new(),
+            has_version_3: false,
+            queue: Arc::default(),
         }
     }
 

@@ -1,6 +1,11 @@
 //! Ways out without the chain.
 
-use bitcoin::{Amount, FeeRate, OutPoint, ScriptBuf, Sequence, TxOut, transaction::predict_weight};
+use bitcoin::{
+    Amount, FeeRate, OutPoint, ScriptBuf, Sequence, TxOut,
+    consensus::serialize,
+    hashes::{Hash as _, sha256},
+    transaction::{Version, predict_weight},
+};
 
 use crate::{
     custody::{EMERGENCY_BLOCKS, Leaf, Peg, RECLAIM_BLOCKS},
@@ -84,7 +89,7 @@ impl Peg {
             Err(BuildError::Weight { .. }) => {}
             whole => return Ok(vec![whole?]),
         }
-        let holder = Self::new(leaf.signers.clone(), self.emergency_keys().clone(), self.network());
+        let holder = self.held_by(leaf.signers.clone());
         let (parts, leaf) = (payments.chunks(PAYMENTS_PER_PART), holder.treasury_leaf());
         let funds = parts.clone().map(|part| {
             // Nodes round the size up to whole virtual bytes, and a part has no change that could add to its fee.
@@ -97,11 +102,19 @@ impl Peg {
             })
         });
         let funds = funds.collect::<Result<Vec<_>, _>>()?;
-        let split = spend(sequence, input, funds.clone(), rest, fee_rate)?;
+        // Another list with the same sums would otherwise spend the same parts, and pay some users twice.
+        let list = sha256::Hash::hash(&serialize(&payments.to_vec())).to_byte_array();
+        let list = TxOut { value: Amount::ZERO, script_pubkey: ScriptBuf::new_op_return(list) };
+        let split = spend(sequence, input, [funds.as_slice(), &[list]].concat(), rest, fee_rate)?;
         let id = split.transaction().compute_txid();
         let parts = (0..).zip(funds).zip(parts).map(|((at, coin), part)| {
             let input = (OutPoint::new(id, at), coin, leaf.clone());
-            Unsigned::new(Sequence::ENABLE_RBF_NO_LOCKTIME, vec![input], part.to_vec())
+            Unsigned::new(
+                Version::TWO,
+                Sequence::ENABLE_RBF_NO_LOCKTIME,
+                vec![input],
+                part.to_vec(),
+            )
         });
         [Ok(split)].into_iter().chain(parts).collect()
     }
@@ -124,5 +137,5 @@ fn spend(
     let fee: Amount = fee_rate.fee_wu(weight).ok_or(BuildError::Impossible)?;
     let used = sum(outputs.iter().map(|it| it.value).chain([fee]))?;
     outputs.push(TxOut { value: remainder(input.1.value, used, &rest)?, script_pubkey: rest });
-    Unsigned::new(sequence, vec![input], outputs)
+    Unsigned::new(Version::TWO, sequence, vec![input], outputs)
 }

@@ -110,8 +110,14 @@ impl Handover {
             own.into_iter().chain(self.operators.keys().iter().map(key_output)).collect();
         let coin = TxOut { value: self.treasury.value, script_pubkey: peg.treasury_script() };
         let input = vec![(self.treasury.outpoint, coin, peg.treasury_leaf().clone())];
-        let spend =
-            |outputs| Unsigned::new(Sequence::ENABLE_RBF_NO_LOCKTIME, input.clone(), outputs);
+        let spend = |outputs| {
+            Unsigned::new(
+                peg.transaction_version(),
+                Sequence::ENABLE_RBF_NO_LOCKTIME,
+                input.clone(),
+                outputs,
+            )
+        };
         let fee = fee_at(self.fee_rate, spend(outputs.clone())?.weight());
         let used = sum(outputs.iter().map(|it| it.value).chain([fee]))?;
         outputs[0].value = remainder(self.treasury.value, used, &outputs[0].script_pubkey)?;
@@ -138,7 +144,7 @@ impl Peg {
     /// The same peg after a handover to `operators`.
     #[must_use]
     pub fn handed_to(&self, operators: Group) -> Self {
-        let mut next = Self::new(operators, self.emergency_keys().clone(), self.network());
+        let mut next = self.held_by(operators);
         next.generation = self.generation.saturating_add(1);
         next.former = Some(Arc::new(self.clone()));
         next
@@ -253,7 +259,7 @@ impl Policy<'_> {
             return Err(Objection::SameOperators);
         }
         check_position(&Sweep { treasury, anchor, ..self.empty(fee_rate) }, self.facts)?;
-        check_fee_rate(fee_rate, self.facts, self.ceiling())?;
+        check_fee_rate(fee_rate, self.min_fee_rate(), self.ceiling())?;
         let unsigned = handover.build(self.peg, tag)?;
         let found = excess(treasury.value, unsigned.transaction().output[0].value);
         let max = fraction(self.reserve(), 1, 2);

@@ -101,6 +101,7 @@ mod exit;
 mod handover;
 mod plan;
 mod policy;
+mod queue;
 mod rules;
 mod signing;
 mod sweep;

@@ -10,7 +10,7 @@ use crate::{
     custody::Peg,
     policy::{Objection, Policy, is_empty},
     rules::{Refusal, check_inflow, check_peg_in, raised},
-    signing::MAX_WEIGHT,
+    signing::max_weight,
     sweep::{Anchor, PegIn, PegOut, Sweep, excess, fee_at, rate_of, sum},
 };
 
@@ -55,10 +55,22 @@ impl Policy<'_> {
             )
         };
         let enough = if self.is_urgent() { fee_rate } else { self.modest_fee_rate().min(fee_rate) };
-        let mut best = with(self.facts.due(), &waiting);
+        let rate_of_plan = |plan: &Result<Option<Sweep>, _>| {
+            plan.as_ref().ok().and_then(|it| Some(it.as_ref()?.fee_rate))
+        };
+        let mut plans =
+            self.choices(fee_rate).into_iter().map(|peg_outs| with(&peg_outs, &waiting));
+        let mut best = plans.next().unwrap_or(Ok(None));
+        while rate_of_plan(&best) < Some(fee_rate.min(self.fee_rate()))
+            && let Some(next) = plans.next()
+        {
+            if rate_of_plan(&next) > rate_of_plan(&best) {
+                best = next;
+            }
+        }
         // Peg-outs that cannot afford the rate stay behind, and then the peg-ins too.
         for peg_ins in [waiting.as_slice(), &[]] {
-            let reached = best.as_ref().ok().and_then(|it| Some(it.as_ref()?.fee_rate));
+            let reached = rate_of_plan(&best);
             if reached < Some(enough)
                 && let Ok(Some(sweep)) = with(&[], peg_ins)
                 && Some(sweep.fee_rate) > reached
@@ -108,8 +120,9 @@ impl Policy<'_> {
     fn take_in(&self, sweep: &mut Sweep, mut waiting: Vec<PegIn>) -> Result<Weight, Objection> {
         let Self { peg, facts, limits, .. } = *self;
         let free = Sweep { fee_rate: FeeRate::ZERO, ..sweep.clone() }.price(peg)?;
-        let spare =
-            MAX_WEIGHT.to_wu().saturating_sub(free.weight.to_wu().saturating_add(LONG_COUNT_WU));
+        let spare = max_weight(peg.transaction_version())
+            .to_wu()
+            .saturating_sub(free.weight.to_wu().saturating_add(LONG_COUNT_WU));
         let heaviest = waiting
             .iter()
             .map(|it| peg.holder(it))

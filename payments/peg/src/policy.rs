@@ -9,6 +9,7 @@
 //! | the reserve, for peg-outs | 1 % for each day since the last paid peg-out; at most half |
 //! | the reserve, for an empty sweep | 1 % for each week since the last sweep |
 //! | the reserve, after [`URGENT_BLOCKS`] | the fee of an empty sweep |
+//! | the reserve, for the child of a replaced sweep, from version 3 on | the child's fee; at most a tenth |
 //!
 //! The bounds follow from the blocks of Bitcoin, so operators agree on them without a record.
 
@@ -23,7 +24,7 @@ use crate::{
         check_peg_in, check_peg_outs, check_position, raised,
     },
     signing::Unsigned,
-    sweep::{Anchor, BuildError, Priced, Sweep, fee_at, fraction, rate_of},
+    sweep::{Anchor, BuildError, Priced, Sweep, excess, fee_at, fraction, rate_of},
 };
 
 /// The number of blocks after which a sweep is useful without any payment: a week. Such a sweep names a
@@ -114,7 +115,7 @@ pub struct Policy<'a> {
     pub(crate) limits: &'a Limits,
     /// The number of blocks after that of the last sweep.
     pub blocks_since_sweep: u32,
-    /// The number of blocks after that of the last sweep with a peg-out.
+    /// The number of blocks after that of the last sweep that has paid the oldest peg-out of its time.
     pub blocks_since_peg_out: u32,
     /// The sweep in the mempool.
     pub unconfirmed: Option<Unconfirmed>,
@@ -135,7 +136,7 @@ impl<'a> Policy<'a> {
 
     /// The rate that the operator proposes for a new sweep.
     pub fn fee_rate(&self) -> FeeRate {
-        self.facts.usual_fee_rate.max(self.floor())
+        self.facts.usual_fee_rate.max(raised(self.facts.lowest_fee_rate, 4))
     }
 
     /// The part of the treasury that the chain does not owe; zero if the chain owes all or more.
@@ -144,8 +145,17 @@ impl<'a> Policy<'a> {
     }
 
     /// A quarter above the node's lowest rate, because other operators may see a slightly higher one.
-    pub(crate) const fn floor(&self) -> FeeRate {
-        raised(self.facts.lowest_fee_rate, 4)
+    pub(crate) fn floor(&self) -> FeeRate {
+        raised(self.facts.lowest_fee_rate, 4).max(self.min_fee_rate())
+    }
+
+    /// The lowest rate that the operator signs. One proposer's low estimate must not leave the treasury in the mempool.
+    pub(crate) fn min_fee_rate(&self) -> FeeRate {
+        if self.peg.has_version_3 && !self.is_urgent() {
+            self.modest_fee_rate()
+        } else {
+            self.facts.min_fee_rate()
+        }
     }
 
     /// Half of the own estimate: another operator's estimate may be that low.
@@ -158,6 +168,7 @@ impl<'a> Policy<'a> {
     ///
     /// A sweep pays all accepted peg-outs. It may pay none while they cannot be paid, so that they stop
     /// neither deposits, nor a refill of the reserve, nor the anchor. An urgent sweep may always pay none.
+    /// From version 3 of a peg on, a sweep may pass over each peg-out that cannot pay for a sweep alone.
     ///
     /// # Errors
     /// Fails with the first broken rule.
@@ -175,11 +186,13 @@ impl<'a> Policy<'a> {
         if is_empty(sweep) && self.blocks_since_sweep < ANCHOR_BLOCKS {
             return Err(Objection::Useless);
         }
-        if !sweep.peg_outs.is_empty() || (!self.is_urgent() && self.can_pay_queue()) {
+        if self.peg.has_version_3 {
+            self.check_choice(&sweep.peg_outs)?;
+        } else if !sweep.peg_outs.is_empty() || (!self.is_urgent() && self.can_pay_queue()) {
             check_peg_outs(&sweep.peg_outs, self.facts.due())?;
         }
         let priced = sweep.price(self.peg)?;
-        check_fee_rate(sweep.fee_rate, self.facts, self.max_fee_rate(sweep, &priced))?;
+        check_fee_rate(sweep.fee_rate, self.min_fee_rate(), self.max_fee_rate(sweep, &priced))?;
         check_inflow(sweep, &priced, self.facts, self.limits)?;
         self.check_payment(sweep, &priced)?;
         Ok(priced)
@@ -195,7 +208,14 @@ impl<'a> Policy<'a> {
     }
 
     fn check_payment(&self, sweep: &Sweep, priced: &Priced) -> Result<(), Objection> {
-        check_outflow(&sweep.peg_outs, self.facts, self.limits)?;
+        // The limit binds acceptances, and shrinks with the treasury. Twice its size keeps each accepted peg-out payable,
+        // and still bounds what a lying node can take.
+        let factor = if self.peg.has_version_3 { 2 } else { 1 };
+        let limits = Limits {
+            outflow_percent: self.limits.outflow_percent.saturating_mul(factor),
+            ..*self.limits
+        };
+        check_outflow(&sweep.peg_outs, self.facts, &limits)?;
         check_cover(sweep, priced, self.facts)?;
         let (max, found) = (self.allowance(sweep), priced.by_reserve);
         if found > max { Err(Objection::Subsidy { max, found }) } else { Ok(()) }
@@ -208,10 +228,22 @@ impl<'a> Policy<'a> {
             Amount::ZERO
         } else if sweep.peg_outs.is_empty() {
             fraction(reserve, self.blocks_since_sweep.into(), ANCHOR_PARTS)
-        } else {
+        } else if self
+            .facts
+            .peg_outs
+            .first()
+            .is_none_or(|oldest| sweep.peg_outs.first() == Some(oldest))
+        {
             fraction(reserve, self.blocks_since_peg_out.into(), PEG_OUT_PARTS)
+        } else {
+            Amount::ZERO
         };
-        let saved = saved.min(fraction(reserve, 1, 2));
+        let child = self
+            .unconfirmed
+            .filter(|_| self.peg.has_version_3)
+            .map(|it| excess(it.descendant_fee, it.fee));
+        let child = child.unwrap_or_default().min(fraction(reserve, 1, 10));
+        let saved = saved.checked_add(child).unwrap_or(saved).min(fraction(reserve, 1, 2));
         if self.is_urgent() {
             saved.max(fee_at(sweep.fee_rate, self.empty_weight()))
         } else {

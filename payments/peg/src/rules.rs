@@ -320,7 +320,11 @@ pub fn judge(
     check_peg_outs(&sweep.peg_outs, facts.due())?;
     // This bounds the size of the sweep, and so the time of the other checks.
     let priced = sweep.price(peg)?;
-    check_fee_rate(sweep.fee_rate, facts, facts.plausible_fee_rate().min(limits.max_fee_rate))?;
+    check_fee_rate(
+        sweep.fee_rate,
+        facts.min_fee_rate(),
+        facts.plausible_fee_rate().min(limits.max_fee_rate),
+    )?;
     sweep.peg_ins.iter().try_for_each(|it| check_peg_in(it, peg, facts, limits))?;
     check_inflow(sweep, &priced, facts, limits)?;
     check_outflow(&sweep.peg_outs, facts, limits)?;
@@ -353,8 +357,7 @@ pub(crate) fn check_peg_outs(found: &[PegOut], accepted: &[PegOut]) -> Result<()
     Ok(())
 }
 
-pub(crate) fn check_fee_rate(found: FeeRate, facts: &Facts, max: FeeRate) -> Result<(), Refusal> {
-    let min = facts.min_fee_rate();
+pub(crate) fn check_fee_rate(found: FeeRate, min: FeeRate, max: FeeRate) -> Result<(), Refusal> {
     if (min..=max).contains(&found) { Ok(()) } else { Err(Refusal::FeeRate { min, max, found }) }
 }
 

@@ -18,8 +18,10 @@ use crate::{
     sweep::BuildError,
 };
 
-/// The largest transaction that bitcoin nodes forward.
-pub(crate) const MAX_WEIGHT: Weight = Weight::from_wu(400_000);
+/// The largest transaction of this version that bitcoin nodes forward (BIP 431).
+pub(crate) const fn max_weight(version: Version) -> Weight {
+    Weight::from_wu(if version.0 == 3 { 40_000 } else { 400_000 })
+}
 
 /// A transaction without signatures, and the keys that must sign it.
 #[derive(Clone, Debug)]
@@ -76,6 +78,7 @@ impl Unsigned {
     /// A transaction with one sequence number for all inputs. `inputs` are the spent outputs, with the
     /// leaves that spend them. There is at least one.
     pub(crate) fn new(
+        version: Version,
         sequence: Sequence,
         inputs: Vec<(bitcoin::OutPoint, TxOut, Leaf)>,
         output: Vec<TxOut>,
@@ -89,12 +92,11 @@ impl Unsigned {
             spent.push(coin);
             leaves.push(leaf);
         }
-        let transaction =
-            Transaction { version: Version::TWO, lock_time: LockTime::ZERO, input, output };
+        let transaction = Transaction { version, lock_time: LockTime::ZERO, input, output };
         let weight =
             predict_weight(leaves.iter().map(Leaf::input), transaction.script_pubkey_lens());
-        if weight > MAX_WEIGHT {
-            return Err(BuildError::Weight { max: MAX_WEIGHT, found: weight });
+        if weight > max_weight(version) {
+            return Err(BuildError::Weight { max: max_weight(version), found: weight });
         }
         let mut cache = SighashCache::new(&transaction);
         let mut message = |(index, leaf): (usize, &Leaf)| {

@@ -17,9 +17,10 @@ use bitcoin::{
 };
 use serde::{Deserialize, Serialize};
 
+pub use crate::custody::PegOut;
 use crate::{
     custody::{Peg, Terms},
-    signing::{MAX_WEIGHT, Unsigned},
+    signing::{Unsigned, max_weight},
 };
 
 const ANCHOR_MARK: [u8; 4] = *b"WARP";
@@ -29,6 +30,8 @@ const ANCHOR_HEAD: usize = 8;
 const ANCHOR_TAIL: usize = 40;
 /// The bytes that a handover has between both.
 pub(crate) const HANDOVER_BYTES: usize = 21;
+/// The bytes in the same place that name the paid peg-outs.
+pub(crate) const NAMES_BYTES: usize = 24;
 
 /// The output that holds all bitcoin of the chain, after a sweep.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -64,19 +67,6 @@ pub struct PegIn {
     pub terms: Terms,
 }
 
-/// A payment from the chain to a bitcoin address.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct PegOut {
-    /// The script of the address.
-    pub script: ScriptBuf,
-    /// What the chain has taken from the sender.
-    #[serde(with = "as_sat")]
-    pub amount: Amount,
-    /// The highest fee that the receiver pays. The reserve pays the rest.
-    #[serde(with = "as_sat")]
-    pub max_fee: Amount,
-}
-
 /// A block of the chain that a sweep names. Bitcoin then proves that the block existed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Anchor {
@@ -93,22 +83,22 @@ impl Anchor {
         Self::read(&transaction.output.get(1)?.script_pubkey).map(|(anchor, ..)| anchor)
     }
 
-    /// `OP_RETURN` with a mark, the number of the sweep, the bytes of a handover, and the block. Numbers
+    /// `OP_RETURN` with a mark, the number of the sweep, the bytes of a handover or of names, and the block. Numbers
     /// are big-endian.
     pub(crate) fn script(&self, sweep: u32, handover: &[u8]) -> ScriptBuf {
         let (sweep, block) = (sweep.to_be_bytes(), self.block.to_be_bytes());
         let data = [&ANCHOR_MARK[..], &sweep, handover, &block, &self.hash].concat();
-        ScriptBuf::new_op_return(PushBytesBuf::try_from(data).expect("at most 69 bytes"))
+        ScriptBuf::new_op_return(PushBytesBuf::try_from(data).expect("at most 72 bytes"))
     }
 
-    /// The anchor, the number of its sweep, and the bytes of a handover, which may be none.
+    /// The anchor, the number of its sweep, and the bytes of a handover or of names, which may be none.
     pub(crate) fn read(script: &ScriptBuf) -> Option<(Self, u32, &[u8])> {
         let (head, rest) = script.as_bytes().get(2..)?.split_first_chunk::<ANCHOR_HEAD>()?;
         let (handover, tail) = rest.split_last_chunk::<ANCHOR_TAIL>()?;
         let sweep = u32::from_be_bytes(*head.last_chunk()?);
         let block = u64::from_be_bytes(*tail.first_chunk()?);
         let anchor = Self { block, hash: *tail.last_chunk()? };
-        let is_anchor = matches!(handover.len(), 0 | HANDOVER_BYTES)
+        let is_anchor = matches!(handover.len(), 0 | HANDOVER_BYTES | NAMES_BYTES)
             && anchor.script(sweep, handover) == *script;
         is_anchor.then_some((anchor, sweep, handover))
     }
@@ -121,7 +111,8 @@ pub struct Sweep {
     pub treasury: Treasury,
     /// The peg-ins to take in.
     pub peg_ins: Vec<PegIn>,
-    /// The peg-outs to pay: those after the first [`Treasury::paid`] that the chain has accepted.
+    /// The peg-outs to pay: those after the first [`Treasury::paid`] that the chain has accepted. From version 3
+    /// of a peg on, a sweep can pass over some.
     pub peg_outs: Vec<PegOut>,
     /// The newest final block of the chain.
     pub anchor: Anchor,
@@ -233,9 +224,9 @@ impl Sweep {
             let (script_pubkey, leaf) = peg.holder(peg_in).sweep_leaf(&peg_in.terms);
             (peg_in.outpoint, TxOut { value: peg_in.value, script_pubkey }, leaf)
         }));
-        let mut outputs = vec![TxOut { value: priced.treasury, script_pubkey }, self.anchor()];
+        let mut outputs = vec![TxOut { value: priced.treasury, script_pubkey }, self.anchor(peg)];
         outputs.extend(priced.payments);
-        Unsigned::new(Sequence::ENABLE_RBF_NO_LOCKTIME, inputs, outputs)
+        Unsigned::new(peg.transaction_version(), Sequence::ENABLE_RBF_NO_LOCKTIME, inputs, outputs)
     }
 
     /// The reserve's part of the fee. It is above zero if peg-outs limit their fees, or if the sweep
@@ -249,8 +240,9 @@ impl Sweep {
         Ok(self.price(peg)?.by_reserve)
     }
 
-    fn anchor(&self) -> TxOut {
-        let script_pubkey = self.anchor.script(self.treasury.sweep.saturating_add(1), &[]);
+    fn anchor(&self, peg: &Peg) -> TxOut {
+        let script_pubkey =
+            self.anchor.script(self.treasury.sweep.saturating_add(1), &peg.names(&self.peg_outs));
         TxOut { value: Amount::ZERO, script_pubkey }
     }
 
@@ -264,7 +256,7 @@ impl Sweep {
             _ => usual,
         };
         let inputs = [treasury].into_iter().chain(self.peg_ins.iter().map(input));
-        let own = [peg.treasury_script().len(), self.anchor().script_pubkey.len()];
+        let own = [peg.treasury_script().len(), self.anchor(peg).script_pubkey.len()];
         let payments = payments.iter().map(|it| it.script_pubkey.len());
         predict_weight(inputs, own.into_iter().chain(payments))
     }
@@ -278,7 +270,7 @@ impl Sweep {
     }
 
     /// The outputs of the peg-outs before fees.
-    fn payments(&self) -> Vec<TxOut> {
+    pub(crate) fn payments(&self) -> Vec<TxOut> {
         let output = |it: &PegOut| TxOut { value: it.amount, script_pubkey: it.script.clone() };
         self.peg_outs.iter().map(output).collect()
     }
@@ -292,8 +284,9 @@ impl Sweep {
         self.peg_outs.iter().enumerate().try_for_each(|(index, it)| it.check(index))?;
         let mut payments = self.payments();
         let found = self.weight(peg, &payments);
-        if found > MAX_WEIGHT {
-            return Err(BuildError::Weight { max: MAX_WEIGHT, found });
+        let max = max_weight(peg.transaction_version());
+        if found > max {
+            return Err(BuildError::Weight { max, found });
         }
         let fee = sum([fee_at(self.fee_rate, found)])?;
         let split = FeeSplit::new(peg, fee, self.peg_ins.len(), &payments);
@@ -309,6 +302,11 @@ impl Sweep {
         let treasury = remainder(available, used, &peg.treasury_script())?;
         // Parts are rounded up, so users can pay a little more than the fee.
         let by_reserve = excess(fee, by_users);
+        assert_eq!(
+            sum(payments.iter().map(|it| it.value).chain([fee, treasury])),
+            Ok(available),
+            "a sweep loses no satoshi"
+        );
         Ok(Priced { split, treasury, weight: found, by_reserve, payments })
     }
 }

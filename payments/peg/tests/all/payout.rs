@@ -39,3 +39,19 @@ fn each_user_is_paid_once_in_standard_transactions() {
         assert!(matches!(refused, Err(BuildError::Funds { .. })));
     }
 }
+
+#[test]
+fn another_list_cannot_spend_the_parts_of_a_payout() {
+    let treasury = Treasury::first(OutPoint::null(), Amount::ONE_BTC);
+    let split = |position: usize| {
+        let mut payments =
+            vec![TxOut { value: Amount::from_sat(500), script_pubkey: wallet(1) }; 3_000];
+        payments[position].script_pubkey = wallet(3);
+        peg(2, 3)
+            .payout(Signers::Operators, &treasury, &payments, wallet(2), sat_per_vb(1))
+            .unwrap()[0]
+            .transaction()
+            .compute_txid()
+    };
+    assert_ne!(split(0), split(2_999));
+}

@@ -9,6 +9,8 @@ use warpline_peg::{
 
 use crate::members::{anchor, facts, peg, sat_per_vb, sign, terms, wallet};
 
+mod version_3;
+
 const fn sat(sat: u64) -> Amount {
     Amount::from_sat(sat)
 }
