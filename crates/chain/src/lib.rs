@@ -57,6 +57,8 @@ mod ommers;
 mod op_stack;
 mod operators;
 mod peg;
+#[doc(hidden)]
+pub mod peg_contract;
 mod spec;
 mod system_contracts;
 mod transaction;

@@ -6,11 +6,11 @@
 use alloy_eips::eip4895::Withdrawal;
 use alloy_primitives::{Address, B256, U256, keccak256};
 
-use crate::block_signature::split_signature;
+use crate::{
+    block_signature::split_signature,
+    peg_contract::{OPERATORS, THRESHOLD},
+};
 
-/// The storage slots of `operators` and `threshold` in the peg's contract.
-const OPERATORS_SLOT: U256 = U256::ZERO;
-const THRESHOLD_SLOT: U256 = U256::ONE;
 /// The most operators of a peg.
 const MAX_OPERATORS: usize = 32;
 
@@ -57,14 +57,14 @@ impl OperatorChange {
 
     /// The storage slots of the peg's contract, with their new values.
     pub fn storage(&self) -> impl Iterator<Item = (U256, U256)> {
-        let first: U256 = keccak256(B256::from(OPERATORS_SLOT)).into();
+        let first: U256 = keccak256(B256::from(OPERATORS)).into();
         let entries = (0..MAX_OPERATORS).map(move |at| {
             let account = self.accounts.get(at).copied().unwrap_or_default();
             (first + U256::from(at), account.into_word().into())
         });
         entries.chain([
-            (OPERATORS_SLOT, U256::from(self.accounts.len())),
-            (THRESHOLD_SLOT, U256::from(self.threshold)),
+            (OPERATORS, U256::from(self.accounts.len())),
+            (THRESHOLD, U256::from(self.threshold)),
             (Self::generation_slot(), U256::from(self.generation)),
         ])
     }

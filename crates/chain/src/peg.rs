@@ -41,6 +41,29 @@ pub trait PegRules: fmt::Debug + Send + Sync {
     /// The block that the newest sweep anchors; `None` before the first sweep.
     fn last_anchor(&self) -> Option<BlockNumHash>;
 
+    /// Whether the operators make blocks final by certificates (ADR 0073).
+    fn is_countersigned(&self) -> bool {
+        false
+    }
+
+    /// The height and the block of the operators' last known decision. The first one has the height 1.
+    fn decided(&self) -> Option<(u64, BlockNumHash)> {
+        None
+    }
+
+    /// The list of certificates that leads from the decision at height `after` to the last one.
+    fn certificates(&self, _after: u64) -> serde_json::Value {
+        serde_json::Value::Array(Vec::new())
+    }
+
+    /// Verifies and adds the [certificates](Self::certificates) from another node or from the disk.
+    ///
+    /// # Errors
+    /// Fails at the first new one that no quorum has signed. Those before it stay.
+    fn add_certificates(&self, _certificates: &serde_json::Value) -> Result<(), PegError> {
+        Err("this peg has no certificates".into())
+    }
+
     /// Whether a block maker must sign the block with this number.
     fn needs_signature(&self, number: u64) -> bool;
 

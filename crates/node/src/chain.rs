@@ -17,6 +17,7 @@
 
 mod arrival;
 mod build;
+mod certified;
 mod descendants;
 mod durability;
 mod edit;

@@ -3,6 +3,7 @@
 //! The other node chooses the chain. After a reorganisation of the other node, this node finds the
 //! last common block and imports the new branch, unless that would remove a final block.
 
+pub(crate) mod certificates;
 mod finality;
 mod gaps;
 pub(crate) mod range;

@@ -13,6 +13,7 @@ mod record;
 mod refusal;
 mod resume;
 
+pub(crate) use self::record::Countersigned;
 pub use self::{
     forced::{Duty, Parent},
     guard::{Guard, has_acceptance},

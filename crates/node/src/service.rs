@@ -198,6 +198,7 @@ pub async fn run_with_peers(
     started: impl FnOnce(Listening),
     shutdown: impl Future<Output = ()>,
 ) -> Result<(), ServiceError> {
+    let others = config.follow.iter().chain(&peers).cloned().collect();
     let upstreams =
         config.follow.clone().map(|first| Upstreams::new(first, std::mem::take(&mut peers)));
     prepare(&mut chain, &config, !peers.is_empty())?;
@@ -268,7 +269,7 @@ pub async fn run_with_peers(
         () = state_file.save_regularly(&sequencer) => {}
         _ = change => {}
         _ = servers::tend(&sequencer) => {}
-        _ = peg::watch(&sequencer, &health, mines), if checks_peg => {}
+        _ = peg::watch(&sequencer, &reader, others, mines), if checks_peg => {}
         ended = agree => agreed = ended,
     }
     info!("stopping");

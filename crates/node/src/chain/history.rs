@@ -84,7 +84,7 @@ impl Chain {
     /// Lets the chain remove older history while it writes new blocks. Nothing brings that history back.
     pub fn set_history(&mut self, history: History) {
         self.writer.change_expiry(|expiry| expiry.history = history);
-        self.peg().inspect(|guard| self.keep_from(guard.record().final_block()));
+        self.peg().inspect(|guard| self.keep_from(guard.record().kept_block()));
     }
 
     /// Keeps everything from the last final block of a peg on.

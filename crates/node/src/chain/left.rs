@@ -70,10 +70,12 @@ impl Chain {
         self.check_leave(ancestor.header.number)?;
         // Unlike a side branch, this works at any depth.
         self.restore(&Snapshot::without_edits(&ancestor))?;
-        for block in branch.into_iter().rev() {
-            self.import(IncomingBlock { block, encoded_len: None })?;
-        }
-        Ok(())
+        // The node has checked these blocks, and Bitcoin may have replaced one that they name since then.
+        self.set_restoring(self.reader().view().certified().is_some());
+        let import = |block| self.import(IncomingBlock { block, encoded_len: None }).map(drop);
+        let imported = branch.into_iter().rev().try_for_each(import);
+        self.set_restoring(false);
+        imported
     }
 }
 

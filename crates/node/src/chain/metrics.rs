@@ -82,7 +82,7 @@ pub(crate) fn pool(pool: &Pool) {
 
 pub(crate) fn peg(guard: &Guard, has_anchor: bool) {
     let record = guard.record();
-    gauge!(PEG_ANCHOR).set(guard.last_anchor().unwrap_or_default().number as f64);
+    gauge!(PEG_ANCHOR).set(guard.last_swept().unwrap_or_default().number as f64);
     gauge!(PEG_FINAL).set(record.final_block().unwrap_or_default().number as f64);
     gauge!(PEG_HAS_ANCHOR).set(u8::from(has_anchor));
     gauge!(PEG_CONNECTED).set(u8::from(guard.check_connection().is_ok()));

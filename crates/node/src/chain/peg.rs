@@ -7,21 +7,22 @@ use alloy_eips::{BlockNumHash, eip4895::Withdrawal};
 use alloy_primitives::{B256, U256, keccak256};
 use warpline_chain::{
     BlockSignature, CreditSource, Credits, OperatorChange, PEG_ADDRESS, PegError, PeggedChain,
+    peg_contract::{OPERATOR_COINS_WEI, OPERATORS},
     split_signature,
 };
 use warpline_primitives::{Receipt, RecoveredBlock, StateDiff, StateSource};
 use warpline_replay::Rejection;
 use warpline_storage::{Durability, StorageError};
 
-use super::{BlockAttributes, BuildError, Chain, ChainView, ImportError, metrics};
+use super::{
+    BlockAttributes, BuildError, Chain, ChainView, ImportError,
+    certified::{self, Certified},
+    metrics,
+};
 use crate::peg::{Blocks, Guard, Link, Record, Refusal, has_acceptance};
 
 /// The record is stored at least once in this many blocks. A start reads the blocks since then.
 const STORE_EVERY: u64 = 4096;
-/// The storage slot of the peg's contract with the number of operators.
-const OPERATORS_SLOT: U256 = U256::ZERO;
-/// The coins of each operator in the genesis block: 10,000 satoshis, which the first treasury covers.
-const OPERATOR_COINS_WEI: u64 = 10_u64.pow(14);
 
 /// The peg of a chain.
 #[derive(Debug)]
@@ -72,7 +73,7 @@ impl Chain {
         }
         let stored = Some(self.write_record(guard.record().clone())?);
         self.peg = Some(Peg { guard, stored, is_restoring: false });
-        Ok(())
+        Ok(self.show_certified()?)
     }
 
     /// Finds out whether the chain has a peg.
@@ -86,10 +87,12 @@ impl Chain {
         }
         let mut guard = Guard::new(stored.clone().unwrap_or_default());
         if stored.is_some() {
+            guard.resume_decisions(certified::read(&self.database())?);
             note_missed_blocks(&mut guard, &self.view)?;
+            guard.note_anchor(&*self.view)?;
         }
         self.peg = Some(Peg { guard, stored, is_restoring: false });
-        Ok(())
+        self.show_certified()
     }
 
     /// Whether the chain needs no guard until it is bound: it has the rules for development, or it lives
@@ -109,7 +112,7 @@ impl Chain {
         if self.head_number() > 0 {
             return Ok(U256::ZERO);
         }
-        let operators = self.view.state().storage(PEG_ADDRESS, OPERATORS_SLOT)?;
+        let operators = self.view.state().storage(PEG_ADDRESS, OPERATORS)?;
         let backed = operators.saturating_mul(U256::from(OPERATOR_COINS_WEI));
         Ok(self.view.stored().total_balance()?.saturating_sub(backed))
     }
@@ -266,13 +269,53 @@ impl Chain {
             is_due |= block.number().is_multiple_of(STORE_EVERY);
         }
         guard.note_anchor(&*self.view)?;
-        if is_due || guard.record().final_block() != stored.final_block() {
+        if is_due || guard.record().kept_block() != stored.kept_block() {
             let record = guard.record().clone();
             let stored = self.write_record(record)?;
             if let Some(peg) = &mut self.peg {
                 peg.stored = Some(stored);
             }
+            self.show_certified()?;
         }
+        self.store_certified()
+    }
+
+    /// Stores new decisions of the operators, and then shows them to readers.
+    fn store_certified(&mut self) -> Result<(), StorageError> {
+        let database = self.database();
+        let Some(Peg { guard, stored: Some(stored), is_restoring }) = &mut self.peg else {
+            return Ok(());
+        };
+        let (Some(new), Some(old)) = (&guard.record().countersigned, &mut stored.countersigned)
+        else {
+            return Ok(());
+        };
+        if (new.height, new.block) == (old.height, old.block) {
+            return Ok(());
+        }
+        // The file may name a block that is still to come from the log.
+        if !*is_restoring {
+            certified::write(&database, new)?;
+        }
+        old.clone_from(new);
+        self.show_certified()
+    }
+
+    fn show_certified(&self) -> Result<(), StorageError> {
+        let Some(guard) = self.peg().filter(|it| it.record().countersigned.is_some()) else {
+            return Ok(());
+        };
+        let block = match guard.record().final_block() {
+            Some(block) => block,
+            None => BlockNumHash::new(0, self.view.hash(0)?.unwrap_or_default()),
+        };
+        let arrival =
+            self.reader().view().certified().map(|it| Arc::clone(&it.arrival)).unwrap_or_default();
+        self.reader().set_certified(Certified {
+            block,
+            source: guard.source().ok().cloned(),
+            arrival,
+        });
         Ok(())
     }
 
@@ -288,7 +331,7 @@ impl Chain {
         writer.put_peg_record(&serde_json::to_vec(&record).map_err(|it| self.failure(it))?)?;
         writer.commit(Durability::Durable)?;
         self.view = self.writer.reload()?;
-        self.keep_from(record.final_block());
+        self.keep_from(record.kept_block());
         Ok(record)
     }
 }
@@ -297,7 +340,7 @@ impl Chain {
 fn note_missed_blocks(guard: &mut Guard, view: &ChainView) -> Result<(), StorageError> {
     let record = guard.record();
     // A reorganisation can remove the noted block, but not the final one.
-    let last = view.number(record.noted())?.or_else(|| Some(record.final_block()?.number));
+    let last = view.number(record.noted())?.or_else(|| Some(record.kept_block()?.number));
     for number in last.map_or(0, |last| last + 1)..=view.head().header.number {
         if let Some(block) = view.block(number)? {
             note(guard, view, &block, &view.receipts(number)?.unwrap_or_default())?;

@@ -16,6 +16,7 @@ use warpline_trie::StateTrie;
 
 use super::{
     Expected,
+    certified::Certified,
     finality::Finality,
     fork::{Fork, ForkError, Hint, Origin},
     layers::Layers,
@@ -36,6 +37,8 @@ pub struct ChainView {
     /// The other chain that this one continues.
     fork: Option<Arc<Fork>>,
     finality: Finality,
+    /// Overrides `finality` if the operators of a peg make blocks final.
+    certified: Option<Certified>,
     /// The last block on the disk, while later ones wait for a common sync.
     synced: Option<u64>,
 }
@@ -43,7 +46,15 @@ pub struct ChainView {
 impl ChainView {
     pub(super) fn new(stored: Arc<View>, fork: Option<Arc<Fork>>) -> Self {
         let finality = Finality::default();
-        Self { stored, recent: Vec::new(), edits: Arc::default(), fork, finality, synced: None }
+        Self {
+            stored,
+            recent: Vec::new(),
+            edits: Arc::default(),
+            fork,
+            finality,
+            certified: None,
+            synced: None,
+        }
     }
 
     /// The same chain with other blocks in memory.
@@ -55,6 +66,7 @@ impl ChainView {
             edits,
             fork,
             finality: self.finality,
+            certified: self.certified.clone(),
             synced: self.synced,
         }
     }
@@ -66,7 +78,32 @@ impl ChainView {
 
     /// The last block that is final and on the disk.
     pub(crate) fn finalized(&self) -> Option<u64> {
-        self.finality.finalized(self.head().header.number.min(self.synced.unwrap_or(u64::MAX)))
+        match &self.certified {
+            Some(certified) => Some(certified.block.number.min(self.last_durable())),
+            None => self.finality.finalized(self.last_durable()),
+        }
+    }
+
+    /// The block with the tag `safe`.
+    pub(crate) fn safe(&self) -> Option<u64> {
+        if self.certified.is_some() {
+            self.finalized()
+        } else {
+            self.finality.safe(self.head().header.number)
+        }
+    }
+
+    /// The last block that survives a crash.
+    pub(crate) fn last_durable(&self) -> u64 {
+        self.head().header.number.min(self.synced.unwrap_or(u64::MAX))
+    }
+
+    pub(crate) const fn certified(&self) -> Option<&Certified> {
+        self.certified.as_ref()
+    }
+
+    pub(super) fn with_certified(&self, certified: Certified) -> Self {
+        Self { certified: Some(certified), ..self.with(&self.stored, self.recent.clone()) }
     }
 
     pub(super) const fn synced(&self) -> Option<u64> {

@@ -26,6 +26,7 @@ use warpline_chain::ChainConfig;
 use warpline_storage::{Database, Durability, StorageError, View};
 
 use super::{
+    certified::Certified,
     finality::Finality,
     fork::Fork,
     history::Expiry,
@@ -202,6 +203,12 @@ impl ChainReader {
         if state.view.finality() != finality {
             state.view = Arc::new(state.view.with_finality(finality));
         }
+    }
+
+    pub(super) fn set_certified(&self, certified: Certified) {
+        let shared = self.shared();
+        let view = &mut shared.state.lock().view;
+        *view = Arc::new(view.with_certified(certified));
     }
 
     /// Which blocks are final. By default, all are.

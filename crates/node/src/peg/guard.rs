@@ -6,28 +6,32 @@
 //! 4. The chain keeps each block that was anchored or contains an acceptance.
 //! 5. A new block descends from the last anchor.
 //!
+//! If the operators countersign blocks, their last certificate counts as an anchor, and an acceptance makes no block final.
 //! The module `forced` adds the deadlines of published requests.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use alloy_consensus::{Header, proofs::calculate_withdrawals_root};
 use alloy_eips::{BlockNumHash, eip4895::Withdrawal};
 use alloy_primitives::{B256, Log, keccak256};
 use warpline_chain::{
     BlockSignature, CreditError, CreditSource, Credits, PEG_ADDRESS, PegRules, PeggedChain,
-    split_signature,
+    peg_contract::ACCEPTED, split_signature,
 };
 use warpline_storage::StorageError;
 
 use super::{
-    record::{Blocks, Credited, Link, Record},
+    record::{Blocks, Countersigned, Credited, Link, Record},
     refusal::Refusal,
 };
+
+/// The most decided blocks that a lagging node remembers.
+const MAX_AWAITED: usize = 256;
 
 /// Whether the logs show that the operators have accepted a withdrawal.
 pub fn has_acceptance<'l>(logs: impl IntoIterator<Item = &'l Log>) -> bool {
     let mut of_peg = logs.into_iter().filter(|log| log.address == PEG_ADDRESS);
-    of_peg.any(|log| log.topics().first() == Some(&keccak256("Accepted(uint256,uint256)")))
+    of_peg.any(|log| log.topics().first() == Some(&keccak256(ACCEPTED)))
 }
 
 /// The rules of a peg for one node. Each method that reads the chain also fails if the database does.
@@ -36,12 +40,14 @@ pub struct Guard {
     source: Option<Arc<dyn CreditSource>>,
     record: Record,
     awaits_peers: bool,
+    /// Decided blocks after the head. A node that is always one decision behind would otherwise have no final block.
+    awaited: BTreeMap<u64, B256>,
 }
 
 impl Guard {
     /// A guard that refuses all new blocks until it is [bound](Self::bind) to a source.
     pub const fn new(record: Record) -> Self {
-        Self { source: None, record, awaits_peers: false }
+        Self { source: None, record, awaits_peers: false, awaited: BTreeMap::new() }
     }
 
     /// Checks all later blocks with `source`.
@@ -57,6 +63,13 @@ impl Guard {
             Some(rules) => {
                 self.record.description = Some(rules.bind(chain).map_err(Refusal::Description)?);
                 self.record.upgrade = rules.upgrade().cloned().map(Into::into);
+                let stored = self.record.countersigned.clone().unwrap_or_default();
+                self.record.countersigned = rules.is_countersigned().then_some(stored);
+                if let Some(stored) =
+                    self.record.countersigned.as_ref().and_then(|it| it.certificates.as_ref())
+                {
+                    rules.add_certificates(stored).map_err(Refusal::Description)?;
+                }
             }
             None if self.record.description.is_some() => return Err(Refusal::NoSource),
             None => {}
@@ -82,13 +95,26 @@ impl Guard {
         self.source.as_ref()?.peg_rules()
     }
 
-    /// The block that the newest known sweep anchors.
+    /// The newest block that a known sweep anchors, or that the operators have decided.
     pub fn last_anchor(&self) -> Option<BlockNumHash> {
+        self.decided().into_iter().chain(self.last_swept()).max_by_key(|it| it.number)
+    }
+
+    /// The block that the newest known sweep anchors.
+    pub(crate) fn last_swept(&self) -> Option<BlockNumHash> {
         self.rules()?.last_anchor()
     }
 
-    fn anchor_at(&self, number: u64) -> Option<BlockNumHash> {
+    fn decided(&self) -> Option<BlockNumHash> {
+        Some(self.rules()?.decided()?.1)
+    }
+
+    fn swept_at(&self, number: u64) -> Option<BlockNumHash> {
         Some(BlockNumHash::new(number, self.rules()?.anchor_at(number)?))
+    }
+
+    fn anchor_at(&self, number: u64) -> Option<BlockNumHash> {
+        self.swept_at(number).or_else(|| self.decided().filter(|it| it.number == number))
     }
 
     /// Whether a block maker must sign the block with this number.
@@ -201,6 +227,9 @@ impl Guard {
         }
         let genesis = Header { parent_beacon_block_root: Some(B256::ZERO), ..Header::default() };
         let next_index = self.record.credited(chain, parent_hash)?.next_index;
+        if self.record.has_guessed(next_index) {
+            return Ok(());
+        }
         let mut given = Credits { up_to: credits.up_to, ..self.source()?.next(&genesis) };
         given.withdrawals.retain(|credit| credit.index < next_index);
         self.source()?.check(&genesis, &given).map_err(|error| match error {
@@ -220,6 +249,9 @@ impl Guard {
             return Ok(());
         }
         let mut expected = self.record.credited(chain, parent_hash)?.next_index;
+        if self.record.has_guessed(expected) {
+            expected = credits[0].index;
+        }
         for credit in credits {
             if credit.index != expected {
                 return Err(Refusal::CreditIndex { expected, found: credit.index });
@@ -360,14 +392,18 @@ impl Guard {
         link: Link,
         has_acceptance: bool,
     ) -> Result<(), StorageError> {
-        if has_acceptance || self.anchor_at(block.number) == Some(block) {
+        if (has_acceptance && self.record.countersigned.is_none())
+            || self.swept_at(block.number) == Some(block)
+        {
             self.finalize(block);
         }
         let record = &mut self.record;
         let Credited { up_to, mut next_index } = record.credited(chain, link.parent)?;
         record.repeated_at.take_if(|number| *number >= block.number);
         if let Some((first, last)) = link.indexes {
-            if first < next_index {
+            if record.has_guessed(next_index) {
+                next_index = first;
+            } else if first < next_index {
                 record.repeated_at.get_or_insert(block.number);
             }
             next_index = next_index.max(last.saturating_add(1));
@@ -383,12 +419,46 @@ impl Guard {
     /// # Errors
     /// Fails if the database cannot be read.
     pub fn note_anchor(&mut self, chain: &impl Blocks) -> Result<(), StorageError> {
-        if let Some(anchor) = self.last_anchor()
+        if let Some(anchor) = self.last_swept()
             && chain.contains(anchor)?
         {
             self.finalize(anchor);
         }
+        self.note_decisions(chain)
+    }
+
+    fn note_decisions(&mut self, chain: &impl Blocks) -> Result<(), StorageError> {
+        let Some(known) = &mut self.record.countersigned else { return Ok(()) };
+        if let Some(rules) = self.source.as_ref().and_then(|it| it.peg_rules())
+            && let Some((height, block)) = rules.decided()
+        {
+            if height > known.height {
+                (known.height, known.certificates) = (height, Some(rules.certificates(0)));
+            }
+            if self.awaited.len() == MAX_AWAITED {
+                self.awaited.pop_last();
+            }
+            self.awaited.insert(block.number, block.hash);
+        }
+        while let Some(reached) =
+            self.awaited.first_entry().filter(|it| *it.key() <= chain.head_number())
+        {
+            let block = reached.remove_entry();
+            if Some(block) > known.block && chain.contains(block.into())? {
+                known.block = Some(block);
+            }
+        }
         Ok(())
+    }
+
+    /// Continues with decisions that may be newer than the record. Each block counts once the chain shows it.
+    pub(crate) fn resume_decisions(&mut self, newer: Option<Countersigned>) {
+        let Some(known) = &mut self.record.countersigned else { return };
+        self.awaited.extend(known.block.take());
+        if let Some(newer) = newer.filter(|it| it.height >= known.height) {
+            self.awaited.extend(newer.block);
+            *known = Countersigned { block: None, ..newer };
+        }
     }
 
     fn finalize(&mut self, block: BlockNumHash) {

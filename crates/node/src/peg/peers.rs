@@ -3,7 +3,7 @@
 use alloy_primitives::U256;
 
 /// The storage slot of the peg's contract with the number of accepted withdrawals.
-pub const QUEUE_SLOT: U256 = U256::from_limbs([3, 0, 0, 0]);
+pub const QUEUE_SLOT: U256 = warpline_chain::peg_contract::QUEUE;
 
 /// The rank of a chain. The fields count in their order, so no length outweighs a final block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

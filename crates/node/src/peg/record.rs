@@ -70,6 +70,19 @@ pub struct Record {
     pub(super) repeated_at: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) base: Option<Base>,
+    /// `Some` if the operators make blocks final.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) countersigned: Option<Countersigned>,
+}
+
+/// The operators' decisions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Countersigned {
+    /// The newest decided block that the chain has.
+    pub(crate) block: Option<(u64, B256)>,
+    /// The height of the last certificate. The chain may lack its block.
+    pub(crate) height: u64,
+    pub(super) certificates: Option<serde_json::Value>,
 }
 
 /// The block of the snapshot from which the chain has started. The chain may lack the blocks with its credits.
@@ -106,8 +119,16 @@ impl Record {
         self.description.as_deref()
     }
 
-    /// The newest block of the chain that Bitcoin has anchored, or that contains an acceptance.
+    /// The newest block of the chain that Bitcoin has anchored, or that the operators have countersigned. Without
+    /// countersignatures, an acceptance makes a block final too.
     pub fn final_block(&self) -> Option<BlockNumHash> {
+        self.final_block
+            .max(self.countersigned.as_ref().and_then(|it| it.block))
+            .map(BlockNumHash::from)
+    }
+
+    /// The final block without regard to certificates. A snapshot needs the last anchor, so history stays from here on.
+    pub(crate) fn kept_block(&self) -> Option<BlockNumHash> {
         self.final_block.map(BlockNumHash::from)
     }
 
@@ -126,6 +147,13 @@ impl Record {
         let upgrade = self.upgrade.as_ref().filter(|upgrade| upgrade.block == number)?;
         let StoredUpgrade { block, code, storage } = upgrade.clone();
         Some(ContractUpgrade { block, code, storage })
+    }
+
+    /// Whether `next_index` is only what Bitcoin has shown at the start from a snapshot. Certificates of deep
+    /// reorganisations change the numbering, and arrive later.
+    pub(super) fn has_guessed(&self, next_index: u64) -> bool {
+        self.countersigned.is_some()
+            && self.base.is_some_and(|it| it.credited.next_index == next_index)
     }
 
     /// The hash of the last block that the record covers.

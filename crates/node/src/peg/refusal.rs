@@ -66,7 +66,7 @@ pub enum Refusal {
     #[error("{0}")]
     NoKey(PegError),
     /// The branch of the block does not contain this anchor.
-    #[error("Bitcoin anchors block {} with hash {}, which is on another branch", .0.number, .0.hash)]
+    #[error("a certificate or Bitcoin anchors block {} with hash {}, which is on another branch", .0.number, .0.hash)]
     OtherAnchor(BlockNumHash),
     /// The other branch does not contain this final block.
     #[error(
@@ -78,20 +78,20 @@ pub enum Refusal {
     Final(BlockNumHash),
     /// The chain does not contain the last anchor.
     #[error(
-        "Bitcoin anchors block {} with hash {}, which this node lacks: it must catch up with a node \
+        "a certificate or Bitcoin anchors block {} with hash {}, which this node lacks: it must catch up with a node \
          that has the block (--peg.peer for a sequencer, --follow for other nodes)",
         .0.number, .0.hash
     )]
     LacksAnchor(BlockNumHash),
     /// The chain contradicts this anchor, and a final block keeps the node from leaving it.
     #[error(
-        "Bitcoin anchors block {} with hash {}, but this node has a final block of another branch: \
+        "a certificate or Bitcoin anchors block {} with hash {}, but this node has a final block of another branch: \
          {START_EMPTY}",
         .0.number, .0.hash
     )]
     LostBranch(BlockNumHash),
     /// The node has left this anchor, and fails to import it again.
-    #[error("cannot return to block {}, which Bitcoin anchors ({cause}): {START_EMPTY}", .0.number, cause = .1)]
+    #[error("cannot return to block {}, which a certificate or Bitcoin anchors ({cause}): {START_EMPTY}", .0.number, cause = .1)]
     CannotReturn(BlockNumHash, PegError),
     /// The block passes the deadline of a published request, which has this hash as a transaction.
     #[error(

@@ -71,9 +71,7 @@ impl Guard {
         match self.source()?.peg_rules().and_then(|rules| rules.anchor_at(number)) {
             Some(hash) if hash == found => Ok(()),
             Some(hash) => Err(Unproven::OtherBlock { anchor: (number, hash).into(), found }),
-            None => {
-                Err(Unproven::NoAnchor { number, last: self.last_anchor().map(|it| it.number) })
-            }
+            None => Err(Unproven::NoAnchor { number, last: self.last_swept().map(|it| it.number) }),
         }
     }
 

@@ -11,6 +11,7 @@ pub(crate) mod blocks;
 pub(crate) mod brief;
 mod building;
 pub(crate) mod calls;
+mod certificates;
 mod context;
 mod debug;
 mod engine;
@@ -73,6 +74,7 @@ pub(super) fn all(node: &Arc<Node>) -> Result<Methods, RegisterMethodError> {
     let mut methods = Registry { module: RpcModule::from_arc(Arc::clone(node)), failure: None };
     node::register(&mut methods);
     blocks::register(&mut methods);
+    certificates::register(&mut methods);
     transactions::register(&mut methods);
     sending::register(&mut methods);
     building::register(&mut methods);

@@ -295,7 +295,11 @@ impl Builder {
     /// Whether Bitcoin gives a reason for a block: credits, or a published request.
     pub(super) fn has_credits(&self) -> bool {
         let Credits { withdrawals, up_to } = self.offered_credits();
-        !withdrawals.is_empty()
+        // Operators that countersign tell a stopped chain from an idle one by the bitcoin block that it names.
+        let is_heartbeat = self.chain.peg().is_some_and(|it| it.record().countersigned.is_some())
+            && self.head().header.parent_beacon_block_root != Some(up_to);
+        is_heartbeat
+            || !withdrawals.is_empty()
             || self.chain.duty(up_to).is_ok_and(|it| it.has_deadline || !it.requests.is_empty())
     }
 

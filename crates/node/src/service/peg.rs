@@ -8,21 +8,45 @@ use std::{
     time::Duration,
 };
 
-use tokio::time::sleep;
+use futures_util::future::join_all;
+use tokio::time::{sleep, timeout};
 
-use crate::{Builder, Chain, Concern, Health, Sequencer, Stopped, chain::metrics, peg::Refusal};
+use crate::{
+    Builder, Chain, ChainReader, Concern, Sequencer, Stopped,
+    chain::metrics,
+    follow::{Connection, certificates::share},
+    peg::Refusal,
+};
 
 /// The time between two looks at the peg.
 pub(super) const INTERVAL: Duration = Duration::from_millis(250);
 /// A node stays ready if its bitcoin node returns within this time.
 const RECONNECT: Duration = Duration::from_secs(10);
 
-/// Watches the peg until the node stops. `mines` says whether the node must be able to make blocks.
+/// Watches the peg until the node stops, and shares its certificates with `others`. `mines` says whether the node must
+/// be able to make blocks.
 pub(super) async fn watch(
     sequencer: &Sequencer,
-    health: &Health,
+    reader: &ChainReader,
+    others: Vec<Connection>,
     mines: bool,
 ) -> Result<Infallible, Stopped> {
+    let share = async {
+        join_all(others.into_iter().map(|other| share(reader, other))).await;
+        std::future::pending().await
+    };
+    tokio::select! {
+        stopped = report(sequencer, reader, mines) => stopped,
+        never = share => never,
+    }
+}
+
+async fn report(
+    sequencer: &Sequencer,
+    reader: &ChainReader,
+    mines: bool,
+) -> Result<Infallible, Stopped> {
+    let (health, certified) = (reader.health(), reader.view().certified().cloned());
     let mut kinds: BTreeMap<Concern, Discriminant<Refusal>> = BTreeMap::new();
     loop {
         let look = move |chain: &mut Chain| {
@@ -35,6 +59,11 @@ pub(super) async fn watch(
                 health.clear(concern);
                 continue;
             };
+            // A certificate often arrives just before its block.
+            if certified.is_some() && !mines && matches!(reason, Refusal::LacksAnchor(_)) {
+                health.raise_after(concern, RECONNECT, reason);
+                continue;
+            }
             // The health logs only the first reason of a concern.
             let kind = discriminant(&reason);
             if kinds.insert(concern, kind).is_none_or(|before| before != kind) {
@@ -48,7 +77,10 @@ pub(super) async fn watch(
                 _ => health.raise(concern, reason),
             }
         }
-        sleep(INTERVAL).await;
+        match &certified {
+            Some(certified) => drop(timeout(INTERVAL, certified.arrival.notified()).await),
+            None => sleep(INTERVAL).await,
+        }
     }
 }
 

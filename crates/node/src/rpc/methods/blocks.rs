@@ -81,9 +81,7 @@ pub(crate) fn find(view: &ChainView, id: BlockId) -> Result<Option<u64>, RpcErro
         BlockId::Hash(hash) => super::expired::block_number(view, hash.block_hash)?,
         BlockId::Number(tag) => match tag {
             BlockNumberOrTag::Latest | BlockNumberOrTag::Pending => Some(head),
-            BlockNumberOrTag::Safe => {
-                Some(view.finality().safe(head).ok_or(RpcError::NotFinal(tag))?.max(first))
-            }
+            BlockNumberOrTag::Safe => Some(view.safe().ok_or(RpcError::NotFinal(tag))?.max(first)),
             BlockNumberOrTag::Finalized => {
                 Some(view.finalized().ok_or(RpcError::NotFinal(tag))?.max(first))
             }

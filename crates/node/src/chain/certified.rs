@@ -1,0 +1,80 @@
+//! Stores the certificates of a peg's operators, and shows readers the block that they make final (ADR 0073).
+//!
+//! The peg's record has both too. But a write of the record waits for all earlier blocks, which would stall a busy
+//! chain at each decision. So the file `certificates` beside the database has the newest ones.
+
+use std::{
+    fs::{self, File},
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+use alloy_eips::BlockNumHash;
+use tokio::sync::Notify;
+use warpline_chain::{CreditSource, PegError, PegRules};
+use warpline_format::disk::sync_folder;
+use warpline_storage::{Database, StorageError};
+
+use super::log;
+use crate::peg::Countersigned;
+
+/// What the readers of a chain with countersigned blocks know.
+#[derive(Clone, Debug)]
+pub(crate) struct Certified {
+    /// The block `finalized`.
+    pub(crate) block: BlockNumHash,
+    /// `None` if the node runs without the peg's options.
+    pub(super) source: Option<Arc<dyn CreditSource>>,
+    /// Tells the owner of the chain about new certificates.
+    pub(crate) arrival: Arc<Notify>,
+}
+
+impl Certified {
+    pub(crate) fn rules(&self) -> Option<&dyn PegRules> {
+        self.source.as_ref()?.peg_rules()
+    }
+
+    /// The height of the last known decision; 0 before the first.
+    pub(crate) fn height(&self) -> u64 {
+        self.rules().and_then(PegRules::decided).map_or(0, |(height, _)| height)
+    }
+
+    /// Verifies and adds certificates. The block becomes final a moment later.
+    pub(crate) fn add(&self, certificates: &serde_json::Value) -> Result<(), PegError> {
+        let rules = self.rules().ok_or("this node runs without --peg.config")?;
+        let added = rules.add_certificates(certificates);
+        if rules.decided().is_some_and(|(_, block)| block.number > self.block.number) {
+            self.arrival.notify_one();
+        }
+        added
+    }
+}
+
+fn path(database: &Database) -> Option<PathBuf> {
+    Some(database.path().parent()?.join("certificates"))
+}
+
+/// `None` if the file is missing or damaged. Other nodes have the certificates.
+pub(super) fn read(database: &Database) -> Result<Option<Countersigned>, StorageError> {
+    let Some(path) = path(database) else { return Ok(None) };
+    let found = log::read_record::<String>(&path)?.map(|json| serde_json::from_str(&json));
+    found.transpose().map_err(|error| StorageError::Io { path, source: error.into() })
+}
+
+/// Waits for the disk. A crash leaves the old file or the new one.
+pub(super) fn write(
+    database: &Database,
+    countersigned: &Countersigned,
+) -> Result<(), StorageError> {
+    let replace = |path: &Path| -> io::Result<()> {
+        let new = path.with_extension("new");
+        let mut file = File::create(&new)?;
+        file.write_all(&log::record_of(&serde_json::to_string(countersigned)?))?;
+        file.sync_data()?;
+        fs::rename(new, path)?;
+        std::path::absolute(path)?.parent().map_or(Ok(()), sync_folder)
+    };
+    path(database)
+        .map_or(Ok(()), |path| replace(&path).map_err(|source| StorageError::Io { path, source }))
+}

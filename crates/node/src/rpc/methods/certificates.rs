@@ -1,0 +1,44 @@
+//! The methods with which the operators of a peg make blocks final (ADR 0073).
+
+use serde_json::{Value, json};
+
+use super::{Call, Fault, Json, Quantity, Registry, blocks::header};
+use crate::follow::certificates::{GET, Known, SEND};
+
+const NOT_COUNTERSIGNED: &str = "this node needs --peg.config with version 3 of peg.toml";
+
+pub(super) fn register(methods: &mut Registry) {
+    methods.light(GET, certificates).light(SEND, add).light("eth_getCandidate", candidate);
+}
+
+/// The certificates that lead from the decision `after` to the last one. `None` without countersignatures.
+fn certificates(call: &Call, (after,): (Option<Quantity>,)) -> Result<Option<Known>, Fault> {
+    let (view, after) = (call.view(), after.map_or(0, |Quantity(height)| height));
+    Ok(view.certified().and_then(|it| {
+        Some(Known { height: it.height(), certificates: it.rules()?.certificates(after) })
+    }))
+}
+
+fn add(call: &Call, (Json(certificates),): (Json<Value>,)) -> Result<(), Fault> {
+    let view = call.view();
+    view.certified()
+        .ok_or_else(|| Fault::invalid(NOT_COUNTERSIGNED))?
+        .add(&certificates)
+        .map_err(Fault::invalid)
+}
+
+/// The newest block on the disk up to number `last`, and the final block. Both are from one view, so they share a branch.
+fn candidate(call: &Call, (last,): (Option<Quantity>,)) -> Result<Value, Fault> {
+    let view = call.view();
+    let certified = view.certified().filter(|it| it.rules().is_some());
+    let certified = certified.ok_or_else(|| Fault::invalid(NOT_COUNTERSIGNED))?;
+    let number = last.map_or(u64::MAX, |Quantity(it)| it).min(view.last_durable());
+    let block = header(&view, number.max(certified.block.number))?;
+    Ok(json!({
+        "height": certified.height(),
+        "finalized": { "block": certified.block.number, "hash": certified.block.hash },
+        "candidate": { "block": block.header.number, "hash": block.hash },
+        "timestamp": block.header.timestamp,
+        "bitcoinBlock": header(&view, certified.block.number)?.header.parent_beacon_block_root.unwrap_or_default(),
+    }))
+}
