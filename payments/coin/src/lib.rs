@@ -5,11 +5,15 @@
 //! All methods of [`ChainNode`] wait for the node. Call them on a thread that can wait.
 
 mod accounts;
+mod caution;
 pub mod issued;
 mod node;
+#[doc(hidden)]
+pub mod peg;
 mod stored;
 
 pub use accounts::{Accounts, Addresses, address};
+pub use caution::chosen_gas_cap;
 pub use node::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
 pub use stored::Fate;
 

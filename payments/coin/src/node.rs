@@ -21,7 +21,10 @@ use serde_json::{Value, json};
 use warpline_http::{Answer, Failure, Rpc, Settings, compat, shown};
 use warpline_primitives::Key;
 
-use crate::{satoshis, wei};
+use crate::{
+    caution::{Countersigned, MAX_GAS_PRICE, USUAL_CAP, chosen_gas_cap},
+    satoshis, wei,
+};
 
 /// The longest answer of a node in bytes.
 const MAX_ANSWER: u64 = 64 << 20;
@@ -37,6 +40,7 @@ pub struct ChainNode {
     turn: Arc<Mutex<()>>,
     /// Set once the node has refused `eth_getHeaderAndWithdrawals`, but has returned the whole blocks.
     needs_whole_blocks: Arc<AtomicBool>,
+    countersigned: Arc<Countersigned>,
 }
 
 impl fmt::Debug for ChainNode {
@@ -146,6 +150,7 @@ impl ChainNode {
             url: url.into(),
             turn: Arc::default(),
             needs_whole_blocks: Arc::default(),
+            countersigned: Arc::default(),
         }
     }
 
@@ -266,6 +271,45 @@ impl ChainNode {
         }
     }
 
+    /// Says that the chain is a sidechain of version 3, so that no node can deny it.
+    #[doc(hidden)]
+    pub fn expect_certificates(&self) {
+        self.countersigned.note(true);
+    }
+
+    fn is_countersigned(&self) -> Result<bool, ChainNodeError> {
+        if let Some(known) = self.countersigned.get() {
+            return Ok(known);
+        }
+        let is_true =
+            match self.answers("eth_getCertificates", [json!([U64::MAX])]).map(|mut it| it.pop()) {
+                Ok(Some(Ok(answer))) => answer.get().starts_with('{'),
+                Ok(Some(Err(fault))) if fault.is_unavailable() => {
+                    return self.read("eth_getCertificates", Err(fault));
+                }
+                // Some proxies refuse an unknown method with a status.
+                Ok(_) | Err(Failure::Status { status: ..429, .. }) => false,
+                Err(failure) => return Err(self.unanswered(compat::error(failure))),
+            };
+        self.countersigned.note(is_true);
+        Ok(is_true)
+    }
+
+    /// The tag of the block whose transactions count: `finalized` on a sidechain of version 3, and otherwise `latest`.
+    #[doc(hidden)]
+    pub fn settled_tag(&self) -> Result<&'static str, ChainNodeError> {
+        Ok(if self.is_countersigned()? { "finalized" } else { "latest" })
+    }
+
+    /// Lowers a price of gas in wei to the sender's cap.
+    pub(crate) fn capped(&self, price: u128) -> Result<u128, ChainNodeError> {
+        Ok(match chosen_gas_cap() {
+            Ok(Some(cap)) => price.min(cap),
+            _ if price > USUAL_CAP && self.is_countersigned()? => USUAL_CAP,
+            _ => price,
+        })
+    }
+
     /// The newest final block.
     ///
     /// # Errors
@@ -352,6 +396,9 @@ impl ChainNode {
     /// Sends a transaction from the account of `key`, and returns its hash. Nothing is sent if the
     /// transaction would fail.
     ///
+    /// It offers at most `WARPLINE_MAX_GAS_PRICE` wei for each unit of gas, if that environment variable is set.
+    /// On a sidechain of version 3, the default is 50,000,000.
+    ///
     /// # Errors
     /// Fails if the node does not answer or refuses the transaction.
     pub fn send(
@@ -382,6 +429,8 @@ impl ChainNode {
         let chain_id = self.chain_id()?;
         let tip = self.ask::<U128>("eth_maxPriorityFeePerGas", json!([]))?.to::<u128>();
         let base_fee = self.newest()?.base_fee_per_gas.to::<u128>();
+        let wanted = base_fee.saturating_mul(2).saturating_add(tip);
+        let price = self.capped(wanted)?;
         let _turn = self.turn.lock();
         let nonce = self.transactions_of(key.address, "pending")?;
         let transaction = key.sign(TxEip1559 {
@@ -389,8 +438,8 @@ impl ChainNode {
             nonce,
             // The state can change before the transaction runs.
             gas_limit: gas.to::<u64>().saturating_mul(5) / 4,
-            max_fee_per_gas: base_fee.saturating_mul(2).saturating_add(tip),
-            max_priority_fee_per_gas: tip,
+            max_fee_per_gas: price,
+            max_priority_fee_per_gas: tip.min(price),
             to: TxKind::Call(to),
             value,
             access_list: Default::default(),
@@ -399,7 +448,15 @@ impl ChainNode {
         let encoded = transaction.inner().encoded_2718().into();
         let signed = SignedTransaction { encoded, hash: *transaction.inner().hash(), nonce };
         note(&signed)?;
-        Ok(self.submit(&signed)?)
+        let mut sent = self.submit(&signed);
+        if let Err(ChainNodeError::Refused { message, .. }) = &mut sent
+            && price < wanted
+        {
+            *message += &format!(
+                ". The chain asks {wanted} wei for each unit of gas, and your cap is {price}: wait, or raise {MAX_GAS_PRICE}"
+            );
+        }
+        Ok(sent?)
     }
 
     /// Sends a signed transaction. Waits up to ten seconds for room in a full mempool.
@@ -441,7 +498,8 @@ impl ChainNode {
         self.ask("eth_getTransactionReceipt", json!([transaction]))
     }
 
-    /// Waits until a transaction is in a block, at most for `patience`.
+    /// Waits until a transaction is in a block, at most for `patience`. On a sidechain of version 3, that block must be
+    /// final.
     ///
     /// # Errors
     /// Fails if the node does not answer.
@@ -452,7 +510,12 @@ impl ChainNode {
     ) -> Result<Option<Receipt>, ChainNodeError> {
         let (start, [mut pause, longest]) = (Instant::now(), LOOKS);
         loop {
-            let receipt = self.receipt(transaction)?;
+            let mut receipt = self.receipt(transaction)?;
+            if receipt.is_some() && self.is_countersigned()? {
+                // The first receipt may be from a branch that has lost since.
+                let last = self.newest()?.number;
+                receipt = self.receipt(transaction)?.filter(|it| it.block_number <= last);
+            }
             if receipt.is_some() || start.elapsed() >= patience {
                 return Ok(receipt);
             }

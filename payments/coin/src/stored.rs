@@ -73,6 +73,7 @@ impl ChainNode {
         let gas: U64 = self.ask("eth_estimateGas", json!([{ "from": key.address, "to": to }]))?;
         // The base fee may double. The tip takes the rest of the price, so that no dust stays.
         let price = self.gas_price()?.saturating_add(at.base_fee_per_gas.to());
+        let price = U256::from(self.capped(price.saturating_to())?);
         let value = funds.saturating_sub(price.saturating_mul(gas.to()));
         if value.is_zero() {
             return Ok(None);

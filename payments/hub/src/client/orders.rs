@@ -234,7 +234,7 @@ impl HubClient {
             None => Ok(Attempt::Pending),
             Some(Plan::Direct(transaction)) => {
                 // The order of these questions matters: the transaction can get into a block in between.
-                let sent = node.transactions_of(key.address, "latest")?;
+                let sent = node.transactions_of(key.address, node.settled_tag()?)?;
                 let Some(receipt) = node.receipt(transaction.hash)? else {
                     if sent > transaction.nonce {
                         // Another transaction has its number, so this one is void.
@@ -246,6 +246,9 @@ impl HubClient {
                     }
                     return Ok(Attempt::Pending);
                 };
+                if sent <= transaction.nonce {
+                    return Ok(Attempt::Pending);
+                }
                 Ok(Attempt::Ended(match receipt.has_succeeded() {
                     true => {
                         let fee = in_msat(receipt.fee());

@@ -8,10 +8,13 @@
 use std::ops::RangeInclusive;
 
 use alloy_primitives::{Address, B256, U256, address};
-use alloy_sol_types::{SolCall as _, sol};
+use alloy_sol_types::SolCall as _;
 use bitcoin::{BlockHash, Txid, constants::genesis_block, hashes::Hash as _};
 use serde_json::{Value, json};
-use warpline_coin::{Block, ChainNodeError, Fate, SignedTransaction};
+use warpline_coin::{
+    Block, ChainNodeError, Fate, SignedTransaction,
+    peg::{State, cancelCall, requestsFromCall, withdrawCall},
+};
 use warpline_money::{Msat, TransferState, TransferStep};
 
 use super::{CoinError, CoinWallet, PATIENCE, payment::Progress};
@@ -20,16 +23,6 @@ use crate::{
     ledger::{Cause, Outgoing, journal::Kind, transfers},
 };
 
-sol! {
-    struct Request { address sender; uint64 amount; uint8 state; uint64 maxFee; bytes script; }
-    function withdraw(bytes script, uint64 maxFee) external payable returns (uint256);
-    function cancel(uint256 id) external;
-    function requestsFrom(uint256 id, uint256 count) external view returns (Request[]);
-}
-
-/// States of a request in the contract.
-const ACCEPTED: u8 = 2;
-const CANCELLED: u8 = 3;
 /// The bitcoin blocks that each search reads again, because others may have replaced them.
 const REREAD_BLOCKS: u32 = 6;
 const TOO_LATE: &str = "the operators have accepted the request, and will pay it";
@@ -157,7 +150,7 @@ impl CoinWallet {
         let request = self.node.view(Self::PEG, &call, block.hash)?.pop();
         let state = request.ok_or(ChainNodeError::Format("eth_call"))?.state;
         outgoing.request =
-            Some(PegRequest { number: id.saturating_to(), is_accepted: state == ACCEPTED });
+            Some(PegRequest { number: id.saturating_to(), is_accepted: state == State::Accepted });
         progress.bookings.push((Kind::Withdrawal, transfer.amount));
         if let Some(cancel) = outgoing.cancel.take() {
             match self.node.fate(self.account, &cancel, block)? {
@@ -166,10 +159,10 @@ impl CoinWallet {
                 Fate::Refused(_) | Fate::Replaced => {}
             }
         }
-        if state == CANCELLED {
+        if state == State::Cancelled {
             progress
                 .fail(transfer, "The shop has taken the request back, and has its coins again.");
-        } else if state == ACCEPTED {
+        } else if state == State::Accepted {
             // The acceptance is news also while the bitcoin network is out of sight.
             if let Err(error) = self.follow_payment(transfer, progress) {
                 tracing::warn!(%error, transfer = %transfer.id, "cannot see whether a withdrawal is paid");
