@@ -19,9 +19,10 @@ use warpline_coin::{Block, wei};
 use warpline_peg::Anchor;
 use warpline_primitives::Key;
 
+use crate::certificate::Certificate;
 use crate::chain::{
     contract::{Accepted, Errors, cancelCall, withdrawCall},
-    source::{ChainBlock, ChainSource},
+    source::{Candidate, ChainBlock, ChainSource},
 };
 
 pub use warpline_coin::ChainNodeError;
@@ -96,6 +97,23 @@ impl ChainSource for ChainNode {
         let block: Option<Block> = self.headers(&[json!("finalized")])?.pop().flatten();
         let block = block.ok_or(ChainNodeError::Format("eth_getBlockByNumber"))?;
         Ok(Anchor { block: block.number.to(), hash: block.hash.0 })
+    }
+
+    fn candidate(&self, last: Option<u64>) -> Result<Candidate, ChainNodeError> {
+        self.ask("eth_getCandidate", json!([last.map(U64::from)]))
+    }
+
+    fn certificates(&self, after: u64) -> Result<Vec<Certificate>, ChainNodeError> {
+        #[derive(serde::Deserialize)]
+        struct Known {
+            certificates: Vec<Certificate>,
+        }
+        let known: Option<Known> = self.ask("eth_getCertificates", json!([U64::from(after)]))?;
+        Ok(known.map(|it| it.certificates).unwrap_or_default())
+    }
+
+    fn send_certificates(&self, certificates: &[Certificate]) -> Result<(), ChainNodeError> {
+        self.ask("eth_sendCertificates", json!([certificates]))
     }
 
     fn await_block(&self, number: u64) -> Result<(), ChainNodeError> {

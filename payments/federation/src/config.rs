@@ -17,16 +17,13 @@ use bitcoin::{
 };
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
+use warpline_chain::peg_contract::OPERATOR_COINS_WEI;
 use warpline_coin::WEI_PER_SAT;
 use warpline_contracts::{PEG, payment_accounts};
 use warpline_peg::{Group, Peg, Treasury};
 
 /// The address of the contract [`Peg.sol`](PEG) in the genesis block.
 pub const PEG_ADDRESS: Address = warpline_chain::PEG_ADDRESS;
-
-/// The coins of each operator in the genesis block, in satoshis. They pay for the acceptance of withdrawals. The
-/// first treasury covers them.
-const OPERATOR_COINS: u64 = 10_000;
 
 /// A peg: who holds the bitcoin, and where the first treasury is.
 ///
@@ -82,14 +79,14 @@ impl FirstTreasury {
 }
 
 impl PegConfig {
-    /// The rules for its outputs.
+    /// The rules for its outputs, up to version 2. [`Description::peg`](crate::Description::peg) serves all versions.
     pub fn peg(&self) -> Peg {
         Peg::new(self.operators.clone(), self.emergency.clone(), self.network)
     }
 
     /// The coins of all accounts in the genesis block.
     pub fn genesis_coins(&self) -> Amount {
-        Amount::from_sat(OPERATOR_COINS) * self.operators.keys().len() as u64
+        Amount::from_sat(OPERATOR_COINS_WEI / WEI_PER_SAT) * self.operators.keys().len() as u64
     }
 
     /// A genesis file in geth's format for a chain whose coin is this bitcoin. Only the operators have a few
@@ -114,7 +111,7 @@ impl PegConfig {
             "code": PEG.deployed_bytecode,
             "storage": self.storage(),
         });
-        let coins = U256::from(OPERATOR_COINS) * U256::from(WEI_PER_SAT);
+        let coins = U256::from(OPERATOR_COINS_WEI);
         let operators = self
             .operators
             .keys()

@@ -18,12 +18,12 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use warpline_chain::{ContractUpgrade, PegError};
 use warpline_contracts::PEG_V2;
-use warpline_peg::Group;
+use warpline_peg::{Group, Peg};
 
 use crate::config::{FirstTreasury, PEG_ADDRESS, PegConfig, Replaced};
 
 /// The newest format of the file.
-const VERSION: u32 = 2;
+const VERSION: u32 = 3;
 /// The largest integer of TOML.
 const MAX_BLOCK: u64 = u64::MAX >> 1;
 
@@ -33,11 +33,14 @@ pub(crate) static SECP: LazyLock<Secp256k1<All>> = LazyLock::new(Secp256k1::new)
 ///
 /// A chain of version 1 has the first contract and unsigned blocks. A chain of version 2 has the
 /// [`id`](Self::id) in its contract, from the genesis block or from an [upgrade](Self::with_upgrade) on.
+/// In [version 3](Self::with_version_3), the operators also countersign blocks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Written", into = "Written")]
 pub struct Description {
     config: PegConfig,
     version: u32,
+    /// Gives a peg that has started with version 3 its own addresses.
+    salt: Option<B256>,
     chain_id: Option<u64>,
     upgrade: Option<Upgrade>,
     /// In ascending order of their first blocks.
@@ -134,6 +137,11 @@ pub enum DescriptionError {
          the current peg.toml from an operator"
     )]
     Stale(&'static str),
+    /// The node has used version 3 before.
+    #[error(
+        "the description of the peg is out of date: this node has used version 3. Get the current peg.toml from an operator"
+    )]
+    Downgrade,
     /// The description changes the makers of this stored block.
     #[error(
         "the description names other sequencers for block {0}, which this node has already. If the \
@@ -169,7 +177,15 @@ impl From<PegConfig> for Description {
     /// A description of version 1.
     fn from(config: PegConfig) -> Self {
         let replacements = config.replaced.iter().copied().map(Into::into).collect();
-        Self { config, version: 1, chain_id: None, upgrade: None, makers: Vec::new(), replacements }
+        Self {
+            config,
+            version: 1,
+            salt: None,
+            chain_id: None,
+            upgrade: None,
+            makers: Vec::new(),
+            replacements,
+        }
     }
 }
 
@@ -184,10 +200,10 @@ impl Deref for Description {
 impl Description {
     /// The description of a new chain, of version 2.
     pub fn new(config: PegConfig) -> Self {
-        Self { version: VERSION, ..config.into() }
+        Self { version: 2, ..config.into() }
     }
 
-    /// Reads a file of either version.
+    /// Reads a file of any version.
     ///
     /// # Errors
     /// Fails if the file cannot be read, is invalid, or has a newer format. The error names the file.
@@ -203,6 +219,32 @@ impl Description {
     /// Never: TOML can express all members.
     pub fn to_toml(&self) -> String {
         toml::to_string(self).expect("tables of numbers and strings")
+    }
+
+    /// Lets the operators countersign blocks (ADR 0073), and gives sweeps the rules of ADR 0074.
+    ///
+    /// A new peg needs a random `salt`, so that it shares no address with another one. A running peg keeps its addresses.
+    ///
+    /// # Errors
+    /// Fails for a description of version 1, and for a salt after the first treasury.
+    pub fn with_version_3(self, salt: Option<B256>) -> Result<Self, DescriptionError> {
+        require(self.version > 1, "version", "must be 2 first: run `warpline peg upgrade`")?;
+        require(
+            salt.is_none() || self.treasury.is_none(),
+            "salt",
+            "is only for a peg without a treasury",
+        )?;
+        Ok(Self { version: 3, salt: salt.or(self.salt), ..self })
+    }
+
+    pub(crate) const fn is_countersigned(&self) -> bool {
+        self.version >= 3
+    }
+
+    /// The rules for the outputs of the first operators.
+    pub fn peg(&self) -> Peg {
+        let peg = self.config.peg();
+        if self.is_countersigned() { peg.with_version_3(self.salt.map(Into::into)) } else { peg }
     }
 
     /// Restricts the description to the chain with this id (EIP-155).
@@ -263,15 +305,15 @@ impl Description {
         require(self.treasury.is_some(), "upgrade", "needs a treasury: run `warpline peg start`")?;
         require((1..=MAX_BLOCK).contains(&block), "upgrade", "needs a block from 1 to 2^63 - 1")?;
         let upgrade = Some(Upgrade { block, genesis });
-        Ok(Self { version: VERSION, upgrade, makers: Vec::new(), ..self })
+        Ok(Self { version: 2, upgrade, makers: Vec::new(), ..self })
     }
 
-    /// The part that both versions have.
+    /// The part that all versions have.
     pub const fn config(&self) -> &PegConfig {
         &self.config
     }
 
-    /// The version: 1 or 2.
+    /// The version: 1, 2 or 3.
     pub const fn version(&self) -> u32 {
         self.version
     }
@@ -330,9 +372,10 @@ impl Description {
         let first = first.map(|it| serialize(&(it.output, it.value))).unwrap_or_default();
         let network = B256::new(self.network.chain_hash().to_bytes());
         let (operators, emergency) = (group(&self.operators), group(&self.emergency));
-        keccak256(
+        let id = keccak256(
             ("warpline custody", network, operators, emergency, keccak256(first)).abi_encode(),
-        )
+        );
+        self.salt.map_or(id, |salt| keccak256([id, salt].concat()))
     }
 
     /// A hash of all that never changes: [custody](Self::custody_id), confirmations, the upgrade and the
@@ -408,7 +451,7 @@ pub(crate) fn id_slot() -> U256 {
 }
 
 /// Keys in the order of their bytes, which no library version can change.
-fn words(keys: &[XOnlyPublicKey]) -> Vec<B256> {
+pub(crate) fn words(keys: &[XOnlyPublicKey]) -> Vec<B256> {
     let mut words: Vec<_> = keys.iter().map(|key| B256::new(key.serialize())).collect();
     words.sort_unstable();
     words
@@ -420,6 +463,8 @@ fn words(keys: &[XOnlyPublicKey]) -> Vec<B256> {
 struct Written {
     #[serde(skip_serializing_if = "Option::is_none")]
     version: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    salt: Option<B256>,
     network: Network,
     #[serde(skip_serializing_if = "Option::is_none")]
     chain_id: Option<u64>,
@@ -443,10 +488,12 @@ const fn six() -> u32 {
 
 impl From<Description> for Written {
     fn from(description: Description) -> Self {
-        let Description { config, version, chain_id, upgrade, makers, replacements } = description;
+        let Description { config, version, salt, chain_id, upgrade, makers, replacements } =
+            description;
         Self {
             // Release 420feae refuses the key.
             version: (version > 1).then_some(version),
+            salt,
             network: config.network,
             chain_id,
             confirmations: config.confirmations,
@@ -466,8 +513,9 @@ impl TryFrom<Written> for Description {
     fn try_from(file: Written) -> Result<Self, DescriptionError> {
         let Written { network, confirmations, operators, emergency, treasury, chain_id, .. } = file;
         let version = file.version.unwrap_or(1);
-        require((1..=VERSION).contains(&version), "version", "must be 1 or 2")?;
+        require((1..=VERSION).contains(&version), "version", "must be 1, 2 or 3")?;
         require(version > 1 || file.upgrade.is_none(), "upgrade", "needs `version = 2`")?;
+        require(version > 2 || file.salt.is_none(), "salt", "needs `version = 3`")?;
         let is_ordered = file.makers.is_sorted_by(|a, b| a.from < b.from);
         require(is_ordered, "makers", "must be in ascending order of `from`")?;
         let mut entries = file.replaced.clone();
@@ -480,8 +528,9 @@ impl TryFrom<Written> for Description {
         let plain = Self { chain_id, ..config.into() }.with_replaced(&file.replaced);
         let description = match file.upgrade {
             Some(Upgrade { block, genesis }) => plain.with_upgrade(block, genesis)?,
-            None => Self { version, ..plain },
+            None => plain,
         };
+        let description = Self { version, salt: file.salt, ..description };
         let is_confirmed = confirmations > 0 || description.starts_with_version_1();
         require(is_confirmed, "confirmations", "must be at least 1")?;
         file.makers.into_iter().try_fold(description, |all, it| all.with_makers(it.from, it.keys))
@@ -507,6 +556,7 @@ impl<'de> Deserialize<'de> for PegConfig {
             ("makers", all.makers.is_empty()),
             ("upgrade", all.upgrade.is_none()),
             ("chain_id", all.chain_id.is_none()),
+            ("version = 3", !all.is_countersigned()),
             ("credits", all.replacements.iter().all(|it| it.credits.is_none())),
         ] {
             require(

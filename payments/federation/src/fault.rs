@@ -6,7 +6,7 @@ use alloy_primitives::B256;
 use bitcoin::Amount;
 use warpline_peg::Anchor;
 
-use crate::description::DescriptionError;
+use crate::{certificate::Uncertified, description::DescriptionError};
 
 /// Why an operator does not sign on the chain that its node shows.
 #[derive(Debug, thiserror::Error)]
@@ -134,6 +134,26 @@ pub enum ChainFault {
         /// The reason.
         error: io::Error,
     },
+    /// The node has not reached this final block.
+    #[error("the node lacks the final {}: let it follow a node that has this block", named(.0))]
+    Behind(Anchor),
+    /// The time of a block is ahead of the operator's clock.
+    #[error("block {block} is {ahead_s} s ahead of this operator's clock: correct the wrong clock")]
+    Future {
+        /// The number of the block.
+        block: u64,
+        /// The difference in seconds.
+        ahead_s: u64,
+    },
+    /// The certificate with this height is wrong.
+    #[error("{}", Uncertified(*.0))]
+    Certificate(u64),
+}
+
+impl From<Uncertified> for ChainFault {
+    fn from(Uncertified(height): Uncertified) -> Self {
+        Self::Certificate(height)
+    }
 }
 
 impl ChainFault {

@@ -27,6 +27,7 @@ use warpline_peg::{Anchor, HandoverProof, Peg, PegIn, Terms, Treasury};
 use crate::{
     FollowError,
     bitcoin_source::BitcoinSource,
+    certificate::{Certificate, Certificates, Uncertified},
     config::PegConfig,
     description::{Description, DescriptionError},
     follower::watched::Watched,
@@ -57,6 +58,7 @@ pub struct Follower {
     /// The id of the chain that a node has bound to this follower.
     chain_id: OnceLock<u64>,
     history: RwLock<History>,
+    pub(crate) certificates: RwLock<Certificates>,
     /// The addresses that users may pay.
     addresses: RwLock<Watched>,
     /// Held while blocks are read.
@@ -147,6 +149,7 @@ impl Follower {
             custody: description.custody_id(),
             chain_id: OnceLock::new(),
             history: RwLock::new(history),
+            certificates: RwLock::new(Certificates::new(description)),
             addresses: RwLock::default(),
             reading: Mutex::default(),
             progress: Mutex::default(),
@@ -309,7 +312,7 @@ impl Follower {
             let history = self.history.read();
             (history.treasury(), Arc::clone(history.peg()), history.gone().is_some())
         };
-        let (mut sweeps, mut treasuries) = (Vec::new(), vec![treasury.outpoint]);
+        let (mut sweeps, mut treasuries, mut payout) = (Vec::new(), vec![treasury.outpoint], None);
         // A transaction can only spend the outputs of earlier ones in its block.
         for transaction in &block.txdata {
             let mut spent = transaction.input.iter().map(|input| input.previous_output);
@@ -320,13 +323,14 @@ impl Follower {
             peg = peg.after(transaction).map_or(peg, Arc::new);
             match &sweep {
                 Swept::Sweep { settlement, .. } => treasury = settlement.treasury,
-                Swept::Gone(_) => gone = true,
+                // The parts of a payout can have the treasury's address, and are no direct payments.
+                Swept::Gone(_) => (gone, payout) = (true, Some(transaction.compute_txid())),
             }
             treasuries.push(treasury.outpoint);
             sweeps.push(sweep);
         }
         let mut peg_ins = self.payments_in(block);
-        peg_ins.retain(|it| !treasuries.contains(&it.outpoint));
+        peg_ins.retain(|it| !treasuries.contains(&it.outpoint) && Some(it.outpoint.txid) != payout);
         let requests =
             Some(block.txdata.iter().filter_map(|it| Published::of(it, self.custody)).collect());
         Ok(BlockChanges {
@@ -370,13 +374,32 @@ impl Follower {
             Ok(settlement) => {
                 let spent = transaction.input.iter().skip(1).map(|it| it.previous_output).collect();
                 let proof = |_| HandoverProof::new(transaction.clone(), treasury.value);
-                Swept::Sweep { settlement, spent, handover: peg.after(transaction).map(proof) }
+                Swept::Sweep {
+                    settlement,
+                    spent,
+                    handover: peg.after(transaction).map(proof),
+                    named: Peg::named_by(transaction),
+                }
             }
             Err(error) => {
                 tracing::error!(%id, %error, "the treasury was spent against the rules");
                 Swept::Gone(format!("{id} spends the treasury: {error}"))
             }
         })
+    }
+
+    /// Verifies and adds certificates, and gives the history their reorganisations.
+    pub(crate) fn certify(&self, new: &[Certificate]) -> Result<(), Uncertified> {
+        let mut known = self.certificates.write();
+        let (height, added) = (known.height(), known.add(new));
+        for reorg in known.after(height).iter().filter_map(|it| it.decision.reorg.clone()) {
+            tracing::info!(
+                height = reorg.height,
+                "the chain continues after a deep reorganisation of Bitcoin"
+            );
+            self.history.write().add_reorg(reorg);
+        }
+        added
     }
 
     /// Watches the address with these terms. Only later blocks are searched for payments.

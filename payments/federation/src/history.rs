@@ -1,6 +1,7 @@
 //! What has happened to the treasury on the bitcoin network.
 
 pub(crate) mod check;
+pub(crate) mod credits;
 pub(crate) mod file;
 mod operators;
 mod requests;
@@ -20,19 +21,18 @@ use warpline_peg::{
     Anchor, Credit, EMERGENCY_BLOCKS, NotASweep, Peg, PegIn, Settlement, Terms, Treasury,
 };
 
-pub(crate) use crate::history::file::BlockChanges;
+pub(crate) use crate::history::{credits::GWEI_PER_SAT, file::BlockChanges};
 use crate::{
     config::FirstTreasury,
     description::{Description, Replacement},
     forced::Published,
     history::{
+        credits::{Ledger, Reorg},
         file::{HistoryFile, Swept},
         operators::Handed,
     },
+    paid::Paid,
 };
-
-/// A satoshi in the unit of withdrawals (EIP-4895), 10^9 wei.
-pub(crate) const GWEI_PER_SAT: u64 = 10;
 
 /// The bitcoin blocks since the first treasury, and all sweeps in them.
 #[derive(Debug)]
@@ -49,6 +49,9 @@ pub(crate) struct History {
     hashes: Vec<BlockHash>,
     heights: HashMap<BlockHash, u32>,
     sweeps: Vec<Numbered>,
+    /// The reorganisations that the operators have certified, in ascending order of their heights.
+    reorgs: Vec<Reorg>,
+    ledger: Ledger,
     first_peg: Arc<Peg>,
     handovers: Vec<Handed>,
     /// The published requests, by their deadline.
@@ -66,21 +69,12 @@ pub(crate) struct History {
 struct Numbered {
     height: u32,
     settlement: Settlement,
-    /// What the chain credits: the deposits, or after a handover nothing to each new operator.
+    /// What the chain credits: the deposits, or after a handover nothing to each new operator. The ledger numbers them.
     withdrawals: Vec<Withdrawal>,
     /// The number of handovers up to this sweep.
     generation: usize,
-    /// The number of credits before this sweep.
-    first_credit: u64,
-    /// The sum of all credits up to this sweep.
-    credited: Amount,
-}
-
-impl Numbered {
-    /// The number of credits up to this sweep.
-    const fn credits(&self) -> u64 {
-        self.first_credit + self.withdrawals.len() as u64
-    }
+    /// The peg-outs up to this sweep.
+    paid: Paid,
 }
 
 /// How far a block of the chain has followed Bitcoin.
@@ -115,6 +109,8 @@ impl History {
             hashes: Vec::new(),
             heights: HashMap::new(),
             sweeps: Vec::new(),
+            reorgs: Vec::new(),
+            ledger: Ledger::default(),
             first_peg: Arc::new(description.peg()),
             handovers: Vec::new(),
             requests: BTreeMap::new(),
@@ -136,7 +132,7 @@ impl History {
         let (mut before, mut credited) = (self.treasury(), Some(self.credited()));
         let mut peg = Arc::clone(self.peg());
         for sweep in &line.sweeps {
-            let Swept::Sweep { settlement, spent, handover } = sweep else { continue };
+            let Swept::Sweep { settlement, spent, handover, .. } = sweep else { continue };
             if let Some(proof) = handover {
                 let is_this = proof.transaction.compute_txid() == settlement.treasury.outpoint.txid;
                 let Some(next) = peg.after(&proof.transaction).filter(|_| is_this) else {
@@ -209,7 +205,11 @@ impl History {
 
     fn apply(&mut self, changes: BlockChanges) {
         let BlockChanges { height, hash, sweeps, peg_ins, requests, .. } = changes;
-        debug_assert_eq!(height, self.next_height());
+        assert_eq!(
+            height,
+            self.next_height(),
+            "no bitcoin block counts twice, and none is left out"
+        );
         self.heights.insert(hash, height);
         self.hashes.push(hash);
         self.is_searched = requests.is_some();
@@ -223,39 +223,59 @@ impl History {
         for sweep in sweeps {
             self.apply_sweep(height, sweep);
         }
+        self.reorgs
+            .iter()
+            .filter(|it| it.base == hash.to_byte_array())
+            .for_each(|it| self.ledger.add_reorg(it));
+    }
+
+    /// Takes a certified reorganisation. It contains all earlier ones from its height on.
+    pub(crate) fn add_reorg(&mut self, reorg: Reorg) {
+        self.reorgs.retain(|it| it.height < reorg.height);
+        self.reorgs.push(reorg);
+        self.count_credits();
+    }
+
+    fn count_credits(&mut self) {
+        let has_base = |it: &&Reorg| {
+            it.base.is_zero() || self.heights.contains_key(&BlockHash::from_byte_array(it.base.0))
+        };
+        let (mut ledger, mut reorgs) =
+            (Ledger::default(), self.reorgs.iter().filter(has_base).peekable());
+        for sweep in &self.sweeps {
+            while let Some(reorg) = reorgs.next_if(|it| it.height <= sweep.height) {
+                ledger.add_reorg(reorg);
+            }
+            ledger.add_sweep(sweep.height, &sweep.withdrawals);
+        }
+        reorgs.for_each(|it| ledger.add_reorg(it));
+        self.ledger = ledger;
     }
 
     fn apply_sweep(&mut self, height: u32, sweep: Swept) {
         match sweep {
             Swept::Gone(reason) => self.gone = Some((height, reason)),
-            Swept::Sweep { settlement, spent, handover } => {
+            Swept::Sweep { settlement, spent, handover, named } => {
                 for outpoint in spent {
                     if let Some(peg_in) = self.peg_ins.get_mut(&outpoint) {
                         peg_in.swept_at = Some(height);
                     }
                 }
                 self.add_anchor(settlement.anchor);
-                let first_credit = self.credits_at(height);
-                let new: Amount = settlement.credits.iter().map(|credit| credit.amount).sum();
-                let credited = self.credited() + new;
-                let deposits = (first_credit..).zip(&settlement.credits);
-                let mut withdrawals: Vec<_> = deposits.map(withdrawal).collect();
+                let paid = self
+                    .paid_at(height)
+                    .after(settlement.treasury.paid - self.treasury().paid, &named);
+                let mut withdrawals: Vec<_> = settlement.credits.iter().map(withdrawal).collect();
                 if let Some(proof) = handover
                     && let Some(peg) = self.peg().after(&proof.transaction)
                 {
                     let handed = Handed { height, proof, peg: Arc::new(peg) };
-                    withdrawals = handed.change().withdrawals(first_credit).collect();
+                    withdrawals = handed.change().withdrawals(0).collect();
                     self.handovers.push(handed);
                 }
                 let generation = self.handovers.len();
-                self.sweeps.push(Numbered {
-                    height,
-                    settlement,
-                    withdrawals,
-                    generation,
-                    first_credit,
-                    credited,
-                });
+                self.ledger.add_sweep(height, &withdrawals);
+                self.sweeps.push(Numbered { height, settlement, withdrawals, generation, paid });
             }
         }
     }
@@ -282,6 +302,7 @@ impl History {
             self.heights.remove(&hash);
         }
         self.sweeps.retain(|it| it.height < height);
+        self.count_credits();
         self.handovers.retain(|it| it.height < height);
         self.requests.split_off(&requests::deadline(height));
         self.anchors.clear();
@@ -307,7 +328,7 @@ impl History {
 
     /// The credits of all sweeps up to a bitcoin height, in the order of their indexes.
     pub(crate) fn withdrawals(&self, height: u32) -> impl Iterator<Item = &Withdrawal> {
-        self.sweeps.iter().take_while(move |it| it.height <= height).flat_map(|it| &it.withdrawals)
+        self.ledger.credits.iter().take_while(move |(at, _)| *at <= height).map(|(_, it)| it)
     }
 
     /// The anchor of the newest sweep, from its first confirmation on.
@@ -334,15 +355,40 @@ impl History {
         Some(self.sweeps.iter().rfind(|it| it.settlement.credits.iter().any(is_wanted))?.height)
     }
 
-    /// The treasury after the last sweep in a block up to `height`.
-    pub(crate) fn treasury_at(&self, height: u32) -> Treasury {
-        let last = self.sweeps.iter().rfind(|it| it.height <= height);
-        last.map_or_else(|| self.first.treasury(), |it| it.settlement.treasury)
+    /// The peg-outs of the sweeps in the blocks up to `height`.
+    pub(crate) fn paid_at(&self, height: u32) -> Paid {
+        self.sweeps
+            .iter()
+            .rfind(|it| it.height <= height)
+            .map(|it| it.paid.clone())
+            .unwrap_or_default()
+    }
+
+    /// The height and the output of the payment for a position in the queue.
+    pub(crate) fn payment(&self, position: u64) -> Option<(u32, OutPoint)> {
+        let index = self.sweeps.partition_point(|it| !it.paid.contains(position));
+        let (sweep, before) = (
+            self.sweeps.get(index)?,
+            self.sweeps[..index].last().map(|it| it.paid.clone()).unwrap_or_default(),
+        );
+        let earlier = before
+            .unpaid()
+            .take_while(|it| *it < position)
+            .filter(|it| sweep.paid.contains(*it))
+            .count();
+        // The payments follow the treasury and the anchor.
+        Some((
+            sweep.height,
+            OutPoint::new(
+                sweep.settlement.treasury.outpoint.txid,
+                u32::try_from(earlier + 2).ok()?,
+            ),
+        ))
     }
 
     /// The treasury after the last sweep in a block.
     pub(crate) fn treasury(&self) -> Treasury {
-        self.treasury_at(u32::MAX)
+        self.sweeps.last().map_or_else(|| self.first.treasury(), |it| it.settlement.treasury)
     }
 
     /// The height of the block with the last sweep, or with the first treasury.
@@ -350,16 +396,37 @@ impl History {
         self.sweeps.last().map_or(self.first.height, |it| it.height)
     }
 
-    /// The height of the last sweep that has paid a peg-out, or of the first treasury.
+    /// The height of the last sweep that has paid the oldest peg-out of its time, or of the first treasury.
     pub(crate) fn last_peg_out(&self) -> u32 {
-        let paid = self.treasury().paid;
-        let index = self.sweeps.partition_point(|it| it.settlement.treasury.paid < paid);
+        let oldest = |it: &Numbered| it.paid.unpaid().next().unwrap_or(0);
+        let paid = self.sweeps.last().map_or(0, oldest);
+        let index = self.sweeps.partition_point(|it| oldest(it) < paid);
         self.sweeps.get(index).filter(|_| paid > 0).map_or(self.first.height, |it| it.height)
     }
 
     /// The sum of all credits, and of the coins in the genesis block.
     pub(crate) fn credited(&self) -> Amount {
-        self.sweeps.last().map_or(self.genesis_coins, |it| it.credited)
+        self.genesis_coins + self.ledger.total
+    }
+
+    /// The part of these deposits that the chain has credited before a reorganisation.
+    pub(crate) fn advanced<'p>(&self, peg_ins: impl Iterator<Item = &'p PegIn>) -> Amount {
+        let mut sums = BTreeMap::<_, Amount>::new();
+        for it in peg_ins {
+            let sum = sums.entry(it.terms.recipient).or_default();
+            *sum = sum
+                .checked_add(it.value)
+                .unwrap_or(Amount::MAX)
+                .min(self.ledger.advance(it.terms.recipient.into()));
+        }
+        sums.into_values().sum()
+    }
+
+    /// The number of confirmed bitcoin blocks after the one that a block of the chain names.
+    pub(crate) fn lag(&self, up_to: B256) -> u32 {
+        self.final_height()
+            .zip(self.height_of(up_to))
+            .map_or(0, |(confirmed, named)| confirmed.saturating_sub(named))
     }
 
     /// The known peg-ins above `height` that no sweep has spent, oldest first.
@@ -375,15 +442,21 @@ impl History {
         self.position(up_to).map(|it| it.height)
     }
 
-    /// The same without the entries `[[replaced]]`.
+    /// The same without the entries `[[replaced]]`. A certified stale block stays stale, even if Bitcoin returns to it.
     pub(crate) fn height_on_bitcoin(&self, up_to: B256) -> Option<u32> {
         if up_to.is_zero() {
             return Some(self.first.height);
         }
-        self.heights.get(&BlockHash::from_byte_array(up_to.0)).copied()
+        self.heights
+            .get(&BlockHash::from_byte_array(up_to.0))
+            .copied()
+            .filter(|_| !self.ledger.stale.contains_key(&up_to))
     }
 
     fn position(&self, up_to: B256) -> Option<Position> {
+        if let Some(&(height, credits)) = self.ledger.stale.get(&up_to) {
+            return Some(Position { height, credits });
+        }
         let (height, credits) = match self.height_on_bitcoin(up_to) {
             // After a reorganisation, the block of the first treasury can contain a sweep.
             Some(height) => (height, up_to.is_zero().then_some(0)),
@@ -397,8 +470,7 @@ impl History {
 
     /// The number of credits in the blocks up to `height`.
     pub(crate) fn credits_at(&self, height: u32) -> u64 {
-        let end = self.sweeps.partition_point(|it| it.height <= height);
-        self.sweeps[..end].last().map_or(0, Numbered::credits)
+        self.ledger.credits.partition_point(|(at, _)| *at <= height) as u64
     }
 
     /// The newest block with enough confirmations.
@@ -414,10 +486,8 @@ impl History {
         {
             return None;
         }
-        let start = self.sweeps.partition_point(|it| it.credits() <= from.credits);
-        let sweeps = self.sweeps[start..].iter().take_while(|it| it.first_credit < to.credits);
-        let credits = sweeps.flat_map(|it| &it.withdrawals);
-        Some(credits.filter(|it| (from.credits..to.credits).contains(&it.index)).copied().collect())
+        let range = usize::try_from(from.credits).ok()?..usize::try_from(to.credits).ok()?;
+        Some(self.ledger.credits[range].iter().map(|(_, it)| *it).collect())
     }
 
     /// The credits of a block whose parent names `before`; `None` if it cannot name a later bitcoin block.
@@ -426,7 +496,8 @@ impl History {
         let height = self.final_height().filter(|it| *it > from.height)?;
         let withdrawals =
             self.between(from, Position { height, credits: self.credits_at(height) })?;
-        Some(Credits { withdrawals, up_to: B256::new(self.hash_at(height)?.to_byte_array()) })
+        let up_to = B256::new(self.hash_at(height)?.to_byte_array());
+        self.height_on_bitcoin(up_to).map(|_| Credits { withdrawals, up_to })
     }
 
     /// Checks the credits of the block after `parent`.
@@ -454,7 +525,7 @@ impl History {
     }
 }
 
-fn withdrawal((index, credit): (u64, &Credit)) -> Withdrawal {
+fn withdrawal(credit: &Credit) -> Withdrawal {
     let amount = credit.amount.to_sat() * GWEI_PER_SAT;
-    Withdrawal { index, validator_index: 0, address: credit.recipient.into(), amount }
+    Withdrawal { index: 0, validator_index: 0, address: credit.recipient.into(), amount }
 }

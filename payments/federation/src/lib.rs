@@ -16,6 +16,7 @@
 
 mod addresses;
 mod bitcoin_source;
+mod certificate;
 mod chain;
 mod config;
 mod cover;
@@ -26,6 +27,7 @@ mod follower;
 mod forced;
 mod history;
 mod operator;
+mod paid;
 mod peer_refusal;
 mod peers;
 mod proposal;
@@ -37,6 +39,7 @@ mod server;
 mod simulation;
 mod verifier;
 mod version;
+mod voter;
 
 pub use addresses::{AddressBook, Notice};
 pub use chain::{ChainNode, ChainNodeError};

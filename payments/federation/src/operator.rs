@@ -1,7 +1,10 @@
 //! An operator: checks plans with its own nodes, and signs them.
 
 pub(crate) mod accounts;
+mod candidates;
+mod countersigning;
 pub(crate) mod deposits;
+pub(crate) mod gossip;
 mod outcomes;
 mod pricing;
 pub(crate) mod replacement;
@@ -11,16 +14,19 @@ pub(crate) mod status;
 mod strays;
 pub(crate) mod waits;
 
-use std::{collections::BTreeSet, io, path::Path, sync::Arc};
+use std::{
+    collections::{BTreeSet, HashMap},
+    io,
+    path::Path,
+    sync::Arc,
+};
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use bitcoin::{
     key::{Keypair, Parity, XOnlyPublicKey},
     secp256k1::schnorr::Signature,
 };
-use warpline_peg::{
-    Anchor, Coin, Facts, Limits, MAX_ACCEPTED, MAX_PEG_OUTS, Peg, PegIn, Sweep, Unsigned,
-};
+use warpline_peg::{Anchor, Coin, Facts, Limits, MAX_ACCEPTED, Peg, PegIn, Sweep, Unsigned};
 use warpline_primitives::Key;
 
 use crate::{
@@ -28,14 +34,16 @@ use crate::{
     addresses::AddressBook,
     chain::{
         ChainNode,
-        contract::{Request, State, digest_v1, digest_v2, digestInputsCall, requestsFromCall},
+        contract::{
+            Request, State, digest_v1, digest_v2, digestInputsCall, peg_out, requestsFromCall,
+        },
         source::ChainSource,
     },
     cover::{Cover, WriteOff, sum},
     error::OperatorFailure,
     fault::ChainFault,
     follower::Follower,
-    operator::{replacement::Wish, requests::Memory},
+    operator::{countersigning::Countersigner, replacement::Wish, requests::Memory},
     peers::Acceptance,
     verifier::{Verified, Verifier, record::RecordStore, trail::Nodes},
 };
@@ -44,6 +52,8 @@ use crate::{
 const WANTED_WITHIN: u32 = 6;
 /// The number of bitcoin blocks over which the outflow is limited.
 const OUTFLOW_BLOCKS: u32 = 144;
+/// A chain of version 3 has stopped if its final block lacks more confirmed bitcoin blocks than this.
+const MAX_LAG_BLOCKS: u32 = 6;
 
 /// An operator with its key and its own two nodes.
 #[derive(Debug)]
@@ -57,6 +67,7 @@ pub struct Operator {
     pub(crate) addresses: AddressBook,
     pub(crate) memory: Memory,
     pub(crate) wish: Wish,
+    pub(crate) countersigner: Countersigner,
     verifier: Verifier,
 }
 
@@ -64,6 +75,8 @@ pub struct Operator {
 pub(crate) struct Situation {
     pub(crate) peg: Peg,
     pub(crate) facts: Facts,
+    /// Why `facts` has no deposits.
+    stopped: Option<String>,
 }
 
 impl Operator {
@@ -91,16 +104,29 @@ impl Operator {
         let account = account_key(&key);
         addresses.addresses().iter().for_each(|terms| bitcoin.watch(terms));
         let (memory, wish, verifier) = Default::default();
-        Self { key, account, bitcoin, chain, limits, addresses, memory, wish, verifier }
+        let countersigner = Countersigner::new(key, bitcoin.description());
+        Self {
+            key,
+            account,
+            bitcoin,
+            chain,
+            limits,
+            addresses,
+            memory,
+            wish,
+            countersigner,
+            verifier,
+        }
     }
 
     /// Keeps checkpoints of the verified chain, and the blocks that this operator must not leave, in the file at
-    /// `path`. The file is created when it is needed.
+    /// `path`. The file is created when it is needed. In version 3 of a peg, a file with the extension `ballots` is beside it.
     ///
     /// # Errors
     /// Fails if the file is unreadable or damaged, has a newer format, or belongs to another peg.
     pub fn with_record(mut self, path: &Path) -> io::Result<Self> {
         self.verifier.resume(RecordStore::open(path, self.bitcoin.description().custody_id())?);
+        self.open_ballots(&path.with_extension("ballots"))?;
         Ok(self)
     }
 
@@ -200,12 +226,12 @@ impl Operator {
         verified: &Verified,
         peg_ins: &[PegIn],
     ) -> Result<Situation, OperatorFailure> {
-        let Verified { cover, height, gone, peg, .. } = verified;
+        let Verified { cover, height, gone, peg, paid, .. } = verified;
         if let Some(reason) = gone {
             return Err(OperatorFailure::Gone(reason.clone()));
         }
         cover.check_coins()?;
-        let node = self.bitcoin.node();
+        let (node, stopped) = (self.bitcoin.node(), self.stopped(verified));
         let coins: Vec<_> = peg_ins.iter().map(|it| it.outpoint).collect();
         let coins = peg_ins.iter().zip(node.unspent(&coins)?).filter_map(|(it, found)| {
             let (output, confirmations) = found?;
@@ -213,29 +239,46 @@ impl Operator {
             let coin = Coin { output, height };
             let is_foreign = peg.is_treasury(&coin.output.script_pubkey)
                 && self.may_be_treasury(it.outpoint, &coin);
-            (!is_foreign).then_some((it.outpoint, coin))
+            (!is_foreign && (stopped.is_none() || it.is_refill())).then_some((it.outpoint, coin))
         });
         let (lowest_fee_rate, usual_fee_rate) = node.fee_rates(WANTED_WITHIN)?;
-        let peg_outs =
-            self.chain.accepted(cover.treasury.paid, MAX_PEG_OUTS, &cover.block)?.peg_outs;
+        let queue = self.chain.unpaid(paid, &cover.block)?;
+        let peg_outs: Vec<_> = queue.iter().map(|(_, it)| it.clone()).collect();
         if sum(peg_outs.iter().map(|it| it.amount).chain([cover.paid]))? > cover.accepted {
             return Err(ChainFault::Inconsistent.into());
         }
-        let earlier = self.bitcoin.history().treasury_at(height.saturating_sub(OUTFLOW_BLOCKS));
-        let paid_earlier = self.chain.accepted(earlier.paid, 0, &cover.block)?.before;
+        let earlier = self.bitcoin.history().paid_at(height.saturating_sub(OUTFLOW_BLOCKS));
+        let paid_earlier = self.chain.paid_sum(&earlier, &cover.block)?;
+        let coins: HashMap<_, _> = coins.collect();
+        // The rules add each deposit to the debt, so one that the chain has credited already must not count twice.
+        let advanced = self
+            .bitcoin
+            .history()
+            .advanced(peg_ins.iter().filter(|it| coins.contains_key(&it.outpoint)));
         let facts = Facts {
             height: *height,
             treasury: cover.treasury,
-            coins: coins.collect(),
+            coins,
             blocks: vec![cover.block],
             peg_outs,
-            owed: cover.owed,
+            owed: cover.owed.checked_sub(advanced).unwrap_or_default(),
             paid_recently: cover.paid.checked_sub(paid_earlier).ok_or(ChainFault::Inconsistent)?,
             lowest_fee_rate,
             usual_fee_rate,
         };
         let oldest = self.bitcoin.history().open_pegs().last().map_or(0, Peg::generation);
-        Ok(Situation { peg: peg.with_former_peg_ins(oldest, peg_ins, &facts.coins), facts })
+        Ok(Situation {
+            peg: peg.with_former_peg_ins(oldest, peg_ins, &facts.coins).with_queue(queue),
+            facts,
+            stopped,
+        })
+    }
+
+    /// Why no sweep takes deposits in. A sweep ends the owner's power to reclaim, and a stopped chain gives no coins for it.
+    fn stopped(&self, Verified { lag, .. }: &Verified) -> Option<String> {
+        (self.bitcoin.description().is_countersigned() && *lag > MAX_LAG_BLOCKS).then(|| {
+            format!("the chain's final block is {lag} bitcoin blocks behind, so no deposit is swept until the sequencer and a quorum of operators work")
+        })
     }
 
     /// Signs the acceptance of requests if a sweep could pay them now.
@@ -271,7 +314,7 @@ impl Operator {
         }
         let requests = ids.iter().map(|id| Ok((*id, self.open_request(*id, &at)?)));
         let requests = requests.collect::<Result<Vec<_>, OperatorFailure>>()?;
-        let peg_outs: Vec<_> = requests.iter().map(|(id, it)| (*id, it.peg_out())).collect();
+        let peg_outs: Vec<_> = requests.iter().map(|(id, it)| (*id, peg_out(it))).collect();
         let accepted = sum(peg_outs.iter().map(|(_, it)| it.amount).chain([accepted]))?;
         Cover { accepted, ..verified.cover }.check()?;
         self.check_payable(&facts, &peg_outs)?;

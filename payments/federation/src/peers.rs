@@ -13,7 +13,7 @@ use std::{
 use alloy_primitives::Bytes;
 use bitcoin::{
     hashes::{Hash as _, HashEngine as _, sha256},
-    key::{Keypair, Secp256k1, XOnlyPublicKey},
+    key::{Keypair, XOnlyPublicKey},
     secp256k1::{Message, schnorr::Signature},
 };
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ use serde_json::Value;
 use warpline_http::{Client, Failure, Header, Reach, Request, Settings, shown};
 use warpline_peg::{Handover, Sweep};
 
-use crate::{addresses::Notice, peer_refusal::PeerRefusal};
+use crate::{addresses::Notice, description::SECP, peer_refusal::PeerRefusal};
 
 /// The header with the key of the asking operator, and its signature over path and body.
 pub(crate) const SIGNED: &str = "x-operator";
@@ -156,6 +156,25 @@ impl Peers {
     /// The same peers, for rounds that should not outlast a turn.
     pub(crate) fn within(&self, turn: Duration) -> Self {
         Self { patience: turn.clamp(GRACE, TIMEOUT), ..self.clone() }
+    }
+
+    /// The same URLs, with their own results and this limit for each request.
+    pub(crate) fn with_timeout(&self, timeout: Duration) -> Self {
+        let client =
+            Client::new(Settings { reach: Reach::Redirected, ..Settings::within(timeout) });
+        Self { client, ..Self::new(self.peers.iter().map(|it| it.url.clone()).collect()) }
+    }
+
+    /// Asks the first peer, on the caller's thread.
+    pub(crate) fn ask_first<T: DeserializeOwned>(
+        &self,
+        key: &Keypair,
+        path: &str,
+        body: &impl Serialize,
+    ) -> Result<T, String> {
+        self.peers[0]
+            .ask(&self.client, &Question::new(Some(key), path, Some(json(body))))
+            .map_err(|it| it.message)
     }
 
     /// These peers, followed by those of `others` that have another URL.
@@ -320,7 +339,7 @@ fn json(question: &impl Serialize) -> String {
 }
 
 pub(crate) fn sign(key: &Keypair, path: &str, body: &[u8]) -> String {
-    let signature = Secp256k1::new().sign_schnorr_no_aux_rand(&message(path, body), key);
+    let signature = SECP.sign_schnorr_no_aux_rand(&message(path, body), key);
     format!("{} {signature}", key.x_only_public_key().0)
 }
 
@@ -336,7 +355,7 @@ pub(crate) fn is_signed(
     });
     parsed.is_some_and(|(key, signature)| {
         operators.contains(&key)
-            && Secp256k1::new().verify_schnorr(&signature, &message(path, body), &key).is_ok()
+            && SECP.verify_schnorr(&signature, &message(path, body), &key).is_ok()
     })
 }
 
@@ -389,8 +408,7 @@ mod tests {
 
     #[test]
     fn only_operators_can_ask() {
-        let secp = Secp256k1::new();
-        let key = |byte| Keypair::from_seckey_slice(&secp, &[byte; 32]).unwrap();
+        let key = |byte| Keypair::from_seckey_slice(&SECP, &[byte; 32]).unwrap();
         let operators = [key(1).x_only_public_key().0];
         let header = sign(&key(1), "/sweeps", b"{}");
         assert!(is_signed(&operators, &header, "/sweeps", b"{}"));

@@ -2,6 +2,7 @@
 
 use std::{
     fmt::Display,
+    sync::Arc,
     thread,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -49,8 +50,24 @@ pub(crate) struct Turn {
 impl Operator {
     /// Proposes what is due whenever it is this operator's turn, until `is_stopped` returns true. The turns
     /// follow the clock, so an operator that has failed delays the others by its turn only.
+    ///
+    /// In version 3 of a peg, a second thread countersigns blocks meanwhile.
     pub fn work(&self, peers: &Peers, rounds: Rounds, is_stopped: impl Fn() -> bool) {
         *self.memory.peers.lock() = Some(peers.clone());
+        if !self.bitcoin.description().is_countersigned() {
+            return self.take_turns(peers, rounds, is_stopped);
+        }
+        thread::scope(|scope| {
+            // If one of the two threads panics, the other one ends too.
+            let turns = Arc::new(());
+            let watched = Arc::downgrade(&turns);
+            let votes = scope
+                .spawn(move || self.keep_countersigning(peers, || watched.strong_count() == 0));
+            self.take_turns(peers, rounds, || votes.is_finished() || is_stopped());
+        });
+    }
+
+    fn take_turns(&self, peers: &Peers, rounds: Rounds, is_stopped: impl Fn() -> bool) {
         let mut last = None;
         while !is_stopped() {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();

@@ -8,8 +8,9 @@
 //! | `GET /handovers` | anybody | the signed handovers that lead to the present deposit addresses |
 //! | `GET /metrics` | anybody | the status for Prometheus |
 //! | `GET /health` | anybody | status 200 while the process runs |
-//! | `GET /ready` | anybody | status 503 and the reason while the operator signs nothing |
+//! | `GET /ready` | anybody | status 503 and the reason while the operator signs nothing, or the chain stalls |
 //! | `POST /address-book` | operators | a page of deposit addresses and payments |
+//! | `POST /ballots` | operators | certificates, and the ballots for the next final block |
 //! | `POST /sweeps` | operators | signatures |
 //! | `POST /acceptances` | operators | a signature |
 //! | `POST /handovers` | operators | a signature |
@@ -45,11 +46,13 @@ use crate::{
     DepositAddress, Explanation, Notice, Operator,
     error::OperatorFailure,
     operator::{
+        gossip,
         sharing::{self, SignedPage},
         status::Status,
     },
     peer_refusal::Code,
     peers::{self, SIGNED, SignedAcceptance, SignedSweep},
+    voter::Gossip,
 };
 
 /// The most questions of users that run at once. The other threads stay free for signatures.
@@ -62,6 +65,8 @@ const READY_WITHIN: Duration = Duration::from_secs(5);
 enum Refused {
     #[error("only operators may ask this")]
     NotOperator,
+    #[error("this operator runs without version 3 of peg.toml")]
+    OlderRules,
     #[error("the body of the request is not the expected JSON: {0}")]
     Format(#[from] serde_json::Error),
     #[error(transparent)]
@@ -85,7 +90,7 @@ impl IntoResponse for Refused {
                 | OperatorFailure::Chain(_)
                 | OperatorFailure::Follow(_),
             ) => StatusCode::SERVICE_UNAVAILABLE,
-            Self::Operator(_) => StatusCode::CONFLICT,
+            Self::Operator(_) | Self::OlderRules => StatusCode::CONFLICT,
             Self::Task(_) => StatusCode::INTERNAL_SERVER_ERROR,
         };
         let mut body = json!(match &self {
@@ -108,6 +113,7 @@ pub fn routes(operator: Arc<Operator>) -> Router {
         .route("/ready", get(ready))
         .route("/addresses", post(address))
         .route(sharing::PATH, post(address_book))
+        .route(gossip::PATH, post(ballots))
         .route("/sweeps", post(sweep))
         .route("/acceptances", post(acceptance))
         .route("/handovers", get(proofs).post(handover))
@@ -173,7 +179,7 @@ async fn metrics(State(public): State<Public>) -> Result<Response, Refused> {
 
 async fn ready(State(public): State<Public>) -> Result<(StatusCode, String), Refused> {
     let reason = match timeout(READY_WITHIN, public.status()).await {
-        Ok(status) => status?.not_signing.clone(),
+        Ok(status) => status.map(|it| it.not_signing.clone().or_else(|| it.stalled.clone()))?,
         Err(_) => Some("the operator still reads blocks, or one of its nodes hangs".to_owned()),
     };
     Ok(match reason {
@@ -214,6 +220,23 @@ async fn address(
 
 async fn address_book(asked: Asked) -> Result<Json<SignedPage>, Refused> {
     answer(asked, Operator::colleagues, |operator, cursor| Ok(operator.signed_page(&cursor))).await
+}
+
+async fn ballots(asked: Asked) -> Result<Json<Gossip>, Refused> {
+    if !asked.0.bitcoin.description().is_countersigned() {
+        return Err(Refused::OlderRules);
+    }
+    let header = asked.2.get(SIGNED).and_then(|it| it.to_str().ok()?.split(' ').next());
+    let sender = header.unwrap_or_default().to_lowercase();
+    let voters = |it: &Operator| {
+        [&it.colleagues(), it.bitcoin.certificates.read().validators().keys()].concat()
+    };
+    answer(asked, voters, |operator, gossip: Gossip| {
+        let (mailbox, height) = (&operator.countersigner.mailbox, gossip.height);
+        mailbox.put(sender, gossip);
+        Ok(mailbox.state_after(height))
+    })
+    .await
 }
 
 async fn sweep(asked: Asked) -> Result<Json<SignedSweep>, Refused> {

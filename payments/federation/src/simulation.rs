@@ -4,13 +4,14 @@
 //! contract's bytecode. Bitcoin, block storage, disks and connections are models. An [`oracle`] judges each
 //! step. After the faults end, every deposit must be credited, and every coin withdrawn and paid once.
 //!
-//! `WARPLINE_PEG_SEEDS=0..10000` chooses the seeds. `WARPLINE_PEG_SEEDS=17` prints all events of one.
+//! One test runs versions 1 and 2 of a peg, and one version 3. `WARPLINE_PEG_SEEDS=0..10000` chooses the seeds. `WARPLINE_PEG_SEEDS=17` prints all events of one.
 //!
 //! The model has no Raft, no gas and no forged state. A new leader is a follower that restarts as the maker.
 
 mod bitcoin_network;
 mod censorship;
 mod faults;
+mod finality;
 mod hostile;
 mod journal;
 mod ledger;
@@ -102,7 +103,12 @@ fn run(world: &mut World) -> Result<(), Violation> {
     (0..CALM_STEPS).try_for_each(|_| world.step())?;
     (0..MACHINES).for_each(|at| world.back_up(at));
     // Few kinds of faults in a run meet each other more often than all kinds would (swarm testing).
-    let mut faults = Fault::all();
+    let mut faults = Fault::all(world.setup.version);
+    if world.setup.version == 3 && world.options.description.version() == 2 {
+        world.options.description = world.options.description.clone().with_version_3(None).unwrap();
+        world.journal.add("work moves to version 3", 1);
+        world.restart_all();
+    }
     faults.retain(|it| world.dice.random_ratio(if *it == Fault::HostileMaker { 2 } else { 1 }, 4));
     let upgrade_at = world.dice.random_range(0..FAULTY_STEPS);
     world.is_lossy = true;
@@ -116,7 +122,10 @@ fn run(world: &mut World) -> Result<(), Violation> {
         if faults.contains(&Fault::Replacement) && world.dice.random_ratio(1, 8) {
             world.inject(Fault::Replacement);
         }
-        if world.names_replaced_block(world.maker) && world.dice.random_ratio(1, 3) {
+        if world.setup.version < 3
+            && world.names_replaced_block(world.maker)
+            && world.dice.random_ratio(1, 3)
+        {
             if world.dice.random() {
                 world.inject(Fault::WrongHeight);
             } else {
@@ -139,6 +148,11 @@ fn count_work(world: &mut World) {
     let (bitcoin, head) = (world.bitcoin.lock(), &world.nodes[world.maker].disk.head);
     let cancelled = head.state.requests.iter().filter(|it| it.status == Status::Cancelled);
     let needs_people = world.journal.counts.keys().any(|it| it.starts_with("procedure"));
+    let is_simple = |it: &str| it.ends_with("AppointMaker") || it.ends_with("NewSequencer");
+    let needs_more =
+        world.journal.counts.keys().any(|it| it.starts_with("procedure") && !is_simple(it));
+    let certificates =
+        world.nodes[world.maker].follower.as_ref().unwrap().certificates.read().after(0).to_vec();
     let receipts = || world.oracle.blocks.values().flat_map(|it| &it.receipts);
     let reused = receipts()
         .filter(|it| it.accepted.iter().any(|request| !it.transaction.approves.contains(request)));
@@ -159,6 +173,19 @@ fn count_work(world: &mut World) {
         ),
         ("work forced withdrawals", head.state.nonces.values().sum::<u64>().try_into().unwrap()),
         ("work upgrades", head.branch().filter(|it| it.upgrades).count()),
+        (
+            "work sweeps that pass over a withdrawal",
+            bitcoin.sweeps().iter().filter(|it| it.has_names()).count(),
+        ),
+        (
+            "work certified reorganisations",
+            certificates.iter().filter(|it| it.decision.reorg.is_some()).count(),
+        ),
+        (
+            "work certified handovers",
+            certificates.iter().filter(|it| it.decision.validators.is_some()).count(),
+        ),
+        ("seeds that need more than a restart or a new sequencer", needs_more.into()),
         ("seeds with named makers", world.setup.names_makers.into()),
         ("seeds with operators on the maker's node", world.setup.trusts_maker.into()),
         ("seeds without a procedure", (!needs_people).into()),
@@ -170,17 +197,17 @@ fn count_work(world: &mut World) {
 
 /// Runs one seed. The verdict is `None` after a panic.
 fn simulate(
-    seed: u64,
+    (version, seed): (u32, u64),
     bug: Option<Bug>,
     keeps_text: bool,
 ) -> (Option<Result<(), Violation>>, Journal) {
     let journal = Journal { lines: keeps_text.then(Vec::new), ..Journal::default() };
-    let mut world = World::new(seed, bug, journal);
+    let mut world = World::new(version, seed, bug, journal);
     (catch_unwind(AssertUnwindSafe(|| run(&mut world))).ok(), world.journal)
 }
 
-fn chosen_seeds() -> Range<u64> {
-    let Ok(text) = env::var(SEEDS) else { return QUICK_SEEDS };
+fn chosen_seeds(quick: Range<u64>) -> Range<u64> {
+    let Ok(text) = env::var(SEEDS) else { return quick };
     let number = |it: &str| it.parse::<u64>().expect("a seed, or a range such as 0..10000");
     match text.split_once("..") {
         Some((first, end)) => number(first)..number(end),
@@ -190,11 +217,29 @@ fn chosen_seeds() -> Range<u64> {
 
 #[test]
 fn no_satoshi_is_made_or_lost() {
-    let seeds = chosen_seeds();
+    run_seeds(2, QUICK_SEEDS, EXPECTED);
+}
+
+#[test]
+fn no_final_block_is_lost() {
+    let expected = [
+        "voter Behind",
+        "voter Future",
+        "work certified handovers",
+        "work certified reorganisations",
+        "work moves to version 3",
+        "work sweeps that pass over a withdrawal",
+    ];
+    run_seeds(3, 0..60, &expected);
+}
+
+/// The `quick` seeds must show all faults, all attacks and the `events`.
+fn run_seeds(version: u32, quick: Range<u64>, events: &[&str]) {
+    let seeds = chosen_seeds(quick.clone());
     assert!(!seeds.is_empty(), "{SEEDS} names no seed");
     let (mut total, mut failed) = (Journal::default(), Vec::new());
     for seed in seeds.clone() {
-        let (verdict, journal) = simulate(seed, None, seeds == (seed..seed + 1));
+        let (verdict, journal) = simulate((version, seed), None, seeds == (seed..seed + 1));
         journal.lines.iter().flatten().for_each(|line| println!("{line}"));
         journal.counts.iter().for_each(|(name, count)| total.add(name, *count));
         if journal.counts.contains_key("procedure ImportLastCopy") {
@@ -208,11 +253,11 @@ fn no_satoshi_is_made_or_lost() {
     println!("seeds {seeds:?}");
     total.counts.iter().for_each(|(name, count)| println!("{count:>9} {name}"));
     assert!(failed.is_empty(), "these seeds fail: {failed:?}");
-    if seeds.start == QUICK_SEEDS.start && seeds.end >= QUICK_SEEDS.end {
+    if seeds.start == quick.start && seeds.end >= quick.end {
         let mut expected = Journal::default();
-        Fault::all().iter().for_each(|it| expected.count("fault", 0, it));
+        Fault::all(version).iter().for_each(|it| expected.count("fault", 0, it));
         Attack::ALL.iter().for_each(|it| expected.count("attack", 0, it));
-        EXPECTED.iter().for_each(|name| expected.add(name, 1));
+        events.iter().for_each(|name| expected.add(name, 1));
         total.counts.retain(|_, count| *count > 0);
         expected.counts.retain(|name, _| !total.counts.keys().any(|it| it.starts_with(name)));
         assert!(expected.counts.is_empty(), "no seed has {:?}", expected.counts.keys());
@@ -221,17 +266,17 @@ fn no_satoshi_is_made_or_lost() {
 
 #[test]
 fn a_seed_always_gives_the_same_events() {
-    for seed in 0..3 {
-        assert_eq!(simulate(seed, None, true), simulate(seed, None, true), "seed {seed}");
+    for seed in [(2, 0), (2, 1), (2, 2), (3, 0)] {
+        assert_eq!(simulate(seed, None, true), simulate(seed, None, true), "seed {seed:?}");
     }
 }
 
 /// Checks that one of the quick seeds shows the violation with the bug, and none without it.
 fn assert_found(bug: Bug, violation: Violation) {
-    let finds = |seed: &u64| simulate(*seed, Some(bug), false).0 == Some(Err(violation));
+    let finds = |seed: &u64| simulate((2, *seed), Some(bug), false).0 == Some(Err(violation));
     let seed = QUICK_SEEDS.into_iter().find(finds).expect("a seed finds the bug");
     println!("seed {seed} finds {bug:?}");
-    assert_eq!(simulate(seed, None, false).0, Some(Ok(())));
+    assert_eq!(simulate((2, seed), None, false).0, Some(Ok(())));
 }
 
 #[test]
@@ -256,7 +301,7 @@ fn the_oracle_finds_that_a_follower_ignores_a_deadline() {
 
 #[test]
 fn the_oracle_finds_thefts_with_the_keys_of_the_operators() {
-    let mut world = World::new(0, None, Journal::default());
+    let mut world = World::new(2, 0, None, Journal::default());
     run(&mut world).unwrap();
     let operator = world.signers[0].operator.clone().unwrap();
     let (cover, honest) = (operator.cover().unwrap(), world.bitcoin.lock().clone());

@@ -10,7 +10,7 @@
 //! The first row alone keeps a withdrawal from being paid twice, and it needs no file.
 
 mod checkpoint;
-mod identity;
+pub(crate) mod identity;
 pub(crate) mod record;
 pub(crate) mod trail;
 
@@ -25,11 +25,12 @@ use warpline_peg::{Anchor, Peg, Refusal, Treasury};
 
 use crate::{
     OperatorError,
-    chain::ChainNode,
+    chain::{ChainNode, source::ChainSource as _},
     cover::{Cover, WriteOff, sum},
     error::OperatorFailure,
     fault::ChainFault,
     follower::Follower,
+    paid::Paid,
     verifier::{
         checkpoint::{Checkpoint, check_known},
         identity::Identity,
@@ -62,6 +63,11 @@ pub fn verify_chain(
 ) -> Result<Cover, OperatorError> {
     let verifier = Verifier { write_off, reads_all_blocks: true, ..Verifier::default() };
     loop {
+        if bitcoin.description().is_countersigned() {
+            bitcoin
+                .certify(&node.certificates(0)?)
+                .map_err(|it| OperatorFailure::Fault(it.into()))?;
+        }
         let result = verifier.verify(Nodes { bitcoin, chain: node }, None);
         match result.as_ref().err().and_then(OperatorFailure::fault) {
             Some(ChainFault::Verifying { verified, head }) => progress(*verified, *head),
@@ -95,6 +101,9 @@ pub(crate) struct Verified {
     pub(crate) identity: Identity,
     /// The operators that hold the treasury of `cover`.
     pub(crate) peg: Arc<Peg>,
+    pub(crate) paid: Paid,
+    /// The number of confirmed bitcoin blocks after the one that the block names.
+    pub(crate) lag: u32,
     /// The height of the newest bitcoin block.
     pub(crate) height: u32,
     /// Why the treasury no longer holds the bitcoin of the chain.
@@ -105,6 +114,7 @@ pub(crate) struct Verified {
 struct Sweeps {
     height: u32,
     treasury: Treasury,
+    paid: Paid,
     peg: Arc<Peg>,
     credited: Amount,
     gone: Option<String>,
@@ -119,6 +129,7 @@ impl Sweeps {
         let mut sweeps = Self {
             height: history.next_height().saturating_sub(1),
             treasury: history.treasury(),
+            paid: history.paid_at(u32::MAX),
             peg: Arc::clone(history.peg()),
             credited: history.credited(),
             gone: history.gone().map(str::to_owned),
@@ -220,7 +231,9 @@ impl Verifier {
         let allowed = sweeps.floor().max(head.block.saturating_sub(MAX_ANCHOR_AGE))..=head.block;
         let number = if allowed.contains(&at.block) { at.block } else { head.block };
         let followed = self.follow(&mut state, nodes, &sweeps, &head, number);
-        if let Err(OperatorFailure::Replaced { .. }) = followed {
+        if let Err(OperatorFailure::Replaced { .. }) = followed
+            && !nodes.bitcoin.description().is_countersigned()
+        {
             nodes.bitcoin.report_replaced(head.block, |number| {
                 Ok::<_, OperatorFailure>(
                     nodes.chain.block(number)?.ok_or(ChainFault::Broken(number))?.up_to(),
@@ -238,7 +251,16 @@ impl Verifier {
         drop(state);
         let cover = self.cover(nodes, &sweeps, &checkpoint)?;
         check_overdue(nodes, &checkpoint, identity)?;
-        Ok(Verified { cover, identity, peg: sweeps.peg, height: sweeps.height, gone: sweeps.gone })
+        let lag = nodes.bitcoin.history().lag(checkpoint.up_to);
+        Ok(Verified {
+            cover,
+            identity,
+            paid: sweeps.paid,
+            lag,
+            peg: sweeps.peg,
+            height: sweeps.height,
+            gone: sweeps.gone,
+        })
     }
 
     /// Extends the trail to `head`, with a checkpoint for the block `number`, and records what is final.
@@ -311,13 +333,13 @@ impl Verifier {
         let due =
             sweeps.credited.checked_sub(backed).ok_or(ChainFault::Unconfirmed(block.block))?;
         let (accepted_requests, requests) = nodes.chain.lengths(&block)?;
-        if accepted_requests < treasury.paid {
+        if accepted_requests < sweeps.paid.end {
             return Err(
                 ChainFault::Overpaid { paid: treasury.paid, accepted: accepted_requests }.into()
             );
         }
         let accepted = nodes.chain.accepted(accepted_requests, 0, &block)?.before;
-        let paid = nodes.chain.accepted(treasury.paid, 0, &block)?.before;
+        let paid = nodes.chain.paid_sum(&sweeps.paid, &block)?;
         if paid > accepted {
             return Err(ChainFault::Inconsistent.into());
         }

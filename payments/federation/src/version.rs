@@ -15,8 +15,8 @@ use serde::{Deserialize, de::DeserializeOwned};
 use warpline_format::Newer;
 use warpline_limits::{FileLimit, parse_toml};
 
-/// The newest format of the history. Version 2 has handovers.
-pub(crate) const HISTORY_VERSION: u32 = 2;
+/// The newest format of the history. Version 2 has handovers, and version 3 sweeps that name their peg-outs.
+pub(crate) const HISTORY_VERSION: u32 = 3;
 /// The newest format of the addresses.
 pub(crate) const ADDRESSES_VERSION: u32 = 1;
 

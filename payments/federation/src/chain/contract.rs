@@ -4,53 +4,17 @@
 //! that a node has given to it.
 
 use alloy_primitives::{B256, keccak256};
-use alloy_sol_types::{SolValue as _, sol};
+use alloy_sol_types::SolValue as _;
 use bitcoin::{Amount, ScriptBuf};
 use warpline_chain::PEG_ADDRESS;
+pub(crate) use warpline_coin::peg::*;
 use warpline_peg::PegOut;
 
-sol! {
-    #[derive(Debug, PartialEq, Eq)]
-    enum State { None, Open, Accepted, Cancelled }
-
-    #[derive(Debug)]
-    struct Request {
-        address sender;
-        uint64 amount;
-        State state;
-        uint64 maxFee;
-        bytes script;
-    }
-
-    function withdraw(bytes script, uint64 maxFee) returns (uint256 id);
-    function cancel(uint256 id);
-    function accept(uint64[] ids, bytes[] signatures);
-    function accepted(uint256 position, uint256 count) returns (uint64 before, Request[] found);
-    function digest(uint256 position, uint64[] ids) returns (bytes32 message);
-    function digestInputs(uint64[] ids) returns (bytes32 running, uint64 total, bytes32[] found);
-    function lengths() returns (uint256 acceptedRequests, uint256 allRequests);
-    function requestsFrom(uint256 id, uint256 count) returns (Request[] found);
-
-    event Accepted(uint256 indexed id, uint256 position);
-
-    #[derive(Debug)]
-    interface Errors {
-        error NotWholeSatoshis();
-        error NoAddress();
-        error TooSmall(uint256 smallest);
-        error TooLarge(uint256 largest);
-        error NotOpen();
-        error NotSender();
-    }
-}
-
-impl Request {
-    pub(crate) fn peg_out(&self) -> PegOut {
-        PegOut {
-            script: ScriptBuf::from_bytes(self.script.to_vec()),
-            amount: Amount::from_sat(self.amount),
-            max_fee: Amount::from_sat(self.maxFee),
-        }
+pub(crate) fn peg_out(request: &Request) -> PegOut {
+    PegOut {
+        script: ScriptBuf::from_bytes(request.script.to_vec()),
+        amount: Amount::from_sat(request.amount),
+        max_fee: Amount::from_sat(request.maxFee),
     }
 }
 

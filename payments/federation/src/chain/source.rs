@@ -9,12 +9,30 @@ use alloy_sol_types::SolCall;
 use bitcoin::Amount;
 use serde::Deserialize;
 use warpline_coin::ChainNodeError;
-use warpline_peg::{Anchor, PegOut};
+use warpline_peg::{Anchor, MAX_PEG_OUTS, PegOut};
 use warpline_primitives::Key;
 
-use crate::chain::contract::{
-    Request, State, acceptCall, acceptedCall, lengthsCall, requestsFromCall,
+use crate::{
+    certificate::Certificate,
+    chain::contract::{
+        Request, State, acceptCall, acceptedCall, lengthsCall, peg_out, requestsFromCall,
+    },
+    paid::Paid,
 };
+
+/// A block that a node has executed and stored, and what is final there.
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub(crate) struct Candidate {
+    /// It is the final block, or descends from it.
+    pub(crate) candidate: Anchor,
+    pub(crate) timestamp: u64,
+    pub(crate) finalized: Anchor,
+    /// The bitcoin block that the final block names.
+    pub(crate) bitcoin_block: B256,
+    /// The height of the node's last certificate.
+    pub(crate) height: u64,
+}
 
 /// A block without its transactions.
 #[derive(Clone, Debug, Deserialize)]
@@ -53,6 +71,20 @@ pub(crate) trait ChainSource: fmt::Debug + Send + Sync {
 
     /// The block with the tag `finalized`.
     fn newest(&self) -> Result<Anchor, ChainNodeError>;
+
+    /// The newest stored block, at most with the number `last`. Only a chain of version 3 has this method and the next two.
+    fn candidate(&self, _last: Option<u64>) -> Result<Candidate, ChainNodeError> {
+        Err(ChainNodeError::Format("eth_getCandidate"))
+    }
+
+    /// The node's certificates after a height.
+    fn certificates(&self, _after: u64) -> Result<Vec<Certificate>, ChainNodeError> {
+        Ok(Vec::new())
+    }
+
+    fn send_certificates(&self, _: &[Certificate]) -> Result<(), ChainNodeError> {
+        Err(ChainNodeError::Format("eth_sendCertificates"))
+    }
 
     /// Gives a lagging node a moment to get the block with this number. The block may still be missing then.
     fn await_block(&self, _number: u64) -> Result<(), ChainNodeError> {
@@ -120,8 +152,39 @@ impl dyn ChainSource + '_ {
     ) -> Result<Accepted, ChainNodeError> {
         let call = acceptedCall { position: U256::from(position), count: U256::from(count) };
         let accepted = self.view(&call, at)?;
-        let peg_outs = accepted.found.iter().map(Request::peg_out).collect();
+        let peg_outs = accepted.found.iter().map(peg_out).collect();
         Ok(Accepted { before: Amount::from_sat(accepted.before), peg_outs })
+    }
+
+    /// The oldest accepted peg-outs that are not `paid`, with their positions.
+    pub(crate) fn unpaid(
+        &self,
+        paid: &Paid,
+        at: &Anchor,
+    ) -> Result<Vec<(u64, PegOut)>, ChainNodeError> {
+        let rest = self.accepted(paid.end, MAX_PEG_OUTS - paid.deferred.len(), at)?.peg_outs;
+        Ok(paid.unpaid().zip(self.deferred(paid, at)?.into_iter().chain(rest)).collect())
+    }
+
+    /// The sum of the `paid` peg-outs.
+    pub(crate) fn paid_sum(&self, paid: &Paid, at: &Anchor) -> Result<Amount, ChainNodeError> {
+        let all = self.accepted(paid.end, 0, at)?.before;
+        self.deferred(paid, at)?
+            .iter()
+            .try_fold(all, |sum, it| sum.checked_sub(it.amount))
+            .ok_or(ChainNodeError::Format("eth_call"))
+    }
+
+    fn deferred(&self, paid: &Paid, at: &Anchor) -> Result<Vec<PegOut>, ChainNodeError> {
+        let mut found = Vec::new();
+        for run in paid.deferred.chunk_by(|a, b| a + 1 == *b) {
+            found.extend(self.accepted(run[0], run.len(), at)?.peg_outs);
+        }
+        if found.len() == paid.deferred.len() {
+            Ok(found)
+        } else {
+            Err(ChainNodeError::Format("eth_call"))
+        }
     }
 
     /// The number of accepted requests, and the number of all.
@@ -139,7 +202,7 @@ impl dyn ChainSource + '_ {
     ) -> Result<Vec<Option<PegOut>>, ChainNodeError> {
         let call = requestsFromCall { id: U256::from(id), count: U256::from(count) };
         let requests = self.view(&call, at)?;
-        let open = |it: &Request| (it.state == State::Open).then(|| it.peg_out());
+        let open = |it: &Request| (it.state == State::Open).then(|| peg_out(it));
         Ok(requests.iter().map(open).collect())
     }
 

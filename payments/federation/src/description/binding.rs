@@ -19,6 +19,8 @@ struct Record {
     custody: B256,
     upgrade: Option<Upgrade>,
     makers: Vec<Epoch>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    is_countersigned: bool,
 }
 
 impl Description {
@@ -63,11 +65,15 @@ impl Description {
         }
     }
 
-    /// Does [`check_chain`](Self::check_chain) at the latest block of a node.
+    /// Does [`check_chain`](Self::check_chain) at the latest block of a node. From version 3 on, the connection
+    /// then caps its fees and waits for final blocks, whatever the node says.
     ///
     /// # Errors
     /// The errors of [`check_chain`](Self::check_chain).
     pub fn check_node(&self, node: &ChainNode) -> Result<Option<B256>, DescriptionError> {
+        if self.is_countersigned() {
+            node.expect_certificates();
+        }
         self.check_chain(&Remote::new(node).map_err(|it| DescriptionError::Unreadable(it.into()))?)
     }
 
@@ -83,7 +89,12 @@ impl Description {
             self.check_record(&record, chain.head())?;
         }
         let (custody, makers) = (self.custody_id(), self.epochs().to_vec());
-        Ok(serde_json::to_string(&Record { custody, upgrade: self.upgrade(), makers })?)
+        Ok(serde_json::to_string(&Record {
+            custody,
+            upgrade: self.upgrade(),
+            makers,
+            is_countersigned: self.is_countersigned(),
+        })?)
     }
 
     fn check_record(&self, record: &Record, head: u64) -> Result<(), DescriptionError> {
@@ -97,6 +108,9 @@ impl Description {
         }
         if record.upgrade.is_some() && self.upgrade().is_none() {
             return Err(DescriptionError::Stale("[upgrade]"));
+        }
+        if record.is_countersigned && !self.is_countersigned() {
+            return Err(DescriptionError::Downgrade);
         }
         let (old, new) = (record.makers.as_slice(), self.epochs());
         if new.len() < old.len() && old.starts_with(new) {

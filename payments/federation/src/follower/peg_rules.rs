@@ -4,6 +4,8 @@ use alloy_consensus::Header;
 use alloy_eips::BlockNumHash;
 use alloy_primitives::{B256, B512};
 use bitcoin::secp256k1::Message;
+use serde::Deserialize as _;
+use serde_json::{Value, json};
 use warpline_chain::{
     ContractUpgrade, CreditError, CreditSource, Credits, Forced, PegError, PegRules, PeggedChain,
 };
@@ -62,6 +64,23 @@ impl PegRules for Follower {
     fn last_anchor(&self) -> Option<BlockNumHash> {
         let anchor = self.unrefuted_history()?.last_anchor()?;
         Some(BlockNumHash::new(anchor.block, anchor.hash.into()))
+    }
+
+    fn is_countersigned(&self) -> bool {
+        self.description().is_countersigned()
+    }
+
+    fn decided(&self) -> Option<(u64, BlockNumHash)> {
+        let known = self.certificates.read();
+        known.finalized().map(|it| (known.height(), BlockNumHash::new(it.block, it.hash.into())))
+    }
+
+    fn certificates(&self, after: u64) -> Value {
+        json!(self.certificates.read().after(after))
+    }
+
+    fn add_certificates(&self, certificates: &Value) -> Result<(), PegError> {
+        Ok(self.certify(&Vec::deserialize(certificates)?)?)
     }
 
     fn needs_signature(&self, number: u64) -> bool {

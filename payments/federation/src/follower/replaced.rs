@@ -121,7 +121,7 @@ impl Follower {
 
 /// The bitcoin blocks that the chain names, oldest first, each with the first number that names it. The search
 /// goes back from `head` while `is_wanted` holds. Hundreds of blocks in a row name the same one, so it gallops.
-fn named_blocks<E>(
+pub(crate) fn named_blocks<E>(
     head: u64,
     mut up_to_of: impl FnMut(u64) -> Result<B256, E>,
     is_wanted: impl Fn(B256) -> bool,

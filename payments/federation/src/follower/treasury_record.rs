@@ -20,6 +20,8 @@ pub struct TreasuryRecord {
     pub anchor: Option<Anchor>,
     /// All swept deposits, oldest first.
     pub credits: Vec<Credit>,
+    /// The positions of the accepted withdrawals that sweeps have passed over, and not paid since.
+    pub deferred: Vec<u64>,
 }
 
 impl Follower {
@@ -33,6 +35,7 @@ impl Follower {
             spent: history.gone().map(str::to_owned),
             anchor: history.last_anchor(),
             credits: history.settlements().flat_map(|(_, it)| &it.credits).copied().collect(),
+            deferred: history.paid_at(u32::MAX).deferred,
         }
     }
 }

@@ -24,7 +24,7 @@ use crate::{
 pub(crate) struct BlockChanges {
     pub(crate) height: u32,
     pub(crate) hash: BlockHash,
-    /// The format version, in the lines that a program without handovers would misread.
+    /// The format version, in the lines that an older program would misread.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) version: Option<u32>,
     /// The custody id of the peg, in the first block and in those with sweeps. Release 420feae omits it.
@@ -49,13 +49,18 @@ impl BlockChanges {
     }
 
     pub(super) fn set_version(&mut self) {
-        let is_plain = |it: &Swept| matches!(it, Swept::Sweep { handover: None, .. });
-        self.version = (!self.sweeps.iter().all(is_plain)).then_some(HISTORY_VERSION);
+        let version = |it: &Swept| match it {
+            Swept::Sweep { named, .. } if !named.is_empty() => Some(HISTORY_VERSION),
+            Swept::Sweep { handover: None, .. } => None,
+            _ => Some(2),
+        };
+        self.version = self.sweeps.iter().filter_map(version).max();
     }
 }
 
 /// How the treasury was spent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[expect(clippy::large_enum_variant, reason = "the small variant occurs once in a history")]
 pub(crate) enum Swept {
     /// By the operators, in agreement with the rules.
     Sweep {
@@ -64,6 +69,9 @@ pub(crate) enum Swept {
         spent: Vec<OutPoint>,
         #[serde(default, skip_serializing_if = "Option::is_none")]
         handover: Option<HandoverProof>,
+        /// The paid positions of the queue, unless they are the oldest unpaid ones.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        named: Vec<u64>,
     },
     /// Against the rules, for the given reason. The treasury no longer has the bitcoin of the chain.
     Gone(String),

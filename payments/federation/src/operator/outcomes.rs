@@ -2,6 +2,7 @@
 
 use alloy_primitives::{B256, U256, keccak256};
 use bitcoin::OutPoint;
+use warpline_chain::peg_contract::QUEUE;
 use warpline_peg::{Anchor, Terms};
 
 use crate::{
@@ -10,8 +11,6 @@ use crate::{
     error::OperatorFailure,
 };
 
-/// The storage slot of `queue` in both versions of `Peg.sol`. No function returns its entries.
-const QUEUE_SLOT: u8 = 3;
 /// The numbers of requests that share one slot of the queue.
 const IDS_PER_SLOT: u64 = 4;
 /// The most slots that one question reads.
@@ -49,25 +48,18 @@ impl Operator {
             let outcome = "is accepted, and too old for a search: look for the payment at its bitcoin address";
             return Ok(closed(id, "accepted", outcome));
         };
-        let (mut paid_before, mut found) = (0, None);
-        for (height, sweep) in self.bitcoin.history().settlements() {
-            if sweep.treasury.paid > position {
-                found = Some((height, sweep.treasury.outpoint.txid));
-                break;
-            }
-            paid_before = sweep.treasury.paid;
-        }
-        let Some((height, txid)) = found else {
-            return Ok(closed(
-                id,
-                "accepted",
-                "is accepted, and no bitcoin block has its payment yet",
-            ));
+        let Some((height, payment @ OutPoint { txid, .. })) =
+            self.bitcoin.history().payment(position)
+        else {
+            let outcome = match position < self.bitcoin.history().paid_at(u32::MAX).end {
+                true => {
+                    "is accepted, but its fee is too low now: it is paid when fees fall, or when the reserve can add the rest"
+                }
+                false => "is accepted, and no bitcoin block has its payment yet",
+            };
+            return Ok(closed(id, "accepted", outcome));
         };
-        // The payments follow the treasury and the anchor.
-        let vout = u32::try_from(position - paid_before + 2).unwrap_or(u32::MAX);
-        let output =
-            self.bitcoin.node().unspent(&[OutPoint::new(txid, vout)]).unwrap_or_default().pop();
+        let output = self.bitcoin.node().unspent(&[payment]).unwrap_or_default().pop();
         let output = output.flatten().filter(|(it, _)| it.script_pubkey.as_bytes() == script);
         let outcome = format!("is paid by the bitcoin transaction {txid} in block {height}");
         let received_sat = output.map(|(it, _)| it.value.to_sat());
@@ -77,7 +69,7 @@ impl Operator {
     /// The position of a request in the queue, if it is among the newest.
     fn position_of(&self, id: u64, at: &Anchor) -> Result<Option<u64>, OperatorFailure> {
         let (length, _) = self.chain.lengths(at)?;
-        let first = U256::from_be_bytes(keccak256(B256::with_last_byte(QUEUE_SLOT)).0);
+        let first = U256::from_be_bytes(keccak256(B256::from(QUEUE)).0);
         for slot in (0..length.div_ceil(IDS_PER_SLOT)).rev().take(SEARCH_SLOTS) {
             let ids = self.chain.slot(first + U256::from(slot), at)?.into_limbs();
             let found = (slot * IDS_PER_SLOT..length).zip(ids).find(|(_, it)| *it == id);

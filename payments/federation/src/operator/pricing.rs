@@ -6,7 +6,7 @@ use crate::{Operator, error::OperatorFailure, operator::Situation};
 
 impl Operator {
     /// The policy for requests, which does not depend on the mempool.
-    pub(crate) fn policy<'a>(&'a self, Situation { peg, facts }: &'a Situation) -> Policy<'a> {
+    pub(crate) fn policy<'a>(&'a self, Situation { peg, facts, .. }: &'a Situation) -> Policy<'a> {
         let mut policy = Policy::new(peg, facts, &self.limits);
         let history = self.bitcoin.history();
         policy.blocks_since_sweep = facts.height.saturating_sub(history.last_sweep());

@@ -58,6 +58,8 @@ pub(crate) struct Status {
     pub(crate) not_signing: Option<String>,
     /// Whether the cause is the treasury or the chain, rather than a node that is away or behind.
     pub(crate) is_stopped: bool,
+    /// Why payments on a chain of version 3 do not become final, or deposits are not swept.
+    pub(crate) stalled: Option<String>,
     /// The number of this operator's consecutive turns in which a proposal has failed.
     pub(crate) failed_turns: u64,
     /// Why the last turn has failed.
@@ -112,9 +114,11 @@ pub(crate) struct Limits {
 
 impl Operator {
     pub(crate) fn status(&self) -> Status {
-        let cover = self.cover();
+        let verified = self.verifier.verify(self.nodes(), None);
         let mut status = self.stored_status();
-        let checked = cover.and_then(|cover| {
+        let checked = verified.and_then(|verified| {
+            let cover = verified.cover;
+            status.stalled = status.stalled.take().or_else(|| self.stopped(&verified));
             status.add(&cover);
             cover.check()?;
             status.quote = Some(self.try_quote()?);
@@ -147,7 +151,8 @@ impl Operator {
         let (accepted, requests) = self.chain.lengths(&at).ok()?;
         status.requests = Some(requests);
         status.waiting_peg_outs = accepted.checked_sub(status.treasury.paid);
-        let paid = self.chain.accepted(status.treasury.paid, 0, &at).ok()?.before;
+        let paid = self.bitcoin.history().paid_at(u32::MAX);
+        let paid = self.chain.paid_sum(&paid, &at).ok()?;
         status.owed = self.bitcoin.history().credited().checked_sub(paid).map(Amount::to_sat);
         Some(())
     }
@@ -210,6 +215,7 @@ impl Operator {
             gone: history.gone().map(str::to_owned),
             not_signing: None,
             is_stopped: false,
+            stalled: self.countersigner.stalled.lock().clone(),
             failed_turns,
             turn_failure,
         }

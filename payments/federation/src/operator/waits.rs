@@ -203,6 +203,9 @@ impl Operator {
 
     pub(crate) fn try_why_deposit_waits(&self, deposit: &PegIn) -> Result<Wait, OperatorFailure> {
         let facts = self.facts(&self.newest()?, &[*deposit])?;
+        if let Some(rule) = facts.stopped.clone().filter(|_| !deposit.is_refill()) {
+            return Ok(Wait::Other { rule });
+        }
         Ok(match self.policy(&facts).check_peg_in(deposit) {
             Ok(()) => Wait::Turn,
             Err(Refusal::NoSuchPegIn(_)) => Wait::Unconfirmed,

@@ -11,6 +11,7 @@ pub(crate) fn render(status: &Status) -> String {
     [
         gauge("is_signing", "1 if all checks pass", Some(status.not_signing.is_none())),
         gauge("is_stopped", "1 if the treasury or the chain is wrong", Some(status.is_stopped)),
+        gauge("is_stalled", "1 if blocks do not become final", Some(status.stalled.is_some())),
         gauge("failed_turns", "Consecutive turns that have failed", Some(status.failed_turns)),
         gauge("bitcoin_block", "The newest bitcoin block read", Some(status.bitcoin_block)),
         gauge("chain_block", "The newest block of the chain", status.chain_block),

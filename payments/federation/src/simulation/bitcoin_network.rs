@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use alloy_primitives::B256;
 use bitcoin::{
     Amount, Block, BlockHash, CompactTarget, FeeRate, Network, OutPoint, ScriptBuf, Transaction,
-    TxIn, TxMerkleNode, TxOut, Txid,
+    TxIn, TxMerkleNode, TxOut, Txid, Weight,
     absolute::LockTime,
     block::{self, Header},
     hashes::Hash as _,
@@ -36,7 +36,12 @@ impl Payment {
 
     /// A handover has a longer anchor.
     pub(super) fn is_handover(&self) -> bool {
-        self.is_sweep() && self.transaction.output[1].script_pubkey.len() > 50
+        self.is_sweep() && self.transaction.output[1].script_pubkey.len() == 71
+    }
+
+    /// Whether the anchor names the paid withdrawals.
+    pub(super) fn has_names(&self) -> bool {
+        self.is_sweep() && self.transaction.output[1].script_pubkey.len() == 74
     }
 
     /// Whether the scripts of the inputs name different operators.
@@ -93,6 +98,8 @@ pub(super) struct Bitcoin {
     /// Whether the next sweep reaches no mempool.
     pub(super) withholds: bool,
     pub(super) replacements: u64,
+    /// Whether a receiver spends each waiting payment in the largest possible child, at the sweep's own rate.
+    pub(super) pins: bool,
     /// Makes blocks and payments unique.
     serial: u32,
 }
@@ -109,6 +116,7 @@ impl Bitcoin {
             fee_rate: Self::LOW_FEE_RATE,
             withholds: false,
             replacements: 0,
+            pins: false,
             serial: 0,
         };
         network.mine();
@@ -233,6 +241,17 @@ impl Bitcoin {
         Ok(Payment { id: transaction.compute_txid(), transaction: transaction.clone(), spent, fee })
     }
 
+    /// The fee and the weight of a waiting sweep with its child.
+    fn package(&self, sweep: &Payment) -> (Amount, Weight) {
+        let own = sweep.transaction.weight();
+        let child = match sweep.transaction.version {
+            _ if !self.pins || sweep.transaction.output.len() < 3 => 0,
+            Version(3) => 4_000,
+            _ => 400_000,
+        };
+        (sweep.fee * (own.to_wu() + child) / own.to_wu(), own + Weight::from_wu(child))
+    }
+
     fn broadcast(&mut self, sweep: Payment) -> Answer<Txid> {
         let (id, sweep) = (sweep.id, Arc::new(sweep));
         self.signed.push(Arc::clone(&sweep));
@@ -243,7 +262,7 @@ impl Bitcoin {
             return Ok(id);
         }
         let replaced = self.mempool.iter().filter(|(it, _)| it.conflicts_with(&sweep));
-        let replaced: Amount = replaced.map(|(it, _)| it.fee).sum();
+        let replaced: Amount = replaced.map(|(it, _)| self.package(it).0).sum();
         // BIP 125, rules 3 and 4.
         if sweep.fee < replaced + Amount::from_sat(sweep.transaction.vsize() as u64) {
             return Err(refused(-26, "insufficient fee"));
@@ -339,7 +358,9 @@ impl BitcoinSource for Bitcoind {
     fn mempool_spender(&self, output: OutPoint) -> Answer<Option<MempoolEntry>> {
         self.read(|it| {
             let (sweep, height) = it.mempool.iter().find(|(it, _)| it.spends(output))?;
-            Some(MempoolEntry::new(sweep.transaction.clone(), sweep.fee, *height))
+            let mut entry = MempoolEntry::new(sweep.transaction.clone(), sweep.fee, *height);
+            (entry.descendant_fee, entry.descendant_weight) = it.package(sweep);
+            Some(entry)
         })
     }
 

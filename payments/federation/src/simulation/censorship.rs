@@ -110,7 +110,12 @@ impl World {
     /// Judges the blocks that an honest node has taken or made. Those up to an anchor are the signers' matter.
     pub(super) fn check_deadlines(&self, blocks: &[Arc<Block>]) -> Result<(), Violation> {
         let bitcoin = self.bitcoin.lock();
-        let anchored = bitcoin.signed.iter().map(|it| self.oracle.anchor(it).number()).max();
+        let anchored = bitcoin
+            .signed
+            .iter()
+            .map(|it| self.oracle.anchor(it).number())
+            .chain(self.finality.block.iter().map(|it| it.number()))
+            .max();
         let passes = |it: &Arc<Block>| {
             self.ignores(
                 it.parent.as_ref().unwrap(),

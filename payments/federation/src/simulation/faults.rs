@@ -45,6 +45,10 @@ pub(super) enum Fault {
     Publication,
     /// The same, and the maker ignores it.
     Censorship,
+    WrongClock,
+    Pinning,
+    /// Bitcoin replaces blocks with credits, and confirms another version of their sweep, or none.
+    OtherSweeps,
 }
 
 /// What happens to one program.
@@ -59,7 +63,7 @@ pub(super) enum Mishap {
 }
 
 impl Fault {
-    pub(super) fn all() -> Vec<Self> {
+    pub(super) fn all(version: u32) -> Vec<Self> {
         let mishaps = [Mishap::Crash, Mishap::Restored, Mishap::Wiped, Mishap::StaleDescription];
         let mishaps = mishaps.map(|it| [Self::Maker(it), Self::Follower(it), Self::Operator(it)]);
         let others = [
@@ -82,7 +86,12 @@ impl Fault {
             Self::Publication,
             Self::Censorship,
         ];
-        [mishaps.as_flattened(), &others].concat()
+        let mut all = [mishaps.as_flattened(), &others].concat();
+        if version == 3 {
+            all.retain(|it| *it != Self::WrongHeight);
+            all.extend([Self::WrongClock, Self::Pinning, Self::OtherSweeps]);
+        }
+        all
     }
 }
 
@@ -182,6 +191,7 @@ impl World {
                 it != Mishap::StaleDescription
                     || self.options.description != self.first_options.description
             }
+            Fault::WrongClock => self.conditions.iter().all(|it| it.clock_error == 0),
             Fault::LostKey => keys > 0,
             Fault::NewMakerKey => (1..MAKER_KEYS.len()).contains(&keys),
             Fault::HostileMaker => self.shown.is_none(),
@@ -207,6 +217,7 @@ impl World {
             Fault::Operator(_) | Fault::LateQuestion => self.dice.random_range(0..SIGNERS),
             Fault::LostOptions
             | Fault::Partition
+            | Fault::WrongClock
             | Fault::BitcoindDown
             | Fault::BitcoindStalled
                 if self.dice.random() =>
@@ -215,8 +226,19 @@ impl World {
             }
             _ => self.maker,
         };
+        let loses_disk = match fault {
+            Fault::Maker(it) | Fault::Follower(it) | Fault::Operator(it) => it != Mishap::Crash,
+            _ => fault == Fault::RestoredAlone,
+        };
+        if self.setup.version == 3 && loses_disk && !self.tolerates_loss(at) {
+            return;
+        }
         self.journal.count("fault", at, &fault);
         self.conditions[at].repair_at.get_or_insert(self.now + self.dice.random_range(1..=6));
+        self.strike(fault, at);
+    }
+
+    fn strike(&mut self, fault: Fault, at: usize) {
         match fault {
             Fault::Maker(mishap) | Fault::Follower(mishap) => self.hit_node(at, mishap),
             Fault::Operator(mishap) => self.hit_operator(at, mishap),
@@ -261,6 +283,11 @@ impl World {
             Fault::Replacement => self.elect(),
             Fault::Publication => self.publish(),
             Fault::Censorship => self.censor(),
+            Fault::WrongClock => {
+                self.conditions[at].clock_error = if self.dice.random() { 22 } else { -1_000 }
+            }
+            Fault::Pinning => self.bitcoin.lock().pins = true,
+            Fault::OtherSweeps => self.confirm_other_sweeps(),
         }
     }
 
@@ -328,6 +355,19 @@ impl World {
                 bitcoin.mine_only(rival.into_iter().collect());
             }
         }
+    }
+
+    fn confirm_other_sweeps(&mut self) {
+        let bitcoin = &mut *self.bitcoin.lock();
+        let depth =
+            (self.setup.confirmations + self.dice.random_range(0..3)).min(bitcoin.height() - 1);
+        let (sweeps, others): (Vec<_>, _) =
+            bitcoin.disconnect(depth).concat().into_iter().partition(|it| it.is_sweep());
+        bitcoin.mine_only(others);
+        let rival = bitcoin.withheld().choose(&mut self.dice).cloned();
+        bitcoin.mine_only(rival.into_iter().collect());
+        (1..depth).for_each(|_| bitcoin.mine_only(Vec::new()));
+        self.oracle.stale.extend(sweeps);
     }
 
     fn reorganise_deeply(&mut self) {

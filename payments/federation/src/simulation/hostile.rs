@@ -143,7 +143,12 @@ impl World {
         }
         let (guard, number) = (&self.nodes[self.maker].guard, parent.number() + 1);
         let upgrade = guard.record().upgrade_at(number);
-        let mut block = parent.child(self.now, &transactions, credits, upgrade.as_ref());
+        let mut block = parent.child(
+            self.now.max(parent.header.timestamp),
+            &transactions,
+            credits,
+            upgrade.as_ref(),
+        );
         block.header.mix_hash = B256::new(self.dice.random());
         let is_forged = attack == Some(Attack::Forge);
         if !is_forged || self.dice.random() {

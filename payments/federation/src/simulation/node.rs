@@ -60,6 +60,8 @@ impl Blocks for Branch<'_> {
 pub(super) struct Disk {
     pub(super) head: Arc<Block>,
     record: Record,
+    /// Whether the record says so.
+    pub(super) is_countersigned: bool,
     pub(super) history: Vec<BlockChanges>,
     /// The heads of the branches that the node has left.
     pub(super) left: Vec<Arc<Block>>,
@@ -70,7 +72,14 @@ pub(super) struct Disk {
 impl Disk {
     pub(super) fn new(genesis: &Arc<Block>) -> Self {
         let (record, history, left) = Default::default();
-        Self { head: Arc::clone(genesis), record, history, left, witness: Witness::new(genesis) }
+        Self {
+            head: Arc::clone(genesis),
+            record,
+            is_countersigned: false,
+            history,
+            left,
+            witness: Witness::new(genesis),
+        }
     }
 }
 
@@ -157,10 +166,22 @@ impl Node {
             let follower = Arc::new(follower);
             self.guard.bind(Arc::clone(&follower) as _, &self.disk)?;
             self.follower = Some(follower);
+            self.disk.is_countersigned = description.is_countersigned();
         }
         self.is_running = true;
         self.await_peers();
         Ok(())
+    }
+
+    /// The node's source, if that takes certificates.
+    pub(super) fn countersigned(&self) -> Option<Arc<Follower>> {
+        self.follower.clone().filter(|it| it.description().is_countersigned())
+    }
+
+    pub(super) fn finalized(&self) -> Arc<Block> {
+        Arc::clone(
+            self.disk.head.at(self.guard.record().final_block().map_or(0, |it| it.number)).unwrap(),
+        )
     }
 
     fn await_peers(&mut self) {
@@ -180,7 +201,14 @@ impl Node {
         let Err(Refusal::LacksAnchor(anchor)) = self.check_chain() else { return None };
         let mut left = self.disk.left.iter().filter_map(|it| it.at(anchor.number));
         let block = Arc::clone(left.find(|it| it.hash == anchor.hash)?);
-        Some(self.import(&block))
+        if !self.disk.is_countersigned {
+            return Some(self.import(&block));
+        }
+        let branch = block.beyond(&self.disk.head);
+        Some(self.guard.check_leave(&Branch(&self.disk.head), branch[0].number() - 1).map(|()| {
+            self.disk.left.push(Arc::clone(&self.disk.head));
+            branch.iter().for_each(|it| self.append(it));
+        }))
     }
 
     /// Takes the blocks of another node up to the first refusal.

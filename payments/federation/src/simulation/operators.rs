@@ -18,15 +18,17 @@ use super::{
 use crate::{
     Acceptance, AddressBook, ChainNodeError, Description, Follower, HandoverError, Operator, Vote,
     addresses::Saved,
+    certificate::Certificate,
     chain::{
         contract::acceptCall,
-        source::{ChainBlock, ChainSource},
+        source::{Candidate, ChainBlock, ChainSource},
     },
     error::OperatorFailure,
     history::BlockChanges,
     operator::deposits::Cursor,
     peers::{SignedAcceptance, SignedSweep, Signers, Take},
     verifier::record::Record,
+    voter::Gossip,
 };
 
 /// The last one is no operator at the start.
@@ -41,6 +43,9 @@ pub(super) struct Rpc {
     pub(super) head: Mutex<Option<Arc<Block>>>,
     /// After so many answers, the node changes to this branch.
     pub(super) switch: Mutex<Option<(u32, Arc<Block>)>>,
+    /// The node's final block and its source, in version 3 of a peg.
+    pub(super) finalized: Mutex<Option<Arc<Block>>>,
+    pub(super) follower: Mutex<Option<Arc<Follower>>>,
     pub(super) sent: Mutex<Vec<Transaction>>,
 }
 
@@ -48,7 +53,15 @@ fn refused(message: &str, reason: Bytes) -> ChainNodeError {
     ChainNodeError::Refused { method: "a request", message: message.to_owned(), reason }
 }
 
+fn anchor(block: &Block) -> Anchor {
+    Anchor { block: block.number(), hash: block.hash.0 }
+}
+
 impl Rpc {
+    fn follower(&self) -> Answer<Arc<Follower>> {
+        self.follower.lock().clone().ok_or_else(|| refused("no certificates", Bytes::new()))
+    }
+
     fn head(&self) -> Answer<Arc<Block>> {
         let mut head = self.head.lock();
         match &mut *self.switch.lock() {
@@ -71,7 +84,29 @@ impl ChainSource for Rpc {
     }
 
     fn newest(&self) -> Answer<Anchor> {
-        self.head().map(|it| Anchor { block: it.number(), hash: it.hash.0 })
+        self.head().map(|head| anchor(self.finalized.lock().as_ref().unwrap_or(&head)))
+    }
+
+    fn candidate(&self, last: Option<u64>) -> Answer<Candidate> {
+        let (height, head) = (self.follower()?.certificates.read().height(), self.head()?);
+        let finalized = self.finalized.lock().clone().unwrap();
+        let block =
+            head.at(last.unwrap_or(u64::MAX).clamp(finalized.number(), head.number())).unwrap();
+        Ok(Candidate {
+            candidate: anchor(block),
+            timestamp: block.header.timestamp,
+            finalized: anchor(&finalized),
+            bitcoin_block: finalized.credits().up_to,
+            height,
+        })
+    }
+
+    fn certificates(&self, after: u64) -> Answer<Vec<Certificate>> {
+        Ok(self.follower()?.certificates.read().after(after).to_vec())
+    }
+
+    fn send_certificates(&self, certificates: &[Certificate]) -> Answer<()> {
+        self.follower().map(|it| it.certify(certificates).unwrap())
     }
 
     fn blocks(&self, numbers: RangeInclusive<u64>) -> Answer<Vec<ChainBlock>> {
@@ -123,6 +158,7 @@ pub(super) struct Folder {
     addresses: Saved,
     pub(super) record: Record,
     vote: Vote,
+    ballots: Option<Gossip>,
 }
 
 pub(super) struct Signer {
@@ -154,6 +190,11 @@ impl Signer {
                 history,
                 addresses,
                 record: it.saved(),
+                ballots: it
+                    .bitcoin
+                    .description()
+                    .is_countersigned()
+                    .then(|| it.countersigner.mailbox.state_after(0)),
                 vote: it.wish.vote.lock().clone(),
             };
         }
@@ -166,11 +207,15 @@ impl Signer {
 
     pub(super) fn start(&mut self, description: &Description) {
         self.stop();
-        let Folder { history, addresses, record, vote } = self.folder.clone();
+        let Folder { history, addresses, record, vote, ballots } = self.folder.clone();
+        if ballots.is_some() && !description.is_countersigned() {
+            return;
+        }
         let (bitcoind, rpc) = (Arc::clone(&self.bitcoind), Arc::clone(&self.rpc));
         let follower = Arc::new(Follower::in_memory(description, bitcoind, history).unwrap());
         let addresses = AddressBook::in_memory(addresses);
         let operator = Operator::over(self.key, follower, rpc, addresses, Limits::default());
+        ballots.iter().for_each(|it| operator.resume_ballots(it).unwrap());
         *operator.wish.vote.lock() = vote;
         self.operator = Some(Arc::new(operator.with_saved(record)));
     }

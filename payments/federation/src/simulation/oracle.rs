@@ -35,6 +35,8 @@ pub(super) enum Violation {
     /// A new block or a new anchor does not descend from an earlier anchor.
     AnchorIgnored,
     FinalBlockLeft,
+    /// A block from the future is final.
+    FutureBlock,
     /// A node or a signer has taken a block that needs a maker's signature and has none.
     ForgeryTaken,
     /// The contract has accepted another request than the operators have signed.
@@ -59,6 +61,12 @@ pub(super) struct Witness {
 }
 
 impl Witness {
+    /// Notes the block that the node calls final.
+    pub(super) fn keep(&mut self, block: &Arc<Block>) -> Result<(), Violation> {
+        let before = std::mem::replace(&mut self.final_block, Arc::clone(block));
+        require(block.contains(&before), Violation::FinalBlockLeft)
+    }
+
     pub(super) fn new(genesis: &Arc<Block>) -> Self {
         Self { head: Arc::clone(genesis), final_block: Arc::clone(genesis) }
     }
@@ -68,6 +76,9 @@ impl Witness {
 pub(super) struct Oracle {
     /// Whether the chain starts with the first version of the peg.
     begins_old: bool,
+    is_countersigned: bool,
+    /// The sweeps that a deep reorganisation has removed. The chain keeps their credits.
+    pub(super) stale: Vec<Arc<Payment>>,
     /// The account for which each deposit is meant.
     pub(super) deposits: BTreeMap<OutPoint, Address>,
     /// Every block that anybody has made.
@@ -92,8 +103,13 @@ fn pays(output: &TxOut, script: &Bytes) -> bool {
 }
 
 impl Oracle {
-    pub(super) fn new(genesis: &Arc<Block>, begins_old: bool) -> Self {
-        Self { begins_old, blocks: [(genesis.hash, Arc::clone(genesis))].into(), ..Self::default() }
+    pub(super) fn new(genesis: &Arc<Block>, begins_old: bool, is_countersigned: bool) -> Self {
+        Self {
+            begins_old,
+            is_countersigned,
+            blocks: [(genesis.hash, Arc::clone(genesis))].into(),
+            ..Self::default()
+        }
     }
 
     pub(super) fn anchor(&self, sweep: &Payment) -> &Arc<Block> {
@@ -173,16 +189,44 @@ impl Oracle {
                 credit.address == account && (most * 4 / 5..=most).contains(&credit.amount)
             })
         });
-        require(are_deposits, Violation::CreditWithoutDeposit)?;
+        require(
+            are_deposits || self.has_each_once(head, sweeps, 0),
+            Violation::CreditWithoutDeposit,
+        )?;
         // A block can carry several handovers, of which only the last counts.
-        let mut handed = sweeps
+        let mut handed = self
+            .stale
             .iter()
+            .chain(sweeps)
+            .chain(&self.stale)
             .filter(|it| it.is_handover())
             .filter_map(|it| self.elections_of(it).next());
         let are_elected =
             head.state.operators.iter().all(|accounts| handed.any(|it| it.accounts == *accounts));
         require(are_elected, Violation::UnwantedOperators)?;
         require(!self.forgeries.iter().any(|it| head.contains(it)), Violation::ForgeryTaken)
+    }
+
+    /// After a deep reorganisation: whether each account has got at most its swept deposits, and at least `fifths` of them.
+    fn has_each_once(&self, head: &Arc<Block>, sweeps: &[Arc<Payment>], fifths: u64) -> bool {
+        let inputs: BTreeMap<_, _> =
+            sweeps.iter().chain(&self.stale).flat_map(|it| it.spent.clone()).collect();
+        let mut accounts =
+            self.deposits.values().chain(head.state.credits.iter().map(|it| &it.address));
+        !self.stale.is_empty()
+            && accounts.all(|account| {
+                let own = inputs.iter().filter(|(at, _)| self.deposits.get(at) == Some(account));
+                let most: u64 = own.map(|(_, it)| it.value.to_sat() * GWEI_PER_SAT).sum();
+                (most * fifths / 5..=most).contains(
+                    &head
+                        .state
+                        .credits
+                        .iter()
+                        .filter(|it| it.address == *account)
+                        .map(|it| it.amount)
+                        .sum(),
+                )
+            })
     }
 
     /// Checks that the treasury after `sweeps` covers all coins of a chain.
@@ -221,7 +265,10 @@ impl Oracle {
             require(head.contains(&witness.final_block), Violation::FinalBlockLeft)?;
             self.check_blocks(head, seen)?;
             if has_made || finals.last().is_some_and(|it| it.number() <= head.number()) {
-                self.check_cover(head, seen)?;
+                // A node cannot take credits back. The signers must wait for the cover.
+                self.check_cover(head, seen).or_else(|it| {
+                    require(it == Violation::Uncovered && !self.stale.is_empty(), it)
+                })?;
             }
             witness.head = Arc::clone(head);
         }
@@ -229,7 +276,7 @@ impl Oracle {
         let newest = finals.pop();
         finals.retain(|it| !self.begins_old || it.branch().any(|it| it.upgrades));
         finals.extend(newest);
-        finals.extend(new.iter().filter(|it| it.has_acceptance()));
+        finals.extend(new.iter().filter(|it| it.has_acceptance() && !self.is_countersigned));
         for block in finals {
             if block.number() > witness.final_block.number() && head.contains(block) {
                 witness.final_block = Arc::clone(block);
@@ -245,8 +292,12 @@ impl Oracle {
             let count = payouts(&sweeps).filter(|it| pays(it, &request.script)).count();
             count == usize::from(request.status != Status::Cancelled)
         };
-        head.state.credits.len() == self.deposits.len()
-            && head.state.requests.iter().all(is_closed)
+        let is_swept = self.swept(&sweeps).len() == self.deposits.len();
+        (if self.stale.is_empty() {
+            head.state.credits.len() == self.deposits.len()
+        } else {
+            is_swept && self.has_each_once(head, &sweeps, 4)
+        }) && head.state.requests.iter().all(is_closed)
             && self.check_cover(head, &sweeps).is_ok()
     }
 }

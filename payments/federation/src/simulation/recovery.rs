@@ -79,8 +79,12 @@ impl World {
             }
             if step % PATIENCE == 0 {
                 self.nodes.iter_mut().for_each(|it| it.read_bitcoin());
-                self.list_replaced_blocks();
-                self.mend_nodes(&mut notes);
+                if self.setup.version == 3 {
+                    self.mend_finality();
+                } else {
+                    self.list_replaced_blocks();
+                    self.mend_nodes(&mut notes);
+                }
                 if agree {
                     self.mend_operators();
                 }

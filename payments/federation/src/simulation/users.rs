@@ -84,7 +84,11 @@ impl World {
             return;
         }
         let script = [&[0, 20][..], &self.dice.random::<[u8; 20]>()].concat().into();
-        let input = withdrawCall { script, maxFee: MAX_FEE_SAT }.abi_encode().into();
+        let max_fee = match self.setup.version {
+            3 => *[700, MAX_FEE_SAT, satoshis.to::<u64>() / 2].choose(&mut self.dice).unwrap(),
+            _ => MAX_FEE_SAT,
+        };
+        let input = withdrawCall { script, maxFee: max_fee }.abi_encode().into();
         self.journal.note(format_args!("  {from:#} withdraws {satoshis} sat"));
         let value = satoshis * WEI_PER_SAT;
         self.send(Transaction { from, to: PEG_ADDRESS, value, input, ..Default::default() });

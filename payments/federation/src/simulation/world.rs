@@ -21,6 +21,7 @@ use warpline_peg::Group;
 use super::{
     bitcoin_network::{Bitcoin, Bitcoind},
     censorship::Censor,
+    finality::Finality,
     journal::Journal,
     ledger::{Block, CHAIN_ID, Transaction},
     node::{Bug, Node},
@@ -48,6 +49,8 @@ pub(super) fn public_key(index: usize) -> XOnlyPublicKey {
 /// The choices that hold for a whole run.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Setup {
+    /// The version of the peg at the end.
+    pub(super) version: u32,
     pub(super) confirmations: u32,
     pub(super) names_makers: bool,
     /// Whether operators ask the maker's node instead of their own.
@@ -81,6 +84,8 @@ pub(super) struct Condition {
     /// Whether the node runs with `--peg.alone`.
     pub(super) is_alone: bool,
     pub(super) has_wrong_options: bool,
+    /// How far the clock is ahead, in seconds. A step takes one.
+    pub(super) clock_error: i64,
     /// The step in which the machine's faults end.
     pub(super) repair_at: Option<u64>,
     /// The node's newest error.
@@ -112,12 +117,13 @@ pub(super) struct World {
     pub(super) transactions: Vec<Transaction>,
     pub(super) pending: usize,
     pub(super) questions: Vec<Question>,
+    pub(super) finality: Finality,
     pub(super) oracle: Oracle,
     pub(super) journal: Journal,
 }
 
-fn found_peg(setup: Setup, bitcoin: &mut Bitcoin) -> Options {
-    let mut config = PegConfig {
+fn found_peg(setup: Setup, begins_with_3: bool, bitcoin: &mut Bitcoin) -> Options {
+    let config = PegConfig {
         network: Network::Regtest,
         confirmations: setup.confirmations,
         operators: Group::new(2, (0..SIGNERS - 1).map(public_key).collect()).unwrap(),
@@ -125,32 +131,41 @@ fn found_peg(setup: Setup, bitcoin: &mut Bitcoin) -> Options {
         replaced: Vec::new(),
         treasury: None,
     };
-    let output = bitcoin.pay(config.peg().treasury_address().script_pubkey(), RESERVE);
-    bitcoin.mine();
-    config.treasury = Some(FirstTreasury { output, value: RESERVE, height: bitcoin.height() });
-    if setup.begins_old {
-        return Options { description: config.into(), keys: Vec::new() };
+    let mut description = if setup.begins_old {
+        config.into()
+    } else {
+        Description::new(config).with_chain_id(CHAIN_ID)
+    };
+    if begins_with_3 {
+        description = description.with_version_3(Some([1; 32].into())).unwrap();
     }
-    let description = Description::new(config).with_chain_id(CHAIN_ID);
+    let output = bitcoin.pay(description.peg().treasury_address().script_pubkey(), RESERVE);
+    bitcoin.mine();
+    let description = description.with_treasury(FirstTreasury {
+        output,
+        value: RESERVE,
+        height: bitcoin.height(),
+    });
     let mut options = Options { description, keys: Vec::new() };
-    if setup.names_makers {
+    if setup.names_makers && !setup.begins_old {
         options.name_maker(1);
     }
     options
 }
 
 impl World {
-    pub(super) fn new(seed: u64, bug: Option<Bug>, mut journal: Journal) -> Self {
+    pub(super) fn new(version: u32, seed: u64, bug: Option<Bug>, mut journal: Journal) -> Self {
         let mut dice = StdRng::seed_from_u64(seed);
         let setup = Setup {
+            version,
             confirmations: dice.random_range(1..=3),
-            names_makers: dice.random(),
-            trusts_maker: dice.random_ratio(1, 3),
-            begins_old: dice.random_ratio(1, 4),
+            names_makers: version == 3 || dice.random(),
+            trusts_maker: version < 3 && dice.random_ratio(1, 3),
+            begins_old: version < 3 && dice.random_ratio(1, 4),
         };
         journal.note(format_args!("seed {seed}: {setup:?}"));
         let mut bitcoin = Bitcoin::new();
-        let options = found_peg(setup, &mut bitcoin);
+        let options = found_peg(setup, version == 3 && dice.random_ratio(3, 4), &mut bitcoin);
         let bitcoin = Arc::new(Mutex::new(bitcoin));
         let genesis = Block::genesis(&options.description.genesis(CHAIN_ID));
         let nodes: [_; MACHINES] =
@@ -175,7 +190,8 @@ impl World {
             transactions: Vec::new(),
             pending: 0,
             questions: Vec::new(),
-            oracle: Oracle::new(&genesis, setup.begins_old),
+            finality: Finality::default(),
+            oracle: Oracle::new(&genesis, setup.begins_old, version == 3),
             journal,
         };
 
@@ -219,11 +235,15 @@ impl World {
         }
     }
 
-    fn is_connected(&self, from: usize, to: usize) -> bool {
+    pub(super) const fn time_at(&self, machine: usize) -> u64 {
+        self.now.saturating_add_signed(self.conditions[machine].clock_error)
+    }
+
+    pub(super) fn is_connected(&self, from: usize, to: usize) -> bool {
         from == to || !(self.conditions[from].is_cut_off || self.conditions[to].is_cut_off)
     }
 
-    fn is_delayed(&mut self) -> bool {
+    pub(super) fn is_delayed(&mut self) -> bool {
         self.is_lossy && self.dice.random_ratio(1, 6)
     }
 
@@ -246,6 +266,10 @@ impl World {
             if self.nodes[at].is_running {
                 self.run_node(at)?;
             }
+        }
+        if self.setup.version == 3 {
+            self.connect_operators();
+            self.run_votes()?;
         }
         self.run_operators();
         self.oracle.check_sweeps(&self.bitcoin.lock())?;
@@ -306,8 +330,9 @@ impl World {
             self.journal.add("work catch-ups", 1);
             self.judge_node(at, false)?;
         }
+        let time = self.time_at(at).max(self.nodes[at].disk.head.header.timestamp);
         let pending = &self.transactions[self.pending..];
-        match asked.and_then(|()| self.nodes[at].make(self.now, pending)) {
+        match asked.and_then(|()| self.nodes[at].make(time, pending)) {
             Err(refusal) => self.report(at, Some(refusal)),
             Ok(refusal) => {
                 self.report(at, refusal);
@@ -327,6 +352,14 @@ impl World {
     /// Connects each operator to its node. A hostile node may change its branch between two answers.
     pub(super) fn connect_operators(&mut self) {
         for at in 0..SIGNERS {
+            if self.setup.version == 3 {
+                let (node, rpc) = (&self.nodes[at], &self.signers[at].rpc);
+                *rpc.head.lock() = node.is_running.then(|| Arc::clone(&node.disk.head));
+                *rpc.finalized.lock() =
+                    (node.is_running && node.disk.is_countersigned).then(|| node.finalized());
+                *rpc.follower.lock() = node.countersigned();
+                continue;
+            }
             let node = self.node_of(at);
             let shown = self.shown.as_ref().filter(|_| node == self.maker);
             let switch = shown

@@ -10,7 +10,7 @@ use std::{
 };
 
 use alloy_primitives::B256;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use warpline_format::Newer;
 use warpline_limits::FileLimit;
 use warpline_peg::Anchor;
@@ -48,10 +48,10 @@ struct Versioned {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct Stored<T> {
     version: u32,
     peg: B256,
-    record: Record,
+    record: T,
 }
 
 /// A record that equals its file, if it has one.
@@ -65,24 +65,10 @@ pub(crate) struct RecordStore {
 impl RecordStore {
     /// Reads the record for the peg with the id `peg`. A missing file is an empty record.
     pub(crate) fn open(path: &Path, peg: B256) -> io::Result<Self> {
-        let (name, file) = (path.display(), Some((path.to_owned(), peg)));
-        let bytes = match FileLimit::CONFIG.read(path) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                return Ok(Self { record: Record::default(), file });
-            }
-            bytes => bytes.map_err(|it| io::Error::new(it.kind(), format!("{name}: {it}")))?,
-        };
-        let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
-        let damaged = |error| {
-            invalid(format!("{name} is damaged ({error}): move it aside to verify the chain again"))
-        };
-        let Versioned { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
-        Newer::check(path, version, VERSION).map_err(io::Error::other)?;
-        let stored: Stored = serde_json::from_slice(&bytes).map_err(damaged)?;
-        if stored.peg != peg {
-            return Err(invalid(format!("{name} belongs to another peg: choose another folder")));
-        }
-        Ok(Self { record: stored.record, file })
+        Ok(Self {
+            record: read_record(path, peg)?.unwrap_or_default(),
+            file: Some((path.to_owned(), peg)),
+        })
     }
 
     #[cfg(test)]
@@ -97,13 +83,43 @@ impl RecordStore {
     /// Replaces the record, and waits until it is on disk. After a failure, the old record stays.
     pub(crate) fn save(&mut self, record: Record) -> Result<(), ChainFault> {
         if let Some((path, peg)) = self.file.as_ref().filter(|_| record != self.record) {
-            let stored = Stored { version: VERSION, peg: *peg, record: record.clone() };
-            replace_file(path, &stored)
-                .map_err(|error| ChainFault::Record { path: path.clone(), error })?;
+            write_record(path, *peg, &record)?;
         }
         self.record = record;
         Ok(())
     }
+}
+
+/// Reads a file of the peg with the id `peg`; `None` if it is missing.
+pub(crate) fn read_record<T: DeserializeOwned>(path: &Path, peg: B256) -> io::Result<Option<T>> {
+    let name = path.display();
+    let bytes = match FileLimit::CONFIG.read(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => {
+            return Ok(None);
+        }
+        bytes => bytes.map_err(|it| io::Error::new(it.kind(), format!("{name}: {it}")))?,
+    };
+    let invalid = |text: String| io::Error::new(io::ErrorKind::InvalidData, text);
+    let damaged = |error| {
+        invalid(format!("{name} is damaged ({error}): move it aside to verify the chain again"))
+    };
+    let Versioned { version } = serde_json::from_slice(&bytes).map_err(damaged)?;
+    Newer::check(path, version, VERSION).map_err(io::Error::other)?;
+    let stored: Stored<T> = serde_json::from_slice(&bytes).map_err(damaged)?;
+    if stored.peg != peg {
+        return Err(invalid(format!("{name} belongs to another peg: choose another folder")));
+    }
+    Ok(Some(stored.record))
+}
+
+/// Replaces that file, and waits for the disk.
+pub(crate) fn write_record(
+    path: &Path,
+    peg: B256,
+    record: &impl Serialize,
+) -> Result<(), ChainFault> {
+    replace_file(path, &Stored { version: VERSION, peg, record })
+        .map_err(|error| ChainFault::Record { path: path.to_owned(), error })
 }
 
 /// A crash leaves either the old file or the new one.

@@ -1,0 +1,217 @@
+//! What the operators decide, the ballots that they sign, and the certificates that prove a decision (ADR 0073).
+//!
+//! The description names the first operators, and a decision can name the next ones. So a verifier needs only the
+//! description, each certificate with a change, and the last one.
+
+use std::collections::BTreeMap;
+
+use alloy_primitives::{B256, keccak256};
+use alloy_sol_types::SolValue as _;
+use bitcoin::{
+    XOnlyPublicKey,
+    key::Keypair,
+    secp256k1::{Message, schnorr::Signature},
+};
+use serde::{Deserialize, Serialize};
+use warpline_peg::{Anchor, Group};
+
+use crate::{
+    description::{Description, SECP, words},
+    history::credits::Reorg,
+};
+
+/// The operators that vote.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Validators {
+    pub(crate) handovers: u32,
+    pub(crate) operators: Group,
+}
+
+impl Validators {
+    pub(crate) fn keys(&self) -> &[XOnlyPublicKey] {
+        self.operators.keys()
+    }
+
+    /// The treasury's threshold, and at least a majority.
+    pub(crate) fn quorum(&self) -> usize {
+        self.operators.threshold().max(self.keys().len() / 2 + 1)
+    }
+
+    /// The fewest operators without whom there is no quorum.
+    pub(crate) fn blocking(&self) -> usize {
+        self.keys().len() - self.quorum() + 1
+    }
+}
+
+/// A value of the consensus.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Decision {
+    /// This block and its ancestors become final.
+    pub(crate) finalized: Anchor,
+    /// The operators of the next heights.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) validators: Option<Validators>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) reorg: Option<Reorg>,
+}
+
+impl Decision {
+    pub(crate) const fn has_change(&self) -> bool {
+        self.validators.is_some() || self.reorg.is_some()
+    }
+
+    pub(crate) fn id(&self) -> B256 {
+        let validators = self.validators.as_ref().map_or(B256::ZERO, |it| {
+            keccak256(
+                (it.handovers, it.operators.threshold() as u64, words(it.keys()))
+                    .abi_encode_params(),
+            )
+        });
+        let reorg = self.reorg.as_ref().map_or(B256::ZERO, |it| {
+            let root = alloy_consensus::proofs::calculate_withdrawals_root;
+            let stale: Vec<_> =
+                it.stale.iter().map(|(block, credits)| (*block, root(credits))).collect();
+            keccak256((it.base, it.height, stale).abi_encode_params())
+        });
+        keccak256(
+            (self.finalized.block, B256::new(self.finalized.hash), validators, reorg)
+                .abi_encode_params(),
+        )
+    }
+}
+
+/// The steps of a round, in their order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Step {
+    Proposal,
+    Prevote,
+    Precommit,
+}
+
+/// A proposal or a vote at one height.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Ballot {
+    pub(crate) round: u32,
+    pub(crate) step: Step,
+    /// The id of a decision; `None` for a vote against all.
+    pub(crate) value: Option<B256>,
+    /// In a proposal: an earlier round in which a quorum has prevoted for the value.
+    pub(crate) polka: Option<u32>,
+    pub(crate) signer: XOnlyPublicKey,
+}
+
+/// The precommits of a quorum.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct Certificate {
+    pub(crate) height: u64,
+    pub(crate) round: u32,
+    pub(crate) decision: Decision,
+    pub(crate) signatures: BTreeMap<XOnlyPublicKey, Signature>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "no quorum of this peg's operators has signed certificate {0}, or an earlier one is missing: compare peg.toml with theirs"
+)]
+pub(crate) struct Uncertified(pub(crate) u64);
+
+/// Verified certificates: each one with a change, and the last one.
+#[derive(Clone, Debug)]
+pub(crate) struct Certificates {
+    peg: B256,
+    validators: Validators,
+    list: Vec<Certificate>,
+}
+
+impl Certificates {
+    pub(crate) fn new(description: &Description) -> Self {
+        let validators = Validators { handovers: 0, operators: description.operators.clone() };
+        Self { peg: description.id(), validators, list: Vec::new() }
+    }
+
+    /// The height of the last decision; 0 before the first.
+    pub(crate) fn height(&self) -> u64 {
+        self.list.last().map_or(0, |it| it.height)
+    }
+
+    pub(crate) fn finalized(&self) -> Option<Anchor> {
+        self.list.last().map(|it| it.decision.finalized)
+    }
+
+    /// The operators of the next height.
+    pub(crate) const fn validators(&self) -> &Validators {
+        &self.validators
+    }
+
+    /// The proposer of a round at the next height.
+    pub(crate) fn proposer(&self, round: u32) -> XOnlyPublicKey {
+        let keys = self.validators.keys();
+        keys[usize::try_from(self.height().wrapping_add(round.into()) % keys.len() as u64)
+            .unwrap_or(0)]
+    }
+
+    pub(crate) fn after(&self, height: u64) -> &[Certificate] {
+        &self.list[self.list.partition_point(|it| it.height <= height)..]
+    }
+
+    /// Verifies and adds the certificates after the last known one.
+    pub(crate) fn add(&mut self, certificates: &[Certificate]) -> Result<(), Uncertified> {
+        for certificate @ Certificate { height, round, decision, signatures } in certificates {
+            if *height <= self.height() {
+                continue;
+            }
+            let value = Some(decision.id());
+            let precommit = |signer| Ballot {
+                round: *round,
+                step: Step::Precommit,
+                value,
+                polka: None,
+                signer,
+            };
+            let is_signed = signatures.len() >= self.validators.quorum()
+                && signatures
+                    .iter()
+                    .all(|(key, it)| self.is_signed_at(*height, &precommit(*key), it));
+            if !is_signed {
+                return Err(Uncertified(*height));
+            }
+            self.list.pop_if(|it| !it.decision.has_change());
+            self.list.push(certificate.clone());
+            decision.validators.iter().for_each(|next| self.validators = next.clone());
+        }
+        Ok(())
+    }
+
+    /// Signs a ballot of the next height.
+    pub(crate) fn sign(&self, ballot: &Ballot, key: &Keypair) -> Signature {
+        SECP.sign_schnorr_no_aux_rand(&self.digest(self.height() + 1, ballot), key)
+    }
+
+    pub(crate) fn is_signed_at(&self, height: u64, ballot: &Ballot, signature: &Signature) -> bool {
+        self.validators.keys().contains(&ballot.signer)
+            && SECP.verify_schnorr(signature, &self.digest(height, ballot), &ballot.signer).is_ok()
+    }
+
+    /// The digest counts the earlier changes, so no relay can leave one out.
+    fn digest(&self, height: u64, ballot: &Ballot) -> Message {
+        let changes = self.list.iter().filter(|it| it.decision.has_change()).count() as u64;
+        let (value, polka) =
+            (ballot.value.unwrap_or_default(), ballot.polka.map_or(0, |it| u64::from(it) + 1));
+        let words = (
+            keccak256("warpline ballot"),
+            self.peg,
+            changes,
+            height,
+            ballot.round,
+            ballot.step as u32,
+            value,
+            polka,
+        );
+        Message::from_digest(keccak256(words.abi_encode_params()).0)
+    }
+}

@@ -1,0 +1,175 @@
+//! Connects an operator's [`Voter`] to its disk, its nodes and its peers.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use bitcoin::key::Keypair;
+use parking_lot::Mutex;
+
+use super::{candidates::Candidates, gossip::Mailbox};
+use crate::{
+    Operator, Peers,
+    certificate::Certificates,
+    chain::source::Candidate,
+    description::Description,
+    error::OperatorFailure,
+    fault::ChainFault,
+    verifier::record::{read_record, write_record},
+    voter::{Gossip, Voter},
+};
+
+/// The time between two looks at the node: while there is nothing to decide, and during a vote.
+const LOOKS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(25)];
+/// The operator is not ready if a block waits longer for its certificate.
+const PATIENCE: Duration = Duration::from_secs(20);
+
+#[derive(Debug)]
+pub(crate) struct Countersigner {
+    pub(crate) voter: Mutex<Voter>,
+    path: Option<PathBuf>,
+    pub(crate) mailbox: Arc<Mailbox>,
+    /// Why no block becomes final.
+    pub(crate) stalled: Mutex<Option<String>>,
+}
+
+impl Countersigner {
+    pub(super) fn new(key: Keypair, description: &Description) -> Self {
+        let voter = Voter::new(key, Certificates::new(description));
+        Self {
+            mailbox: Mailbox::new(voter.gossip()),
+            voter: Mutex::new(voter),
+            path: None,
+            stalled: Mutex::default(),
+        }
+    }
+}
+
+impl Operator {
+    /// Keeps the ballots and certificates in the file at `path`.
+    pub(super) fn open_ballots(&mut self, path: &Path) -> io::Result<()> {
+        self.countersigner.path = Some(path.to_owned());
+        let Some(stored) = read_record(path, self.bitcoin.description().custody_id())? else {
+            return Ok(());
+        };
+        let invalid = |text| {
+            io::Error::new(io::ErrorKind::InvalidData, format!("{}: {text}", path.display()))
+        };
+        if !self.bitcoin.description().is_countersigned() {
+            return Err(invalid(
+                "this operator has used version 3 of peg.toml: get the current file".to_owned(),
+            ));
+        }
+        self.resume_ballots(&stored)
+            .map_err(|error| invalid(format!("{error}, or move this file aside")))
+    }
+
+    pub(crate) fn resume_ballots(&self, stored: &Gossip) -> Result<(), OperatorFailure> {
+        let voter = &mut *self.countersigner.voter.lock();
+        voter.receive(stored, Duration::ZERO).map_err(ChainFault::from)?;
+        self.publish(voter)
+    }
+
+    /// Votes until `is_stopped` returns true.
+    pub(crate) fn keep_countersigning(&self, peers: &Peers, is_stopped: impl Fn() -> bool) {
+        let Countersigner { voter, mailbox, stalled, .. } = &self.countersigner;
+        let (start, mut links, mut progress) = (Instant::now(), Vec::new(), (0, Instant::now()));
+        while !is_stopped() {
+            let new = self.with_added(peers).each().split_off(links.len());
+            links.extend(new.iter().map_while(|peer| mailbox.connect(self.key, peer).ok()));
+            let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
+            let looked = self.countersign(start.elapsed(), time);
+            let (absent, is_voting) = {
+                let voter = voter.lock();
+                (voter.absent(start.elapsed()), voter.is_voting())
+            };
+            if let Ok(it) = &looked
+                && (it.candidate == it.finalized || it.finalized.block != progress.0)
+            {
+                progress = (it.finalized.block, Instant::now());
+            }
+            let reason = (progress.1.elapsed() > PATIENCE).then(|| {
+                let absent: Vec<_> = absent.iter().map(ToString::to_string).collect();
+                let cause = match looked {
+                    Err(error) => error.to_string(),
+                    Ok(_) if absent.is_empty() => {
+                        "no quorum has the same block: check each operator's node and clock"
+                            .to_owned()
+                    }
+                    Ok(_) => format!(
+                        "these operators do not answer, so check them and --peer: {}",
+                        absent.join(", ")
+                    ),
+                };
+                format!("no block becomes final: {cause}")
+            });
+            match (std::mem::replace(&mut *stalled.lock(), reason.clone()), reason) {
+                (None, Some(reason)) => tracing::error!("{reason}"),
+                (Some(_), None) => tracing::info!("blocks become final again"),
+                _ => {}
+            }
+            mailbox.await_mail(LOOKS[usize::from(is_voting)]);
+        }
+    }
+
+    /// Reads the peers' messages, and signs what is due. `now` is monotonic, and `time` is in seconds since 1970.
+    /// Returns the node's position.
+    pub(crate) fn countersign(
+        &self,
+        now: Duration,
+        time: u64,
+    ) -> Result<Candidate, OperatorFailure> {
+        let voter = &mut *self.countersigner.voter.lock();
+        for gossip in self.countersigner.mailbox.take() {
+            // A peer with wrong certificates counts as absent.
+            let _ = voter.receive(&gossip, now);
+        }
+        self.publish(voter)?;
+        let looked = self.look(voter);
+        let earlier = voter.certificates().clone();
+        let height = earlier.height();
+        let judge = looked.as_ref().ok().map(|it| Candidates {
+            nodes: self.nodes(),
+            earlier,
+            newest: *it,
+            time,
+            reorg: Default::default(),
+        });
+        voter.step(&judge, now);
+        self.publish(voter)?;
+        if voter.certificates().height() > height {
+            self.look(voter)?;
+        }
+        judge.iter().try_for_each(|it| it.check(&it.newest))?;
+        looked
+    }
+
+    /// Asks the node for its position, and gives each of the two the certificates of the other.
+    fn look(&self, voter: &mut Voter) -> Result<Candidate, OperatorFailure> {
+        let (found, own) = (self.chain.candidate(None)?, voter.certificates());
+        if found.height > own.height() {
+            voter
+                .add_certificates(&self.chain.certificates(own.height())?)
+                .map_err(ChainFault::from)?;
+        } else if found.height < own.height()
+            || own.finalized().is_some_and(|it| it.block > found.finalized.block)
+        {
+            self.chain.send_certificates(own.after(found.height))?;
+        }
+        Ok(found)
+    }
+
+    /// Stores new signatures, and only then shows the voter's state to others.
+    fn publish(&self, voter: &mut Voter) -> Result<(), OperatorFailure> {
+        let gossip = voter.gossip();
+        if let Some(path) = self.countersigner.path.as_ref().filter(|_| voter.is_unsaved) {
+            write_record(path, self.bitcoin.description().custody_id(), &gossip)?;
+        }
+        self.bitcoin.certify(&gossip.certificates).map_err(ChainFault::from)?;
+        self.countersigner.mailbox.publish(gossip, std::mem::take(&mut voter.is_unsaved));
+        Ok(())
+    }
+}
