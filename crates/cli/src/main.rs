@@ -54,7 +54,10 @@ fn run(command: Command) -> anyhow::Result<u8> {
         #[cfg(feature = "peg")]
         Command::Peg(command) => peg::run(&command),
         #[cfg(feature = "payments")]
-        Command::Till(command) => command.run().map(|()| warpline_terminal::SUCCESS),
+        Command::Till(command) => {
+            warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
+            command.run().map(|()| warpline_terminal::SUCCESS)
+        }
         Command::Completions { shell } => cli::print_completions(shell),
     }
 }

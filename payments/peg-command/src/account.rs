@@ -5,9 +5,11 @@ pub(crate) mod history;
 use std::path::PathBuf;
 
 use alloy_primitives::{Address, B256, Bytes, U256};
-use alloy_sol_types::sol;
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
+use warpline_coin::peg::{
+    Request, State, lengthsCall, operatorsCall, requestsFromCall, thresholdCall,
+};
 use warpline_coin::satoshis;
 use warpline_federation::{ChainNode, ChainNodeError, PEG_ADDRESS};
 use warpline_http::shown;
@@ -21,21 +23,8 @@ use super::{
 
 /// The gas limit of a plain payment, with room for a rising base fee.
 const PAYMENT_GAS: u64 = 30_000;
-/// The state of a request that its sender can cancel.
-pub(super) const OPEN: u8 = 1;
-/// The state of a request that its sender has cancelled.
-pub(super) const CANCELLED: u8 = 3;
 /// How many of the chain's newest requests the commands search for the user's own.
 pub(super) const RECENT_REQUESTS: u64 = 100;
-
-sol! {
-    struct Request { address sender; uint64 amount; uint8 state; uint64 maxFee; bytes script; }
-
-    function requestsFrom(uint256 id, uint256 count) returns (Request[] found);
-    function lengths() returns (uint256 acceptedRequests, uint256 allRequests);
-    function operators(uint256 index) returns (address account);
-    function threshold() returns (uint256 needed);
-}
 
 /// A user's key, and a node of the chain.
 #[derive(Args, Debug)]
@@ -80,7 +69,7 @@ pub(super) fn balance(args: &AccountArgs) -> anyhow::Result<()> {
     let first = next_request(&node)?.saturating_sub(RECENT_REQUESTS);
     for (id, it) in (first..u64::MAX).zip(requests_from(&node, first, RECENT_REQUESTS)?) {
         let is_own = former.iter().chain([&wallet]).any(|key| key.address == it.sender);
-        if is_own && it.state == OPEN {
+        if is_own && it.state == State::Open {
             note(format_args!("{} more satoshis wait in your withdrawal request {id}", it.amount));
         }
     }

@@ -192,6 +192,13 @@ fn check_state(args: &AddressArgs, statuses: &[Status]) -> anyhow::Result<()> {
         ensure!(!(status.is_stopped && is_new_deposit), "the peg has stopped: {reason}");
         warn(format_args!("deposits wait while the operators sign nothing: {reason}"));
     }
+    if let Some(reason) = status
+        .stalled
+        .as_ref()
+        .filter(|_| statuses.iter().all(|it| it.stalled.is_some() || it.not_signing.is_some()))
+    {
+        warn(format_args!("a deposit gets no coins now: {reason}"));
+    }
     if statuses.iter().all(|it| it.custody.is_none()) {
         warn("these operators run an older program, which cannot confirm your emergency keys");
     }

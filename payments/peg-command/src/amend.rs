@@ -14,6 +14,7 @@ use warpline_federation::{ChainNode, Description, DescriptionError, Follower};
 use warpline_terminal::Printer;
 
 use super::{
+    advice::note,
     options::BitcoinArgs,
     setup::{advise_makers, rewrite},
 };
@@ -42,14 +43,33 @@ pub struct UpgradeArgs {
     /// The public keys that may sign blocks from then on, from `warpline peg key`. Recommended.
     #[arg(long, value_name = "KEY,...", value_delimiter = ',')]
     makers: Vec<XOnlyPublicKey>,
+    /// The version to move to. In version 3, the operators make blocks final. That step needs no hard fork.
+    #[arg(long, value_name = "2|3", default_value_t = 2, value_parser = clap::value_parser!(u32).range(2..=3))]
+    rules: u32,
 }
 
 pub(super) fn upgrade(args: &UpgradeArgs) -> anyhow::Result<()> {
     let (file, node) = (&args.chain.file, ChainNode::new(&args.chain.rpc));
     let old = Description::read(file)?;
+    if args.rules == 3 {
+        ensure!(
+            args.block.is_none() && args.makers.is_empty(),
+            "--rules 3 takes neither --block nor --makers: `warpline peg makers` changes the sequencers"
+        );
+        ensure!(
+            old.check_node(&node)?.is_some(),
+            "the chain has version 1: run this command without --rules, and wait for its block"
+        );
+        rewrite(file, &old.with_version_3(None)?)?;
+        return Ok(Printer::new(true).line(format_args!(
+            "{} has version 3. Restart all nodes with it, and then all operators. Payments become final again when a quorum of them runs.", file.display()
+        ))?);
+    }
     match (old.check_node(&node), old.upgrade_block()) {
         (Ok(Some(_)), _) => {
-            bail!("the chain has version 2 already: `warpline peg makers` changes its sequencers")
+            bail!(
+                "the chain has version 2 already: `warpline peg makers` changes its sequencers, and --rules 3 moves it on"
+            )
         }
         (Ok(None), Some(planned)) if args.block.is_none() => {
             bail!("the upgrade is planned for block {planned}: add --block to change the plan")
@@ -166,6 +186,11 @@ pub(super) fn replaced(args: &ReplacedArgs) -> anyhow::Result<()> {
     let (file, node) = (&args.chain.file, ChainNode::new(&args.chain.rpc));
     let old = Description::read(file)?;
     old.check_node(&node)?;
+    if old.version() > 2 {
+        note(
+            "the operators of this peg settle a reorganisation by themselves. Change the file only if a quorum of them lacks the final blocks",
+        );
+    }
     // The head comes first: a later block could name a bitcoin block that is merely new.
     let head = head(&node)?;
     let bitcoin =

@@ -97,10 +97,12 @@ fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> 
         Err(error) => return Err(error.into()),
     }
     match advance_to_anchor(ledger, &node, &record, &bar) {
-        Ok(ledger) => {
-            let (paid, network) = (record.treasury.paid, description.network);
-            report.add(Statement::new(&ledger, paid, &record.credits, network)?);
-        }
+        Ok(ledger) => report.add(Statement::new(
+            &ledger,
+            (record.treasury.paid, &record.deferred),
+            &record.credits,
+            description.network,
+        )?),
         Err(error) if error.is::<InvalidChain>() => report.problems.push(error.to_string()),
         Err(error) => return Err(error),
     }

@@ -24,7 +24,12 @@ mod weakness;
 use clap::Subcommand;
 use warpline_terminal::SUCCESS;
 
-pub use self::{key::read_key, options::bitcoin_node, page::test_accounts};
+pub use self::{
+    key::read_key,
+    operate::{Opened, OperateArgs, Signer},
+    options::bitcoin_node,
+    page::test_accounts,
+};
 
 /// The actions of operators and users.
 #[derive(Debug, Subcommand)]
@@ -37,7 +42,7 @@ pub enum PegCommand {
     Start(setup::StartArgs),
     /// Print the genesis file of a sidechain with this peg.
     Genesis(setup::GenesisArgs),
-    /// Plan the hard fork that gives a sidechain of version 1 the second contract and signed blocks.
+    /// Move a sidechain to newer rules: signed blocks in version 2, and blocks that the operators make final in version 3.
     Upgrade(amend::UpgradeArgs),
     /// Rotate the keys of the sequencers from a block on.
     Makers(amend::MakersArgs),
@@ -77,6 +82,7 @@ pub enum PegCommand {
 
 /// Runs an action.
 pub fn run(command: &PegCommand) -> anyhow::Result<u8> {
+    warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
     match command {
         PegCommand::Key(args) => key::key(args)?,
         PegCommand::Create(args) => setup::create(args)?,

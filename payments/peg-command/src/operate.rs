@@ -1,9 +1,10 @@
 //! `warpline peg operate`.
 
 use std::{
+    ffi::OsString,
     fs,
-    net::SocketAddr,
-    path::PathBuf,
+    net::{SocketAddr, TcpListener},
+    path::{Path, PathBuf},
     sync::{
         Arc,
         atomic::{AtomicBool, Ordering},
@@ -36,9 +37,12 @@ pub struct OperateArgs {
     key: PathBuf,
     #[command(flatten)]
     bitcoin: BitcoinArgs,
-    /// The JSON-RPC of your own node of the chain.
-    #[arg(long, value_name = "URL")]
-    rpc: String,
+    /// The JSON-RPC of your own node of the chain, if that is another process.
+    #[arg(long, value_name = "URL", required_unless_present = "node", conflicts_with = "node")]
+    rpc: Option<String>,
+    /// Run your node in this process, with these options of `warpline node`. It gets --http, the description and your bitcoin node.
+    #[arg(last = true, value_name = "NODE OPTION")]
+    node: Vec<OsString>,
     /// Where users and the other operators reach you. Port 0 chooses a free port.
     #[arg(long, value_name = "ADDR:PORT", default_value = "127.0.0.1:8650")]
     listen: SocketAddr,
@@ -67,70 +71,154 @@ pub struct OperateArgs {
     page: PageArgs,
 }
 
-pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
-    logs::init(&args.logs)?;
-    let (config, key) = (Description::read(&args.file)?, read_key(&args.key)?);
-    args.page.check(config.network)?;
-    fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
-    let _lock = lock(&args.datadir)?;
-    let operator = Arc::new(open(args, &config, key)?);
-    let routes = args.page.routes(&config, &args.rpc, Arc::clone(&operator))?;
-    let peers = Peers::new(args.peers.clone());
-    operator.share_addresses(&peers, args.turn.clamp(SHARE_EVERY[0], SHARE_EVERY[1]))?;
-    let rounds = Rounds { turn: args.turn, blocks: args.sweep_every };
+impl OperateArgs {
+    /// Whether the node runs in this process.
+    pub const fn has_node(&self) -> bool {
+        self.rpc.is_none()
+    }
 
-    let is_stopped = Arc::new(AtomicBool::new(false));
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
-    runtime.block_on(async {
-        let signal = signals::first()?;
-        let listener = tokio::net::TcpListener::bind(args.listen).await;
-        let listener = listener.with_context(|| format!("cannot listen at {}", args.listen))?;
-        Printer::new(true).line(format_args!("operator: http://{}", listener.local_addr()?))?;
-        let (worker, stopped) = (Arc::clone(&operator), Arc::clone(&is_stopped));
-        let work = tokio::task::spawn_blocking(move || {
-            worker.work(&peers, rounds, || stopped.load(Ordering::Relaxed));
-        });
-        let served = tokio::select! {
-            served = axum::serve(listener, routes) => served.context("the server has stopped"),
-            _ = signal => Ok(()),
-        };
-        is_stopped.store(true, Ordering::Relaxed);
-        work.await?;
-        served
-    })
+    /// All options of that node.
+    pub fn node_options(&self) -> anyhow::Result<Vec<OsString>> {
+        for name in ["--peg.config", "--peg.bitcoin", "--peg.cookie"] {
+            let is_given =
+                self.node.iter().any(|it| it.as_encoded_bytes().starts_with(name.as_bytes()));
+            ensure!(
+                !is_given,
+                "remove {name}: the node gets the operator's description and bitcoin node"
+            );
+        }
+        self.bitcoin.node()?;
+        warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
+        let own = ["--http".into(), "--peg.config".into(), self.file.clone().into()];
+        Ok(own.into_iter().chain(self.bitcoin.node_options()).chain(self.node.clone()).collect())
+    }
+
+    fn files(&self) -> [PathBuf; 4] {
+        ["history.jsonl", "addresses.jsonl", "signer.json", "vote.json"]
+            .map(|name| self.datadir.join(name))
+    }
 }
 
-/// Opens the operator's files, checks its two nodes, and starts to follow Bitcoin.
-fn open(args: &OperateArgs, peg: &Description, key: Keypair) -> anyhow::Result<Operator> {
-    let [history, addresses, record, votes] =
-        ["history.jsonl", "addresses.jsonl", "signer.json", "vote.json"]
-            .map(|name| args.datadir.join(name));
-    // Opening the history writes to it.
-    for file in [&history, &addresses, &record, &votes] {
-        warpline_federation::check_version(file)?;
-    }
-    let node = ChainNode::new(&args.rpc);
-    match peg.check_node(&node) {
+pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
+    let (signer, rpc) = (Signer::new(args)?, args.rpc.as_deref().context("add --rpc")?);
+    match signer.peg.check_node(&ChainNode::new(rpc)) {
         // The node may start later. The operator checks the chain again before each signature.
         Err(DescriptionError::Unreadable(error)) => {
             tracing::warn!(%error, "cannot check the chain yet")
         }
         checked => drop(checked.context("--rpc")?),
     }
-    let bitcoin = Arc::new(Follower::open_described(peg, args.bitcoin.node()?, &history)?);
-    let addresses = AddressBook::open(&addresses)?;
-    let operator = Operator::new(key, Arc::clone(&bitcoin), node, addresses, Limits::default());
-    let mut operator = operator.with_record(&record)?.with_votes(&votes)?;
-    if let Some(write_off) = args.write_off {
-        operator = operator.with_write_off(write_off);
+    let [history, ..] = args.files();
+    let bitcoin = Follower::open_described(&signer.peg, args.bitcoin.node()?, &history)?;
+    let opened = signer.open(Arc::new(bitcoin), rpc)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
+    runtime.block_on(async { opened.serve(signals::first()?).await })
+}
+
+/// An operator that has its key, and the lock of its directory.
+#[derive(Debug)]
+pub struct Signer<'a> {
+    args: &'a OperateArgs,
+    peg: Description,
+    key: Keypair,
+    _lock: fs::File,
+}
+
+/// An operator that is ready to work.
+#[derive(Debug)]
+pub struct Opened {
+    operator: Arc<Operator>,
+    peers: Peers,
+    rounds: Rounds,
+    routes: axum::Router,
+    listener: TcpListener,
+}
+
+impl<'a> Signer<'a> {
+    /// Starts the log, and refuses files of a newer program.
+    pub fn new(args: &'a OperateArgs) -> anyhow::Result<Self> {
+        logs::init(&args.logs)?;
+        let (peg, key) = (Description::read(&args.file)?, read_key(&args.key)?);
+        args.page.check(peg.network)?;
+        fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
+        let _lock = lock(&args.datadir)?;
+        args.files().iter().try_for_each(|it| warpline_federation::check_version(it))?;
+        Ok(Self { args, peg, key, _lock })
     }
-    // The follower must know the addresses first, or it misses deposits made during a restart.
-    bitcoin.check_start()?;
-    if !args.join {
-        check_member(args, &bitcoin, operator.public_key())?;
+
+    /// Replaces the node's history by the one that the operator has written as a process of its own, if any. Only that
+    /// one has the waiting deposits.
+    pub fn move_history(&self, to: &Path) -> anyhow::Result<()> {
+        let ([from, ..], new) = (self.args.files(), to.with_added_extension("new"));
+        if !from.exists() {
+            return Ok(());
+        }
+        Follower::open_described(&self.peg, self.args.bitcoin.node()?, &from)?.check_start()?;
+        let moved = fs::copy(&from, &new).and_then(|_| {
+            fs::File::options().append(true).open(&new)?.sync_all()?;
+            fs::rename(&new, to)?;
+            fs::remove_file(&from)
+        });
+        moved.with_context(|| format!("cannot move {} to {}", from.display(), to.display()))
     }
-    bitcoin.follow()?;
-    Ok(operator)
+
+    /// Opens the operator's files, and starts to follow Bitcoin. `rpc` is the URL of its node.
+    pub fn open(&self, bitcoin: Arc<Follower>, rpc: &str) -> anyhow::Result<Opened> {
+        let (args, [_, addresses, record, votes]) = (self.args, self.args.files());
+        let addresses = AddressBook::open(&addresses)?;
+        let operator = Operator::new(
+            self.key,
+            Arc::clone(&bitcoin),
+            ChainNode::new(rpc),
+            addresses,
+            Limits::default(),
+        );
+        let mut operator = operator.with_record(&record)?.with_votes(&votes)?;
+        if let Some(write_off) = args.write_off {
+            operator = operator.with_write_off(write_off);
+        }
+        // The follower must know the addresses first, or it misses deposits made during a restart.
+        bitcoin.check_start()?;
+        if !args.join {
+            check_member(args, &bitcoin, operator.public_key())?;
+        }
+        bitcoin.follow()?;
+        let (operator, peers) = (Arc::new(operator), Peers::new(args.peers.clone()));
+        let routes = args.page.routes(&self.peg, rpc, Arc::clone(&operator))?;
+        let listener = TcpListener::bind(args.listen)
+            .with_context(|| format!("cannot listen at {}", args.listen))?;
+        listener.set_nonblocking(true)?;
+        operator.share_addresses(&peers, args.turn.clamp(SHARE_EVERY[0], SHARE_EVERY[1]))?;
+        Ok(Opened {
+            operator,
+            peers,
+            rounds: Rounds { turn: args.turn, blocks: args.sweep_every },
+            routes,
+            listener,
+        })
+    }
+}
+
+impl Opened {
+    /// Works until `signal` is ready.
+    pub async fn serve(self, signal: impl Future) -> anyhow::Result<()> {
+        let Self { operator, peers, rounds, routes, listener } = self;
+        let listener = tokio::net::TcpListener::from_std(listener)?;
+        Printer::new(true).line(format_args!("operator: http://{}", listener.local_addr()?))?;
+        let is_stopped = Arc::new(AtomicBool::new(false));
+        let stopped = Arc::clone(&is_stopped);
+        let mut work = tokio::task::spawn_blocking(move || {
+            operator.work(&peers, rounds, || stopped.load(Ordering::Relaxed))
+        });
+        let served = tokio::select! {
+            served = axum::serve(listener, routes) => served.context("the server has stopped"),
+            panicked = &mut work => return panicked.context("the operator has stopped"),
+            _ = signal => Ok(()),
+        };
+        is_stopped.store(true, Ordering::Relaxed);
+        work.await?;
+        served
+    }
 }
 
 /// Refuses a key that has never held the treasury. Only Bitcoin knows the operators after a handover.
@@ -148,7 +236,7 @@ fn check_member(args: &OperateArgs, bitcoin: &Follower, key: XOnlyPublicKey) -> 
 }
 
 /// Keeps a second operator out of the directory, because both would append to the same files.
-fn lock(directory: &std::path::Path) -> anyhow::Result<fs::File> {
+fn lock(directory: &Path) -> anyhow::Result<fs::File> {
     let name = directory.display();
     lock_folder(directory, &directory.join("operator.lock"))
         .with_context(|| name.to_string())?

@@ -20,6 +20,7 @@ pub(super) struct Status {
     confirmations: Option<u32>,
     chain_id: Option<u64>,
     pub(super) not_signing: Option<String>,
+    pub(super) stalled: Option<String>,
     #[serde(default)]
     pub(super) is_stopped: bool,
     pub(super) quote: Option<Quote>,

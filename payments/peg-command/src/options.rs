@@ -68,6 +68,12 @@ impl BitcoinArgs {
         })
     }
 
+    /// The same bitcoin node in the options of `warpline node`.
+    pub(crate) fn node_options(&self) -> impl Iterator<Item = std::ffi::OsString> {
+        let cookie = self.cookie.iter().flat_map(|it| ["--peg.cookie".into(), it.into()]);
+        ["--peg.bitcoin".into(), self.url.as_str().into()].into_iter().chain(cookie)
+    }
+
     pub(crate) fn node(&self) -> anyhow::Result<BitcoinNode> {
         bitcoin_node(&self.url, self.cookie.as_deref())
     }

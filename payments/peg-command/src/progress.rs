@@ -8,6 +8,7 @@ use std::{
 use alloy_primitives::B256;
 use anyhow::{Context as _, anyhow, ensure};
 use serde_json::{Value, json};
+use warpline_coin::WEI_PER_SAT;
 use warpline_federation::{ChainNode, ChainNodeError};
 
 use super::{
@@ -17,6 +18,8 @@ use super::{
 
 /// How long a command waits for a block with a transaction.
 pub(super) const PATIENCE: Duration = Duration::from_secs(120);
+/// How long it then waits for the operators to make that block final.
+const FINALITY: Duration = Duration::from_secs(5);
 /// The time between two looks at the chain.
 pub(super) const POLL: Duration = Duration::from_millis(250);
 
@@ -54,7 +57,7 @@ pub(super) fn await_pending(node: &ChainNode, accounts: &Accounts) -> anyhow::Re
     Ok(has_waited)
 }
 
-/// Says that the transaction is sent, and waits until a block has it.
+/// Says that the transaction is sent, and waits until a block has it. Shows its fee.
 pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()> {
     note(format_args!(
         "the transaction {transaction} is sent, and stays valid if you interrupt the command"
@@ -64,7 +67,26 @@ pub(super) fn succeed(node: &ChainNode, transaction: B256) -> anyhow::Result<()>
             "no block has the transaction {transaction} yet: look for it before you repeat the command"
         )
     };
-    let receipt = node.wait(transaction, PATIENCE).with_context(unknown)?.with_context(unknown)?;
+    let start = Instant::now();
+    let receipt = loop {
+        let included = node.receipt(transaction).with_context(unknown)?;
+        match (
+            node.wait(transaction, if included.is_some() { FINALITY } else { POLL })
+                .with_context(unknown)?,
+            included,
+        ) {
+            (Some(receipt), _) => break receipt,
+            (None, Some(receipt)) => {
+                warn(
+                    "a block has the transaction, but the operators have not made it final yet: do not repeat the command",
+                );
+                break receipt;
+            }
+            (None, None) => ensure!(start.elapsed() < PATIENCE, unknown()),
+        }
+    };
+    let msat = receipt.fee().saturating_to::<u128>().div_ceil((WEI_PER_SAT / 1_000).into());
+    note(format_args!("the network fee is {}.{:03} satoshis", msat / 1_000, msat % 1_000));
     ensure!(receipt.has_succeeded(), "the transaction {transaction} has failed");
     Ok(())
 }

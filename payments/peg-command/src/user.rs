@@ -6,6 +6,7 @@ use alloy_primitives::{B256, Bytes};
 use anyhow::{Context as _, ensure};
 use bitcoin::{Address, Amount, address::NetworkUnchecked};
 use clap::Args;
+use warpline_coin::peg::{Request, State};
 use warpline_coin::{satoshis, wei};
 use warpline_federation::{ChainNode, Description, Peers, Quote};
 use warpline_peg::Limits;
@@ -13,10 +14,7 @@ use warpline_primitives::Key;
 use warpline_terminal::Printer;
 
 use super::{
-    account::{
-        AccountArgs, CANCELLED, OPEN, RECENT_REQUESTS, Request, gas_cost, next_request, request,
-        requests_from,
-    },
+    account::{AccountArgs, RECENT_REQUESTS, gas_cost, next_request, request, requests_from},
     advice::{note, url_argument, warn},
     key::Accounts,
     operators::{Status, check_started},
@@ -113,7 +111,7 @@ fn interrupted_request(
     let has_waited = await_pending(node, accounts)?;
     let (first, script) = (next.saturating_sub(RECENT_REQUESTS), to.script_pubkey());
     let equal = (first..u64::MAX).zip(requests_from(node, first, u64::MAX)?).filter(|(_, it)| {
-        it.state != CANCELLED
+        it.state != State::Cancelled
             && [Share::All, Share::Part(Amount::from_sat(it.amount))].contains(&args.amount)
             && it.script[..] == *script.as_bytes()
             && accounts.all().any(|key| key.address == it.sender)
@@ -241,8 +239,8 @@ pub(super) fn cancel(args: &CancelArgs) -> anyhow::Result<()> {
     let Request { sender, state, .. } = request(&node, args.request)?;
     let key = accounts.all().find(|it| it.address == sender);
     let key = key.with_context(|| format!("the request belongs to another account, {sender}"))?;
-    ensure!(state == OPEN, "the request is accepted or cancelled already");
-    if await_pending(&node, &accounts)? && request(&node, args.request)?.state == CANCELLED {
+    ensure!(state == State::Open, "the request is accepted or cancelled already");
+    if await_pending(&node, &accounts)? && request(&node, args.request)?.state == State::Cancelled {
         note("the pending transaction has cancelled the request, so nothing more was sent");
     } else {
         send_cancellation(&node, key, &accounts.wallet, args.request)?;

@@ -4,6 +4,8 @@
 mod cluster;
 mod config;
 mod mining;
+#[cfg(feature = "peg")]
+pub(crate) mod operator;
 
 use std::{
     net::{IpAddr, SocketAddr},
@@ -368,60 +370,87 @@ impl NodeArgs {
         source.adopt(&database).with_context(|| format!("{} with {chain}", directory.display()))?;
         Ok(database)
     }
+
+    const fn is_in_cluster(&self) -> bool {
+        #[cfg(feature = "cluster")]
+        if self.cluster.is_given() {
+            return true;
+        }
+        false
+    }
+
+    /// The chain, its upstream node, and the other nodes.
+    fn open(&self) -> anyhow::Result<(Chain, Option<Connection>, Vec<Connection>)> {
+        ensure_no_backup(&self.datadir.directory()?)?;
+        let is_in_cluster = self.is_in_cluster();
+        if !is_in_cluster && self.adds_blocks() {
+            ensure_independent(&self.datadir.directory()?)?;
+        }
+        #[cfg(feature = "peg")]
+        self.peg.source.check_versions(&self.datadir.directory()?)?;
+        let mut peers = self.peers()?;
+        let follow = if self.follow.is_empty() { None } else { peers.pop() };
+        anyhow::ensure!(
+            !self.heal || is_in_cluster || follow.is_some() || !peers.is_empty(),
+            "--db.heal needs another node with the blocks: add --peer URL to a sequencer, or --follow URL"
+        );
+        let engine = self.engine.config(ConditionArgs::default());
+        let mut chain =
+            Chain::in_database(self.database()?, engine, self.taking_in.options(&self.datadir))?;
+        chain.set_history(self.taking_in.history);
+        Ok((chain, follow, peers))
+    }
+
+    #[cfg(feature = "peg")]
+    fn bind_peg(
+        &self,
+        chain: &mut Chain,
+        peers: &[Connection],
+    ) -> anyhow::Result<Option<Arc<warpline_federation::Follower>>> {
+        self.peg.bind(chain, self.mining.mine.is_some(), self.is_in_cluster() || !peers.is_empty())
+    }
+
+    fn service(&self, chain: &Chain, follow: Option<Connection>) -> anyhow::Result<ServiceConfig> {
+        if let Some(guard) = chain.peg().filter(|_| self.adds_blocks()) {
+            guard.source()?;
+        }
+        Ok(ServiceConfig {
+            rpc: self.rpc(&self.datadir.directory()?),
+            metrics: self.metrics,
+            sequencer: self
+                .mining
+                .sequencer(self.authrpc.is_enabled(), chain.database().is_migrated()?),
+            min_tip: self.min_tip(),
+            credits: None,
+            follow,
+            imports: self.import.clone(),
+            journal: None,
+            abis: Arc::default(),
+            forker: None,
+            #[cfg(feature = "cluster")]
+            agreement: self.cluster.agreement(chain)?,
+            #[cfg(not(feature = "cluster"))]
+            agreement: None,
+            client_version: format!(
+                "warpline/v{}/{}-{}",
+                env!("CARGO_PKG_VERSION"),
+                std::env::consts::OS,
+                std::env::consts::ARCH
+            ),
+        })
+    }
 }
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
     logs::init(&args.logs)?;
-    ensure_no_backup(&args.datadir.directory()?)?;
-    #[cfg(feature = "cluster")]
-    let is_in_cluster = args.cluster.is_given();
-    #[cfg(not(feature = "cluster"))]
-    let is_in_cluster = false;
-    if !is_in_cluster && args.adds_blocks() {
-        ensure_independent(&args.datadir.directory()?)?;
-    }
+    #[cfg_attr(not(feature = "peg"), expect(unused_mut))]
+    let (mut chain, follow, peers) = args.open()?;
     #[cfg(feature = "peg")]
-    args.peg.source.check_versions(&args.datadir.directory()?)?;
-    let mut peers = args.peers()?;
-    let follow = if args.follow.is_empty() { None } else { peers.pop() };
-    anyhow::ensure!(
-        !args.heal || is_in_cluster || follow.is_some() || !peers.is_empty(),
-        "--db.heal needs another node with the blocks: add --peer URL to a sequencer, or --follow URL"
-    );
-    let engine = args.engine.config(ConditionArgs::default());
-    let mut chain =
-        Chain::in_database(args.database()?, engine, args.taking_in.options(&args.datadir))?;
-    chain.set_history(args.taking_in.history);
-    #[cfg(feature = "peg")]
-    args.peg.start(&mut chain, args.mining.mine.is_some(), is_in_cluster || !peers.is_empty())?;
-    if let Some(guard) = chain.peg().filter(|_| args.adds_blocks()) {
-        guard.source()?;
+    if let Some(bitcoin) = args.bind_peg(&mut chain, &peers)? {
+        bitcoin.follow()?;
     }
-    let config = ServiceConfig {
-        rpc: args.rpc(&args.datadir.directory()?),
-        metrics: args.metrics,
-        sequencer: args
-            .mining
-            .sequencer(args.authrpc.is_enabled(), chain.database().is_migrated()?),
-        min_tip: args.min_tip(),
-        credits: None,
-        follow,
-        imports: args.import.clone(),
-        journal: None,
-        abis: Arc::default(),
-        forker: None,
-        #[cfg(feature = "cluster")]
-        agreement: args.cluster.agreement(&chain)?,
-        #[cfg(not(feature = "cluster"))]
-        agreement: None,
-        client_version: format!(
-            "warpline/v{}/{}-{}",
-            env!("CARGO_PKG_VERSION"),
-            std::env::consts::OS,
-            std::env::consts::ARCH
-        ),
-    };
+    let config = args.service(&chain, follow)?;
     serve(chain, config, peers, announce)
 }
 

@@ -29,6 +29,11 @@ pub(crate) fn run(command: &PegCommand) -> anyhow::Result<u8> {
         PegCommand::Demo(args) => demo::run(args),
         #[cfg(feature = "payments")]
         PegCommand::DemoWorker(args) => demo::work(args),
-        PegCommand::Other(command) => warpline_peg_command::run(command),
+        PegCommand::Other(command) => match &**command {
+            warpline_peg_command::PegCommand::Operate(args) if args.has_node() => {
+                crate::shared::datadir::guarded(|| super::node::operator::run(args))
+            }
+            command => warpline_peg_command::run(command),
+        },
     }
 }

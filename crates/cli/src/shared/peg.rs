@@ -125,16 +125,16 @@ impl PegArgs {
 }
 
 impl NodePegArgs {
-    /// Lets `chain` check blocks from now on.
-    pub(crate) fn start(
+    /// Lets `chain` check blocks, as soon as the result follows Bitcoin.
+    pub(crate) fn bind(
         &self,
         chain: &mut Chain,
         mines: bool,
         has_others: bool,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Option<Arc<Follower>>> {
         let is_alone = mines && !has_others;
         let follower = self.source.bind(chain, &self.peg_maker_key, is_alone)?;
-        let Some(follower) = follower else { return Ok(()) };
+        let Some(follower) = follower else { return Ok(None) };
         let has_makers = follower.description().has_makers();
         ensure!(
             !(mines && has_makers && self.peg_maker_key.is_empty()),
@@ -146,8 +146,7 @@ impl NodePegArgs {
             ensure!(!has_makers, advice);
             tracing::warn!("{advice}");
         }
-        follower.follow()?;
-        Ok(())
+        Ok(Some(follower))
     }
 }
 

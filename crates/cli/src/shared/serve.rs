@@ -1,5 +1,7 @@
 //! Runs a node until a signal arrives, for `node` and `dev`.
 
+use std::pin::Pin;
+
 use warpline_node::{
     Chain,
     follow::Connection,
@@ -14,6 +16,20 @@ pub(crate) fn serve(
     peers: Vec<Connection>,
     announce: impl FnOnce(Listening),
 ) -> anyhow::Result<u8> {
+    serve_beside(chain, config, peers, announce, async |signal| {
+        signal.await;
+        Ok(())
+    })
+}
+
+/// As [`serve`]. `other` gets the signal, and starts after the servers. The node stops when `other` has ended.
+pub(crate) fn serve_beside(
+    chain: Chain,
+    config: ServiceConfig,
+    peers: Vec<Connection>,
+    announce: impl FnOnce(Listening),
+    other: impl AsyncFnOnce(Pin<Box<dyn Future<Output = signals::Signal>>>) -> anyhow::Result<()>,
+) -> anyhow::Result<u8> {
     // A request's blobs pass through the stack in copies of 128 KiB, which can exceed the default 2 MiB.
     let mut runtime = tokio::runtime::Builder::new_multi_thread();
     if config.sequencer.as_ref().is_some_and(|it| it.dev.is_some()) {
@@ -26,8 +42,10 @@ pub(crate) fn serve(
     let served = runtime.block_on(async {
         // Listen before the servers start, so that no signal is missed.
         let signal = signals::first()?;
-        let shutdown = async { _ = signal.await };
-        anyhow::Ok(service::run_with_peers(chain, config, peers, announce, shutdown).await?)
+        let mut ended = Ok(());
+        let shutdown = async { ended = other(Box::pin(signal)).await };
+        service::run_with_peers(chain, config, peers, announce, shutdown).await?;
+        ended
     });
     // Do not wait for threads that still answer disconnected clients.
     runtime.shutdown_background();

@@ -4,16 +4,15 @@ use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use anyhow::ensure;
 use bitcoin::{Network, Script};
 use serde::Serialize;
-use warpline_chain::PEG_ADDRESS;
+use warpline_chain::{
+    PEG_ADDRESS,
+    peg_contract::{QUEUE, REQUESTS},
+};
+use warpline_coin::peg::State;
 use warpline_primitives::{MemoryState, StateSource as _};
 
-/// The slots of the arrays `requests` and `queue`.
-const REQUESTS: U256 = U256::from_limbs([2, 0, 0, 0]);
-const QUEUE: U256 = U256::from_limbs([3, 0, 0, 0]);
 /// A request has a slot for sender, amount and state, one for the fee, and one for the script.
 const REQUEST_SLOTS: u64 = 3;
-/// `State.Open`.
-const OPEN: u8 = 1;
 
 /// A request for a payment on Bitcoin.
 #[derive(Debug, Serialize)]
@@ -64,7 +63,7 @@ impl Contract<'_> {
             max_fee_sat: self.slot(first + U256::ONE)?.wrapping_to(),
             script,
             to: to.ok().map(|it| it.to_string()),
-            is_open: packed.byte(28) == OPEN,
+            is_open: packed.byte(28) == State::Open as u8,
         })
     }
 

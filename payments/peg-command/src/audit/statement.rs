@@ -70,19 +70,20 @@ pub(super) struct Supply {
 }
 
 impl Statement {
-    /// `paid` is the number of requests that the sweeps have paid, and `swept` has their deposits.
+    /// The sweeps have paid `paid` requests, have passed over the positions `deferred`, and have the deposits `swept`.
     pub(super) fn new(
         ledger: &Ledger,
-        paid: u64,
+        (paid, deferred): (u64, &[u64]),
         swept: &[Credit],
         network: Network,
     ) -> anyhow::Result<Self> {
         let contract = Contract { state: &ledger.state, network };
-        let (open, mut accepted) = (contract.open()?, contract.accepted()?);
+        let (open, accepted) = (contract.open()?, contract.accepted()?);
         // The contract keeps the coins of a request also after its payment.
         let withdrawals_wei = open.iter().chain(&accepted).map(|it| wei(it.amount_sat)).sum();
-        let paid = usize::try_from(paid)?.min(accepted.len());
-        let unpaid = accepted.split_off(paid);
+        let end = paid + deferred.len() as u64;
+        let unpaid = (0..).zip(accepted).filter(|(at, _)| *at >= end || deferred.contains(at));
+        let unpaid: Vec<_> = unpaid.map(|(_, it)| it).collect();
         let (deposits, unbacked_credits) = unmatched(ledger, swept);
 
         let mut accounts = BTreeMap::<Address, Creditor>::new();
@@ -147,7 +148,18 @@ fn unmatched(ledger: &Ledger, swept: &[Credit]) -> (Vec<Deposit>, Vec<Unbacked>)
         let amount_sat = amount.div_ceil(SATOSHI).saturating_to();
         (0..count).map(move |_| Unbacked { address, amount_sat })
     });
-    (deposits, unbacked.collect())
+    // After a deep reorganisation, a credit and its deposit can differ by a fee. The account is owed only the rest.
+    let mut unbacked: Vec<_> = unbacked.collect();
+    for credit in &mut unbacked {
+        for deposit in deposits.iter_mut().filter(|it| it.address == credit.address) {
+            let settled = credit.amount_sat.min(deposit.amount_sat);
+            credit.amount_sat -= settled;
+            deposit.amount_sat -= settled;
+        }
+    }
+    unbacked.retain(|it| it.amount_sat > 0);
+    deposits.retain(|it| it.amount_sat > 0);
+    (deposits, unbacked)
 }
 
 fn wei(sat: u64) -> U256 {
@@ -197,7 +209,7 @@ mod tests {
     fn an_accepted_withdrawal_is_owed_until_a_sweep_pays_it() {
         let ledger = ledger(|_| {}).unwrap();
         let [unpaid, paid] =
-            [0, 1].map(|paid| Statement::new(&ledger, paid, &[], Network::Regtest).unwrap());
+            [0, 1].map(|paid| Statement::new(&ledger, (paid, &[]), &[], Network::Regtest).unwrap());
         let amounts = |requests: &[Request]| requests.iter().map(|it| it.amount_sat).collect();
         let lists = [&unpaid.unpaid_withdrawals, &paid.unpaid_withdrawals, &paid.open_withdrawals];
         let lists: [Vec<u64>; 3] = lists.map(|list| amounts(list));

@@ -5,7 +5,7 @@
 use std::{fmt::Write as _, sync::Arc};
 
 use alloy_primitives::{Address, B256, Bytes, Signature, U256, hex};
-use alloy_sol_types::{SolCall as _, sol};
+use alloy_sol_types::SolCall as _;
 use anyhow::{Context as _, bail, ensure};
 use axum::{
     Json, Router,
@@ -16,6 +16,7 @@ use bitcoin::Script;
 use qrcode::{Color, EcLevel, QrCode};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
+use warpline_coin::peg::withdrawCall;
 use warpline_contracts::SWAP_ADDRESS;
 use warpline_federation::PEG_ADDRESS;
 
@@ -32,10 +33,6 @@ use crate::{
 const HISTORY_BLOCKS: usize = 20;
 /// The light border that scanners need, in dots.
 const QR_BORDER: usize = 3;
-
-sol! {
-    function withdraw(bytes script, uint64 maxFee);
-}
 
 pub(super) fn routes() -> Router<Arc<Page>> {
     Router::new()

@@ -21,7 +21,7 @@ const MAX_GAS: u64 = 5_000_000;
 const MAX_FEE_BLOCKS: u64 = 128;
 
 /// The relayed methods, and their most parameters. Further parameters would replace code and state.
-const METHODS: [(&str, usize); 17] = [
+const METHODS: [(&str, usize); 18] = [
     ("eth_blockNumber", 0),
     ("eth_call", 2),
     ("eth_chainId", 0),
@@ -31,6 +31,7 @@ const METHODS: [(&str, usize); 17] = [
     ("eth_getBalance", 2),
     ("eth_getBlockByHash", 2),
     ("eth_getBlockByNumber", 2),
+    ("eth_getCertificates", 1),
     ("eth_getCode", 2),
     ("eth_getTransactionByHash", 1),
     ("eth_getTransactionCount", 2),

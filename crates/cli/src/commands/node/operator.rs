@@ -1,0 +1,39 @@
+//! `warpline peg operate … -- OPTIONS`: a node and its operator in one process. Both read Bitcoin through one follower.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+
+use anyhow::{Context as _, ensure};
+use clap::Parser as _;
+use warpline_node::config::Namespace;
+use warpline_peg_command::{OperateArgs, Signer};
+
+use super::{NodeArgs, announce, with_file};
+use crate::shared::{datadir::TREASURY_HISTORY, serve::serve_beside};
+
+pub(crate) fn run(args: &OperateArgs) -> anyhow::Result<u8> {
+    let line = with_file([vec!["warpline".into(), "node".into()], args.node_options()?].concat())?;
+    let node = NodeArgs::parse_from(&line[1..]);
+    let usual = NodeArgs::parse_from(["node"]);
+    ensure!(
+        format!("{:?}", node.logs) == format!("{:?}", usual.logs),
+        "the process has one log: give its options before `--`"
+    );
+    let directory = node.datadir.directory()?;
+    let http = node.rpc(&directory).http;
+    ensure!(
+        http.port > 0 && http.api.contains(&Namespace::Eth),
+        "the operator asks its node over HTTP: choose a fixed --http.port, and keep `eth` in --http.api"
+    );
+    let host: IpAddr = match http.addr {
+        IpAddr::V4(Ipv4Addr::UNSPECIFIED) => Ipv4Addr::LOCALHOST.into(),
+        IpAddr::V6(Ipv6Addr::UNSPECIFIED) => Ipv6Addr::LOCALHOST.into(),
+        host => host,
+    };
+    let signer = Signer::new(args)?;
+    let (mut chain, follow, peers) = node.open()?;
+    signer.move_history(&directory.join(TREASURY_HISTORY))?;
+    let bitcoin = node.bind_peg(&mut chain, &peers)?.context("the node needs the peg's options")?;
+    let operator = signer.open(bitcoin, &format!("http://{}", SocketAddr::new(host, http.port)))?;
+    let config = node.service(&chain, follow)?;
+    serve_beside(chain, config, peers, announce, |signal| operator.serve(signal))
+}
