@@ -176,7 +176,25 @@ impl Guard {
             return Ok(());
         }
         let credits = Credits { withdrawals: credits.to_vec(), up_to };
-        self.check_credits(chain, parent, header.parent_hash, &credits)
+        match self.check_credits(chain, parent, header.parent_hash, &credits) {
+            // A quorum must have the final blocks before it can certify that their bitcoin blocks are stale.
+            Err(Refusal::Credits(CreditError::Unknown { .. }))
+                if self.decided().is_some_and(|it| it.number >= header.number)
+                    && self.are_confirmed(&credits.withdrawals)? =>
+            {
+                Ok(())
+            }
+            checked => checked,
+        }
+    }
+
+    /// Whether Bitcoin has these credits under the same indexes, in whichever block.
+    fn are_confirmed(&self, credits: &[Withdrawal]) -> Result<bool, Refusal> {
+        let genesis = Header { parent_beacon_block_root: Some(B256::ZERO), ..Header::default() };
+        let confirmed = self.source()?.next(&genesis).withdrawals;
+        Ok(credits.iter().all(|it| {
+            usize::try_from(it.index).is_ok_and(|index| confirmed.get(index) == Some(it))
+        }))
     }
 
     /// Checks that a block contradicts no anchor. A sweep can arrive after the block was verified.
@@ -189,11 +207,13 @@ impl Guard {
         if let Some(anchor) = self.anchor_at(header.number).filter(|anchor| anchor.hash != hash) {
             return Err(Refusal::OtherAnchor(anchor));
         }
-        if let Some(anchor) = self.last_anchor().filter(|anchor| anchor.number < header.number)
-            && !chain.contains(anchor)?
-            && chain.contains(header.parent_num_hash())?
-        {
-            return Err(Refusal::OtherAnchor(anchor));
+        for anchor in self.last_swept().into_iter().chain(self.decided()) {
+            if anchor.number < header.number
+                && !chain.contains(anchor)?
+                && chain.contains(header.parent_num_hash())?
+            {
+                return Err(Refusal::OtherAnchor(anchor));
+            }
         }
         Ok(())
     }

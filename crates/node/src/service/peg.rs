@@ -60,7 +60,7 @@ async fn report(
                 continue;
             };
             // A certificate often arrives just before its block.
-            if certified.is_some() && !mines && matches!(reason, Refusal::LacksAnchor(_)) {
+            if certified.is_some() && matches!(reason, Refusal::LacksAnchor(_)) {
                 health.raise_after(concern, RECONNECT, reason);
                 continue;
             }

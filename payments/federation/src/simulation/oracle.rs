@@ -58,17 +58,23 @@ pub(super) fn require(holds: bool, violation: Violation) -> Result<(), Violation
 pub(super) struct Witness {
     pub(super) head: Arc<Block>,
     final_block: Arc<Block>,
+    /// The last block with the tag `finalized`.
+    tagged: Arc<Block>,
 }
 
 impl Witness {
     /// Notes the block that the node calls final.
     pub(super) fn keep(&mut self, block: &Arc<Block>) -> Result<(), Violation> {
-        let before = std::mem::replace(&mut self.final_block, Arc::clone(block));
+        let before = std::mem::replace(&mut self.tagged, Arc::clone(block));
         require(block.contains(&before), Violation::FinalBlockLeft)
     }
 
     pub(super) fn new(genesis: &Arc<Block>) -> Self {
-        Self { head: Arc::clone(genesis), final_block: Arc::clone(genesis) }
+        Self {
+            head: Arc::clone(genesis),
+            final_block: Arc::clone(genesis),
+            tagged: Arc::clone(genesis),
+        }
     }
 }
 
@@ -262,7 +268,10 @@ impl Oracle {
         let mut finals: Vec<_> = seen.iter().map(|it| self.anchor(it)).collect();
         let new = head.beyond(&witness.head);
         if head.hash != witness.head.hash {
-            require(head.contains(&witness.final_block), Violation::FinalBlockLeft)?;
+            require(
+                head.contains(&witness.final_block) && head.contains(&witness.tagged),
+                Violation::FinalBlockLeft,
+            )?;
             self.check_blocks(head, seen)?;
             if has_made || finals.last().is_some_and(|it| it.number() <= head.number()) {
                 // A node cannot take credits back. The signers must wait for the cover.

@@ -1,4 +1,4 @@
-//! What people do after the faults end: the procedures of `docs/sidechain/repair.md`, each after its symptom.
+//! What people do after the faults end: the procedures of `docs/sidechain/repair-version-2.md`, each after its symptom.
 //! [`Procedure::ImportLastCopy`] is the one step that people cannot take.
 
 use std::sync::Arc;
