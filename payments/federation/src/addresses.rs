@@ -4,25 +4,32 @@
 //! stays. Among the others, the book keeps those that users asked for last. All operators use the
 //! same order for this, so they cannot hand an evicted address back and forth.
 
+mod entry;
+mod index;
 mod journal;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::BTreeMap,
+    fs,
     hash::{BuildHasher as _, RandomState},
     io,
-    ops::Bound,
-    path::Path,
+    panic::{AssertUnwindSafe, catch_unwind},
+    path::{Path, PathBuf},
 };
 
-use bitcoin::{BlockHash, OutPoint, XOnlyPublicKey};
+use bitcoin::{BlockHash, OutPoint, Script};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use warpline_peg::Terms;
+use warpline_peg::{Peg, Terms};
 
-use self::journal::Journal;
+pub(crate) use self::entry::{Entry, Line};
+use self::{
+    index::{Index, Outcome, Tables},
+    journal::Journal,
+};
 
 /// The most unused addresses, used addresses and payments, each counted separately.
-const CAPACITY: usize = 1_000_000;
+const CAPACITY: u64 = 1_000_000;
 /// The number of bitcoin blocks for which a spent payment stays. A reorganisation can undo its sweep.
 const SPENT_BLOCKS: u32 = 144;
 
@@ -37,51 +44,9 @@ pub struct Notice {
     pub paid: Option<OutPoint>,
 }
 
-/// A deposit address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Entry {
-    #[serde(flatten)]
-    pub(crate) terms: Terms,
-    /// The height of the next bitcoin block when a user first asked for the address.
-    #[serde(default)]
-    pub(crate) since: u32,
-    /// The height of the next bitcoin block when a user last asked for it.
-    #[serde(default)]
-    pub(crate) asked: u32,
-    /// Whether the address has received a deposit.
-    #[serde(default)]
-    pub(crate) is_used: bool,
-}
-
-/// The order of eviction, lowest first.
-type Rank = (u32, [u8; 20], XOnlyPublicKey);
-
-impl Entry {
-    const fn rank(&self) -> Rank {
-        (self.asked, self.terms.recipient, self.terms.owner)
-    }
-}
-
-/// A line of the file. Release 420feae reads the first kind as a [`Notice`], and skips the second.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-#[serde(untagged)]
-pub(crate) enum Line {
-    Address {
-        #[serde(rename = "terms")]
-        entry: Entry,
-        #[serde(default, skip_serializing_if = "Option::is_none")]
-        paid: Option<OutPoint>,
-    },
-    /// The blocks from this height on may contain deposits that the history has missed.
-    Search {
-        #[serde(deserialize_with = "Option::deserialize")]
-        search_from: Option<u32>,
-    },
-}
-
 /// The disk of a book in memory.
 #[cfg(test)]
-pub(crate) type Saved = Vec<Line>;
+pub(crate) type Saved = Vec<u8>;
 
 /// How far a reader has got in the changes of a book.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -92,7 +57,7 @@ pub(crate) struct Position {
     change: u64,
 }
 
-/// The notices of users, in a file with one line for each.
+/// The notices of users, in a file with one line for each. An index with the extension `redb` is beside it.
 ///
 /// If there are too many, new addresses replace the oldest ones that have never received a deposit.
 /// Their owners can still tell an operator about a payment.
@@ -105,22 +70,12 @@ pub struct AddressBook {
 
 #[derive(Debug)]
 struct Book {
-    capacity: usize,
-    end: Position,
-    /// The addresses, by the number of their last change.
-    entries: BTreeMap<u64, Entry>,
-    changes: HashMap<Terms, u64>,
-    unused: BTreeSet<Rank>,
-    payments: BTreeMap<OutPoint, Payment>,
-    search_from: Option<u32>,
-    journal: Journal<Line>,
-}
-
-#[derive(Debug)]
-struct Payment {
-    terms: Terms,
-    /// The number of reviews in a row at which no sweep could take the output.
-    misses: u32,
+    capacity: u64,
+    journal: Journal,
+    /// `None` for an index in memory.
+    index_path: Option<PathBuf>,
+    index: Option<Index>,
+    epoch: u64,
 }
 
 impl AddressBook {
@@ -129,181 +84,160 @@ impl AddressBook {
     /// # Errors
     /// Fails if the file cannot be read, or has a newer format.
     pub fn open(path: &Path) -> io::Result<Self> {
-        crate::version::check_lines(path, crate::version::ADDRESSES_VERSION)?;
-        let (journal, lines) = Journal::open(path)?;
-        Ok(Self::replay(journal, &lines, CAPACITY))
+        Self::new(Journal::open(path)?, Some(path.with_added_extension("redb")), CAPACITY)
     }
 
     #[cfg(test)]
     pub(crate) fn in_memory(saved: Saved) -> Self {
-        Self::replay(Journal::Memory(saved.clone()), &saved, CAPACITY)
+        Self::new(Journal::Memory(saved), None, CAPACITY).unwrap()
     }
 
     #[cfg(test)]
     pub(crate) fn saved(&self) -> Saved {
-        let Journal::Memory(lines) = &self.book.lock().journal else { panic!("not in memory") };
-        lines.clone()
+        let Journal::Memory(bytes) = &self.book.lock().journal else { panic!("not in memory") };
+        bytes.clone()
     }
 
-    fn replay(journal: Journal<Line>, lines: &[Line], capacity: usize) -> Self {
-        let end = Position { epoch: RandomState::new().hash_one(()), change: 0 };
-        let (entries, changes, unused, payments, search_from) = Default::default();
-        let mut book =
-            Book { capacity, end, entries, changes, unused, payments, search_from, journal };
-        lines.iter().for_each(|line| book.apply(line, &mut |_, _| {}));
-        Self { book: Mutex::new(book), reviewed: Mutex::default() }
+    fn new(journal: Journal, index_path: Option<PathBuf>, capacity: u64) -> io::Result<Self> {
+        let mut book = Book { capacity, journal, index_path, index: None, epoch: 0 };
+        book.with(|_, _| Ok(()))?;
+        Ok(Self { book: Mutex::new(book), reviewed: Mutex::default() })
     }
 
-    pub(crate) fn addresses(&self) -> Vec<Terms> {
-        self.book.lock().entries.values().map(|it| it.terms).collect()
+    /// Without a readable journal, the book looks empty. [`find`](Self::find) then stops the operator with the cause.
+    fn look<T: Default>(&self, look: impl Fn(&mut Tables<'_>) -> Outcome<T>) -> T {
+        self.book.lock().with(|tables, _| look(tables)).unwrap_or_default()
+    }
+
+    /// The terms of those `scripts` that are deposit addresses of one of the `pegs`.
+    pub(crate) fn find<'s>(
+        &self,
+        pegs: &[Peg],
+        scripts: &[&'s Script],
+    ) -> io::Result<BTreeMap<&'s Script, Terms>> {
+        self.book.lock().with(|tables, _| tables.find(pegs, scripts))
     }
 
     pub(crate) fn count(&self) -> usize {
-        self.book.lock().entries.len()
+        self.look(|it| Ok(it.counts()?.0.try_into()?))
     }
 
     pub(crate) fn contains(&self, terms: &Terms) -> bool {
-        self.book.lock().changes.contains_key(terms)
+        self.look(|it| Ok(it.get(terms)?.is_some()))
     }
 
     /// Up to `count` addresses that have changed after `position`, and the position after them.
     pub(crate) fn changes_after(&self, position: Position, count: usize) -> (Vec<Entry>, Position) {
-        let book = self.book.lock();
-        let start = if position.epoch == book.end.epoch { position.change } else { 0 };
-        let found = book.entries.range((Bound::Excluded(start), Bound::Unbounded)).take(count);
-        let change = found.clone().last().map_or(start, |(change, _)| *change);
-        (found.map(|(_, it)| *it).collect(), Position { change, ..book.end })
+        let epoch = self.book.lock().epoch;
+        let start = if position.epoch == epoch { position.change } else { 0 };
+        let found: Vec<_> = self.look(|it| it.after(start)?.take(count).collect());
+        let change = found.last().map_or(start, |(change, _)| *change);
+        (found.into_iter().map(|(_, it)| it).collect(), Position { epoch, change })
     }
 
     /// The reported payments that wait for a sweep.
     pub(crate) fn paid(&self) -> Vec<(OutPoint, Terms)> {
-        let book = self.book.lock();
-        let waiting = book.payments.iter().filter(|(_, it)| it.misses == 0);
-        waiting.map(|(outpoint, it)| (*outpoint, it.terms)).collect()
+        self.look(|it| it.payments(0))
     }
 
     /// All reported payments, including those that were spent recently.
     pub(crate) fn reported(&self) -> Vec<(OutPoint, Terms)> {
-        self.book.lock().payments.iter().map(|(outpoint, it)| (*outpoint, it.terms)).collect()
+        self.look(|it| it.payments(SPENT_BLOCKS))
     }
 
     /// Notes that no sweep can take a payment now.
     pub(crate) fn remove_paid(&self, outpoint: &OutPoint) {
-        let payments = &mut self.book.lock().payments;
-        let Some(payment) = payments.get_mut(outpoint) else { return };
-        payment.misses += 1;
-        if payment.misses > SPENT_BLOCKS {
-            payments.remove(outpoint);
-        }
+        self.look(|it| it.miss(outpoint, SPENT_BLOCKS));
     }
 
     pub(crate) fn search_from(&self) -> Option<u32> {
-        self.book.lock().search_from
+        self.look(|it| Ok(it.summary.search_from))
     }
 
-    /// Adds the lines that say something new, and waits until they are on disk. Calls `watch` with
-    /// `true` for each new address, and with `false` for each evicted one.
-    pub(crate) fn add(
-        &self,
-        lines: impl IntoIterator<Item = Line>,
-        mut watch: impl FnMut(&Terms, bool),
-    ) -> io::Result<()> {
-        let book = &mut *self.book.lock();
-        let lines: Vec<_> = lines.into_iter().filter(|line| book.is_new(line)).collect();
+    /// Adds the lines that say something new, and waits until they are on disk.
+    pub(crate) fn add(&self, lines: &[Line]) -> io::Result<()> {
         if lines.is_empty() {
             return Ok(());
         }
-        if book.journal.lines() > 2 * (book.entries.len() + book.payments.len()) + 100 {
-            let current = book.lines();
-            book.journal.replace(&current)?;
+        let book = &mut *self.book.lock();
+        let (new, is_long) = book.with(|tables, _| {
+            let new = lines
+                .iter()
+                .filter_map(|line| tables.is_new(line).map(|it| it.then_some(*line)).transpose());
+            let (addresses, payments) = tables.counts()?;
+            Ok((
+                new.collect::<Outcome<Vec<_>>>()?,
+                tables.summary.mark.lines > 2 * (addresses + payments) + 100,
+            ))
+        })?;
+        if new.is_empty() {
+            return Ok(());
         }
-        book.journal.append(&lines)?;
-        lines.iter().for_each(|line| book.apply(line, &mut watch));
-        Ok(())
+        if is_long {
+            // A flipped bit in the index must not reach the journal.
+            book.drop_index();
+            let current = book.with(|tables, _| tables.lines())?;
+            book.journal.replace(&current)?;
+            book.drop_index();
+        }
+        book.journal.append(&new)?;
+        book.with(catch_up)
     }
 }
 
 impl Book {
-    /// The entry that results from `new`; `None` if the book stays the same.
-    fn merged(&self, new: &Entry) -> Option<Entry> {
-        let is_used = new.is_used && self.entries.len() - self.unused.len() < self.capacity;
-        let Some(old) = self.changes.get(&new.terms).map(|change| self.entries[change]) else {
-            let has_room = is_used
-                || self.unused.len() < self.capacity
-                || self.unused.first().is_some_and(|lowest| *lowest < new.rank());
-            return has_room.then_some(Entry { is_used, ..*new });
+    /// Runs `work` on the index. After a failure, it builds the index again: first on the disk, and then in memory.
+    fn with<T>(&mut self, work: impl Fn(&mut Tables<'_>, &Journal) -> Outcome<T>) -> io::Result<T> {
+        let mut is_new = false;
+        loop {
+            // redb panics on some damaged pages.
+            let tried = catch_unwind(AssertUnwindSafe(|| self.try_with(&work)));
+            let error = match tried.unwrap_or_else(|_| Err("a page is damaged".into())) {
+                Ok(result) => return Ok(result),
+                Err(error) => error,
+            };
+            self.drop_index();
+            if std::mem::replace(&mut is_new, true) && self.index_path.take().is_none() {
+                return Err(io::Error::other(error));
+            }
+            tracing::warn!(%error, "building the index of the deposit addresses again");
+        }
+    }
+
+    fn try_with<T>(
+        &mut self,
+        work: impl Fn(&mut Tables<'_>, &Journal) -> Outcome<T>,
+    ) -> Outcome<T> {
+        let mut index = match self.index.take() {
+            Some(index) => index,
+            None => {
+                let mut index = Index::open(self.index_path.as_deref(), self.capacity)?;
+                index.with(|tables| catch_up(tables, &self.journal))?;
+                self.epoch = RandomState::new().hash_one(());
+                index
+            }
         };
-        let merged = Entry { asked: old.asked.max(new.asked), is_used, ..old };
-        (!old.is_used && merged != old).then_some(merged)
+        let result = index.with(|tables| work(tables, &self.journal))?;
+        self.index = Some(index);
+        Ok(result)
     }
 
-    fn takes_payment(&self, outpoint: &OutPoint) -> bool {
-        self.payments.get(outpoint).map_or(self.payments.len() < self.capacity, |it| it.misses > 0)
+    fn drop_index(&mut self) {
+        self.index = None;
+        // A file that stays fails the next attempt.
+        self.index_path.iter().for_each(|path| drop(fs::remove_file(path)));
     }
+}
 
-    fn is_new(&self, line: &Line) -> bool {
-        match line {
-            Line::Search { search_from } => *search_from != self.search_from,
-            Line::Address { entry, paid } => {
-                self.merged(entry).is_some() || paid.is_some_and(|it| self.takes_payment(&it))
-            }
-        }
-    }
-
-    fn apply(&mut self, line: &Line, watch: &mut impl FnMut(&Terms, bool)) {
-        match *line {
-            Line::Search { search_from } => self.search_from = search_from,
-            Line::Address { entry, paid } => {
-                if let Some(outpoint) = paid.filter(|it| self.takes_payment(it)) {
-                    self.payments.insert(outpoint, Payment { terms: entry.terms, misses: 0 });
-                }
-                let is_used = entry.is_used || paid.is_some();
-                if let Some(entry) = self.merged(&Entry { is_used, ..entry }) {
-                    self.insert(entry, watch);
-                }
-            }
-        }
-    }
-
-    fn insert(&mut self, entry: Entry, watch: &mut impl FnMut(&Terms, bool)) {
-        if self.remove(&entry.terms).is_none() {
-            watch(&entry.terms, true);
-        }
-        self.end.change += 1;
-        self.entries.insert(self.end.change, entry);
-        self.changes.insert(entry.terms, self.end.change);
-        if !entry.is_used {
-            self.unused.insert(entry.rank());
-        }
-        if self.unused.len() > self.capacity
-            && let Some(&(_, recipient, owner)) = self.unused.first()
-        {
-            let terms = Terms { recipient, owner };
-            self.remove(&terms);
-            watch(&terms, false);
-        }
-    }
-
-    fn remove(&mut self, terms: &Terms) -> Option<Entry> {
-        let entry = self.entries.remove(&self.changes.remove(terms)?)?;
-        self.unused.remove(&entry.rank());
-        Some(entry)
-    }
-
-    /// The lines that give this book.
-    fn lines(&self) -> Vec<Line> {
-        let addresses = self.entries.values().map(|&entry| Line::Address { entry, paid: None });
-        let payments = self.payments.iter().map(|(outpoint, it)| Line::Address {
-            entry: Entry { terms: it.terms, since: 0, asked: 0, is_used: true },
-            paid: Some(*outpoint),
-        });
-        addresses.chain(payments).chain([Line::Search { search_from: self.search_from }]).collect()
-    }
+/// Gives the index the lines that it lacks.
+fn catch_up(tables: &mut Tables<'_>, journal: &Journal) -> Outcome<()> {
+    tables.summary.mark = journal.read(tables.summary.mark, |line| tables.apply(line))?;
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
-    use std::fs;
+    use std::collections::BTreeSet;
 
     use super::*;
 
@@ -319,11 +253,25 @@ mod tests {
     }
 
     fn small(lines: &[Line]) -> AddressBook {
-        AddressBook::replay(Journal::Memory(Vec::new()), lines, 3)
+        let book = AddressBook::new(Journal::Memory(Vec::new()), None, 3).unwrap();
+        book.add(lines).unwrap();
+        book
     }
 
     fn users(book: &AddressBook) -> BTreeSet<u8> {
-        book.addresses().iter().map(|it| it.recipient[0]).collect()
+        book.changes_after(Position::default(), usize::MAX)
+            .0
+            .iter()
+            .map(|it| it.terms.recipient[0])
+            .collect()
+    }
+
+    fn watched(book: &AddressBook) -> BTreeSet<u8> {
+        let peg = crate::description::tests::config().peg();
+        let scripts: Vec<_> =
+            (0..=250).map(|user| peg.address(&terms(user)).script_pubkey()).collect();
+        let scripts: Vec<_> = scripts.iter().map(|it| it.as_script()).collect();
+        book.find(&[peg], &scripts).unwrap().values().map(|it| it.recipient[0]).collect()
     }
 
     /// Copies a page of two addresses, and returns its length.
@@ -331,7 +279,7 @@ mod tests {
         let (entries, next) = from.changes_after(*position, 2);
         *position = next;
         let lines = entries.iter().map(|&entry| Line::Address { entry, paid: None });
-        to.add(lines, |_, _| {}).unwrap();
+        to.add(&lines.collect::<Vec<_>>()).unwrap();
         entries.len()
     }
 
@@ -340,25 +288,46 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("addresses.jsonl");
         let open = || {
-            let (journal, lines) = Journal::open(&path).unwrap();
-            AddressBook::replay(journal, &lines, 3)
+            AddressBook::new(Journal::open(&path).unwrap(), Some(path.with_extension("redb")), 3)
+                .unwrap()
         };
-        let (book, mut watched) = (open(), BTreeSet::new());
+        let book = open();
         let mut lines =
             vec![line(0, 0, Some(OutPoint::null())), Line::Search { search_from: Some(7) }];
         lines.extend((1..=250).map(|user| line(user, user.into(), None)));
         for lines in lines.chunks(25) {
-            let watch = |terms: &Terms, is_new| {
-                let user = terms.recipient[0];
-                assert!(if is_new { watched.insert(user) } else { watched.remove(&user) });
-            };
-            book.add(lines.iter().copied(), watch).unwrap();
+            book.add(lines).unwrap();
+            assert_eq!(watched(&book), users(&book));
         }
+        let watched = watched(&book);
+        drop(book);
         assert_eq!(watched, [0, 248, 249, 250].into());
         assert!(fs::read_to_string(&path).unwrap().lines().count() < 150);
         let book = open();
         assert_eq!((users(&book), book.search_from()), (watched, Some(7)));
         assert_eq!(book.paid(), [(OutPoint::null(), terms(0))]);
+    }
+
+    #[test]
+    fn the_index_follows_the_journal_whatever_happens_to_either() {
+        let folder = tempfile::tempdir().unwrap();
+        let [path, index] =
+            ["addresses.jsonl", "addresses.jsonl.redb"].map(|it| folder.path().join(it));
+        let add = |user| AddressBook::open(&path).unwrap().add(&[line(user, 1, None)]).unwrap();
+        add(1);
+        let (old_journal, old_index) = (fs::read(&path).unwrap(), fs::read(&index).unwrap());
+        add(2);
+        let zeroed = [&old_index[..4096], &vec![0; old_index.len() - 4096]].concat();
+        for (file, bytes, users) in [
+            (&index, old_index.clone(), &[1, 2][..]),
+            (&index, old_index[..old_index.len() / 2].to_vec(), &[1, 2]),
+            (&index, zeroed, &[1, 2]),
+            (&path, old_journal, &[1]),
+            (&path, small(&[line(3, 1, None), line(4, 1, None)]).saved(), &[3, 4]),
+        ] {
+            fs::write(file, bytes).unwrap();
+            assert!(watched(&AddressBook::open(&path).unwrap()).iter().eq(users));
+        }
     }
 
     #[test]
@@ -384,7 +353,7 @@ mod tests {
         let book = small(&[line(1, 1, Some(payment))]);
         (0..SPENT_BLOCKS).for_each(|_| book.remove_paid(&payment));
         assert_eq!((book.paid().len(), book.reported().len()), (0, 1));
-        book.add([line(1, 1, Some(payment))], |_, _| {}).unwrap();
+        book.add(&[line(1, 1, Some(payment))]).unwrap();
         assert_eq!(book.paid().len(), 1);
         (0..=SPENT_BLOCKS).for_each(|_| book.remove_paid(&payment));
         assert_eq!(book.reported(), []);
@@ -396,7 +365,7 @@ mod tests {
         let path = folder.path().join("addresses.jsonl");
         let old = serde_json::to_vec(&Notice { terms: terms(1), paid: None }).unwrap();
         fs::write(&path, [&old[..], b"\n{\"terms\xff"].concat()).unwrap();
-        AddressBook::open(&path).unwrap().add([line(2, 5, None)], |_, _| {}).unwrap();
+        AddressBook::open(&path).unwrap().add(&[line(2, 5, None)]).unwrap();
         assert_eq!(users(&AddressBook::open(&path).unwrap()), [1, 2].into());
         let text = String::from_utf8_lossy(&fs::read(&path).unwrap()).into_owned();
         let notice: Notice = serde_json::from_str(text.lines().last().unwrap()).unwrap();

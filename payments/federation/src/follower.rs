@@ -5,9 +5,9 @@ pub(crate) mod replaced;
 #[cfg(test)]
 mod tests;
 pub(crate) mod treasury_record;
-mod watched;
 
 use std::{
+    collections::BTreeMap,
     io,
     mem::discriminant,
     ops::Range,
@@ -26,11 +26,11 @@ use warpline_peg::{Anchor, HandoverProof, Peg, PegIn, Terms, Treasury};
 
 use crate::{
     FollowError,
+    addresses::AddressBook,
     bitcoin_source::BitcoinSource,
     certificate::{Certificate, Certificates, Uncertified},
     config::PegConfig,
     description::{Description, DescriptionError},
-    follower::watched::Watched,
     forced::Published,
     history::{
         History,
@@ -60,7 +60,7 @@ pub struct Follower {
     history: RwLock<History>,
     pub(crate) certificates: RwLock<Certificates>,
     /// The addresses that users may pay.
-    addresses: RwLock<Watched>,
+    addresses: RwLock<Vec<Arc<AddressBook>>>,
     /// Held while blocks are read.
     reading: Mutex<()>,
     progress: Mutex<Progress>,
@@ -140,7 +140,7 @@ impl Follower {
             }
         }
         doubtful.into_iter().for_each(|height| history.truncate(height));
-        let follower = Self {
+        Ok(Self {
             node,
             description: description.clone(),
             peg: description.peg(),
@@ -153,9 +153,7 @@ impl Follower {
             addresses: RwLock::default(),
             reading: Mutex::default(),
             progress: Mutex::default(),
-        };
-        follower.watch_open_pegs();
-        Ok(follower)
+        })
     }
 
     /// Adds a key that signs blocks. With its old and its new key, a node passes a change of makers without a
@@ -253,7 +251,6 @@ impl Follower {
                 );
                 self.history.write().truncate(next);
             }
-            self.watch_open_pegs();
             let is_complete = self.read(next..tip + 1)?;
             // Each header arrives shortly before its block.
             if comparison.is_syncing(has_caught_up.into()) {
@@ -302,7 +299,6 @@ impl Follower {
             }
             let changes = self.changes(height, &block)?;
             self.history.write().add(changes)?;
-            self.watch_open_pegs();
         }
         Ok(true)
     }
@@ -329,7 +325,7 @@ impl Follower {
             treasuries.push(treasury.outpoint);
             sweeps.push(sweep);
         }
-        let mut peg_ins = self.payments_in(block);
+        let mut peg_ins = self.payments_in(block)?;
         peg_ins.retain(|it| !treasuries.contains(&it.outpoint) && Some(it.outpoint.txid) != payout);
         let requests =
             Some(block.txdata.iter().filter_map(|it| Published::of(it, self.custody)).collect());
@@ -343,12 +339,26 @@ impl Follower {
 
     /// The outputs of a block that pay watched addresses, including that of the treasury. No sweep's treasury counts,
     /// because another peg can have the same keys.
-    pub(crate) fn payments_in(&self, block: &Block) -> Vec<PegIn> {
-        let addresses = &*self.addresses.read();
+    pub(crate) fn payments_in(&self, block: &Block) -> io::Result<Vec<PegIn>> {
+        let outputs = block.txdata.iter().flat_map(|it| &it.output);
+        let scripts: Vec<_> =
+            outputs.map(|it| it.script_pubkey.as_script()).filter(|it| it.is_p2tr()).collect();
+        if scripts.is_empty() {
+            return Ok(Vec::new());
+        }
+        let pegs: Vec<_> = self.history().open_pegs().cloned().collect();
+        let treasuries: Vec<_> =
+            pegs.iter().map(|it| it.treasury_address().script_pubkey()).collect();
+        let mut addresses: BTreeMap<_, _> =
+            treasuries.iter().map(|it| (it.as_script(), Terms::treasury())).collect();
+        for book in self.addresses.read().iter() {
+            addresses.extend(book.find(&pegs, &scripts)?);
+        }
+        let addresses = &addresses;
         let outputs = block.txdata.iter().flat_map(|transaction| {
             let id = std::cell::LazyCell::new(|| transaction.compute_txid());
             (0..).zip(&transaction.output).filter_map(move |(index, output)| {
-                let terms = addresses.get(&output.script_pubkey)?;
+                let terms = *addresses.get(output.script_pubkey.as_script())?;
                 let is_treasury =
                     index == 0 && terms == Terms::treasury() && Anchor::of(transaction).is_some();
                 (!is_treasury).then(|| PegIn {
@@ -358,7 +368,7 @@ impl Follower {
                 })
             })
         });
-        outputs.collect()
+        Ok(outputs.collect())
     }
 
     fn swept(
@@ -402,20 +412,9 @@ impl Follower {
         added
     }
 
-    /// Watches the address with these terms. Only later blocks are searched for payments.
-    pub(crate) fn watch(&self, terms: &Terms) {
-        self.addresses.write().add(terms);
-    }
-
-    fn watch_open_pegs(&self) {
-        let wanted = self.addresses.read().wanted(&self.history());
-        wanted.into_iter().for_each(|pegs| self.addresses.write().set_pegs(pegs));
-    }
-
-    pub(crate) fn forget(&self, terms: &Terms) {
-        if *terms != Terms::treasury() {
-            self.addresses.write().remove(terms);
-        }
+    /// Watches the addresses of a book. Only later blocks are searched for payments.
+    pub(crate) fn watch(&self, book: &Arc<AddressBook>) {
+        self.addresses.write().push(Arc::clone(book));
     }
 
     /// The treasury after the last sweep in a known block.

@@ -64,7 +64,7 @@ pub struct Operator {
     pub(crate) bitcoin: Arc<Follower>,
     pub(crate) chain: Arc<dyn ChainSource>,
     pub(crate) limits: Limits,
-    pub(crate) addresses: AddressBook,
+    pub(crate) addresses: Arc<AddressBook>,
     pub(crate) memory: Memory,
     pub(crate) wish: Wish,
     pub(crate) countersigner: Countersigner,
@@ -102,7 +102,8 @@ impl Operator {
         limits: Limits,
     ) -> Self {
         let account = account_key(&key);
-        addresses.addresses().iter().for_each(|terms| bitcoin.watch(terms));
+        let addresses = Arc::new(addresses);
+        bitcoin.watch(&addresses);
         let (memory, wish, verifier) = Default::default();
         let countersigner = Countersigner::new(key, bitcoin.description());
         Self {

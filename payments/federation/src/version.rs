@@ -32,22 +32,21 @@ struct Versioned {
 /// # Errors
 /// Fails if the file cannot be read, or with a [`Newer`] if a newer program has written to it.
 pub fn check_version(path: &Path) -> io::Result<()> {
-    check_lines(path, HISTORY_VERSION)
-}
-
-pub(crate) fn check_lines(path: &Path, newest: u32) -> io::Result<()> {
     let file = match File::open(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         file => file.map_err(|error| named(path, &error))?,
     };
-    for line in BufReader::new(file).split(b'\n') {
-        let line = line.map_err(|error| named(path, &error))?;
-        // A killed process may have left an incomplete line.
-        if let Ok(Versioned { version: Some(found) }) = serde_json::from_slice(&line) {
-            Newer::check(path, found.get(), newest).map_err(io::Error::other)?;
-        }
-    }
-    Ok(())
+    BufReader::new(file).split(b'\n').try_for_each(|line| {
+        check_line(path, &line.map_err(|error| named(path, &error))?, HISTORY_VERSION)
+    })
+}
+
+pub(crate) fn check_line(path: &Path, line: &[u8], newest: u32) -> io::Result<()> {
+    // A killed process may have left an incomplete line.
+    let Ok(Versioned { version: Some(found) }) = serde_json::from_slice(line) else {
+        return Ok(());
+    };
+    Newer::check(path, found.get(), newest).map_err(io::Error::other)
 }
 
 /// Reads a TOML file. The version comes first, because a newer file may have unknown keys.

@@ -142,7 +142,11 @@ impl<'a> Signer<'a> {
         args.page.check(peg.network)?;
         fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
         let _lock = lock(&args.datadir)?;
-        args.files().iter().try_for_each(|it| warpline_federation::check_version(it))?;
+        // The address book checks its own file, without reading all of it.
+        let [history, _, record, votes] = args.files();
+        [history, record, votes]
+            .iter()
+            .try_for_each(|it| warpline_federation::check_version(it))?;
         Ok(Self { args, peg, key, _lock })
     }
 

@@ -416,7 +416,8 @@ fn an_old_address_is_watched_for_the_stated_time() {
     let world = World::new();
     let (old, new) = (world.config.peg(), hand_over(&world));
     let follower = world.follower(&world.description());
-    follower.watch(&terms());
+    let line = serde_json::to_vec(&crate::Notice { terms: terms(), paid: None }).unwrap();
+    follower.watch(&crate::AddressBook::in_memory(line).into());
     let mut block = world.node.lock().blocks[1].clone();
     block.txdata[0].output = [old, new]
         .map(|it| TxOut { value: VALUE, script_pubkey: it.address(&terms()).script_pubkey() })
@@ -425,7 +426,12 @@ fn an_old_address_is_watched_for_the_stated_time() {
         (0..blocks).for_each(|_| world.mine(&[]));
         follower.update().unwrap();
         assert_eq!(
-            follower.payments_in(&block).iter().map(|it| it.outpoint.vout).collect::<Vec<_>>(),
+            follower
+                .payments_in(&block)
+                .unwrap()
+                .iter()
+                .map(|it| it.outpoint.vout)
+                .collect::<Vec<_>>(),
             outputs
         );
     }

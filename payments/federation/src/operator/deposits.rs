@@ -75,7 +75,7 @@ impl Operator {
                 terms,
             }))?;
         }
-        self.note(vec![Line::Address { entry: self.entry(terms, paid.is_some()), paid }])?;
+        self.addresses.add(&[Line::Address { entry: self.entry(terms, paid.is_some()), paid }])?;
         if !self.addresses.contains(&terms) {
             return Err(io::Error::other("it is full: ask again after the next block").into());
         }
@@ -132,7 +132,7 @@ impl Operator {
             // Dust must not buy a permanent place.
             let used = seen.iter().filter(|it| it.value >= self.limits.min_peg_in);
             let line = |it: &PegIn| Line::Address { entry: self.entry(it.terms, true), paid: None };
-            self.note(used.map(line).collect())?;
+            self.addresses.add(&used.map(line).collect::<Vec<_>>())?;
             *reviewed = newest;
         }
         self.addresses.search_from().map_or(Ok(false), |from| self.search(from))
@@ -158,7 +158,7 @@ impl Operator {
         let mut lines = vec![Line::Search { search_from }];
         let entries = entries.iter().map(|it| Entry { asked: it.asked.min(next), ..*it });
         lines.extend(entries.map(|entry| Line::Address { entry, paid: None }));
-        Ok(self.note(lines)?)
+        Ok(self.addresses.add(&lines)?)
     }
 
     /// Searches up to the node's newest block, because the follower may be in the middle of that one.
@@ -170,14 +170,14 @@ impl Operator {
         let end = from.saturating_add(SEARCH_BLOCKS).min(state.height.saturating_add(1));
         let known = self.deposits();
         for height in from..end {
-            let found = self.bitcoin.payments_in(&node.block_at(height)?).into_iter();
+            let found = self.bitcoin.payments_in(&node.block_at(height)?)?.into_iter();
             let is_new =
                 |it: &PegIn| it.terms != Terms::treasury() && !known.contains_key(&it.outpoint);
             let new: Vec<_> = found.filter(is_new).map(|it| (it.outpoint, it.terms)).collect();
             self.add_payments(&new)?;
         }
         let search_from = (end <= state.height).then_some(end);
-        self.note(vec![Line::Search { search_from }])?;
+        self.addresses.add(&[Line::Search { search_from }])?;
         Ok(search_from.is_some())
     }
 
@@ -199,7 +199,7 @@ impl Operator {
                 added.insert(outpoint);
             }
         }
-        self.note(lines)?;
+        self.addresses.add(&lines)?;
         Ok(added)
     }
 
@@ -219,12 +219,5 @@ impl Operator {
     fn entry(&self, terms: Terms, is_used: bool) -> Entry {
         let next = self.bitcoin.history().next_height();
         Entry { terms, since: next, asked: next, is_used }
-    }
-
-    fn note(&self, lines: Vec<Line>) -> io::Result<()> {
-        self.addresses.add(lines, |terms, is_new| match is_new {
-            true => self.bitcoin.watch(terms),
-            false => self.bitcoin.forget(terms),
-        })
     }
 }

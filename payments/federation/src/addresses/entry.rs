@@ -1,0 +1,38 @@
+//! The lines of an address book.
+
+use bitcoin::OutPoint;
+use serde::{Deserialize, Serialize};
+use warpline_peg::Terms;
+
+/// A deposit address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Entry {
+    #[serde(flatten)]
+    pub(crate) terms: Terms,
+    /// The height of the next bitcoin block when a user first asked for the address.
+    #[serde(default)]
+    pub(crate) since: u32,
+    /// The height of the next bitcoin block when a user last asked for it.
+    #[serde(default)]
+    pub(crate) asked: u32,
+    /// Whether the address has received a deposit.
+    #[serde(default)]
+    pub(crate) is_used: bool,
+}
+
+/// A line of the file. Release 420feae reads the first kind as a `Notice`, and skips the second.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Line {
+    Address {
+        #[serde(rename = "terms")]
+        entry: Entry,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        paid: Option<OutPoint>,
+    },
+    /// The blocks from this height on may contain deposits that the history has missed.
+    Search {
+        #[serde(deserialize_with = "Option::deserialize")]
+        search_from: Option<u32>,
+    },
+}
