@@ -46,7 +46,7 @@ pub struct CreateArgs {
     /// The chain id. Choose one that no other chain uses. Commands then refuse chains with another id.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 63))]
     chain_id: Option<u64>,
-    /// The version of the peg. In version 3, the operators make blocks final [default: 3 with --makers, otherwise 2].
+    /// The version of the peg. Recommended: 3, where the operators make blocks final. It needs --makers [default: 2].
     #[arg(long, value_name = "2|3", value_parser = clap::value_parser!(u32).range(2..=3))]
     rules: Option<u32>,
 }
@@ -68,13 +68,17 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
     if !args.makers.is_empty() {
         description = description.with_makers(1, args.makers.clone())?;
     }
-    if args.rules.map_or(!args.makers.is_empty(), |it| it == 3) {
+    if args.rules == Some(3) {
         description = description.with_version_3(Some(rand::random::<[u8; 32]>().into()))?;
     }
     write_new(&args.file, &description.to_toml(), false)?;
     super::weakness::of_peg(&description).for_each(warn);
     if args.makers.is_empty() {
         advise_makers();
+    } else if args.rules.is_none() {
+        super::advice::note(
+            "this peg has version 2, where the sequencer can undo payments. For final blocks, create it with --rules 3",
+        );
     }
     let printer = Printer::new(true);
     let (file, address) = (args.file.display(), description.peg().treasury_address());

@@ -3,6 +3,8 @@
 //! A round has two halves. The first leaves waiting withdrawals in a folder, and the second pays
 //! them. A sample is the first half by a release: see `dev/samples/payments.sh`.
 
+#[cfg(feature = "payments")]
+mod finality;
 mod handover;
 pub(crate) mod world;
 

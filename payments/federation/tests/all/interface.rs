@@ -113,6 +113,11 @@ async fn an_operator_keeps_its_interface() {
         for page in ["health", "ready", "metrics"] {
             wait_for(page, || ureq::get(format!("{url}/{page}")).call().ok());
         }
+        let ballots = ureq::post(format!("{url}/ballots")).send("{}");
+        assert!(
+            matches!(ballots, Err(ureq::Error::StatusCode(400..500))),
+            "version 2 has no ballots"
+        );
         let mut all = Vec::new();
         wait_for("a page of addresses", || {
             all.extend(exchanges.try_iter());

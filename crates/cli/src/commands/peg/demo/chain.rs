@@ -38,7 +38,7 @@ pub(super) fn create(parts: &Parts, bitcoin: &Bitcoin) -> anyhow::Result<()> {
     }
     parts.run(&format!(
         "peg create peg.toml --network regtest --confirmations 1 --chain-id {CHAIN_ID} --threshold 2 \
-         --operators {operators} --emergency {emergency} --makers {maker}"
+         --operators {operators} --emergency {emergency} --makers {maker} --rules 3"
     ))?;
     let treasury = Description::read(&parts.folder.join("peg.toml"))?.peg().treasury_address();
     let reserve = bitcoin.pay(&treasury, RESERVE)?;

@@ -1,0 +1,207 @@
+//! Version 3 of a peg: a sequencer, and operators that each run with their node in one process.
+
+use std::fs;
+
+use bitcoin::Amount;
+use serde_json::{Value, json};
+use warpline_federation::ChainNode;
+use warpline_testkit::{free_port, wait_for};
+
+use super::world::{Server, World, address, wallet};
+
+const SHOP: &str = "0x1111111111111111111111111111111111111111";
+
+/// Two of the operators `a`, `b` and `c` must sign, and `c` never runs.
+struct Peg {
+    world: World,
+    /// The ports of the nodes of `a`, `b` and the sequencer.
+    nodes: [u16; 3],
+    operators: [u16; 2],
+}
+
+fn url(port: u16) -> String {
+    format!("http://127.0.0.1:{port}")
+}
+
+impl Peg {
+    fn new(world: World, rules: &str) -> Self {
+        world.start_peg_of(
+            &["a", "b", "c"],
+            2,
+            &format!("--makers {} {rules}", world.key("maker")),
+        );
+        Self {
+            world,
+            nodes: [(); 3].map(|()| free_port()),
+            operators: [(); 2].map(|()| free_port()),
+        }
+    }
+
+    fn start(&self, line: &str, label: &str) -> Server {
+        Server::start(self.world.command(&self.world.program, line), label)
+    }
+
+    fn sequencer(&self, more: &str) -> Server {
+        let line = self.world.node_line();
+        self.start(
+            &format!(
+                "{line} --mine auto --http.port {} --peg.maker-key maker.key {more}",
+                self.nodes[2]
+            ),
+            "http:",
+        )
+    }
+
+    fn operate_line(&self, at: usize) -> String {
+        let (name, own, peer) = (["a", "b"][at], self.operators[at], url(self.operators[1 - at]));
+        format!(
+            "peg operate peg.toml --key {name}.key --datadir {name} --listen 127.0.0.1:{own} --peer {peer} --turn 300ms \
+             --sweep-every 1 --bitcoin {} -- --chain genesis.json --datadir node-{name} --http.port {} --follow {}",
+            self.world.bitcoin_url(),
+            self.nodes[at],
+            url(self.nodes[2])
+        )
+    }
+
+    fn operator(&self, at: usize) -> Server {
+        self.start(&self.operate_line(at), "operator:")
+    }
+
+    /// In satoshis.
+    fn final_balance(&self, at: usize, account: &str) -> u64 {
+        let node = ChainNode::new(&url(self.nodes[at]));
+        warpline_coin::satoshis(node.ask("eth_getBalance", json!([account, "finalized"])).unwrap())
+            .to_sat()
+    }
+
+    fn deposit(&self, operator: &Server) -> bitcoin::Address {
+        let line = format!(
+            "address peg.toml {} --key user.key --operator {}",
+            self.world.account(),
+            operator.url
+        );
+        let to = address(&self.world.peg(&line));
+        self.world.bitcoin.pay(&to, Amount::from_sat(500_000));
+        to
+    }
+
+    fn await_coins(&self, account: &str, sat: u64) {
+        self.world
+            .mine_until("final coins", || (0..3).all(|at| self.final_balance(at, account) >= sat));
+    }
+
+    fn as_user(&self, line: &str) -> String {
+        format!("{line} --key user.key --rpc {}", url(self.nodes[0]))
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_quorum_makes_a_payment_final_and_no_sequencer_undoes_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let peg = Peg::new(World::new(folder.path()).await, "--rules 3");
+    let (world, sequencer, [a, b]) =
+        (&peg.world, peg.sequencer("--peg.alone"), [0, 1].map(|at| peg.operator(at)));
+    peg.deposit(&a);
+    peg.await_coins(&world.account(), 1);
+
+    drop(b);
+    let paid = world
+        .command(&world.program, &peg.as_user(&format!("peg pay peg.toml {SHOP} 400000")))
+        .output()
+        .unwrap();
+    let said = String::from_utf8_lossy(&paid.stderr);
+    assert!(said.contains("not made it final yet") && said.contains("fee is 1.0"), "{said}");
+    assert_eq!(
+        (sequencer.balance_sat(SHOP), peg.final_balance(0, SHOP), peg.final_balance(2, SHOP)),
+        (400_000, 0, 0)
+    );
+    let node = ChainNode::new(&sequencer.url);
+    let mut forged =
+        node.ask::<Value>("eth_getCertificates", json!([])).unwrap()["certificates"].take();
+    forged[0]["height"] = 999.into();
+    assert!(
+        node.ask::<()>("eth_sendCertificates", json!([forged]))
+            .unwrap_err()
+            .to_string()
+            .contains("no quorum")
+    );
+    let b = peg.operator(1);
+    peg.await_coins(SHOP, 400_000);
+
+    drop((sequencer, a, b));
+    fs::remove_dir_all(world.folder.join("node")).unwrap();
+    let reader =
+        peg.start(&format!("node --datadir node-a --http --http.port {}", peg.nodes[0]), "http:");
+    assert_eq!(peg.final_balance(0, SHOP), 400_000);
+    drop(reader);
+    let _operators = [0, 1].map(|at| peg.operator(at));
+    let _sequencer = peg.sequencer(&format!(
+        "--peg.peer {} --txpool.minimum-priority-fee 1000000000",
+        url(peg.nodes[0])
+    ));
+    peg.await_coins(SHOP, 400_000);
+    let pay = format!("peg pay peg.toml {SHOP} 1000 --key user.key --rpc {}", url(peg.nodes[2]));
+    assert!(world.refusal(&pay).contains("your cap is 50000000"));
+    let with_cap = |cap| {
+        world
+            .command(&world.program, &pay)
+            .env("WARPLINE_MAX_GAS_PRICE", cap)
+            .output()
+            .unwrap()
+            .status
+            .success()
+    };
+    assert_eq!(["much", "2_000_000_000"].map(with_cap), [false, true]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_moved_peg_outlasts_a_deep_reorganisation_and_sweeps_nothing_into_a_stopped_chain() {
+    let folder = tempfile::tempdir().unwrap();
+    let peg = Peg::new(World::new(folder.path()).await, "--rules 2");
+    let (world, old, sequencer) =
+        (&peg.world, peg.world.read("peg.toml"), peg.sequencer("--peg.alone"));
+    // Only this operator's own history has the deposit.
+    let a = world.operator(&world.program, "a", &sequencer, "");
+    let to = peg.deposit(&a);
+    world.mine_until("the deposit", || world.status(&a)["waiting_peg_ins"] == 1);
+    world.peg(&format!("upgrade peg.toml --rules 3 --rpc {}", sequencer.url));
+    drop((sequencer, a));
+    let (sequencer, [a, b]) = (peg.sequencer("--peg.alone"), [0, 1].map(|at| peg.operator(at)));
+    peg.await_coins(&world.account(), 1);
+
+    world.bitcoin.remove_blocks(1);
+    world.bitcoin.mine_empty(2);
+    world.bitcoin.mine(1);
+    world.peg(&peg.as_user(&format!("withdraw peg.toml {} 100000", wallet(1))));
+    world.mine_until("the withdrawal", || world.bitcoin.coins_at(&wallet(1)) > Amount::ZERO);
+    assert!(sequencer.balance_sat(&world.account()) < 400_000);
+    world.peg(&format!("audit peg.toml --rpc {} --bitcoin {}", sequencer.url, world.bitcoin_url()));
+
+    drop(sequencer);
+    world.bitcoin.mine(10);
+    let paid = world.bitcoin.pay(&to, Amount::from_sat(500_000));
+    world.bitcoin.mine(1);
+    let ask = format!(
+        "peg address peg.toml {} --key user.key --operator {} --paid {paid}:0",
+        world.account(),
+        a.url
+    );
+    let said =
+        String::from_utf8(world.command(&world.program, &ask).output().unwrap().stderr).unwrap();
+    assert!(
+        said.contains("a deposit gets no coins now")
+            && said.contains("note: the chain's final block is"),
+        "{said}"
+    );
+    // A node with an empty disk needs the certificate of the reorganisation.
+    fs::remove_dir_all(world.folder.join("node")).unwrap();
+    let sequencer = peg.sequencer(&format!("--peg.peer {}", url(peg.nodes[0])));
+    peg.await_coins(&world.account(), 800_000);
+    wait_for("the operator", || world.status(&a)["stalled"].is_null().then_some(()));
+
+    drop((sequencer, a, b));
+    world.write("peg.toml", &old);
+    for line in [peg.operate_line(0), world.operate_line("a", &url(peg.nodes[0]))] {
+        assert!(world.refusal(&line).contains("has used version 3"));
+    }
+}
