@@ -104,12 +104,17 @@ def rewritten_history(world, choose):
     number = world.withdraw(choose.choice(USERS), 25_000, world.maker)
 
     def accepted(node):
-        return int(rpc(world.url(node), "eth_getStorageAt", PEG, "0x3", "latest"), 16)
+        return int(rpc(world.url(node), "eth_getStorageAt", PEG, "0x3", "finalized"), 16)
 
     until("the acceptance", lambda: all(accepted(node) > number for node in NODES))
     longest = world.agree()
     world.replace_disk(world.maker, from_backup=True, is_alone=True)
-    until("a longer branch", lambda: world.block(world.maker, longest + 3))
+
+    def knows_its_gap():
+        certificates = rpc(world.url(world.maker), "eth_getCertificates")
+        return certificates and any(it["decision"]["finalized"]["block"] >= longest - 2 for it in certificates["certificates"])
+
+    until("a longer branch, or a halt", lambda: world.block(world.maker, longest + 3) or knows_its_gap())
     assert all(accepted(node) > number for node in NODES if node != world.maker), "a follower has left an acceptance"
     world.kill(world.maker)
     world.start(world.maker)
@@ -118,18 +123,18 @@ def rewritten_history(world, choose):
 def invented_credit(world, choose):
     """The maker's copy of Bitcoin's history gives a deposit to a thief."""
     user, other = choose.choice(USERS), next(it for it in NODES if it != world.maker)
+    # The operators sweep deposits only while the chain has most confirmed bitcoin blocks.
+    stolen = world.deposit(user, 100_000)
+    history = world.folder / other / "treasury.jsonl"
+    world.mine_until("the sweep", lambda: f'"source":"{stolen}"' in history.read_text())
     world.kill(world.maker)
-
-    def swept_deposit():
-        output = world.deposit(user, 100_000)
-        world.mine_until("the sweep", lambda: output in (world.folder / other / "treasury.jsonl").read_text())
-        return output
-
     # The maker compares its newest sweep with Bitcoin, so the forged one must be older.
-    stolen, _ = swept_deposit(), swept_deposit()
+    later = world.deposit(user, 100_000)
+    world.bitcoin.mine(1)
+    until("the next sweep", lambda: f'"source":"{later}"' in history.read_text()
+          or (world.bitcoin.call("getrawmempool") and world.bitcoin.mine(1) and None))
     credit, forged = (f'"source":"{stolen}","recipient":"{world.accounts[it]}"' for it in (user, "emergency"))
-    history = (world.folder / other / "treasury.jsonl").read_text()
-    (world.folder / world.maker / "treasury.jsonl").write_text(history.replace(credit, forged))
+    (world.folder / world.maker / "treasury.jsonl").write_text(history.read_text().replace(credit, forged))
     world.start(world.maker)
     world.bitcoin.mine(CONFIRMATIONS)
     until("the invented credit", lambda: world.balance(world.maker, "emergency"))
@@ -139,7 +144,19 @@ def invented_credit(world, choose):
     world.replace_disk(world.maker, from_backup=False)
 
 
-def play(world, rounds, choose):
+def move(world, program):
+    """Gives one process after the other `program`, and then version 3. Yields after each restart."""
+    world.program = program
+    for has_version_3 in (False, True):
+        if has_version_3:
+            world.run(f"peg upgrade peg.toml --rules 3 --rpc {world.url(NODES[0])}")
+        for name in NODES + OPERATORS:
+            world.kill(name)
+            world.start(name)
+            yield True
+
+
+def play(world, rounds, choose, moves):
     """Returns how often each mistake was made."""
     mistakes = [lost_options, restored_maker, wiped_maker, lost_computer, leader_change, reorganisation, old_messages]
     if world.layout != "cluster":
@@ -152,7 +169,8 @@ def play(world, rounds, choose):
     made, order = collections.Counter(), []
     for number in range(rounds):
         order = order or choose.sample(mistakes, len(mistakes))
-        mistake = order.pop()
+        # The last two mistakes need a quorum with one version.
+        mistake = choose.choice(mistakes[:7]) if number >= 3 and next(moves, False) else order.pop()
         print(f"{time.strftime('%X')} round {number + 1}: {mistake.__name__}", flush=True)
         world.back_up(choose.choice(NODES + OPERATORS))
         world.deposit(choose.choice(USERS), choose.randrange(50_000, 400_000))
@@ -180,7 +198,7 @@ def inputs(transaction):
 
 def is_handover(sweep):
     """Its anchor is longer, and its other outputs are the keys of the new operators."""
-    return len(sweep["vout"][1]["scriptPubKey"]["hex"]) > 100
+    return len(sweep["vout"][1]["scriptPubKey"]["hex"]) == 142
 
 
 def payments(sweep):
@@ -241,20 +259,25 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=36, help="the number of mistakes")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--layout", choices=["plain", "signed", "cluster"], default="signed",
-                        help="one block maker without or with signatures, or a Raft cluster")
+    parser.add_argument("--layout", choices=["plain", "signed", "joint", "cluster"], default="signed",
+                        help="one block maker without or with signatures, each operator and its node in one process, or a Raft cluster")
+    parser.add_argument("--move-from", type=os.path.abspath, metavar="RELEASE",
+                        help="start with this older program, and move to WARPLINE and version 3 in rounds 4 to 15")
     parser.add_argument("warpline", type=os.path.abspath)
     parser.add_argument("bitcoind", type=os.path.abspath)
     arguments = parser.parse_args()
     if arguments.rounds > MAX_ROUNDS:
         parser.error(f"--rounds: at most {MAX_ROUNDS}; run again with another --seed")
+    if arguments.move_from and (arguments.rounds < 16 or arguments.layout == "joint"):
+        parser.error("--move-from needs at least 16 rounds, and a layout of that release")
     folder = Path(tempfile.mkdtemp(prefix="warpline-mistakes-"))
     print(f"seed {arguments.seed}; after a failure, the logs stay in {folder}", flush=True)
     bitcoin = Bitcoin(arguments.bitcoind, folder / "bitcoin")
-    world = World(arguments.warpline, bitcoin, folder, arguments.layout)
+    world = World(arguments.move_from or arguments.warpline, bitcoin, folder, arguments.layout)
     try:
-        world.set_up()
-        made = play(world, arguments.rounds, random.Random(arguments.seed))
+        world.set_up(has_version_3=arguments.layout != "plain" and not arguments.move_from)
+        moves = move(world, arguments.warpline) if arguments.move_from else iter([])
+        made = play(world, arguments.rounds, random.Random(arguments.seed), moves)
         print(dict(made), account_for_all(world), sep="\n")
     finally:
         for process in [bitcoin.process, *world.processes.values()]:

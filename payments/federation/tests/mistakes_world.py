@@ -13,7 +13,7 @@ from kills import WEI_PER_SAT, rpc
 NODES = ["node-a", "node-b", "node-c"]
 OPERATORS = ["a", "b", "c"]
 USERS = ["user-1", "user-2", "user-3"]
-CONFIRMATIONS = 3
+CONFIRMATIONS = 6
 RESERVE = 1_000_000
 PATIENCE_S = 180
 PORT_LOCKS = []
@@ -51,7 +51,7 @@ class Recorder(http.server.BaseHTTPRequestHandler):
 
     def do_POST(self):
         body = self.rfile.read(int(self.headers["content-length"]))
-        if self.path in ("/sweeps", "/acceptances"):
+        if self.path in ("/sweeps", "/acceptances", "/ballots"):
             self.messages.append((self.path, self.headers["x-operator"], body))
         with contextlib.suppress(OSError):
             self.send_error(404)
@@ -61,7 +61,7 @@ class Recorder(http.server.BaseHTTPRequestHandler):
 
 
 class World:
-    """Each operator has its own node, and two must sign. `layout` is `plain`, `signed` or `cluster`."""
+    """Each operator has its own node, and two must sign. `layout` is `plain`, `signed`, `joint` or `cluster`."""
 
     def __init__(self, program, bitcoin, folder, layout):
         self.program, self.bitcoin, self.folder, self.layout = program, bitcoin, folder, layout
@@ -70,14 +70,15 @@ class World:
         self.ports = {name: free_port() for name in [*NODES, *OPERATORS, "recorder"]}
         self.raft = {name: f"127.0.0.1:{free_port()}" for name in NODES}
 
-    def set_up(self):
+    def set_up(self, has_version_3=False):
         printed = {name: self.run(f"peg key {name}.key").split() for name in [*NODES, *OPERATORS, *USERS, "emergency"]}
         self.accounts = {name: words[4].lower() for name, words in printed.items()}
         operators, makers = (",".join(printed[name][2] for name in group) for group in (OPERATORS, NODES))
         created = self.run(
             f"peg create peg.toml --network regtest --operators {operators} --threshold 2"
             f" --emergency {printed['emergency'][2]} --confirmations {CONFIRMATIONS}"
-            + ("" if self.layout == "plain" else f" --makers {makers}"))
+            + ("" if self.layout == "plain" else f" --makers {makers}")
+            + (" --rules 3" if has_version_3 else ""))
         self.first_treasury = self.bitcoin.pay(created.split("treasury: ")[1].split()[0], RESERVE)
         self.bitcoin.mine(1)
         self.run(f"peg start peg.toml {self.first_treasury} --bitcoin {self.bitcoin_url}")
@@ -133,14 +134,24 @@ class World:
             return f"{line} --cluster.listen {self.raft[name]}"
         return line + (" --peg.alone" if is_alone else "".join(f" --peg.peer={self.url(it)}" for it in NODES if it != name))
 
+    def process_of(self, name):
+        return f"node-{name}" if self.layout == "joint" and name in OPERATORS else name
+
     def start(self, name, is_alone=False):
+        name = self.process_of(name)
+        if name in self.processes:
+            return
+        words = self.line(name, is_alone).split()
+        if self.layout == "joint":
+            operator = self.line(name[-1]).replace(f"--rpc {self.url(name)}", "").split()
+            words = [*operator, "--", *(it for it in words[1:] if not it.startswith(("--peg.config", "--peg.bitcoin")))]
         with open(self.folder / f"{name}.log", "a") as log:
-            command = [self.program, *self.line(name, is_alone).split()]
+            command = [self.program, *words]
             self.processes[name] = subprocess.Popen(command, cwd=self.folder, stdout=log, stderr=log)
         until(f"{name} listens", lambda: not socket.create_connection(("127.0.0.1", self.ports[name])).close())
 
     def kill(self, name):
-        process = self.processes.pop(name)
+        process = self.processes.pop(self.process_of(name))
         assert process.poll() is None, f"{name} has ended"
         process.kill()
         process.wait()
