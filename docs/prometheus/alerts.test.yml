@@ -6,6 +6,7 @@ tests:
     input_series:
       - {series: 'warpline_operator_reserve_sat{instance="sound"}', values: 900000+0x200}
       - {series: 'warpline_operator_is_stopped{instance="sound"}', values: 0+0x200}
+      - {series: 'warpline_operator_is_stalled{instance="sound"}', values: 0+0x200}
       - {series: 'warpline_operator_is_signing{instance="sound"}', values: 1+0x200}
       - {series: 'warpline_operator_reachable_peers{instance="sound"}', values: 1+0x200}
       - {series: 'warpline_operator_peers{instance="sound"}', values: 1+0x200}
@@ -14,6 +15,7 @@ tests:
       - {series: 'warpline_operator_sweep_age_blocks{instance="sound"}', values: 5+0x200}
       - {series: 'warpline_operator_reserve_sat{instance="broken"}', values: -1+0x200}
       - {series: 'warpline_operator_is_stopped{instance="broken"}', values: 1+0x200}
+      - {series: 'warpline_operator_is_stalled{instance="broken"}', values: 1+0x200}
       - {series: 'warpline_operator_is_signing{instance="broken"}', values: 0+0x200}
       - {series: 'warpline_operator_reachable_peers{instance="broken"}', values: 0+0x200}
       - {series: 'warpline_operator_peers{instance="broken"}', values: 1+0x200}
@@ -28,6 +30,7 @@ tests:
         exp_samples:
           - {labels: '{alertname="PegUncovered", instance="broken"}', value: 1}
           - {labels: '{alertname="PegStopped", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegStalled", instance="broken"}', value: 1}
           - {labels: '{alertname="PegNoQuorum", instance="broken"}', value: 1}
           - {labels: '{alertname="PegPeerUnreachable", instance="broken"}', value: 1}
           - {labels: '{alertname="PegWithdrawalsStuck", instance="broken"}', value: 1}

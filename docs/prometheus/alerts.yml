@@ -21,6 +21,12 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: The treasury or the chain is wrong. `warpline peg status` gives the reason.
+      - alert: PegStalled
+        expr: warpline_operator_is_stalled == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: Payments do not become final. `warpline peg status` gives the reason.
       - alert: PegOperatorNotSigning
         expr: warpline_operator_is_signing == 0 and warpline_operator_is_stopped == 0
         for: 10m
