@@ -59,7 +59,7 @@ pub trait PegRules: fmt::Debug + Send + Sync {
     /// Verifies and adds the [certificates](Self::certificates) from another node or from the disk.
     ///
     /// # Errors
-    /// Fails at the first new one that no quorum has signed. Those before it stay.
+    /// Fails at the first new certificate that no quorum has signed. The earlier certificates stay.
     fn add_certificates(&self, _certificates: &serde_json::Value) -> Result<(), PegError> {
         Err("this peg has no certificates".into())
     }

@@ -422,7 +422,7 @@ impl History {
         sums.into_values().sum()
     }
 
-    /// The number of confirmed bitcoin blocks after the one that a block of the chain names.
+    /// The number of confirmed bitcoin blocks after the bitcoin block `up_to`; 0 if that block is unknown.
     pub(crate) fn lag(&self, up_to: B256) -> u32 {
         self.final_height()
             .zip(self.height_of(up_to))

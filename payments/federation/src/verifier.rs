@@ -102,7 +102,7 @@ pub(crate) struct Verified {
     /// The operators that hold the treasury of `cover`.
     pub(crate) peg: Arc<Peg>,
     pub(crate) paid: Paid,
-    /// The number of confirmed bitcoin blocks after the one that the block names.
+    /// The number of confirmed bitcoin blocks that the chain has not reached at this block.
     pub(crate) lag: u32,
     /// The height of the newest bitcoin block.
     pub(crate) height: u32,

@@ -150,8 +150,8 @@ impl<'a> Signer<'a> {
         Ok(Self { args, peg, key, _lock })
     }
 
-    /// Replaces the node's history by the one that the operator has written as a process of its own, if any. Only that
-    /// one has the waiting deposits.
+    /// Replaces the node's history by the operator's history, if the operator has run as a separate process.
+    /// The node's history lacks the waiting deposits.
     pub fn move_history(&self, to: &Path) -> anyhow::Result<()> {
         let ([from, ..], new) = (self.args.files(), to.with_added_extension("new"));
         if !from.exists() {

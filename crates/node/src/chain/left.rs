@@ -70,7 +70,7 @@ impl Chain {
         self.check_leave(ancestor.header.number)?;
         // Unlike a side branch, this works at any depth.
         self.restore(&Snapshot::without_edits(&ancestor))?;
-        // The node has checked these blocks, and Bitcoin may have replaced one that they name since then.
+        // The node has already checked these blocks. A bitcoin block that they name may be stale by now.
         self.set_restoring(self.reader().view().certified().is_some());
         let import = |block| self.import(IncomingBlock { block, encoded_len: None }).map(drop);
         let imported = branch.into_iter().rev().try_for_each(import);

@@ -127,7 +127,7 @@ impl Record {
             .map(BlockNumHash::from)
     }
 
-    /// The final block without regard to certificates. A snapshot needs the last anchor, so history stays from here on.
+    /// The final block, ignoring certificates. The node keeps history from this block on, because a snapshot needs the last anchor.
     pub(crate) fn kept_block(&self) -> Option<BlockNumHash> {
         self.final_block.map(BlockNumHash::from)
     }
