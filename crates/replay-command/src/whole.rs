@@ -145,7 +145,7 @@ impl<V: Family> Subject<'_, V> {
             *state = timed(witness, || state.decoded_again())?;
         }
         let pending = timed(recovery, || match side {
-            Side::Baseline => scalar_senders::<V>(input),
+            Side::Baseline => scalar_senders::<V>(input).one_by_one(),
             Side::Warpline => V::senders(input),
         });
         let client = Client { engine, input, side };

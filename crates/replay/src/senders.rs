@@ -168,6 +168,14 @@ impl<'b, T> PendingSenders<'b, T> {
         Self { block, recover, parts, part_len, next: AtomicUsize::new(0) }
     }
 
+    /// Makes each transaction a part. Without lanes, a longer part saves nothing, and the execution waits for it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn one_by_one(self) -> Self {
+        let parts = self.block.transactions.iter().map(|_| OnceLock::new()).collect();
+        Self { parts, part_len: 1, next: AtomicUsize::new(0), ..self }
+    }
+
     /// All senders in block order. Recovers the missing ones first.
     ///
     /// # Errors
