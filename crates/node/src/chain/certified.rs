@@ -3,17 +3,12 @@
 //! The peg's record has both too. But a write of the record waits for all earlier blocks, which would stall a busy
 //! chain at each decision. So the file `certificates` beside the database has the newest ones.
 
-use std::{
-    fs::{self, File},
-    io::{self, Write as _},
-    path::{Path, PathBuf},
-    sync::Arc,
-};
+use std::{io::Write as _, path::PathBuf, sync::Arc};
 
 use alloy_eips::BlockNumHash;
 use tokio::sync::Notify;
 use warpline_chain::{CreditSource, PegError, PegRules};
-use warpline_format::disk::sync_folder;
+use warpline_format::disk::replace;
 use warpline_storage::{Database, StorageError};
 
 use super::log;
@@ -67,14 +62,7 @@ pub(super) fn write(
     database: &Database,
     countersigned: &Countersigned,
 ) -> Result<(), StorageError> {
-    let replace = |path: &Path| -> io::Result<()> {
-        let new = path.with_extension("new");
-        let mut file = File::create(&new)?;
-        file.write_all(&log::record_of(&serde_json::to_string(countersigned)?))?;
-        file.sync_data()?;
-        fs::rename(new, path)?;
-        std::path::absolute(path)?.parent().map_or(Ok(()), sync_folder)
-    };
-    path(database)
-        .map_or(Ok(()), |path| replace(&path).map_err(|source| StorageError::Io { path, source }))
+    let Some(path) = path(database) else { return Ok(()) };
+    replace(&path, |file| file.write_all(&log::record_of(&serde_json::to_string(countersigned)?)))
+        .map_err(|source| StorageError::Io { path, source })
 }

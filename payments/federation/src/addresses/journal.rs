@@ -8,7 +8,7 @@ use std::{
 
 use alloy_primitives::{B256, keccak256};
 use serde::{Deserialize, Serialize};
-use warpline_format::disk::sync_folder;
+use warpline_format::disk::{replace, sync_folder};
 
 use super::entry::Line;
 use crate::version::{ADDRESSES_VERSION, check_line, named};
@@ -87,17 +87,10 @@ impl Journal {
         Ok(())
     }
 
-    /// Replaces all lines in one step. A crash before the next `append` may bring the old ones back.
+    /// Replaces all lines in one step.
     pub(super) fn replace(&mut self, new: &[Line]) -> io::Result<()> {
         match self {
-            Self::File { path, is_whole } => {
-                let temporary = path.with_extension("new");
-                let file = File::create(&temporary)?;
-                write(&file, new)?;
-                file.sync_data()?;
-                fs::rename(&temporary, path)?;
-                *is_whole = false;
-            }
+            Self::File { path, .. } => replace(path, |file| write(file, new))?,
             #[cfg(test)]
             Self::Memory(bytes) => {
                 bytes.clear();

@@ -4,7 +4,6 @@
 //! saves a long walk, and protects acceptances until Bitcoin anchors them.
 
 use std::{
-    fs::{self, File},
     io::{self, Write as _},
     path::{Path, PathBuf},
 };
@@ -124,11 +123,5 @@ pub(crate) fn write_record(
 
 /// A crash leaves either the old file or the new one.
 pub(crate) fn replace_file(path: &Path, stored: &impl Serialize) -> io::Result<()> {
-    let mut temporary = path.as_os_str().to_owned();
-    temporary.push(".new");
-    let mut file = File::create(&temporary)?;
-    file.write_all(&serde_json::to_vec(stored)?)?;
-    file.sync_all()?;
-    fs::rename(&temporary, path)?;
-    std::path::absolute(path)?.parent().map_or(Ok(()), warpline_format::disk::sync_folder)
+    warpline_format::disk::replace(path, |file| file.write_all(&serde_json::to_vec(stored)?))
 }
