@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 /// The environment variable with the highest price of gas, in wei.
 pub(crate) const MAX_GAS_PRICE: &str = "WARPLINE_MAX_GAS_PRICE";
 /// The cap on a sidechain of version 3, in wei: 100 times the usual tip, or 105 satoshis for a payment.
-pub(crate) const USUAL_CAP: u128 = 50_000_000;
+#[doc(hidden)]
+pub const USUAL_CAP: u128 = 50_000_000;
 /// A chain can get version 3 while its clients run.
 const ASK_AGAIN: Duration = Duration::from_secs(10);
 

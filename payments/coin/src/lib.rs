@@ -13,7 +13,7 @@ pub mod peg;
 mod stored;
 
 pub use accounts::{Accounts, Addresses, address};
-pub use caution::chosen_gas_cap;
+pub use caution::{USUAL_CAP, chosen_gas_cap};
 pub use node::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
 pub use stored::Fate;
 

@@ -301,10 +301,11 @@ impl ChainNode {
         Ok(if self.is_countersigned()? { "finalized" } else { "latest" })
     }
 
-    /// Lowers a price of gas in wei to the sender's cap.
+    /// Lowers a price of gas in wei to the sender's cap. An unreadable cap gives the usual one, on any chain.
     pub(crate) fn capped(&self, price: u128) -> Result<u128, ChainNodeError> {
         Ok(match chosen_gas_cap() {
             Ok(Some(cap)) => price.min(cap),
+            Err(_) => price.min(USUAL_CAP),
             _ if price > USUAL_CAP && self.is_countersigned()? => USUAL_CAP,
             _ => price,
         })
@@ -520,7 +521,7 @@ impl ChainNode {
                 return Ok(receipt);
             }
             sleep(pause);
-            pause = longest.min(pause * 2);
+            pause = longest.min(pause * 5 / 4);
         }
     }
 

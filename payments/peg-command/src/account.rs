@@ -16,7 +16,7 @@ use warpline_http::shown;
 use warpline_terminal::Printer;
 
 use super::{
-    advice::{note, quoted, url_argument},
+    advice::{note, quoted, url_argument, warn},
     key::{Accounts, read_key},
     progress::{await_pending, succeed, warn_if_syncing},
 };
@@ -66,6 +66,14 @@ pub(super) fn balance(args: &AccountArgs) -> anyhow::Result<()> {
     let (Accounts { wallet, former }, node) = args.open()?;
     let (printer, sat) = (Printer::new(true), node.balance(wallet.address)?.to_sat());
     printer.line(format_args!("{sat} satoshis in the account {}", wallet.address))?;
+    if node.settled_tag()? == "finalized"
+        && let settled = satoshis(node.funds_at(wallet.address, node.newest()?.hash)?).to_sat()
+        && settled < sat
+    {
+        warn(format_args!(
+            "only {settled} satoshis are final: the sequencer can still undo the rest"
+        ));
+    }
     let first = next_request(&node)?.saturating_sub(RECENT_REQUESTS);
     for (id, it) in (first..u64::MAX).zip(requests_from(&node, first, RECENT_REQUESTS)?) {
         let is_own = former.iter().chain([&wallet]).any(|key| key.address == it.sender);

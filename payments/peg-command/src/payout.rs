@@ -13,7 +13,7 @@ use bitcoin::{
 use clap::{Args, ValueEnum};
 use warpline_federation::Description;
 use warpline_peg::{EMERGENCY_BLOCKS, Peg, Signers, Treasury, Unsigned};
-use warpline_terminal::Printer;
+use warpline_terminal::{Printer, counted};
 
 use super::{
     advice::{note, quoted, warn},
@@ -224,7 +224,8 @@ impl Order<'_> {
         let rest = transactions[0].transaction().output.last().map_or(0, |it| it.value.to_sat());
         let (count, fee) = (payments.len(), treasury.value.to_sat() - paid - rest);
         note(format_args!(
-            "{count} payments take {paid} satoshis, the fees {fee}, and {to} gets {rest}"
+            "{paid} satoshis go to {}, {fee} to the fees, and {rest} to {to}",
+            counted(count, "payment")
         ));
         Ok(Plan { transactions, due, confirmations })
     }

@@ -46,7 +46,7 @@ pub struct CreateArgs {
     /// The chain id. Choose one that no other chain uses. Commands then refuse chains with another id.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 63))]
     chain_id: Option<u64>,
-    /// The version of the peg. Recommended: 3, where the operators make blocks final. It needs --makers [default: 2].
+    /// The version of the peg. Recommended: 3, where the operators make blocks final [default: 2].
     #[arg(long, value_name = "2|3", value_parser = clap::value_parser!(u32).range(2..=3))]
     rules: Option<u32>,
 }

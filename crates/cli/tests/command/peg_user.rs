@@ -343,6 +343,7 @@ async fn the_emergency_keys_leave_out_no_user_and_no_output() {
         (format!("{ann},5000\nTotal,5000"), "row 2: \"Total\" is no bitcoin address"),
         (format!("{ann},5000\n{ann},500,000"), "row 2: expected 2 columns"),
         (format!("{ann},5001"), "error: --signature"),
+        (format!("{ann},5000\n{ann},5000"), "row 2 repeats row 1"),
         (format!("{ann},0.5"), "row 1: expected whole satoshis"),
     ] {
         world.write("list", &list);

@@ -60,11 +60,15 @@ struct Nothing {}
 
 fn settings(page: &Page, Nothing {}: Nothing) -> anyhow::Result<Value> {
     let test_accounts = test_accounts().map(|it| it.address.to_string());
+    let cap = warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
+    let cap = cap.or((page.peg.version() > 2).then_some(warpline_coin::USUAL_CAP));
     Ok(json!({
         "chain_id": page.chain_id()?,
         "network": page.peg.network,
         "confirmations": page.peg.confirmations,
         "emergency": page.peg.emergency,
+        "block_tag": if page.peg.version() > 2 { "finalized" } else { "latest" },
+        "max_gas_price": cap.map(|it| it.to_string()),
         "peg": PEG_ADDRESS,
         "swap": SWAP_ADDRESS,
         "market": page.market,
@@ -83,6 +87,10 @@ struct Range {
 
 /// The history, in which the scripts also get swaps, withdrawal requests and the checksums of accounts.
 fn history(page: &Page, Range { account, after, up_to }: Range) -> anyhow::Result<Value> {
+    let up_to = match up_to {
+        None if page.peg.version() > 2 => Some(page.node.newest()?.number.to()),
+        chosen => chosen,
+    };
     let search = Search {
         node: &page.node,
         account,

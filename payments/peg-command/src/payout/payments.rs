@@ -1,6 +1,6 @@
 //! Reads the list of a payout.
 
-use std::path::Path;
+use std::{collections::HashMap, path::Path};
 
 use anyhow::{Context as _, ensure};
 use bitcoin::{Amount, TxOut};
@@ -16,6 +16,7 @@ pub(super) fn read(path: &Path, peg: &Peg) -> anyhow::Result<Vec<TxOut>> {
     let mut reader = csv::ReaderBuilder::new();
     reader.has_headers(false).flexible(true).trim(csv::Trim::All).delimiter(delimiter);
     let (mut payments, mut columns, mut width) = (Vec::new(), [0, 1], None);
+    let (mut rows, mut repeats) = (HashMap::new(), Vec::new());
     for (index, row) in reader.from_reader(text.as_bytes()).records().enumerate() {
         let place = || format!("{name}, row {}", index + 1);
         let row = row.with_context(place)?;
@@ -46,14 +47,25 @@ pub(super) fn read(path: &Path, peg: &Peg) -> anyhow::Result<Vec<TxOut>> {
             .ok()
             .with_context(|| format!("{}: {address:?} is no bitcoin address", place()))?;
         let to = payee(&parsed, peg).with_context(place)?;
-        let sat = sat.parse().with_context(|| format!("{}: expected whole satoshis", place()))?;
+        let sat = sat
+            .parse()
+            .with_context(|| format!("{}: expected whole satoshis, not {sat:?}", place()))?;
         let min = to.script_pubkey().minimal_non_dust().to_sat();
         ensure!(
             sat >= min,
             "{}: bitcoin nodes forward no payment below {min} satoshis to this address: remove the row",
             place()
         );
+        if let Some(earlier) = rows.insert((to.script_pubkey(), sat), index + 1) {
+            repeats.push((index + 1, earlier));
+        }
         payments.push(TxOut { value: Amount::from_sat(sat), script_pubkey: to.script_pubkey() });
+    }
+    if let Some((row, earlier)) = repeats.first() {
+        warn(format_args!(
+            "{name}, row {row} repeats row {earlier}, and each row is paid (repeats in all: {})",
+            repeats.len()
+        ));
     }
     if payments.is_empty() {
         warn(format_args!("{name} has no payment, so everything goes to --to"));

@@ -116,6 +116,15 @@ fn pays_a_friend(visit: &Visit) -> U256 {
         visit.pay(&to, amount);
         visit.shows(cause);
     }
+    let set_cap = |wei: &str| {
+        visit.browser.run(&format!(
+        "return import('./wallet/server.mjs').then(({{ settings }}) => [settings.max_gas_price, settings.max_gas_price = '{wei}'][0])"
+    ))
+    };
+    assert_eq!(set_cap("1"), "50000000");
+    visit.pay(&friend.to_string(), "5");
+    visit.shows("and this page offers at most");
+    set_cap("50000000");
     visit.pay(&friend.to_string(), "12,345");
     let fee = confirm(visit, "Pay now", "−12,345 sat");
     assert_eq!(visit.funds(friend) - before, sat(12_345));

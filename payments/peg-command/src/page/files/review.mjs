@@ -38,14 +38,20 @@ import { chooseChain, request } from "./wallets.mjs";
 const TRANSFER_GAS = 21_000n;
 const BLOCK_PATIENCE_MS = 120_000;
 
-/** The prices of gas in wei. The highest leaves room for a rising base fee. */
+/** The prices of gas in wei. The highest leaves room for a rising base fee, up to the cap. */
 async function prices() {
   const [block, tip] = await Promise.all([
     rpc("eth_getBlockByNumber", "latest", false),
     rpc("eth_maxPriorityFeePerGas"),
   ]);
   const base = BigInt(block.baseFeePerGas);
-  return { tip: BigInt(tip), usual: base + BigInt(tip), highest: 2n * base + BigInt(tip) };
+  const usual = base + BigInt(tip);
+  const cap = BigInt(settings.max_gas_price ?? usual + base);
+  if (usual > cap) {
+    const [asked, most] = [usual, cap].map((it) => fee(it * TRANSFER_GAS));
+    throw new Error(`The chain asks ${asked} for a payment, and this page offers at most ${most}. Try again later.`);
+  }
+  return { tip: BigInt(tip), usual, highest: usual + base < cap ? usual + base : cap };
 }
 
 /**
@@ -90,9 +96,10 @@ async function estimate(session, { steps, spareGas = 0n }) {
 /** @param {string} hash */
 async function included(hash) {
   for (const end = Date.now() + BLOCK_PATIENCE_MS; Date.now() < end;) {
+    const last = await rpc("eth_getBlockByNumber", settings.block_tag, false);
     const receipt = await rpc("eth_getTransactionReceipt", hash);
     if (receipt?.status === "0x0") throw new Error("The transaction has failed, and has cost only its network fee.");
-    if (receipt) return;
+    if (receipt && Number(receipt.blockNumber) <= Number(last.number)) return;
     await new Promise((resolve) => setTimeout(resolve, 300));
   }
   throw new Error("No block has the transaction yet. It stays valid, so look at your activity before you try again.");
@@ -106,7 +113,7 @@ async function included(hash) {
  */
 export async function review(root, session, plan) {
   const { account, wallet } = session;
-  const first = await nonceAt(account, "latest");
+  const first = await nonceAt(account, settings.block_tag);
   if ((await nonceAt(account, "pending")) > first) {
     throw new Error("Your last transaction still waits for a block. Wait for it, so that you do not pay twice.");
   }

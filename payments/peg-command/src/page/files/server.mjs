@@ -113,6 +113,7 @@ export async function view(to, name, ...values) {
  * @type {{
  *   chain_id: number, network: string, confirmations: number, emergency: { threshold: number, keys: string[] },
  *   peg: string, swap: string, market: string | null, has_hub: boolean, has_faucet: boolean, test_accounts: string[],
+ *   max_gas_price: string | null, block_tag: string,
  * }}
  */
 export const settings = await ask("wallet/settings", {});
