@@ -346,7 +346,7 @@ impl Follower {
         if scripts.is_empty() {
             return Ok(Vec::new());
         }
-        let pegs: Vec<_> = self.history().open_pegs().cloned().collect();
+        let pegs: Vec<_> = self.history().watched_pegs().cloned().collect();
         let treasuries: Vec<_> =
             pegs.iter().map(|it| it.treasury_address().script_pubkey()).collect();
         let mut addresses: BTreeMap<_, _> =

@@ -54,6 +54,8 @@ pub(crate) struct History {
     ledger: Ledger,
     first_peg: Arc<Peg>,
     handovers: Vec<Handed>,
+    /// The handovers that reorganisations have removed.
+    undone: Vec<Handed>,
     /// The published requests, by their deadline.
     requests: BTreeMap<u32, Vec<Published>>,
     /// Whether the program that has read the last added block has looked for requests.
@@ -113,6 +115,7 @@ impl History {
             ledger: Ledger::default(),
             first_peg: Arc::new(description.peg()),
             handovers: Vec::new(),
+            undone: Vec::new(),
             requests: BTreeMap::new(),
             is_searched: true,
             gone: None,
@@ -303,7 +306,7 @@ impl History {
         }
         self.sweeps.retain(|it| it.height < height);
         self.count_credits();
-        self.handovers.retain(|it| it.height < height);
+        self.undone.extend(self.handovers.extract_if(.., |it| it.height >= height));
         self.requests.split_off(&requests::deadline(height));
         self.anchors.clear();
         for at in 0..self.sweeps.len() {
@@ -466,6 +469,11 @@ impl History {
             }
         };
         Some(Position { height, credits: credits.unwrap_or_else(|| self.credits_at(height)) })
+    }
+
+    /// All credits of a chain that names the bitcoin block `up_to`; `None` if that block is unknown.
+    pub(crate) fn credits_up_to(&self, up_to: B256) -> Option<Vec<Withdrawal>> {
+        self.between(self.position(B256::ZERO)?, self.position(up_to)?)
     }
 
     /// The number of credits in the blocks up to `height`.

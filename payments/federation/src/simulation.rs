@@ -233,6 +233,16 @@ fn no_final_block_is_lost() {
     run_seeds(3, 0..60, &expected);
 }
 
+#[test]
+fn a_deposit_is_swept_if_a_reorganisation_puts_it_before_its_handover() {
+    assert_eq!(simulate((3, 1189), None, false).0, Some(Ok(())));
+}
+
+#[test]
+fn a_sequencer_does_not_wait_for_a_stale_branch_of_its_peers() {
+    assert_eq!(simulate((3, 3261), None, false).0, Some(Ok(())));
+}
+
 /// The `quick` seeds must show all faults, all attacks and the `events`.
 fn run_seeds(version: u32, quick: Range<u64>, events: &[&str]) {
     let seeds = chosen_seeds(quick.clone());

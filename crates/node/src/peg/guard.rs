@@ -180,7 +180,8 @@ impl Guard {
             // A quorum must have the final blocks before it can certify that their bitcoin blocks are stale.
             Err(Refusal::Credits(CreditError::Unknown { .. }))
                 if self.decided().is_some_and(|it| it.number >= header.number)
-                    && self.are_confirmed(&credits.withdrawals)? =>
+                    && (credits.withdrawals.is_empty()
+                        || self.are_confirmed(&credits.withdrawals)?) =>
             {
                 Ok(())
             }

@@ -2,6 +2,8 @@
 
 use alloy_primitives::U256;
 
+use super::refusal::Refusal;
+
 /// The storage slot of the peg's contract with the number of accepted withdrawals.
 pub const QUEUE_SLOT: U256 = warpline_chain::peg_contract::QUEUE;
 
@@ -23,6 +25,19 @@ pub enum Peer {
     Has(Standing),
     /// The peer does not answer, or its blocks do not prove its claim.
     Failed,
+}
+
+impl Peer {
+    /// If operators countersign blocks, a peer can keep a branch that is not final, and whose bitcoin blocks are stale.
+    /// That peer has answered, and has nothing to add to the chain `own`. The maker still needs the last final block.
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn after_refusal(self, refusal: Option<&Refusal>, own: Standing) -> Self {
+        match (self, refusal) {
+            (Self::Failed, Some(Refusal::Credits(_))) => Self::Has(own),
+            _ => self,
+        }
+    }
 }
 
 /// The next step of a block maker that catches up.

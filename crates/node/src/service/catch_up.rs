@@ -172,13 +172,21 @@ impl Maker {
             };
             let awaits_bitcoin = imported.as_ref().is_err_and(FollowError::is_undecided)
                 && (started.elapsed() < GRACE || self.sequencer.run(is_away).await?);
-            match imported {
+            let refusal = match &imported {
+                Err(FollowError::Import { source, .. })
+                    if self.reader.view().certified().is_some() =>
+                {
+                    source.peg_refusal()
+                }
+                _ => None,
+            };
+            match &imported {
                 Err(error) => notes.push((index, error.to_string())),
                 Ok(()) if reached < claim => notes.push((index, "its claim is wrong".into())),
                 Ok(()) => {}
             }
             match after_import(own, reached, claim, awaits_bitcoin) {
-                Some(peer) => peers[index] = peer,
+                Some(peer) => peers[index] = peer.after_refusal(refusal, own),
                 None => return Ok(false),
             }
         }

@@ -1,5 +1,7 @@
 //! What Bitcoin says about the treasury, for audits.
 
+use alloy_eips::eip4895::Withdrawal;
+use alloy_primitives::B256;
 use warpline_peg::{Anchor, Credit, Treasury};
 
 use crate::Follower;
@@ -25,6 +27,12 @@ pub struct TreasuryRecord {
 }
 
 impl Follower {
+    /// All credits of a chain that names the bitcoin block `up_to`; `None` if that block is unknown.
+    #[doc(hidden)]
+    pub fn credits_up_to(&self, up_to: B256) -> Option<Vec<Withdrawal>> {
+        self.history().credits_up_to(up_to)
+    }
+
     /// The treasury after the bitcoin blocks that were read so far.
     pub fn treasury_record(&self) -> TreasuryRecord {
         let history = self.history();

@@ -62,6 +62,13 @@ impl History {
         self.handovers.get(generation as usize).map(|it| it.height.saturating_add(FORMER_BLOCKS))
     }
 
+    /// The generations whose addresses users may pay. A reorganisation can put such a payment before its handover.
+    pub(crate) fn watched_pegs(&self) -> impl Iterator<Item = &Peg> {
+        let is_recent =
+            |it: &&Handed| it.height.saturating_add(FORMER_BLOCKS) >= self.next_height();
+        self.open_pegs().chain(self.undone.iter().filter(is_recent).map(|it| &*it.peg))
+    }
+
     /// The generations whose deposit addresses work, newest first.
     pub(crate) fn open_pegs(&self) -> impl Iterator<Item = &Peg> {
         let is_open = |it: &&Peg| {

@@ -283,8 +283,11 @@ impl Node {
                     }
                     let awaits_bitcoin = imported.as_ref().is_err_and(|it| !it.is_invalid())
                         && (waited < GRACE_STEPS || self.guard.check_connection().is_err());
+                    let refusal = self.countersigned().and(imported.as_ref().err());
+                    let judged = after_import(own, reached, claim, awaits_bitcoin)
+                        .map(|it| it.after_refusal(refusal, own));
                     logged = logged.and(imported);
-                    match after_import(own, reached, claim, awaits_bitcoin) {
+                    match judged {
                         Some(judged) => peers[peer] = judged,
                         None => return logged,
                     }

@@ -135,7 +135,9 @@ impl ChainSource for Rpc {
         let head = self.head()?;
         head.call(input.clone()).map_err(|it| refused("execution reverted", it))?;
         let ids = acceptCall::abi_decode(&input).unwrap().ids;
-        let requests = (0..).zip(&head.state.requests).filter(|(id, _)| ids.contains(id));
+        // In version 3, the signers have seen the final block. A later one may cancel a request, and then be lost.
+        let seen = self.finalized.lock().clone().unwrap_or(head);
+        let requests = (0..).zip(&seen.state.requests).filter(|(id, _)| ids.contains(id));
         let approves = requests.map(|(_, it)| it.clone()).collect();
         let (hash, from, to) = (keccak256(&input), key.address, PEG_ADDRESS);
         self.sent.lock().push(Transaction { from, to, input, approves, ..Default::default() });

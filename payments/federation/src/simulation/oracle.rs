@@ -170,7 +170,7 @@ impl Oracle {
     }
 
     /// The elections of the operators to whom a handover pays.
-    fn elections_of(&self, handover: &Payment) -> impl Iterator<Item = &Election> {
+    pub(super) fn elections_of(&self, handover: &Payment) -> impl Iterator<Item = &Election> {
         let script = handover.transaction.output[0].script_pubkey.clone();
         self.elections.iter().filter(move |it| it.script == script)
     }
@@ -200,15 +200,17 @@ impl Oracle {
             Violation::CreditWithoutDeposit,
         )?;
         // A block can carry several handovers, of which only the last counts.
-        let mut handed = self
-            .stale
+        let accounts_of = |it: &Arc<Payment>| {
+            Some(&self.elections_of(it).next().filter(|_| it.is_handover())?.accounts)
+        };
+        let mut handed = sweeps.iter().filter_map(accounts_of);
+        // The chain keeps an undone handover, which can lie between any two of Bitcoin's.
+        let undone: Vec<_> = self.stale.iter().filter_map(accounts_of).collect();
+        let are_elected = head
+            .state
+            .operators
             .iter()
-            .chain(sweeps)
-            .chain(&self.stale)
-            .filter(|it| it.is_handover())
-            .filter_map(|it| self.elections_of(it).next());
-        let are_elected =
-            head.state.operators.iter().all(|accounts| handed.any(|it| it.accounts == *accounts));
+            .all(|accounts| undone.contains(&accounts) || handed.any(|it| it == accounts));
         require(are_elected, Violation::UnwantedOperators)?;
         require(!self.forgeries.iter().any(|it| head.contains(it)), Violation::ForgeryTaken)
     }

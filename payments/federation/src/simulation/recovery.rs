@@ -42,6 +42,8 @@ enum Procedure {
     EmptySignerRecord,
     /// An operator has lost an address before its peers learnt it: `warpline peg address --paid`.
     ReportDeposit,
+    /// A user has paid an address of a handover that Bitcoin has undone: `warpline peg replace`.
+    RepeatHandover,
 }
 
 /// What the people remember between two looks.
@@ -89,6 +91,14 @@ impl World {
                     self.mend_operators();
                 }
             }
+        }
+        let bitcoin = self.bitcoin.lock();
+        for deposit in self.oracle.deposits.keys().filter(|it| bitcoin.is_unspent(it)) {
+            let known = self
+                .signers
+                .each_ref()
+                .map(|it| Some(it.operator.as_ref()?.deposits().contains_key(deposit)));
+            self.journal.note(format_args!("{deposit} is not swept, and known to {known:?}"));
         }
         Err(Violation::Stuck)
     }
@@ -205,6 +215,10 @@ impl World {
                 self.signers[at].folder.record = Record::default();
                 self.signers[at].start(&self.options.description);
             }
+        }
+        if let Some(group) = self.oracle.deposits.keys().find_map(|it| self.undone_holder(it)) {
+            self.apply(0, Procedure::RepeatHandover);
+            return self.choose(group);
         }
         let operators = self.signers.each_ref().map(|it| it.operator.clone().unwrap());
         let forgotten = self.signers.iter().flat_map(|it| &it.told[..it.forgotten]);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use alloy_primitives::Address;
-use bitcoin::{ScriptBuf, XOnlyPublicKey, secp256k1::schnorr::Signature};
+use bitcoin::{OutPoint, ScriptBuf, XOnlyPublicKey, secp256k1::schnorr::Signature};
 use rand::{Rng as _, seq::IteratorRandom as _};
 use warpline_peg::{Group, Handover, Peg};
 
@@ -11,6 +11,7 @@ use super::{
     bitcoin_network::Bitcoin,
     operators::SIGNERS,
     oracle::Violation,
+    users::terms,
     world::{KEYS, USER_KEY, World, public_key},
 };
 use crate::{Vote, account, chain::source::ChainSource as _};
@@ -32,6 +33,21 @@ impl World {
         let count = self.dice.random_range(2..=SIGNERS);
         let keys = (0..SIGNERS).map(public_key).choose_multiple(&mut self.dice, count);
         let group = Group::new(self.dice.random_range(2..=count.min(3)), keys).unwrap();
+        self.choose(group);
+    }
+
+    /// The operators of a deposit's address, if a deep reorganisation has undone their handover.
+    pub(super) fn undone_holder(&self, deposit: &OutPoint) -> Option<Group> {
+        let bitcoin = &self.signers[0].operator.as_ref()?.bitcoin;
+        let (output, _) = bitcoin.node().unspent(&[*deposit]).ok()?.pop()??;
+        let (peg, terms) = (bitcoin.present_peg(), terms(self.oracle.deposits[deposit]));
+        let holds = |it: &Peg| it.address(&terms).script_pubkey() == output.script_pubkey;
+        let undone = self.oracle.stale.iter().flat_map(|it| self.oracle.elections_of(it));
+        let holder = undone.map(|it| it.group.clone()).find(|it| holds(&peg.handed_to(it.clone())));
+        holder.filter(|_| !peg.generations().any(holds))
+    }
+
+    pub(super) fn choose(&mut self, group: Group) {
         let script = self
             .options
             .description
