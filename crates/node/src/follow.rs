@@ -38,6 +38,8 @@ use crate::{
 
 /// The time between two requests for new blocks.
 const INTERVAL: Duration = Duration::from_millis(250);
+/// The same on a chain with countersigned blocks, where each payment waits for the operators' nodes.
+const SHORT_INTERVAL: Duration = Duration::from_millis(100);
 /// The time between a failure and the next attempt.
 const RETRY: Duration = Duration::from_secs(1);
 /// The time until a node that has refused a range gets that question again. It may have been upgraded.
@@ -302,6 +304,7 @@ impl Followed {
 /// when the rounds start to fail, and when they succeed again.
 async fn repeat<F: Future<Output = Result<usize, FollowError>>>(
     round: impl Fn() -> F,
+    interval: Duration,
     (failed, recovered): (&str, &str),
     mut stopped: watch::Receiver<bool>,
 ) {
@@ -312,7 +315,7 @@ async fn repeat<F: Future<Output = Result<usize, FollowError>>>(
                 if reported.take().is_some() {
                     tracing::info!("{recovered}");
                 }
-                if count == 0 { INTERVAL } else { Duration::ZERO }
+                if count == 0 { interval } else { Duration::ZERO }
             }
             Err(FollowError::Stopped(_)) => return,
             // The other node often sees a bitcoin block first. The health reports a longer wait.

@@ -20,6 +20,7 @@ use warpline_storage::{StoredHeader, View};
 pub(crate) use self::write::Prepared;
 pub use self::{
     error::SnapshotFileError,
+    file::read_unverified,
     load::{Trust, load},
     write::{copy, write},
 };

@@ -51,6 +51,7 @@ pub use fault::ChainFault;
 pub use follower::{Follower, replaced::ReplacedError, treasury_record::TreasuryRecord};
 pub use forced::ForcedRequest;
 pub use history::{check::Mismatch, file::stored_anchor};
+pub use operator::countersigning::OwnNode;
 pub use operator::{
     Operator, account_key,
     accounts::Deposit,
@@ -62,5 +63,5 @@ pub use questions::{DepositAddress, Explanation};
 pub use released::{FollowError, OperatorError};
 pub use rounds::Rounds;
 pub use server::routes;
-pub use verifier::verify_chain;
+pub use verifier::{verify_blocks, verify_chain};
 pub use version::check_version;

@@ -2,7 +2,7 @@
 
 pub(crate) mod accounts;
 mod candidates;
-mod countersigning;
+pub(crate) mod countersigning;
 pub(crate) mod deposits;
 pub(crate) mod gossip;
 mod outcomes;

@@ -179,7 +179,9 @@ async fn metrics(State(public): State<Public>) -> Result<Response, Refused> {
 
 async fn ready(State(public): State<Public>) -> Result<(StatusCode, String), Refused> {
     let reason = match timeout(READY_WITHIN, public.status()).await {
-        Ok(status) => status.map(|it| it.not_signing.clone().or_else(|| it.stalled.clone()))?,
+        Ok(status) => status.map(|it| {
+            it.stalled.iter().chain(&it.not_signing).cloned().reduce(|a, b| format!("{a}; {b}"))
+        })?,
         Err(_) => Some("the operator still reads blocks, or one of its nodes hangs".to_owned()),
     };
     Ok(match reason {

@@ -59,9 +59,21 @@ pub fn verify_chain(
     bitcoin: &Follower,
     node: &ChainNode,
     write_off: Option<WriteOff>,
+    progress: impl FnMut(u64, u64),
+) -> Result<Cover, OperatorError> {
+    verify_blocks(bitcoin, node, write_off, true, progress)
+}
+
+/// As [`verify_chain`]. Unless it `reads_all_blocks`, it starts at an anchor, as an operator does.
+#[doc(hidden)]
+pub fn verify_blocks(
+    bitcoin: &Follower,
+    node: &ChainNode,
+    write_off: Option<WriteOff>,
+    reads_all_blocks: bool,
     mut progress: impl FnMut(u64, u64),
 ) -> Result<Cover, OperatorError> {
-    let verifier = Verifier { write_off, reads_all_blocks: true, ..Verifier::default() };
+    let verifier = Verifier { write_off, reads_all_blocks, ..Verifier::default() };
     loop {
         if bitcoin.description().is_countersigned() {
             bitcoin

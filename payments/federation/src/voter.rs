@@ -27,7 +27,6 @@ const MAX_ROUND: u32 = 1 << 30;
 
 /// What an operator knows.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub(crate) struct Gossip {
     pub(crate) from: XOnlyPublicKey,
     /// The height of the last decision. The ballots are for the next one.

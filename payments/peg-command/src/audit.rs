@@ -1,9 +1,10 @@
 //! `warpline peg audit`: compares the treasury with the liabilities, and lists them at the last anchor.
 //!
 //! The command trusts the bitcoin node, but not the chain's node. It executes all blocks up to the anchor
-//! itself, which also finds the accounts that only contracts have paid.
+//! itself, which also finds the accounts that only contracts have paid. A snapshot of the anchor can stand for them.
 
 mod blocks;
+mod books;
 mod ledger;
 mod report;
 mod requests;
@@ -18,12 +19,13 @@ use clap::Args;
 use indicatif::ProgressBar;
 use warpline_chain::Genesis;
 use warpline_federation::{
-    ChainNode, Description, Follower, OperatorError, TreasuryRecord, WriteOff, verify_chain,
+    ChainNode, Description, Follower, OperatorError, TreasuryRecord, WriteOff, verify_blocks,
 };
 use warpline_limits::FileLimit;
 use warpline_terminal::{FAILURE, Printer, SUCCESS, Target, ensure_other, is_broken_pipe};
 
 use self::{
+    books::Books,
     ledger::{InvalidChain, Ledger},
     report::{Liabilities, Report},
     statement::Statement,
@@ -43,6 +45,9 @@ pub struct AuditArgs {
     /// The genesis file, if its accounts or forks differ from the output of `warpline peg genesis`.
     #[arg(long, value_name = "FILE")]
     chain: Option<PathBuf>,
+    /// Take the balances from this file of `warpline db snapshot`. The node then needs no older blocks.
+    #[arg(long, value_name = "FILE")]
+    snapshot: Option<PathBuf>,
     /// Credits without a deposit that the reserve pays for, as in `warpline peg operate`.
     #[arg(long, value_name = "BLOCK:SATOSHIS")]
     write_off: Option<WriteOff>,
@@ -55,7 +60,11 @@ pub struct AuditArgs {
 pub(super) fn run(args: &AuditArgs) -> anyhow::Result<u8> {
     let description = Description::read(&args.file)?;
     if let Some(json) = &args.json {
-        [&args.file].into_iter().chain(&args.chain).try_for_each(|it| ensure_other(json, it))?;
+        [&args.file]
+            .into_iter()
+            .chain(&args.chain)
+            .chain(&args.snapshot)
+            .try_for_each(|it| ensure_other(json, it))?;
     }
     let target = Target::open(args.json.as_deref())?;
     let report = audit(args, &description)?;
@@ -72,14 +81,19 @@ fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> 
     let node = ChainNode::new(&args.rpc);
     super::progress::warn_if_syncing(&node);
     let ledger = ledger_at_genesis(args, description, &node)?;
+    if args.snapshot.is_none() {
+        node.block(1)
+            .context("cannot read block 1: choose a node with all blocks, or add --snapshot")?;
+    }
     let history = args.file.with_extension("history");
     let bitcoin = Follower::open_described(description, args.bitcoin.node()?, &history)?;
     // The bar appears only on a terminal.
     let bar = ProgressBar::no_length().with_finish(indicatif::ProgressFinish::AndClear);
-    let cover = verify_chain(&bitcoin, &node, args.write_off, |done, head| {
-        bar.set_length(head);
-        bar.set_position(done);
-    });
+    let cover =
+        verify_blocks(&bitcoin, &node, args.write_off, args.snapshot.is_none(), |done, head| {
+            bar.set_length(head);
+            bar.set_position(done);
+        });
     let record = bitcoin.treasury_record();
     let mut report = Report::new(&record, description.network, node.chain_id()?);
     match cover {
@@ -96,13 +110,22 @@ fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> 
         }
         Err(error) => return Err(error.into()),
     }
-    match advance_to_anchor(ledger, &node, &record, &bar) {
-        Ok(ledger) => report.add(Statement::new(
-            &ledger,
-            (record.treasury.paid, &record.deferred),
-            &record.credits,
-            description.network,
-        )?),
+    let books = match &args.snapshot {
+        Some(path) => {
+            let anchor =
+                record.anchor.context("no sweep anchors a block yet: remove --snapshot")?;
+            Books::read(path, (anchor.block, B256::new(anchor.hash)).into(), &ledger, &bitcoin)
+                .with_context(|| path.display().to_string())
+        }
+        None => advance_to_anchor(ledger, &node, &record, &bar).and_then(|it| Books::of(&it)),
+    };
+    match books {
+        Ok(books) => {
+            let unknown = "the balances lack the uncredited deposits: the snapshot names an unknown bitcoin block";
+            report.problems.extend(books.credits.is_none().then(|| unknown.to_owned()));
+            let paid = (record.treasury.paid, record.deferred.as_slice());
+            report.add(Statement::new(&books, paid, &record.credits, description.network)?);
+        }
         Err(error) if error.is::<InvalidChain>() => report.problems.push(error.to_string()),
         Err(error) => return Err(error),
     }

@@ -2,7 +2,7 @@
 
 use std::{
     ffi::OsString,
-    fs,
+    fs, io,
     net::{SocketAddr, TcpListener},
     path::{Path, PathBuf},
     sync::{
@@ -16,8 +16,8 @@ use anyhow::{Context as _, ensure};
 use bitcoin::key::{Keypair, XOnlyPublicKey};
 use clap::Args;
 use warpline_federation::{
-    AddressBook, ChainNode, Description, DescriptionError, Follower, Operator, Peers, Rounds,
-    WriteOff,
+    AddressBook, ChainNode, Description, DescriptionError, Follower, Operator, OwnNode, Peers,
+    Rounds, WriteOff,
 };
 use warpline_peg::Limits;
 use warpline_terminal::{Printer, duration, lock_folder, logs, signals};
@@ -87,6 +87,24 @@ impl OperateArgs {
                 "remove {name}: the node gets the operator's description and bitcoin node"
             );
         }
+        let has = |name: &str| {
+            self.node.iter().any(|it| it.to_string_lossy().split('=').next() == Some(name))
+        };
+        let own = [
+            "--key",
+            "--bitcoin",
+            "--cookie",
+            "--listen",
+            "--join",
+            "--turn",
+            "--sweep-every",
+            "--write-off",
+            "--page",
+        ];
+        // Only a sequencer's node has the option `--peer` too.
+        for name in own.into_iter().chain(has("--follow").then_some("--peer")) {
+            ensure!(!has(name), "{name} is an option of the operator: give it before `--`");
+        }
         self.bitcoin.node()?;
         warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
         let own = ["--http".into(), "--peg.config".into(), self.file.clone().into()];
@@ -110,7 +128,7 @@ pub(super) fn run(args: &OperateArgs) -> anyhow::Result<()> {
     }
     let [history, ..] = args.files();
     let bitcoin = Follower::open_described(&signer.peg, args.bitcoin.node()?, &history)?;
-    let opened = signer.open(Arc::new(bitcoin), rpc)?;
+    let opened = signer.open(Arc::new(bitcoin), rpc, None)?;
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build()?;
     runtime.block_on(async { opened.serve(signals::first()?).await })
 }
@@ -142,32 +160,35 @@ impl<'a> Signer<'a> {
         args.page.check(peg.network)?;
         fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
         let _lock = lock(&args.datadir)?;
-        // The address book checks its own file, without reading all of it.
-        let [history, _, record, votes] = args.files();
+        let [history, addresses, record, votes] = args.files();
         [history, record, votes]
             .iter()
             .try_for_each(|it| warpline_federation::check_version(it))?;
+        // The address book checks its own file, without reading all of it.
+        AddressBook::open(&addresses)?;
         Ok(Self { args, peg, key, _lock })
     }
 
     /// Replaces the node's history by the operator's history, if the operator has run as a separate process.
     /// The node's history lacks the waiting deposits.
     pub fn move_history(&self, to: &Path) -> anyhow::Result<()> {
-        let ([from, ..], new) = (self.args.files(), to.with_added_extension("new"));
+        let [from, ..] = self.args.files();
         if !from.exists() {
             return Ok(());
         }
         Follower::open_described(&self.peg, self.args.bitcoin.node()?, &from)?.check_start()?;
-        let moved = fs::copy(&from, &new).and_then(|_| {
-            fs::File::options().append(true).open(&new)?.sync_all()?;
-            fs::rename(&new, to)?;
-            fs::remove_file(&from)
-        });
+        let copy = |new: &mut fs::File| io::copy(&mut fs::File::open(&from)?, new).map(drop);
+        let moved = warpline_format::disk::replace(to, copy).and_then(|()| fs::remove_file(&from));
         moved.with_context(|| format!("cannot move {} to {}", from.display(), to.display()))
     }
 
     /// Opens the operator's files, and starts to follow Bitcoin. `rpc` is the URL of its node.
-    pub fn open(&self, bitcoin: Arc<Follower>, rpc: &str) -> anyhow::Result<Opened> {
+    pub fn open(
+        &self,
+        bitcoin: Arc<Follower>,
+        rpc: &str,
+        own_node: Option<&Arc<dyn OwnNode>>,
+    ) -> anyhow::Result<Opened> {
         let (args, [_, addresses, record, votes]) = (self.args, self.args.files());
         let addresses = AddressBook::open(&addresses)?;
         let operator = Operator::new(
@@ -177,7 +198,8 @@ impl<'a> Signer<'a> {
             addresses,
             Limits::default(),
         );
-        let mut operator = operator.with_record(&record)?.with_votes(&votes)?;
+        let mut operator =
+            operator.with_record(&record)?.with_votes(&votes)?.with_own_node(own_node);
         if let Some(write_off) = args.write_off {
             operator = operator.with_write_off(write_off);
         }
@@ -185,6 +207,10 @@ impl<'a> Signer<'a> {
         bitcoin.check_start()?;
         if !args.join {
             check_member(args, &bitcoin, operator.public_key())?;
+        }
+        let needed = bitcoin.present_peg().operators().threshold();
+        if args.peers.len() + 1 < needed {
+            tracing::warn!("a sweep needs {needed} operators: name each other one with --peer");
         }
         bitcoin.follow()?;
         let (operator, peers) = (Arc::new(operator), Peers::new(args.peers.clone()));

@@ -11,7 +11,7 @@ use tokio::{sync::watch, task::spawn_blocking};
 use warpline_replay::{FetchError, JsonRpc};
 
 use super::{
-    FollowError, Followed,
+    FollowError, Followed, INTERVAL,
     range::{Numbered, ask},
     repeat,
 };
@@ -20,7 +20,13 @@ impl Followed {
     /// Fills gaps until `stopped` is true. After a failure, it tries again.
     pub(crate) async fn fill_gaps(self, stopped: watch::Receiver<bool>) {
         let failed = "cannot get missing blocks from the other node";
-        repeat(|| self.fill_gap(), (failed, "missing blocks cause no more errors"), stopped).await;
+        repeat(
+            || self.fill_gap(),
+            INTERVAL,
+            (failed, "missing blocks cause no more errors"),
+            stopped,
+        )
+        .await;
     }
 
     /// Imports some blocks towards the missing one. Returns their number.

@@ -14,7 +14,7 @@ use tokio::{
 };
 use warpline_replay::{JsonRpc, RpcAnswer, RpcRequest, TransportError};
 
-use super::{Connection, FollowError, Followed, repeat};
+use super::{Connection, FollowError, Followed, INTERVAL, SHORT_INTERVAL, repeat};
 use crate::upstream::Upstream;
 
 /// The time that the current node has for a round, and that between two questions to each other node.
@@ -48,7 +48,8 @@ impl Upstreams {
                 (Upstream::new(node.reader.clone(), Arc::clone(connection)), stopped.clone());
             async move {
                 let messages = ("cannot follow the other node", "following the other node again");
-                repeat(|| self.round(index, &node, &lag), messages, stopped).await;
+                let interval = node.reader.view().certified().map_or(INTERVAL, |_| SHORT_INTERVAL);
+                repeat(|| self.round(index, &node, &lag), interval, messages, stopped).await;
             }
         };
         join_all(self.connections.iter().enumerate().map(follow)).await;

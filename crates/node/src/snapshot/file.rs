@@ -10,13 +10,14 @@
 
 use std::io::{self, Read, Write};
 
+use alloy_consensus::{Block, Header};
 use alloy_eips::BlockNumHash;
 use alloy_primitives::{B256, U256};
 use alloy_rlp::{Decodable, RlpDecodable, RlpEncodable};
-use warpline_primitives::Account;
+use warpline_primitives::{Account, Transaction};
 use warpline_storage::{StateEntry, StoredAccount};
 
-use super::SnapshotFileError;
+use super::{SnapshotFileError, numbers};
 
 const MAGIC: &[u8; 17] = b"warpline snapshot";
 pub(super) const VERSION: u32 = 1;
@@ -186,4 +187,26 @@ impl<'r> Reader<'r> {
         self.offset += N as u64;
         Ok(bytes)
     }
+}
+
+/// Returns the headers of a snapshot, newest first, and visits its state. The caller must verify both.
+#[doc(hidden)]
+pub fn read_unverified(
+    input: &mut dyn Read,
+    mut visit: impl FnMut(StateEntry),
+) -> Result<Vec<Header>, SnapshotFileError> {
+    let ((mut file, start), mut headers) = (Reader::start(input)?, Vec::new());
+    for _ in numbers(start.block()) {
+        file.expect(kind::BLOCK)?;
+        let Block::<Transaction> { header, .. } = file.decode()?;
+        file.expect(kind::RECEIPTS)?;
+        if header.block_access_list_hash.is_some() {
+            file.expect(kind::ACCESS_LIST)?;
+        }
+        headers.push(header);
+    }
+    while let Some(entry) = file.entry()? {
+        visit(entry);
+    }
+    Ok(headers)
 }

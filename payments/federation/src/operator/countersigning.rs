@@ -3,7 +3,10 @@
 use std::{
     io,
     path::{Path, PathBuf},
-    sync::Arc,
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
     time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
@@ -27,13 +30,25 @@ const LOOKS: [Duration; 2] = [Duration::from_millis(100), Duration::from_millis(
 /// The operator is not ready if a block waits longer for its certificate.
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// A node in the operator's process.
+#[doc(hidden)]
+pub trait OwnNode: Send + Sync {
+    /// The answer of `eth_getCandidate`.
+    fn candidate(&self) -> Option<serde_json::Value>;
+    /// Why the node is not ready.
+    fn problem(&self) -> Option<String>;
+}
+
 #[derive(Debug)]
 pub(crate) struct Countersigner {
     pub(crate) voter: Mutex<Voter>,
     path: Option<PathBuf>,
+    own_node: Option<Weak<dyn OwnNode>>,
+    /// The height of the last certificate that was sent to the node.
+    sent: AtomicU64,
     pub(crate) mailbox: Arc<Mailbox>,
     /// Why no block becomes final.
-    pub(crate) stalled: Mutex<Option<String>>,
+    stalled: Mutex<Option<String>>,
 }
 
 impl Countersigner {
@@ -43,12 +58,30 @@ impl Countersigner {
             mailbox: Mailbox::new(voter.gossip()),
             voter: Mutex::new(voter),
             path: None,
+            own_node: None,
+            sent: AtomicU64::new(0),
             stalled: Mutex::default(),
         }
+    }
+
+    /// The node's own problem comes first, because it is usually the cause.
+    pub(super) fn stalled(&self) -> Option<String> {
+        let problem = self.own_node.as_ref().and_then(|it| it.upgrade()?.problem());
+        problem
+            .map(|it| format!("the operator's node is not ready: {it}"))
+            .or_else(|| self.stalled.lock().clone())
     }
 }
 
 impl Operator {
+    /// Looks for new blocks without a request, and reports the node's health, while `node` exists.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_own_node(mut self, node: Option<&Arc<dyn OwnNode>>) -> Self {
+        self.countersigner.own_node = node.map(Arc::downgrade);
+        self
+    }
+
     /// Keeps the ballots and certificates in the file at `path`.
     pub(super) fn open_ballots(&mut self, path: &Path) -> io::Result<()> {
         self.countersigner.path = Some(path.to_owned());
@@ -149,14 +182,18 @@ impl Operator {
 
     /// Asks the node for its position, and gives each of the two the certificates of the other.
     fn look(&self, voter: &mut Voter) -> Result<Candidate, OperatorFailure> {
-        let (found, own) = (self.chain.candidate(None)?, voter.certificates());
+        let Countersigner { own_node, sent, .. } = &self.countersigner;
+        let found = own_node
+            .as_ref()
+            .and_then(|it| serde_json::from_value(it.upgrade()?.candidate()?).ok());
+        let (found, own) =
+            (found.map_or_else(|| self.chain.candidate(None), Ok)?, voter.certificates());
         if found.height > own.height() {
             voter
                 .add_certificates(&self.chain.certificates(own.height())?)
                 .map_err(ChainFault::from)?;
-        } else if found.height < own.height()
-            || own.finalized().is_some_and(|it| it.block > found.finalized.block)
-        {
+        } else if sent.swap(own.height(), Relaxed) < own.height() || found.height < own.height() {
+            // A node in the same process has the certificate already, and the request wakes it.
             self.chain.send_certificates(own.after(found.height))?;
         }
         Ok(found)

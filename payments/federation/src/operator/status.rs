@@ -215,7 +215,7 @@ impl Operator {
             gone: history.gone().map(str::to_owned),
             not_signing: None,
             is_stopped: false,
-            stalled: self.countersigner.stalled.lock().clone(),
+            stalled: self.countersigner.stalled(),
             failed_turns,
             turn_failure,
         }

@@ -164,7 +164,7 @@ impl StateSource for Ledger {
 }
 
 /// The sum of all balances.
-pub(super) fn total_wei(state: &MemoryState) -> U256 {
+fn total_wei(state: &MemoryState) -> U256 {
     state.accounts().map(|(_, account, _)| account.balance).fold(U256::ZERO, U256::saturating_add)
 }
 

@@ -1,15 +1,13 @@
 //! Reads withdrawal requests from the storage of the peg's contract. All its versions share this layout.
 
+use std::collections::BTreeMap;
+
 use alloy_primitives::{Address, B256, Bytes, U256, keccak256};
 use anyhow::ensure;
 use bitcoin::{Network, Script};
 use serde::Serialize;
-use warpline_chain::{
-    PEG_ADDRESS,
-    peg_contract::{QUEUE, REQUESTS},
-};
+use warpline_chain::peg_contract::{QUEUE, REQUESTS};
 use warpline_coin::peg::State;
-use warpline_primitives::{MemoryState, StateSource as _};
 
 /// A request has a slot for sender, amount and state, one for the fee, and one for the script.
 const REQUEST_SLOTS: u64 = 3;
@@ -30,37 +28,38 @@ pub(super) struct Request {
 
 /// The contract in a state.
 pub(super) struct Contract<'s> {
-    pub(super) state: &'s MemoryState,
+    /// The values, by the hash of their slot.
+    pub(super) slots: &'s BTreeMap<B256, U256>,
     pub(super) network: Network,
 }
 
 impl Contract<'_> {
     /// The requests that are neither accepted nor cancelled.
     pub(super) fn open(&self) -> anyhow::Result<Vec<Request>> {
-        let all = (0..self.slot(REQUESTS)?.saturating_to()).map(|id| self.request(id));
+        let all = (0..self.slot(REQUESTS).saturating_to()).map(|id| self.request(id));
         all.filter(|request| !request.as_ref().is_ok_and(|it| !it.is_open)).collect()
     }
 
     /// The accepted requests, in the order of their payment.
     pub(super) fn accepted(&self) -> anyhow::Result<Vec<Request>> {
         let request = |position: usize| {
-            let ids = self.slot(content_of(QUEUE) + U256::from(position / 4))?;
+            let ids = self.slot(content_of(QUEUE) + U256::from(position / 4));
             self.request(ids.as_limbs()[position % 4])
         };
-        (0..self.slot(QUEUE)?.saturating_to()).map(request).collect()
+        (0..self.slot(QUEUE).saturating_to()).map(request).collect()
     }
 
     fn request(&self, id: u64) -> anyhow::Result<Request> {
         let first = content_of(REQUESTS) + U256::from(id) * U256::from(REQUEST_SLOTS);
-        let packed = self.slot(first)?;
+        let packed = self.slot(first);
         ensure!(!packed.is_zero(), "the storage of the peg's contract lacks request {id}");
-        let script = self.script(first + U256::from(2))?;
+        let script = self.script(first + U256::from(2));
         let to = bitcoin::Address::from_script(Script::from_bytes(&script), self.network);
         Ok(Request {
             id,
             sender: Address::from_word(packed.into()),
             amount_sat: (packed >> 160_usize).wrapping_to(),
-            max_fee_sat: self.slot(first + U256::ONE)?.wrapping_to(),
+            max_fee_sat: self.slot(first + U256::ONE).wrapping_to(),
             script,
             to: to.ok().map(|it| it.to_string()),
             is_open: packed.byte(28) == State::Open as u8,
@@ -68,18 +67,18 @@ impl Contract<'_> {
     }
 
     /// Reads `bytes` with at most two slots. Solidity keeps up to 31 bytes in the slot of the length.
-    fn script(&self, slot: U256) -> anyhow::Result<Bytes> {
-        let (head, content) = (self.slot(slot)?, content_of(slot));
+    fn script(&self, slot: U256) -> Bytes {
+        let (head, content) = (self.slot(slot), content_of(slot));
         let words = match head.bit(0) {
-            true => [self.slot(content)?, self.slot(content + U256::ONE)?],
+            true => [self.slot(content), self.slot(content + U256::ONE)],
             false => [head, U256::ZERO],
         };
         let bytes = words.iter().flat_map(U256::to_be_bytes::<32>);
-        Ok(bytes.take(usize::from(head.byte(0) / 2)).collect())
+        bytes.take(usize::from(head.byte(0) / 2)).collect()
     }
 
-    fn slot(&self, slot: U256) -> anyhow::Result<U256> {
-        Ok(self.state.storage(PEG_ADDRESS, slot)?)
+    fn slot(&self, slot: U256) -> U256 {
+        self.slots.get(&keccak256(B256::from(slot))).copied().unwrap_or_default()
     }
 }
 

@@ -2,16 +2,16 @@
 
 use std::collections::BTreeMap;
 
-use alloy_eips::eip7702::constants::EIP7702_DELEGATION_DESIGNATOR;
-use alloy_primitives::{Address, B256, U256};
+use alloy_eips::eip4895::Withdrawal;
+use alloy_primitives::{Address, B256, U256, keccak256};
 use bitcoin::{Network, OutPoint};
 use serde::{Serialize, Serializer};
 use warpline_chain::PEG_ADDRESS;
 use warpline_peg::Credit;
-use warpline_primitives::StateSource as _;
 
 use super::{
-    ledger::{Ledger, SATOSHI, total_wei},
+    books::Books,
+    ledger::SATOSHI,
     requests::{Contract, Request},
 };
 
@@ -26,12 +26,13 @@ pub(super) struct Statement {
     pub(super) unpaid_withdrawals: Vec<Request>,
     pub(super) uncredited_deposits: Vec<Deposit>,
     pub(super) unbacked_credits: Vec<Unbacked>,
-    pub(super) supply: Supply,
+    pub(super) supply: Option<Supply>,
 }
 
 #[derive(Debug, Default, Serialize)]
 pub(super) struct Creditor {
-    pub(super) address: Address,
+    pub(super) address: Option<Address>,
+    pub(super) address_hash: B256,
     pub(super) is_contract: bool,
     #[serde(serialize_with = "decimal")]
     balance_wei: U256,
@@ -72,57 +73,73 @@ pub(super) struct Supply {
 impl Statement {
     /// The sweeps have paid `paid` requests, have passed over the positions `deferred`, and have the deposits `swept`.
     pub(super) fn new(
-        ledger: &Ledger,
+        books: &Books,
         (paid, deferred): (u64, &[u64]),
         swept: &[Credit],
         network: Network,
     ) -> anyhow::Result<Self> {
-        let contract = Contract { state: &ledger.state, network };
+        let contract = Contract { slots: &books.slots, network };
         let (open, accepted) = (contract.open()?, contract.accepted()?);
         // The contract keeps the coins of a request also after its payment.
         let withdrawals_wei = open.iter().chain(&accepted).map(|it| wei(it.amount_sat)).sum();
+        let senders: Vec<_> = open.iter().chain(&accepted).map(|it| it.sender).collect();
         let end = paid + deferred.len() as u64;
         let unpaid = (0..).zip(accepted).filter(|(at, _)| *at >= end || deferred.contains(at));
         let unpaid: Vec<_> = unpaid.map(|(_, it)| it).collect();
-        let (deposits, unbacked_credits) = unmatched(ledger, swept);
+        let (deposits, unbacked_credits) =
+            books.credits.as_ref().map(|it| unmatched(it, swept)).unwrap_or_default();
 
-        let mut accounts = BTreeMap::<Address, Creditor>::new();
-        for (address, account, _) in ledger.state.accounts() {
-            let locked = if *address == PEG_ADDRESS { withdrawals_wei } else { U256::ZERO };
-            let creditor = accounts.entry(*address).or_default();
-            creditor.balance_wei = subtract(account.balance, locked)?;
-            // An account with a delegation (EIP-7702) still has a key.
-            creditor.is_contract = account.has_code()
-                && !ledger.code(account.code_hash)?.starts_with(&EIP7702_DELEGATION_DESIGNATOR);
+        let (mut accounts, peg) = (BTreeMap::new(), keccak256(PEG_ADDRESS));
+        for (&hash, &(balance, is_contract)) in &books.accounts {
+            let balance_wei =
+                subtract(balance, if hash == peg { withdrawals_wei } else { U256::ZERO })?;
+            accounts.insert(hash, Creditor { is_contract, balance_wei, ..Creditor::default() });
+        }
+        let recipients = swept.iter().map(|it| Address::new(it.recipient));
+        for address in books.addresses.iter().copied().chain(senders).chain(recipients) {
+            accounts.entry(keccak256(address)).or_default().address = Some(address);
         }
         for request in open.iter().chain(&unpaid) {
-            let total = &mut accounts.entry(request.sender).or_default().withdrawals_sat;
+            let total = &mut accounts.entry(keccak256(request.sender)).or_default().withdrawals_sat;
             *total = total.saturating_add(request.amount_sat);
         }
         for deposit in &deposits {
-            let total = &mut accounts.entry(deposit.address).or_default().deposits_sat;
+            let total = &mut accounts.entry(keccak256(deposit.address)).or_default().deposits_sat;
             *total = total.saturating_add(deposit.amount_sat);
         }
-        for (address, it) in &mut accounts {
-            (it.address, it.balance_sat) = (*address, (it.balance_wei / SATOSHI).saturating_to());
+        for (hash, it) in &mut accounts {
+            (it.address_hash, it.balance_sat) = (*hash, (it.balance_wei / SATOSHI).saturating_to());
             it.owed_sat = sum([it.balance_sat, it.deposits_sat, it.withdrawals_sat]);
         }
         accounts.retain(|_, it| it.owed_sat > 0 || !it.balance_wei.is_zero());
 
-        let (minted_wei, burnt_wei) = (ledger.minted_wei, ledger.burnt_wei);
-        let existing = total_wei(&ledger.state);
-        let accounts_wei = subtract(existing, withdrawals_wei)?;
-        let destroyed_wei = subtract(subtract(minted_wei, burnt_wei)?, existing)?;
+        let mut accounts: Vec<_> = accounts.into_values().collect();
+        accounts.sort_by_key(|it| (it.address.is_none(), it.address));
+
+        let accounts_wei =
+            accounts.iter().map(|it| it.balance_wei).fold(U256::ZERO, U256::saturating_add);
+        let supply = books.supply.map(|(minted_wei, burnt_wei)| {
+            let destroyed_wei = [burnt_wei, accounts_wei, withdrawals_wei]
+                .into_iter()
+                .try_fold(minted_wei, subtract)?;
+            anyhow::Ok(Supply {
+                minted_wei,
+                burnt_wei,
+                accounts_wei,
+                withdrawals_wei,
+                destroyed_wei,
+            })
+        });
         Ok(Self {
-            block: ledger.head().number,
-            hash: ledger.head().hash,
-            owed_sat: sum(accounts.values().map(|it| it.owed_sat)),
-            accounts: accounts.into_values().collect(),
+            block: books.block.number,
+            hash: books.block.hash,
+            owed_sat: sum(accounts.iter().map(|it| it.owed_sat)),
+            accounts,
             open_withdrawals: open,
             unpaid_withdrawals: unpaid,
             uncredited_deposits: deposits,
             unbacked_credits,
-            supply: Supply { minted_wei, burnt_wei, accounts_wei, withdrawals_wei, destroyed_wei },
+            supply: supply.transpose()?,
         })
     }
 }
@@ -130,9 +147,9 @@ impl Statement {
 /// Returns the swept deposits without a credit, and the credits without a deposit.
 ///
 /// Recipients and amounts are compared instead of indexes, because a faulty chain can repeat or skip those.
-fn unmatched(ledger: &Ledger, swept: &[Credit]) -> (Vec<Deposit>, Vec<Unbacked>) {
+fn unmatched(given: &[Withdrawal], swept: &[Credit]) -> (Vec<Deposit>, Vec<Unbacked>) {
     let mut credits = BTreeMap::<(Address, U256), usize>::new();
-    for credit in &ledger.credits {
+    for credit in given {
         *credits.entry((credit.address, credit.amount_wei())).or_default() += 1;
     }
     let mut deposits = Vec::new();
@@ -190,6 +207,7 @@ mod tests {
     use warpline_storage::{Database, DatabaseOptions};
 
     use super::*;
+    use crate::audit::ledger::Ledger;
 
     /// Executes a chain with one credit, and with an accepted, an open and a cancelled request.
     fn ledger(forge: fn(&mut Vec<RecoveredBlock>)) -> anyhow::Result<Ledger> {
@@ -207,9 +225,9 @@ mod tests {
 
     #[test]
     fn an_accepted_withdrawal_is_owed_until_a_sweep_pays_it() {
-        let ledger = ledger(|_| {}).unwrap();
+        let books = Books::of(&ledger(|_| {}).unwrap()).unwrap();
         let [unpaid, paid] =
-            [0, 1].map(|paid| Statement::new(&ledger, (paid, &[]), &[], Network::Regtest).unwrap());
+            [0, 1].map(|paid| Statement::new(&books, (paid, &[]), &[], Network::Regtest).unwrap());
         let amounts = |requests: &[Request]| requests.iter().map(|it| it.amount_sat).collect();
         let lists = [&unpaid.unpaid_withdrawals, &paid.unpaid_withdrawals, &paid.open_withdrawals];
         let lists: [Vec<u64>; 3] = lists.map(|list| amounts(list));

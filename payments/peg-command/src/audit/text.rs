@@ -52,7 +52,13 @@ fn print_accounts(printer: &Printer, statement: &Statement) -> io::Result<()> {
         let amounts = [it.balance_sat, it.deposits_sat, it.withdrawals_sat, it.owed_sat];
         let amounts = amounts.map(|sat| format!(" {sat:>12}")).concat();
         let kind = if it.is_contract { "  contract" } else { "" };
-        printer.line(format_args!("{}{amounts}{kind}", it.address))?;
+        match it.address {
+            Some(address) => printer.line(format_args!("{address}{amounts}{kind}"))?,
+            None => printer.line(format_args!(
+                "{:<42}{amounts}{kind}  hash {}",
+                "unknown address", it.address_hash
+            ))?,
+        }
     }
     printer.line(format_args!("{:<81} {:>12}\n", "total", statement.owed_sat))
 }
@@ -73,8 +79,11 @@ fn print_details(printer: &Printer, statement: &Statement) -> io::Result<()> {
         let (sat, to) = (it.amount_sat, it.address);
         printer.line(format_args!("credit without a deposit: {sat} sat to {to}"))?;
     }
-    let Supply { minted_wei, burnt_wei, accounts_wei, withdrawals_wei, destroyed_wei } =
-        statement.supply;
+    let Some(Supply { minted_wei, burnt_wei, accounts_wei, withdrawals_wei, destroyed_wei }) =
+        statement.supply
+    else {
+        return Ok(());
+    };
     printer.line(format_args!(
         "supply in wei: {minted_wei} minted - {burnt_wei} burnt as fees = {accounts_wei} in these \
          accounts + {withdrawals_wei} in withdrawals + {destroyed_wei} destroyed by SELFDESTRUCT"

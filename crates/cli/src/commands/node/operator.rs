@@ -1,14 +1,35 @@
 //! `warpline peg operate … -- OPTIONS`: a node and its operator in one process. Both read Bitcoin through one follower.
 
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::{
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    sync::Arc,
+};
 
 use anyhow::{Context as _, ensure};
 use clap::Parser as _;
-use warpline_node::config::Namespace;
+use warpline_federation::OwnNode;
+use warpline_node::{ChainReader, Condition, config::Namespace};
 use warpline_peg_command::{OperateArgs, Signer};
 
 use super::{NodeArgs, announce, with_file};
 use crate::shared::{datadir::TREASURY_HISTORY, serve::serve_beside};
+
+struct Own(ChainReader);
+
+impl OwnNode for Own {
+    fn candidate(&self) -> Option<serde_json::Value> {
+        self.0.view().candidate()
+    }
+
+    fn problem(&self) -> Option<String> {
+        match self.0.health().condition() {
+            Condition::Ready => None,
+            Condition::NotReady(reason) | Condition::Retired(reason) | Condition::Unfit(reason) => {
+                Some(reason)
+            }
+        }
+    }
+}
 
 pub(crate) fn run(args: &OperateArgs) -> anyhow::Result<u8> {
     let line = with_file([vec!["warpline".into(), "node".into()], args.node_options()?].concat())?;
@@ -33,7 +54,13 @@ pub(crate) fn run(args: &OperateArgs) -> anyhow::Result<u8> {
     let (mut chain, follow, peers) = node.open()?;
     signer.move_history(&directory.join(TREASURY_HISTORY))?;
     let bitcoin = node.bind_peg(&mut chain, &peers)?.context("the node needs the peg's options")?;
-    let operator = signer.open(bitcoin, &format!("http://{}", SocketAddr::new(host, http.port)))?;
+    let own: Arc<dyn OwnNode> = Arc::new(Own(chain.reader().clone()));
+    let rpc = format!("http://{}", SocketAddr::new(host, http.port));
+    let operator = signer.open(bitcoin, &rpc, Some(&own))?;
     let config = node.service(&chain, follow)?;
-    serve_beside(chain, config, peers, announce, |signal| operator.serve(signal))
+    serve_beside(chain, config, peers, announce, async move |signal| {
+        // The reader must end before the node closes its database.
+        let _own = own;
+        operator.serve(signal).await
+    })
 }

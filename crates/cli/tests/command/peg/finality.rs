@@ -9,8 +9,6 @@ use warpline_testkit::{free_port, wait_for};
 
 use super::world::{Server, World, address, wallet};
 
-const SHOP: &str = "0x1111111111111111111111111111111111111111";
-
 /// Two of the operators `a`, `b` and `c` must sign, and `c` never runs.
 struct Peg {
     world: World,
@@ -104,17 +102,22 @@ async fn only_a_quorum_makes_a_payment_final_and_no_sequencer_undoes_it() {
     peg.deposit(&a);
     peg.await_coins(&world.account(), 1);
 
+    let key = world.peg("key shop.key");
+    let shop = key.split_whitespace().find(|it| it.starts_with("0x")).unwrap();
     drop(b);
     let paid = world
-        .command(&world.program, &peg.as_user(&format!("peg pay peg.toml {SHOP} 400000")))
+        .command(&world.program, &peg.as_user(&format!("peg pay peg.toml {shop} 400000")))
         .output()
         .unwrap();
     let said = String::from_utf8_lossy(&paid.stderr);
     assert!(said.contains("not made it final yet") && said.contains("fee is 1.0"), "{said}");
     assert_eq!(
-        (sequencer.balance_sat(SHOP), peg.final_balance(0, SHOP), peg.final_balance(2, SHOP)),
+        (sequencer.balance_sat(shop), peg.final_balance(0, shop), peg.final_balance(2, shop)),
         (400_000, 0, 0)
     );
+    let line = format!("peg balance --key shop.key --rpc {}", sequencer.url);
+    let said = world.command(&world.program, &line).output().unwrap().stderr;
+    assert!(String::from_utf8_lossy(&said).contains("only 0 satoshis are final"));
     let node = ChainNode::new(&sequencer.url);
     let mut forged =
         node.ask::<Value>("eth_getCertificates", json!([])).unwrap()["certificates"].take();
@@ -126,21 +129,21 @@ async fn only_a_quorum_makes_a_payment_final_and_no_sequencer_undoes_it() {
             .contains("no quorum")
     );
     let b = peg.operator(1);
-    peg.await_coins(SHOP, 400_000);
+    peg.await_coins(shop, 400_000);
 
     drop((sequencer, a, b));
     fs::remove_dir_all(world.folder.join("node")).unwrap();
     let reader =
         peg.start(&format!("node --datadir node-a --http --http.port {}", peg.nodes[0]), "http:");
-    assert_eq!(peg.final_balance(0, SHOP), 400_000);
+    assert_eq!(peg.final_balance(0, shop), 400_000);
     drop(reader);
     let _operators = [0, 1].map(|at| peg.operator(at));
     let _sequencer = peg.sequencer(&format!(
         "--peg.peer {} --txpool.minimum-priority-fee 1000000000",
         url(peg.nodes[0])
     ));
-    peg.await_coins(SHOP, 400_000);
-    let pay = format!("peg pay peg.toml {SHOP} 1000 --key user.key --rpc {}", url(peg.nodes[2]));
+    peg.await_coins(shop, 400_000);
+    let pay = format!("peg pay peg.toml {shop} 1000 --key user.key --rpc {}", url(peg.nodes[2]));
     assert!(world.refusal(&pay).contains("your cap is 50000000"));
     let with_cap = |cap| {
         world
@@ -178,6 +181,9 @@ async fn a_moved_peg_outlasts_a_deep_reorganisation_and_sweeps_nothing_into_a_st
     world.peg(&format!("audit peg.toml --rpc {} --bitcoin {}", sequencer.url, world.bitcoin_url()));
 
     drop(sequencer);
+    wait_for("the node's problem", || {
+        world.status(&a)["stalled"].as_str()?.contains("node is not ready").then_some(())
+    });
     world.bitcoin.mine(10);
     let paid = world.bitcoin.pay(&to, Amount::from_sat(500_000));
     world.bitcoin.mine(1);
@@ -200,6 +206,7 @@ async fn a_moved_peg_outlasts_a_deep_reorganisation_and_sweeps_nothing_into_a_st
     wait_for("the operator", || world.status(&a)["stalled"].is_null().then_some(()));
 
     drop((sequencer, a, b));
+    assert!(world.refusal(&format!("{} --peer=x", peg.operate_line(0))).contains("give it before"));
     world.write("peg.toml", &old);
     for line in [peg.operate_line(0), world.operate_line("a", &url(peg.nodes[0]))] {
         assert!(world.refusal(&line).contains("has used version 3"));

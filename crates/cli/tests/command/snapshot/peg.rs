@@ -1,11 +1,41 @@
 //! Snapshots of a chain with a peg, which an anchor on Bitcoin proves.
 
+use std::path::Path;
+
+use alloy_primitives::{Address, keccak256};
 use bitcoin::Amount;
+use serde_json::{Value, json};
 use tempfile::tempdir;
 use warpline_testkit::sample;
 
 use super::{BLOCK, Node, allow_equal_timestamps, assert_refused, output};
 use crate::peg::world::{Server, World, address, wallet};
+
+/// An account that neither Bitcoin nor the peg's contract names.
+const FRIEND: Address = Address::repeat_byte(0xfe);
+
+fn audit(world: &World, node: &Server) -> String {
+    format!("peg audit peg.toml --rpc {} --bitcoin {}", node.url, world.bitcoin_url())
+}
+
+/// Compares the balances from the snapshot `file` with those from all blocks, and then forges one.
+fn assert_same_audit(folder: &Path, audit: &str) {
+    let [whole, short] = ["-", "- --snapshot file"].map(|more| {
+        let mut report: Value = output(folder, &format!("{audit} --json {more}")).parse().unwrap();
+        let accounts = report["balances"]["accounts"].as_array_mut().unwrap();
+        accounts.sort_by_key(|it| it["address_hash"].to_string());
+        accounts.iter_mut().for_each(|it| it["address"] = json!(null));
+        report["balances"]["supply"].take();
+        [report["balances"].take(), report["surplus_sat"].take()]
+    });
+    assert_eq!(short, whole);
+    assert_eq!(short[0]["uncredited_deposits"].as_array().unwrap().len(), 1);
+    let mut bytes = std::fs::read(folder.join("file")).unwrap();
+    let key = bytes.windows(32).position(|it| it == keccak256(FRIEND).as_slice()).unwrap();
+    bytes[key + 36] ^= 1;
+    std::fs::write(folder.join("forged"), bytes).unwrap();
+    assert_refused(folder, &format!("{audit} --snapshot forged"), "does not match its block");
+}
 
 fn options(world: &World) -> String {
     format!("--peg.config peg.toml --peg.bitcoin {}", world.bitcoin_url())
@@ -44,10 +74,12 @@ async fn a_node_from_an_anchored_snapshot_makes_blocks_and_serves_operators() {
     fast.process.stop();
     let old = server(world, "old", &mine("200ms"));
     std::fs::copy(folder.join("a/signer.json"), folder.join("early.json")).unwrap();
+    world.peg(&format!("pay peg.toml {FRIEND} 7000 --key user.key --rpc {}", old.url));
     deposit(world, &old, || {});
     let printed = output(folder, "db snapshot file --datadir old");
     let number: u64 = printed.split(' ').nth(3).unwrap().parse().unwrap();
     output(folder, &format!("db snapshot unanchored --block {} --datadir old", number + 1));
+    assert_same_audit(folder, &audit(world, &old));
 
     let init = "init genesis.json --datadir new --snapshot";
     assert_refused(folder, &format!("{init} file"), "add --peg.config");
@@ -69,8 +101,16 @@ async fn a_node_from_an_anchored_snapshot_makes_blocks_and_serves_operators() {
         world.peg(&format!("withdraw peg.toml {} 50000 {own}", wallet(1)));
         world.mine_until("the withdrawal", || world.bitcoin.coins_at(&wallet(1)).to_sat() > 0);
     });
-    let audit = format!("peg audit peg.toml --rpc {} --bitcoin {}", new.url, world.bitcoin_url());
+    let audit = audit(world, &new);
     assert_refused(folder, &audit, "has started from a snapshot");
+    // The node may not have seen the last sweep yet, so the refusal names the block.
+    let refusal =
+        world.command(&world.program, &format!("{audit} --snapshot file")).output().unwrap().stderr;
+    let advice =
+        str::from_utf8(&refusal).unwrap().split('`').nth(1).unwrap().replace("warpline ", "");
+    output(folder, &format!("{advice} last --datadir new"));
+    let list = output(folder, &format!("{audit} --snapshot last"));
+    assert!(list.contains(&format!("7000  hash {}", keccak256(FRIEND))), "{list}");
     let next =
         format!("makers peg.toml --rpc {} --block 9000000 --makers {}", new.url, world.key("next"));
     assert!(world.peg(&next).starts_with("These sequencers sign from block 9000000"));

@@ -3,12 +3,20 @@
 use serde_json::{Value, json};
 
 use super::{Call, Fault, Json, Quantity, Registry, blocks::header};
-use crate::follow::certificates::{GET, Known, SEND};
+use crate::{
+    ChainView,
+    follow::certificates::{GET, Known, SEND},
+};
 
 const NOT_COUNTERSIGNED: &str = "this node needs --peg.config with version 3 of peg.toml";
 
 pub(super) fn register(methods: &mut Registry) {
-    methods.light(GET, certificates).light(SEND, add).light("eth_getCandidate", candidate);
+    methods
+        .light(GET, certificates)
+        .light(SEND, add)
+        .light("eth_getCandidate", |call, (last,): (Option<Quantity>,)| {
+            candidate(&call.view(), last)
+        });
 }
 
 /// The certificates that lead from the decision `after` to the last one. `None` without countersignatures.
@@ -27,18 +35,25 @@ fn add(call: &Call, (Json(certificates),): (Json<Value>,)) -> Result<(), Fault> 
         .map_err(Fault::invalid)
 }
 
+impl ChainView {
+    /// The answer of `eth_getCandidate`, for an operator in the same process; `None` in place of an error.
+    #[doc(hidden)]
+    pub fn candidate(&self) -> Option<Value> {
+        candidate(self, None).ok()
+    }
+}
+
 /// The newest block on the disk up to number `last`, and the final block. Both are from one view, so they share a branch.
-fn candidate(call: &Call, (last,): (Option<Quantity>,)) -> Result<Value, Fault> {
-    let view = call.view();
+fn candidate(view: &ChainView, last: Option<Quantity>) -> Result<Value, Fault> {
     let certified = view.certified().filter(|it| it.rules().is_some());
     let certified = certified.ok_or_else(|| Fault::invalid(NOT_COUNTERSIGNED))?;
     let number = last.map_or(u64::MAX, |Quantity(it)| it).min(view.last_durable());
-    let block = header(&view, number.max(certified.block.number))?;
+    let block = header(view, number.max(certified.block.number))?;
     Ok(json!({
         "height": certified.height(),
         "finalized": { "block": certified.block.number, "hash": certified.block.hash },
         "candidate": { "block": block.header.number, "hash": block.hash },
         "timestamp": block.header.timestamp,
-        "bitcoinBlock": header(&view, certified.block.number)?.header.parent_beacon_block_root.unwrap_or_default(),
+        "bitcoinBlock": header(view, certified.block.number)?.header.parent_beacon_block_root.unwrap_or_default(),
     }))
 }
