@@ -1,0 +1,185 @@
+#!/usr/bin/env python3
+"""Measures the time until a payment is final, the cost of countersigning, and an operator's start with many addresses.
+
+A sequencer and three operators run on this computer, and two must sign. Relays delay all bytes between them.
+WARPLINE is a release build with the feature `peg`. The script needs Linux and idle cores.
+"""
+
+import argparse
+import asyncio
+import contextlib
+import json
+import os
+import random
+import re
+import shutil
+import statistics
+import subprocess
+import tempfile
+import threading
+import time
+import urllib.request
+from pathlib import Path
+
+from kills import Bitcoin, rpc
+from mistakes_world import NODES, OPERATORS, USERS, World, free_port, until
+
+# The account that pays for `warpline load`.
+FUNDED = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266"
+
+
+def relay(port, delay_s):
+    """Returns a port that leads to `port`, with this delay in each direction."""
+    async def pump(reader, writer):
+        later = asyncio.get_running_loop().call_later
+        with contextlib.suppress(OSError):
+            while data := await reader.read(1 << 20):
+                later(delay_s, writer.write, data)
+        later(delay_s, writer.close)
+
+    async def connect(reader, writer):
+        with contextlib.suppress(OSError), contextlib.closing(writer):
+            answers, requests = await asyncio.open_connection("127.0.0.1", port)
+            await asyncio.gather(pump(reader, requests), pump(answers, writer))
+
+    async def serve():
+        await (await asyncio.start_server(connect, "127.0.0.1", near)).serve_forever()
+
+    near = free_port()
+    threading.Thread(target=asyncio.run, args=[serve()], daemon=True).start()
+    return near
+
+
+class Distant(World):
+    """The node `follower` has version 2 of the description, so it does nothing for certificates."""
+
+    def separate(self, delay_s):
+        shutil.copy(self.folder / "peg.toml", self.folder / "old.toml")
+        self.run(f"peg upgrade peg.toml --rules 3 --rpc {self.url(NODES[0])}")
+        self.ports |= {"sequencer": free_port(), "follower": free_port()}
+        self.far = {name: f"http://127.0.0.1:{relay(port, delay_s)}" for name, port in self.ports.items()}
+        for name in NODES:
+            self.kill(name)
+        for name in OPERATORS:
+            self.operate(name)
+        self.sequence("auto")
+        self.node("follower", "old.toml", f"--follow {self.far['sequencer']}")
+
+    def spawn(self, name, line):
+        if old := self.processes.get(name):
+            old.terminate()
+            old.wait()
+        with open(self.folder / f"{name}.log", "a") as log:
+            self.processes[name] = subprocess.Popen([self.program, *line.split()], cwd=self.folder, stdout=log, stderr=log)
+
+    def node(self, name, file, more):
+        self.spawn(name, f"node --chain genesis.json --datadir {name} --http --http.port {self.ports[name]}"
+                         f" --peg.config {file} --peg.bitcoin {self.bitcoin_url} {more}")
+
+    def sequence(self, mine):
+        self.node("sequencer", "peg.toml", f"--mine {mine} --peg.maker-key node-a.key --builder.gaslimit 1000000000"
+                                           f" --peg.peer {self.far['node-a']}")
+
+    def operate(self, name, peers=OPERATORS):
+        others = " ".join(f"--peer {self.far[it]}" for it in peers if it != name)
+        self.spawn(name, f"peg operate peg.toml --key {name}.key --bitcoin {self.bitcoin_url} --datadir {name} {others}"
+                         f" --listen 127.0.0.1:{self.ports[name]} -- --datadir node-{name}"
+                         f" --http.port {self.ports['node-' + name]} --follow {self.far['sequencer']}")
+
+    def run(self, line):
+        printed = super().run(line)
+        return json.dumps(json.loads(printed) | {"gasLimit": hex(10**9)}) if line.startswith("peg genesis") else printed
+
+    def pay(self, node):
+        self.run(f"peg pay peg.toml {FUNDED} 1000 --again --key {USERS[0]}.key --rpc {self.url(node)}")
+
+    def processor_ticks(self, name):
+        return sum(map(int, Path(f"/proc/{self.processes[name].pid}/stat").read_text().split()[13:15]))
+
+
+def latency(world, _):
+    until("the first payment", lambda: [world.pay(NODES[0])])
+    times = []
+    for node in NODES * 10:
+        time.sleep(1 + random.random())
+        start = time.monotonic()
+        world.pay(node)
+        times.append(time.monotonic() - start)
+        assert world.block(node) == rpc(world.url(node), "eth_getBlockByNumber", "finalized", False)
+    print(f"{len(times)} runs of `peg pay` at the operators' nodes: median {statistics.median(times):.2f} s, longest {max(times):.2f} s")
+
+
+def processor(world, arguments):
+    world.sequence("1s")
+    world.agree()
+    world.run(f"peg pay peg.toml {FUNDED} 80000000 --key {USERS[0]}.key --rpc {world.url('sequencer')}")
+    before = {name: world.processor_ticks(name) for name in ["follower", *OPERATORS]}
+    print(world.run(f"load {world.url('sequencer')} --rate {arguments.rate} --for 60s --max-fee 1000000"))
+    head = world.agree()
+    until("the follower", lambda: world.block("follower", head))
+    until("the final block", lambda: int(rpc(world.url(NODES[0]), "eth_getCandidate")["finalized"]["block"]) >= head)
+    follower, *operators = (world.processor_ticks(name) - ticks for name, ticks in before.items())
+    print(f"processor time of the follower: {follower / os.sysconf('SC_CLK_TCK'):.1f} s;"
+          f" of each operator with its node: {', '.join(f'{it / follower:.2f}x' for it in operators)}")
+
+
+def addresses(world, _):
+    def start():
+        """The seconds until the operator has found a new deposit, and its peak memory in MiB."""
+        world.deposit(USERS[0], 100_000)
+        world.bitcoin.mine(1)
+        world.operate("a", peers=[])
+        begin, waiting = time.monotonic(), None
+        while waiting != len(world.deposits) - 1:
+            assert world.processes["a"].poll() is None
+            time.sleep(0.01)
+            with contextlib.suppress(OSError):
+                waiting = json.load(urllib.request.urlopen(world.url("a") + "/status"))["waiting_peg_ins"]
+        seconds, process = time.monotonic() - begin, world.processes.pop("a")
+        peak = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{process.pid}/status").read_text())[1]
+        process.kill()
+        process.wait()
+        return seconds, int(peak) >> 10
+
+    for name in OPERATORS:
+        world.processes[name].kill()
+    owner, written = world.run("peg key a.key").split()[2], 0
+    for count in (100_000, 1_000_000):
+        with open(world.folder / "a/addresses.jsonl", "a") as file:
+            for _ in range(written, count):
+                print(json.dumps({"terms": {"recipient": f"0x{os.urandom(20).hex()}", "owner": owner}}), file=file)
+        written, (indexing, _) = count, start()
+        seconds, peak = statistics.median_low(start() for _ in range(5))
+        print(f"{count:,} addresses: a start after a kill takes {seconds:.2f} s and {peak} MiB; indexing took {indexing:.0f} s")
+
+
+def main():
+    parts = {it.__name__: it for it in (latency, processor, addresses)}
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--only", choices=parts, action="append")
+    parser.add_argument("--delay-ms", type=int, default=50, help="in each direction")
+    parser.add_argument("--rate", type=int, default=2_000, help="token transfers per second")
+    parser.add_argument("warpline", type=os.path.abspath)
+    parser.add_argument("bitcoind", type=os.path.abspath)
+    arguments = parser.parse_args()
+    folder = Path(tempfile.mkdtemp(prefix="warpline-measure-"))
+    print(f"after a failure, the logs stay in {folder}", flush=True)
+    bitcoin = Bitcoin(arguments.bitcoind, folder / "bitcoin")
+    world = Distant(arguments.warpline, bitcoin, folder, "joint")
+    try:
+        world.set_up()
+        world.deposit(USERS[0], 90_000_000)
+        world.mine_until("the credit", lambda: all(world.balance(node, USERS[0]) for node in NODES))
+        world.separate(arguments.delay_ms / 1000)
+        for name, part in parts.items():
+            if name in (arguments.only or parts):
+                part(world, arguments)
+    finally:
+        for process in [bitcoin.process, *world.processes.values()]:
+            process.kill()
+            process.wait()
+    shutil.rmtree(folder)
+
+
+if __name__ == "__main__":
+    main()
