@@ -218,6 +218,8 @@ fn shows_older_activity(visit: &Visit) {
     for _ in 0..6 {
         visit.demo.faucet("/coins", &json!({ "account": visit.account(0), "amount_sat": 1 }));
     }
+    // The page shows these payments when they are final.
+    visit.has(visit.account(0), visit.funds(visit.account(0)));
     visit.come_back();
     assert!(!visit.browser.wait_for("Show older").contains("+99"));
     visit.choose("Show older");
