@@ -243,6 +243,11 @@ fn a_sequencer_does_not_wait_for_a_stale_branch_of_its_peers() {
     assert_eq!(simulate((3, 3261), None, false).0, Some(Ok(())));
 }
 
+#[test]
+fn a_restored_operator_verifies_again_when_it_learns_of_a_reorganisation() {
+    assert_eq!(simulate((3, 8187), None, false).0, Some(Ok(())));
+}
+
 /// The `quick` seeds must show all faults, all attacks and the `events`.
 fn run_seeds(version: u32, quick: Range<u64>, events: &[&str]) {
     let seeds = chosen_seeds(quick.clone());

@@ -104,6 +104,8 @@ struct State {
     trail: Trail,
     store: RecordStore,
     identity: Option<Identity>,
+    /// The height of the last certificate when the trail was extended.
+    certified: u64,
 }
 
 /// A block of the verified chain. Its cover is not checked yet.
@@ -198,7 +200,7 @@ impl Verifier {
     /// Continues from a stored record.
     pub(crate) fn resume(&mut self, store: RecordStore) {
         let trail = Trail::new(&store.record().checkpoints);
-        *self.state.get_mut() = State { trail, store, identity: None };
+        *self.state.get_mut() = State { trail, store, ..State::default() };
     }
 
     #[cfg(test)]
@@ -298,6 +300,13 @@ impl Verifier {
         let blocks = sweeps.anchors().chain(held.final_block).chain(held.signed.map(|it| it.block));
         let numbers = blocks.map(|it| it.block).chain([number]);
         let wanted: Vec<_> = numbers.filter(|it| *it >= anchored).collect();
+        let certificates = nodes.bitcoin.certificates.read();
+        // The credits of stale bitcoin blocks look wrong until the certificate of their reorganisation has arrived.
+        if certificates.after(state.certified).iter().any(|it| it.decision.reorg.is_some()) {
+            state.trail.forget_wrong();
+        }
+        state.certified = certificates.height();
+        drop(certificates);
         let walked = state.trail.walk(nodes, head, &wanted, self.proven_from(nodes), last_missing);
         if let Ok(last) = &walked {
             sweeps.require(&held, |it| Ok(it.block < anchored || state.trail.contains(it)))?;

@@ -57,6 +57,11 @@ impl Trail {
         self.0.values().next_back()
     }
 
+    /// Lets the next walk verify the blocks with wrong credits again.
+    pub(crate) fn forget_wrong(&mut self) {
+        self.0.retain(|_, it| it.wrong_block.is_none());
+    }
+
     /// Follows the node's chain, and returns the checkpoint of `head`. The trail then also has the numbers in
     /// `wanted`, which must be between the last anchor and `head`.
     ///
