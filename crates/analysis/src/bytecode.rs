@@ -31,6 +31,7 @@ mod decided;
 mod effect;
 mod explore;
 mod function;
+mod guard;
 mod machine;
 mod memory;
 mod opcode;
@@ -59,6 +60,8 @@ pub use proxy::{Convention, Proxy};
 pub use segment::{Opener, Segment};
 pub use template::{BlockInputs, Expr, Inputs, MAX_PREIMAGE, MAX_SIZE, Template, Value};
 pub use words::{Names, Signature, Variable, Wording};
+
+use std::ops::Range;
 
 use code::Code;
 use explore::explore;
@@ -95,7 +98,17 @@ impl Contract {
 
     /// Analyses deployed code.
     pub fn analyze_within(code: &[u8], budget: Budget) -> Self {
-        let divided = Code::new(code);
+        Self::analyze_code(code, &[], budget)
+    }
+
+    /// Analyses the code of an artefact. The bytes at `gaps` are unknown: the deployment fills in immutable variables
+    /// and the addresses of libraries there.
+    pub fn analyze_with_gaps(code: &[u8], gaps: &[Range<usize>]) -> Self {
+        Self::analyze_code(code, gaps, Budget::default())
+    }
+
+    fn analyze_code(code: &[u8], gaps: &[Range<usize>], budget: Budget) -> Self {
+        let divided = Code::new(code).with_gaps(gaps);
         let reserved = explore::reserved_memory(&divided);
         let found = selector::find(divided.bytes);
         let (mut functions, mut steps) = (Vec::with_capacity(found.len() + 2), 0);

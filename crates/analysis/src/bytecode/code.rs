@@ -1,5 +1,7 @@
 //! Divides code into basic blocks.
 
+use std::ops::Range;
+
 use super::opcode;
 
 /// A basic block: instructions that run in order, without jumps out of or into the middle.
@@ -22,6 +24,8 @@ pub(crate) struct Code<'a> {
     blocks: Vec<Block>,
     /// Bit `i` is set if `i` is a valid jump destination.
     jump_destinations: Vec<u64>,
+    /// Whether each byte is unknown. The last entry stands for all bytes behind the code.
+    unknown: Vec<bool>,
 }
 
 impl<'a> Code<'a> {
@@ -44,7 +48,21 @@ impl<'a> Code<'a> {
             }
         }
         push_block(&mut blocks, start, bytes.len(), gas);
-        Self { bytes, blocks, jump_destinations }
+        Self { bytes, blocks, jump_destinations, unknown: Vec::new() }
+    }
+
+    pub(crate) fn with_gaps(mut self, gaps: &[Range<usize>]) -> Self {
+        let end = self.bytes.len() + 1;
+        for gap in gaps {
+            self.unknown.resize(end, false);
+            self.unknown.get_mut(gap.start..gap.end.min(end)).unwrap_or_default().fill(true);
+        }
+        self
+    }
+
+    /// Whether one of these bytes is known only after the deployment.
+    pub(crate) fn has_gap(&self, mut bytes: Range<usize>) -> bool {
+        !self.unknown.is_empty() && bytes.any(|at| self.unknown[at.min(self.bytes.len())])
     }
 
     pub(crate) fn is_jump_destination(&self, offset: usize) -> bool {

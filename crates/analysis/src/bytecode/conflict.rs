@@ -3,7 +3,7 @@
 //! Two calls conflict if one writes a slot that the other reads or writes. Whether they use the
 //! same slot can depend on the caller, on arguments and on the contents of storage.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_primitives::U256;
 
@@ -81,9 +81,9 @@ pub enum Relation {
     Never,
     /// They conflict if they agree in what the slots depend on, such as an argument.
     Depends,
-    /// They share a slot that is the same for all calls. At least some paths conflict.
+    /// They share the contract's nonce, or a slot that is the same for all calls. At least some paths conflict.
     Always,
-    /// At least one of them may access unknown slots.
+    /// At least one of them may access unknown slots, or calls unknown code.
     Unknown,
 }
 
@@ -153,8 +153,16 @@ impl Contract {
     /// The slots that `function` reads and no function of the contract writes, in the order of the
     /// code.
     pub fn constants(&self, function: &Function) -> Vec<Template> {
-        let slots = slots_of(function).into_iter();
+        let guards = self.guards(function);
+        let slots = slots_of(function).into_iter().filter(|slot| !guards.contains(slot));
         slots.filter(|slot| self.writers_of(slot).is_empty()).cloned().collect()
+    }
+
+    /// The slots of the reentrancy guards that `function` locks and unlocks.
+    pub fn guards(&self, function: &Function) -> Vec<Template> {
+        let restores = |access: &&Access| access.kind == AccessKind::Write(WriteValue::Restored);
+        let slots = function.accesses.iter().filter(restores).map(|access| &access.slot);
+        BTreeSet::from_iter(slots).into_iter().cloned().collect()
     }
 
     fn writers_of(&self, slot: &Template) -> Vec<Entry> {
@@ -183,7 +191,19 @@ impl Contract {
                 }
             }
         }
-        relation
+        // Other code may share state with itself, and may read this contract's.
+        let meets = |one: &Function, other: &Function| {
+            (one.calls_other_code() || one.creates)
+                && (other.calls_other_code() || other.accesses.iter().any(Access::may_change))
+        };
+        match relation {
+            // Each creation raises the contract's nonce.
+            _ if left.creates && right.creates => Relation::Always,
+            Relation::Never | Relation::Depends if meets(left, right) || meets(right, left) => {
+                Relation::Unknown
+            }
+            relation => relation,
+        }
     }
 
     /// Whether calls of `function` by different callers conflict. They do not if each caller has its own slot, such
@@ -242,7 +262,7 @@ impl Action {
         for kind in kinds {
             match kind {
                 AccessKind::Read => is_read = true,
-                AccessKind::Write(WriteValue::Reverted) => {}
+                AccessKind::Write(WriteValue::Reverted | WriteValue::Restored) => {}
                 AccessKind::Write(value) => {
                     let next = Self::of_write(value);
                     written =
@@ -271,7 +291,7 @@ impl Action {
             WriteValue::FieldIncrement { bits, increment } => add(*bits, increment),
             WriteValue::Field { bits } => Self::WriteBits(*bits),
             WriteValue::Derived | WriteValue::Unknown => Self::Update,
-            WriteValue::Reverted => Self::Read,
+            WriteValue::Reverted | WriteValue::Restored => Self::Read,
         }
     }
 }

@@ -1,12 +1,12 @@
 //! The effects of a path: storage accesses, calls, creations and self-destructs.
 
-use super::{function::CallKind, state::Written, term::TermId};
+use super::{function::CallKind, guard::Fixed, state::Written, term::TermId};
 
 /// An effect, with the offset of its instruction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Effect {
     Read { pc: u32, slot: TermId },
-    Write { pc: u32, slot: TermId, written: Written },
+    Write { pc: u32, slot: TermId, written: Written, fixed: Option<Fixed> },
     Call(CallEffect),
     Create { pc: u32 },
     SelfDestruct { pc: u32 },

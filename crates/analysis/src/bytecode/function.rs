@@ -103,6 +103,8 @@ pub enum WriteValue {
     Unknown,
     /// Every path with this write reverts afterwards, so no other call sees the value.
     Reverted,
+    /// The write locks or unlocks a reentrancy guard. Every successful path leaves it unlocked.
+    Restored,
 }
 
 /// An addition to a slot.
@@ -206,10 +208,20 @@ impl Function {
             || self.incomplete.is_some()
     }
 
+    /// Whether it may call code that the analysis has not seen. That code may use any state.
+    pub fn calls_other_code(&self) -> bool {
+        self.calls.iter().any(|call| !call.target.as_constant().is_some_and(is_precompile))
+    }
+
     /// Whether it may run other contracts' code on its own storage.
     pub fn delegates(&self) -> bool {
         self.calls.iter().any(|call| call.kind.keeps_storage())
     }
+}
+
+/// Whether the address is that of a precompiled contract, which has no state and calls no other contract.
+pub(crate) fn is_precompile(address: U256) -> bool {
+    matches!(u64::try_from(address), Ok(1..=0x11))
 }
 
 impl Access {
@@ -220,7 +232,8 @@ impl Access {
 
     /// Whether the access is a write that can outlast the call.
     pub const fn may_change(&self) -> bool {
-        self.is_write() && !matches!(self.kind, AccessKind::Write(WriteValue::Reverted))
+        self.is_write()
+            && !matches!(self.kind, AccessKind::Write(WriteValue::Reverted | WriteValue::Restored))
     }
 }
 

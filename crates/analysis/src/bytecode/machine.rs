@@ -5,7 +5,8 @@ use alloy_primitives::U256;
 use super::{
     code::Code,
     effect::{CallEffect, Effect, InputEffect},
-    function::CallKind,
+    function::{CallKind, is_precompile},
+    guard::Fixed,
     memory::{Memory, Place},
     opcode,
     operator::Operator,
@@ -20,8 +21,6 @@ const MAX_COPY: u32 = 1024;
 const MAX_INPUT: u32 = 4 + 32 * 16;
 /// Maximum height of the stack.
 const MAX_STACK: usize = 1024;
-/// Addresses of the precompiled contracts, which cannot call back into the analysed one.
-const PRECOMPILES: std::ops::RangeInclusive<u64> = 1..=0x11;
 
 /// Where execution continues after an instruction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -149,6 +148,9 @@ impl Machine<'_, '_> {
 
     fn push_immediate(&mut self, at: usize, opcode: u8) {
         let length = opcode::immediate(opcode);
+        if self.code.has_gap(at + 1..at + 1 + length) {
+            return self.push(FOREIGN);
+        }
         let bytes = self.code.bytes;
         let mut word = [0; 32];
         let rest = bytes.get(at + 1..).unwrap_or_default();
@@ -197,7 +199,8 @@ impl Machine<'_, '_> {
         let [value] = self.pop();
         self.record_use_in(value, Some(slot));
         let written = self.state.storage.classify(self.terms, slot, value);
-        self.effects.push(Effect::Write { pc, slot, written });
+        let fixed = Fixed::of(self.terms, slot, value);
+        self.effects.push(Effect::Write { pc, slot, written, fixed });
         let fresh = self.fresh();
         self.state.storage.store(self.terms, slot, value, fresh);
     }
@@ -319,6 +322,9 @@ impl Machine<'_, '_> {
     fn code_words(&mut self, from: u32, length: u32) -> Vec<TermId> {
         let words = (0..length).step_by(32).map(|at| {
             let first = (from + at) as usize;
+            if self.code.has_gap(first..first + (length - at).min(32) as usize) {
+                return FOREIGN;
+            }
             let bytes: [u8; 32] = std::array::from_fn(|index| self.code.byte(first + index));
             self.terms.constant(U256::from_be_bytes(bytes))
         });
@@ -346,8 +352,9 @@ impl Machine<'_, '_> {
         let target = self.terms.apply(Operator::And, target, address);
         let input = self.input(input, input_length);
         self.effects.push(Effect::Call(CallEffect { pc, kind, target, value, input }));
-        let target = self.terms.as_constant(target).and_then(|it| u64::try_from(it).ok());
-        if kind != CallKind::StaticCall && !target.is_some_and(|it| PRECOMPILES.contains(&it)) {
+        if kind != CallKind::StaticCall
+            && !self.terms.as_constant(target).is_some_and(is_precompile)
+        {
             let fresh = self.fresh();
             self.state.storage.invalidate(fresh);
         }

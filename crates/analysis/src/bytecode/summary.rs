@@ -9,6 +9,7 @@ use super::{
     effect::{CallEffect, Effect, InputEffect},
     explore::{Explored, Node},
     function::{self, Access, AccessKind, Call, CallInput, Function, Increment, WriteValue},
+    guard,
     machine::Use,
     state::Written,
     template::Template,
@@ -40,7 +41,9 @@ pub(crate) fn summarize(entry: function::Entry, explored: &Explored) -> Function
         segments: Vec::new(),
     };
     let mut groups = Groups::default();
-    for (effect, may_last) in explored.effects.iter().zip(lasting_effects(explored)) {
+    let lasting = lasting_effects(explored);
+    let guards = guard::find(explored, &lasting);
+    for (effect, may_last) in explored.effects.iter().zip(lasting) {
         let (pc, always) = (effect.pc(), false);
         match effect {
             Effect::Read { slot, .. } => {
@@ -48,7 +51,10 @@ pub(crate) fn summarize(entry: function::Entry, explored: &Explored) -> Function
                 groups.access(Access { pc, slot, kind: AccessKind::Read, always });
             }
             Effect::Write { slot, written, .. } => {
-                let value = writer.write_value(*slot, *written);
+                let value = match guards.contains(slot) {
+                    true => WriteValue::Restored,
+                    false => writer.write_value(*slot, *written),
+                };
                 let kind = AccessKind::Write(if may_last { value } else { WriteValue::Reverted });
                 let slot = writer.templates.of(*slot);
                 groups.access(Access { pc, slot, kind, always });

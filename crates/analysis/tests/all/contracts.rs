@@ -241,7 +241,7 @@ fn a_trade_passes_its_arguments_to_the_tokens() {
         );
     }
     let lock = pool.writes("trade")[&pool.slot("lock")].clone();
-    assert!(matches!(lock, AccessKind::Write(WriteValue::Constant(_))));
+    assert!(matches!(lock, AccessKind::Write(WriteValue::Restored)));
 }
 
 #[test]

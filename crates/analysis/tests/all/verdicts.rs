@@ -73,7 +73,9 @@ fn verdicts_agree_with_the_conflicts_of_real_calls() {
             (false, false) => Relation::Never,
         };
         let verdict = contract.relation_of_callers(contract.function_of(&selector(signature)));
-        assert_eq!((real, verdict), (expected, expected), "{signature}");
+        // `pay` also calls its recipient, whose code may conflict in any way.
+        let claimed = if signature.starts_with("pay") { Relation::Unknown } else { expected };
+        assert_eq!((real, verdict), (expected, claimed), "{signature}");
     }
 }
 
@@ -96,4 +98,23 @@ fn functions_on_different_variables_never_conflict() {
         let [one, other] = signatures.map(|it| contract.function_of(&selector(it)));
         assert_eq!(contract.relation(one, other), Relation::Never, "{signatures:?}");
     }
+}
+
+#[test]
+fn a_verdict_claims_only_what_the_code_shows() {
+    let verdict = |code: &str, gap: Option<std::ops::Range<usize>>| {
+        let contract = Contract::analyze_with_gaps(&code.parse::<Bytes>().unwrap(), gap.as_slice());
+        contract.relation_of_callers(contract.function_of(&[1; 4]))
+    };
+    // Counts if an immutable variable is not zero.
+    let capped = format!("7f{}602557005b5f546001015f55", "00".repeat(32));
+    assert_eq!(
+        [None, Some(1..33)].map(|gap| verdict(&capped, gap)),
+        [Relation::Never, Relation::Always]
+    );
+    assert_eq!(verdict("5f5f5f5f5f61cccc5af1", None), Relation::Unknown, "a call");
+    assert_eq!(verdict("5f5f5ff0", None), Relation::Always, "a creation");
+    let lock = "5f54600114600b575f5ffd5b60025f55";
+    assert_eq!(verdict(lock, None), Relation::Always);
+    assert_ne!(verdict(&format!("{lock}60015f55"), None), Relation::Always, "a restored guard");
 }

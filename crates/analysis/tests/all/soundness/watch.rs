@@ -62,6 +62,8 @@ struct Frame {
     inputs: Vec<Vec<Option<U256>>>,
     /// The actual accesses, each with the offset of its instruction.
     touched: Vec<(usize, U256)>,
+    /// The first and the last value of each written slot.
+    written: HashMap<U256, (U256, U256)>,
 }
 
 #[derive(Debug)]
@@ -133,6 +135,9 @@ impl Watch {
         self.counts.accesses += 1;
         let Some(Some(frame)) = self.frames.last_mut() else { return };
         frame.touched.push((pc, key));
+        if let Some((new, old)) = write {
+            frame.written.entry(key).or_insert((old, new)).1 = new;
+        }
         let at = |(index, access): (usize, &Access)| {
             (access.pc as usize == pc && access.is_write() == write.is_some()).then_some(index)
         };
@@ -261,9 +266,12 @@ impl Watch {
             return;
         }
         let function = frame.function();
-        for (pc, _) in &frame.touched {
+        for (pc, key) in &frame.touched {
             let here = || function.accesses.iter().filter(|access| access.pc as usize == *pc);
-            if here().any(Access::is_write) && !here().any(Access::may_change) {
+            // The first call of a guard behind a proxy finds it empty.
+            let is_restored = here().any(|it| it.kind == AccessKind::Write(WriteValue::Restored))
+                && frame.written.get(key).is_some_and(|(old, new)| old == new || old.is_zero());
+            if here().any(Access::is_write) && !here().any(Access::may_change) && !is_restored {
                 self.fault(|| format!("{}: the write at {pc:#x} was not reverted", frame.name()));
             }
         }
@@ -389,7 +397,17 @@ where
         .into_iter()
         .map(|slot| slot.map(|slot| (slot, read(context, given.this, slot))))
         .collect();
-    Frame { contract, function, given, slots, values, targets, inputs, touched: Vec::new() }
+    Frame {
+        contract,
+        function,
+        given,
+        slots,
+        values,
+        targets,
+        inputs,
+        touched: Vec::new(),
+        written: HashMap::new(),
+    }
 }
 
 /// Reads a slot without marking it as accessed.
