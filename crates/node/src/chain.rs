@@ -33,6 +33,7 @@ mod left;
 mod loaded;
 pub(crate) mod log;
 pub(crate) mod metrics;
+mod moves;
 pub(crate) mod open;
 mod parts;
 mod peg;

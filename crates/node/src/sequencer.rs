@@ -58,6 +58,12 @@ pub use self::{
 
 /// Maximum number of announcements that wait for a slow receiver. Each has the hashes of one batch.
 const MAX_WAITING_ARRIVALS: usize = 1024;
+/// The same on a development node, where a test polls its filter after it has sent everything.
+const MAX_WAITING_DEV_ARRIVALS: usize = 1 << 15;
+
+/// The hash of a new transaction. A development node adds the transaction, because a revert leaves no trace of it.
+pub(crate) type NewTransaction =
+    (B256, Option<Box<alloy_consensus::transaction::Recovered<warpline_primitives::Transaction>>>);
 
 /// When the node makes blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +103,8 @@ pub(crate) struct Shared {
     journal: Mutex<Option<journal::Journal>>,
     /// Announces the hashes of new transactions that the next block can contain.
     arrivals: broadcast::Sender<Arc<[B256]>>,
+    /// The same for filters and subscriptions, once there is one.
+    news: OnceLock<broadcast::Sender<Arc<[NewTransaction]>>>,
     /// Receives all transactions that the pool accepts.
     relay: OnceLock<mpsc::UnboundedSender<Arc<PooledTransaction>>>,
     /// The clients that wait for the outcome of a transaction, by its hash.
@@ -170,6 +178,7 @@ impl Sequencer {
             pool: Mutex::new(Pool::new(config.pool.clone())),
             journal: Mutex::default(),
             arrivals: broadcast::Sender::new(MAX_WAITING_ARRIVALS),
+            news: OnceLock::new(),
             relay: OnceLock::new(),
             waiting: Mutex::default(),
             is_notified: AtomicBool::new(false),
@@ -310,6 +319,17 @@ impl Sequencer {
             // This fails only if the last receiver has just gone.
             let _ = self.shared.arrivals.send(ready.map(|accepted| accepted.hash).collect());
         }
+        if let Some(news) = self.shared.news.get().filter(|it| it.receiver_count() > 0) {
+            let ready = added
+                .iter()
+                .flatten()
+                .zip(&new)
+                .filter(|(accepted, _)| accepted.waits_for.is_none());
+            let whole = |it: &PooledTransaction| {
+                self.shared.admission.is_some().then(|| Box::new(it.transaction().clone()))
+            };
+            let _ = news.send(ready.map(|(_, it)| (*it.hash(), whole(it))).collect());
+        }
         if !self.shared.is_notified.swap(true, Ordering::AcqRel) {
             // This fails only if the node stops.
             let _ = self.messages.send(Message::Transactions);
@@ -350,6 +370,16 @@ impl Sequencer {
     /// misses the oldest ones.
     pub fn arrivals(&self) -> broadcast::Receiver<Arc<[B256]>> {
         self.shared.arrivals.subscribe()
+    }
+
+    /// As [`arrivals`](Self::arrivals), for filters and subscriptions.
+    pub(crate) fn news(&self) -> broadcast::Receiver<Arc<[NewTransaction]>> {
+        let capacity = if self.shared.admission.is_some() {
+            MAX_WAITING_DEV_ARRIVALS
+        } else {
+            MAX_WAITING_ARRIVALS
+        };
+        self.shared.news.get_or_init(|| broadcast::Sender::new(capacity)).subscribe()
     }
 
     /// Returns a channel with all transactions that the pool accepts from now on; `None` if an earlier

@@ -129,6 +129,7 @@ impl Chain {
         self.edited = snapshot.edited.clone();
         self.publish_rules();
         if !removed.is_empty() {
+            self.reader().note_revert(snapshot.number);
             self.announce(removed, Vec::new());
         }
         Ok(true)

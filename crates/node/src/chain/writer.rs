@@ -32,6 +32,7 @@ use super::{
     history::Expiry,
     layers::Layers,
     metrics::{Phase, timed},
+    moves::{Moved, Moves},
     recent::RecentBlock,
     rules::RuleHistory,
     view::ChainView,
@@ -64,15 +65,6 @@ pub struct ChainReader {
     health: Health,
 }
 
-/// A switch of the readers to another chain, after a reset or a load.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Move {
-    /// Number of switches up to this one.
-    pub(crate) count: u64,
-    /// The head of the new chain at that time.
-    pub(crate) head: u64,
-}
-
 /// Whether the database logs new blocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Logging {
@@ -85,7 +77,7 @@ pub(super) enum Logging {
 
 #[derive(Debug)]
 struct Shared {
-    last_move: Mutex<Move>,
+    moves: Mutex<Moves>,
     database: Database,
     health: Health,
     rules: RuleHistory,
@@ -147,7 +139,7 @@ impl ChainReader {
         let health = Health::default();
         let rules = RuleHistory::default();
         let shared = Arc::new(Shared {
-            last_move: Mutex::default(),
+            moves: Mutex::default(),
             database,
             health: health.clone(),
             rules,
@@ -170,14 +162,22 @@ impl ChainReader {
     pub(crate) fn move_to(&self, other: &Self) {
         let (target, mut current) = (other.shared(), self.shared.write());
         let head = target.state.lock().view.head().header.number;
-        let count = current.last_move.lock().count + 1;
-        *target.last_move.lock() = Move { count, head };
+        let moves = current.moves.lock().switched(head);
+        *target.moves.lock() = moves;
         *current = target;
     }
 
-    /// The last switch to another chain.
-    pub(crate) fn last_move(&self) -> Move {
-        *self.shared.read().last_move.lock()
+    /// Notes that the chain has returned to block `number`.
+    pub(super) fn note_revert(&self, number: u64) {
+        self.shared.read().moves.lock().revert(number);
+    }
+
+    /// The newest view, and the moves between the first `seen` ones and that view.
+    pub(crate) fn view_after(&self, seen: u64) -> (Arc<ChainView>, Moved) {
+        let shared = self.shared();
+        let moves = shared.moves.lock();
+        let view = Arc::clone(&shared.state.lock().view);
+        (view, moves.after(seen))
     }
 
     /// The rules of block `number`, or `first` if no [`Chain`](super::Chain) owns the database.

@@ -85,9 +85,14 @@ async fn blobs<B: Sync>(
     let mut blobs = Vec::new();
     for hash in block.transactions.into_iter().flat_map(|it| it.blob_versioned_hashes) {
         if wanted.is_empty() || wanted.contains(&hash) {
-            blobs.extend(
-                ask::<Option<Bytes>>(methods, "anvil_getBlobByHash", vec![json!(hash)]).await?,
-            );
+            let blob: Option<Bytes> =
+                ask(methods, "anvil_getBlobByHash", vec![json!(hash)]).await?;
+            blobs.push(blob.ok_or_else(|| {
+                (
+                    StatusCode::NOT_FOUND,
+                    format!("the block has the blob {hash}, but the node lacks it"),
+                )
+            })?);
         }
     }
     let accepted =

@@ -1,52 +1,143 @@
 //! The blobs of a development node's transactions. Blocks contain only their hashes.
 //!
-//! The store takes a transaction when the pool accepts it, and knows nothing about blocks. Readers
-//! ask the chain whether it has the transaction, so the store needs no part in snapshots.
+//! The store knows nothing about blocks. Readers ask the chain whether it has the transaction, so the store needs no
+//! part in snapshots. A chain on disk also has each blob in `blobs/VERSIONED_HASH/TRANSACTION_HASH`, followed by its
+//! Keccak-256 hash.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::VecDeque,
+    fs,
+    io::{self, Write as _},
+    path::{Path, PathBuf},
+    sync::Arc,
+};
 
 use alloy_consensus::Transaction as _;
-use alloy_primitives::B256;
+use alloy_eips::eip4844::{BYTES_PER_BLOB, Bytes48};
+use alloy_primitives::{B256, Bytes, keccak256};
 use parking_lot::Mutex;
+use serde::{Deserialize, Serialize};
+use warpline_format::disk;
+use warpline_limits::FileLimit;
+use warpline_storage::StorageError;
 
-use crate::pool::PooledTransaction;
+use crate::{ChainReader, pool::PooledTransaction};
 
-/// Maximum size of the blobs with their proofs, in bytes. The oldest ones make room for new ones.
-const MAX_BLOB_BYTES: usize = 512 << 20;
+/// Upper bound on the blobs in memory: 512 MiB. The oldest ones make room for new ones.
+const MAX_BLOBS: usize = 4096;
 
-/// Transactions with blobs, the oldest first.
-#[derive(Debug, Default)]
-pub(super) struct Blobs(Mutex<VecDeque<Arc<PooledTransaction>>>);
+/// The blobs of a transaction, with the member names of anvil's state files.
+#[derive(Debug, Deserialize, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Sidecar {
+    blob_versioned_hashes: Vec<B256>,
+    blobs: Vec<Bytes>,
+    commitments: Vec<Bytes48>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    proofs: Option<Vec<Bytes48>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    cell_proofs: Option<Vec<Bytes48>>,
+}
+
+impl Sidecar {
+    pub(super) fn of(pooled: &PooledTransaction) -> Option<Self> {
+        let sidecar = pooled.sidecar()?;
+        let (old, new) = (sidecar.as_eip4844(), sidecar.as_eip7594());
+        Some(Self {
+            blob_versioned_hashes: pooled.transaction().blob_versioned_hashes()?.to_vec(),
+            blobs: sidecar.blobs().iter().map(|it| Bytes::copy_from_slice(it.as_slice())).collect(),
+            commitments: old.map(|it| &it.commitments).or(new.map(|it| &it.commitments))?.clone(),
+            proofs: old.map(|it| it.proofs.clone()),
+            cell_proofs: new.map(|it| it.cell_proofs.clone()),
+        })
+    }
+
+    fn by_hash(&self) -> impl Iterator<Item = (&B256, &Bytes)> {
+        self.blob_versioned_hashes.iter().zip(&self.blobs)
+    }
+
+    /// Writes the blobs beside the database, if that is on disk.
+    pub(super) fn save(&self, reader: &ChainReader, transaction: B256) -> Result<(), StorageError> {
+        for (hash, blob) in self.by_hash() {
+            let Some(folder) = folder(reader, *hash) else { break };
+            let path = folder.join(transaction.to_string());
+            let write = || {
+                fs::create_dir_all(&folder)?;
+                disk::replace(&path, |file| {
+                    file.write_all(&[blob, keccak256(blob).as_slice()].concat())
+                })?;
+                folder.ancestors().skip(1).take(2).try_for_each(disk::sync_folder)
+            };
+            write().map_err(|source| StorageError::Io { path, source })?;
+        }
+        Ok(())
+    }
+}
+
+/// Sidecars by the hashes of their transactions, the oldest first. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Blobs(Arc<Mutex<VecDeque<Carried>>>);
+
+pub(super) type Carried = (B256, Arc<Sidecar>);
 
 impl Blobs {
-    /// Keeps a transaction if it has blobs.
-    pub(super) fn keep(&self, transaction: &Arc<PooledTransaction>) {
-        if transaction.sidecar().is_none() {
-            return;
-        }
+    pub(super) fn keep(&self, new: Carried) {
         let mut kept = self.0.lock();
         // Tests send the same transaction again after each return to a snapshot.
-        kept.retain(|other| other.hash() != transaction.hash());
-        kept.push_back(Arc::clone(transaction));
-        let mut bytes: usize = kept.iter().map(|it| it.sidecar_len()).sum();
-        while bytes > MAX_BLOB_BYTES
-            && let Some(oldest) = kept.pop_front()
+        kept.retain(|(hash, _)| *hash != new.0);
+        kept.push_back(new);
+        let mut count: usize = kept.iter().map(|(_, it)| it.blobs.len()).sum();
+        while count > MAX_BLOBS
+            && let Some((_, oldest)) = kept.pop_front()
         {
-            bytes -= oldest.sidecar_len();
+            count -= oldest.blobs.len();
         }
     }
 
-    /// The transaction with this hash and its blobs, if a development node still has them.
-    pub(super) fn with_blobs(&self, hash: B256) -> Option<Arc<PooledTransaction>> {
-        self.0.lock().iter().find(|it| *it.hash() == hash).cloned()
+    /// The sidecar of a transaction, if it is in memory.
+    pub(super) fn sidecar(&self, transaction: B256) -> Option<Arc<Sidecar>> {
+        self.0.lock().iter().find(|(hash, _)| *hash == transaction).map(|(_, it)| Arc::clone(it))
     }
 
-    /// The transactions that have the blob with this versioned hash, each with the blob's index.
-    pub(super) fn carriers_of_blob(&self, hash: B256) -> Vec<(Arc<PooledTransaction>, usize)> {
-        let carrier = |pooled: &Arc<PooledTransaction>| {
-            let hashes = pooled.transaction().blob_versioned_hashes()?;
-            Some((Arc::clone(pooled), hashes.iter().position(|it| *it == hash)?))
+    /// The blob with a versioned hash, if a transaction of the chain has brought it.
+    pub(super) fn find(
+        &self,
+        reader: &ChainReader,
+        hash: B256,
+    ) -> Result<Option<Bytes>, StorageError> {
+        let carrier = |(transaction, it): &Carried| {
+            it.by_hash().find(|(it, _)| **it == hash).map(|(_, blob)| (*transaction, blob.clone()))
         };
-        self.0.lock().iter().filter_map(carrier).collect()
+        let carriers: Vec<_> = self.0.lock().iter().filter_map(carrier).collect();
+        let view = reader.view();
+        for (transaction, blob) in carriers {
+            if view.transaction(transaction)?.is_some() {
+                return Ok(Some(blob));
+            }
+        }
+        let Some(folder) = folder(reader, hash).filter(|it| it.exists()) else { return Ok(None) };
+        let failed = |source| StorageError::Io { path: folder.clone(), source };
+        for entry in fs::read_dir(&folder).map_err(failed)? {
+            let entry = entry.map_err(failed)?;
+            if let Ok(transaction) = entry.file_name().to_string_lossy().parse()
+                && view.transaction(transaction)?.is_some()
+            {
+                return read(&entry.path()).map(Some).map_err(failed);
+            }
+        }
+        Ok(None)
     }
+}
+
+fn folder(reader: &ChainReader, hash: B256) -> Option<PathBuf> {
+    Some(reader.database().path().parent()?.join("blobs").join(hash.to_string()))
+}
+
+fn read(path: &Path) -> io::Result<Bytes> {
+    let bytes = FileLimit::new("a blob", 1).read(path)?;
+    let whole =
+        bytes.split_at_checked(BYTES_PER_BLOB).filter(|(blob, sum)| keccak256(blob) == **sum);
+    whole
+        .map(|(blob, _)| Bytes::copy_from_slice(blob))
+        .ok_or_else(|| io::Error::other("the blob is damaged; restore it from a backup"))
 }

@@ -9,6 +9,7 @@ use warpline_calls::CallRule;
 use warpline_chain::OpFork;
 use warpline_primitives::StateSource as _;
 
+use super::blobs::Sidecar;
 use crate::{
     AddError, ChainState, DevAccounts, Sequencer,
     pool::{PoolError, PooledTransaction},
@@ -30,13 +31,18 @@ impl Admission for DevAccounts {
         let check = |pooled: Result<PooledTransaction, PoolError>| {
             let pooled = pooled?;
             rollup.as_ref().map_or(Ok(()), |(fork, state)| check(*fork, state, &pooled))?;
+            // The disk has the blobs before a block can name them.
+            Sidecar::of(&pooled)
+                .map_or(Ok(()), |it| it.save(&sequencer.shared.reader, *pooled.hash()))?;
             Ok(pooled)
         };
         transactions.into_iter().map(check).collect()
     }
 
     fn accepted(&self, transaction: &Arc<PooledTransaction>) {
-        self.blobs.keep(transaction);
+        if let Some(sidecar) = Sidecar::of(transaction) {
+            self.blobs.keep((*transaction.hash(), Arc::new(sidecar)));
+        }
     }
 }
 

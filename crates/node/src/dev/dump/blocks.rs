@@ -17,7 +17,11 @@ use serde_json::{Value, value::RawValue};
 use warpline_primitives::{Receipt, RecoveredBlock, Transaction};
 
 use super::contents::{Contents, Environment, Text};
-use crate::{chain::LoadedBlock, rollup};
+use crate::{
+    chain::LoadedBlock,
+    dev::blobs::{Carried, Sidecar},
+    rollup,
+};
 
 /// Largest number and timestamp of the head. Later blocks must not overflow.
 const MAX_HEAD: u64 = u64::MAX / 2;
@@ -31,6 +35,7 @@ pub(super) struct History {
     pub(super) blocks: Vec<LoadedBlock>,
     /// Number of blocks whose transactions have no receipts or an unknown type. They appear as empty blocks.
     pub(super) emptied: usize,
+    pub(super) blobs: Vec<Carried>,
 }
 
 /// The hashes of the blocks to which the items of a file belong, in the order of the file.
@@ -97,6 +102,11 @@ impl History {
             let executed = executed(block, of_blocks.get(&hash).unwrap_or(&BTreeMap::new()));
             history.emptied += usize::from(executed.is_none());
             let (transactions, receipts) = executed.unwrap_or_default();
+            let with_blobs =
+                transactions.iter().zip(&block.transactions).filter(|(it, _)| it.is_eip4844());
+            history.blobs.extend(with_blobs.filter_map(|(it, text)| {
+                Some((*it.tx_hash(), Sidecar::deserialize(fields(text)?).ok()?.into()))
+            }));
             let header = without_gaps(block.header.clone());
             let withdrawals =
                 header.withdrawals_root.map(|_| block.withdrawals.clone().unwrap_or_default());
@@ -174,11 +184,13 @@ fn executed(
 }
 
 /// Reads a transaction, with or without the object that names an impersonated sender.
-fn transaction(text: &RawValue, info: &Info) -> Option<Recovered<Transaction>> {
+fn fields(text: &RawValue) -> Option<Value> {
     let mut value: Value = serde_json::from_str(text.get()).ok()?;
-    if let Some(inner) = value.get_mut("transaction") {
-        value = inner.take();
-    }
+    Some(value.get_mut("transaction").map(Value::take).unwrap_or(value))
+}
+
+fn transaction(text: &RawValue, info: &Info) -> Option<Recovered<Transaction>> {
+    let value = fields(text)?;
     if U8::deserialize(&value["type"]).is_ok_and(|kind| kind == U8::from(rollup::DEPOSIT_TYPE)) {
         return Some(rollup::envelope_of(serde_json::from_value(value).ok()?, info.nonce));
     }

@@ -27,7 +27,7 @@ use super::{
     touched::Touched,
     traces,
 };
-use crate::{ChainReader, ChainView, chain::Expected, rollup::DepositJson};
+use crate::{ChainReader, ChainView, chain::Expected, dev::blobs::Blobs, rollup::DepositJson};
 
 /// Number of earlier blocks whose hashes a contract can read.
 const BLOCK_HASHES: u64 = 256;
@@ -40,6 +40,7 @@ pub(in crate::dev) struct Capture {
     pub(super) rules: ChainConfig,
     pub(super) touched: Touched,
     pub(super) files: Files,
+    pub(super) blobs: Blobs,
     pub(super) beneficiary: Address,
     pub(super) gas_limit: u64,
 }
@@ -114,7 +115,7 @@ impl Capture {
         out.member("block", &self.environment())?;
         out.member("accounts", &self.accounts()?)?;
         out.member("best_block_number", &self.view.head().header.number)?;
-        out.list("blocks", |out| self.write_blocks(out))?;
+        out.list("blocks", |out| self.write_blocks(out, max_bytes / 2))?;
         out.list("transactions", |out| self.write_transactions(out, engine, traced))?;
         match extent {
             Extent::Head => out.member("historical_states", &())?,
@@ -183,8 +184,8 @@ impl Capture {
         found(self.view.hash(number))
     }
 
-    /// Writes the chain last, because anvil takes the last block with each number.
-    fn write_blocks(&self, out: &mut Output<impl Write>) -> io::Result<()> {
+    /// Writes the chain last, because anvil takes the last block with each number. Blobs end at `max_bytes`.
+    fn write_blocks(&self, out: &mut Output<impl Write>, max_bytes: u64) -> io::Result<()> {
         for hash in self.files.aside.iter() {
             self.files.find(|kept| kept.block(hash)).iter().try_for_each(|it| out.item(it))?;
         }
@@ -195,9 +196,24 @@ impl Capture {
                 continue;
             }
             let block = found(self.view.block(number))?;
+            let has_room = out.bytes < max_bytes;
+            if !has_room && block.header.blob_gas_used > Some(0) {
+                tracing::warn!(
+                    block = number,
+                    "the dump is full, and lacks the blobs of this block; --datadir keeps all"
+                );
+            }
             let transactions = block.transactions.iter().map(|it| {
                 let sender = is_impersonated(it, it.signer()).then(|| it.signer());
-                let fields = DepositJson::of(it).map_or_else(|| json!(it.inner()), |it| json!(it));
+                let mut fields =
+                    DepositJson::of(it).map_or_else(|| json!(it.inner()), |it| json!(it));
+                if has_room
+                    && it.is_eip4844()
+                    && let serde_json::Value::Object(sidecar) =
+                        json!(self.blobs.sidecar(*it.tx_hash()).as_deref())
+                {
+                    sidecar.into_iter().for_each(|(name, value)| fields[name] = value);
+                }
                 json!({"transaction": fields, "impersonated_sender": sender})
             });
             out.item(&json!({

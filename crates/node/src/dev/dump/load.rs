@@ -55,7 +55,8 @@ impl Builder {
     pub fn dump(&self) -> Result<Option<StateDump>, StorageError> {
         let Some(capture) = self.capture() else { return Ok(None) };
         let (mut json, engine) = (Vec::new(), self.chain.engine());
-        let written = capture.write(&mut json, engine, (Extent::Head, 0), &mut Traced::default());
+        let written =
+            capture.write(&mut json, engine, (Extent::Head, u64::MAX), &mut Traced::default());
         let dump = written.and_then(|()| StateDump::parse(&json).map_err(io::Error::other));
         dump.map(Some).map_err(|source| StorageError::Io { path: PathBuf::new(), source })
     }
@@ -68,6 +69,7 @@ impl Builder {
             reader: self.chain.reader().clone(),
             rules: self.chain.config().clone(),
             files: self.tracker().loads.files.clone(),
+            blobs: self.tracker().dev.as_ref().map(|dev| dev.blobs.clone()).unwrap_or_default(),
             beneficiary: self.beneficiary,
             gas_limit: self.next_gas_limit(),
         })
@@ -83,6 +85,7 @@ impl Builder {
         self.chain.reader().view().read_accounts(contents.accounts.keys().copied());
         if let Some(dev) = &self.tracker().dev {
             contents.accounts.values().for_each(|account| dev.announce_code(&account.code));
+            dump.history.blobs.iter().for_each(|it| dev.blobs.keep(it.clone()));
         }
         let is_in_memory = self.chain.database().path().as_os_str().is_empty();
         match self.tracker().touched.clone().filter(|_| is_in_memory) {

@@ -1,9 +1,10 @@
 //! The blobs (EIP-4844) of transactions that are part of the chain.
 
-use alloy_eips::eip4844::Blob;
+use alloy_consensus::Transaction as _;
 use alloy_primitives::{B256, Bytes};
 
 use super::{Call, Registry, RpcError};
+use crate::rpc::methods::transactions::find_by_hash;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -11,28 +12,18 @@ pub(super) fn register(methods: &mut Registry) {
         .light("anvil_getBlobsByTransactionHash", of_transaction);
 }
 
-/// Copies a blob to the heap. By value, it takes 128 KiB of the stack in each function.
-fn bytes_of(blob: &Blob) -> Bytes {
-    Bytes::copy_from_slice(blob.as_slice())
-}
-
 /// Returns `None` if no transaction of the chain has the blob, or if the node no longer has it.
 fn by_versioned_hash(call: &Call, (hash,): (B256,)) -> Result<Option<Bytes>, RpcError> {
-    let view = call.view();
-    for (pooled, index) in call.node.dev()?.blobs.carriers_of_blob(hash) {
-        if view.transaction(*pooled.hash())?.is_some() {
-            return Ok(pooled.sidecar().and_then(|it| it.blobs().get(index)).map(bytes_of));
-        }
-    }
-    Ok(None)
+    Ok(call.node.dev()?.blobs.find(&call.context().reader, hash)?)
 }
 
 /// Returns `None` if the chain lacks the transaction, or if the node has no blobs of it.
 fn of_transaction(call: &Call, (hash,): (B256,)) -> Result<Option<Vec<Bytes>>, RpcError> {
-    if call.view().transaction(hash)?.is_none() {
+    let view = call.view();
+    let Some((block, index)) = find_by_hash(call, &view, hash)? else { return Ok(None) };
+    let transaction = block.transaction(index)?;
+    let Some(hashes) = transaction.as_ref().and_then(|it| it.blob_versioned_hashes()) else {
         return Ok(None);
-    }
-    let pooled = call.node.dev()?.blobs.with_blobs(hash);
-    let sidecar = pooled.as_ref().and_then(|pooled| pooled.sidecar());
-    Ok(sidecar.map(|sidecar| sidecar.blobs().iter().map(bytes_of).collect()))
+    };
+    hashes.iter().map(|hash| by_versioned_hash(call, (*hash,))).collect()
 }

@@ -21,17 +21,20 @@ use super::{
     Call, Fault, Json, Node, Registry, RpcError,
     blocks::resolve,
     logs::{self, LogFilter, Scope},
+    pending,
     position::{self, Position, Report, ReportLimits},
     stored_filter::StoredFilter,
     to_json,
+    transactions::RpcTransaction,
 };
-use crate::{metrics, rpc::random_id::random_id};
+use crate::{metrics, rpc::random_id::random_id, sequencer::NewTransaction};
 
 /// Time without a poll after which a filter expires.
 const LIFETIME: Duration = Duration::from_secs(5 * 60);
 
 /// Maximum number of blocks whose hashes one poll reports.
 const MAX_BLOCKS_PER_POLL: u64 = 4096;
+const MAX_TRANSACTIONS_PER_POLL: usize = 1 << 17;
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -43,8 +46,14 @@ pub(super) fn register(methods: &mut Registry) {
         .light("eth_uninstallFilter", uninstall);
 }
 
-/// The hashes of new transactions.
-type Arrivals = broadcast::Receiver<Arc<[B256]>>;
+/// New transactions.
+#[derive(Debug)]
+struct Arrivals {
+    receiver: broadcast::Receiver<Arc<[NewTransaction]>>,
+    /// Those that no poll has reported.
+    received: Vec<NewTransaction>,
+    are_whole: bool,
+}
 
 /// What a filter reports.
 #[derive(Clone, Debug)]
@@ -176,10 +185,13 @@ fn new_block_filter(call: &Call, (): ()) -> Result<String, RpcError> {
 
 fn new_pending_filter(
     call: &Call,
-    (_full,): (Option<Json<serde::de::IgnoredAny>>,),
+    (full,): (Option<Json<Box<RawValue>>>,),
 ) -> Result<String, RpcError> {
     let sequencer = call.node.sequencer().ok();
-    let arrivals = sequencer.map(|sequencer| Arc::new(Mutex::new(sequencer.arrivals())));
+    let are_whole = full.is_some_and(|Json(full)| full.get() == "true");
+    let arrivals = sequencer.map(|it| {
+        Arc::new(Mutex::new(Arrivals { receiver: it.news(), received: Vec::new(), are_whole }))
+    });
     add(call, Kind::PendingTransactions(arrivals))
 }
 
@@ -200,6 +212,7 @@ fn all_logs(call: &Call, (id,): (String,)) -> Result<Vec<rpc::Log>, Fault> {
 enum Changes {
     Logs(Vec<rpc::Log>),
     Hashes(Vec<B256>),
+    Transactions(Vec<RpcTransaction>),
 }
 
 impl Changes {
@@ -207,18 +220,22 @@ impl Changes {
         match self {
             Self::Logs(logs) => logs.len(),
             Self::Hashes(hashes) => hashes.len(),
+            Self::Transactions(transactions) => transactions.len(),
         }
     }
 }
 
 /// Reports the changes since the last poll, as many as fit a response. The filter advances only
-/// when the response is complete and in time, so that a failed poll loses nothing but hashes of
-/// waiting transactions.
+/// when the response is complete and in time, so that a failed poll loses nothing.
 fn poll(call: &Call, (id,): (String,)) -> Result<Box<RawValue>, RpcError> {
     let (kind, position) = call.node.filters.get(&id)?;
     let mut position = position.try_lock().ok_or(RpcError::FilterBusy)?;
     let max_bytes = call.limits().response_bytes() as usize;
-    let logs = logs::max_logs(call.limits());
+    let logs = if matches!(kind, Kind::PendingTransactions(_)) {
+        MAX_TRANSACTIONS_PER_POLL
+    } else {
+        logs::max_logs(call.limits())
+    };
     let blocks = if matches!(kind, Kind::Logs(..)) { u64::MAX } else { MAX_BLOCKS_PER_POLL };
     let mut limits = ReportLimits { blocks, logs };
     loop {
@@ -238,6 +255,9 @@ fn poll(call: &Call, (id,): (String,)) -> Result<Box<RawValue>, RpcError> {
                 *position = report.position;
                 if let Kind::Logs(_, earlier) = &kind {
                     *earlier.lock() = Vec::new();
+                } else if let Kind::PendingTransactions(Some(arrivals)) = &kind {
+                    let received = &mut arrivals.lock().received;
+                    received.drain(..received.len().min(limits.logs));
                 }
                 return Ok(json);
             }
@@ -245,16 +265,29 @@ fn poll(call: &Call, (id,): (String,)) -> Result<Box<RawValue>, RpcError> {
     }
 }
 
-/// Returns the transactions that have arrived since the last call.
-fn received(arrivals: &mut Arrivals) -> Vec<B256> {
-    let mut hashes = Vec::new();
-    loop {
-        match arrivals.try_recv() {
-            Ok(arrived) => hashes.extend_from_slice(&arrived),
-            // The next call of the receiver returns the oldest ones that are left.
-            Err(TryRecvError::Lagged(_)) => {}
-            Err(TryRecvError::Empty | TryRecvError::Closed) => return hashes,
+impl Arrivals {
+    /// The first `count` transactions that no poll has reported.
+    fn first(&mut self, call: &Call, count: usize) -> Result<Changes, RpcError> {
+        // The list does not grow while polls fail.
+        if self.received.is_empty() {
+            loop {
+                match self.receiver.try_recv() {
+                    Ok(arrived) => self.received.extend_from_slice(&arrived),
+                    // The next call of the receiver returns the oldest ones that are left.
+                    Err(TryRecvError::Lagged(_)) => {}
+                    Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+                }
+            }
         }
+        let first = self.received.iter().take(count);
+        Ok(match self.are_whole {
+            true => Changes::Transactions(
+                first
+                    .filter_map(|new| pending::announced(call, new).transpose())
+                    .collect::<Result<_, _>>()?,
+            ),
+            false => Changes::Hashes(first.map(|(hash, _)| *hash).collect()),
+        })
     }
 }
 
@@ -266,8 +299,9 @@ fn report(
 ) -> Result<Report<Changes>, RpcError> {
     Ok(match kind {
         Kind::PendingTransactions(arrivals) => {
-            let hashes = arrivals.as_ref().map(|arrivals| received(&mut arrivals.lock()));
-            Report { changes: Changes::Hashes(hashes.unwrap_or_default()), position: *position }
+            let changes =
+                arrivals.as_ref().map(|it| it.lock().first(call, limits.logs)).transpose()?;
+            Report { changes: changes.unwrap_or(Changes::Hashes(Vec::new())), position: *position }
         }
         Kind::Blocks => {
             let Report { changes, position } = position::new_headers(call, position, limits)?;

@@ -2,13 +2,22 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use alloy_consensus::{Transaction as _, transaction::TransactionInfo};
+use alloy_consensus::{
+    Transaction as _,
+    transaction::{Recovered, TransactionInfo},
+};
 use alloy_primitives::{Address, B256, Bytes, U64};
 use alloy_rpc_types_txpool::TxpoolInspectSummary;
 use serde::Serialize;
 
-use super::{Call, Registry, RpcError, transactions::RpcTransaction};
-use crate::pool::{Contents, PooledTransaction};
+use super::{
+    Call, Registry, RpcError,
+    transactions::{RpcTransaction, find_by_hash},
+};
+use crate::{
+    pool::{Contents, PooledTransaction},
+    sequencer::NewTransaction,
+};
 
 pub(super) fn register(methods: &mut Registry) {
     methods
@@ -22,8 +31,31 @@ pub(super) fn register(methods: &mut Registry) {
 /// Returns the transaction with this hash, if it is in the pool.
 pub(super) fn transaction(call: &Call, hash: &B256) -> Option<RpcTransaction> {
     let sequencer = call.context().sequencer.as_ref()?;
-    let (found, fees) = sequencer.with_pool(|pool| (pool.get(hash).cloned(), *pool.head_fees()));
-    let transaction = found?.transaction().clone();
+    shown(call, hash, sequencer.with_pool(|pool| pool.get(hash).cloned())?.transaction().clone())
+}
+
+/// Returns an announced transaction, even if a block has taken it since.
+pub(super) fn announced(
+    call: &Call,
+    (hash, whole): &NewTransaction,
+) -> Result<Option<RpcTransaction>, RpcError> {
+    if let Some(found) = whole
+        .as_ref()
+        .map_or_else(|| transaction(call, hash), |it| shown(call, hash, (**it).clone()))
+    {
+        return Ok(Some(found));
+    }
+    let view = call.view();
+    let Some((block, index)) = find_by_hash(call, &view, *hash)? else { return Ok(None) };
+    Ok(block.transaction(index)?.and_then(|it| shown(call, hash, it)))
+}
+
+fn shown(
+    call: &Call,
+    hash: &B256,
+    transaction: Recovered<warpline_primitives::Transaction>,
+) -> Option<RpcTransaction> {
+    let fees = call.context().sequencer.as_ref()?.with_pool(|pool| *pool.head_fees());
     // Geth gives the highest price, and anvil that in the next block. No price exceeds the fee cap.
     let cap = u64::try_from(transaction.max_fee_per_gas()).unwrap_or(u64::MAX);
     let base_fee = call.node.follows_anvil().then_some(fees.base_fee.min(cap));

@@ -11,7 +11,7 @@
 //!
 //! The chain no longer has the removed blocks. [`RemovedBlocks`] keeps the latest ones, because
 //! their logs are reported as removed. If a necessary block is no longer there, the position is
-//! lost and the client gets an error.
+//! lost and the client gets an error. A development node continues at the block to which it has reverted.
 
 use std::{
     collections::{HashMap, VecDeque},
@@ -60,13 +60,20 @@ pub(super) struct Position {
     pub(super) last: BlockRef,
     /// The value of [`RemovedBlocks::losses`] when `last` was part of the chain.
     losses: u64,
-    /// How often the node had moved to another chain by then.
+    /// How often the node had reverted, or switched to another chain, by then.
     moves: u64,
+    /// Whether events have led here since. They have already reported some later moves.
+    follows_events: bool,
 }
 
 impl Position {
     pub(super) const fn new(last: BlockRef, losses: u64) -> Self {
-        Self { last, losses, moves: 0 }
+        Self { last, losses, moves: 0, follows_events: false }
+    }
+
+    /// Goes to the last block of an event.
+    pub(super) const fn advance(&mut self, last: BlockRef) {
+        (self.last, self.follows_events) = (last, true);
     }
 
     /// Returns the position at the head.
@@ -78,11 +85,10 @@ impl Position {
     pub(super) fn before(call: &Call, number: u64) -> Result<Self, RpcError> {
         // Read before the view is opened: a later loss may concern the head of this view.
         let losses = call.node.removed_blocks.losses();
-        let moves = call.context().reader.last_move().count;
-        let view = call.view();
+        let (view, moved) = call.context().reader.view_after(0);
         let number = number.saturating_sub(1).clamp(view.first_block(), view.head().header.number);
         let hash = view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
-        Ok(Self { moves, ..Self::new(BlockRef { number, hash }, losses) })
+        Ok(Self { moves: moved.count, ..Self::new(BlockRef { number, hash }, losses) })
     }
 
     /// Returns the last block after `event`, or `None` if the event does not start at this
@@ -170,28 +176,31 @@ impl WayBack {
     /// Finds the way back from `position`. `None` if a removed block is not known yet.
     fn find(call: &Call, position: &Position) -> Result<Option<Self>, RpcError> {
         let losses = call.node.removed_blocks.losses();
-        let last_move = call.context().reader.last_move();
-        let view = call.view();
-        let mut common = position.last;
-        // After a reset or a load, no way leads back. The client gets the blocks that the node has made since.
-        if last_move.count != position.moves && view.hash(common.number)? != Some(common.hash) {
-            let number = last_move.head.clamp(view.first_block(), view.head().header.number);
-            let hash = view.hash(number)?.ok_or_else(|| blocks::missing(number))?;
-            common = BlockRef { number, hash };
-        }
-        let mut removed = Vec::new();
-        while view.hash(common.number)? != Some(common.hash) {
-            let block = call.node.removed_blocks.find(common.hash, position.losses)?;
-            let Some(block) = block else { return Ok(None) };
+        let (view, moved) = call.context().reader.view_after(position.moves);
+        let lowest = moved.lowest.filter(|_| moved.has_switched || !call.node.follows_geth());
+        let kept = lowest.filter(|_| !position.follows_events).unwrap_or(u64::MAX);
+        let (mut common, mut removed) = (position.last, Vec::new());
+        while common.number > kept || view.hash(common.number)? != Some(common.hash) {
+            let found = call.node.removed_blocks.find(common.hash, position.losses);
+            // No way leads back after a reset, a load or a deep revert. The client gets the blocks that the node has made since.
+            if let Some(number) = lowest.filter(|_| moved.has_switched || found.is_err()) {
+                let number = number.clamp(view.first_block(), view.head().header.number);
+                common = BlockRef {
+                    number,
+                    hash: view.hash(number)?.ok_or_else(|| blocks::missing(number))?,
+                };
+                break;
+            }
+            let Some(block) = found? else { return Ok(None) };
             common = BlockRef::parent_of(&block).ok_or(RpcError::UnknownFilter)?;
             removed.push(block);
         }
-        Ok(Some(Self { view, removed, common, losses, moves: last_move.count }))
+        Ok(Some(Self { view, removed, common, losses, moves: moved.count }))
     }
 
     /// The position after block `last` of this way's view.
     const fn position(&self, last: BlockRef) -> Position {
-        Position { last, losses: self.losses, moves: self.moves }
+        Position { moves: self.moves, ..Position::new(last, self.losses) }
     }
 
     /// The last block that a report with `limits` may cover.

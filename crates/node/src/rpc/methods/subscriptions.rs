@@ -1,4 +1,4 @@
-//! Subscriptions: the node sends new heads and logs to WebSocket clients.
+//! Subscriptions: the node sends new heads, logs and receipts to WebSocket clients.
 //!
 //! If an event continues what the client has received, the node sends the contents of the event.
 //! Otherwise it reads the changes from the chain. The usual cause is a client that reads so slowly
@@ -6,18 +6,19 @@
 
 use std::{sync::Arc, time::Duration};
 
-use alloy_primitives::B256;
+use alloy_primitives::map::B256Set;
 use jsonrpsee::{
     core::SubscriptionError,
     server::{Extensions, PendingSubscriptionSink, SubscriptionSink},
     types::{ErrorObjectOwned, Params},
 };
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 use serde_json::{
     json,
     value::{RawValue, to_raw_value},
 };
 use tokio::sync::broadcast::{self, error::RecvError};
+use warpline_primitives::{Receipt, RecoveredBlock};
 
 use super::{
     Argument as _, Arguments, Call, Json, Node, Registry, RpcError, Weight,
@@ -27,13 +28,18 @@ use super::{
     pending,
     position::{self, BlockRef, Position, Report, ReportLimits},
     stored_filter::{FilterBudget, StoredFilter},
+    transactions::{receipts_of, shown_receipts},
 };
-use crate::{Sequencer, event::ChainEvent, metrics, rpc::transport::FlowControl};
+use crate::{
+    Sequencer, event::ChainEvent, metrics, rpc::transport::FlowControl, sequencer::NewTransaction,
+};
 
 /// Changes that are read at a time. They stay in memory until the client reads them.
 const REPORT_LIMITS: ReportLimits = ReportLimits { blocks: 256, logs: 1000 };
 /// A report of logs skips blocks without them, so it needs no limit of blocks.
 const LOG_LIMITS: ReportLimits = ReportLimits { blocks: u64::MAX, ..REPORT_LIMITS };
+/// Upper bound on the transactions of a subscription to receipts, as in Geth.
+const MAX_RECEIPT_HASHES: usize = 200;
 /// The time between two checks whether a sync has started or ended.
 const SYNC_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -54,6 +60,41 @@ pub(super) fn register(methods: &mut Registry) {
 enum Topic {
     Heads,
     Logs(Arc<StoredFilter>),
+    Receipts(Arc<Receipts>),
+}
+
+/// The options of a subscription to receipts.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Receipts {
+    /// None or an empty list stands for all.
+    #[serde(default, deserialize_with = "few_hashes")]
+    transaction_hashes: B256Set,
+}
+
+fn few_hashes<'de, D: serde::Deserializer<'de>>(json: D) -> Result<B256Set, D::Error> {
+    let hashes = Option::<B256Set>::deserialize(json)?.unwrap_or_default();
+    let error =
+        || serde::de::Error::custom(format_args!("name at most {MAX_RECEIPT_HASHES} transactions"));
+    (hashes.len() <= MAX_RECEIPT_HASHES).then_some(hashes).ok_or_else(error)
+}
+
+impl Receipts {
+    /// One notification with the block's wanted receipts, if it has any.
+    fn of(
+        &self,
+        call: &Call,
+        block: &RecoveredBlock,
+        receipts: &[Receipt],
+    ) -> Result<Notifications, RpcError> {
+        let wanted = &self.transaction_hashes;
+        let all = block.transactions.iter().zip(shown_receipts(call, block, receipts));
+        let found: Vec<_> = all
+            .filter(|(it, _)| wanted.is_empty() || wanted.contains(it.tx_hash()))
+            .map(|(_, it)| it)
+            .collect();
+        to_json((!found.is_empty()).then_some(found))
+    }
 }
 
 /// The kinds of subscriptions.
@@ -79,6 +120,13 @@ impl Kind {
                 Ok(Self::PendingTransactions { are_whole })
             }
             "syncing" => Ok(Self::Syncing),
+            "transactionReceipts" => {
+                let wanted =
+                    Json::parse(options.as_ref().map_or("{}", |Json(options)| options.get()));
+                let Json(wanted) =
+                    wanted.map_err(|problem| RpcError::Argument { index: 1, problem })?;
+                Ok(Self::Chain(Topic::Receipts(Arc::new(wanted))))
+            }
             "logs" => {
                 let options = options.as_ref().map_or("{}", |Json(options)| options.get());
                 let filter = LogFilter::parse(options);
@@ -113,7 +161,7 @@ async fn subscribe(
     // The receiver exists before the client gets an answer, so the client misses no later event.
     let events = node.context.events.subscribe();
     let arrivals = match kind {
-        Kind::PendingTransactions { .. } => node.sequencer().ok().map(Sequencer::arrivals),
+        Kind::PendingTransactions { .. } => node.sequencer().ok().map(Sequencer::news),
         Kind::Chain(_) | Kind::Syncing => None,
     };
     let position = match read(&node, |call| Position::at_head(&call)).await {
@@ -185,6 +233,21 @@ impl Topic {
                 let headers = headers.map(|stored| rpc_header(stored.header, stored.hash));
                 Ok(Report { changes: to_json(headers)?, position: report.position })
             }
+            Self::Receipts(wanted) => {
+                let report = position::new_headers(
+                    call,
+                    position,
+                    ReportLimits { blocks: 1, ..REPORT_LIMITS },
+                )?;
+                let (view, mut changes) = (call.view(), Notifications::new());
+                if let Some(new) = report.changes.first()
+                    && let Some(block) = view.block(new.header.number)?
+                    && block.hash == new.hash
+                {
+                    changes = wanted.of(call, &block, &receipts_of(&view, &block)?)?;
+                }
+                Ok(Report { changes, position: report.position })
+            }
             Self::Logs(filter) => {
                 let report = position::new_logs(call, position, filter.filter(), LOG_LIMITS)?;
                 Ok(Report { changes: to_json(report.changes)?, position: report.position })
@@ -234,7 +297,7 @@ impl Client {
     async fn send_pending(
         &self,
         node: &Arc<Node>,
-        mut arrivals: broadcast::Receiver<Arc<[B256]>>,
+        mut arrivals: broadcast::Receiver<Arc<[NewTransaction]>>,
         are_whole: bool,
     ) -> Result<(), Ended> {
         loop {
@@ -245,12 +308,14 @@ impl Client {
             match hashes {
                 Ok(hashes) if are_whole => {
                     let find = move |call: Call| {
-                        // The pool no longer has transactions that are part of a block by now.
-                        to_json(hashes.iter().filter_map(|hash| pending::transaction(&call, hash)))
+                        let found = hashes
+                            .iter()
+                            .filter_map(|new| pending::announced(&call, new).transpose());
+                        to_json(found.collect::<Result<Vec<_>, _>>()?)
                     };
                     self.send(read(node, find).await?).await?;
                 }
-                Ok(hashes) => self.send(to_json(&*hashes)?).await?,
+                Ok(hashes) => self.send(to_json(hashes.iter().map(|(hash, _)| hash))?).await?,
                 Err(RecvError::Lagged(_)) => {}
                 Err(RecvError::Closed) => return Ok(()),
             }
@@ -302,7 +367,7 @@ impl Subscription {
             match notifications {
                 Some((notifications, last)) => {
                     self.client.send(notifications).await?;
-                    self.position.last = last;
+                    self.position.advance(last);
                 }
                 None => self.catch_up().await?,
             }
@@ -326,6 +391,17 @@ impl Subscription {
             Topic::Heads => {
                 let headers = event.added.iter().map(|block| &block.block);
                 Some(to_json(headers.map(|block| rpc_header(block.header.clone(), block.hash)))?)
+            }
+            Topic::Receipts(wanted) => {
+                let wanted = Arc::clone(wanted);
+                let find = move |call: Call| {
+                    event
+                        .added
+                        .iter()
+                        .map(|it| wanted.of(&call, &it.block, &it.receipts))
+                        .collect::<Result<Vec<_>, _>>()
+                };
+                Some(read(&self.node, find).await?.concat())
             }
             Topic::Logs(filter) => {
                 let mut blocks = event.removed.iter().chain(&event.added);

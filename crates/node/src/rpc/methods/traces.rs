@@ -180,8 +180,11 @@ fn trace_block_by<Id: Into<BlockId>>(
     call: &Call,
     (id, options): (Id, Options),
 ) -> Result<Traces, RpcError> {
-    let (block, parent) = block_with_parent(call, id.into())?;
-    traces(call, &block, &parent, options)
+    match block_with_parent(call, id.into()) {
+        // Indexers start at block 0 of a development chain.
+        Err(RpcError::NoParent) if !call.node.follows_geth() => Ok(Traces::new()),
+        found => found.and_then(|(block, parent)| traces(call, &block, &parent, options)),
+    }
 }
 
 /// Traces a block that the client sends. Its parent must be part of the chain, and its header must

@@ -231,7 +231,7 @@ pub(super) fn by_sender_and_nonce(
 type Place<'v> = (BlockParts<'v>, usize);
 
 /// Returns the block of the transaction with this hash, and the index of the transaction.
-fn find_by_hash<'v>(
+pub(crate) fn find_by_hash<'v>(
     call: &Call,
     view: &'v ChainView,
     hash: B256,
@@ -423,8 +423,15 @@ fn block_receipts(call: &Call, (id,): (BlockId,)) -> Result<Option<Vec<ShownRece
     let view = call.view();
     let Some(number) = find(&view, id)? else { return Ok(None) };
     let block = blocks::block(&view, number)?;
-    let receipts = receipts_of(&view, &block)?;
+    Ok(Some(shown_receipts(call, &block, &receipts_of(&view, &block)?)))
+}
+
+pub(super) fn shown_receipts(
+    call: &Call,
+    block: &RecoveredBlock,
+    receipts: &[Receipt],
+) -> Vec<ShownReceipt> {
     let rules = call.context().rules().rules_for(&block.header);
-    let receipts = rpc_receipts(&rules, &block, &receipts).into_iter();
-    Ok(Some(receipts.map(|receipt| shown(call, &rules, &block.header, receipt)).collect()))
+    let receipts = rpc_receipts(&rules, block, receipts).into_iter();
+    receipts.map(|receipt| shown(call, &rules, &block.header, receipt)).collect()
 }
