@@ -141,6 +141,15 @@ struct Label {
     schema: String,
 }
 
+/// The rows of one block in all tables.
+#[derive(Debug)]
+pub(crate) struct BlockRows {
+    pub(crate) chain_id: u64,
+    pub(crate) number: u64,
+    pub(crate) hash: B256,
+    pub(crate) rows: Vec<(Table, Row)>,
+}
+
 /// A folder with answers. Only one process at a time can open it.
 #[derive(Debug)]
 pub struct Answers {
@@ -275,7 +284,17 @@ impl Answers {
 
     /// Adds answers. They replace earlier ones for the same blocks.
     pub(crate) fn add(&self, answers: Vec<Answer>) -> Result<(), AnswersError> {
-        let mut files: BTreeMap<(u64, u64), Vec<Answer>> = BTreeMap::new();
+        let rows = |Answer { chain_id, number, hash, rows, .. }| BlockRows {
+            chain_id,
+            number,
+            hash,
+            rows,
+        };
+        self.add_rows(answers.into_iter().map(rows).collect())
+    }
+
+    pub(crate) fn add_rows(&self, answers: Vec<BlockRows>) -> Result<(), AnswersError> {
+        let mut files: BTreeMap<(u64, u64), Vec<BlockRows>> = BTreeMap::new();
         for answer in answers {
             let first = answer.number - answer.number % self.description.file_range;
             files.entry((answer.chain_id, first)).or_default().push(answer);

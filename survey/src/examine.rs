@@ -4,12 +4,14 @@ use std::time::{Duration, Instant};
 
 use alloy_consensus::{Header, transaction::TxHashRef as _};
 use alloy_primitives::B256;
+use warpline_chain::OldRules;
 use warpline_engine::{Engine, ExecutionError, Strategy, TransactionTrace};
 use warpline_primitives::{BlockOutput, OutputMismatch};
 use warpline_replay::{BlockInput, Capture, CapturedState, InputError, Origin, Proof};
 use warpline_savings::{
-    BalanceRule, CONFLICT_CORES, CORES, Cause, Dependencies, Granularity, Place, Timeline,
-    conflicts, timed_by_gas,
+    BalanceRule, CONFLICT_CORES, CORES, Cause, Dependencies, Place, Timeline, conflicts,
+    report::{SurveyedBlock, SurveyedConflict},
+    timed_by_gas,
 };
 
 use crate::{
@@ -40,6 +42,9 @@ impl Status {
         }
     }
 }
+
+/// The status of a block that only a node has traced.
+pub(crate) const ESTIMATED: &str = "estimated";
 
 /// The answer for one block.
 #[derive(Clone, Debug)]
@@ -82,6 +87,15 @@ struct Problem {
 impl Problem {
     fn new(status: Status, error: impl std::fmt::Display) -> Self {
         Self { status, error: error.to_string(), transaction: None }
+    }
+
+    /// Says so if the rules are too old to judge the block.
+    fn under(self, age: Option<OldRules>) -> Self {
+        match age {
+            Some(age @ OldRules::Missing(_)) => Self::new(Status::Unusable, age),
+            Some(age) => Self { error: age.explain(&self.error), ..self },
+            None => self,
+        }
     }
 }
 
@@ -130,7 +144,7 @@ pub(crate) fn examine<V: Family>(
     let (chain_id, fork) =
         (capture.chain.chain_id(), capture.chain.fork_name_at(header.number, header.timestamp));
     let (hash, has_witness) = (header.hash_slow(), has_witness(&capture));
-    let mut times = Times::default();
+    let (mut times, age) = (Times::default(), capture.chain.too_old_for(header));
     let start = Instant::now();
     let input = V::input(capture, origin.clone());
     times.decode = start.elapsed();
@@ -140,7 +154,8 @@ pub(crate) fn examine<V: Family>(
     };
     let result = input
         .map_err(Problem::from)
-        .and_then(|input| Examination { engine, question, input: &input }.run(&mut times));
+        .and_then(|input| Examination { engine, question, input: &input }.run(&mut times))
+        .map_err(|problem| problem.under(age));
 
     let key: Row =
         vec![header.number.into(), hash.into(), header.timestamp.into(), chain_id.into()];
@@ -222,11 +237,11 @@ impl<V: Family> Examination<'_, V> {
         let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
         let gas: Vec<Duration> = traces.iter().map(|trace| trace.took).collect();
         let timeline = Timeline::new(&gas, &dependencies);
-        let critical = timeline.critical_path(Granularity::Transactions).length;
-        let cores = CORES.map(|cores| gas_of(timeline.in_order(cores).makespan));
+        let SurveyedBlock { critical, cores, .. } =
+            SurveyedBlock::of(self.input.number(), &timeline);
         let conflicts = conflicts(&traces, &timeline, CONFLICT_CORES);
         let rows = conflicts.iter().map(|conflict| (Table::Conflicts, row_of_conflict(conflict)));
-        Agreement { proof, gas: Some((gas_of(critical), cores)), rows: rows.collect() }
+        Agreement { proof, gas: Some((critical, cores)), rows: rows.collect() }
     }
 
     /// Compares `output` with the header. If it differs, and plain revm agrees with the header, the
@@ -248,13 +263,9 @@ impl<V: Family> Examination<'_, V> {
     }
 }
 
-/// The gas for which a duration stands; see [`timed_by_gas`].
-fn gas_of(duration: Duration) -> u64 {
-    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
-}
-
 /// A row of the table `conflicts`, without the key.
-fn row_of_conflict(conflict: &warpline_savings::Conflict) -> Row {
+pub(crate) fn row_of_conflict(conflict: &warpline_savings::Conflict) -> Row {
+    let conflict = SurveyedConflict::of(conflict);
     let (kind, contract, function, slot): (_, _, Option<[u8; 4]>, _) = match conflict.cause {
         Cause::Place(Place::Slot(address, slot)) => ("slot", address, None, Some(slot)),
         Cause::Place(Place::Balance(address)) => ("balance", address, None, None),
@@ -270,7 +281,7 @@ fn row_of_conflict(conflict: &warpline_savings::Conflict) -> Row {
         conflict.transactions.into(),
         conflict.gas.into(),
         conflict.gas_after_read.into(),
-        gas_of(conflict.critical_path).into(),
-        gas_of(conflict.makespan).into(),
+        conflict.critical_without.into(),
+        conflict.makespan_without.into(),
     ]
 }

@@ -26,6 +26,8 @@
 //! ```
 
 mod answers;
+#[doc(hidden)]
+pub mod estimates;
 mod examine;
 mod family;
 mod precompiles;

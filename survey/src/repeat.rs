@@ -170,9 +170,9 @@ pub(crate) fn repeat<V: ChargedVm, S: StateSource>(
     }
     let mut rows = Vec::with_capacity(block.transactions.len());
     for (index, tx) in block.transactions.iter().enumerate() {
-        let charged = vm.charged(&env, tx);
+        let charged = vm.charged_at(&env, block, index);
         let new = other.run(evm.db_mut(), charged.clone(), false);
-        let transacted = match vm.transact(&mut evm, vm.tx_env(tx)) {
+        let transacted = match vm.transact(&mut evm, vm.in_block(vm.tx_env(tx), block, index)) {
             Ok(transacted) => transacted,
             Err(error) => {
                 return Err(match failed(evm.db_mut()) {

@@ -12,6 +12,8 @@ use warpline_savings::{
 use crate::{
     AnswersError, Question, Status,
     answers::{Description, files, read},
+    estimates::holds_estimates,
+    examine::ESTIMATED,
     table::{Row, Table},
 };
 
@@ -34,6 +36,7 @@ pub fn report(folder: &Path) -> Result<SurveyReport, AnswersError> {
         }
     })?;
     let mut report = SurveyReport::new(ranking.finish());
+    report.is_estimate = holds_estimates(folder)? == Some(true);
     each_file(folder, |rows, conflicts| {
         for block in rows.values() {
             match block {
@@ -79,7 +82,7 @@ fn each_file(
 
 fn block(row: &Row) -> (B256, Option<SurveyedBlock>) {
     let int = |at: usize| row[at].int().cast_unsigned();
-    let agrees = row[4].bytes() == Status::Agrees.name().as_bytes();
+    let agrees = [Status::Agrees.name(), ESTIMATED].map(str::as_bytes).contains(&row[4].bytes());
     let block = agrees.then(|| SurveyedBlock {
         number: int(0),
         transactions: int(2),

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 use alloy_primitives::{Address, B256};
 use warpline_savings::CORES;
 
-use crate::{Answers, AnswersError, Estimate, Status, Verdict, table::Table};
+use crate::{Answers, AnswersError, Estimate, Status, Verdict, examine::ESTIMATED, table::Table};
 
 /// Totals over all answers in a folder, or over those of a sample.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -61,6 +61,7 @@ impl Summary {
                 match status.bytes() {
                     status if status == Status::Agrees.name().as_bytes() => summary.agreeing += 1,
                     status if status == Status::Differs.name().as_bytes() => summary.differing += 1,
+                    status if status == ESTIMATED.as_bytes() => {}
                     _ => summary.unusable += 1,
                 }
                 if !row[3].is_null() {

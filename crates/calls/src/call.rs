@@ -177,7 +177,7 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> Caller<'d, I> {
         Self::in_style(engine, header, db, options, (request, CallStyle::Geth), inspector)
     }
 
-    fn in_style(
+    pub(crate) fn in_style(
         engine: &'d Engine,
         header: &Header,
         mut db: CallDb<'d>,
@@ -243,6 +243,10 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> Caller<'d, I> {
     /// The database and the inspector.
     pub(crate) const fn parts(&mut self) -> (&mut CallDb<'d>, &mut I) {
         self.evm.parts()
+    }
+
+    pub(crate) fn into_db(self) -> CallDb<'d> {
+        self.evm.into_parts().0
     }
 
     /// The block environment of the calls.

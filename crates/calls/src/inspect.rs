@@ -12,13 +12,14 @@ mod error;
 mod flat;
 mod keys;
 mod memory;
+pub mod series;
+mod sites;
 mod tracer;
 mod tracers;
 mod words;
 
 use std::time::Instant;
 
-use alloy_consensus::transaction::Recovered;
 use alloy_evm::{Evm, EvmEnv, EvmFactory, eth::EthEvmContext};
 use parking_lot::Mutex;
 use revm::{
@@ -166,8 +167,7 @@ where
             let before = erased(states.before(index));
             let before: &DynSource<'_> = &before;
             let db = CallDb::new(engine, &before, rules, options.early_end());
-            let tx = (index, &block.transactions[index]);
-            match inspect(engine.vm(), db, env, tx, make(index), &done) {
+            match inspect(engine.vm(), db, env, (block, index), make(index), &done) {
                 Ok(result) => *results[index].lock() = Some(result),
                 Err(error) => {
                     failure.lock().get_or_insert(error);
@@ -199,7 +199,7 @@ fn execute_prefix<'d, V: BlockVm>(
         return Err(unfinished.unwrap_or_else(|| InvalidBlock::System(error).into()));
     }
     for (index, tx) in block.transactions.iter().take(count).enumerate() {
-        let transacted = match vm.transact(&mut evm, vm.tx_env(tx)) {
+        let transacted = match vm.transact(&mut evm, vm.in_block(vm.tx_env(tx), block, index)) {
             Ok(transacted) => transacted,
             Err(error) => {
                 return Err(match unfinished(evm.db_mut()) {
@@ -219,7 +219,7 @@ fn inspect<'d, V: ChargedVm, I, T>(
     vm: &V,
     db: CallDb<'d>,
     env: &EvmEnv,
-    (index, tx): (usize, &Recovered<V::Transaction>),
+    (block, index): (&RecoveredBlock<V::Transaction>, usize),
     inspector: I,
     done: impl FnOnce(Inspected<'_, '_, I>) -> T,
 ) -> Result<T, ExecutionError<SourceError>>
@@ -229,7 +229,7 @@ where
     let factory = &vm.base_factory(env);
     let precompiles = MovablePrecompiles::new(factory, env.cfg_env.spec);
     let mut evm = CallEvm::new(factory, db, env.clone(), inspector, precompiles);
-    let (tx, charges) = vm.charged(env, tx);
+    let (tx, charges) = vm.charged_at(env, block, index);
     let result = evm.inspect_charged(tx.clone(), charges);
     let (mut db, inspector) = evm.into_parts();
     let result = match result {

@@ -45,6 +45,8 @@ pub use call::{
     revert_reason,
 };
 pub use deprecated::*;
+#[doc(hidden)]
+pub use inspect::series;
 pub use inspect::{
     BadTracer, FlatTrace, HeldTrace, InspectOptions, Inspected, InspectedBlock, SlotKeys,
     StateBefore, TraceError, TraceMemory, TracedTransaction, TracerOutput, inspect_block,

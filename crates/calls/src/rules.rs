@@ -11,7 +11,10 @@ use revm::{
     database_interface::EmptyDB,
     handler::validation::{validate_initial_tx_gas_with_gas_params, validate_tx_env},
 };
-use warpline_engine::{Ethereum, ethereum::env_of_header};
+use warpline_engine::{
+    Ethereum,
+    ethereum::{env_of_header, rules_of},
+};
 use warpline_primitives::Transaction;
 
 use crate::CallRule;
@@ -55,6 +58,7 @@ impl TransactionRules {
             is_self_transfer: tx.kind.to() == Some(&tx.caller),
         });
         validate_tx_env(context, cfg.spec)
+            .and_then(|()| rules_of(&self.env, false).check_total_gas(tx.gas_limit))
             .and_then(|()| {
                 validate_initial_tx_gas_with_gas_params(
                     &tx,

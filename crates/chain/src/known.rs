@@ -40,6 +40,7 @@ pub enum NotBuiltIn {
     /// The chain has rules of its own.
     #[error(
         "chain {id} is {name}, whose rules differ from Ethereum's: Warpline cannot execute its blocks. \
+         `warpline report --rpc URL` estimates their saving from traces. \
          `warpline dev --fork-url` and `warpline analyze contract` work with its state and its contracts"
     )]
     OtherRules {

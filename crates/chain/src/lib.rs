@@ -36,6 +36,7 @@
 //! # Ok::<(), warpline_chain::HeaderError>(())
 //! ```
 
+mod age;
 mod blob;
 mod block_signature;
 mod body;
@@ -63,6 +64,7 @@ mod spec;
 mod system_contracts;
 mod transaction;
 
+pub use age::{ForkTimeError, OldRules};
 pub use alloy_eips::{
     eip2124::{ForkHash, ForkId},
     eip7840::BlobParams,

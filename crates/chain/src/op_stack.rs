@@ -37,6 +37,8 @@ pub enum OpFork {
     Azul,
     /// The EVM of Osaka, and a lower limit for the BN254 pairing.
     Karst,
+    /// A last transaction with gas refunds, and lower limits for the BLS precompiles.
+    Lagoon,
 }
 
 impl OpFork {
@@ -52,6 +54,7 @@ impl OpFork {
         Self::Jovian,
         Self::Azul,
         Self::Karst,
+        Self::Lagoon,
     ];
 
     /// The name, such as `Holocene`.
@@ -67,6 +70,7 @@ impl OpFork {
             Self::Jovian => "Jovian",
             Self::Azul => "Azul",
             Self::Karst => "Karst",
+            Self::Lagoon => "Lagoon",
         }
     }
 
@@ -79,7 +83,7 @@ impl OpFork {
                 EthereumHardfork::Cancun
             }
             Self::Isthmus | Self::Jovian => EthereumHardfork::Prague,
-            Self::Azul | Self::Karst => EthereumHardfork::Osaka,
+            Self::Azul | Self::Karst | Self::Lagoon => EthereumHardfork::Osaka,
         }
     }
 }
@@ -104,6 +108,8 @@ pub struct OpSchedule {
     pub canyon_denominator: NonZeroU32,
     /// Whether contracts may be larger than on Ethereum (EIP-170, EIP-3860).
     pub has_large_contracts: bool,
+    /// The start and the field of the first fork in the chain's file that this program lacks.
+    pub(crate) unknown_fork: Option<(u64, String)>,
 }
 
 impl OpSchedule {
@@ -127,7 +133,14 @@ impl OpSchedule {
         let [elasticity, denominator, canyon_denominator] =
             [6, 50, 250].map(|number| NonZeroU32::new(number).unwrap_or(NonZeroU32::MIN));
         let forks = forks.into_iter().filter(|(fork, _)| *fork > OpFork::Regolith).collect();
-        Self { forks, elasticity, denominator, canyon_denominator, has_large_contracts: false }
+        Self {
+            forks,
+            elasticity,
+            denominator,
+            canyon_denominator,
+            has_large_contracts: false,
+            unknown_fork: None,
+        }
     }
 
     /// The first time at which the rules of `fork` apply, because it or a later fork starts.

@@ -44,6 +44,8 @@ pub(crate) enum Command {
     Bench(bench::BenchArgs),
     /// Write an HTML report on the speed-up of blocks, their conflicts and their critical path.
     Report(report::ReportArgs),
+    /// Find the variables and source lines that serialise the contracts of a Foundry or Hardhat project.
+    Profile(profile::ProfileArgs),
     /// Trace the transactions of blocks with Geth's tracers, as `debug_traceBlock` does.
     Trace(trace::TraceArgs),
     /// Run an execution client: JSON-RPC, the Engine API, and a sequencer with a mempool.

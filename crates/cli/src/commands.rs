@@ -1,6 +1,6 @@
 //! One module for each subcommand, with its arguments, its examples and its `run`. `cli` lists them.
 //!
-//! A command imports from `shared`, and not from `cli` or other commands. Only `replay --report` runs `report`.
+//! A command imports from `shared`, and not from `cli` or other commands. Only `replay --report` runs `report`, and `profile` runs `dev`.
 //! `load`, `peg` and `till` are crates: `crates/load`, `payments/peg-command` and `payments/command`.
 //! The module `peg` adds the demo, which needs the last two. `replay` wraps `crates/replay-command`.
 
@@ -21,6 +21,7 @@ pub(crate) mod init;
 pub(crate) mod node;
 #[cfg(feature = "peg")]
 pub(crate) mod peg;
+pub(crate) mod profile;
 pub(crate) mod replay;
 pub(crate) mod report;
 #[cfg(feature = "survey")]

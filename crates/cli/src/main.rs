@@ -36,6 +36,7 @@ fn run(command: Command) -> anyhow::Result<u8> {
         Command::Conformance(args) => conformance::run(&args),
         Command::Bench(args) => bench::run(&args),
         Command::Report(args) => report::run(&args),
+        Command::Profile(args) => guarded(|| profile::run(&args)),
         Command::Trace(args) => trace::run(&args),
         Command::Node(args) => guarded(|| node::run(&args)),
         Command::Dev(args) => guarded(|| dev::run(&args)),

@@ -206,7 +206,7 @@ pub(crate) fn note_gas<V: BlockVm, S: StateSource>(
     let mut evm = vm.factory().create_evm_with_inspector(db, env.clone(), meter);
     for ((index, tx), trace) in block.transactions.iter().enumerate().zip(traces) {
         position.begin(tx.gas_limit());
-        let executed = match evm.transact_raw(vm.tx_env(tx)) {
+        let executed = match evm.transact_raw(vm.in_block(vm.tx_env(tx), block, index)) {
             Ok(executed) => executed,
             Err(error) => {
                 return Err(match evm.db_mut().take_failure() {

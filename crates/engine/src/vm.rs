@@ -165,6 +165,17 @@ pub trait BlockVm: Clone + std::fmt::Debug + Send + Sync + 'static {
     /// The transaction in the EVM's form.
     fn tx_env(&self, tx: &Recovered<Self::Transaction>) -> <Self::Factory as EvmFactory>::Tx;
 
+    /// Adds what `block` says about its transaction at `index`, such as a [rebate](Charges::rebate), to the result of
+    /// [`tx_env`](Self::tx_env). The default adds nothing.
+    fn in_block(
+        &self,
+        tx: <Self::Factory as EvmFactory>::Tx,
+        _block: &RecoveredBlock<Self::Transaction>,
+        _index: usize,
+    ) -> <Self::Factory as EvmFactory>::Tx {
+        tx
+    }
+
     /// Executes a transaction without committing it.
     ///
     /// The default credits every fee at once. That is correct for any chain, but makes each

@@ -1,6 +1,9 @@
 //! Describes calls, events, errors and slots with the names from a project's artefacts.
 
 mod artefact;
+mod code;
+mod lines;
+mod syntax;
 mod table;
 
 use std::{
@@ -15,8 +18,12 @@ use warpline_analysis::{
     layout::{Layout, Preimages},
 };
 use warpline_limits::{FileLimit, without_bom};
+use warpline_savings::SourceLine;
 
-use artefact::{Artefact, Code};
+use artefact::Artefact;
+#[doc(hidden)]
+pub use code::{Code, CodeError};
+use lines::SourceMap;
 use table::Table;
 
 /// Folders below this depth are not read.
@@ -42,6 +49,9 @@ struct Contract {
     code: Code,
     table: Table,
     layout: Layout,
+    source_map: Option<SourceMap>,
+    /// Whether only `build-info` has it, beside the artefacts of a later build.
+    is_stale: bool,
 }
 
 impl Default for Abis {
@@ -69,10 +79,14 @@ impl Abis {
         if !path.is_dir() {
             return self.add_json(&name(path), &without_bom(FileLimit::CONTRACT.read(path)?));
         }
+        let (first, mut own) = (self.contracts.len(), None);
         for path in json_files(path)? {
+            own = own.or(is_build_info(&path).then_some(self.contracts.len()));
             match FileLimit::CONTRACT.read(&path) {
                 // A folder may hold JSON files of any other kind.
-                Ok(json) => drop(self.add_json(&name(&path), &without_bom(json))),
+                Ok(json) => {
+                    drop(self.add(&name(&path), &without_bom(json), input_of(&path).as_deref()))
+                }
                 Err(error)
                     if error.kind() == io::ErrorKind::FileTooLarge && !is_build_info(&path) =>
                 {
@@ -82,6 +96,9 @@ impl Abis {
                 Err(error) => self.warn(format!("{} is skipped: {error}", path.display())),
             }
         }
+        if let Some(end) = own.filter(|end| *end > first) {
+            self.contracts[end..].iter_mut().for_each(|it| it.is_stale = true);
+        }
         Ok(())
     }
 
@@ -90,7 +107,11 @@ impl Abis {
     /// # Errors
     /// Fails if `json` is not a JSON object.
     pub fn add_json(&mut self, name: &str, json: &[u8]) -> io::Result<()> {
-        for Artefact { name, abi, code, layout } in artefact::read(name, json)? {
+        self.add(name, json, None)
+    }
+
+    fn add(&mut self, name: &str, json: &[u8], input: Option<&[u8]>) -> io::Result<()> {
+        for Artefact { name, abi, code, layout, source_map } in artefact::read(name, json, input)? {
             let layout = layout.unwrap_or_else(|error| {
                 self.warn(format!("the variables of {name} have no names: {error}"));
                 Layout::default()
@@ -98,7 +119,14 @@ impl Abis {
             if !code.bytes.is_empty() {
                 let mut table = Table::default();
                 table.add(abi.clone());
-                self.add_contract(Contract { name, code, table, layout });
+                self.add_contract(Contract {
+                    name,
+                    code,
+                    table,
+                    layout,
+                    source_map,
+                    is_stale: false,
+                });
             }
             self.project.add(abi);
         }
@@ -109,8 +137,12 @@ impl Abis {
     fn add_contract(&mut self, new: Contract) {
         let is_same = |it: &&mut Contract| it.name == new.name && it.code.bytes == new.code.bytes;
         match self.contracts.iter_mut().find(is_same) {
-            Some(known) if known.layout.is_empty() => *known = new,
-            Some(_) => {}
+            Some(known) => {
+                known.source_map = new.source_map.or(known.source_map.take());
+                if !new.layout.is_empty() {
+                    known.layout = new.layout;
+                }
+            }
             None => self.contracts.push(new),
         }
     }
@@ -133,6 +165,32 @@ impl Abis {
     /// The name and the code of each contract from artefacts.
     pub fn codes(&self) -> impl Iterator<Item = (&str, &[u8])> {
         self.contracts.iter().map(|contract| (&*contract.name, &*contract.code.bytes))
+    }
+
+    /// As [`codes`](Self::codes), with the gaps of each code, and without earlier builds.
+    #[doc(hidden)]
+    pub fn undeployed(&self) -> impl Iterator<Item = (&str, &Code)> {
+        self.contracts
+            .iter()
+            .filter(|it| !it.is_stale)
+            .map(|contract| (&*contract.name, &contract.code))
+    }
+
+    /// As [`SourceMap::stack`]; `None` if no artefact has a source map for `code`.
+    pub(crate) fn lines(&self, code: &[u8], jumps: &[u32], pc: u32) -> Option<Vec<SourceLine>> {
+        let mut matching = self.contracts.iter().filter(|contract| contract.code.matches(code));
+        Some(matching.find_map(|contract| contract.source_map.as_ref())?.stack(code, jumps, pc))
+    }
+
+    pub(crate) fn has_source_map(&self, code: &[u8]) -> bool {
+        self.contracts.iter().any(|it| it.source_map.is_some() && it.code.matches(code))
+    }
+
+    /// The name of an account that runs `codes`. A proxy has the name of its implementation.
+    #[doc(hidden)]
+    pub fn account(&self, codes: &[Bytes]) -> Option<&str> {
+        let names = || codes.iter().filter_map(|code| self.contract(code));
+        names().find(|name| !name.contains("Proxy")).or_else(|| names().next())
     }
 
     /// The signatures of all functions.
@@ -204,8 +262,8 @@ impl Abis {
     }
 }
 
-/// The JSON files below a folder, in an order that is the same on every machine. Those of
-/// `build-info` come last, because they also have the contracts of earlier builds.
+/// The JSON files below a folder, by name. Those of `build-info` come last and by age, because they also
+/// have the contracts of earlier builds.
 fn json_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
     let (mut files, mut folders) = (Vec::new(), vec![(folder.to_owned(), 0)]);
     while let Some((folder, depth)) = folders.pop() {
@@ -218,8 +276,16 @@ fn json_files(folder: &Path) -> io::Result<Vec<PathBuf>> {
             }
         }
     }
-    files.sort_by_cached_key(|path| (is_build_info(path), path.clone()));
+    // Without a metadata hash, an earlier build can have the same code at other lines.
+    let built_at = |path: &Path| path.metadata().and_then(|it| it.modified()).ok();
+    files.sort_by_cached_key(|path| (is_build_info(path).then(|| built_at(path)), path.clone()));
     Ok(files)
+}
+
+/// The content of `NAME.json` for `NAME.output.json`. Hardhat 3 splits `build-info` in this way.
+fn input_of(output: &Path) -> Option<Vec<u8>> {
+    let name = output.to_str()?.strip_suffix(".output.json").filter(|_| is_build_info(output))?;
+    FileLimit::CONTRACT.read(format!("{name}.json")).ok()
 }
 
 /// Whether a file has the compiler's input and output for a whole project.

@@ -17,6 +17,8 @@ mod health;
 mod import;
 pub mod metrics;
 pub mod peg;
+#[doc(hidden)]
+pub mod profile;
 mod rollup;
 pub mod rpc;
 mod sequencer;

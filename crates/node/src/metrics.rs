@@ -150,11 +150,29 @@ impl MetricsServer {
         database: Database,
         health: Health,
     ) -> io::Result<Self> {
+        let ready = move || match health.condition() {
+            Condition::Ready => {
+                Ok(database.view().map_err(|error| error.to_string())?.head().header.number)
+            }
+            Condition::NotReady(reason) | Condition::Retired(reason) | Condition::Unfit(reason) => {
+                Err(reason)
+            }
+        };
+        Self::start_with(address, recorder, Arc::new(ready)).await
+    }
+
+    /// As [`start`](Self::start), for a process without a database.
+    #[doc(hidden)]
+    pub async fn start_with(
+        address: SocketAddr,
+        recorder: PrometheusHandle,
+        ready: Ready,
+    ) -> io::Result<Self> {
         let listener = TcpListener::bind(address).await?;
         let address = listener.local_addr()?;
         let (stopped, stop) = stop_channel();
         tracing::info!(%address, "serving metrics");
-        tokio::spawn(accept(listener, Pages { recorder, database, health }, stopped));
+        tokio::spawn(accept(listener, Pages { recorder, ready }, stopped));
         Ok(Self { stop, address })
     }
 
@@ -198,12 +216,14 @@ async fn accept(listener: TcpListener, pages: Pages, stopped: StopHandle) {
     }
 }
 
+/// Returns the number of the newest block, or why the process is not ready.
+type Ready = Arc<dyn Fn() -> Result<u64, String> + Send + Sync>;
+
 /// The pages of the server.
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 struct Pages {
     recorder: PrometheusHandle,
-    database: Database,
-    health: Health,
+    ready: Ready,
 }
 
 impl Pages {
@@ -220,27 +240,15 @@ impl Pages {
         response
     }
 
-    /// Returns the number of the newest block in the database, or why clients should not use the node.
-    fn ready(&self) -> Result<u64, String> {
-        match self.health.condition() {
-            Condition::Ready => {}
-            Condition::NotReady(reason) | Condition::Retired(reason) | Condition::Unfit(reason) => {
-                return Err(reason);
-            }
-        }
-        let view = self.database.view().map_err(|error| error.to_string())?;
-        Ok(view.head().header.number)
-    }
-
     fn page(&self, path: &str) -> (StatusCode, String) {
         match path {
             "/metrics" => {
-                gauge!(READY).set(u8::from(self.ready().is_ok()));
+                gauge!(READY).set(u8::from((self.ready)().is_ok()));
                 self.recorder.run_upkeep();
                 (StatusCode::OK, self.recorder.render())
             }
             "/health" => (StatusCode::OK, "ok\n".to_owned()),
-            "/ready" => match self.ready() {
+            "/ready" => match (self.ready)() {
                 Ok(head) => (StatusCode::OK, format!("ready: head {head}\n")),
                 Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
             },

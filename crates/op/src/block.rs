@@ -43,7 +43,7 @@ pub fn senders_of(transactions: &[Recovered<OpTxEnvelope>]) -> Senders {
     let mut recovered = senders_of_signed(&signed, SignatureRange::LowerHalf).into_iter();
     let sender = |tx: &Recovered<OpTxEnvelope>| match tx.inner() {
         OpTxEnvelope::Deposit(deposit) => Some(Ok(deposit.from)),
-        OpTxEnvelope::PostExec(_) => None,
+        OpTxEnvelope::PostExec(refunds) => Some(Ok(refunds.signer_address())),
         _ => recovered.next(),
     };
     transactions

@@ -25,6 +25,8 @@ pub struct OpTx {
     kind: Kind,
     /// Whether the transaction may change the prices in `L1Block` although it is signed.
     pub(crate) may_set_prices: bool,
+    /// The gas that the block refunds, since Lagoon.
+    pub(crate) refund: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -33,8 +35,8 @@ enum Kind {
     Deposit { mint: U256, is_system: bool },
     /// A signed transaction, in the encoding of EIP-2718.
     Signed(Bytes),
-    /// A type of a later fork.
-    Unknown,
+    /// The list of a block's refunds. It halts at once, without gas and without an effect.
+    Refunds,
 }
 
 impl FromRecoveredTx<OpTxEnvelope> for OpTx {
@@ -43,6 +45,7 @@ impl FromRecoveredTx<OpTxEnvelope> for OpTx {
             base,
             kind: Kind::Signed(tx.encoded_2718().into()),
             may_set_prices: false,
+            refund: 0,
         };
         let unsigned = |kind| {
             let base = TxEnv {
@@ -55,7 +58,7 @@ impl FromRecoveredTx<OpTxEnvelope> for OpTx {
                 chain_id: None,
                 ..TxEnv::default()
             };
-            Self { base, kind, may_set_prices: false }
+            Self { base, kind, may_set_prices: false, refund: 0 }
         };
         match tx {
             OpTxEnvelope::Legacy(tx) => signed(TxEnv::from_recovered_tx(tx.tx(), sender)),
@@ -66,7 +69,7 @@ impl FromRecoveredTx<OpTxEnvelope> for OpTx {
                 mint: U256::from(tx.mint),
                 is_system: tx.is_system_transaction,
             }),
-            OpTxEnvelope::PostExec(_) => unsigned(Kind::Unknown),
+            OpTxEnvelope::PostExec(_) => unsigned(Kind::Refunds),
         }
     }
 }
@@ -80,9 +83,9 @@ impl IntoTxEnv<Self> for OpTx {
 impl OpTx {
     /// The transaction for Ethereum's EVM, and the steps around it in a block of `fork`.
     pub(crate) fn split(self, fork: OpFork) -> (TxEnv, OpCharges) {
-        let Self { base, kind, may_set_prices } = self;
+        let Self { base, kind, may_set_prices, refund } = self;
         let (l1_fee, operator) = Default::default();
-        (base, OpCharges { fork, kind, may_set_prices, l1_fee, operator })
+        (base, OpCharges { fork, kind, may_set_prices, refund, l1_fee, operator })
     }
 }
 
@@ -92,6 +95,7 @@ pub struct OpCharges {
     fork: OpFork,
     kind: Kind,
     may_set_prices: bool,
+    refund: u64,
     /// The last two are known after [`Charges::before`].
     l1_fee: U256,
     operator: OperatorPrice,
@@ -102,15 +106,17 @@ impl Charges for OpCharges {
         !matches!(self.kind, Kind::Signed(_))
     }
 
+    fn rebate(&self) -> u64 {
+        self.refund
+    }
+
     fn before<DB: Database>(
         &mut self,
         context: &mut EthEvmContext<DB>,
     ) -> Result<U256, EVMError<DB::Error>> {
         let (tx, journal) = (&context.tx, &mut context.journaled_state);
         match &self.kind {
-            Kind::Unknown => {
-                Err(InvalidTransaction::from("the type belongs to no known fork").into())
-            }
+            Kind::Refunds => Err(InvalidTransaction::from("a list of refunds runs no code").into()),
             Kind::Deposit { is_system: true, .. } => {
                 Err(InvalidTransaction::from("system deposits ended with Regolith").into())
             }
@@ -174,7 +180,11 @@ impl Charges for OpCharges {
         context: &mut EthEvmContext<DB>,
         error: InvalidTransaction,
     ) -> Result<HaltReason, EVMError<DB::Error>> {
-        let Kind::Deposit { mint, .. } = self.kind else { return Err(error.into()) };
+        let mint = match self.kind {
+            Kind::Deposit { mint, .. } => mint,
+            Kind::Refunds if self.fork >= OpFork::Lagoon => return Ok(HaltReason::NotActivated),
+            Kind::Refunds | Kind::Signed(_) => return Err(error.into()),
+        };
         let mut sender = context.journaled_state.load_account_mut(context.tx.caller)?;
         sender.bump_nonce();
         sender.incr_balance(mint);

@@ -2,13 +2,14 @@
 
 use alloy_consensus::{EMPTY_ROOT_HASH, Header, Transaction as _};
 use alloy_eips::{Encodable2718 as _, eip1559::BaseFeeParams};
+use alloy_primitives::B256;
 use op_alloy_consensus::{decode_holocene_extra_data, decode_jovian_extra_data};
 use op_alloy_flz::tx_estimated_size_fjord_bytes;
 use warpline_chain::{BodyError, ChainSpec, HeaderError, OpFork, OpSchedule};
 use warpline_replay::{Proof, verify_results};
 use warpline_trie::{StateTrie, list_root};
 
-use crate::{OpBlock, OpError, OpInput, OpOutput};
+use crate::{OpBlock, OpError, OpInput, OpOutput, refunds};
 
 /// The place of `daFootprintGasScalar` in the input of a block's first deposit.
 const FOOTPRINT_SCALAR: std::ops::Range<usize> = 176..178;
@@ -54,19 +55,34 @@ pub fn verify(input: &OpInput, output: &OpOutput) -> Result<Proof, OpError> {
 }
 
 /// Compares the header's withdrawals root with the storage of the message passer in `after`, the state after the
-/// block. [`verify`] calls this. The rule applies since Isthmus, and only if the witness contains that account.
+/// block. [`verify`] calls this. The rule applies since Isthmus. If the witness lacks that account, the block
+/// has not changed it, and must repeat its parent's root.
 ///
 /// # Errors
 /// If the roots differ.
 pub fn check_withdrawals_root(input: &OpInput, after: &StateTrie) -> Result<(), OpError> {
     let header = &input.block.header;
     let is_storage_root = schedule_of(&input.chain)?.fork_at(header.timestamp) >= OpFork::Isthmus;
-    let (expected, found) =
-        (header.withdrawals_root, after.storage_root(OpSchedule::MESSAGE_PASSER).ok());
+    let (expected, found) = (header.withdrawals_root, passer_root(input, after));
     if is_storage_root && found.is_some() && found != expected {
         return Err(BodyError::WithdrawalsRoot { expected, found }.into());
     }
     Ok(())
+}
+
+/// Whether [`verify`] can check the withdrawals root, if it reaches the state root.
+pub fn knows_withdrawals_root(input: &OpInput) -> bool {
+    !has_passer_root(&input.chain, &input.block.header)
+        || input.parent.trie().is_some_and(|it| passer_root(input, it).is_some())
+}
+
+fn has_passer_root(chain: &ChainSpec, header: &Header) -> bool {
+    chain.op_stack().is_some_and(|it| it.fork_at(header.timestamp) >= OpFork::Isthmus)
+}
+
+fn passer_root(input: &OpInput, state: &StateTrie) -> Option<B256> {
+    let parent = input.parent_header.as_ref().filter(|it| has_passer_root(&input.chain, it));
+    state.storage_root(OpSchedule::MESSAGE_PASSER).ok().or_else(|| parent?.withdrawals_root)
 }
 
 /// The estimated size of the block's transactions on L1, in gas. Since Jovian, the header has it as its blob gas.
@@ -75,7 +91,10 @@ pub fn check_withdrawals_root(input: &OpInput, after: &StateTrie) -> Result<(), 
 pub fn da_footprint(block: &OpBlock) -> u64 {
     let scalar = block.transactions.first().and_then(|first| first.input().get(FOOTPRINT_SCALAR));
     let scalar = scalar.and_then(|bytes| bytes.try_into().ok()).map_or(0, u16::from_be_bytes);
-    let signed = block.transactions.iter().filter(|tx| scalar > 0 && !tx.is_deposit());
+    let signed = block
+        .transactions
+        .iter()
+        .filter(|tx| scalar > 0 && !tx.is_deposit() && refunds::payload_of(tx).is_none());
     let bytes: u64 = signed.map(|tx| tx_estimated_size_fjord_bytes(&tx.encoded_2718())).sum();
     bytes.saturating_mul(scalar.into())
 }

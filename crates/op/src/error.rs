@@ -65,26 +65,25 @@ pub enum OpError {
         found: u64,
     },
     /// The output does not match the header.
-    #[error("{error}{}", advice(*fork))]
+    #[error("{error}")]
     Output {
         /// The fork of the block.
         fork: OpFork,
         /// The first difference.
         error: VerifyError,
     },
+    /// The transaction with Lagoon's refunds is invalid.
+    #[error("the refunds in transaction {index} {rule}")]
+    Refunds {
+        /// The index of the transaction.
+        index: usize,
+        /// The broken rule.
+        rule: &'static str,
+    },
 }
 
 impl From<OpError> for InvalidBlock {
     fn from(error: OpError) -> Self {
         Self::System(BlockValidationError::other(error).into())
-    }
-}
-
-const fn advice(fork: OpFork) -> &'static str {
-    match fork {
-        OpFork::Azul => {
-            ". Warpline lacks the rules that Base added after Azul, such as its B20 tokens"
-        }
-        _ => "",
     }
 }

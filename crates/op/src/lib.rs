@@ -1,4 +1,4 @@
-//! Executes the blocks of OP Stack rollups on all cores, from Regolith to Karst.
+//! Executes the blocks of OP Stack rollups on all cores, from Regolith to Lagoon.
 //!
 //! [`OpStack`] is the virtual machine for an [`Engine`](warpline_engine::Engine). [`input_of`] prepares a block from a
 //! file or a node, [`check`] applies the rules that need no execution, and [`verify`] compares the output with the
@@ -32,10 +32,13 @@ mod error;
 mod evm;
 mod precompiles;
 mod prices;
+mod refunds;
 mod vm;
 
 pub use block::{OpBlock, OpInput, OpOutput, decode_block, input_of, senders_of};
 pub use charges::{OpCharges, OpTx};
+#[doc(hidden)]
+pub use check::knows_withdrawals_root;
 pub use check::{base_fee_after, check, check_withdrawals_root, da_footprint, verify};
 pub use error::OpError;
 pub use evm::{OpEvm, OpEvmFactory};

@@ -51,10 +51,8 @@ pub fn factory_of(fork: OpFork) -> DeferringEvmFactory {
         OpFork::Isthmus => factory!(Precompiles::prague(), granite().into_iter().chain(isthmus())),
         OpFork::Jovian => factory!(Precompiles::prague(), granite().into_iter().chain(jovian())),
         OpFork::Azul => factory!(Precompiles::osaka(), jovian()),
-        _ => factory!(
-            Precompiles::osaka(),
-            jovian().into_iter().chain([limited!(bn254::pair::ISTANBUL, 57_600)])
-        ),
+        OpFork::Karst => factory!(Precompiles::osaka(), jovian().into_iter().chain([karst()])),
+        _ => factory!(Precompiles::osaka(), lagoon()),
     }
 }
 
@@ -76,5 +74,18 @@ fn jovian() -> [Precompile; 4] {
         limited!(g1_msm::PRECOMPILE, 288_960),
         limited!(g2_msm::PRECOMPILE, 278_784),
         limited!(pairing::PRECOMPILE, 156_672),
+    ]
+}
+
+fn karst() -> Precompile {
+    limited!(bn254::pair::ISTANBUL, 57_600)
+}
+
+fn lagoon() -> [Precompile; 4] {
+    [
+        karst(),
+        limited!(g1_msm::PRECOMPILE, 130_720),
+        limited!(g2_msm::PRECOMPILE, 130_752),
+        limited!(pairing::PRECOMPILE, 130_560),
     ]
 }

@@ -28,6 +28,7 @@ use warpline_primitives::{SenderSource, StateSource};
 
 use crate::{
     OpBlock, OpCharges, OpError, OpEvm, OpEvmFactory, OpOutput, OpTx, precompiles::factory_of,
+    refunds,
 };
 
 /// The code of [`OpSchedule::CREATE2_DEPLOYER`], from the specification's page on preinstalls.
@@ -102,6 +103,11 @@ impl BlockVm for OpStack {
         tx
     }
 
+    fn in_block(&self, mut tx: OpTx, block: &OpBlock, index: usize) -> OpTx {
+        tx.refund = refunds::of(block, index);
+        tx
+    }
+
     fn transact<DB: Database>(
         &self,
         evm: &mut OpEvm<DB>,
@@ -126,7 +132,7 @@ impl BlockVm for OpStack {
 
     fn receipt(&self, tx: &Recovered<OpTxEnvelope>, result: ExecutionResult) -> OpReceiptEnvelope {
         let receipt = Receipt {
-            status: result.is_success().into(),
+            status: (result.is_success() || refunds::payload_of(tx).is_some()).into(),
             cumulative_gas_used: 0,
             logs: result.into_logs(),
         };
@@ -193,6 +199,7 @@ impl BlockVm for OpStack {
         {
             return Err(BlockValidationError::other(OpError::LateDeposit { index }).into());
         }
+        refunds::check(block, evm.fork).map_err(BlockValidationError::other)?;
         ethereum::pre_block(&*self.spec, &mut evm.base, block)?;
         let earlier =
             self.factory.schedule.fork_at(block.header.timestamp.saturating_sub(BLOCK_SECONDS));
@@ -206,9 +213,10 @@ impl BlockVm for OpStack {
     fn post_block<DB: BlockDb>(
         &self,
         _: &mut OpEvm<DB>,
-        _: &OpBlock,
-        _: &[OpReceiptEnvelope],
+        block: &OpBlock,
+        receipts: &[OpReceiptEnvelope],
     ) -> Result<Requests, BlockExecutionError> {
+        refunds::check_gas(block, receipts).map_err(BlockValidationError::other)?;
         Ok(Requests::default())
     }
 }
@@ -228,6 +236,11 @@ impl ChargedVm for OpStack {
 
     fn charged(&self, env: &EvmEnv, tx: &Recovered<OpTxEnvelope>) -> (TxEnv, OpCharges) {
         self.tx_env(tx).split(self.factory.fork_of(env))
+    }
+
+    fn charged_at(&self, env: &EvmEnv, block: &OpBlock, index: usize) -> (TxEnv, OpCharges) {
+        let tx = self.tx_env(&block.transactions[index]);
+        self.in_block(tx, block, index).split(self.factory.fork_of(env))
     }
 }
 

@@ -8,7 +8,7 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
-use warpline_chain::{ChainConfig, ChainSpec, Genesis, GenesisWarning};
+use warpline_chain::{ChainConfig, ChainSpec, ForkTimeError, Genesis, GenesisWarning};
 use warpline_limits::FileLimit;
 
 /// The chain of the blocks.
@@ -21,6 +21,19 @@ pub struct ChainArgs {
     /// The same as `--chain FILE`.
     #[arg(long, value_name = "FILE", conflicts_with = "chain")]
     genesis: Option<PathBuf>,
+    /// Set the start of one fork of a built-in chain, in Unix seconds: `amsterdam=1800974423`, or `lagoon=never`.
+    #[arg(long, value_name = "FORK=SECONDS", requires = "chain", value_parser = fork_time)]
+    fork_time: Option<(String, Option<u64>)>,
+}
+
+fn fork_time(text: &str) -> Result<(String, Option<u64>), &'static str> {
+    let (fork, time) = text.split_once('=').ok_or("expected a fork, `=` and a time")?;
+    let seconds = time.trim().replace('_', "").parse::<u32>().map(|it| Some(it.into()));
+    let time = if time.trim().eq_ignore_ascii_case("never") { Ok(None) } else { seconds };
+    Ok((
+        fork.trim().to_owned(),
+        time.map_err(|_| "expected Unix seconds with at most ten digits, or `never`")?,
+    ))
 }
 
 /// A chain that the user has named.
@@ -41,8 +54,13 @@ impl ChainArgs {
         let Some(name) = self.chain.as_deref().or(self.genesis.as_deref()) else { return Ok(None) };
         let word = self.chain.as_deref().and_then(Path::to_str);
         if let Some(id) = word.and_then(ChainSpec::id_of_name) {
-            return Ok(Some(Named { name, config: ChainSpec::by_id(id)?.into(), genesis: None }));
+            let mut rules = ChainSpec::by_id(id)?;
+            if let Some((fork, time)) = &self.fork_time {
+                rules = rules.with_fork_time(fork, *time).context("--fork-time")?;
+            }
+            return Ok(Some(Named { name, config: rules.into(), genesis: None }));
         }
+        anyhow::ensure!(self.fork_time.is_none(), "--fork-time: {}", ForkTimeError::NotBuiltIn);
         read(name).map(Some).with_context(|| match word.filter(|_| !name.exists()) {
             Some(word) => {
                 let names = ChainSpec::built_in_names().collect::<Vec<_>>().join(", ");
@@ -50,6 +68,11 @@ impl ChainArgs {
             }
             None => format!("genesis file {}", name.display()),
         })
+    }
+
+    /// Whether the user has named a chain.
+    pub const fn is_named(&self) -> bool {
+        self.chain.is_some() || self.genesis.is_some()
     }
 
     /// What to check if a block fails under the rules of a file.

@@ -50,6 +50,11 @@ pub trait Family:
         Ok(())
     }
 
+    /// A part of the header that remains unchecked even with a verified state root.
+    fn unchecked(_input: &InputOf<Self>) -> Option<&'static str> {
+        None
+    }
+
     /// Executes with plain revm.
     fn reference<S: StateSource>(
         engine: &Engine<Self>,
@@ -128,6 +133,10 @@ impl Family for OpStack {
 
     fn verify_receipts(input: &OpInput, output: &OutputOf<Self>) -> Result<(), Failure> {
         Ok(verify_results(&input.block, &no_trie(), &input.chain, output).map(drop)?)
+    }
+
+    fn unchecked(input: &OpInput) -> Option<&'static str> {
+        (!warpline_op::knows_withdrawals_root(input)).then_some("withdrawals root")
     }
 
     fn verify_state(input: &OpInput, after: &StateTrie) -> Result<(), Failure> {
@@ -220,10 +229,16 @@ pub fn proven<V: Family>(
     engine: &Engine<V>,
     input: &InputOf<V>,
 ) -> Result<(OutputOf<V>, Proof), Failure> {
-    V::check(input)?;
-    let output = engine.execute_with(&input.block, &input.parent, Strategy::Sequential)?;
-    let proof = V::verify(engine, input, &output)?;
-    Ok((output, proof))
+    let prove = || -> Result<_, Failure> {
+        V::check(input)?;
+        let output = engine.execute_with(&input.block, &input.parent, Strategy::Sequential)?;
+        let proof = V::verify(engine, input, &output)?;
+        Ok((output, proof))
+    };
+    prove().map_err(|error| match input.chain.too_old_for(&input.block.header) {
+        Some(age) => age.explain(error).into(),
+        None => error,
+    })
 }
 
 /// The part of the header that proves a result of this level.

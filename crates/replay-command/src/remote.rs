@@ -10,8 +10,10 @@ pub mod cache;
 mod http;
 pub mod range;
 pub mod rotation;
+pub mod rules;
 pub mod sink;
 mod state;
+pub mod traces;
 
 use std::{
     ops::RangeInclusive,
@@ -25,23 +27,20 @@ use std::{
     time::Duration,
 };
 
-use alloy_primitives::B256;
 use anyhow::Context as _;
-use warpline_chain::{ChainConfig, ChainSpec};
 #[cfg(feature = "rpc")]
 pub use warpline_http::shown;
 use warpline_replay::{
     BlockHead, Capture, CapturedState, FetchError, IndexRow, JsonRpc, Origin, RemoteNode, Sample,
     StateFrom, chain_id_of,
 };
-use warpline_trie::StateTrie;
 
 use self::{
     args::{Link, NodeArgs},
     cache::{Cache, Cached},
     range::BlockRange,
 };
-use super::{block_chain::Named, family::AnyBlock};
+use super::family::AnyBlock;
 
 pub type Connection = Arc<dyn JsonRpc + Send + Sync>;
 
@@ -108,6 +107,13 @@ enum Numbers {
 }
 
 impl Numbers {
+    fn new(chain_id: u64, range: RangeInclusive<u64>, sample: Option<Sample>) -> Self {
+        match sample {
+            Some(sample) => Self::Some(sample.choose(chain_id, range).into()),
+            None => Self::All(range),
+        }
+    }
+
     fn count(&self) -> u64 {
         match self {
             Self::All(range) => (range.end() - range.start()).saturating_add(1),
@@ -181,7 +187,7 @@ pub struct Fetching {
 pub fn fetch(url: &str, request: Request<'_>, args: &NodeArgs) -> anyhow::Result<Fetching> {
     let (rpc, shown) = (connect(url, &args.link())?, shown(url));
     let id = chain_id_of(&rpc)?;
-    let (chain, genesis) = chain(id, args)?;
+    let chain = rules::of_node(&rpc, id, &args.chain)?;
     let (cache, uncached) = match Cache::open(args, id) {
         Ok(cache) => (cache, None),
         Err(error) => (Cache::none(), Some(error)),
@@ -192,15 +198,8 @@ pub fn fetch(url: &str, request: Request<'_>, args: &NodeArgs) -> anyhow::Result
     };
     let state_from = args.state_from();
     let node = RemoteNode::new(rpc, chain, state_from);
-    if let Some((expected, path)) = genesis {
-        check_genesis(&node, expected, path)?;
-    }
     let newest = node.latest().context("cannot get the newest block")?;
-    let range = request.range.resolve(newest)?;
-    let numbers = match request.sample {
-        Some(sample) => Numbers::Some(sample.choose(id, range).into()),
-        None => Numbers::All(range),
-    };
+    let numbers = Numbers::new(id, request.range.resolve(newest)?, request.sample);
     let stop = Arc::new(AtomicBool::new(false));
     let source = Arc::new(Source { node, cache, state_from, shown });
     let threads = u64::from(args.fetch_ahead).min(numbers.count());
@@ -321,7 +320,8 @@ impl<R: JsonRpc> Source<R> {
         let (capture, bytes, mut kept) = match cached {
             Some(cached) => cached,
             None => {
-                let (capture, remark) = state::capture(&self.node, &head, self.state_from)?;
+                let (capture, remark) = state::capture(&self.node, &head, self.state_from)
+                    .map_err(|error| self.with_age(&head, error))?;
                 note = remark.or(note);
                 let bytes = capture.encode()?;
                 (capture, bytes, None)
@@ -341,6 +341,16 @@ impl<R: JsonRpc> Source<R> {
         Ok(Fetched { row, input, bytes, is_witness, is_new, kept, unkept, note })
     }
 
+    /// Says so if a block may be unreadable because it has transactions of a newer fork.
+    fn with_age(&self, head: &BlockHead, error: anyhow::Error) -> anyhow::Error {
+        match (error.downcast_ref(), self.node.rules_for(head).too_old_for(&head.header)) {
+            (Some(FetchError::Block { .. } | FetchError::BlockJson { .. }), Some(age)) => {
+                anyhow::anyhow!(age.explain(&error))
+            }
+            _ => error,
+        }
+    }
+
     fn input(&self, head: &BlockHead, capture: Capture) -> anyhow::Result<AnyBlock> {
         let origin = Origin::file(PathBuf::from(&self.shown));
         Ok(AnyBlock::of(capture, origin.with_case(head.header.number.to_string()))?)
@@ -349,45 +359,4 @@ impl<R: JsonRpc> Source<R> {
 
 fn is_passing(error: &anyhow::Error) -> bool {
     error.downcast_ref::<FetchError>().is_some_and(FetchError::is_transient)
-}
-
-/// The hash of a genesis block, and the file that describes it.
-type FirstBlock<'a> = (B256, &'a Path);
-
-/// The chain with this id, and its first block if the chain comes from a genesis file.
-fn chain(id: u64, args: &NodeArgs) -> anyhow::Result<(ChainConfig, Option<FirstBlock<'_>>)> {
-    let Some(Named { name, config, genesis }) = args.chain.named()? else {
-        return Ok((ChainSpec::by_id(id)?.into(), None));
-    };
-    let found = config.chain_id();
-    anyhow::ensure!(
-        found == id,
-        "{} describes chain {found}, but the node serves chain {id}",
-        name.display()
-    );
-    let Some(genesis) = genesis else { return Ok((config, None)) };
-    let mut trie = StateTrie::default().applied(&genesis.changes())?;
-    Ok((config, Some((genesis.header(trie.root()).hash_slow(), name))))
-}
-
-/// Checks that the node has the genesis block of the file, because several chains may use the same
-/// id. The check passes if the node does not have block 0, for example because it deletes old
-/// blocks.
-fn check_genesis<R: JsonRpc>(
-    node: &RemoteNode<R>,
-    expected: B256,
-    path: &Path,
-) -> anyhow::Result<()> {
-    let found = match node.head(0) {
-        Ok(head) => head.hash,
-        Err(FetchError::NoBlock { .. } | FetchError::Refused { .. }) => return Ok(()),
-        Err(error) => return Err(error).context("cannot get block 0"),
-    };
-    anyhow::ensure!(
-        found == expected,
-        "{} gives block 0 the hash {expected}, but the node's block 0 is {found}: the file describes another chain \
-         with the same id, or was changed",
-        path.display()
-    );
-    Ok(())
 }

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use indicatif::ProgressBar;
 use warpline_engine::{Engine, Ethereum};
-use warpline_replay::{ChainTest, Verdict, run_chain_test};
+use warpline_replay::{ChainTest, ProofLevel, Verdict, run_chain_test};
 use warpline_terminal::{
     BAD, FAILURE, FAINT, GOOD, Printer, STRONG, Styled, Target, failed_case, megagas,
     print_unusable, speedup, spinner, status, time,
@@ -38,9 +38,9 @@ pub struct ReplayArgs {
     #[arg(value_name = "INPUT")]
     inputs: Vec<PathBuf>,
     #[command(flatten)]
-    remote: RemoteArgs,
+    pub remote: RemoteArgs,
     #[command(flatten)]
-    engine: EngineArgs,
+    pub engine: EngineArgs,
     #[command(flatten)]
     conditions: ConditionArgs,
     /// Measure each way of execution this often and show medians. With 1, no speed-up is shown: a
@@ -66,7 +66,7 @@ pub struct ReplayArgs {
     json: Option<PathBuf>,
     /// Stop at the first failure.
     #[arg(long)]
-    fail_fast: bool,
+    pub fail_fast: bool,
 }
 
 impl ReplayArgs {
@@ -303,6 +303,12 @@ impl<'a> Session<'a> {
         self.progress.set_message(input.origin.to_string());
         let engine = self.engine.with_vm(vm.clone());
         let mut row = execute::verified_row(&engine, input, self.args);
+        if let Some(age) = input.chain.too_old_for(&input.block.header)
+            && row.identical != Some(false)
+        {
+            row.error = row.error.map(|error| age.explain(error));
+        }
+        row.unchecked = V::unchecked(input).filter(|_| row.proof == Some(ProofLevel::StateRoot));
         if let Some(validator) = self.validator.as_ref().filter(|_| row.is_sound()) {
             match validator.measure(&engine, input, self.args.repeat) {
                 Ok(times) => row.whole = Some(times),
@@ -317,7 +323,9 @@ impl<'a> Session<'a> {
             (Some(error), _) => Styled(BAD, format!("{}: {error}", row.source)),
             (None, Some(level)) => {
                 let limit = if row.lacks_trie_nodes() { ", incomplete witness" } else { "" };
-                Styled(GOOD, format!("{}{limit}", level_name(level)))
+                let unchecked =
+                    row.unchecked.map(|it| format!(", but not the {it}")).unwrap_or_default();
+                Styled(GOOD, format!("{}{limit}{unchecked}", level_name(level)))
             }
             (None, None) => Styled(BAD, "no".to_owned()),
         };

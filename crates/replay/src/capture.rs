@@ -123,7 +123,9 @@ impl Capture {
     /// Whether the block is executed under the same rules as on `chain`. The name of the chain does
     /// not matter.
     pub fn has_rules_of(&self, chain: &ChainSpec) -> bool {
-        chain::Rules::of(&self.chain).equal_except_name(&chain::Rules::of(chain))
+        let time = self.header().map_or(u64::MAX, |it| it.timestamp);
+        let [own, other] = [&*self.chain, chain].map(|it| chain::Rules::of(it).until(time));
+        own.equal_except_name(&other)
     }
 
     /// Prepares the block for execution.

@@ -57,11 +57,20 @@ pub fn conflicts(
     timeline: &Timeline<'_>,
     cores: usize,
 ) -> Vec<Conflict> {
+    conflicts_by(&|tx| traces[tx].gas_used, timeline, cores)
+}
+
+/// As [`conflicts`], with the `gas` of each transaction.
+pub(crate) fn conflicts_by(
+    gas: &dyn Fn(usize) -> u64,
+    timeline: &Timeline<'_>,
+    cores: usize,
+) -> Vec<Conflict> {
     let dependencies = timeline.dependencies;
     let mut totals: BTreeMap<Cause, Waiting> = BTreeMap::new();
     for (tx, need) in dependencies.iter() {
         for cause in causes(need) {
-            totals.entry(cause).or_default().add(tx, need, &traces[tx], timeline.times[tx]);
+            totals.entry(cause).or_default().add(tx, need, gas(tx), timeline.times[tx]);
         }
     }
     let mut found: Vec<(Cause, Waiting)> = totals.into_iter().collect();
@@ -91,7 +100,7 @@ pub(crate) fn waiting_time(
 ) -> (Duration, Duration) {
     let mut waiting = Waiting::default();
     for (tx, need) in timeline.dependencies.iter().filter(|(_, need)| cause.explains(need)) {
-        waiting.add(tx, need, &traces[tx], timeline.times[tx]);
+        waiting.add(tx, need, traces[tx].gas_used, timeline.times[tx]);
     }
     (waiting.time, waiting.time_after_read)
 }
@@ -123,14 +132,14 @@ struct Waiting {
 impl Waiting {
     /// Adds a transaction. A transaction with several needs counts once, from its earliest
     /// conflicting read.
-    fn add(&mut self, tx: usize, need: &Need, trace: &TransactionTrace, time: Duration) {
-        let gas_after_read = trace.gas_used.saturating_sub(need.at.gas);
+    fn add(&mut self, tx: usize, need: &Need, gas: u64, time: Duration) {
+        let gas_after_read = gas.saturating_sub(need.at.gas);
         let time_after_read = time.saturating_sub(need.at.time);
         if self.last != tx + 1 {
             self.last = tx + 1;
             self.last_after_read = (0, Duration::ZERO);
             self.transactions += 1;
-            self.gas += trace.gas_used;
+            self.gas += gas;
             self.time += time;
         }
         let (last_gas, last_time) = self.last_after_read;

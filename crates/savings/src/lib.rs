@@ -10,15 +10,20 @@
 //! - [`simulate`] models the engine's scheduler.
 //! - [`conflicts`] computes how much faster the block would be without a given dependency.
 //! - [`MainCauses`] ranks the causes of a block's dependencies, with the same result in every run.
+//! - [`hot_sets`] finds the places that must change together to make a block faster.
 //! - [`timed_by_gas`] replaces times by gas, for results that are equal on every machine.
 
 mod analysis;
+mod bottleneck;
 mod conflicts;
 mod cost;
 mod dependencies;
 mod deprecated;
+#[doc(hidden)]
+pub mod estimate;
 mod fees;
 mod gas;
+mod hot;
 mod main_causes;
 mod names;
 mod record;
@@ -28,6 +33,8 @@ mod simulation;
 mod timeline;
 
 pub use analysis::{BlockAnalysis, CONFLICT_CORES, CORES, CoresAnalysis};
+#[doc(hidden)]
+pub use bottleneck::{Bottleneck, Bottlenecks, HotVariable, Remedy, SourceLine};
 pub use conflicts::{Cause, Conflict, conflicts};
 pub use cost::{BadPrice, CorePrice, core_seconds_per_gigagas};
 pub use dependencies::{BalanceRule, Dependencies, Need, Place};
@@ -35,6 +42,7 @@ pub use dependencies::{BalanceRule, Dependencies, Need, Place};
 pub use deprecated::{CORES_OF_CONFLICTS, Notion, speedup_at_worst, without};
 pub use fees::{FeePoint, Market, capacity, worst_case_speedup};
 pub use gas::timed_by_gas;
+pub use hot::{HotSet, hot_sets};
 pub use main_causes::MainCauses;
 pub use names::Names;
 pub use record::{BlockRecord, Measured, Sample, Variant, median_traces};

@@ -8,7 +8,7 @@ use revm::{
     Inspector,
     bytecode::opcode,
     interpreter::{
-        Interpreter,
+        CallInputs, CallOutcome, CreateInputs, CreateOutcome, Interpreter,
         interpreter_types::{InputsTr as _, Jumps as _},
     },
     state::EvmState,
@@ -16,7 +16,7 @@ use revm::{
 use warpline_engine::{ChargedVm, Engine, ExecutionError};
 use warpline_primitives::{RecoveredBlock, StateSource};
 
-use super::{InspectOptions, Inspected, inspect_all};
+use super::{InspectOptions, Inspected, inspect_all, sites::Sites};
 
 /// Longer hashed data is not recorded. A slot is the hash of a key and one word.
 const MAX_PREIMAGE: usize = 256;
@@ -36,6 +36,9 @@ pub struct SlotKeys {
     pub codes: BTreeMap<Address, Vec<Bytes>>,
     /// The changed slots, each with its value before and after.
     pub changes: BTreeMap<(Address, U256), [U256; 2]>,
+    /// Where one transaction makes its changes. Merged keys have none.
+    #[doc(hidden)]
+    pub sites: Sites,
 }
 
 /// Executes `block`, and returns the [`SlotKeys`] of each transaction.
@@ -56,7 +59,7 @@ impl SlotKeys {
     /// Combines the keys of consecutive transactions.
     pub fn merged(transactions: Vec<Self>) -> Self {
         let mut all = Self::default();
-        for Self { preimages, codes, changes } in transactions {
+        for Self { preimages, codes, changes, .. } in transactions {
             all.preimages.extend(preimages);
             for (address, codes) in codes {
                 codes.into_iter().for_each(|code| all.add_code(address, code));
@@ -125,11 +128,31 @@ impl<CTX> Inspector<CTX> for Recorder {
         // A constructor has no code address. Its result is taken from the final state.
         if interpreter.input.bytecode_address().is_some() {
             let code = interpreter.bytecode.original_bytes();
+            self.keys.sites.begin(code.clone());
             self.keys.add_code(interpreter.input.target_address(), code);
         }
     }
 
+    fn call(&mut self, _: &mut CTX, _: &mut CallInputs) -> Option<CallOutcome> {
+        self.keys.sites.enter();
+        None
+    }
+
+    fn call_end(&mut self, _: &mut CTX, _: &CallInputs, _: &mut CallOutcome) {
+        self.keys.sites.leave();
+    }
+
+    fn create(&mut self, _: &mut CTX, _: &mut CreateInputs) -> Option<CreateOutcome> {
+        self.keys.sites.enter();
+        None
+    }
+
+    fn create_end(&mut self, _: &mut CTX, _: &CreateInputs, _: &mut CreateOutcome) {
+        self.keys.sites.leave();
+    }
+
     fn step(&mut self, interpreter: &mut Interpreter, _: &mut CTX) {
+        self.keys.sites.step(interpreter);
         if interpreter.bytecode.opcode() != opcode::KECCAK256 || self.hashes.len() >= MAX_HASHES {
             return;
         }

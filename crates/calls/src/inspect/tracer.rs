@@ -29,7 +29,7 @@ type Said = Result<HeldTrace, NotSaid>;
 
 /// Why a tracer has no output.
 #[derive(Debug)]
-enum NotSaid {
+pub(super) enum NotSaid {
     /// A read failed. The database holds the error.
     ReadFailed,
     /// The trace is too large.
@@ -127,10 +127,10 @@ pub fn trace_transaction_of<V: ChargedVm, S: StateSource>(
     options: InspectOptions<'_>,
 ) -> Result<HeldTrace, TraceError<S::Error>> {
     Tracers::new(tracing)?;
-    let Some(tx) = block.transactions.get(index) else {
-        let transactions = block.transactions.len();
+    let transactions = block.transactions.len();
+    if index >= transactions {
         return Err(TraceError::NoSuchTransaction { index, transactions });
-    };
+    }
     let traced = on_source(source, |source| {
         let vm = engine.vm();
         let env = vm.env(block);
@@ -139,7 +139,7 @@ pub fn trace_transaction_of<V: ChargedVm, S: StateSource>(
         let precompiles = &precompiles_of(engine, block);
         let done = |inspected: Inspected<'_, '_, _>| finish((block, precompiles), inspected);
         let tracer = tracer(tracing, options.memory);
-        Ok(inspect(vm, db, &env, (index, tx), tracer, done)?)
+        Ok(inspect(vm, db, &env, (block, index), tracer, done)?)
     });
     known(index, traced?)
 }
@@ -217,13 +217,23 @@ fn trace_call_on<'d>(
     let tracer = tracer(tracing, options.memory);
     let (mut caller, tx) = Caller::over(engine, header, db, options, request, tracer)?;
     let result = caller.inspect(tx.clone())?;
+    trace_of(engine, &mut caller, (request, tx), &result)
+}
+
+/// The trace of the call that `caller` has just executed.
+pub(super) fn trace_of(
+    engine: &Engine,
+    caller: &mut Caller<'_, Counted>,
+    (request, tx): (&TransactionRequest, TxEnv),
+    result: &revm::context::result::ResultAndState,
+) -> Result<Said, CallError<SourceError>> {
     let block = &caller.block().clone();
     let precompiles = &MovablePrecompiles::new(engine.vm().factory(), caller.spec());
     let (db, tracer) = caller.parts();
     let tx_hash = unsigned_hash(&TxEnv { nonce: request.nonce.unwrap_or_default(), ..tx.clone() });
     let block_number = block.number.saturating_to();
     let place = FlatPlace { block_hash: None, block_number, tx_hash, tx_index: 0 };
-    let traced = Traced { place, tx: &tx, block, result: &result, precompiles };
+    let traced = Traced { place, tx: &tx, block, result, precompiles };
     let said = say(tracer, &traced, &mut StateBefore::new(db));
     let said = said.map(|trace| HeldTrace::new(trace, tracer.take()));
     match db.take_unfinished() {
@@ -241,7 +251,7 @@ fn precompiles_of<V: ChargedVm>(
 }
 
 /// The tracers that `tracing` names. Every caller has already checked that they exist.
-fn tracer(tracing: &GethDebugTracingOptions, memory: Option<&TraceMemory>) -> Counted {
+pub(super) fn tracer(tracing: &GethDebugTracingOptions, memory: Option<&TraceMemory>) -> Counted {
     let tracers = Tracers::new(tracing).unwrap_or_else(|_| Tracers::none());
     Counted::new(tracers, tracing, memory)
 }
@@ -275,7 +285,7 @@ fn say(
 }
 
 /// The output of a tracer whose reads did not fail.
-fn known<T, E>(index: usize, said: Result<T, NotSaid>) -> Result<T, TraceError<E>> {
+pub(super) fn known<T, E>(index: usize, said: Result<T, NotSaid>) -> Result<T, TraceError<E>> {
     said.map_err(|not_said| match not_said {
         NotSaid::ReadFailed => ExecutionError::from(EngineBug::ResultMissing { index }).into(),
         NotSaid::TooLarge => TraceError::TooLarge,

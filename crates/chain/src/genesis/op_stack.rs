@@ -74,7 +74,7 @@ impl ChainSpec {
                 _ => {}
             }
         }
-        // `read` has refused all unknown times.
+        // `read` has dealt with all times.
         let times: Vec<_> = config.names().filter(|name| name.ends_with(GENESIS.time)).collect();
         let mut warnings = warning::of_config(&config, &times);
         warnings.extend(
@@ -97,20 +97,39 @@ const fn field_of(fork: OpFork) -> &'static str {
         OpFork::Jovian => "jovianTime",
         OpFork::Azul => "azulTime",
         OpFork::Karst => "karstTime",
+        OpFork::Lagoon => "lagoonTime",
     }
 }
 
-/// The time of Azul in the object `base`, in which Base has its own forks.
-fn azul_of(config: &Object<'_>) -> Result<Option<u64>, GenesisError> {
-    let Some(forks) = config.object("base")? else { return Ok(None) };
-    if let Some(name) = forks.names().find(|name| *name != "azul") {
-        return Err(GenesisError::UnknownFork { path: forks.path(name) });
+/// Notes the forks in `object` that this program lacks. Only one after all known forks leaves earlier blocks usable, and is
+/// no misspelling.
+fn note_unknown(
+    schedule: &mut OpSchedule,
+    object: &Object<'_>,
+    is_unknown: impl Fn(&str) -> bool,
+) -> Result<(), GenesisError> {
+    let last = schedule.forks.values().max().copied().unwrap_or(0);
+    for name in object.names().filter(|name| is_unknown(name)) {
+        let time = object
+            .u64(name)
+            .ok()
+            .flatten()
+            .filter(|time| *time > last && schedule.fork_at(last) >= OpFork::Azul);
+        let time = time.ok_or_else(|| GenesisError::UnknownFork { path: object.path(name) })?;
+        schedule.unknown_fork = schedule
+            .unknown_fork
+            .take()
+            .into_iter()
+            .chain([(time, object.path(name).to_string())])
+            .min();
     }
-    forks.u64("azul")
+    Ok(())
 }
 
 fn read(config: &Object<'_>, dialect: &Dialect) -> Result<ChainSpec, GenesisError> {
-    let azul = azul_of(config)?;
+    // Base has its own forks in this object.
+    let base = config.object("base")?;
+    let azul = base.as_ref().map_or(Ok(None), |forks| forks.u64("azul"))?;
     let required =
         |name: &str| config.u64(name)?.ok_or_else(|| config.fail(name, FieldProblem::Missing));
     let chain_id = required(dialect.chain_id)?;
@@ -118,13 +137,10 @@ fn read(config: &Object<'_>, dialect: &Dialect) -> Result<ChainSpec, GenesisErro
     let own = OpFork::ALL.iter().map(|fork| fork.name()).chain(WITHOUT_EFFECT).map(field);
     let known: Vec<String> =
         own.chain(dialect.other_times.iter().map(|&name| name.into())).collect();
-    let is_unknown = |name: &&str| {
+    let is_unknown = |name: &str| {
         name.to_lowercase().ends_with("time")
             && !known.iter().any(|known| known.eq_ignore_ascii_case(name))
     };
-    if let Some(name) = config.names().find(is_unknown) {
-        return Err(GenesisError::UnknownFork { path: config.path(name) });
-    }
     // Blocks before Regolith count the gas of deposits in another way.
     let regolith = field(OpFork::Regolith.name());
     let start = config.object("genesis")?.map(|it| it.u64("l2_time")).transpose()?.flatten();
@@ -147,6 +163,8 @@ fn read(config: &Object<'_>, dialect: &Dialect) -> Result<ChainSpec, GenesisErro
         }
         schedule.forks.insert(*fork, time);
     }
+    note_unknown(&mut schedule, config, is_unknown)?;
+    base.map_or(Ok(()), |forks| note_unknown(&mut schedule, &forks, |name| name != "azul"))?;
     if let Some(fees) = config.object(dialect.fees)? {
         let values =
             [&mut schedule.elasticity, &mut schedule.denominator, &mut schedule.canyon_denominator];

@@ -3,7 +3,9 @@
 use std::num::NonZeroU32;
 
 use super::{
-    OpFork::{self, Azul, Canyon, Ecotone, Fjord, Granite, Holocene, Isthmus, Jovian, Karst},
+    OpFork::{
+        self, Azul, Canyon, Ecotone, Fjord, Granite, Holocene, Isthmus, Jovian, Karst, Lagoon,
+    },
     OpSchedule,
 };
 
@@ -11,16 +13,28 @@ use super::{
 type Known = (u64, &'static str, fn() -> OpSchedule);
 
 pub(crate) const OP_CHAINS: [Known; 7] = [
-    (10, "op-mainnet", || with(MAINNET, [(Karst, MAINNET_KARST)])),
-    (11_155_420, "op-sepolia", || with(SEPOLIA, [(Karst, SEPOLIA_KARST)])),
+    (10, "op-mainnet", || with(MAINNET, [(Karst, MAINNET_KARST), (Lagoon, MAINNET_LAGOON)])),
+    (11_155_420, "op-sepolia", || {
+        with(SEPOLIA, [(Karst, SEPOLIA_KARST), (Lagoon, SEPOLIA_LAGOON)])
+    }),
     (8453, "base", || with(MAINNET, [(Azul, 1_779_991_200)])),
     (84_532, "base-sepolia", || OpSchedule {
         elasticity: const { NonZeroU32::new(10).unwrap() },
         ..with(SEPOLIA, [(Azul, 1_776_708_000)])
     }),
-    (130, "unichain", || with(MAINNET, [(Granite, 0), (Karst, MAINNET_KARST)])),
+    (130, "unichain", || {
+        with(MAINNET, [(Granite, 0), (Karst, MAINNET_KARST), (Lagoon, MAINNET_LAGOON)])
+    }),
     (1301, "unichain-sepolia", || {
-        with(SEPOLIA, [(Granite, 0), (Holocene, 1_734_559_200), (Karst, SEPOLIA_KARST)])
+        with(
+            SEPOLIA,
+            [
+                (Granite, 0),
+                (Holocene, 1_734_559_200),
+                (Karst, SEPOLIA_KARST),
+                (Lagoon, SEPOLIA_LAGOON),
+            ],
+        )
     }),
     (4153, "rise", || OpSchedule { has_large_contracts: true, ..OpSchedule::new([(Jovian, 0)]) }),
 ];
@@ -36,6 +50,7 @@ const MAINNET: [(OpFork, u64); 7] = [
     (Jovian, 1_764_691_201),
 ];
 const MAINNET_KARST: u64 = 1_783_526_401;
+const MAINNET_LAGOON: u64 = 1_799_683_201;
 
 /// The forks that the rollups on Sepolia share.
 const SEPOLIA: [(OpFork, u64); 7] = [
@@ -48,6 +63,7 @@ const SEPOLIA: [(OpFork, u64); 7] = [
     (Jovian, 1_763_568_001),
 ];
 const SEPOLIA_KARST: u64 = 1_781_712_001;
+const SEPOLIA_LAGOON: u64 = 1_796_918_401;
 
 /// The `shared` forks, with a chain's `own` times in place of theirs.
 fn with<const N: usize>(shared: [(OpFork, u64); 7], own: [(OpFork, u64); N]) -> OpSchedule {

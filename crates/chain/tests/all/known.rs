@@ -27,13 +27,13 @@ fn other_chains_are_named() {
 #[test]
 fn rollups_are_known_by_name() {
     for (name, id, at_launch, newest) in [
-        ("OP Mainnet", 10, "Regolith", "Karst"),
-        ("optimism", 10, "Regolith", "Karst"),
-        ("optimism-sepolia", 11_155_420, "Regolith", "Karst"),
+        ("OP Mainnet", 10, "Regolith", "Lagoon"),
+        ("optimism", 10, "Regolith", "Lagoon"),
+        ("optimism-sepolia", 11_155_420, "Regolith", "Lagoon"),
         ("Base", 8453, "Regolith", "Azul"),
         ("base_sepolia", 84_532, "Regolith", "Azul"),
-        ("unichain", 130, "Granite", "Karst"),
-        ("unichain-sepolia", 1301, "Granite", "Karst"),
+        ("unichain", 130, "Granite", "Lagoon"),
+        ("unichain-sepolia", 1301, "Granite", "Lagoon"),
     ] {
         assert_eq!(ChainSpec::id_of_name(name), Some(id));
         let rules = ChainSpec::by_id(id).unwrap();

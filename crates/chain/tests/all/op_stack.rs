@@ -43,7 +43,7 @@ fn a_rollup_configuration_can_have_the_forms_of_base_and_of_a_late_start() {
     assert!(read(&file).is_ok());
     file["azul_time"] = json!(8);
     assert!(read(&file).unwrap_err().contains("azul_time: listed twice"));
-    file["fjordTime"] = json!(7);
+    (file["azul_time"], file["fjordTime"]) = (json!(9), json!(7));
     assert!(read(&file).unwrap_err().contains("fjordTime: unknown fork"));
 }
 

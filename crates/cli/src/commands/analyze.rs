@@ -45,7 +45,7 @@ pub(crate) struct ContractArgs {
     /// A header for the request to the node, such as `X-Api-Key: VALUE`. Can be repeated.
     #[arg(long, value_name = "HEADER", requires = "rpc")]
     rpc_header: Vec<String>,
-    /// The contract to analyse, if the file is the output of solc or a `build-info` file.
+    /// The contract to analyse, if the input is a folder such as `out`, the output of solc or a `build-info` file.
     #[arg(long, value_name = "NAME")]
     contract: Option<String>,
     /// Read names of functions from this JSON ABI or artefact, and names of variables from its

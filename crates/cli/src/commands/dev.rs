@@ -27,7 +27,7 @@ use warpline_engine::EngineConfig;
 use warpline_node::{
     Chain, Clock, DevAccounts, DevOptions, SequencerConfig, StateDump,
     config::{RpcConfig, RpcLimits},
-    service::ServiceConfig,
+    service::{Listening, ServiceConfig},
 };
 use warpline_terminal::SUCCESS;
 
@@ -160,6 +160,14 @@ impl DevArgs {
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
+    run_with(args, |chain, config, announce| serve(chain, config, Vec::new(), announce))
+}
+
+/// Prepares the node, and lets `serve` run it.
+pub(super) fn run_with<T>(
+    args: &DevArgs,
+    serve: impl FnOnce(Chain, ServiceConfig, Box<dyn FnOnce(Listening) + '_>) -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
     args.display.start_logs()?;
     server::allow_many_connections();
     server::avoid_huge_pages();
@@ -196,11 +204,12 @@ pub(crate) fn run(args: &DevArgs) -> anyhow::Result<u8> {
         notes: genesis.notes.iter().cloned().chain(args.unused.note()).collect(),
     };
     let announcement = args.display.announcement(&summary)?;
-    serve(chain, config, Vec::new(), |listening| {
+    let announce = |listening: Listening| {
         if let Some(address) = listening.http {
             announcement.make(&args.server.addresses(address.port()));
         }
-    })
+    };
+    serve(chain, config, Box::new(announce))
 }
 
 /// Runs the program under the name `anvil`.

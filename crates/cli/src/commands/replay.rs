@@ -1,4 +1,8 @@
-//! `warpline replay`: the command of `warpline_replay_command`, with the option `--report`.
+//! `warpline replay`: the command of `warpline_replay_command`, with the options `--report` and `--follow`.
+
+mod follow;
+mod position;
+mod verdict;
 
 use std::path::PathBuf;
 
@@ -17,6 +21,8 @@ use crate::commands::report::Companion;
   warpline replay --bounds b.json blocks/         speed-ups compared with their upper bounds
   warpline replay --rpc http://127.0.0.1:8545 --blocks 21000000..=21000009
                                                   blocks from a node
+  warpline replay --rpc http://127.0.0.1:8545 --follow
+                                                  verify each new block of a node
 
 Columns:
   sequential  time to execute one transaction after the other, with the faster of Warpline's own
@@ -34,10 +40,15 @@ pub(crate) struct ReplayArgs {
     /// blockchain tests, and ignores --read-latency-us and --with-access-list.
     #[arg(long, value_name = "FILE")]
     report: Option<PathBuf>,
+    #[command(flatten)]
+    follow: follow::FollowArgs,
 }
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
+    if args.follow.follow {
+        return follow::run(&args.follow, &args.replay);
+    }
     replay::run(&args.replay, &|setting| {
         let Some(path) = &args.report else { return Ok(None) };
         Ok(Some(Box::new(Companion::new(path, setting)?)))

@@ -1,35 +1,44 @@
 //! `warpline report`: blocks measured and explained, as a page that people read, and as documents
 //! for programs.
 
+mod estimate;
+mod files;
 mod names;
 mod record;
 
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context as _, bail};
+use anyhow::bail;
 use clap::Args;
 use indicatif::ProgressBar;
 use warpline_calls::{InspectOptions, SlotKeys, slot_keys};
 use warpline_engine::{Engine, EngineConfig, Ethereum};
-use warpline_node::abi::Abis;
-use warpline_replay_command::{replay, results};
+use warpline_node::{
+    abi::Abis,
+    profile::{Causes, gas_times},
+};
+use warpline_replay::Sample;
+use warpline_replay_command::replay;
 use warpline_savings::{
-    BlockAnalysis, BlockRecord, CorePrice, Market, Names, Variant,
-    report::{Report, Settings, WholeBlocks, WholeTimes},
+    BalanceRule, BlockAnalysis, BlockRecord, Bottlenecks, CorePrice, Dependencies, Market, Names,
+    Timeline, Variant, hot_sets,
+    report::{Report, Settings, WholeTimes},
 };
 use warpline_terminal::{
-    BAD, FAINT, GOOD, Planned, Printer, STRONG, Styled, factor, megagas, millis, ms, spinner,
-    status,
+    BAD, FAINT, GOOD, Printer, STRONG, Styled, factor, megagas, millis, ms, spinner, status,
 };
 use warpline_workloads::{Size, Workload, generate};
 
-use self::record::Subject;
+use self::{
+    files::{Document, Files},
+    record::Subject,
+};
 use crate::shared::{
     abi::read_abis,
-    block_chain::ChainArgs,
     embedded,
     family::{self, AnyBlock, Family, Input, InputOf, of_any_family},
     options::{MAX_THREADS, workload_parser},
+    remote::{self, Fetching, Request, args::RemoteArgs, traces::Tracing},
     whole::Validator,
 };
 
@@ -37,6 +46,8 @@ use crate::shared::{
 #[command(after_help = "Examples:
   warpline report                                 embedded and generated blocks, to report.html
   warpline report blocks/ -o may.html             blocks from files, to may.html
+  warpline report --rpc URL --blocks 80000000..80000100
+                                                  blocks from a node of any EVM chain
   warpline report --threads 2,4,8,16 blocks/      measure with several numbers of threads
   warpline report answers/                        the answers of `warpline survey --ask parallel`
   warpline report --workload swaps-hot --workload swaps-independent
@@ -52,7 +63,13 @@ pub(crate) struct ReportArgs {
     #[arg(value_name = "INPUT")]
     inputs: Vec<PathBuf>,
     #[command(flatten)]
-    chain: ChainArgs,
+    remote: RemoteArgs,
+    /// Take only N of the node's blocks, chosen at random.
+    #[arg(long, value_name = "N", requires = "rpc", value_parser = clap::value_parser!(u32).range(1..))]
+    sample: Option<u32>,
+    /// Estimate from the node's traces, and execute nothing [default: if Warpline lacks the chain's rules].
+    #[arg(long, requires = "rpc")]
+    estimate: bool,
     /// File for the page. Figures are written to files beside it.
     #[arg(short, long, value_name = "FILE", default_value = "report.html")]
     out: PathBuf,
@@ -67,7 +84,7 @@ pub(crate) struct ReportArgs {
     #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=MAX_THREADS))]
     threads: Vec<u16>,
     /// Measure each way of execution at least this often and show medians.
-    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, value_name = "N", default_value_t = REPEAT, value_parser = clap::value_parser!(u32).range(1..))]
     repeat: u32,
     /// Add a generated block. Can be given several times.
     #[arg(long = "workload", value_name = "WORKLOAD", value_parser = workload_parser())]
@@ -80,8 +97,15 @@ pub(crate) struct ReportArgs {
     price: PriceArgs,
 }
 
+impl ReportArgs {
+    fn needs_execution(&self) -> bool {
+        !(self.abi.is_empty() && self.threads.is_empty() && self.workloads.is_empty())
+            || (self.txs, self.repeat, &self.price) != (None, REPEAT, &PriceArgs::default())
+    }
+}
+
 /// Prices for the estimates of a report.
-#[derive(Args, Debug)]
+#[derive(Args, Debug, PartialEq)]
 struct PriceArgs {
     /// Price of one core for one hour.
     #[arg(long, value_name = "X", default_value_t = Self::default().price_core_hour)]
@@ -115,7 +139,23 @@ impl Default for PriceArgs {
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
-    let chain = args.chain.of_files(&args.inputs)?;
+    let RemoteArgs { rpc, blocks, node } = &args.remote;
+    let mut fetching = None;
+    if let Some((url, range)) = rpc.as_ref().zip(blocks.as_ref()) {
+        let sample = args.sample.map(|size| Sample { size: size as usize, seed: 0 });
+        let request = Request { sample, ..Request::all(range) };
+        let tracing = Tracing::new(url, request, node)?;
+        if args.estimate || estimate::is_needed(&tracing, &node.chain)? {
+            Tracing::check_options(node)?;
+            anyhow::ensure!(
+                !args.needs_execution(),
+                "an estimate from traces measures nothing, and has no code: leave out --threads, --repeat, --workload, --txs, --abi and prices"
+            );
+            return estimate::run(&tracing, &args.without, Files::create(&args.out, None)?);
+        }
+        fetching = Some(remote::fetch(url, request, node)?);
+    }
+    let chain = if rpc.is_some() { None } else { node.chain.of_files(&args.inputs)? };
     if let [folder] = &*args.inputs
         && folder.join("_survey.json").is_file()
     {
@@ -134,7 +174,9 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
     for workload in &args.workloads {
         session.workload(*workload, args.txs)?;
     }
-    if args.inputs.is_empty() && args.workloads.is_empty() {
+    if let Some(blocks) = fetching {
+        session.fetched(blocks)?;
+    } else if args.inputs.is_empty() && args.workloads.is_empty() {
         for input in embedded::blocks() {
             session.input(Ok(Input::Block(input?.into())))?;
         }
@@ -158,13 +200,14 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
 /// Writes the page over the answers of `warpline survey` in `folder`.
 #[cfg(feature = "survey")]
 fn survey(folder: &Path, args: &ReportArgs) -> anyhow::Result<u8> {
+    use anyhow::Context as _;
     if !(args.without.is_empty() && args.threads.is_empty() && args.workloads.is_empty()) {
         bail!(
             "--without, --threads and --workload need files with blocks, not the answers of a survey"
         );
     }
     anyhow::ensure!(args.abi.is_empty(), "--abi needs files with blocks: a survey has no code");
-    let page = Planned::new(&args.out)?;
+    let page = warpline_terminal::Planned::new(&args.out)?;
     let report = warpline_survey::report(folder)?;
     if report.blocks() == 0 {
         bail!("{} has no block that agrees with its header", folder.display());
@@ -228,6 +271,7 @@ struct Session {
     whole: Vec<WholeTimes>,
     names: Names,
     abis: Abis,
+    bottlenecks: Bottlenecks,
     /// Numbers of the blocks to leave out.
     without: Vec<u64>,
     /// Numbers of the blocks that were left out.
@@ -263,6 +307,7 @@ impl Session {
             records: Vec::new(),
             names: Names::default(),
             abis: Abis::default(),
+            bottlenecks: Bottlenecks::default(),
             without: Vec::new(),
             left_out: Vec::new(),
             failed: 0,
@@ -307,6 +352,27 @@ impl Session {
                 Ok(self.print(format_args!("{} {error}", Styled(BAD, "unusable input")))?)
             }
         }
+    }
+
+    fn fetched(&mut self, blocks: Fetching) -> anyhow::Result<()> {
+        for block in blocks {
+            match block {
+                Ok(block) => self.input(Ok(Input::Block(block.input)))?,
+                Err(failed) => {
+                    self.unusable += 1;
+                    self.print(format_args!(
+                        "{} block {}: {:#}",
+                        Styled(BAD, "not fetched"),
+                        failed.number,
+                        failed.error
+                    ))?;
+                }
+            }
+        }
+        if self.failed + self.unusable > 0 {
+            self.print("With --estimate, the report needs only the node's traces.")?;
+        }
+        Ok(())
     }
 
     /// Verifies and measures a block.
@@ -383,7 +449,7 @@ impl Session {
             Err(error) => return self.fail(&subject.source, &error),
         };
         match slot_keys(engine, subject.block, subject.state, InspectOptions::default()) {
-            Ok(keys) => names::add(&mut self.names, &self.abis, &record, &SlotKeys::merged(keys)),
+            Ok(keys) => self.explain(&record, &keys),
             Err(error) => return self.fail(&subject.source, &error),
         }
         let sequential = ms(record.sequential.took);
@@ -404,6 +470,19 @@ impl Session {
         self.progress.inc(1);
         self.records.push(record);
         Ok(())
+    }
+
+    /// Learns the names in a block, and its first bottleneck.
+    fn explain(&mut self, record: &BlockRecord, keys: &[SlotKeys]) {
+        let dependencies =
+            Dependencies::new(&record.traces, record.beneficiary, BalanceRule::CreditsCommute);
+        names::add(&mut self.names, &self.abis, &dependencies, &SlotKeys::merged(keys.to_vec()));
+        let (times, causes) = (gas_times(&record.traces), Causes::new(&self.abis, keys));
+        let timeline = Timeline::new(&times, &dependencies);
+        if let Some(set) = hot_sets(&timeline).first() {
+            self.bottlenecks
+                .add(set, timeline.total(), |hot| causes.variable(self.names.place(hot.0), hot));
+        }
     }
 
     fn fail(
@@ -444,7 +523,8 @@ impl Session {
         };
         let report = Report::new(&analyses, &settings);
         let whole = (!self.whole.is_empty()).then(|| self.validator.sum(self.whole));
-        let written = files.write(&Document { report, whole })?;
+        let written =
+            files.write(&Document { report, whole, bottlenecks: self.bottlenecks.finish() })?;
         self.progress.finish_and_clear();
         for path in written {
             self.printer.line(format_args!("{} {}", Styled(GOOD, "wrote"), path.display()))?;
@@ -453,6 +533,8 @@ impl Session {
     }
 }
 
+/// Default number of measurements.
+const REPEAT: u32 = 3;
 /// Default size of a generated block: the gas limit of mainnet.
 const DEFAULT_SIZE: Size = Size::Gas(60_000_000);
 /// Default number of calls to a contract that has two versions.
@@ -492,79 +574,6 @@ impl Prices {
             elasticity: args.elasticity,
             base_fee: args.base_fee_gwei.map(|gwei| gwei * 1e9),
         })
-    }
-}
-
-/// Everything that the page shows.
-#[derive(serde::Serialize)]
-struct Document {
-    #[serde(flatten)]
-    report: Report,
-    /// `None` if all blocks are generated.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    whole: Option<WholeBlocks>,
-}
-
-/// The page and the figures beside it.
-struct Files {
-    page: (PathBuf, Planned),
-    json: (PathBuf, Planned),
-    blocks: (PathBuf, Planned),
-    conflicts: (PathBuf, Planned),
-}
-
-impl Files {
-    /// The page at `path` and the files beside it. None of them may be `taken`, the file of
-    /// `--json`.
-    fn create(path: &Path, taken: Option<&Path>) -> anyhow::Result<Self> {
-        let stem = path.with_extension("");
-        if stem == path {
-            bail!("{} has no extension: expected a name such as report.html", path.display());
-        }
-        if path.extension().is_some_and(|extension| extension == "json" || extension == "csv") {
-            bail!(
-                "{} is the name of a data file: expected a name such as report.html",
-                path.display()
-            );
-        }
-        let beside = |end: &str| {
-            let mut name = stem.as_os_str().to_owned();
-            name.push(end);
-            PathBuf::from(name)
-        };
-        let open = |path: PathBuf| {
-            results::ensure_no_blocks(&path)?;
-            Planned::new(&path).map(|file| (path, file))
-        };
-        let json = beside(".json");
-        if taken == Some(json.as_path()) {
-            bail!("--json and --report both write {}: choose another name", json.display());
-        }
-        Ok(Self {
-            page: open(path.to_owned())?,
-            json: open(json)?,
-            blocks: open(beside("-blocks.csv"))?,
-            conflicts: open(beside("-conflicts.csv"))?,
-        })
-    }
-
-    fn write(self, document: &Document) -> anyhow::Result<Vec<PathBuf>> {
-        let Document { report, whole } = document;
-        let mut json = serde_json::to_vec_pretty(document)?;
-        json.push(b'\n');
-        let contents = [
-            (self.page, report.to_html_with(whole.as_ref())?.into_bytes()),
-            (self.json, json),
-            (self.blocks, report.blocks_csv()?),
-            (self.conflicts, report.conflicts_csv()?),
-        ];
-        let mut written = Vec::with_capacity(contents.len());
-        for ((path, file), content) in contents {
-            file.write(&content)
-                .with_context(|| format!("cannot write the report to {}", path.display()))?;
-            written.push(path);
-        }
-        Ok(written)
     }
 }
 

@@ -11,8 +11,10 @@ use clap::{Args, ValueEnum};
 use indicatif::{ProgressBar, ProgressStyle};
 use warpline_engine::{Engine, Ethereum};
 use warpline_limits::FileLimit;
+use warpline_savings::estimate::ESTIMATE_NOTE;
 use warpline_survey::{
     Answers, Estimate, Event, GasSchedule, MIN_SAMPLE, Question, Sample, Speedups, Summary, Survey,
+    estimates::{Estimates, holds_estimates},
 };
 use warpline_terminal::{
     BAD, FAINT, GOOD, Printer, STRONG, Styled, counted, is_broken_pipe, print_unusable, spinner,
@@ -20,8 +22,8 @@ use warpline_terminal::{
 };
 
 use crate::shared::{
-    block_chain::ChainArgs,
     options::{ConditionArgs, EngineArgs, list},
+    remote::{Request, args::RemoteArgs, range::BlockRange, traces::Tracing},
 };
 
 /// Counts the releases that have surveys. A release continues the surveys of earlier ones. Within a
@@ -34,6 +36,8 @@ const RELEASE: u32 = 3;
   warpline survey blocks/ --ask parallel -o answers/    what parallel execution could save
   warpline survey blocks/ --ask parallel -o answers/ --sample 1000
                                                         the same from a sample, with a margin of error
+  warpline survey --rpc URL --blocks 1..=latest --sample 1000 --ask parallel -o answers/
+                                                        an estimate from the traces of any EVM chain
   warpline survey blocks/ --ask agree -o results/       does this engine agree with the chain?
   warpline survey blocks/ --ask gas --gas-schedule amsterdam -o repriced/
                                                         which transactions break under the next fork?
@@ -44,10 +48,10 @@ Start an interrupted survey again to continue it.
 Exit status: 0 all blocks agree, 1 a block differs from its header, 2 unusable input or arguments.")]
 pub(crate) struct SurveyArgs {
     /// Files, directories and archives with blocks, or `-` for captures from standard input.
-    #[arg(value_name = "INPUT", required = true)]
+    #[arg(value_name = "INPUT", required_unless_present = "rpc")]
     inputs: Vec<PathBuf>,
     #[command(flatten)]
-    chain: ChainArgs,
+    remote: RemoteArgs,
     /// The question about each block.
     #[arg(long, value_enum)]
     ask: Ask,
@@ -103,15 +107,20 @@ pub(crate) fn run(args: &SurveyArgs) -> anyhow::Result<u8> {
             pipe.display()
         );
     }
-    let chain = args.chain.of_files(&args.inputs)?;
+    let node = args.remote.rpc.as_ref().zip(args.remote.blocks.as_ref());
+    ensure!(
+        !args.out.is_dir() || holds_estimates(&args.out)? != Some(node.is_none()),
+        "{} cannot hold both executed blocks and estimates: choose another folder",
+        args.out.display()
+    );
+    let sample = args.sample.map(|size| Sample { size: size as usize, seed: args.seed });
+    if let Some((url, range)) = node {
+        return estimate(args, url, range, sample);
+    }
+    let chain = args.remote.node.chain.of_files(&args.inputs)?;
     let mut answers = Answers::open_after(&args.out, &question, &program()?, is_earlier_release)?;
     let engine = Engine::new(Ethereum::mainnet(), args.engine.config(ConditionArgs::default()))?;
-    let survey = Survey {
-        inputs,
-        question,
-        sample: args.sample.map(|size| Sample { size: size as usize, seed: args.seed }),
-        vm: Ethereum::new,
-    };
+    let survey = Survey { inputs, question, sample, vm: Ethereum::new };
     let mut progress = Progress::new()?;
     for program in answers.earlier_programs() {
         let note = format!("continuing the answers of an earlier release ({program})");
@@ -127,6 +136,50 @@ pub(crate) fn run(args: &SurveyArgs) -> anyhow::Result<u8> {
     // A closed pipe does not change the exit status.
     printed.or_else(|error| if is_broken_pipe(&error) { Ok(()) } else { Err(error) })?;
     Ok(status(summary.differing, summary.unusable + unusable))
+}
+
+/// Answers from the traces of a node, and returns the exit status.
+fn estimate(
+    args: &SurveyArgs,
+    url: &str,
+    range: &BlockRange,
+    sample: Option<Sample>,
+) -> anyhow::Result<u8> {
+    ensure!(
+        args.ask == Ask::Parallel,
+        "traces answer only --ask parallel: download the blocks with `warpline fetch`, and name their folder"
+    );
+    Tracing::check_options(&args.remote.node)?;
+    let node = Tracing::new(url, Request { sample, ..Request::all(range) }, &args.remote.node)?;
+    let (count, span) = (node.numbers().count(), node.range[1] - node.range[0] + 1);
+    let answers =
+        Answers::open_after(&args.out, &Question::Parallel, &program()?, is_earlier_release)?;
+    let mut estimates = Estimates::new(answers, node.chain_id, count, span)?;
+    let (known, bar) = (estimates.known.clone(), Progress::new()?.bar);
+    let missing =
+        node.each(node.numbers().filter(|it| !known.contains_key(it)), |head, block| {
+            bar.inc(1);
+            Ok(estimates.add((head.number.to(), head.hash), head.timestamp.to(), &block)?)
+        })?;
+    bar.finish_and_clear();
+    let (printer, added) = (Printer::new(true), estimates.known.len() - known.len());
+    let mut summary = estimates.finish(node.numbers(), usize::try_from(span)?)?;
+    printer.line(Styled(
+        STRONG,
+        format_args!("{} of {span} estimated", counted(count - missing, "block")),
+    ))?;
+    if let Some(speedups) = &mut summary.speedups {
+        if sample.is_none() {
+            speedups.limit.margin = 0.0;
+        }
+        print_speedups(&printer, speedups)?;
+        printer.line(ESTIMATE_NOTE)?;
+    }
+    printer.line(Styled(
+        FAINT,
+        format_args!("{} added to {}", counted(added, "answer"), args.out.display()),
+    ))?;
+    Ok(status(0, missing))
 }
 
 /// The version and checksum of this program. A patched engine has the same version.

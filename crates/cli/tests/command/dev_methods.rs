@@ -265,7 +265,7 @@ fn code_is_found_by_its_hash() {
 
 /// A transaction with one blob of zeros, and the blob's versioned hash. `proofs` names the member
 /// with the proofs, and their number.
-fn with_blob(from: &str, (member, count): (&str, usize)) -> (Value, B256) {
+pub(crate) fn with_blob(from: &str, (member, count): (&str, usize)) -> (Value, B256) {
     // The point at infinity is the commitment and each proof of this blob.
     let point = format!("0xc0{}", "00".repeat(47));
     let blob = hex::encode_prefixed(vec![0; BYTES_PER_BLOB]);

@@ -18,6 +18,8 @@ mod consensus;
 mod convert;
 mod dev;
 mod dev_behaviour;
+mod dev_bundles;
+mod dev_events;
 mod dev_long;
 mod dev_methods;
 #[cfg(feature = "rpc")]
@@ -25,8 +27,12 @@ mod dev_node;
 mod dev_optimism;
 mod dev_options;
 mod dev_state;
+#[cfg(feature = "rpc")]
+mod estimate;
 mod explorer;
 mod fixtures;
+#[cfg(feature = "rpc")]
+mod follow;
 #[cfg(feature = "rpc")]
 mod fork;
 mod genesis_files;
@@ -70,6 +76,8 @@ mod peg_trust;
 #[cfg(feature = "peg")]
 mod peg_user;
 mod predict;
+#[cfg(feature = "rpc")]
+mod profile;
 #[cfg(feature = "rpc")]
 mod providers;
 mod ready;

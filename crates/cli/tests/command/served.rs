@@ -17,6 +17,8 @@ use crate::sample::Sample;
 /// A result, or an error code with a message; `None` for an unknown method.
 pub(crate) type Answer = Option<Result<Value, (i64, String)>>;
 
+type Answers = dyn Fn(&str, &Value) -> Answer + Send + Sync;
+
 /// The blocks of a node.
 #[derive(Default)]
 pub(crate) struct Served {
@@ -28,6 +30,7 @@ pub(crate) struct Served {
     /// The header of block 0, if the node has it.
     pub(crate) first: Option<Header>,
     blocks: BTreeMap<u64, ServedBlock>,
+    function: Option<Box<Answers>>,
 }
 
 struct ServedBlock {
@@ -41,6 +44,11 @@ struct ServedBlock {
 }
 
 impl Served {
+    /// A node whose answers all come from `function`.
+    pub(crate) fn by(function: impl Fn(&str, &Value) -> Answer + Send + Sync + 'static) -> Self {
+        Self { function: Some(Box::new(function)), ..Self::default() }
+    }
+
     /// The small chain, without witnesses.
     pub(crate) fn small_chain() -> Self {
         let chain = default_chain();
@@ -148,6 +156,9 @@ impl Served {
     }
 
     pub(crate) fn answer(&self, method: &str, params: &Value) -> Answer {
+        if let Some(function) = &self.function {
+            return function(method, params);
+        }
         let number = || number(&params[0]);
         let block = |number: u64| {
             let number = if self.gives_another { number + 1 } else { number };

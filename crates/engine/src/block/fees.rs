@@ -2,7 +2,7 @@
 
 use alloy_consensus::Transaction;
 use alloy_primitives::U256;
-use revm::context::result::ResultGas;
+use revm::context::result::{InvalidTransaction, ResultGas};
 use warpline_primitives::Account;
 
 use crate::{BlockRules, InvalidBlock};
@@ -66,6 +66,19 @@ pub(crate) struct BlockGas {
     blob: u64,
 }
 
+impl BlockRules {
+    /// Checks the cap on both kinds of gas together (EIP-8037), which revm lacks. A development chain has no cap.
+    #[doc(hidden)]
+    #[inline]
+    pub const fn check_total_gas(&self, gas_limit: u64) -> Result<(), InvalidTransaction> {
+        let cap = u32::MAX as u64;
+        if gas_limit > cap && self.two_dimensional_gas && self.transaction_gas_cap != u64::MAX {
+            return Err(InvalidTransaction::TxGasLimitGreaterThanCap { gas_limit, cap });
+        }
+        Ok(())
+    }
+}
+
 impl BlockGas {
     /// The gas left for transactions.
     pub(crate) fn available(&self, rules: &BlockRules) -> u64 {
@@ -81,6 +94,9 @@ impl BlockGas {
         rules: &BlockRules,
     ) -> Result<(), InvalidBlock> {
         let gas_limit = tx.gas_limit();
+        rules
+            .check_total_gas(gas_limit)
+            .map_err(|error| InvalidBlock::Transaction { index, error: Box::new(error) })?;
         let available = self.available(rules);
         if gas_limit.min(rules.transaction_gas_cap) > available {
             return Err(InvalidBlock::GasLimit { index, gas_limit, available });

@@ -70,10 +70,11 @@ impl<V: BlockVm, S: StateSource> Job<'_, V, S> {
     /// The transaction at `index`, as the EVM takes it.
     pub(crate) fn tx_env(&self, index: usize) -> TxOf<V> {
         let tx = &self.block.transactions[index];
-        match self.senders {
+        let tx = match self.senders {
             Some(senders) => (senders.tx_env)(tx.inner(), senders.source.sender(index)),
             None => self.vm.tx_env(tx),
-        }
+        };
+        self.vm.in_block(tx, self.block, index)
     }
 
     /// The receipt of the transaction at `index`, without its cumulative gas. `state` is its journal.

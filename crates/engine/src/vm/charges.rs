@@ -13,6 +13,7 @@ use revm::{
     },
     primitives::hardfork::SpecId,
 };
+use warpline_primitives::RecoveredBlock;
 
 use super::{BlockVm, DeferringEvmFactory};
 
@@ -34,6 +35,13 @@ pub trait Charges {
     /// raises the sender's nonce, and pays the beneficiary nothing. The gas price must be 0.
     fn is_forced(&self) -> bool {
         false
+    }
+
+    /// Gas that the sender gets back after all of Ethereum's rules. The receipt and all fees count the lower gas.
+    ///
+    /// The transaction is invalid if it has used less.
+    fn rebate(&self) -> u64 {
+        0
     }
 
     /// Runs before the sender pays for the gas. Returns the wei that it has taken from the sender.
@@ -92,4 +100,17 @@ pub trait ChargedVm:
 
     /// A transaction of a block with the environment `env`, as that EVM takes it.
     fn charged(&self, env: &EvmEnv, tx: &Recovered<Self::Transaction>) -> (TxEnv, Self::Charges);
+
+    /// As [`charged`](Self::charged), with what [`BlockVm::in_block`] adds.
+    ///
+    /// # Panics
+    /// If `block` has no transaction at `index`.
+    fn charged_at(
+        &self,
+        env: &EvmEnv,
+        block: &RecoveredBlock<Self::Transaction>,
+        index: usize,
+    ) -> (TxEnv, Self::Charges) {
+        self.charged(env, &block.transactions[index])
+    }
 }

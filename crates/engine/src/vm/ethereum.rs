@@ -200,7 +200,9 @@ impl BlockVm for Ethereum {
             return Ok(Requests::default());
         }
         let logs = receipts.iter().flat_map(|receipt| receipt.logs());
-        post_block(&ExecutorSpec(Arc::clone(&self.spec)), evm, block, logs)
+        // anvil's chains have no contracts for requests.
+        let needs_contracts = self.spec.dev_rules().is_none();
+        finish_block(&ExecutorSpec(Arc::clone(&self.spec)), evm, block, logs, needs_contracts)
     }
 }
 
@@ -270,6 +272,16 @@ pub fn post_block<'l, DB: BlockDb, T>(
     block: &RecoveredBlock<T>,
     logs: impl Iterator<Item = &'l Log>,
 ) -> Result<Requests, BlockExecutionError> {
+    finish_block(spec, evm, block, logs, true)
+}
+
+fn finish_block<'l, DB: BlockDb, T>(
+    spec: &impl EthExecutorSpec,
+    evm: &mut DeferringEvm<DB>,
+    block: &RecoveredBlock<T>,
+    logs: impl Iterator<Item = &'l Log>,
+    needs_contracts: bool,
+) -> Result<Requests, BlockExecutionError> {
     let mut requests = Requests::default();
     if spec.is_prague_active_at_timestamp(block.header.timestamp) {
         let contract =
@@ -281,7 +293,7 @@ pub fn post_block<'l, DB: BlockDb, T>(
         }
         for contract in RequestContract::required_by(spec, &block.header).map(|it| it.address) {
             let info = evm.db_mut().basic(contract).map_err(BlockExecutionError::other)?;
-            if info.is_none_or(|info| info.is_empty_code_hash()) {
+            if needs_contracts && info.is_none_or(|info| info.is_empty_code_hash()) {
                 return Err(BlockValidationError::other(SystemContractMissing(contract)).into());
             }
         }

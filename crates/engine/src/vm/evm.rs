@@ -143,7 +143,7 @@ impl<DB: Database, I> DeferringEvm<DB, I> {
     ) -> Result<Transacted<HaltReason>, EVMError<DB::Error>> {
         let mut handler = DeferFees { evm: PhantomData, fee: Cell::new(None), steps, payers };
         let (result, state) = steps.is_forced.around(&mut self.inner, tx, |evm| handler.run(evm));
-        Ok(Transacted { result: result?, state, deferred_fee: handler.fee.get() })
+        Ok(Transacted { result: steps.rebated(result?), state, deferred_fee: handler.fee.get() })
     }
 
     /// revm's own EVM, with the instructions and precompiles of this one. It credits each fee at

@@ -10,9 +10,11 @@ use alloy_primitives::U256;
 use revm::{
     Inspector,
     context::{
-        ContextSetters, ContextTr, Evm as RevmEvm, JournalTr, TxEnv,
+        ContextSetters, ContextTr, Evm as RevmEvm, JournalTr, Transaction as _, TxEnv,
         journaled_state::account::JournaledAccountTr,
-        result::{EVMError, ExecutionResult, HaltReason, ResultAndState, ResultGas},
+        result::{
+            EVMError, ExecutionResult, HaltReason, InvalidTransaction, ResultAndState, ResultGas,
+        },
     },
     context_interface::context::take_error,
     handler::{
@@ -47,7 +49,7 @@ where
 {
     let mut handler = Plain { evm: PhantomData, steps: Steps::new(charges) };
     let (result, state) = handler.steps.is_forced.around(evm, tx, |evm| handler.run(evm));
-    Ok(ResultAndState::new(result?, state))
+    Ok(ResultAndState::new(handler.steps.rebated(result?), state))
 }
 
 /// As [`transact_plainly`], with the inspector of `evm`.
@@ -66,7 +68,7 @@ where
 {
     let mut handler = Plain { evm: PhantomData, steps: Steps::new(charges) };
     let (result, state) = handler.steps.is_forced.around(evm, tx, |evm| handler.inspect_run(evm));
-    Ok(ResultAndState::new(result?, state))
+    Ok(ResultAndState::new(handler.steps.rebated(result?), state))
 }
 
 /// Whether a transaction is [forced](Charges::is_forced).
@@ -150,14 +152,38 @@ impl<C: Charges> Steps<C> {
     pub(super) fn settle<DB: Database>(
         &self,
         ctx: &mut EthEvmContext<DB>,
-        result: &FrameResult,
+        result: &mut FrameResult,
     ) -> Result<Option<u64>, Failure<DB>> {
         // revm keeps a failed read of the first frame until the fees are paid. If their reads failed too,
         // the first error would stay, and fail the next transaction.
         take_error::<Failure<DB>, _>(ctx.error())?;
-        let used = result.gas().used().saturating_sub(result.gas().reservoir());
+        let mut used = result.gas().used().saturating_sub(result.gas().reservoir());
+        if let rebate @ 1.. = self.charges.borrow().0.rebate() {
+            let refund = i64::try_from(rebate).ok().filter(|_| rebate <= used);
+            let too_high =
+                || InvalidTransaction::from("the block refunds more gas than it has used");
+            result.gas_mut().record_refund(refund.ok_or_else(too_high)?);
+            used -= rebate;
+            let price = ctx.tx.effective_gas_price(ctx.block.basefee.into());
+            ctx.journaled_state
+                .balance_incr(ctx.tx.caller, U256::from(price) * U256::from(rebate))?;
+        }
         self.charges.borrow_mut().0.after(ctx, used)?;
         Ok((!self.is_forced.0).then_some(used))
+    }
+
+    /// Lowers the gas in a result, which revm computes before [`settle`](Self::settle).
+    #[inline]
+    pub(super) fn rebated(&self, mut result: ExecutionResult) -> ExecutionResult {
+        use ExecutionResult::{Halt, Revert, Success};
+        if let rebate @ 1.. = self.charges.borrow().0.rebate()
+            && !self.was_invalid.get()
+        {
+            let (Success { gas, .. } | Revert { gas, .. } | Halt { gas, .. }) = &mut result;
+            let floor = gas.floor_gas().saturating_sub(rebate);
+            *gas = gas.with_refunded(gas.inner_refunded() + rebate).with_floor_gas(floor);
+        }
+        result
     }
 
     pub(super) fn recover<DB, I, P>(

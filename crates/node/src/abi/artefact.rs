@@ -1,19 +1,21 @@
 //! Reads the contracts in the output of foundry, Hardhat and solc.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use alloy_json_abi::JsonAbi;
-use alloy_primitives::hex;
 use serde::Deserialize;
-use serde_json::Value;
+use serde_json::{Value, value::RawValue};
 use warpline_analysis::layout::{Layout, LayoutError, printable};
 
-/// `PUSH32 0`: solc leaves it where the constructor puts an immutable variable.
-const IMMUTABLE: [u8; 33] = {
-    let mut bytes = [0; 33];
-    bytes[0] = 0x7f;
-    bytes
+use super::{
+    code::Code,
+    lines::{Source, SourceMap},
+    syntax::{Declarations, Node},
 };
+
+/// The members of an artefact that describe its contract.
+const MEMBERS: [&str; 5] =
+    ["abi", "deployedBytecode", "evm", "storageLayout", "immutableReferences"];
 
 /// One contract of a file.
 #[derive(Debug)]
@@ -22,117 +24,90 @@ pub(super) struct Artefact {
     pub(super) abi: JsonAbi,
     /// Empty for an interface.
     pub(super) code: Code,
-    /// Empty if the file has none.
+    /// Empty if the file has neither a layout nor a syntax tree.
     pub(super) layout: Result<Layout, LayoutError>,
+    pub(super) source_map: Option<SourceMap>,
 }
 
-/// The code of a contract before its deployment.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Code {
-    pub(super) bytes: Vec<u8>,
-    /// The parts of the code that are known only after the deployment.
-    gaps: Vec<(usize, usize)>,
+/// An object whose members are parsed on demand. Most of a `build-info` file is never needed.
+type Object<'j> = BTreeMap<String, &'j RawValue>;
+
+#[derive(Deserialize)]
+struct Unit {
+    id: u32,
+    #[serde(alias = "AST")]
+    ast: Option<Node>,
 }
 
-/// The parts of a file that describe contracts. Sources and syntax trees, which are most of a
-/// `build-info` file, are skipped without being held in memory.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default, rename_all = "camelCase")]
-struct File {
-    /// A `build-info` file has solc's output here.
-    output: Option<Output>,
-    /// solc's output: by source file and name, or by `FILE:NAME` with `--combined-json`.
-    contracts: Value,
-    abi: Value,
-    deployed_bytecode: Value,
-    evm: Value,
-    storage_layout: Value,
-    immutable_references: Value,
-    deployed_link_references: Value,
+#[derive(Deserialize)]
+struct Text {
+    content: String,
 }
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Output {
-    contracts: Value,
-}
-
-#[derive(Clone, Copy, Debug, Deserialize)]
-struct Gap {
-    start: usize,
-    length: usize,
-}
-
-/// The contracts in a file. `name` is for a file that describes a single one.
-pub(super) fn read(name: &str, json: &[u8]) -> serde_json::Result<Vec<Artefact>> {
-    let file: File = serde_json::from_slice(json)?;
-    let contracts = file.output.as_ref().map_or(&file.contracts, |output| &output.contracts);
-    let Some(contracts) = contracts.as_object() else {
-        let code = either(&file.deployed_bytecode, &file.evm["deployedBytecode"]);
-        // Hardhat writes the code as a text, and its gaps beside it.
-        let code = Code::new(code, [&file.immutable_references, &file.deployed_link_references]);
-        return Ok(Artefact::new(name, &file.abi, code, &file.storage_layout)
-            .into_iter()
-            .collect());
+/// The contracts in a file. `name` is for a file that describes a single one. Hardhat 3 has solc's `input` in a second file.
+pub(super) fn read(
+    name: &str,
+    json: &[u8],
+    input: Option<&[u8]>,
+) -> serde_json::Result<Vec<Artefact>> {
+    let file: Object<'_> = serde_json::from_slice(json)?;
+    let output = member::<Object<'_>>(&file, "output").unwrap_or_else(|| file.clone());
+    let Some(contracts) = member::<BTreeMap<String, Value>>(&output, "contracts") else {
+        let members = MEMBERS.iter().filter_map(|it| Some((*it, member::<Value>(&file, it)?)));
+        return Ok(Artefact::new(name, &members.collect(), None).into_iter().collect());
     };
-    let named = contracts.iter().flat_map(|(source, entry)| match entry.get("abi") {
-        Some(abi) if !abi.is_object() => vec![(source.rsplit(':').next().unwrap_or(source), entry)],
-        _ => entry.as_object().into_iter().flatten().map(|(name, it)| (&**name, it)).collect(),
+    let units: BTreeMap<String, Unit> = member(&output, "sources").unwrap_or_default();
+    let input = input.map_or(Ok(file), serde_json::from_slice)?;
+    let texts: Option<BTreeMap<String, Text>> =
+        member(&input, "input").and_then(|input| member(&input, "sources"));
+    let sources = texts
+        .into_iter()
+        .flatten()
+        .filter_map(|(path, text)| Some((units.get(&path)?.id, Source::new(&path, text.content))));
+    let sources = Arc::new(BTreeMap::from_iter(sources));
+    let declarations = Declarations::new(units.values().filter_map(|it| it.ast.as_ref()));
+    // `--combined-json` lists a contract as `FILE:NAME`.
+    let named = contracts.iter().flat_map(|(path, entry)| match entry.get("abi") {
+        Some(abi) if !abi.is_object() => vec![(path.rsplit_once(':').unwrap_or(("", path)), entry)],
+        _ => entry
+            .as_object()
+            .into_iter()
+            .flatten()
+            .map(|(name, it)| ((&**path, &**name), it))
+            .collect(),
     });
-    let artefacts = named.filter_map(|(name, contract): (&str, &Value)| {
-        let code = either(&contract["evm"]["deployedBytecode"], &contract["bin-runtime"]);
-        let layout = either(&contract["storageLayout"], &contract["storage-layout"]);
-        Artefact::new(name, &contract["abi"], Code::new(code, [&Value::Null; 2]), layout)
+    let artefacts = named.filter_map(|((path, name), contract)| {
+        let unit = units.get(path).and_then(|it| it.ast.as_ref());
+        let artefact = Artefact::new(name, contract, unit.map(|unit| (&declarations, unit)))?;
+        let map = contract["evm"]["deployedBytecode"]["sourceMap"].as_str();
+        let map = map.filter(|_| !sources.is_empty());
+        Some(Artefact {
+            source_map: map.map(|it| SourceMap::new(it, Arc::clone(&sources))),
+            ..artefact
+        })
     });
     Ok(artefacts.collect())
 }
 
-const fn either<'v>(one: &'v Value, other: &'v Value) -> &'v Value {
-    if matches!(one, Value::Null) { other } else { one }
+fn member<'j, T: Deserialize<'j>>(object: &Object<'j>, name: &str) -> Option<T> {
+    serde_json::from_str(object.get(name)?.get()).ok()
 }
 
 impl Artefact {
-    /// `None` without a valid ABI.
-    fn new(name: &str, abi: &Value, code: Code, layout: &Value) -> Option<Self> {
-        let layout =
-            if layout.is_null() { Ok(Layout::default()) } else { Layout::from_json(layout) };
-        Some(Self { name: printable(name), abi: JsonAbi::deserialize(abi).ok()?, code, layout })
-    }
-}
-
-impl Code {
-    /// Reads digits, or an object with the digits and their gaps. `references` are the immutable
-    /// variables and the libraries, if they stand beside `code`.
-    fn new(code: &Value, references: [&Value; 2]) -> Self {
-        type Gaps = BTreeMap<String, Vec<Gap>>;
-        let digits = either(&code["object"], code).as_str().unwrap_or_default();
-        // Names of libraries stand where their addresses will be.
-        let digits = digits.trim().trim_start_matches("0x");
-        let digits = digits.replace(|c: char| !c.is_ascii_hexdigit(), "0");
-        let bytes = hex::decode(digits).unwrap_or_default();
-        let immutables = Gaps::deserialize(either(&code["immutableReferences"], references[0]));
-        // Hardhat 2 and `--combined-json` do not list the immutable variables.
-        let immutables: Vec<_> = immutables.map_or_else(
-            |_| {
-                let found = bytes.windows(33).enumerate().filter(|(_, it)| **it == IMMUTABLE);
-                found.map(|(at, _)| Gap { start: at + 1, length: 32 }).collect()
-            },
-            |listed| listed.into_values().flatten().collect(),
-        );
-        let links = either(&code["linkReferences"], references[1]);
-        let links = BTreeMap::<String, Gaps>::deserialize(links).unwrap_or_default();
-        let gaps = links.into_values().flat_map(BTreeMap::into_values).flatten().chain(immutables);
-        let gaps = gaps.map(|gap| (gap.start, gap.start.saturating_add(gap.length))).collect();
-        Self { bytes, gaps }
-    }
-
-    /// Whether a deployment of this code can give `code`.
-    pub(super) fn matches(&self, code: &[u8]) -> bool {
-        if self.bytes.len() != code.len() {
-            return false;
-        }
-        let is_gap = |at: &usize| self.gaps.iter().any(|(start, end)| (start..end).contains(&at));
-        let mut differences = (0..code.len()).filter(|at| self.bytes[*at] != code[*at]);
-        differences.all(|at| is_gap(&at))
+    /// `None` without a valid ABI. `syntax` has the contract's source file.
+    fn new(
+        name: &str,
+        contract: &Value,
+        syntax: Option<(&Declarations<'_>, &Node)>,
+    ) -> Option<Self> {
+        let abi = JsonAbi::deserialize(&contract["abi"]).ok()?;
+        let given = [&contract["storageLayout"], &contract["storage-layout"]]
+            .into_iter()
+            .find(|it| !it.is_null());
+        let completed =
+            syntax.and_then(|(declarations, unit)| declarations.layout(unit, name, given));
+        let layout = completed.as_ref().or(given).map_or(Ok(Layout::default()), Layout::from_json);
+        let code = Code::of_artefact(contract).unwrap_or_default();
+        Some(Self { name: printable(name), abi, code, layout, source_map: None })
     }
 }

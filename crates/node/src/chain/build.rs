@@ -9,7 +9,9 @@ use alloy_consensus::{
     Header, TxReceipt as _, constants::EMPTY_OMMER_ROOT_HASH, proofs::calculate_withdrawals_root,
     transaction::Recovered,
 };
-use alloy_eip7928::compute_block_access_list_hash;
+use alloy_eip7928::{
+    BlockAccessListGasError, ITEM_COST, compute_block_access_list_hash, total_bal_items,
+};
 use alloy_eips::{eip4895::Withdrawal, eip7685::Requests};
 use alloy_primitives::{Address, B256, Bloom, Bytes};
 use alloy_rlp::Encodable;
@@ -201,7 +203,7 @@ impl Chain {
         let mut draft = draft(&rules, &parent, attributes, candidates)?;
         budget.bytes = budget.bytes.min(max_bytes(&draft));
         let mut trie = self.take_trie()?;
-        let built = self.execute_draft(&rules, &mut draft, budget, &mut trie);
+        let built = self.fill(&rules, &mut draft, budget, &mut trie);
         let BuiltBlock { included, skipped, mut output, .. } = built?;
         if !self.edited.is_empty() {
             let mut state = self.edited.clone();
@@ -221,6 +223,33 @@ impl Chain {
         let is_published = kept.is_none();
         self.trie = kept;
         Ok(Sealed { block, executed, trie, is_published, requests, skipped })
+    }
+
+    /// Executes the candidates with less and less gas, until the access list has an allowed size (EIP-7928). The items of
+    /// withdrawals and system calls cost no gas, so the gas limit does not ensure that.
+    fn fill(
+        &self,
+        rules: &Arc<ChainSpec>,
+        draft: &mut RecoveredBlock,
+        mut budget: Budget,
+        trie: &mut StateTrie,
+    ) -> Result<BuiltBlock<Receipt>, BuildError> {
+        let gas_limit = draft.header.gas_limit;
+        loop {
+            let built = self.execute_draft(rules, draft, budget, trie)?;
+            let items = built.output.access_list.as_deref().map_or(0, total_bal_items);
+            // No other node validates the blocks of a development node.
+            if items <= gas_limit / ITEM_COST as u64 || rules.dev_rules().is_some() {
+                return Ok(built);
+            }
+            if built.included.is_empty() {
+                return Err(BuildError::Failed(
+                    BlockAccessListGasError::new(items, gas_limit).into(),
+                ));
+            }
+            draft.transactions.truncate(built.considered());
+            (budget.gas, budget.deadline) = (budget.gas.min(built.output.gas_used) / 4 * 3, None);
+        }
     }
 
     /// Executes the candidates of `draft`. Meanwhile loads the nodes that the state root needs into

@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use warpline_primitives::Key;
 
 use super::{blobs::Blobs, options::DevOptions, terminal::Terminal};
-use crate::Sequencer;
+use crate::{Sequencer, profile::Recording};
 
 /// The accounts of a development node.
 #[derive(Debug)]
@@ -19,6 +19,8 @@ pub struct DevAccounts {
     pub(super) first_keys: Vec<(Address, Option<U256>)>,
     impersonated: Mutex<Impersonated>,
     pub(super) blobs: Blobs,
+    /// Takes each new block, if a profile is wanted.
+    pub(super) recording: Mutex<Option<Recording>>,
     /// A part of the instance's id for a chain in memory, because two nodes can have the same first block.
     pub(super) first_instance: u64,
     /// Held between the choice of a nonce and the arrival in the pool. Otherwise two transactions
@@ -44,6 +46,7 @@ impl DevAccounts {
             first_keys: Vec::new(),
             impersonated: Mutex::default(),
             blobs: Blobs::default(),
+            recording: Mutex::default(),
             first_instance: rand::random(),
             nonces: tokio::sync::Mutex::default(),
             reorganising: tokio::sync::Mutex::default(),
@@ -65,6 +68,12 @@ impl DevAccounts {
     pub fn add_to_dumps(&mut self, address: Address, slots: impl IntoIterator<Item = U256>) {
         self.first_keys.push((address, None));
         self.first_keys.extend(slots.into_iter().map(|slot| (address, Some(slot))));
+    }
+
+    /// Starts a new recording of the node's blocks, and returns the last one.
+    #[doc(hidden)]
+    pub fn record(&self) -> Recording {
+        self.recording.lock().replace(Recording::default()).unwrap_or_default()
     }
 
     /// How the node behaves.

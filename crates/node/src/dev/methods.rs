@@ -7,6 +7,8 @@
 mod accounts;
 mod blobs;
 mod blocks;
+mod bundles;
+mod conditions;
 mod contracts;
 mod deposits;
 mod dump;
@@ -95,6 +97,8 @@ impl Node {
 fn register(methods: &mut Registry) {
     accounts::register(methods);
     blobs::register(methods);
+    bundles::register(methods);
+    conditions::register(methods);
     network::register(methods);
     tokens::register(methods);
     signing::register(methods);
@@ -123,6 +127,7 @@ const ALIASES: &[(&str, &str)] = &[
     ("anvil_setAutomine", "evm_setAutomine"),
     ("anvil_setBlockGasLimit", "evm_setBlockGasLimit"),
     ("anvil_setERC20Balance", "anvil_dealERC20"),
+    ("anvil_setNextBlockPrevRandao", "anvil_setPrevRandao"),
     ("anvil_setIntervalMining", "evm_setIntervalMining"),
     ("anvil_setNextBlockTimestamp", "evm_setNextBlockTimestamp"),
     ("anvil_setTime", "evm_setTime"),

@@ -3,13 +3,14 @@
 use std::{any::Any, path::PathBuf, sync::Arc};
 
 use alloy_primitives::Address;
+use warpline_storage::StorageError;
 
 use super::{
     accounts::DevAccounts,
     dump::{Loads, Touched},
     snapshots::Snapshots,
 };
-use crate::{Builder, Chain, Clock, Edit, Snapshot, sequencer::Observer};
+use crate::{Builder, Chain, Clock, Edit, Snapshot, profile::Recording, sequencer::Observer, vm};
 
 /// Every sequencer has one, because [`Builder::take_snapshot`] and [`Builder::load`] work without development accounts.
 #[derive(Debug)]
@@ -54,6 +55,12 @@ impl Observer for Tracker {
     }
 
     fn built(&mut self, chain: &Chain, before: Snapshot) {
+        if let Some(dev) = &self.dev
+            && let Some(recording) = &mut *dev.recording.lock()
+            && let Err(error) = record_head(recording, chain)
+        {
+            recording.fail(chain.head().header.number, error.into());
+        }
         self.snapshots.keep_edits(before);
         if let (Some(touched), Some(changes)) = (&mut self.touched, chain.head_changes()) {
             touched.add(chain.head().header.number, changes);
@@ -63,6 +70,15 @@ impl Observer for Tracker {
     fn stopping(&self, builder: &Builder) {
         builder.write_dump();
     }
+}
+
+fn record_head(recording: &mut Recording, chain: &Chain) -> Result<(), StorageError> {
+    let (view, head) = (chain.reader().view(), &chain.head().header);
+    if let Some(block) = view.block(head.number)? {
+        let engine = chain.engine().with_vm(vm::ethereum(chain.config().rules_for(head)));
+        recording.add(engine, block, &view.state_at(head.number - 1)?);
+    }
+    Ok(())
 }
 
 const INSTALLED: &str = "`Sequencer::start` installs the tracker";

@@ -106,3 +106,31 @@ fn a_signed_transaction_that_changes_the_prices_is_refused() {
         rollup.fund(ALICE, RICH).send(ALICE, call(OpSchedule::L1_BLOCK, 60_000)).execute().err();
     assert!(error.unwrap().contains("only a deposit can change the prices"));
 }
+
+#[test]
+fn a_refund_of_lagoon_lowers_the_gas_and_its_fees() {
+    let with = |fork, index, gas_refund| {
+        let mut rollup = Rollup::at(fork).fund(ALICE, RICH).send(ALICE, call(BOB, 50_000));
+        let list = op_alloy_consensus::build_post_exec_tx(
+            1,
+            vec![op_alloy_consensus::SDMGasEntry { index, gas_refund }],
+        );
+        let list = warpline_op::OpTxEnvelope::PostExec(alloy_primitives::Sealed::new(list));
+        rollup
+            .block
+            .transactions
+            .push(alloy_consensus::transaction::Recovered::new_unchecked(list, Address::ZERO));
+        rollup.execute()
+    };
+    let (output, after) = with(OpFork::Lagoon, 0, 2_500).unwrap();
+    assert_eq!(output.gas_used, 18_500);
+    let balances = [SEQUENCER, OpSchedule::BASE_FEE_VAULT, ALICE].map(|it| after.balance(it));
+    assert_eq!(balances, [18_500 * 2, 18_500 * BASE_FEE, RICH - 18_500 * (BASE_FEE + 2)]);
+    for (fork, index, gas, rule) in [
+        (OpFork::Karst, 0, 1, "need Lagoon"),
+        (OpFork::Lagoon, 1, 1, "signed"),
+        (OpFork::Lagoon, 0, 21_001, "more gas"),
+    ] {
+        assert!(with(fork, index, gas).err().unwrap().contains(rule), "{rule}");
+    }
+}

@@ -5,7 +5,7 @@ use std::{
     time::Duration,
 };
 
-use clap::{Args, ValueEnum};
+use clap::{Args, FromArgMatches as _, ValueEnum};
 use warpline_replay::StateFrom;
 
 use super::range::BlockRange;
@@ -15,11 +15,11 @@ use crate::block_chain::ChainArgs;
 #[derive(Args, Debug)]
 pub struct RemoteArgs {
     /// Read blocks from the node with this JSON-RPC URL.
-    #[arg(long, value_name = "URL", requires = "blocks", conflicts_with = "inputs")]
+    #[arg(long, value_name = "URL", requires = "extent", conflicts_with = "inputs")]
     pub rpc: Option<String>,
     /// The blocks to read: a number, `latest`, `A..=B`, or `A..B` without B. Either end can be
     /// `latest`.
-    #[arg(long, value_name = "A..=B", requires = "rpc")]
+    #[arg(long, value_name = "A..=B", requires = "rpc", group = "extent")]
     pub blocks: Option<BlockRange>,
     #[command(flatten)]
     pub node: NodeArgs,
@@ -115,6 +115,13 @@ impl Link {
 }
 
 impl NodeArgs {
+    /// The defaults without a cache, for a command that has no other option than `--rpc-header`.
+    pub fn uncached(headers: &[String]) -> anyhow::Result<Self> {
+        let command = Self::augment_args(clap::Command::new("").arg(clap::Arg::new("rpc")));
+        let defaults = Self::from_arg_matches(&command.try_get_matches_from(["", "--no-cache"])?)?;
+        Ok(Self { rpc_header: headers.to_vec(), ..defaults })
+    }
+
     pub fn link(&self) -> Link {
         Link {
             has_fetch_options: true,

@@ -43,6 +43,9 @@ pub(crate) struct BlockRow {
     /// The reason why no stronger root can be checked.
     #[serde(serialize_with = "as_text", skip_serializing_if = "Option::is_none")]
     pub(crate) proof_limit: Option<ProofLimit>,
+    /// A part of the header that remains unchecked, although the state root is verified.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) unchecked: Option<&'static str>,
     /// Whether both ways of execution gave the same output; `None` if only one was used.
     pub(crate) identical: Option<bool>,
     /// Whether the result matches everything that the input can prove.

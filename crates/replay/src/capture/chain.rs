@@ -9,8 +9,8 @@ use std::num::{NonZeroU32, NonZeroU64};
 use alloy_primitives::{Address, U256};
 use alloy_rlp::{RlpDecodable, RlpEncodable};
 use warpline_chain::{
-    BlobCounts, BlobSchedule, ChainSpec, EthereumHardfork, EthereumHardforks, ForkCondition,
-    OpFork, OpSchedule,
+    BlobCounts, BlobSchedule, ChainSpec, DevRules, EthereumHardfork, EthereumHardforks,
+    ForkCondition, OpFork, OpSchedule,
 };
 
 /// The chain rules in a capture are invalid.
@@ -74,6 +74,10 @@ struct Blobs {
     fraction: u64,
 }
 
+/// Entries among the forks for the relaxed rules of private chains. The second has the [`DevRules`] as parameters.
+const EQUAL_TIMESTAMPS: &str = "EqualTimestamps";
+const DEVELOPMENT: &str = "Development";
+
 const AT_BLOCK: u8 = 0;
 const AT_TIME: u8 = 1;
 const AT_DIFFICULTY: u8 = 2;
@@ -108,6 +112,7 @@ impl Rules {
             forks: conditions
                 .iter()
                 .map(|(fork, condition)| Fork::new(*fork, *condition))
+                .chain(relaxations(chain))
                 .collect(),
         }
     }
@@ -159,6 +164,14 @@ impl Rules {
         Ok(schedule)
     }
 
+    /// Leaves out the forks of a rollup that start after `timestamp`. A later release knows more of them.
+    pub(super) fn until(mut self, timestamp: u64) -> Self {
+        self.forks.retain(|it| {
+            it.at <= timestamp || OpFork::ALL.iter().all(|fork| fork.name() != it.name)
+        });
+        self
+    }
+
     pub(super) fn equal_except_name(&self, other: &Self) -> bool {
         let unnamed = |rules: &Self| Self { name: String::new(), ..rules.clone() };
         unnamed(self) == unnamed(other)
@@ -185,11 +198,46 @@ impl Rules {
             let counts = BlobCounts { target: *target, max: *max, base_fee_update_fraction };
             schedule.insert(fork, counts);
         }
-        let forks = self.forks.iter().map(Fork::condition).collect::<Result<Vec<_>, _>>()?;
+        let is_relaxation = |it: &&Fork| [EQUAL_TIMESTAMPS, DEVELOPMENT].contains(&&*it.name);
+        let (relaxations, forks): (Vec<_>, Vec<_>) = self.forks.iter().partition(is_relaxation);
+        let forks = forks.into_iter().map(Fork::condition).collect::<Result<Vec<_>, _>>()?;
         let chain =
             ChainSpec::with_blob_schedule(self.name.clone(), self.chain_id, forks, &schedule)
                 .with_deposit_contract(self.deposit_contract);
+        let chain = relaxations.into_iter().try_fold(chain, relaxed)?;
         Ok(if self.all_of_amsterdam { chain.with_all_of_amsterdam() } else { chain })
+    }
+}
+
+fn relaxations(chain: &ChainSpec) -> impl Iterator<Item = Fork> {
+    let entry = |name: &str, fork_block| Fork {
+        name: name.to_owned(),
+        kind: AT_BLOCK,
+        at: 0,
+        fork_block,
+        difficulty: U256::ZERO,
+    };
+    let parameters = chain.dev_rules().map_or_else(Vec::new, |it| {
+        let limits =
+            [it.code_size_limit, it.memory_limit].map(|it| [it.is_some().into(), it.unwrap_or(0)]);
+        [limits[0], limits[1], [it.caps_transaction_gas.into(), it.number_lag]].concat()
+    });
+    let equal = chain.allows_equal_timestamps().then(|| entry(EQUAL_TIMESTAMPS, Vec::new()));
+    equal.into_iter().chain(chain.is_for_development().then(|| entry(DEVELOPMENT, parameters)))
+}
+
+fn relaxed(chain: ChainSpec, entry: &Fork) -> Result<ChainSpec, ChainProblem> {
+    match (&*entry.name, &entry.fork_block[..]) {
+        (EQUAL_TIMESTAMPS, []) => Ok(chain.with_equal_timestamps()),
+        (DEVELOPMENT, []) => Ok(chain.for_development()),
+        (DEVELOPMENT, &[has_code @ 0..2, code, has_memory @ 0..2, memory, caps @ 0..2, lag]) => {
+            let mut rules = DevRules::default();
+            rules.code_size_limit = (has_code == 1).then_some(code);
+            rules.memory_limit = (has_memory == 1).then_some(memory);
+            (rules.caps_transaction_gas, rules.number_lag) = (caps == 1, lag);
+            Ok(chain.with_dev_rules(rules))
+        }
+        (name, _) => Err(ChainProblem::UnknownFork(name.into())),
     }
 }
 
@@ -289,6 +337,10 @@ mod tests {
             networks.map(|name| ChainConfig::from_fixture_network(name, None).expect("known"));
         chains.extend(networks.map(|chain| chain.rules_at_genesis().as_ref().clone()));
         chains.extend([10, 84_532, 130, 4153].map(|id| ChainSpec::by_id(id).expect("built in")));
+        let (mut own, osaka) =
+            (DevRules::default(), ChainSpec::at_fork(EthereumHardfork::Osaka, 9));
+        (own.code_size_limit, own.number_lag) = (Some(0), 3);
+        chains.extend([osaka.clone().with_equal_timestamps(), osaka.with_dev_rules(own)]);
         for chain in chains {
             let rules = Rules::of(&chain);
             let again = alloy_rlp::decode_exact::<Rules>(alloy_rlp::encode(&rules)).expect("RLP");
@@ -304,6 +356,8 @@ mod tests {
                 assert_eq!(again.block_access_lists_at(time), chain.block_access_lists_at(time));
             }
             assert_eq!(again.op_stack(), chain.op_stack());
+            assert_eq!(again.dev_rules(), chain.dev_rules());
+            assert_eq!(again.allows_equal_timestamps(), chain.allows_equal_timestamps());
             assert_eq!(again.deposit_contract(), chain.deposit_contract());
             assert_eq!(Rules::of(&again), rules);
         }

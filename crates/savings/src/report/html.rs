@@ -1,6 +1,7 @@
 //! The report as a web page: a single file without scripts or external resources, for light and
 //! dark screens and for print.
 
+mod bottlenecks;
 mod focus;
 mod sections;
 mod survey;
@@ -12,6 +13,7 @@ use super::{
     Report, WholeBlocks,
     plots::{self, PlotError, css},
 };
+use crate::Bottleneck;
 
 const STYLE: &str = include_str!("html/style.css");
 
@@ -29,9 +31,20 @@ impl Report {
     /// # Errors
     /// If a plot cannot be drawn.
     pub fn to_html_with(&self, whole: Option<&WholeBlocks>) -> Result<String, PlotError> {
+        self.to_html_with_bottlenecks(whole, &[])
+    }
+
+    /// As [`to_html_with`](Self::to_html_with), with a first section on `bottlenecks`.
+    #[doc(hidden)]
+    pub fn to_html_with_bottlenecks(
+        &self,
+        whole: Option<&WholeBlocks>,
+        bottlenecks: &[Bottleneck],
+    ) -> Result<String, PlotError> {
         let totals = &self.totals;
         let body = html! {
             (sections::headline(self))
+            (bottlenecks::section(bottlenecks))
             @if let Some(whole) = whole { (whole::section(whole)) }
             (sections::speedups(totals)?)
             (sections::distribution(self)?)

@@ -1,13 +1,16 @@
 //! The report over a survey: figures in gas, for any number of blocks.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use super::{
     CauseRow,
     causes::{self, Sum},
     gas_time,
 };
-use crate::{CONFLICT_CORES, CORES, Cause, Names};
+use crate::{Bottleneck, CONFLICT_CORES, CORES, Cause, Conflict, Granularity, Names, Timeline};
 
 /// Number of causes that [`SurveyReport`] describes, for each kind.
 const CAUSES: usize = 25;
@@ -46,7 +49,35 @@ pub struct SurveyedConflict {
     pub makespan_without: u64,
 }
 
+/// The gas for which a duration stands; see [`timed_by_gas`](crate::timed_by_gas).
+fn gas_of(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+impl SurveyedConflict {
+    /// The figures of a conflict whose times are gas.
+    #[doc(hidden)]
+    pub fn of(conflict: &Conflict) -> Self {
+        let Conflict { cause, transactions, gas, gas_after_read, .. } = *conflict;
+        let [critical_without, makespan_without] =
+            [conflict.critical_path, conflict.makespan].map(gas_of);
+        Self { cause, transactions, gas, gas_after_read, critical_without, makespan_without }
+    }
+}
+
 impl SurveyedBlock {
+    /// The figures of a block whose times are gas.
+    #[doc(hidden)]
+    pub fn of(number: u64, timeline: &Timeline<'_>) -> Self {
+        Self {
+            number,
+            transactions: timeline.times.len() as u64,
+            gas: gas_of(timeline.total()),
+            critical: gas_of(timeline.critical_path(Granularity::Transactions).length),
+            cores: CORES.map(|cores| gas_of(timeline.in_order(cores).makespan)),
+        }
+    }
+
     /// Length of the in-order schedule on [`CONFLICT_CORES`] cores.
     fn makespan(&self) -> u64 {
         let at = CORES.iter().position(|cores| *cores == CONFLICT_CORES);
@@ -106,6 +137,11 @@ pub struct SurveyReport {
     causes: BTreeMap<Cause, Sum>,
     /// The number of blocks that the report leaves out because they do not agree with their headers.
     pub(super) failed: usize,
+    /// Whether the figures come from a node's traces.
+    #[doc(hidden)]
+    pub is_estimate: bool,
+    #[doc(hidden)]
+    pub bottlenecks: Vec<Bottleneck>,
 }
 
 impl SurveyReport {
@@ -122,6 +158,8 @@ impl SurveyReport {
             speedups: Vec::new(),
             causes: causes.into_iter().map(|cause| (cause, Sum::default())).collect(),
             failed: 0,
+            is_estimate: false,
+            bottlenecks: Vec::new(),
         }
     }
 
@@ -170,7 +208,8 @@ impl SurveyReport {
     }
 
     /// The speed-up of the in-order schedule, by number of cores.
-    pub(super) fn on_cores(&self) -> impl Iterator<Item = (usize, f64)> {
+    #[doc(hidden)]
+    pub fn on_cores(&self) -> impl Iterator<Item = (usize, f64)> {
         CORES.into_iter().zip(self.cores.map(|length| speedup(self.gas, length)))
     }
 

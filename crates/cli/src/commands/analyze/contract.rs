@@ -35,7 +35,7 @@ pub(super) fn run(args: &ContractArgs) -> anyhow::Result<u8> {
     let given = input::read(args)?;
     let mut source = given.names;
     if let Some(path) = &args.abi {
-        source.extend(names::read(path, &given.code)?);
+        source.extend(names::read(path, &given.code.bytes)?);
     }
     for output in args.json.iter().chain(&args.dot) {
         let mut inputs = args.input.path().into_iter().chain(args.abi.as_deref());
@@ -44,7 +44,7 @@ pub(super) fn run(args: &ContractArgs) -> anyhow::Result<u8> {
     let target = Target::open(args.json.as_deref())?;
     let subject = Subject {
         source: given.source,
-        contract: Contract::analyze(&given.code),
+        contract: Contract::analyze_with_gaps(&given.code.bytes, &given.code.gaps),
         names: names::with_common(source.names),
         layout: source.layout,
     };

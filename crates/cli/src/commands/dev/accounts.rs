@@ -1,6 +1,8 @@
 //! The funded accounts of `warpline dev`.
 
-use alloy_primitives::U256;
+use std::collections::BTreeMap;
+
+use alloy_primitives::{Address, U256};
 use anyhow::Context as _;
 use bip39::Mnemonic;
 use clap::{
@@ -23,6 +25,9 @@ pub(super) struct AccountArgs {
     /// Initial balance of each account, in ether.
     #[arg(long, value_name = "ETHER", default_value_t = 10_000)]
     balance: u64,
+    /// Further accounts with their initial balances, in ether.
+    #[arg(long, value_name = "ADDRESS:ETHER", num_args = 1.., value_delimiter = ' ', value_parser = funded)]
+    fund_accounts: Vec<(Address, U256)>,
     /// Seed phrase from which the keys are derived (BIP-39).
     #[arg(long, short, value_name = "WORDS", default_value = MNEMONIC, hide_default_value = true, value_parser = Mnemonic::parse_normalized)]
     mnemonic: Mnemonic,
@@ -54,6 +59,18 @@ pub(super) struct Wallet {
     pub(super) keys: Vec<Key>,
     /// The initial balance of each account in wei.
     pub(super) balance: U256,
+    /// Other initial balances in wei.
+    pub(super) funded: BTreeMap<Address, U256>,
+}
+
+fn funded(text: &str) -> anyhow::Result<(Address, U256)> {
+    let (address, ether) = text.split_once(':').context("write ADDRESS:ETHER")?;
+    let ether: u64 =
+        ether.parse().context("write whole numbers of ether, and spaces between accounts")?;
+    Ok((
+        address.parse().context("an address has 40 hex digits")?,
+        U256::from(ether) * U256::from(10_u64.pow(18)),
+    ))
 }
 
 impl AccountArgs {
@@ -66,6 +83,12 @@ impl AccountArgs {
         let keys = mnemonic::keys(&phrase, &self.derivation_path, self.accounts)
             .context("the mnemonic gives no valid keys")?;
         let balance = U256::from(self.balance) * U256::from(10_u64.pow(18));
-        Ok(Wallet { phrase, path: self.derivation_path.clone(), keys, balance })
+        Ok(Wallet {
+            phrase,
+            path: self.derivation_path.clone(),
+            keys,
+            balance,
+            funded: self.fund_accounts.iter().copied().collect(),
+        })
     }
 }

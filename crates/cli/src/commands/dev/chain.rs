@@ -106,6 +106,7 @@ impl ChainArgs {
             rules: self.rules(gas_limit, forks.rollup.map(|(fork, _)| fork)),
             accounts: wallet.keys.iter().map(|key| key.address).collect(),
             balance: wallet.balance,
+            funded: wallet.funded.clone(),
             alloc: init.map(|it| it.alloc.clone()).unwrap_or_default(),
             has_deployer: !self.disable_default_create2_deployer,
             follows_anvil,

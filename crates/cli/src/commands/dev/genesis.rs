@@ -39,6 +39,8 @@ pub(super) struct Genesis {
     /// The funded accounts, and the balance of each in wei.
     pub(super) accounts: Vec<Address>,
     pub(super) balance: U256,
+    /// The balances of `--fund-accounts` in wei. They replace all others.
+    pub(super) funded: BTreeMap<Address, U256>,
     /// The accounts of `--init`. They replace funded ones.
     pub(super) alloc: Arc<BTreeMap<Address, GenesisAccount>>,
     /// Whether the chain has the CREATE2 deployer.
@@ -109,11 +111,14 @@ impl Genesis {
                 account.code = code.clone();
             }
         }
+        for (address, balance) in &self.funded {
+            state.entry(*address).or_default().balance = *balance;
+        }
         state
     }
 
-    /// The deployer and the system contracts. anvil has fewer, but blocks from Prague on are invalid without the
-    /// contracts for requests.
+    /// The deployer and the system contracts. anvil lacks the contracts for requests, which public chains
+    /// have from Prague on.
     fn contracts(&self) -> Vec<(Address, &'static Bytes)> {
         let mut contracts = Vec::from_iter(self.has_deployer.then_some((DEPLOYER, &DEPLOYER_CODE)));
         if !self.follows_anvil {

@@ -32,6 +32,8 @@ enum Network {
     Optimism,
     #[value(hide = true)]
     Tempo,
+    #[value(hide = true)]
+    Monad,
 }
 
 /// The value of `--hardfork`.
@@ -56,6 +58,7 @@ pub(super) enum OpName {
     Jovian,
     Azul,
     Karst,
+    Lagoon,
     #[value(hide = true)]
     Interop,
 }
@@ -102,6 +105,7 @@ impl OpName {
             Self::Jovian => (OpFork::Jovian, Hardfork::Prague),
             Self::Azul => (OpFork::Azul, Hardfork::Osaka),
             Self::Karst => (OpFork::Karst, Hardfork::Osaka),
+            Self::Lagoon => (OpFork::Lagoon, Hardfork::Osaka),
             Self::Interop => {
                 bail!("--hardfork interop: Warpline lacks this fork. Use karst or an earlier one")
             }
@@ -115,6 +119,11 @@ impl NetworkArgs {
         if self.celo {
             bail!(
                 "--celo: Warpline lacks the rules of Celo. Remove the option for those of Ethereum"
+            );
+        }
+        if self.network == Some(Network::Monad) {
+            bail!(
+                "--network monad: Warpline lacks the rules of Monad. Remove the option for those of Ethereum"
             );
         }
         if self.tempo || self.network == Some(Network::Tempo) {

@@ -87,8 +87,9 @@ fn file(path: &Path) -> PathBuf {
     if is_folder { path.join(FILE_IN_FOLDER) } else { path.to_owned() }
 }
 
-/// Lets dumps contain the accounts of `--init`.
+/// Lets dumps contain the accounts of `--init` and `--fund-accounts`.
 pub(super) fn add_alloc(accounts: &mut DevAccounts, genesis: &Genesis) {
+    genesis.funded.keys().for_each(|address| accounts.add_to_dumps(*address, []));
     for (address, account) in genesis.alloc.iter() {
         accounts.add_to_dumps(*address, account.storage.keys().copied());
     }

@@ -7,17 +7,15 @@ use serde_json::{Value, json};
 use warpline_analysis::layout::Layout;
 use warpline_calls::SlotKeys;
 use warpline_node::abi::Abis;
-use warpline_savings::{BalanceRule, BlockRecord, Dependencies, Names, Place};
+use warpline_savings::{Dependencies, Names, Place};
 use warpline_workloads::artifact::Artifact;
 
 /// Adds the names of the known contracts that a block ran, and of the slots that its transactions
 /// waited for. The user's artefacts come before those of Warpline's own workloads.
-pub(super) fn add(names: &mut Names, abis: &Abis, record: &BlockRecord, keys: &SlotKeys) {
-    let dependencies =
-        Dependencies::new(&record.traces, record.beneficiary, BalanceRule::CreditsCommute);
+pub(super) fn add(names: &mut Names, abis: &Abis, dependencies: &Dependencies, keys: &SlotKeys) {
     let places: BTreeSet<Place> = dependencies.iter().map(|(_, need)| need.place).collect();
     for (&address, codes) in &keys.codes {
-        let given = codes.iter().find_map(|code| abis.contract(code));
+        let given = abis.account(codes);
         let own = codes.first().filter(|_| given.is_none()).map(keccak256);
         let own = own.and_then(|hash| Artifact::all().find(|it| it.code_hash == hash));
         if let Some(name) = given.or(own.map(|artifact| &*artifact.contract)) {

@@ -17,13 +17,15 @@ use warpline_calls::{
 use warpline_engine::{ActivityLog, Engine, ExecuteOptions, Function, Strategy};
 use warpline_primitives::{RecoveredBlock, StateSource as _};
 use warpline_savings::{
-    BalanceRule, CONFLICT_CORES, Cause, Conflict, Dependencies, MainCauses, Names, Place,
+    BalanceRule, Bottleneck, CONFLICT_CORES, Cause, Conflict, Dependencies, HotSet, MainCauses,
+    Names, Place, Timeline, hot_sets,
 };
 
 use super::{Call, CallContext, Json, Registry, RpcError, calls};
 use crate::{
     ChainState,
     chain::Expected,
+    profile::{Causes, gas_times},
     rpc::methods::{Parent, execution::block_with_parent, transactions::find_for_trace},
 };
 
@@ -62,6 +64,7 @@ struct Explanation {
     cores: usize,
     speedup: f64,
     conflicts: Vec<Reason>,
+    bottlenecks: Vec<Bottleneck>,
 }
 
 /// One execution of a transaction.
@@ -138,8 +141,10 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
     let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
     let main = MainCauses::new(&traces, beneficiary);
     let keys = keys_of(call, &engine, &block, &state)?;
-    let mut names = Known::new(call, state.clone(), SlotKeys::merged(keys));
-    let conflicts = reasons(&main, &dependencies, &mut names)?;
+    let mut names = Known::new(call, state.clone(), SlotKeys::merged(keys.clone()));
+    let sets = hot_sets(&Timeline::new(&gas_times(&traces), &dependencies));
+    let conflicts = reasons(&main, sets.first(), &dependencies, &mut names)?;
+    let bottlenecks = names.bottlenecks(&sets, main.total, &keys)?;
     let mut waits = Vec::new();
     for transaction in 0..dependencies.len() {
         if let Some(need) = dependencies.needs(transaction).last() {
@@ -157,8 +162,9 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
         executions: executions.collect(),
         waits,
         cores: CONFLICT_CORES,
-        speedup: speedup(&main, main.makespan),
+        speedup: Bottleneck::speedup(main.total, main.makespan),
         conflicts,
+        bottlenecks,
     })
 }
 
@@ -175,24 +181,23 @@ fn keys_of(
         .map_err(|error| RpcError::of_call(CallError::Execution(error), call.deadline))
 }
 
-/// The speed-up of a schedule of this length, rounded to two digits.
-fn speedup(main: &MainCauses, makespan: Duration) -> f64 {
-    match makespan.is_zero() {
-        true => 1.0,
-        false => (100.0 * main.total.as_secs_f64() / makespan.as_secs_f64()).round() / 100.0,
-    }
-}
-
-/// The main cause of a block's dependencies, and the others whose removal would make it faster.
+/// The places of a block's first hot set, and the others whose removal alone would make it faster.
 fn reasons(
     main: &MainCauses,
+    hot: Option<&HotSet>,
     dependencies: &Dependencies,
     names: &mut Known<'_>,
 ) -> Result<Vec<Reason>, RpcError> {
     let mut reasons = Vec::new();
-    for conflict @ &Conflict { cause, transactions, makespan, .. } in &main.conflicts {
+    let is_hot = |it: &Conflict| {
+        hot.is_some_and(|set| set.places.iter().any(|(place, _)| it.cause == Cause::Place(*place)))
+    };
+    let mut ranked = Vec::from_iter(&main.conflicts);
+    ranked.sort_by_key(|it| !is_hot(it));
+    for conflict @ &Conflict { cause, transactions, makespan, .. } in ranked {
         let Cause::Place(place) = cause else { continue };
-        if reasons.len() == MAX_CONFLICTS || (!reasons.is_empty() && main.gain(conflict).is_zero())
+        if reasons.len() == MAX_CONFLICTS
+            || (!reasons.is_empty() && !is_hot(conflict) && main.gain(conflict).is_zero())
         {
             break;
         }
@@ -205,7 +210,7 @@ fn reasons(
             address: place.account(),
             functions,
             transactions,
-            speedup_without: speedup(main, makespan),
+            speedup_without: Bottleneck::speedup(main.total, makespan),
         });
     }
     Ok(reasons)
@@ -269,9 +274,8 @@ impl<'c> Known<'c> {
         }
         // The state before the block lacks the contracts that the block creates.
         let codes = self.keys.codes_of(address);
-        let own = codes.iter().find_map(|code| self.call.context().abis.contract(code));
-        let name = name_of(self.call, &self.state, address)?;
-        if let Some(name) = name.or_else(|| own.map(str::to_owned)) {
+        let own = self.call.context().abis.account(codes).map(str::to_owned);
+        if let Some(name) = own.or(name_of(self.call, &self.state, address)?) {
             self.names.name_contract(address, name);
         }
         Ok(())
@@ -287,6 +291,20 @@ impl<'c> Known<'c> {
         Ok(self.names.place(place))
     }
 
+    fn bottlenecks(
+        &mut self,
+        sets: &[HotSet],
+        total: Duration,
+        keys: &[SlotKeys],
+    ) -> Result<Vec<Bottleneck>, RpcError> {
+        sets.iter()
+            .flat_map(|it| &it.places)
+            .try_for_each(|(place, _)| self.place(*place).map(drop))?;
+        let causes = Causes::new(&self.call.context().abis, keys);
+        let describe = |hot: (Place, usize)| causes.variable(self.names.place(hot.0), hot);
+        Ok(sets.iter().map(|set| Bottleneck::new(set, total, describe)).collect())
+    }
+
     fn function(&mut self, function: Function) -> Result<String, RpcError> {
         self.learn(function.contract)?;
         Ok(self.names.function(function))
@@ -298,7 +316,10 @@ fn name_of(call: &Call, state: &ChainState, address: Address) -> Result<Option<S
     let account = state.account(address)?.filter(|account| account.has_code());
     let Some(account) = account else { return Ok(None) };
     let code = state.code(account.code_hash)?;
-    if let Some(name) = call.context().abis.contract(&code) {
+    let abis = &call.context().abis;
+    if abis.contracts() > 0
+        && let Some(name) = abis.account(&codes_of(state, address)?)
+    {
         return Ok(Some(name.to_owned()));
     }
     let selector = &keccak256("name()")[..4];
@@ -319,7 +340,7 @@ fn name_of(call: &Call, state: &ChainState, address: Address) -> Result<Option<S
 }
 
 /// The code of an account, and that of its implementation if it is a proxy.
-fn codes_of(state: &ChainState, address: Address) -> Result<Vec<Bytes>, RpcError> {
+pub(super) fn codes_of(state: &ChainState, address: Address) -> Result<Vec<Bytes>, RpcError> {
     let code_of = |address| -> Result<Option<Bytes>, RpcError> {
         let account = state.account(address)?.filter(|account| account.has_code());
         Ok(account.map(|account| state.code(account.code_hash)).transpose()?)

@@ -84,7 +84,8 @@ fn subject(method: &str) -> Option<Subject> {
         | "eth_getStorageValues"
         | "eth_getTransactionCount"
         | "eth_simulateV1"
-        | "ots_hasCode" => Subject::State(1),
+        | "ots_hasCode"
+        | "trace_callMany" => Subject::State(1),
         "eth_getStorageAt" | "trace_call" => Subject::State(2),
         "eth_getProof" => Subject::Tries(2),
         _ => return None,

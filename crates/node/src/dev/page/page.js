@@ -102,36 +102,42 @@ function lanes({ threads, executions }) {
 }
 
 /** Says why the block was not faster. */
-function verdict({ threads, sequentialMs, parallelMs, waits, conflicts, cores, speedup }, count) {
+function verdict({ threads, sequentialMs, parallelMs, waits, conflicts, bottlenecks, cores, speedup }, count) {
   const times = `${plural(threads, "core")} took ${time(parallelMs)}, one core ${time(sequentialMs)}.`;
   if (count < 2) return ["A single transaction cannot run in parallel."];
   if (waits.length === 0) {
     const isShort = parallelMs > 0.9 * sequentialMs && sequentialMs < 1;
     return [`All ${count} transactions are independent. `, times, isShort && " Starting a second core takes as long as such a short block."];
   }
-  const [worst] = conflicts;
+  const [worst] = bottlenecks;
+  const causes = worst?.variables.map((it) => it.name) ?? [conflicts[0]?.place ?? waits[0].place];
   return [
     `${waits.length} of ${count} transactions waited for an earlier one, mostly because of `,
-    element("b", {}, worst?.place ?? waits[0].place), `. ${times}`,
-    worst && worst.speedupWithout > speedup * 1.05 &&
-      ` On ${cores} cores, the block could run ${speedup.toFixed(1)} times as fast as on one; without this conflict, ${worst.speedupWithout.toFixed(1)} times.`,
+    element("b", {}, causes.slice(0, 2).join(" and ")), causes.length > 2 && ` and ${causes.length - 2} more`, `. ${times}`,
+    worst &&
+      ` On ${cores} cores, the block could run ${speedup.toFixed(1)} times as fast as on one; without ${causes.length > 1 ? "these conflicts" : "this conflict"}, ${worst.after.toFixed(1)} times.`,
   ];
 }
 
+/** Lists variables whose conflicts must all go to give a gain. */
+function bottleneck({ variables, before, after }, cores) {
+  return table([`From ${before.toFixed(1)}x to ${after.toFixed(1)}x on ${cores} cores, without`, "Remedy", "#Waiting"], variables.map((it) => [
+    [
+      element("div", { class: "wrap" }, element("a", { href: `#/address/${it.address}` }, it.name)),
+      it.lines.map(({ file, line, text }) => element("div", { class: "wrap mono faint" }, `${file}:${line} ${text}`)),
+    ],
+    element("div", { class: "wrap" }, it.remedy ?? "–"), number(it.transactions),
+  ]));
+}
+
 function execution(explained, count) {
-  const causes = explained.conflicts;
   return element("section", {},
     element("h2", {}, "How the block runs in parallel"),
     element("p", { class: "verdict" }, verdict(explained, count)),
+    explained.bottlenecks.map((it) => bottleneck(it, explained.cores)),
     lanes(explained),
     element("p", { class: "faint legend" }, element("i"), "transaction",
-      explained.executions.some((it) => it.isWasted) && [element("i", { class: "wasted" }), "in vain, because it had read an old value"]),
-    causes.length > 0 && table(["Conflict", "Read by", "#Transactions", `#Without it`],
-      causes.map((it) => [
-        element("div", { class: "wrap" }, element("a", { href: `#/address/${it.address}` }, it.place)),
-        element("div", { class: "wrap" }, it.functions.join(", ") || "payments"),
-        number(it.transactions), `${it.speedupWithout.toFixed(1)}x on ${explained.cores} cores`,
-      ])));
+      explained.executions.some((it) => it.isWasted) && [element("i", { class: "wasted" }), "in vain, because it had read an old value"]));
 }
 
 // ---- Pages ----
@@ -368,11 +374,14 @@ const quoted = (text) => text.split("`").map((part, index) => (index % 2 ? eleme
 function functionTable({ proxy, functions }) {
   const order = Object.keys(CONFLICTS);
   functions.sort((one, other) => order.indexOf(one.conflict) - order.indexOf(other.conflict));
-  const rows = functions.map(({ selector, name, accesses, conflict }) => {
+  const rows = functions.map(({ selector, name, accesses, conflict, observed }) => {
     const more = accesses.length - MAX_ACCESSES;
     return [
       [element("div", { class: "mono" }, name), selector !== name && element("div", { class: "mono faint" }, selector)],
-      element("span", { class: CONFLICTS[conflict][0] }, CONFLICTS[conflict][1]),
+      [
+        element("span", { class: CONFLICTS[conflict][0] }, CONFLICTS[conflict][1]),
+        observed && element("div", { class: "faint" }, `executed: ${observed.waiting} of ${observed.users} users wait in a chain`),
+      ],
       [accesses.slice(0, MAX_ACCESSES).map((it) => element("div", { class: "wrap" }, quoted(it))), more > 0 && element("div", { class: "faint" }, `and ${more} more`)],
     ];
   });

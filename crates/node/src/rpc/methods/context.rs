@@ -167,7 +167,7 @@ impl Call {
 
     /// Returns the view that has the block with this id. For `pending`, its head is the block that the
     /// node would make now.
-    pub(super) fn view_of(&self, id: Option<BlockId>) -> Arc<ChainView> {
+    pub(crate) fn view_of(&self, id: Option<BlockId>) -> Arc<ChainView> {
         let sequencer = self.context().sequencer.as_ref();
         let pending = sequencer.filter(|_| id.is_some_and(|id| id.is_pending()));
         let pending = pending.and_then(|sequencer| sequencer.pending(self.deadline.at()));

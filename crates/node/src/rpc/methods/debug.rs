@@ -16,7 +16,13 @@ pub(super) fn register(methods: &mut Registry) {
         .light("debug_getRawHeader", raw_header)
         .light("debug_getRawReceipts", raw_receipts)
         .light("debug_getRawTransaction", raw_by_hash)
-        .light("debug_getRawBlockAccessList", raw_list);
+        .light("debug_getRawBlockAccessList", raw_list)
+        .light("debug_getRules", rules);
+}
+
+/// The stored genesis file without its accounts, from which `warpline fetch` learns the rules. `null` for mainnet.
+fn rules(call: &Call, (): ()) -> Result<serde_json::Value, RpcError> {
+    Ok(serde_json::from_slice(&call.view().stored().chain_config()?).unwrap_or_default())
 }
 
 fn raw_block(call: &Call, (id,): (BlockId,)) -> Result<Bytes, RpcError> {

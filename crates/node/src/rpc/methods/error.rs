@@ -517,7 +517,7 @@ impl RpcError {
     }
 
     /// Converts the error of a trace that had to end at `deadline`.
-    pub(super) fn of_trace(error: TraceError<StorageError>, deadline: Deadline) -> Self {
+    pub(crate) fn of_trace(error: TraceError<StorageError>, deadline: Deadline) -> Self {
         match error {
             TraceError::Call(error) => Self::of_call(error, deadline),
             error => Self::Trace(Box::new(error)),

@@ -32,7 +32,7 @@ impl CallContext {
     }
 
     /// Like [`after`](Self::after), in the given view.
-    pub(super) fn in_view(
+    pub(crate) fn in_view(
         call: &Call,
         view: &Arc<ChainView>,
         id: Option<BlockId>,

@@ -12,9 +12,9 @@ use super::{
     Argument, ArgumentError, Call, Costly, Json, Parent, Registry, RpcError, blocks, to_json,
     traces::{CallTraceOptions, trace_call, trace_transaction, traces},
 };
-pub(crate) use frames::frames_of_transaction;
-use frames::{flat, if_known, parts};
+use frames::{flat, if_known};
 pub(super) use frames::{frames_of, rewards};
+pub(crate) use frames::{frames_of_transaction, parts};
 
 pub(super) fn register(methods: &mut Registry) {
     methods

@@ -32,7 +32,7 @@ impl Deadline {
     }
 
     /// Returns the earlier of this deadline and the one that is `time` from now.
-    pub(super) fn within(self, time: Duration) -> Self {
+    pub(crate) fn within(self, time: Duration) -> Self {
         let other = Self::after(time);
         if other.at < self.at { other } else { self }
     }

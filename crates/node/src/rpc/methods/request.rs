@@ -129,10 +129,12 @@ impl Request {
     }
 
     /// The request for a call within a block, where the node does not know the sender's balance.
-    pub(super) fn without_mint(self, node: &Node) -> Result<TransactionRequest, RpcError> {
+    pub(crate) fn without_mint(self, node: &Node) -> Result<TransactionRequest, RpcError> {
         match self.split(node)? {
             (request, None | Some(Source { mint: 0, is_system: false, .. })) => Ok(request),
-            _ => Err(refusal("txIndex takes no mint: give the sender's balance in stateOverrides")),
+            _ => Err(refusal(
+                "a call with txIndex or in a bundle takes no mint: give the sender's balance in stateOverrides",
+            )),
         }
     }
 

@@ -122,3 +122,23 @@ fn the_node_executes_a_block_from_its_access_list() {
         assert_eq!(bodies[0]["blockAccessList"], built["executionPayload"]["blockAccessList"]);
     }
 }
+
+#[test]
+fn the_builder_keeps_the_access_list_within_its_limit() {
+    let (mut maker, mut other) = (Driven::new(AMSTERDAM), Driven::new(AMSTERDAM));
+    for key in [1, 2] {
+        // This creation reads new slots until its gas ends.
+        let reader = signed(key, 0, |it| {
+            (it.to, it.gas_limit) = (alloy_primitives::TxKind::Create, 15_000_000);
+            it.input = format!("5b{}5f56", "5a5450".repeat(200)).parse().unwrap();
+        });
+        maker.result("eth_sendRawTransaction", &json!([reader]));
+    }
+    let withdrawal = |at| json!({"index": "0x1", "validatorIndex": "0x1", "amount": "0x1", "address": format!("0x{at:040x}")});
+    let mut attributes = maker.attributes(12);
+    attributes["withdrawals"] = (4096..5296).map(withdrawal).collect();
+    let chosen = maker.choose(&json!(maker.head()), ZERO, attributes);
+    let built = maker.result("engine_getPayloadV6", &json!([chosen["payloadId"]]));
+    assert_eq!(built["executionPayload"]["transactions"].as_array().unwrap().len(), 1);
+    follow(&mut other, &built);
+}

@@ -22,6 +22,8 @@ pub(super) enum Unit {
     Time,
     /// Nothing was measured.
     Gas,
+    /// The moments of reads are unknown too.
+    TracedGas,
 }
 
 /// The most important figures.
@@ -239,8 +241,12 @@ pub(super) fn conflicts(rows: &[CauseRow], unit: Unit) -> Result<Markup, PlotErr
                 }
                 p.note {
                     "The table counts the transactions that depend on earlier changes because of this cause, with \
-                     their gas" @if unit == Unit::Time { " and time" } ". “After the read” is the part after the first conflicting read. The part \
-                     before it does not depend on other transactions, so it can run earlier. Each row covers the blocks in which its \
+                     their gas" @if unit == Unit::Time { " and time" } ". "
+                    @if unit != Unit::TracedGas {
+                        "“After the read” is the part after the first conflicting read. The part before it does not depend on \
+                         other transactions, so it can run earlier. "
+                    }
+                    "Each row covers the blocks in which its \
                      cause is among the most expensive ones or on the critical path. The speed-ups are those of the \
                      in-order schedule on " (CONFLICT_CORES) " cores for these blocks, if time is proportional to gas."
                 }
@@ -254,9 +260,7 @@ fn description(row: &CauseRow) -> Markup {
     let change = match row.kind {
         "slot" => "If the contract split this slot, so that transactions did not share it,",
         "balance" => "If no transaction read this balance,",
-        "account" => {
-            "If the transactions did not share this account (for example, if they had different senders),"
-        }
+        "account" => "If the transactions did not share this sender or factory,",
         _ => "Without this cause,",
     };
     html! {
@@ -273,7 +277,7 @@ fn causes(rows: &[&CauseRow], unit: Unit) -> Markup {
         div.wide { table {
             thead { tr {
                 th { "cause" } th { "blocks" } th { "dependent transactions" } th { "gas" }
-                th { "gas after the read" }
+                @if unit != Unit::TracedGas { th { "gas after the read" } }
                 @if is_timed { th { "ms" } th { "ms after the read" } }
                 th { "speed-up" } th { "speed-up without the cause" }
             } }
@@ -281,7 +285,8 @@ fn causes(rows: &[&CauseRow], unit: Unit) -> Markup {
                 tr {
                     th title=(full_name(row)) { (row.name) }
                     td { (grouped(row.blocks as u64)) } td { (grouped(row.transactions as u64)) }
-                    td { (megagas(row.gas)) } td { (megagas(row.gas_after_read)) }
+                    td { (megagas(row.gas)) }
+                    @if unit != Unit::TracedGas { td { (megagas(row.gas_after_read)) } }
                     @if is_timed { td { (amount(row.ms)) } td { (amount(row.ms_after_read)) } }
                     td { (times(row.speedup)) } td { (times(row.speedup_without)) }
                 }

@@ -3,12 +3,13 @@
 use maud::{Markup, html};
 
 use super::{
-    count, figure, grouped, megagas, page, percent,
+    bottlenecks, count, figure, grouped, megagas, page, percent,
     sections::{self, Unit, tile},
     times,
 };
 use crate::{
     CONFLICT_CORES,
+    estimate::ESTIMATE_NOTE,
     report::{
         SurveyReport,
         plots::{self, BLUE, GREEN, GREY, PURPLE, PlotError},
@@ -23,10 +24,11 @@ impl SurveyReport {
     pub fn to_html(&self) -> Result<String, PlotError> {
         Ok(page(&html! {
             (headline(self))
+            (bottlenecks::section(&self.bottlenecks))
             (speedups(self)?)
             (distribution(self)?)
-            (sections::conflicts(&self.causes(), Unit::Gas)?)
-            (method(self))
+            (sections::conflicts(&self.causes(), if self.is_estimate { Unit::TracedGas } else { Unit::Gas })?)
+            @if !self.is_estimate { (method(self)) }
         }))
     }
 }
@@ -41,8 +43,12 @@ fn headline(report: &SurveyReport) -> Markup {
                 (report.last_block) ". Nothing was measured: the speed-ups compare the gas of all transactions \
                  with the gas of those that must run one after the other."
             }
+            @if report.is_estimate { p { strong { (ESTIMATE_NOTE) } } }
             @if report.failed > 0 {
-                p.note { "Left out: " (count(report.failed, "block", "blocks")) " whose results do not agree with the header." }
+                p.note {
+                    "Left out: " (count(report.failed, "block", "blocks"))
+                    @if report.is_estimate { " without usable traces." } @else { " whose results do not agree with the header." }
+                }
             }
         }
         section.tiles {

@@ -2,11 +2,11 @@
 
 use std::io;
 
-use alloy_primitives::{Address, hex};
+use alloy_primitives::Address;
 use anyhow::{Context as _, bail, ensure};
 use serde_json::Value;
 use warpline_limits::FileLimit;
-use warpline_node::abi::Abis;
+use warpline_node::abi::{Abis, Code};
 
 use super::{
     super::ContractArgs,
@@ -19,7 +19,7 @@ const ONLY_FOR_OUTPUTS: &str = "--contract needs the output of solc, or a build-
 /// Deployed code, with the names from its artefact.
 pub(super) struct Given {
     pub(super) source: String,
-    pub(super) code: Vec<u8>,
+    pub(super) code: Code,
     pub(super) names: SourceNames,
 }
 
@@ -39,9 +39,20 @@ pub(super) fn read(args: &ContractArgs) -> anyhow::Result<Given> {
         ensure!(args.contract.is_none(), ONLY_FOR_OUTPUTS);
         let code = super::rpc::code(address, url, &args.rpc_header)?;
         ensure!(!code.is_empty(), "no contract at {address}");
-        return Ok(Given { source: address.to_string(), code, names: SourceNames::default() });
+        return Ok(Given {
+            source: address.to_string(),
+            code: code.into(),
+            names: SourceNames::default(),
+        });
     }
     ensure!(args.rpc.is_none(), "{} is not an address: --rpc needs one", path.display());
+    if path.is_dir() {
+        let (source, mut abis) = (path.display().to_string(), Abis::default());
+        abis.read(path).with_context(|| format!("cannot read {source}"))?;
+        let (code, names) =
+            chosen(&abis, args.contract.as_deref()).with_context(|| source.clone())?;
+        return Ok(Given { source, code, names });
+    }
     let bytes = FileLimit::CONTRACT
         .read(path)
         .with_context(|| format!("cannot read {}", path.display()))?;
@@ -57,36 +68,38 @@ fn decode(source: String, bytes: Vec<u8>, contract: Option<&str>) -> anyhow::Res
             let artefact: Value = serde_json::from_str(text)
                 .with_context(|| format!("{source} is not valid JSON"))?;
             if names::has_many_contracts(&artefact) {
-                let (code, names) = chosen(text, contract).with_context(|| source.clone())?;
+                let mut abis = Abis::default();
+                abis.add_json("", text.as_bytes()).with_context(|| source.clone())?;
+                let (code, names) = chosen(&abis, contract).with_context(|| source.clone())?;
                 return Ok(Given { source, code, names });
             }
-            let code = artefact_code(&artefact).with_context(|| source.clone())?;
+            let code = Code::of_artefact(&artefact).with_context(|| source.clone())?;
             (code, names::of_artefact(&artefact).with_context(|| source.clone())?)
         }
         Ok(text) if text.starts_with("0x") || is_printable(text) => {
-            (digits(text).with_context(|| source.clone())?, SourceNames::default())
+            (Code::of_digits(text).with_context(|| source.clone())?, SourceNames::default())
         }
-        _ => (bytes, SourceNames::default()),
+        _ => (bytes.into(), SourceNames::default()),
     };
     ensure!(contract.is_none(), ONLY_FOR_OUTPUTS);
-    ensure!(!code.is_empty(), "{source} has no code");
+    ensure!(!code.bytes.is_empty(), "{source} has no code");
     Ok(Given { source, code, names })
 }
 
-/// The contract with this name in the output of solc. A single contract needs no name.
-fn chosen(json: &str, name: Option<&str>) -> anyhow::Result<(Vec<u8>, SourceNames)> {
-    let mut abis = Abis::default();
-    abis.add_json("", json.as_bytes())?;
+/// The contract with this name. A single contract needs no name.
+fn chosen(abis: &Abis, name: Option<&str>) -> anyhow::Result<(Code, SourceNames)> {
     ensure!(abis.contracts() > 0, "no contract has both `abi` and `evm.deployedBytecode`");
+    // forge writes a contract as `FILE:NAME`.
+    let name = name.and_then(|it| it.rsplit(':').next());
     let found: Vec<_> =
-        abis.codes().filter(|(it, _)| name.is_none_or(|name| name == *it)).collect();
+        abis.undeployed().filter(|(it, _)| name.is_none_or(|name| name == *it)).collect();
     match (&found[..], name) {
-        ([(_, code)], _) => Ok((code.to_vec(), names::of_project(&abis, code)?)),
+        ([(_, code)], _) => Ok(((*code).clone(), names::of_project(abis, &code.bytes)?)),
         ([_, _, ..], Some(name)) => {
             bail!("several contracts are named {name}: use its own artefact")
         }
         _ => {
-            let names: Vec<_> = abis.codes().map(|(name, _)| name).collect();
+            let names: Vec<_> = abis.undeployed().map(|(name, _)| name).collect();
             bail!("set --contract to one of {}", names.join(", "))
         }
     }
@@ -95,22 +108,6 @@ fn chosen(json: &str, name: Option<&str>) -> anyhow::Result<(Vec<u8>, SourceName
 /// Whether the input is text. Code always contains unprintable bytes, such as the zero of `STOP`.
 fn is_printable(text: &str) -> bool {
     text.bytes().all(|byte| byte.is_ascii_graphic() || byte.is_ascii_whitespace())
-}
-
-/// The code of a JSON artefact: `deployedBytecode` is digits, or an object with those as `object`.
-fn artefact_code(artefact: &Value) -> anyhow::Result<Vec<u8>> {
-    let member = artefact
-        .get("deployedBytecode")
-        .or_else(|| artefact.pointer("/evm/deployedBytecode"))
-        .context("no `deployedBytecode` in the artefact")?;
-    let text = member.as_str().or_else(|| member.get("object").and_then(Value::as_str));
-    digits(text.context("`deployedBytecode` is neither digits nor has an `object`")?)
-}
-
-fn digits(text: &str) -> anyhow::Result<Vec<u8>> {
-    let compact: String = text.split_ascii_whitespace().collect();
-    ensure!(!compact.contains("__"), "the code is not linked with its libraries");
-    hex::decode(&compact).context("not hexadecimal digits")
 }
 
 #[cfg(test)]
@@ -129,7 +126,7 @@ mod tests {
         ];
         for (written, code) in table {
             let given = decode("it".to_owned(), written.to_vec(), None).expect("it is code");
-            assert_eq!(given.code, code);
+            assert_eq!(given.code.bytes, code);
         }
     }
 
@@ -141,7 +138,7 @@ mod tests {
             (b"0x600", "not hexadecimal digits"),
             (b"hello", "not hexadecimal digits"),
             (b"{}", "no `deployedBytecode`"),
-            (br#"{"deployedBytecode": "60__$ab$__"}"#, "not linked with its libraries"),
+            (br#"{"deployedBytecode": "60__$ab$__"}"#, "not hexadecimal digits"),
         ];
         for (written, expected) in table {
             let Err(error) = decode("it".to_owned(), written.to_vec(), None) else {

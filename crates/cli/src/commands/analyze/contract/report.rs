@@ -212,6 +212,7 @@ fn written(value: &WriteValue) -> ValueReport {
             let by = increment.by.to_string();
             ("field-increment", Some(by), Some(bits), Some(increment))
         }
+        WriteValue::Restored => ("restored", None, None, None),
         WriteValue::Reverted => ("reverted", None, None, None),
         WriteValue::Derived => ("derived", None, None, None),
         _ => ("unknown", None, None, None),

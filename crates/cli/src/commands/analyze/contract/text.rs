@@ -55,6 +55,10 @@ fn print_function(printer: &Printer, subject: &Subject, function: &Function) -> 
         let rarely = if touch.always { "" } else { "on some paths " };
         printer.line(format_args!("  {rarely}{}", subject.words().touch(function, touch)))?;
     }
+    for slot in contract.guards(function) {
+        let slot = subject.words().slot(function, &slot);
+        printer.line(format_args!("  locks and unlocks {slot}, which causes no conflict"))?;
+    }
     if let Some(line) = constants(subject, function) {
         printer.line(format_args!("  {}", Styled(FAINT, line)))?;
     }

@@ -264,11 +264,26 @@ fn changes(genesis: &Genesis, point: &ForkPoint, state: &RemoteState) -> anyhow:
         genesis.accounts.iter().map(|address| (nonce(address), Bytes::new())).collect()
     };
     for (address, (nonce, code)) in genesis.accounts.iter().zip(funded) {
-        let balance = genesis.balance;
+        let balance = genesis.funded.get(address).copied().unwrap_or(genesis.balance);
         insert(*address, GenesisAccount { balance, nonce, code, ..Default::default() }, false);
     }
+    let others: Vec<_> =
+        genesis.funded.keys().copied().filter(|it| !genesis.accounts.contains(it)).collect();
+    for (address, (account, code)) in others.iter().zip(state.accounts(&others)?) {
+        insert(
+            *address,
+            GenesisAccount {
+                balance: genesis.funded[address],
+                nonce: account.nonce,
+                code,
+                ..Default::default()
+            },
+            false,
+        );
+    }
     for (address, account) in genesis.alloc.iter() {
-        insert(*address, account.clone(), false);
+        let balance = genesis.funded.get(address).copied().unwrap_or(account.balance);
+        insert(*address, GenesisAccount { balance, ..account.clone() }, false);
     }
     for (address, code) in genesis.hardfork.request_contracts() {
         // Chains on top of Ethereum lack them. Their queues start empty.

@@ -41,7 +41,6 @@ pub(super) struct DecodedPayload {
     pub(super) body: BlockBody<Transaction>,
     /// Length of the block's RLP in bytes.
     pub(super) encoded_len: usize,
-    /// `None` also for a malformed list. The execution then builds a list, whose hash differs.
     pub(super) access_list: Option<BlockAccessList>,
 }
 
@@ -50,6 +49,8 @@ pub(super) struct DecodedPayload {
 pub(super) enum PayloadError {
     #[error("transaction {0} is malformed")]
     Transaction(usize),
+    #[error("the block access list is malformed: {0}")]
+    AccessList(alloy_rlp::Error),
     #[error("the base fee {0} is too large")]
     BaseFee(U256),
     #[error("the versioned hashes are not those of the block")]
@@ -114,8 +115,8 @@ impl Payload {
         let body = BlockBody { transactions, ommers: Vec::new(), withdrawals };
         let block = header.into_block(body);
         let encoded_len = block.length();
-        let access_list =
-            self.block_access_list.and_then(|list| alloy_rlp::decode_exact(list).ok());
+        let access_list = self.block_access_list.map(alloy_rlp::decode_exact).transpose();
+        let access_list = access_list.map_err(PayloadError::AccessList)?;
         Ok(DecodedPayload { header: block.header, body: block.body, encoded_len, access_list })
     }
 }

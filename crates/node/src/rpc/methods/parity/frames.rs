@@ -45,7 +45,7 @@ pub(super) fn flat() -> GethDebugTracingOptions {
 }
 
 /// The tracer with the requested parts: `trace`, `vmTrace` and `stateDiff`.
-pub(super) fn parts(types: Value) -> GethDebugTracingOptions {
+pub(crate) fn parts(types: Value) -> GethDebugTracingOptions {
     GethDebugTracingOptions {
         tracer: Some(GethDebugTracerType::JsTracer("parityTracer".to_owned())),
         tracer_config: GethDebugTracerConfig(json!({ "types": types })),

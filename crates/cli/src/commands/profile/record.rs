@@ -1,0 +1,102 @@
+//! Gets the transactions of a profile: from a development node in this process, or from a running node.
+
+use std::{cell::Cell, io, sync::Arc};
+
+use anyhow::{Context as _, bail, ensure};
+use clap::Parser;
+use tokio::process::Command;
+use warpline_engine::{Engine, EngineConfig, Ethereum};
+use warpline_node::{profile::Recording, service::Listening};
+
+use super::project::Run;
+use crate::{
+    commands::dev::{self, DevArgs},
+    shared::{
+        family::{self, AnyBlock},
+        remote::{self, Request, args::NodeArgs, range::BlockRange},
+        serve::serve_beside,
+    },
+};
+
+const NODE: &str = "--quiet --accounts 64 --auto-impersonate";
+/// A running node with more blocks is probably a public chain, or a fork of one.
+const MAX_BLOCKS: u64 = 200_000;
+
+#[derive(Parser)]
+#[command(name = "--node", no_binary_name = true, args_override_self = true)]
+struct NodeOptions {
+    #[command(flatten)]
+    args: DevArgs,
+}
+
+/// Runs a command beside a node with these further `options`.
+pub(super) fn of_command(run: &Run, options: &[String]) -> anyhow::Result<Recording> {
+    let options = [NODE, run.node].into_iter().chain(options.iter().map(String::as_str));
+    let NodeOptions { args } = NodeOptions::parse_from(options.flat_map(str::split_whitespace));
+    dev::run_with(&args, |chain, config, announce| {
+        let accounts = config.sequencer.as_ref().and_then(|it| it.dev.clone());
+        let (accounts, address) = (accounts.context("the node has no accounts")?, Cell::new(None));
+        accounts.record();
+        let announce = |listening: Listening| {
+            address.set(listening.http);
+            announce(listening);
+        };
+        serve_beside(chain, config, Vec::new(), announce, async |signal| {
+            let url = format!("http://{}", address.get().context("the node has no HTTP server")?);
+            tokio::select! {
+                ended = execute(&run.words, &url) => ended,
+                signal = signal => bail!("stopped by {}", signal.name()),
+            }
+        }).map_err(|error| match address.get() {
+None => error.context("cannot start the profile's node: stop the node that has its port, or profile that one with --rpc"),
+Some(_) => error,
+})?;
+        Ok(accounts.record())
+    })
+}
+
+async fn execute(words: &[String], url: &str) -> anyhow::Result<()> {
+    let mut command = Command::new(&words[0]);
+    // Standard output belongs to the profile.
+    command.args(&words[1..]).stdout(io::stderr()).kill_on_drop(true);
+    command.envs([
+        ("ETH_RPC_URL", url),
+        ("FOUNDRY_ETH_RPC_URL", url),
+        ("FOUNDRY_BUILD_INFO", "true"),
+        ("FOUNDRY_AST", "true"),
+        // With the project's cache, forge would keep artefacts that have no source maps.
+        ("FOUNDRY_CACHE_PATH", "cache/warpline"),
+        // A fork has the chain id of real deployments, whose records must stay.
+        ("FOUNDRY_BROADCAST", "cache/warpline/broadcast"),
+    ]);
+    let status = command.status().await;
+    let status = status.with_context(|| {
+        format!("cannot start `{}`: install it, or add its folder to PATH", words[0])
+    })?;
+    ensure!(status.success(), "`{}` has failed ({status}), so there is no profile", words[0]);
+    Ok(())
+}
+
+/// Downloads the blocks of a node, and checks that they give their receipts.
+pub(super) fn of_node(url: &str, range: &BlockRange, node: &NodeArgs) -> anyhow::Result<Recording> {
+    const ADVICE: &str =
+        "cannot use this node's blocks. Leave out --rpc, so that the profile starts its own node";
+    let blocks = remote::fetch(url, Request::all(range), node).context(ADVICE)?;
+    ensure!(
+        blocks.total() <= MAX_BLOCKS,
+        "a profile takes at most {MAX_BLOCKS} blocks: choose them with --blocks"
+    );
+    let (engine, mut recording) =
+        (Engine::new(Ethereum::mainnet(), EngineConfig::default())?, Recording::default());
+    for fetched in blocks {
+        let AnyBlock::Ethereum(vm, input) = fetched.map_err(|it| it.error.context(ADVICE))?.input
+        else {
+            bail!("the node runs a rollup. Leave out --rpc, and use --node=--optimism");
+        };
+        let engine = engine.with_vm(vm);
+        family::proven(&engine, &input)
+            .map_err(|error| anyhow::anyhow!("{}: {error}", input.origin).context(ADVICE))?;
+        recording.add(engine, Arc::new(input.block), &input.parent);
+    }
+    Ok(recording)
+}

@@ -1,0 +1,100 @@
+//! `warpline profile`. `../protocols` tries it on real protocols.
+
+use std::{fs, path::Path};
+
+use serde_json::{Value, json};
+
+use crate::{
+    dev::{BOB, Dev},
+    inputs::folder,
+    stderr, stdout, warpline,
+};
+
+/// Adds one to the slots 0 and 1, and stores the time in slot 2.
+pub(crate) const TWO_COUNTERS: &str = "0x5f546001015f5560015460010160015542600255";
+/// Adds one to the caller's slot.
+const OWN_SLOT: &str = "0x33546001013355";
+
+/// A node on which each of some users has called `code` twice, one second after the other.
+fn called(code: &str, users: &str) -> Dev {
+    let dev = Dev::start(&["--accounts", users]);
+    let accounts = dev.call("eth_accounts", json!([]));
+    dev.call("anvil_setBlockTimestampInterval", json!([1]));
+    let creation = format!("0x60{0:02x}600a5f3960{0:02x}5ff3{1}", code.len() / 2 - 1, &code[2..]);
+    let contract = dev.send(json!({"from": BOB, "data": creation}))["contractAddress"].clone();
+    for user in accounts.as_array().unwrap().iter().flat_map(|it| [it, it]) {
+        dev.send(json!({"from": user, "to": contract, "data": "0x12345678", "gas": "0x20000"}));
+    }
+    dev
+}
+
+fn profile(dev: &Dev, folder: &Path, options: &[&str]) -> assert_cmd::assert::Assert {
+    warpline()
+        .current_dir(folder)
+        .args(["profile", "--rpc", &format!("http://{}", dev.address)])
+        .args(options)
+        .assert()
+}
+
+#[test]
+fn a_profile_names_all_hot_slots_and_a_check_notices_them() {
+    let (hot, free, folder) = (called(TWO_COUNTERS, "32"), called(OWN_SLOT, "32"), folder(&[]));
+    let found = crate::json(&profile(&hot, folder.path(), &["--json", "-"]).success());
+    assert_eq!(
+        [&found["transactions"], &found["users"], &found["speedup"]],
+        [&json!(64), &json!(32), &json!(1.0)]
+    );
+    // In one block, only the first call changes the time.
+    assert_eq!(found["bottlenecks"][0]["variables"].as_array().unwrap().len(), 2, "{found}");
+    assert!(found["notes"][0].as_str().unwrap().contains("--abi"));
+
+    assert!(stderr(&profile(&free, folder.path(), &["--check"]).code(2)).contains("--save"));
+    assert!(
+        stdout(&profile(&free, folder.path(), &["--save"]).success())
+            .contains("No conflict limits them")
+    );
+    profile(&free, folder.path(), &["--check"]).success();
+    assert!(
+        stderr(&profile(&hot, folder.path(), &["--check"]).code(1))
+            .contains("slot 1 is a new hot variable")
+    );
+}
+
+#[test]
+fn three_users_are_too_few() {
+    let (dev, folder) = (called(OWN_SLOT, "3"), folder(&[]));
+    assert!(stdout(&profile(&dev, folder.path(), &[]).success()).contains("Too few users"));
+    profile(&dev, folder.path(), &["--save"]).code(2);
+    assert_eq!(
+        crate::json(&profile(&dev, folder.path(), &["--json", "-"]))["speedup"],
+        Value::Null
+    );
+}
+
+#[test]
+#[ignore = "needs forge"]
+fn the_readme_shows_the_profile_of_the_example() {
+    let (root, copy) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), folder(&[]));
+    for file in ["foundry.toml", "src/Tickets.sol", "script/Load.s.sol"] {
+        fs::create_dir_all(copy.path().join(file).parent().unwrap()).unwrap();
+        fs::copy(root.join("examples/profile").join(file), copy.path().join(file)).unwrap();
+    }
+    let path = format!(
+        "{}:{}",
+        crate::tools::foundry("forge").parent().unwrap().display(),
+        std::env::var("PATH").unwrap()
+    );
+    let done = warpline()
+        .current_dir(copy.path())
+        .env("PATH", path)
+        .env("FOUNDRY_SOLC", root.join("dev/tools/solc"))
+        .arg("profile")
+        .assert();
+    let printed = stdout(&done.success());
+    assert!(
+        fs::read_to_string(root.join("README.md"))
+            .unwrap()
+            .contains(&format!("$ warpline profile\n{printed}```")),
+        "{printed}"
+    );
+}

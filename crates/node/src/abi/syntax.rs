@@ -1,0 +1,186 @@
+//! Computes storage layouts from solc's syntax trees.
+//!
+//! solc writes a layout only on request, and never lists namespaced storage (ERC-7201). The rules are "Layout of State
+//! Variables in Storage" in Solidity's manual, and the result has solc's format.
+
+use std::collections::BTreeMap;
+
+use alloy_primitives::{U256, keccak256};
+use serde::Deserialize;
+use serde_json::{Map, Value, json};
+
+/// Upper bound on nested types. A damaged tree can contain itself.
+const MAX_DEPTH: usize = 32;
+
+/// A declaration or a type in a syntax tree. The bodies of functions are not read.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, rename_all = "camelCase")]
+pub(super) struct Node {
+    id: i64,
+    node_type: String,
+    name: Option<String>,
+    nodes: Vec<Self>,
+    members: Vec<Self>,
+    linearized_base_contracts: Vec<i64>,
+    documentation: Value,
+    /// A contract's `layout at`.
+    storage_layout: Value,
+    constant: bool,
+    mutability: String,
+    storage_location: String,
+    visibility: String,
+    type_descriptions: Value,
+    referenced_declaration: Option<i64>,
+    #[serde(alias = "baseType", alias = "valueType", alias = "underlyingType")]
+    type_name: Option<Box<Self>>,
+    key_type: Option<Box<Self>>,
+}
+
+/// The declarations of a build, by id.
+pub(super) struct Declarations<'n> {
+    nodes: BTreeMap<i64, &'n Node>,
+    /// All structs of ERC-7201. A contract can use one through a library.
+    shared: Vec<&'n Node>,
+}
+
+/// The types of one layout.
+struct Types<'n> {
+    nodes: &'n BTreeMap<i64, &'n Node>,
+    described: Map<String, Value>,
+    /// Types whose size nothing waits for. A struct may contain a mapping of itself.
+    later: Vec<&'n Node>,
+}
+
+impl<'n> Declarations<'n> {
+    pub(super) fn new(units: impl Iterator<Item = &'n Node>) -> Self {
+        let outer = units.flat_map(|unit| &unit.nodes);
+        let all = outer.flat_map(|node| node.nodes.iter().chain([node]));
+        let nodes: BTreeMap<_, _> = all.map(|node| (node.id, node)).collect();
+        Self {
+            shared: nodes.values().copied().filter(|it| it.namespace().is_some()).collect(),
+            nodes,
+        }
+    }
+
+    /// The layout of the contract `name` in `unit`, with all namespaces. `given` is the compiler's own layout.
+    pub(super) fn layout(&self, unit: &Node, name: &str, given: Option<&Value>) -> Option<Value> {
+        let contract = unit.nodes.iter().find(|it| it.name.as_deref() == Some(name))?;
+        let bases = contract.linearized_base_contracts.iter().rev().map(|id| self.nodes.get(id));
+        let own: Vec<_> =
+            bases.collect::<Option<Vec<_>>>()?.into_iter().flat_map(|it| &it.nodes).collect();
+        let described = given.and_then(|it| it["types"].as_object()).cloned().unwrap_or_default();
+        let mut types = Types { nodes: &self.nodes, described, later: Vec::new() };
+        let mut storage = given.map_or(Some(Vec::new()), |it| it["storage"].as_array().cloned())?;
+        if storage.is_empty() && contract.storage_layout.is_null() {
+            storage =
+                types.place(own.iter().copied().filter(|it| it.is_stored()), U256::ZERO, 0)?.0;
+        }
+        // A contract's own version of a namespace replaces those of other contracts.
+        let structs = self.shared.iter().chain(&own);
+        for (start, node) in
+            BTreeMap::from_iter(structs.filter_map(|it| Some((it.namespace()?, *it))))
+        {
+            storage.extend(types.place(node.members.iter(), start, 0)?.0);
+        }
+        while let Some(node) = types.later.pop() {
+            types.describe(node, 0)?;
+        }
+        Some(json!({ "storage": storage, "types": types.described }))
+    }
+}
+
+impl Node {
+    fn is_stored(&self) -> bool {
+        self.node_type == "VariableDeclaration"
+            && !self.constant
+            && self.mutability != "immutable"
+            && self.storage_location != "transient"
+    }
+
+    /// The first slot of a struct with the annotation of ERC-7201.
+    fn namespace(&self) -> Option<U256> {
+        let text =
+            self.documentation["text"].as_str().filter(|_| self.node_type == "StructDefinition")?;
+        let (_, rest) = text.split_once("@custom:storage-location")?;
+        let id = rest.split_whitespace().next()?.strip_prefix("erc7201:")?;
+        let before = U256::from_be_bytes(keccak256(id).0).wrapping_sub(U256::ONE);
+        Some(U256::from_be_bytes(keccak256(before.to_be_bytes::<32>()).0) >> 8 << 8)
+    }
+}
+
+impl<'n> Types<'n> {
+    /// Packs variables into the slots from `start` on. Also returns their size in bytes.
+    fn place(
+        &mut self,
+        variables: impl Iterator<Item = &'n Node>,
+        start: U256,
+        depth: usize,
+    ) -> Option<(Vec<Value>, u128)> {
+        let (mut placed, mut end) = (Vec::new(), 0_u128);
+        for variable in variables {
+            let kind = variable.type_name.as_deref()?;
+            let bytes = self.describe(kind, depth + 1)?;
+            let at = if bytes > 32 - end % 32 { end.checked_next_multiple_of(32)? } else { end };
+            let (slot, offset) = (start.wrapping_add(U256::from(at / 32)), at % 32);
+            placed.push(json!({ "label": variable.name, "slot": slot, "offset": offset, "type": kind.id.to_string() }));
+            end = at.checked_add(bytes)?;
+        }
+        Some((placed, end.checked_next_multiple_of(32)?))
+    }
+
+    /// Adds a type, and returns its size in bytes.
+    fn describe(&mut self, kind: &'n Node, depth: usize) -> Option<u128> {
+        if let Some(known) = self.described.get(&kind.id.to_string()) {
+            return known["numberOfBytes"].as_str()?.parse().ok();
+        }
+        let label = kind.type_descriptions["typeString"].as_str().filter(|_| depth < MAX_DEPTH)?;
+        let node =
+            kind.referenced_declaration.map_or(Some(kind), |id| self.nodes.get(&id).copied())?;
+        let inner = node.type_name.as_deref();
+        let (mut entry, bytes) = match &*node.node_type {
+            "Mapping" => {
+                let (key, value) = (self.refer(node.key_type.as_deref()?), self.refer(inner?));
+                (json!({ "encoding": "mapping", "key": key, "value": value }), 32)
+            }
+            "ArrayTypeName" => match label.rsplit('[').next()?.split(']').next()? {
+                "" => (json!({ "encoding": "dynamic_array", "base": self.refer(inner?) }), 32),
+                length => {
+                    let (length, each) =
+                        (length.parse::<u128>().ok()?, self.describe(inner?, depth + 1)?);
+                    let rows = length.div_ceil(32_u128.checked_div(each)?.max(1));
+                    (json!({ "base": self.refer(inner?) }), rows.checked_mul(each.max(32))?)
+                }
+            },
+            "StructDefinition" => {
+                let (members, bytes) = self.place(node.members.iter(), U256::ZERO, depth)?;
+                (json!({ "members": members }), bytes)
+            }
+            "UserDefinedValueTypeDefinition" => (json!({}), self.describe(inner?, depth + 1)?),
+            "EnumDefinition" => (json!({}), 1),
+            "ContractDefinition" => (json!({}), 20),
+            "FunctionTypeName" => (json!({}), if node.visibility == "external" { 24 } else { 8 }),
+            _ => (json!({}), size_of(label)?),
+        };
+        (entry["label"], entry["numberOfBytes"]) = (label.into(), bytes.to_string().into());
+        self.described.insert(kind.id.to_string(), entry);
+        Some(bytes)
+    }
+
+    fn refer(&mut self, kind: &'n Node) -> String {
+        self.later.push(kind);
+        kind.id.to_string()
+    }
+}
+
+/// The size of an elementary type in bytes.
+fn size_of(label: &str) -> Option<u128> {
+    let word = label.split(' ').next()?;
+    match word.split_at(word.find(|it: char| it.is_ascii_digit()).unwrap_or(word.len())) {
+        ("bool", _) => Some(1),
+        ("address", _) => Some(20),
+        ("string" | "bytes", "") => Some(32),
+        ("bytes", bytes) => bytes.parse().ok(),
+        ("uint" | "int", bits) => Some(bits.parse::<u128>().ok()? / 8),
+        _ => None,
+    }
+}

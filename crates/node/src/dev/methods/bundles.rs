@@ -1,0 +1,209 @@
+//! Several calls on one state: `eth_callMany`, `eth_callBundle` and `trace_callMany`.
+
+use alloy_consensus::{Transaction as _, TxEnvelope, transaction::SignerRecoverable as _};
+use alloy_eips::{BlockId, Decodable2718 as _};
+use alloy_primitives::{Address, Bytes, Keccak256, U64, U256};
+use alloy_rpc_types_eth::{
+    BlockOverrides, Bundle, StateContext, TransactionRequest, state::StateOverride,
+};
+use serde::Deserialize;
+use serde_json::{Value, json, value::RawValue};
+use warpline_calls::{
+    CallEnd, CallOptions, CallStyle, halt_message, revert_message,
+    series::{self, Done, Step},
+};
+
+use super::{Call, CallContext, Costly, Fault, Json, Registry, Request, RpcError, calls};
+use crate::rpc::methods::{parity::parts, to_json};
+
+/// The seconds from the state of a bundle to its block, as in anvil.
+const SLOT_SECONDS: u64 = 12;
+
+pub(super) fn register(methods: &mut Registry) {
+    methods
+        .heavy("eth_callMany", call_many)
+        .heavy("eth_callBundle", call_bundle)
+        .heavy("trace_callMany", trace_many);
+}
+
+fn execute(
+    call: &Call,
+    (context, style): (&CallContext, CallStyle),
+    steps: &[Step],
+    state: Option<&StateOverride>,
+) -> Result<Vec<Done>, RpcError> {
+    let deadline = call.deadline.within(call.limits().evm_time());
+    let options = CallOptions {
+        memory: Some(&call.node.trace_memory),
+        ..calls::options(call, deadline, state, None)
+    };
+    series::execute((&context.engine, style), &context.header, &context.state, steps, options)
+        .map_err(|error| RpcError::of_trace(error, deadline))
+}
+
+type Many =
+    (Costly<Vec<Bundle<Request>>>, Option<Json<StateContext>>, Option<Costly<StateOverride>>);
+
+/// Each bundle has the block of the one before it, one number and one second later.
+fn call_many(call: &Call, (Costly(bundles), place, state): Many) -> Result<Vec<Vec<Value>>, Fault> {
+    let place = place.map(|Json(place)| place).unwrap_or_default();
+    if place.transaction_index.is_some_and(|it| it.index().is_some()) {
+        return Err(Fault::invalid("transactionIndex must be -1: the calls run after the block"));
+    } else if bundles.is_empty() {
+        return Err(Fault::invalid("bundles are empty."));
+    }
+    let context = CallContext::after(call, place.block_number)?;
+    let sizes: Vec<_> = bundles.iter().map(|it| it.transactions.len()).collect();
+    let (mut steps, mut block) = (Vec::new(), BlockOverrides::default());
+    for bundle in bundles {
+        block = merged(bundle.block_override.unwrap_or_default(), block);
+        for request in bundle.transactions {
+            steps.push(Step {
+                request: request.without_mint(&call.node)?,
+                block: block.clone(),
+                tracing: None,
+            });
+            // The calls share the hashes from here on.
+            block.block_hash = None;
+        }
+        block.number = Some(
+            block.number.unwrap_or(U256::from(context.header.number)).saturating_add(U256::ONE),
+        );
+        block.time = Some(block.time.unwrap_or(context.header.timestamp).saturating_add(1));
+    }
+    let done =
+        execute(call, (&context, calls::style(call)), &steps, state.as_ref().map(|it| &it.0))?;
+    let mut results = done.into_iter().map(|done| match done.called.end {
+        CallEnd::Success { output, .. } => json!({"value": output}),
+        CallEnd::Revert { output } => json!({"error": revert_message(&output)}),
+        CallEnd::Halt { reason } => json!({"error": halt_message(&reason)}),
+    });
+    Ok(sizes.into_iter().map(|size| results.by_ref().take(size).collect()).collect())
+}
+
+fn merged(new: BlockOverrides, old: BlockOverrides) -> BlockOverrides {
+    BlockOverrides {
+        number: new.number.or(old.number),
+        difficulty: new.difficulty.or(old.difficulty),
+        time: new.time.or(old.time),
+        gas_limit: new.gas_limit.or(old.gas_limit),
+        coinbase: new.coinbase.or(old.coinbase),
+        random: new.random.or(old.random),
+        base_fee: new.base_fee.or(old.base_fee),
+        blob_base_fee: new.blob_base_fee.or(old.blob_base_fee),
+        block_hash: new.block_hash.or(old.block_hash),
+        ..new
+    }
+}
+
+fn trace_many(
+    call: &Call,
+    (Costly(calls), block): (Costly<Vec<(Request, Value)>>, Option<BlockId>),
+) -> Result<Box<RawValue>, RpcError> {
+    let block = block.or(Some(BlockId::pending()));
+    let context = CallContext::in_view(call, &call.view_of(block), block)?;
+    let mut steps = Vec::new();
+    for (request, types) in calls {
+        steps.push(Step {
+            request: request.without_mint(&call.node)?,
+            tracing: Some(parts(types)),
+            ..Step::default()
+        });
+    }
+    let done = execute(call, (&context, CallStyle::Geth), &steps, None)?;
+    let traces: Vec<_> = done.iter().map(|it| it.trace.as_deref()).collect();
+    to_json(&traces, call.limits().response_bytes() as usize)
+}
+
+/// The argument of `eth_callBundle`, as Flashbots defines it.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase", deny_unknown_fields)]
+struct Signed {
+    txs: Vec<Bytes>,
+    block_number: U64,
+    state_block_number: Option<BlockId>,
+    coinbase: Option<Address>,
+    timestamp: Option<U64>,
+    gas_limit: Option<U64>,
+    difficulty: Option<U256>,
+    base_fee: Option<U64>,
+}
+
+fn call_bundle(call: &Call, (Json(bundle),): (Json<Signed>,)) -> Result<Value, Fault> {
+    if bundle.txs.is_empty() {
+        return Err(Fault::invalid("bundle missing txs"));
+    }
+    let context = CallContext::after(call, bundle.state_block_number)?;
+    let base_fee =
+        bundle.base_fee.map(|it| it.to()).or(context.header.base_fee_per_gas).unwrap_or_default();
+    let block = BlockOverrides {
+        number: Some(bundle.block_number.to()),
+        time: Some(
+            bundle
+                .timestamp
+                .map_or(context.header.timestamp.saturating_add(SLOT_SECONDS), |it| it.to()),
+        ),
+        coinbase: bundle.coinbase,
+        gas_limit: bundle.gas_limit.map(|it| it.to()),
+        difficulty: bundle.difficulty,
+        base_fee: bundle.base_fee.map(|it| it.to()),
+        ..BlockOverrides::default()
+    };
+    let (mut signed, mut steps) = (Vec::new(), Vec::new());
+    for (index, raw) in bundle.txs.iter().enumerate() {
+        call.deadline.check()?;
+        let invalid = |cause: &str| Fault::invalid(format_args!("txs[{index}]: {cause}"));
+        let tx =
+            TxEnvelope::decode_2718_exact(raw).ok().and_then(|it| it.try_into_recovered().ok());
+        let tx = tx.ok_or_else(|| invalid("this is no signed transaction"))?;
+        let tip = tx
+            .effective_tip_per_gas(base_fee)
+            .ok_or_else(|| invalid("max fee per gas less than block base fee"))?;
+        steps.push(Step {
+            request: TransactionRequest::from_recovered_transaction(tx.clone()),
+            block: block.clone(),
+            tracing: None,
+        });
+        signed.push((tx, tip));
+    }
+    let (mut hash, mut results) = (Keccak256::new(), Vec::new());
+    let (mut all_gas, mut all_fees, mut all_rewards) = (0, U256::ZERO, U256::ZERO);
+    for ((tx, tip), Done { called, nonce, reward, .. }) in
+        signed.into_iter().zip(execute(call, (&context, CallStyle::Geth), &steps, None)?)
+    {
+        if nonce != tx.nonce() {
+            return Err(Fault::invalid(format_args!(
+                "txs[{}]: the nonce is {}, and must be {nonce}",
+                results.len(),
+                tx.nonce()
+            )));
+        }
+        let fees = U256::from(called.gas_used) * U256::from(tip);
+        let (end, output) = match called.end {
+            CallEnd::Success { output, .. } => ("value", output),
+            CallEnd::Revert { output } => ("revert", output),
+            CallEnd::Halt { .. } => ("revert", Bytes::new()),
+        };
+        let result = json!({"txHash": tx.tx_hash(), "fromAddress": tx.signer(), "toAddress": tx.to(), "gasUsed": called.gas_used,
+            "gasPrice": tip.to_string(), end: output});
+        results.push(with_payments(result, fees, reward));
+        hash.update(tx.tx_hash());
+        (all_gas, all_fees, all_rewards) =
+            (all_gas + called.gas_used, all_fees + fees, all_rewards + reward);
+    }
+    let price = all_rewards.checked_div(U256::from(all_gas)).unwrap_or_default();
+    let answer = json!({"bundleHash": hash.finalize(), "bundleGasPrice": price.to_string(), "results": results,
+        "stateBlockNumber": context.header.number, "totalGasUsed": all_gas});
+    Ok(with_payments(answer, all_fees, all_rewards))
+}
+
+fn with_payments(mut answer: Value, fees: U256, reward: U256) -> Value {
+    for (name, wei) in [
+        ("gasFees", fees),
+        ("coinbaseDiff", reward),
+        ("ethSentToCoinbase", reward.saturating_sub(fees)),
+    ] {
+        answer[name] = wei.to_string().into();
+    }
+    answer
+}

@@ -1,0 +1,185 @@
+//! A [`HotSet`] in the words of the source code. The profile, the explorer and the report show it.
+
+use std::{collections::BTreeMap, fmt, time::Duration};
+
+use alloy_primitives::{Address, B256};
+use serde::{Serialize, Serializer};
+
+use crate::{HotSet, Place};
+
+/// Upper bound on the sets that [`Bottlenecks`] holds. Beyond it, the less costly half goes.
+const MAX_SETS: usize = 1 << 14;
+
+/// Variables that must change together.
+#[derive(Clone, Debug, PartialEq, Serialize)]
+pub struct Bottleneck {
+    /// The variable with the most waiting transactions comes first.
+    pub variables: Vec<HotVariable>,
+    /// The number of blocks that the figures cover.
+    pub blocks: usize,
+    /// The speed-up with these conflicts.
+    pub before: f64,
+    /// The speed-up without them.
+    pub after: f64,
+}
+
+/// A part of the state for which transactions wait.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct HotVariable {
+    /// The names of the contract and the variable.
+    pub name: String,
+    /// The account.
+    pub address: Address,
+    /// `None` for a nonce or a balance.
+    pub slot: Option<B256>,
+    /// The number of waiting transactions.
+    pub transactions: usize,
+    /// The lines that change it. A line of a library is followed by the project's line that leads there.
+    pub lines: Vec<SourceLine>,
+    /// `None` if no pattern fits.
+    pub remedy: Option<Remedy>,
+}
+
+/// A line of a source file.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct SourceLine {
+    /// The path that the compiler knows.
+    pub file: String,
+    /// The first line has number 1.
+    pub line: usize,
+    /// The line without its indentation.
+    pub text: String,
+}
+
+/// What a variable is used as, which decides how its conflict can go.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "`advice` explains each")]
+pub enum Remedy {
+    Counter,
+    Sum,
+    Tokens,
+    List,
+    Price,
+    Latest,
+    Factory,
+    Sender,
+    Balance,
+}
+
+impl Remedy {
+    /// A pattern of `docs/contracts/parallel-friendly.md`, in one sentence.
+    pub const fn advice(self) -> &'static str {
+        match self {
+            Self::Counter => "Derive ids from the caller, or count with events.",
+            Self::Sum => "Split the sum into shards, or compute it from events.",
+            Self::Tokens => {
+                "Hold the tokens in several accounts, or set them aside and collect them later."
+            }
+            Self::List => "Keep one list for each user or item, or emit events.",
+            Self::Price => {
+                "Each call needs the last price or rate: use several markets, or update it once a block."
+            }
+            Self::Latest => "Store the value for each user, or emit it as an event.",
+            Self::Factory => {
+                "Each creation raises the factory's nonce: spread the users over several factories."
+            }
+            Self::Sender => "Send these transactions from several accounts.",
+            Self::Balance => {
+                "Do not read this balance in each call, and fund the account in advance."
+            }
+        }
+    }
+}
+
+impl Serialize for Remedy {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        serializer.serialize_str(self.advice())
+    }
+}
+
+impl fmt::Display for SourceLine {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:{}  {}", self.file, self.line, self.text)
+    }
+}
+
+impl HotVariable {
+    /// A variable without lines and without a remedy.
+    pub fn new(name: String, (place, transactions): (Place, usize)) -> Self {
+        let slot = if let Place::Slot(_, slot) = place { Some(slot.into()) } else { None };
+        Self { name, address: place.account(), slot, transactions, lines: Vec::new(), remedy: None }
+    }
+}
+
+impl Bottleneck {
+    /// Describes a set of a block whose transactions take `total` together.
+    pub fn new(
+        set: &HotSet,
+        total: Duration,
+        describe: impl FnMut((Place, usize)) -> HotVariable,
+    ) -> Self {
+        let [before, after] = [set.before, set.after].map(|it| Self::speedup(total, it));
+        Self {
+            variables: set.places.iter().copied().map(describe).collect(),
+            blocks: 1,
+            before,
+            after,
+        }
+    }
+
+    /// The speed-up of a schedule, rounded to two digits.
+    pub fn speedup(total: Duration, length: Duration) -> f64 {
+        if length.is_zero() {
+            1.0
+        } else {
+            (100.0 * total.div_duration_f64(length)).round() / 100.0
+        }
+    }
+}
+
+/// The first bottleneck of each block, summed over the blocks that have the same one.
+#[derive(Debug, Default)]
+pub struct Bottlenecks(BTreeMap<Vec<Place>, (Bottleneck, [Duration; 3])>);
+
+impl Bottlenecks {
+    /// Adds a block; see [`Bottleneck::new`].
+    pub fn add(
+        &mut self,
+        set: &HotSet,
+        total: Duration,
+        describe: impl FnMut((Place, usize)) -> HotVariable,
+    ) {
+        let mut set = set.clone();
+        set.places.sort_unstable();
+        let lengths = [total, set.before, set.after];
+        let entry = self.0.entry(set.places.iter().map(|(place, _)| *place).collect());
+        let entry = entry.and_modify(|(known, sums)| {
+            sums.iter_mut().zip(lengths).for_each(|(sum, it)| *sum += it);
+            known
+                .variables
+                .iter_mut()
+                .zip(&set.places)
+                .for_each(|(it, (_, more))| it.transactions += more);
+            [known.before, known.after] =
+                [sums[1], sums[2]].map(|it| Bottleneck::speedup(sums[0], it));
+            known.blocks += 1;
+        });
+        entry.or_insert_with(|| (Bottleneck::new(&set, total, describe), lengths));
+        if self.0.len() > MAX_SETS {
+            let mut gains: Vec<_> = self.0.values().map(|(_, it)| it[1] - it[2]).collect();
+            let middle = *gains.select_nth_unstable(MAX_SETS / 2).1;
+            self.0.retain(|_, (_, it)| it[1] - it[2] > middle);
+        }
+    }
+
+    /// The five bottlenecks that cost most.
+    pub fn finish(self) -> Vec<Bottleneck> {
+        let mut all: Vec<_> = self.0.into_values().collect();
+        all.sort_by_key(|(_, it)| std::cmp::Reverse(it[1] - it[2]));
+        let mut first: Vec<_> = all.into_iter().take(5).map(|(it, _)| it).collect();
+        first
+            .iter_mut()
+            .for_each(|it| it.variables.sort_by_key(|it| std::cmp::Reverse(it.transactions)));
+        first
+    }
+}
