@@ -135,7 +135,7 @@ pub struct KeyArgs {
     /// The most satoshis that the key can send in 24 hours, with fees.
     #[arg(long, value_name = "SATOSHIS")]
     max_per_day: Option<u64>,
-    /// The API generation of the new key: 1 for software written for release 420feae, 2 for 44ca2118. The default is
+    /// The API generation of the new key: 1 for software written for release 420feae, 2 for 44ca2118, 3 for 0.2. The default is
     /// the newest, or that of a key with this name.
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["list", "revoke"])]
     generation: Option<u32>,
@@ -237,7 +237,7 @@ fn make_key(args: &KeyArgs, access: &Access) -> anyhow::Result<()> {
     if has_older && args.generation.is_none() {
         anstream::eprintln!(
             "note: this key has API generation {generation}, unlike others in `till key --list`. If it replaces one \
-             of them, choose that generation with --set-generation: in generation 1, an amount without a currency is BTC"
+             of them, choose that generation with --set-generation: in generation 1, an amount without a currency is BTC, and from 3 on, a payout needs `approved`"
         );
     }
     for id in key["othersWithLabel"].as_array().into_iter().flatten().filter_map(Value::as_str) {

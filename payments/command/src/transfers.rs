@@ -57,7 +57,7 @@ pub(crate) fn send(args: &SendArgs, access: &Access) -> anyhow::Result<()> {
         ordered
     } else {
         let preview = confirm(args, access, to, price)?;
-        let mut body = json!({ "destination": to, "amount": preview["amount"] });
+        let mut body = json!({ "destination": to, "amount": preview["amount"], "approved": true });
         if account.is_some() {
             body["maxFee"] = (bitcoin(&preview["maxFee"])?.get() / 1_000).into();
         }

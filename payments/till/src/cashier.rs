@@ -30,7 +30,7 @@ use crate::{
     Attempt, Background, Balance, CashierError, KeyInfo, MarketRate, Once, Order, Payee, Problem,
     Shop, Transfer, TransferId, TransferKind, Wallet,
     destination::Destination,
-    ledger::{Cause, Seen, TransferOptions, once, transfers},
+    ledger::{Cause, Seen, TransferOptions, balance, once, transfers},
     shop::MIN_OUTPUT,
     store::StoreError,
 };
@@ -435,6 +435,7 @@ fn insert(
     options.put(transaction, transfer.id)?;
     options.pull.watch(transaction, transfer.id)?;
     transfers::insert(transaction, &transfer)?;
+    balance::follow_transfer(transaction, &transfer, transfer.created_at)?;
     Ok(Ok(transfer))
 }
 

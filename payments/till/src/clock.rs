@@ -2,10 +2,7 @@
 
 use std::{
     fmt,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::Arc,
     time::{Instant, SystemTime, UNIX_EPOCH},
 };
 
@@ -16,27 +13,29 @@ const TOLERANCE_S: u64 = 5;
 /// How long a larger difference must last before the clock follows.
 const PATIENCE_S: u64 = 60;
 
-/// A clock that never goes back. Otherwise an expired invoice could open again when the time of
-/// the machine is corrected.
+/// The time of day, and a steady time for durations.
 #[derive(Clone)]
 pub struct Clock {
     source: Arc<dyn Fn() -> u64 + Send + Sync>,
-    latest: Arc<AtomicU64>,
+    /// Whether the clock goes back with its source, or waits for it.
+    takes_corrections: bool,
+    /// The last time of day, and the sum of its steps back.
+    latest: Arc<Mutex<(u64, u64)>>,
 }
 
 impl Clock {
-    /// A clock that reads the time from `source`, in Unix seconds.
+    /// A clock that reads the time from `source`, in Unix seconds. It never goes back.
     pub fn new(source: impl Fn() -> u64 + Send + Sync + 'static) -> Self {
-        Self { source: Arc::new(source), latest: Arc::default() }
+        Self { source: Arc::new(source), takes_corrections: false, latest: Arc::default() }
     }
 
-    /// The clock of the machine. If its time jumps, this clock follows after a minute. So a short
+    /// The clock of the machine. If its time jumps, this clock follows after a minute, also backwards. So a short
     /// mistake does not end all invoices.
     pub fn system() -> Self {
         let wall = || SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |it| it.as_secs());
         // The time at the last agreement with the machine, and when a difference was first seen.
         let state = Mutex::new((Instant::now(), wall(), None::<Instant>));
-        Self::new(move || {
+        let clock = Self::new(move || {
             let (agreed, time, differs_since) = &mut *state.lock();
             let (elapsed, machine) = (*time + agreed.elapsed().as_secs(), wall());
             if elapsed.abs_diff(machine) <= TOLERANCE_S {
@@ -48,18 +47,52 @@ impl Clock {
             }
             (*agreed, *time, *differs_since) = (Instant::now(), machine, None);
             machine
-        })
+        });
+        Self { takes_corrections: true, ..clock }
     }
 
     /// The time in Unix seconds.
     pub fn now(&self) -> u64 {
+        self.read().0
+    }
+
+    /// Seconds for pauses and ages within this process. A correction neither stops them nor takes them back. They include
+    /// steps forward, because a machine that has slept sees only such a step.
+    #[doc(hidden)]
+    pub fn steady(&self) -> u64 {
+        let (now, corrections) = self.read();
+        now.saturating_add(corrections)
+    }
+
+    fn read(&self) -> (u64, u64) {
+        let mut latest = self.latest.lock();
         let now = (self.source)();
-        self.latest.fetch_max(now, Ordering::Relaxed).max(now)
+        if self.takes_corrections || now > latest.0 {
+            *latest = (now, latest.1 + latest.0.saturating_sub(now));
+        }
+        *latest
     }
 }
 
 impl fmt::Debug for Clock {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Clock").field("now", &self.now()).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_correction_moves_only_the_time_of_day() {
+        let source = Arc::new(Mutex::new(0));
+        let machine = Arc::clone(&source);
+        let clock = Clock { takes_corrections: true, ..Clock::new(move || *machine.lock()) };
+        let at = |time| {
+            *source.lock() = time;
+            (clock.now(), clock.steady())
+        };
+        assert_eq!([9_000, 1_000, 1_005].map(at), [(9_000, 9_000), (1_000, 9_000), (1_005, 9_005)]);
     }
 }

@@ -15,7 +15,10 @@ use bitcoin::{Address, address::NetworkUnchecked};
 use warpline_money::Msat;
 
 use self::link::Link;
-pub(crate) use self::{check::Payable, expiry::expires_at};
+pub(crate) use self::{
+    check::Payable,
+    expiry::{amount_of, expires_at},
+};
 use crate::{Problem, options::Method};
 
 /// The longest text in bytes. Offers are long.

@@ -4,7 +4,9 @@
 //! because one transaction contains a change and all that follows from it. Other layers use a [`Ledger`].
 
 pub(crate) mod audit;
+pub(crate) mod balance;
 pub(crate) mod bookings;
+pub(crate) mod ends;
 pub(crate) mod index;
 pub mod journal;
 pub(crate) mod offers;
@@ -61,6 +63,11 @@ impl Ledger {
     /// The time in Unix seconds, and the height of the newest bitcoin block.
     pub(crate) fn now(&self) -> Now {
         Now { time: self.clock.now(), tip: self.height() }
+    }
+
+    /// See [`Clock::steady`].
+    pub(crate) fn steady(&self) -> u64 {
+        self.clock.steady()
     }
 
     pub(crate) fn get(&self, id: InvoiceId) -> Result<Option<Record>, StoreError> {

@@ -63,6 +63,8 @@ pub use shop::{
     AmountRefusal, Links, NewInvoice, NextNumbers, Restored, Shop, ShopConfig, follow_issued,
     open_store, watch, watch_coins,
 };
+#[doc(hidden)]
+pub use sources::ServerPause;
 pub use sources::{
     BitcoinNode, BitcoinNodeError, BitcoinSource, Electrum, Esplora, EsploraError, OtherNetwork,
     SourceError, Sources, Unspent,

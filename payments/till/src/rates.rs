@@ -68,6 +68,8 @@ struct Public {
     feeds: Vec<RateFeed>,
     /// The state of each feed, in the order of `feeds`.
     markets: Mutex<HashMap<Currency, Market>>,
+    /// When each feed that limits its clients was asked, and for how many seconds it gets no request in any currency.
+    pauses: Arc<Mutex<HashMap<usize, (u64, u64)>>>,
 }
 
 type Market = watch::Sender<Vec<FeedState>>;
@@ -118,7 +120,7 @@ impl Rates {
             reach: Reach::Redirected,
             ..Settings::within(Duration::from_secs(5))
         });
-        let public = Public { client, feeds, markets: Mutex::default() };
+        let public = Public { client, feeds, markets: Mutex::default(), pauses: Arc::default() };
         Self { inner: Arc::new(Inner::Public(Box::new(public))) }
     }
 
@@ -203,11 +205,12 @@ impl Public {
         let mut seen = Vec::new();
         market.send_if_modified(|states| {
             for (index, (state, &feed)) in states.iter_mut().zip(&self.feeds).enumerate() {
-                // The clock can also be set back.
-                if state.is_asking || now.abs_diff(state.asked_at) < state.pause_s {
+                let shared = self.pauses.lock().get(&index).copied().unwrap_or_default();
+// The clock can also be set back.
+if state.is_asking || [(state.asked_at, state.pause_s), shared].iter().any(|(at, pause_s)| now.abs_diff(*at) < *pause_s) {
                     continue;
                 }
-                let (client, market) = (self.client.clone(), market.clone());
+                let (client, market, pauses) = (self.client.clone(), market.clone(), Arc::clone(&self.pauses));
                 // A task of `spawn_blocking` would keep a finished command alive while its source hangs.
                 let request = thread::Builder::new().spawn(move || {
                     let answer = feed.ask(&client, currency, now);
@@ -217,7 +220,11 @@ impl Public {
                         let (source, currency) = (feed.source.host(), currency.code());
                         tracing::warn!(source, currency, %error, "a source gives no rate");
                     }
-                    market.send_modify(|states| states[index].record(answer));
+                    let is_limited = matches!(&answer, Err(SourceError::Http(it)) if matches!(it.failure, Failure::Status { status: 418 | 429 | 503, .. }));
+market.send_modify(|states| {
+states[index].record(answer);
+pauses.lock().extend(is_limited.then_some((index, (now, states[index].pause_s))));
+});
                 });
                 (state.asked_at, state.is_asking) = (now, request.is_ok());
             }

@@ -6,5 +6,6 @@
 pub(crate) mod bitcoin;
 pub(crate) mod coins;
 pub(crate) mod issued;
+mod lag;
 pub(crate) mod lightning;
 pub(crate) mod sight;

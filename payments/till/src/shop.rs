@@ -3,11 +3,14 @@
 
 pub(crate) mod attention;
 mod claims;
+pub(crate) mod concerns;
 mod config;
 mod create;
 mod health;
 pub(crate) mod keys;
 mod links;
+mod notices;
+pub(crate) mod payment_links;
 pub(crate) mod preferences;
 mod requests;
 mod restore;
@@ -19,7 +22,7 @@ pub(crate) mod users;
 mod watchers;
 mod withdrawals;
 
-use std::{fmt, path::Path, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, fmt, path::Path, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use redb::WriteTransaction;
@@ -36,7 +39,7 @@ use crate::{
     books::Books,
     http, id,
     ledger::{
-        Ledger, Now, audit, index, journal, once, record, remittances, settings::height_in,
+        Ledger, Now, audit, ends, index, journal, once, record, remittances, settings::height_in,
         transfers, webhooks,
     },
     receive::{bitcoin, coins, issued, sight::Sight},
@@ -74,6 +77,8 @@ struct Inner {
     quotes: remittances::Quotes,
     issued_looks: issued::LastLooks,
     sight: Sight,
+    /// The currencies in which the shop sells, with the failure of the last request for their rate.
+    markets: Mutex<BTreeMap<&'static str, Option<RatesError>>>,
     preferences: Mutex<Arc<Preferences>>,
 }
 
@@ -123,6 +128,7 @@ impl Shop {
             audit::create_table(transaction)?;
             remittances::create_tables(transaction)?;
             transaction.open_table(once::ONCE)?;
+            transaction.open_table(payment_links::LINKS)?;
             Ok((height_in(transaction)?, Preferences::stored(transaction)?))
         });
         let (tip, preferences) = opened.await?;
@@ -130,8 +136,17 @@ impl Shop {
         let preferences = Mutex::new(Arc::new(preferences));
         let (ledger, (quotes, issued_looks, sight)) =
             (Ledger::new(store, clock, tip), Default::default());
-        let inner =
-            Inner { config, ledger, rates, lightning, quotes, issued_looks, sight, preferences };
+        let inner = Inner {
+            config,
+            ledger,
+            rates,
+            lightning,
+            quotes,
+            issued_looks,
+            sight,
+            markets: Mutex::default(),
+            preferences,
+        };
         let shop = Self { inner: Arc::new(inner) };
         shop.note_settings().await?;
         Ok(shop)
@@ -144,6 +159,15 @@ impl Shop {
         let (store, client) = (&ledger.store, http::for_strangers(config.has_private_webhooks));
         let courier = webhooks::Courier { ledger, client };
         let expire = async {
+            let has_wallet = self.lightning().is_some_and(Lightning::is_remote);
+            let watchers = create::watchers(
+                config.coins.is_some(),
+                has_wallet,
+                config.issued.iter().map(|it| it.token),
+            );
+            if let Err(error) = ledger.keep_watchers(&watchers).await {
+                tracing::error!(%error, "invoices wait for a removed payment method");
+            }
             let mut ticks = 0_u64;
             loop {
                 match ledger.write(|it, now| record::wake_up(it, now, MAX_WAKEUPS)).await {
@@ -177,6 +201,7 @@ impl Shop {
         tokio::select! {
             () = expire => {}
             () = courier.run() => {}
+            () = self.retry_rates() => {}
             () = store.failed() => {}
         }
     }
@@ -209,7 +234,16 @@ impl Shop {
 
     /// The price of bitcoin in a currency now, with its sources.
     pub(crate) async fn market_rate(&self, currency: Currency) -> Result<MarketRate, RatesError> {
-        self.inner.rates.get(currency, self.now().time).await
+        let rate = self.inner.rates.get(currency, self.now().time).await;
+        let mut markets = self.inner.markets.lock();
+        // A request in a currency that no source knows says nothing about the shop.
+        if rate.is_ok()
+            || self.config().currency == Unit::Currency(currency)
+            || markets.contains_key(currency.code())
+        {
+            markets.insert(currency.code(), rate.as_ref().err().copied());
+        }
+        rate
     }
 
     pub(crate) fn books(&self) -> Books<'_> {
@@ -286,7 +320,14 @@ impl Shop {
         by: String,
     ) -> Result<Option<Record>, StoreError> {
         let decide = move |transaction: &WriteTransaction, now: Now| {
-            let decide = |record: &mut Record| record.invoice.decision = Some(decision);
+            let decide = |record: &mut Record| {
+                record.invoice.decision = Some(decision);
+                record.unseen_by.retain(|it| it != ends::OWNER);
+                match decision {
+                    Decision::Settled => record.accept(),
+                    Decision::Invalid => record.assigned.accepted = Msat::ZERO,
+                }
+            };
             let decided = record::update(transaction, id, now, decide)?;
             if let Some(record) = &decided {
                 audit::decided(transaction, now.time, record, decision, &by)?;
@@ -316,12 +357,25 @@ impl Shop {
     /// # Errors
     /// Fails if the database fails. Report the payment again then.
     pub async fn receive(&self, payment: LightningPayment) -> Result<(), StoreError> {
+        self.receive_at(payment, u64::MAX).await
+    }
+
+    /// Lets the invoices expire that have waited for a [remote](Lightning::is_remote) wallet. It has reported all payments
+    /// from before `time`, in Unix seconds.
+    #[doc(hidden)]
+    pub async fn saw_lightning(&self, time: u64) -> Result<(), StoreError> {
+        self.ledger().see_ends(ends::WALLET, time.min(self.now().time)).await
+    }
+
+    /// Does [`receive`](Self::receive) for a payment that has arrived by `time`, in Unix seconds.
+    #[doc(hidden)]
+    pub async fn receive_at(&self, payment: LightningPayment, time: u64) -> Result<(), StoreError> {
         let LightningPayment { payment_hash, amount, fee } = payment;
         let payment = Payment {
             source: PaymentSource::Lightning(payment_hash),
             amount,
             fee,
-            received_at: self.now().time,
+            received_at: self.now().time.min(time),
             state: PaymentState::Final,
         };
         let record = move |transaction: &WriteTransaction, now| {

@@ -4,6 +4,7 @@
 
 mod electrum;
 mod esplora;
+mod pause;
 mod server;
 
 use std::{thread, time::Duration};
@@ -16,6 +17,7 @@ pub(crate) use self::server::{Listed, Server};
 pub use self::{
     electrum::Electrum,
     esplora::{Esplora, EsploraError},
+    pause::ServerPause,
 };
 
 /// How often [`Sources::unspent`] asks the servers about the same scripts.
@@ -134,12 +136,22 @@ pub enum SourceError {
         /// The height of the newest block that the shop or the source knows of.
         newest: u32,
     },
+    /// A server has asked for a pause, which has not ended.
+    #[error("{url} limits its clients, and has asked for a pause")]
+    #[non_exhaustive]
+    Paused {
+        /// The server.
+        url: String,
+        /// The time that is left.
+        rest: Duration,
+    },
 }
 
 impl SourceError {
     /// The pause that the server asks for.
     pub(crate) fn retry_after(&self) -> Option<Duration> {
         match self {
+            Self::Paused { rest, .. } => Some(*rest),
             Self::Unreachable(error) => match error.failure {
                 Failure::Status { retry_after, .. } => retry_after,
                 _ => None,

@@ -229,7 +229,7 @@ impl Vouchers {
             let mut channels = channels.lock();
             let channel = channels.get_mut(&id).ok_or(Refusal::NotCovered)?;
             // A withdrawal that was announced since could end before the voucher is claimed.
-            if now >= channel.seen_at.saturating_add(offer.delay_s / 2) {
+            if now.checked_sub(channel.seen_at).is_none_or(|age| age >= offer.delay_s / 2) {
                 return Err(Refusal::NotCovered);
             }
             channel.charge(total, signature.clone(), amount, now)?;

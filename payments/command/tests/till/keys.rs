@@ -50,14 +50,14 @@ fn the_keys_of_420feae_and_their_replacements_have_generation_1() {
     assert_eq!(listed(folder, "first key"), ["sell,view,manage  generation 1"; 2]);
     assert_eq!(listed(folder, "till commands"), ["sell,view,manage,pay,release"]);
     let note = String::from_utf8(till(folder, &["key", "new"]).stderr).unwrap();
-    assert!(note.contains("has API generation 2"), "{note}");
+    assert!(note.contains("has API generation 3"), "{note}");
     printed(folder, &["key", "old", "--generation", "1"]);
     assert_eq!(listed(folder, "old"), ["sell,view  generation 1"]);
     printed(folder, &["key", "old", "--revoke"]);
     printed(folder, &["key", "old"]);
     assert_eq!(listed(folder, "old"), ["sell,view  generation 1"]);
     printed(folder, &["key", "old", "--set-generation", "2"]);
-    assert_eq!(listed(folder, "old"), ["sell,view"]);
+    assert_eq!(listed(folder, "old"), ["sell,view  generation 2"]);
     for (name, generation) in [("till commands", "1"), ("old", "99"), ("nobody", "1")] {
         assert!(!till(folder, &["key", name, "--set-generation", generation]).status.success());
     }
@@ -69,7 +69,7 @@ fn the_owner_chooses_for_a_key_that_either_release_may_have_made() {
     let folder = folder.path();
     let warnings = || String::from_utf8(till(folder, &["key", "--list"]).stderr).unwrap();
     assert!(warnings().contains("which release made the key \"first key\""));
-    assert_eq!(listed(folder, "first key"), ["sell,view,manage"]);
+    assert_eq!(listed(folder, "first key"), ["sell,view,manage  generation 2"]);
     printed(folder, &["key", "first key", "--revoke"]);
     printed(folder, &["key", "first key"]);
     assert!(warnings().contains("which release made the key \"first key\""));

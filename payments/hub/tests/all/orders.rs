@@ -23,7 +23,9 @@ use warpline_coin::ChainNode;
 use warpline_http::{Client, Request};
 use warpline_hub::{HubClient, Info};
 use warpline_money::Msat;
-use warpline_till::{Attempt, Order, Outcome, Wallet as _, http, open_store};
+use warpline_till::{
+    Attempt, Clock, Order, Outcome, Rates, Shop, ShopConfig, Wallet as _, http, open_store,
+};
 
 use crate::world::{CHAIN, CUSTOMER, HUB, key, run, start_chain, start_chain_at};
 
@@ -109,4 +111,40 @@ async fn a_hub_of_an_older_release_gets_a_short_lock() {
     let attempt = client.pay(&order("tea", "lnbcrt1".to_owned()), MAX_FEE, true).await;
     assert_eq!(attempt, Attempt::Pending);
     assert_eq!([locks.try_recv(), locks.try_recv()], [Ok(240), Ok(48)]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_absent_a_refusing_and_an_outdated_hub_reach_the_health() {
+    warpline_testkit::set_deadline();
+    let nowhere = "http://127.0.0.1:1";
+    for url in [
+        nowhere.to_owned(),
+        serve(Router::new().fallback(async || StatusCode::FORBIDDEN)).await,
+        serve(Router::new()).await,
+    ] {
+        let directory = tempfile::tempdir().unwrap();
+        let store = open_store(directory.path()).unwrap();
+        let client = HubClient::new(
+            &url,
+            Network::Regtest,
+            ChainNode::new(nowhere),
+            key(CUSTOMER),
+            store.clone(),
+        )
+        .unwrap();
+        let config = ShopConfig::new(Network::Regtest, "http://localhost");
+        let shop = Shop::open(
+            config,
+            store,
+            Clock::system(),
+            Rates::fixed(1.into()),
+            Some(Arc::new(client.clone())),
+        )
+        .await
+        .unwrap();
+        let reported = shop.clone();
+        tokio::spawn(async move { client.report_to(reported).await });
+        let problem = warpline_testkit::wait_for("a problem", || shop.health().problems.pop());
+        assert!(problem.contains("takes no Lightning payments"), "{problem}");
+    }
 }

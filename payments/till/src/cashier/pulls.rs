@@ -40,6 +40,12 @@ impl Cashier {
         let (amount, market) = self.convert(Some(price)).await?;
         let amount = amount.ok_or(RefundError::NoRate)?;
         (pull.price, pull.rate) = (Some(price), market.map(|market| market.rate));
+        pull.order = self.shop.order_in(&pull.name)?.map(|record| {
+            let rate = record
+                .rate
+                .filter(|it| price.unit() == warpline_money::Unit::Currency(it.currency));
+            (record.id, rate.and_then(|it| it.to_bitcoin(price.amount())).unwrap_or(amount))
+        });
         let options = TransferOptions { methods, pull, ..TransferOptions::default() };
         self.check_claimable(amount, &options)?;
         let (now, by) = (self.shop.now().time, by.clone());

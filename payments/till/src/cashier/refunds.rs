@@ -77,7 +77,7 @@ impl Cashier {
             let Some(record) = record::get_in(transaction, invoice)? else {
                 return Ok(Err(CashierError::NotFound("invoice")));
             };
-            let returned = transfers::returned(transaction, invoice)?;
+            let returned = transfers::returned(transaction, invoice)?.max(record.assigned.refunded);
             let refund = match record.whole_invoice().refund(
                 wish,
                 returned,

@@ -1,4 +1,4 @@
-//! Reads when a Lightning invoice expires (BOLT 11). The wallet that pays it checks the rest.
+//! Reads the amount and the end of a Lightning invoice (BOLT 11). The wallet that pays it checks the rest.
 
 use bech32::Fe32;
 
@@ -26,6 +26,18 @@ pub(crate) fn expires_at(invoice: &str) -> Option<u64> {
         fields = rest;
     }
     Some(number(timestamp).saturating_add(valid_s))
+}
+
+/// The amount of `invoice`; `None` if it has none, and for other receivers.
+pub(crate) fn amount_of(invoice: &str) -> Option<warpline_money::Msat> {
+    expires_at(invoice)?;
+    let amount = invoice.rsplit_once('1')?.0.trim_start_matches(char::is_alphabetic);
+    let (digits, unit) = amount.split_at(amount.find(char::is_alphabetic).unwrap_or(amount.len()));
+    let (_, pico) = ["p", "n", "u", "m", ""]
+        .into_iter()
+        .zip([1, 1_000, 1_000_000, 1_000_000_000, 1_000_000_000_000])
+        .find(|it| it.0 == unit)?;
+    Some(warpline_money::Msat::new(digits.parse::<u64>().ok()?.saturating_mul(pico) / 10))
 }
 
 fn number(digits: &[Fe32]) -> u64 {

@@ -1,9 +1,10 @@
 //! Indexes, which keep searches and the books quick in a shop with many invoices.
 //!
 //! They follow from the invoices, the transfers and the journal, and each change of these updates them in
-//! its transaction. Indexing a record again changes nothing. The names of their tables start with `index: `.
+//! its transaction. Except in the sums of `sales`, indexing a record again changes nothing. The names of their tables start with `index: `.
 
 pub(crate) mod books;
+pub(crate) mod sales;
 pub(crate) mod search;
 
 use std::ops::Bound;
@@ -11,7 +12,7 @@ use std::ops::Bound;
 use redb::{Key, ReadableTable as _, TableDefinition, TableHandle as _, WriteTransaction};
 use serde::de::DeserializeOwned;
 
-use super::{journal, record, transfers};
+use super::{balance, journal, record, transfers};
 use crate::{
     Record,
     store::{self, Store, StoreError},
@@ -29,6 +30,7 @@ pub(super) fn invoice(
     record: &Record,
 ) -> Result<(), StoreError> {
     search::replace(transaction, before, std::slice::from_ref(record))?;
+    sales::replace(transaction, before, record)?;
     // Payments are never removed from an invoice.
     if record.has_payments() { books::invoice(transaction, record) } else { Ok(()) }
 }
@@ -38,13 +40,31 @@ pub(crate) async fn complete(store: &Store) -> Result<(), StoreError> {
     let is_complete = store.write(|transaction| {
         search::create_table(transaction)?;
         books::create_tables(transaction)?;
-        Ok(transaction.open_table(COMPLETE)?.get(())?.is_some())
+        let is_complete = transaction.open_table(COMPLETE)?.get(())?.is_some();
+        if !is_complete {
+            sales::clear(transaction)?;
+        }
+        Ok(is_complete)
     });
     if is_complete.await? {
         return Ok(());
     }
     in_batches(store, record::INVOICES, |transaction, batch: Vec<(_, Record)>| {
-        let records: Vec<_> = batch.into_iter().map(|(_, record)| record).collect();
+        let mut records: Vec<_> = batch.into_iter().map(|(_, record)| record).collect();
+        for record in &mut records {
+            sales::replace(transaction, None, record)?;
+            // A damaged transfer is left out below, too.
+            let refunded =
+                balance::refunded(transaction, record.id).unwrap_or(record.assigned.refunded);
+            if std::mem::replace(&mut record.assigned.refunded, refunded) != refunded {
+                store::put(
+                    &mut transaction.open_table(record::INVOICES)?,
+                    "invoices",
+                    record.id.0,
+                    record,
+                )?;
+            }
+        }
         search::replace(transaction, None, &records)?;
         let mut paid = records.iter().filter(|it| it.has_payments());
         paid.try_for_each(|record| books::invoice(transaction, record))

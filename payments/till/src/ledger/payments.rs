@@ -20,14 +20,19 @@ pub(crate) const fn method(source: &PaymentSource) -> Method {
 }
 
 /// Whether an expired invoice has got its whole price in final payments, with those that came too late.
-/// BTCPay's plugins deliver the goods then, so neither a late satoshi nor a replaceable payment may be enough.
+/// BTCPay's plugins deliver the goods then, so neither refunded money nor a replaceable payment may count.
 pub(crate) fn is_paid_late(record: &Record, summary: &Summary, tip: u32) -> bool {
     let terms = &record.invoice.terms;
     let present = record.payments().filter(|it| it.state != PaymentState::Gone);
     let certain = present.filter(|it| terms.blocks_to_final(it.state, tip) == 0);
     summary.status == Status::Expired
         && summary.paid_late > Msat::ZERO
-        && certain.map(|it| it.amount).sum::<Msat>().plus(terms.max_shortfall) >= terms.amount
+        && certain
+            .map(|it| it.amount)
+            .sum::<Msat>()
+            .minus(record.assigned.refunded)
+            .plus(terms.max_shortfall)
+            >= terms.amount
 }
 
 /// An amount in bitcoin, without an exponent.

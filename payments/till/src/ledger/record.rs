@@ -17,7 +17,9 @@ use warpline_money::{
 };
 
 use super::{
-    audit, index,
+    audit,
+    balance::{self, Assigned},
+    ends, index,
     offers::{Account, IssuedOffer, LightningRequest},
     remittances, top_up, webhooks,
 };
@@ -86,6 +88,14 @@ pub struct Record {
     /// expire then, because a timely payment may be waiting.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_end_unseen: bool,
+    /// The other watchers that have [not looked](ends) since its end.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) unseen_by: Vec<String>,
+    /// Whether the shop has reported a moment after the end. A corrected clock does not open the invoice again.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    has_ended: bool,
+    #[serde(default, skip_serializing_if = "Assigned::is_empty")]
+    pub(crate) assigned: Assigned,
     /// The time and the height of the last notifications.
     reported: (u64, u32),
 }
@@ -110,6 +120,9 @@ impl Record {
             description_hash: None,
             is_public: false,
             is_end_unseen: false,
+            unseen_by: Vec::new(),
+            has_ended: false,
+            assigned: Assigned::default(),
             options: InvoiceOptions::default(),
         }
     }
@@ -143,7 +156,16 @@ impl Record {
 
     /// The invoice's own time, which stands still at an unseen end.
     pub(crate) fn time_at(&self, time: u64) -> u64 {
-        if self.is_end_unseen { time.min(self.invoice.terms.last_second()) } else { time }
+        let end = self.invoice.terms.last_second();
+        match () {
+            () if self.is_unseen() => time.min(end),
+            () if self.has_ended || self.reported.0 > end => time.max(end.saturating_add(1)),
+            () => time,
+        }
+    }
+
+    pub(crate) const fn is_unseen(&self) -> bool {
+        self.is_end_unseen || !self.unseen_by.is_empty()
     }
 
     /// The state of the invoice at a moment.
@@ -215,6 +237,7 @@ pub(crate) fn insert(transaction: &WriteTransaction, record: &Record) -> Result<
     watch_address(transaction, &mut stored)?;
     store::put(&mut transaction.open_table(INVOICES)?, NAME, id, &stored)?;
     index::invoice(transaction, None, &stored)?;
+    ends::index(transaction, &[], &stored)?;
     transaction.open_table(TIMELINE)?.insert((terms.created_at, id), ())?;
     transaction.open_table(WAKEUPS)?.insert((terms.last_second().saturating_add(1), id), ())?;
     for request in &record.requests {
@@ -273,7 +296,11 @@ pub(crate) fn update(
     };
     let mut record = before.clone();
     change(&mut record);
+    balance::follow(transaction, &before, &mut record, now)?;
     top_up::follow(&mut record);
+    if record.unseen_by != before.unseen_by {
+        ends::index(transaction, &before.unseen_by, &record)?;
+    }
     let is_changed = record != before;
     for request in record.requests.iter().filter(|it| !before.requests.contains(it)) {
         insert_hash(transaction, request, id)?;
@@ -287,6 +314,7 @@ pub(crate) fn update(
         Moment { invoice: &old, now: before.time_at(time), tip },
         Moment { invoice: &new, now: record.time_at(now.time), tip: now.tip },
     );
+    record.has_ended = record.time_at(now.time) > record.invoice.terms.last_second();
     record.reported = (now.time, now.tip);
     for change in &happened {
         audit::received(transaction, now.time, &record, change)?;
@@ -488,5 +516,7 @@ pub(crate) fn create_tables(transaction: &WriteTransaction) -> Result<(), StoreE
     transaction.open_table(SCRIPTS)?;
     transaction.open_table(UNSEEN_ENDS)?;
     transaction.open_table(PAYMENT_HASHES)?;
+    transaction.open_table(ends::ENDS)?;
+    transaction.open_table(balance::NAMED)?;
     Ok(())
 }

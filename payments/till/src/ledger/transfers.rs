@@ -28,7 +28,7 @@ pub(crate) use self::{
     options::TransferOptions,
     outgoing::Outgoing,
 };
-use super::{Cause, Ledger, Now, audit, record, settings, webhooks};
+use super::{Cause, Ledger, audit, balance, record, webhooks};
 use crate::{
     InvoiceId, Order, Outcome, Problem, RefundKey, Remittance, TransferId,
     store::{self, StoreError},
@@ -270,11 +270,8 @@ fn change(
     if state_name(old) != state_name(&transfer.state) {
         webhooks::enqueue_transfer(transaction, &transfer, now)?;
     }
-    if let Some(invoice) = transfer.invoice() {
-        // The end of a remittance can mean that the customer gets the money back.
-        let now = Now { time: now, tip: settings::height_in(transaction)? };
-        record::update(transaction, invoice, now, |_| {})?;
-    }
+    // The end of a remittance can mean that the customer gets the money back.
+    balance::follow_transfer(transaction, &transfer, now)?;
     // The refund can have ended while its claim was under way.
     if matches!(transfer.state, TransferState::Open { .. }) {
         return Ok(pulls::close(transaction, transfer.id, now)?.or(Some(transfer)));

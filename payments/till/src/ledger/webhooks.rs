@@ -2,8 +2,8 @@
 //!
 //! A change of an invoice writes its notifications in the same transaction (the outbox). The
 //! [`Courier`] sends them until the server accepts them. The notifications of one invoice arrive in
-//! order, unless the server refuses one of them three times. A server that is down delays only its
-//! own.
+//! order, unless the server refuses one of them three times. An overtaken status is dropped. A server
+//! that is down delays only its own.
 
 mod courier;
 
@@ -294,6 +294,26 @@ pub(crate) fn deliveries(
         delivery.as_ref().map_or(true, |delivery| delivery.webhook == webhook)
     };
     decoded.filter(of_webhook).take(max).collect()
+}
+
+/// The enabled webhooks whose last attempt has failed, among the newest deliveries.
+pub(crate) fn failing(read: &ReadTransaction) -> Result<Vec<Webhook>, StoreError> {
+    const NEWEST: usize = 2_000;
+    let (mut unknown, mut failing) = (list(read)?, Vec::new());
+    unknown.retain(|it| it.is_enabled);
+    for entry in read.open_table(DELIVERIES)?.iter()?.rev().take(NEWEST) {
+        if unknown.is_empty() {
+            break;
+        }
+        if let Delivery { webhook, outcome: Some(outcome), .. } =
+            store::decode(entry?.1.value(), DELIVERIES_NAME)?
+        {
+            failing.extend(
+                unknown.extract_if(.., |it| it.id == webhook).filter(|_| !outcome.is_accepted()),
+            );
+        }
+    }
+    Ok(failing)
 }
 
 /// The delivery with an identifier.

@@ -10,6 +10,7 @@
 //! One watcher reads the blocks and the mempool of a node, and one asks servers about addresses. Both
 //! hand their reports to [`rules`], which decides about replacements and late payments.
 
+mod by_hand;
 mod node;
 mod payout;
 mod rules;
@@ -56,13 +57,13 @@ impl From<BitcoinNodeError> for WatchError {
 #[derive(Clone, Copy, Debug, Default)]
 struct Growth {
     height: u32,
-    /// When the source first had this height, in Unix seconds.
+    /// When the source first had this height, in steady seconds.
     since: u64,
 }
 
 impl Growth {
     fn check(&mut self, watch: Watch<'_>, name: &str, height: u32) -> Result<(), WatchError> {
-        let now = watch.ledger.now().time;
+        let now = watch.ledger.steady();
         if height != self.height || self.since == 0 {
             *self = Self { height, since: now };
         }
@@ -94,7 +95,7 @@ impl Watch<'_> {
     /// Records the result of a look for the shop's health.
     fn note(self, looked: Result<(), &WatchError>) {
         match looked {
-            Ok(()) => self.sight.saw(self.ledger.now().time),
+            Ok(()) => self.sight.saw(self.ledger.steady()),
             Err(WatchError::Source(SourceError::OtherNetwork(other))) => {
                 self.sight.failed(other.to_string(), Some(other.clone()));
             }

@@ -18,10 +18,10 @@ use warpline_coin::{
 };
 use warpline_money::{Msat, Payment, PaymentSource, PaymentState};
 
-use super::sight::Sight;
+use super::{lag::Lag, sight::Sight};
 use crate::{
     InvoiceId, Record,
-    ledger::{Ledger, Now, journal, offers::Account, record},
+    ledger::{Ledger, Now, ends, journal, offers::Account, record},
     store::{self, StoreError},
     waiting::{Looks, blocking},
 };
@@ -97,10 +97,10 @@ pub(crate) fn watch_account(
 }
 
 pub(crate) async fn watch(ledger: &Ledger, sight: &Sight, node: ChainNode, accounts: Accounts) {
-    let mut watcher = Watcher::new(ledger, node, accounts);
+    let (mut watcher, mut lag) = (Watcher::new(ledger, node, accounts), Lag::default());
     let mut looks = Looks::new("payments on the chain", INTERVAL);
     loop {
-        let looked = watcher.look(false).await;
+        let looked = watcher.look_and_see_ends(&mut lag).await;
         sight.looked_for("payments on the chain", &looked);
         sleep(looks.pause(&looked)).await;
     }
@@ -158,10 +158,24 @@ impl<'a> Watcher<'a> {
         Ok(funds.into_iter().sum())
     }
 
+    async fn look_and_see_ends(
+        &mut self,
+        lag: &mut Lag,
+    ) -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
+        let seen_until = lag.check::<WatchError>(self.ledger, &self.node, ends::COINS).await?;
+        self.look(false).await?;
+        Ok(self.ledger.see_ends(ends::COINS, seen_until?).await?)
+    }
+
     async fn look(&mut self, takes_all: bool) -> Result<(), WatchError> {
         let _turn = self.ledger.waiting.turn(TURN).await;
         let is_complete = takes_all || self.looks.is_multiple_of(ALL_LOOKS);
-        let first = if is_complete { 0 } else { self.ledger.now().time };
+        let now = self.ledger.now().time;
+        let first = if is_complete {
+            0
+        } else {
+            self.ledger.unseen_by(ends::COINS, now)?.first().map_or(now, |it| it.0)
+        };
         let watched = self.read(first)?;
         if watched.is_empty() {
             self.looks += 1;

@@ -43,6 +43,18 @@ pub trait Lightning: Send + Sync + 'static {
         Vec::new()
     }
 
+    /// Whether payments can arrive while the shop cannot see them. Invoices then wait for `Shop::saw_lightning`.
+    #[doc(hidden)]
+    fn is_remote(&self) -> bool {
+        false
+    }
+
+    /// Whether its wallet is known to refuse all payments.
+    #[doc(hidden)]
+    fn only_receives(&self) -> bool {
+        false
+    }
+
     /// When one of its Lightning invoices ends, in Unix seconds. That can be earlier than the shop has
     /// wished, and the shop then asks for another one. `None` if the node always follows the wish.
     fn expires_at(&self, _request: &LightningRequest) -> Option<u64> {

@@ -40,14 +40,16 @@ pub(crate) struct Sight {
     /// Why other networks are not visible, by the name of their payments.
     others: Mutex<BTreeMap<String, String>>,
     warnings: Mutex<BTreeSet<String>>,
-    /// When the health was last asked for, in Unix seconds.
+    /// The warnings that can end, with their causes.
+    notes: Mutex<BTreeMap<String, String>>,
+    /// When the health was last asked for, in steady seconds.
     asked_at: AtomicU64,
 }
 
 #[derive(Clone, Debug, Default)]
 struct Bitcoin {
     is_watched: bool,
-    /// The time of the last successful look, in Unix seconds.
+    /// The time of the last successful look, in steady seconds.
     seen_at: Option<u64>,
     /// Why the last look has failed.
     failure: Option<String>,
@@ -95,6 +97,22 @@ impl Sight {
         }
     }
 
+    /// Starts a warning, or ends it if there is no `cause`.
+    pub(crate) fn note(&self, warning: String, cause: Option<String>) {
+        let mut notes = self.notes.lock();
+        let was_known = notes.remove(&warning).is_some();
+        if let Some(cause) = cause {
+            if !was_known {
+                tracing::warn!("{warning}: {cause}");
+            }
+            notes.insert(warning, cause);
+        }
+    }
+
+    pub(crate) fn note_monitor(&self, now: u64) {
+        self.asked_at.store(now, Ordering::Relaxed);
+    }
+
     /// Whether a program wants to know about the shop's health now.
     pub(crate) fn is_monitored(&self, now: u64) -> bool {
         now.saturating_sub(self.asked_at.load(Ordering::Relaxed)) < MONITOR_S
@@ -102,7 +120,6 @@ impl Sight {
 
     /// What the watchers cannot see at the time `now`.
     pub(crate) fn health(&self, now: u64) -> Health {
-        self.asked_at.store(now, Ordering::Relaxed);
         let Bitcoin { is_watched, seen_at, failure, .. } = self.bitcoin.borrow().clone();
         let is_starting = is_watched && seen_at.is_none();
         let failure = failure.or(is_starting.then(|| UNDER_WAY.to_owned()));
@@ -110,7 +127,9 @@ impl Sight {
             |payments: &str, cause: &str| format!("The shop cannot see {payments}: {cause}");
         let mut problems = Vec::from_iter(failure.map(|cause| blind("bitcoin payments", &cause)));
         problems.extend(self.others.lock().iter().map(|(payments, cause)| blind(payments, cause)));
-        let warnings = Vec::from_iter(self.warnings.lock().iter().cloned());
+        let mut warnings = Vec::from_iter(self.warnings.lock().iter().cloned());
+        warnings
+            .extend(self.notes.lock().iter().map(|(warning, cause)| format!("{warning}: {cause}")));
         Health { problems, warnings, last_look_s: seen_at.map(|time| now.saturating_sub(time)) }
     }
 

@@ -97,6 +97,10 @@ impl Shop {
         self.ledger().finish(order, Outcome::failed(&problem), Some(problem)).await
     }
 
+    pub(crate) fn pays_by_lightning(&self) -> bool {
+        self.lightning().is_some_and(|it| !it.only_receives())
+    }
+
     /// Records where the customer wants a refund, and what else the customer has written. The cashier
     /// pays it, if necessary after an approval. Returns `false` if the refund was taken already, or if it cannot go to `to`.
     ///
@@ -109,11 +113,12 @@ impl Shop {
         receiver: Map<String, Value>,
     ) -> Result<bool, StoreError> {
         let Some(Transfer { id, .. }) = self.refund(key)? else { return Ok(false) };
-        let (text, has_lightning, now) = (to.to_owned(), self.has_lightning(), self.now().time);
+        let (text, has_lightning, now) = (to.to_owned(), self.pays_by_lightning(), self.now().time);
         let payable = Payable {
             network: self.config().network,
             // A cashier can have a wallet although the shop receives nothing by Lightning.
-            has_lightning: has_lightning || self.inner.quotes.probe.get().is_some(),
+            has_lightning: has_lightning
+                || !self.has_lightning() && self.inner.quotes.probe.get().is_some(),
             has_accounts: self.config().coins.is_some(),
         };
         let named = move |transaction: &WriteTransaction| {
@@ -160,6 +165,11 @@ fn check(to: String, refund: &Transfer, pull: &Pull, now: u64) -> Result<String,
     let least = now.saturating_add(u64::from(pull.min_valid_days) * DAY_S);
     if pull.min_valid_days > 0 && destination::expires_at(&to).is_some_and(|end| end < least) {
         return Err(Problem::ExpiresSoon);
+    }
+    if let Some(asked) =
+        destination::amount_of(&to).filter(|it| pull.needs_approval && *it != refund.amount)
+    {
+        return Err(Problem::InvoiceOtherAmount { asked, wanted: refund.amount });
     }
     let is_address = to.parse::<Address<NetworkUnchecked>>().is_ok();
     if pull.needs_approval && is_address && refund.amount < MIN_OUTPUT {

@@ -8,7 +8,7 @@ use warpline_money::{Invoice, Msat, Price, Rate, Status, Terms, Unit, internal::
 use super::{CreateError, MIN_OUTPUT, NewInvoice, Shop};
 use crate::{
     CoinPayout, InvoiceId, IssuedMoney, Once, Payout, Quote, QuoteError, QuoteId, Receiver, Record,
-    ledger::{Now, Seen, once, record, remittances, settings, top_up::ANY_AMOUNT, webhooks},
+    ledger::{Now, Seen, ends, once, record, remittances, settings, top_up::ANY_AMOUNT, webhooks},
     options::{InvoiceOptions, Method},
     receive::{coins, issued},
     store::StoreError,
@@ -97,6 +97,9 @@ impl Shop {
         if payout.is_none() && !has_lightning && coins.is_none() && record.offers.is_empty() {
             return Err(self.why_unpayable(&record));
         }
+        let is_remote = has_lightning && self.lightning().is_some_and(|it| it.is_remote());
+        record.unseen_by =
+            watchers(coins.is_some(), is_remote, record.offers.iter().map(|it| it.token));
         let asked = self.request_first(&mut record, new.once, PATIENCE).await?;
         let created = self.store().write(move |it| insert(it, record, new.once, payout, coins));
         let record = created.await?.ok_or(CreateError::Reused)?;
@@ -193,6 +196,16 @@ impl Shop {
             error => QuoteError::Create(error),
         })
     }
+}
+
+/// The names of the watchers whose look an invoice [needs](ends).
+pub(super) fn watchers(
+    has_coins: bool,
+    has_wallet: bool,
+    tokens: impl Iterator<Item = alloy_primitives::Address>,
+) -> Vec<String> {
+    let own = [has_coins.then_some(ends::COINS), has_wallet.then_some(ends::WALLET)];
+    own.into_iter().flatten().map(str::to_owned).chain(tokens.map(|it| it.to_string())).collect()
 }
 
 /// Writes a new invoice with an address of `payout` and an account of `coins`. Returns the first invoice of a

@@ -6,7 +6,31 @@ use crate::{Health, OtherNetwork};
 impl Shop {
     /// What keeps the shop from working now.
     pub fn health(&self) -> Health {
-        let mut health = self.inner.sight.health(self.now().time);
+        self.inner.sight.note_monitor(self.ledger().steady());
+        self.services()
+    }
+
+    /// Asks again for the rates that have failed, so that their problem ends without a sale.
+    pub(super) async fn retry_rates(&self) {
+        loop {
+            tokio::time::sleep(std::time::Duration::from_secs(5)).await;
+            let failed: Vec<_> = self.inner.markets.lock().values().flatten().copied().collect();
+            for error in failed {
+                drop(self.market_rate(error.currency).await);
+            }
+        }
+    }
+
+    /// The [concerns](Self::concerns) about outside services. They need no database.
+    pub(super) fn services(&self) -> Health {
+        let mut health = self.inner.sight.health(self.ledger().steady());
+        health.problems.extend(self.inner.markets.lock().values().flatten().map(|it| {
+            format!(
+                "The shop has no price of bitcoin in {}: {}. Check its sources of rates",
+                it.currency.code(),
+                it.source
+            )
+        }));
         if let Some(lightning) = self.lightning() {
             health.problems.extend(lightning.problem());
             health.warnings.extend(lightning.warnings());
@@ -28,6 +52,10 @@ impl Shop {
     /// Whether the shop would notice a payment to a new bitcoin address.
     pub(super) async fn sees_bitcoin(&self) -> bool {
         self.inner.sight.first_look().await.is_ok()
-            && self.inner.sight.allows_sales(self.now().time).unwrap_or_else(|| self.height() > 0)
+            && self
+                .inner
+                .sight
+                .allows_sales(self.ledger().steady())
+                .unwrap_or_else(|| self.height() > 0)
     }
 }

@@ -180,7 +180,7 @@ impl Shop {
 
     /// The missing amount of an open invoice, if it has no valid Lightning invoice for it.
     fn unrequested(&self, record: &Record) -> Option<Msat> {
-        let (summary, now) = (self.summary(record), self.now().time);
+        let (summary, now) = (self.summary(record), record.time_at(self.now().time));
         let is_valid = |request| self.early_end(record, request).is_none_or(|end| now < end);
         let is_open = summary.due > Msat::ZERO && now < record.invoice.terms.expires_at;
         let is_missing = is_open && !record.request_for(&summary).is_some_and(is_valid);

@@ -6,11 +6,13 @@
 
 use redb::{ReadableTable as _, WriteTransaction};
 use serde_json::json;
-use warpline_money::{TransferState, TransferStep, Verdict};
+use warpline_money::{Status, TransferState, TransferStep, Verdict};
 
 use crate::{
     Shop, Transfer, TransferKind,
-    ledger::{Cause, Outgoing, audit, record, remittances, settings, transfers, webhooks},
+    ledger::{
+        Cause, Now, Outgoing, audit, ends, record, remittances, settings, transfers, webhooks,
+    },
     store::{self, Store, StoreError},
 };
 
@@ -81,10 +83,17 @@ impl Store {
             transfers::create_tables(transaction)
         };
         self.write(tables).await?;
-        let (mut invoices, mut newest, mut ages_s) = (0, None, Vec::new());
+        let (mut invoices, mut newest, mut ages_s, mut unknown) = (0, None, Vec::new(), Vec::new());
         record::each_since(&self.read()?, 0, |record| {
             let created_at = record.invoice.terms.created_at;
             (invoices, newest) = (invoices + 1, Some(created_at));
+            // Only the lost database knows about a later payment to the shop's own node.
+            if !record.requests.is_empty()
+                && record.summary(Now { time: backup_at, tip: 0 }).status == Status::New
+                && !record.unseen_by.iter().any(|it| it == ends::WALLET || it == ends::OWNER)
+            {
+                unknown.push(record.id);
+            }
             if record.address.is_some() || record.account.is_some() {
                 ages_s.push(backup_at.saturating_sub(created_at));
             }
@@ -101,6 +110,12 @@ impl Store {
         let hold_all = move |transaction: &WriteTransaction| {
             settings::set(transaction, RESTORED, &newest)?;
             audit::append(transaction, now, "backup restored", json!({ "by": BY }))?;
+            let at = Now { time: now, tip: settings::height_in(transaction)? };
+            for id in unknown {
+                record::update(transaction, id, at, |it| {
+                    it.unseen_by.push(ends::OWNER.to_owned())
+                })?;
+            }
             let mut held = 0;
             for transfer in open {
                 // The bank has this order already, and its statement ends the payout.

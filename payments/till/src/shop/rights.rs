@@ -123,7 +123,7 @@ pub(crate) struct Key {
     /// `None` in the database if the key's origin is unknown. A new key with `None` gets the default.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) generation: Option<Generation>,
-    /// Whether the program's own commands use the key. They speak the newest generation.
+    /// Whether the program's own commands use the key. They can make keys of the newest generation.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) is_own: bool,
 }

@@ -13,6 +13,9 @@ use crate::{
     store::StoreError,
 };
 
+/// Upper bound on the invoices of one order that a refund can belong to.
+const MAX_ATTEMPTS: usize = 100;
+
 /// What an invoice must match. An empty list accepts every invoice, and so does the default.
 #[derive(Clone, Debug)]
 pub(crate) struct Filter {
@@ -49,40 +52,56 @@ impl Shop {
         skip: usize,
         take: usize,
     ) -> Result<Vec<Record>, StoreError> {
-        self.find(filter, (skip, take), None)
+        self.find(filter, (skip, take), false)
     }
 
-    /// The same among the invoices that have [failed](search::has_failed), and for which `also` is true.
-    pub(crate) fn search_where(
+    /// The same among the invoices with [open money](Record::open_money).
+    pub(crate) fn undecided(
         &self,
         filter: &Filter,
         skip: usize,
         take: usize,
-        also: impl Fn(&Record) -> bool,
     ) -> Result<Vec<Record>, StoreError> {
-        self.find(filter, (skip, take), Some(&|it| search::has_failed(it) && also(it)))
+        self.find(filter, (skip, take), true)
     }
 
-    /// `of_failed` accepts only invoices that have [failed](search::has_failed).
+    /// The paid invoice of the order in a title such as `Refund of order 1042; broken`, which WooCommerce's plugin writes.
+    pub(crate) fn order_in(&self, title: &str) -> Result<Option<Record>, StoreError> {
+        let mut words =
+            title.split_whitespace().skip_while(|it| !it.eq_ignore_ascii_case("order")).skip(1);
+        let Some(word) = words.next().map(|it| it.trim_end_matches([';', ',', ':', '.'])) else {
+            return Ok(None);
+        };
+        let filter = Filter {
+            orders: vec![word.to_owned(), word.trim_start_matches('#').to_owned()],
+            ..Filter::default()
+        };
+        let paid = self
+            .search(&filter, 0, MAX_ATTEMPTS)?
+            .into_iter()
+            .filter(|it| it.has_payments() && it.remittance.is_none());
+        Ok(paid.max_by_key(|it| it.arrived().minus(it.assigned.refunded)))
+    }
+
     fn find(
         &self,
         filter: &Filter,
         (mut skip, take): (usize, usize),
-        of_failed: Option<&dyn Fn(&Record) -> bool>,
+        is_undecided: bool,
     ) -> Result<Vec<Record>, StoreError> {
         let (now, read) = (self.now(), self.store().read()?);
         let text = filter.text.as_ref().map(|text| text.trim().to_lowercase());
         let candidates = match &text {
             _ if !filter.orders.is_empty() => Candidates::of_orders(&filter.orders),
             Some(text) => Candidates::with_text(text),
-            None if of_failed.is_some() => Candidates::failed(),
+            None if is_undecided => Candidates::with_open_money(),
             None if !filter.statuses.is_empty() => Candidates::with_statuses(&filter.statuses, now),
             None => Candidates::ALL,
         };
         let mut found = Vec::new();
         candidates.each(&read, filter.from..=filter.until, |id| {
             let record = record::readable(record::get(&read, id))?;
-            let record = record.filter(|it| of_failed.is_none_or(|also| also(it)));
+            let record = record.filter(|it| !is_undecided || it.open_money(now).is_some());
             match record.filter(|it| filter.accepts(it, text.as_deref(), now)) {
                 Some(_) if skip > 0 => skip -= 1,
                 record => found.extend(record.filter(|_| take > 0)),
@@ -90,14 +109,5 @@ impl Shop {
             Ok(found.len() < take)
         })?;
         Ok(found)
-    }
-
-    /// Visits the invoices that were made since a time in Unix seconds, the oldest first.
-    pub(crate) fn each_since(
-        &self,
-        since_s: u64,
-        visit: impl FnMut(Record),
-    ) -> Result<(), StoreError> {
-        record::each_since(&self.store().read()?, since_s, visit)
     }
 }

@@ -368,7 +368,11 @@ impl Electrum {
                 block: in_block(height).map(time).transpose()?,
             })
         };
-        entries.into_iter().map(listed).collect()
+        // The server has just listed these transactions, so a refusal is no fault of the address.
+        entries.into_iter().map(listed).collect::<Result<_, _>>().map_err(|error| match error {
+            SourceError::Refused { url, reason } => SourceError::Disconnected { url, reason },
+            error => error,
+        })
     }
 
     /// Whether `input` is lost to the transaction `of`.

@@ -24,7 +24,7 @@ use serde::{
 };
 use warpline_http::{Client, Failure, Reach, Request, Settings, compat, shown};
 
-use super::{Listed, SourceError, Unspent};
+use super::{Listed, ServerPause, SourceError, Unspent};
 
 /// The confirmed transactions on one page of a history.
 const PAGE: usize = 25;
@@ -147,16 +147,26 @@ impl Esplora {
     fn send(&self, request: Request, path: &str) -> Result<Vec<u8>, SourceError> {
         self.requests.fetch_add(1, Ordering::Relaxed);
         let answer = self.client.fetch(&request.path(path));
-        answer.map(|answer| answer.body).map_err(|error| match error.failure {
-            Failure::Status { status: 400 | 413 | 422, .. } | Failure::TooLong { .. } => {
-                SourceError::Refused { url: error.url, reason: error.failure.to_string() }
-            }
-            _ => error.into(),
-        })
+        answer
+            .map(|answer| answer.body)
+            .map_err(|error| match error.failure {
+                Failure::Status { status: 400 | 413 | 422, .. } | Failure::TooLong { .. } => {
+                    SourceError::Refused { url: error.url, reason: error.failure.to_string() }
+                }
+                _ => error.into(),
+            })
+            .inspect_err(|it| ServerPause(&self.url).note(it.retry_after()))
+    }
+
+    fn read(&self, path: &str) -> Result<Vec<u8>, SourceError> {
+        match ServerPause(&self.url).rest() {
+            Some(rest) => Err(SourceError::Paused { url: self.name(), rest }),
+            None => self.send(Request::get(&self.url), path),
+        }
     }
 
     fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, SourceError> {
-        let body = self.send(Request::get(&self.url), path)?;
+        let body = self.read(path)?;
         serde_json::from_slice(&body).map_err(|_| SourceError::Format { url: self.name() })
     }
 
@@ -170,7 +180,7 @@ impl Esplora {
     }
 
     pub(super) fn first_block(&self) -> Result<BlockHash, SourceError> {
-        let body = self.send(Request::get(&self.url), "/block-height/0")?;
+        let body = self.read("/block-height/0")?;
         let hash = String::from_utf8_lossy(&body).trim().parse();
         hash.map_err(|_| SourceError::Format { url: self.name() })
     }

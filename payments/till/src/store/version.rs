@@ -42,11 +42,15 @@ use super::{StoreError, age, builder};
 ///
 /// Version 5 has the generations of API keys. An older program would ignore them, and bill in another currency.
 /// It also marks the held transfers that the merchant may have paid by hand.
+///
+/// Version 6 has the balances of orders, more watchers of an invoice's end, and keys of generation 3. An older
+/// program would drop them. The shop computes the balances with its indexes.
 pub(super) const STEPS: &[Step<StoreError>] = &[
     age::change_type,
     |_| Ok(()),
     |_| Ok(()),
     |it| key_origins::mark(it).and_then(|()| holds::mark(it)),
+    forget_indexes,
 ];
 
 const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
@@ -54,6 +58,16 @@ const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
 /// How long a shop waits for other commands that are reading the version.
 const PATIENCE: Duration = Duration::from_secs(10);
 const LOOK: Duration = Duration::from_millis(5);
+
+fn forget_indexes(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    use redb::TableHandle as _;
+    for table in
+        transaction.list_tables()?.filter(|it| it.name().starts_with("index: ")).collect::<Vec<_>>()
+    {
+        transaction.delete_table(table)?;
+    }
+    Ok(())
+}
 
 /// Checks the version of the database at `path`, without changing the file.
 ///

@@ -38,7 +38,10 @@ use self::{dialect::Dialect, error::ApiError, members::Members};
 use crate::{
     Balance, Cashier, KeyInfo, Once, Permission, SHOP_ID, Shop,
     ledger::audit::Format,
-    shop::rights::{Key, Right},
+    shop::{
+        keys::Generation,
+        rights::{Key, Right},
+    },
 };
 
 /// The longest request in bytes.
@@ -53,6 +56,8 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/payment-methods", get(store::methods))
         .route("/payment-methods/{method}", get(store::method))
         .route("/rates", get(store::rates))
+        .route("/concerns", get(health::concerns))
+        .route("/metrics", get(health::metrics))
         .route("/invoices", get(search::list).post(invoices::create))
         // Some clients end the path with a slash.
         .route("/invoices/", get(search::list).post(invoices::create))
@@ -170,7 +175,9 @@ impl FromRequestParts<Cashier> for Caller {
         });
         let key = key.ok_or(ApiError::NoKey)?;
         let rights = cashier.shop().find_key(&key)?.ok_or(ApiError::NoKey)?;
-        let dialect = Dialect::new(rights.speaks(), parts, cashier.shop());
+        // Scripts borrow the key of the commands, and cannot choose its generation.
+        let generation = if rights.is_own { Generation::Second } else { rights.speaks() };
+        let dialect = Dialect::new(generation, parts, cashier.shop());
         Ok(Self { key, info: rights.info.clone(), rights, dialect })
     }
 }

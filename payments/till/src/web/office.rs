@@ -16,6 +16,7 @@ mod invoices;
 mod items;
 mod keys;
 mod layout;
+mod links;
 mod login;
 mod passwords;
 mod pos;
@@ -102,6 +103,7 @@ fn for_owners() -> Router<Office> {
         .route("/office/invoices/{invoice}", get(invoice::show))
         .route("/office/invoices/{invoice}/decision", post(invoice::decide))
         .route("/office/invoices/{invoice}/refund", post(invoice::refund))
+        .route("/office/links", get(links::list).post(links::change))
         .route("/office/payouts", get(transfers::list))
         .route("/office/payouts/{payout}", get(transfers::show).post(transfers::decide))
         .route("/office/books", get(books::show).post(books::download))

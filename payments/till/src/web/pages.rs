@@ -79,6 +79,7 @@ pub fn routes(shop: Shop) -> Router {
         .route("/i/{invoice}/receipt", get(receipt::show))
         .route("/i/{invoice}/request", get(checkout::request))
         .route("/i/{invoice}/{method}", get(checkout::with_method))
+        .route("/link/{link}", get(sale::by_link))
         .route("/invoice", get(checkout::by_query))
         .route("/i/{invoice}/changes", get(changes))
         .route(super::modal::PATH, get(super::modal::script))

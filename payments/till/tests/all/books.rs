@@ -58,7 +58,7 @@ async fn business() -> World {
     let refund = key(&world.refund(invoice, wish).await.1);
     world.post(&format!("/refund/{refund}"), "to=lncustomer").await;
     world.until_page(refund, "The money was sent.").await;
-    let payment = json!({ "destination": "lnfriend", "amount": "0.00002" });
+    let payment = json!({ "destination": "lnfriend", "amount": "0.00002", "approved": true });
     let headers = [("idempotency-key", "1")];
     let path = "/stores/till/payouts";
     let payment = world.call_with(&world.key, &headers, "POST", path, payment).await.1;

@@ -103,6 +103,11 @@ async fn an_old_key_sends_no_more_than_it_asks_for() {
         ),
     ];
     compare(&world, "/stores/till/payouts", &["/state"], &rows).await;
+    let plain = json!({ "destination": "ln5", "amount": "0.00002" });
+    assert_eq!(
+        Client::of(&world, 3).await.post("/stores/till/payouts", &plain, &["/state"]).await,
+        "AwaitingApproval"
+    );
     let old = Client::of(&world, 1).await;
     let coins = json!({ "destination": format!("0x{:040}", 1), "amount": "0.00002" });
     let (_, refusal) = old.send("POST", "/stores/till/payouts", &coins).await;
@@ -273,7 +278,7 @@ async fn the_office_asks_the_owner_about_a_key_of_unknown_origin() {
     owner.submit_to(&page, &action, &[("generation", "1")]).lacks("cannot tell");
     owner.get("/office/").lacks("unknown release");
     assert_eq!(generation().await, 1);
-    for (label, chosen, expected) in [("web", "", 1), ("web", "2", 2), ("a", "", 2), ("b", "1", 1)]
+    for (label, chosen, expected) in [("web", "", 1), ("web", "2", 2), ("a", "", 3), ("b", "1", 1)]
     {
         let form =
             [("label", label), ("generation", chosen), ("sell", "on"), ("password", PASSWORD)];

@@ -143,7 +143,7 @@ impl Client {
 
     /// Orders a payout that the policy holds, so that the answer does not race with the payment.
     async fn held_payout(&mut self, destination: &str) -> String {
-        let payout = json!({ "destination": destination, "amount": "0.00002" });
+        let payout = json!({ "destination": destination, "amount": "0.00002", "approved": true });
         let payout = id(&self.call("POST ~/payouts", &[], payout).await);
         self.until_payout(&payout, |it| matches!(it, TransferState::Held { .. })).await;
         payout
@@ -181,6 +181,8 @@ impl Client {
         let statement = statement(&[(&payout, "-88.50", "1")]);
         self.call("POST ~/payouts/bank-statement", &[], statement.into()).await;
         self.get("~/payouts", &[]).await;
+        self.get("~/concerns", &[]).await;
+        self.get("~/metrics", &[]).await;
     }
 
     async fn exports(&mut self) {

@@ -2,10 +2,12 @@
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a test may panic")]
 
+mod balances;
 mod bank_payouts;
 mod bitcoin_payments;
 mod books;
 mod clients;
+mod concerns;
 mod gate;
 mod generations;
 mod indexes;

@@ -251,3 +251,21 @@ async fn keys_are_listed_and_revoked() {
     let revoked: Value = revoked.map(|it| json!([it["key"], it["oldKey"]["label"]])).collect();
     assert_eq!(revoked, json!([["web", "view"], ["web", "sell"], ["pay", "pay"]]));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_overtaken_status_never_arrives() {
+    let mut world = World::simulated().await;
+    let (url, received) = world.receiver(&[500; 3]).await;
+    world.shop.notify(&url, &["InvoiceInvalid", "InvoiceSettled"]).await.unwrap();
+    let path = format!("/stores/till/invoices/{}/status", world.invoice("100", "EUR").await);
+    for status in ["Invalid", "Settled"] {
+        world.call("POST", &path, json!({ "status": status })).await;
+    }
+    world.until_later("three refusals", || received.lock().len() >= 3).await;
+    world.until("the later status", || accepted(&received).len() == 1).await;
+    world.advance(7_200);
+    world.call("POST", &path, json!({ "status": "Invalid" })).await;
+    world.call("POST", &path, json!({ "status": "Settled" })).await;
+    world.until("two more", || accepted(&received).len() >= 3).await;
+    assert_eq!(accepted(&received), ["InvoiceSettled", "InvoiceInvalid", "InvoiceSettled"]);
+}

@@ -4,6 +4,7 @@ mod access;
 mod chromium;
 mod consent;
 mod counter;
+mod links;
 mod tasks;
 
 use std::collections::BTreeMap;

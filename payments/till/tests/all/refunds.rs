@@ -233,7 +233,7 @@ async fn a_payment_under_way_is_not_repeated_after_a_restart() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_repeated_request_pays_once() {
     let world = World::with_lightning().await;
-    let body = json!({ "destination": "lnfriend", "amount": "0.00002" });
+    let body = json!({ "destination": "lnfriend", "amount": "0.00002", "approved": true });
     let path = "/stores/till/payouts";
     assert_eq!(world.call("POST", path, body.clone()).await.0, 400, "without a key");
     let pay = async |key, body: &Value| {

@@ -28,6 +28,7 @@ impl World {
     async fn send(&self, to: &str) -> Value {
         let payment = json!({
             "destination": to,
+            "approved": true,
             "amount": "0.00002",
             "metadata": { "beneficiary": { "name": "Ana" } },
         });

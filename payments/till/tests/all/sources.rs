@@ -101,6 +101,7 @@ macro_rules! table {
 
 table! {
     a_raised_fee_counts_once
+    a_refund_by_hand_is_recognised
     a_fee_raised_after_the_end_keeps_its_time
     a_replacement_straight_into_a_block_counts_once
     a_small_timely_payment_does_not_hold_the_rate

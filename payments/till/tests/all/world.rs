@@ -235,7 +235,8 @@ impl World {
         self.tasks.iter().for_each(JoinHandle::abort);
         let (directory, config) = (self.directory.path(), self.shop.config().clone());
         self.shop = open(&directory.join("lost"), config, &self.clock, None).await;
-        free_store(directory).await.mark_restored(START, START).await.unwrap();
+        let now = self.clock.load(Ordering::Relaxed);
+        free_store(directory).await.mark_restored(now, now).await.unwrap();
         self.restart(|_| {}).await;
     }
 

@@ -69,8 +69,8 @@ impl Vouchers {
         let (mut file, mut looked_at) = (ClaimsFile { vouchers: self, written: None }, 0);
         loop {
             file.update();
-            if clock.now() >= looked_at + offer.delay_s / LOOKS_PER_DELAY {
-                looked_at = clock.now();
+            if clock.steady() >= looked_at + offer.delay_s / LOOKS_PER_DELAY {
+                looked_at = clock.steady();
                 if let Err(error) = self.claim().await {
                     tracing::error!(%error, "cannot claim vouchers. This is tried again");
                 }
@@ -114,7 +114,7 @@ impl Vouchers {
         let now = self.inner.clock.now();
         let claims = self.sign(|channel| {
             let is_leaving = channel.on_chain.leaving > 0;
-            let is_old = now >= channel.owed_since.saturating_add(CLAIM_AFTER_S);
+            let is_old = now.abs_diff(channel.owed_since) >= CLAIM_AFTER_S;
             u128::from(channel.unclaimed()) > fee && (is_leaving || is_old)
         });
         self.send(claims, ids).await.map(drop)

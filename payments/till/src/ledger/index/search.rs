@@ -38,8 +38,8 @@ enum Kind {
     End = 4,
     /// The height of the bitcoin block from which all payments are final.
     Height = 5,
-    /// An empty term for the invoices that have [failed](has_failed).
-    Failed = 6,
+    /// An empty term for the invoices that end with [open money](Record::open_money).
+    Open = 6,
 }
 
 impl Kind {
@@ -89,12 +89,6 @@ pub(crate) fn has_text(record: &Record, text: &str) -> bool {
     texts(record).any(|(_, it)| it.starts_with(text))
 }
 
-/// Whether an invoice has payments, but ends expired or invalid unless more money comes.
-pub(crate) fn has_failed(record: &Record) -> bool {
-    let status = record.whole_invoice().summary(u64::MAX, u32::MAX).status;
-    record.has_payments() && matches!(status, Status::Expired | Status::Invalid)
-}
-
 const fn outcome(status: Status) -> &'static [u8] {
     match status {
         Status::New => b"n",
@@ -113,10 +107,14 @@ fn keys(record: &Record) -> BTreeSet<Vec<u8>> {
     let status = invoice.summary(u64::MAX, u32::MAX).status;
     keys.insert(Kind::Outcome.key(outcome(status), place));
     if status != Status::Settled {
-        let end = if record.is_end_unseen { u64::MAX } else { terms.last_second() };
+        let end = if record.is_unseen() { u64::MAX } else { terms.last_second() };
         keys.insert(Kind::End.key(&end.to_be_bytes(), place));
     }
-    keys.extend(has_failed(record).then(|| Kind::Failed.key(&[], place)));
+    keys.extend(
+        record
+            .open_money(Now { time: u64::MAX, tip: u32::MAX })
+            .map(|_| Kind::Open.key(&[], place)),
+    );
     let final_from = |payment: &Payment| {
         let PaymentState::InBlock(height) = payment.state else { return None };
         // A payment above the price can need more confirmations than the invoice.
@@ -207,8 +205,8 @@ impl Candidates {
         Self(Some(spans.into()))
     }
 
-    pub(crate) fn failed() -> Self {
-        Self(Some(vec![Span::Term(Kind::Failed, Vec::new())]))
+    pub(crate) fn with_open_money() -> Self {
+        Self(Some(vec![Span::Term(Kind::Open, Vec::new())]))
     }
 
     pub(crate) fn with_statuses(statuses: &[Status], now: Now) -> Self {

@@ -30,6 +30,9 @@ pub(crate) struct TransferOptions {
     /// Whether the merchant was told to pay the transfer before the shop held it. Each step ends this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_by_hand: bool,
+    /// A transaction that seems to be the merchant's payment by hand.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) seen_in: Option<bitcoin::Txid>,
 }
 
 impl TransferOptions {

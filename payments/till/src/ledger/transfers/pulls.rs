@@ -34,6 +34,9 @@ pub(crate) struct Pull {
     pub(crate) price: Option<Price>,
     /// The rate at which the price was converted when the refund was made.
     pub(crate) rate: Option<Rate>,
+    /// The invoice of the order that the name mentions, and the share of its money.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) order: Option<(crate::InvoiceId, warpline_money::Msat)>,
     /// Whether the merchant must approve each claim.
     pub(crate) needs_approval: bool,
     /// Whether the key that has ordered it had a daily limit, which the amount has fitted.

@@ -114,7 +114,8 @@ impl Courier<'_> {
             if busy.contains(&lane) || seen.contains(&lane) {
                 continue;
             }
-            if at > now {
+            // A longer wait means that the clock was set back.
+            if attempts > 0 && at > now && at - now <= MAX_RETRY_AFTER_S {
                 due.next = due.next.min(at);
                 if attempts < PATIENT_ATTEMPTS {
                     seen.insert(lane);
@@ -161,6 +162,7 @@ fn deliver(store: &Store, clock: &Clock, client: &Client, key: u128) -> Result<(
         let url = shown(&webhook.url);
         tracing::warn!(url, ?http_status, ?error, "a notification was not accepted");
     }
+    let overtakes = outcome.is_accepted() && is_new_status(&delivery);
     delivery.outcome = Some(outcome);
     store.write_blocking(move |transaction| {
         store::put(&mut transaction.open_table(DELIVERIES)?, DELIVERIES_NAME, key, &delivery)?;
@@ -169,7 +171,12 @@ fn deliver(store: &Store, clock: &Clock, client: &Client, key: u128) -> Result<(
             let (_, invoice, webhook, _) = entry.value();
             (invoice, webhook.to_owned())
         });
-        if let (Some((invoice, webhook)), false) = (entry, is_over) {
+        if let Some(lane) = entry.as_ref().filter(|_| overtakes) {
+let deliveries = transaction.open_table(DELIVERIES)?;
+let is_status = |key| matches!(store::get(&deliveries, DELIVERIES_NAME, key), Ok(Some(it)) if is_new_status(&it));
+pending.retain_in(..key, |key, (_, subject, webhook, _)| (subject, webhook) != (lane.0, &lane.1) || !is_status(key))?;
+}
+if let (Some((invoice, webhook)), false) = (entry, is_over) {
             let retry = DELAYS_S.len().min(delivery.attempts as usize) - 1;
             let attempts = delivery.attempts;
             let at = now + DELAYS_S[retry].max(asked_s.min(MAX_RETRY_AFTER_S));
@@ -177,6 +184,14 @@ fn deliver(store: &Store, clock: &Clock, client: &Client, key: u128) -> Result<(
         }
         Ok(())
     })
+}
+
+/// Whether a notification tells a status, and is no copy that a person has asked for.
+fn is_new_status(delivery: &Delivery) -> bool {
+    let event: serde_json::Value = serde_json::from_str(&delivery.body).unwrap_or_default();
+    event["isRedelivery"] == false
+        && event["type"] != "InvoiceReceivedPayment"
+        && event["type"] != "InvoicePaymentSettled"
 }
 
 /// Returns the outcome, and the seconds that the server asks for before a retry.

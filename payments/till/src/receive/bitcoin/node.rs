@@ -19,6 +19,7 @@ use warpline_money::PaymentState;
 
 use super::{
     Growth, MAX_LAG, Watch, WatchError,
+    by_hand::Awaited,
     rules::{self, Arrival, Deposit, MAX_DEPTH, Report},
 };
 use crate::{
@@ -178,6 +179,12 @@ impl Watcher<'_> {
     ) -> Result<Vec<Deposit>, StoreError> {
         let outputs = transactions.iter().flat_map(|it| &it.output);
         self.skip_used(outputs.map(|it| &it.script_pubkey).collect()).await?;
+        for refund in if transactions.is_empty() { Vec::new() } else { Awaited::all(self.ledger)? }
+        {
+            if let Some(paid) = transactions.iter().find(|it| refund.is_paid_by(&it.output, None)) {
+                refund.note(self.ledger, paid.compute_txid()).await?;
+            }
+        }
         let scripts = self.ledger.store.read()?.open_table(record::SCRIPTS)?;
         let mut found = Vec::new();
         for transaction in transactions {

@@ -11,6 +11,7 @@ use warpline_money::{Account, PaymentSource, PaymentState, Status};
 
 use super::{
     Growth, MAX_LAG, Watch, WatchError,
+    by_hand::Awaited,
     rules::{self, Arrival, Deposit, Report},
     schedule::{Budget, Interest, Schedule, Watched},
 };
@@ -47,6 +48,9 @@ const MAX_SEARCH: u32 = 2_000;
 /// The longest pause of a server after failures, in seconds, unless the server asks for more.
 const MAX_PAUSE_S: u64 = 300;
 const MAX_RETRY_AFTER_S: u64 = 3_600;
+/// After each block, the watcher asks about this many refunds, and about their last week.
+const MAX_REFUNDS: usize = 10;
+const REFUND_BLOCKS: u32 = 1_008;
 
 pub(super) async fn watch(watch: Watch<'_>, servers: Vec<Server>, lightning: Option<Account>) {
     let has_node = lightning == Some(Account::Lightning);
@@ -80,7 +84,7 @@ struct Slot {
     is_checked: bool,
     is_of_other_network: bool,
     failures: u32,
-    /// The end of its pause, in Unix seconds.
+    /// The end of its pause, in steady seconds.
     paused_until: u64,
 }
 
@@ -113,9 +117,9 @@ struct Watcher<'a> {
     schedule: Schedule,
     /// The invoices that [`load`](Self::load) has last found.
     loaded: Option<HashSet<InvoiceId>>,
-    /// When the watcher last asked for the height, in Unix seconds.
+    /// When the watcher last asked for the height, in steady seconds.
     height_asked_at: u64,
-    /// When a payment last got into a block, in Unix seconds.
+    /// When a payment last got into a block, in steady seconds.
     paid_at: u64,
     idle_s: u64,
     ended: Budget,
@@ -126,7 +130,7 @@ struct Watcher<'a> {
 impl Watcher<'_> {
     /// Does one piece of work with a server that does not pause. Returns whether there was any.
     async fn turn(&mut self) -> bool {
-        let (now, count) = (self.ledger.now().time, self.slots.len());
+        let (now, count) = (self.ledger.steady(), self.slots.len());
         let mut order = (0..count).map(|step| (self.current + step) % count);
         let Some(current) = order.find(|&it| self.slots[it].paused_until <= now) else {
             return false;
@@ -134,7 +138,7 @@ impl Watcher<'_> {
         self.current = current;
         let before = self.server().requests();
         let worked = self.work(now).await;
-        let (now, slot) = (self.ledger.now().time, &mut self.slots[current]);
+        let (now, slot) = (self.ledger.steady(), &mut self.slots[current]);
         let requests = slot.server.requests() - before;
         slot.budget.spend(requests, now);
         let error = match worked {
@@ -183,11 +187,12 @@ impl Watcher<'_> {
         blocking(move || question(&server)).await
     }
 
-    async fn work(&mut self, now: u64) -> Result<bool, WatchError> {
+    async fn work(&mut self, steady: u64) -> Result<bool, WatchError> {
+        let now = self.ledger.now().time;
         self.load(now)?;
         let is_pushed = self.listen().await?;
         let Slot { budget, is_checked, .. } = self.slots[self.current];
-        if budget.left(now) == 0 {
+        if budget.left(steady) == 0 {
             return Ok(false);
         }
         if !is_checked {
@@ -197,7 +202,8 @@ impl Watcher<'_> {
             self.slots[self.current].is_checked = true;
             return Ok(true);
         }
-        if now.saturating_sub(self.height_asked_at) >= self.height_interval_s(now, is_pushed) {
+        if steady.saturating_sub(self.height_asked_at) >= self.height_interval_s(steady, is_pushed)
+        {
             self.follow_height().await?;
             return Ok(true);
         }
@@ -206,7 +212,7 @@ impl Watcher<'_> {
             return Ok(true);
         }
         // An Electrum server needs one request for each ended invoice, and then reports its changes.
-        let with_ended = budget.has_spare(now) && (is_pushed || self.ended.left(now) > 0);
+        let with_ended = budget.has_spare(steady) && (is_pushed || self.ended.left(steady) > 0);
         let next = self.schedule.next((now, self.ledger.height()), is_pushed, with_ended);
         let Some((id, interest)) = next else { return Ok(false) };
         let (before, Some(record)) = (self.server().requests(), self.refresh(id)?) else {
@@ -218,22 +224,52 @@ impl Watcher<'_> {
         }
         let looked = self.look_at(&record, now).await;
         if interest == Interest::Ended {
-            self.ended.spend(self.server().requests() - before, now);
+            self.ended.spend(self.server().requests() - before, steady);
         }
-        let is_seen = match looked {
+        let refusal = match looked {
             // The other invoices have payers too.
             Err(WatchError::Source(error @ SourceError::Refused { .. })) => {
-                tracing::warn!(%error, invoice = %id, "cannot see the payments of an invoice");
-                false
+                self.check_refusal().await?;
+                Some(error.to_string())
             }
-            looked => looked.map(|()| true)?,
+            looked => looked.map(|()| None)?,
         };
+        let is_seen = refusal.is_none();
+        self.watch.sight.note(format!("The shop cannot see the payments of invoice {id}"), refusal);
         self.refresh(id)?;
         if let Some(watched) = self.schedule.invoices.get_mut(&id.0) {
             let looked_at = if is_seen { now } else { now + ACTIVE_S };
             (watched.looked, watched.is_subscribed) = ((looked_at, self.ledger.height()), is_seen);
         }
         Ok(true)
+    }
+
+    /// Fails if the server also refuses an address without any history. Then the fault is its own.
+    async fn check_refusal(&self) -> Result<(), SourceError> {
+        let unused = Address::p2wsh(
+            bitcoin::Script::from_bytes(&rand::random::<[u8; 32]>()),
+            self.watch.network,
+        );
+        self.ask(move |it| it.is_used(&unused)).await.map(drop)
+    }
+
+    /// Looks for the refunds that the merchant pays by hand.
+    async fn look_for_refunds(&self, height: u32) -> Result<(), StoreError> {
+        for refund in Awaited::all(self.ledger)?.into_iter().take(MAX_REFUNDS) {
+            let address = refund.address.clone();
+            // The address of an exchange can have too long a history.
+            let history = self
+                .ask(move |it| it.history(&address, height.saturating_sub(REFUND_BLOCKS)))
+                .await
+                .unwrap_or_default();
+            if let Some(paid) = history
+                .iter()
+                .find(|it| refund.is_paid_by(&it.outputs, it.block.map(|(_, time)| time)))
+            {
+                refund.note(self.ledger, paid.txid).await?;
+            }
+        }
+        Ok(())
     }
 
     /// Takes the notifications of an Electrum server. Returns whether the server is one.
@@ -272,7 +308,7 @@ impl Watcher<'_> {
         let now = self.ledger.now().time;
         let height = self.ask(Server::height).await?;
         self.set_height(height).await?;
-        self.height_asked_at = now;
+        self.height_asked_at = self.ledger.steady();
         self.schedule
             .invoices
             .retain(|_, it| it.interest != Interest::Ended || now.saturating_sub(it.end) < LATE_S);
@@ -290,6 +326,7 @@ impl Watcher<'_> {
         if height > newest || is_replaced {
             let prune = |it: &WriteTransaction, now| rules::prune(it, now).map(|()| Vec::new());
             self.ledger.follow_bitcoin(height, prune).await?;
+            self.look_for_refunds(height).await?;
             let waiting = self.schedule.invoices.iter().filter(|(_, it)| {
                 it.needs_blocks
                     || matches!(self.server(), Server::Electrum(_))
@@ -308,7 +345,7 @@ impl Watcher<'_> {
         let index = self.watch.next_address_index()?.saturating_add(search.unused);
         let address = payout.address(index);
         let is_used = match self.ask(move |it| it.is_used(&address)).await {
-            Err(SourceError::Refused { .. }) => true,
+            Err(SourceError::Refused { .. }) => self.check_refusal().await.map(|()| true)?,
             is_used => is_used?,
         };
         if is_used {
@@ -333,6 +370,12 @@ impl Watcher<'_> {
             self.refresh(id)?;
         }
         self.loaded = Some(ids);
+        // The clock was set back since these looks.
+        self.schedule
+            .invoices
+            .values_mut()
+            .filter(|it| it.looked.0 > now + ACTIVE_S)
+            .for_each(|it| it.looked.0 = 0);
         for id in self.ledger.waiting.shown() {
             self.schedule.invoices.entry(id).and_modify(|it| it.awaited_at = now);
         }
@@ -421,7 +464,7 @@ impl Watcher<'_> {
             reports.extend(deposit.missing(is_displaced, started_at));
         }
         if reports.iter().any(|(it, _)| matches!(it.state, PaymentState::InBlock(_))) {
-            self.paid_at = started_at;
+            self.paid_at = self.ledger.steady();
         }
         let has_ended = record.is_end_unseen && record.invoice.terms.last_second() < started_at;
         if reports.is_empty() && !has_ended {

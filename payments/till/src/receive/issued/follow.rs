@@ -28,7 +28,10 @@ use super::{
 use crate::{
     InvoiceId,
     ledger::{Ledger, Now, record},
-    receive::sight::{Sight, UNDER_WAY},
+    receive::{
+        lag::{Behind, Lag},
+        sight::{Sight, UNDER_WAY},
+    },
     store::{self, StoreError},
     waiting::{Looks, blocking},
 };
@@ -47,6 +50,8 @@ enum FollowError {
     Chain(#[from] ChainNodeError),
     #[error(transparent)]
     Store(#[from] StoreError),
+    #[error(transparent)]
+    Behind(#[from] Behind),
     #[error("{token} does not let {receiver} receive money: ask the issuer to allow this account")]
     NotAllowed { token: Address, receiver: Address },
     #[error("{0} has more units than the shop can count")]
@@ -98,7 +103,7 @@ fn payments_with(money: &IssuedMoney) -> String {
 
 pub(crate) async fn follow(issued: Issued<'_>, sight: &Sight, node: ChainNode, money: IssuedMoney) {
     let Issued { ledger, looks: last, .. } = issued;
-    let mut follower = Follower { ledger, last, node, money, account: None };
+    let mut follower = Follower { ledger, last, node, money, account: None, lag: Lag::default() };
     let mut looks = Looks::new("payments with issued money", INTERVAL);
     loop {
         let look = follower.look().await;
@@ -117,6 +122,7 @@ struct Follower<'a> {
     money: IssuedMoney,
     /// The account after the newest block without movements, which need not be on the disk.
     account: Option<Account>,
+    lag: Lag,
 }
 
 impl Follower<'_> {
@@ -137,7 +143,8 @@ impl Follower<'_> {
 
     /// Reads all new blocks.
     async fn look(&mut self) -> Result<(), FollowError> {
-        let (ledger, money) = (self.ledger, self.money);
+        let (ledger, money, watcher) = (self.ledger, self.money, self.money.token.to_string());
+        let seen_until = self.lag.check::<FollowError>(ledger, &self.node, &watcher).await?;
         if !self.last.is_good(&money) {
             let node = self.node.clone();
             let (expected, found) = (money.chain_id, blocking(move || node.chain_id()).await?);
@@ -159,7 +166,7 @@ impl Follower<'_> {
             match blocking(move || news(&node, money, &known)).await? {
                 News::Nothing => {
                     self.account = Some(account);
-                    return Ok(());
+                    return Ok(ledger.see_ends(&watcher, seen_until?).await?);
                 }
                 News::Fewer => {
                     self.common().await?;

@@ -10,11 +10,12 @@ use serde::{Deserialize, Serialize};
 pub(crate) enum Generation {
     First = 1,
     Second = 2,
+    Third = 3,
 }
 
 impl Generation {
     /// The oldest comes first.
-    pub(crate) const ALL: [Self; 2] = [Self::First, Self::Second];
+    pub(crate) const ALL: [Self; 3] = [Self::First, Self::Second, Self::Third];
     pub(crate) const NEWEST: Self = Self::ALL[Self::ALL.len() - 1];
     /// For a key of unknown origin. The last program that stored no generations has served it so.
     pub(crate) const ASSUMED: Self = Self::Second;
@@ -24,6 +25,7 @@ impl Generation {
         match self {
             Self::First => "1: release 420feae, BTC by default",
             Self::Second => "2: release 44ca2118, the shop's currency by default",
+            Self::Third => "3: release 0.2, payouts wait for an approval by default",
         }
     }
 }

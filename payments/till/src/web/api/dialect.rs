@@ -45,10 +45,17 @@ impl Dialect {
     }
 
     pub(super) fn body(&self, text: &str) -> Result<Members, ApiError> {
-        match self.generation {
+        let mut members = match self.generation {
             Generation::First => first::body((&self.method, &self.segments()), text, &self.shop),
-            Generation::Second => Members::of_body(text),
+            Generation::Second | Generation::Third => Members::of_body(text),
+        }?;
+        if self.generation < Generation::Third
+            && (&*self.method, &*self.path) == ("POST", "payouts")
+        {
+            let is_approved = members.flag("approved")?.unwrap_or(true);
+            members.add("approved", is_approved.into());
         }
+        Ok(members)
     }
 
     pub(super) fn query(&self, query: Option<String>) -> Result<Option<String>, ApiError> {
@@ -56,7 +63,7 @@ impl Dialect {
             Generation::First => {
                 first_queries::translate(&self.segments(), &query.unwrap_or_default()).map(Some)
             }
-            Generation::Second => Ok(query),
+            Generation::Second | Generation::Third => Ok(query),
         }
     }
 
@@ -68,7 +75,7 @@ impl Dialect {
         };
         match self.generation {
             Generation::First => documents.iter_mut().for_each(|it| first::answer(subject, it)),
-            Generation::Second => {}
+            Generation::Second | Generation::Third => {}
         }
         Json(answer)
     }

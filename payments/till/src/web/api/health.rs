@@ -3,8 +3,13 @@
 use axum::{Json, extract::State};
 use serde_json::{Value, json};
 
-use super::{Caller, dialect::Subject};
-use crate::{Shop, options::Method};
+use super::{Answer, ApiError, Caller, dialect::Subject};
+use crate::{
+    Permission, Shop,
+    options::Method,
+    shop::concerns::{Concern, KINDS},
+    waiting::blocking,
+};
 
 /// The version of BTCPay Server whose API the shop follows. Plugins refuse to work with a low number.
 const BTCPAY_VERSION: &str = "2.4.1";
@@ -36,4 +41,29 @@ pub(super) async fn server(caller: Caller, State(shop): State<Shop>) -> Json<Val
         "secondsSinceLastLook": health.last_look_s,
     });
     caller.dialect.answer(Subject::Server, server)
+}
+
+async fn read(caller: &Caller, shop: Shop) -> Result<Vec<Concern>, ApiError> {
+    caller.can(Permission::View)?;
+    Ok(blocking(move || shop.concerns()).await?)
+}
+
+pub(super) async fn concerns(caller: Caller, State(shop): State<Shop>) -> Answer {
+    let item = |it: Concern| json!({ "kind": it.kind, "text": it.text, "subjects": it.subjects });
+    Ok(Json(read(&caller, shop).await?.into_iter().map(item).collect()))
+}
+
+/// The number of concerns in Prometheus's text format.
+pub(super) async fn metrics(caller: Caller, State(shop): State<Shop>) -> Result<String, ApiError> {
+    let all = read(&caller, shop).await?;
+    let line = |kind| {
+        format!(
+            "till_concerns{{kind=\"{kind}\"}} {}\n",
+            all.iter().filter(|it| it.kind == kind).count()
+        )
+    };
+    Ok(format!(
+        "# HELP till_concerns Items that need the owner.\n# TYPE till_concerns gauge\n{}",
+        KINDS.map(line).concat()
+    ))
 }

@@ -47,7 +47,7 @@ pub(super) async fn pay(
     let options = PaymentOptions {
         max_fee: request.get("maxFee")?.map(Msat::from_sat),
         metadata: request.object("metadata")?.unwrap_or_default(),
-        awaits_approval: request.flag("approved")? == Some(false),
+        awaits_approval: request.flag("approved")? != Some(true),
     };
     request
         .refuse("pullPaymentId", "claim a pull payment with `POST …/pull-payments/ID/payouts`")?;
@@ -78,7 +78,7 @@ fn destination(request: &mut Members) -> Result<String, ApiError> {
     Ok(text)
 }
 
-/// Approves a payout that was made with `"approved": false`, or the claim of a pull payment.
+/// Approves a payout that was made without `"approved": true`, or the claim of a pull payment.
 pub(super) async fn approve(
     caller: Caller,
     State(cashier): State<Cashier>,

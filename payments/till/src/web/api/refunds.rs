@@ -103,7 +103,7 @@ pub(super) fn methods(request: &mut Members, shop: &Shop) -> Result<Vec<Method>,
         wanted = Some(request.list(name)?).filter(|it| !it.is_empty()).unwrap_or(wanted);
     }
     let mut possible = vec![Method::Bitcoin];
-    possible.extend(shop.has_lightning().then_some(Method::Lightning));
+    possible.extend(shop.pays_by_lightning().then_some(Method::Lightning));
     possible.extend(shop.config().coins.as_ref().map(|_| Method::Coins));
     let allowed: Vec<_> = possible.iter().copied().filter(|it| wanted.contains(it)).collect();
     if allowed.is_empty() && !wanted.is_empty() {

@@ -84,7 +84,7 @@ pub(super) async fn admit(
 /// The cookie and the session of a request, if its user is still the one who has logged in.
 fn session(office: &Office, headers: &HeaderMap) -> Result<Option<(String, Session)>, Refusal> {
     for cookie in cookies(headers, SESSION) {
-        if let Some(session) = office.sessions.find(cookie, office.shop().now().time)
+        if let Some(session) = office.sessions.find(cookie, office.shop().ledger().steady())
             && office.shop().users().roster()?.users.contains(&session.user)
         {
             return Ok(Some((cookie.to_owned(), session)));

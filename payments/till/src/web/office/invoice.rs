@@ -23,7 +23,7 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
     let (shop, record) = (visit.shop(), find(&visit, &id)?);
     let (summary, refunds) = (shop.summary(&record), shop.transfers_of(record.id)?);
     let has_money = summary.paid.plus(summary.paid_late) > Msat::ZERO;
-    let has_refunds = refunds.iter().any(|it| it.state.is_promised());
+    let has_refunds = record.assigned.refunded > Msat::ZERO;
     let has_ended = !matches!(summary.status, Status::New | Status::Processing);
     let content = html! {
         p.lead { span.figure { (invoices::price(&record)) } " " (invoices::status(shop, &record)) }
@@ -66,6 +66,8 @@ fn details(shop: &Shop, record: &Record, summary: &Summary) -> Markup {
             }
             @for (name, amount) in [
                 ("Paid in time", summary.paid), ("Paid late", summary.paid_late), ("Paid too much", summary.overpaid),
+                ("Refunded", record.assigned.refunded),
+                ("Needs a decision", record.open_money(shop.now()).unwrap_or_default()),
             ] {
                 @if amount > Msat::ZERO && record.has_bitcoin_price() { (fact(name, text::satoshis(amount))) }
             }
@@ -126,12 +128,16 @@ pub(super) fn metadata(members: &Map<String, Value>) -> Markup {
 /// What the merchant has seen when deciding. A payment can disappear while the page is open.
 fn seen(record: &Record, summary: &Summary) -> String {
     let arrived = summary.paid.plus(summary.paid_late).get();
-    format!("{:?} {arrived} {:?}", summary.status, record.invoice.decision)
+    format!(
+        "{:?} {arrived} {:?} {}",
+        summary.status, record.invoice.decision, record.assigned.refunded
+    )
 }
 
 fn decision(visit: &Visit, record: &Record, summary: &Summary, has_refunds: bool) -> Markup {
     let (arrived, amount) = (summary.paid.plus(summary.paid_late), record.invoice.terms.amount);
-    let is_settled = summary.status == Status::Settled;
+    let (is_settled, is_open) =
+        (summary.status == Status::Settled, record.open_money(visit.shop().now()).is_some());
     let button = |value: &str, class: &str, name: &str| {
         html! { button class={ "button " (class) } name="decision" value=(value) { (name) } }
     };
@@ -143,12 +149,13 @@ fn decision(visit: &Visit, record: &Record, summary: &Summary, has_refunds: bool
             p.actions {
                 @if !is_settled && arrived > Msat::ZERO { (button("settled", "primary", "Accept the payment")) }
                 @else if !is_settled { (button("settled", "", "Mark as settled")) }
+                @if is_open { (button("keep", "", "Keep the money and the status")) }
                 @if record.invoice.decision != Some(Decision::Invalid) { (button("invalid", "danger", "Mark as invalid")) }
             }
         }
     };
     html! {
-        @if is_settled || arrived == Msat::ZERO || record.invoice.decision.is_some() {
+        @if !is_open && (is_settled || arrived == Msat::ZERO || record.invoice.decision.is_some()) {
             details.panel { summary { "Change the status" } (form) }
         } @else {
             section.panel {
@@ -174,16 +181,27 @@ fn decision(visit: &Visit, record: &Record, summary: &Summary, has_refunds: bool
 pub(super) async fn decide(visit: Visit, Path(id): Path<String>) -> Answer {
     let (shop, record) = (visit.shop(), find(&visit, &id)?);
     let (decision, outcome) = match visit.field("decision") {
-        "settled" => (Decision::Settled, "The invoice is settled."),
-        "invalid" => (Decision::Invalid, "The invoice is invalid."),
+        "keep" => (None, "The money needs no further decision."),
+        "settled" => (Some(Decision::Settled), "The invoice is settled."),
+        "invalid" => (Some(Decision::Invalid), "The invoice is invalid."),
         _ => return Err(Refusal::invalid("choose one of the buttons")),
     };
     // A second click decides nothing.
-    if record.invoice.decision != Some(decision) {
+    if decision.is_none() || record.invoice.decision != decision {
         if visit.field("seen") != seen(&record, &shop.summary(&record)) {
             return Err(Refusal::invalid("the invoice has changed meanwhile: look at it again"));
         }
-        shop.decide(record.id, decision, visit.label()).await?;
+        if let Some(decision) = decision {
+            shop.decide(record.id, decision, visit.label()).await?;
+        } else if let Some(open) = record.open_money(shop.now()) {
+            visit
+                .record(
+                    "money kept",
+                    serde_json::json!({ "invoice": record.id, "amount": open.to_string() }),
+                )
+                .await?;
+            shop.ledger().update(record.id, Record::accept).await?;
+        }
     }
     visit.done(&format!("/office/invoices/{id}"), outcome)
 }

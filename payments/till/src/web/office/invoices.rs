@@ -9,17 +9,17 @@ use super::{
     text,
     visit::{Answer, Refusal, Visit},
 };
-use crate::{Record, Shop, shop::search::Filter, store::StoreError};
+use crate::{Record, Shop, shop::search::Filter};
 
-/// The value of `status` for invoices that [wait for a decision](Shop::is_undecided).
-pub(super) const UNDECIDED: &str = "undecided";
+/// The value of `status` for invoices that [wait for a decision](Shop::undecided).
+const UNDECIDED: &str = "undecided";
 /// The values of `status`, their names and their meanings.
 const STATUSES: [(&str, &str, &[Status]); 7] = [
     ("", "All", &[]),
     ("settled", "Settled", &[Status::Settled]),
     ("processing", "Processing", &[Status::Processing]),
     ("new", "New", &[Status::New]),
-    (UNDECIDED, "Paid late or short", &[Status::Expired, Status::Invalid]),
+    (UNDECIDED, "Needs a decision", &[]),
     ("expired", "Expired", &[Status::Expired]),
     ("invalid", "Invalid", &[Status::Invalid]),
 ];
@@ -29,7 +29,7 @@ pub(super) async fn list(visit: Visit) -> Answer {
     let found = async {
         let (filter, is_narrow) = (filter(&visit)?, visit.field("status") == UNDECIDED);
         let find = move |shop: &Shop| match is_narrow {
-            true => undecided(shop, filter, skip),
+            true => shop.undecided(&filter, skip, PER_PAGE + 1),
             false => shop.search(&filter, skip, PER_PAGE + 1),
         };
         visit.read(find).await
@@ -83,12 +83,6 @@ fn searched(visit: &Visit) -> String {
         }
         _ => typed.trim_start_matches("Invoice ").to_owned(),
     }
-}
-
-/// One page of the invoices that wait for a decision, and the first of the next page.
-fn undecided(shop: &Shop, filter: Filter, skip: usize) -> Result<Vec<Record>, StoreError> {
-    let is_undecided = |record: &Record| shop.is_undecided(record).unwrap_or(true);
-    shop.search_where(&filter, skip, PER_PAGE + 1, is_undecided)
 }
 
 pub(super) fn table(shop: &Shop, records: &[Record]) -> Markup {

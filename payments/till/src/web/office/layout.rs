@@ -19,9 +19,14 @@ const POINT_OF_SALE: Entry = (
     "Point of sale",
     "M6 3h12v18H6zM9 7h6M9 12h.01M12 12h.01M15 12h.01M9 16h.01M12 16h.01M15 16h.01",
 );
-const DAILY: [Entry; 5] = [
+const DAILY: [Entry; 6] = [
     ("", "Overview", "M4 20V11M10 20V4M16 20v-6M21 20H3"),
     ("invoices", "Invoices", "M6 3h12v18l-3-2-3 2-3-2-3 2zM9 8h6M9 12h6"),
+    (
+        "links",
+        "Payment links",
+        "M9 15l6-6M11 6l1-1a5 5 0 0 1 7 7l-1 1M13 18l-1 1a5 5 0 0 1-7-7l1-1",
+    ),
     ("payouts", "Refunds and payouts", "M9 14 4 9l5-5M4 9h10a6 6 0 0 1 0 12h-3"),
     POINT_OF_SALE,
     ("books", "Books", "M5 5a2 2 0 0 1 2-2h12v18H7a2 2 0 0 1-2-2zM5 19a2 2 0 0 1 2-2h12"),

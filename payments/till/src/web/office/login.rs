@@ -84,7 +84,7 @@ pub(super) fn enter(
     notice: Option<&str>,
 ) -> Response {
     let mark = format!("{BROWSER}={}; Max-Age={BROWSER_S}", passwords::mark(&user));
-    let cookie = office.sessions.start(user, office.shop().now().time);
+    let cookie = office.sessions.start(user, office.shop().ledger().steady());
     let notice =
         notice.map(|text| super::sessions::Notice { content: html! { (text) }, refused: None });
     office.sessions.swap_notice(&cookie, notice);

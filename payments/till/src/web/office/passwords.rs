@@ -65,7 +65,8 @@ impl Passwords {
         let _place = browser.is_none().then(|| self.strangers.try_acquire()).transpose();
         let _place = _place.map_err(|_| Refusal::Wait(1))?;
         let guesser = format!("{}:{}", browser.unwrap_or_default(), folded(name));
-        let attempt = self.attempts.count(&guesser, shop.now().time).map_err(Refusal::Wait)?;
+        let attempt =
+            self.attempts.count(&guesser, shop.ledger().steady()).map_err(Refusal::Wait)?;
         let (stored, password) = (user.as_ref().map(|it| it.password.clone()), password.to_owned());
         let verify = move || match stored.as_deref().map(PasswordHash::new) {
             Some(Ok(stored)) => {

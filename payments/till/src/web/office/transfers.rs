@@ -12,8 +12,8 @@ use super::{
     visit::{Answer, Refusal, Visit, identifier},
 };
 use crate::{
-    Shop, Transfer, TransferKind,
-    ledger::{Cause, payments::in_bitcoin},
+    Record, Shop, Transfer, TransferKind,
+    ledger::{Cause, TransferOptions, payments::in_bitcoin},
     web::pages::qr,
 };
 
@@ -113,7 +113,9 @@ fn find(visit: &Visit, id: &str) -> Result<Transfer, Refusal> {
 pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
     let (shop, transfer) = (visit.shop(), find(&visit, &id)?);
     let ((to, reason), pull) = (receiver_and_reason(&transfer.state), shop.pull(transfer.id)?);
+    let invoice = transfer.invoice().or(pull.order.map(|it| it.0));
     let content = html! {
+        @if let Some(record) = invoice.map(|id| shop.get(id)).transpose()?.flatten() { (balance(&record)) }
         p.lead { span.figure { (text::satoshis(transfer.amount)) } " " (badge(&transfer.state)) }
         div.columns {
             div {
@@ -137,7 +139,7 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
                         }
                         (fact("Identifier", copyable("the identifier", &id)))
                     }
-                    @if let Some(id) = transfer.invoice() { p.actions { a.button href={ "/office/invoices/" (id) } { "Invoice" } } }
+                    @if let Some(id) = invoice { p.actions { a.button href={ "/office/invoices/" (id) } { "Invoice" } } }
                 }
                 @for (name, members) in [("About the receiver", &transfer.background.receiver), ("Metadata", &transfer.background.metadata)] {
                     @if !members.is_empty() { section.panel { h2 { (name) } (invoice::metadata(members)) } }
@@ -147,6 +149,18 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
         }
     };
     page(&visit, &title(shop, &transfer)?, &content)
+}
+
+fn balance(record: &Record) -> Markup {
+    let (arrived, refunded) = (record.arrived(), record.assigned.refunded);
+    html! {
+        @if record.has_bitcoin_price() && record.remittance.is_none() {
+            p.notice.bad[refunded > arrived] {
+                bdi { (invoices::title(record)) } " has paid " (text::satoshis(arrived)) ". All its refunds together take " (text::satoshis(refunded)) "."
+                @if refunded > arrived { " That is more than it has paid. Look for an earlier refund." }
+            }
+        }
+    }
 }
 
 /// What the merchant has seen when deciding. A customer can name another receiver while the page is open.
@@ -161,6 +175,7 @@ fn decisions(visit: &Visit, transfer: &Transfer) -> Result<Markup, Refusal> {
     };
     let cancel = button("cancel", "danger", "Cancel the payout");
     let is_bank = matches!(transfer.kind(), TransferKind::Remittance { is_bank: true, .. });
+    let seen_in = TransferOptions::read(&visit.shop().store().read()?, transfer.id)?.seen_in;
     let content = match &transfer.state {
         TransferState::Held { .. } if visit.cashier().awaits_approval(transfer.id)? => html! {
             p { "Approve only a payout that you expect, to a receiver that you trust." }
@@ -179,6 +194,11 @@ fn decisions(visit: &Visit, transfer: &Transfer) -> Result<Markup, Refusal> {
         TransferState::ByHand { .. } if is_bank => html! {
             p { "A partner's bank pays this. " code { "till bank" } " writes its order and reads its statement." }
             p.actions { (cancel) }
+        },
+        TransferState::ByHand { .. } if seen_in.is_some() => html! {
+            p.notice.good { "The receiver has got a matching transaction. If your wallet has sent it, do not pay again." }
+            @if let Some(txid) = seen_in { (copyable("the transaction", &txid.to_string())) }
+            p.actions { (button("paid", "primary", "I have paid it")) (cancel) }
         },
         TransferState::ByHand { to } => html! {
             p { "The shop has no key for your wallet. Send " strong { (in_bitcoin(transfer.amount)) "\u{a0}BTC" } " to the receiver, and then mark it here." }

@@ -119,8 +119,8 @@ const fn progress(state: &TransferState) -> (Sign, &'static str, &'static str) {
 fn ask(visit: &Visit, key: RefundKey, pull: &Pull, problem: Option<&Problem>) -> Markup {
     let (shop, words) = (&visit.shop, visit.language);
     let url = format!("{}/wallet", shop.refund_link(key));
-    let code = lnurl::encode(&url).filter(|_| shop.has_lightning() && !pull.needs_approval);
-    let ways = words.text(if shop.has_lightning() { "refund.to" } else { "pay.address" });
+    let code = lnurl::encode(&url).filter(|_| shop.pays_by_lightning() && !pull.needs_approval);
+    let ways = words.text(if shop.pays_by_lightning() { "refund.to" } else { "pay.address" });
     let label = match shop.config().coins {
         Some(_) => words.fill("refund.or_account", &[("ways", ways)]),
         None => ways.to_owned(),

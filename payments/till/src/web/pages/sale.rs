@@ -1,8 +1,8 @@
 //! Two pages with a field for the amount: the point of sale for the staff, and a public page for
-//! payers.
+//! payers. A payment link brings its own amount.
 
 use axum::{
-    extract::{RawForm, State},
+    extract::{Path, RawForm, State},
     http::{StatusCode, Uri},
     response::{IntoResponse as _, Redirect, Response},
 };
@@ -10,7 +10,7 @@ use maud::{Markup, html};
 use warpline_money::{Price, Unit};
 
 use super::{
-    Pages, field,
+    PageError, Pages, field,
     frame::{self, Page, copy},
     language::Language,
     lnurl, qr,
@@ -109,6 +109,24 @@ pub(super) async fn sell(
         Err(error) => {
             tracing::warn!(%error, "a payer gets no invoice");
             refuse(StatusCode::SERVICE_UNAVAILABLE, &words.no_invoice(&error))
+        }
+    }
+}
+
+/// Shows the invoice of a payment link.
+pub(super) async fn by_link(visit: Visit, Path(link): Path<String>) -> Result<Response, PageError> {
+    match visit.shop.open_link(super::id(&link)?).await {
+        Ok(id) => Ok(Redirect::to(&visit.link(&format!("/i/{}", id.ok_or(PageError::NotFound)?)))
+            .into_response()),
+        Err(CreateError::Store(error)) => Err(error.into()),
+        Err(error) => {
+            tracing::warn!(%error, "a payer gets no invoice");
+            let text = visit.language.no_invoice(&error);
+            Ok((
+                StatusCode::SERVICE_UNAVAILABLE,
+                Page::titled(&text).show(&visit, &frame::problem(&html! { (text) })),
+            )
+                .into_response())
         }
     }
 }

@@ -159,7 +159,7 @@ impl History {
             assert!(self.world.shop.has_withdrawal(sent).unwrap());
             return self.payments.push(format!("{id:032x}").parse().unwrap());
         }
-        let payment = json!({ "destination": format!("ln{number}"), "amount": "0.00002111" });
+        let payment = json!({ "destination": format!("ln{number}"), "amount": "0.00002111", "approved": true });
         let (world, headers) = (&self.world, [("idempotency-key", &*number)]);
         let payment =
             world.call_with(&world.key, &headers, "POST", "/stores/till/payouts", payment);

@@ -169,7 +169,7 @@ impl Merchant {
         let late = world.order("20", metadata).await;
         world.advance(3_600);
         world.pay_by_lightning(late, 40_000).await;
-        self.menu("Overview", "paid late or short");
+        self.menu("Overview", "paid late, short or too much");
         self.menu("Invoices", "paid late");
         self.fill("Search", "a-17");
         self.go("Find", HOSTILE);

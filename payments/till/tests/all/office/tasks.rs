@@ -56,7 +56,7 @@ async fn the_overview_adds_up_the_days_of_the_shops_time_zone() {
     owner
         .get("/office/")
         .shows("Today 1 012.50 EUR and 700 sat 3 sales")
-        .shows("1 invoice was paid late or short");
+        .shows("1 invoice was paid late, short or too much");
 
     let page = owner.get(&path(short));
     page.shows("15 000 sat of 20 000 sat arrived: 75 %");
@@ -70,7 +70,7 @@ async fn the_overview_adds_up_the_days_of_the_shops_time_zone() {
         .get("/office/")
         .shows("Today 20.00 EUR and 700 sat 3 sales")
         .shows("Last 7 days 1 020.00 EUR")
-        .lacks("paid late or short");
+        .lacks("paid late, short or too much");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -258,3 +258,28 @@ pub(super) async fn single_refusals_lose_nothing(world: World) {
         world.until_skipping("the payment", || world.has(id, ("Settled", SAT, 0))).await;
     }
 }
+
+pub(super) async fn a_refund_by_hand_is_recognised(world: World) {
+    let (id, customer) = (world.sale().await, address_of_wallet(50_000));
+    world.pay(id, SAT);
+    world.bitcoin.mine(1);
+    world.expect(id, ("Settled", SAT, 0)).await;
+    let key = crate::refunds::key(&world.refund(id, json!({})).await.1);
+    world.post(&format!("/refund/{key}"), &format!("to={customer}")).await;
+    let await_concern = async |words| {
+        while !world
+            .call("GET", "/stores/till/concerns", json!(null))
+            .await
+            .1
+            .to_string()
+            .contains(words)
+        {
+            world.skip(5);
+            tokio::time::sleep(std::time::Duration::from_millis(50)).await;
+        }
+    };
+    await_concern("from your own wallet").await;
+    world.bitcoin.pay(&customer, Amount::from_sat(SAT));
+    world.bitcoin.mine(1);
+    await_concern("matching transaction").await;
+}

@@ -1,0 +1,121 @@
+//! The balance of an order: what has arrived, less its refunds, less the accepted price.
+//!
+//! Each satoshi is a sale, a refund, or open. Open money waits for the merchant's decision.
+
+use redb::{ReadableTable as _, TableDefinition, WriteTransaction};
+use serde::{Deserialize, Serialize};
+use warpline_money::{Msat, Payment, PaymentState, Status};
+
+use super::{Now, TransferOptions, record, settings, transfers};
+use crate::{InvoiceId, Record, Transfer, TransferId, store::StoreError};
+
+/// The pull payments that name an order: the invoice and the transfer, and its share in millisatoshis.
+pub(super) const NAMED: TableDefinition<'_, (u128, u128), u64> =
+    TableDefinition::new("refunds by name");
+
+/// What has become of an invoice's money.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Assigned {
+    /// The shares of all transfers that have left or can still leave.
+    pub(crate) refunded: Msat,
+    /// What a person has decided to keep.
+    pub(crate) accepted: Msat,
+}
+
+impl Assigned {
+    pub(super) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+impl Record {
+    /// The sum of all present payments, also of late and unconfirmed ones.
+    pub(crate) fn arrived(&self) -> Msat {
+        self.payments().filter(|it| it.state != PaymentState::Gone).map(|it| it.amount).sum()
+    }
+
+    /// Takes all money that is not refunded as the price.
+    pub(crate) fn accept(&mut self) {
+        self.assigned.accepted = self.arrived().minus(self.assigned.refunded);
+    }
+
+    /// The money that waits for a decision. A sale tolerates as much excess as shortfall, and a remittance refunds by itself.
+    pub(crate) fn open_money(&self, now: Now) -> Option<Msat> {
+        let (price, tolerance) = match self.summary(now).status {
+            Status::New | Status::Processing => return None,
+            Status::Settled => (self.invoice.terms.amount, self.invoice.terms.max_shortfall),
+            Status::Expired | Status::Invalid => (Msat::ZERO, Msat::ZERO),
+        };
+        let open =
+            self.arrived().minus(self.assigned.refunded).minus(price.max(self.assigned.accepted));
+        (open > tolerance && open >= Msat::from_sat(1) && self.remittance.is_none()).then_some(open)
+    }
+}
+
+pub(super) fn refunded(
+    transaction: &WriteTransaction,
+    invoice: InvoiceId,
+) -> Result<Msat, StoreError> {
+    let mut sum = transfers::returned(transaction, invoice)?;
+    for entry in transaction.open_table(NAMED)?.range((invoice.0, 0)..=(invoice.0, u128::MAX))? {
+        let (key, share) = entry?;
+        if transfers::get_in(transaction, TransferId(key.value().1))?
+            .is_some_and(|it| it.state.is_promised())
+        {
+            sum = sum.plus(Msat::new(share.value()));
+        }
+    }
+    Ok(sum)
+}
+
+/// Completes a change of an invoice.
+pub(super) fn follow(
+    transaction: &WriteTransaction,
+    before: &Record,
+    record: &mut Record,
+    now: Now,
+) -> Result<(), StoreError> {
+    if record.has_payments() {
+        record.assigned.refunded = refunded(transaction, record.id)?;
+    }
+    // After a corrected clock or a reorganisation, a payment can look timely. It must not complete refunded money.
+    if record.assigned.refunded > Msat::ZERO
+        && matches!(before.summary(now).status, Status::Expired | Status::Invalid)
+    {
+        let terms = record.invoice.terms;
+        let counts =
+            |it: &Payment| it.state != PaymentState::Gone && !terms.is_late_at(it.received_at);
+        let is_new = |new: &Payment| {
+            !before.invoice.payments.iter().any(|it| it.source == new.source && counts(it))
+        };
+        let whole = record.whole_invoice().summary(now.time, now.tip).paid;
+        if whole.minus(record.assigned.refunded).plus(terms.max_shortfall) < terms.amount
+            && record.remittance.is_none()
+        {
+            let new = record.invoice.payments.iter_mut().filter(|it| counts(it) && is_new(it));
+            new.for_each(|it| it.received_at = terms.last_second().saturating_add(1));
+        }
+    }
+    Ok(())
+}
+
+/// Updates the invoice of a new or changed transfer, at a time in Unix seconds.
+pub(crate) fn follow_transfer(
+    transaction: &WriteTransaction,
+    transfer: &Transfer,
+    time: u64,
+) -> Result<(), StoreError> {
+    let named = TransferOptions::of(transaction, transfer.id)?.pull.order;
+    if let Some((invoice, share)) = named {
+        transaction.open_table(NAMED)?.insert((invoice.0, transfer.id.0), share.get())?;
+    }
+    if let Some(invoice) = transfer.invoice().or(named.map(|it| it.0)) {
+        record::update(
+            transaction,
+            invoice,
+            Now { time, tip: settings::height_in(transaction)? },
+            |_| {},
+        )?;
+    }
+    Ok(())
+}

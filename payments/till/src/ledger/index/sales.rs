@@ -1,0 +1,99 @@
+//! The sums of the settled invoices, by the quarter of an hour of their creation. All time zones start their days at one.
+
+use redb::{ReadTransaction, ReadableTable as _, TableDefinition, WriteTransaction};
+use rust_decimal::Decimal;
+use warpline_money::{Status, Unit};
+
+use super::search;
+use crate::{
+    Record,
+    ledger::{Now, record},
+    store::StoreError,
+};
+
+const QUARTER_S: u64 = 900;
+/// The number and the value of the sales, by their time and the code of their unit.
+const SALES: TableDefinition<'_, (u64, &str), (i64, [u8; 16])> =
+    TableDefinition::new("index: sales");
+
+/// The price of an invoice that is settled at the latest with more blocks, or the part that the merchant has accepted.
+/// Bitcoin is in satoshis. The money of a remittance belongs to its receiver.
+fn value(record: &Record) -> Option<(Unit, Decimal)> {
+    if record.whole_invoice().summary(u64::MAX, u32::MAX).status != Status::Settled
+        || record.remittance.is_some()
+    {
+        return None;
+    }
+    let (terms, arrived) = (&record.invoice.terms, record.arrived());
+    // A late payment gives an invoice without an amount no price.
+    let price = if record.awaits_amount() { record.worth(arrived) } else { record.price };
+    let part = match arrived.plus(terms.max_shortfall) >= terms.amount {
+        true => Decimal::ONE,
+        false => Decimal::from(arrived.get()) / Decimal::from(terms.amount.get()),
+    };
+    let (unit, price) = match price.in_bitcoin() {
+        None => (price.unit(), price.amount()),
+        Some(amount) => (Unit::Satoshi, Decimal::from(amount.get()) / Decimal::ONE_THOUSAND),
+    };
+    Some((unit, (price * part).round_dp(unit.decimals())))
+}
+
+pub(super) fn replace(
+    transaction: &WriteTransaction,
+    before: Option<&Record>,
+    record: &Record,
+) -> Result<(), StoreError> {
+    let (old, new) = (before.and_then(value), value(record));
+    for (sign, sale) in [(-1, old), (1, new)] {
+        let Some((unit, value)) = sale.filter(|_| old != new) else { continue };
+        let (mut table, key) = (
+            transaction.open_table(SALES)?,
+            (record.invoice.terms.created_at / QUARTER_S * QUARTER_S, unit.code()),
+        );
+        let (count, sum) = table.get(key)?.map(|it| it.value()).unwrap_or_default();
+        match count + sign {
+            0 => table.remove(key)?,
+            count => table.insert(
+                key,
+                (
+                    count,
+                    Decimal::deserialize(sum)
+                        .saturating_add(value * Decimal::from(sign))
+                        .normalize()
+                        .serialize(),
+                ),
+            )?,
+        };
+    }
+    Ok(())
+}
+
+pub(super) fn clear(transaction: &WriteTransaction) -> Result<(), StoreError> {
+    Ok(transaction.open_table(SALES)?.retain(|_, _| false)?)
+}
+
+/// Visits times from `since_s` on, each with a unit, a number of sales and their value. Sales that still need blocks
+/// follow with negative figures.
+pub(crate) fn each(
+    read: &ReadTransaction,
+    since_s: u64,
+    now: Now,
+    mut visit: impl FnMut(u64, Unit, i64, Decimal),
+) -> Result<(), StoreError> {
+    for entry in read.open_table(SALES)?.range((since_s, "")..)? {
+        let (key, sums) = entry?;
+        let ((time, code), (count, sum)) = (key.value(), sums.value());
+        code.parse()
+            .into_iter()
+            .for_each(|unit| visit(time, unit, count, Decimal::deserialize(sum)));
+    }
+    for id in search::confirming(read, now.tip)? {
+        if let Some(record) = record::readable(record::get(read, id))?
+            && let Some((unit, value)) =
+                value(&record).filter(|_| record.summary(now).status != Status::Settled)
+        {
+            visit(record.invoice.terms.created_at, unit, -1, -value);
+        }
+    }
+    Ok(())
+}

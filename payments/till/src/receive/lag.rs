@@ -1,0 +1,40 @@
+//! Asks a chain's node whether it has all blocks. A node that lags would let a paid invoice expire.
+
+use serde_json::{Value, json};
+use warpline_coin::{ChainNode, ChainNodeError};
+
+use crate::{ledger::Ledger, store::StoreError, waiting::blocking};
+
+/// An answer holds for this many seconds, unless an invoice ends.
+const VALID_S: u64 = 10;
+
+/// When the node last had all blocks, in steady seconds.
+#[derive(Default)]
+pub(super) struct Lag(Option<u64>);
+
+#[derive(Debug, thiserror::Error)]
+#[error("the chain's node lacks blocks. Look at its log, and at the node that it follows")]
+pub(crate) struct Behind;
+
+impl Lag {
+    /// Returns the Unix time up to which `watcher` sees all payments in its next look.
+    pub(super) async fn check<E: From<StoreError> + From<ChainNodeError>>(
+        &mut self,
+        ledger: &Ledger,
+        node: &ChainNode,
+        watcher: &str,
+    ) -> Result<Result<u64, Behind>, E> {
+        let (time, steady, node) = (ledger.now().time, ledger.steady(), node.clone());
+        if self.0.is_none_or(|it| steady >= it + VALID_S)
+            || !ledger.unseen_by(watcher, time)?.is_empty()
+        {
+            self.0 = match blocking(move || node.ask::<Value>("eth_syncing", json!([]))).await {
+                Ok(progress) if progress.is_object() => None,
+                // A proxy may lack the method.
+                Ok(_) | Err(ChainNodeError::Refused { .. }) => Some(steady),
+                Err(error) => return Err(error.into()),
+            };
+        }
+        Ok(self.0.map(|_| time).ok_or(Behind))
+    }
+}

@@ -1,0 +1,94 @@
+//! Links that ask for one payment, and never expire. A visit makes the invoice, and so fixes the rate.
+
+use redb::{ReadableTable as _, TableDefinition};
+use serde::{Deserialize, Serialize};
+use warpline_money::{Price, Status};
+
+use super::{NewInvoice, Shop};
+use crate::{
+    CreateError, InvoiceId, Record,
+    store::{self, StoreError},
+};
+
+const NAME: &str = "payment links";
+pub(super) const LINKS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
+/// A link remembers this many invoices. A late payment to an older one is still a concern.
+const MAX_INVOICES: usize = 100;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct PaymentLink {
+    /// The secret in its address.
+    pub(crate) id: InvoiceId,
+    pub(crate) price: Price,
+    pub(crate) order: String,
+    pub(crate) description: String,
+    /// In Unix seconds.
+    pub(crate) created_at: u64,
+    /// The newest comes first.
+    pub(crate) invoices: Vec<InvoiceId>,
+}
+
+impl Shop {
+    /// All links, the newest first.
+    pub(crate) fn payment_links(&self) -> Result<Vec<PaymentLink>, StoreError> {
+        let table = self.store().read()?.open_table(LINKS)?;
+        let mut all = table
+            .iter()?
+            .map(|it| store::decode(it?.1.value(), NAME))
+            .collect::<Result<Vec<PaymentLink>, _>>()?;
+        all.sort_by_key(|it| std::cmp::Reverse(it.created_at));
+        Ok(all)
+    }
+
+    pub(crate) async fn save_link(&self, link: PaymentLink) -> Result<(), StoreError> {
+        self.store()
+            .write(move |it| store::put(&mut it.open_table(LINKS)?, NAME, link.id.0, &link))
+            .await
+    }
+
+    pub(crate) async fn remove_link(&self, id: InvoiceId) -> Result<(), StoreError> {
+        let _turn = self.ledger().waiting.turn(id.0).await;
+        self.store().write(move |it| Ok(it.open_table(LINKS)?.remove(id.0).map(drop)?)).await
+    }
+
+    /// The invoice that is paid, holds money, or is open. The payer must not get another one then.
+    pub(crate) fn invoice_of(&self, link: &PaymentLink) -> Result<Option<Record>, StoreError> {
+        let all = link
+            .invoices
+            .iter()
+            .filter_map(|id| self.get(*id).transpose())
+            .collect::<Result<Vec<_>, _>>()?;
+        let rank = |it: &Record| match self.summary(it).status {
+            Status::Settled | Status::Processing => Some(2),
+            Status::New => Some(0),
+            Status::Expired | Status::Invalid => it.open_money(self.now()).map(|_| 1),
+        };
+        Ok(all.into_iter().filter(|it| rank(it).is_some()).max_by_key(rank))
+    }
+
+    /// The invoice for a visitor of a link; `None` if there is no such link.
+    pub(crate) async fn open_link(&self, id: InvoiceId) -> Result<Option<InvoiceId>, CreateError> {
+        let find =
+            || store::get::<_, PaymentLink>(&self.store().read()?.open_table(LINKS)?, NAME, id.0);
+        if find()?.is_none() {
+            return Ok(None);
+        }
+        let _turn = self.ledger().waiting.turn(id.0).await;
+        let Some(mut link) = find()? else { return Ok(None) };
+        if let Some(record) = self.invoice_of(&link)? {
+            return Ok(Some(record.id));
+        }
+        let metadata = [("orderId", &link.order), ("itemDesc", &link.description)]
+            .map(|(name, text)| (name.to_owned(), text.as_str().into()));
+        let record = self
+            .create(NewInvoice {
+                metadata: metadata.into_iter().collect(),
+                ..NewInvoice::new(link.price)
+            })
+            .await?;
+        link.invoices.insert(0, record.id);
+        link.invoices.truncate(MAX_INVOICES);
+        self.save_link(link).await?;
+        Ok(Some(record.id))
+    }
+}

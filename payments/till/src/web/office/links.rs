@@ -1,0 +1,79 @@
+//! Makes, lists and removes payment links.
+
+use maud::html;
+use serde_json::json;
+
+use super::{
+    invoices,
+    layout::{PER_PAGE, copyable, input, page, pager, skipped},
+    text,
+    visit::{Answer, Refusal, Visit, identifier},
+};
+use crate::{InvoiceId, Shop, shop::payment_links::PaymentLink};
+
+const PATH: &str = "/office/links";
+const MAX_ORDER: usize = 60;
+const MAX_DESCRIPTION: usize = 300;
+
+pub(super) async fn list(visit: Visit) -> Answer {
+    let (shop, skip, links) =
+        (visit.shop(), skipped(&visit)?, visit.read(Shop::payment_links).await?);
+    let content = html! {
+        div.columns {
+            section.panel {
+                h2 { "Your links" }
+                @if links.is_empty() { p.empty { "A link never expires. The rate is fixed when the payer opens it." } }
+                ul.list {
+                    @for link in links.iter().skip(skip).take(PER_PAGE) {
+                        li {
+                            div {
+                                strong { bdi { (link.order) } ", " (text::price(link.price)) } " "
+                                @if let Some(record) = shop.invoice_of(link)? { a href={ "/office/invoices/" (record.id) } { (invoices::status(shop, &record)) } }
+                                p.hint { bdi { (link.description) } }
+                                (copyable("the link", &format!("{}/link/{}", shop.config().public_url, link.id)))
+                            }
+                            form.actions method="post" {
+                                (visit.hidden())
+                                button.button.small.danger name="remove" value=(link.id) aria-label={ "Remove " (link.order) } { "Remove" }
+                            }
+                        }
+                    }
+                }
+                (pager(&visit, skip, links.len() > skip.saturating_add(PER_PAGE)))
+            }
+            section.panel {
+                h2 { "Make a link" }
+                form.stack method="post" action=(PATH) {
+                    (visit.hidden())
+                    (input(&visit, ("order", "Order"), "", ""))
+                    (input(&visit, ("description", "Description"), "", "The payer sees it."))
+                    (input(&visit, ("price", &format!("Price in {}", shop.config().currency.code())), "", ""))
+                    button.button.primary { "Make the link" }
+                }
+            }
+        }
+    };
+    page(&visit, "Payment links", &content)
+}
+
+pub(super) async fn change(visit: Visit) -> Answer {
+    let shop = visit.shop();
+    if !visit.field("remove").is_empty() {
+        shop.remove_link(identifier(visit.field("remove"))?).await?;
+        return visit.done(PATH, "The link is removed. Its invoices stay.");
+    }
+    let link = PaymentLink {
+        id: InvoiceId::random(),
+        order: visit.text("order", "the order", MAX_ORDER)?,
+        description: visit.text("description", "the description", MAX_DESCRIPTION)?,
+        price: text::own_price(shop, visit.field("price"), "the price")?,
+        created_at: shop.now().time,
+        invoices: Vec::new(),
+    };
+    if visit.read(Shop::payment_links).await?.iter().any(|it| it.order == link.order) {
+        return Err(Refusal::invalid("this order has a link already: use that one, or remove it"));
+    }
+    visit.record("link made", json!({ "order": link.order, "price": link.price })).await?;
+    shop.save_link(link).await?;
+    visit.done(PATH, "The link is made. Send it to the payer.")
+}
