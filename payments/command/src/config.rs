@@ -10,8 +10,10 @@
 //! ```
 
 mod lightning;
+mod mail;
 mod rates;
 mod sources;
+pub(crate) mod wallet;
 
 use std::{collections::HashSet, fs, io::ErrorKind, net::SocketAddr, num::NonZeroU32, path::Path};
 
@@ -52,6 +54,9 @@ pub(crate) struct Settings {
     pub(crate) api: SocketAddr,
     #[serde(default)]
     pub(crate) private_webhooks: bool,
+    /// The file with the string of Nostr Wallet Connect.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) lightning_wallet: Option<String>,
     /// Esplora servers that tell about the bitcoin network, if there is no `node`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) esplora: Option<Urls>,
@@ -68,6 +73,8 @@ pub(crate) struct Settings {
     pub(crate) policy: Option<PolicySettings>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) remittance: Option<RemittanceSettings>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) mail: Option<mail::MailSettings>,
     /// Sources for the price of bitcoin, instead of the public ones.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) rates: Vec<SourceSettings>,
@@ -242,6 +249,7 @@ impl Settings {
             }
             text => text.with_context(|| format!("cannot read {}", path.display()))?,
         };
+        wallet::refuse_pasted(&text)?;
         let settings: Self = warpline_limits::parse_toml(&text)
             .with_context(|| format!("cannot read {}", path.display()))?;
         if settings.is_of_420feae() {

@@ -18,7 +18,7 @@ use warpline_till::{Payout, PayoutError};
 
 use crate::{
     config::{
-        ChainSettings, LightningSettings, NodeSettings, Server, Settings, Urls, provider,
+        ChainSettings, LightningSettings, NodeSettings, Server, Settings, Urls, provider, wallet,
         write_secret,
     },
     folder::{SETTINGS, SETTINGS_VERSION, WORDS, check_versions},
@@ -84,6 +84,9 @@ pub struct InitArgs {
         conflicts_with_all = ["lightning_provider", "lightning_listen"]
     )]
     lightning_hub: Option<String>,
+    /// Take Lightning payments into your own wallet, through Nostr Wallet Connect. Name a file with its connection string, or `-` to paste it.
+    #[arg(long, value_name = "FILE", conflicts_with_all = ["lightning_provider", "lightning_listen", "lightning_hub"])]
+    lightning_wallet: Option<String>,
     /// Take the coins of a Warpline chain, a federated sidechain whose operators hold its bitcoin. This is the JSON-RPC
     /// URL of a node.
     #[arg(long, value_name = "URL")]
@@ -106,9 +109,15 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     let url = args.public_url.as_deref().map(public_url).transpose().context("--public-url")?;
     args.lightning_provider.as_deref().map(provider).transpose()?;
     let has_node = args.lightning_provider.is_some() || args.lightning_listen.is_some();
+    let connection = args
+        .lightning_wallet
+        .as_deref()
+        .map(wallet::given)
+        .transpose()
+        .context("--lightning-wallet")?;
     ensure!(
-        payout.is_some() || has_node || args.chain.is_some(),
-        "the shop needs a payment method: add --payout, --lightning-provider, --lightning-listen or --chain"
+        payout.is_some() || has_node || connection.is_some() || args.chain.is_some(),
+        "the shop needs a payment method: add --payout, --lightning-wallet, --lightning-provider, --lightning-listen or --chain"
     );
     let chain = match args.chain.clone() {
         Some(node) => {
@@ -149,6 +158,8 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
         chain,
         policy: None,
         remittance: None,
+        mail: None,
+        lightning_wallet: connection.as_ref().map(|_| wallet::FILE.to_owned()),
         rates: Vec::new(),
     };
     if !settings.servers().is_empty() {
@@ -167,6 +178,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     if args.words.is_none() {
         loss::note_new_words(directory, &words)?;
     }
+    connection.iter().try_for_each(|it| write_secret(&directory.join(wallet::FILE), it))?;
     write_secret(&directory.join(SETTINGS), &toml::to_string(&settings)?)?;
     report(args, &settings, payout.as_ref(), has_node, &words);
     Ok(())

@@ -268,6 +268,12 @@ fn end_when_lightning_stops() {
         report(panic);
         let file = panic.location().map(|it| it.file()).unwrap_or_default();
         if ["lightning-", "ldk-node-"].iter().any(|name| file.contains(name)) {
+            if warpline_lightning::has_disk_failed() {
+                anstream::eprintln!(
+                    "error: the Lightning node cannot write its database. Free space on the disk or repair it, and start again"
+                );
+                process::exit(2);
+            }
             anstream::eprintln!(
                 "error: the Lightning node has stopped, to protect your money. If someone has used a copy of this \
                  shop, stop both, and go on only with the folder that was used last"

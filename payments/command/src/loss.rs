@@ -61,6 +61,7 @@ pub(crate) async fn notice(
                 "the Lightning node starts without its data. If it had channels, stop the shop and run `till recover`"
             );
             recovery.begin()?;
+recovery.set_unrecovered(true)?;
         }
         recovery.note_start()?;
         match fs::remove_file(note) {

@@ -135,8 +135,17 @@ async fn close_channels(args: &RecoverArgs, settings: &Settings) -> anyhow::Resu
     // The close for which an interrupted run has waited is spent already.
     let is_unfinished = recovery.is_unfinished()?;
     let (waits, closer) = (args.wait && !is_unfinished, Arc::new(closer));
-    let search = Search { waits, gap_limit: args.gap_limit, peers, closer, recovery, sources };
+    let search = Search {
+        waits,
+        gap_limit: args.gap_limit,
+        peers,
+        closer,
+        recovery: recovery.clone(),
+        sources,
+    };
     let (found, missing) = search.run().await?;
+    recovery.set_unrecovered(!missing.is_empty())?;
+    drop(recovery);
     store.close().await;
     let sum = found.iter().map(|it| it.amount).sum::<Amount>();
     if sum > Amount::ZERO {

@@ -16,7 +16,7 @@ use tokio::{net::TcpListener, time::timeout};
 use warpline_coin::{Accounts, ChainNode};
 use warpline_contracts::SAT_ADDRESS;
 use warpline_hub::HubClient;
-use warpline_lightning::LightningNode;
+use warpline_lightning::{ConnectedWallet, LightningNode};
 use warpline_till::{
     Cashier, Clock, CoinPayout, CoinWallet, KeyInfo, Lightning, Payout, Permission, Policy, Shop,
     ShopConfig, ShopSetup, Wallet, api, follow_issued,
@@ -85,6 +85,7 @@ pub(crate) struct Opened {
     /// The Lightning node, if it ran when the shop opened. After [`new`](Self::new), it does.
     pub(crate) lightning: Option<LightningNode>,
     hub: Option<HubClient>,
+    connected: Option<ConnectedWallet>,
     owner: Option<Owner>,
 }
 
@@ -98,6 +99,7 @@ impl Opened {
     async fn open(directory: &Path, serves: bool) -> anyhow::Result<Self> {
         let settings = Settings::read(directory)?;
         let store = open_store(directory)?;
+        let connected = settings.connected_wallet(directory, &store).await?;
         let owner = own_node(&settings, directory, &store, serves).await?;
         let slot = owner.as_ref().map(|owner| &owner.slot);
         let chain = match &settings.chain {
@@ -114,7 +116,7 @@ impl Opened {
         let receiver = match (slot, &hub) {
             (Some(slot), _) => Some(Arc::clone(slot) as Arc<dyn Lightning>),
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Lightning>),
-            (None, None) => None,
+            (None, None) => connected.clone().map(|it| Arc::new(it) as _),
         };
         let (clock, rates) = (Clock::system(), settings.rates());
         let setup = ShopSetup { config, store: store.clone(), clock, rates, lightning: receiver };
@@ -122,8 +124,12 @@ impl Opened {
         let wallet = match (slot, &hub) {
             (Some(slot), _) => Some(Arc::clone(slot) as Arc<dyn Wallet>),
             (None, Some(hub)) => Some(Arc::new(hub.clone()) as Arc<dyn Wallet>),
-            (None, None) => None,
+            (None, None) => connected.clone().map(|it| Arc::new(it) as _),
         };
+        if let Some(wallet) = &connected {
+            // Until this answer, the balance is zero.
+            let _ = timeout(FIRST_LOOK, wallet.refresh()).await;
+        }
         let (mut cashier, mut coins) = (Cashier::new(shop.clone(), wallet), None);
         // These tasks end with the program.
         if settings.payout.is_some() || settings.lightning.is_some() {
@@ -141,7 +147,19 @@ impl Opened {
             }
         }
         let (directory, lightning) = (directory.to_owned(), slot.and_then(|it| it.node().cloned()));
-        Ok(Self { directory, settings, shop, store, node, coins, cashier, lightning, hub, owner })
+        Ok(Self {
+            directory,
+            settings,
+            shop,
+            store,
+            node,
+            coins,
+            cashier,
+            lightning,
+            hub,
+            connected,
+            owner,
+        })
     }
 
     /// Searches for the money of a lost database, and books withdrawals. Returns only after a failure.
@@ -185,7 +203,10 @@ impl Opened {
                     node.report_to(self.shop.clone()).await;
                 }
                 (None, Some(hub)) => hub.report_to(self.shop.clone()).await,
-                (None, None) => std::future::pending().await,
+                (None, None) => match &self.connected {
+                    Some(wallet) => wallet.report_to(self.shop.clone()).await,
+                    None => std::future::pending().await,
+                },
             }
             anyhow::Ok(())
         };
@@ -279,6 +300,7 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
     let settings = Settings::read(&directory)?;
     checked_url(&settings.public_url, "till.toml: `public_url`", &settings)?;
     let gate = gate.map(|args| gate_config(&args, &settings).map(|it| (args, it))).transpose()?;
+    let mailer = settings.mail.as_ref().map(|it| it.read()).transpose()?;
     let opened = Opened::open(&directory, true).await?;
     let Opened { settings, shop, .. } = &opened;
     shop.first_look().await?;
@@ -316,6 +338,9 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
         Some((args, config)) => Some(open_gate(&opened, args, config).await?),
         None => None,
     };
+    if let Some(mailer) = mailer {
+        tokio::spawn(mailer.run(shop.clone()));
+    }
     let vouchers = gate.as_ref().and_then(|(.., vouchers)| vouchers.clone());
     let sell = async {
         match gate {

@@ -206,8 +206,7 @@ def main() -> None:
     try:
         run(machine, options)
     except BaseException:
-        for log in sorted(machine.folder.glob("*.log")):
-            print(f"--- {log.name}", *machine.log(log.stem).splitlines()[-12:], sep="\n", file=sys.stderr)
+        machine.show_logs()
         print(f"The logs and the shops are in {machine.folder}.", file=sys.stderr)
         raise
     finally:

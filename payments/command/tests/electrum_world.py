@@ -1,4 +1,4 @@
-"""Starts Bitcoin Core, ElectrumX, Electrum and shops on loopback, for against_electrum.py."""
+"""Starts Bitcoin Core, ElectrumX, Electrum and shops on loopback, for the tests in this folder."""
 
 import base64
 import contextlib
@@ -8,6 +8,7 @@ import os
 import re
 import socket
 import subprocess
+import sys
 import threading
 import time
 import urllib.error
@@ -92,6 +93,10 @@ class Machine:
     def log(self, name: str) -> str:
         return (self.folder / f"{name}.log").read_text(errors="replace")
 
+    def show_logs(self) -> None:
+        for log in sorted(self.folder.glob("*.log")):
+            print(f"--- {log.name}", *self.log(log.stem).splitlines()[-12:], sep="\n", file=sys.stderr)
+
     def until(self, event: str, look: Callable[[], T | None]) -> T:
         end, failure = time.monotonic() + DEADLINE_S, None
         while time.monotonic() < end and not self.has_ended.is_set():
@@ -113,12 +118,12 @@ class Machine:
 class Core:
     """Bitcoin Core without peers. Its rewards go to a script that needs no signature."""
 
-    def __init__(self, machine: Machine, program: Path) -> None:
+    def __init__(self, machine: Machine, program: Path, *more: str) -> None:
         self.port, self.spent_rewards, self.turn = machine.port(), 0, threading.Lock()
         (folder := machine.folder / "core").mkdir()
         user, password = LOGIN.split(":")
         options = f"-regtest -txindex -listen=0 -connect=0 -dnsseed=0 -rpcuser={user} -rpcpassword={password}"
-        machine.spawn("core", [program, *options.split(), f"-rpcport={self.port}", f"-datadir={folder}"])
+        machine.spawn("core", [program, *options.split(), *more, f"-rpcport={self.port}", f"-datadir={folder}"])
         machine.until("Bitcoin Core runs", lambda: self("getmempoolinfo")["loaded"])
         self.miner = self("decodescript", "51")["segwit"]["address"]
         self.mine(120)

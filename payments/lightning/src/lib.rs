@@ -6,12 +6,14 @@
 mod capacity;
 mod chain;
 mod closer;
+mod closes;
 mod hold;
 mod invoices;
 mod logs;
 mod names;
 mod network;
 mod node;
+mod nwc;
 mod options;
 mod provider;
 mod recover;
@@ -35,6 +37,10 @@ pub use options::{
 pub use recover::{Found, Recovery, RecoveryError};
 pub use start::{OpenError, StartError};
 pub use upstream::SourceError;
-#[doc(hidden)]
-pub use wallet::resolve_coded;
 pub use wallet::{SendLimits, resolve};
+#[doc(hidden)]
+pub use {
+    nwc::{ConnectedWallet, WalletAddress},
+    store::has_disk_failed,
+    wallet::resolve_coded,
+};

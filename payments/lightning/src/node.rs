@@ -19,7 +19,7 @@ use warpline_till::{
 };
 
 use crate::{
-    capacity,
+    capacity, closes,
     hold::HeldPayment,
     invoices::{self, MIN_FIRST},
     options::{LightningConfig, NodeOptions},
@@ -201,12 +201,18 @@ impl LightningNode {
                 (payment_id, *payment_hash, Outcome::failed(&wallet::problem(*reason)))
             }
             event => {
+                if matches!(event, Event::ChannelClosed { .. }) {
+                    closes::note(&self.parts.data, &self.node);
+                }
                 log(event);
                 return None;
             }
         };
         let order = id.and_then(|id| self.order(id, hash))?;
-        if outcome.is_failure() && !self.has_started(order) {
+        if outcome.is_failure()
+            && !self.has_started(order)
+            && closes::may_hide(&self.parts.data, &self.node, hash)
+        {
             tracing::warn!(%order, "a payment from before the last start may have failed");
             return None;
         }
@@ -282,7 +288,7 @@ impl Lightning for LightningNode {
     }
 
     fn problem(&self) -> Option<String> {
-        self.parts.chain.problem()
+        self.parts.chain.problem().or_else(|| self.parts.isolation())
     }
 
     fn warnings(&self) -> Vec<String> {

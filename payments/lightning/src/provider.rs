@@ -73,6 +73,10 @@ impl Supplier {
         Self { options, offers, refusal: Mutex::default(), absence: Mutex::default() }
     }
 
+    pub(crate) fn is_absent(&self) -> bool {
+        self.absence.lock().is_some()
+    }
+
     /// What has gone wrong with the provider lately. One sentence each.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let refusal = self.refusal.lock().clone();

@@ -46,6 +46,7 @@ const LOSS: &str = "loss";
 const RESERVE: &str = "reserve";
 const STARTED: &str = "started";
 const UNFINISHED: &str = "unfinished";
+const UNRECOVERED: &str = "unrecovered";
 /// Each attempt to open a channel uses two addresses of the wallet, and only some closes use a change address.
 const ADDRESSES_PER_CHANGE: u32 = 5;
 /// The number of blocks after a loss in which searches are due: four weeks.
@@ -167,6 +168,12 @@ impl Recovery {
     /// Fails if the database fails.
     pub fn set_unfinished(&self, is_unfinished: bool) -> Result<(), RecoveryError> {
         self.write(UNFINISHED, &is_unfinished)
+    }
+
+    /// Starts or ends the node's warning that nobody has asked for its old channels.
+    #[doc(hidden)]
+    pub fn set_unrecovered(&self, is_unrecovered: bool) -> Result<(), RecoveryError> {
+        self.write(UNRECOVERED, &is_unrecovered)
     }
 
     /// Notes that the seed may have money that the node does not know. A search is due then.
@@ -329,6 +336,11 @@ impl Recovery {
     fn write(&self, key: &str, entry: &impl Serialize) -> Result<(), RecoveryError> {
         Ok(KVStoreSync::write(&*self.data, NAMESPACE, "", key, serde_json::to_vec(entry)?)?)
     }
+}
+
+pub(crate) fn warning(data: &LdkStore) -> Option<String> {
+    let text = "The Lightning node has started without its data. Stop the shop, and run `till recover` for the money in its old channels.";
+    read::<bool>(data, UNRECOVERED).ok()??.then(|| text.to_owned())
 }
 
 /// The found money that no balance of LDK contains, in satoshis.

@@ -16,7 +16,7 @@ use bitcoin::{
 use parking_lot::Mutex;
 use serde_json::{Value, json};
 use warpline_http::{Client, Reach, Request, Response, Settings, shown};
-use warpline_till::Electrum;
+use warpline_till::{Electrum, ServerPause};
 
 use crate::upstream::{SourceError, post};
 
@@ -183,6 +183,9 @@ impl Servers {
         let request =
             body.map_or_else(|| Request::get(url), |it| Request::new("POST", url).body(it));
         let request = request.path(path);
+        if body.is_none() && ServerPause(url).rest().is_some() {
+            return Err(SourceError::Refused { url: shown(url), status: 429 });
+        }
         self.requests.fetch_add(1, Relaxed);
         let answer = match body {
             Some(_) => post(&self.http, &request)?,
@@ -192,6 +195,7 @@ impl Servers {
         if answer.is_success() || matches!(answer.status, 400 | 404) {
             return Ok(answer);
         }
+        ServerPause(url).note(answer.retry_after);
         Err(SourceError::Refused { url: shown(url), status: answer.status })
     }
 

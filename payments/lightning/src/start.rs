@@ -162,6 +162,7 @@ fn start_with(
         has_rapid_gossip: options.rapid_gossip_sync.is_some(),
         per_channel_reserve_sats: options.per_channel_reserve_sats,
         started_at: Instant::now(),
+        alone_since: Default::default(),
         data,
         _relay: relay,
     });

@@ -1,6 +1,10 @@
 //! Lets LDK keep its data in the database of the shop.
 
-use std::{future::Future, pin::Pin};
+use std::{
+    future::Future,
+    pin::Pin,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use ldk_node::lightning::{
     io,
@@ -51,7 +55,15 @@ impl LdkStore {
     }
 }
 
+static HAS_FAILED: AtomicBool = AtomicBool::new(false);
+
+/// Whether the database has failed LDK in this process. LDK then panics without naming the cause.
+pub fn has_disk_failed() -> bool {
+    HAS_FAILED.load(Ordering::SeqCst)
+}
+
 fn failure(error: StoreError) -> io::Error {
+    HAS_FAILED.store(true, Ordering::SeqCst);
     io::Error::new(io::ErrorKind::Other, error)
 }
 

@@ -14,8 +14,10 @@ use warpline_money::Msat;
 
 use crate::{
     chain::{Chain, now},
+    closes,
     invoices::{Invoices, MIN_FIRST},
     options::RESERVE_SAT,
+    recover,
     relay::Relay,
     store::LdkStore,
 };
@@ -23,6 +25,8 @@ use crate::{
 const TICK: Duration = Duration::from_secs(1);
 /// The time between two looks for new warnings.
 const REPORT: Duration = Duration::from_secs(10);
+/// A peer may need this long for a restart.
+const MAX_ALONE: Duration = Duration::from_secs(20);
 /// The time between two looks for unpaid invoices.
 const CLEAN: Duration = Duration::from_secs(3_600);
 /// The longest pause between two attempts to reach the provider.
@@ -39,6 +43,8 @@ pub(crate) struct Parts {
     pub(crate) has_rapid_gossip: bool,
     pub(crate) per_channel_reserve_sats: u64,
     pub(crate) started_at: Instant,
+    /// Since when the node reaches none of its peers.
+    pub(crate) alone_since: parking_lot::Mutex<Option<Instant>>,
     pub(crate) data: Arc<LdkStore>,
     pub(crate) _relay: Option<Relay>,
 }
@@ -52,6 +58,7 @@ impl Parts {
         })?;
         let mut logged = HashSet::new();
         self.repeat(node, "lightning warnings", move |parts, node| {
+            parts.look_at_peers(node);
             parts.report(node, &mut logged);
             REPORT
         })?;
@@ -104,6 +111,24 @@ impl Parts {
         }
     }
 
+    fn look_at_peers(&self, node: &Node) {
+        let channels = node.list_channels();
+        let lacks_peers = self
+            .invoices
+            .supplier
+            .as_ref()
+            .map_or_else(|| channels.iter().any(|it| it.is_channel_ready), |it| it.is_absent());
+        let mut since = self.alone_since.lock();
+        *since = (lacks_peers && !channels.iter().any(|it| it.is_usable))
+            .then(|| since.unwrap_or_else(Instant::now));
+    }
+
+    pub(crate) fn isolation(&self) -> Option<String> {
+        let text =
+            "The Lightning node reaches none of its peers, so it can neither receive nor send.";
+        self.alone_since.lock().filter(|it| it.elapsed() > MAX_ALONE).map(|_| text.to_owned())
+    }
+
     /// Logs each problem and warning when it appears. A changed amount does not make it a new one.
     fn report(&self, node: &Node, logged: &mut HashSet<String>) {
         let problem = self.chain.problem().filter(|_| self.started_at.elapsed() >= REPORT);
@@ -119,7 +144,13 @@ impl Parts {
 
     /// What the merchant should attend to soon. One sentence each.
     pub(crate) fn warnings(&self, node: &Node) -> Vec<String> {
-        let own = [self.capacity(node), self.reserve(node), self.gossip(node)];
+        let own = [
+            self.capacity(node),
+            self.reserve(node),
+            self.gossip(node),
+            closes::warning(node),
+            recover::warning(&self.data),
+        ];
         let of_provider = self.invoices.supplier.iter().flat_map(|it| it.warnings());
         own.into_iter().flatten().chain(of_provider).collect()
     }

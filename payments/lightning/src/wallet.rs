@@ -267,7 +267,7 @@ impl LightningNode {
         }
     }
 
-    /// Whether this process has started to pay the order. Only then, a report about its failure is
+    /// Whether this process has started to pay the order. Then a report about its failure is
     /// certain. After a restart, LDK can report a failure although the receiver gets the money, because
     /// a channel was closed with the payment in it.
     pub(crate) fn has_started(&self, order: sha256::Hash) -> bool {

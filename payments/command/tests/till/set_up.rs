@@ -113,3 +113,22 @@ fn a_log_in_a_pipe_has_no_colour_codes() {
     let line = BufReader::new(shop.child.stderr.take().unwrap()).lines().next().unwrap().unwrap();
     assert!(line.contains(" WARN ") && !line.contains('\x1b'), "{line:?}");
 }
+
+#[test]
+fn no_error_shows_a_misplaced_secret() {
+    let directory = tempfile::tempdir().unwrap();
+    printed(directory.path(), &[&INIT[..], &["--payout", TPUB]].concat());
+    let path = directory.path().join("till/till.toml");
+    let settings = fs::read_to_string(&path).unwrap();
+    for (more, expected) in [
+        (
+            "[lightning]\nprovider = 'nostr+walletconnect://a?secret=83749123'",
+            "Move it to the file",
+        ),
+        ("[mail]\npassword = 83749123", "mail.password"),
+    ] {
+        fs::write(&path, format!("{settings}\n{more}")).unwrap();
+        let error = refusal(directory.path(), &["serve"]);
+        assert!(error.contains(expected) && !error.contains("83749123"), "{error}");
+    }
+}

@@ -1,0 +1,69 @@
+//! The file with the connection to the merchant's Lightning wallet. It keeps the secret out of `till.toml`.
+
+use std::{
+    io::{self, IsTerminal as _},
+    path::Path,
+};
+
+use anyhow::{Context as _, anyhow, ensure};
+use warpline_lightning::{ConnectedWallet, WalletAddress};
+use warpline_limits::FileLimit;
+use warpline_till::store::Store;
+
+use super::Settings;
+use crate::folder::SETTINGS;
+
+pub(crate) const FILE: &str = "wallet-connect";
+
+/// Checks the value of `--lightning-wallet`, and returns the connection. No error shows the value.
+pub(crate) fn given(value: &str) -> anyhow::Result<String> {
+    let text = match value {
+        "-" if io::stdin().is_terminal() => {
+            anstream::eprintln!("Paste the connection from your wallet:");
+            io::stdin().lines().next().transpose()?.unwrap_or_default()
+        }
+        "-" => String::from_utf8_lossy(&FileLimit::KEY.read_from(io::stdin())?).into_owned(),
+        _ if value.contains("walletconnect:") => value.to_owned(),
+        _ => FileLimit::KEY.read_text(value).map_err(|it| {
+            anyhow!(
+                "cannot read the file ({}). Name a file, or `-` to paste the connection",
+                it.kind()
+            )
+        })?,
+    };
+    text.parse::<WalletAddress>().map_err(anyhow::Error::msg)?;
+    Ok(text)
+}
+
+/// Refuses settings with a connection, whose secret another error could quote.
+pub(super) fn refuse_pasted(settings: &str) -> anyhow::Result<()> {
+    ensure!(
+        !settings
+            .lines()
+            .any(|line| line.split('#').next().is_some_and(|it| it.contains("walletconnect:"))),
+        "{SETTINGS} has a wallet's connection. Move it to the file `{FILE}` beside it, and write `lightning_wallet = \"{FILE}\"` above the first section"
+    );
+    Ok(())
+}
+
+impl Settings {
+    pub(crate) async fn connected_wallet(
+        &self,
+        directory: &Path,
+        store: &Store,
+    ) -> anyhow::Result<Option<ConnectedWallet>> {
+        let Some(name) = &self.lightning_wallet else { return Ok(None) };
+        ensure!(
+            self.lightning.is_none(),
+            "{SETTINGS} has both `lightning_wallet` and [lightning]: keep one. Run `till withdraw` before you remove a node"
+        );
+        let read = || {
+            let text = FileLimit::KEY.read_text(directory.join(name)).map_err(|it| {
+                anyhow!("it must name a file in the shop's folder ({})", it.kind())
+            })?;
+            text.parse().map_err(|it| anyhow!("in the file {name}: {it}"))
+        };
+        let address = read().with_context(|| format!("{SETTINGS}: `lightning_wallet`"))?;
+        Ok(Some(ConnectedWallet::open(address, self.network, store.clone()).await?))
+    }
+}

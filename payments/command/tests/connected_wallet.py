@@ -1,0 +1,134 @@
+#!/usr/bin/env python3
+"""Runs shops against Alby's wallet service, a Nostr relay and aiosmtpd, which `dev/install-tools` installs."""
+
+import argparse
+import email
+import email.policy
+import json
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from electrum_world import Machine, Shop, post
+
+TOOLS = Path(__file__).resolve().parents[3] / "dev/tools"
+NAME = "Thé <b>&\r\nBcc: thief@example.org"
+
+
+class Merchant(Shop):
+    """A shop with a wallet and a mailbox of its own."""
+
+    def __init__(self, machine, program, name):
+        super().__init__(machine, [program, "till"], None, name, 0)
+        self.control, smtp, self.mailbox = machine.port(), machine.port(), machine.folder / f"{name}-mail"
+        machine.spawn(f"{name}-wallet", ["node", TOOLS / "wallet.test.mjs", self.control, machine.port()])
+        server = [TOOLS / "python/bin/python", "-m", "aiosmtpd", "-n", "-l", f"127.0.0.1:{smtp}"]
+        machine.spawn(f"{name}-smtp", [*server, "-c", "aiosmtpd.handlers.Mailbox", self.mailbox])
+        connection = machine.until("the wallet runs", self.tell_wallet)["connection"]
+        self.secret = connection.split("secret=")[1]
+        (pasted := machine.folder / f"{name}.txt").write_text(f"\ufeff{connection}\r\n")
+        self.till("init", self.folder, "--network", "regtest", "--name", "NAME", "--lightning-wallet", pasted)
+        settings = self.folder / "till.toml"
+        text = settings.read_text().replace(':9740"', f':{self.pages}"').replace(':9741"', f':{self.api_port}"')
+        text += f'[[rates]]\nurl = "http://127.0.0.1:{self.pages}"\npath = "rate"\ntrusted = true\n'
+        text += f'[mail]\nserver = "smtp://127.0.0.1:{smtp}"\nfrom = "till@example.org"\nto = "owner@example.org"\n'
+        settings.write_text(text.replace('"NAME"', json.dumps(NAME)))
+
+    def tell_wallet(self, **changes):
+        return json.loads(post(f"http://127.0.0.1:{self.control}", "", json.dumps(changes).encode())[1])
+
+    def start(self):
+        self.process = self.begin("serve", self.folder)
+        self.machine.until("the shop runs", lambda: self.process.poll() is not None or self.api("/concerns"))
+        assert self.process.poll() is None, self.printed("serve")
+
+    def stop(self):
+        shown = json.dumps(self.api("/concerns"))
+        super().stop()
+        assert self.secret not in shown + self.printed("init") + self.printed("serve")
+
+    def mails(self, subject, words):
+        found = []
+        for file in self.mailbox.glob("new/*"):
+            mail = email.message_from_bytes(file.read_bytes(), policy=email.policy.default)
+            assert (mail["X-RcptTo"], mail["Bcc"], mail.get_content_type()) == ("owner@example.org", None, "text/plain")
+            assert mail["Subject"].startswith("Thé <b>&") and self.secret not in mail.get_content(), mail
+            if mail["Subject"].endswith(subject) and words in mail.get_content():
+                found.append(mail)
+        return found
+
+
+def sales(shop):
+    """A connection that only receives sells: with a notification, without one, and across a stop."""
+    for notify in (True, False):
+        path, request = shop.invoice(5_000, "BTC-LN")
+        shop.tell_wallet(settle=request, notify=notify)
+        shop.await_settled(path)
+    unpaid, _ = shop.invoice(5_000, "BTC-LN")
+    path, request = shop.invoice(5_000, "BTC-LN")
+    shop.stop()
+    shop.tell_wallet(settle=request, notify=True)
+    shop.start()
+    shop.await_settled(path)
+    assert shop.api(unpaid)["status"] in ("New", "Expired")
+    link = shop.api(f"{path}/refund", {})["viewLink"].split("/", 3)[3]
+    status, page = post(f"http://127.0.0.1:{shop.pages}/{link}", "", None)
+    assert status == 200 and b"Lightning" not in page, page
+
+
+def payments(shop):
+    """The wallet gets each payment once, even if it reports a failure for one that has arrived."""
+    shop.tell_wallet(canPay=True)
+    shop.machine.until("a balance", lambda: int(shop.api("/lightning/BTC/balance")["offchain"]["local"]))
+    bills = []
+    for loses in (False, True):
+        bills.append(shop.tell_wallet(bill=2_000_000, losesAnswers=loses)["bill"])
+        shop.till("send", bills[-1], "--yes", "--directory", shop.folder)
+    assert [it["state"] for it in shop.api("/payouts")] == ["Completed"] * 2
+    assert shop.tell_wallet()["paid"] == bills
+
+
+def outage(shop, fault):
+    """The owner hears of a fault once, and of its end. A payment during the fault is not lost."""
+    words = "cannot use your Lightning wallet"
+    path, request = shop.invoice(5_000, "BTC-LN")
+    shop.tell_wallet(settle=request, **{fault: True})
+    shop.machine.until(f"a mail about {fault}", lambda: shop.mails("needs attention", words))
+    assert shop.api(path)["status"] == "New"
+    shop.tell_wallet(**{fault: False})
+    shop.await_settled(path)
+    shop.machine.until(f"a mail about the end of {fault}", lambda: shop.mails("resolved", words))
+    assert len(shop.mails("needs attention", words)) == 1
+
+
+def run(shop, story):
+    shop.start()
+    story(shop)
+    shop.stop()
+    print(f"{shop.name}: passed", flush=True)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("warpline", type=Path, help="a build with the feature `payments`")
+    program = parser.parse_args().warpline.resolve()
+    stories = {
+        "sales": sales,
+        "payments": payments,
+        "absent-relay": lambda shop: outage(shop, "relayIsAbsent"),
+        "refusing-wallet": lambda shop: outage(shop, "refuses"),
+        "silent-wallet": lambda shop: outage(shop, "isSilent"),
+    }
+    with tempfile.TemporaryDirectory(prefix="wallet-") as folder, ThreadPoolExecutor(len(stories)) as pool:
+        machine = Machine(Path(folder))
+        try:
+            list(pool.map(run, [Merchant(machine, program, name) for name in stories], stories.values()))
+        except BaseException:
+            machine.show_logs()
+            raise
+        finally:
+            machine.end()
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,224 @@
+//! The merchant's own Lightning wallet, through Nostr Wallet Connect (NIP-47).
+
+mod paying;
+mod relay;
+mod watching;
+
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+
+use bitcoin::{Network, hashes::sha256};
+use ldk_node::lightning_invoice::{Bolt11Invoice, Bolt11InvoiceDescriptionRef};
+use parking_lot::Mutex;
+use serde_json::{Value, json};
+use warpline_money::Msat;
+use warpline_till::{
+    Description, Lightning, LightningError, LightningRequest, LightningWish, Requested,
+    store::{Store, StoreError},
+};
+
+pub use self::relay::WalletAddress;
+use self::{
+    relay::{CallError, Relays},
+    watching::Awaited,
+};
+
+/// The refusals of a method that the connection lacks.
+const FORBIDDEN: [&str; 2] = ["NOT_IMPLEMENTED", "RESTRICTED"];
+
+/// A wallet that receives for a shop, and pays for it if the connection allows that. Cheap to clone.
+#[derive(Clone)]
+pub struct ConnectedWallet(Arc<Inner>);
+
+struct Inner {
+    relays: Relays,
+    network: Network,
+    store: Store,
+    awaited: Mutex<BTreeMap<sha256::Hash, Awaited>>,
+    status: Mutex<Status>,
+}
+
+#[derive(Default)]
+struct Status {
+    /// Why the last [`refresh`](ConnectedWallet::refresh), look at an invoice, or new invoice has failed.
+    absence: Option<String>,
+    blindness: Option<String>,
+    refusal: Option<String>,
+    /// This mistake needs other settings, and so a restart.
+    other_network: Option<String>,
+    /// `None` until the wallet has answered.
+    can_pay: Option<bool>,
+    balance: Msat,
+}
+
+impl ConnectedWallet {
+    /// Needs no network. [`report_to`](Self::report_to) then finds the payments.
+    ///
+    /// # Errors
+    /// Fails if the database fails.
+    pub async fn open(
+        address: WalletAddress,
+        network: Network,
+        store: Store,
+    ) -> Result<Self, StoreError> {
+        let awaited = Mutex::new(watching::load(&store).await?);
+        Ok(Self(Arc::new(Inner {
+            relays: Relays::new(address),
+            network,
+            store,
+            awaited,
+            status: Mutex::default(),
+        })))
+    }
+
+    async fn call(&self, method: &'static str, params: Value) -> Result<(Value, u64), CallError> {
+        let wallet = self.clone();
+        let answer = detached(move || wallet.0.relays.call(method, &params)).await;
+        answer.unwrap_or_else(|| {
+            Err(CallError::Unanswered("the request's thread has ended".to_owned()))
+        })
+    }
+
+    /// Asks what the connection may do, and for the balance.
+    pub async fn refresh(&self) {
+        let absence = self.ask_status().await.err();
+        let mut status = self.0.status.lock();
+        if let (None, Some(cause)) = (&status.absence, &absence) {
+            tracing::error!("cannot use the Lightning wallet: {cause}");
+        }
+        status.absence = absence;
+    }
+
+    async fn ask_status(&self) -> Result<(), String> {
+        let optional = async |method| match self.call(method, json!({})).await {
+            Err(error) if error.is(&FORBIDDEN) => Ok(Value::Null),
+            answer => answer.map(|(result, _)| result).map_err(|it| it.to_string()),
+        };
+        let methods =
+            serde_json::from_value::<Vec<String>>(optional("get_info").await?["methods"].clone());
+        let methods = methods.unwrap_or_else(|_| self.0.relays.announced.lock().clone());
+        let has = |method: &str| methods.is_empty() || methods.iter().any(|it| it == method);
+        if !has("make_invoice") || !has("lookup_invoice") {
+            return Err("let the connection create invoices and look them up".to_owned());
+        }
+        let balance = if has("get_balance") {
+            optional("get_balance").await?["balance"].as_u64()
+        } else {
+            None
+        };
+        let mut status = self.0.status.lock();
+        (status.can_pay, status.balance) =
+            (Some(has("pay_invoice") && balance.is_some()), Msat::new(balance.unwrap_or(0)));
+        Ok(())
+    }
+
+    async fn invoice(&self, wish: LightningWish) -> Result<LightningRequest, String> {
+        let mut params = json!({"amount": wish.amount.get(), "expiry": wish.valid_for_s});
+        match &wish.description {
+            // BOLT 11 has room for 639 bytes.
+            Description::Text(text) => {
+                params["description"] = text[..text.floor_char_boundary(639)].into()
+            }
+            Description::Hash(hash) => params["description_hash"] = json!(hash),
+        }
+        let asked_at = crate::chain::now();
+        let (made, _) = self.call("make_invoice", params).await.map_err(|it| it.to_string())?;
+        let invoice: Bolt11Invoice = made["invoice"]
+            .as_str()
+            .and_then(|it| it.parse().ok())
+            .ok_or("the wallet's invoice is unreadable")?;
+        let has_hash = |hash| matches!(invoice.description(), Bolt11InvoiceDescriptionRef::Hash(it) if it.0 == hash);
+        if invoice.currency() != self.0.network.into() {
+            let cause = format!(
+                "the wallet is on the network {}, and the shop on {}",
+                invoice.network(),
+                self.0.network
+            );
+            return Err(self.0.status.lock().other_network.insert(cause).clone());
+        } else if invoice.amount_milli_satoshis() != Some(wish.amount.get()) {
+            return Err(format!("the wallet's invoice is not for {}", wish.amount));
+        } else if matches!(wish.description, Description::Hash(hash) if !has_hash(hash)) {
+            return Err(
+                "the wallet ignores `description_hash`, which a Lightning address needs".to_owned()
+            );
+        }
+        self.watch(&invoice, asked_at + u64::from(wish.valid_for_s))
+            .await
+            .map_err(|it| it.to_string())?;
+        Ok(LightningRequest {
+            bolt11: invoice.to_string(),
+            payment_hash: *invoice.payment_hash(),
+            amount: wish.amount,
+        })
+    }
+}
+
+/// Runs blocking `work`. A task of `spawn_blocking` would keep a stopped shop alive while its relay hangs.
+async fn detached<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Option<T> {
+    let (sender, result) = tokio::sync::oneshot::channel();
+    std::thread::Builder::new().spawn(move || sender.send(work()).is_ok()).ok()?;
+    result.await.ok()
+}
+
+impl Lightning for ConnectedWallet {
+    fn request(&self, wish: LightningWish) -> Requested {
+        let wallet = self.clone();
+        Box::pin(async move {
+            if let Some(problem) = wallet.problem() {
+                return Err(LightningError(problem));
+            } else if wish.is_public && wallet.0.awaited.lock().len() >= watching::MAX_FOR_STRANGERS
+            {
+                return Err(LightningError("too many invoices are open".to_owned()));
+            }
+            let (is_public, made) = (wish.is_public, wallet.invoice(wish).await);
+            // A stranger can ask for any amount.
+            if !is_public || made.is_ok() {
+                wallet.0.status.lock().refusal = made.as_ref().err().cloned();
+            }
+            made.map_err(LightningError)
+        })
+    }
+
+    fn offer(&self) -> Option<String> {
+        None
+    }
+
+    fn receivable(&self) -> RangeInclusive<Msat> {
+        Msat::from_sat(1)..=if self.problem().is_some() { Msat::ZERO } else { Msat::MAX_MONEY }
+    }
+
+    fn problem(&self) -> Option<String> {
+        let status = self.0.status.lock();
+        status
+            .absence
+            .as_ref()
+            .or(status.other_network.as_ref())
+            .map(|it| format!("The shop cannot use your Lightning wallet: {it}"))
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let status = self.0.status.lock();
+        let all = [
+            ("has made no invoice for the last sale", &status.refusal),
+            ("does not tell whether an invoice is paid", &status.blindness),
+        ];
+        all.into_iter()
+            .filter(|_| status.absence.is_none() && status.other_network.is_none())
+            .filter_map(|(what, cause)| {
+                Some(format!("Your Lightning wallet {what}: {}", cause.as_ref()?))
+            })
+            .collect()
+    }
+
+    fn only_receives(&self) -> bool {
+        self.0.status.lock().can_pay == Some(false)
+    }
+
+    fn is_remote(&self) -> bool {
+        true
+    }
+
+    fn expires_at(&self, request: &LightningRequest) -> Option<u64> {
+        // The wallet's clock may be behind. A payer's page must not ask for one new invoice after the other then.
+        self.0.awaited.lock().get(&request.payment_hash).map(Awaited::own_expiry)
+    }
+}
