@@ -34,7 +34,7 @@ fn estimate(url: &str, blocks: &str) -> Value {
 }
 
 /// Mines a block of eight payments to one account, and one of eight calls of a counter.
-fn check_two_blocks(dev: &Dev) {
+fn check_two_blocks(dev: &Dev) -> Value {
     let counter = format!("0x{}", "cc".repeat(20));
     dev.call("anvil_setCode", json!([counter, TWO_COUNTERS]));
     dev.call("evm_mine", json!([]));
@@ -50,11 +50,15 @@ fn check_two_blocks(dev: &Dev) {
     }
     let found = estimate(&format!("http://{}", dev.address), "2..=3");
     assert_eq!([0, 1].map(|at| found["blocks"][at]["speedup"].clone()), [8.0, 1.0], "{found}");
+    found
 }
 
 #[test]
-fn payments_commute_and_counters_conflict() {
-    check_two_blocks(&Dev::start(&[]));
+fn an_estimate_finds_the_conflicts_and_keeps_its_interface() {
+    let (report, mut interface) =
+        (check_two_blocks(&Dev::start(&[])), warpline_testkit::Interface::default());
+    interface.add_json(report["schema"].as_str().unwrap(), &report);
+    interface.check("reports/estimate");
 }
 
 #[test]

@@ -117,3 +117,20 @@ fn a_wrong_state_root_makes_a_block_invalid() {
     });
     verifier.says("1  invalid");
 }
+
+#[test]
+fn the_position_keeps_its_interface() {
+    let (dev, folder, mut interface) =
+        (Arc::new(Dev::start(&[])), folder(&[]), warpline_testkit::Interface::default());
+    dev.send(json!({"from": ALICE, "to": BOB}));
+    let mut verifier = Verifier::start(&dev, folder.path(), |_, _| {});
+    verifier.says("1  verified");
+    verifier.stop();
+    let mut file: Value =
+        serde_json::from_slice(&std::fs::read(folder.path().join("warpline-follow.json")).unwrap())
+            .unwrap();
+    // Its keys are block numbers.
+    file["position"]["hashes"].take();
+    interface.add_json(file["schema"].as_str().unwrap(), &file);
+    interface.check("reports/follow");
+}

@@ -98,3 +98,17 @@ fn the_readme_shows_the_profile_of_the_example() {
         "{printed}"
     );
 }
+
+#[test]
+fn a_profile_keeps_its_interface() {
+    let (dev, folder, mut interface) =
+        (called(TWO_COUNTERS, "32"), folder(&[]), warpline_testkit::Interface::default());
+    profile(&dev, folder.path(), &["--save"]).success();
+    let saved =
+        serde_json::from_slice(&fs::read(folder.path().join("warpline-profile.json")).unwrap())
+            .unwrap();
+    for report in [saved, crate::json(&profile(&dev, folder.path(), &["--json", "-"]))] {
+        interface.add_json(report["schema"].as_str().unwrap(), &report);
+    }
+    interface.check("reports/profile");
+}
