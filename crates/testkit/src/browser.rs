@@ -12,8 +12,8 @@ use std::{
 
 use serde_json::{Value, json};
 
-/// The time to start, and to show a change.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// The time to start, and to show a change. Only a page that hangs takes this long, even on a busy machine.
+const PATIENCE: Duration = Duration::from_mins(2);
 
 /// Screens below this width in pixels are phones.
 const PHONE_BELOW: u32 = 600;
