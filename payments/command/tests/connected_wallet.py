@@ -95,6 +95,8 @@ def outage(shop, fault):
     shop.tell_wallet(settle=request, **{fault: True})
     shop.machine.until(f"a mail about {fault}", lambda: shop.mails("needs attention", words))
     assert shop.api(path)["status"] == "New"
+    assert shop.begin("invoice", "5000sat", "--directory", shop.folder).wait() != 0, "an invoice that nobody can pay"
+    assert "cannot see its network" in shop.printed("invoice")
     shop.tell_wallet(**{fault: False})
     shop.await_settled(path)
     shop.machine.until(f"a mail about the end of {fault}", lambda: shop.mails("resolved", words))

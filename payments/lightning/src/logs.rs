@@ -1,7 +1,10 @@
 //! Passes the log of LDK on without secrets. LDK prints the URL of a failed request, and the token of a
 //! provider.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
 
 use ldk_node::logger::{LogLevel, LogRecord, LogWriter};
 use log::Level;
@@ -13,6 +16,8 @@ pub(crate) struct Logs {
     pub(crate) urls: Vec<Secrets>,
     pub(crate) token: Option<String>,
     pub(crate) offers: Arc<Offers>,
+    /// Whether a request for rapid gossip sync has ended. LDK Node reports a failure only in its log.
+    pub(crate) has_asked_for_gossip: Arc<AtomicBool>,
 }
 
 impl LogWriter for Logs {
@@ -23,6 +28,11 @@ impl LogWriter for Logs {
             && target.ends_with("peer_handler")
         {
             self.offers.read(&record.args.to_string());
+        }
+        if record.level >= LogLevel::Info
+            && record.args.to_string().starts_with("Background sync of RGS")
+        {
+            self.has_asked_for_gossip.store(true, Relaxed);
         }
         let level = match record.level {
             LogLevel::Gossip | LogLevel::Trace => Level::Trace,

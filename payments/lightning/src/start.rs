@@ -4,7 +4,10 @@ use std::{
     collections::HashMap,
     env, io,
     net::{Ipv4Addr, SocketAddr, TcpListener},
-    sync::{Arc, atomic::Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -137,7 +140,8 @@ fn start_with(
     service: Option<&LSPS2ServiceConfig>,
 ) -> Result<(Arc<Node>, Arc<Parts>), OpenError> {
     let offers = Arc::<Offers>::default();
-    let mut builder = builder(options, Arc::clone(&offers));
+    let has_asked_for_gossip = Arc::default();
+    let mut builder = builder(options, Arc::clone(&offers), Arc::clone(&has_asked_for_gossip));
     if let Some(service) = service.cloned().or_else(|| options.listen.map(|_| closed_service())) {
         builder.set_liquidity_provider_lsps2(service);
     }
@@ -160,6 +164,7 @@ fn start_with(
         chain: Chain::new(source, options.network),
         invoices: Invoices::new(supplier, identity(&options.seed, options.network, node.node_id())),
         has_rapid_gossip: options.rapid_gossip_sync.is_some(),
+        has_asked_for_gossip,
         per_channel_reserve_sats: options.per_channel_reserve_sats,
         started_at: Instant::now(),
         alone_since: Default::default(),
@@ -174,7 +179,11 @@ fn start_with(
 }
 
 /// A builder with everything but the source of blocks.
-fn builder(options: &NodeOptions, offers: Arc<Offers>) -> Builder {
+fn builder(
+    options: &NodeOptions,
+    offers: Arc<Offers>,
+    has_asked_for_gossip: Arc<AtomicBool>,
+) -> Builder {
     let mut alias = [0; 32];
     let name = &options.alias.as_bytes()[..options.alias.floor_char_boundary(32)];
     alias[..name.len()].copy_from_slice(name);
@@ -197,7 +206,12 @@ fn builder(options: &NodeOptions, offers: Arc<Offers>) -> Builder {
     });
     let urls = servers.chain(&options.rapid_gossip_sync).map(|it| Secrets::of(it)).collect();
     let token = options.provider.as_ref().and_then(|it| it.token.clone());
-    builder.set_custom_logger(Arc::new(Logs { urls, token: token.clone(), offers }));
+    builder.set_custom_logger(Arc::new(Logs {
+        urls,
+        token: token.clone(),
+        offers,
+        has_asked_for_gossip,
+    }));
     if let Some(provider) = &options.provider {
         builder.set_liquidity_source_lsps2(provider.node, provider.address.clone(), token);
     }

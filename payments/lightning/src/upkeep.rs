@@ -3,7 +3,10 @@
 use std::{
     collections::HashSet,
     io,
-    sync::{Arc, Weak, atomic::Ordering::Relaxed},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     thread,
     time::{Duration, Instant},
 };
@@ -41,6 +44,7 @@ pub(crate) struct Parts {
     pub(crate) chain: Chain,
     pub(crate) invoices: Invoices,
     pub(crate) has_rapid_gossip: bool,
+    pub(crate) has_asked_for_gossip: Arc<AtomicBool>,
     pub(crate) per_channel_reserve_sats: u64,
     pub(crate) started_at: Instant,
     /// Since when the node reaches none of its peers.
@@ -199,7 +203,9 @@ impl Parts {
         let text = if self.has_rapid_gossip {
             let snapshot = node.status().latest_rgs_snapshot_timestamp;
             let is_old = snapshot.is_none_or(|it| it + OLD_SNAPSHOT_S < now());
-            (is_old && self.started_at.elapsed() > FIRST_SNAPSHOT).then_some(
+            let is_due = self.has_asked_for_gossip.load(Relaxed)
+                || self.started_at.elapsed() > FIRST_SNAPSHOT;
+            (is_old && is_due).then_some(
                 "The server at `rapid_gossip_sync` has sent no recent routes, so payments may fail.",
             )
         } else {

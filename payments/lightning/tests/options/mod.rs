@@ -241,3 +241,41 @@ async fn the_node_follows_busy_electrum_servers() {
     tokio::task::block_in_place(|| node.0.ldk().sync_wallets()).unwrap();
     assert_eq!(node.0.ldk().status().current_best_block.height, bitcoin.height());
 }
+
+/// A snapshot of rapid gossip sync without nodes and channels.
+fn empty_snapshot(age_s: u32) -> Vec<u8> {
+    let time = u32::try_from(std::time::UNIX_EPOCH.elapsed().unwrap().as_secs()).unwrap() - age_s;
+    [b"LDK\x01", &Network::Regtest.chain_hash().to_bytes()[..], &time.to_be_bytes(), &[0; 12]]
+        .concat()
+}
+
+/// Each warning of the node is a concern of its shop.
+#[tokio::test(flavor = "multi_thread")]
+async fn the_node_warns_of_each_fault_of_its_gossip_server_and_its_provider() {
+    let directory = tempfile::tempdir().unwrap();
+    let network = LocalNetwork::start(directory.path()).await.unwrap();
+    let gossip = async |uri: Uri| match uri.path().split('/').nth(1) {
+        Some("stale") => Ok(empty_snapshot(5 * DAY_S)),
+        _ => Err(StatusCode::TOO_MANY_REQUESTS),
+    };
+    let ((_, server), provider) = (serve(Router::new().fallback(gossip)).await, network.provider());
+    let (nowhere, former_key) = (
+        SocketAddr::from((Ipv4Addr::LOCALHOST, warpline_testkit::free_port())),
+        network.customer().ldk().node_id(),
+    );
+    for (gossip, key, address, words) in [
+        (format!("http://{nowhere}"), provider.node, nowhere, "cannot reach its provider"),
+        (format!("{server}/refusing"), provider.node, provider.address, "sells no channel"),
+        (format!("{server}/stale"), former_key, provider.address, "cannot reach its provider"),
+    ] {
+        let (_directory, mut options) = options_in(&network);
+        (options.rapid_gossip_sync, options.provider) =
+            (Some(gossip), Some(ProviderOptions::new(key, address.into())));
+        let node = open(options).await.unwrap();
+        invoice(&node, 200_000_000, 900).await.unwrap_err();
+        until(|| {
+            [words, "no recent routes"].iter().all(|it| node.0.warnings().concat().contains(it))
+        })
+        .await;
+    }
+}

@@ -112,7 +112,8 @@ impl Shop {
                     .map(|_| id),
             );
         }
-        let open = "paid late, short or too much. Accept the money, or refund it.";
+        let open =
+            "paid late, short or too much, or marked invalid. Accept the money, or refund it.";
         let restored = "open in the backup, and may have been paid by Lightning. Look in your web shop, and mark each as settled or invalid.";
         Ok([
             Concern::about(

@@ -94,8 +94,17 @@ impl Shop {
             record.offers = self.issued().offers(&record).await?;
         }
         record.offers.retain(|it| record.options.allows(Method::Issued(it.price.currency)));
-        if payout.is_none() && !has_lightning && coins.is_none() && record.offers.is_empty() {
-            return Err(self.why_unpayable(&record));
+        let is_away = self.lightning().is_some_and(|it| it.is_remote() && it.problem().is_some());
+        if payout.is_none()
+            && (!has_lightning || is_away)
+            && coins.is_none()
+            && record.offers.is_empty()
+        {
+            return Err(if has_lightning {
+                CreateError::NoNetwork
+            } else {
+                self.why_unpayable(&record)
+            });
         }
         let is_remote = has_lightning && self.lightning().is_some_and(|it| it.is_remote());
         record.unseen_by =

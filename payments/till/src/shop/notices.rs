@@ -100,8 +100,12 @@ fn compare(known: &Known, present: Vec<Concern>) -> (Known, Vec<String>, Vec<Str
         );
         next.insert(id, Told { text, subjects, rounds_away: 0 });
     }
+    // A payout that waits for something else now is not resolved.
+    let open: BTreeSet<_> =
+        next.values().filter(|it| it.rounds_away == 0).flat_map(|it| it.subjects.clone()).collect();
     let ended = next
         .extract_if(.., |_, it| it.rounds_away >= ROUNDS_TO_END)
+        .filter(|(_, it)| it.subjects.is_disjoint(&open))
         .map(|(_, it)| it.text)
         .collect();
     (next, started, ended)

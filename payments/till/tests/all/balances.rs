@@ -16,7 +16,7 @@ const ORDERS: usize = 25;
 const ROUNDS: usize = 10;
 
 /// Amounts are in satoshis.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Order {
     arrived: u64,
     /// Their identifiers and amounts.
@@ -114,6 +114,42 @@ async fn catch_up(world: &World, orders: &[(InvoiceId, Order)]) {
         .await;
 }
 
+async fn check_all(world: &World, orders: &mut [(InvoiceId, Order)]) {
+    let invoices = world.call("GET", "/stores/till/invoices", Value::Null).await.1;
+    let mut concerns = world.call("GET", "/stores/till/concerns", Value::Null).await.1;
+    concerns
+        .as_array_mut()
+        .unwrap()
+        .retain(|it| it["text"].as_str().unwrap().contains("Accept the money"));
+    for (id, order) in orders {
+        order.check(
+            invoices.as_array().unwrap().iter().find(|it| it["id"] == id.to_string()).unwrap(),
+            &concerns.to_string(),
+        );
+    }
+}
+
+/// Restores a backup that lacks one action of each order. Only the bitcoin network remembers its part.
+async fn lose_a_round(world: &mut World, orders: &mut [(InvoiceId, Order)], random: &mut StdRng) {
+    let (backup, mut forgotten) = (world.backup().await, Vec::new());
+    for (id, order) in &mut *orders {
+        let (mut later, is_open) = (order.clone(), world.status(*id) == "New");
+        later.act(world, *id, random).await;
+        if later.has_used_lightning == order.has_used_lightning {
+            order.arrived = later.arrived;
+        } else if is_open {
+            forgotten.push(id.to_string());
+        }
+    }
+    world.restore(&backup).await;
+    catch_up(world, orders).await;
+    // The owner hears of an invoice when its time is over.
+    world.skip(10_000);
+    let concerns = world.call("GET", "/stores/till/concerns", Value::Null).await.1.to_string();
+    assert!(forgotten.iter().all(|it| concerns.contains(it)), "{forgotten:?} {concerns}");
+    check_all(world, orders).await;
+}
+
 async fn history(seed: u64) {
     let (mut world, mut random) =
         (World::watching(&[Via::Node]).await, StdRng::seed_from_u64(seed));
@@ -128,12 +164,15 @@ async fn history(seed: u64) {
         if event == 0 {
             world.go_blind().await;
         }
+        if event == 3 {
+            lose_a_round(&mut world, &mut orders, &mut random).await;
+        }
         for (id, order) in &mut orders {
             order.act(&world, *id, &mut random).await;
         }
         match event {
             0..3 => world.skip([400, 1_000, 100_000][random.random_range(0..3)]),
-            3 => world.restore().await,
+            3 => {}
             4 => {
                 let (clock, back_s) = (world.clock(), [0, 7_200][random.random_range(0..2)]);
                 world.restart(|_| _ = clock.fetch_sub(back_s, Ordering::Relaxed)).await;
@@ -142,18 +181,7 @@ async fn history(seed: u64) {
         }
         world.servers[0].0.faults().refuse_each(0);
         catch_up(&world, &orders).await;
-        let invoices = world.call("GET", "/stores/till/invoices", Value::Null).await.1;
-        let mut concerns = world.call("GET", "/stores/till/concerns", Value::Null).await.1;
-        concerns
-            .as_array_mut()
-            .unwrap()
-            .retain(|it| it["text"].as_str().unwrap().contains("Accept the money"));
-        for (id, order) in &mut orders {
-            order.check(
-                invoices.as_array().unwrap().iter().find(|it| it["id"] == id.to_string()).unwrap(),
-                &concerns.to_string(),
-            );
-        }
+        check_all(&world, &mut orders).await;
     }
     world.skip(200_000);
     world.bitcoin.mine(6);

@@ -216,7 +216,8 @@ async fn the_policy_decides_after_the_approval() {
 async fn a_restored_shop_does_not_pay_a_claim_again() {
     let mut world = World::with_lightning().await;
     let answer = Pull::new(&world, json!({})).await.answer;
-    world.restore().await;
+    let backup = world.backup().await;
+    world.restore(&backup).await;
     let pull = Pull::of(&world, (200, answer));
     assert!(pull.claim("lncustomer").await);
     assert_eq!(pull.approve(0).await, 200);

@@ -431,7 +431,8 @@ async fn a_refund_does_not_outlive_its_payment() {
     }
     assert_eq!(world.payments(), []);
     // A restore changes the reasons of both holds.
-    world.restore().await;
+    let backup = world.backup().await;
+    world.restore(&backup).await;
     // The merchant can have paid only the first one before the hold.
     assert_eq!(world.call("POST", &path(&open, "/mark-paid"), Value::Null).await.0, 409);
     assert_eq!(world.call("POST", &path(&by_hand, "/mark-paid"), Value::Null).await.0, 200);

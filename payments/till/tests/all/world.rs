@@ -230,14 +230,33 @@ impl World {
         self.start().await;
     }
 
-    /// Restarts the shop as if its database came from a backup.
-    pub(crate) async fn restore(&mut self) {
+    /// Restarts the shop, and returns its database.
+    pub(crate) async fn backup(&mut self) -> Vec<u8> {
+        let backup = std::fs::read(self.close().await).unwrap();
+        self.restart(|_| {}).await;
+        backup
+    }
+
+    pub(crate) async fn restore(&mut self, backup: &[u8]) {
+        let path = self.close().await;
+        std::fs::write(&path, backup).unwrap();
+        std::fs::remove_file(path.with_extension("age")).unwrap();
+        let now = self.clock.load(Ordering::Relaxed);
+        free_store(self.directory.path()).await.mark_restored(now, now).await.unwrap();
+        self.restart(|_| {}).await;
+    }
+
+    /// Returns the path of the closed database.
+    async fn close(&mut self) -> std::path::PathBuf {
         self.tasks.iter().for_each(JoinHandle::abort);
         let (directory, config) = (self.directory.path(), self.shop.config().clone());
         self.shop = open(&directory.join("lost"), config, &self.clock, None).await;
-        let now = self.clock.load(Ordering::Relaxed);
-        free_store(directory).await.mark_restored(now, now).await.unwrap();
-        self.restart(|_| {}).await;
+        let path = directory.join(warpline_till::store::FILE);
+        self.until("the closed database", || {
+            std::fs::File::open(&path).unwrap().try_lock().is_ok()
+        })
+        .await;
+        path
     }
 
     /// Puts the shop's clock forward, and waits until the shop has seen the invoices that end.
