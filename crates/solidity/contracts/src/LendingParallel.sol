@@ -174,12 +174,17 @@ contract LendingParallel {
     }
 
     /// Repays `amount` from the caller's allowance, or the whole debt if that is less.
-    function repay(uint128 amount) external guarded {
+    function repay(uint128 amount) external {
+        repayFor(msg.sender, amount);
+    }
+
+    /// The same for the debt of another user, for example one whose cash is frozen. The caller gets nothing.
+    function repayFor(address user, uint128 amount) public guarded {
         update();
-        uint256 owed = owedBy(msg.sender);
+        uint256 owed = owedBy(user);
         uint256 paid = takeCash(smaller(amount, owed));
-        reduceDebt(msg.sender, paid, owed);
-        emit Repaid(msg.sender, paid);
+        reduceDebt(user, paid, owed);
+        emit Repaid(user, paid);
     }
 
     /// Repays up to `amount` of another user's debt, which must be above 75 % of its collateral. The caller gets

@@ -6,7 +6,7 @@ pragma solidity ^0.8.28;
 /// The time of the price is the median of their times, so more than half of the reporters have reported since.
 /// With three reporters, one can lie or stop: the price stays between the reports of the others.
 ///
-/// Readers need only `latest`, which is one slot. Nobody can replace the reporters.
+/// Readers need only `latest`, which is one slot. A majority of the reporters can replace one of them.
 contract PriceFeed {
     /// One slot. The price is the value of 1e18 wei in the smallest unit of another currency. The time is in
     /// seconds since 1970.
@@ -16,10 +16,13 @@ contract PriceFeed {
     }
 
     Report public latest;
-    address[] private reporters;
+    address[] public reporters;
     mapping(address reporter => Report) private reports;
+    /// The replacement for which each reporter has voted last.
+    mapping(address reporter => bytes32) private votes;
 
     event Reported(address indexed reporter, uint256 price, uint256 median);
+    event Replaced(address indexed leaving, address indexed next);
 
     error EvenNumber(uint256 reporters);
     error ListedTwice(address reporter);
@@ -51,6 +54,27 @@ contract PriceFeed {
         }
         latest = Report(uint192(median(prices)), uint64(median(times)));
         emit Reported(msg.sender, price, latest.price);
+    }
+
+    /// Votes to give the seat of `leaving` to `next`. The vote that makes a majority carries it out, and ends all votes.
+    /// The seat keeps its last report until `next` reports.
+    function replace(address leaving, address next) external {
+        if (reports[msg.sender].time == 0) revert NotAReporter(msg.sender);
+        if (reports[leaving].time == 0) revert NotAReporter(leaving);
+        if (reports[next].time != 0) revert ListedTwice(next);
+        votes[msg.sender] = keccak256(abi.encode(leaving, next));
+        uint256 agreeing;
+        for (uint256 i = 0; i < reporters.length; i++) {
+            if (votes[reporters[i]] == votes[msg.sender]) agreeing++;
+        }
+        if (agreeing <= reporters.length / 2) return;
+        for (uint256 i = 0; i < reporters.length; i++) {
+            delete votes[reporters[i]];
+            if (reporters[i] == leaving) reporters[i] = next;
+        }
+        reports[next] = reports[leaving];
+        delete reports[leaving];
+        emit Replaced(leaving, next);
     }
 
     /// Sorts `values`, and returns the one in the middle.

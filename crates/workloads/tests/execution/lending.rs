@@ -34,6 +34,7 @@ sol! {
         function withdraw(uint128 amount) external;
         function borrow(uint128 amount) external;
         function repay(uint128 amount) external;
+        function repayFor(address user, uint128 amount) external;
         function liquidate(address user, uint128 amount) external;
         function collateralOf(address user) external view returns (uint256);
         function suppliedBy(address user) external view returns (uint256);
@@ -48,6 +49,7 @@ sol! {
 
         function latest() external view returns (uint192 price, uint64 time);
         function report(uint192 price) external;
+        function replace(address leaving, address next) external;
     }
 
     interface Cash {
@@ -533,5 +535,39 @@ fn both_forms_answer_random_calls_alike() {
         let mut world = World::new();
         let markets = Form::ALL.map(|form| world.market(form));
         random_calls(&mut world, &markets, seed, false);
+    }
+}
+
+#[test]
+fn anybody_can_repay_a_loan() {
+    for form in Form::ALL {
+        let mut world = World::new();
+        let market = world.with_loan(form);
+        world.call(OTHER, market, &Market::repayForCall { user: BORROWER, amount: u128::MAX });
+        world.call(BORROWER, market, &Market::removeCollateralCall { amount: ONE });
+        assert_eq!(world.call(OWNER, market, &Market::totalOwedCall {}), U256::ZERO);
+        assert_eq!(
+            world.call(OWNER, world.cash, &Cash::balanceOfCall { holder: OTHER }),
+            U256::from(940_000 * ONE)
+        );
+    }
+}
+
+#[test]
+fn a_majority_replaces_a_reporter() {
+    let (mut world, [first, second, leaving]) = (World::new(), REPORTERS);
+    let (vote, report) = (
+        Feed::replaceCall { leaving, next: OTHER },
+        Feed::reportCall { price: 1.try_into().unwrap() },
+    );
+    world.refused::<Feed::NotAReporter>(OTHER, world.feed, &vote);
+    for voter in [first, first, second] {
+        world.refused::<Feed::NotAReporter>(OTHER, world.feed, &report);
+        world.call(voter, world.feed, &vote);
+    }
+    world.refused::<Feed::NotAReporter>(leaving, world.feed, &report);
+    for (reporter, median) in [(OTHER, 100_000 * ONE), (first, 1)] {
+        world.call(reporter, world.feed, &report);
+        assert_eq!(world.call(OWNER, world.feed, &Feed::latestCall {}).price.to::<u128>(), median);
     }
 }
