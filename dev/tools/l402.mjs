@@ -2,6 +2,7 @@
 // WALLET is an address that pays the Lightning invoice in the body of a POST, and answers the preimage.
 
 import { fetchWithL402 } from '@getalby/lightning-tools/402/l402'
+import { fetchWithMpp } from '@getalby/lightning-tools/402/mpp'
 import { assert, check } from './check.mjs'
 
 const [url, address] = process.argv.slice(2)
@@ -20,4 +21,10 @@ await check('a program pays and gets the page', async () => {
   assert.equal(answer.status, 200)
   assert.equal(await answer.text(), 'the forecast')
   assert.equal(payments, 1)
+})
+
+await check('a program pays the Lightning charge of MPP', async () => {
+  const answer = await fetchWithMpp(url, { headers: { 'Accept-Payment': 'lightning/charge' } }, { wallet })
+  assert.equal(await answer.text(), 'the forecast')
+  assert.equal(payments, 2)
 })

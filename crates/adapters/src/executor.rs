@@ -116,7 +116,8 @@ where
         transactions: impl IntoIterator<Item = impl ExecutableTx<Self>>,
     ) -> Result<BlockExecutionResult<R::Receipt>, BlockExecutionError> {
         let evm = self.evm();
-        let (found, usual) = (evm.precompiles(), self.evm_factory.precompiles(evm.cfg_env().spec));
+        let (found, usual) =
+            (evm.precompiles(), self.evm_factory.precompiles_in(evm.cfg_env().spec, evm.block()));
         let is_usual =
             std::ptr::eq(found.precompiles, usual.precompiles) && found.spec == usual.spec;
         let factory = (is_usual && !evm.is_inspecting()).then_some(self.evm_factory);

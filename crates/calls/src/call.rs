@@ -193,7 +193,8 @@ impl<'d, I: Inspector<EthEvmContext<CallDb<'d>>>> Caller<'d, I> {
         overrides::check(&overridden)?;
         let mut env = overrides::env_of(vm.spec(), header, &overridden);
         db.override_hashes(overridden.block_hash.into_iter().flatten());
-        let mut precompiles = MovablePrecompiles::new(vm.factory(), env.cfg_env.spec);
+        let mut precompiles =
+            MovablePrecompiles::new(vm.factory(), env.cfg_env.spec, &env.block_env);
         if let Some(state) = options.state {
             overrides::apply(state, db.overlay(), &mut precompiles)?;
         }

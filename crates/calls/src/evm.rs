@@ -119,8 +119,12 @@ pub(crate) struct MovablePrecompiles {
 
 impl MovablePrecompiles {
     /// The precompiles under the rules of `spec`, all at their original addresses.
-    pub(crate) fn new(factory: &DeferringEvmFactory, spec: SpecId) -> Self {
-        Self { fixed: factory.precompiles(spec), moved: AddressMap::default() }
+    pub(crate) fn new(
+        factory: &DeferringEvmFactory,
+        spec: SpecId,
+        block: &revm::context::BlockEnv,
+    ) -> Self {
+        Self { fixed: factory.precompiles_in(spec, block), moved: AddressMap::default() }
     }
 
     /// The original address of the precompile at `address`, if there is one.

@@ -227,7 +227,7 @@ where
     I: Inspector<EthEvmContext<CallDb<'d>>>,
 {
     let factory = &vm.base_factory(env);
-    let precompiles = MovablePrecompiles::new(factory, env.cfg_env.spec);
+    let precompiles = MovablePrecompiles::new(factory, env.cfg_env.spec, &env.block_env);
     let mut evm = CallEvm::new(factory, db, env.clone(), inspector, precompiles);
     let (tx, charges) = vm.charged_at(env, block, index);
     let result = evm.inspect_charged(tx.clone(), charges);

@@ -98,6 +98,7 @@ impl ChainSpec {
             });
         // The DAO fork is also part of the identifier of chains that do not follow it.
         let forks = forks.chain(self.refused_dao().map(ForkFilterKey::Block));
+        let forks = forks.chain(self.confidential_time().map(ForkFilterKey::Time));
         let head = Head { number, timestamp, ..Head::default() };
         ForkFilter::new(head, genesis.hash_slow(), genesis.timestamp, forks).current()
     }
@@ -106,7 +107,7 @@ impl ChainSpec {
     pub fn fork_configs(&self, genesis: &Header, timestamp: u64) -> ForkConfigs {
         let forks = EthereumHardfork::VARIANTS.iter();
         let times = forks.filter_map(|fork| self.scheduled(*fork).as_timestamp());
-        let mut times: Vec<_> = times.collect();
+        let mut times: Vec<_> = times.chain(self.confidential_time()).collect();
         times.sort_unstable();
         let (active, scheduled) = times.split_at(times.partition_point(|time| *time <= timestamp));
         let config = |time: Option<&u64>| time.map(|time| self.fork_config(genesis, *time));
@@ -125,6 +126,10 @@ impl ChainSpec {
             condition.active_at_timestamp_or_number(time, number)
         };
         let precompiles = PRECOMPILES.into_iter().filter(|(fork, ..)| active(*fork));
+        let confidential = self
+            .confidential_time()
+            .filter(|it| *it <= time)
+            .map(|_| ("CONFIDENTIAL", Self::CONFIDENTIAL_PRECOMPILE));
         let mut system_contracts = BTreeMap::new();
         if active(EthereumHardfork::Cancun) {
             system_contracts.extend(SystemContract::cancun());
@@ -140,7 +145,10 @@ impl ChainSpec {
             blob_schedule: self.blob_params_at(time),
             chain_id: self.chain_id(),
             fork_id: self.fork_id(genesis, number, time).hash.0.into(),
-            precompiles: precompiles.map(|(_, name, address)| (name, address)).collect(),
+            precompiles: precompiles
+                .map(|(_, name, address)| (name, address))
+                .chain(confidential)
+                .collect(),
             system_contracts,
         }
     }

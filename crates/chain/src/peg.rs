@@ -118,6 +118,11 @@ pub trait PeggedChain {
 
     /// What the last call of [`PegRules::bind`] has returned; `None` before the first.
     fn record(&self) -> Option<&str>;
+
+    /// The chain's rules, if they are known.
+    fn rules(&self) -> Option<&crate::ChainSpec> {
+        None
+    }
 }
 
 /// New code for the peg's contract. Its balance and its other storage slots stay.

@@ -32,6 +32,7 @@ pub struct ChainSpec {
     deposit_contract: Address,
     /// The first block of the DAO fork, if this chain does not follow it.
     refused_dao: Option<u64>,
+    confidential_time: Option<u64>,
     allows_equal_timestamps: bool,
     is_for_development: bool,
     dev_rules: Option<DevRules>,
@@ -89,6 +90,7 @@ impl ChainSpec {
             unknown_fork,
             deposit_contract: MAINNET_DEPOSIT_CONTRACT_ADDRESS,
             refused_dao: None,
+            confidential_time: None,
             allows_equal_timestamps: false,
             is_for_development: false,
             dev_rules: None,
@@ -150,6 +152,24 @@ impl ChainSpec {
     /// Whether a block may have the same timestamp as its parent.
     pub const fn allows_equal_timestamps(&self) -> bool {
         self.allows_equal_timestamps
+    }
+
+    /// The address of the precompile for confidential payments.
+    pub const CONFIDENTIAL_PRECOMPILE: Address =
+        alloy_primitives::address!("0000000000000000000000000000000000005a4b");
+
+    /// Adds that precompile from `time` on, in Unix seconds. Other clients cannot execute such a chain.
+    /// `None` in a build without the engine's feature `confidential`.
+    pub fn with_confidential_time(self, time: u64) -> Option<Self> {
+        Self::KNOWS_CONFIDENTIAL.then_some(Self { confidential_time: Some(time), ..self })
+    }
+
+    #[doc(hidden)]
+    pub const KNOWS_CONFIDENTIAL: bool = cfg!(feature = "confidential");
+
+    /// When the precompile for confidential payments starts, in Unix seconds.
+    pub const fn confidential_time(&self) -> Option<u64> {
+        self.confidential_time
     }
 
     /// Relaxes rules that hinder the development of contracts:

@@ -81,6 +81,10 @@ pub(crate) enum Command {
     #[cfg(feature = "peg")]
     #[command(subcommand)]
     Peg(peg::PegCommand),
+    /// Pay with a stablecoin whose amounts and balances are encrypted, and audit it.
+    #[cfg(feature = "peg")]
+    #[command(subcommand)]
+    Confidential(warpline_peg_command::confidential::Command),
     /// Run a non-custodial payment server for bitcoin and Lightning.
     #[cfg(feature = "payments")]
     #[command(subcommand)]

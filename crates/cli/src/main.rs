@@ -54,6 +54,8 @@ fn run(command: Command) -> anyhow::Result<u8> {
         Command::Cluster(command) => cluster::run(&command),
         #[cfg(feature = "peg")]
         Command::Peg(command) => peg::run(&command),
+        #[cfg(feature = "peg")]
+        Command::Confidential(command) => warpline_peg_command::confidential::run(&command),
         #[cfg(feature = "payments")]
         Command::Till(command) => {
             warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;

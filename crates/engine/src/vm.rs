@@ -8,6 +8,8 @@ mod balance;
 mod changes;
 mod charges;
 mod code;
+#[cfg(feature = "confidential")]
+mod confidential;
 mod eip1283;
 mod eip7610;
 pub mod ethereum;

@@ -49,6 +49,8 @@ pub use order::MissingAddress;
 pub use read::{BankStatement, Movement};
 pub use statement::{Entry, Kind, Statement};
 pub use table::TableError;
+#[doc(hidden)]
+pub use table::read_table;
 pub use tally::Sighting;
 pub use text::latin;
 pub use transfers::{BankTransfer, BankTransfers, TransferError};

@@ -106,6 +106,20 @@ impl Table {
     }
 }
 
+/// The numbers and cells of all rows that are not empty. The headings come first.
+#[doc(hidden)]
+pub fn read_table(
+    file: &[u8],
+    is_heading: impl Fn(&str) -> bool,
+) -> Result<Vec<(usize, Vec<String>)>, TableError> {
+    let table = Table::read(file, is_heading)?;
+    [Ok(table.headings.clone())]
+        .into_iter()
+        .chain(table.rows())
+        .map(|row| row.map(|it| (it.number, it.cells)))
+        .collect()
+}
+
 fn rows(text: &str, separator: u8) -> impl Iterator<Item = Result<Row, TableError>> {
     let mut builder = csv::ReaderBuilder::new();
     builder.delimiter(separator).has_headers(false).flexible(true);

@@ -3,7 +3,7 @@
 use std::ops::RangeInclusive;
 
 use alloy_primitives::{Address, B256, Bytes, U64, U256};
-use alloy_sol_types::{SolEvent as _, SolEventInterface as _, sol};
+use alloy_sol_types::{SolEvent as _, SolEventInterface, sol};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -112,8 +112,13 @@ impl Log {
     /// # Errors
     /// Fails if the event is another one.
     pub fn decode(&self) -> Result<IssuedMoneyEvents, ChainNodeError> {
-        IssuedMoneyEvents::decode_raw_log(&self.topics, &self.data)
-            .map_err(|_| ChainNodeError::Format(LOGS))
+        self.decode_as()
+    }
+
+    /// Does [`decode`](Self::decode) for other events.
+    #[doc(hidden)]
+    pub fn decode_as<E: SolEventInterface>(&self) -> Result<E, ChainNodeError> {
+        E::decode_raw_log(&self.topics, &self.data).map_err(|_| ChainNodeError::Format(LOGS))
     }
 
     fn transfer(&self) -> Result<IssuedMoney::Transfer, ChainNodeError> {
@@ -142,7 +147,9 @@ impl ChainNode {
         };
         let mut logs = transfers(Some(account), None, blocks.clone())?;
         logs.extend(transfers(None, Some(account), blocks)?);
-        let mut found = Vec::with_capacity(logs.len());
+        // All buyers of a paywall pay one sub-address.
+        let (mut found, mut asked, mut payments) =
+            (Vec::with_capacity(logs.len()), None, Vec::new());
         for log in logs {
             let IssuedMoney::Transfer { from, to, value } = log.transfer()?;
             if from == to {
@@ -154,7 +161,9 @@ impl ChainNode {
             let other = match tag {
                 // The contract reports the payment to the sub-address just before.
                 Some(_) => {
-                    let payments = transfers(None, Some(from), block..=block)?;
+                    if asked.replace((from, block)) != Some((from, block)) {
+                        payments = transfers(None, Some(from), block..=block)?;
+                    }
                     let before = event.checked_sub(1);
                     let payment = payments.iter().find(|it| Some(it.log_index.to()) == before);
                     payment.ok_or(ChainNodeError::Format(LOGS))?.transfer()?.from

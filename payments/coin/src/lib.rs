@@ -6,6 +6,8 @@
 
 mod accounts;
 mod caution;
+#[doc(hidden)]
+pub mod confidential;
 pub mod issued;
 mod node;
 #[doc(hidden)]

@@ -425,8 +425,43 @@ impl ChainNode {
         input: Bytes,
         note: impl FnOnce(&SignedTransaction) -> Result<(), E>,
     ) -> Result<B256, E> {
+        self.send_to(key, TxKind::Call(to), value, input, note)
+    }
+
+    /// Sends the creation `code` of a contract. Returns the transaction, and the contract's address.
+    #[doc(hidden)]
+    pub fn create(&self, key: &Key, code: Bytes) -> Result<(B256, Address), ChainNodeError> {
+        let mut nonce = 0;
+        let note = |it: &SignedTransaction| {
+            nonce = it.nonce;
+            Ok::<_, ChainNodeError>(())
+        };
+        Ok((self.send_to(key, TxKind::Create, U256::ZERO, code, note)?, key.address.create(nonce)))
+    }
+
+    /// The gas of a call.
+    #[doc(hidden)]
+    pub fn estimate(&self, call: &Value) -> Result<U64, ChainNodeError> {
+        let early = alloy_primitives::keccak256("AuthorizationNotValidNow(uint256,uint256)");
+        match self.ask("eth_estimateGas", json!([call])) {
+            // The newest block of an idle chain can be older than a signed transfer's start.
+            Err(ChainNodeError::Refused { reason, .. }) if reason.starts_with(&early[..4]) => {
+                self.ask("eth_estimateGas", json!([call, "pending"]))
+            }
+            gas => gas,
+        }
+    }
+
+    fn send_to<E: From<ChainNodeError>>(
+        &self,
+        key: &Key,
+        to: TxKind,
+        value: U256,
+        input: Bytes,
+        note: impl FnOnce(&SignedTransaction) -> Result<(), E>,
+    ) -> Result<B256, E> {
         let call = json!({ "from": key.address, "to": to, "value": value, "input": input });
-        let gas: U64 = self.ask("eth_estimateGas", json!([call]))?;
+        let gas = self.estimate(&call)?;
         let chain_id = self.chain_id()?;
         let tip = self.ask::<U128>("eth_maxPriorityFeePerGas", json!([]))?.to::<u128>();
         let base_fee = self.newest()?.base_fee_per_gas.to::<u128>();
@@ -441,7 +476,7 @@ impl ChainNode {
             gas_limit: gas.to::<u64>().saturating_mul(5) / 4,
             max_fee_per_gas: price,
             max_priority_fee_per_gas: tip.min(price),
-            to: TxKind::Call(to),
+            to,
             value,
             access_list: Default::default(),
             input,

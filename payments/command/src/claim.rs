@@ -125,7 +125,7 @@ async fn claim_shop(
     } else {
         match open_store(directory) {
             Ok(store) => {
-                let vouchers = vouchers::open(chain.clone(), None, directory, store).await?;
+                let vouchers = vouchers::open(chain.clone(), directory, store).await?;
                 return Ok(Some(vouchers.claim_all().await?));
             }
             Err(error) => error.to_string(),
@@ -142,6 +142,11 @@ pub(crate) fn show(claimed: &Claimed) {
     if claimed.amount > Msat::ZERO {
         let receivers: Vec<_> = claimed.receivers.iter().map(ToString::to_string).collect();
         anstream::println!("Vouchers over {} went to {}.", claimed.amount, receivers.join(" and "));
+    }
+    for (token, units) in &claimed.issued {
+        anstream::println!(
+            "Vouchers over {units} of the smallest unit of {token} went to your account."
+        );
     }
     if claimed.uncovered > Msat::ZERO {
         anstream::println!(
@@ -183,7 +188,7 @@ impl Claimer {
         let found = chain.id();
         let vouchers = match &self.gate {
             Some(gate) => gate.clone(),
-            None => vouchers::open(chain, None, &self.directory, self.store.clone()).await?,
+            None => vouchers::open(chain, &self.directory, self.store.clone()).await?,
         };
         let expected = vouchers.chain().id();
         ensure!(

@@ -15,7 +15,10 @@ mod rates;
 mod sources;
 pub(crate) mod wallet;
 
-use std::{collections::HashSet, fs, io::ErrorKind, net::SocketAddr, num::NonZeroU32, path::Path};
+use std::{
+    collections::HashSet, fs, io::ErrorKind, net::SocketAddr, num::NonZeroU32, path::Path,
+    sync::Arc,
+};
 
 use alloy_primitives::Address;
 use anyhow::{Context as _, bail, ensure};
@@ -24,9 +27,12 @@ use bitcoin::Network;
 use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
 use warpline_bank::{BankAccount, PostalAddress};
-use warpline_coin::ChainNode;
+use warpline_coin::{
+    ChainNode,
+    confidential::{ViewKey, parse_view_key},
+};
 use warpline_limits::FileLimit;
-use warpline_money::{Currency, Margin, Price, Unit};
+use warpline_money::{Currency, Margin, Msat, Price, Unit};
 use warpline_till::{IssuedMoney, Partner, RemittanceConfig};
 
 pub(crate) use self::{
@@ -183,6 +189,9 @@ pub(crate) struct ChainSettings {
     /// The highest fee that the peg's operators can take from a withdrawal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) max_withdrawal_fee_sat: Option<u64>,
+    /// What the shop spends in a day on the fees of its payers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) daily_fee_budget_sat: Option<u32>,
     /// The issued money that the shop takes.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub(crate) tokens: Vec<TokenSettings>,
@@ -193,7 +202,7 @@ const fn yes() -> bool {
 }
 
 /// Issued money on the chain.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct TokenSettings {
     /// The address of the contract.
@@ -202,6 +211,9 @@ pub(crate) struct TokenSettings {
     pub(crate) currency: Currency,
     /// The merchant's own account.
     pub(crate) receiver: Address,
+    /// The file with the account's view key, if the contract is a confidential pool.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) view_key: Option<String>,
 }
 
 impl ChainSettings {
@@ -226,17 +238,44 @@ impl ChainSettings {
 
     /// The issued money that the shop takes.
     pub(crate) fn issued(&self) -> Vec<IssuedMoney> {
-        let money = |&TokenSettings { address, currency, receiver }: &TokenSettings| IssuedMoney {
-            token: address,
-            chain_id: self.id,
-            currency,
-            receiver,
+        let money = |&TokenSettings { address, currency, receiver, .. }: &TokenSettings| {
+            IssuedMoney { token: address, chain_id: self.id, currency, receiver }
         };
         self.tokens.iter().map(money).collect()
     }
 }
 
 impl Settings {
+    pub(crate) fn fee_budget(&self) -> Option<Msat> {
+        self.chain.as_ref()?.daily_fee_budget_sat.map(|it| Msat::from_sat(it.into()))
+    }
+
+    pub(crate) fn view_keys(
+        &self,
+        directory: &Path,
+    ) -> anyhow::Result<Vec<(IssuedMoney, Arc<ViewKey>)>> {
+        let read = |name: &String| {
+            ensure!(
+                parse_view_key(name).is_err(),
+                "expected the name of a file, but found a key: save it in a file"
+            );
+            let path = directory.join(name);
+            let text =
+                FileLimit::KEY.read_text(&path).with_context(|| path.display().to_string())?;
+            parse_view_key(&text).map(Arc::new).map_err(anyhow::Error::msg)
+        };
+        let tokens = self.chain.iter().flat_map(|it| it.issued().into_iter().zip(&it.tokens));
+        tokens
+            .filter_map(|(money, it)| {
+                Some(
+                    read(it.view_key.as_ref()?)
+                        .map(|key| (money, key))
+                        .context("till.toml: `view_key`"),
+                )
+            })
+            .collect()
+    }
+
     pub(crate) fn read(directory: &Path) -> anyhow::Result<Self> {
         check_versions(directory)?;
         let path = directory.join(SETTINGS);

@@ -127,6 +127,12 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
                 node,
                 coins: true,
                 max_withdrawal_fee_sat: None,
+                // Gas on a development chain has the prices of Ethereum, and its coins are worth nothing.
+                daily_fee_budget_sat: Some(if args.network == Network::Regtest {
+                    100_000_000
+                } else {
+                    10_000
+                }),
                 tokens: Vec::new(),
             })
         }

@@ -208,10 +208,7 @@ impl Choice {
             Self::Key(args) => block_on(serve::with_records(args.directory.clone(), move |shop| {
                 client::key(&args, shop)
             })),
-            Self::Contracts { issued_money } => {
-                vouchers::contracts(issued_money);
-                Ok(())
-            }
+            Self::Contracts { issued_money } => vouchers::contracts(issued_money),
             Self::Report(args) => report::run(&args),
             Self::Claim(args) => block_on(claim::run(args)),
             Self::Refund(args) => transfers::refund(&args),

@@ -110,7 +110,7 @@ async fn collect(
     coins.collect().await?;
     if let Some(node) = of_gate {
         let chain = vouchers::connect(node, &opened.directory).await?;
-        let vouchers = vouchers::open(chain, None, &opened.directory, opened.store.clone()).await?;
+        let vouchers = vouchers::open(chain, &opened.directory, opened.store.clone()).await?;
         claim::show(&vouchers.claim_all().await.context("cannot claim the vouchers")?);
         coins.collect().await?;
     }

@@ -9,7 +9,7 @@ use jiff::Timestamp;
 use serde_json::json;
 use warpline_coin::{
     Block, ChainNode,
-    issued::{IssuedMoney, IssuedMoneyEvents as Event, tag},
+    issued::{IssuedMoney, IssuedMoneyEvents as Event, Log, tag},
 };
 
 /// The most blocks in one question.
@@ -52,8 +52,44 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<()> {
     if args.balances { money.print_balances() } else { money.print_events() }
 }
 
+alloy_sol_types::sol! {
+    interface Later {
+        event AuthorizationCanceled(address indexed authorizer, bytes32 indexed nonce);
+        event RoleChanged(address indexed account, uint8 role, bool hasIt);
+        event MinterConfigured(address indexed minter, uint256 allowance);
+        event PauseChanged(address indexed sender, bool isPaused);
+    }
+}
+
 /// The name of an event, the account that it is about, another account, and an amount.
-fn describe(event: Event) -> (&'static str, Address, Option<Address>, Option<U256>) {
+type Row = (&'static str, Address, Option<Address>, Option<U256>);
+
+fn row(log: &Log) -> anyhow::Result<Row> {
+    use Later::LaterEvents as Event;
+    const ROLES: [[&str; 2]; 4] = [
+        ["remove lister", "add lister"],
+        ["remove freezer", "add freezer"],
+        ["remove pauser", "add pauser"],
+        ["remove redeemer", "add redeemer"],
+    ];
+    Ok(match log.decode_as() {
+        Ok(Event::AuthorizationCanceled(it)) => ("cancel signature", it.authorizer, None, None),
+        Ok(Event::RoleChanged(it)) => (
+            ROLES.get(usize::from(it.role)).context("the token has an unknown role")?
+                [usize::from(it.hasIt)],
+            it.account,
+            None,
+            None,
+        ),
+        Ok(Event::MinterConfigured(it)) => ("limit minter", it.minter, None, Some(it.allowance)),
+        Ok(Event::PauseChanged(it)) => {
+            (if it.isPaused { "pause" } else { "unpause" }, it.sender, None, None)
+        }
+        Err(_) => describe(log.decode()?),
+    })
+}
+
+fn describe(event: Event) -> Row {
     match event {
         Event::Transfer(it) if it.from.is_zero() => ("issue", it.to, None, Some(it.value)),
         Event::Transfer(it) if it.to.is_zero() => ("redeem", it.from, None, Some(it.value)),
@@ -78,13 +114,13 @@ impl Money {
     /// Calls `see` with each event up to the last block.
     fn events(
         &self,
-        mut see: impl FnMut(u64, B256, Event) -> anyhow::Result<()>,
+        mut see: impl FnMut(u64, B256, Row) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let last = self.last.number.to::<u64>();
         for start in (0..=last).step_by(usize::try_from(MAX_BLOCKS)?) {
             let blocks = start..=last.min(start + MAX_BLOCKS - 1);
             for log in self.node.logs(self.token, &json!([]), blocks)? {
-                see(log.block_number.to(), log.transaction_hash, log.decode()?)?;
+                see(log.block_number.to(), log.transaction_hash, row(&log)?)?;
             }
         }
         Ok(())
@@ -112,7 +148,7 @@ impl Money {
                 time =
                     (number, Timestamp::from_second(block.timestamp.saturating_to())?.to_string());
             }
-            let (name, account, other, amount) = describe(event);
+            let (name, account, other, amount) = event;
             let amount = amount.map(|amount| self.amount(amount)).transpose()?;
             table.write_record([
                 number.to_string(),
@@ -131,7 +167,7 @@ impl Money {
     fn print_balances(&self) -> anyhow::Result<()> {
         let mut accounts = BTreeSet::new();
         self.events(|_, _, event| {
-            let (_, account, other, _) = describe(event);
+            let (_, account, other, _) = event;
             accounts.extend([Some(account), other].into_iter().flatten());
             Ok(())
         })?;

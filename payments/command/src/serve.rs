@@ -35,7 +35,7 @@ use crate::{
     init::public_url,
     limited::Limited,
     loss, old_folder, users,
-    vouchers::VoucherArgs,
+    vouchers::{self, VoucherArgs},
     withdrawals,
 };
 
@@ -119,7 +119,17 @@ impl Opened {
             (None, None) => connected.clone().map(|it| Arc::new(it) as _),
         };
         let (clock, rates) = (Clock::system(), settings.rates());
-        let setup = ShopSetup { config, store: store.clone(), clock, rates, lightning: receiver };
+        let (sponsor, view_keys) =
+            (vouchers::sponsor(&settings, chain.as_ref(), &store), settings.view_keys(directory)?);
+        let setup = ShopSetup {
+            config,
+            store: store.clone(),
+            clock,
+            rates,
+            lightning: receiver,
+            sponsor,
+            view_keys,
+        };
         let shop = Shop::open_with(setup).await?;
         let wallet = match (slot, &hub) {
             (Some(slot), _) => Some(Arc::clone(slot) as Arc<dyn Wallet>),
@@ -338,6 +348,7 @@ pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::R
         Some((args, config)) => Some(open_gate(&opened, args, config).await?),
         None => None,
     };
+    vouchers::pay_fees(shop, gate.is_some());
     if let Some(mailer) = mailer {
         tokio::spawn(mailer.run(shop.clone()));
     }
@@ -416,7 +427,16 @@ pub(crate) async fn with_records(
     let hub = hub(&settings, &directory, settings.chain().ok(), &store)?;
     let hub = hub.map(|hub| Arc::new(hub) as Arc<dyn Lightning>);
     let (clock, rates) = (Clock::system(), settings.rates());
-    let shop = Shop::open_with(ShopSetup { config, store, clock, rates, lightning: hub }).await?;
+    let shop = Shop::open_with(ShopSetup {
+        config,
+        store,
+        clock,
+        rates,
+        lightning: hub,
+        sponsor: None,
+        view_keys: Vec::new(),
+    })
+    .await?;
     let api = listen((Ipv4Addr::LOCALHOST, 0).into()).await?;
     let access = admit(&shop, &directory, api.local_addr()?).await?;
     let routes = api::routes(Cashier::new(shop, None));
@@ -458,7 +478,8 @@ async fn open_gate(
         "programs pay by Lightning or with vouchers, but this shop has no Lightning node: add --chain"
     );
     let listener = Limited::new(listen(args.listen).await?, MAX_VISITORS / 2);
-    let vouchers = args.vouchers.open(&args.directory, store.clone(), opened.node.as_ref()).await?;
+    let vouchers =
+        args.vouchers.open(&args.directory, store.clone(), opened.node.as_ref(), shop).await?;
     let upstream = warpline_http::shown(&args.upstream.to_string());
     anstream::println!("gate   {} sells {upstream} for {}", config.public_url, config.price);
     let attached = vouchers.clone().map(|vouchers| Arc::new(vouchers) as _);

@@ -1,15 +1,17 @@
 //! Vouchers, with which programs pay on a Warpline chain.
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use alloy_primitives::{Address, utils::format_ether};
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use tokio::task::spawn_blocking;
-use warpline_coin::{Accounts, ChainNode};
-use warpline_contracts::{ISSUED_MONEY, payment_accounts_json};
-use warpline_till::{Clock, store::Store};
-use warpline_voucher::{Chain, Vouchers, VouchersConfig};
+use warpline_coin::{Accounts, ChainNode, ChainNodeError};
+use warpline_contracts::{
+    ISSUED_MONEY, payment_accounts, payment_accounts_json, payment_accounts_v2,
+};
+use warpline_till::{Clock, Shop, sponsor::Sponsor, store::Store};
+use warpline_voucher::{Chain, ChainError, Vouchers, VouchersConfig};
 
 use crate::{
     config::{Settings, seed},
@@ -23,10 +25,10 @@ const DELAY_S: u64 = 24 * 3_600;
 #[derive(Args, Clone, Debug)]
 #[command(next_help_heading = "Vouchers")]
 pub(crate) struct VoucherArgs {
-    /// Also take payment channel vouchers (x402), on the chain of this node. For example `http://127.0.0.1:8545`.
+    /// Also take signed transfers and payment channel vouchers (x402), on the chain of this node. For example `http://127.0.0.1:8545`.
     #[arg(long, value_name = "URL")]
     pub(crate) chain: Option<String>,
-    /// Your account on that chain, which gets the money [default: the shop's account, if the shop takes the coins
+    /// Your account on that chain, which gets the bitcoin [default: the shop's account, if the shop takes the coins
     /// of that chain].
     #[arg(long, value_name = "ADDRESS", requires = "chain")]
     receiver: Option<Address>,
@@ -39,30 +41,89 @@ impl VoucherArgs {
         directory: &Path,
         store: Store,
         own: Option<&ChainNode>,
+        shop: &Shop,
     ) -> anyhow::Result<Option<Vouchers>> {
         let Some(url) = self.chain else { return Ok(None) };
-        let chain = connect(node(&url, own), directory).await.context("--chain")?;
-        let takes_coins =
-            Settings::read(directory)?.chain.is_some_and(|it| it.coins && it.id == chain.id());
+        let (node, key) = (node(&url, own), Accounts::new(&seed(directory)?).key(0));
+        let reach = move || match Chain::with_node(node.clone(), key) {
+            Err(lack @ ChainError::Node(ChainNodeError::NoContract(_))) => {
+                Chain::without_channels(node, key).map(|it| (it, Some(lack)))
+            }
+            chain => chain.map(|it| (it, None)),
+        };
+        let (chain, lack) = spawn_blocking(reach).await?.context("--chain")?;
+        let settings = Settings::read(directory)?;
+        let mut takes_bitcoin = self.receiver.is_some()
+            || settings.chain.as_ref().is_some_and(|it| it.coins && it.id == chain.id());
+        let shared = shop.sponsor().filter(|it| it.chain_id() == chain.id());
+        let has_tokens = !shop.config().issued.is_empty();
+        let takes_tokens = has_tokens && shared.is_some_and(Sponsor::has_budget);
+        if has_tokens && !takes_tokens {
+            let rule = "programs can pay with issued money only on the chain of [chain], and with its `daily_fee_budget_sat`";
+            ensure!(takes_bitcoin, "till.toml: {rule}. To take bitcoin, add --receiver");
+            anstream::eprintln!("note: {rule}");
+        }
+        if let Some(lack) = lack {
+            if !takes_tokens || self.receiver.is_some() {
+                return Err(lack).context("--chain");
+            }
+            anstream::eprintln!(
+                "note: this chain lacks the contracts for vouchers, so programs pay only with signed transfers of issued money"
+            );
+            takes_bitcoin = false;
+        }
         ensure!(
-            self.receiver.is_some() || takes_coins,
+            takes_bitcoin || takes_tokens,
             "add --receiver: this shop takes no coins of that chain, so it could not send the money on"
         );
         show_funds(chain.clone()).await?;
-        Ok(Some(open(chain, self.receiver, directory, store).await?))
+        let sponsor = shared.cloned().unwrap_or_else(|| {
+            chain.sponsor(store.clone(), Clock::system(), settings.fee_budget())
+        });
+        let config = config(&chain, self.receiver, directory);
+        Ok(Some(
+            Vouchers::open_with(config, store, chain, Clock::system(), sponsor, takes_bitcoin)
+                .await?,
+        ))
     }
 }
 
-/// Opens the vouchers in a shop's database. New channels pay `receiver`, or else the shop's account.
-pub(crate) async fn open(
-    chain: Chain,
-    receiver: Option<Address>,
-    directory: &Path,
-    store: Store,
-) -> anyhow::Result<Vouchers> {
-    let receiver = receiver.unwrap_or(chain.key().address);
-    let config = VouchersConfig { receiver, delay_s: DELAY_S, claims: directory.join(CLAIMS) };
-    Ok(Vouchers::open(config, store, chain, Clock::system()).await?)
+/// The shop's first account, if it has a budget for the fees of payers.
+pub(crate) fn sponsor(
+    settings: &Settings,
+    chain: Option<&(ChainNode, Accounts)>,
+    store: &Store,
+) -> Option<Sponsor> {
+    let ((node, accounts), id) = (chain?, settings.chain.as_ref()?.id);
+    Some(Sponsor::new(
+        store.clone(),
+        Clock::system(),
+        (node.clone(), id),
+        accounts.key(0),
+        Some(settings.fee_budget()?),
+    ))
+}
+
+/// Starts the shop's sponsor. A gate has named its account already.
+pub(crate) fn pay_fees(shop: &Shop, has_gate: bool) {
+    let Some(sponsor) = shop.sponsor().cloned() else { return };
+    if !has_gate && sponsor.has_budget() && !shop.config().issued.is_empty() {
+        anstream::println!("fees   {} pays them for payers without coins", sponsor.account());
+    }
+    tokio::spawn(async move { sponsor.run().await });
+}
+
+fn config(chain: &Chain, receiver: Option<Address>, directory: &Path) -> VouchersConfig {
+    VouchersConfig {
+        receiver: receiver.unwrap_or(chain.key().address),
+        delay_s: DELAY_S,
+        claims: directory.join(CLAIMS),
+    }
+}
+
+/// Opens the vouchers in a shop's database, to claim them.
+pub(crate) async fn open(chain: Chain, directory: &Path, store: Store) -> anyhow::Result<Vouchers> {
+    Ok(Vouchers::open(config(&chain, None, directory), store, chain, Clock::system()).await?)
 }
 
 /// The node at `url`. Claims and the shop's payments use one account, so they share a connection if they can.
@@ -84,16 +145,32 @@ pub(crate) async fn show_funds(chain: Chain) -> anyhow::Result<()> {
     anstream::println!("fees   {address} pays them, and has {} BTC", format_ether(funds));
     if funds.is_zero() {
         anstream::println!(
-            "       Send it some coins. Until then, it can take no deposits, and claim nothing."
+            "       Send it some coins. Until then, it can take no transfers or deposits, and claim nothing."
         );
     }
     Ok(())
 }
 
 /// Prints the accounts that a chain needs for vouchers, or the code that creates issued money.
-pub(crate) fn contracts(is_issued_money: bool) {
-    match is_issued_money {
-        true => anstream::println!("{}", ISSUED_MONEY.bytecode),
-        false => anstream::println!("{{ \"accounts\": {} }}", payment_accounts_json()),
+pub(crate) fn contracts(is_issued_money: bool) -> anyhow::Result<()> {
+    if is_issued_money {
+        anstream::println!("{}", ISSUED_MONEY.bytecode);
+        return Ok(());
     }
+    let account = |(address, code)| {
+        format!("\"{address}\": {{ \"balance\": \"0x0\", \"code\": \"{code}\" }}")
+    };
+    let object = |all: BTreeMap<_, _>| {
+        format!("{{\n{}\n}}", Vec::from_iter(all.into_iter().map(account)).join(",\n"))
+    };
+    let released = payment_accounts().map(|(address, it)| (address, it.deployed_bytecode.clone()));
+    let accounts = match std::env::var("WARPLINE_CONTRACTS").unwrap_or_default().as_str() {
+        "1" => payment_accounts_json(),
+        // The default only adds accounts, so the released code replaces the newer.
+        "" | "2" => object(payment_accounts_v2().chain(released).collect()),
+        "3" => object(payment_accounts_v2().collect()),
+        _ => anyhow::bail!("WARPLINE_CONTRACTS must be 1, 2 or 3"),
+    };
+    anstream::println!("{{ \"accounts\": {accounts} }}");
+    Ok(())
 }

@@ -25,6 +25,13 @@ contract IssuedMoney is SignedToken {
         bool isFrozen;
     }
 
+    enum Role {
+        Lister,
+        Freezer,
+        Pauser,
+        Redeemer
+    }
+
     uint80 private constant SUB_ADDRESS = 0xfdfdfdfdfdfdfdfdfdfd;
 
     string private _name;
@@ -32,7 +39,10 @@ contract IssuedMoney is SignedToken {
     uint8 public decimals;
     /// Whether all people can add accounts to the list, and not only the issuer.
     bool public isOpen;
+    /// Has all roles, and gives them to others.
     address public issuer;
+    /// Whether no money can move.
+    bool public paused;
     /// The account that can become the issuer.
     address public nextIssuer;
     /// At most 2^96 - 1 units.
@@ -41,13 +51,21 @@ contract IssuedMoney is SignedToken {
     uint32 public accounts;
     mapping(uint32 number => address) public accountAt;
     mapping(address owner => Account) public accountOf;
+    /// What an account can still create.
+    mapping(address minter => uint256) public minterAllowance;
+    mapping(Role => mapping(address => bool)) public hasRole;
 
     event Listed(address indexed account, uint32 indexed number);
     event Allowed(address indexed account, bool isAllowed);
     event Frozen(address indexed account, bool isFrozen);
     event HandoverOffered(address indexed issuer, address indexed next);
     event IssuerChanged(address indexed before, address indexed issuer);
+    event RoleChanged(address indexed account, Role role, bool hasIt);
+    event MinterConfigured(address indexed minter, uint256 allowance);
+    event PauseChanged(address indexed sender, bool isPaused);
 
+    error Paused();
+    error MinterLimit(uint256 left);
     error NotIssuer(address sender);
     error AccountNotAllowed(address account);
     error AccountFrozen(address account);
@@ -56,6 +74,16 @@ contract IssuedMoney is SignedToken {
 
     modifier onlyIssuer() {
         if (msg.sender != issuer) revert NotIssuer(msg.sender);
+        _;
+    }
+
+    modifier only(Role role) {
+        _checkRole(role);
+        _;
+    }
+
+    modifier whileRunning() {
+        if (paused) revert Paused();
         _;
     }
 
@@ -80,16 +108,44 @@ contract IssuedMoney is SignedToken {
         return address((uint160(number) << 128) | (uint160(SUB_ADDRESS) << 48) | tag);
     }
 
-    /// Creates money.
-    function issue(address to, uint256 amount) external onlyIssuer {
+    function setRole(Role role, address account, bool hasIt) external onlyIssuer {
+        hasRole[role][account] = hasIt;
+        emit RoleChanged(account, role, hasIt);
+    }
+
+    /// Sets what `minter` can create from now on. Zero removes the minter.
+    function configureMinter(address minter, uint256 amount) external onlyIssuer {
+        minterAllowance[minter] = amount;
+        emit MinterConfigured(minter, amount);
+    }
+
+    function pause() external only(Role.Pauser) {
+        paused = true;
+        emit PauseChanged(msg.sender, true);
+    }
+
+    function unpause() external only(Role.Pauser) {
+        paused = false;
+        emit PauseChanged(msg.sender, false);
+    }
+
+    /// Creates money. Only the issuer has no limit.
+    function issue(address to, uint256 amount) external whileRunning {
+        if (msg.sender != issuer) {
+            uint256 allowed = minterAllowance[msg.sender];
+            if (allowed == 0) revert NotIssuer(msg.sender);
+            if (amount > allowed) revert MinterLimit(allowed);
+            if (accountOf[msg.sender].isFrozen) revert AccountFrozen(msg.sender);
+            minterAllowance[msg.sender] = allowed - amount;
+        }
         uint256 left = type(uint96).max - totalSupply;
         if (amount > left) revert TooMuchMoney(left);
         totalSupply += amount;
         _give(address(0), to, amount);
     }
 
-    /// Destroys money that people have returned to the issuer's account.
-    function redeem(uint256 amount) external onlyIssuer {
+    /// Destroys money that people have returned to the sender's account.
+    function redeem(uint256 amount) external only(Role.Redeemer) whileRunning {
         _take(msg.sender, amount);
         totalSupply -= amount;
         emit Transfer(msg.sender, address(0), amount);
@@ -97,12 +153,12 @@ contract IssuedMoney is SignedToken {
 
     /// Adds an account to the list, so that it can receive money. If the list is open, anybody can do this.
     function allow(address account) external {
-        if (!isOpen && msg.sender != issuer) revert NotIssuer(msg.sender);
+        if (!isOpen) _checkRole(Role.Lister);
         _allow(account);
     }
 
     /// Lets an account receive no more money. It can still send what it has. In open money, use `freeze`.
-    function disallow(address account) external onlyIssuer {
+    function disallow(address account) external only(Role.Lister) {
         account = _holder(account);
         accountOf[account].isAllowed = false;
         emit Allowed(account, false);
@@ -129,7 +185,11 @@ contract IssuedMoney is SignedToken {
         _changeIssuer(msg.sender);
     }
 
-    function _setFrozen(address account, bool isFrozen) private onlyIssuer {
+    function _checkRole(Role role) private view {
+        if (msg.sender != issuer && !hasRole[role][msg.sender]) revert NotIssuer(msg.sender);
+    }
+
+    function _setFrozen(address account, bool isFrozen) private only(Role.Freezer) {
         account = _holder(account);
         accountOf[account].isFrozen = isFrozen;
         emit Frozen(account, isFrozen);
@@ -156,7 +216,7 @@ contract IssuedMoney is SignedToken {
         emit Allowed(account, true);
     }
 
-    function _transfer(address from, address to, uint256 amount) internal override {
+    function _transfer(address from, address to, uint256 amount) internal override whileRunning {
         // A frozen account could otherwise spend what others allow it to.
         if (accountOf[msg.sender].isFrozen) revert AccountFrozen(msg.sender);
         _take(from, amount);

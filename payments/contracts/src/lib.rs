@@ -31,11 +31,18 @@ pub const SWAP_ADDRESS: Address = address!("000000000000000000000000000000005357
 /// `Channels.sol`: payment channels for programs.
 pub static CHANNELS: LazyLock<Artifact> = embedded!("Channels");
 
-/// `Collector.sol`: moves tokens into a payment channel.
-pub static COLLECTOR: LazyLock<Artifact> = embedded!("Collector");
+/// Version 1 of `Collector.sol`, which moves tokens into a payment channel.
+pub static COLLECTOR: LazyLock<Artifact> = embedded!("CollectorV1");
+static COLLECTOR_V2: LazyLock<Artifact> = embedded!("Collector");
 
-/// `Sat.sol`: the chain's coin as a token.
-pub static SAT: LazyLock<Artifact> = embedded!("Sat");
+/// Version 1 of `Sat.sol`, the chain's coin as a token.
+pub static SAT: LazyLock<Artifact> = embedded!("SatV1");
+static SAT_V2: LazyLock<Artifact> = embedded!("Sat");
+
+static MULTICALL: LazyLock<Artifact> = embedded!("Multicall");
+
+/// `ConfidentialMoney.sol`: a pool of issued money with encrypted balances. Its creation code needs arguments.
+pub static CONFIDENTIAL_MONEY: LazyLock<Artifact> = embedded!("ConfidentialMoney");
 
 /// `IssuedMoney.sol`: money of an issuer. Its creation code needs arguments.
 pub static ISSUED_MONEY: LazyLock<Artifact> = embedded!("IssuedMoney");
@@ -58,6 +65,8 @@ pub const SAT_ADDRESS: Address = address!("0x5A700000000000000000000000000000000
 
 /// The accounts in a genesis file that payments need: addresses, and contracts with their code. Their storage is
 /// empty. [`PEG`] is not among them, because its storage contains the operators.
+///
+/// Running chains have started with these. For a new chain, use [`payment_accounts_v2`].
 pub fn payment_accounts() -> [(Address, &'static Artifact); 4] {
     [
         (SWAP_ADDRESS, &SWAP),
@@ -77,6 +86,39 @@ pub fn payment_accounts_json() -> String {
         )
     };
     format!("{{\n{}\n}}", payment_accounts().map(account).join(",\n"))
+}
+
+/// The contracts of x402 that the chain lacks. A call without code would succeed, and count as a payment.
+const MISSING: [Address; 11] = [
+    // The proxies and the collector for Permit2.
+    address!("0x402085c248EeA27D92E8b30b2C58ed07f9E20001"),
+    address!("0x4020A4f3b7b90ccA423B9fabCc0CE57C6C240002"),
+    address!("0x4020425FAf3B746C082C2f942b4E5159887B0005"),
+    // The escrow and the collectors of the scheme `auth-capture`, in two versions.
+    address!("0xBdEA0D1bcC5966192B070Fdf62aB4EF5b4420cff"),
+    address!("0x0E3dF9510de65469C4518D7843919c0b8C7A7757"),
+    address!("0x992476B9Ee81d52a5BdA0622C333938D0Af0aB26"),
+    address!("0x934907bffd0901b6A21e398B9C53A4A38F02fa5d"),
+    address!("0xf96815976523E00e65Be8f34cA5e64b4f41EB19c"),
+    address!("0x8612dfdc421f80336cd14E8EF9cb1E765dB5ab88"),
+    address!("0xD69831Aed5bfe262067ec4c751f4F830EcdD446e"),
+    address!("0x7a03443724d14798c4AB4622F1DAAcA761Fea486"),
+];
+
+/// The addresses and the code for a new genesis file. Beyond [`payment_accounts`], they take permits and contract
+/// wallets, have the interface of Multicall3, and revert where x402 expects other contracts.
+pub fn payment_accounts_v2() -> impl Iterator<Item = (Address, Bytes)> {
+    const REVERT: Bytes = alloy_primitives::bytes!("600080fd");
+    let own = [
+        (SWAP_ADDRESS, &SWAP),
+        (CHANNELS_ADDRESS, &CHANNELS),
+        (COLLECTOR_ADDRESS, &COLLECTOR_V2),
+        (SAT_ADDRESS, &SAT_V2),
+        (address!("0xcA11bde05977b3631167028862bE2a173976CA11"), &MULTICALL),
+    ];
+    own.map(|(address, it)| (address, it.deployed_bytecode.clone()))
+        .into_iter()
+        .chain(MISSING.map(|it| (it, REVERT)))
 }
 
 #[cfg(test)]
@@ -107,11 +149,37 @@ mod tests {
     }
 
     #[test]
+    fn the_code_of_both_genesis_sets_is_fixed() {
+        let first = payment_accounts()
+            .map(|(address, it)| (address, it.deployed_bytecode.clone()))
+            .to_vec();
+        let hashes = [first, payment_accounts_v2().collect()]
+            .map(|it| keccak256(it.abi_encode()).to_string());
+        assert_eq!(
+            hashes,
+            [
+                "0x1856011d7ff46512ebc438e9af3abeecc7d51013a587eb66dc8cb4983d489a98",
+                "0xbb17c2667fbfb3d815a9ead7675ac0e71ea63861e428aece701b010f34683d8a"
+            ]
+        );
+        assert_eq!(SAT.slot("balanceOf"), SAT_V2.slot("balanceOf"));
+    }
+
+    #[test]
     fn artifacts_match_the_source_files() {
         let sources = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
         let read =
             |name: &str| std::fs::read_to_string(sources.join(format!("{name}.sol"))).unwrap();
-        for artifact in [&PEG_V2, &SWAP, &CHANNELS, &COLLECTOR, &SAT, &ISSUED_MONEY] {
+        for artifact in [
+            &PEG_V2,
+            &SWAP,
+            &CHANNELS,
+            &COLLECTOR_V2,
+            &SAT_V2,
+            &MULTICALL,
+            &ISSUED_MONEY,
+            &CONFIDENTIAL_MONEY,
+        ] {
             let name = &artifact.contract;
             let mut source = read(name);
             if source.contains("import {SignedToken}") {

@@ -425,3 +425,106 @@ fn the_holder_of_a_sub_address_fetches_a_signed_payment() {
     world.call(ben, call).unwrap();
     assert_eq!(world.has(ben.address), 10);
 }
+
+sol! {
+    function setRole(uint8 role, address account, bool hasIt);
+    function configureMinter(address minter, uint256 amount);
+    function pause();
+    function unpause();
+    function permit(address owner, address spender, uint256 value, uint256 deadline, bytes signature);
+    function cancelAuthorization(address authorizer, bytes32 nonce, uint8 v, bytes32 r, bytes32 s);
+    struct Permit { address owner; address spender; uint256 value; uint256 nonce; uint256 deadline; }
+    struct CancelAuthorization { address authorizer; bytes32 nonce; }
+    error Paused();
+    error MinterLimit(uint256 left);
+}
+
+#[test]
+fn each_role_opens_only_its_own_functions() {
+    let world = World::with_ana_and_ben();
+    let (World { issuer, ana, ben, .. }, amount) = (&world, U256::ONE);
+    for role in 0..4 {
+        let set = |sender, has| {
+            world.call(sender, setRoleCall { role, account: ana.address, hasIt: has })
+        };
+        set(issuer, true).unwrap();
+        let results = [
+            world.call(ana, Money::allowCall { account: ben.address }),
+            world.call(ana, Money::unfreezeCall { account: ben.address }),
+            world.call(ana, unpauseCall {}),
+            world.call(ana, Money::redeemCall { amount }),
+            world.call(ana, Money::issueCall { to: ana.address, amount }),
+            world.call(ana, configureMinterCall { minter: ana.address, amount }),
+            set(ana, true),
+        ];
+        for (index, result) in (0..).zip(results) {
+            assert_eq!(
+                result,
+                if index == role { Ok(()) } else { not_issuer(ana) },
+                "{role} {index}"
+            );
+        }
+        set(issuer, false).unwrap();
+    }
+}
+
+#[test]
+fn a_minter_has_a_limit_and_a_pause_stops_all_money() {
+    let world = World::with_ana_and_ben();
+    let World { issuer, ana, ben, .. } = &world;
+    world
+        .call(issuer, configureMinterCall { minter: ben.address, amount: U256::from(10) })
+        .unwrap();
+    let mint = || world.call(ben, Money::issueCall { to: ben.address, amount: U256::from(7) });
+    world.call(issuer, pauseCall {}).unwrap();
+    for result in [
+        mint(),
+        world.pay(ana, ben.address, 1),
+        world.call(ben, Signed::to(ben.address).call(&world, ana)),
+    ] {
+        assert_eq!(result, Err(Paused {}.abi_encode()));
+    }
+    world.call(issuer, unpauseCall {}).unwrap();
+    assert_eq!([mint(), mint()], [Ok(()), Err(MinterLimit { left: U256::from(3) }.abi_encode())]);
+}
+
+#[test]
+fn keys_and_contract_wallets_sign_permits_and_cancellations() {
+    let world = World::with_ana_and_ben();
+    let (World { ana, ben, .. }, value) = (&world, U256::from(5));
+    let (signed, owner, spender, nonce) =
+        (Signed::to(ben.address), ana.address, ben.address, B256::repeat_byte(1));
+    let [r, s, v] = signed.sign(&world, ana, &CancelAuthorization { authorizer: owner, nonce });
+    world
+        .call(
+            ben,
+            cancelAuthorizationCall {
+                authorizer: owner,
+                nonce,
+                v: v.to(),
+                r: r.into(),
+                s: s.into(),
+            },
+        )
+        .unwrap();
+    assert_eq!(
+        world.call(ben, signed.call(&world, ana)),
+        Err(Money::AuthorizationAlreadyUsed { nonce }.abi_encode())
+    );
+
+    let permits = |deadline| {
+        let [r, s, v] = signed.sign(
+            &world,
+            ana,
+            &Permit { owner, spender, value, nonce: U256::ZERO, deadline },
+        );
+        let signature = [r.to_be_bytes_vec(), s.to_be_bytes_vec(), vec![v.to()]].concat().into();
+        world.call(ben, permitCall { owner, spender, value, deadline, signature }).is_ok()
+    };
+    assert_eq!([U256::ONE, U256::MAX, U256::MAX].map(permits), [false, true, false]);
+    world.call(ben, Money::transferFromCall { from: owner, to: spender, amount: value }).unwrap();
+    for (answer, agrees) in [("ffffffff", false), ("1626ba7e", true)] {
+        world.dev.ask("anvil_setCode", &json!([owner, format!("0x63{answer}600452602080f3")]));
+        assert_eq!(permits(U256::MAX), agrees);
+    }
+}

@@ -17,7 +17,7 @@ use bitcoin::{
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use warpline_chain::{ContractUpgrade, PegError};
-use warpline_contracts::PEG_V2;
+use warpline_contracts::{PEG_V2, payment_accounts_v2};
 use warpline_peg::{Group, Peg};
 
 use crate::config::{FirstTreasury, PEG_ADDRESS, PegConfig, Replaced};
@@ -41,6 +41,7 @@ pub struct Description {
     version: u32,
     /// Gives a peg that has started with version 3 its own addresses.
     salt: Option<B256>,
+    confidential_time: Option<u64>,
     chain_id: Option<u64>,
     upgrade: Option<Upgrade>,
     /// In ascending order of their first blocks.
@@ -181,6 +182,7 @@ impl From<PegConfig> for Description {
             config,
             version: 1,
             salt: None,
+            confidential_time: None,
             chain_id: None,
             upgrade: None,
             makers: Vec::new(),
@@ -235,6 +237,21 @@ impl Description {
             "is only for a peg without a treasury",
         )?;
         Ok(Self { version: 3, salt: salt.or(self.salt), ..self })
+    }
+
+    /// Gives the chain the precompile for confidential payments from `time` on, in Unix seconds.
+    ///
+    /// # Errors
+    /// Fails below version 3.
+    pub fn with_confidential_time(self, time: u64) -> Result<Self, DescriptionError> {
+        require(self.version > 2, "confidential_time", "needs `version = 3`")?;
+        require(time <= MAX_BLOCK, "confidential_time", "must be below 2^63")?;
+        Ok(Self { confidential_time: Some(time), ..self })
+    }
+
+    /// When the precompile for confidential payments starts, in Unix seconds.
+    pub const fn confidential_time(&self) -> Option<u64> {
+        self.confidential_time
     }
 
     pub(crate) const fn is_countersigned(&self) -> bool {
@@ -405,6 +422,14 @@ impl Description {
             contract["code"] = json!(PEG_V2.deployed_bytecode);
             contract["storage"][B256::from(id_slot()).to_string()] = json!(self.id());
         }
+        // Only a peg that has started with version 3 has a salt.
+        for (address, code) in payment_accounts_v2().filter(|_| self.salt.is_some()) {
+            genesis["alloc"][address.to_string()] =
+                json!({ "balance": "0x0", "nonce": "0x1", "code": code });
+        }
+        if let Some(time) = self.confidential_time {
+            genesis["config"]["confidentialTime"] = time.into();
+        }
         genesis
     }
 
@@ -465,6 +490,8 @@ struct Written {
     version: Option<u32>,
     #[serde(skip_serializing_if = "Option::is_none")]
     salt: Option<B256>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    confidential_time: Option<u64>,
     network: Network,
     #[serde(skip_serializing_if = "Option::is_none")]
     chain_id: Option<u64>,
@@ -488,12 +515,21 @@ const fn six() -> u32 {
 
 impl From<Description> for Written {
     fn from(description: Description) -> Self {
-        let Description { config, version, salt, chain_id, upgrade, makers, replacements } =
-            description;
+        let Description {
+            config,
+            version,
+            salt,
+            confidential_time,
+            chain_id,
+            upgrade,
+            makers,
+            replacements,
+        } = description;
         Self {
             // Release 420feae refuses the key.
             version: (version > 1).then_some(version),
             salt,
+            confidential_time,
             network: config.network,
             chain_id,
             confirmations: config.confirmations,
@@ -531,6 +567,10 @@ impl TryFrom<Written> for Description {
             None => plain,
         };
         let description = Self { version, salt: file.salt, ..description };
+        let description = file
+            .confidential_time
+            .into_iter()
+            .try_fold(description, Self::with_confidential_time)?;
         let is_confirmed = confirmations > 0 || description.starts_with_version_1();
         require(is_confirmed, "confirmations", "must be at least 1")?;
         file.makers.into_iter().try_fold(description, |all, it| all.with_makers(it.from, it.keys))

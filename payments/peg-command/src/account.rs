@@ -31,10 +31,10 @@ pub(super) const RECENT_REQUESTS: u64 = 100;
 pub struct AccountArgs {
     /// The key of your account, from `warpline peg key`.
     #[arg(long, value_name = "FILE")]
-    key: PathBuf,
+    pub(super) key: PathBuf,
     /// The JSON-RPC of a node of the chain.
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:8545")]
-    rpc: String,
+    pub(super) rpc: String,
 }
 
 impl AccountArgs {

@@ -6,6 +6,7 @@ mod address;
 mod advice;
 mod amend;
 mod audit;
+pub mod confidential;
 mod exit;
 mod force;
 mod key;

@@ -8,6 +8,7 @@ mod api;
 mod files;
 mod relay;
 mod testing;
+mod tokens;
 
 use std::{sync::Arc, time::Duration};
 
@@ -66,6 +67,12 @@ pub(crate) struct PageArgs {
     /// The lending market from which the page borrows.
     #[arg(long = "page.market", value_name = "ACCOUNT", requires = "page", value_parser = market)]
     page_market: Option<Address>,
+    /// A stablecoin that the page shows and spends, beside the market's own. Repeat the option for several.
+    #[arg(long = "page.token", value_name = "ADDRESS", requires = "page", value_parser = market)]
+    page_token: Vec<Address>,
+    /// The confidential pool in which the page keeps a private balance.
+    #[arg(long = "page.pool", value_name = "ADDRESS", requires = "page", value_parser = market)]
+    page_pool: Option<Address>,
     /// A shop without HTTPS whose invoice links the page may read. Links with HTTPS always work.
     #[arg(long = "page.shop", value_name = "URL", requires = "page", value_parser = origin)]
     page_shop: Option<String>,
@@ -135,11 +142,14 @@ impl PageArgs {
                 rpc: Rpc::new(rpc, settings),
                 hub: self.page_hub.as_deref().map(Hub::new),
                 market: self.page_market,
+                tokens: self.page_token.clone(),
+                pool: self.page_pool,
                 has_test_accounts: self.page_test_accounts,
                 faucet: self.page_faucet.clone(),
                 permits: Arc::new(Semaphore::new(MAX_RUNNING)),
             };
-            let mut questions = api::routes().route(relay::PATH, post(relay::relay));
+            let mut questions =
+                api::routes().merge(tokens::routes()).route(relay::PATH, post(relay::relay));
             if self.page_test_accounts {
                 questions = questions.merge(testing::account_routes());
             }
@@ -147,7 +157,8 @@ impl PageArgs {
                 questions = questions.merge(testing::faucet_routes());
             }
             let questions = questions.layer(DefaultBodyLimit::max(MAX_REQUEST));
-            let files = files::routes(self.page_shop.as_deref(), peg.to_toml());
+            let files =
+                files::routes(self.page_shop.as_deref(), peg.to_toml(), self.page_pool.is_some());
             routes = routes.merge(questions.with_state(Arc::new(page))).merge(files);
         }
         Ok(routes.layer(from_fn(allow_browsers)))
@@ -163,6 +174,8 @@ struct Page {
     rpc: Rpc,
     hub: Option<Hub>,
     market: Option<Address>,
+    tokens: Vec<Address>,
+    pool: Option<Address>,
     has_test_accounts: bool,
     faucet: Option<String>,
     permits: Arc<Semaphore>,

@@ -8,8 +8,7 @@ use std::{
 use alloy_primitives::B256;
 use anyhow::{Context as _, anyhow, ensure};
 use serde_json::{Value, json};
-use warpline_coin::WEI_PER_SAT;
-use warpline_federation::{ChainNode, ChainNodeError};
+use warpline_coin::{ChainNode, ChainNodeError, WEI_PER_SAT};
 
 use super::{
     advice::{note, warn},

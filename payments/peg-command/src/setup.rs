@@ -49,6 +49,9 @@ pub struct CreateArgs {
     /// The version of the peg. Recommended: 3, where the operators make blocks final [default: 2].
     #[arg(long, value_name = "2|3", value_parser = clap::value_parser!(u32).range(2..=3))]
     rules: Option<u32>,
+    /// Add the precompile for confidential payments. It needs `--rules 3`, and other clients cannot execute such a chain.
+    #[arg(long)]
+    confidential: bool,
 }
 
 pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
@@ -70,6 +73,10 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
     }
     if args.rules == Some(3) {
         description = description.with_version_3(Some(rand::random::<[u8; 32]>().into()))?;
+    }
+    if args.confidential {
+        description =
+            description.with_confidential_time(0).context("--confidential needs --rules 3")?;
     }
     write_new(&args.file, &description.to_toml(), false)?;
     super::weakness::of_peg(&description).for_each(warn);

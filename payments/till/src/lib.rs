@@ -22,6 +22,8 @@ mod rates;
 mod receive;
 mod shop;
 mod sources;
+#[doc(hidden)]
+pub mod sponsor;
 pub mod store;
 mod waiting;
 mod wallet;
@@ -72,3 +74,8 @@ pub use sources::{
 pub use wallet::{Attempt, Balance, Later, Order, Outcome, Wallet};
 pub use web::gate::attached::{AttachedPayments, Cost, Taken};
 pub use web::{api, gate, office, pages};
+#[doc(hidden)]
+pub use {
+    receive::issued::IssuedCost,
+    web::gate::attached::{Bill, Held, Hold, Unpaid},
+};

@@ -17,15 +17,18 @@ pub(crate) enum Method {
     Coins,
     /// Issued money in a currency.
     Issued(Currency),
+    /// The same in a confidential pool.
+    Confidential(Currency),
 }
 
-/// Writes the name of BTCPay Server 2. The names with `WARPLINE` are ours.
+/// Writes the name of BTCPay Server 2. The names with `WARPLINE` and `CONFIDENTIAL` are ours.
 impl fmt::Display for Method {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Bitcoin => f.write_str("BTC-CHAIN"),
             Self::Lightning => f.write_str("BTC-LN"),
             Self::Coins => f.write_str("BTC-WARPLINE"),
+            Self::Confidential(currency) => write!(f, "{}-CONFIDENTIAL", currency.code()),
             Self::Issued(currency) => write!(f, "{}-WARPLINE", currency.code()),
         }
     }
@@ -50,6 +53,7 @@ impl FromStr for Method {
             ) => Some(Self::Lightning),
             ("BTC", "WARPLINE") => Some(Self::Coins),
             (code, "WARPLINE") => Currency::from_code(code).map(Self::Issued),
+            (code, "CONFIDENTIAL") => Currency::from_code(code).map(Self::Confidential),
             _ => None,
         };
         method.ok_or_else(|| UnknownMethod(name.to_owned()))

@@ -43,6 +43,7 @@ use crate::{
         transfers, webhooks,
     },
     receive::{bitcoin, coins, issued, sight::Sight},
+    sponsor::Sponsor,
     store::{Store, StoreError},
 };
 
@@ -74,6 +75,8 @@ struct Inner {
     ledger: Ledger,
     rates: Rates,
     lightning: Option<Arc<dyn Lightning>>,
+    sponsor: Option<Sponsor>,
+    view_keys: issued::ViewKeys,
     quotes: remittances::Quotes,
     issued_looks: issued::LastLooks,
     sight: Sight,
@@ -108,13 +111,22 @@ impl Shop {
         rates: Rates,
         lightning: Option<Arc<dyn Lightning>>,
     ) -> Result<Self, StoreError> {
-        Self::open_with(ShopSetup { config, store, clock, rates, lightning }).await
+        Self::open_with(ShopSetup {
+            config,
+            store,
+            clock,
+            rates,
+            lightning,
+            sponsor: None,
+            view_keys: Vec::new(),
+        })
+        .await
     }
 
     /// Does [`open`](Self::open) with all settings.
     #[doc(hidden)]
     pub async fn open_with(setup: ShopSetup) -> Result<Self, StoreError> {
-        let ShopSetup { config, store, clock, rates, lightning } = setup;
+        let ShopSetup { config, store, clock, rates, lightning, sponsor, view_keys } = setup;
         let opened = store.write(|transaction| {
             record::create_tables(transaction)?;
             webhooks::create_tables(transaction)?;
@@ -144,6 +156,8 @@ impl Shop {
             quotes,
             issued_looks,
             sight,
+            sponsor,
+            view_keys,
             markets: Mutex::default(),
             preferences,
         };
@@ -228,6 +242,12 @@ impl Shop {
         &self.ledger().store
     }
 
+    /// The account that pays the fees of payers, if the shop has a budget for them.
+    #[doc(hidden)]
+    pub fn sponsor(&self) -> Option<&Sponsor> {
+        self.inner.sponsor.as_ref()
+    }
+
     pub(crate) fn lightning(&self) -> Option<&dyn Lightning> {
         self.inner.lightning.as_deref()
     }
@@ -252,8 +272,8 @@ impl Shop {
     }
 
     pub(crate) fn issued(&self) -> issued::Issued<'_> {
-        let Inner { config, ledger, rates, issued_looks: looks, .. } = &*self.inner;
-        issued::Issued { ledger, rates, taken: &config.issued, looks }
+        let Inner { config, ledger, rates, issued_looks: looks, view_keys, .. } = &*self.inner;
+        issued::Issued { ledger, rates, taken: &config.issued, looks, view_keys }
     }
 
     pub(crate) fn remittances(&self) -> remittances::Remittances<'_> {

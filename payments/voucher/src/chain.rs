@@ -5,12 +5,15 @@ use std::time::Duration;
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::{SolCall, sol};
 use serde::{Deserialize, Serialize};
-use warpline_coin::{ChainNode, ChainNodeError, Receipt};
+use warpline_coin::{ChainNode, ChainNodeError, Receipt, issued::IssuedMoney::transferCall};
 use warpline_contracts::{CHANNELS_ADDRESS, SAT_ADDRESS};
+use warpline_money::Msat;
 use warpline_primitives::Key;
+use warpline_till::{Clock, sponsor::Sponsor, store::Store};
 
-use crate::abi::Channels::{
-    channelsCall, multicallCall, pendingWithdrawalsCall, refundNonceCall, settleCall,
+use crate::abi::{
+    ChannelConfig,
+    Channels::{channelsCall, multicallCall, pendingWithdrawalsCall, refundNonceCall, settleCall},
 };
 
 sol! {
@@ -19,8 +22,6 @@ sol! {
 
 /// How long a transaction can wait for its block.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The gas for claims from about 80 channels.
-const RESERVED_GAS: u64 = 5_000_000;
 /// The most channels in one question.
 pub(crate) const MAX_CHANNELS: usize = 100;
 
@@ -32,6 +33,7 @@ pub struct Chain {
     node: ChainNode,
     id: u64,
     key: Key,
+    pub(crate) has_channels: bool,
 }
 
 /// The chain does not do what it should.
@@ -51,15 +53,15 @@ pub enum ChainError {
     Failed(B256),
 }
 
-/// What the chain knows about a channel. Amounts are in thousandths of a satoshi.
+/// What the chain knows about a channel. Amounts are in the token's smallest unit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct OnChain {
     /// All deposits, less what the payer got back.
-    pub(crate) balance: u64,
+    pub(crate) balance: u128,
     /// What the seller has claimed.
-    pub(crate) claimed: u64,
+    pub(crate) claimed: u128,
     /// What the payer wants to withdraw.
-    pub(crate) leaving: u64,
+    pub(crate) leaving: u128,
     /// When the payer has announced that, in Unix seconds; 0 if not.
     pub(crate) leaving_since: u64,
     /// The number of refunds.
@@ -84,7 +86,13 @@ impl Chain {
         for address in [CHANNELS_ADDRESS, SAT_ADDRESS] {
             node.require(address)?;
         }
-        Ok(Self { node, id, key })
+        Ok(Self { node, id, key, has_channels: true })
+    }
+
+    /// A chain that lacks the contracts. Its gate takes only signed transfers.
+    #[doc(hidden)]
+    pub fn without_channels(node: ChainNode, key: Key) -> Result<Self, ChainError> {
+        Ok(Self { id: node.chain_id()?, node, key, has_channels: false })
     }
 
     /// The number of the chain.
@@ -131,9 +139,9 @@ impl Chain {
                 let channel = decode::<channelsCall>(channel)?;
                 let withdrawal = decode::<pendingWithdrawalsCall>(withdrawal)?;
                 found.push(OnChain {
-                    balance: units(channel.balance),
-                    claimed: units(channel.totalClaimed),
-                    leaving: units(withdrawal.amount),
+                    balance: channel.balance,
+                    claimed: channel.totalClaimed,
+                    leaving: withdrawal.amount,
                     leaving_since: withdrawal.initiatedAt.to(),
                     refunds: decode::<refundNonceCall>(refunds)?.saturating_to(),
                 });
@@ -143,21 +151,30 @@ impl Chain {
     }
 
     /// Sends the claimed tokens that are still in the contract to their receiver, if there are any.
-    pub(crate) fn settle(&self, receiver: Address) -> Result<Option<Receipt>, ChainError> {
-        let (token, at) = (SAT_ADDRESS, self.node.newest()?.hash);
+    pub(crate) fn settle(
+        &self,
+        receiver: Address,
+        token: Address,
+    ) -> Result<Option<Receipt>, ChainError> {
+        let at = self.node.newest()?.hash;
         let totals = self.node.view(CHANNELS_ADDRESS, &receiversCall { receiver, token }, at)?;
         (totals.claimed > totals.settled)
             .then(|| self.send(&settleCall { receiver, token }))
             .transpose()
     }
 
-    /// The same as [`send`](Self::send) for a transaction that a payer wants. A stranger could otherwise use
-    /// up the coins for claims, and then withdraw a deposit that is owed.
-    pub(crate) fn send_for_payer(&self, call: &impl SolCall) -> Result<Receipt, ChainError> {
-        if self.funds()? < self.node.gas_price()? * U256::from(RESERVED_GAS) {
-            return Err(ChainError::Reserved(self.key.address));
-        }
-        self.send(call)
+    /// The same account as the payer of strangers' fees.
+    #[doc(hidden)]
+    pub fn sponsor(&self, store: Store, clock: Clock, budget: Option<Msat>) -> Sponsor {
+        Sponsor::new(store, clock, (self.node.clone(), self.id), self.key, budget)
+    }
+
+    /// Checks that the issuer would let the payer pay the receiver. The channel itself ignores a freeze.
+    pub(crate) fn check_parties(&self, config: &ChannelConfig) -> Result<(), ChainNodeError> {
+        let input =
+            Bytes::from(transferCall { to: config.receiver, amount: U256::ZERO }.abi_encode());
+        let call = serde_json::json!([{ "from": config.payer, "to": config.token, "input": input }, "latest"]);
+        self.node.ask::<Bytes>("eth_call", call).map(drop)
     }
 
     /// Calls a function of the contract in a transaction, and waits until it is in a block. It sends
@@ -175,9 +192,4 @@ impl Chain {
 
 fn decode<C: SolCall>(answer: &Bytes) -> Result<C::Return, ChainError> {
     C::abi_decode_returns(answer).map_err(|_| ChainNodeError::Format("eth_call").into())
-}
-
-/// An amount of tokens. All bitcoin that can exist is below 2^61 units.
-fn units(amount: u128) -> u64 {
-    u64::try_from(amount).unwrap_or(u64::MAX)
 }

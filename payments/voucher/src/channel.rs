@@ -10,19 +10,21 @@
 
 use alloy_primitives::Bytes;
 use serde::{Deserialize, Serialize};
+use warpline_contracts::SAT_ADDRESS;
+use warpline_money::Msat;
 
 use crate::{abi::ChannelConfig, chain::OnChain};
 
 const CROSSED: &str = "expected claimed <= charged <= signed";
 
-/// A channel. Amounts are in thousandths of a satoshi.
+/// A channel. Amounts are in the token's smallest unit.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Channel {
     pub(crate) config: ChannelConfig,
     /// What the payer owes for all requests.
-    pub(crate) charged: u64,
+    pub(crate) charged: u128,
     /// The total of the newest voucher. It is above `charged` after a request that was not answered.
-    pub(crate) signed: u64,
+    pub(crate) signed: u128,
     /// The signature of the newest voucher. Empty before the first.
     pub(crate) signature: Bytes,
     /// The state on the chain, and when it was read in Unix seconds.
@@ -32,7 +34,7 @@ pub(crate) struct Channel {
     pub(crate) owed_since: u64,
     /// The part of the balance that is on its way back to the payer.
     #[serde(skip)]
-    pub(crate) returning: u64,
+    pub(crate) returning: u128,
 }
 
 /// Why a voucher is not accepted.
@@ -55,9 +57,9 @@ impl Channel {
     /// Takes a voucher over `total` for a request that costs `amount`. Its signature was checked.
     pub(crate) fn charge(
         &mut self,
-        total: u64,
+        total: u128,
         signature: Bytes,
-        amount: u64,
+        amount: u128,
         now: u64,
     ) -> Result<(), Refusal> {
         if Some(total) != self.charged.checked_add(amount) {
@@ -78,10 +80,12 @@ impl Channel {
         Ok(())
     }
 
-    /// Gives the price of a request back, unless it was claimed already.
-    pub(crate) fn give_back(&mut self, amount: u64) {
-        self.charged = self.charged.saturating_sub(amount).max(self.on_chain.claimed);
+    /// Gives the price of a request back, unless it was claimed already. Returns what the payer gets.
+    pub(crate) fn give_back(&mut self, amount: u128) -> u128 {
+        let returned = amount.min(self.unclaimed());
+        self.charged -= returned;
         self.check();
+        returned
     }
 
     /// Takes in what the chain says. Claims cannot be undone.
@@ -95,19 +99,24 @@ impl Channel {
         self.check();
     }
 
+    /// An amount of this channel in bitcoin; `None` in issued money.
+    pub(crate) fn in_bitcoin(&self, units: u128) -> Option<Msat> {
+        (self.config.token == SAT_ADDRESS).then(|| Msat::new(units.try_into().unwrap_or(u64::MAX)))
+    }
+
     /// The total up to which the payer cannot take the money back.
-    pub(crate) fn covered(&self) -> u64 {
+    pub(crate) fn covered(&self) -> u128 {
         let OnChain { balance, leaving, .. } = self.on_chain;
         balance.saturating_sub(leaving).saturating_sub(self.returning)
     }
 
     /// The part of the deposit that the payer has not spent.
-    pub(crate) fn unused(&self) -> u64 {
+    pub(crate) fn unused(&self) -> u128 {
         self.on_chain.balance.saturating_sub(self.returning).saturating_sub(self.charged)
     }
 
     /// What the payer owes beyond the claimed total.
-    pub(crate) fn unclaimed(&self) -> u64 {
+    pub(crate) fn unclaimed(&self) -> u128 {
         self.charged.saturating_sub(self.on_chain.claimed)
     }
 
@@ -136,7 +145,7 @@ mod tests {
 
     use super::*;
 
-    fn channel(balance: u64, claimed: u64) -> Channel {
+    fn channel(balance: u128, claimed: u128) -> Channel {
         let config = ChannelConfig {
             payer: Address::ZERO,
             payerAuthorizer: Address::ZERO,
@@ -193,7 +202,7 @@ mod tests {
         channel.returning = 20;
         assert_eq!(channel.charge(31, signature(1), 31, 0), Err(Refusal::NotCovered));
         channel.charge(30, signature(1), 30, 0).unwrap();
-        assert_eq!(channel.charge(u64::MAX, signature(1), u64::MAX, 0), Err(Refusal::WrongTotal));
+        assert_eq!(channel.charge(u128::MAX, signature(1), u128::MAX, 0), Err(Refusal::WrongTotal));
     }
 
     #[test]
@@ -201,7 +210,7 @@ mod tests {
         fn explore(channel: &Channel, steps: u8) {
             assert!(channel.is_ordered(), "{channel:?}");
             let Some(steps) = steps.checked_sub(1) else { return };
-            for amount in [0, 1, 7, u64::MAX - 1, u64::MAX] {
+            for amount in [0, 1, 7, u128::MAX - 1, u128::MAX] {
                 let mut next = [(); 4].map(|()| channel.clone());
                 let _ =
                     next[0].charge(channel.charged.wrapping_add(amount), Bytes::new(), amount, 0);
@@ -211,7 +220,7 @@ mod tests {
                 next.iter().for_each(|channel| explore(channel, steps));
             }
         }
-        explore(&channel(u64::MAX, 0), 4);
+        explore(&channel(u128::MAX, 0), 4);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 //! claims if a payer wants to withdraw while the seller does not run. It needs coins for the fee, but
 //! not the seller's key.
 
-use std::{fs, io, num::NonZeroU32, path::Path};
+use std::{collections::BTreeSet, fs, io, num::NonZeroU32, path::Path};
 
 use alloy_primitives::Bytes;
 use alloy_sol_types::{SolCall as _, SolStruct as _};
@@ -124,7 +124,7 @@ impl Claims {
     fn send_if(
         &self,
         chain: &Chain,
-        is_due: impl Fn(u64, u64) -> bool,
+        is_due: impl Fn(u128, u128) -> bool,
     ) -> Result<Vec<Receipt>, ClaimsError> {
         if self.chain_id != chain.id() {
             return Err(ClaimsError::OtherChain { expected: self.chain_id, found: chain.id() });
@@ -135,19 +135,32 @@ impl Claims {
             let rows = &call.voucherClaims;
             let ids: Vec<_> = rows.iter().map(|row| row.voucher.channel.id(chain.id())).collect();
             let owed = |row: &VoucherClaim, state: &OnChain| {
-                let total = u64::try_from(row.totalClaimed).unwrap_or(u64::MAX);
-                total.min(state.balance).saturating_sub(state.claimed)
+                row.totalClaimed.min(state.balance).saturating_sub(state.claimed)
             };
             let states = chain.look(&ids)?;
             let mut states = rows.iter().zip(&states);
             if !states.any(|(row, state)| is_due(owed(row, state), state.leaving)) {
                 continue;
             }
-            let Some(first) = rows.first() else { continue };
-            let settle =
-                settleCall { receiver: first.voucher.channel.receiver, token: SAT_ADDRESS };
-            let data = vec![encoded.clone(), settle.abi_encode().into()];
-            receipts.push(chain.send(&multicallCall { data })?);
+            let accounts =
+                rows.iter().map(|it| (it.voucher.channel.receiver, it.voucher.channel.token));
+            let (bitcoin, issued): (BTreeSet<_>, _) =
+                accounts.partition(|(_, token)| *token == SAT_ADDRESS);
+            let settles = bitcoin
+                .into_iter()
+                .map(|(receiver, token)| settleCall { receiver, token }.abi_encode().into());
+            receipts.push(chain.send(&multicallCall {
+                data: [encoded.clone()].into_iter().chain(settles).collect(),
+            })?);
+            // An issuer can stop this transfer. The claim must stand then, because the payers could withdraw.
+            for (receiver, token) in issued {
+                match chain.settle(receiver, token) {
+                    Ok(receipt) => receipts.extend(receipt),
+                    Err(error) => {
+                        tracing::warn!(%error, %token, "claimed tokens stay in the contract for now")
+                    }
+                }
+            }
         }
         Ok(receipts)
     }
@@ -164,8 +177,8 @@ fn version(file: &str) -> serde_json::Result<u32> {
 fn sign(channels: &[Channel], chain_id: u64, key: &Key) -> Bytes {
     let entry = |channel: &Channel| ClaimEntry {
         channelId: channel.config.id(chain_id),
-        maxClaimableAmount: channel.signed.into(),
-        totalClaimed: channel.charged.into(),
+        maxClaimableAmount: channel.signed,
+        totalClaimed: channel.charged,
     };
     let batch = ClaimBatch { claims: channels.iter().map(entry).collect() };
     let signature = key.sign_hash(batch.eip712_signing_hash(&domain(chain_id)));
@@ -180,9 +193,9 @@ pub(crate) fn row(channel: &Channel) -> VoucherClaim {
     VoucherClaim {
         voucher: ClaimedVoucher {
             channel: channel.config.clone(),
-            maxClaimableAmount: channel.signed.into(),
+            maxClaimableAmount: channel.signed,
         },
         signature: channel.signature.clone(),
-        totalClaimed: channel.charged.into(),
+        totalClaimed: channel.charged,
     }
 }

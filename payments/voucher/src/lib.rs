@@ -9,7 +9,7 @@
 //! A [voucher](abi::Voucher) is a signature over the total that the payer owes. The gate checks it
 //! without asking the chain, and answers when it is on the disk. [`Vouchers`] does that for the gate of a
 //! shop. The messages and contracts are those of x402 (scheme `batch-settlement`), so its clients work
-//! unchanged.
+//! unchanged. A shop with a budget for fees also takes the scheme `exact`, and issued money.
 //!
 //! A payer who leaves must wait before the deposit comes back. In this time, [`Claims`] take what is owed.
 //! They are signed in advance, so another machine without the seller's key can send them.
@@ -18,7 +18,9 @@ pub mod abi;
 mod chain;
 mod channel;
 mod claims;
+mod exact;
 mod message;
+mod offers;
 mod vouchers;
 
 pub use chain::{Chain, ChainError};

@@ -60,7 +60,8 @@ impl EvmFactory for RethEvmFactory {
         env: EvmEnv,
         inspector: I,
     ) -> RethEvm<DB, I> {
-        let precompiles = PrecompilesMap::from(self.0.precompiles(env.cfg_env.spec));
+        let precompiles =
+            PrecompilesMap::from(self.0.precompiles_in(env.cfg_env.spec, &env.block_env));
         let revm = self.0.create_evm_with_inspector(db, env, inspector).into_inner();
         let inner = EthEvm::new(revm.with_precompiles(precompiles), true);
         RethEvm { inner, factory: Some(self.0), is_inspecting: true }

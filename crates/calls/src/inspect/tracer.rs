@@ -228,7 +228,7 @@ pub(super) fn trace_of(
     result: &revm::context::result::ResultAndState,
 ) -> Result<Said, CallError<SourceError>> {
     let block = &caller.block().clone();
-    let precompiles = &MovablePrecompiles::new(engine.vm().factory(), caller.spec());
+    let precompiles = &MovablePrecompiles::new(engine.vm().factory(), caller.spec(), block);
     let (db, tracer) = caller.parts();
     let tx_hash = unsigned_hash(&TxEnv { nonce: request.nonce.unwrap_or_default(), ..tx.clone() });
     let block_number = block.number.saturating_to();
@@ -247,7 +247,7 @@ fn precompiles_of<V: ChargedVm>(
     block: &RecoveredBlock<V::Transaction>,
 ) -> MovablePrecompiles {
     let env = engine.vm().env(block);
-    MovablePrecompiles::new(&engine.vm().base_factory(&env), env.cfg_env.spec)
+    MovablePrecompiles::new(&engine.vm().base_factory(&env), env.cfg_env.spec, &env.block_env)
 }
 
 /// The tracers that `tracing` names. Every caller has already checked that they exist.

@@ -80,7 +80,8 @@ impl<'d> Simulation<'d> {
         let header = self.begin(parent, plan.header);
         let env = self.env(&header, &plan.overrides);
         let vm = self.engine.vm();
-        let mut precompiles = MovablePrecompiles::new(vm.factory(), env.cfg_env.spec);
+        let mut precompiles =
+            MovablePrecompiles::new(vm.factory(), env.cfg_env.spec, &env.block_env);
         let mut db = self.take_db()?;
         if let Some(state) = plan.state {
             overrides::apply(state, db.overlay(), &mut precompiles)?;

@@ -75,6 +75,8 @@ const OTHER_NAMES: [(&str, &str); 5] = [
     (AMSTERDAM, WHOLE_AMSTERDAM),
 ];
 
+const CONFIDENTIAL: &str = "confidentialTime";
+
 /// Fields that select a consensus engine other than proof of work and proof of stake.
 const OTHER_SEALS: [&str; 5] = ["clique", "aura", "ibft2", "qbft", "parlia"];
 
@@ -133,6 +135,11 @@ pub(super) fn chain(
     if let Some(rules) = config.object(DevRules::FIELD)? {
         spec = spec.with_dev_rules(dev_rules(&rules)?);
     }
+    if let Some(time) = config.u64(CONFIDENTIAL)? {
+        spec = spec
+            .with_confidential_time(time)
+            .ok_or_else(|| GenesisError::UnknownFork { path: config.path(CONFIDENTIAL) })?;
+    }
     // As in geth, a chain without this field has no deposit contract.
     Ok(spec.with_deposit_contract(config.address("depositContractAddress")?.unwrap_or_default()))
 }
@@ -169,7 +176,7 @@ fn is_fork(name: &str) -> bool {
 
 fn fork_names() -> impl Iterator<Item = &'static str> {
     let names = BY_BLOCK.iter().chain(&BY_TIME).map(|field| field.name);
-    names.chain(OTHER_NAMES.map(|(_, other)| other))
+    names.chain(OTHER_NAMES.map(|(_, other)| other)).chain([CONFIDENTIAL])
 }
 
 /// The fields of all forks and seals. A seal is an error, unless the chain has merged before its first block.

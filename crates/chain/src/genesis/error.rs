@@ -82,6 +82,7 @@ pub enum GenesisError {
 fn unknown_rules(path: &FieldPath) -> String {
     match super::foreign::request_of(path.as_str()) {
         Some(request) => format!("asks for {request}, which Warpline does not support"),
+        None if path.as_str().eq_ignore_ascii_case("config.confidentialTime") => "this program lacks the precompile for confidential payments: build it with the feature `confidential`".to_owned(),
         None => "unknown fork; remove it if the chain never reaches it".to_owned(),
     }
 }

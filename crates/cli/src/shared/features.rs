@@ -10,7 +10,8 @@ struct Part {
     is_built: bool,
 }
 
-const PARTS: [Part; 5] = [
+const PARTS: [Part; 6] = [
+    Part { name: "confidential", feature: "peg", is_built: cfg!(feature = "peg") },
     Part { name: "cluster", feature: "cluster", is_built: cfg!(feature = "cluster") },
     Part { name: "load", feature: "rpc", is_built: cfg!(feature = "rpc") },
     Part { name: "peg", feature: "peg", is_built: cfg!(feature = "peg") },

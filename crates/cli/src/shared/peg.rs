@@ -174,6 +174,10 @@ fn check_genesis_coins(
 struct NewChain(Chain);
 
 impl PeggedChain for NewChain {
+    fn rules(&self) -> Option<&warpline_chain::ChainSpec> {
+        Some(self.0.config().rules_at_genesis())
+    }
+
     fn chain_id(&self) -> u64 {
         self.0.config().chain_id()
     }

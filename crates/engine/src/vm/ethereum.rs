@@ -63,7 +63,9 @@ pub struct SystemContractMissing(pub Address);
 impl Ethereum {
     /// Ethereum's rules with the forks, blob parameters and chain id of `spec`.
     pub fn new(spec: impl Into<Arc<ChainSpec>>) -> Self {
-        Self { spec: spec.into(), factory: DeferringEvmFactory::default(), authority_of: None }
+        let (spec, mut factory) = (spec.into(), DeferringEvmFactory::default());
+        factory.confidential_time = spec.confidential_time();
+        Self { spec, factory, authority_of: None }
     }
 
     /// Ethereum mainnet.
@@ -73,7 +75,8 @@ impl Ethereum {
 
     /// Makes the EVMs with `factory`, for example with other precompiles.
     #[must_use]
-    pub const fn with_factory(mut self, factory: DeferringEvmFactory) -> Self {
+    pub const fn with_factory(mut self, mut factory: DeferringEvmFactory) -> Self {
+        factory.confidential_time = self.factory.confidential_time;
         self.factory = factory;
         self
     }

@@ -341,7 +341,13 @@ pub type PrecompilesOf = fn(SpecId) -> &'static Precompiles;
 #[derive(Clone, Copy, Debug, Default)]
 pub struct DeferringEvmFactory {
     precompiles: Option<PrecompilesOf>,
+    pub(super) confidential_time: Option<u64>,
 }
+
+const _: () = assert!(
+    warpline_chain::ChainSpec::KNOWS_CONFIDENTIAL == cfg!(feature = "confidential"),
+    "select the feature `confidential` of warpline-engine, not that of warpline-chain"
+);
 
 impl DeferringEvmFactory {
     /// A factory of EVMs with these precompiles.
@@ -350,7 +356,7 @@ impl DeferringEvmFactory {
     /// thread, in any order. It has no access to the state. A chain that needs that must use
     /// contracts or its own EVM.
     pub const fn with_precompiles(precompiles: PrecompilesOf) -> Self {
-        Self { precompiles: Some(precompiles) }
+        Self { precompiles: Some(precompiles), confidential_time: None }
     }
 
     /// The precompiles under the rules of `spec`.
@@ -358,6 +364,21 @@ impl DeferringEvmFactory {
         match self.precompiles {
             Some(precompiles) => EthPrecompiles { precompiles: precompiles(spec), spec },
             None => EthPrecompiles::new(spec),
+        }
+    }
+
+    /// The precompiles in `block`, also those that start at a time of their own.
+    pub fn precompiles_in(&self, spec: SpecId, block: &BlockEnv) -> EthPrecompiles {
+        let usual = self.precompiles(spec);
+        match self.confidential_time.filter(|it| block.timestamp >= U256::from(*it)) {
+            #[cfg(feature = "confidential")]
+            Some(_) => EthPrecompiles {
+                precompiles: super::confidential::added_to(usual.precompiles),
+                spec,
+            },
+            #[cfg(not(feature = "confidential"))]
+            Some(_) => unreachable!("no `ChainSpec` has this time without the feature"),
+            None => usual,
         }
     }
 
@@ -371,7 +392,7 @@ impl DeferringEvmFactory {
     where
         I: Inspector<EthEvmContext<DB>>,
     {
-        let precompiles = self.precompiles(env.cfg_env.spec);
+        let precompiles = self.precompiles_in(env.cfg_env.spec, &env.block_env);
         let nets_stores = eip1283::is_configured(&env.cfg_env);
         let mut inner = Context::mainnet()
             .with_block(env.block_env)

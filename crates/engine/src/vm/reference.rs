@@ -40,7 +40,7 @@ use warpline_primitives::{
 pub(crate) use any_chain::execute_plainly;
 
 use super::{
-    CodeCache, SystemContractMissing, account_of,
+    BlockVm as _, CodeCache, Ethereum, SystemContractMissing, account_of,
     ethereum::{ExecutorSpec, WithoutDao, env_of_header},
     hashes, info_of,
 };
@@ -107,7 +107,13 @@ fn run<S: StateSource>(
     let builder = State::builder().with_database(WrapDatabaseRef(source)).with_bundle_update();
     let has_list = spec.block_access_lists_at(header.timestamp);
     let db = if has_list { builder.with_bal_builder().build() } else { builder.build() };
-    let evm = EthEvmFactory::default().create_evm(db, env);
+    let own = spec.confidential_time().map(|_| {
+        Ethereum::new(Arc::clone(spec)).factory().precompiles_in(env.cfg_env.spec, &env.block_env)
+    });
+    let mut evm = EthEvmFactory::default().create_evm(db, env);
+    if let Some(own) = own {
+        *evm.precompiles_mut() = own.into();
+    }
     let (evm, receipts) = match purpose {
         Purpose::Reference => (evm, ReceiptsWith::PLAIN_BLOOMS),
         Purpose::Baseline(_) => {

@@ -51,7 +51,7 @@ pub enum OpenError {
     },
     /// A value changed that must stay the same after the first block.
     #[error(
-        "the chain id, deposit contract or blob schedule has changed, but the database has blocks \
+        "a past `confidentialTime`, or the chain id, deposit contract or blob schedule has changed, but the database has blocks \
          up to {head}: {}",
         ADVICE
     )]
@@ -161,7 +161,13 @@ impl ChainSource {
         let (old, new) = (old.chain().rules_at_genesis(), new.chain().rules_at_genesis());
         let head = &view.head().header;
         let fixed = |spec: &ChainSpec| {
-            (spec.chain_id(), spec.deposit_contract(), spec.blob_params_at(head.timestamp))
+            let confidential = spec.confidential_time().filter(|it| *it <= head.timestamp);
+            (
+                spec.chain_id(),
+                spec.deposit_contract(),
+                spec.blob_params_at(head.timestamp),
+                confidential,
+            )
         };
         if head.number > 0 && fixed(old) != fixed(new) {
             return Err(OpenError::ChainChanged { head: head.number });

@@ -413,6 +413,10 @@ struct Described<'c> {
 }
 
 impl PeggedChain for Described<'_> {
+    fn rules(&self) -> Option<&warpline_chain::ChainSpec> {
+        Some(self.chain.config.rules_at_genesis())
+    }
+
     fn chain_id(&self) -> u64 {
         self.chain.config.chain_id()
     }

@@ -78,6 +78,9 @@ struct Blobs {
 const EQUAL_TIMESTAMPS: &str = "EqualTimestamps";
 const DEVELOPMENT: &str = "Development";
 
+/// Its parameter is the time at which the precompile starts.
+const CONFIDENTIAL: &str = "Confidential";
+
 const AT_BLOCK: u8 = 0;
 const AT_TIME: u8 = 1;
 const AT_DIFFICULTY: u8 = 2;
@@ -198,7 +201,8 @@ impl Rules {
             let counts = BlobCounts { target: *target, max: *max, base_fee_update_fraction };
             schedule.insert(fork, counts);
         }
-        let is_relaxation = |it: &&Fork| [EQUAL_TIMESTAMPS, DEVELOPMENT].contains(&&*it.name);
+        let is_relaxation =
+            |it: &&Fork| [EQUAL_TIMESTAMPS, DEVELOPMENT, CONFIDENTIAL].contains(&&*it.name);
         let (relaxations, forks): (Vec<_>, Vec<_>) = self.forks.iter().partition(is_relaxation);
         let forks = forks.into_iter().map(Fork::condition).collect::<Result<Vec<_>, _>>()?;
         let chain =
@@ -223,12 +227,19 @@ fn relaxations(chain: &ChainSpec) -> impl Iterator<Item = Fork> {
         [limits[0], limits[1], [it.caps_transaction_gas.into(), it.number_lag]].concat()
     });
     let equal = chain.allows_equal_timestamps().then(|| entry(EQUAL_TIMESTAMPS, Vec::new()));
-    equal.into_iter().chain(chain.is_for_development().then(|| entry(DEVELOPMENT, parameters)))
+    let confidential = chain.confidential_time().map(|it| entry(CONFIDENTIAL, vec![it]));
+    equal
+        .into_iter()
+        .chain(confidential)
+        .chain(chain.is_for_development().then(|| entry(DEVELOPMENT, parameters)))
 }
 
 fn relaxed(chain: ChainSpec, entry: &Fork) -> Result<ChainSpec, ChainProblem> {
     match (&*entry.name, &entry.fork_block[..]) {
         (EQUAL_TIMESTAMPS, []) => Ok(chain.with_equal_timestamps()),
+        (CONFIDENTIAL, &[time]) => chain.with_confidential_time(time).ok_or_else(|| {
+            ChainProblem::UnknownFork("Confidential, of the feature `confidential`".into())
+        }),
         (DEVELOPMENT, []) => Ok(chain.for_development()),
         (DEVELOPMENT, &[has_code @ 0..2, code, has_memory @ 0..2, memory, caps @ 0..2, lag]) => {
             let mut rules = DevRules::default();

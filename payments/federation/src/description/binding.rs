@@ -39,6 +39,11 @@ impl Description {
         if let Some(expected) = self.chain_id().filter(|it| *it != found) {
             return Err(DescriptionError::ChainId { expected, found });
         }
+        if chain.rules().is_some_and(|it| it.confidential_time() != self.confidential_time()) {
+            return Err(OtherPeg(
+                "another `confidentialTime` in its genesis file than `confidential_time` in the description",
+            ));
+        }
         // After a handover, the contract has other operators. Its id still covers the first ones.
         let is_handed_over =
             !slot(OperatorChange::generation_slot())?.is_zero() && !slot(id_slot())?.is_zero();

@@ -15,7 +15,7 @@ macro_rules! files {
     };
 }
 
-const FILES: [(&str, &str); 22] = files![
+const FILES: [(&str, &str); 28] = files![
     "activity.mjs",
     "amounts.mjs",
     "borrow.mjs",
@@ -27,13 +27,19 @@ const FILES: [(&str, &str); 22] = files![
     "home.mjs",
     "main.mjs",
     "market.mjs",
+    "money.mjs",
+    "movements.mjs",
     "pay.mjs",
+    "private.mjs",
+    "prover.mjs",
+    "receivers.mjs",
     "request.mjs",
     "reserves.mjs",
     "review.mjs",
     "server.mjs",
     "state.mjs",
     "storage.mjs",
+    "tokens.mjs",
     "wallets.mjs",
     "withdraw.mjs",
     "icon.svg",
@@ -41,15 +47,24 @@ const FILES: [(&str, &str); 22] = files![
 ];
 
 /// `shop` is an origin, and `description` is the text of `peg.toml`.
-pub(super) fn routes(shop: Option<&str>, description: String) -> Router {
+pub(super) fn routes(shop: Option<&str>, description: String, has_prover: bool) -> Router {
     let files = FILES.into_iter().chain([("/", include_str!("files/index.html"))]);
     let files = files
         .map(|(path, text)| (path, text.into()))
-        .chain([("/wallet/peg.toml", description.into())]);
+        .chain([("/wallet/peg.toml", description.into())])
+        .chain(has_prover.then(|| {
+            ("/wallet/prover.wasm", include_bytes!("files/prover.wasm").as_slice().into())
+        }));
     let policy = shop.map_or_else(|| POLICY.to_owned(), |shop| format!("{POLICY} {shop}"));
+    let policy = if has_prover {
+        policy.replace("script-src 'self'", "script-src 'self' 'wasm-unsafe-eval'")
+    } else {
+        policy
+    };
     files.fold(Router::new(), |routes, (path, content): (&str, axum::body::Bytes)| {
         let kind = match path.rsplit('.').next() {
             Some("mjs") => "text/javascript; charset=utf-8",
+            Some("wasm") => "application/wasm",
             Some("css") => "text/css; charset=utf-8",
             Some("svg") => "image/svg+xml",
             Some("toml") => "text/plain; charset=utf-8",

@@ -25,6 +25,7 @@ pub fn test_accounts() -> [Key; 3] {
 pub(super) fn account_routes() -> Router<Arc<Page>> {
     Router::new()
         .route("/wallet/test/sign", question(sign))
+        .route("/wallet/test/typed", question(sign_typed))
         .route("/wallet/test/send", question(send))
 }
 
@@ -49,6 +50,17 @@ struct Message {
 /// Answers as `personal_sign` does.
 fn sign(_: &Page, Message { account, message }: Message) -> anyhow::Result<Value> {
     Ok(json!(Bytes::from(key(account)?.sign_hash(eip191_hash_message(message)).as_bytes())))
+}
+
+#[derive(Deserialize)]
+struct Typed {
+    account: Address,
+    typed: alloy_dyn_abi::TypedData,
+}
+
+/// Answers as `eth_signTypedData_v4` does.
+fn sign_typed(_: &Page, Typed { account, typed }: Typed) -> anyhow::Result<Value> {
+    Ok(json!(Bytes::from(key(account)?.sign_hash(typed.eip712_signing_hash()?).as_bytes())))
 }
 
 #[derive(Deserialize)]

@@ -1,11 +1,12 @@
 //! Where a payer pays: what an invoice stores for each way to pay, beside a bitcoin address.
 
-use alloy_primitives::{Address, U256};
+use alloy_primitives::{Address, B256, U256};
 use bitcoin::hashes::sha256;
 use serde::{Deserialize, Serialize};
 use warpline_money::{IssuedAmount, Msat, Terms};
 
 use super::journal::in_wei;
+use crate::options::Method;
 
 /// A Lightning invoice that a payer can pay (BOLT 11).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -46,11 +47,30 @@ pub struct IssuedOffer {
     pub token: Address,
     /// The number of its chain.
     pub chain_id: u64,
-    /// The sub-address of the merchant's account for this invoice.
+    /// The sub-address of the merchant's account for this invoice. In a confidential pool, it is the account itself.
     pub address: Address,
     /// The price of the whole invoice.
     pub price: IssuedAmount,
     pub(crate) decimals: u8,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) confidential: Option<Confidential>,
+}
+
+/// The part of an offer whose contract is a confidential pool.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Confidential {
+    /// Names the invoice in a payment.
+    pub(crate) tag: B256,
+    /// The transactions and events of the payments through this pool.
+    pub(crate) payments: Vec<(B256, u64)>,
+}
+
+/// An amount in the smallest unit of a token, rounded up.
+pub(crate) fn units(amount: rust_decimal::Decimal, decimals: u8) -> U256 {
+    let power = |exponent: u32| U256::from(10).saturating_pow(U256::from(exponent));
+    U256::from(amount.mantissa().unsigned_abs())
+        .saturating_mul(power(decimals.into()))
+        .div_ceil(power(amount.scale()))
 }
 
 impl IssuedOffer {
@@ -62,10 +82,33 @@ impl IssuedOffer {
     /// A link with which wallets pay an amount (EIP-681).
     pub(crate) fn link(&self, due: IssuedAmount) -> String {
         let Self { token, chain_id, address, decimals, .. } = self;
-        let due = due.amount.normalize();
-        let missing = u32::from(*decimals).saturating_sub(due.scale());
-        let units = U256::from(due.mantissa().unsigned_abs())
-            .saturating_mul(U256::from(10).saturating_pow(U256::from(missing)));
-        format!("ethereum:{token}@{chain_id}/transfer?address={address}&uint256={units}")
+        let units = units(due.amount, *decimals);
+        match &self.confidential {
+            // The pool has no such function, so a wallet without proofs cannot send it.
+            Some(Confidential { tag, .. }) => format!(
+                "ethereum:{token}@{chain_id}/pay?address={address}&bytes32={tag}&uint256={units}"
+            ),
+            None => {
+                format!("ethereum:{token}@{chain_id}/transfer?address={address}&uint256={units}")
+            }
+        }
+    }
+
+    pub(crate) const fn method(&self) -> Method {
+        match self.confidential {
+            Some(_) => Method::Confidential(self.price.currency),
+            None => Method::Issued(self.price.currency),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn a_token_with_few_decimals_gets_the_next_whole_unit() {
+        assert_eq!(
+            [0, 1, 2, 6].map(|it| super::units("12.50".parse().unwrap(), it).to::<u64>()),
+            [13, 125, 1_250, 12_500_000]
+        );
     }
 }

@@ -10,12 +10,18 @@ use warpline_money::{
 use crate::{Record, options::Method};
 
 /// The way in which a payment was made.
-pub(crate) const fn method(source: &PaymentSource) -> Method {
+pub(crate) fn method(record: &Record, source: &PaymentSource) -> Method {
     match source {
         PaymentSource::Bitcoin(_) => Method::Bitcoin,
         PaymentSource::Lightning(_) => Method::Lightning,
         PaymentSource::Coins { .. } => Method::Coins,
-        PaymentSource::Issued { amount, .. } => Method::Issued(amount.currency),
+        PaymentSource::Issued { amount, transaction, event } => {
+            let mut pools = record.offers.iter().filter_map(|it| it.confidential.as_ref());
+            match pools.any(|it| it.payments.contains(&(transaction.into(), *event))) {
+                true => Method::Confidential(amount.currency),
+                false => Method::Issued(amount.currency),
+            }
+        }
     }
 }
 
@@ -64,8 +70,9 @@ pub(crate) fn payment(payment: &Payment, record: &Record, tip: u32) -> Value {
             Some(request.map_or_else(|| hash.to_string(), |request| request.bolt11.clone()))
         }
         PaymentSource::Coins { account, .. } => Some(Address::from(account).to_string()),
-        PaymentSource::Issued { amount, .. } => {
-            let offer = record.offers.iter().find(|it| it.price.currency == amount.currency);
+        PaymentSource::Issued { .. } => {
+            let offer =
+                record.offers.iter().find(|it| it.method() == method(record, &payment.source));
             offer.map(|offer| offer.address.to_string())
         }
     };

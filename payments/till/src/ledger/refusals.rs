@@ -86,15 +86,21 @@ pub enum CashierError {
     Store(#[from] StoreError),
 }
 
-/// Money to return by hand: the amounts and the accounts that have paid them.
+/// Money to return by hand: the amounts, the accounts that have paid them, and their confidential pools.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Returns(pub(crate) Vec<(IssuedAmount, Address)>);
+pub struct Returns(pub(crate) Vec<(IssuedAmount, Address, Option<Address>)>);
 
 impl fmt::Display for Returns {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, (amount, payer)) in self.0.iter().enumerate() {
+        for (index, (amount, payer, pool)) in self.0.iter().enumerate() {
             let and = if index > 0 { " and " } else { "" };
             write!(f, "{and}{amount} to {payer}")?;
+            if let Some(pool) = pool {
+                write!(
+                    f,
+                    " with `warpline confidential pay --pool {pool}`, not as a public transfer"
+                )?;
+            }
         }
         Ok(())
     }

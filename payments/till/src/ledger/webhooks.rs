@@ -219,7 +219,7 @@ fn describe(record: &Record, change: Option<&Change>) -> Option<(&'static str, V
         let payment = payment.map(|it| payments::payment(&it, record, record.reported().1));
         json!({
             "afterExpiration": is_late,
-            "paymentMethodId": payments::method(source).to_string(),
+            "paymentMethodId": payments::method(record, source).to_string(),
             "payment": payment,
         })
     };

@@ -9,15 +9,16 @@
 mod books;
 mod follow;
 mod looks;
+mod questions;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use alloy_primitives::{Address, B256};
 use redb::{ReadTransaction, ReadableTable, TableDefinition, WriteTransaction};
 use rust_decimal::{Decimal, RoundingStrategy};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
-use warpline_coin::issued::sub_address;
+use warpline_coin::{confidential::ViewKey, issued::sub_address};
 use warpline_money::{Currency, IssuedAmount, Msat, Price, Unit};
 
 pub(crate) use self::{
@@ -27,12 +28,35 @@ pub(crate) use self::{
 };
 use crate::{
     InvoiceId, IssuedOffer, Rates, Record,
-    ledger::{Ledger, record},
+    ledger::{
+        Ledger,
+        offers::{Confidential, units},
+        record,
+    },
+    options::Method,
     store::{self, StoreError},
 };
 
 /// How long a new invoice in another currency waits for a rate.
 const PATIENCE: Duration = Duration::from_secs(1);
+
+/// The tag of the sub-address for a paywall's sales, which have no invoice.
+const SALES: [u8; 6] = [0; 6];
+
+pub(crate) type ViewKeys = Vec<(IssuedMoney, Arc<ViewKey>)>;
+
+/// What a request costs in issued money. Amounts are in the token's smallest unit.
+#[derive(Clone, Debug)]
+#[doc(hidden)]
+pub struct IssuedCost {
+    pub chain_id: u64,
+    pub token: Address,
+    pub name: String,
+    pub receiver: Address,
+    pub price: u128,
+    /// As [`Cost::least`](crate::Cost::least).
+    pub least: u128,
+}
 
 /// The contract and the merchant's account.
 type Key = ([u8; 20], [u8; 20]);
@@ -99,6 +123,12 @@ pub(crate) struct Movement {
     pub(crate) transaction: B256,
     /// The invoice that was paid, or whose refund the merchant has asked for.
     pub(crate) invoice: Option<InvoiceId>,
+    /// Whether it has paid for requests to the paywall.
+    #[serde(default)]
+    is_sale: bool,
+    /// Whether the merchant has paid a list or an invoice in a pool. That is never a refund.
+    #[serde(default)]
+    is_expense: bool,
     /// The hash of the block.
     block: B256,
 }
@@ -157,9 +187,50 @@ pub(crate) struct Issued<'a> {
     /// The money that the shop takes.
     pub(crate) taken: &'a [IssuedMoney],
     pub(crate) looks: &'a LastLooks,
+    pub(crate) view_keys: &'a ViewKeys,
 }
 
 impl Issued<'_> {
+    fn view_key(&self, money: &IssuedMoney) -> Option<&Arc<ViewKey>> {
+        self.view_keys.iter().find(|(it, _)| it == money).map(|(_, key)| key)
+    }
+
+    pub(crate) fn method(&self, money: &IssuedMoney) -> Method {
+        self.view_key(money)
+            .map_or(Method::Issued(money.currency), |_| Method::Confidential(money.currency))
+    }
+
+    /// A paywall's price in each public token. `bitcoin` is the same price, if there is a rate.
+    pub(crate) async fn costs(
+        &self,
+        price: Price,
+        bitcoin: Option<Msat>,
+        tolerance_percent: u64,
+    ) -> Result<Vec<IssuedCost>, StoreError> {
+        let mut costs = Vec::new();
+        for money in
+            self.taken.iter().filter(|it| self.looks.is_good(it) && self.view_key(it).is_none())
+        {
+            let account = get(&self.ledger.store.read()?.open_table(ACCOUNTS)?, money)?;
+            let Some(Account { name, decimals, number, .. }) = account else { continue };
+            let Some(amount) = self.price(price, bitcoin, money.currency).await else { continue };
+            let tolerance =
+                if price.unit() == Unit::Currency(money.currency) { 0 } else { tolerance_percent };
+            let price: u128 = units(amount, decimals).saturating_to();
+            let (least, receiver) =
+                (price - price / 100 * u128::from(tolerance), sub_address(number, SALES));
+            costs.push(IssuedCost {
+                chain_id: money.chain_id,
+                token: money.token,
+                name,
+                receiver,
+                price,
+                least,
+            });
+        }
+        Ok(costs)
+    }
+
     /// The ways to pay a new invoice with issued money.
     pub(crate) async fn offers(&self, record: &Record) -> Result<Vec<IssuedOffer>, StoreError> {
         let mut offers = Vec::new();
@@ -171,12 +242,24 @@ impl Issued<'_> {
             let account = get(&self.ledger.store.read()?.open_table(ACCOUNTS)?, money)?;
             // The shop has not reached the chain yet, or the issuer has not allowed the account.
             let Some(Account { name, decimals, number, .. }) = account else { continue };
-            let Some(amount) = self.price(record, money.currency).await else { continue };
+            let bitcoin = record.has_bitcoin_price().then_some(record.invoice.terms.amount);
+            let Some(amount) = self.price(record.price, bitcoin, money.currency).await else {
+                continue;
+            };
+            let confidential = self.view_key(money).map(|_| Confidential {
+                tag: B256::left_padding_from(&tag(record.id)),
+                payments: Vec::new(),
+            });
             offers.push(IssuedOffer {
                 name,
                 token: money.token,
                 chain_id: money.chain_id,
-                address: sub_address(number, tag(record.id)),
+                address: if confidential.is_some() {
+                    money.receiver
+                } else {
+                    sub_address(number, tag(record.id))
+                },
+                confidential,
                 price: IssuedAmount { amount, currency: money.currency },
                 decimals,
             });
@@ -189,20 +272,23 @@ impl Issued<'_> {
         Ok(offers)
     }
 
-    /// The price of an invoice in issued money; `None` if there is no rate.
-    async fn price(&self, record: &Record, currency: Currency) -> Option<Decimal> {
-        if record.price.unit() == Unit::Currency(currency) {
-            return Some(record.price.amount());
+    /// A price in issued money; `None` if there is no rate.
+    async fn price(
+        &self,
+        price: Price,
+        bitcoin: Option<Msat>,
+        currency: Currency,
+    ) -> Option<Decimal> {
+        if price.unit() == Unit::Currency(currency) {
+            return Some(price.amount());
         }
-        if !record.has_bitcoin_price() {
-            return None;
-        }
+        let bitcoin = bitcoin?;
         // A separate task, so that the next invoice finds the rate if this one does not wait for it.
         let (rates, now) = (self.rates.clone(), self.ledger.now().time);
         let rate = tokio::spawn(async move { rates.get(currency, now).await });
         let rate = timeout(PATIENCE, rate).await.ok()?.ok()?.ok()?.rate;
         let decimals = Unit::Currency(currency).decimals();
-        let value = record.invoice.terms.amount.in_bitcoin().checked_mul(rate.per_bitcoin)?;
+        let value = bitcoin.in_bitcoin().checked_mul(rate.per_bitcoin)?;
         Some(value.round_dp_with_strategy(decimals, RoundingStrategy::ToPositiveInfinity))
     }
 }

@@ -197,7 +197,7 @@ fn choose(
     let ways = options.methods.iter().map(|method| match method {
         Method::Bitcoin => Payee::Address,
         Method::Lightning => Payee::Wallet,
-        Method::Coins | Method::Issued(_) => Payee::Account,
+        Method::Coins | Method::Issued(_) | Method::Confidential(_) => Payee::Account,
     });
     Err(Problem::RefundGoesOnly(ways.collect()))
 }

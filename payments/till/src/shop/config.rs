@@ -55,6 +55,10 @@ pub struct ShopSetup {
     pub clock: Clock,
     pub rates: Rates,
     pub lightning: Option<Arc<dyn Lightning>>,
+    /// Pays the fees of signed transfers.
+    pub sponsor: Option<crate::sponsor::Sponsor>,
+    /// The entries of [`ShopConfig::issued`] that are confidential pools, with the keys that read them.
+    pub view_keys: crate::receive::issued::ViewKeys,
 }
 
 impl ShopConfig {

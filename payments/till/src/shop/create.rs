@@ -38,7 +38,7 @@ impl Shop {
             self.has_lightning().then_some(Method::Lightning),
             config.coins.as_ref().map(|_| Method::Coins),
         ];
-        let issued = config.issued.iter().map(|money| Method::Issued(money.currency));
+        let issued = config.issued.iter().map(|money| self.issued().method(money));
         own.into_iter().flatten().chain(issued).collect()
     }
 
@@ -93,7 +93,7 @@ impl Shop {
         if !record.awaits_amount() {
             record.offers = self.issued().offers(&record).await?;
         }
-        record.offers.retain(|it| record.options.allows(Method::Issued(it.price.currency)));
+        record.offers.retain(|it| record.options.allows(it.method()));
         let is_away = self.lightning().is_some_and(|it| it.is_remote() && it.problem().is_some());
         if payout.is_none()
             && (!has_lightning || is_away)

@@ -31,6 +31,7 @@ impl Shop {
                 it.source
             )
         }));
+        health.warnings.extend(self.sponsor().and_then(crate::sponsor::Sponsor::warning));
         if let Some(lightning) = self.lightning() {
             health.problems.extend(lightning.problem());
             health.warnings.extend(lightning.warnings());

@@ -44,7 +44,8 @@ use super::{StoreError, age, builder};
 /// It also marks the held transfers that the merchant may have paid by hand.
 ///
 /// Version 6 has the balances of orders, more watchers of an invoice's end, and keys of generation 3. An older
-/// program would drop them. The shop computes the balances with its indexes.
+/// program would drop them. The shop computes the balances with its indexes. It also has payment channels in issued money,
+/// which an older program would book as bitcoin.
 pub(super) const STEPS: &[Step<StoreError>] = &[
     age::change_type,
     |_| Ok(()),

@@ -1,7 +1,7 @@
 //! Puts a price on an HTTP service.
 //!
 //! ```text
-//! program ── GET /forecast ──▶ gate: 402, with a Lightning invoice (L402)
+//! program ── GET /forecast ──▶ gate: 402, with a Lightning invoice (L402 and MPP)
 //! program ── GET /forecast, with the proof of payment ──▶ gate ──▶ service
 //!
 //! browser ── GET /article ──▶ gate: the page of an invoice ── paid ──▶ /article, with a cookie
@@ -15,32 +15,38 @@
 //! single request.
 
 pub(crate) mod attached;
+mod headers;
 mod l402;
 mod macaroon;
+mod mpp;
+mod pass;
+mod service;
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use axum::{
     Router,
-    body::Body,
     extract::{Request, State},
     http::{
-        HeaderMap, HeaderName, HeaderValue, StatusCode, Uri,
-        header::{ACCEPT, AUTHORIZATION, COOKIE, HOST, LOCATION, SET_COOKIE, WWW_AUTHENTICATE},
+        HeaderMap, HeaderValue, Method, StatusCode, Uri,
+        header::{
+            ACCEPT, ACCESS_CONTROL_REQUEST_METHOD, AUTHORIZATION, LOCATION, ORIGIN, SET_COOKIE,
+            WWW_AUTHENTICATE,
+        },
     },
-    response::{IntoResponse, Response},
-};
-use hyper_util::{
-    client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
+    response::{AppendHeaders, IntoResponse, Response},
 };
 use serde_json::Value;
-use warpline_money::{Msat, Price, Status};
+use warpline_money::{Msat, Price, Status, Unit};
 
-use self::l402::Proof;
+use self::{
+    l402::Proof,
+    pass::{PAID, PATH, other_query},
+    service::{Served, Service, ServiceError},
+};
 use crate::{
-    AttachedPayments, Cost, CreateError, InvoiceId, NewInvoice, Record, Shop, Taken,
-    options::InvoiceOptions, store::StoreError, web::limit::Limit,
+    AttachedPayments, Bill, Cost, CreateError, Held, Hold, InvoiceId, NewInvoice, Record, Shop,
+    Unpaid, options::InvoiceOptions, sponsor::Sponsor, store::StoreError, web::limit::Limit,
 };
 
 /// The most invoices in a second. Each request without a payment needs one.
@@ -50,21 +56,10 @@ const MAX_INVOICES_PER_S: u32 = 50;
 const MAX_CHOICES_PER_S: u32 = 5;
 /// How much a rate can change in a payer's disfavour between the question and the payment, in percent.
 const RATE_TOLERANCE: u64 = 2;
-/// The name of the cookie and of the query parameter with a paid invoice.
-const PAID: &str = "till-invoice";
-/// The field of an invoice's metadata that contains the bought path.
-const PATH: &str = "gatePath";
-
-/// Headers that belong to one connection and are not forwarded (RFC 9110).
-const HOP_BY_HOP: [&str; 7] = [
-    "connection",
-    "keep-alive",
-    "proxy-authorization",
-    "te",
-    "trailer",
-    "transfer-encoding",
-    "upgrade",
-];
+/// The query parameter with the token whose offers come first. Clients ask for a refund by the first offer.
+const ASSET: &str = "till-asset";
+/// How long a request waits for a rate, if issued money can pay without one.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 /// What a gate sells.
 #[derive(Clone, Debug)]
@@ -83,7 +78,7 @@ struct Gate {
     shop: Shop,
     attached: Option<Arc<dyn AttachedPayments>>,
     config: GateConfig,
-    client: Client<HttpConnector, Body>,
+    service: Service,
     invoices: Limit,
     choices: Limit,
 }
@@ -94,12 +89,12 @@ pub fn routes(
     config: GateConfig,
     attached: Option<Arc<dyn AttachedPayments>>,
 ) -> Router {
-    let client = Client::builder(TokioExecutor::new()).build_http();
+    let service = Service::new(&config.upstream.to_string(), &config.public_url);
     Router::new().fallback(answer).with_state(Arc::new(Gate {
         shop,
         attached,
         config,
-        client,
+        service,
         invoices: Limit::new(MAX_INVOICES_PER_S),
         choices: Limit::new(MAX_CHOICES_PER_S),
     }))
@@ -112,202 +107,289 @@ enum GateError {
     Create(#[from] CreateError),
     #[error(transparent)]
     Store(#[from] StoreError),
-    #[error("the service does not answer: {0}")]
-    Upstream(#[from] hyper_util::client::legacy::Error),
-    #[error("the address of the service is invalid: {0}")]
-    Address(#[from] axum::http::Error),
+    #[error(transparent)]
+    Service(#[from] ServiceError),
     #[error("payments are not possible at the moment")]
-    NoLightning,
+    NoOffer,
 }
 
 impl IntoResponse for GateError {
     fn into_response(self) -> Response {
         tracing::error!(error = %self, "a request to a priced service failed");
         let (status, text) = match self {
-            Self::Upstream(_) | Self::Address(_) => {
-                (StatusCode::BAD_GATEWAY, "The service does not answer. Your payment stays valid.")
-            }
+            Self::Service(_) => (
+                StatusCode::BAD_GATEWAY,
+                "The service has failed. Repeating the request costs no second payment.",
+            ),
             _ => (StatusCode::SERVICE_UNAVAILABLE, "Payments are not possible now. Try again."),
         };
         (status, text).into_response()
     }
 }
 
-async fn answer(
-    State(gate): State<Arc<Gate>>,
-    mut request: Request,
-) -> Result<Response, GateError> {
-    let path = request.uri().path().to_owned();
-    if let Some(id) = paid_in_query(request.uri())
-        && gate.is_settled_for(id, &path)?
-    {
-        // The browser comes from the page of its invoice. The address should not stay in its history.
-        let public = gate.config.public_url.parse::<Uri>().unwrap_or_default();
-        let scope = format!("{}{path}", public.path().trim_end_matches('/'));
-        let scope = if scope.contains(';') { "/" } else { &scope };
-        let cookie = format!("{PAID}={id}; Path={scope}; HttpOnly; SameSite=Lax");
-        // Complete, because a path such as `//example.org` alone would lead to another server.
-        let clean = format!("{}{path}{}", gate.config.public_url, other_query(request.uri()));
-        return Ok(
-            (StatusCode::SEE_OTHER, [(LOCATION, clean), (SET_COOKIE, cookie)]).into_response()
-        );
-    }
-    let credential = l402::credential(request.headers());
-    let proof = credential.map(|(token, preimage)| l402::check(&gate.shop, token, preimage));
-    let proof = proof.transpose()?;
-    let is_open = match (&proof, paid_in_cookie(request.headers())) {
-        (Some(Proof::Paid(record)), _) => gate.opens(record, &path),
-        (None, Some(id)) => gate.is_settled_for(id, &path)?,
-        _ => false,
-    };
-    if is_open {
-        return gate.forward(request).await;
-    }
-    if let Some(attached) = &gate.attached {
-        let cost = gate.cost(&path).await?;
-        if let Some(taken) = attached.take(request.headers_mut(), &cost).await {
-            return gate.answer_attached(taken, request).await;
-        }
-    }
-    let Some(Proof::Wrong(reason)) = proof else {
-        return gate.ask(request.uri(), request.headers()).await;
-    };
-    // With a new challenge, a client can start again.
-    let asked = gate.ask(request.uri(), &HeaderMap::new()).await.ok();
-    let challenge = asked.and_then(|mut asked| asked.headers_mut().remove(WWW_AUTHENTICATE));
-    let challenge = challenge.unwrap_or(HeaderValue::from_static("L402"));
-    Ok((StatusCode::UNAUTHORIZED, [(WWW_AUTHENTICATE, challenge)], format!("{reason}\n"))
-        .into_response())
+fn refuse(Unpaid { headers, text, can_repeat }: Unpaid) -> Response {
+    let status =
+        if can_repeat { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::PAYMENT_REQUIRED };
+    (status, headers, text + "\n").into_response()
 }
 
-/// The paid invoice in the address, with which the page of the invoice sends the browser back.
-fn paid_in_query(uri: &Uri) -> Option<InvoiceId> {
-    let query = uri.query()?.as_bytes();
-    form_urlencoded::parse(query).find(|(name, _)| name == PAID)?.1.parse().ok()
-}
-
-/// The query of an address without the paid invoice, with its question mark.
-fn other_query(uri: &Uri) -> String {
-    let is_other = |pair: &&str| !pair.starts_with(PAID);
-    let pairs: Vec<_> = uri.query().unwrap_or_default().split('&').filter(is_other).collect();
-    let query = pairs.join("&");
-    if query.is_empty() { query } else { format!("?{query}") }
-}
-
-/// The paid invoice in the cookie of a browser.
-fn paid_in_cookie(headers: &HeaderMap) -> Option<InvoiceId> {
-    let cookies = headers.get_all(COOKIE).iter().filter_map(|value| value.to_str().ok());
-    let mut pairs =
-        cookies.flat_map(|value| value.split(';')).filter_map(|it| it.trim().split_once('='));
-    pairs.find(|(name, _)| *name == PAID)?.1.parse().ok()
+async fn answer(State(gate): State<Arc<Gate>>, request: Request) -> Response {
+    let origin = request.headers().get(ORIGIN).cloned();
+    let mut answer = gate.answer(request).await.into_response();
+    match answer.extensions().get::<Served>() {
+        Some(_) => headers::of_service(answer.headers_mut()),
+        None => headers::of_gate(answer.headers_mut(), origin),
+    }
+    answer
 }
 
 impl Gate {
-    /// Whether the invoice `id` is settled, and [opens](Self::opens) `path`.
-    fn is_settled_for(&self, id: InvoiceId, path: &str) -> Result<bool, StoreError> {
-        let is_settled = |record: &Record| self.shop.summary(record).status == Status::Settled;
-        Ok(self.shop.get(id)?.is_some_and(|it| is_settled(&it) && self.opens(&it, path)))
-    }
-
-    /// Whether a paid invoice is for `path`, and is not too old.
-    fn opens(&self, record: &Record, path: &str) -> bool {
-        let is_for_path = record.metadata.get(PATH).and_then(Value::as_str) == Some(path);
-        let paid_at = record.payments().map(|payment| payment.received_at).max();
-        let now = self.shop.now().time;
-        // A Lightning invoice cannot be paid after its end.
-        let latest = record.invoice.terms.expires_at;
-        let end = paid_at.unwrap_or(latest).saturating_add(self.config.open_for_s);
-        is_for_path && now <= end
-    }
-
-    /// What a single request for `path` costs.
-    async fn cost(&self, path: &str) -> Result<Cost, GateError> {
-        let (price, rate) = self.shop.in_bitcoin(self.config.price).await?;
-        let tolerance = if rate.is_some() { price.get() / 100 * RATE_TOLERANCE } else { 0 };
-        let url = format!("{}{path}", self.config.public_url);
-        Ok(Cost { url, price, least: price.minus(Msat::new(tolerance)) })
-    }
-
-    /// Answers a request that contains a payment.
-    async fn answer_attached(&self, taken: Taken, request: Request) -> Result<Response, GateError> {
-        let (receipt, undo) = match taken {
-            Taken::Paid { receipt, undo } => (receipt, undo),
-            Taken::Done(receipt) => return Ok((receipt, "Done.\n").into_response()),
-            Taken::Refused(headers) => {
-                let text = "This payment is not valid. The headers say how to pay.\n";
-                return Ok((StatusCode::PAYMENT_REQUIRED, headers, text).into_response());
-            }
+    async fn answer(&self, mut request: Request) -> Result<Response, GateError> {
+        let uri = request.uri().clone();
+        let path = uri.path();
+        if request.method() == Method::OPTIONS
+            && request.headers().contains_key(ACCESS_CONTROL_REQUEST_METHOD)
+        {
+            return Ok(self.service.preflight(request).await?);
+        }
+        if let Some(id) = self.settled_for(pass::paid_in_query(&uri), path)? {
+            // The browser comes from the page of its invoice. The address should not stay in its history.
+            // It is complete, because a path such as `//example.org` alone would lead to another server.
+            let clean = format!("{}{path}{}", self.config.public_url, other_query(&uri));
+            let cookie = pass::cookie(id, &self.service.public_path(path));
+            return Ok(
+                (StatusCode::SEE_OTHER, [(LOCATION, clean), (SET_COOKIE, cookie)]).into_response()
+            );
+        }
+        if let Some(credential) = mpp::take(request.headers_mut()) {
+            return self.answer_mpp(&credential, request).await;
+        }
+        let proof = l402::credential(request.headers())
+            .map(|(token, preimage)| l402::check(&self.shop, token, preimage))
+            .transpose()?;
+        let paid = match &proof {
+            Some(Proof::Paid(record)) => self.opens(record, path).then_some(record.id),
+            Some(_) => None,
+            None => self.settled_for(pass::paid_in_cookies(request.headers()), path)?,
         };
-        let answer = self.forward(request).await;
-        match answer {
-            Ok(mut answer) if answer.status().as_u16() < 400 => {
-                answer.headers_mut().extend(receipt);
-                Ok(answer)
-            }
-            // The payer pays for no error of the service.
-            failed => {
-                undo();
-                failed
+        if proof.is_some() {
+            request.headers_mut().remove(AUTHORIZATION);
+        }
+        if let Some(id) = paid {
+            let answer = self.service.forward(request).await?;
+            let next = self.follow(id, path, &answer).await?.filter(|_| proof.is_none());
+            return Ok((
+                AppendHeaders(
+                    next.map(|it| (SET_COOKIE, pass::cookie(id, &self.service.public_path(&it)))),
+                ),
+                answer,
+            )
+                .into_response());
+        }
+        let mut offers = None;
+        if let Some(attached) = &self.attached {
+            let bill = self.bill(&uri, attached.takes_bitcoin()).await?;
+            match attached.hold(request.headers_mut(), &bill).await {
+                Some(Held::Paid(hold)) => return Ok(self.sell(hold, request).await),
+                Some(Held::Done(receipt)) => return Ok((receipt, "Done.\n").into_response()),
+                Some(Held::Refused(unpaid)) => return Ok(refuse(unpaid)),
+                None => offers = attached.offer(&bill),
             }
         }
+        match proof {
+            Some(Proof::Wrong(reason)) => {
+                Ok(self.ask_again(path, false, StatusCode::UNAUTHORIZED, reason).await)
+            }
+            _ => self.ask(&uri, request.headers(), offers).await,
+        }
+    }
+
+    /// The first of these invoices that is settled, and [opens](Self::opens) `path`.
+    fn settled_for(
+        &self,
+        ids: impl IntoIterator<Item = InvoiceId>,
+        path: &str,
+    ) -> Result<Option<InvoiceId>, StoreError> {
+        for id in ids {
+            if self.shop.get(id)?.is_some_and(|it| {
+                self.shop.summary(&it).status == Status::Settled && self.opens(&it, path)
+            }) {
+                return Ok(Some(id));
+            }
+        }
+        Ok(None)
+    }
+
+    fn opens(&self, record: &Record, path: &str) -> bool {
+        pass::opens(record, path, self.config.open_for_s, self.shop.now().time)
+    }
+
+    /// Lets an invoice open the path to which the service redirects, and returns that path.
+    fn follow(
+        &self,
+        id: InvoiceId,
+        from: &str,
+        answer: &Response,
+    ) -> impl Future<Output = Result<Option<String>, StoreError>> {
+        let target = answer
+            .extensions()
+            .get::<Served>()
+            .and_then(|it| it.redirect.as_ref()?.split(['?', '#']).next());
+        let step = target.map(|to| (from.to_owned(), to.to_owned()));
+        async move {
+            let Some((from, to)) = step.clone() else { return Ok(None) };
+            let record =
+                self.shop.ledger().update(id, move |it| pass::follow(it, &from, &to)).await?;
+            Ok(step.map(|(_, to)| to).filter(|to| record.is_some_and(|it| self.opens(&it, to))))
+        }
+    }
+
+    /// What a single request costs. A missing rate removes only the prices that need it.
+    async fn bill(&self, uri: &Uri, takes_bitcoin: bool) -> Result<Bill, StoreError> {
+        let (shop, price) = (self.shop.clone(), self.config.price);
+        let url = format!("{}{}", self.config.public_url, uri.path());
+        let is_own =
+            self.shop.config().issued.iter().any(|it| price.unit() == Unit::Currency(it.currency));
+        let convert = async move { shop.in_bitcoin(price).await.ok() };
+        let bitcoin = match (is_own, takes_bitcoin) {
+            (false, _) => convert.await,
+            // In a task of its own, a late failure still reaches the health.
+            (true, true) => tokio::time::timeout(PATIENCE, tokio::spawn(convert))
+                .await
+                .ok()
+                .and_then(|it| it.ok()?),
+            (true, false) => None,
+        };
+        let issued = match self.shop.sponsor().is_some_and(Sponsor::has_budget) {
+            true => {
+                self.shop.issued().costs(price, bitcoin.map(|(it, _)| it), RATE_TOLERANCE).await?
+            }
+            false => Vec::new(),
+        };
+        let bitcoin = bitcoin.filter(|_| takes_bitcoin).map(|(price, rate)| {
+            let tolerance = if rate.is_some() { price.get() / 100 * RATE_TOLERANCE } else { 0 };
+            Cost { url: url.clone(), price, least: price.minus(Msat::new(tolerance)) }
+        });
+        let first = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
+            .find(|(name, _)| name == ASSET);
+        Ok(Bill { url, bitcoin, issued, first: first.and_then(|(_, it)| it.parse().ok()) })
+    }
+
+    /// The answer leaves only after the payment is settled. A free one has a receipt too, which tells of a deposit.
+    async fn sell(&self, hold: Hold, request: Request) -> Response {
+        let sold = self.service.sell(request, hold.token, hold.ceiling).await;
+        let (answer, used) =
+            sold.unwrap_or_else(|error| (GateError::from(error).into_response(), 0));
+        (hold.settle)(used).await.map_or_else(refuse, |receipt| (receipt, answer).into_response())
+    }
+
+    async fn answer_mpp(
+        &self,
+        credential: &Value,
+        request: Request,
+    ) -> Result<Response, GateError> {
+        let path = request.uri().path().to_owned();
+        let again = |reason| self.ask_again(&path, true, StatusCode::PAYMENT_REQUIRED, reason);
+        let paid = mpp::check(&self.shop, &self.config.public_url, credential)?;
+        let Some((record, receipt)) = paid.filter(|(it, _)| self.opens(it, &path)) else {
+            return Ok(again("This credential pays no open challenge for this path.").await);
+        };
+        if !mpp::set_used(&self.shop, record.id, true).await? {
+            return Ok(again("This credential was used before.").await);
+        }
+        let sold = self.service.sell(request, None, u64::MAX.into()).await;
+        if let Ok((answer, 1..)) = sold {
+            return Ok((receipt, answer).into_response());
+        }
+        mpp::set_used(&self.shop, record.id, false).await?;
+        let (answer, _) = sold?;
+        self.follow(record.id, &path, &answer).await?;
+        Ok(answer)
     }
 
     /// Asks for a payment: with a page for people, and headers for programs.
-    async fn ask(&self, uri: &Uri, headers: &HeaderMap) -> Result<Response, GateError> {
-        let path = uri.path();
-        let accept = headers.get(ACCEPT).and_then(|value| value.to_str().ok());
-        let is_browser = accept.is_some_and(|accept| accept.contains("text/html"));
-        let mut offers = HeaderMap::new();
-        if let Some(attached) = self.attached.as_ref().filter(|_| !is_browser) {
-            offers = attached.ask(&self.cost(path).await?);
-            if !self.shop.has_lightning() || !self.choices.allows() {
-                let text = format!("This costs {}. Pay with a voucher.\n", self.config.price);
-                return Ok((StatusCode::PAYMENT_REQUIRED, offers, text).into_response());
-            }
-        } else if !self.invoices.allows() {
-            let text = "Too many visitors want to pay at once. Try again.";
-            return Ok((StatusCode::TOO_MANY_REQUESTS, text).into_response());
+    async fn ask(
+        &self,
+        uri: &Uri,
+        headers: &HeaderMap,
+        offers: Option<HeaderMap>,
+    ) -> Result<Response, GateError> {
+        let names = |header: &str, word| {
+            headers.get(header).and_then(|it| it.to_str().ok()).is_some_and(|it| it.contains(word))
+        };
+        let (path, is_browser, wants_mpp) =
+            (uri.path(), names(ACCEPT.as_str(), "text/html"), names("accept-payment", "lightning"));
+        let text = format!("This costs {}. The headers say how to pay.\n", self.config.price);
+        if let Some(offers) = offers.filter(|_| !is_browser) {
+            let limit = if wants_mpp { &self.invoices } else { &self.choices };
+            let challenges = match self.shop.has_lightning() && limit.allows() {
+                true => self.challenges(path, wants_mpp).await.ok(),
+                false => None,
+            };
+            return Ok((StatusCode::PAYMENT_REQUIRED, offers, challenges, text).into_response());
         }
-        let mut new = NewInvoice { is_public: true, ..NewInvoice::new(self.config.price) };
-        new.metadata.insert(PATH.to_owned(), path.into());
-        new.metadata.insert("orderId".to_owned(), path.into());
-        if is_browser {
-            let query = other_query(uri);
-            let start = if query.is_empty() { "?".to_owned() } else { query + "&" };
-            let back = format!("{}{path}{start}{PAID}={{InvoiceId}}", self.config.public_url);
-            new.redirect_url = Some(back);
+        if !self.invoices.allows() {
+            return Ok((
+                StatusCode::TOO_MANY_REQUESTS,
+                "Too many visitors want to pay at once. Try again.",
+            )
+                .into_response());
         }
-        let root_key: [u8; 32] = rand::random();
-        let options = InvoiceOptions { root_key: Some(root_key), ..InvoiceOptions::default() };
-        let record = self.shop.create_with(new, options).await?;
-        if is_browser {
-            let page = self.shop.link(record.id);
-            return Ok((StatusCode::SEE_OTHER, [(LOCATION, page)]).into_response());
+        if !is_browser {
+            return Ok((
+                StatusCode::PAYMENT_REQUIRED,
+                self.challenges(path, wants_mpp).await?,
+                text,
+            )
+                .into_response());
         }
-        // A program needs the Lightning invoice in this answer, also if there is a bitcoin address.
-        let record = self.shop.add_request(record.id).await?.ok_or(GateError::NoLightning)?;
-        let request = record.requests.last().ok_or(GateError::NoLightning)?;
-        let challenge = l402::challenge(&root_key, request);
-        let text = format!("This costs {}. Pay the Lightning invoice.\n", self.config.price);
-        Ok((StatusCode::PAYMENT_REQUIRED, offers, [(WWW_AUTHENTICATE, challenge)], text)
-            .into_response())
+        let query = other_query(uri);
+        let start = if query.is_empty() { "?".to_owned() } else { query + "&" };
+        let back = format!("{}{path}{start}{PAID}={{InvoiceId}}", self.config.public_url);
+        let (id, _) = self.invoice(path, Some(back)).await?;
+        Ok((StatusCode::SEE_OTHER, [(LOCATION, self.shop.link(id))]).into_response())
     }
 
-    /// Sends a paid request to the service, without the proof of payment.
-    async fn forward(&self, mut request: Request) -> Result<Response, GateError> {
-        let path = request.uri().path_and_query().map_or("/", |path| path.as_str());
-        let base = self.config.upstream.to_string();
-        let uri = format!("{}{path}", base.trim_end_matches('/'));
-        *request.uri_mut() = uri.parse().map_err(axum::http::Error::from)?;
-        let headers = request.headers_mut();
-        HOP_BY_HOP.iter().for_each(|name| drop(headers.remove(HeaderName::from_static(name))));
-        if l402::credential(headers).is_some() {
-            headers.remove(AUTHORIZATION);
+    /// Refuses a credential. With a new challenge, the client can start again.
+    async fn ask_again(
+        &self,
+        path: &str,
+        wants_mpp: bool,
+        status: StatusCode,
+        reason: &str,
+    ) -> Response {
+        let challenges =
+            if self.invoices.allows() { self.challenges(path, wants_mpp).await.ok() } else { None };
+        let bare = || HeaderMap::from_iter([(WWW_AUTHENTICATE, HeaderValue::from_static("L402"))]);
+        (status, challenges.unwrap_or_else(bare), format!("{reason}\n")).into_response()
+    }
+
+    /// One Lightning invoice in both protocols. Many clients read only the first challenge.
+    async fn challenges(&self, path: &str, wants_mpp: bool) -> Result<HeaderMap, GateError> {
+        if !self.shop.has_lightning() {
+            return Err(GateError::NoOffer);
         }
-        let host = self.config.upstream.authority().map(|authority| authority.as_str());
-        if let Some(host) = host.and_then(|host| HeaderValue::from_str(host).ok()) {
-            headers.insert(HOST, host);
-        }
-        Ok(self.client.request(request).await?.map(Body::new))
+        let (id, root_key) = self.invoice(path, None).await?;
+        let record = self.shop.add_request(id).await?.ok_or(GateError::NoOffer)?;
+        let request = record.requests.last().ok_or(GateError::NoOffer)?;
+        let mpp = mpp::Challenge::of(&self.shop, &self.config.public_url, &record, request);
+        let mut all = [Some(l402::challenge(&root_key, request)), mpp.map(mpp::Challenge::header)];
+        all.rotate_left(wants_mpp.into());
+        Ok(all.into_iter().filter_map(|it| Some((WWW_AUTHENTICATE, it?.parse().ok()?))).collect())
+    }
+
+    /// Makes an invoice for a path, with the root key of its macaroons.
+    async fn invoice(
+        &self,
+        path: &str,
+        redirect_url: Option<String>,
+    ) -> Result<(InvoiceId, [u8; 32]), GateError> {
+        let mut new =
+            NewInvoice { is_public: true, redirect_url, ..NewInvoice::new(self.config.price) };
+        new.metadata.insert(PATH.to_owned(), path.into());
+        new.metadata.insert("orderId".to_owned(), path.into());
+        let root_key: [u8; 32] = rand::random();
+        let options = InvoiceOptions { root_key: Some(root_key), ..InvoiceOptions::default() };
+        Ok((self.shop.create_with(new, options).await?.id, root_key))
     }
 }

@@ -14,6 +14,7 @@ mod receipt;
 mod refund;
 pub(crate) mod remit;
 mod sale;
+mod signed;
 mod top_up;
 mod visit;
 mod ways;
@@ -65,7 +66,10 @@ pub(crate) struct Pages {
 pub fn routes(shop: Shop) -> Router {
     let icon = ([(header::CONTENT_TYPE, "image/svg+xml")], include_str!("icon.svg"));
     let style = ([(header::CONTENT_TYPE, "text/css")], include_str!("pages/style.css"));
-    let script = ([(header::CONTENT_TYPE, "text/javascript")], include_str!("pages/script.js"));
+    let script = (
+        [(header::CONTENT_TYPE, "text/javascript")],
+        concat!(include_str!("pages/script.js"), include_str!("pages/sign.js")),
+    );
     let mut routes = Router::new()
         .route("/pay", get(sale::form).post(sale::sell))
         .route(&lnurl::pay_path("{name}"), get(lnurl::pay))
@@ -77,7 +81,10 @@ pub fn routes(shop: Shop) -> Router {
         .route("/remit/{quote}/changes", get(remit::changes))
         .route("/i/{invoice}", get(checkout::show).post(top_up::choose))
         .route("/i/{invoice}/receipt", get(receipt::show))
-        .route("/i/{invoice}/request", get(checkout::request))
+        .route(
+            "/i/{invoice}/request",
+            get(checkout::request).post(signed::take).options(signed::preflight),
+        )
         .route("/i/{invoice}/{method}", get(checkout::with_method))
         .route("/link/{link}", get(sale::by_link))
         .route("/invoice", get(checkout::by_query))

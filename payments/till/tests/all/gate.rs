@@ -60,7 +60,9 @@ pub(crate) async fn start(
     let show = async |headers: HeaderMap| {
         format!("the forecast, authorization: {}", headers.contains_key("authorization"))
     };
-    let service = world.serve(Router::new().route("/forecast", get(show))).await;
+    let go = async |uri: axum::http::Uri| axum::response::Redirect::permanent(uri.query().unwrap());
+    let service =
+        world.serve(Router::new().route("/forecast", get(show)).route("/go", get(go))).await;
     let config = GateConfig {
         price: "5 sat".parse().unwrap(),
         open_for_s: 3_600,
@@ -216,4 +218,66 @@ async fn a_program_chooses_how_to_pay() {
     assert!(answer.body().starts_with("the forecast"));
     // People still get a page.
     assert_eq!(ask(vec![("accept", "text/html".to_owned())]).await.status(), 303);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_token_follows_the_first_redirect_of_its_path() {
+    let mut world = World::with_lightning().await;
+    let gate = start(&mut world, None).await;
+    let (token, preimage) = buy(&format!("{gate}/go")).await;
+    for (target, expected) in [("/forecast", 200), ("/other", 402)] {
+        let moved = request(
+            format!("{gate}/go?{target}"),
+            vec![("authorization", format!("L402 {token}:{preimage}"))],
+        )
+        .await;
+        assert_eq!(
+            ["location", "cache-control"].map(|it| header(&moved, it)),
+            [&format!("/paid{target}"), "private"]
+        );
+        assert_eq!(status(&format!("{gate}{target}"), &token, &preimage).await, expected);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_charge_of_mpp_buys_one_answer() {
+    use base64::engine::general_purpose::URL_SAFE_NO_PAD as BASE64;
+    let mut world = World::with_lightning().await;
+    let gate = start(&mut world, None).await;
+    let asked =
+        request(format!("{gate}/go"), vec![("accept-payment", "lightning/charge".to_owned())])
+            .await;
+    let line = header(&asked, "www-authenticate").replace('"', "");
+    let challenge: std::collections::BTreeMap<_, _> = line
+        .strip_prefix("Payment ")
+        .unwrap()
+        .split(", ")
+        .map(|it| it.split_once('=').unwrap())
+        .collect();
+    let terms: serde_json::Value =
+        serde_json::from_slice(&BASE64.decode(challenge["request"]).unwrap()).unwrap();
+    assert_eq!([&terms["amount"], &terms["currency"]], ["5", "sat"]);
+    let preimage = &terms["methodDetails"]["invoice"].as_str().unwrap()["lnbcrt".len()..];
+    let right = serde_json::json!({ "challenge": challenge, "payload": { "preimage": preimage } })
+        .to_string();
+    for (path, credential, expected) in [
+        ("/forecast", &right, 402),
+        ("/go?/forecast", &right, 308),
+        ("/forecast", &right.replace(preimage, challenge["id"]), 402),
+        ("/forecast", &right.replace("gate.example", "other"), 402),
+        ("/forecast", &"{".to_owned(), 402),
+        ("/forecast", &right, 200),
+        ("/forecast", &right, 402),
+    ] {
+        let answer = request(
+            format!("{gate}{path}"),
+            vec![("authorization", format!("Payment {}", BASE64.encode(credential)))],
+        )
+        .await;
+        assert_eq!(
+            (answer.status().as_u16(), answer.headers().contains_key("payment-receipt")),
+            (expected, expected == 200),
+            "{path} {credential}"
+        );
+    }
 }

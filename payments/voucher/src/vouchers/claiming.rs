@@ -1,8 +1,11 @@
 //! Claims vouchers on the chain, and keeps the file for watchers up to date.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
-use alloy_primitives::{Address, B256};
+use alloy_primitives::{Address, B256, U256};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
 use warpline_money::Msat;
@@ -25,10 +28,13 @@ const WEI_PER_UNIT: u128 = 10_000_000;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Claimed {
-    /// The value of the vouchers that this call has claimed.
+    /// The value of the vouchers in bitcoin that this call has claimed.
     pub amount: Msat,
     /// The accounts that get it.
     pub receivers: BTreeSet<Address>,
+    /// The smallest units of issued money that this call has claimed, by the token.
+    #[serde(default)]
+    pub issued: BTreeMap<Address, U256>,
     /// The transactions.
     pub transactions: Vec<B256>,
     /// The value of vouchers whose channel lacks the deposit, because the payer has withdrawn it.
@@ -65,6 +71,13 @@ impl Vouchers {
     /// Claims vouchers: after a day, and before a payer can withdraw the deposit. It also writes the file
     /// for watchers every minute, and when the task is cancelled. It never returns.
     pub async fn run(&self) {
+        let ((), ()) = tokio::join!(self.keep_claiming(), self.inner.sponsor.run());
+    }
+
+    async fn keep_claiming(&self) {
+        if !self.inner.offer.has_channels {
+            return;
+        }
         let Inner { offer, clock, .. } = &*self.inner;
         let (mut file, mut looked_at) = (ClaimsFile { vouchers: self, written: None }, 0);
         loop {
@@ -92,12 +105,42 @@ impl Vouchers {
         Claims::sign(&due, self.inner.chain.id(), self.inner.chain.key())
     }
 
-    /// Claims what payers owe since a day, and all from payers who want to withdraw. Amounts that are
+    /// Claims what payers owe since a day, and all from payers who want to withdraw. Amounts of bitcoin that are
     /// smaller than the fee stay.
     ///
     /// # Errors
     /// Fails if the chain refuses a claim, or the node does not answer.
     pub async fn claim(&self) -> Result<(), ClaimsError> {
+        self.claim_due().await?;
+        self.settle(|it| it.config.token != warpline_contracts::SAT_ADDRESS).await.map(drop)
+    }
+
+    /// Sends claimed tokens on. They stay in the contract after a payer's refund, and while an issuer stops them.
+    async fn settle(&self, is_wanted: impl Fn(&Channel) -> bool) -> Result<Vec<B256>, ClaimsError> {
+        let accounts: BTreeSet<_> = self
+            .inner
+            .channels
+            .lock()
+            .values()
+            .filter(|it| is_wanted(it))
+            .map(|it| (it.config.receiver, it.config.token))
+            .collect();
+        let mut sent = Vec::new();
+        for (receiver, token) in accounts {
+            let chain = self.inner.chain.clone();
+            let settled = spawn_blocking(move || chain.settle(receiver, token))
+                .await
+                .expect("it does not panic");
+            sent.extend(
+                settled
+                    .transpose()
+                    .map(|it| it.inspect(|it| self.book_gas(*it)).map(|it| it.transaction_hash)),
+            );
+        }
+        Ok(sent.into_iter().collect::<Result<_, _>>()?)
+    }
+
+    async fn claim_due(&self) -> Result<(), ClaimsError> {
         let open = |channel: &Channel| channel.unclaimed() > 0;
         let owing = || -> Vec<_> {
             let channels = self.inner.channels.lock();
@@ -115,7 +158,8 @@ impl Vouchers {
         let claims = self.sign(|channel| {
             let is_leaving = channel.on_chain.leaving > 0;
             let is_old = now.abs_diff(channel.owed_since) >= CLAIM_AFTER_S;
-            u128::from(channel.unclaimed()) > fee && (is_leaving || is_old)
+            let least = channel.in_bitcoin(fee).map_or(0, |_| fee);
+            channel.unclaimed() > least && (is_leaving || is_old)
         });
         self.send(claims, ids).await.map(drop)
     }
@@ -127,36 +171,34 @@ impl Vouchers {
     /// Fails if the chain refuses a claim, or if the node or the database fails. Calling it again does no harm.
     pub async fn claim_all(&self) -> Result<Claimed, ClaimsError> {
         let Inner { chain, channels, store, .. } = &*self.inner;
-        let (mut claimed, mut ids, mut receivers) =
-            (Claimed::default(), Vec::new(), BTreeSet::new());
+        let (mut claimed, mut ids) = (Claimed::default(), Vec::new());
         let known: Vec<_> = channels.lock().clone().into_iter().collect();
         for (id, channel) in known {
             if channel.config.id(chain.id()) == id {
-                receivers.insert(channel.config.receiver);
                 ids.extend((channel.unclaimed() > 0).then_some(id));
             } else {
-                claimed.on_other_chains =
-                    claimed.on_other_chains.plus(Msat::new(channel.unclaimed()));
+                claimed.on_other_chains = claimed
+                    .on_other_chains
+                    .plus(channel.in_bitcoin(channel.unclaimed()).unwrap_or_default());
             }
         }
         self.look(ids.clone()).await?;
         let mut due: Vec<_> =
             ids.iter().filter_map(|id| channels.lock().get(id).cloned()).collect();
         let uncovered = |it: &Channel| it.charged.saturating_sub(it.on_chain.balance);
-        claimed.uncovered = due.iter().map(|it| Msat::new(uncovered(it))).sum();
+        claimed.uncovered = due.iter().filter_map(|it| it.in_bitcoin(uncovered(it))).sum();
         due.retain(|it| it.unclaimed() > uncovered(it));
-        claimed.amount = due.iter().map(|it| Msat::new(it.unclaimed() - uncovered(it))).sum();
-        claimed.receivers = due.iter().map(|it| it.config.receiver).collect();
-        claimed.transactions = self.send(Claims::sign(&due, chain.id(), chain.key()), ids).await?;
-        // The claim before a payer's refund leaves its tokens in the contract.
-        for receiver in receivers {
-            let chain = chain.clone();
-            let settled = spawn_blocking(move || chain.settle(receiver)).await;
-            if let Some(receipt) = settled.expect("it does not panic")? {
-                self.book_gas(receipt);
-                claimed.transactions.push(receipt.transaction_hash);
+        for channel in &due {
+            let units = channel.unclaimed() - uncovered(channel);
+            if let Some(amount) = channel.in_bitcoin(units) {
+                claimed.amount = claimed.amount.plus(amount);
+                claimed.receivers.insert(channel.config.receiver);
+            } else {
+                *claimed.issued.entry(channel.config.token).or_default() += U256::from(units);
             }
         }
+        claimed.transactions = self.send(Claims::sign(&due, chain.id(), chain.key()), ids).await?;
+        claimed.transactions.extend(self.settle(|_| true).await?);
         // Changes reach the disk in their order.
         store.write(|_| Ok(())).await.map_err(std::io::Error::other)?;
         Ok(claimed)

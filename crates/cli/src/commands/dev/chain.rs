@@ -66,6 +66,9 @@ pub(super) struct ChainArgs {
     /// Leave out the CREATE2 deployer.
     #[arg(long, visible_alias = "no-create2")]
     disable_default_create2_deployer: bool,
+    /// Add the precompile for confidential payments.
+    #[arg(long)]
+    confidential: bool,
 }
 
 impl ChainArgs {
@@ -74,6 +77,10 @@ impl ChainArgs {
         let init = self.init.as_deref().map(Init::read).transpose()?;
         let init = init.as_ref();
         let forks = self.network.forks(self.hardfork)?;
+        anyhow::ensure!(
+            !self.confidential || forks.rollup.is_none(),
+            "--confidential does not work on a rollup"
+        );
         let given = Given {
             chain_id: self.chain_id.or(init.map(|it| it.chain_id)),
             hardfork: forks.given,
@@ -108,6 +115,10 @@ impl ChainArgs {
             balance: wallet.balance,
             funded: wallet.funded.clone(),
             alloc: init.map(|it| it.alloc.clone()).unwrap_or_default(),
+            confidential_time: self
+                .confidential
+                .then_some(0)
+                .or(init.and_then(|it| it.confidential_time)),
             has_deployer: !self.disable_default_create2_deployer,
             follows_anvil,
             notes: note.into_iter().chain(empty).collect(),

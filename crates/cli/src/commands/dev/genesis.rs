@@ -36,6 +36,7 @@ pub(super) struct Genesis {
     pub(super) coinbase: Address,
     pub(super) excess_blob_gas: u64,
     pub(super) rules: DevRules,
+    pub(super) confidential_time: Option<u64>,
     /// The funded accounts, and the balance of each in wei.
     pub(super) accounts: Vec<Address>,
     pub(super) balance: U256,
@@ -136,6 +137,9 @@ impl Genesis {
         config["chainId"] = self.chain_id.into();
         config["equalTimestamps"] = true.into();
         config["development"] = true.into();
+        if let Some(time) = self.confidential_time {
+            config["confidentialTime"] = time.into();
+        }
         config[DevRules::FIELD] = self.rules.to_json();
         config
     }

@@ -16,6 +16,7 @@ use warpline_limits::{FileLimit, without_bom};
 #[derive(Debug)]
 pub(super) struct Init {
     pub(super) chain_id: u64,
+    pub(super) confidential_time: Option<u64>,
     pub(super) timestamp: u64,
     pub(super) base_fee: Option<u64>,
     pub(super) number: Option<u64>,
@@ -43,6 +44,7 @@ struct File {
 #[serde(default, rename_all = "camelCase")]
 struct Config {
     chain_id: Option<U64>,
+    confidential_time: Option<U64>,
 }
 
 impl Init {
@@ -62,6 +64,7 @@ impl Init {
         let number = |value: Option<U64>| value.map(|it| it.to());
         Ok(Self {
             chain_id,
+            confidential_time: number(file.config.confidential_time),
             timestamp: file.timestamp.to(),
             base_fee: number(file.base_fee_per_gas),
             number: number(file.number),

@@ -21,6 +21,7 @@ pub(super) fn of_datadir(chain: &Chain, genesis: &Genesis) -> Option<String> {
         ("--hardfork", genesis.given.hardfork.is_some_and(|given| Some(given) != hardfork)),
         ("--gas-limit", genesis.given.gas_limit.is_some_and(|given| given != head.gas_limit)),
         ("--code-size-limit", is_other(genesis.rules.code_size_limit, own.code_size_limit)),
+        ("--confidential", is_other(genesis.confidential_time, rules.confidential_time())),
         ("--memory-limit", is_other(genesis.rules.memory_limit, own.memory_limit)),
         ("--enable-tx-gas-limit", genesis.rules.caps_transaction_gas && !own.caps_transaction_gas),
     ];

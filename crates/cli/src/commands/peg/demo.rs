@@ -9,6 +9,7 @@
 //! closes, which also happens after SIGKILL. If the worker dies, this process ends the worker's process group.
 
 mod chain;
+mod euros;
 mod faucet;
 mod folder;
 mod lightning;

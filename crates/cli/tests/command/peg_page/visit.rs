@@ -64,7 +64,12 @@ impl Visit {
     /// Waits until the page shows `text`, and checks that it fits the phone.
     #[track_caller]
     pub(super) fn shows(&self, text: &str) {
-        self.browser.wait_for(&text.replace(" sat", "\u{a0}sat").replace(" USD", "\u{a0}USD"));
+        self.browser.wait_for(
+            &text
+                .replace(" sat", "\u{a0}sat")
+                .replace(" USD", "\u{a0}USD")
+                .replace(" EUR", "\u{a0}EUR"),
+        );
         assert_eq!(self.browser.run("return document.documentElement.scrollWidth"), 360, "{text}");
     }
 

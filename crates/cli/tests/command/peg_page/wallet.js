@@ -8,6 +8,7 @@ let chain = "0x1";
 
 /** The test sets `decline` or `lose` here, for the next transaction. */
 window.mishap = "";
+window.chains = chains;
 
 async function send({ to, value, data, gas, maxFeePerGas, maxPriorityFeePerGas, chainId }) {
   const { mishap } = window;
@@ -26,6 +27,11 @@ const methods = {
   eth_requestAccounts: () => [signer.address.toLowerCase()],
   eth_chainId: () => chain,
   eth_sendTransaction: send,
+  eth_signTypedData_v4(_, text) {
+    const { domain, types, primaryType, message } = JSON.parse(text);
+    if (Number(chain) !== domain.chainId) throw { code: -32602, message: "the message is for another chain" };
+    return signer.signTypedData(domain, { [primaryType]: types[primaryType] }, message);
+  },
   personal_sign: (message) => signer.signMessage(ethers.getBytes(message)),
   wallet_addEthereumChain: ({ chainId, rpcUrls }) => void chains.set(chainId, rpcUrls[0]),
   wallet_switchEthereumChain({ chainId }) {

@@ -2,9 +2,10 @@
 
 import { decimal, fee, sat } from "./amounts.mjs";
 import { h, icon, short, when } from "./dom.mjs";
-import { SELECTORS, settings } from "./server.mjs";
+import { SELECTORS, settings, words } from "./server.mjs";
 import { LOCKED, REFUNDED } from "./state.mjs";
 import { recall } from "./storage.mjs";
+import { address, money } from "./tokens.mjs";
 
 /**
  * @typedef {import("./state.mjs").Session} Session
@@ -16,6 +17,7 @@ import { recall } from "./storage.mjs";
  * @property {import("./dom.mjs").Icon} icon
  * @property {string} title
  * @property {bigint} change In wei, without the network fee.
+ * @property {string} [cash] Its amount in a stablecoin.
  * @property {string} [stage] Its state, unless it has simply succeeded.
  * @property {NonNullable<import("./review.mjs").Plan["label"]>} label
  */
@@ -28,6 +30,11 @@ const CALLS = /** @type {const} */ ([
   [settings.market, "removeCollateral(uint128)", "borrow", "Collateral back", true],
   [settings.market, "borrow(uint128)", "borrow", "Borrowed", false],
   [settings.market, "repay(uint128)", "borrow", "Repaid", false],
+  [settings.pool, "register(bytes32[3])", "private", "Private balance set up", false],
+  [settings.pool, "deposit(uint48)", "private", "Made private", false],
+  [settings.pool, "collect()", "private", "Private payments collected", false],
+  [settings.pool, "pay(address,bytes32,bytes32[2],bytes)", "private", "Private payment", false],
+  [settings.pool, "withdraw(uint48,bytes32[2],bytes)", "private", "Made public", false],
 ]);
 /** @type {Record<string, string | undefined>} */
 const REQUEST_STAGES = { open: "Waits for the operators", accepted: "Waits for Bitcoin", cancelled: "Cancelled" };
@@ -43,7 +50,7 @@ const knownCall = ({ kind, transaction }) =>
  * @param {Session} session
  * @param {Entry} entry
  * @param {Item["label"]} label
- * @returns {Pick<Item, "icon" | "title" | "stage">}
+ * @returns {Pick<Item, "icon" | "title" | "stage" | "cash">}
  */
 function describe(session, entry, label) {
   const [call, other] = [knownCall(entry), short(entry.other ?? "")];
@@ -52,7 +59,12 @@ function describe(session, entry, label) {
   if (entry.kind === "received") return { icon: "request", title: `From ${other}` };
   if (entry.kind === "other")
     return { icon: "back", title: BigInt(entry.change) > 0n ? "From a contract" : "To a contract" };
-  if (call) return { icon: call[2], title: call[3] };
+  const { to, input = "" } = entry.transaction ?? {};
+  const [[first, second], token] = [words(input.slice(10)), session.tokens.find((it) => it.address === to)];
+  if (token && input.startsWith(SELECTORS["transfer(address,uint256)"]))
+    return { icon: "pay", title: `To ${label.name ?? short(address(first))}`, cash: money(token, -second) };
+  const loan = call?.[1] === "borrow(uint128)" ? session.loan : undefined;
+  if (call) return { icon: call[2], title: call[3], cash: loan && `+${money(loan, first)}` };
   if (entry.withdrawal) {
     return {
       icon: "withdraw",
@@ -104,9 +116,9 @@ export const exact = (wei) => `${decimal(wei, 10, 0, 10)}\u00a0sat`;
 
 /**
  * A line of the activity.
- * @param {{ link: string, icon: Item["icon"], title: string, stage?: string, change?: bigint, entry?: Entry }} item
+ * @param {Pick<Item, "link" | "icon" | "title"> & Partial<Item>} item
  */
-export function row({ link, icon: name, title, stage, change = 0n, entry }) {
+export function row({ link, icon: name, title, stage, change = 0n, cash, entry }) {
   const isWaiting = stage?.startsWith("Waits");
   const paid = BigInt(entry?.fee ?? 0);
   return h(
@@ -117,7 +129,7 @@ export function row({ link, icon: name, title, stage, change = 0n, entry }) {
     h(
       "span",
       change > 0n && !isWaiting ? "sum good" : "sum",
-      change !== 0n && signed(change),
+      change !== 0n ? signed(change) : cash,
       paid > 0n && h("small", "", `fee ${fee(paid)}`),
     ),
   );

@@ -6,6 +6,7 @@ import { amountField } from "./fields.mjs";
 import * as market from "./market.mjs";
 import { review } from "./review.mjs";
 import { encode } from "./server.mjs";
+import { money } from "./tokens.mjs";
 
 /**
  * @typedef {import("./market.mjs").Loan} Loan
@@ -14,7 +15,7 @@ import { encode } from "./server.mjs";
  * @typedef {(change: (loan: Loan) => Omit<Plan, "next">) => Promise<void>} Propose Reviews a plan for the newest figures.
  */
 
-const { MARKET, MAX_DEBT, MAX_LOAN, money } = market;
+const { MARKET, MAX_DEBT, MAX_LOAN } = market;
 /** The first call in an hour updates the interest, which can happen between the estimate and the block. */
 const extraGas = 500_000n;
 /** The usual gas of calls that follow another step. */
@@ -143,6 +144,8 @@ function borrowForm(shown, propose) {
           ),
         ],
         steps: value > 0n ? [add(value), { ...take, gas: BORROW_GAS }] : [take],
+        isSpending: true,
+        spareGas: loan.collateral > 0n ? 0n : market.EXIT_GAS,
       };
     });
   const hint = h(

@@ -13,6 +13,7 @@ const ICONS = {
   withdraw: "M12 15V4M7.5 8.5L12 4l4.5 4.5M5 20h14",
   borrow: "M3 9l9-5 9 5zM6 12v5M12 12v5M18 12v5M4 20h16",
   reserves: "M12 3l8 3v6c0 4.5-3.2 7.8-8 9-4.8-1.2-8-4.5-8-9V6zM9 12l2 2 4-4",
+  private: "M5 11h14v9H5zM8 11V8a4 4 0 0 1 8 0v3M12 15v1",
   lightning: "M13 3L5 14h6l-1 7 8-11h-6z",
   back: "M9 14L4 9l5-5M4 9h10a5.5 5.5 0 0 1 0 11h-3",
   check: "M5 12.5l4.5 4.5L19 7.5",

@@ -52,7 +52,7 @@ const sign = (name, kind) => h("span", `mark large ${kind}`, icon(name));
  * @param {Session} session
  * @param {import("./activity.mjs").Item} item
  */
-function details(root, session, { entry, title, change, stage, label }) {
+function details(root, session, { entry, title, change, cash, stage, label }) {
   const isPayment = entry.transaction?.input === "0x" && !entry.has_failed;
   const plain = { title: isPayment ? (entry.kind === "sent" ? "Paid" : "Received") : title, parts: [], rows: [] };
   /** @type {Progress} */
@@ -68,6 +68,7 @@ function details(root, session, { entry, title, change, stage, label }) {
         : sign("check", "good"),
     h("h2", "centre", progress.title),
     change !== 0n && h("p", "figure centre", signed(change)),
+    cash && h("p", "figure centre", cash),
     ...progress.parts,
     facts(
       label.name && ["To", label.name],

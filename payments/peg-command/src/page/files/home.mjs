@@ -2,10 +2,12 @@
 
 import { items, row } from "./activity.mjs";
 import { SAT, btc, decimal, fromSat } from "./amounts.mjs";
-import { counted, fill, h, icon, minor } from "./dom.mjs";
+import { card, counted, fill, h, icon, minor } from "./dom.mjs";
 import { overdue } from "./entry.mjs";
+import { ratio, roundDebt } from "./market.mjs";
 import { cover } from "./reserves.mjs";
 import { live, state } from "./state.mjs";
+import { money } from "./tokens.mjs";
 
 /** @type {import("./dom.mjs").Icon[]} */
 const ACTIONS = ["deposit", "pay", "request", "withdraw"];
@@ -33,6 +35,7 @@ export function home(root, session) {
       live(balance, { role: "status" }),
       h("div", "actions", ...actions),
     ),
+    live(() => holdings(session), { class: "live holdings" }),
     h(
       "section",
       "card activity",
@@ -47,6 +50,18 @@ export function home(root, session) {
       h("a", { href: "#reserves" }, "See whom you trust"),
     ),
   );
+}
+
+/** @param {import("./state.mjs").Session} session */
+function holdings({ tokens, loan }) {
+  const rows = tokens.map((it) =>
+    row({ link: `#money?token=${it.address}`, icon: "wallet", title: it.name, cash: money(it, it.balance) }),
+  );
+  if (loan?.debt) {
+    const stage = `Loan to value ${ratio(loan)} %`;
+    rows.push(row({ link: "#borrow", icon: "borrow", title: "Your debt", stage, cash: money(loan, -roundDebt(loan)) }));
+  }
+  return [rows.length > 0 && card(h("h2", "", "Stablecoins"), ...rows)];
 }
 
 /**

@@ -6,7 +6,9 @@ import { deposit } from "./deposit.mjs";
 import { fill, h, icon, notice, short } from "./dom.mjs";
 import { entry } from "./entry.mjs";
 import { home } from "./home.mjs";
+import { stablecoin } from "./money.mjs";
 import { pay } from "./pay.mjs";
+import { privateBalance } from "./private.mjs";
 import { request } from "./request.mjs";
 import { reserves } from "./reserves.mjs";
 import { settings } from "./server.mjs";
@@ -15,10 +17,11 @@ import { discover } from "./wallets.mjs";
 import { withdraw } from "./withdraw.mjs";
 
 /** @type {Map<string, import("./state.mjs").View>} */
-const VIEWS = new Map(Object.entries({ home, pay, request, deposit, withdraw, entry, account: accountView }));
+const VIEWS = new Map(Object.entries({ home, pay, request, deposit, withdraw, entry, money: stablecoin, account: accountView }));
 if (settings.market) VIEWS.set("borrow", borrow);
+if (settings.pool) VIEWS.set("private", privateBalance);
 /** @type {import("./dom.mjs").Icon[]} */
-const MENU = ["home", "pay", "request", "deposit", "withdraw", "borrow", "reserves"];
+const MENU = ["home", "pay", "request", "deposit", "withdraw", "borrow", "private", "reserves"];
 
 function route() {
   const [, name, query] = /^#?([^?]*)\??(.*)$/.exec(location.hash) ?? [];

@@ -2,6 +2,7 @@
 
 import { WEI_PER_SAT, decimal, divideUp } from "./amounts.mjs";
 import { settings, view } from "./server.mjs";
+import { address, readToken } from "./tokens.mjs";
 
 /**
  * Cash is in the smallest unit of its token, and collateral is in wei.
@@ -21,8 +22,12 @@ export const [SUGGESTED, MAX_LOAN, MAX_DEBT] = [40n, 60n, 75n];
 const ONE = 10n ** 18n;
 const YEAR_S = 365n * 24n * 3600n;
 
-/** @param {bigint} word */
-const address = (word) => `0x${word.toString(16).padStart(40, "0")}`;
+/** Twice the gas limits of a full repayment, because the price of gas can rise until then. */
+export const EXIT_GAS = 1_500_000n;
+
+/** The gas that an account must keep to get its collateral back. @param {string} account */
+export const exitGas = async (account) =>
+  MARKET && (await view(MARKET, "collateralOf(address)", account))[0] > 0n ? EXIT_GAS : 0n;
 
 /**
  * @param {string} account
@@ -31,9 +36,8 @@ const address = (word) => `0x${word.toString(16).padStart(40, "0")}`;
 export async function readLoan(account) {
   const [[cash], [feed]] = await Promise.all([view(MARKET, "cash()"), view(MARKET, "feed()")]);
   const token = address(cash);
-  const [symbol, [scale], [price], [, , rate], [own], [collateral], [debt]] = await Promise.all([
-    view(token, "symbol()"),
-    view(token, "decimals()"),
+  const [{ unit }, [price], [, , rate], [own], [collateral], [debt]] = await Promise.all([
+    readToken(token),
     view(address(feed), "latest()"),
     view(MARKET, "index()"),
     view(token, "balanceOf(address)", account),
@@ -41,15 +45,8 @@ export async function readLoan(account) {
     view(MARKET, "owedBy(address)", account),
   ]);
   if (!price) throw new Error("The market has no price of bitcoin yet.");
-  const bytes = (symbol.at(-1) ?? 0n).toString(16).padStart(64, "0").match(/../g) ?? [];
-  const name = new TextDecoder().decode(Uint8Array.from(bytes, (it) => parseInt(it, 16))).replaceAll("\0", "");
-  const unit = { name, spellings: [name.toLowerCase()], scale: Number(scale), decimals: Math.min(Number(scale), 2) };
   return { token, unit, price, rate, cash: own, collateral, debt };
 }
-
-/** @type {(loan: Loan, amount: bigint) => string} */
-export const money = ({ unit }, amount) =>
-  `${decimal(amount, unit.scale, unit.decimals, unit.decimals)}\u00a0${unit.name}`;
 
 /** The debt, rounded up to what a user can type. @param {Loan} loan */
 export function roundDebt({ unit, debt }) {

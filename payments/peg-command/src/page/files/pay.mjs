@@ -3,6 +3,7 @@
 import { fromSat, sat, wholeSat } from "./amounts.mjs";
 import { card, copyable, date, fill, form, h, heading, minor, notice, testAid } from "./dom.mjs";
 import { amountField, textField } from "./fields.mjs";
+import { checkTime, invoiceUrl, readInvoice, readRequest, subject } from "./receivers.mjs";
 import { review, spendable } from "./review.mjs";
 import { ask, settings } from "./server.mjs";
 import { REFUNDED, UNKNOWN, live, refresh } from "./state.mjs";
@@ -18,7 +19,6 @@ import { REFUNDED, UNKNOWN, live, refresh } from "./state.mjs";
  * @property {string} bolt11
  * @property {string} hash
  * @property {number} amount_msat
- * @property {string} url
  * @property {string} [name] The shop's name.
  * @property {string} [site] The shop's host, which the shop cannot choose freely.
  * @property {number} [expires_at]
@@ -30,8 +30,6 @@ const [PAYMENT_GAS, REFUND_GAS] = [22_000n, 70_000n];
 const REPEAT_S = 24 * 3600;
 /** How long the hub may still know an order, in seconds. */
 const ORDER_S = 3600n;
-/** @type {Record<string, string | undefined>} */
-const CLOSED = { Processing: "is paid already", Settled: "is paid already", Expired: "has expired" };
 
 /** @type {import("./state.mjs").View} */
 export function pay(root, session, query) {
@@ -40,13 +38,13 @@ export function pay(root, session, query) {
   to.input.value = query.get("to") ?? "";
   const next = async () => {
     if (!to.input.value.trim()) throw new Error("Paste an account, a payment link or a Lightning invoice.");
-    const destination = await read(to.input.value);
+    const destination = await read(session, to.input.value);
+    if (typeof destination === "string") return void (location.hash = destination);
     if (destination.kind === "bitcoin") {
       location.hash = `#withdraw?${new URLSearchParams({ to: to.input.value, amount: amount.isEmpty() ? "" : String(amount.read()) })}`;
       return;
     }
-    const asked =
-      destination.kind === "lightning" ? fromSat(destination.amount_msat) / 1000n : BigInt(destination.value ?? 0);
+    const asked = askedBy(destination);
     const value = asked > 0n && amount.isEmpty() ? asked : amount.read();
     if (asked > 0n && value !== asked) throw new Error(`The request asks for ${sat(asked)}. Leave the amount empty.`);
     // The warnings about an earlier payment need the newest entries.
@@ -75,59 +73,45 @@ export function pay(root, session, query) {
 /**
  * @param {Session} session
  * @param {(text: string) => void} enter
+ * @param {boolean} hasLightning
  */
-function samples(session, enter) {
+export function samples(session, enter, hasLightning = settings.has_hub) {
   const friend = settings.test_accounts.find((it) => it.toLowerCase() !== session.account.toLowerCase());
   const buttons = [
     friend && minor("A friend", () => enter(friend)),
     settings.has_faucet && minor("The shop", async () => enter((await ask("wallet/faucet/invoice", {})).link)),
     settings.has_faucet &&
-      settings.has_hub &&
+      hasLightning &&
       minor("A Lightning invoice", async () => enter((await ask("wallet/faucet/lightning", {})).bolt11)),
   ];
   return buttons.some(Boolean) && testAid(h("p", "", "Fill in somebody to pay:"), h("div", "choices", ...buttons));
 }
 
 /**
- * Reads a destination. For a shop's link, the browser asks the shop itself, so the operator never does.
+ * Reads a destination. If only a stablecoin can pay it, this returns the address of that money's view.
+ * @param {Session} session
  * @param {string} text
- * @returns {Promise<Destination>}
+ * @returns {Promise<Destination | string>}
  */
-async function read(text) {
-  const destination = await ask("wallet/destination", { text });
-  if (destination.kind !== "shop") return destination;
-  const invoice = await ask(destination.url, undefined, "shop").catch(() => {
-    throw new Error(
-      "The page cannot read this invoice. Open the link, and paste its Warpline link or its Lightning invoice here.",
-    );
-  });
-  if (invoice.status !== "New") throw new Error(`This invoice ${CLOSED[invoice.status] ?? "is closed"}.`);
-  const shop = {
-    name: String(invoice.shop),
-    site: new URL(destination.url).host,
-    text: invoice.description && String(invoice.description),
-    expires_at: invoice.expires_at,
-  };
-  for (const way of [invoice.coins, settings.has_hub && invoice.lightning].filter(Boolean)) {
+async function read(session, text) {
+  /** @param {{ contract: string }} request */
+  const viewOf = ({ contract }) =>
+    `#${contract === settings.pool ? "private" : "money"}?${new URLSearchParams({ token: contract, to: text })}`;
+  const [url, request] = [invoiceUrl(text), readRequest(text)];
+  if (!url) return request ? viewOf(request) : ask("wallet/destination", { text });
+  const [{ shop, coins, lightning, requests }] = await Promise.all([readInvoice(url), refresh()]);
+  const covered = requests.find((it) => session.tokens.some((own) => own.address === it.contract && own.balance >= it.value));
+  for (const way of [coins, settings.has_hub && lightning].filter(Boolean)) {
     const found = await ask("wallet/destination", { text: way }).catch(() => undefined);
-    if (["account", "lightning"].includes(found?.kind)) return { ...found, ...shop };
+    if (!["account", "lightning"].includes(found?.kind)) continue;
+    return covered && session.balance <= askedBy(found) ? viewOf(covered) : { ...found, ...shop };
   }
+  if (requests.length > 0) return viewOf(covered ?? requests[0]);
   throw new Error("The shop offers no payment method for this invoice on this chain. It may have expired.");
 }
 
-/**
- * @param {Destination} destination
- * @returns {import("./review.mjs").Plan["facts"]}
- */
-const subject = ({ name, site, text }) => [
-  name && ["To", h("span", "", name, h("small", "", site))],
-  text && ["For", text],
-];
-
-/** @param {Destination} destination */
-function checkTime({ expires_at = Infinity }) {
-  if (Date.now() / 1000 >= expires_at) throw new Error("The invoice has expired. Ask for a new one.");
-}
+/** In wei, or 0 if the user chooses. @param {Destination} destination */
+const askedBy = ({ kind, amount_msat, value }) => (kind === "lightning" ? fromSat(amount_msat) / 1000n : BigInt(value ?? 0));
 
 /** @type {(root: HTMLElement, session: Session, destination: Destination, value: bigint) => Promise<void>} */
 async function toAccount(root, session, destination, value) {

@@ -5,6 +5,7 @@
 
 import { fee, sat, wholeSat } from "./amounts.mjs";
 import { card, facts, fill, form, h, heading, notice, stages } from "./dom.mjs";
+import { exitGas } from "./market.mjs";
 import { hex, rpc, settings } from "./server.mjs";
 import { refresh } from "./state.mjs";
 import { remember } from "./storage.mjs";
@@ -18,6 +19,7 @@ import { chooseChain, request } from "./wallets.mjs";
  * @property {string} to
  * @property {bigint} [value]
  * @property {string} [data]
+ * @property {() => Promise<string>} [prepare] Makes `data`, if that depends on the earlier steps.
  * @property {bigint} [gas] Its usual gas, if only the earlier steps make an estimate possible.
  * @property {bigint} [extraGas] What it may need beyond the estimate.
  *
@@ -28,6 +30,7 @@ import { chooseChain, request } from "./wallets.mjs";
  * @property {Step[]} steps
  * @property {Parameters<typeof facts>} facts
  * @property {import("./dom.mjs").Child[]} [notes]
+ * @property {boolean} [isSpending] Whether it must leave a borrower the gas to repay, although it sends no coins.
  * @property {bigint} [spareGas] The gas that must remain to undo the plan.
  * @property {{ name?: string, text?: string | null, value?: string }} [label] What the history says about it.
  * @property {() => Promise<unknown>} [before] Runs before the wallet is asked.
@@ -55,13 +58,13 @@ async function prices() {
 }
 
 /**
- * The whole satoshis that the account can send, if it keeps enough for `gas`.
+ * The whole satoshis that the account can send, if it keeps enough for `gas` and for the repayment of its loan.
  * @param {Session} session
  * @param {bigint} gas
  */
 export async function spendable(session, gas) {
   const [balance, { highest }] = await Promise.all([rpc("eth_getBalance", session.account, "latest"), prices()]);
-  const rest = BigInt(balance) - gas * highest;
+  const rest = BigInt(balance) - (gas + (await exitGas(session.account))) * highest;
   return rest > 0n ? wholeSat(rest) : 0n;
 }
 
@@ -79,7 +82,7 @@ const sum = (numbers) => numbers.reduce((a, b) => a + b, 0n);
  * @param {Session} session
  * @param {Plan} plan
  */
-async function estimate(session, { steps, spareGas = 0n }) {
+async function estimate(session, { steps, spareGas = 0n, isSpending }) {
   const value = sum(steps.map((it) => it.value ?? 0n));
   const balance = BigInt(await rpc("eth_getBalance", session.account, "latest"));
   if (value > balance) throw new Error(`This needs ${fee(value)}, and you have ${sat(wholeSat(balance))}.`);
@@ -90,6 +93,8 @@ async function estimate(session, { steps, spareGas = 0n }) {
   const price = await prices();
   const missing = value + (limit + spareGas) * price.highest - balance;
   if (missing > 0n) throw new Error(`You need ${fee(missing)} more, because the network fee needs coins too.`);
+  const kept = value > 0n || isSpending ? (await exitGas(session.account)) * price.highest : 0n;
+  if (missing + kept > 0n) throw new Error(`You must keep ${fee(kept)} for the network fees that repay your loan.`);
   return { value, price, usual: sum(gases) * price.usual, highest: limit * price.highest };
 }
 
@@ -133,6 +138,7 @@ export async function review(root, session, plan) {
         "Your account has sent a transaction since this review. Look at your activity before you try again.",
       );
     }
+    if (step.prepare) step.data = await step.prepare();
     const gas = gasLimit(step, BigInt(await rpc("eth_estimateGas", call(account, step))));
     await chooseChain(wallet);
     const fees = { gas: hex(gas), maxFeePerGas: hex(price.highest), maxPriorityFeePerGas: hex(price.tip) };

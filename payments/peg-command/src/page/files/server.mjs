@@ -1,6 +1,7 @@
 // Questions to the operator that serves the page, and through it to the chain.
 
-const PATIENCE_MS = 30_000;
+/** A shop waits up to a minute for a block. */
+const PATIENCE_MS = 70_000;
 
 /** The first bytes of the contracts' calls and errors. A test of the program checks them. */
 export const SELECTORS = {
@@ -22,6 +23,19 @@ export const SELECTORS = {
   "decimals()": "0x313ce567",
   "balanceOf(address)": "0x70a08231",
   "approve(address,uint256)": "0x095ea7b3",
+  "name()": "0x06fdde03",
+  "transfer(address,uint256)": "0xa9059cbb",
+  "token()": "0xfc0c546a",
+  "auditor()": "0x3ec045a6",
+  "holdingOf(address)": "0xd81155cf",
+  "register(bytes32[3])": "0x92519bad",
+  "deposit(uint48)": "0x88cae90a",
+  "collect()": "0xe5225381",
+  "pay(address,bytes32,bytes32[2],bytes)": "0x21baff49",
+  "withdraw(uint48,bytes32[2],bytes)": "0x68f30e83",
+  "AccountFrozen(address)": "0x4f2a367e",
+  "AccountNotAllowed(address)": "0xedd9a13e",
+  "Paused()": "0x9e87fac8",
   "NotOpen()": "0xddafad98",
   "NoAddress()": "0x33d48f80",
   "NotLocked(bytes32)": "0xe6b6c16f",
@@ -33,6 +47,9 @@ export const SELECTORS = {
 
 /** @type {[Signature, string][]} */
 const REASONS = [
+  ["AccountFrozen(address)", "The issuer of this money has frozen an account of this payment."],
+  ["AccountNotAllowed(address)", "The issuer of this money has not allowed the receiver."],
+  ["Paused()", "The issuer of this money has paused all payments."],
   ["NotOpen()", "The operators have accepted this withdrawal, or you have cancelled it already."],
   ["NoAddress()", "Bitcoin nodes forward no payments to this kind of address."],
   ["NotLocked(bytes32)", "This swap has ended already."],
@@ -78,7 +95,8 @@ export async function ask(url, question, server = "operator") {
 export async function rpc(method, ...params) {
   const { result, error } = await ask("wallet/rpc", { jsonrpc: "2.0", id: 1, method, params });
   if (!error) return result;
-  throw new Error(REASONS.find(([name]) => error.data?.startsWith(SELECTORS[name]))?.[1] ?? error.message);
+  const reason = REASONS.find(([name]) => error.data?.startsWith(SELECTORS[name]))?.[1];
+  throw new Error(reason ?? error.message.replace(/^execution reverted: /, ""));
 }
 
 /** @param {bigint | number} number */
@@ -113,7 +131,7 @@ export async function view(to, name, ...values) {
  * @type {{
  *   chain_id: number, network: string, confirmations: number, emergency: { threshold: number, keys: string[] },
  *   peg: string, swap: string, market: string | null, has_hub: boolean, has_faucet: boolean, test_accounts: string[],
- *   max_gas_price: string | null, block_tag: string,
+ *   max_gas_price: string | null, block_tag: string, tokens: string[], pool: string | null, unlock_warning: string,
  * }}
  */
 export const settings = await ask("wallet/settings", {});

@@ -1,8 +1,10 @@
 // What the page knows about the account and the peg, and the loop that keeps it up to date.
 
 import { fill, h, sentence } from "./dom.mjs";
+import { readLoan } from "./market.mjs";
 import { ask, rpc, settings, view } from "./server.mjs";
 import { recall, remember } from "./storage.mjs";
+import { readHoldings } from "./tokens.mjs";
 
 /**
  * Amounts in strings are wei, and amounts in numbers are satoshis.
@@ -75,6 +77,10 @@ export class Session {
   swaps = new Map();
   /** The time of the newest block, while a swap is locked. */
   time = 0n;
+  /** @type {import("./tokens.mjs").Holding[]} */
+  tokens = [];
+  /** @type {import("./market.mjs").Loan | undefined} */
+  loan;
 
   /**
    * @param {import("./wallets.mjs").Wallet} wallet
@@ -138,6 +144,12 @@ export class Session {
       if (request.received_sat) remember(`request ${hash}`, request);
       this.requests.set(id, request);
     }
+  }
+
+  async followTokens() {
+    this.tokens = await readHoldings(this.account);
+    // The view Borrow tells why a market does not work.
+    if (settings.market) this.loan = await readLoan(this.account).catch(() => this.loan);
   }
 
   #openRequests() {
@@ -231,7 +243,10 @@ export function refresh(isThorough = true) {
       const { session } = state;
       const hasChanged = await session?.follow();
       if (hasChanged) redraw();
-      if (isThorough || hasChanged) [state.status] = await Promise.all([ask("status"), session?.followPeg()]);
+      if (isThorough || hasChanged) {
+        [state.status] = await Promise.all([ask("status"), session?.followPeg()]);
+        await session?.followTokens();
+      }
       state.problem = "";
     } catch (error) {
       state.problem = sentence(error);

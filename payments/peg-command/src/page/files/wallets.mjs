@@ -51,6 +51,7 @@ const testWallets = settings.test_accounts.map((account, index) => ({
     async request({ method, params = [] }) {
       if (method === "eth_chainId") return hex(settings.chain_id);
       if (method === "personal_sign") return ask("wallet/test/sign", { account, message: params[0] });
+      if (method === "eth_signTypedData_v4") return ask("wallet/test/typed", { account, typed: JSON.parse(params[1]) });
       if (method === "eth_sendTransaction") return ask("wallet/test/send", params[0]);
       return [account];
     },
@@ -98,4 +99,23 @@ export async function chooseChain(wallet) {
   // On another chain, the same transaction would spend other money.
   if (!(await isChosen()))
     throw new Error(`Your wallet is on another chain. Choose the chain ${settings.chain_id} there.`);
+}
+
+/**
+ * Asks for the signature of a message for a contract (EIP-712).
+ * @param {{ wallet: Wallet, account: string }} signer
+ * @param {{ name: string, address: string }} contract
+ * @param {string} type Such as `Unlock(string warning)`.
+ * @param {object} message
+ * @returns {Promise<string>}
+ */
+export async function signTyped({ wallet, account }, { name, address }, type, message) {
+  const [primaryType, own] = type.split(/[()]/);
+  const [EIP712Domain, members] = ["string name,string version,uint256 chainId,address verifyingContract", own].map(
+    (list) => list.split(",").map((it) => ({ type: it.split(" ")[0], name: it.split(" ")[1] })),
+  );
+  const domain = { name, version: "1", chainId: settings.chain_id, verifyingContract: address };
+  const typed = { types: { EIP712Domain, [primaryType]: members }, primaryType, domain, message };
+  await chooseChain(wallet);
+  return request(wallet, "eth_signTypedData_v4", account, JSON.stringify(typed));
 }

@@ -42,14 +42,18 @@ impl IssuedEntry {
     }
 }
 
-impl Returns {
-    fn new(left: &[(IssuedMoney, Address, Decimal)]) -> Self {
-        let amount = |amount, money: IssuedMoney| IssuedAmount { amount, currency: money.currency };
-        Self(left.iter().map(|&(money, payer, left)| (amount(left, money), payer)).collect())
-    }
-}
-
 impl Issued<'_> {
+    fn listed(&self, left: &[(IssuedMoney, Address, Decimal)]) -> Returns {
+        let row = |&(money, payer, amount): &(IssuedMoney, _, _)| {
+            (
+                IssuedAmount { amount, currency: money.currency },
+                payer,
+                self.view_key(&money).map(|_| money.token),
+            )
+        };
+        Returns(left.iter().map(row).collect())
+    }
+
     /// All bookings of issued money, in order.
     ///
     /// Money that returns to a payer is a refund, if the payer has paid at least as much for an invoice. The books
@@ -61,7 +65,9 @@ impl Issued<'_> {
         for movement in movements(&read, money)? {
             let Movement { amount, other, mut invoice, .. } = movement;
             let payments = paid.entry(other).or_default();
-            if amount < Decimal::ZERO {
+            if movement.is_expense {
+                invoice = None;
+            } else if amount < Decimal::ZERO {
                 let fitting = payments.iter_mut().filter(|(_, left)| *left >= -amount);
                 // Of equal ones, this is the last.
                 let refunded = fitting.max_by_key(|(paid, _)| Some(*paid) == invoice);
@@ -75,7 +81,11 @@ impl Issued<'_> {
                     None => payments.push((invoice, amount)),
                 }
             }
-            let partner = if invoice.is_some() { Account::Customers } else { Account::Others };
+            let partner = if invoice.is_some() || movement.is_sale {
+                Account::Customers
+            } else {
+                Account::Others
+            };
             let (from, to) = match amount < Decimal::ZERO {
                 true => (Account::Issued, partner),
                 false => (partner, Account::Issued),
@@ -196,7 +206,7 @@ impl Issued<'_> {
         if left.is_empty() {
             return if is_paid { Err(CashierError::Refunded) } else { Ok(None) };
         }
-        let all = Returns::new(&left);
+        let all = self.listed(&left);
         let exact = match wish {
             RefundWish::Exactly(price) => Some((price.amount(), price.unit())),
             RefundWish::Excess => self.excess(invoice, &left)?,
@@ -213,7 +223,7 @@ impl Issued<'_> {
                 return Err(CashierError::IssuedLimit(all));
             }
         }
-        let returns = Returns::new(&left);
+        let returns = self.listed(&left);
         let remember = move |transaction: &WriteTransaction| {
             let mut refunds = transaction.open_table(REFUNDS)?;
             for (money, payer, amount) in left {

@@ -155,7 +155,7 @@ pub(super) fn methods(shop: &Shop, record: &Record) -> Vec<Method> {
         has_lightning.then_some(Method::Lightning),
         record.account.as_ref().map(|_| Method::Coins),
     ];
-    let issued = record.offers.iter().map(|offer| Method::Issued(offer.price.currency));
+    let issued = record.offers.iter().map(|offer| offer.method());
     methods.into_iter().flatten().chain(issued).collect()
 }
 

@@ -99,7 +99,7 @@ fn rate(record: &Record) -> Decimal {
 /// The payments in one way. A client that adds them up must not get a replaced transaction, unless
 /// it asks for it.
 fn payments(record: &Record, id: Method, tip: u32, has_invalid: bool) -> Vec<Value> {
-    let payments = record.payments().filter(|it| method(&it.source) == id);
+    let payments = record.payments().filter(|it| method(record, &it.source) == id);
     let payments = payments.filter(|it| has_invalid || it.state != PaymentState::Gone);
     payments.map(|it| payment(&it, record, tip)).collect()
 }
@@ -126,7 +126,7 @@ pub(super) fn methods(shop: &Shop, record: &Record, has_invalid: bool) -> Value 
     let links = shop.links(record);
     let asked = |amount| in_bitcoin(if record.awaits_amount() { Msat::ZERO } else { amount });
     let describe = |id: Method, destination: String, link: Option<String>| {
-        let present = record.payments().filter(|it| method(&it.source) == id);
+        let present = record.payments().filter(|it| method(record, &it.source) == id);
         let present = present.filter(|it| it.state != PaymentState::Gone);
         json!({
             "paymentMethodId": id.to_string(),
@@ -169,9 +169,9 @@ fn issued_method(
     offer: &IssuedOffer,
     has_invalid: bool,
 ) -> Value {
-    let (terms, id) = (&record.invoice.terms, Method::Issued(offer.price.currency));
+    let (terms, id) = (&record.invoice.terms, offer.method());
     let price = |part| offer.due(terms, part).amount.to_string();
-    let paid = record.payments().filter(|it| method(&it.source) == id);
+    let paid = record.payments().filter(|it| method(record, &it.source) == id);
     let paid = paid.filter(|it| it.state != PaymentState::Gone);
     let paid = paid.filter_map(|it| match it.source {
         PaymentSource::Issued { amount: IssuedAmount { amount, .. }, .. } => Some(amount),

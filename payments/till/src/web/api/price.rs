@@ -65,7 +65,9 @@ impl Wanted {
         };
         options.says_sats =
             unit == Unit::Satoshi && currency.is_none_or(|code| !code.eq_ignore_ascii_case("sat"));
-        let takes_any = |it: &Method| options.allows(*it) && !matches!(it, Method::Issued(_));
+        let takes_any = |it: &Method| {
+            options.allows(*it) && !matches!(it, Method::Issued(_) | Method::Confidential(_))
+        };
         match amount {
             Some(amount) if amount.is_zero() => Ok(Price::zero(unit)),
             Some(amount) if amount.is_sign_negative() => {

@@ -1,9 +1,10 @@
 //! Payments that travel in the headers of a request, such as vouchers.
 
+use alloy_primitives::Address;
 use axum::http::HeaderMap;
 use warpline_money::Msat;
 
-use crate::Later;
+use crate::{IssuedCost, Later};
 
 /// Takes payments that travel in the headers of a request.
 ///
@@ -14,6 +15,91 @@ pub trait AttachedPayments: Send + Sync + 'static {
 
     /// Takes the payment out of `headers`. `None` if there is none.
     fn take<'a>(&'a self, headers: &mut HeaderMap, cost: &'a Cost) -> Later<'a, Option<Taken>>;
+
+    /// Whether bills need a price in bitcoin.
+    #[doc(hidden)]
+    fn takes_bitcoin(&self) -> bool {
+        true
+    }
+
+    /// Does [`ask`](Self::ask) for all tokens. `None` if it takes none of them.
+    #[doc(hidden)]
+    fn offer(&self, bill: &Bill) -> Option<HeaderMap> {
+        bill.bitcoin.as_ref().map(|cost| self.ask(cost))
+    }
+
+    /// Does [`take`](Self::take) for all tokens, and leaves the final amount open.
+    #[doc(hidden)]
+    fn hold<'a>(&'a self, headers: &'a mut HeaderMap, bill: &'a Bill) -> Later<'a, Option<Held>> {
+        Box::pin(async move {
+            let cost = bill.bitcoin.as_ref()?;
+            Some(match self.take(headers, cost).await? {
+                Taken::Paid { mut receipt, undo } => {
+                    Held::Paid(Hold::new(None, cost.price.get().into(), async move |used| {
+                        if used == 0 {
+                            undo();
+                            receipt.clear();
+                        }
+                        Ok(receipt)
+                    }))
+                }
+                Taken::Done(receipt) => Held::Done(receipt),
+                Taken::Refused(headers) => Held::Refused(Unpaid {
+                    headers,
+                    text: "This payment is not valid. The headers say how to pay.".to_owned(),
+                    can_repeat: false,
+                }),
+            })
+        })
+    }
+}
+
+/// What a request costs in each token.
+#[doc(hidden)]
+pub struct Bill {
+    pub url: String,
+    pub bitcoin: Option<Cost>,
+    pub issued: Vec<IssuedCost>,
+    /// The token that the payer wants to see first.
+    pub first: Option<Address>,
+}
+
+/// The successor of [`Taken`].
+#[doc(hidden)]
+pub enum Held {
+    Paid(Hold),
+    Done(HeaderMap),
+    Refused(Unpaid),
+}
+
+type Settled = Result<HeaderMap, Unpaid>;
+
+/// A payment that waits for the answer of the service.
+#[doc(hidden)]
+pub struct Hold {
+    pub(super) token: Option<Address>,
+    pub(super) ceiling: u128,
+    pub(super) settle: Box<dyn FnOnce(u128) -> Later<'static, Settled> + Send>,
+}
+
+impl Hold {
+    /// `settle` gets the used part of `ceiling`, in the token's smallest unit, and returns the receipt.
+    pub fn new<F: Future<Output = Settled> + Send + 'static>(
+        token: Option<Address>,
+        ceiling: u128,
+        settle: impl FnOnce(u128) -> F + Send + 'static,
+    ) -> Self {
+        Self { token, ceiling, settle: Box::new(|used| Box::pin(settle(used))) }
+    }
+}
+
+/// The refusal of a payment.
+#[doc(hidden)]
+pub struct Unpaid {
+    pub headers: HeaderMap,
+    pub text: String,
+    /// Whether the same payment can succeed later.
+    pub can_repeat: bool,
 }
 
 /// What a request costs.

@@ -34,6 +34,9 @@ pub(super) async fn request(
 ) -> Result<Response, PageError> {
     let record = visit.shop.get_with_lightning(id(&invoice)?).await?.ok_or(PageError::NotFound)?;
     let links = visit.shop.links(&record);
+    let signed = Vec::from_iter(
+        record.offers.iter().filter_map(|it| super::signed::Terms::of(&visit.shop, &record, it)),
+    );
     let request = json!({
         "status": visit.shop.summary(&record).status,
         "shop": visit.shop.config().name,
@@ -41,6 +44,8 @@ pub(super) async fn request(
         "expires_at": record.invoice.terms.expires_at,
         "coins": links.coins,
         "lightning": links.lightning,
+        "issued": links.issued,
+        "signed": signed,
     });
     Ok(([(header::ACCESS_CONTROL_ALLOW_ORIGIN, "*")], Json(request)).into_response())
 }

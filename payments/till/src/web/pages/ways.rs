@@ -7,6 +7,7 @@ use super::{
     frame::{MAX_COUNTDOWN_S, copy, countdown},
     numbers::{BITCOIN_DECIMALS, padded},
     qr,
+    signed::Terms,
     visit::Visit,
 };
 use crate::{Links, Record, options::Method};
@@ -32,8 +33,12 @@ fn ways<'r>(visit: &Visit, record: &'r Record, links: &Links, asks: bool) -> Vec
     let own = own.into_iter().map(|(method, name, link)| Way { method, name, link });
     let own = own.filter(|it| it.link.is_some() || (asks && it.method == Some(Method::Lightning)));
     let issued = record.offers.iter().zip(&links.issued).map(|(offer, link)| Way {
-        method: Some(Method::Issued(offer.price.currency)),
-        name: &offer.name,
+        method: Some(offer.method()),
+        name: if offer.confidential.is_some() {
+            visit.language.text("pay.private")
+        } else {
+            &offer.name
+        },
         link: Some(link.clone()),
     });
     own.chain(issued).collect()
@@ -59,8 +64,11 @@ pub(super) fn show(
         Some(Method::Bitcoin | Method::Lightning) => {
             words.fill("pay.scan", &[("kind", chosen.name)])
         }
+        Some(Method::Confidential(_)) => words.fill("pay.scan", &[("kind", "Warpline")]),
         Some(_) => words.fill("pay.scan", &[("kind", "Ethereum")]),
     };
+    let offer = record.offers.iter().find(|it| Some(it.method()) == chosen.method);
+    let terms = offer.and_then(|it| Terms::of(&visit.shop, record, it));
     Some(html! {
         @if ways.len() > 1 {
             nav.tabs aria-label=(words.text("pay.with")) {
@@ -72,6 +80,12 @@ pub(super) fn show(
             }
         }
         @if let Some(form) = form.filter(|_| chosen.method == Some(Method::Lightning)) { (form) }
+        @if let Some(terms) = terms {
+            button #sign.button.primary type="button" data-terms=(serde_json::json!(terms))
+                data-url=(visit.link(&format!("/i/{}/request", record.id))) data-later=(words.text("sign.later"))
+                data-chain=(words.text("sign.chain")) { (words.text("sign.button")) }
+            p #refusal.notice role="alert" {}
+        }
         @if let Some(link) = &chosen.link {
             (qr::link(visit, link, chosen.method == Some(Method::Lightning)))
             p.hint { (scan) }
@@ -93,7 +107,7 @@ fn texts(
 ) -> Markup {
     let words = visit.language;
     let shows = |it| method.is_none_or(|method| method == it);
-    let offer = record.offers.iter().find(|it| method == Some(Method::Issued(it.price.currency)));
+    let offer = record.offers.iter().find(|it| method == Some(it.method()));
     html! {
         @if let Some(link) = links.lightning.as_ref().filter(|_| shows(Method::Lightning)) {
             (copy(words, "pay.lightning", link.trim_start_matches("lightning:")))
@@ -109,7 +123,10 @@ fn texts(
             p.note { (words.fill("pay.coins", &[("chain", &account.chain_id.to_string())])) }
             (copy(words, "pay.account", &account.address.to_string()))
         }
-        @if let Some(offer) = offer {
+        @if offer.is_some_and(|it| it.confidential.is_some()) {
+            p.note { (words.text("pay.confidential")) }
+            (copy(words, "pay.link", &visit.shop.link(record.id)))
+        } @else if let Some(offer) = offer {
             @let amount = words.issued(offer.due(&record.invoice.terms, summary.due));
             @let chain = offer.chain_id.to_string();
             p.note { (words.fill("pay.issued", &[("amount", &amount), ("name", &offer.name), ("chain", &chain)])) }

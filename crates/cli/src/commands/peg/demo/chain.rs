@@ -32,13 +32,15 @@ pub(super) fn create(parts: &Parts, bitcoin: &Bitcoin) -> anyhow::Result<()> {
     let operators = [key("operator-1")?, key("operator-2")?, key("operator-3")?].join(",");
     let (emergency, maker) = (key("emergency")?, key("maker")?);
     key("faucet")?;
+    key("merchant")?;
+    parts.run("confidential auditor-key keys/auditor.key")?;
     for (number, account) in (1..).zip(test_accounts()) {
         let secret = format!("{}\n", hex::encode(account.secret()));
         write_new(&parts.folder.join(account_file(number)), &secret, true)?;
     }
     parts.run(&format!(
         "peg create peg.toml --network regtest --confirmations 1 --chain-id {CHAIN_ID} --threshold 2 \
-         --operators {operators} --emergency {emergency} --makers {maker} --rules 3"
+         --operators {operators} --emergency {emergency} --makers {maker} --rules 3 --confidential"
     ))?;
     let treasury = Description::read(&parts.folder.join("peg.toml"))?.peg().treasury_address();
     let reserve = bitcoin.pay(&treasury, RESERVE)?;
@@ -80,12 +82,14 @@ pub(super) fn start_operators(
     ports: Ports,
     bitcoin: &Bitcoin,
     market: Account,
+    pool: Option<Account>,
 ) -> anyhow::Result<()> {
     let [rpc, hub, shop, faucet] =
         [Server::Node, Server::Hub, Server::Shop, Server::Faucet].map(|it| ports.url(it));
     let page = format!(
         "--page --page.test-accounts --page.hub {hub} --page.shop {shop} --page.faucet {faucet} \
-         --page.market {market}"
+         --page.market {market} {}",
+        pool.map(|it| format!("--page.pool {it}")).unwrap_or_default()
     );
     for (number, own) in (1..).zip(OPERATORS) {
         let own = ports.address(own);

@@ -26,7 +26,7 @@ const DOLLAR: u128 = 10_u128.pow(18);
 const LENT: u128 = 1_000_000 * DOLLAR;
 const POCKET: u128 = 100 * DOLLAR;
 /// The coins of the hub, and of each test account but the first. The first account starts with a deposit.
-const COINS: Amount = Amount::from_sat(10_000_000);
+pub(super) const COINS: Amount = Amount::from_sat(10_000_000);
 /// Enough for each transaction here, and below the cap of EIP-7825.
 const GAS: u64 = 16_000_000;
 
@@ -47,7 +47,7 @@ pub(super) struct Market {
 }
 
 /// The receiver, the value in wei, and the input of a transaction.
-type Step = (TxKind, U256, Vec<u8>);
+pub(super) type Step = (TxKind, U256, Vec<u8>);
 
 impl Market {
     pub(super) fn of(owner: Key) -> Self {
@@ -56,7 +56,14 @@ impl Market {
     }
 
     /// Deploys the contracts, lends cash, and gives coins and cash to the test accounts and coins to `hub`.
-    pub(super) fn open(&self, parts: &Parts, node: &ChainNode, hub: Address) -> anyhow::Result<()> {
+    /// The steps `more` follow the three contracts.
+    pub(super) fn open(
+        &self,
+        parts: &Parts,
+        node: &ChainNode,
+        hub: Address,
+        more: Vec<Step>,
+    ) -> anyhow::Result<()> {
         let Self { owner, cash, feed, address: market } = *self;
         let lending = Artifact::all().find(|it| it.contract == "LendingParallel");
         let lending = lending.context("the program lacks the lending contract")?;
@@ -69,6 +76,7 @@ impl Market {
             call(market, &spreadCall { shard: U256::from(owner.address[19] % 64) }),
             self.price(),
         ];
+        steps.splice(3..3, more);
         let accounts = test_accounts().map(|it| it.address);
         steps
             .extend(accounts.map(|to| call(cash, &transferCall { to, value: U256::from(POCKET) })));
@@ -105,9 +113,11 @@ impl Market {
     }
 }
 
-/// Waits until a block has the transaction, and checks its success.
+/// Waits until a final block has the transaction, and checks its success.
 pub(super) fn confirm(parts: &Parts, node: &ChainNode, hash: B256) -> anyhow::Result<()> {
-    let receipt = parts.wait("a transaction", || node.receipt(hash)?.context("no block has it"))?;
+    let receipt = parts.wait("a transaction", || {
+        node.wait(hash, Duration::ZERO)?.context("no final block has it")
+    })?;
     ensure!(receipt.has_succeeded(), "the transaction {hash} has failed");
     Ok(())
 }

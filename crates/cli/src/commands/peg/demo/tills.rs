@@ -35,7 +35,7 @@ pub(super) struct Shop {
 impl Hub {
     pub(super) fn start(parts: &Parts, ports: Ports, bitcoin: &Bitcoin) -> anyhow::Result<Self> {
         let lightning = ("listen", ports.address(Server::HubLightning).to_string());
-        configure(parts, ports, bitcoin, "hub", lightning)?;
+        configure(parts, ports, bitcoin, "hub", lightning, None)?;
         parts.start("hub", &format!("till hub hub --listen {}", ports.address(Server::Hub)))?;
         let (node, account) = (parts.announced("hub", "node")?, parts.announced("hub", "account")?);
         Ok(Self {
@@ -46,8 +46,13 @@ impl Hub {
 }
 
 impl Shop {
-    pub(super) fn start(parts: &Parts, ports: Ports, bitcoin: &Bitcoin) -> anyhow::Result<Self> {
-        configure(parts, ports, bitcoin, "shop", ("hub", ports.url(Server::Hub)))?;
+    pub(super) fn start(
+        parts: &Parts,
+        ports: Ports,
+        bitcoin: &Bitcoin,
+        tokens: Option<Value>,
+    ) -> anyhow::Result<Self> {
+        configure(parts, ports, bitcoin, "shop", ("hub", ports.url(Server::Hub)), tokens)?;
         parts.start("shop", "till serve shop")?;
         let (api, office) = (parts.announced("shop", "API")?, parts.announced("shop", "office")?);
         let access = folder::read(&parts.folder.join("shop/api.json"))?;
@@ -80,6 +85,7 @@ fn configure(
     bitcoin: &Bitcoin,
     name: &str,
     (way, lightning): (&str, String),
+    tokens: Option<Value>,
 ) -> anyhow::Result<()> {
     let (path, rpc) = (parts.folder.join(name).join("till.toml"), ports.url(Server::Node));
     let is_new = !path.exists();
@@ -104,11 +110,15 @@ fn configure(
     if is_new {
         settings.insert("name".to_owned(), format!("Demo {name}").into());
     }
+    let tokens = tokens.filter(|_| is_new).map(serde_json::from_value).transpose()?;
     for (table, key, value) in [
         ("node", "port", toml::Value::Integer(bitcoin.address.port().into())),
         ("chain", "node", rpc.into()),
         ("lightning", way, lightning.into()),
-    ] {
+    ]
+    .into_iter()
+    .chain(tokens.map(|it| ("chain", "tokens", it)))
+    {
         let found = settings.get_mut(table).and_then(toml::Value::as_table_mut);
         let found = found.with_context(|| format!("{} lacks [{table}]", path.display()))?;
         found.insert(key.to_owned(), value);

@@ -20,15 +20,19 @@ use warpline_terminal::{Printer, SUCCESS, signals};
 
 use super::{
     chain::{self, CHAIN_ID, OPERATORS},
+    euros::{AUDITOR_KEY, Euros},
     faucet::{self, Faucet},
     folder::{self, SUMMARY},
     lightning::Peer,
-    market::{Market, REPORT_EVERY},
+    market::{Market, REPORT_EVERY, confirm},
     network::Bitcoin,
     parts::Parts,
     ports::{Ports, Server},
     tills::{Hub, Shop},
 };
+
+/// The coins with which the shop pays the fees of its payers.
+const SHOP_FEES: bitcoin::Amount = bitcoin::Amount::from_sat(10_000);
 
 /// The options of `peg demo`, with absolute paths.
 #[derive(Args, Debug)]
@@ -125,16 +129,31 @@ impl Demo<'_> {
         }
         let key = chain::key(parts, "faucet")?;
         let (market, node) = (Market::of(key), chain::start_node(parts, ports, bitcoin)?);
+        let euros = Euros::of(parts, key.address)?;
+        let euros = euros.as_ref();
         // The deposit and the channel both wait for blocks, so they run at the same time.
-        let (hub, shop, peer, _stop) = thread::scope(|scope| {
-            scope.spawn(|| self.start_peg(&market, &node).inspect_err(|error| parts.fail(error)));
-            self.start_tills().inspect_err(|error| parts.fail(error))
+        let (hub, peer, _stop) = thread::scope(|scope| {
+            scope.spawn(|| {
+                self.start_peg(&market, euros, &node).inspect_err(|error| parts.fail(error))
+            });
+            self.start_hub().inspect_err(|error| parts.fail(error))
         })?;
-        match is_new {
-            true => market.open(parts, &node, hub.account)?,
-            false => market.report(parts, &node)?,
+        match euros.filter(|_| is_new) {
+            Some(euros) => {
+                market.open(parts, &node, hub.account, euros.steps(parts)?)?;
+                euros.register(parts, node.url())?;
+            }
+            None => market.report(parts, &node)?,
         }
-        let summary = self.summary(&market, &shop);
+        let shop = Shop::start(parts, ports, bitcoin, euros.map(Euros::settings))?;
+        if is_new {
+            confirm(
+                parts,
+                &node,
+                node.pay(&key, parts.announced("shop", "fees")?.parse()?, SHOP_FEES)?,
+            )?;
+        }
+        let summary = self.summary(&market, euros, &shop);
         let (own, bitcoin) = (Arc::clone(parts), Arc::clone(bitcoin));
         slot.get_or_init(|| Faucet { parts: own, bitcoin, node: node.clone(), key, shop, peer });
         folder::complete(&parts.folder, args.bitcoind.is_some(), &summary)?;
@@ -145,16 +164,21 @@ impl Demo<'_> {
         }
     }
 
-    fn start_peg(&self, market: &Market, node: &ChainNode) -> anyhow::Result<()> {
+    fn start_peg(
+        &self,
+        market: &Market,
+        euros: Option<&Euros>,
+        node: &ChainNode,
+    ) -> anyhow::Result<()> {
         let Self { parts, ports, ref bitcoin, is_new, .. } = *self;
-        chain::start_operators(parts, ports, bitcoin, market.address)?;
+        chain::start_operators(parts, ports, bitcoin, market.address, euros.map(|it| it.pool))?;
         if is_new {
             chain::deposit(parts, ports, bitcoin, node)?;
         }
         Ok(())
     }
 
-    fn start_tills(&self) -> anyhow::Result<(Hub, Shop, Peer, StopOnDrop)> {
+    fn start_hub(&self) -> anyhow::Result<(Hub, Peer, StopOnDrop)> {
         let Self { parts, ports, ref bitcoin, is_new, .. } = *self;
         let hub = Hub::start(parts, ports, bitcoin)?;
         let (peer, stop) =
@@ -162,12 +186,11 @@ impl Demo<'_> {
         if is_new {
             peer.open_channel(parts, bitcoin)?;
         }
-        let shop = Shop::start(parts, ports, bitcoin)?;
         peer.connect(parts)?;
-        Ok((hub, shop, peer, stop))
+        Ok((hub, peer, stop))
     }
 
-    fn summary(&self, market: &Market, shop: &Shop) -> Value {
+    fn summary(&self, market: &Market, euros: Option<&Euros>, shop: &Shop) -> Value {
         let path = |name: &str| self.parts.folder.join(name).display().to_string();
         let url = |server| self.ports.url(server);
         let accounts = (1..).zip(test_accounts()).map(|(number, key)| {
@@ -192,6 +215,7 @@ impl Demo<'_> {
                 "folder": path("shop"),
             },
             "market": { "address": market.address, "cash": market.cash, "feed": market.feed },
+            "euros": euros.map(|it| json!({ "token": it.token, "pool": it.pool, "auditor_key": path(AUDITOR_KEY) })),
             "accounts": accounts.collect::<Vec<_>>(),
         })
     }

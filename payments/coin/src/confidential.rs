@@ -1,0 +1,165 @@
+//! A pool of confidential money on the chain: `ConfidentialMoney.sol`.
+
+use std::ops::RangeInclusive;
+
+use alloy_primitives::{Address, B256, B512, U256};
+use alloy_sol_types::{SolEvent as _, SolStruct as _, eip712_domain, sol};
+use serde_json::json;
+pub use warpline_confidential::{Holding, MAX_UNITS, Party, ViewKey};
+use warpline_primitives::Key;
+
+use self::Contract::ContractEvents as Event;
+use crate::{
+    ChainNode, ChainNodeError,
+    issued::{IssuedMoney, TokenTransfer},
+};
+
+sol! {
+    interface Contract {
+        function token() external view returns (address);
+        function auditor() external view returns (bytes32);
+        function total() external view returns (uint48);
+        function cap() external view returns (uint48);
+        function dailyLimit() external view returns (uint48);
+        function holdingOf(address owner) external view returns (bytes32[11]);
+        function register(bytes32[3] keyAndProof) external;
+        function deposit(uint48 amount) external;
+        function pay(address to, bytes32 tag, bytes32[2] copy, bytes proof) external;
+        function collect() external;
+        function withdraw(uint48 amount, bytes32[2] copy, bytes proof) external;
+        event Registered(address indexed owner, bytes32 key);
+        event Deposited(address indexed owner, uint48 amount);
+        event Withdrawn(address indexed owner, uint48 amount);
+        event Paid(address indexed from, address indexed to, bytes32 indexed tag, bytes32[8] amount);
+        event LimitsChanged(uint48 cap, uint48 dailyLimit);
+    }
+
+    function isOpen() external view returns (bool);
+
+    struct Unlock {
+        string warning;
+    }
+}
+
+/// Each view key follows from a signature of this text. Another text would lock all balances.
+pub const WARNING: &str =
+    "This signature lets the page read your private balance and payments. It moves no money.";
+
+pub fn bytes_of(words: &[B256]) -> Vec<u8> {
+    words.iter().flat_map(|it| it.0).collect()
+}
+
+/// The argument of `register`.
+pub fn registration(key: &ViewKey) -> [B256; 3] {
+    let bytes = key.registration();
+    [0, 32, 64].map(|at| B256::from_slice(&bytes[at..at + 32]))
+}
+
+/// Reads the content of a key file.
+pub fn parse_view_key(text: &str) -> Result<ViewKey, &'static str> {
+    let secret = text.trim().parse::<B512>();
+    secret.map(|it| ViewKey::new(&it.0)).map_err(
+        |_| "expected the 128 hexadecimal digits that `warpline confidential view-key` or `auditor-key` writes",
+    )
+}
+
+/// What never changes about a pool.
+#[derive(Clone, Debug)]
+pub struct Pool {
+    pub node: ChainNode,
+    pub address: Address,
+    pub token: Address,
+    pub decimals: u8,
+    pub auditor: B256,
+}
+
+impl Pool {
+    pub fn open(node: &ChainNode, address: Address) -> Result<Self, ChainNodeError> {
+        node.require(address)?;
+        let at = node.newest()?.hash;
+        let (token, auditor) = (
+            node.view(address, &Contract::tokenCall {}, at)?,
+            node.view(address, &Contract::auditorCall {}, at)?,
+        );
+        Ok(Self {
+            node: node.clone(),
+            address,
+            token,
+            auditor,
+            decimals: node.view(token, &IssuedMoney::decimalsCall {}, at)?,
+        })
+    }
+
+    /// The secret of an account's view key. The wallet page gets the same one from a browser wallet.
+    pub fn secret_of(&self, key: &Key) -> Result<B512, ChainNodeError> {
+        let domain = eip712_domain! { name: "Confidential money", version: "1", chain_id: self.node.chain_id()?, verifying_contract: self.address, };
+        Ok(B512::from_slice(
+            &key.sign_hash(Unlock { warning: WARNING.to_owned() }.eip712_signing_hash(&domain))
+                .as_bytes()[..64],
+        ))
+    }
+
+    pub fn holding(&self, owner: Address, at: B256) -> Result<Holding, ChainNodeError> {
+        let words = self.node.view(self.address, &Contract::holdingOfCall { owner }, at)?;
+        Holding::read(&bytes_of(&words)).ok_or(ChainNodeError::Format("eth_call"))
+    }
+
+    /// The events that name `account`, in order.
+    pub fn events_of(
+        &self,
+        account: Address,
+        blocks: RangeInclusive<u64>,
+    ) -> Result<Vec<(crate::issued::Log, Event)>, ChainNodeError> {
+        let mut logs =
+            self.node.logs(self.address, &json!([null, account.into_word()]), blocks.clone())?;
+        logs.extend(self.node.logs(
+            self.address,
+            &json!([Contract::Paid::SIGNATURE_HASH, null, account.into_word()]),
+            blocks,
+        )?);
+        logs.sort_by_key(|it| (it.block_number, it.log_index));
+        logs.into_iter().map(|log| log.decode_as().map(|event| (log, event))).collect()
+    }
+
+    /// Does [`ChainNode::token_transfers`] with the account's view key. In deposits and withdrawals, the other party is the pool.
+    pub fn transfers(
+        &self,
+        key: &ViewKey,
+        account: Address,
+        blocks: RangeInclusive<u64>,
+    ) -> Result<Vec<TokenTransfer>, ChainNodeError> {
+        let mut found = Vec::new();
+        for (log, event) in self.events_of(account, blocks)? {
+            let (is_received, other, tag, units) = match event {
+                Event::Deposited(it) => (true, self.address, None, Some(it.amount.to())),
+                Event::Withdrawn(it) => (false, self.address, None, Some(it.amount.to())),
+                Event::Paid(it) if it.to != account => {
+                    let tag = it.tag.last_chunk().copied().filter(|_| !it.tag.is_zero());
+                    (false, it.to, tag, key.amount(&bytes_of(&it.amount), Party::Sender))
+                }
+                Event::Paid(it) if it.from != account => {
+                    let tag = it
+                        .tag
+                        .strip_prefix(&[0; 26])
+                        .and_then(|it| it.try_into().ok())
+                        .filter(|it| *it != [0; 6]);
+                    (true, it.from, tag, key.amount(&bytes_of(&it.amount), Party::Receiver))
+                }
+                _ => continue,
+            };
+            let units = U256::from(units.ok_or(ChainNodeError::Format("eth_getLogs"))?);
+            let (block, event) = (log.block_number.to(), log.log_index.to());
+            found.push(TokenTransfer {
+                block,
+                event,
+                block_hash: log.block_hash,
+                transaction: log.transaction_hash,
+                is_received,
+                other,
+                tag,
+                units,
+            });
+        }
+        Ok(found)
+    }
+}

@@ -1,0 +1,50 @@
+//! Offers a [`ViewKey`] to `prover.mjs` of the wallet page. Inputs and outputs are words of 32 bytes.
+
+use warpline_confidential::{Holding, Party, Spending, ViewKey};
+
+// Each function touches only the `length` bytes at `start`.
+#[link(wasm_import_module = "page")]
+unsafe extern "C" {
+    fn read(start: *mut u8, length: usize);
+    fn random(start: *mut u8, length: usize);
+    fn write(start: *const u8, length: usize);
+}
+
+fn fill(buffer: &mut [u8]) -> Result<(), getrandom::Error> {
+    // SAFETY: the range is a slice that this function may change.
+    unsafe { random(buffer.as_mut_ptr(), buffer.len()) };
+    Ok(())
+}
+
+getrandom::register_custom_getrandom!(fill);
+
+/// Reads `length` bytes, which start with the secret. Writes nothing if the operation fails.
+#[unsafe(no_mangle)]
+pub extern "C" fn run(operation: u32, length: usize, units: u64) {
+    let mut input = vec![0; length];
+    // SAFETY: the vector has this length.
+    unsafe { read(input.as_mut_ptr(), length) };
+    if let Some(output) = answer(operation, &input, units) {
+        // SAFETY: the vector has this length.
+        unsafe { write(output.as_ptr(), output.len()) };
+    }
+}
+
+fn answer(operation: u32, input: &[u8], units: u64) -> Option<Vec<u8>> {
+    let (secret, input) = input.split_first_chunk()?;
+    let key = ViewKey::new(secret);
+    let word = |units: u64| [&[0; 24][..], &units.to_be_bytes()].concat();
+    let joined = |it: Spending| [it.copy.as_flattened(), &it.proof].concat();
+    match (operation, input.as_chunks().0) {
+        (0, []) => Some(key.registration()),
+        (1, _) => key.available(&Holding::read(input)?).map(word),
+        (2, _) => key.pending(&Holding::read(input)?).map(word),
+        (3, _) => key.amount(input, Party::Sender).map(word),
+        (4, _) => key.amount(input, Party::Receiver).map(word),
+        (5, [receiver, auditor, holding @ ..]) => {
+            key.pay(&Holding::read(holding.as_flattened())?, *receiver, *auditor, units).map(joined)
+        }
+        (6, _) => key.withdraw(&Holding::read(input)?, units).map(joined),
+        _ => None,
+    }
+}

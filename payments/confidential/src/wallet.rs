@@ -1,0 +1,251 @@
+//! Reads balances and makes proofs. The commands and the wallet page run this same code.
+
+use std::fmt;
+
+use bytemuck::bytes_of;
+use curve25519_dalek::RistrettoPoint;
+use solana_zk_sdk::{
+    encryption::{
+        auth_encryption::{AeCiphertext, AeKey},
+        derivation::derive_confidential_keys_from_ikm,
+        elgamal::{ElGamalCiphertext, ElGamalKeypair, ElGamalPubkey},
+        grouped_elgamal::GroupedElGamal,
+        pedersen::{Pedersen, PedersenOpening},
+    },
+    zk_elgamal_proof_program::{
+        build_batched_grouped_ciphertext_3_handles_validity_proof_data as prove_validity,
+        build_batched_range_proof_u64_data, build_batched_range_proof_u128_data,
+        build_ciphertext_commitment_equality_proof_data as prove_equality,
+        build_pubkey_validity_proof_data,
+    },
+};
+
+use crate::{
+    MAX_UNITS, logarithm,
+    sum::{LOW_BITS, Sum, TRANSFER_BITS, parts, share},
+};
+
+/// The low parts of 16 million credits fit into this many bits.
+const MOST_LOW_BITS: u32 = 40;
+const COPY_BYTES: usize = 36;
+
+/// Reads amounts, and proves statements about them. It cannot move money: only the account's own key can.
+///
+/// All amounts are in the token's smallest unit.
+pub struct ViewKey {
+    pair: ElGamalKeypair,
+    for_copies: AeKey,
+}
+
+/// What the contract stores for an account.
+#[derive(Clone)]
+pub struct Holding {
+    key: [u8; 32],
+    balance: Sum,
+    /// The balance after the last spending, under AES. It spares the owner a search through 48 bits.
+    copy: [u8; COPY_BYTES],
+    pending: Sum,
+}
+
+/// The readers of a payment's amount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Party {
+    /// The account that pays.
+    Sender,
+    /// The account that is paid.
+    Receiver,
+    /// The auditor of the pool.
+    Auditor,
+}
+
+/// The last two arguments of the contract's `pay` and `withdraw`. They fit only the present balance.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct Spending {
+    /// The remaining balance, which only the owner can read.
+    pub copy: [[u8; 32]; 2],
+    /// The ciphertexts and proofs.
+    pub proof: Vec<u8>,
+}
+
+impl Holding {
+    /// Reads the 352 bytes that the contract's `holdingOf` returns. `None` if they are something else.
+    pub fn read(bytes: &[u8]) -> Option<Self> {
+        let (&key, rest) = bytes.split_first_chunk()?;
+        Some(Self {
+            key,
+            balance: Sum::read(rest.get(..128)?)?,
+            copy: *rest[128..].first_chunk()?,
+            pending: Sum::read(rest.get(192..)?)?,
+        })
+    }
+
+    /// The public key; `None` if the account has not registered.
+    pub fn key(&self) -> Option<[u8; 32]> {
+        (self.key != [0; 32]).then_some(self.key)
+    }
+}
+
+impl fmt::Debug for ViewKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("ViewKey").finish_non_exhaustive()
+    }
+}
+
+impl ViewKey {
+    /// Derives the key from a secret, such as `r` and `s` of a signature.
+    ///
+    /// # Panics
+    /// Never: the library refuses only other lengths.
+    pub fn new(secret: &[u8; 64]) -> Self {
+        let (pair, for_copies) =
+            derive_confidential_keys_from_ikm(secret).expect("a secret of 64 bytes");
+        Self { pair, for_copies }
+    }
+
+    /// The public key.
+    pub fn public(&self) -> [u8; 32] {
+        self.pair.pubkey().to_bytes()
+    }
+
+    /// The public key with a proof that it has a secret, 96 bytes in all.
+    ///
+    /// # Panics
+    /// Never: the key is valid.
+    pub fn registration(&self) -> Vec<u8> {
+        bytes_of(&build_pubkey_validity_proof_data(&self.pair).expect("a valid key")).to_vec()
+    }
+
+    fn point(&self, ciphertext: &ElGamalCiphertext) -> RistrettoPoint {
+        ciphertext.commitment.get_point()
+            - self.pair.secret().get_scalar() * ciphertext.handle.get_point()
+    }
+
+    fn decrypt(&self, sum: Sum, low_bits: u32) -> Option<u64> {
+        let high = logarithm::find(self.point(&sum.high), 32)?;
+        Some((high << LOW_BITS) + logarithm::find(self.point(&sum.low), low_bits)?)
+    }
+
+    /// What the account can spend now; `None` if it has another key.
+    pub fn available(&self, holding: &Holding) -> Option<u64> {
+        let Holding { balance, copy, .. } = Some(holding).filter(|it| it.key == self.public())?;
+        let copied = if *copy == [0; COPY_BYTES] {
+            0
+        } else {
+            self.for_copies.decrypt(&AeCiphertext::from_bytes(copy)?)?
+        };
+        copied.checked_add(
+            self.decrypt(
+                Sum { low: balance.low.subtract_amount(copied), ..*balance },
+                MOST_LOW_BITS,
+            )?,
+        )
+    }
+
+    /// What the account has received and not collected; `None` if it has another key.
+    pub fn pending(&self, holding: &Holding) -> Option<u64> {
+        self.decrypt(Some(holding).filter(|it| it.key == self.public())?.pending, MOST_LOW_BITS)
+    }
+
+    /// Whether the available and the pending money add up to `units`. This needs no search.
+    pub fn has_total(&self, holding: &Holding, units: u64) -> bool {
+        self.point(&holding.balance.plus(holding.pending).joined().subtract_amount(units))
+            == RistrettoPoint::default()
+    }
+
+    /// Reads the 256 bytes of a payment's amount; `None` if this is not the key of `party`.
+    pub fn amount(&self, encrypted: &[u8], party: Party) -> Option<u64> {
+        self.decrypt(Sum::read(&share(encrypted, party as usize))?, LOW_BITS)
+    }
+
+    /// Proves a payment. `None` if less is available, or if a key is wrong.
+    pub fn pay(
+        &self,
+        holding: &Holding,
+        receiver: [u8; 32],
+        auditor: [u8; 32],
+        units: u64,
+    ) -> Option<Spending> {
+        let (left, [low, high]) = (self.left(holding, units)?, parts(units));
+        let [receiver, auditor] =
+            [receiver, auditor].map(|it| ElGamalPubkey::try_from(&it[..]).ok());
+        let (keys, values) = ([self.pair.pubkey(), &receiver?, &auditor?], [left, low, high, 0]);
+        let (commitments, openings): (Vec<_>, Vec<_>) =
+            values.into_iter().map(Pedersen::new).unzip();
+        let encrypted =
+            [1, 2].map(|at| GroupedElGamal::encrypt_with(keys, values[at], &openings[at]));
+        let amount = encrypted.map(|it| it.to_bytes()).concat();
+        let rest =
+            holding.balance.joined() - Sum::read(&share(&amount, Party::Sender as usize))?.joined();
+        let validity = prove_validity(
+            keys[0],
+            keys[1],
+            keys[2],
+            &encrypted[0],
+            &encrypted[1],
+            low,
+            high,
+            &openings[1],
+            &openings[2],
+        )
+        .ok()?;
+        let equality =
+            prove_equality(&self.pair, &rest, &commitments[0], &openings[0], left).ok()?;
+        let bits = TRANSFER_BITS.map(usize::from).to_vec();
+        let range = build_batched_range_proof_u128_data(
+            commitments.iter().collect(),
+            values.to_vec(),
+            bits,
+            openings.iter().collect(),
+        )
+        .ok()?;
+        let [commitment, padding] = [0, 3].map(|at| commitments[at].to_bytes());
+        Some(self.spending(
+            left,
+            &[
+                &amount,
+                &commitment,
+                &padding,
+                bytes_of(&validity.proof),
+                bytes_of(&equality.proof),
+                bytes_of(&range.proof),
+            ],
+        ))
+    }
+
+    /// Proves a withdrawal. `None` if less is available, or if the account has another key.
+    pub fn withdraw(&self, holding: &Holding, units: u64) -> Option<Spending> {
+        let (left, public) = (self.left(holding, units)?, PedersenOpening::new_rand());
+        let rest = holding.balance.joined() - self.pair.pubkey().encrypt_with(units, &public);
+        let (commitment, opening) = Pedersen::new(left);
+        let equality = prove_equality(&self.pair, &rest, &commitment, &opening, left).ok()?;
+        let range = build_batched_range_proof_u64_data(
+            vec![&commitment],
+            vec![left],
+            vec![64],
+            vec![&opening],
+        )
+        .ok()?;
+        Some(self.spending(
+            left,
+            &[
+                public.as_bytes(),
+                &commitment.to_bytes(),
+                bytes_of(&equality.proof),
+                bytes_of(&range.proof),
+            ],
+        ))
+    }
+
+    fn left(&self, holding: &Holding, units: u64) -> Option<u64> {
+        self.available(holding)?.checked_sub(units).filter(|_| units <= MAX_UNITS)
+    }
+
+    fn spending(&self, left: u64, proof: &[&[u8]]) -> Spending {
+        let mut copy = [[0; 32]; 2];
+        copy.as_flattened_mut()[..COPY_BYTES]
+            .copy_from_slice(&self.for_copies.encrypt(left).to_bytes());
+        Spending { copy, proof: proof.concat() }
+    }
+}

@@ -1,0 +1,89 @@
+//! `warpline confidential`: issued money with encrypted amounts (docs/confidential.md).
+
+mod audit;
+mod create;
+mod list;
+mod money;
+mod pay;
+mod wallet;
+
+use std::path::PathBuf;
+
+use alloy_primitives::{B512, hex};
+use clap::Subcommand;
+use warpline_coin::confidential::ViewKey;
+use warpline_terminal::{Printer, SUCCESS, write_new};
+
+use self::wallet::{Wallet, WalletArgs};
+
+/// The actions of issuers, auditors and users.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Make an auditor's secret key, and print its public part for the issuer.
+    AuditorKey {
+        /// The new file with the key.
+        file: PathBuf,
+    },
+    /// Deploy a pool for a token as its issuer, and print the pool's address.
+    Create(create::CreateArgs),
+    /// Let your account receive confidential payments.
+    Register(WalletArgs),
+    /// Move tokens into your private balance. This amount is public.
+    Deposit {
+        /// For example `12.50`.
+        amount: String,
+        #[command(flatten)]
+        wallet: WalletArgs,
+    },
+    /// Print your private balance.
+    Balance(WalletArgs),
+    /// Pay a hidden amount to an account, or pay a shop's invoice.
+    Pay(pay::PayArgs),
+    /// Pay a list, such as salaries. A repeated command pays only the missing rows.
+    PayList(list::ListArgs),
+    /// Move money from your private balance back into tokens. This amount is public.
+    Withdraw {
+        /// For example `12.50`, or `all`.
+        amount: String,
+        #[command(flatten)]
+        wallet: WalletArgs,
+    },
+    /// Write the key with which a shop reads your payments. It cannot spend.
+    ViewKey {
+        /// The new file with the key.
+        file: PathBuf,
+        #[command(flatten)]
+        wallet: WalletArgs,
+    },
+    /// Rebuild all balances from the pool's events as CSV, and compare their sum with its tokens.
+    Audit(audit::AuditArgs),
+}
+
+/// Runs an action.
+pub fn run(command: &Command) -> anyhow::Result<u8> {
+    warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
+    let line = match command {
+        Command::AuditorKey { file } => {
+            let secret = B512::new(rand::random());
+            write_new(file, &format!("{secret}\n"), true)?;
+            hex::encode_prefixed(ViewKey::new(&secret).registration())
+        }
+        Command::Create(args) => create::create(args)?.to_string(),
+        Command::Register(args) => Wallet::open(args)?.register()?,
+        Command::Deposit { amount, wallet } => Wallet::open(wallet)?.deposit(amount)?,
+        Command::Balance(args) => {
+            Wallet::open(args).and_then(|it| Ok(it.money.show(it.total()?)))?
+        }
+        Command::Pay(args) => pay::pay(args)?,
+        Command::PayList(args) => list::pay(args)?,
+        Command::Withdraw { amount, wallet } => Wallet::open(wallet)?.withdraw(amount)?,
+        Command::ViewKey { file, wallet } => {
+            let wallet = Wallet::open(wallet)?;
+            write_new(file, &format!("{}\n", wallet.secret), true)?;
+            wallet.register()?
+        }
+        Command::Audit(args) => return audit::audit(args).map(|()| SUCCESS),
+    };
+    Printer::new(true).line(line)?;
+    Ok(SUCCESS)
+}

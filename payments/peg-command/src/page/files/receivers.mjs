@@ -1,0 +1,93 @@
+// Reads whom a user wants to pay: a shop's invoice, a request for a token (EIP-681), or an account.
+
+import { h } from "./dom.mjs";
+import { ask, settings } from "./server.mjs";
+
+/**
+ * @typedef {object} Shop
+ * @property {string} [name]
+ * @property {string} [site] The shop's host, which the shop cannot choose freely.
+ * @property {string | null} [text]
+ * @property {number} [expires_at]
+ *
+ * @typedef {{ contract: string, account: string, tag: string, value: bigint }} TokenRequest A value of 0 is open.
+ * @typedef {{ url: string, valid_before: number, nonce: string }} Sponsor The shop sends a transfer with these terms.
+ */
+
+/** @type {Record<string, string | undefined>} */
+const CLOSED = { Processing: "is paid already", Settled: "is paid already", Expired: "has expired" };
+
+/**
+ * The browser asks the shop itself, so the operator never does.
+ * @param {string} url
+ * @returns {Promise<{ shop: Shop, coins?: string, lightning?: string, requests: TokenRequest[], signed: any[] }>}
+ */
+export async function readInvoice(url) {
+  const invoice = await ask(url, undefined, "shop").catch(() => {
+    throw new Error(
+      "The page cannot read this invoice. Open the link, and paste its Warpline link or its Lightning invoice here.",
+    );
+  });
+  if (invoice.status !== "New") throw new Error(`This invoice ${CLOSED[invoice.status] ?? "is closed"}.`);
+  const { coins, lightning, description, expires_at, issued = [], signed = [] } = invoice;
+  const shop = { name: String(invoice.shop), site: new URL(url).host, text: description && String(description), expires_at };
+  return { shop, coins, lightning, signed, requests: issued.map(readRequest).filter(Boolean) };
+}
+
+/** The link of an invoice shows its amount, so the operator must not see it. @param {string} text */
+export function invoiceUrl(text) {
+  const [, link] = /^\W*(https?:[^?#\s]*\/i\/[a-z\d]+)/i.exec(text) ?? [];
+  return link && `${link}/request`;
+}
+
+/**
+ * @param {string} text
+ * @returns {TokenRequest | undefined} Nothing unless the text asks for a token on this chain.
+ */
+export function readRequest(text) {
+  const [, contract, chain, query] = /^ethereum:(0x[\da-f]{40})(?:@(\d+))?\/(?:transfer|pay)\?(.*)$/i.exec(text.trim()) ?? [];
+  const { address = "", bytes32 = "0x0", uint256 = "0", ...others } = Object.fromEntries(new URLSearchParams(query));
+  const [, whole, fraction = "", exponent = "0"] = /^(\d+)(?:\.(\d+))?(?:e(\d\d?))?$/i.exec(uint256) ?? [];
+  const zeros = Number(exponent) - fraction.length;
+  const isValid = /^0x[\da-f]{40} 0x[\da-f]{1,64}$/i.test(`${address} ${bytes32}`) && whole && zeros >= 0;
+  if (!isValid || Object.keys(others).length > 0 || Number(chain ?? settings.chain_id) !== settings.chain_id) return undefined;
+  return { contract: contract.toLowerCase(), account: address, tag: bytes32, value: BigInt(whole + fraction + "0".repeat(zeros)) };
+}
+
+/**
+ * @param {string} text
+ * @param {string} contract The token or the pool that pays.
+ * @param {{ isEmpty: () => boolean, read: () => bigint }} amount
+ * @param {string} own The user's account.
+ * @returns {Promise<TokenRequest & Shop & { sponsor?: Sponsor }>}
+ */
+export async function readReceiver(text, contract, amount, own) {
+  if (!text.trim()) throw new Error("Paste an account, or the link of an invoice.");
+  const url = invoiceUrl(text);
+  const invoice = url ? await readInvoice(url) : undefined;
+  let request = invoice ? invoice.requests.find((it) => it.contract === contract) : readRequest(text);
+  if (!request && !text.includes("/")) {
+    const { kind, account, value } = await ask("wallet/destination", { text });
+    if (kind === "account" && !value) request = { contract, account, tag: "0x0", value: 0n };
+  }
+  if (request?.contract !== contract) throw new Error("This request asks for other money, or for another chain.");
+  if (request.account.toLowerCase() === own.toLowerCase()) throw new Error("This is your own account.");
+  const value = request.value > 0n && amount.isEmpty() ? request.value : amount.read();
+  if (request.value > 0n && value !== request.value) throw new Error("The request names its amount. Leave it empty.");
+  const terms = invoice?.signed.find((it) => it.token === contract);
+  return { ...request, ...invoice?.shop, value, sponsor: terms && { ...terms, url } };
+}
+
+/**
+ * @param {Shop} shop
+ * @returns {Parameters<typeof import("./dom.mjs").facts>}
+ */
+export const subject = ({ name, site, text }) => [
+  name && ["To", h("span", "", name, h("small", "", site))],
+  text && ["For", text],
+];
+
+/** @param {Shop} shop */
+export function checkTime({ expires_at = Infinity }) {
+  if (Date.now() / 1000 >= expires_at) throw new Error("The invoice has expired. Ask for a new one.");
+}

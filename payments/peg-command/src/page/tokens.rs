@@ -1,0 +1,90 @@
+//! The latest movements of an account in a token and in the confidential pool. Only the browser decrypts the latter.
+
+use std::{ops::RangeInclusive, sync::Arc};
+
+use alloy_primitives::{Address, hex};
+use anyhow::Context as _;
+use axum::Router;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use warpline_coin::{
+    ChainNodeError,
+    confidential::{Contract::ContractEvents as Event, Pool, bytes_of},
+};
+
+use super::{Page, api::question};
+
+const SHOWN: usize = 20;
+
+pub(super) fn routes() -> Router<Arc<Page>> {
+    Router::new().route("/wallet/movements", question(movements))
+}
+
+#[derive(Deserialize)]
+struct Question {
+    account: Address,
+    contract: Address,
+}
+
+fn movements(page: &Page, Question { account, contract }: Question) -> anyhow::Result<Value> {
+    let row = |is_received: bool, other: Address, amount: String| json!({ "is_received": is_received, "other": other.to_string(), "amount": amount });
+    if page.pool != Some(contract) {
+        return latest(page, |blocks| {
+            // Thieves send nothing from similar addresses, and hope that the user copies one.
+            let found = page
+                .node
+                .token_transfers(contract, account, blocks)?
+                .into_iter()
+                .filter(|it| !it.units.is_zero());
+            Ok(found
+                .map(|it| (it.block, row(it.is_received, it.other, it.units.to_string())))
+                .collect())
+        });
+    }
+    let pool = Pool::open(&page.node, contract)?;
+    let describe = |event| match event {
+        Event::Deposited(it) => Some(row(true, contract, it.amount.to_string())),
+        Event::Withdrawn(it) => Some(row(false, contract, it.amount.to_string())),
+        Event::Paid(it) if it.from != it.to => Some(row(
+            it.to == account,
+            if it.to == account { it.from } else { it.to },
+            hex::encode_prefixed(bytes_of(&it.amount)),
+        )),
+        _ => None,
+    };
+    latest(page, |blocks| {
+        Ok(pool
+            .events_of(account, blocks)?
+            .into_iter()
+            .filter_map(|(log, it)| Some((log.block_number.to(), describe(it)?)))
+            .collect())
+    })
+}
+
+/// Searches back in growing ranges, so that a busy account costs little. The newest movement comes first.
+fn latest(
+    page: &Page,
+    find: impl Fn(RangeInclusive<u64>) -> Result<Vec<(u64, Value)>, ChainNodeError>,
+) -> anyhow::Result<Value> {
+    let (mut end, mut length, mut found) = (page.node.newest()?.number.to::<u64>(), 16, Vec::new());
+    while end > 0 && found.len() < SHOWN {
+        let before = end.saturating_sub(length);
+        match find(before + 1..=end) {
+            // The node has pruned these blocks.
+            Err(ChainNodeError::Refused { .. }) => break,
+            more => found.extend(more?.into_iter().rev()),
+        }
+        (end, length) = (before, length.saturating_mul(4));
+    }
+    let dated = |(block, mut row): (u64, Value)| {
+        row["time"] = page
+            .node
+            .block(block)?
+            .context("the node has lost a block")?
+            .timestamp
+            .to::<u64>()
+            .into();
+        Ok(row)
+    };
+    found.into_iter().take(SHOWN).map(dated).collect()
+}

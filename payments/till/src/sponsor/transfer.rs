@@ -1,0 +1,152 @@
+//! Signed transfers (EIP-3009), for the checkout, the wallet page and the gate.
+
+use alloy_primitives::{Address, B256, Bytes, Signature, U256, keccak256};
+use alloy_sol_types::{SolCall as _, SolEvent as _, SolValue as _, sol};
+use serde_json::json;
+use warpline_coin::issued::{
+    IssuedMoney::{AuthorizationUsed, Transfer},
+    IssuedMoneyEvents,
+};
+
+use super::{Call, Declined, Purpose, Sponsor};
+use crate::waiting::blocking;
+
+sol! {
+    function transferWithAuthorization(address, address, uint256, uint256, uint256, bytes32, uint8, bytes32, bytes32);
+    function transferWithAuthorization(address, address, uint256, uint256, uint256, bytes32, bytes);
+    function balanceOf(address owner) returns (uint256);
+}
+
+/// An authorisation must stay valid for this many seconds, so that a block can take it.
+const MIN_VALID_S: u64 = 6;
+
+/// The value is in the token's smallest unit, and the times are in Unix seconds.
+#[derive(Clone, Debug)]
+pub struct SignedTransfer {
+    pub token: Address,
+    pub from: Address,
+    pub to: Address,
+    pub value: U256,
+    pub valid_after: U256,
+    pub valid_before: U256,
+    pub nonce: B256,
+    pub signature: Bytes,
+}
+
+impl SignedTransfer {
+    fn input(&self) -> Bytes {
+        let Self { from, to, value, valid_after, valid_before, nonce, .. } = *self;
+        // Older tokens have only the first form. Some hardware wallets write `v` as 0 or 1.
+        let input = match (Signature::from_raw(&self.signature), self.signature.last()) {
+            (Ok(it), Some(0 | 1 | 27 | 28)) => {
+                let (v, r, s) = (27 + u8::from(it.v()), it.r().into(), it.s().into());
+                transferWithAuthorization_0Call::new((
+                    from,
+                    to,
+                    value,
+                    valid_after,
+                    valid_before,
+                    nonce,
+                    v,
+                    r,
+                    s,
+                ))
+                .abi_encode()
+            }
+            _ => transferWithAuthorization_1Call::new((
+                from,
+                to,
+                value,
+                valid_after,
+                valid_before,
+                nonce,
+                self.signature.clone(),
+            ))
+            .abi_encode(),
+        };
+        input.into()
+    }
+}
+
+/// A transfer that would succeed now, or that has bought nothing yet. Dropping it costs nothing.
+pub struct Reserved {
+    call: Call,
+    transfer: SignedTransfer,
+    /// The final block at the time of the check.
+    since: u64,
+}
+
+impl Sponsor {
+    /// Checks a transfer. The caller has checked its token, receiver and amount.
+    pub async fn reserve(&self, transfer: SignedTransfer) -> Result<Reserved, Declined> {
+        let id = keccak256(
+            (self.chain_id(), transfer.token, transfer.from, transfer.nonce).abi_encode(),
+        );
+        let call = self.claim(id, transfer.token, transfer.input())?;
+        blocking(move || {
+            let reserved =
+                Reserved { since: call.sponsor.0.node.newest()?.number.to(), call, transfer };
+            if reserved.call.stored()?.is_none() {
+                reserved.check()?;
+            }
+            Ok(reserved)
+        })
+        .await
+    }
+}
+
+impl Reserved {
+    fn check(&self) -> Result<(), Declined> {
+        let (inner, SignedTransfer { token, from, valid_before, .. }) =
+            (&self.call.sponsor.0, &self.transfer);
+        if *valid_before < U256::from(inner.clock.now() + MIN_VALID_S) {
+            return Err(Declined::Time);
+        }
+        self.call.simulate()?;
+        let question = json!([{ "to": token, "input": Bytes::from(balanceOfCall { owner: *from }.abi_encode()) }, "latest"]);
+        let balance: U256 = inner.node.ask("eth_call", question)?;
+        // Each of several requests would pass the simulation with the same tokens.
+        let mut open = inner.open.lock();
+        let others = open.values().flatten().filter(|it| (&it.token, &it.from) == (token, from));
+        if others.fold(self.transfer.value, |sum, it| sum.saturating_add(it.value)) > balance {
+            return Err(Declined::Funds);
+        }
+        open.insert(self.call.id, Some(self.transfer.clone()));
+        Ok(())
+    }
+
+    /// Sends the transfer, and returns its transaction when that is final. For each transfer, at most one call succeeds.
+    pub async fn settle(self, purpose: Purpose) -> Result<B256, Declined> {
+        let sponsor = self.call.sponsor.clone();
+        let send = move || match self.call.submit(purpose.clone()) {
+            Err(Declined::Used) => (self.sent_by_another(purpose), self),
+            sent => (sent, self),
+        };
+        let (sent, this) = sponsor.queued(send).await;
+        let sent = sent?;
+        // A payer who has hung up does not get here, and can send the same transfer again.
+        blocking(move || this.call.forget()).await.map(|()| sent)
+    }
+
+    /// Anybody can copy the transfer from the mempool, and send it first. A used nonce alone proves no payment.
+    fn sent_by_another(&self, purpose: Purpose) -> Result<B256, Declined> {
+        let (inner, SignedTransfer { token, from, to, value, nonce, .. }) =
+            (&self.call.sponsor.0, self.transfer.clone());
+        let blocks = self.since..=inner.node.newest()?.number.to();
+        let logs = |event: B256, last: B256| {
+            inner.node.logs(token, &json!([event, from.into_word(), last]), blocks.clone())
+        };
+        let used = logs(AuthorizationUsed::SIGNATURE_HASH, nonce)?.pop().ok_or(Declined::Used)?;
+        let is_paid = logs(Transfer::SIGNATURE_HASH, to.into_word())?.iter().any(|it| {
+            (it.transaction_hash, it.log_index.to())
+                == (used.transaction_hash, used.log_index.to::<u64>() + 1)
+                && matches!(it.decode(), Ok(IssuedMoneyEvents::Transfer(it)) if it.value == value)
+        });
+        if !is_paid {
+            return Err(Declined::Used);
+        }
+        let (id, now) = (self.call.id, inner.clock.now());
+        inner.store.write_blocking(move |it| purpose.book(it, id, now))?;
+        Ok(used.transaction_hash)
+    }
+}

@@ -1,0 +1,120 @@
+//! What a paywall must tell caches and browsers, and what it must not forward.
+
+use axum::http::{
+    HeaderMap, HeaderName, HeaderValue,
+    header::{
+        ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS,
+        ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL, CONNECTION,
+        VARY,
+    },
+};
+
+/// Headers that belong to one connection and are not forwarded (RFC 9110).
+const HOP_BY_HOP: [&str; 7] = [
+    "connection",
+    "keep-alive",
+    "proxy-authorization",
+    "te",
+    "trailer",
+    "transfer-encoding",
+    "upgrade",
+];
+
+/// Proxies prefer these headers to `Cache-Control`, as they do those that end with that name (RFC 9213).
+const FOR_PROXIES: [&str; 3] = ["x-accel-expires", "surrogate-control", "edge-control"];
+/// The x402 client for JavaScript sends the last one in requests.
+const OF_PAYERS: &str =
+    "payment-signature, authorization, accept-payment, access-control-expose-headers";
+const FOR_PAYERS: &str = "payment-required, payment-response, payment-receipt, www-authenticate";
+
+/// The items of a header that is a list. A comma within quotation marks separates none.
+fn items(headers: &HeaderMap, name: &HeaderName) -> Vec<String> {
+    let (text, mut is_quoted) = (
+        Vec::from_iter(
+            headers.get_all(name).iter().map(|it| String::from_utf8_lossy(it.as_bytes())),
+        )
+        .join(","),
+        false,
+    );
+    let ends_item = |it| {
+        is_quoted ^= it == '"';
+        it == ',' && !is_quoted
+    };
+    text.split(ends_item)
+        .map(|it| it.trim().to_ascii_lowercase())
+        .filter(|it| !it.is_empty())
+        .collect()
+}
+
+fn prepend(
+    headers: &mut HeaderMap,
+    name: HeaderName,
+    first: &'static str,
+    stays: impl Fn(&String) -> bool,
+) {
+    let list = items(headers, &name)
+        .into_iter()
+        .filter(stays)
+        .fold(first.to_owned(), |list, it| format!("{list}, {it}"));
+    headers.insert(name, list.try_into().unwrap_or(HeaderValue::from_static(first)));
+}
+
+fn retain(headers: &mut HeaderMap, stays: impl Fn(&str) -> bool) {
+    for name in Vec::from_iter(headers.keys().filter(|it| !stays(it.as_str())).cloned()) {
+        headers.remove(name);
+    }
+}
+
+pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) {
+    let named = items(headers, &CONNECTION);
+    retain(headers, |name| !HOP_BY_HOP.contains(&name) && !named.iter().any(|it| it == name));
+}
+
+/// Only the payer's own cache may keep an answer of the service. The service decides which sites can read it.
+pub(super) fn of_service(headers: &mut HeaderMap) {
+    retain(headers, |name| !FOR_PROXIES.contains(&name) && !name.ends_with("-cache-control"));
+    prepend(headers, CACHE_CONTROL, "private", |it| {
+        !["public", "private", "s-maxage"].iter().any(|start| it.starts_with(start))
+    });
+    if headers.contains_key(ACCESS_CONTROL_ALLOW_ORIGIN) {
+        prepend(headers, ACCESS_CONTROL_EXPOSE_HEADERS, FOR_PAYERS, |_| true);
+    }
+}
+
+/// No cache may keep an answer of the gate, and each site may read it.
+pub(super) fn of_gate(headers: &mut HeaderMap, origin: Option<HeaderValue>) {
+    headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    if let Some(origin) = origin {
+        headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin);
+        headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
+        headers.insert(ACCESS_CONTROL_EXPOSE_HEADERS, HeaderValue::from_static(FOR_PAYERS));
+    }
+}
+
+/// A preflight is free, so it gets nothing of the service's answer but the permissions.
+pub(super) fn of_preflight(headers: &mut HeaderMap) {
+    retain(headers, |name| name.starts_with("access-control-") || name == VARY);
+    prepend(headers, ACCESS_CONTROL_ALLOW_HEADERS, OF_PAYERS, |_| true);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_shared_cache_may_keep_a_paid_answer() {
+        for (sent, expected) in [
+            ("", "private"),
+            ("Public, max-age=600, S-MAXAGE=9", "private, max-age=600"),
+            ("private=\"a, b\", no-store", "private, no-store"),
+        ] {
+            let all =
+                ["cache-control", "cdn-cache-control", "x-accel-expires", "surrogate-control"];
+            let mut headers = HeaderMap::from_iter(
+                all.map(|it| (HeaderName::from_static(it), HeaderValue::from_static(sent))),
+            );
+            of_service(&mut headers);
+            assert_eq!(Vec::from_iter(headers.values()), [expected]);
+        }
+    }
+}

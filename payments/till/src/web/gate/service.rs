@@ -1,0 +1,258 @@
+//! The service behind the gate: forwards requests, and finds out what an answer costs.
+
+use alloy_primitives::Address;
+use axum::{
+    body::Body,
+    extract::Request,
+    http::{
+        HeaderMap, HeaderValue, Method,
+        header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION, SET_COOKIE},
+    },
+    response::Response,
+};
+use hyper_util::{
+    client::legacy::{Client, connect::HttpConnector},
+    rt::TokioExecutor,
+};
+use rust_decimal::{Decimal, prelude::ToPrimitive as _};
+use serde::Deserialize;
+use url::{Position, Url};
+
+use super::headers;
+
+/// The most redirects that one payment covers.
+pub(super) const MAX_REDIRECTS: usize = 5;
+/// The headers that tell the service about the payment, and the one in which it names a lower price (x402).
+const ASSET: &str = "payment-asset";
+const CEILING: &str = "payment-amount";
+const OVERRIDES: &str = "settlement-overrides";
+
+pub(super) struct Service {
+    client: Client<HttpConnector, Body>,
+    /// Both addresses lack the slash at the end.
+    base: String,
+    public_url: String,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub(super) enum ServiceError {
+    #[error("the service does not answer: {0}")]
+    Silent(#[from] hyper_util::client::legacy::Error),
+    #[error("the address of the service is invalid: {0}")]
+    Address(#[from] axum::http::uri::InvalidUri),
+    #[error(
+        "the service sends `Settlement-Overrides: {0:?}`, but `amount` must be a whole number up to {1}, or a percentage"
+    )]
+    Overrides(HeaderValue, u128),
+}
+
+/// Marks an answer of the service.
+#[derive(Clone)]
+pub(super) struct Served {
+    /// The path and query behind the gate to which it redirects.
+    pub(super) redirect: Option<String>,
+    overrides: Option<HeaderValue>,
+}
+
+impl Served {
+    fn of(answer: &Response) -> Self {
+        answer.extensions().get().cloned().unwrap_or(Self { redirect: None, overrides: None })
+    }
+}
+
+impl Service {
+    pub(super) fn new(upstream: &str, public_url: &str) -> Self {
+        let [base, public_url] =
+            [upstream, public_url].map(|it| it.trim_end_matches('/').to_owned());
+        Self { client: Client::builder(TokioExecutor::new()).build_http(), base, public_url }
+    }
+
+    /// Forwards a request that a payment does not meter.
+    pub(super) async fn forward(&self, request: Request) -> Result<Response, ServiceError> {
+        self.send(request, None).await
+    }
+
+    /// Forwards a request with a payment of at most `ceiling`, and returns the part that the answer costs.
+    ///
+    /// An error is free. So is a redirect behind the gate, because the client brings the same payment there.
+    pub(super) async fn sell(
+        &self,
+        request: Request,
+        token: Option<Address>,
+        ceiling: u128,
+    ) -> Result<(Response, u128), ServiceError> {
+        let of_action = (!request.method().is_safe()).then(|| request.headers().clone());
+        let mut answer = self.send(request, token.map(|it| (it, ceiling))).await?;
+        let (status, Served { redirect, overrides }) =
+            (answer.status().as_u16(), Served::of(&answer));
+        match (status, redirect, of_action) {
+            (302 | 303, Some(_), Some(headers)) => answer = self.result_of(answer, headers).await,
+            (400.., ..) | (_, Some(_), _) => return Ok((answer, 0)),
+            _ => {}
+        }
+        let used = overrides
+            .map(|it| read_overrides(&it, ceiling).ok_or(ServiceError::Overrides(it, ceiling)));
+        Ok((answer, used.unwrap_or(Ok(ceiling))?))
+    }
+
+    /// Follows the redirect after an action such as `POST`. The action has used the payment, so the client could not.
+    async fn result_of(&self, mut answer: Response, mut headers: HeaderMap) -> Response {
+        for name in [CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE] {
+            headers.remove(name);
+        }
+        for _ in 0..MAX_REDIRECTS {
+            let Some(Ok(mut request)) =
+                Served::of(&answer).redirect.map(|it| Request::get(it).body(Body::empty()))
+            else {
+                break;
+            };
+            request.headers_mut().clone_from(&headers);
+            let Ok(mut next) = self.forward(request).await else { break };
+            for cookie in answer.headers().get_all(SET_COOKIE) {
+                next.headers_mut().append(SET_COOKIE, cookie.clone());
+            }
+            answer = next;
+        }
+        answer
+    }
+
+    /// Asks the service which sites may call it (CORS).
+    pub(super) async fn preflight(&self, mut request: Request) -> Result<Response, ServiceError> {
+        debug_assert_eq!(request.method(), Method::OPTIONS);
+        request.headers_mut().remove(CONTENT_LENGTH);
+        let mut answer = self.forward(request.map(|_| Body::empty())).await?;
+        headers::of_preflight(answer.headers_mut());
+        Ok(answer.map(|_| Body::empty()))
+    }
+
+    async fn send(
+        &self,
+        mut request: Request,
+        payment: Option<(Address, u128)>,
+    ) -> Result<Response, ServiceError> {
+        let url = format!(
+            "{}{}",
+            self.base,
+            request.uri().path_and_query().map_or("/", |it| it.as_str())
+        );
+        *request.uri_mut() = url.parse()?;
+        let sent = request.headers_mut();
+        headers::remove_hop_by_hop(sent);
+        for name in [HOST.as_str(), ASSET, CEILING] {
+            sent.remove(name);
+        }
+        for (name, value) in payment
+            .into_iter()
+            .flat_map(|(token, most)| [(ASSET, token.to_string()), (CEILING, most.to_string())])
+        {
+            sent.extend(value.parse().map(|it| (axum::http::HeaderName::from_static(name), it)));
+        }
+        let mut answer = self.client.request(request).await?.map(Body::new);
+        let is_redirect = matches!(answer.status().as_u16(), 301..=303 | 307 | 308);
+        let received = answer.headers_mut();
+        headers::remove_hop_by_hop(received);
+        let target = received
+            .get(LOCATION)
+            .and_then(|it| self.within(&url, &String::from_utf8_lossy(it.as_bytes())));
+        if let Some(Ok(location)) = target.as_ref().map(|it| self.location(it).parse()) {
+            received.insert(LOCATION, location);
+        }
+        let served = Served {
+            redirect: target.filter(|_| is_redirect),
+            overrides: received.remove(OVERRIDES),
+        };
+        answer.extensions_mut().insert(served);
+        Ok(answer)
+    }
+
+    /// The path behind the gate, if `location` in the answer to `asked` leads to the service or to the gate.
+    fn within(&self, asked: &str, location: &str) -> Option<String> {
+        let target = Url::parse(asked).ok()?.join(location).ok()?;
+        [&self.base, &self.public_url].into_iter().find_map(|base| {
+            let base = Url::parse(base).ok().filter(|it| it.origin() == target.origin())?;
+            let rest =
+                target[Position::BeforePath..].strip_prefix(base.path().trim_end_matches('/'))?;
+            rest.starts_with('/').then(|| rest.to_owned())
+        })
+    }
+
+    /// The address of a path for clients. It lacks the host if it can, so that they keep their credentials.
+    fn location(&self, path: &str) -> String {
+        let short = self.public_path(path);
+        if short.starts_with("//") { format!("{}{path}", self.public_url) } else { short }
+    }
+
+    pub(super) fn public_path(&self, path: &str) -> String {
+        format!(
+            "{}{path}",
+            Url::parse(&self.public_url).as_ref().map_or("", Url::path).trim_end_matches('/')
+        )
+    }
+}
+
+fn read_overrides(header: &HeaderValue, ceiling: u128) -> Option<u128> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct Overrides {
+        amount: serde_json::Value,
+    }
+    let amount = serde_json::from_slice::<Overrides>(header.as_bytes()).ok()?.amount;
+    let amount = amount.as_str().map_or_else(|| amount.to_string(), str::to_owned);
+    let used = match amount.strip_suffix('%') {
+        Some(percent) => {
+            percent
+                .parse::<Decimal>()
+                .ok()?
+                .checked_mul(10_000.into())?
+                .to_u128()?
+                .checked_mul(ceiling)?
+                / 1_000_000
+        }
+        None => amount.parse().ok()?,
+    };
+    (used <= ceiling).then_some(used)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_redirects_within_the_service_lead_to_the_gate() {
+        let service = Service::new("http://127.0.0.1:3000/api/", "https://gate.example/paid");
+        for (location, expected) in [
+            ("maps/?a=1", Some("/paid/v1/maps/?a=1")),
+            ("../maps", Some("/paid/maps")),
+            ("http://127.0.0.1:3000/api/maps", Some("/paid/maps")),
+            ("https://GATE.example:443/paid/maps", Some("/paid/maps")),
+            ("/apiary", None),
+            ("//other.example/api/maps", None),
+            ("http://127.0.0.1:30001/api/maps", None),
+        ] {
+            let found = service
+                .within("http://127.0.0.1:3000/api/v1/maps", location)
+                .map(|it| service.location(&it));
+            assert_eq!(found.as_deref(), expected, "{location}");
+        }
+    }
+
+    #[test]
+    fn a_service_can_only_lower_the_price() {
+        for (amount, expected) in [
+            ("\"1200\"", Some(1_200)),
+            ("0", Some(0)),
+            ("\"12.5%\"", Some(625)),
+            ("5001", None),
+            ("\"101%\"", None),
+            ("\"-5%\"", None),
+            ("1.5", None),
+            ("\"$1\"", None),
+        ] {
+            assert_eq!(
+                read_overrides(&format!("{{\"amount\": {amount}}}").parse().unwrap(), 5_000),
+                expected,
+                "{amount}"
+            );
+        }
+    }
+}

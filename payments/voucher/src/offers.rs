@@ -1,0 +1,194 @@
+//! The seller's messages in x402, version 2: offers and receipts. Each is JSON in base64, in a header of its own.
+
+use alloy_primitives::{Address, B256};
+use axum::http::{HeaderMap, HeaderName, HeaderValue};
+use base64::{Engine as _, engine::general_purpose::STANDARD};
+use serde_json::{Value, json};
+use warpline_contracts::SAT_ADDRESS;
+use warpline_till::{Bill, IssuedCost, Unpaid, sponsor::Declined};
+
+use crate::{abi::ChannelConfig, channel::Channel, message::Problem};
+
+const REQUIRED: HeaderName = HeaderName::from_static("payment-required");
+const RESPONSE: HeaderName = HeaderName::from_static("payment-response");
+/// How long a payer's authorisation is valid, in seconds.
+const MAX_TIMEOUT_S: u64 = 600;
+/// The deposit that the seller recommends, in requests. The seller pays the fee of its transaction.
+const REQUESTS_PER_DEPOSIT: u128 = 100;
+/// Below this price, the lowest fee of a transfer would take a tenth of it.
+const MIN_EXACT_MSAT: u128 = 50_000;
+
+/// What a seller offers to every payer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Offer {
+    pub(crate) chain_id: u64,
+    /// The account that gets bitcoin, if the seller takes it.
+    pub(crate) receiver: Option<Address>,
+    pub(crate) authorizer: Address,
+    pub(crate) delay_s: u64,
+    pub(crate) has_exact: bool,
+    pub(crate) has_channels: bool,
+}
+
+/// The offers for one request.
+#[derive(Clone)]
+pub(crate) struct Prices {
+    pub(crate) offer: Offer,
+    url: String,
+    pub(crate) costs: Vec<IssuedCost>,
+}
+
+impl Prices {
+    pub(crate) fn new(offer: Offer, bill: &Bill) -> Self {
+        let bitcoin =
+            bill.bitcoin.as_ref().zip(offer.receiver).map(|(cost, receiver)| IssuedCost {
+                chain_id: offer.chain_id,
+                token: SAT_ADDRESS,
+                name: "Bitcoin".to_owned(),
+                receiver,
+                price: cost.price.get().into(),
+                least: cost.least.get().into(),
+            });
+        let mut costs = Vec::from_iter(
+            bitcoin
+                .into_iter()
+                .chain(bill.issued.iter().filter(|it| it.chain_id == offer.chain_id).cloned()),
+        );
+        costs.sort_by_key(|it| Some(it.token) != bill.first);
+        Self { offer, url: bill.url.clone(), costs }
+    }
+
+    pub(crate) fn cost(&self, token: Address, receiver: Address) -> Option<&IssuedCost> {
+        self.costs.iter().find(|it| (it.token, it.receiver) == (token, receiver))
+    }
+
+    /// The cost in a channel, if that has the offered terms.
+    pub(crate) fn of_channel(&self, config: &ChannelConfig) -> Option<&IssuedCost> {
+        let is_own = (config.receiverAuthorizer, config.withdrawDelay.to())
+            == (self.offer.authorizer, self.offer.delay_s);
+        self.cost(config.token, config.receiver).filter(|_| is_own && self.offer.has_channels)
+    }
+
+    pub(crate) fn has_exact(&self, cost: &IssuedCost) -> bool {
+        self.offer.has_exact && (cost.token != SAT_ADDRESS || cost.price >= MIN_EXACT_MSAT)
+    }
+
+    pub(crate) fn refuse(&self, problem: Problem, channel: Option<(&Channel, B256)>) -> Unpaid {
+        let can_repeat = self.costs.is_empty()
+            || matches!(
+                problem,
+                Problem::Transfer(Declined::Fees | Declined::Unavailable | Declined::Pending)
+            );
+        Unpaid { headers: self.ask(Some(problem), channel), text: problem.text(), can_repeat }
+    }
+
+    /// Asks for a payment. The payer has signed the vouchers of `channel`, and can continue after the newest.
+    pub(crate) fn ask(
+        &self,
+        problem: Option<Problem>,
+        channel: Option<(&Channel, B256)>,
+    ) -> HeaderMap {
+        let mut accepts = Vec::new();
+        // Clients look for the state of their channel only in the first offer of its scheme.
+        for cost in self
+            .costs
+            .iter()
+            .filter(|it| channel.is_none_or(|(own, _)| own.config.token == it.token))
+        {
+            let terms = |scheme| {
+                json!({
+                    "scheme": scheme,
+                    "network": self.offer.network(),
+                    "amount": cost.price.to_string(),
+                    "asset": cost.token,
+                    "payTo": cost.receiver,
+                    "maxTimeoutSeconds": MAX_TIMEOUT_S,
+                    "extra": { "name": cost.name, "version": "1", "assetTransferMethod": "eip3009" },
+                })
+            };
+            let mut vouchers = terms("batch-settlement");
+            let extra = &mut vouchers["extra"];
+            extra["receiverAuthorizer"] = json!(self.offer.authorizer);
+            extra["withdrawDelay"] = self.offer.delay_s.into();
+            extra["minDeposit"] =
+                cost.price.saturating_mul(REQUESTS_PER_DEPOSIT).to_string().into();
+            if let Some((channel, id)) = channel {
+                extra["channelState"] = state(channel, id);
+                if !channel.signature.is_empty() {
+                    extra["voucherState"] = json!({ "signedMaxClaimable": channel.signed.to_string(), "signature": channel.signature });
+                }
+            }
+            let mut both = [
+                self.offer.has_channels.then_some(vouchers),
+                self.has_exact(cost).then(|| terms("exact")),
+            ];
+            // Clients take the first offer that they know, and an issuer may not allow channels.
+            both.rotate_left((cost.token != SAT_ADDRESS).into());
+            accepts.extend(both.into_iter().flatten());
+        }
+        let error = problem.map(Problem::code);
+        headers(
+            REQUIRED,
+            &json!({ "x402Version": 2, "error": error, "resource": { "url": self.url }, "accepts": accepts }),
+        )
+    }
+}
+
+impl Offer {
+    /// Confirms a voucher. `transaction` is the deposit or the refund, with its amount. `charged` is the price of a request.
+    pub(crate) fn confirm(
+        &self,
+        channel: &Channel,
+        id: B256,
+        transaction: Option<(B256, u128)>,
+        charged: Option<u128>,
+    ) -> HeaderMap {
+        let mut extra = json!({ "channelState": state(channel, id) });
+        if let Some(charged) = charged {
+            extra["chargedAmount"] = charged.to_string().into();
+        }
+        self.receipt(channel.config.payer, transaction, &extra)
+    }
+
+    pub(crate) fn receipt(
+        &self,
+        payer: Address,
+        transaction: Option<(B256, u128)>,
+        extra: &Value,
+    ) -> HeaderMap {
+        let (hash, amount) = transaction
+            .map(|(hash, amount)| (hash.to_string(), amount.to_string()))
+            .unwrap_or_default();
+        let message = json!({
+            "success": true,
+            "payer": payer,
+            "transaction": hash,
+            "network": self.network(),
+            "amount": amount,
+            "extra": extra,
+        });
+        headers(RESPONSE, &message)
+    }
+
+    fn network(&self) -> String {
+        format!("eip155:{}", self.chain_id)
+    }
+}
+
+fn state(channel: &Channel, id: B256) -> Value {
+    json!({
+        "channelId": id,
+        "balance": channel.on_chain.balance.to_string(),
+        "totalClaimed": channel.on_chain.claimed.to_string(),
+        "withdrawRequestedAt": channel.on_chain.leaving_since,
+        "refundNonce": channel.on_chain.refunds.to_string(),
+        "chargedCumulativeAmount": channel.charged.to_string(),
+    })
+}
+
+fn headers(name: HeaderName, message: &Value) -> HeaderMap {
+    let text = STANDARD.encode(message.to_string());
+    let value =
+        HeaderValue::try_from(text).expect("base64 contains only letters, digits and `+/=`");
+    HeaderMap::from_iter([(name, value)])
+}

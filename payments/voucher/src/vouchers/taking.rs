@@ -1,0 +1,345 @@
+//! Takes the payment of a request: a voucher, a deposit, or the wish for a refund.
+
+use alloy_primitives::{B256, Bytes, U256};
+use alloy_sol_types::{SolCall, SolValue as _};
+use axum::http::HeaderMap;
+use tokio::task::spawn_blocking;
+use warpline_contracts::{CHANNELS_ADDRESS, COLLECTOR_ADDRESS, SAT_ADDRESS};
+use warpline_till::{
+    AttachedPayments, Bill, Cost, Held, Hold, Later, Taken, Unpaid,
+    sponsor::{Declined, Purpose},
+    store::StoreError,
+};
+
+use super::{Inner, Vouchers};
+use crate::{
+    ChainError,
+    abi::{
+        ChannelConfig,
+        Channels::{claimCall, depositCall, multicallCall, refundCall},
+    },
+    channel::{Channel, Refusal},
+    claims, exact,
+    message::{Deposit, Envelope, Payload, Payment, Problem, SignedVoucher, Wish},
+    offers::{Offer, Prices},
+};
+
+enum Outcome {
+    Charged(Box<Charged>),
+    Refunded(HeaderMap),
+}
+
+/// A voucher that is on the disk.
+struct Charged {
+    vouchers: Vouchers,
+    id: B256,
+    channel: Channel,
+    amount: u128,
+    deposit: Option<(B256, u128)>,
+}
+
+impl Charged {
+    fn receipt(&self) -> HeaderMap {
+        self.vouchers.inner.offer.confirm(&self.channel, self.id, self.deposit, Some(self.amount))
+    }
+
+    /// Gives back all but `used`. The future tells when that is on the disk.
+    fn lower(&mut self, used: u128) -> Option<Later<'static, Result<(), StoreError>>> {
+        let mut channels = (used < self.amount).then(|| self.vouchers.inner.channels.lock())?;
+        let channel = channels.get_mut(&self.id)?;
+        self.amount -= channel.give_back(self.amount - used);
+        self.channel.clone_from(channel);
+        Some(self.vouchers.save(self.id, channel))
+    }
+
+    fn hold(mut self, prices: Prices) -> Hold {
+        Hold::new(Some(self.channel.config.token), self.amount, async move |used| {
+            if let Some(saved) = self.lower(used) {
+                saved.await.map_err(|it| prices.refuse(it.into(), None))?;
+            }
+            Ok(self.receipt())
+        })
+    }
+}
+
+impl AttachedPayments for Vouchers {
+    fn ask(&self, cost: &Cost) -> HeaderMap {
+        self.in_bitcoin(cost).ask(None, None)
+    }
+
+    fn take<'a>(&'a self, headers: &mut HeaderMap, cost: &'a Cost) -> Later<'a, Option<Taken>> {
+        let payment = Payment::take(headers);
+        Box::pin(async move {
+            Some(match self.answer(payment?, &self.in_bitcoin(cost)).await {
+                Ok(Outcome::Charged(mut it)) => {
+                    Taken::Paid { receipt: it.receipt(), undo: Box::new(move || drop(it.lower(0))) }
+                }
+                Ok(Outcome::Refunded(receipt)) => Taken::Done(receipt),
+                Err(unpaid) => Taken::Refused(unpaid.headers),
+            })
+        })
+    }
+
+    fn takes_bitcoin(&self) -> bool {
+        self.inner.offer.receiver.is_some()
+    }
+
+    fn offer(&self, bill: &Bill) -> Option<HeaderMap> {
+        Some(Prices::new(self.inner.offer, bill))
+            .filter(|it| !it.costs.is_empty())
+            .map(|it| it.ask(None, None))
+    }
+
+    fn hold<'a>(&'a self, headers: &'a mut HeaderMap, bill: &'a Bill) -> Later<'a, Option<Held>> {
+        Box::pin(async move {
+            let (payment, prices) = (Payment::take(headers)?, Prices::new(self.inner.offer, bill));
+            if let Ok(Payment::Exact(payment)) = payment {
+                let held = exact::hold(&self.inner.sponsor, &prices, *payment).await;
+                return Some(
+                    held.map_or_else(|it| Held::Refused(prices.refuse(it, None)), Held::Paid),
+                );
+            }
+            Some(match self.answer(payment, &prices).await {
+                Ok(Outcome::Charged(it)) => Held::Paid(it.hold(prices)),
+                Ok(Outcome::Refunded(receipt)) => Held::Done(receipt),
+                Err(unpaid) => Held::Refused(unpaid),
+            })
+        })
+    }
+}
+
+impl From<Refusal> for Problem {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::WrongTotal => Self::WrongTotal,
+            Refusal::NotCovered => Self::NotCovered,
+        }
+    }
+}
+
+impl From<StoreError> for Problem {
+    fn from(error: StoreError) -> Self {
+        tracing::error!(%error, "cannot keep a voucher");
+        Self::Unavailable
+    }
+}
+
+impl From<ChainError> for Problem {
+    fn from(error: ChainError) -> Self {
+        tracing::error!(%error, "cannot read a payment channel");
+        Self::Unavailable
+    }
+}
+
+impl Vouchers {
+    fn in_bitcoin(&self, cost: &Cost) -> Prices {
+        let bill = Bill {
+            url: cost.url.clone(),
+            bitcoin: Some(cost.clone()),
+            issued: Vec::new(),
+            first: None,
+        };
+        Prices::new(Offer { has_exact: false, ..self.inner.offer }, &bill)
+    }
+
+    async fn answer(
+        &self,
+        payment: Result<Payment, Problem>,
+        prices: &Prices,
+    ) -> Result<Outcome, Unpaid> {
+        let Ok(Payment::Voucher(payment)) = payment else {
+            return Err(prices.refuse(Problem::Payload, None));
+        };
+        let id = payment.payload.voucher.channel_id;
+        self.take_payment(*payment, prices).await.map_err(|problem| {
+            // Only the payer can cause this problem, because the signature is checked before.
+            let channel = self
+                .inner
+                .channels
+                .lock()
+                .get(&id)
+                .filter(|_| problem == Problem::WrongTotal)
+                .cloned();
+            prices.refuse(problem, channel.as_ref().map(|channel| (channel, id)))
+        })
+    }
+
+    async fn take_payment(
+        &self,
+        Envelope { accepted, payload }: Envelope<Payload>,
+        prices: &Prices,
+    ) -> Result<Outcome, Problem> {
+        let Payload { channel_config: config, voucher, wish } = payload;
+        let Offer { chain_id, .. } = self.inner.offer;
+        let cost = prices
+            .of_channel(&config)
+            .filter(|_| config.id(chain_id) == voucher.channel_id)
+            .ok_or(Problem::Config)?;
+        if !voucher.is_signed_by(config.payerAuthorizer, chain_id) {
+            return Err(Problem::Signature);
+        }
+        let deposit = match wish {
+            Wish::Refund { amount } => return self.refund(config, voucher, amount).await,
+            _ if accepted.amount < cost.least => return Err(Problem::Price),
+            Wish::Voucher => None,
+            Wish::Deposit { deposit } => Some(deposit),
+        };
+        if config.token != SAT_ADDRESS {
+            let (chain, config) = (self.inner.chain.clone(), config.clone());
+            let checked = spawn_blocking(move || chain.check_parties(&config))
+                .await
+                .expect("it does not panic");
+            checked.map_err(|it| Problem::Blocked(it.into()))?;
+        }
+        match deposit {
+            Some(deposit) => self.deposit(config, voucher, &deposit, accepted.amount).await,
+            None => self.charge(config, voucher, accepted.amount, None).await,
+        }
+    }
+
+    async fn send_for_payer(&self, call: impl SolCall) -> Result<B256, Declined> {
+        let purpose = Purpose { document: "vouchers".to_owned(), income: None };
+        self.inner.sponsor.send(CHANNELS_ADDRESS, call.abi_encode().into(), purpose).await
+    }
+
+    /// Takes a voucher with a valid signature. It asks the chain only about new channels, about those that
+    /// it has not asked about for long, and if the deposit is used up.
+    async fn charge(
+        &self,
+        config: ChannelConfig,
+        voucher: SignedVoucher,
+        amount: u128,
+        deposit: Option<(B256, u128)>,
+    ) -> Result<Outcome, Problem> {
+        let SignedVoucher { channel_id: id, max_claimable_amount: total, signature } = voucher;
+        let Inner { offer, clock, channels, .. } = &*self.inner;
+        let charge = || {
+            let now = clock.now();
+            let mut channels = channels.lock();
+            let channel = channels.get_mut(&id).ok_or(Refusal::NotCovered)?;
+            // A withdrawal that was announced since could end before the voucher is claimed.
+            if now.checked_sub(channel.seen_at).is_none_or(|age| age >= offer.delay_s / 2) {
+                return Err(Refusal::NotCovered);
+            }
+            channel.charge(total, signature.clone(), amount, now)?;
+            Ok((channel.clone(), self.save(id, channel)))
+        };
+        let charged = match charge() {
+            Err(Refusal::NotCovered) => {
+                self.discover(&config, id).await?;
+                charge()
+            }
+            charged => charged,
+        };
+        let (channel, saved) = charged?;
+        saved.await?;
+        Ok(Outcome::Charged(Box::new(Charged {
+            vouchers: self.clone(),
+            id,
+            channel,
+            amount,
+            deposit,
+        })))
+    }
+
+    /// Reads the state of a channel that can be new. Channels without a deposit are not remembered,
+    /// because strangers can invent any number of them.
+    async fn discover(&self, config: &ChannelConfig, id: B256) -> Result<(), Problem> {
+        let state = self.read(vec![id]).await?.into_iter().next().unwrap_or_default();
+        let now = self.inner.clock.now();
+        let mut channels = self.inner.channels.lock();
+        match channels.get_mut(&id) {
+            Some(channel) => self.update(id, channel, state),
+            None if state.balance > 0 => {
+                channels.insert(id, Channel::new(config.clone(), state, now));
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Sends the payer's deposit to the chain, and takes the voucher.
+    async fn deposit(
+        &self,
+        config: ChannelConfig,
+        voucher: SignedVoucher,
+        deposit: &Deposit,
+        amount: u128,
+    ) -> Result<Outcome, Problem> {
+        let id = voucher.channel_id;
+        self.discover(&config, id).await?;
+        // The gate pays no fee for a deposit whose voucher it will refuse.
+        let (charged, covered) = self
+            .inner
+            .channels
+            .lock()
+            .get(&id)
+            .map_or((0, 0), |channel| (channel.charged, channel.covered()));
+        let total = voucher.max_claimable_amount;
+        if Some(total) != charged.checked_add(amount) {
+            return Err(Problem::WrongTotal);
+        }
+        if total > covered.saturating_add(deposit.amount) {
+            return Err(Problem::NotCovered);
+        }
+        let permission = &deposit.authorization.erc3009_authorization;
+        let times = [permission.valid_after, permission.valid_before].map(U256::from);
+        let data = (times[0], times[1], permission.salt, permission.signature.clone());
+        let call = depositCall {
+            config: config.clone(),
+            amount: deposit.amount,
+            collector: COLLECTOR_ADDRESS,
+            collectorData: data.abi_encode_params().into(),
+        };
+        let deposit = match self.send_for_payer(call).await {
+            Ok(transaction) => Some((transaction, deposit.amount)),
+            // A client that follows a redirect brings its deposit a second time.
+            Err(Declined::Used) if total <= covered => None,
+            Err(cause) => return Err(Problem::Deposit(cause)),
+        };
+        self.discover(&config, id).await?;
+        self.charge(config, voucher, amount, deposit).await
+    }
+
+    /// Returns unused tokens to the payer at once, after claiming what the payer owes.
+    async fn refund(
+        &self,
+        config: ChannelConfig,
+        voucher: SignedVoucher,
+        wanted: Option<u128>,
+    ) -> Result<Outcome, Problem> {
+        let id = voucher.channel_id;
+        self.discover(&config, id).await?;
+        let (amount, claim) = {
+            let mut channels = self.inner.channels.lock();
+            let channel = channels.get_mut(&id).ok_or(Problem::Empty)?;
+            if voucher.max_claimable_amount != channel.charged {
+                return Err(Problem::WrongTotal);
+            }
+            let unused = channel.unused();
+            let amount = wanted.map_or(unused, |wanted| wanted.min(unused));
+            if amount == 0 {
+                return Err(Problem::Empty);
+            }
+            // New vouchers cannot use these tokens.
+            channel.returning += amount;
+            (amount, (channel.unclaimed() > 0).then(|| claims::row(channel)))
+        };
+        let claim = claim.map(|row| claimCall { voucherClaims: vec![row] }.abi_encode());
+        let refund = refundCall { config: config.clone(), amount }.abi_encode();
+        let data = claim.into_iter().chain([refund]).map(Bytes::from).collect();
+        let sent = self.send_for_payer(multicallCall { data }).await;
+        let seen = self.discover(&config, id).await;
+        let mut channels = self.inner.channels.lock();
+        let channel = channels.get_mut(&id).ok_or(Problem::Empty)?;
+        // A transaction that still waits can return the tokens later.
+        if sent != Err(Declined::Pending) {
+            channel.returning -= amount;
+        }
+        let transaction = sent.map_err(Problem::Refund)?;
+        seen?;
+        drop(self.save(id, channel));
+        let refund = Some((transaction, amount));
+        Ok(Outcome::Refunded(self.inner.offer.confirm(channel, id, refund, None)))
+    }
+}
