@@ -3,12 +3,14 @@
 //! Each machine has a file with its private key, its certificate and that of the cluster's authority. A machine
 //! accepts only certificates from that authority.
 
+mod hybrid;
+
 use std::{io, path::Path, sync::Arc};
 
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use rustls::{
     ClientConfig, RootCertStore, ServerConfig,
-    crypto::ring,
+    crypto::CryptoProvider,
     pki_types::{
         CertificateDer, PrivateKeyDer, ServerName,
         pem::{self, PemObject as _},
@@ -82,7 +84,7 @@ impl Keys {
         let certificates: Vec<_> = certificates.collect::<Result<_, _>>().map_err(file)?;
         let [own, authority] =
             <[_; 2]>::try_from(certificates).map_err(|_| file(pem::Error::NoItemsFound))?;
-        let configured = configure(own, &authority, key);
+        let configured = configure(own, &authority, key, hybrid::provider());
         let (client, server) =
             configured.map_err(|source| KeysError::Invalid { path: name(), source })?;
         Ok(Self { connector: Arc::new(client).into(), acceptor: Arc::new(server).into() })
@@ -98,8 +100,9 @@ fn configure(
     own: CertificateDer<'static>,
     authority: &CertificateDer<'static>,
     key: PrivateKeyDer<'static>,
+    provider: CryptoProvider,
 ) -> Result<(ClientConfig, ServerConfig), Box<dyn std::error::Error + Send + Sync>> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = Arc::new(provider);
     let mut roots = RootCertStore::empty();
     roots.add(authority.clone())?;
     let roots = Arc::new(roots);
@@ -151,7 +154,6 @@ mod tests {
 
     use rustls::pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
     use tokio::net::{TcpListener, TcpStream};
-    use tokio_rustls::TlsConnector;
 
     use super::{Keys, configure, make_authority, make_keys};
 
@@ -180,18 +182,47 @@ mod tests {
         let (machine, friend, stranger) = (keys(&authority), keys(&authority), keys(&other));
         assert_eq!(trust(&machine, &friend).await, (true, true));
         assert_eq!(trust(&machine, &stranger).await, (false, false));
-        let spy = Keys { connector: spy(&authority, &other), ..stranger };
+        let spy = Keys { connector: classical(&authority, &other).connector, ..stranger };
         assert!(!trust(&machine, &spy).await.0, "the machine must check the certificate");
     }
 
-    /// Makes a client that trusts `authority`, and has a certificate from `other`.
-    fn spy(authority: &str, other: &str) -> TlsConnector {
+    #[tokio::test]
+    async fn members_agree_on_the_hybrid_group_unless_one_is_older() {
+        use rustls::NamedGroup::{X25519, X25519MLKEM768};
+        let authority = make_authority().unwrap();
+        let (new, old) = (keys(&authority), classical(&authority, &authority));
+        for (server, client, group) in
+            [(&new, &new, X25519MLKEM768), (&new, &old, X25519), (&old, &new, X25519)]
+        {
+            let (near, far) = tokio::io::duplex(1 << 16);
+            let (accepted, _connected) = tokio::join!(
+                server.acceptor.accept(near),
+                client.connector.connect(super::NAME.try_into().unwrap(), far)
+            );
+            assert_eq!(
+                accepted.unwrap().get_ref().1.negotiated_key_exchange_group().unwrap().name(),
+                group
+            );
+        }
+    }
+
+    /// A machine without the hybrid group. It trusts `authority`, and has a certificate from `other`.
+    fn classical(authority: &str, other: &str) -> Keys {
         let [trusted, own] = [authority, other].map(|authority| make_keys(authority).unwrap());
         let certificate = |keys: &str, index| {
             CertificateDer::pem_slice_iter(keys.as_bytes()).nth(index).unwrap().unwrap()
         };
         let key = PrivateKeyDer::from_pem_slice(own.as_bytes()).unwrap();
-        let configured = configure(certificate(&own, 0), &certificate(&trusted, 1), key);
-        std::sync::Arc::new(configured.unwrap().0).into()
+        let (client, server) = configure(
+            certificate(&own, 0),
+            &certificate(&trusted, 1),
+            key,
+            rustls::crypto::ring::default_provider(),
+        )
+        .unwrap();
+        Keys {
+            connector: std::sync::Arc::new(client).into(),
+            acceptor: std::sync::Arc::new(server).into(),
+        }
     }
 }
