@@ -11,7 +11,7 @@ from typing import Any
 from payment_vouchers import PAYERS, VoucherFigures
 
 # The assumptions of the calculations.
-TARGET_PER_S, SAT_PER_VB, BLOCK_VB, BLOCK_S, SWEEP_BLOCKS, DAY_S = 1_000_000, 5, 1_000_000, 600, 6, 86_400
+SAT_PER_VB, BLOCK_VB, BLOCK_S = 5, 1_000_000, 600
 
 
 @dataclasses.dataclass
@@ -31,8 +31,6 @@ class ChainFigures:
     runs: dict[str, list[Any]]
     latency_s: float
     fee_sat: float
-    block_bytes: float
-    disk_bytes: float
 
     def median(self, member: str, chain: str = "peg") -> float:
         return float(statistics.median(run[member] for run in self.runs[chain]))
@@ -48,7 +46,6 @@ class LightningFigures:
     count: int
     per_s: float
     latency_s: float
-    cpu_us: float
     fee_sat: float
 
 
@@ -136,65 +133,4 @@ def comparison(chain: ChainFigures) -> str:
 
 The peg chain carries **{statistics.median(ratios):.0f} %** of the plain chain's transfers. This is the median of
 {len(ratios)} pairs of runs, which range from {min(ratios):.0f} % to {max(ratios):.0f} %.
-"""
-
-
-def calculation(
-    bitcoin: BitcoinFigures, chain: ChainFigures, vouchers: VoucherFigures, lightning: LightningFigures
-) -> str:
-    def cores(cpu_us: float) -> str:
-        return f"{rounded(TARGET_PER_S * cpu_us / 1e6)} cores, at {rounded(cpu_us)} µs each"
-
-    def traffic(size: float) -> str:
-        return f"{rounded(TARGET_PER_S * size * 8 / 1e9)} Gbit/s, at {rounded(size)} bytes each"
-
-    def count(each_per_s: float) -> int:
-        return math.ceil(TARGET_PER_S / each_per_s)
-
-    chains, channels = count(chain.median("tx_per_s")), count(lightning.per_s)
-    anchors = 100 * chains * bitcoin.deposit_sweep / (SWEEP_BLOCKS * BLOCK_VB)
-    disk_tb = TARGET_PER_S * DAY_S * chain.disk_bytes / 1e12
-    needs = table(
-        ["Payment method", "Resource", "Need"],
-        [
-            "Bitcoin",
-            "block space",
-            f"{rounded(TARGET_PER_S * BLOCK_S * bitcoin.payment / BLOCK_VB)} times all that exists",
-        ],
-        ["peg chains", "chains like the measured one", f"{chains:,}"],
-        ["", "processors", cores(chain.median("node_cpu_us_per_tx"))],
-        ["", "bandwidth for blocks", traffic(chain.block_bytes)],
-        [
-            "",
-            "disk, without pruning",
-            f"{rounded(disk_tb)} TB a day, at {rounded(chain.disk_bytes)} bytes each",
-        ],
-        [
-            "",
-            "Bitcoin's block space",
-            f"{rounded(anchors)} %, for an hourly sweep of {bitcoin.deposit_sweep} vB on each chain",
-        ],
-        ["vouchers", "gates like the measured one", f"{count(vouchers.per_s):,}"],
-        ["", "processors", cores(vouchers.cpu_us)],
-        ["", "bandwidth for payment headers", traffic(vouchers.header_bytes)],
-        [
-            "",
-            "busy channels",
-            f"{count(vouchers.per_s / PAYERS):,}, at {rounded(vouchers.per_s / PAYERS)} vouchers a second each",
-        ],
-        ["", "fees for daily claims", f"{rounded(count(vouchers.per_s / PAYERS) * vouchers.claim_sat)} sat a day"],
-        ["Lightning", "busy routes of two channels", rounded(channels)],
-        ["", "processors of payer, provider and shop", cores(lightning.cpu_us)],
-        [
-            "",
-            "Bitcoin's block space",
-            f"{rounded(2 * channels * bitcoin.channel / BLOCK_VB)} full blocks, to open and close these channels once",
-        ],
-    )
-    return f"""## A million payments a second
-
-**This table is a calculation, not a measurement.** It multiplies the figures of this machine, and
-[leaves much out](#limits-of-the-calculation).
-
-{needs}
 """

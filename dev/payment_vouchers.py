@@ -32,8 +32,6 @@ class VoucherFigures:
     count: int
     per_s: float
     latency_s: float
-    cpu_us: float
-    header_bytes: float
     deposit_sat: float
     claim_sat: float
 
@@ -159,9 +157,9 @@ async def measure_vouchers(world: World, each: int) -> VoucherFigures:
         funds = [world.balance_sat(gas_account)]
         await asyncio.gather(*(buy(port, it[:1]) for it in channels))
         funds.append(world.balance_sat(gas_account))
-        cpu_s, begun = processes.cpu_s("gate"), time.monotonic()
+        begun = time.monotonic()
         await asyncio.gather(*(buy(port, it[1 : 1 + each]) for it in channels))
-        seconds, cpu_s = time.monotonic() - begun, processes.cpu_s("gate") - cpu_s
+        seconds = time.monotonic() - begun
         alone = await buy(port, channels[0][-ALONE:])
 
     processes.run(f"till claim --chain {world.peg.url}")
@@ -170,13 +168,10 @@ async def measure_vouchers(world: World, each: int) -> VoucherFigures:
         raise Refused(f"the seller has {found} thousandths of a satoshi after {total} vouchers")
     processes.stop("gate")
     service.close()
-    receipt = next(it for it in alone[-1][1].splitlines(keepends=True) if it.startswith(b"payment-response"))
     return VoucherFigures(
         count=PAYERS * each,
         per_s=PAYERS * each / seconds,
         latency_s=statistics.median(it for it, _ in alone),
-        cpu_us=1e6 * cpu_s / (PAYERS * each),
-        header_bytes=len(channels[0][-1]) + len(receipt),
         deposit_sat=(funds[0] - funds[1]) / PAYERS,
         claim_sat=(funds[1] - funds[2]) / PAYERS,
     )
