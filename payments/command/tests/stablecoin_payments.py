@@ -118,7 +118,7 @@ def kills(world, count):
     world.transact(to=SAT, value=hex(COINS))
     world.call("transfer(address,uint256)", payer.address, 10**11, token=SAT)
     world.ask("evm_setAutomine", False)
-    unanswered, sold, lost, budget_sat = [], 0, 0, None
+    unanswered, sold, lost, budget_sat, window_s = [], 0, 0, None, 0.4
 
     def buy(payment):
         with contextlib.suppress(requests.RequestException):
@@ -139,11 +139,13 @@ def kills(world, count):
         world.restart()
         payments = unanswered[:8] + [world.payment(payer, it) for it in (None, SAT) * (2 if turn < count else 60)]
         if turn < count:
-            threading.Timer(dice.uniform(0, 0.4), world.process.kill).start()
+            threading.Timer(dice.uniform(0, window_s), world.process.kill).start()
         else:
             payments += unanswered[8:]
         with ThreadPoolExecutor(8) as pool:
             answers = list(pool.map(buy, payments))
+        # On any machine, the kills must fall into all phases of a payment.
+        window_s *= 1.2 if set(answers) == {"again"} else 0.85
         unanswered = unanswered[8:] + [it for it, text in zip(payments, answers, strict=True) if "again" in text]
         sold, lost = sold + answers.count("Sunny"), lost + sum("was used" in it for it in answers)
     check_books(world)
