@@ -105,7 +105,7 @@ impl Shop {
     fn of_invoices(&self) -> Result<[Option<Concern>; 2], StoreError> {
         let undecided = self.undecided(&Filter::default(), 0, MAX_UNDECIDED)?;
         let mut unknown = Vec::new();
-        for (_, id) in self.ledger().unseen_by(ends::OWNER, self.now().time)? {
+        for (_, id) in self.ledger().unseen_by(ends::OWNER, u64::MAX)? {
             unknown.extend(
                 record::readable(self.get(id))?
                     .filter(|it| self.summary(it).status == Status::New)

@@ -143,10 +143,11 @@ async fn lose_a_round(world: &mut World, orders: &mut [(InvoiceId, Order)], rand
     }
     world.restore(&backup).await;
     catch_up(world, orders).await;
-    // The owner hears of an invoice when its time is over.
-    world.skip(10_000);
-    let concerns = world.call("GET", "/stores/till/concerns", Value::Null).await.1.to_string();
-    assert!(forgotten.iter().all(|it| concerns.contains(it)), "{forgotten:?} {concerns}");
+    for seconds in [0, 10_000] {
+        world.skip(seconds);
+        let concerns = world.call("GET", "/stores/till/concerns", Value::Null).await.1.to_string();
+        assert!(forgotten.iter().all(|it| concerns.contains(it)), "{forgotten:?} {concerns}");
+    }
     check_all(world, orders).await;
 }
 
