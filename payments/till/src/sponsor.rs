@@ -154,7 +154,7 @@ impl Sponsor {
         Ok(Call { sponsor: self.clone(), id, to, input })
     }
 
-    /// The thread keeps its place, because a payer who hangs up does not stop it.
+    /// The blocking thread holds the permit, because it runs on after a client disconnects.
     async fn queued<T: Send + 'static>(&self, work: impl FnOnce() -> T + Send + 'static) -> T {
         let place = Arc::clone(&self.0.queue).acquire_owned().await;
         blocking(move || {

@@ -26,7 +26,7 @@ sol! {
 }
 
 const SELLER: Address = Address::repeat_byte(0x5e);
-/// So many channels fit into the gas of one transaction.
+/// The number of channels that fit into the gas of one transaction.
 const AT_ONCE: usize = 64;
 
 /// The account with all coins and tokens.

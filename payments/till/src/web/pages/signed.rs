@@ -27,7 +27,7 @@ pub(super) struct Terms {
     to: Address,
     value: U256,
     valid_before: u64,
-    /// A payer who signs twice pays once.
+    /// The token accepts this nonce once from each payer, so a second signature pays nothing.
     nonce: B256,
 }
 
