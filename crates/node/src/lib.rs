@@ -22,6 +22,7 @@ pub mod profile;
 mod rollup;
 pub mod rpc;
 mod sequencer;
+mod server_task;
 pub mod service;
 pub mod snapshot;
 mod upstream;

@@ -23,7 +23,7 @@ use tokio::{net::TcpListener, sync::Semaphore};
 use tower::service_fn;
 use warpline_storage::Database;
 
-use crate::{Condition, Health};
+use crate::{Condition, Health, server_task};
 
 const CALLS: &str = "warpline_rpc_calls_total";
 const SECONDS: &str = "warpline_rpc_call_seconds";
@@ -172,7 +172,7 @@ impl MetricsServer {
         let address = listener.local_addr()?;
         let (stopped, stop) = stop_channel();
         tracing::info!(%address, "serving metrics");
-        tokio::spawn(accept(listener, Pages { recorder, ready }, stopped));
+        server_task::spawn(&stopped, accept(listener, Pages { recorder, ready }, stopped.clone()));
         Ok(Self { stop, address })
     }
 
@@ -205,7 +205,7 @@ async fn accept(listener: TcpListener, pages: Pages, stopped: StopHandle) {
             continue;
         };
         let (pages, stopped) = (pages.clone(), stopped.clone());
-        tokio::spawn(async move {
+        server_task::spawn(&stopped.clone(), async move {
             let respond = service_fn(move |request| {
                 std::future::ready(Ok::<_, Infallible>(pages.respond(&request)))
             });
@@ -261,4 +261,19 @@ impl Pages {
 #[deprecated(note = "use `metrics::install`")]
 pub fn collect() -> Result<PrometheusHandle, BuildError> {
     install()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::server_task::tests::listens_after_stop;
+
+    #[tokio::test]
+    async fn the_port_is_closed_before_the_server_has_stopped() {
+        let recorder = PrometheusBuilder::new().build_recorder().handle();
+        let address = ([127, 0, 0, 1], 0).into();
+        let server =
+            MetricsServer::start_with(address, recorder, Arc::new(|| Ok(0))).await.unwrap();
+        assert!(!listens_after_stop(server.stop, server.address).await);
+    }
 }

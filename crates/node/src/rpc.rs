@@ -25,7 +25,7 @@ pub(crate) use {
     transport::{Responding, Site},
 };
 
-use crate::{ChainReader, Concern, Health, config::RpcConfig};
+use crate::{ChainReader, Concern, Health, config::RpcConfig, server_task};
 
 /// The time between two reviews of the node's health for the log.
 const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
@@ -64,7 +64,7 @@ impl RpcServer {
         } else {
             None
         };
-        tokio::spawn(review_health(reader, stopped.clone().shutdown()));
+        server_task::spawn(&stopped, review_health(reader, stopped.clone().shutdown()));
         methods::index_while_idle(Arc::clone(&node), stopped.clone());
         methods::maintain(node, stopped);
         Ok(Self { stop, addresses, authrpc })

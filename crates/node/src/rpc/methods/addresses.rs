@@ -26,6 +26,7 @@ use super::{Call, Deadline, Node, RpcError, blocks};
 use crate::{
     ChainView,
     metrics::{self, SearchWork},
+    server_task,
 };
 use terms::Collector;
 pub(super) use terms::sender_term;
@@ -283,7 +284,7 @@ pub(in crate::rpc) fn index_while_idle(node: Arc<Node>, stopped: StopHandle) {
             }
         }
     };
-    tokio::spawn(async move {
+    server_task::spawn(&stopped.clone(), async move {
         tokio::select! {
             () = index => {}
             () = stopped.shutdown() => {}

@@ -27,7 +27,7 @@ use super::{
     to_json,
     transactions::RpcTransaction,
 };
-use crate::{metrics, rpc::random_id::random_id, sequencer::NewTransaction};
+use crate::{metrics, rpc::random_id::random_id, sequencer::NewTransaction, server_task};
 
 /// Time without a poll after which a filter expires.
 const LIFETIME: Duration = Duration::from_secs(5 * 60);
@@ -131,7 +131,7 @@ fn remove_expired(filters: &mut HashMap<String, Filter>) {
 /// Starts a task that records removed blocks and removes expired filters until the servers stop.
 pub(in crate::rpc) fn maintain(node: Arc<Node>, stopped: StopHandle) {
     let mut events = node.context.events.subscribe();
-    tokio::spawn(async move {
+    server_task::spawn(&stopped.clone(), async move {
         let mut stop = std::pin::pin!(stopped.shutdown());
         let mut ticks = tokio::time::interval(LIFETIME / 5);
         loop {

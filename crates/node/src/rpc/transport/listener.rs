@@ -24,6 +24,7 @@ use super::{
 use crate::{
     config::{DevServer, Namespace, RpcConfig, RpcLimits},
     dialect::Dialect,
+    server_task,
 };
 
 /// Maximum number of connections above the limit that wait for an error response. The server closes
@@ -125,7 +126,7 @@ async fn listen_further(
         let endpoint = Arc::new(Endpoint::new(config, None, Some(offers.ipc()?)));
         let socket = ipc::Listener::bind(path).map_err(failed)?;
         let places = Places::new(config.rpc.max_connections);
-        tokio::spawn(accept_ipc(socket, places, endpoint, stopped.clone()));
+        server_task::spawn(stopped, accept_ipc(socket, places, endpoint, stopped.clone()));
         Ok(())
     }
     #[cfg(not(unix))]
@@ -169,7 +170,7 @@ async fn bind(
     let (http, ws) = endpoint.protocols();
     tracing::info!(%address, http, ws, "listening");
     let places = Places::new(config.rpc.max_connections);
-    tokio::spawn(accept(listener, places, endpoint, stopped.clone()));
+    server_task::spawn(stopped, accept(listener, places, endpoint, stopped.clone()));
     Ok(address)
 }
 
@@ -243,7 +244,7 @@ async fn accept_ipc(
     loop {
         let accepted = tokio::select! {
             accepted = socket.accept() => accepted,
-            () = &mut stop => break,
+            () = &mut stop => return,
         };
         let Some(client) = or_pause(accepted).await else { continue };
         let Some((place, true)) = places.take() else { continue };
@@ -253,8 +254,6 @@ async fn accept_ipc(
         let endpoint = Some(Arc::clone(&endpoint));
         spawn_connection(stream, flow_control, endpoint, stopped.clone());
     }
-    // The process may end as soon as `stopped` is dropped.
-    drop(socket);
 }
 
 /// rustc compiles an async function in the crate that polls it. This plain function keeps the HTTP server in this
@@ -266,7 +265,10 @@ fn spawn_connection(
     endpoint: Option<Arc<Endpoint>>,
     stopped: StopHandle,
 ) {
-    tokio::spawn(serve(stream, flow_control, endpoint, IDLE_TIMEOUT, stopped));
+    server_task::spawn(
+        &stopped.clone(),
+        serve(stream, flow_control, endpoint, IDLE_TIMEOUT, stopped),
+    );
 }
 
 /// Serves a connection until it is closed or becomes a WebSocket. Without an `endpoint`, every
@@ -321,6 +323,15 @@ mod tests {
         super::stream::{WRITE_TIMEOUT, tests::connect},
         *,
     };
+
+    #[tokio::test]
+    async fn the_port_is_closed_before_the_server_has_stopped() {
+        let (config, (stopped, server)) = (RpcConfig::default(), stop_channel());
+        let endpoint = Arc::new(Endpoint::new(&config, None, None));
+        let address = bind(([127, 0, 0, 1], 0).into(), endpoint, &config, &stopped).await.unwrap();
+        drop(stopped);
+        assert!(!server_task::tests::listens_after_stop(server, address).await);
+    }
 
     #[tokio::test]
     async fn a_connection_without_a_complete_request_is_closed() {
