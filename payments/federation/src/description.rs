@@ -1,16 +1,17 @@
 //! The whole description of a peg: custody, block makers, and the version of the contract.
 
 mod binding;
+mod file;
 mod makers;
 #[cfg(test)]
 pub(crate) mod tests;
 
-use std::{io, ops::Deref, path::Path, sync::LazyLock};
+use std::{ops::Deref, sync::LazyLock};
 
 use alloy_primitives::{B256, B512, U256, keccak256};
 use alloy_sol_types::SolValue as _;
 use bitcoin::{
-    BlockHash, Network, XOnlyPublicKey,
+    BlockHash, XOnlyPublicKey,
     consensus::serialize,
     secp256k1::{All, Message, Secp256k1, schnorr::Signature},
 };
@@ -22,8 +23,6 @@ use warpline_peg::{Group, Peg};
 
 use crate::config::{FirstTreasury, PEG_ADDRESS, PegConfig, Replaced};
 
-/// The newest format of the file.
-const VERSION: u32 = 3;
 /// The largest integer of TOML.
 const MAX_BLOCK: u64 = u64::MAX >> 1;
 
@@ -34,8 +33,7 @@ pub(crate) static SECP: LazyLock<Secp256k1<All>> = LazyLock::new(Secp256k1::new)
 /// A chain of version 1 has the first contract and unsigned blocks. A chain of version 2 has the
 /// [`id`](Self::id) in its contract, from the genesis block or from an [upgrade](Self::with_upgrade) on.
 /// In [version 3](Self::with_version_3), the operators also countersign blocks.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "Written", into = "Written")]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Description {
     config: PegConfig,
     version: u32,
@@ -203,24 +201,6 @@ impl Description {
     /// The description of a new chain, of version 2.
     pub fn new(config: PegConfig) -> Self {
         Self { version: 2, ..config.into() }
-    }
-
-    /// Reads a file of any version.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read, is invalid, or has a newer format. The error names the file.
-    pub fn read(path: &Path) -> io::Result<Self> {
-        let written: Written = crate::version::read_toml(path, VERSION)?;
-        let named = |error| format!("{}: {error}", path.display());
-        written.try_into().map_err(|it| io::Error::new(io::ErrorKind::InvalidData, named(it)))
-    }
-
-    /// The text of the file.
-    ///
-    /// # Panics
-    /// Never: TOML can express all members.
-    pub fn to_toml(&self) -> String {
-        toml::to_string(self).expect("tables of numbers and strings")
     }
 
     /// Lets the operators countersign blocks (ADR 0073), and gives sweeps the rules of ADR 0074.
@@ -480,132 +460,4 @@ pub(crate) fn words(keys: &[XOnlyPublicKey]) -> Vec<B256> {
     let mut words: Vec<_> = keys.iter().map(|key| B256::new(key.serialize())).collect();
     words.sort_unstable();
     words
-}
-
-/// The keys of the file, before they are checked.
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Written {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    version: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    salt: Option<B256>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    confidential_time: Option<u64>,
-    network: Network,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    chain_id: Option<u64>,
-    #[serde(default = "six")]
-    confirmations: u32,
-    operators: Group,
-    emergency: Group,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    upgrade: Option<Upgrade>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    makers: Vec<Epoch>,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    replaced: Vec<Replacement>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    treasury: Option<FirstTreasury>,
-}
-
-const fn six() -> u32 {
-    6
-}
-
-impl From<Description> for Written {
-    fn from(description: Description) -> Self {
-        let Description {
-            config,
-            version,
-            salt,
-            confidential_time,
-            chain_id,
-            upgrade,
-            makers,
-            replacements,
-        } = description;
-        Self {
-            // Release 420feae refuses the key.
-            version: (version > 1).then_some(version),
-            salt,
-            confidential_time,
-            network: config.network,
-            chain_id,
-            confirmations: config.confirmations,
-            operators: config.operators,
-            emergency: config.emergency,
-            upgrade,
-            makers,
-            replaced: replacements,
-            treasury: config.treasury,
-        }
-    }
-}
-
-impl TryFrom<Written> for Description {
-    type Error = DescriptionError;
-
-    fn try_from(file: Written) -> Result<Self, DescriptionError> {
-        let Written { network, confirmations, operators, emergency, treasury, chain_id, .. } = file;
-        let version = file.version.unwrap_or(1);
-        require((1..=VERSION).contains(&version), "version", "must be 1, 2 or 3")?;
-        require(version > 1 || file.upgrade.is_none(), "upgrade", "needs `version = 2`")?;
-        require(version > 2 || file.salt.is_none(), "salt", "needs `version = 3`")?;
-        let is_ordered = file.makers.is_sorted_by(|a, b| a.from < b.from);
-        require(is_ordered, "makers", "must be in ascending order of `from`")?;
-        let mut entries = file.replaced.clone();
-        entries.sort_unstable_by_key(|it| it.block);
-        let is_clear = entries.is_sorted_by(|a, b| a.block != b.block || a == b);
-        require(is_clear, "replaced", "has two different entries for one block: remove one")?;
-
-        let replaced = Vec::new();
-        let config = PegConfig { network, confirmations, operators, emergency, replaced, treasury };
-        let plain = Self { chain_id, ..config.into() }.with_replaced(&file.replaced);
-        let description = match file.upgrade {
-            Some(Upgrade { block, genesis }) => plain.with_upgrade(block, genesis)?,
-            None => plain,
-        };
-        let description = Self { version, salt: file.salt, ..description };
-        let description = file
-            .confidential_time
-            .into_iter()
-            .try_fold(description, Self::with_confidential_time)?;
-        let is_confirmed = confirmations > 0 || description.starts_with_version_1();
-        require(is_confirmed, "confirmations", "must be at least 1")?;
-        file.makers.into_iter().try_fold(description, |all, it| all.with_makers(it.from, it.keys))
-    }
-}
-
-impl PegConfig {
-    /// Reads the description in a file.
-    ///
-    /// # Errors
-    /// Fails if the file cannot be read, is invalid, or has a newer format. It also fails if the file has rules
-    /// that only a [`Description`] can hold. The error names the file.
-    pub fn read(path: &Path) -> io::Result<Self> {
-        crate::version::read_toml(path, VERSION)
-    }
-}
-
-impl<'de> Deserialize<'de> for PegConfig {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let all = Description::deserialize(deserializer)?;
-        // A program that dropped these rules would take blocks that other nodes refuse.
-        for (key, is_absent) in [
-            ("makers", all.makers.is_empty()),
-            ("upgrade", all.upgrade.is_none()),
-            ("chain_id", all.chain_id.is_none()),
-            ("version = 3", !all.is_countersigned()),
-            ("credits", all.replacements.iter().all(|it| it.credits.is_none())),
-        ] {
-            require(
-                is_absent,
-                key,
-                "is not part of a `PegConfig`: read the file as a `Description`",
-            )
-            .map_err(serde::de::Error::custom)?;
-        }
-        Ok(all.config)
-    }
 }

@@ -1,0 +1,174 @@
+//! Reads and writes `peg.toml`.
+
+use std::{io, path::Path};
+
+use alloy_primitives::B256;
+use bitcoin::Network;
+use serde::{Deserialize, Serialize};
+use warpline_peg::Group;
+
+use super::{Description, DescriptionError, Epoch, Replacement, Upgrade, require};
+use crate::config::{FirstTreasury, PegConfig};
+
+/// The newest format of the file.
+const VERSION: u32 = 3;
+
+impl Description {
+    /// Reads a file of any version.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, is invalid, or has a newer format. The error names the file.
+    pub fn read(path: &Path) -> io::Result<Self> {
+        let written: Written = crate::version::read_toml(path, VERSION)?;
+        let named = |error| format!("{}: {error}", path.display());
+        written.try_into().map_err(|it| io::Error::new(io::ErrorKind::InvalidData, named(it)))
+    }
+
+    /// The text of the file.
+    ///
+    /// # Panics
+    /// Never: TOML can express all members.
+    pub fn to_toml(&self) -> String {
+        toml::to_string(self).expect("tables of numbers and strings")
+    }
+}
+
+impl Serialize for Description {
+    fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Written::from(self.clone()).serialize(serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for Description {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        Written::deserialize(deserializer)?.try_into().map_err(serde::de::Error::custom)
+    }
+}
+
+/// The keys of the file, before they are checked.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Written {
+    #[serde(skip_serializing_if = "Option::is_none")]
+    version: Option<u32>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    salt: Option<B256>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    confidential_time: Option<u64>,
+    network: Network,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    chain_id: Option<u64>,
+    #[serde(default = "six")]
+    confirmations: u32,
+    operators: Group,
+    emergency: Group,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    upgrade: Option<Upgrade>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    makers: Vec<Epoch>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    replaced: Vec<Replacement>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    treasury: Option<FirstTreasury>,
+}
+
+const fn six() -> u32 {
+    6
+}
+
+impl From<Description> for Written {
+    fn from(description: Description) -> Self {
+        let Description {
+            config,
+            version,
+            salt,
+            confidential_time,
+            chain_id,
+            upgrade,
+            makers,
+            replacements,
+        } = description;
+        Self {
+            // Release 420feae refuses the key.
+            version: (version > 1).then_some(version),
+            salt,
+            confidential_time,
+            network: config.network,
+            chain_id,
+            confirmations: config.confirmations,
+            operators: config.operators,
+            emergency: config.emergency,
+            upgrade,
+            makers,
+            replaced: replacements,
+            treasury: config.treasury,
+        }
+    }
+}
+
+impl TryFrom<Written> for Description {
+    type Error = DescriptionError;
+
+    fn try_from(file: Written) -> Result<Self, DescriptionError> {
+        let Written { network, confirmations, operators, emergency, treasury, chain_id, .. } = file;
+        let version = file.version.unwrap_or(1);
+        require((1..=VERSION).contains(&version), "version", "must be 1, 2 or 3")?;
+        require(version > 1 || file.upgrade.is_none(), "upgrade", "needs `version = 2`")?;
+        require(version > 2 || file.salt.is_none(), "salt", "needs `version = 3`")?;
+        let is_ordered = file.makers.is_sorted_by(|a, b| a.from < b.from);
+        require(is_ordered, "makers", "must be in ascending order of `from`")?;
+        let mut entries = file.replaced.clone();
+        entries.sort_unstable_by_key(|it| it.block);
+        let is_clear = entries.is_sorted_by(|a, b| a.block != b.block || a == b);
+        require(is_clear, "replaced", "has two different entries for one block: remove one")?;
+
+        let replaced = Vec::new();
+        let config = PegConfig { network, confirmations, operators, emergency, replaced, treasury };
+        let plain = Self { chain_id, ..config.into() }.with_replaced(&file.replaced);
+        let description = match file.upgrade {
+            Some(Upgrade { block, genesis }) => plain.with_upgrade(block, genesis)?,
+            None => plain,
+        };
+        let description = Self { version, salt: file.salt, ..description };
+        let description = file
+            .confidential_time
+            .into_iter()
+            .try_fold(description, Self::with_confidential_time)?;
+        let is_confirmed = confirmations > 0 || description.starts_with_version_1();
+        require(is_confirmed, "confirmations", "must be at least 1")?;
+        file.makers.into_iter().try_fold(description, |all, it| all.with_makers(it.from, it.keys))
+    }
+}
+
+impl PegConfig {
+    /// Reads the description in a file.
+    ///
+    /// # Errors
+    /// Fails if the file cannot be read, is invalid, or has a newer format. It also fails if the file has rules
+    /// that only a [`Description`] can hold. The error names the file.
+    pub fn read(path: &Path) -> io::Result<Self> {
+        crate::version::read_toml(path, VERSION)
+    }
+}
+
+impl<'de> Deserialize<'de> for PegConfig {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let all = Description::deserialize(deserializer)?;
+        // A program that dropped these rules would take blocks that other nodes refuse.
+        for (key, is_absent) in [
+            ("makers", all.makers.is_empty()),
+            ("upgrade", all.upgrade.is_none()),
+            ("chain_id", all.chain_id.is_none()),
+            ("version = 3", !all.is_countersigned()),
+            ("credits", all.replacements.iter().all(|it| it.credits.is_none())),
+        ] {
+            require(
+                is_absent,
+                key,
+                "is not part of a `PegConfig`: read the file as a `Description`",
+            )
+            .map_err(serde::de::Error::custom)?;
+        }
+        Ok(all.config)
+    }
+}
