@@ -98,7 +98,7 @@ impl TillCommand {
             Self::Bank(it) => Choice::Bank(it),
             Self::Key(it) => Choice::Key(it),
             Self::Serve { directory } => Choice::Serve { directory },
-            Self::Contracts { issued_money } => Choice::Contracts { issued_money },
+            Self::Contracts { issued_money } => Choice::Contracts { issued_money, set: Some(1) },
             Self::Withdraw { directory } => {
                 Choice::Withdraw { directory, options: withdraw::Options::default() }
             }

@@ -130,6 +130,10 @@ enum Choice {
         /// Print the code that deploys a stablecoin (ERC-20) instead, for `cast send --create`.
         #[arg(long)]
         issued_money: bool,
+        /// The set of contracts. Choose 2 for a new chain: it adds permits and Multicall3, and calls to missing x402
+        /// contracts revert. Each set gives another genesis hash [default: 1].
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=2), conflicts_with = "issued_money")]
+        set: Option<u8>,
     },
     /// Print the events or the balances of a stablecoin or other issued money (ERC-20), for its regulator. This needs
     /// no shop.
@@ -208,7 +212,10 @@ impl Choice {
             Self::Key(args) => block_on(serve::with_records(args.directory.clone(), move |shop| {
                 client::key(&args, shop)
             })),
-            Self::Contracts { issued_money } => vouchers::contracts(issued_money),
+            Self::Contracts { issued_money, set } => {
+                vouchers::contracts(issued_money, set);
+                Ok(())
+            }
             Self::Report(args) => report::run(&args),
             Self::Claim(args) => block_on(claim::run(args)),
             Self::Refund(args) => transfers::refund(&args),

@@ -1,15 +1,13 @@
 //! Vouchers, with which programs pay on a Warpline chain.
 
-use std::{collections::BTreeMap, path::Path};
+use std::path::Path;
 
 use alloy_primitives::{Address, utils::format_ether};
 use anyhow::{Context as _, ensure};
 use clap::Args;
 use tokio::task::spawn_blocking;
 use warpline_coin::{Accounts, ChainNode, ChainNodeError};
-use warpline_contracts::{
-    ISSUED_MONEY, payment_accounts, payment_accounts_json, payment_accounts_v2,
-};
+use warpline_contracts::{ISSUED_MONEY, payment_accounts_json, payment_accounts_v2};
 use warpline_till::{Clock, Shop, sponsor::Sponsor, store::Store};
 use warpline_voucher::{Chain, ChainError, Vouchers, VouchersConfig};
 
@@ -152,25 +150,24 @@ pub(crate) async fn show_funds(chain: Chain) -> anyhow::Result<()> {
 }
 
 /// Prints the accounts that a chain needs for vouchers, or the code that creates issued money.
-pub(crate) fn contracts(is_issued_money: bool) -> anyhow::Result<()> {
+pub(crate) fn contracts(is_issued_money: bool, set: Option<u8>) {
     if is_issued_money {
         anstream::println!("{}", ISSUED_MONEY.bytecode);
-        return Ok(());
+        return;
+    }
+    if set.is_none() {
+        anstream::eprintln!(
+            "warning: with these contracts, an x402 facilitator can report payments that never happened. \
+             Add `--set 2` for a new chain, or `--set 1` to rebuild a genesis file that has them."
+        );
     }
     let account = |(address, code)| {
         format!("\"{address}\": {{ \"balance\": \"0x0\", \"code\": \"{code}\" }}")
     };
-    let object = |all: BTreeMap<_, _>| {
-        format!("{{\n{}\n}}", Vec::from_iter(all.into_iter().map(account)).join(",\n"))
-    };
-    let released = payment_accounts().map(|(address, it)| (address, it.deployed_bytecode.clone()));
-    let accounts = match std::env::var("WARPLINE_CONTRACTS").unwrap_or_default().as_str() {
-        "1" => payment_accounts_json(),
-        // The default only adds accounts, so the released code replaces the newer.
-        "" | "2" => object(payment_accounts_v2().chain(released).collect()),
-        "3" => object(payment_accounts_v2().collect()),
-        _ => anyhow::bail!("WARPLINE_CONTRACTS must be 1, 2 or 3"),
+    let accounts = if set == Some(2) {
+        format!("{{\n{}\n}}", Vec::from_iter(payment_accounts_v2().map(account)).join(",\n"))
+    } else {
+        payment_accounts_json()
     };
     anstream::println!("{{ \"accounts\": {accounts} }}");
-    Ok(())
 }

@@ -189,7 +189,6 @@ def main():
     parser.add_argument("--kills", type=int, default=100)
     arguments = parser.parse_args()
     os.environ["no_proxy"] = "127.0.0.1"
-    os.environ.setdefault("WARPLINE_CONTRACTS", "3")
     with tempfile.TemporaryDirectory(prefix="stablecoin-") as folder:
         machine = Machine(Path(folder))
         try:

@@ -73,7 +73,7 @@ class World:
         self.machine, self.program, self.folder = machine, program, machine.folder / "till"
         self.node, self.gate, self.proxy, self.api = (machine.port() for _ in range(4))
         self.url, self.chain, self.process = f"http://127.0.0.1:{self.proxy}", f"http://127.0.0.1:{self.node}", None
-        (state := machine.folder / "contracts.json").write_text(self.till("contracts"))
+        (state := machine.folder / "contracts.json").write_text(self.till("contracts", "--set", "2"))
         machine.spawn("node", [program, "dev", "--port", self.node, "--base-fee", 500_000, "--no-priority-fee", "--load-state", state])
         machine.until("the node runs", lambda: self.ask("eth_chainId"))
         arguments = eth_abi.encode(["string", "string", "uint8", "bool"], ["Test Euro", "TEUR", 18, False])

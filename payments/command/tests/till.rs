@@ -6,6 +6,8 @@
 mod bank;
 #[path = "till/coins/mod.rs"]
 mod coins;
+#[path = "till/contracts.rs"]
+mod contracts;
 #[path = "till/hub.rs"]
 mod hub;
 #[path = "till/issued_money.rs"]
