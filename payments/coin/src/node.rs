@@ -74,7 +74,8 @@ pub enum ChainNodeError {
     },
     /// The answer has an unexpected form.
     #[error(
-        "the answer of the chain's node to {0} has an unexpected format. Does the chain have the contracts for payments?"
+        "the answer of the chain's node to {0} has an unexpected format. Payments need a chain with their \
+         contracts, and with the hard fork Cancun: check `alloc` and `cancunTime` in its genesis file"
     )]
     Format(&'static str),
     /// The chain lacks a contract.
