@@ -37,6 +37,8 @@ pub enum Waste {
     Recoveries,
     /// A loop of the longest pairing checks that speculation starts at once.
     Pairings,
+    /// One such check, after which the execution ends without a checkpoint.
+    Pairing,
     /// A loop that hashes a megabyte.
     Hashes,
     /// One call of the BLAKE2 precompile, with nearly all gas.
@@ -58,9 +60,9 @@ pub struct Trap {
 impl Trap {
     /// Each bait with each kind of waste.
     pub fn all(calls: u32, work: u64, gas_limit: u64) -> impl Iterator<Item = Self> {
-        use Waste::{Blake, Calls, Hashes, Loop, Nothing, Pairings, Recoveries};
+        use Waste::{Blake, Calls, Hashes, Loop, Nothing, Pairing, Pairings, Recoveries};
         [Bait::Slot, Bait::Pairs, Bait::Balance].into_iter().flat_map(move |bait| {
-            [Nothing, Loop, Calls, Recoveries, Pairings, Hashes, Blake].map(|waste| Self {
+            [Nothing, Loop, Calls, Recoveries, Pairings, Pairing, Hashes, Blake].map(|waste| Self {
                 bait,
                 waste,
                 calls,
@@ -126,10 +128,15 @@ impl Trap {
                 let another_message = Asm::new().op(op::GAS).push(0).op(op::MSTORE);
                 forever(asm.memory(&input), call(another_message, 1, 128))
             }
-            Waste::Pairings => {
+            Waste::Pairings | Waste::Pairing => {
                 let g1 = [1, 2].map(|it| U256::from(it).to_be_bytes::<32>()).concat();
                 let input = [&g1[..], &BN254_G2].concat().repeat(6);
-                forever(asm.memory(&input), call(Asm::new(), 8, input.len() as u64))
+                let (asm, check) = (asm.memory(&input), call(Asm::new(), 8, input.len() as u64));
+                if self.waste == Waste::Pairings {
+                    forever(asm, check)
+                } else {
+                    asm.then(&check).op(op::STOP)
+                }
             }
             Waste::Hashes => {
                 forever(asm, Asm::new().push(1 << 20).push(0).ops(&[op::KECCAK256, op::POP]))

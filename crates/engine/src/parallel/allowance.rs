@@ -10,20 +10,24 @@
 //! The gas is that of instructions and precompiles. A worker checks its share before each slice, and the last
 //! instruction of a slice can cost more. So the discarded gas exceeds the allowance by at most one instruction for each
 //! worker. Without gas, a transaction is left to the commit.
+//!
+//! A long precompile cannot stop half-way, so the allowance also limits such steps. Early in a block, each needs a
+//! *ticket*. There is one ticket less than there are workers, so one worker stays free to commit. Outdated steps then
+//! overlap, and do not delay the commit one after the other.
 
 use std::time::Instant;
 
 use crate::{
     hooks::Hooks,
-    sync::atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
+    sync::atomic::{AtomicI64, Ordering::Relaxed},
     vm::SLICE,
 };
 
 /// A smaller block counts as this much gas, so that each worker can hold some slices.
 const LEAST_GAS: u64 = 64 * SLICE;
-/// Speculation may start a step of this many slices at once. That covers a pairing check of six pairs.
-const FREE_SLICES: u64 = 16;
-/// Speculation may start a step of this many slices at once, after a longer step was discarded.
+/// A ticket admits a step of this many slices at once. That covers a pairing check of six pairs.
+const TICKET_SLICES: u64 = 16;
+/// Speculation may start a step of this many slices at once, without a ticket.
 const SHORT_SLICES: u64 = 4;
 /// A longer step may have this much more gas for each microsecond that the block has taken. The slowest precompiles
 /// run twice as fast, so an outdated step adds at most half to the block's time.
@@ -38,8 +42,8 @@ pub(crate) struct Allowance {
     portion: i64,
     /// The gas between two checkpoints.
     pub(crate) slice: u64,
-    /// Whether a step beyond [`SHORT_SLICES`] was in vain. Relaxed, because a late flag only costs time.
-    has_lost_step: AtomicBool,
+    /// The free tickets; negative after a long step was in vain. Relaxed, because it orders nothing else.
+    tickets: AtomicI64,
     gas_per_microsecond: u64,
     started: Instant,
 }
@@ -50,6 +54,7 @@ pub(crate) struct Share<'a> {
     pub(crate) allowance: &'a Allowance,
     /// Negative after an instruction that cost more than was left.
     held: i64,
+    has_ticket: bool,
 }
 
 impl Allowance {
@@ -61,27 +66,25 @@ impl Allowance {
             portion: signed(all) / signed(8 * workers as u64),
             slice: hooks.gas(SLICE).max(1),
             gas_per_microsecond: hooks.gas(GAS_PER_MICROSECOND),
-            has_lost_step: AtomicBool::new(false),
+            tickets: AtomicI64::new(signed(workers as u64) - 1),
             started: Instant::now(),
         }
     }
 
     /// An empty share for a worker.
     pub(crate) const fn share(&self) -> Share<'_> {
-        Share { allowance: self, held: 0 }
+        Share { allowance: self, held: 0, has_ticket: false }
     }
 
     /// Notes that an execution was in vain, whose longest step had this `gas`.
     pub(crate) fn note_lost(&self, gas: u64) {
         if gas > SHORT_SLICES * self.slice {
-            self.has_lost_step.store(true, Relaxed);
+            self.tickets.store(i64::MIN, Relaxed);
         }
     }
 
-    /// Whether speculation may start a step of `gas` that nothing can interrupt. The commit, or the end of the block,
-    /// may have to wait for it.
-    pub(crate) fn admits_step(&self, gas: u64) -> bool {
-        let free = if self.has_lost_step.load(Relaxed) { SHORT_SLICES } else { FREE_SLICES };
+    /// Whether the block has run long enough for a step of `gas`, of which `free` slices do not count.
+    fn has_time_for(&self, gas: u64, free: u64) -> bool {
         let beyond = gas.saturating_sub(free * self.slice);
         beyond == 0
             || u128::from(beyond)
@@ -90,6 +93,30 @@ impl Allowance {
 }
 
 impl Share<'_> {
+    /// Whether speculation may start a step of `gas` that nothing can interrupt. The commit, or the end of the block,
+    /// may have to wait for it.
+    ///
+    /// An execution that `has_waited` gets no ticket: the step that has just returned one may be outdated.
+    pub(crate) fn admits_step(&mut self, gas: u64, has_waited: bool) -> bool {
+        self.end_step();
+        let allowance = self.allowance;
+        if allowance.has_time_for(gas, SHORT_SLICES) {
+            return true;
+        }
+        let take = |free: i64| (free > 0).then(|| free - 1);
+        self.has_ticket = !has_waited
+            && allowance.has_time_for(gas, TICKET_SLICES)
+            && allowance.tickets.fetch_update(Relaxed, Relaxed, take).is_ok();
+        self.has_ticket
+    }
+
+    /// Returns the ticket of the last step, if it had one.
+    pub(crate) fn end_step(&mut self) {
+        if std::mem::take(&mut self.has_ticket) {
+            self.allowance.tickets.fetch_add(1, Relaxed);
+        }
+    }
+
     /// Draws until the worker holds `gas`. Returns `false` if the allowance has too little.
     pub(crate) fn covers(&mut self, gas: u64) -> bool {
         let missing = signed(gas) - self.held;
@@ -156,15 +183,39 @@ mod tests {
         assert!(!allowance.share().covers(1));
     }
 
+    /// The gas of a pairing check of six pairs.
+    const PROOF: u64 = 45_000 + 6 * 34_000;
+
+    /// The allowance of a block that stays young.
+    fn without_clock(workers: usize) -> Allowance {
+        Allowance { gas_per_microsecond: 0, ..Allowance::new(u64::MAX, workers, &Hooks::none()) }
+    }
+
     #[test]
     fn a_young_block_admits_a_proof_but_no_endless_step() {
         let allowance = Allowance::new(u64::MAX, 64, &Hooks::none());
-        assert!(allowance.admits_step(45_000 + 6 * 34_000));
-        assert!(!allowance.admits_step(1 << 50));
-        let without_clock = Allowance { gas_per_microsecond: 0, ..allowance };
-        for (lost, admits) in [(SLICE, true), (1 << 18, false)] {
-            without_clock.note_lost(lost);
-            assert_eq!(without_clock.admits_step(1 << 18), admits);
+        assert!(allowance.share().admits_step(PROOF, false));
+        assert!(!allowance.share().admits_step(1 << 50, false));
+    }
+
+    #[test]
+    fn a_lost_long_step_withdraws_all_tickets() {
+        let allowance = without_clock(64);
+        let mut share = allowance.share();
+        for (lost, admits) in [(SLICE, true), (PROOF, false)] {
+            allowance.note_lost(lost);
+            assert_eq!(share.admits_step(PROOF, false), admits);
         }
+    }
+
+    #[test]
+    fn one_worker_stays_out_of_long_steps() {
+        let allowance = without_clock(3);
+        let mut shares = [(); 3].map(|()| allowance.share());
+        assert_eq!(shares.each_mut().map(|it| it.admits_step(PROOF, false)), [true, true, false]);
+        assert!(shares[2].admits_step(SHORT_SLICES * SLICE, true));
+        shares[0].end_step();
+        assert!(!shares[2].admits_step(PROOF, true));
+        assert!(shares[2].admits_step(PROOF, false));
     }
 }

@@ -77,6 +77,7 @@ impl<S: StateSource> WorkerDb<'_, S> {
             if let Some(Interruption::Outdated(_) | Interruption::CommitIsDue) = self.interruption {
                 self.share.allowance.note_lost(self.progress.longest_step);
             }
+            self.share.end_step();
         }
     }
 
@@ -104,7 +105,14 @@ impl<S: StateSource> WorkerDb<'_, S> {
         }
         let is_speculative = self.mode == Mode::Speculative;
         self.parent.give_way(if is_speculative { self.version } else { Version(u32::MAX) });
-        while !self.has_turn(at)? && !allowance.admits_step(at.gas) {
+        loop {
+            if self.has_turn(at)? {
+                self.share.end_step();
+                break;
+            }
+            if self.share.admits_step(at.gas, self.progress.naps > 0) {
+                break;
+            }
             if !is_speculative {
                 return self.interrupt(Interruption::Halted);
             }
