@@ -4,7 +4,8 @@
 //! cargo bench -p warpline-bench --bench speculation
 //! ```
 //!
-//! Each round executes a block sequentially and then in parallel. The ratios are medians over the rounds.
+//! Each round executes a block sequentially and then in parallel. The ratios are medians over the rounds. The
+//! columns of a row take turns, so that a busy moment of the machine affects both.
 
 #![expect(clippy::print_stdout, reason = "benchmarks print their results")]
 
@@ -30,7 +31,7 @@ fn main() -> Result<(), Failure> {
     for (calls, work) in [(24, 800_000), (400, 20_000), (200, 950_000), (5_500, 0)] {
         for trap in Trap::all(calls, work, GAS_LIMIT) {
             let case = trap.case();
-            let (executed, built) = (measure(&case, false, 5)?, measure(&case, true, 5)?);
+            let [executed, built] = measure([(&case, false), (&case, true)], 5)?;
             let (bait, waste) = (format!("{:?}", trap.bait), format!("{:?}", trap.waste));
             println!(
                 "{calls:5} {:5}  {bait:8} {waste:10} {:8.1} ms {:7.2}x {:5.2}x",
@@ -47,8 +48,9 @@ fn main() -> Result<(), Failure> {
     println!("\nIndependent calls: the speed-up on two threads");
     println!("calls  gas each  many senders  one sender  share");
     for (calls, work) in [(64, 400_000), (1_000, 20_000), (4_000, 2_000)] {
-        let many = 1.0 / measure(&independent(calls, work, calls), false, 41)?.ratio;
-        let one = 1.0 / measure(&independent(calls, work, 1), false, 41)?.ratio;
+        let cases = [calls, 1].map(|senders| independent(calls, work, senders));
+        let [many, one] =
+            measure(cases.each_ref().map(|it| (it, false)), 101)?.map(|it| 1.0 / it.ratio);
         println!("{calls:5} {work:9} {many:12.2}x {one:10.2}x {:6.2}", one / many);
     }
     Ok(())
@@ -74,12 +76,29 @@ struct Measured {
     ratio: f64,
 }
 
-fn measure(case: &Case, builds: bool, rounds: usize) -> Result<Measured, Failure> {
+/// Measures two blocks in turn. The flag of each says whether the engine builds it.
+fn measure(cases: [(&Case, bool); 2], rounds: usize) -> Result<[Measured; 2], Failure> {
+    let [first, second] = cases.map(|(case, builds)| prepare(case, builds));
+    let (first, second) = (first?, second?);
+    let mut all = [Vec::new(), Vec::new()];
+    for _ in 0..rounds {
+        all[0].push(first()?);
+        all[1].push(second()?);
+    }
+    Ok(all.map(|mut all| {
+        all.sort_unstable_by(|a, b| a.ratio.total_cmp(&b.ratio));
+        all.swap_remove(rounds / 2)
+    }))
+}
+
+/// Returns a function that measures one round.
+fn prepare(case: &Case, builds: bool) -> Result<impl Fn() -> Result<Measured, Failure>, Failure> {
     let engine = Engine::new(Ethereum::new(case.chain().clone()), EngineConfig::with_threads(2))?;
     let (mut block, state) = (case.block(), case.state());
     let expected = engine.execute_with(&block, state, Strategy::Sequential)?;
     block.header.gas_used = expected.gas_used;
-    let time = |strategy: Strategy| -> Result<f64, Failure> {
+    let gas = expected.gas_used;
+    let time = move |strategy: Strategy| -> Result<f64, Failure> {
         let start = Instant::now();
         let output = if builds {
             engine.build(&block, state, Budget::default(), strategy)?.output
@@ -90,15 +109,8 @@ fn measure(case: &Case, builds: bool, rounds: usize) -> Result<Measured, Failure
         expected.compare(&output)?;
         Ok(took.as_secs_f64() * 1e3)
     };
-    let (mut times, mut ratios) = (Vec::new(), Vec::new());
-    for _ in 0..rounds {
-        let sequential = time(Strategy::Sequential)?;
-        times.push(sequential);
-        ratios.push(time(Strategy::Parallel(2))? / sequential);
-    }
-    let [sequential_ms, ratio] = [times, ratios].map(|mut all| {
-        all.sort_unstable_by(f64::total_cmp);
-        all[rounds / 2]
-    });
-    Ok(Measured { gas: expected.gas_used, sequential_ms, ratio })
+    Ok(move || {
+        let sequential_ms = time(Strategy::Sequential)?;
+        Ok(Measured { gas, sequential_ms, ratio: time(Strategy::Parallel(2))? / sequential_ms })
+    })
 }
