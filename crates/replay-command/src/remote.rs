@@ -162,10 +162,16 @@ impl Fetched {
 /// A block that could not be fetched.
 #[derive(Debug)]
 pub struct NotFetched {
-    pub number: u64,
+    /// It names the block.
     pub error: anyhow::Error,
     /// Whether the remaining blocks would fail as well.
     pub is_final: bool,
+}
+
+/// Names the block in `error`, unless its message already does.
+fn about_block(number: u64, error: anyhow::Error) -> anyhow::Error {
+    let block = format!("block {number}");
+    if format!("{error:#}").contains(&format!("{block}: ")) { error } else { error.context(block) }
 }
 
 /// An iterator over the blocks of a node, in order.
@@ -243,7 +249,7 @@ impl Iterator for Fetching {
         let lane = self.lanes.last()?;
         let next = lane.recv().unwrap_or_else(|_| {
             let error = anyhow::anyhow!("a thread that fetches blocks ended unexpectedly");
-            Err(NotFetched { number, error, is_final: true })
+            Err(NotFetched { error: about_block(number, error), is_final: true })
         });
         if next.as_ref().is_err_and(|error| error.is_final) {
             self.stop.store(true, Ordering::Relaxed);
@@ -284,7 +290,7 @@ impl<R: JsonRpc> Source<R> {
                 let is_final = cause.is_some_and(|error| {
                     matches!(error, FetchError::Transport(_)) && error.overload().is_none()
                 });
-                NotFetched { number, error, is_final }
+                NotFetched { error: about_block(number, error), is_final }
             });
             let is_final = fetched.as_ref().is_err_and(|error| error.is_final);
             if sender.send(fetched).is_err() || is_final {
@@ -323,7 +329,7 @@ impl<R: JsonRpc> Source<R> {
             Some(cached) => cached,
             None => {
                 let (capture, remark) = state::capture(&self.node, &head, self.state_from)
-                    .map_err(|error| self.with_age(&head, error))?;
+                    .map_err(|error| self.with_advice(&head, error))?;
                 note = remark.or(note);
                 let bytes = capture.encode()?;
                 (capture, bytes, None)
@@ -343,11 +349,18 @@ impl<R: JsonRpc> Source<R> {
         Ok(Fetched { row, input, bytes, is_witness, is_new, kept, unkept, note })
     }
 
-    /// Says so if a block may be unreadable because it has transactions of a newer fork.
-    fn with_age(&self, head: &BlockHead, error: anyhow::Error) -> anyhow::Error {
+    /// Explains a missing method for witnesses, and a block that may have transactions of a newer fork.
+    fn with_advice(&self, head: &BlockHead, error: anyhow::Error) -> anyhow::Error {
         match (error.downcast_ref(), self.node.rules_for(head).too_old_for(&head.header)) {
             (Some(FetchError::Block { .. } | FetchError::BlockJson { .. }), Some(age)) => {
                 anyhow::anyhow!(age.explain(&error))
+            }
+            (Some(FetchError::Refused { method: "debug_executionWitness", fault }), _)
+                if fault.is_method_missing() =>
+            {
+                anyhow::anyhow!(
+                    "{error}. Enable the node's debug API (geth and reth: --http.api eth,debug), or use --state traces"
+                )
             }
             _ => error,
         }

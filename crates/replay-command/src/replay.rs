@@ -261,8 +261,8 @@ impl<'a> Session<'a> {
                         self.print(Styled(FAINT, note))?;
                     }
                 }
-                Err(NotFetched { number, error, is_final }) => {
-                    let error = format!("block {number}: {error:#}");
+                Err(NotFetched { error, is_final }) => {
+                    let error = format!("{error:#}");
                     self.print(format_args!("{} {error}", Styled(BAD, "not fetched")))?;
                     self.unusable.push(Unusable { error });
                     if is_final {

@@ -93,7 +93,7 @@ fn inputs(
                 if std::mem::replace(&mut is_over, it.as_ref().is_err_and(|error| error.is_final)) {
                     return None;
                 }
-                let fetched = it.map_err(|it| format!("block {}: {:#}", it.number, it.error));
+                let fetched = it.map_err(|it| format!("{:#}", it.error));
                 Some(fetched.and_then(|it| match Capture::decode(&it.bytes) {
                     Ok((capture, _)) => {
                         Ok(block(of_any_family!(it.input, |_, input| input.origin), capture))

@@ -355,21 +355,21 @@ impl Session {
     }
 
     fn fetched(&mut self, blocks: Fetching) -> anyhow::Result<()> {
+        let mut lacks_traces = false;
         for block in blocks {
             match block {
                 Ok(block) => self.input(Ok(Input::Block(block.input)))?,
                 Err(failed) => {
                     self.unusable += 1;
-                    self.print(format_args!(
-                        "{} block {}: {:#}",
-                        Styled(BAD, "not fetched"),
-                        failed.number,
-                        failed.error
-                    ))?;
+                    lacks_traces |= matches!(
+                        failed.error.downcast_ref(),
+                        Some(warpline_replay::FetchError::NoState { .. })
+                    );
+                    self.print(format_args!("{} {:#}", Styled(BAD, "not fetched"), failed.error))?;
                 }
             }
         }
-        if self.failed + self.unusable > 0 {
+        if self.failed + self.unusable > 0 && !lacks_traces {
             self.print("With --estimate, the report needs only the node's traces.")?;
         }
         Ok(())

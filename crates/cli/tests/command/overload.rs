@@ -98,6 +98,32 @@ fn a_demanded_witness_fails_with_the_reason() {
 }
 
 #[test]
+fn each_command_names_the_block_once_and_advises_the_debug_api() {
+    let dev = node();
+    let missing = |method: &str, _: &str| {
+        (method == WITNESS || method.contains("trace")).then_some((-32601, "Method not found"))
+    };
+    let mock = Mock::start(proxied(&dev, missing));
+    for line in [
+        "replay --no-cache",
+        "replay --no-cache --state witness",
+        "fetch --no-cache --state witness -o blocks",
+        "report --no-cache",
+        "report --estimate",
+    ] {
+        let (status, text) = asked(&mock, &format!("{line} --blocks 1"));
+        assert!(status == 2 && text.contains("--http.api eth,debug"), "{line}: {text}");
+        assert_eq!(text.matches("block 1: ").count(), 1, "{line}: {text}");
+        assert!(
+            !text.contains("no transactions") && !text.contains("With --estimate"),
+            "{line}: {text}"
+        );
+        let (_, text) = asked(&mock, &format!("{line} --blocks 9"));
+        assert!(text.contains("use --blocks latest"), "{line}: {text}");
+    }
+}
+
+#[test]
 fn single_traces_replace_those_of_a_block() {
     let (dev, missing) = (node(), (-32601, "Method not found"));
     let (replay, estimate) =

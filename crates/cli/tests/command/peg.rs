@@ -5,6 +5,7 @@
 
 #[cfg(feature = "payments")]
 mod amsterdam;
+#[cfg(feature = "payments")]
 mod finality;
 mod handover;
 pub(crate) mod world;

@@ -77,6 +77,10 @@ impl BlockRange {
         );
         let last = if self.inclusive { last } else { last - 1 };
         ensure!(
+            first <= newest,
+            "the node has no block {first} yet: the newest is {newest}. Wait for the node, or use --blocks latest",
+        );
+        ensure!(
             last <= newest,
             "the node has no block {last} yet: the newest is {newest}. Use {first}..=latest",
         );

@@ -5,7 +5,7 @@
 use std::thread;
 
 use alloy_primitives::{Address, B256, U64};
-use anyhow::{Context as _, ensure};
+use anyhow::ensure;
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::json;
 use warpline_replay::{
@@ -13,7 +13,7 @@ use warpline_replay::{
 };
 use warpline_savings::estimate::{Estimated, TracedAccesses};
 
-use super::{Connection, Numbers, Request, args::NodeArgs, connect};
+use super::{Connection, Numbers, Request, about_block, args::NodeArgs, connect};
 
 const NO_TRACER: &str = "the node gives no answer of the prestateTracer. Switch on its debug API (--http.api eth,debug; on \
     Avalanche, `debug-tracer` in `eth-apis`). Old blocks need an archive node";
@@ -113,9 +113,7 @@ impl Tracing {
         while in_a_row < MAX_FAILURES {
             let blocks: Vec<_> = thread::scope(|scope| {
                 let start = |number| {
-                    scope.spawn(move || {
-                        self.block(number).with_context(|| format!("block {number}"))
-                    })
+                    scope.spawn(move || self.block(number).map_err(|it| about_block(number, it)))
                 };
                 let threads: Vec<_> = numbers.by_ref().take(self.at_once).map(start).collect();
                 threads

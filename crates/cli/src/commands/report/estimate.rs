@@ -62,7 +62,12 @@ pub(super) fn run(node: &Tracing, without: &[u64], files: Files) -> anyhow::Resu
         Ok(())
     })?;
     progress.finish_and_clear();
-    ensure!(blocks.iter().any(|(it, _)| it.transactions > 0), "no transactions to report on");
+    let reason = if missing > 0 {
+        "the node has traced no transaction"
+    } else {
+        "no transactions to report on"
+    };
+    ensure!(blocks.iter().any(|(it, _)| it.transactions > 0), reason);
     let mut report = SurveyReport::new(ranking.finish());
     (report.is_estimate, report.bottlenecks) = (true, bottlenecks.finish());
     (0..missing).for_each(|_| report.add_failed());
