@@ -1,14 +1,21 @@
 //! Analysed code by hash, shared between transactions, workers and blocks.
 
+use std::hint::select_unpredictable;
+
 use alloy_primitives::{B256, Bytes, map::B256Map};
 use parking_lot::{Mutex, RwLock};
 use revm::{
-    bytecode::{Bytecode, JumpTable},
+    bytecode::{
+        Bytecode, JumpTable,
+        opcode::{JUMPDEST, PUSH0, PUSH1, PUSH32, STOP},
+    },
     primitives::KECCAK_EMPTY,
 };
 use warpline_primitives::StateSource;
 
 const SHARDS: usize = 16;
+/// What follows analysed code: the longest immediate, and an instruction that ends the frame.
+const PADDING: [u8; 33] = [STOP; 33];
 
 /// Analyses `code` for revm.
 ///
@@ -16,6 +23,53 @@ const SHARDS: usize = 16;
 /// that forbids such a beginning (EIP-3541).
 pub fn analysed(code: Bytes) -> Bytecode {
     Bytecode::new_raw_checked(code.clone()).unwrap_or_else(|_| Bytecode::new_legacy(code))
+}
+
+/// As [`analysed`], in a time that does not depend on the contents.
+///
+/// revm branches on each instruction. A cold call pays no gas for the analysis, so code that defeats the processor's
+/// branch prediction would be the slowest gas.
+fn analysed_evenly(code: Bytes) -> Bytecode {
+    // A delegation starts with this byte.
+    if matches!(code.first(), None | Some(0xef)) {
+        return analysed(code);
+    }
+    let padded = [&code[..], &PADDING].concat();
+    let lengths: [u8; 256] = std::array::from_fn(|op| match u8::try_from(op) {
+        Ok(op @ PUSH1..=PUSH32) => op - PUSH0,
+        _ => 0,
+    });
+    let mut immediates = 0_u32;
+    let destinations = |bytes: &[u8; 8]| {
+        bytes.iter().zip(0..).fold(0, |bits, (&byte, at)| {
+            let (rest, is_instruction) = immediates.overflowing_sub(1);
+            immediates =
+                select_unpredictable(is_instruction, lengths[usize::from(byte)].into(), rest);
+            bits | u8::from(is_instruction & (byte == JUMPDEST)) << at
+        })
+    };
+    let jumps: Vec<u8> =
+        padded.as_chunks().0[..code.len().div_ceil(8)].iter().map(destinations).collect();
+    assembled(padded.into(), JumpTable::from_slice(&jumps, code.len()))
+}
+
+/// The code with as many bytes of `padded` as `jumps` has bits.
+#[expect(unsafe_code, reason = "revm has no safe way to take an analysis")]
+fn assembled(padded: Bytes, jumps: JumpTable) -> Bytecode {
+    assert_eq!(padded[jumps.len()..], PADDING);
+    // SAFETY: each jump ends within the code. The padding has the immediate of any instruction that starts there, and
+    // a STOP after it. So the interpreter never reads beyond `padded`.
+    unsafe { Bytecode::new_analyzed(padded, jumps.len(), jumps) }
+}
+
+/// `code` with a reference counter of its own. Both share the bytes, which no thread writes.
+fn counted_apart(code: &Bytecode) -> Bytecode {
+    match code.legacy_jump_table() {
+        Some(jumps) if code.bytecode()[code.len()..] == PADDING => {
+            assembled(code.bytecode().clone(), jumps.clone())
+        }
+        _ => analysed(code.original_bytes()),
+    }
 }
 
 /// A cache of analysed code.
@@ -68,7 +122,7 @@ impl CodeCache {
         if let Some(code) = shard.read().codes.get(&hash) {
             return Ok(code.clone());
         }
-        let code = analysed(source.code(hash)?);
+        let code = analysed_evenly(source.code(hash)?);
         let mut shard = shard.write();
         if shard.bytes > self.shard_bytes {
             *shard = Shard::default();
@@ -116,8 +170,7 @@ impl OwnCodes {
         if let Some(code) = self.codes.get(&hash) {
             return Ok(code.clone());
         }
-        let code = shared.get(hash, source)?;
-        let code = analysed(Bytes::copy_from_slice(code.original_byte_slice()));
+        let code = counted_apart(&shared.get(hash, source)?);
         if self.bytes > self.most_bytes {
             self.codes.clear();
             self.bytes = 0;
@@ -136,12 +189,8 @@ impl Default for OwnCodes {
 }
 
 /// A new copy of the empty code.
-#[expect(unsafe_code, reason = "revm has no safe way to copy the empty code")]
 fn empty() -> Bytecode {
-    let stop = Bytes::copy_from_slice(&[0]);
-    // SAFETY: the analysis of empty code has the same result: one STOP, which ends the interpreter,
-    // and no jump destination.
-    unsafe { Bytecode::new_analyzed(stop, 0, JumpTable::from_slice(&[0], 1)) }
+    assembled(Bytes::copy_from_slice(&PADDING), JumpTable::default())
 }
 
 #[cfg(test)]
@@ -154,8 +203,27 @@ mod tests {
     fn empty_code_is_empty() {
         assert_eq!(empty(), Bytecode::new());
         assert_eq!((empty().len(), empty().is_empty()), (0, true));
-        assert_eq!(empty().bytecode(), Bytecode::new().bytecode());
+        assert!(empty().bytecode().starts_with(Bytecode::new().bytecode()));
         assert_eq!(empty().hash_slow(), KECCAK_EMPTY);
+    }
+
+    #[test]
+    fn each_prefix_of_random_code_has_the_jump_destinations_of_revm() {
+        for seed in 0..=u8::MAX {
+            let noise = (0..4).flat_map(|at| alloy_primitives::keccak256([seed, at]).0);
+            let code: Bytes = [seed]
+                .into_iter()
+                .chain(noise.map(|it| [it, JUMPDEST, PUSH1][usize::from(it % 3)]))
+                .collect();
+            let delegation = Bytecode::new_eip7702([seed; 20].into()).original_bytes();
+            for code in (0..code.len()).map(|len| code.slice(..len)).chain([delegation]) {
+                let (found, expected) =
+                    (counted_apart(&analysed_evenly(code.clone())), analysed(code.clone()));
+                assert_eq!((found.kind(), found.original_bytes()), (expected.kind(), code.clone()));
+                assert_eq!(found.legacy_jump_table(), expected.legacy_jump_table(), "{code}");
+                assert!(found.bytecode().starts_with(expected.bytecode()), "{code}");
+            }
+        }
     }
 
     /// A state with `count` codes of 100 bytes each, and their hashes.
@@ -180,11 +248,12 @@ mod tests {
         let shared = cache.get(hash, &state).unwrap();
         for other in [&besides, &of_another, &shared] {
             assert_eq!(*other, first);
-            assert_ne!(other.bytecode().as_ptr(), first.bytecode().as_ptr());
+            assert!(!std::ptr::eq(other.bytecode(), first.bytecode()), "the counters differ");
+            assert_eq!(other.bytecode().as_ptr(), first.bytecode().as_ptr());
         }
         let mut own = cache.take_own(0);
         let again = own.get(hash, &cache, &state).unwrap();
-        assert_eq!(again.bytecode().as_ptr(), first.bytecode().as_ptr());
+        assert!(std::ptr::eq(again.bytecode(), first.bytecode()));
         assert_eq!(own.empty().bytecode().as_ptr(), empty.bytecode().as_ptr());
     }
 
