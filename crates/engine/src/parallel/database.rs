@@ -49,6 +49,8 @@ const MANY_MISSES: u32 = 4;
 const MAX_GUESSES: u32 = 1024;
 /// The maximum number of hot accounts that a worker remembers.
 const MAX_HOT: usize = 64;
+/// The number of unwritten contracts that a worker remembers.
+const CONTRACTS: usize = 64;
 
 /// The value is not in the memory.
 struct Unknown;
@@ -91,6 +93,10 @@ pub(crate) struct WorkerDb<'b, S: StateSource> {
     hot: AddressMap<Hot>,
     /// The value of [`Memory::hot_changes`] when `hot` was read.
     hot_changes: u32,
+    /// Recent contracts of the parent state, by the last bits of their address.
+    contracts: Box<[Option<(Address, SeenAccount)>; CONTRACTS]>,
+    /// The last final version when the execution started. Each commit writes the scheduler's own.
+    last_final: Version,
     interruption: Option<Interruption<S::Error>>,
 }
 
@@ -135,6 +141,8 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
             pauses: Pauses::default(),
             hot: AddressMap::default(),
             hot_changes: 0,
+            contracts: Box::new([None; CONTRACTS]),
+            last_final: Version::FIRST,
             interruption: None,
         }
     }
@@ -144,6 +152,7 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
         self.version = version;
         self.parent.version = version;
         self.mode = mode;
+        self.last_final = self.scheduler.last_final();
         self.progress = checkpoint::Progress::default();
         self.sender = None;
         self.misses.set(0);
@@ -253,7 +262,7 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
 
     fn reader(&self) -> Reader {
         let is_speculative = self.mode == Mode::Speculative;
-        let register = is_speculative.then(|| self.scheduler.last_final());
+        let register = is_speculative.then_some(self.last_final);
         Reader { below: self.version, register }
     }
 
@@ -332,8 +341,7 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
         if let Some(seen) = self.read_hot(address) {
             return Ok(seen);
         }
-        let load = || load(self.missed(), address);
-        let mut seen = match self.memory.account(address, self.reader(), load) {
+        let mut seen = match self.look_up_account(address) {
             Ok(seen) => seen,
             Err(error) => return self.interrupt(Interruption::Source(error)),
         };
@@ -365,6 +373,24 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
         Ok(seen)
     }
 
+    /// An account in the memory. An unwritten contract comes from this worker's copy, without the lock that all
+    /// callers of a popular one would share. The memory then does not know this reader, so only the commit notices a
+    /// later write.
+    fn look_up_account(&mut self, address: Address) -> Result<SeenAccount, S::Error> {
+        let place = usize::from(address[19]) % CONTRACTS;
+        if let Some((known, seen)) = &self.contracts[place]
+            && *known == address
+            && self.memory.is_unwritten(seen.at)
+        {
+            return Ok(*seen);
+        }
+        let seen = self.memory.account(address, self.reader(), || load(self.missed(), address))?;
+        if seen.is_old_contract() && self.memory.is_unwritten(seen.at) {
+            self.contracts[place] = Some((address, seen));
+        }
+        Ok(seen)
+    }
+
     /// A hot account as this worker has read it before. Most transactions do not depend on its
     /// balance, and the commit corrects it. This avoids the lock of an entry that all workers use.
     fn read_hot(&mut self, address: Address) -> Option<SeenAccount> {
@@ -382,11 +408,14 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
 
     /// Records that the transaction read an account. Returns the account, with the stated nonce if it is the sender.
     fn record(&mut self, address: Address, mut seen: SeenAccount) -> SeenAccount {
+        let mut is_old_contract = seen.is_old_contract();
         if let Some((_, stated)) = self.sender.filter(|(sender, _)| *sender == address)
             && let Some(account) = &mut seen.account
         {
             // A deposit of a rollup states 0, whatever the nonce is.
             account.nonce = account.nonce.max(stated);
+            // A sender with a delegation has code, and the commit must compare its nonce.
+            is_old_contract = false;
         }
         let SeenAccount { at, account, has_storage, is_hot, .. } = seen;
         self.reads.accounts.push(AccountRead {
@@ -397,6 +426,7 @@ impl<'b, S: StateSource> WorkerDb<'b, S> {
             balance: BalanceUse::Exact,
             tolerates: Change::Balance,
             is_hot,
+            is_old_contract,
             deferred: None,
         });
         seen

@@ -19,6 +19,7 @@
 mod cell;
 mod diff;
 mod keys;
+mod marks;
 mod read_set;
 mod table;
 mod write;
@@ -42,6 +43,7 @@ use crate::{
 };
 use cell::Cell;
 pub(crate) use keys::Keys;
+use marks::Marks;
 pub(crate) use read_set::{AccountRead, Changed, ReadSet, Shift, SlotRead};
 use table::{Shards, Table};
 
@@ -122,6 +124,13 @@ pub(crate) struct SeenAccount {
     pub(crate) is_hot: bool,
 }
 
+impl SeenAccount {
+    /// Whether this is a contract as the parent state has it.
+    pub(crate) fn is_old_contract(&self) -> bool {
+        self.writer.is_none() && self.account.is_some_and(|account| account.has_code())
+    }
+}
+
 impl AccountEntry {
     fn has_storage_below(&self, version: Version) -> bool {
         self.has_storage && self.wipes.iter().all(|wipe| *wipe >= version)
@@ -140,8 +149,10 @@ impl AccountEntry {
 pub(crate) struct Memory {
     accounts: Shards<AccountEntry>,
     slots: Shards<SlotEntry>,
-    /// Whether any storage was wiped. Reads of slots check the account's wipes only then.
-    wiped: AtomicBool,
+    /// The accounts whose storage was wiped. Only a read of their slots locks the account.
+    wiped: Marks,
+    /// The contracts of the parent state whose account has had a version. Most contracts change only their slots.
+    written_contracts: Marks,
     /// Counts the changes of hot accounts that most readers do not tolerate.
     hot_changes: AtomicU32,
     /// Code created in this block, by hash.
@@ -160,7 +171,8 @@ impl Default for Memory {
         Self {
             accounts: Shards::default(),
             slots: Shards::default(),
-            wiped: AtomicBool::new(false),
+            wiped: Marks::default(),
+            written_contracts: Marks::default(),
             hot_changes: AtomicU32::new(0),
             codes: Mutex::default(),
             has_codes: AtomicBool::new(false),
@@ -187,7 +199,7 @@ impl Memory {
         self.keeps_versions = false;
         self.accounts.clear(pool);
         self.slots.clear(pool);
-        *self.wiped.get_mut() = false;
+        (self.wiped, self.written_contracts) = Default::default();
         self.codes.get_mut().clear();
         *self.has_codes.get_mut() = false;
     }
@@ -225,6 +237,11 @@ impl Memory {
         let seen = shard.entries[index].cell.read_with_base(reader, account);
         let at = AccountRef(self.accounts.handle(hash, index));
         Ok(shard.entries[index].seen(at, seen, reader.below))
+    }
+
+    /// Whether all versions see a contract of the parent state as it is there. This takes no lock.
+    pub(crate) fn is_unwritten(&self, contract: AccountRef) -> bool {
+        !self.written_contracts.contains(contract)
     }
 
     /// The entry of an account that was read before.
@@ -311,9 +328,7 @@ impl Memory {
         seen: Visible<U256>,
     ) -> Visible<U256> {
         self.hooks.at(Site::Wipes, below);
-        // Acquire pairs with the release in `write_account`. A reader can miss a wipe that happens at
-        // the same time. The reader commits after the wiping transaction, and compares again.
-        if !self.wiped.load(Ordering::Acquire) {
+        if !self.wiped.contains(account) {
             return seen;
         }
         let (shard, index) = self.accounts.of_handle(account.0);
@@ -364,6 +379,9 @@ impl Memory {
         complete: impl FnOnce(Address, Option<Account>) -> Option<Account>,
     ) -> Option<Shift> {
         self.hooks.at(Site::Compare, version);
+        if read.is_old_contract && self.is_unwritten(read.at) {
+            return read.shift(complete(read.address, read.seen));
+        }
         let now = {
             let (shard, index) = self.accounts.of_handle(read.at.0);
             let entry = &shard.entries[index];

@@ -54,6 +54,8 @@ pub(crate) struct AccountRead {
     pub(crate) tolerates: Change,
     /// Whether many transactions write the account.
     pub(crate) is_hot: bool,
+    /// Whether `seen` is a contract as the parent state has it.
+    pub(crate) is_old_contract: bool,
     /// What the transaction adds to a hot account, if most readers tolerate that. The commit writes it.
     pub(crate) deferred: Option<Shift>,
 }

@@ -34,13 +34,16 @@ impl Memory {
         let (mut shard, index) = self.accounts.of_handle(at.0);
         self.hooks.at(Site::Change, version);
         let entry = &mut shard.entries[index];
+        if entry.cell.base().is_some_and(|account| account.has_code()) {
+            self.written_contracts.insert(at);
+        }
         if !entry.wipes.is_empty() {
             entry.wipes.retain(|wipe| *wipe != version);
         }
         if wiped {
             let place = entry.wipes.partition_point(|wipe| *wipe < version);
             entry.wipes.insert(place, version);
-            self.wiped.store(true, Ordering::Release);
+            self.wiped.insert(at);
         }
         let now = entry.cell.value(version.next()).map(|seen| seen.value);
         if entry.cell.is_hot() && now.is_none_or(|now| differ_for_most(now, account)) {

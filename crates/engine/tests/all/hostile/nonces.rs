@@ -54,6 +54,18 @@ fn a_creation_by_a_delegated_account_uses_up_the_nonce_of_its_next_transaction()
 }
 
 #[test]
+fn a_nonce_gap_of_a_delegated_sender_makes_the_block_invalid() {
+    let owner = Key::new(4).address;
+    case(Fork::Prague)
+        .delegated(owner, OTHER)
+        .fund(owner)
+        .account_nonce(owner, 1)
+        .txs((0..20).map(|_| Tx::call(ALICE, owner)))
+        .tx(Tx::pay(owner, BOB, 1).nonce(2))
+        .assert_invalid_at(20);
+}
+
+#[test]
 fn a_sender_that_runs_out_of_money_ends_its_run_of_nonces() {
     let each = 21_000 * u64::try_from(GAS_PRICE).expect("a small price") + 1;
     Case::new(Fork::London)
