@@ -243,4 +243,16 @@ impl NodeSource for StateView {
         });
         node.map(Some).map_err(NodeSourceError::new)
     }
+
+    fn leaf(&self, trie: TrieKey, key: B256) -> Option<Box<[u8]>> {
+        match trie {
+            TrieKey::Accounts => {
+                let stored = self.hashed_account(key).ok()??;
+                Some(account_leaf(&stored.account, stored.storage_root))
+            }
+            TrieKey::Storage(account) => {
+                self.hashed_slot(account, key).ok().filter(|it| !it.is_zero()).map(storage_leaf)
+            }
+        }
+    }
 }

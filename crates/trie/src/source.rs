@@ -66,6 +66,13 @@ pub trait NodeSource: fmt::Debug + Send + Sync {
     ) -> Result<Option<StoredNode>, NodeSourceError> {
         Ok(self.node(trie, path, hash)?.map(StoredNode::Rlp))
     }
+
+    /// The value of the leaf with this key, if the source finds it faster than a node. The trie checks the value, and
+    /// asks for the node after a wrong one or `None`.
+    #[doc(hidden)]
+    fn leaf(&self, _trie: TrieKey, _key: B256) -> Option<Box<[u8]>> {
+        None
+    }
 }
 
 /// A node in the form in which a [`NodeSource`] keeps it.
@@ -133,6 +140,25 @@ impl Default for Source {
 pub(crate) type Needed<'a> = &'a dyn Fn(&Nibbles) -> bool;
 
 impl Source {
+    /// The leaf of `key`, if that is the node with this hash at `depth`.
+    ///
+    /// The execution has just read the value, so a database has it in its cache. To find out what lies below a path,
+    /// it would have to search each of its levels.
+    pub(crate) fn guess_leaf(
+        &self,
+        trie: TrieKey,
+        key: &Nibbles,
+        depth: usize,
+        hash: B256,
+    ) -> Option<Node> {
+        let Self::Database(source) = self else { return None };
+        let value = source.leaf(trie, B256::from_slice(&key.pack()))?;
+        let mut rlp = Vec::with_capacity(value.len() + 48);
+        let leaf = Node::Leaf { path: key.slice(depth..), value };
+        leaf.encode(&mut rlp);
+        (keccak256(&rlp) == hash).then_some(leaf)
+    }
+
     /// The node with this hash at `path`. Databases identify the trie by `key`, errors by `trie`. If the
     /// database gives leaves, the `needed` nodes below the node are loaded too.
     ///

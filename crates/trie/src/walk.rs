@@ -125,6 +125,7 @@ impl Walk<'_> {
         depth: usize,
     ) -> Result<(), TrieError> {
         let Some(first) = keys.first() else { return Ok(()) };
+        self.load_if_leaf(link, first, depth);
         let needed = |path: &Nibbles| keys.iter().any(|key| key.starts_with(path));
         let Some(loaded) = self.load(link, &first.slice(..depth), &needed)? else { return Ok(()) };
         if loaded.node.is_leaf() {
@@ -162,6 +163,15 @@ impl Walk<'_> {
 
     fn resolve(&self, hash: B256, path: Nibbles, needed: Needed<'_>) -> Result<Node, TrieError> {
         self.source.resolve((self.trie, self.key), path, hash, needed)
+    }
+
+    /// Loads the node of `link` at `depth` if it is the leaf of `key`.
+    pub(crate) fn load_if_leaf(&self, link: &mut Link, key: &Nibbles, depth: usize) {
+        if let Link::Hash(hash) = link
+            && let Some(leaf) = self.source.guess_leaf(self.key, key, depth, *hash)
+        {
+            *link = Link::Node(LoadedNode::new(leaf, hash));
+        }
     }
 
     /// The node of `link` at `path`, or `None` if the link is empty. Loads the node if necessary
