@@ -1,6 +1,7 @@
 //! Reads the state after any block, from the current state and the history.
 
 use std::{
+    cell::Cell,
     sync::{Arc, OnceLock},
     time::Instant,
 };
@@ -209,19 +210,30 @@ pub(crate) fn decode_slot(key: B256, stored: &[u8]) -> Result<U256, StorageError
     codec::decode_slot(stored).map_err(|error| StorageError::damaged("slots", &key.0, error))
 }
 
+/// The key of an account. A contract reads many slots in a row, so each thread remembers its last one.
+fn hashed(address: Address) -> B256 {
+    thread_local! {
+        static LAST: Cell<Option<(Address, B256)>> = const { Cell::new(None) };
+    }
+    let known = LAST.get().filter(|(last, _)| *last == address);
+    let key = known.map_or_else(|| keccak256(address), |(_, key)| key);
+    LAST.set(Some((address, key)));
+    key
+}
+
 impl StateSource for StateView {
     type Error = StorageError;
 
     fn account(&self, address: Address) -> Result<Option<Account>, StorageError> {
-        Ok(self.hashed_account(keccak256(address))?.map(|stored| stored.account))
+        Ok(self.hashed_account(hashed(address))?.map(|stored| stored.account))
     }
 
     fn storage(&self, address: Address, slot: U256) -> Result<U256, StorageError> {
-        self.hashed_slot(keccak256(address), keccak256(slot.to_be_bytes::<32>()))
+        self.hashed_slot(hashed(address), keccak256(slot.to_be_bytes::<32>()))
     }
 
     fn has_storage(&self, address: Address) -> Result<bool, StorageError> {
-        let account = self.hashed_account(keccak256(address))?;
+        let account = self.hashed_account(hashed(address))?;
         Ok(account.is_some_and(|account| account.storage_root != EMPTY_ROOT_HASH))
     }
 

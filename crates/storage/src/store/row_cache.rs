@@ -2,17 +2,23 @@
 //!
 //! Each commit replaces its keys here, so an entry is right for all snapshots from its own commit on.
 
+use alloy_primitives::map::DefaultHashBuilder;
 use lsm_tree::Slice;
 use parking_lot::RwLock;
-use quick_cache::{Weighter, sync::Cache};
+use quick_cache::{
+    Weighter,
+    sync::{Cache, DefaultLifecycle},
+};
 
 use crate::tables::Table;
 
 /// The memory of an entry without its key and value.
 const ENTRY_BYTES: usize = 128;
+/// The most entries for which a new cache takes memory.
+const MAX_RESERVED: usize = 1 << 18;
 
 pub(super) struct RowCache {
-    rows: Cache<Box<[u8]>, Row, Bytes>,
+    rows: Cache<Box<[u8]>, Row, Bytes, DefaultHashBuilder>,
     /// The number of the last commit that has begun.
     commit: RwLock<u64>,
 }
@@ -34,7 +40,10 @@ impl Weighter<Box<[u8]>, Row> for Bytes {
 
 impl RowCache {
     pub(super) fn new(bytes: usize) -> Self {
-        let rows = Cache::with_weighter(bytes / (2 * ENTRY_BYTES), bytes as u64, Bytes);
+        let (count, hasher) = (bytes / (2 * ENTRY_BYTES), DefaultHashBuilder::default());
+        let rows = Cache::with(count, bytes as u64, Bytes, hasher, DefaultLifecycle::default());
+        // A growing table reads each key again, and a block would wait for that.
+        rows.reserve(count.min(MAX_RESERVED));
         Self { rows, commit: RwLock::new(0) }
     }
 
