@@ -182,8 +182,7 @@ mod tests {
             for table in [Table::Own, Table::Segments] {
                 rows[table as usize].insert("key".into(), Some("value".into()));
             }
-            tree.write(rows);
-            tree.flush().unwrap();
+            tree.flush(rows).unwrap();
             // The files of a whole merge do not shrink with `MIB`, so the tree starts large, and with small ones.
             if flush == 100 {
                 tree.compact(Leveled::default().with_table_target_size(MIN_FILE_BYTES)).unwrap();
@@ -206,6 +205,36 @@ mod tests {
     }
 
     #[test]
+    fn a_flush_keeps_the_newest_value_of_each_key_and_old_snapshots_keep_theirs() {
+        let folder = tempfile::tempdir().unwrap();
+        let tree = Tree::open(folder.path(), 1 << 20, Arc::default()).unwrap();
+        let (mut expected, mut snapshots) = (BTreeMap::new(), Vec::new());
+        for step in 0..=24_u8 {
+            let mut rows = Rows::default();
+            for dice in &keccak256([step])[..12] {
+                let (table, key) =
+                    ([Table::Accounts, Table::Codes][usize::from(dice & 1)], dice >> 4);
+                let value = (dice & 6 != 0).then_some(step);
+                rows[table as usize].insert([key].into(), value.map(|it| [it].into()));
+                expected.insert((table as usize, key), value);
+            }
+            if step % 4 == 0 {
+                tree.flush(rows).unwrap()
+            } else {
+                tree.write(rows)
+            }
+            snapshots.push((tree.snapshot(), expected.clone()));
+        }
+        snapshots
+            .push((Tree::open(folder.path(), 0, Arc::default()).unwrap().snapshot(), expected));
+        for (snapshot, expected) in snapshots {
+            for ((table, key), value) in expected {
+                assert_eq!(snapshot.get(Table::ALL[table], &[key]).unwrap().map(|it| it[0]), value);
+            }
+        }
+    }
+
+    #[test]
     fn the_shortcut_to_a_version_agrees_with_a_search_after_reverts_and_expiry() {
         let folder = tempfile::tempdir().unwrap();
         let tree = Tree::open(folder.path(), 0, Arc::default()).unwrap();
@@ -225,7 +254,7 @@ mod tests {
             row.insert([block].into(), Some([step].into()));
             tree.write(rows);
             if step % 2 == 0 {
-                tree.flush().unwrap();
+                tree.flush(Rows::default()).unwrap();
             }
             for (every, from, to) in [(6, 0, 5), (30, 5, 6)] {
                 if step % every == 0 {

@@ -7,7 +7,8 @@
 //! ```
 //!
 //! A commit appends its records, and puts its entries into the memtable. A flush syncs the segment files, and then
-//! writes the memtable together with their lengths. After a crash, the database is as after the last flush.
+//! writes the memtable together with their lengths. A commit that causes a flush gives its entries directly to it.
+//! After a crash, the database is as after the last flush.
 
 use std::{
     fs, mem,
@@ -206,10 +207,7 @@ impl Disk {
         let writing = &mut *self.writing.lock();
         self.check()?;
         let Changes { mut rows, logged, ends_log, kept_from } = changes;
-        let fail = |error| match error {
-            StorageError::Io { path, source } => self.tree.faults.unwritten(&path, &source),
-            error => error,
-        };
+        let fail = |error| self.noted(error);
         for table in [Table::Changes, Table::NodeHistory] {
             store_records(table, &mut rows, &mut writing.history).map_err(fail)?;
         }
@@ -222,8 +220,10 @@ impl Disk {
         writing.expired.extend(log.stream.take_before(kept_from[0], end));
         drop(log);
         writing.is_flushed &= !ends_log && rows.iter().all(|it| it.is_empty());
-        if self.tree.write(rows) >= self.memtable_bytes || is_durable {
-            self.flush(writing)?;
+        if is_durable || self.tree.memtable_bytes_with(&rows) >= self.memtable_bytes {
+            self.flush_with(writing, rows)?;
+        } else {
+            self.tree.write(rows);
         }
         self.publish(writing);
         Ok(())
@@ -236,17 +236,31 @@ impl Disk {
         let _old = mem::replace(&mut *self.current.lock(), new);
     }
 
+    /// Remembers a failed write, so that the tables take no further one.
+    fn noted(&self, error: StorageError) -> StorageError {
+        match error {
+            StorageError::Io { path, source } => self.tree.faults.unwritten(&path, &source),
+            error => error,
+        }
+    }
+
     fn flush(&self, writing: &mut Writing) -> Result<(), StorageError> {
+        self.flush_with(writing, Rows::default())
+    }
+
+    /// Makes all commits durable. `rows` are those of the last one, if the memtable lacks them.
+    fn flush_with(&self, writing: &mut Writing, mut rows: Rows) -> Result<(), StorageError> {
         if !writing.is_flushed {
-            writing.history.sync()?;
-            self.log.lock().stream.sync()?;
-            let mut rows = Rows::default();
+            // A failed flush loses its rows. A second one would take their blocks out of the log.
+            self.check()?;
+            let fail = |error| self.noted(error);
+            writing.history.sync().map_err(fail)?;
+            self.log.lock().stream.sync().map_err(fail)?;
             for (name, extents) in STREAMS.into_iter().zip(self.extents(writing)) {
                 let extents = alloy_rlp::encode(extents).into();
                 rows[Table::Segments as usize].insert(name.into(), Some(extents));
             }
-            self.tree.write(rows);
-            self.tree.flush()?;
+            self.tree.flush(rows).map_err(fail)?;
             writing.is_flushed = true;
             writing.expired.drain(..).for_each(|segment| segment.expire());
             self.compactor(writing)?.keep_up();

@@ -16,6 +16,13 @@ impl TableRows {
         self.0.is_empty()
     }
 
+    /// The size of all keys and values, with this `overhead` for each row.
+    pub(super) fn bytes(&self, overhead: usize) -> usize {
+        let rows = self.0.iter();
+        rows.map(|(key, value)| overhead + key.0.len() + value.as_ref().map_or(0, |it| it.len()))
+            .sum()
+    }
+
     pub(super) fn insert(&mut self, key: Slice, value: Option<Slice>) {
         self.0.insert(Reverse(key), value);
     }

@@ -5,7 +5,7 @@
 
 use std::{
     cell::LazyCell,
-    fs, io,
+    fs, io, iter,
     ops::Bound,
     path::{Path, PathBuf},
     sync::{
@@ -16,7 +16,7 @@ use std::{
 
 use lsm_tree::{
     AbstractTree as _, AnyTree, Cache, CompressionType, Config, DescriptorTable, InternalValue,
-    SeqNo, SequenceNumberCounter, Slice,
+    SeqNo, SequenceNumberCounter, Slice, ValueType,
     compaction::{
         CompactionFilter, CompactionStrategy, Factory, ItemAccessor, Verdict, filter::Context,
     },
@@ -185,33 +185,58 @@ impl Tree {
         Files { tables: tables.cloned().collect(), folder, faults }
     }
 
-    /// Adds entries to the memtable, and returns its size in bytes.
-    pub(super) fn write(&self, rows: Rows) -> u64 {
-        let (memtable, sequence) = (self.tree.active_memtable(), self.sequence.next());
-        let commit = LazyCell::new(|| self.rows.begin_commit());
-        for (table, rows) in Table::ALL.into_iter().zip(rows) {
-            for (key, value) in rows.into_entries() {
-                let key = Slice::from(&*key_in(table, &key));
-                if RowCache::takes(table) {
-                    self.rows.put(*commit, &key, value.clone());
-                }
-                memtable.insert(match value {
-                    Some(value) => InternalValue::from_components(
-                        key,
-                        value,
-                        sequence,
-                        lsm_tree::ValueType::Value,
-                    ),
-                    None => InternalValue::new_tombstone(key, sequence),
-                });
-            }
-        }
-        memtable.size()
+    /// The size in bytes that the memtable would have with `rows`.
+    pub(super) fn memtable_bytes_with(&self, rows: &Rows) -> u64 {
+        let added: usize = rows.iter().map(|rows| rows.bytes(1 + size_of::<InternalValue>())).sum();
+        self.tree.active_memtable().size() + added as u64
     }
 
-    /// Writes the memtable to level 0, and waits for the disk.
-    pub(super) fn flush(&self) -> Result<(), StorageError> {
-        self.tree.flush_active_memtable(KEEPS_NO_OLD_ENTRY).map_err(|error| self.failed(error))
+    /// Adds entries to the memtable.
+    pub(super) fn write(&self, rows: Rows) {
+        let memtable = self.tree.active_memtable();
+        self.entries(rows).for_each(|entry| _ = memtable.insert(entry));
+    }
+
+    /// Writes the memtable and `rows` to level 0 in one step, and waits for the disk. The rows are sorted already,
+    /// so they pass by the memtable's skip list. After a failure, the tree must take no more changes.
+    pub(super) fn flush(&self, rows: Rows) -> Result<(), StorageError> {
+        let sealed = self.tree.rotate_memtable();
+        let mut old = sealed.iter().flat_map(|memtable| memtable.iter()).peekable();
+        let mut new = self.entries(rows).peekable();
+        // The memtable has the newest entry of a key first, and no snapshot needs an older one from a new file.
+        let merged = iter::from_fn(|| {
+            let is_first = |new: &InternalValue| {
+                old.peek().is_none_or(|old| new.key.user_key <= old.key.user_key)
+            };
+            let entry = new.next_if(is_first).or_else(|| old.next())?;
+            while old.next_if(|old| old.key.user_key == entry.key.user_key).is_some() {}
+            Some(Ok(entry))
+        });
+        let written = self.tree.flush_to_tables(merged).map_err(|error| self.failed(error))?;
+        let Some((tables, _)) = written else { return Ok(()) };
+        let replaced = sealed.as_ref().map(|memtable| memtable.id());
+        self.tree
+            .register_tables(&tables, None, None, replaced.as_slice(), KEEPS_NO_OLD_ENTRY)
+            .map_err(|error| self.failed(error))
+    }
+
+    /// The entries of a commit, sorted by key. The iterator also updates the cache of rows.
+    fn entries(&self, rows: Rows) -> impl Iterator<Item = InternalValue> {
+        let (sequence, commit) = (self.sequence.next(), LazyCell::new(|| self.rows.begin_commit()));
+        let tables = Table::ALL.into_iter().zip(rows);
+        let rows = tables.flat_map(|(table, rows)| iter::repeat(table).zip(rows.into_entries()));
+        rows.map(move |(table, (key, value))| {
+            let key = Slice::from(&*key_in(table, &key));
+            if RowCache::takes(table) {
+                self.rows.put(*commit, &key, value.clone());
+            }
+            match value {
+                Some(value) => {
+                    InternalValue::from_components(key, value, sequence, ValueType::Value)
+                }
+                None => InternalValue::new_tombstone(key, sequence),
+            }
+        })
     }
 
     pub(super) fn shape(&self) -> Shape {

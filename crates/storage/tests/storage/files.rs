@@ -104,6 +104,24 @@ fn a_damaged_file_is_named_and_gives_no_wrong_entry() {
 }
 
 #[test]
+fn the_log_keeps_the_blocks_of_a_failed_flush() {
+    let (folder, database, steps) = chain(3);
+    steps.iter().for_each(|step| log(&database, step));
+    database.sync_log().unwrap();
+    let mut writer = database.writer().unwrap();
+    append_after(&mut writer, &database.view().unwrap().state(), &steps).unwrap();
+    let (tables, away) =
+        (folder.path().join("warpline.db/tree/tables"), folder.path().join("away"));
+    fs::rename(&tables, &away).unwrap();
+    writer.commit(Durability::Durable).unwrap_err();
+    fs::rename(&away, &tables).unwrap();
+    database.flush().unwrap_err();
+    drop(database);
+    let database = Database::open(folder.path(), THOROUGH).unwrap();
+    assert_eq!((database.view().unwrap().head().header.number, database.logged().count()), (0, 3));
+}
+
+#[test]
 fn a_damaged_version_file_leaves_the_chain_readable() {
     let (folder, database, steps) = chain(2);
     commit_all(&database, &steps).unwrap();
