@@ -9,7 +9,10 @@ use std::{
 use alloy_primitives::B256;
 use jsonrpsee::{
     core::middleware::{Batch, BatchEntry, Notification, RpcServiceT},
-    server::{BatchResponseBuilder, MethodCallback, MethodResponse, Methods, ResponsePayload},
+    server::{
+        BatchResponseBuilder, ConnectionId, MethodCallback, MethodResponse, Methods,
+        ResponsePayload,
+    },
     types::{ErrorCode, ErrorObjectOwned, Request},
 };
 use tower::Layer;
@@ -63,34 +66,65 @@ impl<S> Layer<S> for CallLayer {
     }
 }
 
-impl<S> CallService<S>
-where
-    S: RpcServiceT<MethodResponse = MethodResponse> + Clone + Send + Sync + 'static,
-{
-    async fn answer(&self, mut request: Request<'_>) -> MethodResponse {
+impl Calls {
+    /// Answers an HTTP body that is one valid call of an ordinary method. Returns `None` for all other bodies.
+    ///
+    /// jsonrpsee would give the same answer, after it has built a service and has copied the body.
+    pub(super) async fn answer_single(&self, body: &[u8]) -> Option<MethodResponse> {
+        // serde would also take a list for the members of a call.
+        let body = Some(body).filter(|body| body.starts_with(b"{"))?;
+        let request: Request<'_> = serde_json::from_slice(body).ok()?;
+        let MethodCallback::Async(method) = self.methods.method(request.method_name())? else {
+            return None;
+        };
+        let call = |request: Request<'_>| {
+            let (id, params) = (request.id().into_owned(), request.params().into_owned());
+            // Only subscriptions use the connection.
+            method(
+                id,
+                params,
+                ConnectionId(0),
+                self.limits.response_bytes() as usize,
+                request.extensions,
+            )
+        };
+        Some(self.answer(request, call).await)
+    }
+
+    /// Counts and times a request. `call` runs its method, if that is known.
+    async fn answer<'r, F: Future<Output = MethodResponse>>(
+        &self,
+        mut request: Request<'r>,
+        call: impl FnOnce(Request<'r>) -> F,
+    ) -> MethodResponse {
         let started = Instant::now();
         let running = metrics::Running::call();
-        let known =
-            self.layer.methods.method_with_name(request.method_name()).map(|(name, _)| name);
+        let known = self.methods.method_with_name(request.method_name()).map(|(name, _)| name);
         let response = if known.is_some() {
             // Some clients send `"params": null`, which jsonrpsee does not take for missing
             // parameters.
             request.params = request.params.take().filter(|params| params.get().trim() != "null");
-            self.jsonrpsee.call(request).await
+            call(request).await
         } else if let Some(error) = Refused::error_in(&request) {
             MethodResponse::error(request.id(), error)
         } else {
-            MethodResponse::error(
-                request.id(),
-                unknown_method(request.method_name(), self.layer.dialect),
-            )
+            MethodResponse::error(request.id(), unknown_method(request.method_name(), self.dialect))
         };
         drop(running);
-        let (method, code) = (known.unwrap_or(UNKNOWN), response.as_error_code());
-        metrics::called(method, code, started.elapsed());
-        let microseconds = started.elapsed().as_micros();
-        tracing::debug!(method, code, microseconds, "call");
+        let (method, code, took) =
+            (known.unwrap_or(UNKNOWN), response.as_error_code(), started.elapsed());
+        metrics::called(method, code, took);
+        tracing::debug!(method, code, microseconds = took.as_micros(), "call");
         response
+    }
+}
+
+impl<S> CallService<S>
+where
+    S: RpcServiceT<MethodResponse = MethodResponse> + Clone + Send + Sync + 'static,
+{
+    async fn answer(&self, request: Request<'_>) -> MethodResponse {
+        self.layer.answer(request, |request| self.jsonrpsee.call(request)).await
     }
 
     /// Answers a call of a batch that has `time_left`.

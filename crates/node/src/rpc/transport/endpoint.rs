@@ -2,13 +2,19 @@
 
 use std::{collections::BTreeMap, pin::Pin, sync::Arc};
 
-use hyper::{body::Incoming, header::HeaderValue};
+use hyper::{
+    body::Incoming,
+    header::{CONTENT_TYPE, HeaderValue},
+};
 use jsonrpsee::{
     RpcModule,
     server::{
         BatchRequestConfig, HttpBody, HttpRequest, HttpResponse, MethodCallback, Methods,
         PingConfig, RegisterMethodError, ServerBuilder, ServerConfig, ServerConfigBuilder,
-        StopHandle, TowerService, TowerServiceBuilder, middleware::rpc::RpcServiceBuilder, ws,
+        StopHandle, TowerService, TowerServiceBuilder,
+        http::{is_json, response::from_method_response},
+        middleware::rpc::RpcServiceBuilder,
+        ws,
     },
     types::ErrorObjectOwned,
 };
@@ -147,11 +153,18 @@ impl Endpoint {
                 Ok(request) => request,
                 Err(refusal) => return Ok(refusal.response()),
             };
-            if let Some(response) = self.routes.and_then(|routes| routes(&request, &http.methods)) {
+            if let Some(response) =
+                self.routes.and_then(|routes| routes(&request, &http.calls.0.methods))
+            {
                 return Ok(response.await);
             }
             if let Some(refused) = self.screen.refuse(request.body()) {
                 return Ok(refused.http_response());
+            }
+            if is_json(request.headers().get(CONTENT_TYPE))
+                && let Some(response) = http.calls.0.answer_single(request.body()).await
+            {
+                return Ok(from_method_response(response));
             }
             if !body::has_supported_ids(request.body()) {
                 return Ok(Refusal::UnsupportedId.response());
@@ -175,7 +188,7 @@ type Middleware = Stack<CallLayer, Identity>;
 #[derive(Clone, Debug)]
 pub(super) struct Offer {
     builder: TowerServiceBuilder<Middleware, Identity>,
-    methods: Methods,
+    calls: CallLayer,
     stopped: StopHandle,
 }
 
@@ -211,11 +224,11 @@ impl Offers<'_> {
 
     fn offer(self, server: ServerConfigBuilder, methods: Methods) -> Offer {
         let (send_all, limits) = (Arc::clone(self.send_all), self.config.rpc.clone());
-        let calls = Calls { methods: methods.clone(), send_all, limits, dialect: self.dialect };
+        let calls = CallLayer(Arc::new(Calls { methods, send_all, limits, dialect: self.dialect }));
         let builder = ServerBuilder::with_config(server.build())
-            .set_rpc_middleware(RpcServiceBuilder::new().layer(CallLayer(Arc::new(calls))))
+            .set_rpc_middleware(RpcServiceBuilder::new().layer(calls.clone()))
             .to_service_builder();
-        Offer { builder, methods, stopped: self.stopped.clone() }
+        Offer { builder, calls, stopped: self.stopped.clone() }
     }
 }
 
@@ -223,7 +236,7 @@ impl Offer {
     /// Returns a service with a new connection id. A client can end only the subscriptions that
     /// have the id of its own WebSocket.
     fn service(&self) -> TowerService<Middleware, Identity> {
-        self.builder.clone().build(self.methods.clone(), self.stopped.clone())
+        self.builder.clone().build(self.calls.0.methods.clone(), self.stopped.clone())
     }
 }
 

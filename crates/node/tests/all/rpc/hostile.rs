@@ -57,6 +57,35 @@ fn large_requests_without_a_length_are_refused() {
     assert_answers(&node);
 }
 
+/// With a space in front, a call goes through jsonrpsee's own service.
+#[test]
+fn the_direct_path_answers_as_jsonrpsee_does() {
+    let node = start(|_| {});
+    let ids = [
+        "",
+        r#""id":7,"#,
+        r#""id":null,"#,
+        r#""id":"a\n","#,
+        r#""id":-1,"#,
+        r#""id":1.0,"#,
+        r#""id":1,"id":2,"#,
+        r#""id":1,"x":[],"#,
+    ];
+    let deep = format!("{}{}", "[".repeat(300), "]".repeat(300));
+    let mut http = node.http();
+    for method in ["eth_sendRawTransaction", "eth_chainId", "rpc_modules", "eth_subscribe", "no"] {
+        for params in ["[]", "null", "{}", "7", r#"["0x02c0"]"#, r#"["02"]"#, "[", &deep] {
+            for (id, version) in ids.map(|id| (id, "2.0")).into_iter().chain([(ids[1], "1.0")]) {
+                let call = format!(
+                    r#"{{"jsonrpc":"{version}",{id}"method":"{method}","params":{params}}}"#
+                );
+                let [direct, usual] = [call.clone(), format!(" {call}")].map(|it| http.post(&it));
+                assert_eq!((direct.status, direct.body), (usual.status, usual.body), "{call}");
+            }
+        }
+    }
+}
+
 #[test]
 fn calls_with_unsupported_ids_are_refused() {
     let node = start(|_| {});
