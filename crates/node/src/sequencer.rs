@@ -32,7 +32,10 @@ use std::{
 
 use alloy_consensus::Header;
 use alloy_eips::eip7702::constants::EIP7702_DELEGATION_DESIGNATOR;
-use alloy_primitives::{Address, B256, Bytes, map::B256Map};
+use alloy_primitives::{
+    Address, B256, Bytes,
+    map::{AddressMap, AddressSet, B256Map},
+};
 use parking_lot::Mutex;
 use tokio::sync::{broadcast, mpsc, oneshot};
 use warpline_chain::ChainConfig;
@@ -274,11 +277,21 @@ impl Sequencer {
             Some(admission) => admission.check(self, transactions),
             None => transactions.into_iter().map(|it| Ok(it?)).collect(),
         };
-        let senders = transactions.iter().flatten().map(PooledTransaction::sender);
-        self.shared.reader.view().read_accounts(senders);
+        let senders = || transactions.iter().flatten().map(PooledTransaction::sender);
+        let before = self.shared.reader.view();
+        before.read_accounts(senders());
+        // A read can wait for the disk. A failed one is repeated below, for its error.
+        let unknown: AddressSet =
+            self.with_pool(|pool| senders().filter(|it| !pool.is_known(it)).collect());
+        let read = |sender| Some((sender, sender_account(&before.state(), sender).ok()?));
+        let mut accounts: AddressMap<_> = unknown.into_iter().filter_map(read).collect();
         // One lock for all. The sequencer takes it only between blocks.
         let mut pool = self.shared.pool.lock();
-        let state = self.shared.reader.view().state();
+        let view = self.shared.reader.view();
+        if !Arc::ptr_eq(&before, &view) {
+            accounts.clear();
+        }
+        let state = view.state();
         let (mut dropped, mut new) = (Vec::new(), Vec::new());
         let database = self.shared.reader.database();
         let add = |transaction: Result<PooledTransaction, AddError>| {
@@ -286,9 +299,10 @@ impl Sequencer {
             // No block would take it before a restart.
             database.fault().map_or(Ok(()), Err)?;
             let (hash, sender) = (*transaction.hash(), transaction.sender());
-            let account = match pool.is_known(&sender) {
-                true => None,
-                false => sender_account(&state, sender)?,
+            let account = match accounts.get(&sender) {
+                _ if pool.is_known(&sender) => None,
+                Some(account) => *account,
+                None => sender_account(&state, sender)?,
             };
             let inserted = pool.insert(Arc::clone(&transaction), account)?;
             if let Some(admission) = &self.shared.admission {
@@ -309,10 +323,13 @@ impl Sequencer {
             Ok(Accepted { hash, waits_for, outcome })
         };
         let added: Vec<_> = transactions.into_iter().map(add).collect();
-        if let Some(journal) = &mut *self.shared.journal.lock() {
+        // The journal gets the transactions in the pool's order, but the pool does not wait for the write.
+        let mut journal = self.shared.journal.lock();
+        drop(pool);
+        if let Some(journal) = &mut *journal {
             journal.add(&new, self.shared.reader.health());
         }
-        drop(pool);
+        drop(journal);
         self.shared.tell_dropped(dropped.into_iter().map(|(it, why)| (it, why.into())).collect());
         if self.shared.arrivals.receiver_count() > 0 {
             let ready = added.iter().flatten().filter(|accepted| accepted.waits_for.is_none());
