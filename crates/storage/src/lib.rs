@@ -45,6 +45,8 @@ pub use dump::{EntryVisitor, TableSize};
 pub use error::{StorageError, StorageErrorKind};
 pub use gap::{ExpiredBlock, MissingBlock};
 pub use genesis::GenesisBlock;
+#[doc(hidden)]
+pub use log::LogRecord;
 pub use logs::{LogQuery, LogSearch};
 pub use senders::{is_impersonated, with_sender};
 pub use snapshot::{ReadLock, SnapshotError};

@@ -6,9 +6,24 @@ use warpline_primitives::RecoveredBlock;
 
 use crate::{
     BlockReader, Database, Durability, ExecutedBlock, StorageError,
-    store::{self, Disk},
+    store::{self, BlockId, Disk},
     tables::FOLDER_NAME,
 };
+
+/// A block in the form in which the log takes it.
+#[doc(hidden)]
+#[derive(Debug)]
+pub struct LogRecord {
+    block: BlockId,
+    bytes: Vec<u8>,
+}
+
+impl LogRecord {
+    /// Encodes and compresses a block, which takes milliseconds.
+    pub fn of(block: &ExecutedBlock<'_>) -> Result<Self, StorageError> {
+        Ok(Self { block: block.id(), bytes: block.pack(true)? })
+    }
+}
 
 #[doc(hidden)]
 impl Database {
@@ -19,7 +34,12 @@ impl Database {
 
     /// Appends a child of the last logged block, or of the head. A later commit of it writes no second copy.
     pub fn log(&self, block: &ExecutedBlock<'_>) -> Result<(), StorageError> {
-        self.disk().map_or(Ok(()), |disk| disk.log(block.id(), &block.pack(true)?))
+        self.log_record(&LogRecord::of(block)?)
+    }
+
+    /// As [`log`](Self::log), for a block that is compressed already.
+    pub fn log_record(&self, record: &LogRecord) -> Result<(), StorageError> {
+        self.disk().map_or(Ok(()), |disk| disk.log(record.block, &record.bytes))
     }
 
     /// Waits until the disk has all logged blocks.

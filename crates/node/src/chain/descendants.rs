@@ -164,8 +164,8 @@ impl Chain {
         let (view, trie) = self.chain_until(parent)?;
         let (block, executed, trie) =
             self.execute_arrival((arrival, list), view.head(), &view.state(), trie)?;
-        *promise = self.promise_of(&block)?;
         self.add_descendant(block, executed, trie, &view, false)?;
+        *promise = self.descendants.get(hash).map_or(Ok(None), |block| self.promise_of(block))?;
         Ok(Imported::SideBranch)
     }
 
@@ -276,8 +276,8 @@ impl Chain {
     fn chain_until(&mut self, hash: B256) -> Result<(Arc<ChainView>, StateTrie), StorageError> {
         let branch = self.descendants.branch(hash);
         let Some(last) = branch.last() else {
+            // A second child of the head is rare, and reads its nodes from the database.
             let trie = self.take_trie()?;
-            self.trie = Some(trie.clone());
             return Ok((Arc::clone(&self.view), trie));
         };
         let mut trie = last.trie.clone();
@@ -298,6 +298,9 @@ impl Chain {
         is_proposal: bool,
     ) -> Result<(), ImportError> {
         let block = Arc::new(RecentBlock::new(block, executed, trie.commits(), view));
+        if !is_proposal && self.writer.has_log() {
+            block.prepare_record();
+        }
         self.descendants.add(Descendant { block, trie: without_source(trie), is_proposal })
     }
 }

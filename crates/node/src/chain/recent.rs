@@ -1,12 +1,18 @@
 //! A block that the database may not have yet.
 
-use std::{mem, sync::Arc};
+use std::{
+    mem,
+    panic::resume_unwind,
+    sync::Arc,
+    thread::{self, JoinHandle},
+};
 
 use alloy_eip7928::BlockAccessList;
 use alloy_eips::Encodable2718 as _;
 use alloy_primitives::{B256, map::B256Map};
+use parking_lot::Mutex;
 use warpline_primitives::{Receipt, RecoveredBlock, StateDiff};
-use warpline_storage::{ExecutedBlock, PlacedReceipt, StoredHeader};
+use warpline_storage::{ExecutedBlock, LogRecord, PlacedReceipt, StorageError, StoredHeader};
 use warpline_trie::TrieUpdates;
 
 use super::{execute::Executed, layers::Layers, view::ChainView};
@@ -30,6 +36,8 @@ pub(super) struct RecentBlock {
     logs_before: Vec<usize>,
     /// Approximate size in memory.
     pub(super) bytes: usize,
+    /// The thread that makes the record for the block log.
+    record: Mutex<Option<JoinHandle<Result<LogRecord, StorageError>>>>,
 }
 
 impl RecentBlock {
@@ -63,6 +71,22 @@ impl RecentBlock {
             trie: updates,
             commit,
             bytes,
+            record: Mutex::default(),
+        }
+    }
+
+    /// Starts to make the record for the block log, while the node waits for its disk and its consensus client.
+    pub(super) fn prepare_record(self: &Arc<Self>) {
+        let block = Arc::clone(self);
+        let make = move || LogRecord::of(&block.stored());
+        *self.record.lock() = thread::Builder::new().name("record".into()).spawn(make).ok();
+    }
+
+    /// The record for the block log.
+    pub(super) fn record(&self) -> Result<LogRecord, StorageError> {
+        match self.record.lock().take() {
+            Some(thread) => thread.join().unwrap_or_else(|panic| resume_unwind(panic)),
+            None => LogRecord::of(&self.stored()),
         }
     }
 

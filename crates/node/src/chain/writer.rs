@@ -354,7 +354,7 @@ impl Writer {
         let (logging, is_deferred) = (state.logging, state.view.synced().is_some());
         drop(state);
         if is_logged && logging != Logging::Off {
-            let append = || shared.database.log(&block.stored());
+            let append = || shared.database.log_record(&block.record()?);
             shared.health.watch_write(Concern::BlockLog, MAX_WRITE_TIME, append)?;
             if logging == Logging::Synced && !is_deferred {
                 shared.sync_log()?;

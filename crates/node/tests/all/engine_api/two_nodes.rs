@@ -108,6 +108,24 @@ fn a_branch_of_unchosen_blocks_becomes_the_chain_at_once() {
 }
 
 #[test]
+fn the_chain_continues_after_either_of_two_children_of_the_head() {
+    let (mut a, mut b) = (Driven::new(FORKS[3]), Driven::new(FORKS[3]));
+    for (nonce, chosen) in (0..).zip([0, 1, 1, 0, 0]) {
+        let head = json!(a.head());
+        let empty = a.build(&head, 12 * nonce + 1);
+        send(&mut a, 1, nonce);
+        let children = [empty, a.build(&head, 12 * nonce + 2)];
+        for node in [&mut a, &mut b] {
+            for child in &children {
+                assert_eq!(node.new_payload(child)["status"], "VALID");
+            }
+            node.choose(&hash(&children[chosen]), ZERO, Value::Null);
+            assert_eq!(json!(node.head()), hash(&children[chosen]));
+        }
+    }
+}
+
+#[test]
 fn a_node_is_syncing_while_it_lacks_blocks_of_its_consensus_client() {
     let [mut ahead, mut behind] = [(); 2].map(|()| Driven::new(FORKS[1]));
     let blocks = [12, 24].map(|time| {
