@@ -38,7 +38,11 @@ use self::{
     notes::Source,
     summary::Summary,
 };
-use crate::shared::{abi::read_abis, datadir::guarded, serve::serve};
+use crate::shared::{
+    abi::read_abis,
+    datadir::guarded,
+    serve::{avoid_huge_pages, serve},
+};
 
 /// The end of `warpline dev --help`. `anvil --help` has the same options, but no examples.
 pub(crate) const EXAMPLES: &str = "Examples:
@@ -176,7 +180,7 @@ pub(super) fn run_with<T>(
 ) -> anyhow::Result<T> {
     args.display.start_logs()?;
     server::allow_many_connections();
-    server::avoid_huge_pages();
+    avoid_huge_pages();
     let wallet = args.accounts.wallet()?;
     let mut genesis = args.chain.genesis(&wallet, anvil::is_the_name())?;
     genesis.given.number = args.state.number.or(genesis.given.number);

@@ -30,7 +30,7 @@ use crate::shared::{
     genesis::ChainArg,
     options::{ConditionArgs, EngineArgs},
     remote::{self, args::Link},
-    serve::serve,
+    serve::{avoid_huge_pages, serve},
 };
 pub(crate) use config::with_file;
 
@@ -443,6 +443,7 @@ impl NodeArgs {
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &NodeArgs) -> anyhow::Result<u8> {
+    avoid_huge_pages();
     logs::init(&args.logs)?;
     #[cfg_attr(not(feature = "peg"), expect(unused_mut))]
     let (mut chain, follow, peers) = args.open()?;

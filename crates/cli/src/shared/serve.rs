@@ -51,3 +51,14 @@ pub(crate) fn serve_beside(
     runtime.shutdown_background();
     served.map(|()| SUCCESS)
 }
+
+/// Lets the process grow in small pages. With transparent huge pages, each thread's first allocations take megabytes,
+/// which doubles the memory of a small node. In a virtual machine, one new huge page can stall a block for milliseconds.
+pub(crate) fn avoid_huge_pages() {
+    // An operator who sets the allocator's own option has made the choice.
+    #[cfg(target_os = "linux")]
+    if std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
+        // After a failure, the process only takes more memory.
+        let _ = rustix::thread::disable_transparent_huge_pages(true);
+    }
+}

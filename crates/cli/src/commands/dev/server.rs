@@ -140,11 +140,3 @@ pub(super) fn allow_many_connections() {
         }
     }
 }
-
-/// Lets the process grow in small pages. With transparent huge pages, each thread's first allocations take megabytes,
-/// which doubles the memory of a small node.
-pub(super) fn avoid_huge_pages() {
-    // After a failure, the process only takes more memory.
-    #[cfg(target_os = "linux")]
-    let _ = rustix::thread::disable_transparent_huge_pages(true);
-}
