@@ -3,6 +3,7 @@
 
 mod bounds;
 mod execute;
+mod first;
 mod json;
 mod summary;
 
@@ -77,10 +78,14 @@ impl ReplayArgs {
 
     /// Whether the command measures whole blocks.
     fn measures_whole(&self) -> bool {
+        self.whole || (self.is_embedded() && self.compares_plainly())
+    }
+
+    /// Whether the command measures a speed-up, without special conditions.
+    fn compares_plainly(&self) -> bool {
         let is_plain =
             self.conditions.read_latency().is_none() && !self.conditions.with_access_list;
-        self.whole
-            || (self.is_embedded() && is_plain && self.mode == Mode::Compare && self.repeat > 1)
+        is_plain && self.mode == Mode::Compare && self.repeat > 1
     }
 }
 
@@ -165,14 +170,20 @@ struct Session<'a> {
     companion: Option<Box<dyn Companion>>,
     /// Only if the command measures whole blocks.
     validator: Option<Validator>,
+    first: Option<first::FirstExecutions>,
 }
 
 impl<'a> Session<'a> {
     fn new(args: &'a ReplayArgs, bounds: Option<Bounds>, print: bool) -> anyhow::Result<Self> {
-        let engine = Engine::new(Ethereum::mainnet(), args.engine.config(args.conditions))?;
+        let config = args.engine.config(args.conditions);
+        let engine = Engine::new(Ethereum::mainnet(), config)?;
         let progress = spinner("{spinner} {pos} blocks in {elapsed}, {per_sec}  {wide_msg}")?;
         Ok(Self {
             companion: None,
+            first: args
+                .compares_plainly()
+                .then(|| first::FirstExecutions::new(config))
+                .transpose()?,
             validator: args
                 .measures_whole()
                 .then(|| Validator::new(engine.threads()))
@@ -304,6 +315,9 @@ impl<'a> Session<'a> {
         let engine = self.engine.with_vm(vm.clone());
         let mut row = execute::verified_row(&engine, input, self.args);
         row.unchecked = V::unchecked(input).filter(|_| row.proof == Some(ProofLevel::StateRoot));
+        if let Some(first) = self.first.as_ref().filter(|_| row.is_sound()) {
+            first.measure(vm, input, &mut row);
+        }
         if let Some(validator) = self.validator.as_ref().filter(|_| row.is_sound()) {
             match validator.measure(&engine, input, self.args.repeat) {
                 Ok(times) => row.whole = Some(times),

@@ -90,6 +90,7 @@ fn the_report_has_exactly_the_documented_fields() {
             "over_1_ms",
             "parallel_ms",
             "sequential_ms",
+            "speedup_first",
             "speedup_geomean",
             "speedup_max",
             "speedup_min",
@@ -139,7 +140,17 @@ fn repeated_executions_add_measurements() {
     std::fs::write(&file, Sample::of_mainnet().witness().to_string()).unwrap();
     let (assert, report) = replay_json(&["--repeat", "2"], &[file]);
     assert.code(0);
-    let more = ["again_ms", "cold_ms", "core_share", "cpu_ms", "noise", "parallel_1_ms", "revm_ms"];
+    let more = [
+        "again_ms",
+        "cold_ms",
+        "core_share",
+        "cpu_ms",
+        "first_parallel_ms",
+        "first_sequential_ms",
+        "noise",
+        "parallel_1_ms",
+        "revm_ms",
+    ];
     let block = &report["blocks"][0];
     assert_eq!(keys(block), block_keys(&more));
     let [sequential, again, noise, revm, parallel, speedup] =

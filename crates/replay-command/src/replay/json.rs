@@ -62,6 +62,10 @@ pub(crate) struct BlockRow {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cold_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) first_sequential_ms: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) first_parallel_ms: Option<f64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) revm_ms: Option<f64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) cpu_ms: Option<f64>,
@@ -130,6 +134,7 @@ pub(crate) struct Summary {
     pub(crate) sequential_ms: f64,
     pub(crate) parallel_ms: f64,
     pub(crate) speedup_total: Option<f64>,
+    pub(crate) speedup_first: Option<f64>,
     pub(crate) speedup_geomean: Option<f64>,
     pub(crate) speedup_min: Option<f64>,
     pub(crate) speedup_max: Option<f64>,

@@ -32,7 +32,9 @@ pub(crate) fn of(rows: &[BlockRow]) -> Summary {
         #[expect(clippy::cast_precision_loss, reason = "far fewer than 2^52 blocks")]
         let mean = speedups.iter().copied().map(f64::ln).sum::<f64>() / speedups.len() as f64;
         summary.speedup_geomean = Some(mean.exp());
-        summary.speedup_total = total_speedup(rows);
+        summary.speedup_total = total_speedup(rows, |row| row.one_core_ms().zip(row.parallel_ms));
+        summary.speedup_first =
+            total_speedup(rows, |row| row.first_sequential_ms.zip(row.first_parallel_ms));
         summary.speedup_min = speedups.iter().copied().reduce(f64::min);
         summary.speedup_max = speedups.iter().copied().reduce(f64::max);
     }
@@ -49,11 +51,10 @@ fn levels(rows: &[BlockRow]) -> Levels {
     }
 }
 
-/// The speed-up over the sum of the times.
-fn total_speedup(rows: &[BlockRow]) -> Option<f64> {
-    let measured = || rows.iter().filter(|row| row.undisturbed_speedup().is_some());
-    let one_core: f64 = measured().filter_map(BlockRow::one_core_ms).sum();
-    let parallel: f64 = measured().filter_map(|row| row.parallel_ms).sum();
+/// The speed-up over the sums of the `times` on one core and in parallel.
+fn total_speedup(rows: &[BlockRow], times: fn(&BlockRow) -> Option<(f64, f64)>) -> Option<f64> {
+    let measured = rows.iter().filter(|row| row.undisturbed_speedup().is_some()).filter_map(times);
+    let (one_core, parallel) = measured.fold((0.0, 0.0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
     (parallel > 0.0).then_some(one_core / parallel)
 }
 
@@ -96,6 +97,11 @@ pub(crate) fn print(
         )
     });
     printer.line(format_args!("\n{blocks}{}", results(summary, speed)))?;
+    if let Some(speedup) = summary.speedup_first {
+        printer.line(format_args!(
+            "A node sees each block once. The first execution has a speed-up of {speedup:.2}."
+        ))?;
+    }
     if summary.busy > 0 {
         let judged = summary.speedup_total.is_some();
         printer.line(if judged { PARTLY_BUSY } else { BUSY })?;
@@ -181,6 +187,19 @@ mod tests {
         let summary = of(&[row(1, 4.0, 2.0, None), disturbed]);
         assert_eq!((summary.busy, summary.speedup_total), (1, Some(2.0)));
         assert_eq!((summary.speedup_min, summary.speedup_geomean), (Some(2.0), Some(2.0)));
+    }
+
+    #[test]
+    fn first_executions_have_a_speed_up_of_their_own() {
+        let first = |sequential, parallel, core_share| BlockRow {
+            first_sequential_ms: Some(sequential),
+            first_parallel_ms: Some(parallel),
+            core_share: Some(core_share),
+            ..row(1, 4.0, 2.0, None)
+        };
+        let summary = of(&[first(7.0, 3.0, 1.0), first(5.0, 5.0, 1.0), first(1.0, 9.0, 0.5)]);
+        assert_eq!((summary.speedup_total, summary.speedup_first), (Some(2.0), Some(1.5)));
+        assert_eq!(of(&[row(1, 4.0, 2.0, None)]).speedup_first, None);
     }
 
     #[test]
