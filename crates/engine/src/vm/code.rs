@@ -14,7 +14,7 @@ use revm::{
 use warpline_primitives::StateSource;
 
 const SHARDS: usize = 16;
-/// What follows analysed code: the longest immediate, and an instruction that ends the frame.
+/// The bytes after analysed code: room for the longest immediate, and an instruction that ends the frame.
 const PADDING: [u8; 33] = [STOP; 33];
 
 /// Analyses `code` for revm.

@@ -1,4 +1,4 @@
-//! A set of accounts that workers test without a lock. It may contain accounts that nobody has added.
+//! A set of accounts that workers test without a lock. It has false positives, as a Bloom filter does.
 
 use super::AccountRef;
 use crate::sync::atomic::{
