@@ -81,7 +81,7 @@ class Chains:
 
     @cached_property
     def codes(self) -> dict[str, str]:
-        found = {}
+        found: dict[str, str] = {}
         for it in map(read_snapshot, self.snapshots):
             found |= {name: it["codes"][it["pre_state"][name]["code_hash"]] for name in CONTRACTS if name in it["pre_state"]}
         if len(found) < len(CONTRACTS):
