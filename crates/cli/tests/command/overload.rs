@@ -181,6 +181,27 @@ fn a_verifier_asks_once_for_each_witness_and_stops_at_old_ones() {
 }
 
 #[test]
+fn a_verifier_says_once_that_it_waits_and_that_the_node_has_gone_back() {
+    let (dev, requests) = (node(), AtomicUsize::new(0));
+    let node = Arc::downgrade(&dev);
+    // The node is at block 3, fails twice, is at block 1, and then ends the verifier by a missing method.
+    let mock = Mock::start(Served::by(move |method, params| match method {
+        "eth_blockNumber" => Some(match requests.fetch_add(1, SeqCst) {
+            0..4 => Ok(json!("0x3")),
+            4..6 => Err((-32000, "starting".to_owned())),
+            6..8 => Ok(json!("0x1")),
+            _ => Ok(json!("0x4")),
+        }),
+        WITNESS if params[0] == "0x4" => Some(Err((-32601, "Method not found".to_owned()))),
+        _ => Some(Ok(node.upgrade()?.answer(method, params).get("result")?.clone())),
+    }));
+    let (_, text) = asked(&mock, "replay --follow --from 1");
+    for line in ["waits for the node", "answers again, at block 1", "gone back from block 3 to 1"] {
+        assert_eq!(text.matches(line).count(), 1, "{line}: {text}");
+    }
+}
+
+#[test]
 fn a_verifier_goes_on_after_a_witness_that_is_too_large() {
     let dev = node();
     // The missing method ends the verifier.

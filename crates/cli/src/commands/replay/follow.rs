@@ -77,6 +77,8 @@ struct Verifier {
     refusals: u32,
     /// Whether the last witness was too much work for the node.
     is_overloaded: bool,
+    /// Whether the node lacks blocks that the verifier has judged.
+    is_ahead: bool,
 }
 
 /// Runs until a signal arrives, and returns the exit status.
@@ -113,11 +115,19 @@ pub(super) fn run(args: &FollowArgs, replay: &ReplayArgs) -> anyhow::Result<u8> 
                 .with_context(|| format!("cannot write {}", args.position.display()))?;
         }
         trouble = match stepped {
+            Ok(_) if trouble.is_some() => {
+                let line = format_args!("The node answers again, at block {}.", verifier.latest);
+                Printer::new(true).line(line)?;
+                None
+            }
             Ok(_) => None,
             Err(error) if !error.is::<FetchError>() => return Err(error),
             Err(error) => {
-                trouble.is_none().then(|| complain(&error));
-                Some(format!("{error:#}"))
+                let reason = format!("{error:#}");
+                trouble
+                    .is_none()
+                    .then(|| complain(&error.context("the verifier waits for the node")));
+                Some(reason)
             }
         };
         health.send_modify(|it| *it = (Instant::now(), verifier.state(trouble.clone())));
@@ -157,13 +167,23 @@ impl Verifier {
         let engine =
             Engine::new(Ethereum::mainnet(), replay.engine.config(ConditionArgs::default()))?;
         let retries = position.failures.keys().rev().copied().collect();
-        Ok(Self { engine, node, position, retries, latest, refusals: 0, is_overloaded: false })
+        Ok(Self {
+            engine,
+            node,
+            position,
+            retries,
+            latest,
+            refusals: 0,
+            is_overloaded: false,
+            is_ahead: false,
+        })
     }
 
     /// Judges a block or follows a reorganisation. Returns whether there was work. Only a [`FetchError`] may pass.
     fn step(&mut self) -> anyhow::Result<bool> {
         self.latest = self.node.latest()?;
         let next = self.position.next();
+        self.note_lead()?;
         let head = self.head(next.min(self.latest))?;
         let number = head.header.number;
         let (known, hash) =
@@ -182,6 +202,18 @@ impl Verifier {
         Ok(true)
     }
 
+    /// Says once that the node has lost blocks. The verifier may not know the older ones, and then can only wait.
+    fn note_lead(&mut self) -> std::io::Result<()> {
+        let (latest, last) = (self.latest, self.position.next() - 1);
+        let is_ahead = latest < last && last >= self.position.first;
+        if !mem::replace(&mut self.is_ahead, is_ahead) && is_ahead {
+            Printer::new(true).line(format_args!(
+                "The node has gone back from block {last} to {latest}. The verifier waits; for a new chain, start with another --position."
+            ))?;
+        }
+        Ok(())
+    }
+
     fn head(&self, number: u64) -> anyhow::Result<BlockHead> {
         self.node.head(number).map_err(|error| match error {
             FetchError::OtherBlock { .. } => anyhow::Error::from(error)
@@ -197,7 +229,7 @@ impl Verifier {
                 Some(hash) if self.node.head(replaced - 1)?.hash == *hash => break,
                 Some(_) => replaced -= 1,
                 None => bail!(
-                    "the node has replaced block {replaced} and all after it: check the node, or start anew with another --position"
+                    "the node has replaced block {replaced} and all after it, and perhaps earlier ones: check the node, or start anew with another --position"
                 ),
             }
         }

@@ -65,7 +65,7 @@ pub(super) fn run(node: &Tracing, without: &[u64], files: Files) -> anyhow::Resu
     let reason = if missing > 0 {
         "the node has traced no transaction"
     } else {
-        "no transactions to report on"
+        "no transactions to report on: name more blocks, as in --blocks A..=latest"
     };
     ensure!(blocks.iter().any(|(it, _)| it.transactions > 0), reason);
     let mut report = SurveyReport::new(ranking.finish());
