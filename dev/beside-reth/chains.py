@@ -4,6 +4,7 @@ import gzip
 import json
 import sys
 import tempfile
+import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
@@ -58,14 +59,18 @@ class Chain:
 
 
 def read_snapshot(path: Path) -> Any:
-    return json.loads(gzip.decompress(path.read_bytes()))
+    try:
+        snapshot = json.loads(gzip.decompress(path.read_bytes()))
+        return {member: snapshot[member] for member in ["block", "pre_state", "codes"]}
+    except (OSError, EOFError, ValueError, KeyError, TypeError, zlib.error) as error:
+        sys.exit(f"error: {path} is damaged or is no snapshot ({error!r}): replace or remove it")
 
 
 def snapshots_in(folder: Path) -> list[Path]:
     """The snapshots whose blocks can run under Cancun."""
     named = {it.name.removesuffix(".json.gz"): it for it in sorted(folder.glob("*.json.gz"))}
     recent = [path for name, path in named.items() if name.isdigit() and int(name) in SHANGHAI_TO_PRAGUE]
-    return [it for it in recent if "pre_state" in (found := read_snapshot(it)) and int(found["block"]["gasUsed"], 16) >= LEAST_GAS]
+    return [it for it in recent if int(read_snapshot(it)["block"]["gasUsed"], 16) >= LEAST_GAS]
 
 
 def warm_up(world: World, age: int) -> Iterator[Body]:
