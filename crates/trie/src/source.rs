@@ -142,8 +142,8 @@ pub(crate) type Needed<'a> = &'a dyn Fn(&Nibbles) -> bool;
 impl Source {
     /// The leaf of `key`, if that is the node with this hash at `depth`.
     ///
-    /// The execution has just read the value, so a database has it in its cache. To find out what lies below a path,
-    /// it would have to search each of its levels.
+    /// The execution has just read the value, so a database has it in its cache. A read by path
+    /// would search each level of the LSM tree.
     pub(crate) fn guess_leaf(
         &self,
         trie: TrieKey,

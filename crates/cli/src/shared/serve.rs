@@ -55,7 +55,7 @@ pub(crate) fn serve_beside(
 /// Lets the process grow in small pages. With transparent huge pages, each thread's first allocations take megabytes,
 /// which doubles the memory of a small node. In a virtual machine, one new huge page can stall a block for milliseconds.
 pub(crate) fn avoid_huge_pages() {
-    // An operator who sets the allocator's own option has made the choice.
+    // The allocator's own option takes precedence.
     #[cfg(target_os = "linux")]
     if std::env::var_os("MIMALLOC_ALLOW_THP").is_none() {
         // After a failure, the process only takes more memory.

@@ -42,7 +42,7 @@ pub(crate) struct Allowance {
     portion: i64,
     /// The gas between two checkpoints.
     pub(crate) slice: u64,
-    /// The free tickets; negative after a long step was in vain. Relaxed, because it orders nothing else.
+    /// The free tickets. A discarded long step makes the count negative. Relaxed, because the count guards no data.
     tickets: AtomicI64,
     gas_per_microsecond: u64,
     started: Instant,
@@ -76,7 +76,7 @@ impl Allowance {
         Share { allowance: self, held: 0, has_ticket: false }
     }
 
-    /// Notes that an execution was in vain, whose longest step had this `gas`.
+    /// Withdraws all tickets if a discarded execution had a long step. `gas` is the gas of its longest step.
     pub(crate) fn note_lost(&self, gas: u64) {
         if gas > SHORT_SLICES * self.slice {
             self.tickets.store(i64::MIN, Relaxed);

@@ -27,8 +27,8 @@ impl Marks {
         }
     }
 
-    /// Acquire pairs with the release of the insertion. A speculative reader can miss one that happens at the same
-    /// time. It commits after the inserting transaction, and asks again.
+    /// Acquire pairs with the release of the insertion. A speculative reader can miss a concurrent insertion.
+    /// That reader commits after the inserting transaction, and asks again.
     pub(super) fn contains(&self, account: AccountRef) -> bool {
         let (word, bit) = self.place(account);
         word.load(Acquire) & bit != 0
