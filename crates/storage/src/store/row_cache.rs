@@ -9,6 +9,7 @@ use quick_cache::{
     Weighter,
     sync::{Cache, DefaultLifecycle},
 };
+use smallvec::SmallVec;
 
 use crate::tables::Table;
 
@@ -17,8 +18,11 @@ const ENTRY_BYTES: usize = 128;
 /// The most entries for which a new cache takes memory.
 const MAX_RESERVED: usize = 1 << 18;
 
+/// The key of a slot fits into the entry, which saves each read a cache miss.
+type Key = SmallVec<[u8; 72]>;
+
 pub(super) struct RowCache {
-    rows: Cache<Box<[u8]>, Row, Bytes, DefaultHashBuilder>,
+    rows: Cache<Key, Row, Bytes, DefaultHashBuilder>,
     /// The number of the last commit that has begun.
     commit: RwLock<u64>,
 }
@@ -32,8 +36,8 @@ struct Row {
 #[derive(Clone)]
 struct Bytes;
 
-impl Weighter<Box<[u8]>, Row> for Bytes {
-    fn weight(&self, key: &Box<[u8]>, row: &Row) -> u64 {
+impl Weighter<Key, Row> for Bytes {
+    fn weight(&self, key: &Key, row: &Row) -> u64 {
         (ENTRY_BYTES + key.len() + row.value.as_deref().map_or(0, <[u8]>::len)) as u64
     }
 }
@@ -63,7 +67,7 @@ impl RowCache {
     }
 
     pub(super) fn put(&self, commit: u64, key: &[u8], value: Option<Slice>) {
-        self.rows.insert(key.into(), Row { since: commit, value });
+        self.rows.insert(Key::from_slice(key), Row { since: commit, value });
     }
 
     /// The value after `commit`. `read` finds it in the tree.
