@@ -6,7 +6,7 @@ use alloy_consensus::{
 };
 use alloy_eips::Typed2718 as _;
 use alloy_primitives::{B256, Bytes, Log, U256};
-use alloy_rlp::{Decodable, Encodable, RlpDecodable, RlpEncodable};
+use alloy_rlp::{Decodable, Encodable, RlpDecodable};
 use alloy_trie::EMPTY_ROOT_HASH;
 use warpline_primitives::{Account, Receipt, RecoveredBlock};
 
@@ -56,7 +56,7 @@ pub(crate) struct BlockValues {
 }
 
 /// A receipt without its bloom, which can be computed from the logs.
-#[derive(Debug, RlpDecodable, RlpEncodable)]
+#[derive(Debug, RlpDecodable)]
 struct StoredReceipt {
     tx_type: u8,
     /// The status (one byte), or the state root of a receipt before Byzantium (32 bytes).
@@ -160,9 +160,21 @@ pub(crate) fn encode_body(block: &RecoveredBlock) -> Vec<u8> {
     list(&[&list(&[&transactions]), &alloy_rlp::encode(&block.ommers), &withdrawals])
 }
 
+/// Encodes a list of [`StoredReceipt`], without a copy of the logs.
 pub(crate) fn encode_receipts(receipts: &[Receipt]) -> Vec<u8> {
-    let stored: Vec<_> = receipts.iter().map(StoredReceipt::new).collect();
-    alloy_rlp::encode(&stored)
+    let (mut all, mut fields) = (Vec::new(), Vec::new());
+    for receipt in receipts {
+        receipt.tx_type().ty().encode(&mut fields);
+        match receipt.status_or_post_state() {
+            Eip658Value::Eip658(status) => [u8::from(status)].encode(&mut fields),
+            Eip658Value::PostState(root) => root.encode(&mut fields),
+        }
+        receipt.cumulative_gas_used().encode(&mut fields);
+        alloy_rlp::encode_list::<_, Log>(receipt.logs(), &mut fields);
+        alloy_rlp::Header { list: true, payload_length: fields.len() }.encode(&mut all);
+        all.append(&mut fields);
+    }
+    list(&[&all])
 }
 
 pub(crate) fn decode_logs(receipt: &[u8]) -> Result<Vec<Log>, Malformed> {
@@ -202,19 +214,6 @@ fn after_outcome(mut receipt: &[u8]) -> Result<&[u8], Malformed> {
 }
 
 impl StoredReceipt {
-    fn new(receipt: &Receipt) -> Self {
-        let outcome = match receipt.status_or_post_state() {
-            Eip658Value::Eip658(status) => vec![u8::from(status)],
-            Eip658Value::PostState(root) => root.to_vec(),
-        };
-        Self {
-            tx_type: receipt.tx_type().ty(),
-            outcome: outcome.into(),
-            cumulative_gas_used: receipt.cumulative_gas_used(),
-            logs: receipt.logs().to_vec(),
-        }
-    }
-
     fn into_receipt(self) -> Result<Receipt, Malformed> {
         let tx_type = TxType::try_from(self.tx_type)
             .map_err(|_| Malformed::Custom("unknown transaction type"))?;

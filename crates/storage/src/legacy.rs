@@ -142,7 +142,7 @@ fn copy_block(
     let part = |name| read(name)?.ok_or_else(|| StorageError::missing(name, key));
     let (body, senders, receipts) = (part("bodies")?, part("senders")?, part("receipts")?);
     let block = BlockValues { header, body, senders, receipts, access_list: read("access_lists")? };
-    let record = packed::pack(&block, batch.is_on_disk());
+    let record = packed::pack(&block, packed::Packing::of(batch));
     let record = record.map_err(|error| StorageError::damaged("bodies", key, error))?;
     batch.add_record(Table::Blocks, key, &record, !block.senders.is_empty());
     batch.set(Table::Own, HEAD, Some(key), true);

@@ -33,6 +33,7 @@ mod snapshot;
 mod state;
 mod store;
 mod tables;
+mod threads;
 mod view;
 mod write;
 

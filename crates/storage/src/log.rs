@@ -6,6 +6,7 @@ use warpline_primitives::RecoveredBlock;
 
 use crate::{
     BlockReader, Database, Durability, ExecutedBlock, StorageError,
+    packed::Packing,
     store::{self, BlockId, Disk},
     tables::FOLDER_NAME,
 };
@@ -21,7 +22,8 @@ pub struct LogRecord {
 impl LogRecord {
     /// Encodes and compresses a block, which takes milliseconds.
     pub fn of(block: &ExecutedBlock<'_>) -> Result<Self, StorageError> {
-        Ok(Self { block: block.id(), bytes: block.pack(true)? })
+        let packing = Packing::fastest(block.block.transactions.len());
+        Ok(Self { block: block.id(), bytes: block.pack(packing)? })
     }
 }
 

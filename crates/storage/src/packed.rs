@@ -13,16 +13,19 @@ use alloy_consensus::constants::{EMPTY_OMMER_ROOT_HASH, EMPTY_ROOT_HASH};
 use alloy_eips::eip7685::EMPTY_REQUESTS_HASH;
 use alloy_primitives::{Address, B64, B256, Bloom, Bytes, U256, keccak256};
 use alloy_rlp::{EMPTY_LIST_CODE, Header, RlpDecodable, RlpEncodable, encode};
+use rayon::prelude::*;
 
 use crate::{
     StorageError, StoredHeader,
     codec::{self, BlockValues, Malformed, items, list},
     frame,
-    store::{BlockId, Record},
+    store::{Batch, BlockId, Record},
 };
 
 /// The transactions in a chunk. Reading one of them decompresses all.
 pub(crate) const CHUNK: usize = 32;
+/// Fewer chunks are done before another thread has woken up.
+const CHUNKS_PER_JOB: usize = 2;
 const SENDER_BYTES: usize = 20;
 /// One read of this size gets most outlines.
 const FIRST_READ_BYTES: usize = 1024;
@@ -58,8 +61,39 @@ struct Outline {
     access_list_bytes: usize,
 }
 
-/// Makes the record of a block. In memory, compression would cost more time than it saves space.
-pub(crate) fn pack(block: &BlockValues, compresses: bool) -> Result<Vec<u8>, Malformed> {
+/// How a record is made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Packing {
+    /// In memory, compression would cost more time than it saves space.
+    Plain,
+    Compressed,
+    /// The same bytes, by the threads of the current rayon pool. A commit must not wait for these, because they
+    /// can wait for the commit.
+    Parallel,
+}
+
+impl Packing {
+    pub(crate) fn of(batch: &Batch) -> Self {
+        if batch.is_on_disk() { Self::Compressed } else { Self::Plain }
+    }
+
+    /// The fastest way to compress a block with this number of `transactions`.
+    pub(crate) const fn fastest(transactions: usize) -> Self {
+        if transactions < 2 * CHUNKS_PER_JOB * CHUNK { Self::Compressed } else { Self::Parallel }
+    }
+
+    pub(crate) fn join<A: Send, B: Send>(
+        self,
+        one: impl FnOnce() -> A + Send,
+        other: impl FnOnce() -> B + Send,
+    ) -> (A, B) {
+        if self == Self::Parallel { rayon::join(one, other) } else { (one(), other()) }
+    }
+}
+
+/// Makes the record of a block.
+pub(crate) fn pack(block: &BlockValues, packing: Packing) -> Result<Vec<u8>, Malformed> {
+    let compresses = packing != Packing::Plain;
     let put = |out: &mut Vec<u8>, data: &[u8], known: &[u8]| match compresses {
         true => frame::compressed(out, data, known),
         false => frame::plain(out, data),
@@ -70,22 +104,34 @@ pub(crate) fn pack(block: &BlockValues, compresses: bool) -> Result<Vec<u8>, Mal
     if block.senders.len() != SENDER_BYTES * transactions.len() {
         return Err(Malformed::UnexpectedLength);
     }
-    let (mut senders, mut data, mut chunks) = (Vec::new(), Vec::new(), Vec::new());
-    let (mut gas, mut logs) = (0, 0);
-    for chunk in 0..transactions.len().max(receipts.len()).div_ceil(CHUNK) {
+    let chunk = |chunk| {
         let sent = indices(chunk, transactions.len());
         let own = &block.senders[SENDER_BYTES * sent.start..SENDER_BYTES * sent.end];
-        frame::plain(&mut senders, own);
-        let receipts = &receipts[indices(chunk, receipts.len())];
+        let (receipts, mut data) = (&receipts[indices(chunk, receipts.len())], Vec::new());
         put(&mut data, &[list(&transactions[sent]), list(receipts)].concat(), &as_topics(own));
-        chunks.extend([data.len() as u64, gas, logs].map(u64::to_be_bytes).as_flattened());
-        for receipt in receipts {
-            (gas, logs) =
-                (codec::cumulative_gas(receipt)?, logs + codec::count_logs(receipt)? as u64);
-        }
+        let gas = receipts.last().map(|it| codec::cumulative_gas(it)).transpose()?;
+        let logs = receipts.iter().map(|it| codec::count_logs(it)).sum::<Result<usize, _>>()?;
+        Ok((own, data, gas, logs as u64))
+    };
+    let (count, mut access_list) =
+        (transactions.len().max(receipts.len()).div_ceil(CHUNK), Vec::new());
+    let ((), framed): (_, Result<Vec<_>, Malformed>) = packing.join(
+        || block.access_list.iter().for_each(|list| put(&mut access_list, list, &[])),
+        || match packing {
+            Packing::Parallel => {
+                (0..count).into_par_iter().with_min_len(CHUNKS_PER_JOB).map(chunk).collect()
+            }
+            _ => (0..count).map(chunk).collect(),
+        },
+    );
+    let (framed, mut senders, mut chunks) = (framed?, Vec::new(), Vec::new());
+    let (mut end, mut gas, mut logs) = (0, 0, 0);
+    for (own, data, gas_after, own_logs) in &framed {
+        frame::plain(&mut senders, own);
+        end += data.len();
+        chunks.extend([end as u64, gas, logs].map(u64::to_be_bytes).as_flattened());
+        (gas, logs) = (gas_after.unwrap_or(gas), logs + own_logs);
     }
-    let chunk_bytes = data.len();
-    block.access_list.iter().for_each(|list| put(&mut data, list, &[]));
     let is_implied = compresses && transactions.is_empty() && keccak256(header) == hash;
     let outline = encode(Outline {
         header: shorten(header, is_implied)?.into(),
@@ -96,16 +142,18 @@ pub(crate) fn pack(block: &BlockValues, compresses: bool) -> Result<Vec<u8>, Mal
         transaction_bytes: transactions.iter().map(|it| it.len()).sum(),
         receipts: receipts.len(),
         chunks: chunks.into(),
-        access_list_bytes: data.len() - chunk_bytes,
+        access_list_bytes: access_list.len(),
     });
-    let mut record = Vec::with_capacity(outline.len() + senders.len() + data.len() + 16);
+    let mut record =
+        Vec::with_capacity(outline.len() + senders.len() + end + access_list.len() + 16);
     match logs {
         // The bloom is mostly zeros.
         1..16 => put(&mut record, &outline, &[]),
         _ => frame::plain(&mut record, &outline),
     }
     record.extend(senders);
-    record.extend(data);
+    framed.iter().for_each(|(_, data, ..)| record.extend(data));
+    record.extend(access_list);
     Ok(record)
 }
 
@@ -302,4 +350,39 @@ impl Packed {
 
 fn size(bytes: [u8; 8]) -> usize {
     usize::try_from(u64::from_be_bytes(bytes)).unwrap_or(usize::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_consensus::{Receipt, ReceiptEnvelope};
+    use alloy_primitives::Log;
+
+    use super::*;
+
+    #[test]
+    fn several_threads_make_the_same_record_as_one() {
+        let receipt = |gas| Receipt {
+            status: true.into(),
+            cumulative_gas_used: gas,
+            logs: vec![Log::default()],
+        };
+        let receipts =
+            Vec::from_iter((0..333).map(|gas| ReceiptEnvelope::Legacy(receipt(gas).into())));
+        let header = StoredHeader {
+            header: Default::default(),
+            hash: B256::ZERO,
+            total_difficulty: U256::ZERO,
+        };
+        let block = BlockValues {
+            header: header.encode(),
+            body: encode(vec![Vec::from_iter(0..receipts.len())]),
+            senders: vec![7; SENDER_BYTES * receipts.len()],
+            receipts: codec::encode_receipts(&receipts),
+            access_list: Some(vec![1; 999]),
+        };
+        assert_eq!(
+            pack(&block, Packing::Parallel).unwrap(),
+            pack(&block, Packing::Compressed).unwrap()
+        );
+    }
 }

@@ -27,12 +27,13 @@ use parking_lot::{Condvar, Mutex};
 #[doc(hidden)]
 pub use self::disk::{Checkpoint, CheckpointFile};
 pub(crate) use self::{
-    batch::Batch,
+    batch::{Batch, Part},
     cursor::Cursor,
     disk::Disk,
     log::{BlockId, has_log},
     memory::Memory,
     record::{Record, is_marked},
+    segments::Place,
 };
 use crate::{StorageError, codec::Malformed, tables::Table};
 

@@ -2,10 +2,13 @@
 
 use std::{iter, mem, sync::Arc};
 
+use lsm_tree::Slice;
+
 use super::{
     Backend, BlockId, Entry, Record, Snapshot, Store, Tables, Value, record, rows::TableRows,
+    segments::Place,
 };
-use crate::{StorageError, tables::Table};
+use crate::{StorageError, tables::Table, threads};
 
 /// The new values of each table.
 pub(super) type Rows = [TableRows; Table::ALL.len()];
@@ -20,6 +23,35 @@ pub(super) struct Changes {
     pub(super) ends_log: bool,
     /// The first block that still needs its record in `Blocks`, and in the history. 0 changes nothing.
     pub(super) kept_from: [u64; 2],
+}
+
+/// Changes that one thread prepares. Reads see them after [`Batch::merge`].
+#[derive(Default)]
+pub(crate) struct Part {
+    rows: [Vec<(Slice, Option<Slice>)>; Table::ALL.len()],
+    growth: [i64; Table::ALL.len()],
+    bytes: usize,
+}
+
+impl Part {
+    /// As [`Batch::set`].
+    pub(crate) fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>, existed: bool) {
+        self.growth[table as usize] += i64::from(value.is_some()) - i64::from(existed);
+        self.bytes += entry_bytes(key, value);
+        if existed || value.is_some() {
+            self.rows[table as usize].push((key.into(), value.map(Into::into)));
+        }
+    }
+
+    /// As [`Batch::add`].
+    pub(crate) fn add(&mut self, table: Table, key: &[u8], value: &[u8]) {
+        self.set(table, key, Some(value), false);
+    }
+}
+
+fn entry_bytes(key: &[u8], value: Option<&[u8]>) -> usize {
+    const OVERHEAD_BYTES: usize = 100;
+    OVERHEAD_BYTES + key.len() + value.map_or(0, <[u8]>::len)
 }
 
 pub(crate) struct Batch {
@@ -52,12 +84,27 @@ impl Batch {
 
     /// Replaces or removes an entry without reading it. `existed` keeps the count right.
     pub(crate) fn set(&mut self, table: Table, key: &[u8], value: Option<&[u8]>, existed: bool) {
-        const ENTRY_BYTES: usize = 100;
         self.growth[table as usize] += i64::from(value.is_some()) - i64::from(existed);
-        self.bytes += ENTRY_BYTES + key.len() + value.map_or(0, <[u8]>::len);
+        self.bytes += entry_bytes(key, value);
         if existed || value.is_some() {
             self.changes.rows[table as usize].insert(key.into(), value.map(Into::into));
         }
+    }
+
+    /// Takes the changes of `parts`, with a thread for each table. The last change of a key wins.
+    pub(crate) fn merge(&mut self, mut parts: Vec<Part>) {
+        let count = parts.iter().flat_map(|part| &part.rows).map(Vec::len).sum();
+        self.bytes += parts.iter().map(|part| part.bytes).sum::<usize>();
+        let tables = self.changes.rows.iter_mut().enumerate().map(|(table, rows)| {
+            self.growth[table] += parts.iter().map(|part| part.growth[table]).sum::<i64>();
+            (rows, Vec::from_iter(parts.iter_mut().map(|part| mem::take(&mut part.rows[table]))))
+        });
+        threads::map(tables, count, |(rows, lists)| {
+            let mut new = Vec::with_capacity(lists.iter().map(Vec::len).sum());
+            lists.into_iter().for_each(|list| new.extend(list));
+            threads::sort(&mut new, |a, b| a.0.cmp(&b.0));
+            new.into_iter().for_each(|(key, value)| rows.insert(key, value));
+        });
     }
 
     /// Adds an entry with a new key.
@@ -91,12 +138,15 @@ impl Batch {
         self.add(table, key, &record::inline(data, is_marked));
     }
 
-    /// Adds the record of a block from the log. Returns false if the log lacks the block.
-    pub(crate) fn add_logged(&mut self, block: BlockId, is_marked: bool) -> bool {
-        let Some(place) = self.store.disk().and_then(|it| it.logged(block)) else { return false };
+    /// The place of a block's record in the log.
+    pub(crate) fn logged(&self, block: BlockId) -> Option<Place> {
+        self.store.disk()?.logged(block)
+    }
+
+    /// Adds the record of a block from the log.
+    pub(crate) fn add_logged(&mut self, block: BlockId, place: Place, is_marked: bool) {
         self.changes.logged = Some(block);
         self.add(Table::Blocks, &block.number.to_be_bytes(), &record::pointer(place, is_marked));
-        true
     }
 
     /// Gives up the blocks that only the log has.

@@ -16,6 +16,10 @@ impl TableRows {
         self.0.is_empty()
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.0.len()
+    }
+
     /// The size of all keys and values, with this `overhead` for each row.
     pub(super) fn bytes(&self, overhead: usize) -> usize {
         let rows = self.0.iter();

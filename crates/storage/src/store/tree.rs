@@ -4,12 +4,11 @@
 //! each later memtable and file, and its reads would wait while a compaction syncs the manifest.
 
 use std::{
-    cell::LazyCell,
     fs, io, iter,
     ops::Bound,
     path::{Path, PathBuf},
     sync::{
-        Arc,
+        Arc, OnceLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -31,8 +30,9 @@ use super::{
     faults::{Faults, is_loss},
     manifest,
     row_cache::RowCache,
+    rows::TableRows,
 };
-use crate::{StorageError, tables::Table};
+use crate::{StorageError, tables::Table, threads};
 
 /// Upper bound on the files of the tree that are open for reading.
 const OPEN_FILES: usize = 256;
@@ -40,6 +40,8 @@ const OPEN_FILES: usize = 256;
 const KEEPS_NO_OLD_ENTRY: SeqNo = SeqNo::MAX;
 /// The share of the cache for single values. Pages get the rest.
 const ROW_SHARE: usize = 3;
+/// A flush ends a file with the first table that brings it to this number of entries. Each file gets a thread.
+const FILE_ENTRIES: usize = if cfg!(test) { 4 } else { 1 << 14 };
 pub(super) const LEVELS: usize = 7;
 
 #[derive(Clone)]
@@ -50,6 +52,13 @@ pub(super) struct Tree {
     stop: Stop,
     rows: Arc<RowCache>,
     pub(super) faults: Arc<Faults>,
+}
+
+/// The numbers of a commit.
+struct Commit {
+    sequence: SeqNo,
+    /// Its number in the cache of rows, once it has changed one.
+    cached: OnceLock<u64>,
 }
 
 /// The sizes of the levels.
@@ -193,42 +202,72 @@ impl Tree {
 
     /// Adds entries to the memtable.
     pub(super) fn write(&self, rows: Rows) {
-        let memtable = self.tree.active_memtable();
-        self.entries(rows).for_each(|entry| _ = memtable.insert(entry));
+        let (memtable, commit) = (self.tree.active_memtable(), self.next_commit());
+        let count = rows.iter().map(TableRows::len).sum();
+        threads::map(Table::ALL.into_iter().zip(rows), count, |(table, rows)| {
+            self.entries(&commit, table, rows).for_each(|entry| _ = memtable.insert(entry));
+        });
     }
 
     /// Writes the memtable and `rows` to level 0 in one step, and waits for the disk. The rows are sorted already,
     /// so they pass by the memtable's skip list. After a failure, the tree must take no more changes.
     pub(super) fn flush(&self, rows: Rows) -> Result<(), StorageError> {
-        let sealed = self.tree.rotate_memtable();
+        let (sealed, commit) = (self.tree.rotate_memtable(), self.next_commit());
         let mut old = sealed.iter().flat_map(|memtable| memtable.iter()).peekable();
-        let mut new = self.entries(rows).peekable();
-        // The memtable has the newest entry of a key first, and no snapshot needs an older one from a new file.
-        let merged = iter::from_fn(|| {
-            let is_first = |new: &InternalValue| {
-                old.peek().is_none_or(|old| new.key.user_key <= old.key.user_key)
-            };
-            let entry = new.next_if(is_first).or_else(|| old.next())?;
-            while old.next_if(|old| old.key.user_key == entry.key.user_key).is_some() {}
-            Some(Ok(entry))
+        let (mut files, mut count, mut end) = (Vec::<Vec<_>>::new(), 0, 0);
+        for (table, new) in Table::ALL.into_iter().zip(rows) {
+            let old = Vec::from_iter(iter::from_fn(|| {
+                old.next_if(|it| it.key.user_key[0] == table as u8)
+            }));
+            let before = count;
+            count += old.len() + new.len();
+            match files.last_mut() {
+                Some(file) if before < end => file.push((table, old, new)),
+                _ => {
+                    files.push(vec![(table, old, new)]);
+                    end = before + FILE_ENTRIES;
+                }
+            }
+        }
+        assert!(old.peek().is_none(), "each entry of the memtable belongs to a table");
+        let written = threads::map(files, count, |file| {
+            let entries = file
+                .into_iter()
+                .flat_map(|(table, old, new)| newest(old, self.entries(&commit, table, new)));
+            self.tree.flush_to_tables(entries.map(Ok))
         });
-        let written = self.tree.flush_to_tables(merged).map_err(|error| self.failed(error))?;
-        let Some((tables, _)) = written else { return Ok(()) };
+        let written = written
+            .into_iter()
+            .collect::<Result<Vec<_>, _>>()
+            .map_err(|error| self.failed(error))?;
+        let files = Vec::from_iter(written.into_iter().flatten().flat_map(|(files, _)| files));
         let replaced = sealed.as_ref().map(|memtable| memtable.id());
+        // One change of the manifest adds all files, so a crash leaves all of them or none.
         self.tree
-            .register_tables(&tables, None, None, replaced.as_slice(), KEEPS_NO_OLD_ENTRY)
+            .register_tables(&files, None, None, replaced.as_slice(), KEEPS_NO_OLD_ENTRY)
             .map_err(|error| self.failed(error))
     }
 
-    /// The entries of a commit, sorted by key. The iterator also updates the cache of rows.
-    fn entries(&self, rows: Rows) -> impl Iterator<Item = InternalValue> {
-        let (sequence, commit) = (self.sequence.next(), LazyCell::new(|| self.rows.begin_commit()));
-        let tables = Table::ALL.into_iter().zip(rows);
-        let rows = tables.flat_map(|(table, rows)| iter::repeat(table).zip(rows.into_entries()));
-        rows.map(move |(table, (key, value))| {
+    fn next_commit(&self) -> Commit {
+        Commit { sequence: self.sequence.next(), cached: OnceLock::new() }
+    }
+
+    /// The entries for the `rows` of a table, sorted by key. The iterator also updates the cache of rows.
+    fn entries(
+        &self,
+        commit: &Commit,
+        table: Table,
+        rows: TableRows,
+    ) -> impl Iterator<Item = InternalValue> {
+        let sequence = commit.sequence;
+        rows.into_entries().map(move |(key, value)| {
             let key = Slice::from(&*key_in(table, &key));
             if RowCache::takes(table) {
-                self.rows.put(*commit, &key, value.clone());
+                self.rows.put(
+                    *commit.cached.get_or_init(|| self.rows.begin_commit()),
+                    &key,
+                    value.clone(),
+                );
             }
             match value {
                 Some(value) => {
@@ -287,6 +326,22 @@ impl Tree {
             }
         }
     }
+}
+
+/// Merges sorted entries. The memtable has the newest entry of a key first, and no snapshot needs an older one from
+/// a new file.
+fn newest(
+    memtable: Vec<InternalValue>,
+    new: impl Iterator<Item = InternalValue>,
+) -> impl Iterator<Item = InternalValue> {
+    let (mut old, mut new) = (memtable.into_iter().peekable(), new.peekable());
+    iter::from_fn(move || {
+        let is_first =
+            |new: &InternalValue| old.peek().is_none_or(|old| new.key.user_key <= old.key.user_key);
+        let entry = new.next_if(is_first).or_else(|| old.next())?;
+        while old.next_if(|old| old.key.user_key == entry.key.user_key).is_some() {}
+        Some(entry)
+    })
 }
 
 impl Snapshot {

@@ -6,9 +6,10 @@ use super::{ExecutedBlock, Writer};
 use crate::{
     BlockReader, StorageError, StoredHeader,
     codec::{self, BlockValues},
-    packed,
-    store::BlockId,
+    packed::{self, Packing},
+    store::{BlockId, Part, Place},
     tables::{HEAD, LogTerm, Table, log_key},
+    threads,
     view::{damaged, missing},
 };
 
@@ -17,42 +18,64 @@ impl ExecutedBlock<'_> {
         BlockId::new(self.block.number(), self.block.hash)
     }
 
-    pub(crate) fn pack(&self, compresses: bool) -> Result<Vec<u8>, StorageError> {
+    pub(crate) fn pack(&self, packing: Packing) -> Result<Vec<u8>, StorageError> {
         let &Self { block, total_difficulty, receipts, access_list, .. } = self;
         let header =
             StoredHeader { header: block.header.clone(), hash: block.hash, total_difficulty };
-        let values = BlockValues {
-            header: header.encode(),
-            body: codec::encode_body(block),
-            senders: block.transactions.iter().flat_map(|tx| tx.signer().into_array()).collect(),
-            receipts: codec::encode_receipts(receipts),
-            access_list: access_list.map(alloy_rlp::encode),
-        };
-        packed::pack(&values, compresses).map_err(|error| damaged("bodies", block.number(), error))
+        let parts = || (codec::encode_body(block), access_list.map(alloy_rlp::encode));
+        let ((body, access_list), receipts) =
+            packing.join(parts, || codec::encode_receipts(receipts));
+        let senders = block.transactions.iter().flat_map(|tx| tx.signer().into_array()).collect();
+        let values = BlockValues { header: header.encode(), body, senders, receipts, access_list };
+        packed::pack(&values, packing).map_err(|error| damaged("bodies", block.number(), error))
     }
+
+    fn index_entries(&self) -> Part {
+        let Self { block, receipts, access_list, .. } = self;
+        let (mut part, key) = (Part::default(), &block.number().to_be_bytes());
+        part.add(Table::Numbers, &block.hash.0, key);
+        for (transaction, index) in block.transactions.iter().zip(0_u32..) {
+            let place = [&key[..], &index.to_be_bytes()].concat();
+            part.add(Table::Transactions, &transaction.tx_hash().0, &place);
+        }
+        for term in terms(receipts.iter().flat_map(|receipt| receipt.logs())) {
+            part.add(Table::Logs, &log_key(term, block.number()), &[]);
+        }
+        access_list.inspect(|_| part.add(Table::AccessLists, key, &[]));
+        part
+    }
+}
+
+enum BlockRecord {
+    Logged(Place),
+    New(Vec<u8>),
 }
 
 impl Writer {
     /// Writes blocks with their receipts and index entries. The last one becomes the head.
     pub(super) fn put_blocks(&mut self, blocks: &[ExecutedBlock<'_>]) -> Result<(), StorageError> {
-        for executed @ ExecutedBlock { block, receipts, access_list, .. } in blocks {
-            let (batch, key) = (&mut self.batch, &block.number().to_be_bytes());
-            let has_transactions = !block.transactions.is_empty();
-            if !batch.add_logged(executed.id(), has_transactions) {
-                let record = executed.pack(batch.is_on_disk())?;
-                batch.add_record(Table::Blocks, key, &record, has_transactions);
+        let transactions = blocks.iter().map(|it| it.block.transactions.len()).sum();
+        let prepared = threads::map(blocks, transactions, |block| {
+            let record = match self.batch.logged(block.id()) {
+                Some(place) => Ok(BlockRecord::Logged(place)),
+                None => block.pack(Packing::of(&self.batch)).map(BlockRecord::New),
+            };
+            (record, block.index_entries())
+        });
+        let (records, entries): (Vec<_>, _) = prepared.into_iter().unzip();
+        for (executed @ ExecutedBlock { block, .. }, record) in blocks.iter().zip(records) {
+            let (key, is_marked) = (&block.number().to_be_bytes(), !block.transactions.is_empty());
+            match record? {
+                BlockRecord::Logged(place) => {
+                    self.batch.add_logged(executed.id(), place, is_marked)
+                }
+                BlockRecord::New(record) => {
+                    self.batch.add_record(Table::Blocks, key, &record, is_marked)
+                }
             }
-            batch.add(Table::Numbers, &block.hash.0, key);
-            for (transaction, index) in block.transactions.iter().zip(0_u32..) {
-                let place = [&key[..], &index.to_be_bytes()].concat();
-                batch.add(Table::Transactions, &transaction.tx_hash().0, &place);
-            }
-            for term in terms(receipts.iter().flat_map(|receipt| receipt.logs())) {
-                batch.add(Table::Logs, &log_key(term, block.number()), &[]);
-            }
-            access_list.inspect(|_| batch.add(Table::AccessLists, key, &[]));
             self.set_head(block.number());
         }
+        self.batch.merge(entries);
         Ok(())
     }
 

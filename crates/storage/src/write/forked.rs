@@ -19,8 +19,8 @@ impl Writer {
         let (number, key) = (first.header.number, &first.header.number.to_be_bytes());
         let mut block = self.block(number)?.packed.values()?;
         block.header = StoredHeader { hash, ..first.clone() }.encode();
-        let record =
-            packed::pack(&block, false).map_err(|error| damaged("headers", number, error))?;
+        let record = packed::pack(&block, packed::Packing::Plain)
+            .map_err(|error| damaged("headers", number, error))?;
         self.batch.discard(Table::Blocks, key);
         self.batch.add_record(Table::Blocks, key, &record, !block.senders.is_empty());
         self.batch.replace(Table::Numbers, &first.hash.0, None)?;

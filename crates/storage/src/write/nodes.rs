@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use alloy_primitives::{B256, Bytes};
 use alloy_trie::Nibbles;
-use warpline_trie::{NodeUpdates, StorageUpdates, TrieKey};
+use warpline_trie::{NodeUpdates, TrieKey};
 
 use super::{ExecutedBlock, Writer};
 use crate::{
@@ -12,6 +12,7 @@ use crate::{
     nodes::{self, MAX_UNSTORED},
     store::{Cursor, LAST_KEY, Tables as _},
     tables::{Table, bounds, leaf_keys, node_key, trie_prefix, versioned},
+    threads,
 };
 
 /// The keys of nodes that may have changed, with their RLP before a group.
@@ -27,6 +28,9 @@ pub(super) struct Leaves {
 /// The path of a node, and its new RLP unless the node is removed.
 type Change<'u> = (Nibbles, Option<&'u [u8]>);
 
+/// The keys of the table `nodes` that may change, with their new values.
+type Writes<'u> = Vec<(Vec<u8>, Option<&'u [u8]>)>;
+
 impl Writer {
     /// Writes the trie after the last of some consecutive blocks.
     pub(super) fn put_nodes(
@@ -34,20 +38,20 @@ impl Writer {
         blocks: &[ExecutedBlock<'_>],
         leaves: &BTreeMap<TrieKey, Leaves>,
     ) -> Result<OldNodes, StorageError> {
-        let (mut old, same) = (OldNodes::new(), Leaves::default());
-        let leaves = |trie| Some(leaves.get(&trie).unwrap_or(&same));
-        let accounts = blocks.iter().map(|block| &block.trie.accounts);
-        self.change_trie(TrieKey::Accounts, false, leaves(TrieKey::Accounts), accounts, &mut old)?;
-        let mut storages: BTreeMap<B256, Vec<&StorageUpdates>> = BTreeMap::new();
-        for (account, updates) in blocks.iter().flat_map(|block| &block.trie.storages) {
-            storages.entry(*account).or_default().push(updates);
+        let accounts = Vec::from_iter(blocks.iter().map(|block| &block.trie.accounts));
+        let mut tries = BTreeMap::from([(TrieKey::Accounts, (false, accounts))]);
+        for (account, storage) in blocks.iter().flat_map(|block| &block.trie.storages) {
+            let (_, updates) =
+                tries.entry(TrieKey::Storage(*account)).or_insert((storage.wiped, Vec::new()));
+            updates.push(&storage.nodes);
         }
-        for (account, updates) in storages {
-            let is_wiped = updates.first().is_some_and(|updates| updates.wiped);
-            let updates = updates.iter().map(|updates| &updates.nodes);
-            let trie = TrieKey::Storage(account);
-            self.change_trie(trie, is_wiped, leaves(trie), updates, &mut old)?;
-        }
+        let (count, same) =
+            (blocks.iter().map(|block| block.trie.written()).sum(), Leaves::default());
+        let writes = threads::map(tries, count, |(trie, (is_wiped, updates))| {
+            self.trie_writes(trie, is_wiped, Some(leaves.get(&trie).unwrap_or(&same)), &updates)
+        });
+        let mut old = OldNodes::new();
+        writes.into_iter().try_for_each(|writes| self.replace_nodes(writes?, &mut old))?;
         Ok(old)
     }
 
@@ -70,16 +74,15 @@ impl Writer {
         Ok(changed)
     }
 
-    /// Applies updates of a trie in order. The accounts and slots must be those of the new trie. `is_wiped` removes
-    /// all its old nodes first. Without `leaves`, any keys may have come or gone.
-    pub(super) fn change_trie<'u>(
-        &mut self,
+    /// The writes for consecutive updates of a trie. The accounts and slots must be those of the new trie. `is_wiped`
+    /// removes all its old nodes first. Without `leaves`, any keys may have come or gone.
+    pub(super) fn trie_writes<'u>(
+        &self,
         trie: TrieKey,
         is_wiped: bool,
         leaves: Option<&Leaves>,
-        updates: impl Iterator<Item = &'u NodeUpdates>,
-        old: &mut OldNodes,
-    ) -> Result<(), StorageError> {
+        updates: &[&'u NodeUpdates],
+    ) -> Result<Writes<'u>, StorageError> {
         let mut changes: Vec<Change<'_>> = Vec::new();
         if is_wiped {
             changes.extend(self.paths_of(trie)?.into_iter().map(|path| (path, None)));
@@ -122,7 +125,14 @@ impl Writer {
                 writes.push((key, new));
             }
         }
-        drop(stored);
+        Ok(writes)
+    }
+
+    pub(super) fn replace_nodes(
+        &mut self,
+        writes: Writes<'_>,
+        old: &mut OldNodes,
+    ) -> Result<(), StorageError> {
         for (key, new) in writes {
             let before = self.batch.replace(Table::Nodes, &key, new)?;
             old.entry(key).or_insert_with(|| before.map(|it| it.to_vec()));

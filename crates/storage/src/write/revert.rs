@@ -1,6 +1,6 @@
 //! Removes blocks from the end of the chain.
 
-use std::{iter, sync::Arc};
+use std::sync::Arc;
 
 use alloy_primitives::Bytes;
 use warpline_trie::{NodeUpdates, TrieKey};
@@ -102,7 +102,7 @@ impl Writer {
     ) -> Result<(), StorageError> {
         let mut old = self.take_old_nodes(&group)?;
         for (trie, nodes) in changes {
-            self.change_trie(*trie, false, None, iter::once(&**nodes), &mut old)?;
+            self.replace_nodes(self.trie_writes(*trie, false, None, &[nodes])?, &mut old)?;
         }
         // Without the changes of the block, the states before it are pruned.
         if self.batch.get(Table::Changes, &number.to_be_bytes())?.is_some() {

@@ -1,6 +1,6 @@
 //! Writes the changed accounts and slots, and their history.
 
-use std::collections::BTreeMap;
+use std::{cmp::Ordering, collections::BTreeMap};
 
 use alloy_primitives::{B256, Bytes, U256};
 use alloy_rlp::{RlpDecodable, RlpEncodable};
@@ -12,8 +12,9 @@ use warpline_trie::TrieKey;
 use super::{ExecutedBlock, Writer, nodes::Leaves};
 use crate::{
     StorageError, StoredAccount, codec,
-    store::Tables,
+    store::{Batch, Part, Tables},
     tables::{Table, hash_in, leaf_keys, slot_key, versioned},
+    threads::{self, ROWS_PER_JOB},
     view::damaged,
 };
 
@@ -43,6 +44,13 @@ impl Changed {
             .map_err(|error| damaged("changes", block, error))
     }
 
+    fn add_slot(&mut self, account: B256, slot: B256) {
+        match self.slots.last_mut() {
+            Some(last) if last.account == account => last.slots.push(slot),
+            _ => self.slots.push(ChangedSlots { account, slots: vec![slot] }),
+        }
+    }
+
     /// The keys of the accounts and slots, with their tables.
     pub(crate) fn keys(&self) -> impl Iterator<Item = (Table, Vec<u8>)> {
         let slots = self.slots.iter().flat_map(|ChangedSlots { account, slots }| {
@@ -61,12 +69,33 @@ struct AccountChange<'e> {
     diff: &'e AccountDiff,
 }
 
-/// The changes of a group.
-struct Group {
+/// The change of a slot by a block of a group.
+struct SlotChange {
+    /// The hash of the slot's number.
+    slot: B256,
+    block: usize,
+    value: U256,
+}
+
+/// The changes of one key, oldest first.
+enum Versions<'c> {
+    Account(&'c [AccountChange<'c>]),
+    /// With the hashed address.
+    Slot(B256, &'c [SlotChange]),
+}
+
+/// Consecutive blocks, and the tables before them.
+struct Group<'g> {
+    batch: &'g Batch,
+    blocks: &'g [ExecutedBlock<'g>],
     first: u64,
-    /// One element for each block.
-    changed: Vec<Changed>,
     has_history: bool,
+}
+
+/// The rows for some keys of a group.
+#[derive(Default)]
+struct Prepared {
+    rows: Part,
     leaves: BTreeMap<TrieKey, Leaves>,
 }
 
@@ -83,13 +112,22 @@ impl Writer {
         for (hash, code) in blocks.iter().flat_map(|block| block.state.codes()) {
             self.batch.replace(Table::Codes, &hash.0, Some(code))?;
         }
-        let changed = blocks.iter().map(|_| Changed::default()).collect();
-        let mut group = Group { first, changed, has_history, leaves: BTreeMap::new() };
-        self.put_accounts(blocks, &mut group)?;
-        let old_nodes = self.put_nodes(blocks, &group.leaves)?;
+        let (prepared, mut changed) =
+            Group { batch: &self.batch, blocks, first, has_history }.prepare()?;
+        let (mut parts, mut leaves) = (Vec::new(), BTreeMap::<_, Leaves>::new());
+        for prepared in prepared {
+            parts.push(prepared.rows);
+            for (trie, Leaves { gained, lost }) in prepared.leaves {
+                let all = leaves.entry(trie).or_default();
+                all.gained.extend(gained);
+                all.lost.extend(lost);
+            }
+        }
+        self.batch.merge(parts);
+        let old_nodes = self.put_nodes(blocks, &leaves)?;
         if has_history {
-            group.changed[blocks.len() - 1].nodes = self.put_old_nodes(last, old_nodes)?;
-            (first..).zip(&group.changed).for_each(|(number, it)| self.put_changes(number, it));
+            changed[blocks.len() - 1].nodes = self.put_old_nodes(last, old_nodes)?;
+            (first..).zip(&changed).for_each(|(number, it)| self.put_changes(number, it));
             self.batch.add(Table::Tries, &last.to_be_bytes(), &first.to_be_bytes());
         }
         Ok(())
@@ -103,69 +141,141 @@ impl Writer {
             false,
         );
     }
+}
 
-    /// Replaces an account or a slot. An empty value removes it.
-    fn put_leaf(
-        &mut self,
-        trie: TrieKey,
-        key: &[u8],
-        value: &[u8],
-        existed: bool,
-        group: &mut Group,
-    ) {
-        let table = if trie == TrieKey::Accounts { Table::Accounts } else { Table::Slots };
-        self.batch.set(table, key, Some(value).filter(|it| !it.is_empty()), existed);
-        if !existed {
-            group.leaves.entry(trie).or_default().gained.push(hash_in(key));
-        } else if value.is_empty() {
-            group.leaves.entry(trie).or_default().lost.push(hash_in(key));
-        }
-    }
-
-    /// Writes accounts and slots in the order of their keys, which is fastest.
-    fn put_accounts(
-        &mut self,
-        blocks: &[ExecutedBlock<'_>],
-        group: &mut Group,
-    ) -> Result<(), StorageError> {
-        let changes = blocks.iter().enumerate().flat_map(|(block, executed)| {
+impl Group<'_> {
+    /// The new rows in the order of their keys, and the keys of each block.
+    fn prepare(&self) -> Result<(Vec<Prepared>, Vec<Changed>), StorageError> {
+        let count = self.blocks.iter().map(ExecutedBlock::changes).sum();
+        let hashed = threads::map(self.blocks.iter().enumerate(), count, |(block, executed)| {
             let keys = keccak256_each(executed.state.accounts().map(|(address, _)| address));
             let accounts = executed.state.accounts().zip(keys);
-            accounts.map(move |((_, diff), key)| AccountChange { key, block, diff })
+            Vec::from_iter(accounts.map(|((_, diff), key)| AccountChange { key, block, diff }))
         });
-        let mut changes: Vec<_> = changes.collect();
-        changes.sort_unstable_by_key(|change| (change.key, change.block));
-        for changes in changes.chunk_by(|a, b| a.key == b.key) {
-            let key = changes[0].key;
-            let mut stored =
-                self.batch.get(Table::Accounts, &key.0)?.map_or_else(Vec::new, |old| old.to_vec());
-            let (mut storage_root, existed) = (EMPTY_ROOT_HASH, !stored.is_empty());
-            if existed {
-                let decoded = StoredAccount::decode(&stored)
-                    .map_err(|error| StorageError::damaged("accounts", &key.0, error))?;
-                storage_root = decoded.storage_root;
-            }
-            let is_wiped = storage_root != EMPTY_ROOT_HASH && changes[0].wipes_storage();
-            self.put_slots(changes, is_wiped, group)?;
-            for &AccountChange { block, diff, .. } in changes {
-                if group.has_history {
-                    self.batch.add(
-                        Table::AccountHistory,
-                        &versioned(&key.0, group.number(block)),
-                        &stored,
-                    );
-                }
-                group.changed[block].accounts.push(key);
-                let changed = blocks[block].trie.storages.get(&key);
-                storage_root = changed.map_or(storage_root, |storage| storage.root);
-                stored = match diff.account {
-                    Some(account) => StoredAccount { account, storage_root }.encode(),
-                    None => Vec::new(),
-                };
-            }
-            self.put_leaf(TrieKey::Accounts, &key.0, &stored, existed, group);
+        let mut changes: Vec<_> = hashed.into_iter().flatten().collect();
+        threads::sort(&mut changes, |a, b| order(&a.key, &b.key));
+        let accounts = changes.chunk_by(|a, b| a.key == b.key);
+        let with_slots =
+            accounts.clone().filter(|it| it.iter().any(AccountChange::changes_storage));
+        let storages =
+            threads::map(with_slots, count, |it| Ok((it[0].key, self.slot_changes(it)?)));
+        let storages = storages.into_iter().collect::<Result<Vec<_>, StorageError>>()?;
+
+        let mut changed: Vec<_> = self.blocks.iter().map(|_| Changed::default()).collect();
+        changes.iter().for_each(|it| changed[it.block].accounts.push(it.key));
+        let mut keys: Vec<_> = accounts.map(Versions::Account).collect();
+        for (account, slots) in &storages {
+            slots.iter().for_each(|it| changed[it.block].add_slot(*account, it.slot));
+            keys.extend(
+                slots.chunk_by(|a, b| a.slot == b.slot).map(|it| Versions::Slot(*account, it)),
+            );
         }
+        let prepared = threads::map(keys.chunks(ROWS_PER_JOB), keys.len(), |keys| {
+            let mut prepared = Prepared::default();
+            for versions in keys {
+                match *versions {
+                    Versions::Account(changes) => self.put_account(changes, &mut prepared)?,
+                    Versions::Slot(account, changes) => {
+                        self.put_slot(account, changes, &mut prepared)?
+                    }
+                }
+            }
+            Ok(prepared)
+        });
+        Ok((prepared.into_iter().collect::<Result<_, StorageError>>()?, changed))
+    }
+
+    /// The stored account, which is empty if there is none, and its storage root.
+    fn old_account(&self, key: B256) -> Result<(Vec<u8>, B256), StorageError> {
+        let Some(stored) = self.batch.get(Table::Accounts, &key.0)? else {
+            return Ok((Vec::new(), EMPTY_ROOT_HASH));
+        };
+        let decoded = StoredAccount::decode(&stored)
+            .map_err(|error| StorageError::damaged("accounts", &key.0, error))?;
+        Ok((stored.to_vec(), decoded.storage_root))
+    }
+
+    /// The changed slots of an account, sorted by slot and block. They include the old slots of a wiped storage.
+    fn slot_changes(&self, changes: &[AccountChange<'_>]) -> Result<Vec<SlotChange>, StorageError> {
+        let (account, mut values) = (changes[0].key, Vec::new());
+        if changes[0].wipes_storage() && self.old_account(account)?.1 != EMPTY_ROOT_HASH {
+            let (table, first, last) = leaf_keys(TrieKey::Storage(account), &Nibbles::default());
+            for entry in self.batch.range(table, &first, &last) {
+                values.push(SlotChange { slot: hash_in(&entry?.0), block: 0, value: U256::ZERO });
+            }
+        }
+        for &AccountChange { block, diff, .. } in changes {
+            let slots = keccak256_each(diff.storage.iter().map(|(slot, _)| B256::from(*slot)));
+            let slots = slots.into_iter().zip(diff.storage.iter());
+            values.extend(slots.map(|(slot, (_, &value))| SlotChange { slot, block, value }));
+        }
+        // A slot that is removed and set again in the same block is a single change. The sort is
+        // stable, so the new value comes last.
+        threads::sort(&mut values, |a, b| order(&a.slot, &b.slot));
+        values.dedup_by(|later, earlier| {
+            let is_same = (later.slot, later.block) == (earlier.slot, earlier.block);
+            if is_same {
+                earlier.value = later.value;
+            }
+            is_same
+        });
+        Ok(values)
+    }
+
+    fn put_account(
+        &self,
+        changes: &[AccountChange<'_>],
+        to: &mut Prepared,
+    ) -> Result<(), StorageError> {
+        let key = changes[0].key;
+        let (old, mut storage_root) = self.old_account(key)?;
+        let values = changes.iter().map(|&AccountChange { block, diff, .. }| {
+            let changed = self.blocks[block].trie.storages.get(&key);
+            storage_root = changed.map_or(storage_root, |storage| storage.root);
+            let stored =
+                diff.account.map(|account| StoredAccount { account, storage_root }.encode());
+            (block, stored.unwrap_or_default())
+        });
+        self.put_leaf(TrieKey::Accounts, &key.0, old, values, to);
         Ok(())
+    }
+
+    fn put_slot(
+        &self,
+        account: B256,
+        changes: &[SlotChange],
+        to: &mut Prepared,
+    ) -> Result<(), StorageError> {
+        let key = slot_key(account, changes[0].slot);
+        let old = self.batch.get(Table::Slots, &key)?.as_deref().unwrap_or_default().to_vec();
+        let values = changes.iter().map(|it| (it.block, codec::encode_slot(it.value)));
+        self.put_leaf(TrieKey::Storage(account), &key, old, values, to);
+        Ok(())
+    }
+
+    /// Replaces the `stored` account or slot by the value of each block in turn. An empty value stands for none.
+    fn put_leaf(
+        &self,
+        trie: TrieKey,
+        key: &[u8],
+        mut stored: Vec<u8>,
+        values: impl Iterator<Item = (usize, Vec<u8>)>,
+        to: &mut Prepared,
+    ) {
+        let table = if trie == TrieKey::Accounts { Table::Accounts } else { Table::Slots };
+        let existed = !stored.is_empty();
+        for (block, value) in values {
+            if self.has_history {
+                to.rows.add(table.history(), &versioned(key, self.first + block as u64), &stored);
+            }
+            stored = value;
+        }
+        to.rows.set(table, key, Some(&*stored).filter(|it| !it.is_empty()), existed);
+        if !existed {
+            to.leaves.entry(trie).or_default().gained.push(hash_in(key));
+        } else if stored.is_empty() {
+            to.leaves.entry(trie).or_default().lost.push(hash_in(key));
+        }
     }
 }
 
@@ -173,72 +283,14 @@ impl AccountChange<'_> {
     fn wipes_storage(&self) -> bool {
         self.block == 0 && (self.diff.storage_wiped || self.diff.account.is_none())
     }
-}
 
-impl Group {
-    /// The number of the block at `index`.
-    const fn number(&self, index: usize) -> u64 {
-        self.first + index as u64
-    }
-
-    fn add_slot(&mut self, block: usize, account: B256, slot: B256) {
-        let slots = &mut self.changed[block].slots;
-        match slots.last_mut() {
-            Some(last) if last.account == account => last.slots.push(slot),
-            _ => slots.push(ChangedSlots { account, slots: vec![slot] }),
-        }
+    fn changes_storage(&self) -> bool {
+        self.wipes_storage() || !self.diff.storage.is_empty()
     }
 }
 
-impl Writer {
-    /// Writes the changed slots of an account. `is_wiped` removes all its old slots first.
-    fn put_slots(
-        &mut self,
-        changes: &[AccountChange<'_>],
-        is_wiped: bool,
-        group: &mut Group,
-    ) -> Result<(), StorageError> {
-        let account = changes[0].key;
-        let mut values: Vec<(B256, usize, U256)> = Vec::new();
-        if is_wiped {
-            let (table, first, last) = leaf_keys(TrieKey::Storage(account), &Nibbles::default());
-            for entry in self.batch.range(table, &first, &last) {
-                values.push((hash_in(&entry?.0), 0, U256::ZERO));
-            }
-        }
-        for &AccountChange { block, diff, .. } in changes {
-            let slots = keccak256_each(diff.storage.iter().map(|(slot, _)| B256::from(*slot)));
-            let slots = slots.into_iter().zip(diff.storage.iter());
-            values.extend(slots.map(|(slot, (_, value))| (slot, block, *value)));
-        }
-        // A slot that is removed and set again in the same block is a single change. The sort is
-        // stable, so the new value comes last.
-        values.sort_by_key(|(slot, block, _)| (*slot, *block));
-        values.dedup_by(|later, earlier| {
-            let is_same = (later.0, later.1) == (earlier.0, earlier.1);
-            if is_same {
-                earlier.2 = later.2;
-            }
-            is_same
-        });
-        for versions in values.chunk_by(|a, b| a.0 == b.0) {
-            let slot = versions[0].0;
-            let key = slot_key(account, slot);
-            let old = self.batch.get(Table::Slots, &key)?;
-            let mut stored = old.as_deref().unwrap_or_default().to_vec();
-            for (_, block, value) in versions {
-                if group.has_history {
-                    self.batch.add(
-                        Table::SlotHistory,
-                        &versioned(&key, group.number(*block)),
-                        &stored,
-                    );
-                }
-                group.add_slot(*block, account, slot);
-                stored = codec::encode_slot(*value);
-            }
-            self.put_leaf(TrieKey::Storage(account), &key, &stored, old.is_some(), group);
-        }
-        Ok(())
-    }
+/// The order of two hashes. Their first words nearly always decide, without a call of `memcmp`.
+fn order(one: &B256, other: &B256) -> Ordering {
+    let start = |hash: &B256| hash.first_chunk().copied().map(u64::from_be_bytes);
+    start(one).cmp(&start(other)).then_with(|| one.cmp(other))
 }

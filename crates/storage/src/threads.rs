@@ -1,0 +1,43 @@
+//! The threads of large writes. They have their own pool, because a new block must not wait behind their jobs.
+
+use std::sync::LazyLock;
+
+use rayon::{ThreadPool, ThreadPoolBuilder, prelude::*};
+
+/// Fewer rows are done before another thread has woken up. Tests share even a few.
+pub(crate) const ROWS_PER_JOB: usize = if cfg!(test) { 3 } else { 1024 };
+
+/// `None` if the system refuses the threads.
+static POOL: LazyLock<Option<ThreadPool>> = LazyLock::new(|| {
+    ThreadPoolBuilder::new().thread_name(|index| format!("write-{index}")).build().ok()
+});
+
+fn pool_for(rows: usize) -> Option<&'static ThreadPool> {
+    let pool = (rows > ROWS_PER_JOB).then(|| POOL.as_ref()).flatten()?;
+    // A waiting thread of another pool runs other jobs, and one of them could wait for this write.
+    Some(pool).filter(|pool| pool.current_thread_index() == rayon::current_thread_index())
+}
+
+/// The results of `work` for all `jobs`, in order. `rows` is the size of all jobs together.
+pub(crate) fn map<J: Send, T: Send>(
+    jobs: impl IntoIterator<Item = J>,
+    rows: usize,
+    work: impl Fn(J) -> T + Send + Sync,
+) -> Vec<T> {
+    let jobs = Vec::from_iter(jobs);
+    match pool_for(rows).filter(|_| jobs.len() > 1) {
+        Some(pool) => pool.install(|| jobs.into_par_iter().with_max_len(1).map(work).collect()),
+        None => jobs.into_iter().map(work).collect(),
+    }
+}
+
+/// A stable sort.
+pub(crate) fn sort<T: Send>(
+    rows: &mut [T],
+    compare: impl Fn(&T, &T) -> std::cmp::Ordering + Send + Sync,
+) {
+    match pool_for(rows.len()) {
+        Some(pool) => pool.install(|| rows.par_sort_by(compare)),
+        None => rows.sort_by(compare),
+    }
+}
