@@ -42,7 +42,7 @@ pub(crate) use endpoint::{Responding, Site};
 pub use listener::RpcServerError;
 pub use token::SecretError;
 pub(super) use {
-    calls::SendAll,
+    calls::{SendAll, SendParams},
     flow_control::FlowControl,
     listener::{Addresses, listen, listen_for_consensus},
 };

@@ -3,7 +3,6 @@
 use std::{sync::Arc, time::Duration};
 
 use alloy_primitives::{B256, Bytes};
-use jsonrpsee::types::ErrorObjectOwned;
 use serde::Serialize;
 use serde_json::json;
 use tokio::sync::oneshot;
@@ -18,7 +17,7 @@ use super::{
 use crate::{
     Accepted, AddError, Outcome, Sequencer,
     follow::{BlockMaker, Connection},
-    rpc::transport::SendAll,
+    rpc::transport::{SendAll, SendParams},
 };
 
 /// How long `eth_sendRawTransaction` waits for the block, if the node makes blocks at once. After
@@ -102,21 +101,26 @@ async fn add_at_once(
     Ok(added)
 }
 
-/// Returns the function that answers consecutive `eth_sendRawTransaction` calls of a batch.
+/// Returns the function that answers one `eth_sendRawTransaction`, or consecutive ones of a batch.
 pub(in crate::rpc) fn send_all(node: &Arc<Node>) -> SendAll {
     let node = Arc::clone(node);
     Arc::new(move |parameters| {
         let node = Arc::clone(&node);
         Box::pin(async move {
             let strictly = |parameters: Option<&str>| Ok(<(Bytes,)>::parse(parameters)?);
-            let parse =
-                |it: Option<String>| node.leniently(it.as_deref(), <(Bytes,)>::respelled, strictly);
+            let parse = |parameters| match parameters {
+                SendParams::Json(it) => {
+                    node.leniently(it.as_deref(), <(Bytes,)>::respelled, strictly)
+                }
+                SendParams::Decoded(raw) => Ok((raw,)),
+            };
             let parsed: Vec<_> = parameters.into_iter().map(parse).collect();
             let raw = parsed.iter().flatten().map(|(raw,)| raw.clone()).collect();
+            let respond = |fault| node.reworded(fault).respond("eth_sendRawTransaction");
             let mut sent = match send_together(&node, raw).await {
                 Ok(sent) => sent.into_iter(),
                 Err(error) => {
-                    let error = ErrorObjectOwned::from(error);
+                    let error = respond(error.into());
                     return parsed.iter().map(|_| Err(error.clone())).collect();
                 }
             };
@@ -124,7 +128,6 @@ pub(in crate::rpc) fn send_all(node: &Arc<Node>) -> SendAll {
                 parsed?;
                 Ok(sent.next().ok_or(RpcError::Panicked)??)
             };
-            let respond = |fault| node.reworded(fault).respond("eth_sendRawTransaction");
             parsed.into_iter().map(|parsed| result(parsed).map_err(respond)).collect()
         })
     })

@@ -6,15 +6,17 @@ use std::{
     time::{Duration, Instant},
 };
 
-use alloy_primitives::B256;
+use alloy_primitives::{B256, Bytes};
 use jsonrpsee::{
     core::middleware::{Batch, BatchEntry, Notification, RpcServiceT},
     server::{
         BatchResponseBuilder, ConnectionId, MethodCallback, MethodResponse, Methods,
         ResponsePayload,
     },
-    types::{ErrorCode, ErrorObjectOwned, Request},
+    types::{ErrorCode, ErrorObjectOwned, Id, Request},
 };
+use serde::Deserialize;
+use serde_json::value::RawValue;
 use tower::Layer;
 
 use super::{flow_control::FlowControl, screen::Refused};
@@ -22,9 +24,40 @@ use crate::{config::RpcLimits, dialect::Dialect, metrics, rpc::codes::TIMED_OUT}
 
 /// Sends the transactions of a batch together. Takes the parameters of each call of [`SEND`], and
 /// returns the hash or the error of each.
-pub(in crate::rpc) type SendAll = Arc<
-    dyn Fn(Vec<Option<String>>) -> BoxFuture<Vec<Result<B256, ErrorObjectOwned>>> + Send + Sync,
->;
+pub(in crate::rpc) type SendAll =
+    Arc<dyn Fn(Vec<SendParams>) -> BoxFuture<Vec<Result<B256, ErrorObjectOwned>>> + Send + Sync>;
+
+/// The parameters of a call of [`SEND`].
+pub(in crate::rpc) enum SendParams {
+    Json(Option<String>),
+    Decoded(Bytes),
+}
+
+/// The usual form of a call of [`SEND`]. It has too few values to exceed a limit on JSON.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PlainSend<'a> {
+    jsonrpc: &'a str,
+    id: &'a RawValue,
+    method: &'a str,
+    params: [&'a str; 1],
+}
+
+impl<'a> PlainSend<'a> {
+    /// The id and the transaction, or `None` for any other body.
+    fn parse(body: &'a [u8]) -> Option<(Id<'a>, Bytes)> {
+        /// An error of serde can quote a whole string.
+        const MAX_BYTES: usize = 16 << 10;
+        let body = Some(body).filter(|body| body.starts_with(b"{") && body.len() <= MAX_BYTES)?;
+        let Self { jsonrpc: "2.0", id, method: SEND, params: [raw] } =
+            serde_json::from_slice(body).ok()?
+        else {
+            return None;
+        };
+        let raw = Some(raw).filter(|raw| raw.starts_with("0x"))?;
+        Some((serde_json::from_str(id.get()).ok()?, raw.parse().ok()?))
+    }
+}
 
 type BoxFuture<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 
@@ -67,6 +100,21 @@ impl<S> Layer<S> for CallLayer {
 }
 
 impl Calls {
+    /// Answers an HTTP body that is a [`PlainSend`], after one scan of it. Returns `None` for all other bodies.
+    pub(super) async fn answer_send(&self, body: &[u8]) -> Option<MethodResponse> {
+        let (id, raw) = self.methods.method(SEND).and_then(|_| PlainSend::parse(body))?;
+        let send = async |request: Request<'_>| {
+            let result = (self.send_all)(vec![SendParams::Decoded(raw)]).await.pop();
+            self.sent(request.id(), result.unwrap_or_else(|| Err(ErrorCode::InternalError.into())))
+        };
+        Some(self.answer(Request::borrowed(SEND, None, id), send).await)
+    }
+
+    fn sent(&self, id: Id<'_>, result: Result<B256, ErrorObjectOwned>) -> MethodResponse {
+        let payload = result.map_or_else(ResponsePayload::error, ResponsePayload::success);
+        MethodResponse::response(id, payload, self.limits.response_bytes() as usize)
+    }
+
     /// Answers an HTTP body that is one valid call of an ordinary method. Returns `None` for all other bodies.
     ///
     /// jsonrpsee would give the same answer, after it has built a service and has copied the body.
@@ -165,16 +213,9 @@ where
         let parameters = requests
             .iter()
             .map(|request| request.params.as_ref().map(|parameters| parameters.get().to_owned()));
-        let results = (self.layer.send_all)(parameters.collect()).await;
-        let max_bytes = self.layer.limits.response_bytes() as usize;
+        let results = (self.layer.send_all)(parameters.map(SendParams::Json).collect()).await;
         let responses = requests.iter().zip(results).map(|(request, result)| {
-            let response = match result {
-                Ok(hash) => {
-                    let payload = ResponsePayload::success(hash);
-                    MethodResponse::response(request.id(), payload, max_bytes)
-                }
-                Err(error) => MethodResponse::error(request.id(), error),
-            };
+            let response = self.layer.sent(request.id(), result);
             metrics::called(SEND, response.as_error_code(), started.elapsed());
             response
         });

@@ -158,12 +158,14 @@ impl Endpoint {
             {
                 return Ok(response.await);
             }
+            let is_json = is_json(request.headers().get(CONTENT_TYPE));
+            if is_json && let Some(response) = http.calls.0.answer_send(request.body()).await {
+                return Ok(from_method_response(response));
+            }
             if let Some(refused) = self.screen.refuse(request.body()) {
                 return Ok(refused.http_response());
             }
-            if is_json(request.headers().get(CONTENT_TYPE))
-                && let Some(response) = http.calls.0.answer_single(request.body()).await
-            {
+            if is_json && let Some(response) = http.calls.0.answer_single(request.body()).await {
                 return Ok(from_method_response(response));
             }
             if !body::has_supported_ids(request.body()) {

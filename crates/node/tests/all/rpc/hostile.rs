@@ -68,13 +68,20 @@ fn the_direct_path_answers_as_jsonrpsee_does() {
         r#""id":"a\n","#,
         r#""id":-1,"#,
         r#""id":1.0,"#,
+        r#""id":[[1]],"#,
         r#""id":1,"id":2,"#,
         r#""id":1,"x":[],"#,
     ];
     let deep = format!("{}{}", "[".repeat(300), "]".repeat(300));
+    let lists =
+        ["0x02c0", "0x02C0", "0X02c0", "02", "0x", "0x2", "0x0x02", r"\u0030x02", r#"0x02","0x02"#]
+            .map(|raw| format!(r#"["{raw}"]"#));
     let mut http = node.http();
     for method in ["eth_sendRawTransaction", "eth_chainId", "rpc_modules", "eth_subscribe", "no"] {
-        for params in ["[]", "null", "{}", "7", r#"["0x02c0"]"#, r#"["02"]"#, "[", &deep] {
+        for params in ["[]", "null", "{}", "7", "[", &deep]
+            .into_iter()
+            .chain(lists.iter().map(String::as_str))
+        {
             for (id, version) in ids.map(|id| (id, "2.0")).into_iter().chain([(ids[1], "1.0")]) {
                 let call = format!(
                     r#"{{"jsonrpc":"{version}",{id}"method":"{method}","params":{params}}}"#
