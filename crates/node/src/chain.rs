@@ -18,6 +18,7 @@
 mod arrival;
 mod build;
 mod certified;
+mod claimed;
 mod descendants;
 mod durability;
 mod edit;

@@ -14,7 +14,7 @@ use warpline_trie::{StateTrie, TrieUpdates};
 
 use super::{
     Arrival, Chain, ImportError, IncomingBlock, metrics,
-    steps::{NodeSteps, State},
+    steps::{Execution, NodeSteps, State},
 };
 
 /// An ommer's parent is at most this many generations before the block.
@@ -115,7 +115,7 @@ impl Chain {
         self.check(incoming, parent, &rules)?;
         self.check_deadlines(block, &parent.header, &state)?;
         let steps = NodeSteps { chain: self, rules: &rules, incoming, list: list.into(), state };
-        let (senders, (output, roots), (updates, trie)) =
+        let (senders, Execution { output, roots, .. }, (updates, trie)) =
             pipeline::validate(&steps, senders, trie)?;
         metrics::executed(block.transactions.len(), output.gas_used, &output.work);
         let receipts = match roots {

@@ -51,15 +51,22 @@ enum UnknownRecord {
     Layout(PathBuf),
 }
 
-#[derive(RlpEncodable, RlpDecodable)]
+#[derive(RlpDecodable)]
 struct Payload {
     block: Block<Transaction>,
     senders: Vec<Address>,
 }
 
+/// A [`Payload`] without a copy of the transactions.
+#[derive(RlpEncodable)]
+struct PayloadRef<'b> {
+    block: Block<&'b Transaction>,
+    senders: Vec<Address>,
+}
+
 pub(super) fn encode(block: &RecoveredBlock) -> Vec<u8> {
     let senders = block.transactions.iter().map(|transaction| transaction.signer()).collect();
-    record_of(&Payload { block: plain_block(block), senders })
+    record_of(&PayloadRef { block: plain_block(block), senders })
 }
 
 /// The record of a `content`, which is an RLP list.
@@ -247,9 +254,9 @@ pub fn encode_block(block: &RecoveredBlock) -> Vec<u8> {
 }
 
 /// Returns a block in the form that Ethereum encodes.
-fn plain_block(block: &RecoveredBlock) -> Block<Transaction> {
+fn plain_block(block: &RecoveredBlock) -> Block<&Transaction> {
     let RecoveredBlock { header, transactions, ommers, withdrawals, .. } = block;
-    let transactions = transactions.iter().map(|tx| tx.inner().clone()).collect();
+    let transactions = transactions.iter().map(|tx| tx.inner()).collect();
     let (ommers, withdrawals) = (ommers.clone(), withdrawals.clone());
     BlockBody { transactions, ommers, withdrawals }.into_block(header.clone())
 }

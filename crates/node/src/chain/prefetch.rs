@@ -23,6 +23,7 @@ const MAX_WAITING_MESSAGES: usize = 64;
 
 /// Changed accounts with their changed slots.
 type Keys = Vec<(Address, Vec<U256>)>;
+pub(super) type OnWrites<'a> = Option<&'a (dyn Fn(Keys) + Sync)>;
 
 /// Whether a block is large enough for prefetching.
 pub(super) const fn is_worthwhile(transactions: usize) -> bool {
@@ -33,7 +34,7 @@ pub(super) const fn is_worthwhile(transactions: usize) -> bool {
 pub(super) fn prefetch_during<T>(
     trie: &mut StateTrie,
     transactions: usize,
-    work: impl FnOnce(Option<&(dyn Fn(Keys) + Sync)>) -> T,
+    work: impl FnOnce(OnWrites<'_>) -> T,
 ) -> T {
     if !is_worthwhile(transactions) {
         return work(None);

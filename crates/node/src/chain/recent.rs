@@ -77,6 +77,10 @@ impl RecentBlock {
 
     /// Starts to make the record for the block log, while the node waits for its disk and its consensus client.
     pub(super) fn prepare_record(self: &Arc<Self>) {
+        // The new thread needs rayon's pool, so no thread of the pool may wait for it.
+        if rayon::current_thread_index().is_some() {
+            return;
+        }
         let block = Arc::clone(self);
         let make = move || LogRecord::of(&block.stored());
         *self.record.lock() = thread::Builder::new().name("record".into()).spawn(make).ok();

@@ -7,7 +7,7 @@ use alloy_primitives::B256;
 use parking_lot::Mutex;
 use warpline_chain::{ChainSpec, EthereumHardforks as _};
 use warpline_engine::{AccessListMode, ExecuteOptions, ExecutionError};
-use warpline_primitives::{BlockOutput, CommitObserver, SenderSource, StateSource};
+use warpline_primitives::{BlockOutput, CommitObserver, SenderSource, StateDiff, StateSource};
 use warpline_replay::{
     BlockDecodeError, Rejection, TransactionRoots, VerifyError, pipeline::Steps, verify_output,
 };
@@ -15,9 +15,9 @@ use warpline_storage::StorageError;
 use warpline_trie::{StateTrie, TrieUpdates};
 
 use super::{
-    Chain, ImportError, IncomingBlock,
+    Chain, ImportError, IncomingBlock, claimed,
     metrics::{Phase, timed},
-    prefetch::prefetch_during,
+    prefetch::{OnWrites, prefetch_during},
 };
 use crate::rollup;
 
@@ -32,10 +32,17 @@ pub(super) struct NodeSteps<'a> {
     pub(super) state: &'a State<'a>,
 }
 
+pub(super) struct Execution {
+    pub(super) output: BlockOutput,
+    /// Before Byzantium, the state root after each transaction.
+    pub(super) roots: Option<Vec<B256>>,
+    /// The changes that the trie has taken from the access list.
+    claimed: Option<StateDiff>,
+}
+
 impl Steps for NodeSteps<'_> {
     type Trie = StateTrie;
-    /// Before Byzantium, also the state root after each transaction.
-    type Output = (BlockOutput, Option<Vec<B256>>);
+    type Output = Execution;
     type After = (TrieUpdates, StateTrie);
     type Error = ImportError;
 
@@ -57,7 +64,7 @@ impl Steps for NodeSteps<'_> {
         let engine = self.chain.engine.with_vm(crate::vm::ethereum(Arc::clone(self.rules)));
         let has_roots = !self.rules.is_byzantium_active_at_block(block.number());
         let mut roots = has_roots.then(|| TransactionRoots::new(trie.clone()));
-        let output = prefetch_during(trie, block.transactions.len(), |on_writes| {
+        let mut execute = |on_writes: OnWrites<'_>| {
             let mut options = ExecuteOptions::from(self.chain.strategy);
             options.on_writes = on_writes;
             options.observer = roots.as_mut().map(|it| it as &mut dyn CommitObserver);
@@ -67,7 +74,15 @@ impl Steps for NodeSteps<'_> {
                 Some(_) => rollup::execute(&engine, block, state, options),
                 None => engine.execute_recovering(block, senders, state, options),
             })
-        });
+        };
+        let (output, claimed) = match list.as_deref().filter(|it| claimed::is_worthwhile(block, it))
+        {
+            Some(list) => {
+                let (output, claimed) = claimed::apply_during(trie, list, state, || execute(None));
+                (output, Some(claimed))
+            }
+            None => (prefetch_during(trie, block.transactions.len(), execute), None),
+        };
         let mut output = output.map_err(|error| match error {
             ExecutionError::InvalidBlock(error) => Rejection::Execution(Box::new(error)).into(),
             ExecutionError::StateRead(error) => ImportError::Storage(error),
@@ -76,10 +91,14 @@ impl Steps for NodeSteps<'_> {
         output.access_list = output.access_list.or(list);
         self.chain.change_contract(block, state, &mut output.state)?;
         let roots = roots.as_ref().map(TransactionRoots::roots).transpose();
-        Ok((output, roots.map_err(|error| StorageError::Trie(error.clone()))?.map(Vec::from)))
+        let roots = roots.map_err(|error| StorageError::Trie(error.clone()))?.map(Vec::from);
+        Ok(Execution { output, roots, claimed: claimed.transpose()? })
     }
 
-    fn check_receipts(&self, (output, roots): &Self::Output) -> Result<(), ImportError> {
+    fn check_receipts(
+        &self,
+        Execution { output, roots, .. }: &Execution,
+    ) -> Result<(), ImportError> {
         let roots = roots.as_deref().unwrap_or_default();
         Ok(verify_output(&self.incoming.block, self.rules, output, roots)
             .map_err(Rejection::Verification)?)
@@ -87,10 +106,15 @@ impl Steps for NodeSteps<'_> {
 
     fn check_state(
         &self,
-        (output, _): &Self::Output,
+        Execution { output, claimed, .. }: &Execution,
         trie: StateTrie,
     ) -> Result<Self::After, ImportError> {
-        let commit = || trie.applied(&output.state).map(|mut trie| (trie.commit(), trie));
+        let correction = claimed
+            .as_ref()
+            .map(|it| claimed::correction(it, &output.state, &self.state))
+            .transpose()?;
+        let changes = correction.as_ref().unwrap_or(&output.state);
+        let commit = || trie.applied(changes).map(|mut trie| (trie.commit(), trie));
         let (updates, trie) = timed(Phase::Root, commit).map_err(StorageError::Trie)?;
         let (expected, found) = (self.incoming.block.header.state_root, updates.root);
         if expected != found {

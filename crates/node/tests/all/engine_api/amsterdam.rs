@@ -93,18 +93,34 @@ fn a_simulated_block_equals_the_real_one() {
 /// A node that built its own list would find only another hash, and could not name the entry.
 #[test]
 fn the_node_executes_a_block_from_its_access_list() {
+    refuses_a_false_list_and_takes_the_true_one(1);
+}
+
+/// The state root of so large a block starts from the list.
+#[test]
+fn a_false_access_list_leaves_nothing_in_the_trie() {
+    refuses_a_false_list_and_takes_the_true_one(64);
+}
+
+fn refuses_a_false_list_and_takes_the_true_one(payments: u8) {
     let mut maker = Driven::new(AMSTERDAM);
     let genesis = json!(maker.head());
-    let payment = signed(1, 0, |transaction| transaction.gas_limit = 300_000);
-    maker.result("eth_sendRawTransaction", &json!([payment]));
+    for nonce in 0..payments {
+        let payment = signed(1, nonce.into(), |transaction| transaction.gas_limit = 300_000);
+        maker.result("eth_sendRawTransaction", &json!([payment]));
+    }
     let built = maker.build(&genesis, 12);
+    assert_eq!(
+        built["executionPayload"]["transactions"].as_array().unwrap().len(),
+        usize::from(payments)
+    );
     let mut falsified = built.clone();
     let member = &mut falsified["executionPayload"]["blockAccessList"];
     let encoded: Bytes = serde_json::from_value(member.take()).unwrap();
     let mut list: BlockAccessList = alloy_rlp::decode_exact(encoded).unwrap();
     let sender = list.iter_mut().find(|account| !account.nonce_changes.is_empty()).unwrap();
-    sender.balance_changes[0].post_balance += U256::ONE;
-    let expected = format!("step 1, balance of {}: the list says", sender.address);
+    sender.balance_changes.last_mut().unwrap().post_balance += U256::ONE;
+    let expected = format!("step {payments}, balance of {}: the list says", sender.address);
     *member = json!(Bytes::from(alloy_rlp::encode(list)));
     maker.rehash(&mut falsified);
 

@@ -80,17 +80,19 @@ impl Payload {
         mut self,
         sidecar: &ExecutionPayloadSidecar,
     ) -> Result<DecodedPayload, PayloadError> {
-        let decode = |(index, raw): (usize, &Bytes)| {
-            Transaction::decode_2718_exact(raw).map_err(|_| PayloadError::Transaction(index))
+        let decode_list =
+            |list: &Bytes| (keccak256(list), alloy_rlp::decode_exact::<BlockAccessList>(list));
+        let decode_body = || decode_transactions(&self.base.transactions);
+        let (access_list, body) = match &self.block_access_list {
+            Some(list) => rayon::join(|| Some(decode_list(list)), decode_body),
+            None => (None, decode_body()),
         };
-        let transactions =
-            self.base.transactions.par_iter().with_min_len(128).enumerate().map(decode);
-        let transactions =
-            transactions.collect::<Vec<_>>().into_iter().collect::<Result<Vec<_>, _>>()?;
+        let ((transactions, transactions_root), (block_access_list_hash, access_list)) =
+            (body?, access_list.unzip());
         let (expected, base_fee) = (self.base.block_hash, self.base.base_fee_per_gas);
         // The chain's rules limit the extra data. Without it, alloy refuses only a large base fee.
         let extra_data = mem::take(&mut self.base.extra_data);
-        let base = self.base.into_block_raw_with_transactions_root(list_root(&transactions));
+        let base = self.base.into_block_raw_with_transactions_root(transactions_root);
         let base = base.map_err(|_| PayloadError::BaseFee(base_fee))?.header;
         let hashes = transactions.iter().filter_map(|tx| tx.blob_versioned_hashes()).flatten();
         if sidecar.versioned_hashes().is_some_and(|expected| !hashes.eq(expected)) {
@@ -103,7 +105,7 @@ impl Payload {
             excess_blob_gas: self.excess_blob_gas.map(|gas| gas.to()),
             parent_beacon_block_root: sidecar.parent_beacon_block_root(),
             requests_hash: sidecar.requests_hash(),
-            block_access_list_hash: self.block_access_list.as_ref().map(keccak256),
+            block_access_list_hash,
             slot_number: self.slot_number.map(|slot| slot.to()),
             ..base
         };
@@ -115,8 +117,19 @@ impl Payload {
         let body = BlockBody { transactions, ommers: Vec::new(), withdrawals };
         let block = header.into_block(body);
         let encoded_len = block.length();
-        let access_list = self.block_access_list.map(alloy_rlp::decode_exact).transpose();
-        let access_list = access_list.map_err(PayloadError::AccessList)?;
+        let access_list = access_list.transpose().map_err(PayloadError::AccessList)?;
         Ok(DecodedPayload { header: block.header, body: block.body, encoded_len, access_list })
     }
+}
+
+/// The transactions, and their root.
+fn decode_transactions(raw: &[Bytes]) -> Result<(Vec<Transaction>, B256), PayloadError> {
+    let decode = |(index, raw): (usize, &Bytes)| {
+        Transaction::decode_2718_exact(raw).map_err(|_| PayloadError::Transaction(index))
+    };
+    // The first error counts, whatever the timing.
+    let results: Vec<_> = raw.par_iter().with_min_len(128).enumerate().map(decode).collect();
+    let transactions = results.into_iter().collect::<Result<Vec<_>, _>>()?;
+    let root = list_root(&transactions);
+    Ok((transactions, root))
 }
