@@ -9,33 +9,34 @@ use crate::{
     measure::Subject,
 };
 
-/// An engine for each way of execution. Each sees a block once, so it knows only the code of earlier blocks.
-pub(super) struct FirstExecutions {
-    sequential: Engine,
-    parallel: Engine,
-}
+/// The times of a block are medians of this many first executions.
+const ROUNDS: usize = 3;
+
+/// A parallel and a sequential engine for each round. Each sees a block once, so it knows only the code of earlier
+/// blocks.
+pub(super) struct FirstExecutions(Vec<[Engine; 2]>);
 
 impl FirstExecutions {
     pub(super) fn new(config: EngineConfig) -> Result<Self, PoolError> {
-        Ok(Self {
-            sequential: Engine::new(Ethereum::mainnet(), EngineConfig::with_threads(1))?,
-            parallel: Engine::new(Ethereum::mainnet(), config)?,
-        })
+        let engine = |config| Engine::new(Ethereum::mainnet(), config);
+        let pair = |_| Ok([engine(config)?, engine(EngineConfig::with_threads(1))?]);
+        (0..ROUNDS).map(pair).collect::<Result<_, _>>().map(Self)
     }
 
     /// Adds both times to the row of a verified block.
     pub(super) fn measure<V: Family>(&self, vm: &V, input: &InputOf<V>, row: &mut BlockRow) {
-        let time = |engine: &Engine, strategy| {
-            let engine = engine.with_vm(vm.clone());
-            let timed = Subject::plain(&engine, &input.block, &input.parent).once(strategy);
-            timed.map(|timed| Some(ms(timed.took)))
-        };
-        // In this order, anything that the processor still has in its caches helps the sequential execution.
-        match (time(&self.parallel, Strategy::Auto), time(&self.sequential, Strategy::Sequential)) {
-            (Ok(parallel), Ok(sequential)) => {
-                (row.first_parallel_ms, row.first_sequential_ms) = (parallel, sequential)
+        let mut times = [Vec::new(), Vec::new()];
+        for engines in &self.0 {
+            let ways = engines.iter().zip([Strategy::Auto, Strategy::Sequential]);
+            for ((engine, strategy), times) in ways.zip(&mut times) {
+                let engine = engine.with_vm(vm.clone());
+                match Subject::plain(&engine, &input.block, &input.parent).once(strategy) {
+                    Ok(timed) => times.push(timed.took),
+                    Err(error) => return row.fail(&error),
+                }
             }
-            (Err(error), _) | (_, Err(error)) => row.fail(&error),
         }
+        [row.first_parallel_ms, row.first_sequential_ms] =
+            times.map(|mut times| Some(ms(*times.select_nth_unstable(ROUNDS / 2).1)));
     }
 }
