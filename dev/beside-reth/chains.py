@@ -1,18 +1,17 @@
 """Lets Warpline build the chains of the benchmark, and keeps them as files for later runs."""
 
-import gzip
 import json
 import sys
 import tempfile
-import zlib
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from pathlib import Path
 from typing import Any
 
-from nodes import Client, Program, request, serving, started
-from transactions import as_bytes, encoded, keccak, words
+from nodes import Client, Program, request, run, serving, started
+from snapshots import Snapshot
+from transactions import as_bytes, keccak, words
 from world import CONTRACTS, World
 
 OLD_FORKS = "homestead eip150 eip155 eip158 byzantium constantinople petersburg istanbul berlin london mergeNetsplit".split()
@@ -20,11 +19,8 @@ FORKS = "shanghai cancun prague osaka bpo1 bpo2 amsterdam".split()
 # The versions of newPayload and forkchoiceUpdated.
 VERSIONS = {"cancun": (3, 3), "osaka": (4, 3), "amsterdam": (5, 4)}
 BLOBS = {"cancun": (3, 6, 3338477), "prague": (6, 9, 5007716), "bpo1": (10, 15, 8346193), "bpo2": (14, 21, 11684671)}
-SHANGHAI_TO_PRAGUE = range(17_034_870, 22_431_084)
 SLOT_S = 12
 FINAL_DEPTH = 8
-# A block with less gas says little about speed.
-LEAST_GAS = 5_000_000
 # The transactions of a block, and those of its attributes that are not the usual ones.
 Body = tuple[list[bytes], dict[str, str]]
 
@@ -48,6 +44,13 @@ class Chain:
     def genesis(self) -> Path:
         return self.folder / "genesis.json"
 
+    def copy_database(self, program: Program, to: Path, originals: Path) -> None:
+        """Gives `to` a database with the genesis block. Each program reads a large genesis file into one only once."""
+        original = originals / f"{self.folder.name}-{keccak(program.path.encode()).hex()}"
+        if not original.exists():
+            run(program.init(original, self.genesis))
+        run(["cp", "--archive", str(original), str(to)])
+
     def requests(self) -> Iterator[tuple[bytes, bytes]]:
         """The two calls of the Engine API for each block."""
         with (self.folder / "requests").open("rb") as lines:
@@ -56,21 +59,6 @@ class Chain:
     def blocks(self) -> Any:
         """The gas, the transactions and the failed ones of each block."""
         return json.loads((self.folder / "blocks.json").read_text())
-
-
-def read_snapshot(path: Path) -> Any:
-    try:
-        snapshot = json.loads(gzip.decompress(path.read_bytes()))
-        return {member: snapshot[member] for member in ["block", "pre_state", "codes"]}
-    except (OSError, EOFError, ValueError, KeyError, TypeError, zlib.error) as error:
-        sys.exit(f"error: {path} is damaged or is no snapshot ({error!r}): replace or remove it")
-
-
-def snapshots_in(folder: Path) -> list[Path]:
-    """The snapshots whose blocks can run under Cancun."""
-    named = {it.name.removesuffix(".json.gz"): it for it in sorted(folder.glob("*.json.gz"))}
-    recent = [path for name, path in named.items() if name.isdigit() and int(name) in SHANGHAI_TO_PRAGUE]
-    return [it for it in recent if int(read_snapshot(it)["block"]["gasUsed"], 16) >= LEAST_GAS]
 
 
 def warm_up(world: World, age: int) -> Iterator[Body]:
@@ -82,13 +70,11 @@ def warm_up(world: World, age: int) -> Iterator[Body]:
 class Chains:
     program: Program
     work: Path
-    snapshots: list[Path]
+    snapshots: list[Snapshot]
 
     @cached_property
     def codes(self) -> dict[str, str]:
-        found: dict[str, str] = {}
-        for it in map(read_snapshot, self.snapshots):
-            found |= {name: it["codes"][it["pre_state"][name]["code_hash"]] for name in CONTRACTS if name in it["pre_state"]}
+        found = {name: it.alloc[name]["code"] for it in self.snapshots for name in CONTRACTS if name in it.alloc}
         if len(found) < len(CONTRACTS):
             sys.exit("error: the snapshots lack the code of USDT, WETH or Uniswap V2: add blocks 19932148 and 19933597")
         return found
@@ -114,24 +100,13 @@ class Chains:
             self.build(chain, shape.fork, self.genesis(shape.fork, 4242, 120_000_000 * factor, world.alloc), bodies)
         return chain
 
-    def real(self, path: Path, age: int) -> Chain:
+    def real(self, snapshot: Snapshot, age: int) -> Chain:
         """A chain that starts with the state before a mainnet block, and ends with that block's transactions."""
-        chain = Chain(self.work / f"{path.name.removesuffix('.json.gz')}-{age}")
-        if chain.folder.exists():
-            return chain
-        snapshot, world = read_snapshot(path), World(self.codes, 1, 1_000, 10_000)
-        for address, it in snapshot["pre_state"].items():
-            code = snapshot["codes"].get(it.get("code_hash"), "0x")
-            slots = {f"0x{int(slot, 16):064x}": f"0x{int(value, 16):064x}" for slot, value in it["storage"].items() if int(value, 16)}
-            if it["nonce"] or int(it["balance"], 16) or code != "0x":
-                world.alloc[address] = {"balance": it["balance"], "nonce": hex(it["nonce"]), "code": code, "storage": slots}
-        block = snapshot["block"]
-        # A snapshot has no blobs, and the later transactions of such a sender would have a gap in their nonces.
-        left_out = {it["from"] for it in block["transactions"] if it.get("type") == "0x3"}
-        transactions = [encoded(it) for it in block["transactions"] if it["from"] not in left_out]
-        attributes = {"timestamp": block["timestamp"], "suggestedFeeRecipient": block["miner"], "prevRandao": block["mixHash"]}
-        genesis = self.genesis("cancun", 1, 120_000_000, world.alloc)
-        self.build(chain, "cancun", genesis, [*warm_up(world, age), (transactions, attributes)])
+        chain = Chain(self.work / f"{snapshot.number}-{age}")
+        if not chain.folder.exists():
+            world = World(self.codes, 1, 1_000, 10_000)
+            genesis = self.genesis("cancun", 1, 120_000_000, world.alloc | snapshot.alloc)
+            self.build(chain, "cancun", genesis, [*warm_up(world, age), (snapshot.transactions, snapshot.attributes)])
         return chain
 
     def build(self, chain: Chain, fork: str, genesis: dict[str, Any], bodies: Iterable[Body]) -> None:
@@ -140,6 +115,7 @@ class Chains:
             new, blocks = Chain(Path(temporary) / "chain"), []
             new.folder.mkdir()
             new.genesis.write_text(json.dumps(genesis))
+            run(self.program.init(Path(temporary, "data"), new.genesis))
             with (started(self.program, new.genesis, Path(temporary), "--http.api", "all") as node,
                   (new.folder / "requests").open("wb") as requests, (new.folder / "chain.rlp").open("wb") as exported):
                 hashes = [node.rpc.ask("eth_getBlockByNumber", "0x0", False)["hash"]]

@@ -122,11 +122,13 @@ class Node:
 
 @contextmanager
 def started(program: Program, genesis: Path, folder: Path, *options: object) -> Iterator[Node]:
-    """A new process on a new database in the empty `folder`. It has read none of the state."""
+    """A new process on the database `data` in `folder`. It has read none of the state."""
     data, secret, rpc, engine = folder / "data", folder / "secret", Client(), Client()
     secret.write_text(SECRET.hex())
-    run(program.init(data, genesis))
     os.sync()
     ports = ["--http", "--http.port", rpc.port, "--authrpc.port", engine.port, "--authrpc.jwtsecret", secret]
-    with serving(program.command("node", data, "--chain", genesis, *ports, *options), folder / "log", rpc, engine) as pid:
+    chain = ["--chain", genesis] if program.is_reth else []
+    with serving(program.command("node", data, *chain, *ports, *options), folder / "log", rpc, engine) as pid:
+        # This resets the peak of the memory, which could be that of parsing the genesis file.
+        Path(f"/proc/{pid}/clear_refs").write_text("5")
         yield Node(program.name, pid, rpc, engine)

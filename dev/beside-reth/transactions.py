@@ -1,9 +1,9 @@
-"""Signs and encodes transactions."""
+"""Signs, encodes and decodes transactions."""
 
 from collections.abc import Sequence
 from typing import Any, TypeAlias
 
-from coincurve import PrivateKey
+from coincurve import PrivateKey, PublicKey
 from Crypto.Hash import keccak as sha3
 
 # A string is hexadecimal data with the prefix 0x.
@@ -40,6 +40,21 @@ def rlp(item: Item) -> bytes:
     return bytes([offset + (55 + len(length) if length else len(payload))]) + length + payload
 
 
+def items(data: bytes) -> list[Any]:
+    """Decodes consecutive items of valid RLP."""
+    found, end = list[Any](), 0
+    while end < len(data):
+        code, start = data[end], end + 1
+        length = code % 64
+        if code < 0x80:
+            start, length = end, 1
+        elif length > 55:
+            start, length = start + length - 55, int.from_bytes(data[start : start + length - 55])
+        end = start + length
+        found.append(items(data[start:end]) if code >= 0xC0 else data[start:end])
+    return found
+
+
 class Signer:
     """An account whose key anyone can compute."""
 
@@ -56,15 +71,12 @@ class Signer:
         return b"\2" + rlp([*fields, signature[64], signature[:32].lstrip(b"\0"), signature[32:64].lstrip(b"\0")])
 
 
-def encoded(transaction: dict[str, Any]) -> bytes:
-    """The bytes of a mainnet transaction of type 0, 1 or 2, from its form in JSON-RPC."""
-
-    def numbers(*names: str) -> list[Item]:
-        return [int(transaction[it], 16) for it in names]
-
-    kind = int(transaction.get("type", "0x0"), 16)
-    prices = ["maxPriorityFeePerGas", "maxFeePerGas"] if kind == 2 else ["gasPrice"]
-    fields = [*numbers("nonce", *prices, "gas"), transaction.get("to") or "0x", *numbers("value"), transaction["input"]]
-    if kind:
-        fields = [1, *fields, [[it["address"], it["storageKeys"]] for it in transaction["accessList"]]]
-    return as_bytes(kind) + rlp(fields + numbers("v", "r", "s"))
+def sender_of(transaction: bytes) -> str:
+    kind = transaction[:1] if transaction[0] < 0xC0 else b""
+    [[*fields, v, r, s]] = items(transaction[len(kind) :])
+    parity = int.from_bytes(v)
+    if not kind:
+        # EIP-155 adds the chain id.
+        fields, parity = fields + ([(parity - 35) // 2, 0, 0] if parity >= 35 else []), (parity + 1) % 2
+    key = PublicKey.from_signature_and_message(words(r, s) + bytes([parity]), kind + rlp(fields), hasher=keccak)
+    return address_of(key.format(compressed=False)[1:])

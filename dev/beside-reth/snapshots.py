@@ -1,0 +1,69 @@
+"""Reads mainnet blocks with their prestates. `warpline convert` checks the files, and gives them one format."""
+
+import csv
+import tempfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from nodes import run
+from transactions import items, keccak, rlp, sender_of, words
+from zstandard import ZstdDecompressor
+
+SHANGHAI_TO_PRAGUE = range(17_034_870, 22_431_084)
+# A block with less gas says little about speed.
+LEAST_GAS = 5_000_000
+# crates/replay/src/capture defines the format. This start means version 1, with zstd.
+CAPTURE_START, CAPTURE_HEAD_BYTES = b"\x89WLCAP\r\n\0\1\1", 67
+# Indices in a header.
+BENEFICIARY, NUMBER, TIMESTAMP, RANDAO = 2, 8, 11, 13
+BLOB_TYPE = 3
+
+
+@dataclass
+class Snapshot:
+    number: int
+    # As in the Engine API.
+    attributes: dict[str, str]
+    transactions: list[bytes]
+    # As in a genesis file.
+    alloc: dict[str, Any]
+
+
+def text(data: bytes) -> str:
+    return "0x" + data.hex()
+
+
+def quantity(data: bytes) -> str:
+    return hex(int.from_bytes(data))
+
+
+def decode(capture: bytes) -> Snapshot | None:
+    """Returns nothing for a witness, which has only the hashes of its addresses."""
+    assert capture.startswith(CAPTURE_START), "the script knows the program's format of captures"
+    [[block, _, _, is_witness, accounts, _, codes, *_]] = items(ZstdDecompressor().decompressobj().decompress(capture[CAPTURE_HEAD_BYTES:]))
+    if is_witness:
+        return None
+    [[header, listed, *_]], code_of = items(block), {keccak(it): it for it in codes if it}
+    alloc = {
+        text(address): {"balance": quantity(balance), "nonce": quantity(nonce), "code": text(code_of.get(code_hash, b"")),
+                        "storage": {text(words(slot)): text(words(value)) for slot, value in slots}}
+        for address, balance, nonce, code_hash, slots in accounts if balance or nonce or code_hash in code_of}
+    transactions = [it if isinstance(it, bytes) else rlp(it) for it in listed]
+    # A block has no blobs, and the later transactions of such a sender would have a gap in their nonces.
+    left_out = {sender_of(it) for it in transactions if it[0] == BLOB_TYPE}
+    attributes = {"timestamp": quantity(header[TIMESTAMP]), "suggestedFeeRecipient": text(header[BENEFICIARY]), "prevRandao": text(header[RANDAO])}
+    return Snapshot(int.from_bytes(header[NUMBER]), attributes, [it for it in transactions if sender_of(it) not in left_out], alloc)
+
+
+def snapshots_in(folder: Path, program: str) -> list[Snapshot]:
+    """The blocks that can run under Cancun."""
+    found = []
+    with tempfile.TemporaryDirectory() as captures:
+        run([program, "convert", str(folder), "--out", captures])
+        for row in csv.DictReader(Path(captures, "index.csv").read_text().splitlines()):
+            if row["chain_id"] == "1" and int(row["block_number"]) in SHANGHAI_TO_PRAGUE and int(row["gas_used"]) >= LEAST_GAS:
+                with Path(captures, row["file"]).open("rb") as file:
+                    file.seek(int(row["offset"]))
+                    found.append(decode(file.read(int(row["bytes"]))))
+    return [it for it in found if it]
