@@ -63,7 +63,7 @@ class Chain:
 
 def warm_up(world: World, age: int) -> Iterator[Body]:
     """The blocks before the measurement. Only the last four are large, so that a thousand pass quickly."""
-    return ((world.block(300 if left <= 4 else 30), {}) for left in range(age, 0, -1))
+    return ((world.block(300 if left <= 4 else 10), {}) for left in range(age, 0, -1))
 
 
 @dataclass
@@ -106,7 +106,10 @@ class Chains:
         if not chain.folder.exists():
             world = World(self.codes, 1, 1_000, 10_000)
             genesis = self.genesis("cancun", 1, 120_000_000, world.alloc | snapshot.alloc)
-            self.build(chain, "cancun", genesis, [*warm_up(world, age), (snapshot.transactions, snapshot.attributes)])
+            # reth loads the KZG setup at its first point evaluation, which takes seconds once in a process.
+            first, earlier = world.evaluate_point(), list(warm_up(world, age))
+            earlier[0][0].insert(0, first)
+            self.build(chain, "cancun", genesis, [*earlier, (snapshot.transactions, snapshot.attributes)])
         return chain
 
     def build(self, chain: Chain, fork: str, genesis: dict[str, Any], bodies: Iterable[Body]) -> None:

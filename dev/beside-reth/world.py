@@ -1,5 +1,6 @@
 """Users who call mainnet's code of USDT, WETH and Uniswap V2."""
 
+import hashlib
 import random
 from typing import Any
 
@@ -21,6 +22,7 @@ SWAP = keccak(b"swapExactTokensForTokens(uint256,uint256,address[],address,uint2
 # USDT gets another address, so that the state of a real block fits beside it.
 TOKEN = address_of(b"token")
 PLENTY = 10**24
+POINT_EVALUATION = f"0x{10:040x}"
 
 
 def entry(mapping: int | bytes, key: str) -> bytes:
@@ -73,3 +75,8 @@ class World:
 
     def pay(self, user: Signer) -> bytes:
         return user.send(self.chain_id, self.random.choice(self.holders), 21_000, value=1)
+
+    def evaluate_point(self) -> bytes:
+        """Proves that the zero polynomial is zero (EIP-4844). Its commitment and the proof are the point at infinity."""
+        point = b"\xc0" + bytes(47)
+        return self.users[0].send(self.chain_id, POINT_EVALUATION, 100_000, words(b"\1" + hashlib.sha256(point).digest()[1:], 0, 0) + 2 * point)
