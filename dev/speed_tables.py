@@ -3,11 +3,13 @@
 import json
 import os
 import shlex
+import signal
 import subprocess
 import sys
 import tempfile
 from argparse import Namespace
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from itertools import groupby
 from pathlib import Path
 from statistics import median
@@ -21,16 +23,31 @@ STEPS = {"decode": "decoding", "witness": "witness", "senders": "senders", "exec
 WORKLOADS = """transfers-independent transfers-chain transfers-hot erc20-independent erc20-hot swaps-independent swaps-hot
     nft-mint mixed""".split()
 GAS_LIMIT = 4_000_000_000
+STOP_S = 10
 # A measurement counts if it has this share of the cores, and no more noise than this.
 IDLE_SHARE, MAX_NOISE = 0.9, 0.1
 
 
-def output(*command: object, simd: str = "") -> str:
-    environment = os.environ | ({"WARPLINE_SIMD": simd} if simd else {})
-    done = subprocess.run([*map(str, command)], env=environment, stdout=subprocess.PIPE, text=True, check=False)
-    if done.returncode:
-        sys.exit(f"error: this command has failed; run it to see why: {shlex.join(done.args).removesuffix(' --json -')}")
-    return done.stdout
+def output(*command: object, simd: str = "", shows_progress: bool = False) -> str:
+    """Runs a command. Its servers and temporary files end with it, also after an interruption."""
+    words, text = list(map(str, command)), ""
+    with tempfile.TemporaryDirectory() as folder:
+        environment = os.environ | {"TMPDIR": folder} | ({"WARPLINE_SIMD": simd} if simd else {})
+        with subprocess.Popen(words, env=environment, stdout=subprocess.PIPE, text=True, start_new_session=True) as process:
+            try:
+                for line in process.stdout or []:
+                    text += line
+                    sys.stderr.write(line if shows_progress else "")
+                process.wait()
+            finally:
+                for stop in [signal.SIGINT, signal.SIGKILL]:
+                    with suppress(ProcessLookupError, subprocess.TimeoutExpired):
+                        os.killpg(process.pid, stop)
+                        process.wait(STOP_S)
+    if process.returncode:
+        causes = [it for it in text.splitlines() if "unusable" in it or '"error"' in it] or text.splitlines()[-10:]
+        sys.exit("\n".join([f"error: {shlex.join(words)} has failed", *causes]))
+    return text
 
 
 def report(*command: object, simd: str = "") -> Any:
@@ -44,15 +61,15 @@ def table(titles: list[str], rows: Iterable[list[str]]) -> str:
 
 def speedup(ratios: list[float]) -> str:
     """The median and the range of some runs. Runs on both sides of 1 show no difference."""
-    if not ratios:
-        return "not measured"
+    if len(ratios) < 2:
+        return f"{ratios[0]:.2f}x in one run" if ratios else "not measured"
     low, high = min(ratios), max(ratios)
     return "within noise" if low <= 1 <= high else f"{median(ratios):.2f}x ({low:.2f} to {high:.2f})"
 
 
 def reth(args: Namespace) -> Iterator[str]:
     yield output(sys.executable, DEV / "beside-reth/measure", args.program, args.reth, *args.folders, "--runs", args.runs,
-                 "--seconds", args.seconds, "--work", args.work / "beside-reth").partition("\n\n")[2].strip()
+                 "--seconds", args.seconds, "--work", args.work / "beside-reth", shows_progress=True).partition("\n\n")[2].strip()
 
 
 def total(blocks: list[Any], member: str) -> float:
@@ -67,20 +84,21 @@ def ratio(runs: list[list[Any]], slow: str, fast: str) -> str:
 def blocks(args: Namespace) -> Iterator[str]:
     def run(folder: Path, simd: str) -> list[Any]:
         found = report(args.program, "replay", "--whole", "--repeat", args.repeat, "--threads", args.threads, folder, simd=simd)
-        idle = [block for block in found["blocks"] if "whole_ms" in block and block["core_share"] >= IDLE_SHARE]
-        return idle or sys.exit(f"error: no block of {folder} counts: close other programs, and name real blocks")
+        return [block for block in found["blocks"] if "whole_ms" in block and block["core_share"] >= IDLE_SHARE]
 
     slower = ["avx2", "portable"] if "avx512f" in Path("/proc/cpuinfo").read_text() else ["portable"]
     kinds = [*((it, "") for it in args.folders), *((args.folders[0], it) for it in slower)]
     names = [folder.name + (f", `{simd}`" if simd else "") for folder, simd in kinds]
     results, whole = [[run(*kind) for _ in range(args.runs)] for kind in kinds], ("whole_baseline_ms", "whole_ms")
+    if not any(results[0]):
+        sys.exit(f"error: no block of {args.folders[0]} counts: close other programs, and name real blocks")
     yield table(["Blocks", "Counted", "Whole, with a state root", "Whole, all", "Parallelism, first execution", "Parallelism, repeated"], (
         [name, f"{median(map(len, runs)):.0f}", ratio([[it for it in each if it["whole_steps"]["state_root_ms"]] for each in runs], *whole),
          ratio(runs, *whole), ratio(runs, "first_sequential_ms", "first_parallel_ms"), ratio(runs, "sequential_ms", "parallel_ms")]
         for name, runs in zip(names, results, strict=True)))
     steps = {name: (f"whole_baseline_steps.{step}_ms", f"whole_steps.{step}_ms") for step, name in STEPS.items()}
     yield table([f"Step, {names[0]}", "Baseline ms", "Warpline ms", "Speed-up"], (
-        [name, *(f"{median(total(each, it) for each in results[0]):,.0f}" for it in sides), ratio(results[0], *sides)]
+        [name, *(f"{median(total(each, it) for each in results[0]):,.1f}" for it in sides), ratio(results[0], *sides)]
         for name, sides in steps.items()))
 
 
@@ -88,7 +106,7 @@ def limits(args: Namespace) -> Iterator[str]:
     with tempfile.TemporaryDirectory() as folder:
         output(args.program, "report", "--threads", 1, "--repeat", args.repeat, "-o", Path(folder, "report.html"), args.folders[0])
         totals = json.loads(Path(folder, "report.json").read_text())["totals"]
-    yield table([f"Limit of {totals['blocks']} blocks, {args.folders[0].name}", "Computed speed-up"], [
+    yield table([f"Limit, {args.folders[0].name}", "Computed speed-up"], [
         ["whole transactions, on any number of cores", f"{totals['bound']:.1f}x in total, {totals['bound_geomean']:.1f}x as geometric mean"],
         ["transactions that pause at conflicts", f"{totals['bound_of_segments']:.1f}x in total"],
         ["the engine's schedule without overhead",
@@ -160,8 +178,8 @@ def node(args: Namespace) -> Iterator[str]:
 
 
 def history(args: Namespace) -> Iterator[str]:
-    options = ["--transfers", args.transfers, "--rate", 12_000, "--lines", 10]
-    _, *tenths, size = output(sys.executable, DEV / "measure-storage", args.program, *options).splitlines()
+    options = ["--transfers", args.transfers, "--rate", 16_000, "--lines", 10]
+    _, *tenths, size = output(sys.executable, DEV / "measure-storage", args.program, *options, shows_progress=True).splitlines()
     yield table(["Transfers so far", "Bytes written for each", "Processor µs for each", "Peak disk MB", "Peak MiB"],
                 ([f"{int(it):,}" for it in line.split()] for line in tenths))
     yield f"At the end, the node has {size}."
