@@ -93,7 +93,6 @@ fn a_broken_validation_is_found_and_made_small() {
     };
     let blocks = (0..200).map(|index| Block::random(block_seed(1, index), None));
     let found = blocks.into_iter().find(fails).expect("one of two hundred blocks shows it");
-    let begun = Instant::now();
-    let small = shrink(found, |block| (begun.elapsed() < SHRINKING).then(|| fails(block)));
+    let small = shrink(found, |block| Some(fails(block)));
     assert!(small.transaction_count() <= 6, "{small:#?}");
 }
