@@ -30,7 +30,7 @@ use crate::{
 
 type Operation = fn(&[u8]) -> Option<Vec<u8>>;
 
-/// Each operation with its gas, which buys no more time than that of `ecrecover` (docs/performance.md).
+/// Each operation with its gas, which buys no more time than that of `ecrecover` (docs/confidential.md).
 const OPERATIONS: [(u64, Operation); 5] = [
     (30_000, register),
     (400_000, transfer),
