@@ -25,7 +25,7 @@ pub(super) struct Changes {
     pub(super) kept_from: [u64; 2],
 }
 
-/// Changes that one thread prepares. Reads see them after [`Batch::merge`].
+/// The rows from a single thread. A read of the batch finds these rows only after [`Batch::merge`].
 #[derive(Default)]
 pub(crate) struct Part {
     rows: [Vec<(Slice, Option<Slice>)>; Table::ALL.len()],
