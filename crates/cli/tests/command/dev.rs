@@ -317,6 +317,23 @@ fn the_node_signs_transactions() {
 }
 
 #[test]
+fn the_node_accepts_the_transactions_that_it_fills() {
+    let dev = Dev::start(&[]);
+    for kind in ["0x0", "0x1", "0x2"] {
+        let request = json!({"from": ALICE, "to": BOB, "type": kind, "value": "0x1"});
+        let filled = &dev.call("eth_fillTransaction", json!([request]))["tx"];
+        assert_eq!(dev.call("eth_estimateGas", json!([filled])), "0x5208");
+        assert_eq!(dev.call("eth_call", json!([filled])), "0x");
+        assert_eq!(dev.call("eth_createAccessList", json!([filled]))["gasUsed"], "0x5208");
+        assert_eq!(dev.call("debug_traceCall", json!([filled, "latest"]))["failed"], false);
+        let blocks =
+            dev.call("eth_simulateV1", json!([{"blockStateCalls": [{"calls": [filled]}]}]));
+        assert_eq!(blocks[0]["calls"][0]["status"], "0x1");
+        assert_eq!(dev.send(filled.clone())["status"], "0x1");
+    }
+}
+
+#[test]
 fn the_node_signs_messages() {
     let dev = Dev::start(&[]);
     let message = "0x68656c6c6f";

@@ -116,7 +116,8 @@ impl Request {
         state: &impl StateSource<Error = StorageError>,
         overrides: &mut Option<StateOverride>,
     ) -> Result<TransactionRequest, RpcError> {
-        let (request, source) = self.split(node)?;
+        let (mut request, source) = self.split(node)?;
+        keep_one_price(node, &mut request);
         let Some(Source { mint, is_system, .. }) = source else { return Ok(request) };
         if is_system {
             return Err(refusal("a system deposit always fails since Regolith"));
@@ -131,7 +132,10 @@ impl Request {
     /// The request for a call within a block, where the node does not know the sender's balance.
     pub(crate) fn without_mint(self, node: &Node) -> Result<TransactionRequest, RpcError> {
         match self.split(node)? {
-            (request, None | Some(Source { mint: 0, is_system: false, .. })) => Ok(request),
+            (mut request, None | Some(Source { mint: 0, is_system: false, .. })) => {
+                keep_one_price(node, &mut request);
+                Ok(request)
+            }
             _ => Err(refusal(
                 "a call with txIndex or in a bundle takes no mint: give the sender's balance in stateOverrides",
             )),
@@ -144,6 +148,14 @@ impl Request {
         let members =
             Members { source_hash, mint, is_system_tx: Some(Flag::Boolean(source.is_system)) };
         Self { request, members: Ok(members) }
+    }
+}
+
+/// The JSON of a transaction has `gasPrice` beside the fees of EIP-1559. A development node takes that as a call, so
+/// that it accepts the answer of `eth_fillTransaction`.
+pub(super) fn keep_one_price(node: &Node, request: &mut TransactionRequest) {
+    if !node.follows_geth() && request.max_fee_per_gas.is_some() {
+        request.gas_price = None;
     }
 }
 

@@ -74,12 +74,14 @@ fn simulate(
     call: &Call,
     (Costly(simulation), block): (Costly<SimulationJson>, Option<BlockId>),
 ) -> Result<Vec<RpcSimulatedBlock>, RpcError> {
-    let (payload, withdrawals) = simulation.into_parts();
+    let (mut payload, withdrawals) = simulation.into_parts();
     // Only the database has tries.
     let view = call.context().reader.committed(Some(call.deadline.at()))?;
     if !call.node.follows_geth() {
-        let mut calls = payload.block_state_calls.iter().flat_map(|block| &block.calls);
-        calls.try_for_each(super::request::check_type)?;
+        for request in payload.block_state_calls.iter_mut().flat_map(|block| &mut block.calls) {
+            super::request::check_type(request)?;
+            super::request::keep_one_price(&call.node, request);
+        }
     }
     let mut context = CallContext::in_view(call, &view, block)?;
     // The simulated blocks are children of this one, so they see its hash.
