@@ -35,7 +35,7 @@ use warpline_primitives::{BlockOutput, RecoveredBlock, StateSource};
 pub use before::StateBefore;
 pub use error::{BadTracer, TraceError};
 pub use flat::FlatTrace;
-pub use keys::{SlotKeys, slot_keys};
+pub use keys::{SlotKeys, SlotRecorder, slot_keys};
 pub use memory::{HeldTrace, TraceMemory};
 pub use tracer::{
     TracedTransaction, trace_block, trace_block_of, trace_block_with, trace_call,

@@ -45,14 +45,14 @@ pub use call::{
     revert_reason,
 };
 pub use deprecated::*;
-#[doc(hidden)]
-pub use inspect::series;
 pub use inspect::{
     BadTracer, FlatTrace, HeldTrace, InspectOptions, Inspected, InspectedBlock, SlotKeys,
     StateBefore, TraceError, TraceMemory, TracedTransaction, TracerOutput, inspect_block,
     inspect_block_of, slot_keys, trace_block, trace_block_of, trace_block_with, trace_call,
     trace_call_within, trace_call_within_of, trace_transaction, trace_transaction_of,
 };
+#[doc(hidden)]
+pub use inspect::{SlotRecorder, series};
 pub use rules::TransactionRules;
 pub use simulate::{
     SIMULATED_BLOCK_SECONDS, SimulateError, SimulateOptions, SimulateRefusal, SimulatedBlock,

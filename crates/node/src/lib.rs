@@ -4,7 +4,6 @@
 //! [`Chain`] checks each block against all rules and executes it in parallel. The database gets
 //! blocks later, many at a time. [`service`] runs a whole node.
 
-pub mod abi;
 pub mod backup;
 mod chain;
 pub mod config;
@@ -17,8 +16,6 @@ mod health;
 mod import;
 pub mod metrics;
 pub mod peg;
-#[doc(hidden)]
-pub mod profile;
 mod rollup;
 pub mod rpc;
 mod sequencer;
@@ -46,3 +43,4 @@ pub use sequencer::{
 };
 pub use service::start::SequencerConfig;
 pub use warpline_pool as pool;
+pub use warpline_profile::abi;

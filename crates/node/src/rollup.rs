@@ -19,15 +19,12 @@ use alloy_consensus::Header;
 use alloy_eips::eip1559::BaseFeeParams;
 use warpline_chain::{ChainSpec, OpFork};
 use warpline_engine::DeferringEvmFactory;
-pub(crate) use warpline_op::envelope::*;
+pub(crate) use warpline_op::{envelope::*, on_its_vm};
 
 pub use self::json::deposit_from_json;
 pub(crate) use self::{
     encoding::{block_of, decode_block, encode_receipt, roots},
-    execution::{
-        build, converted, execute, on_its_vm, trace, trace_block_with, trace_call_within,
-        trace_transaction,
-    },
+    execution::{build, execute, trace, trace_block_with, trace_call_within, trace_transaction},
     json::{DepositJson, ReceiptJson},
 };
 

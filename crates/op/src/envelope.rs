@@ -10,14 +10,19 @@
 //!
 //! No key gives a signature whose `s` is 0. The database knows this form too, and takes the hash from `r`.
 
-use alloy_consensus::{Signed, TxEip1559, transaction::Recovered};
+use std::sync::Arc;
+
+use alloy_consensus::{Sealed, Signed, TxEip1559, transaction::Recovered};
 use alloy_eips::eip2930::{AccessList, AccessListItem};
 use alloy_eips::{Encodable2718, Typed2718};
 use alloy_primitives::{B256, Signature, U256};
 use alloy_rlp::{BufMut, Encodable};
-use op_alloy_consensus::TxDeposit;
+use op_alloy_consensus::{OpTxEnvelope, TxDeposit};
 use warpline_chain::{ChainSpec, OpFork};
-use warpline_primitives::Transaction;
+use warpline_engine::{Engine, InvalidBlock};
+use warpline_primitives::{RecoveredBlock, Transaction};
+
+use crate::{OpBlock, OpError, OpStack};
 
 /// The type of a deposit (EIP-2718).
 pub const DEPOSIT_TYPE: u8 = 0x7e;
@@ -107,4 +112,59 @@ impl Encodable for Encoded<'_> {
     fn length(&self) -> usize {
         self.network_len()
     }
+}
+
+/// Evaluates `$run` with `$engine` and `$block` in the types of their chain, for a function that takes any chain.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! on_its_vm {
+    (|$engine:ident, $block:ident| $run:expr) => {
+        match $crate::envelope::converted($engine, $block) {
+            Ok(Some((ref $engine, ref $block))) => $run,
+            Ok(None) => $run,
+            Err(error) => Err(warpline_engine::ExecutionError::from(error)),
+        }
+    };
+}
+
+/// The engine and the block for a rollup; `None` for other chains.
+#[doc(hidden)]
+pub fn converted(
+    engine: &Engine,
+    block: &RecoveredBlock,
+) -> Result<Option<(Engine<OpStack>, OpBlock)>, InvalidBlock> {
+    let rules = engine.vm().spec();
+    if rules.op_stack().is_none() {
+        return Ok(None);
+    }
+    let vm = OpStack::new(Arc::clone(rules))?;
+    let convert = |(index, transaction): (usize, &Recovered<Transaction>)| {
+        let converted = op_transaction(transaction).ok_or(OpError::Blobs { index })?;
+        Ok(Recovered::new_unchecked(converted, transaction.signer()))
+    };
+    let transactions: Result<_, OpError> =
+        block.transactions.iter().enumerate().map(convert).collect();
+    let block = OpBlock {
+        header: block.header.clone(),
+        hash: block.hash,
+        transactions: transactions?,
+        ommers: block.ommers.clone(),
+        withdrawals: block.withdrawals.clone(),
+    };
+    Ok(Some((engine.with_vm(vm), block)))
+}
+
+/// `None` for a transaction with blobs.
+fn op_transaction(transaction: &Transaction) -> Option<OpTxEnvelope> {
+    if let Some(deposit) = deposit_of(transaction) {
+        let hash = *transaction.tx_hash();
+        return Some(OpTxEnvelope::Deposit(Sealed::new_unchecked(deposit, hash)));
+    }
+    Some(match transaction.clone() {
+        Transaction::Legacy(signed) => OpTxEnvelope::Legacy(signed),
+        Transaction::Eip2930(signed) => OpTxEnvelope::Eip2930(signed),
+        Transaction::Eip1559(signed) => OpTxEnvelope::Eip1559(signed),
+        Transaction::Eip7702(signed) => OpTxEnvelope::Eip7702(signed),
+        Transaction::Eip4844(_) => return None,
+    })
 }

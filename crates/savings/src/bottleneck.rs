@@ -21,6 +21,8 @@ pub struct Bottleneck {
     pub before: f64,
     /// The speed-up without them.
     pub after: f64,
+    /// The speed-up after their remedies, and those of all earlier sets. `None` if a remedy is missing.
+    pub promise: Option<f64>,
 }
 
 /// A part of the state for which transactions wait.
@@ -37,6 +39,7 @@ pub struct HotVariable {
     /// The lines that change it. A line of a library is followed by the project's line that leads there.
     pub lines: Vec<SourceLine>,
     /// `None` if no pattern fits.
+    #[serde(flatten, serialize_with = "use_and_remedy")]
     pub remedy: Option<Remedy>,
 }
 
@@ -51,50 +54,82 @@ pub struct SourceLine {
     pub text: String,
 }
 
-/// What a variable is used as, which decides how its conflict can go.
+/// How a conflict can go. The uses of its variable decide that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[expect(missing_docs, reason = "`advice` explains each")]
 pub enum Remedy {
     Counter,
+    Ranges,
     Sum,
+    Limit,
     Tokens,
     List,
-    Price,
     Latest,
     Factory,
     Sender,
     Balance,
+    Redesign,
 }
 
 impl Remedy {
-    /// A pattern of `docs/contracts/parallel-friendly.md`, in one sentence.
+    /// The observed use, and a pattern of `docs/contracts/parallel-friendly.md`.
     pub const fn advice(self) -> &'static str {
+        self.texts().1
+    }
+
+    /// The name of the use in JSON, and the advice.
+    const fn texts(self) -> (&'static str, &'static str) {
         match self {
-            Self::Counter => "Derive ids from the caller, or count with events.",
-            Self::Sum => "Split the sum into shards, or compute it from events.",
-            Self::Tokens => {
-                "Hold the tokens in several accounts, or set them aside and collect them later."
+            Self::Counter => {
+                ("id", "It is an identifier: if ids need no order, derive them from the caller.")
             }
-            Self::List => "Keep one list for each user or item, or emit events.",
-            Self::Price => {
-                "Each call needs the last price or rate: use several markets, or update it once a block."
-            }
-            Self::Latest => "Store the value for each user, or emit it as an event.",
-            Self::Factory => {
-                "Each creation raises the factory's nonce: spread the users over several factories."
-            }
-            Self::Sender => "Send these transactions from several accounts.",
-            Self::Balance => {
-                "Do not read this balance in each call, and fund the account in advance."
-            }
+            Self::Ranges => (
+                "limited-id",
+                "It is an identifier with a limit: if ids need no order, give each of 256 shards a range of them.",
+            ),
+            Self::Sum => (
+                "sum",
+                "Calls only add to it: split the sum into 256 shards, or compute it from events.",
+            ),
+            Self::Limit => (
+                "limit",
+                "Calls compare it with a limit: give each of 256 shards a part of the limit. Near the limit, they conflict again.",
+            ),
+            Self::Tokens => (
+                "tokens",
+                "Calls only move tokens in or out: hold them in 256 accounts, chosen by the caller.",
+            ),
+            Self::List => (
+                "list",
+                "Calls append to it: if entries need no order, keep one list for each user or item.",
+            ),
+            Self::Latest => (
+                "overwritten",
+                "Calls only overwrite it: store the value for each user, or emit it as an event.",
+            ),
+            Self::Factory => (
+                "factory",
+                "Each creation raises the factory's nonce: spread the users over 256 factories.",
+            ),
+            Self::Sender => ("sender", "Send these transactions from several accounts."),
+            Self::Balance => (
+                "balance",
+                "Calls only need it to suffice: do not read it, and fund the account in advance.",
+            ),
+            Self::Redesign => (
+                "result",
+                "Results depend on its exact value, so no remedy keeps the contract's meaning. The choice is batches, one price for each epoch, or separate markets.",
+            ),
         }
     }
 }
 
-impl Serialize for Remedy {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.serialize_str(self.advice())
-    }
+fn use_and_remedy<S: Serializer>(
+    remedy: &Option<Remedy>,
+    serializer: S,
+) -> Result<S::Ok, S::Error> {
+    let (usage, advice) = remedy.map(Remedy::texts).unzip();
+    serializer.collect_map([("use", usage), ("remedy", advice)])
 }
 
 impl fmt::Display for SourceLine {
@@ -124,6 +159,28 @@ impl Bottleneck {
             blocks: 1,
             before,
             after,
+            promise: None,
+        }
+    }
+
+    /// Describes all sets of a block, with their promises.
+    pub fn series(
+        sets: &[HotSet],
+        total: Duration,
+        mut describe: impl FnMut((Place, usize)) -> HotVariable,
+    ) -> Vec<Self> {
+        let mut all = Vec::from_iter(sets.iter().map(|set| Self::new(set, total, &mut describe)));
+        Self::set_promises(&mut all);
+        all
+    }
+
+    /// Promises the figure of each set, up to the first one that has a variable without a remedy.
+    pub fn set_promises(sets: &mut [Self]) {
+        let mut holds = true;
+        for set in sets {
+            holds &=
+                set.variables.iter().all(|it| !matches!(it.remedy, None | Some(Remedy::Redesign)));
+            set.promise = set.promise.or(Some(set.after)).filter(|_| holds);
         }
     }
 
@@ -180,6 +237,7 @@ impl Bottlenecks {
         first
             .iter_mut()
             .for_each(|it| it.variables.sort_by_key(|it| std::cmp::Reverse(it.transactions)));
+        first.chunks_mut(1).for_each(Bottleneck::set_promises);
         first
     }
 }

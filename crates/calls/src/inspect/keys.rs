@@ -51,8 +51,8 @@ pub fn slot_keys<V: ChargedVm, S: StateSource>(
     source: &S,
     options: InspectOptions<'_>,
 ) -> Result<Vec<SlotKeys>, ExecutionError<S::Error>> {
-    let done = |it: Inspected<'_, '_, Recorder>| it.inspector.finish(&it.result.state);
-    Ok(inspect_all(engine, block, source, options, |_| Recorder::default(), done)?.1)
+    let done = |it: Inspected<'_, '_, SlotRecorder>| it.inspector.finish(&it.result.state);
+    Ok(inspect_all(engine, block, source, options, |_| SlotRecorder::default(), done)?.1)
 }
 
 impl SlotKeys {
@@ -85,17 +85,19 @@ impl SlotKeys {
     }
 }
 
+/// The inspector of [`slot_keys`].
+#[doc(hidden)]
 #[derive(Debug, Default)]
-struct Recorder {
+pub struct SlotRecorder {
     /// All hashes, also those of signatures and of other data.
     hashes: BTreeMap<U256, Vec<u8>>,
     keys: SlotKeys,
 }
 
-impl Recorder {
+impl SlotRecorder {
     /// Keeps the hashes that lead to the slots in `state`.
     #[expect(clippy::iter_over_hash_type, reason = "the results are sorted maps")]
-    fn finish(self, state: &EvmState) -> SlotKeys {
+    pub fn finish(self, state: &EvmState) -> SlotKeys {
         let (Self { hashes, mut keys }, mut slots) = (self, Vec::new());
         for (address, account) in state {
             if let Some(code) = account.info.code.as_ref().filter(|_| account.is_created()) {
@@ -123,7 +125,7 @@ impl Recorder {
     }
 }
 
-impl<CTX> Inspector<CTX> for Recorder {
+impl<CTX> Inspector<CTX> for SlotRecorder {
     fn initialize_interp(&mut self, interpreter: &mut Interpreter, _: &mut CTX) {
         // A constructor has no code address. Its result is taken from the final state.
         if interpreter.input.bytecode_address().is_some() {

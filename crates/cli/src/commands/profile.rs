@@ -1,26 +1,36 @@
 //! `warpline profile`: finds the variables and source lines that serialise a project's contracts.
 
 mod baseline;
-mod load;
+mod forge;
+mod hardhat;
 mod project;
 mod record;
-mod summary;
+mod text;
 
 use std::path::PathBuf;
 
-use anyhow::ensure;
+use anyhow::{bail, ensure};
 use clap::Args;
-use warpline_terminal::{BAD, FAILURE, GOOD, Planned, Printer, SUCCESS, Styled, Target};
+use warpline_profile::{Filter, Loads, Recording, Summary, TestCounts, Verdicts};
+use warpline_terminal::{
+    BAD, FAILURE, FAINT, GOOD, Planned, Printer, SUCCESS, Styled, Target, counted,
+};
 
-use self::{baseline::Baseline, load::Filter, project::Project, summary::Summary};
+use self::{
+    baseline::Baseline,
+    project::{Project, Run, Sources},
+};
 use crate::shared::remote::{args::NodeArgs, range::BlockRange};
 
 const BASELINE: &str = "warpline-profile.json";
 
+const HARDHAT_ERRORS: &str = "Tests that expect the error texts of Hardhat's own network fail here. With --tests, that is no error.";
+
 #[derive(Args, Debug)]
 #[command(after_help = "Examples:
-  warpline profile                          the tests of Hardhat, or the only script of Foundry
-  warpline profile script/Load.s.sol        one script, or one test file of Hardhat
+  warpline profile                          the project's tests, or the load of Foundry's only script
+  warpline profile --tests --only Vault     the functions of one contract, as the tests call them
+  warpline profile script/Load.s.sol        one script or test file
   warpline profile -- node load.js          any command; it finds the node in $ETH_RPC_URL
   warpline profile --rpc http://127.0.0.1:8545
                                             the blocks of a running node
@@ -29,14 +39,21 @@ const BASELINE: &str = "warpline-profile.json";
 
 Exit status: 0 profiled, 1 --check found a difference, 2 the command failed or its transactions are unusable.")]
 pub(crate) struct ProfileArgs {
-    /// A script of Foundry or Hardhat, or a test file of Hardhat.
+    /// A script or a test file of Foundry or Hardhat.
     #[arg(value_name = "FILE", conflicts_with = "rpc")]
     file: Option<String>,
-    /// A command that sends transactions to the node at `ETH_RPC_URL`. After FILE: further options for forge or Hardhat.
+    /// A command that sends transactions to the node at `ETH_RPC_URL`. After FILE or `--tests`: further options for forge or Hardhat.
     #[arg(last = true, value_name = "COMMAND", conflicts_with = "rpc")]
     command: Vec<String>,
-    #[command(flatten)]
-    filter: Filter,
+    /// Run only the tests. A failed test then gives a note, and no exit status.
+    #[arg(long, conflicts_with = "rpc")]
+    tests: bool,
+    /// Count only the calls of these contracts or functions, such as `Vault`, `deposit` or `Vault.deposit`.
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    only: Vec<String>,
+    /// Treat the calls of these contracts or functions as set-up.
+    #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
+    skip: Vec<String>,
     /// Further artefacts, such as those of a package. Can be repeated.
     #[arg(long, value_name = "PATH")]
     abi: Vec<PathBuf>,
@@ -74,7 +91,6 @@ pub(crate) struct ProfileArgs {
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ProfileArgs) -> anyhow::Result<u8> {
-    let project = Project::here();
     let expected = args.check.as_deref().map(Baseline::read).transpose()?;
     let saved = args.save.as_deref().map(Planned::new).transpose()?;
     let is_taken = |it| args.save.iter().chain(&args.check).any(|other| other == it);
@@ -83,16 +99,13 @@ pub(crate) fn run(args: &ProfileArgs) -> anyhow::Result<u8> {
         "--json needs another file than --save and --check"
     );
     let target = Target::open(args.json.as_deref())?;
-    let recording = match &args.rpc {
-        Some(url) => record::of_node(url, &args.blocks, &NodeArgs::uncached(&args.rpc_header)?)?,
-        None => record::of_command(&project.run(args.file.as_deref(), &args.command)?, &args.node)?,
-    };
-    let executed = recording.execute()?;
-    ensure!(!executed.is_empty(), "the node got no transaction. {}", project.how_to_send());
-    let summary = Summary::new(&executed, &project.artefacts(&args.abi)?, &args.filter, project)?;
+    let (summary, failure) = profile(args, Project::here())?;
     let printer = Printer::new(!matches!(target, Some(Target::Stdout)));
-    summary.print(&printer)?;
+    text::print(&summary, &printer)?;
     target.map(|it| it.write(&summary)).transpose()?;
+    if let Some(failure) = failure {
+        bail!("{failure}, so the profile may lack calls, and is neither saved nor checked");
+    }
     if let Some((file, path)) = saved.zip(args.save.as_ref()) {
         file.write(Baseline::of(&summary)?.text()?.as_bytes())?;
         printer.line(format_args!("{} {}", Styled(GOOD, "wrote"), path.display()))?;
@@ -109,4 +122,84 @@ pub(crate) fn run(args: &ProfileArgs) -> anyhow::Result<u8> {
         path.display()
     );
     Ok(FAILURE)
+}
+
+/// Also returns the failure of a command, if that decides the exit status.
+fn profile(args: &ProfileArgs, project: Project) -> anyhow::Result<(Summary, Option<String>)> {
+    let Sources { run, tests, note } = match args.rpc {
+        Some(_) => Sources::default(),
+        None => project.sources(args.file.as_deref(), &args.command, args.tests)?,
+    };
+    ensure!(
+        run.is_some() || args.node.is_empty(),
+        "forge's tests use no node: leave out --node, or name a script"
+    );
+    let (mut recording, failure) = match (&args.rpc, &run) {
+        (Some(url), _) => {
+            (record::of_node(url, &args.blocks, &NodeArgs::uncached(&args.rpc_header)?)?, None)
+        }
+        (None, Some(run)) => record::of_command(run, &args.node)?,
+        (None, None) => (Recording::default(), None),
+    };
+    let (executed, filter) =
+        (recording.execute()?, Filter { only: args.only.clone(), skip: args.skip.clone() });
+    let mut abis = match (executed.is_empty(), &tests, &failure) {
+        (false, ..) => project.artefacts(&args.abi, run.as_ref().is_some_and(Run::is_forge))?,
+        (true, Some(_), _) => Default::default(),
+        (true, None, None) => bail!("the node got no transaction. {}", project.how_to_send()),
+        (true, None, Some(failure)) => {
+            bail!(
+                "{failure}, so there is no profile: install the project's dependencies, and mend what it reports above"
+            )
+        }
+    };
+    let loads = Loads::new(&executed, &abis, &filter);
+    let (mut tested, mut notes) = (None, Vec::from_iter(note));
+    if let Some((config, options)) = tests.as_ref().filter(|_| !loads.has_many_senders) {
+        anstream::eprintln!("{}", Styled(FAINT, "forge builds the project and runs its tests"));
+        match config.test(options) {
+            Err(error) if !executed.is_empty() => notes.push(format!("{error:#}.")),
+            other => tested = Some(other?),
+        }
+        abis = project.artefacts(&args.abi, true)?;
+    }
+    let mut verdicts = Verdicts::new(&abis, &filter);
+    let is_test_suite = run.as_ref().is_some_and(Run::is_test_suite);
+    if !loads.has_many_senders || is_test_suite {
+        recording.offer_calls(&mut verdicts);
+    }
+    let counts = tested.map(|it| it.replay(&mut verdicts)).transpose()?;
+    notes.extend(counts.iter().flat_map(notes_on_tests));
+    let mut summary = Summary::new(loads, verdicts, &filter)?;
+    ensure!(
+        !executed.is_empty() || !summary.verdicts.is_empty(),
+        "forge has run {}, and none calls a contract of the project. Write one that does, or name a mock or a dependency with --only.{}",
+        counted(counts.map_or(0, |it| it.total), "test"),
+        String::from_iter(notes.iter().flat_map(|it| ["\n", it]))
+    );
+    notes.extend(failure.iter().map(|it| format!("{it}. Any calls that it has made still count.")));
+    notes.extend(
+        (failure.is_some() && is_test_suite && !args.tests).then(|| HARDHAT_ERRORS.to_owned()),
+    );
+    notes.extend(
+        summary.gaps().map(|it| project.how_to_close(it)).chain(abis.warnings().iter().cloned()),
+    );
+    let failure = failure.filter(|_| !args.tests && (is_test_suite || counts.is_none()));
+    (summary.notes, summary.tests) = (notes.into_iter().collect(), counts);
+    Ok((summary, failure))
+}
+
+fn notes_on_tests(counts: &TestCounts) -> impl Iterator<Item = String> {
+    let lists = [
+        (&counts.failed, "These tests fail, and count up to their failure"),
+        (&counts.forked, "These tests fork another chain, and do not count"),
+        (
+            &counts.incomplete,
+            "These tests take another course outside forge, and count only in part",
+        ),
+    ];
+    lists
+        .into_iter()
+        .filter(|it| !it.0.is_empty())
+        .map(|(tests, title)| format!("{title}: {}", text::listed(tests)))
 }

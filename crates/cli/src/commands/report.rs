@@ -11,12 +11,9 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use clap::Args;
 use indicatif::ProgressBar;
-use warpline_calls::{InspectOptions, SlotKeys, slot_keys};
+use warpline_calls::InspectOptions;
 use warpline_engine::{Engine, EngineConfig, Ethereum};
-use warpline_node::{
-    abi::Abis,
-    profile::{Causes, gas_times},
-};
+use warpline_profile::{Causes, Observed, abi::Abis, gas_times, observe};
 use warpline_replay::Sample;
 use warpline_replay_command::replay;
 use warpline_savings::{
@@ -448,7 +445,7 @@ impl Session {
             Ok(record) => record,
             Err(error) => return self.fail(&subject.source, &error),
         };
-        match slot_keys(engine, subject.block, subject.state, InspectOptions::default()) {
+        match observe(engine, subject.block, subject.state, InspectOptions::default()) {
             Ok(keys) => self.explain(&record, &keys),
             Err(error) => return self.fail(&subject.source, &error),
         }
@@ -473,10 +470,10 @@ impl Session {
     }
 
     /// Learns the names in a block, and its first bottleneck.
-    fn explain(&mut self, record: &BlockRecord, keys: &[SlotKeys]) {
+    fn explain(&mut self, record: &BlockRecord, keys: &[Observed]) {
         let dependencies =
             Dependencies::new(&record.traces, record.beneficiary, BalanceRule::CreditsCommute);
-        names::add(&mut self.names, &self.abis, &dependencies, &SlotKeys::merged(keys.to_vec()));
+        names::add(&mut self.names, &self.abis, &dependencies, &Observed::merged_keys(keys));
         let (times, causes) = (gas_times(&record.traces), Causes::new(&self.abis, keys));
         let timeline = Timeline::new(&times, &dependencies);
         if let Some(set) = hot_sets(&timeline).first() {

@@ -6,7 +6,7 @@ use alloy_primitives::{Address, B256, U64};
 use serde_json::{Value, json};
 use warpline_calls::{InspectOptions, trace_block_of};
 use warpline_engine::{Engine, EngineConfig};
-use warpline_node::profile::gas_times;
+use warpline_profile::gas_times;
 use warpline_replay_command::family::{self, Family, Input, InputOf, of_any_family};
 use warpline_savings::{BalanceRule, Dependencies, Timeline};
 use warpline_testkit::shared_data;

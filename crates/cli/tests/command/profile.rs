@@ -1,5 +1,8 @@
 //! `warpline profile`. `../protocols` tries it on real protocols.
 
+mod loads;
+mod projects;
+
 use std::{fs, path::Path};
 
 use serde_json::{Value, json};
@@ -15,13 +18,17 @@ pub(crate) const TWO_COUNTERS: &str = "0x5f546001015f556001546001016001554260025
 /// Adds one to the caller's slot.
 const OWN_SLOT: &str = "0x33546001013355";
 
+fn deploy(dev: &Dev, code: &str) -> Value {
+    let creation = format!("0x60{0:02x}600a5f3960{0:02x}5ff3{1}", code.len() / 2 - 1, &code[2..]);
+    dev.send(json!({"from": BOB, "data": creation}))["contractAddress"].clone()
+}
+
 /// A node on which each of some users has called `code` twice, one second after the other.
 fn called(code: &str, users: &str) -> Dev {
     let dev = Dev::start(&["--accounts", users]);
     let accounts = dev.call("eth_accounts", json!([]));
     dev.call("anvil_setBlockTimestampInterval", json!([1]));
-    let creation = format!("0x60{0:02x}600a5f3960{0:02x}5ff3{1}", code.len() / 2 - 1, &code[2..]);
-    let contract = dev.send(json!({"from": BOB, "data": creation}))["contractAddress"].clone();
+    let contract = deploy(&dev, code);
     for user in accounts.as_array().unwrap().iter().flat_map(|it| [it, it]) {
         dev.send(json!({"from": user, "to": contract, "data": "0x12345678", "gas": "0x20000"}));
     }
@@ -61,58 +68,11 @@ fn a_profile_names_all_hot_slots_and_a_check_notices_them() {
 }
 
 #[test]
-fn three_users_are_too_few() {
+fn three_users_are_too_few_but_their_call_is_repeated() {
     let (dev, folder) = (called(OWN_SLOT, "3"), folder(&[]));
     assert!(stdout(&profile(&dev, folder.path(), &[]).success()).contains("Too few users"));
-    profile(&dev, folder.path(), &["--save"]).code(2);
-    assert_eq!(
-        crate::json(&profile(&dev, folder.path(), &["--json", "-"]))["speedup"],
-        Value::Null
-    );
-}
-
-/// The profile of the example, whose script forge runs.
-fn of_example(options: &[&str]) -> String {
-    let (root, copy) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), folder(&[]));
-    for file in ["foundry.toml", "src/Tickets.sol", "script/Load.s.sol"] {
-        fs::create_dir_all(copy.path().join(file).parent().unwrap()).unwrap();
-        fs::copy(root.join("examples/profile").join(file), copy.path().join(file)).unwrap();
-    }
-    let path = format!(
-        "{}:{}",
-        crate::tools::foundry("forge").parent().unwrap().display(),
-        std::env::var("PATH").unwrap()
-    );
-    let done = warpline()
-        .current_dir(copy.path())
-        .env("PATH", path)
-        .env("FOUNDRY_SOLC", root.join("dev/tools/solc"))
-        .arg("profile")
-        .args(options)
-        .assert();
-    stdout(&done.success())
-}
-
-#[test]
-#[ignore = "needs forge"]
-fn the_calls_of_a_script_get_enough_gas_under_amsterdam() {
-    let counts = |node: &str| {
-        let found: Value = serde_json::from_str(&of_example(&["--json", "-", node])).unwrap();
-        ["transactions", "users", "functions", "left_out"].map(|it| found[it].clone())
-    };
-    assert_eq!(counts("--node=--hardfork amsterdam"), counts("--node=--hardfork osaka"));
-}
-
-#[test]
-#[ignore = "needs forge"]
-fn the_readme_shows_the_profile_of_the_example() {
-    let (root, printed) = (Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."), of_example(&[]));
-    assert!(
-        fs::read_to_string(root.join("README.md"))
-            .unwrap()
-            .contains(&format!("$ warpline profile\n{printed}```")),
-        "{printed}"
-    );
+    let found = crate::json(&profile(&dev, folder.path(), &["--json", "-"]));
+    assert_eq!(json!([found["speedup"], found["verdicts"][0]["speedup"]]), json!([null, 8.0]));
 }
 
 #[test]

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Profiles 15 workloads on protocols from npm, and three of them again after the advice. Needs `dev/install-tools`.
+"""Profiles 15 workloads on protocols from npm, and follows each kind of advice. Needs `dev/install-tools`.
 
     run.py WARPLINE [WORKLOAD...]
 """
@@ -10,6 +10,8 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
+
+import remedies
 
 HERE = Path(__file__).resolve().parent
 TOOLS = HERE.parents[3] / "dev/tools"
@@ -56,7 +58,7 @@ def check(program, name):
     assert len(page["bottlenecks"][0]["variables"]) == len(hot), page
     if name in ADVISED:
         reached = profile(program, f"{name}-advised", package)[0]["speedup"]
-        assert abs(first["after"] / reached - 1) <= 0.15
+        assert abs(reached / first["promise"] - 1) <= 0.15
 
 
 def main():
@@ -65,10 +67,13 @@ def main():
     os.chdir(CACHE)
     subprocess.run(["npm", "install", "--silent", "--ignore-scripts", "--legacy-peer-deps"], check=True)
     subprocess.run([TOOLS / "node_modules/.bin/forge", "build", "--build-info", "--ast", "--use", TOOLS / "solc"], check=True)
-    for name in sys.argv[2:] or WORKLOADS:
+    for name in sys.argv[2:] or [*WORKLOADS, "remedies"]:
         print(f"=== {name}", flush=True)
         try:
-            check(program, name)
+            if name == "remedies":
+                remedies.check(program, TOOLS)
+            else:
+                check(program, name)
         except (AssertionError, subprocess.CalledProcessError) as error:
             print(f"FAILED: {error}", flush=True)
             failed.append(name)

@@ -7,7 +7,9 @@ use parking_lot::Mutex;
 use warpline_primitives::Key;
 
 use super::{blobs::Blobs, options::DevOptions, terminal::Terminal};
-use crate::{Sequencer, profile::Recording};
+use warpline_profile::Recording;
+
+use crate::Sequencer;
 
 /// The accounts of a development node.
 #[derive(Debug)]

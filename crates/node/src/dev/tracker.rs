@@ -3,6 +3,7 @@
 use std::{any::Any, path::PathBuf, sync::Arc};
 
 use alloy_primitives::Address;
+use warpline_profile::Recording;
 use warpline_storage::StorageError;
 
 use super::{
@@ -10,7 +11,7 @@ use super::{
     dump::{Loads, Touched},
     snapshots::Snapshots,
 };
-use crate::{Builder, Chain, Clock, Edit, Snapshot, profile::Recording, sequencer::Observer, vm};
+use crate::{Builder, Chain, Clock, Edit, Snapshot, sequencer::Observer, vm};
 
 /// Every sequencer has one, because [`Builder::take_snapshot`] and [`Builder::load`] work without development accounts.
 #[derive(Debug)]

@@ -3,72 +3,15 @@
 //! Each function takes the node's engine for Ethereum. If the rules of that engine are those of a rollup, the function
 //! converts the block, and runs it on `OpStack` with the same workers.
 
-use std::sync::Arc;
-
-use alloy_consensus::{ReceiptWithBloom, Sealed, transaction::Recovered};
+use alloy_consensus::ReceiptWithBloom;
 use alloy_rpc_types_eth::TransactionRequest;
 use alloy_rpc_types_trace::geth::GethDebugTracingOptions;
 use warpline_calls::{CallOptions, HeldTrace, InspectOptions, TraceError, TracedTransaction};
-use warpline_engine::{
-    Budget, BuiltBlock, Engine, ExecuteOptions, ExecutionError, InvalidBlock, TracedBlock,
-};
-use warpline_op::{OpBlock, OpError, OpOutput, OpReceiptEnvelope, OpStack, OpTxEnvelope};
-use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, StateSource, Transaction};
+use warpline_engine::{Budget, BuiltBlock, Engine, ExecuteOptions, ExecutionError, TracedBlock};
+use warpline_op::{OpOutput, OpReceiptEnvelope};
+use warpline_primitives::{BlockOutput, Receipt, RecoveredBlock, StateSource};
 
-use super::{deposit_of, envelope_of};
-
-/// Evaluates `$run` with `$engine` and `$block` in the types of their chain, for a function that takes any chain.
-macro_rules! on_its_vm {
-    (|$engine:ident, $block:ident| $run:expr) => {
-        match $crate::rollup::converted($engine, $block) {
-            Ok(Some((ref $engine, ref $block))) => $run,
-            Ok(None) => $run,
-            Err(error) => Err(warpline_engine::ExecutionError::from(error)),
-        }
-    };
-}
-pub(crate) use on_its_vm;
-
-/// The engine and the block for a rollup; `None` for other chains.
-pub(crate) fn converted(
-    engine: &Engine,
-    block: &RecoveredBlock,
-) -> Result<Option<(Engine<OpStack>, OpBlock)>, InvalidBlock> {
-    let rules = engine.vm().spec();
-    if rules.op_stack().is_none() {
-        return Ok(None);
-    }
-    let vm = OpStack::new(Arc::clone(rules))?;
-    let convert = |(index, transaction): (usize, &Recovered<Transaction>)| {
-        let converted = op_transaction(transaction).ok_or(OpError::Blobs { index })?;
-        Ok(Recovered::new_unchecked(converted, transaction.signer()))
-    };
-    let transactions: Result<_, OpError> =
-        block.transactions.iter().enumerate().map(convert).collect();
-    let block = OpBlock {
-        header: block.header.clone(),
-        hash: block.hash,
-        transactions: transactions?,
-        ommers: block.ommers.clone(),
-        withdrawals: block.withdrawals.clone(),
-    };
-    Ok(Some((engine.with_vm(vm), block)))
-}
-
-/// `None` for a transaction with blobs.
-fn op_transaction(transaction: &Transaction) -> Option<OpTxEnvelope> {
-    if let Some(deposit) = deposit_of(transaction) {
-        let hash = *transaction.tx_hash();
-        return Some(OpTxEnvelope::Deposit(Sealed::new_unchecked(deposit, hash)));
-    }
-    Some(match transaction.clone() {
-        Transaction::Legacy(signed) => OpTxEnvelope::Legacy(signed),
-        Transaction::Eip2930(signed) => OpTxEnvelope::Eip2930(signed),
-        Transaction::Eip1559(signed) => OpTxEnvelope::Eip1559(signed),
-        Transaction::Eip7702(signed) => OpTxEnvelope::Eip7702(signed),
-        Transaction::Eip4844(_) => return None,
-    })
-}
+use super::{converted, deposit_of, envelope_of};
 
 /// The receipt of a deposit gets the type of the deposit's envelope.
 fn ethereum_output(output: OpOutput) -> BlockOutput {

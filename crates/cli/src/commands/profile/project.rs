@@ -1,4 +1,4 @@
-//! What differs between Foundry and Hardhat: how they run scripts, and where they keep artefacts.
+//! What differs between Foundry and Hardhat: how they run scripts and tests, and where they keep artefacts.
 
 use std::{
     fs,
@@ -7,7 +7,9 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use warpline_limits::FileLimit;
-use warpline_node::abi::Abis;
+use warpline_profile::{Gap, abi::Abis};
+
+use super::forge::{self, Config};
 
 /// The first account of the development node.
 const DEPLOYER: &str = "0xf39Fd6e51aad88F6F4ce6aB8827279cffFb92266";
@@ -27,17 +29,47 @@ pub(super) struct Run {
     pub(super) node: &'static str,
 }
 
+/// Where the calls come from.
+#[derive(Default)]
+pub(super) struct Sources {
+    /// A command that sends transactions.
+    pub(super) run: Option<Run>,
+    /// forge's tests with their options. They run unless the command has sent a load.
+    pub(super) tests: Option<(Config, Vec<String>)>,
+    pub(super) note: Option<String>,
+}
+
 impl Run {
     /// The program and its arguments.
-    pub(super) fn words(&self, has_amsterdam: bool) -> Vec<String> {
-        // forge takes gas limits from a simulation under the project's EVM version. With this flag, it asks the node.
+    pub(super) fn words(&self) -> Vec<String> {
+        // forge takes gas limits from a simulation in one block, under the project's EVM version. They are too low
+        // if a contract accrues interest between blocks. With this flag, forge asks the node.
         const ASK_NODE: &str = "--skip-simulation";
         let mut words = self.words.clone();
-        let is_script = matches!(&words[..], [program, command, ..] if program == "forge" && command == "script");
-        if has_amsterdam && is_script && !words.iter().any(|it| it == ASK_NODE) {
+        if self.is_forge()
+            && words.get(1).is_some_and(|it| it == "script")
+            && !words.iter().any(|it| it == ASK_NODE)
+        {
             words.insert(2, ASK_NODE.to_owned());
         }
         words
+    }
+
+    /// The program, without arguments that could hold a secret.
+    pub(super) fn name(&self) -> &str {
+        match &self.words[..] {
+            [_, _, _, tool, ..] if tool == "hardhat" => "npx hardhat",
+            [_, task, ..] if self.is_forge() && task == "script" => "forge script",
+            words => &words[0],
+        }
+    }
+
+    pub(super) fn is_forge(&self) -> bool {
+        Path::new(&self.words[0]).file_stem().is_some_and(|it| it == "forge")
+    }
+
+    pub(super) fn is_test_suite(&self) -> bool {
+        self.words.windows(2).any(|it| it == ["hardhat", "test"])
     }
 }
 
@@ -48,54 +80,90 @@ impl Project {
         Self { has_foundry: Path::new("foundry.toml").exists(), has_hardhat }
     }
 
-    /// Chooses how to run `file`, unless the user has given a `command`.
-    pub(super) fn run(self, file: Option<&str>, command: &[String]) -> anyhow::Result<Run> {
+    /// Chooses how to run `file`, unless the user has given a `command`. `only_tests` is the option `--tests`.
+    pub(super) fn sources(
+        self,
+        file: Option<&str>,
+        command: &[String],
+        only_tests: bool,
+    ) -> anyhow::Result<Sources> {
         // Hardhat's network `localhost` has a fixed port.
         let node = if self.has_hardhat { "--port 8545" } else { FREE_GAS };
-        let run = |line: &str, file: Option<&str>, node| {
-            Ok(Run {
-                words: line
-                    .split(' ')
-                    .chain(file)
-                    .map(str::to_owned)
-                    .chain(command.to_vec())
-                    .collect(),
-                node,
-            })
+        let words = |line: &str, file: Option<&str>| {
+            Vec::from_iter(
+                line.split_whitespace().chain(file).map(str::to_owned).chain(command.to_vec()),
+            )
         };
+        let run = |line: &str, file: Option<&str>, node| Sources {
+            run: Some(Run { words: words(line, file), node }),
+            ..Sources::default()
+        };
+        let test =
+            |config, options| Sources { tests: Some((config, options)), ..Sources::default() };
         // With `--unlocked`, forge signs nothing, so a script that selects a public chain cannot send there.
-        let forge = format!(
+        let script = format!(
             "forge script --broadcast --unlocked --legacy --with-gas-price 0 --sender {DEPLOYER}"
         );
-        match file {
-            None if !command.is_empty() => Ok(Run { words: command.to_vec(), node }),
+        let hardhat = |task: &str| {
+            run(&format!("npx --no -- hardhat {task} --network localhost"), file, node)
+        };
+        let with_tests =
+            || self.has_foundry.then(Config::read).and_then(Result::ok).filter(Config::has_tests);
+        Ok(match file {
+            None if !command.is_empty() && !only_tests => run("", None, node),
             _ if !self.has_foundry && !self.has_hardhat => bail!(
                 "this folder has neither foundry.toml nor hardhat.config.*: change to the project's folder, or name a \
                  command after `--`"
             ),
-            Some(file) if file.contains(".sol") => {
+            Some(file) if file.contains(".sol") || !self.has_hardhat => {
+                ensure!(self.has_foundry, "{file} is no script. {}", self.how_to_send());
+                let is_test = only_tests || file.contains(".t.sol");
                 ensure!(
-                    self.has_foundry && !file.contains(".t.sol"),
-                    "{file} is no script. {}",
-                    self.how_to_send()
+                    !is_test || Path::new(file).exists(),
+                    "there is no file {file}: give its path from the project's folder"
                 );
-                run(&forge, Some(file), FREE_GAS)
+                match (is_test, Path::new(file).is_dir()) {
+                    (_, true) => test(
+                        Config::read()?,
+                        words("--match-path", Some(&format!("{}/**", file.trim_end_matches('/')))),
+                    ),
+                    (true, _) => test(Config::read()?, words("--match-path", Some(file))),
+                    (false, _) => run(&script, Some(file), FREE_GAS),
+                }
             }
-            Some(file) if !self.has_hardhat => run(&forge, Some(file), FREE_GAS),
-            Some(file) if !Path::new(file).iter().any(|it| it == "test" || it == "tests") => {
-                run("npx --no -- hardhat run --network localhost", Some(file), node)
+            Some(file)
+                if only_tests || Path::new(file).iter().any(|it| it == "test" || it == "tests") =>
+            {
+                hardhat("test")
             }
-            _ if self.has_hardhat => {
-                run("npx --no -- hardhat test --network localhost", file, node)
-            }
-            _ => match &scripts()[..] {
-                [] => bail!("the folder `script` has no script. {}", self.how_to_send()),
-                [only] => run(&forge, Some(only), FREE_GAS),
-                all => {
+            Some(_) => hardhat("run"),
+            None if self.has_hardhat => match with_tests() {
+                Some(config) if only_tests => test(config, command.to_vec()),
+                config => Sources { tests: config.map(|it| (it, Vec::new())), ..hardhat("test") },
+            },
+            None => match (Config::read()?, &scripts()[..]) {
+                (config, all) if only_tests || all.is_empty() => test(config, command.to_vec()),
+                (config, [only]) if !config.has_tests() => run(&script, Some(only), FREE_GAS),
+                (config, all) if !config.has_tests() => {
                     bail!("name the script in which users call the contracts: {}", all.join(", "))
                 }
+                (config, [only]) if !config.has_writing_script() => Sources {
+                    tests: Some((config, Vec::new())),
+                    ..run(&script, Some(only), FREE_GAS)
+                },
+                (config, all) => {
+                    let why =
+                        if all.len() == 1 { "it may write files" } else { "there are several" };
+                    Sources {
+                        note: Some(format!(
+                            "No script has run, because {why}. To run one, name it: {}",
+                            all.join(", ")
+                        )),
+                        ..test(config, Vec::new())
+                    }
+                }
             },
-        }
+        })
     }
 
     pub(super) const fn how_to_send(self) -> &'static str {
@@ -104,15 +172,15 @@ impl Project {
                 "Tests in Solidity use no node. Scripts and other tests must connect to the network of `--network localhost`"
             }
             Self { has_foundry: true, .. } => {
-                "`forge test` uses no node. Write a script that calls the contracts after `vm.broadcast(user)`, as in \
-                 docs/contracts/profile.md"
+                "A script must call the contracts after `vm.broadcast(user)`. For the tests, use --tests"
             }
             _ => "The command must send to the URL in the variable ETH_RPC_URL",
         }
     }
 
-    pub(super) const fn how_to_map_sources(self) -> &'static str {
-        match self {
+    /// Says how a hot variable can get its name and lines.
+    pub(super) fn how_to_close(self, gap: &Gap) -> String {
+        let how_to_map = match self {
             Self { has_foundry: true, .. } => {
                 "import its source file in the project, and run `forge build --force --build-info --ast`"
             }
@@ -120,13 +188,29 @@ impl Project {
                 "import its source file in a contract, and run `npx hardhat compile --force`"
             }
             _ => "name a folder with its `build-info` after --abi",
+        };
+        match gap {
+            Gap::NoArtefact(address) => format!(
+                "No artefact has the code of {address}: compile the project, or name its artefacts with --abi."
+            ),
+            Gap::NotSolidity(name) => format!(
+                "{name} is not written in Solidity, so it has no lines. For Vyper, `vyper -f layout` names its slots."
+            ),
+            Gap::NoSourceMap(name) => format!("{name} has no source map: {how_to_map}."),
+            Gap::Optimised(name) => format!(
+                "The compiler has dropped lines of {name}: switch off via-IR or the optimizer to see them."
+            ),
         }
     }
 
-    /// Reads the project's artefacts, and those of `--abi`.
-    pub(super) fn artefacts(self, more: &[PathBuf]) -> anyhow::Result<Abis> {
-        let own =
-            [self.has_foundry.then(foundry_out), self.has_hardhat.then(|| "artifacts".into())];
+    /// Reads the project's artefacts, and those of `--abi`. `has_built` says whether the profile has run forge itself.
+    pub(super) fn artefacts(self, more: &[PathBuf], has_built: bool) -> anyhow::Result<Abis> {
+        let foundry = if has_built {
+            Some(forge::folder()?.join("out"))
+        } else {
+            self.has_foundry.then(foundry_out)
+        };
+        let own = [foundry, self.has_hardhat.then(|| "artifacts".into())];
         let mut abis = Abis::default();
         for path in more.iter().chain(own.iter().flatten().filter(|it| it.exists())) {
             abis.read(path)

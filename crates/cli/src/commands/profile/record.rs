@@ -1,15 +1,15 @@
 //! Gets the transactions of a profile: from a development node in this process, or from a running node.
 
-use std::{cell::Cell, io, sync::Arc};
+use std::{cell::Cell, io, path::Path, sync::Arc};
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Parser;
 use tokio::process::Command;
-use warpline_chain::EthereumHardforks as _;
 use warpline_engine::{Engine, EngineConfig, Ethereum};
-use warpline_node::{profile::Recording, service::Listening};
+use warpline_node::service::Listening;
+use warpline_profile::Recording;
 
-use super::project::Run;
+use super::{forge, hardhat::Records, project::Run};
 use crate::{
     commands::dev::{self, DevArgs},
     shared::{
@@ -32,16 +32,17 @@ struct NodeOptions {
     args: DevArgs,
 }
 
-/// Runs a command beside a node with these further `options`.
-pub(super) fn of_command(run: &Run, options: &[String]) -> anyhow::Result<Recording> {
+/// Runs a command beside a node with these further `options`. Also says how the command has failed, if it has.
+pub(super) fn of_command(
+    run: &Run,
+    options: &[String],
+) -> anyhow::Result<(Recording, Option<String>)> {
     const NO_PORT: &str = "cannot start the profile's node: stop the node that has its port, or profile that one with --rpc";
     let options = [NODE, run.node].into_iter().chain(options.iter().map(String::as_str));
     let NodeOptions { args } = NodeOptions::parse_from(options.flat_map(str::split_whitespace));
     let args = args.with_gas_limit_of_amsterdam(AMSTERDAM_GAS_LIMIT);
     dev::run_with(&args, |chain, config, announce| {
-        let time = chain.reader().view().head().header.timestamp;
-        let rules = chain.config().rules_at_genesis();
-        let words = run.words(rules.is_amsterdam_active_at_timestamp(time));
+        let failure = Cell::new(None);
         let accounts = config.sequencer.as_ref().and_then(|it| it.dev.clone());
         let (accounts, address) = (accounts.context("the node has no accounts")?, Cell::new(None));
         accounts.record();
@@ -49,41 +50,39 @@ pub(super) fn of_command(run: &Run, options: &[String]) -> anyhow::Result<Record
             address.set(listening.http);
             announce(listening);
         };
+        let records = (run.name() == "npx hardhat").then(|| Records::read(Path::new(".")));
+        let records =
+            records.transpose().context("cannot read the records of deployments on localhost")?;
         let served = serve_beside(chain, config, Vec::new(), announce, async |signal| {
             let url = format!("http://{}", address.get().context("the node has no HTTP server")?);
             tokio::select! {
-                ended = execute(&words, &url) => ended,
+                ended = execute(run, &url) => ended.map(|it| failure.set(it)),
                 signal = signal => bail!("stopped by {}", signal.name()),
             }
         });
+        records
+            .map(Records::restore)
+            .transpose()
+            .context("cannot restore the records of deployments on localhost")?;
         served.map_err(|error| match address.get() {
             None => error.context(NO_PORT),
             Some(_) => error,
         })?;
-        Ok(accounts.record())
+        Ok((accounts.record(), failure.take()))
     })
 }
 
-async fn execute(words: &[String], url: &str) -> anyhow::Result<()> {
+async fn execute(run: &Run, url: &str) -> anyhow::Result<Option<String>> {
+    let words = run.words();
     let mut command = Command::new(&words[0]);
     // Standard output belongs to the profile.
     command.args(&words[1..]).stdout(io::stderr()).kill_on_drop(true);
-    command.envs([
-        ("ETH_RPC_URL", url),
-        ("FOUNDRY_ETH_RPC_URL", url),
-        ("FOUNDRY_BUILD_INFO", "true"),
-        ("FOUNDRY_AST", "true"),
-        // With the project's cache, forge would keep artefacts that have no source maps.
-        ("FOUNDRY_CACHE_PATH", "cache/warpline"),
-        // A fork has the chain id of real deployments, whose records must stay.
-        ("FOUNDRY_BROADCAST", "cache/warpline/broadcast"),
-    ]);
-    let status = command.status().await;
+    command.envs(["ETH_RPC_URL", "FOUNDRY_ETH_RPC_URL"].map(|it| (it, url)));
+    let status = command.envs(forge::variables(run.is_forge())?).status().await;
     let status = status.with_context(|| {
         format!("cannot start `{}`: install it, or add its folder to PATH", words[0])
     })?;
-    ensure!(status.success(), "`{}` has failed ({status}), so there is no profile", words[0]);
-    Ok(())
+    Ok((!status.success()).then(|| format!("`{}` has failed ({status})", run.name())))
 }
 
 /// Downloads the blocks of a node, and checks that they give their receipts.

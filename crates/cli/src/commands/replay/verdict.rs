@@ -5,7 +5,7 @@ use std::{fmt, path::PathBuf, time::Instant};
 use metrics::counter;
 use serde::{Deserialize, Serialize};
 use warpline_engine::{Engine, Strategy};
-use warpline_node::profile::gas_times;
+use warpline_profile::gas_times;
 use warpline_replay::{BlockHead, FetchError, Origin, ProofLevel, RemoteNode};
 use warpline_savings::{BalanceRule, CONFLICT_CORES, Dependencies, Timeline};
 use warpline_terminal::{megagas, ms};

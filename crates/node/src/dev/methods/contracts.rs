@@ -7,13 +7,10 @@ use alloy_primitives::{Address, Bytes, FixedBytes};
 use serde::Serialize;
 use warpline_analysis::bytecode::{Contract, Entry, Function, Proxy, Relation};
 use warpline_primitives::StateSource as _;
+use warpline_profile::{Executed, Recording, between_users};
 
 use super::{Call, Registry, RpcError, explain::codes_of};
-use crate::{
-    ChainState,
-    profile::{Executed, Recording, between_users},
-    rpc::methods::Parent,
-};
+use crate::{ChainState, rpc::methods::Parent};
 
 /// The number of recent blocks that are searched for calls.
 const MAX_BLOCKS: usize = 256;
@@ -106,7 +103,7 @@ fn observe(
         .iter()
         .filter(|it| it.is_success && !it.is_creation && twins.get(&it.to) == Some(&true))
     {
-        it.selector.into_iter().for_each(|selector| calls.entry(selector).or_default().push(it));
+        it.selector().into_iter().for_each(|selector| calls.entry(selector).or_default().push(it));
     }
     Ok(calls
         .into_iter()

@@ -11,11 +11,10 @@ use alloy_eips::BlockId;
 use alloy_primitives::{Address, B256, Bytes, U256, b256, hex, keccak256};
 use alloy_rpc_types_eth::TransactionRequest;
 use serde::{Deserialize, Serialize};
-use warpline_calls::{
-    CallEnd, CallError, CallOptions, Called, InspectOptions, SlotKeys, slot_keys,
-};
+use warpline_calls::{CallEnd, CallError, CallOptions, Called, InspectOptions, SlotKeys};
 use warpline_engine::{ActivityLog, Engine, ExecuteOptions, Function, Strategy};
 use warpline_primitives::{RecoveredBlock, StateSource as _};
+use warpline_profile::{Causes, Observed, gas_times, observe};
 use warpline_savings::{
     BalanceRule, Bottleneck, CONFLICT_CORES, Cause, Conflict, Dependencies, HotSet, MainCauses,
     Names, Place, Timeline, hot_sets,
@@ -25,7 +24,6 @@ use super::{Call, CallContext, Json, Registry, RpcError, calls};
 use crate::{
     ChainState,
     chain::Expected,
-    profile::{Causes, gas_times},
     rpc::methods::{Parent, execution::block_with_parent, transactions::find_for_trace},
 };
 
@@ -141,7 +139,7 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
     let dependencies = Dependencies::new(&traces, beneficiary, BalanceRule::CreditsCommute);
     let main = MainCauses::new(&traces, beneficiary);
     let keys = keys_of(call, &engine, &block, &state)?;
-    let mut names = Known::new(call, state.clone(), SlotKeys::merged(keys.clone()));
+    let mut names = Known::new(call, state.clone(), Observed::merged_keys(&keys));
     let sets = hot_sets(&Timeline::new(&gas_times(&traces), &dependencies));
     let conflicts = reasons(&main, sets.first(), &dependencies, &mut names)?;
     let bottlenecks = names.bottlenecks(&sets, main.total, &keys)?;
@@ -168,16 +166,16 @@ fn explain(call: &Call, (id,): (BlockId,)) -> Result<Explanation, RpcError> {
     })
 }
 
-/// Executes a block again, to learn how each transaction computes its slots.
+/// Executes a block again, to learn how each transaction computes and uses its slots.
 fn keys_of(
     call: &Call,
     engine: &Engine,
     block: &RecoveredBlock,
     state: &ChainState,
-) -> Result<Vec<SlotKeys>, RpcError> {
+) -> Result<Vec<Observed>, RpcError> {
     let options =
         InspectOptions { deadline: Some(call.deadline.at()), ..InspectOptions::default() };
-    crate::rollup::on_its_vm!(|engine, block| slot_keys(engine, block, state, options))
+    crate::rollup::on_its_vm!(|engine, block| observe(engine, block, state, options))
         .map_err(|error| RpcError::of_call(CallError::Execution(error), call.deadline))
 }
 
@@ -240,7 +238,7 @@ fn explain_transaction(call: &Call, (hash,): (B256,)) -> Result<Changes, RpcErro
     let Parent { state, engine } = Parent::of(call, &view, &block.header)?;
     let state = state.expecting(|| Expected::block(&block, engine.vm().spec()));
     let keys = keys_of(call, &engine, &block, &state)?;
-    let keys = keys.into_iter().nth(index).unwrap_or_default();
+    let keys = keys.into_iter().nth(index).map(|it| it.keys).unwrap_or_default();
     let mut storage = Vec::new();
     for (&(address, slot), values) in &keys.changes {
         let layout = call.context().abis.layout(keys.codes_of(address), slot, &keys.preimages);
@@ -295,14 +293,14 @@ impl<'c> Known<'c> {
         &mut self,
         sets: &[HotSet],
         total: Duration,
-        keys: &[SlotKeys],
+        keys: &[Observed],
     ) -> Result<Vec<Bottleneck>, RpcError> {
         sets.iter()
             .flat_map(|it| &it.places)
             .try_for_each(|(place, _)| self.place(*place).map(drop))?;
         let causes = Causes::new(&self.call.context().abis, keys);
         let describe = |hot: (Place, usize)| causes.variable(self.names.place(hot.0), hot);
-        Ok(sets.iter().map(|set| Bottleneck::new(set, total, describe)).collect())
+        Ok(Bottleneck::series(sets, total, describe))
     }
 
     fn function(&mut self, function: Function) -> Result<String, RpcError> {

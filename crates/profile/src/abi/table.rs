@@ -15,7 +15,8 @@ const MAX_DATA: usize = 32 << 10;
 
 /// Functions, errors and events by their selectors.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Table {
+#[doc(hidden)]
+pub struct Table {
     pub(super) functions: BTreeMap<[u8; 4], Function>,
     pub(super) errors: BTreeMap<[u8; 4], Error>,
     /// Events with the same topic can differ in what is indexed.
@@ -65,7 +66,7 @@ impl Table {
     }
 
     /// Describes a call, such as `transfer(to: 0x…, amount: 5)`.
-    pub(crate) fn call(&self, input: &[u8]) -> Option<String> {
+    pub fn call(&self, input: &[u8]) -> Option<String> {
         let (selector, data) = split(input)?;
         let function = self.functions.get(selector)?;
         let values = function.abi_decode_input(data).ok()?;
@@ -73,7 +74,7 @@ impl Table {
     }
 
     /// Describes the output of a call with this input.
-    pub(crate) fn output(&self, input: &[u8], output: &[u8]) -> Option<String> {
+    pub fn output(&self, input: &[u8], output: &[u8]) -> Option<String> {
         use alloy_dyn_abi::FunctionExt as _;
         let function = self.functions.get(input.first_chunk::<4>()?)?;
         let output = Some(output).filter(|output| output.len() <= MAX_DATA)?;
@@ -82,7 +83,7 @@ impl Table {
     }
 
     /// Describes the output of a reverted call.
-    pub(crate) fn error(&self, output: &[u8]) -> Option<String> {
+    pub fn error(&self, output: &[u8]) -> Option<String> {
         let (selector, data) = split(output)?;
         let error = self.errors.get(selector)?;
         let values = error.abi_decode_input(data).ok()?;
@@ -93,7 +94,7 @@ impl Table {
     }
 
     /// Describes an event.
-    pub(crate) fn event(&self, topics: &[B256], data: &Bytes) -> Option<String> {
+    pub fn event(&self, topics: &[B256], data: &Bytes) -> Option<String> {
         let data = Some(data).filter(|data| data.len() <= MAX_DATA)?;
         let decode = |event: &Event| {
             let decoded = event.decode_log_parts(topics.iter().copied(), data).ok()?;

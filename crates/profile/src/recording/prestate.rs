@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use parking_lot::Mutex;
-use warpline_primitives::{Account, StateSource};
+use revm::state::{AccountInfo, Bytecode};
+use warpline_primitives::{Account, StateDiff, StateSource};
 
-pub(super) type Codes = BTreeMap<B256, Bytes>;
+use crate::sandbox::{Layer, bytecode};
+
+pub(super) type Codes = BTreeMap<B256, Bytecode>;
 
 #[derive(Debug, Default)]
 pub(super) struct Prestate {
@@ -29,6 +32,31 @@ pub(super) struct Merged<'c>(Prestate, &'c Codes);
 #[error("the recorded blocks have not read this part of the state")]
 pub(super) struct NotRecorded;
 
+impl Prestate {
+    /// The part of the next block's state that `changes` have written.
+    pub(super) fn after(changes: &StateDiff) -> Self {
+        let mut state = Self::default();
+        for (address, change) in changes.accounts() {
+            state.accounts.insert(*address, change.account);
+            state
+                .slots
+                .extend(change.storage.iter().map(|(slot, value)| ((*address, *slot), *value)));
+        }
+        state
+    }
+
+    pub(super) fn layer(&self, codes: &Codes) -> Layer<'static> {
+        let mut layer = Layer::default();
+        for (address, account) in &self.accounts {
+            let Account { balance, nonce, code_hash } = account.unwrap_or_default();
+            let code = codes.get(&code_hash).cloned().unwrap_or_default();
+            layer.accounts.insert(*address, AccountInfo::new(balance, nonce, code_hash, code));
+        }
+        layer.slots.clone_from(&self.slots);
+        layer
+    }
+}
+
 impl<'s, S: StateSource> Noting<'s, S> {
     pub(super) fn new(state: &'s S) -> Self {
         Self { state, noted: Mutex::default() }
@@ -44,7 +72,7 @@ impl<'s, S: StateSource> Noting<'s, S> {
             if !codes.contains_key(&hash)
                 && let Ok(code) = self.state.code(hash)
             {
-                codes.insert(hash, code);
+                codes.insert(hash, bytecode(code));
             }
         }
         noted
@@ -117,7 +145,7 @@ impl StateSource for Merged<'_> {
     }
 
     fn code(&self, code_hash: B256) -> Result<Bytes, NotRecorded> {
-        self.1.get(&code_hash).cloned().ok_or(NotRecorded)
+        self.1.get(&code_hash).map(Bytecode::original_bytes).ok_or(NotRecorded)
     }
 
     fn block_hash(&self, number: u64) -> Result<B256, NotRecorded> {

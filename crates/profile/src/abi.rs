@@ -2,6 +2,7 @@
 
 mod artefact;
 mod code;
+mod functions;
 mod lines;
 mod syntax;
 mod table;
@@ -18,16 +19,20 @@ use warpline_analysis::{
     layout::{Layout, Preimages},
 };
 use warpline_limits::{FileLimit, without_bom};
-use warpline_savings::SourceLine;
 
 use artefact::Artefact;
+pub(crate) use code::is_from_solc;
 #[doc(hidden)]
 pub use code::{Code, CodeError};
 use lines::SourceMap;
-use table::Table;
+pub(crate) use lines::is_dependency;
+#[doc(hidden)]
+pub use table::Table;
 
 /// Folders below this depth are not read.
 const MAX_DEPTH: usize = 8;
+/// The syntax trees of a large project with its tests have hundreds of megabytes.
+const BUILD_INFO: FileLimit = FileLimit::new("a file of build-info", 1_024);
 
 /// Names of contracts, functions, events, errors and variables. By default those that many
 /// contracts share.
@@ -82,7 +87,8 @@ impl Abis {
         let (first, mut own) = (self.contracts.len(), None);
         for path in json_files(path)? {
             own = own.or(is_build_info(&path).then_some(self.contracts.len()));
-            match FileLimit::CONTRACT.read(&path) {
+            let limit = if is_build_info(&path) { BUILD_INFO } else { FileLimit::CONTRACT };
+            match limit.read(&path) {
                 // A folder may hold JSON files of any other kind.
                 Ok(json) => {
                     drop(self.add(&name(&path), &without_bom(json), input_of(&path).as_deref()))
@@ -176,14 +182,9 @@ impl Abis {
             .map(|contract| (&*contract.name, &contract.code))
     }
 
-    /// As [`SourceMap::stack`]; `None` if no artefact has a source map for `code`.
-    pub(crate) fn lines(&self, code: &[u8], jumps: &[u32], pc: u32) -> Option<Vec<SourceLine>> {
+    pub(crate) fn source_map(&self, code: &[u8]) -> Option<&SourceMap> {
         let mut matching = self.contracts.iter().filter(|contract| contract.code.matches(code));
-        Some(matching.find_map(|contract| contract.source_map.as_ref())?.stack(code, jumps, pc))
-    }
-
-    pub(crate) fn has_source_map(&self, code: &[u8]) -> bool {
-        self.contracts.iter().any(|it| it.source_map.is_some() && it.code.matches(code))
+        matching.find_map(|contract| contract.source_map.as_ref())
     }
 
     /// The name of an account that runs `codes`. A proxy has the name of its implementation.
@@ -226,7 +227,8 @@ impl Abis {
     /// The ABIs for an account that runs `codes`, in the order of their precedence. Its own names
     /// come first. Standard names come before those of other contracts: `approve` has an amount in
     /// an ERC-20, but the id of a token in an ERC-721.
-    pub(crate) fn tables(&self, codes: &[Bytes]) -> impl Iterator<Item = &Table> {
+    #[doc(hidden)]
+    pub fn tables(&self, codes: &[Bytes]) -> impl Iterator<Item = &Table> {
         let own = codes.iter().filter_map(|code| Some(&self.find(code)?.table));
         own.chain([&self.common, &self.project])
     }

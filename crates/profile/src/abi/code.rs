@@ -7,7 +7,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 const PUSH0: u8 = 0x5f;
-const PUSH20: u8 = 0x73;
+pub(super) const PUSH20: u8 = 0x73;
 const PUSH32: u8 = 0x7f;
 /// `PUSH1 0x40; MSTORE`: solc's code sets the free memory pointer at its start.
 const SOLC_START: [u8; 3] = [0x60, 0x40, 0x52];
@@ -63,7 +63,7 @@ impl Code {
             found.gaps.extend(listed.map(|it| it.start..it.start.saturating_add(it.length)));
         }
         // Vyper appends immutable variables to the code.
-        if !found.bytes.windows(3).take(32).any(|it| it == SOLC_START) {
+        if !is_from_solc(&found.bytes) {
             found.gaps.push(found.bytes.len()..usize::MAX);
         }
         Ok(found)
@@ -94,9 +94,14 @@ impl Code {
     /// Whether a deployment of this code can give `code`.
     pub(super) fn matches(&self, code: &[u8]) -> bool {
         let mut differences = (0..code.len()).filter(|at| self.bytes[*at] != code[*at]);
-        self.bytes.len() == code.len()
-            && differences.all(|at| self.gaps.iter().any(|gap| gap.contains(&at)))
+        self.bytes == code
+            || self.bytes.len() == code.len()
+                && differences.all(|at| self.gaps.iter().any(|gap| gap.contains(&at)))
     }
+}
+
+pub(crate) fn is_from_solc(code: &[u8]) -> bool {
+    code.windows(3).take(32).any(|it| it == SOLC_START)
 }
 
 /// The bytes of each instruction. The last one may reach beyond the code.

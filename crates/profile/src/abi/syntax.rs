@@ -34,13 +34,16 @@ pub(super) struct Node {
     #[serde(alias = "baseType", alias = "valueType", alias = "underlyingType")]
     type_name: Option<Box<Self>>,
     key_type: Option<Box<Self>>,
+    /// The expression of a constant.
+    value: Value,
+    return_parameters: Value,
 }
 
 /// The declarations of a build, by id.
 pub(super) struct Declarations<'n> {
     nodes: BTreeMap<i64, &'n Node>,
-    /// All structs of ERC-7201. A contract can use one through a library.
-    shared: Vec<&'n Node>,
+    /// All structs of ERC-7201 and of diamond storage, with their first slots. A contract can use one through a library.
+    shared: Vec<(U256, &'n Node)>,
 }
 
 /// The types of one layout.
@@ -56,10 +59,12 @@ impl<'n> Declarations<'n> {
         let outer = units.flat_map(|unit| &unit.nodes);
         let all = outer.flat_map(|node| node.nodes.iter().chain([node]));
         let nodes: BTreeMap<_, _> = all.map(|node| (node.id, node)).collect();
-        Self {
-            shared: nodes.values().copied().filter(|it| it.namespace().is_some()).collect(),
-            nodes,
-        }
+        let diamonds = nodes
+            .values()
+            .filter_map(|it| it.diamond_storage())
+            .filter_map(|(start, id)| Some((start, *nodes.get(&id)?)));
+        let namespaces = nodes.values().filter_map(|it| Some((it.namespace()?, *it)));
+        Self { shared: diamonds.chain(namespaces).collect(), nodes }
     }
 
     /// The layout of the contract `name` in `unit`, with all namespaces. `given` is the compiler's own layout.
@@ -76,10 +81,8 @@ impl<'n> Declarations<'n> {
                 types.place(own.iter().copied().filter(|it| it.is_stored()), U256::ZERO, 0)?.0;
         }
         // A contract's own version of a namespace replaces those of other contracts.
-        let structs = self.shared.iter().chain(&own);
-        for (start, node) in
-            BTreeMap::from_iter(structs.filter_map(|it| Some((it.namespace()?, *it))))
-        {
+        let structs = own.iter().filter_map(|it| Some((it.namespace()?, *it)));
+        for (start, node) in BTreeMap::from_iter(self.shared.iter().copied().chain(structs)) {
             storage.extend(types.place(node.members.iter(), start, 0)?.0);
         }
         while let Some(node) = types.later.pop() {
@@ -95,6 +98,26 @@ impl Node {
             && !self.constant
             && self.mutability != "immutable"
             && self.storage_location != "transient"
+    }
+
+    /// The first slot and the id of a library's struct, in the pattern of ERC-2535: one constant is the hash of a text, and
+    /// one function returns the struct.
+    fn diamond_storage(&self) -> Option<(U256, i64)> {
+        let hashes = self
+            .nodes
+            .iter()
+            .filter(|it| it.constant && it.value["expression"]["name"] == "keccak256");
+        let texts = hashes.filter_map(|it| it.value["arguments"][0]["value"].as_str());
+        let returned = self
+            .nodes
+            .iter()
+            .map(|it| &it.return_parameters["parameters"][0])
+            .filter(|it| it["storageLocation"] == "storage");
+        let structs = returned.filter_map(|it| it["typeName"]["referencedDeclaration"].as_i64());
+        match (&Vec::from_iter(texts)[..], &Vec::from_iter(structs)[..]) {
+            ([text], [id]) => Some((keccak256(text).into(), *id)),
+            _ => None,
+        }
     }
 
     /// The first slot of a struct with the annotation of ERC-7201.

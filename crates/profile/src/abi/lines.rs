@@ -1,11 +1,20 @@
 //! Finds the source lines of instructions. The format is "Source Mappings" in Solidity's manual.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use warpline_analysis::layout::printable;
 use warpline_savings::SourceLine;
 
 use super::code::instructions;
+
+/// The starts of the paths of a project's dependencies.
+const DEPENDENCIES: [&str; 8] =
+    ["@", "/", "../", "dependencies/", "hardhat/", "lib/", "node_modules/", "npm/"];
+/// The usual folders for code that a project does not deploy.
+const TEST_FOLDERS: [&str; 6] = ["mock", "mocks", "script", "scripts", "test", "tests"];
 
 /// A source file.
 #[derive(Debug)]
@@ -16,9 +25,19 @@ pub(super) struct Source {
 
 /// The source map of a contract, with the files of its build by their ids.
 #[derive(Clone, Debug)]
-pub(super) struct SourceMap {
+pub(crate) struct SourceMap {
+    /// Whether some instruction comes from a file that is no dependency, test, script or mock.
+    pub(super) has_own_source: bool,
     entries: String,
     sources: Arc<BTreeMap<u32, Source>>,
+}
+
+pub(crate) fn is_dependency(path: &str) -> bool {
+    DEPENDENCIES.iter().any(|start| path.starts_with(start))
+}
+
+fn is_for_tests(path: &str) -> bool {
+    path.ends_with(".t.sol") || path.to_lowercase().split('/').any(|it| TEST_FOLDERS.contains(&it))
 }
 
 impl Source {
@@ -39,12 +58,17 @@ impl Source {
 
 impl SourceMap {
     pub(super) fn new(entries: &str, sources: Arc<BTreeMap<u32, Source>>) -> Self {
-        Self { entries: entries.to_owned(), sources }
+        let ids = BTreeSet::from_iter(
+            entries.split(';').filter_map(|it| it.split(':').nth(2)?.parse().ok()),
+        );
+        let mut files = ids.iter().filter_map(|id: &u32| sources.get(id));
+        let has_own_source = files.any(|it| !is_dependency(&it.path) && !is_for_tests(&it.path));
+        Self { has_own_source, entries: entries.to_owned(), sources }
     }
 
     /// The line of the instruction at `pc`, followed by those of the internal calls that lead there. `jumps` are the
     /// offsets of all earlier `JUMP`s of the call frame. Code that the compiler has generated has no line.
-    pub(super) fn stack(&self, code: &[u8], jumps: &[u32], pc: u32) -> Vec<SourceLine> {
+    pub(crate) fn stack(&self, code: &[u8], jumps: &[u32], pc: u32) -> Vec<SourceLine> {
         // An empty field repeats that of the entry before.
         let mut fields = [""; 4];
         let entries = self.entries.split(';').map(|entry| {

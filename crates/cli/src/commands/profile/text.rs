@@ -1,0 +1,239 @@
+//! Prints a profile.
+
+use std::io;
+
+use warpline_profile::{Calls, Figures, Kind, Load, Mix, Summary, Verdict};
+use warpline_savings::{Bottleneck, CONFLICT_CORES as CORES};
+use warpline_terminal::{BAD, FAINT, GOOD, Printer, STRONG, Styled, counted};
+
+/// The text only counts further entries of a list.
+const MAX_LISTED: usize = 8;
+
+pub(super) fn print(summary: &Summary, printer: &Printer) -> io::Result<()> {
+    let has_load = summary.deployments.iter().any(|it| it.figures.speedup.is_some());
+    let has_verdict = summary.verdicts.iter().any(|it| it.figures.speedup.is_some());
+    if has_load || !has_verdict && summary.tests.is_none() {
+        let loads = if has_load {
+            &summary.deployments[..]
+        } else {
+            std::slice::from_ref(&summary.headline)
+        };
+        loads.iter().try_for_each(|it| load(it, printer))?;
+        calls("Left out", &summary.left_out, printer)?;
+    } else if let Some(Load { transactions, users, .. }) = summary.deployments.first() {
+        let load = format!("{} by {}", counted(*transactions, "call"), counted(*users, "user"));
+        printer.line(Styled(
+            FAINT,
+            format_args!("Too few users to judge the calls as they are: {load}."),
+        ))?;
+    }
+    if has_verdict {
+        printer.line(format_args!(
+            "Each function, repeated for many users, on {CORES} cores against one:"
+        ))?;
+    }
+    verdicts(&summary.verdicts, printer)?;
+    mixes(summary, printer)?;
+    without_figures(&summary.verdicts, printer)?;
+    faint("Mocks and dependencies, which need --only", summary.foreign.iter(), printer)?;
+    if summary.has_promise() {
+        printer.line(Styled(
+            FAINT,
+            "The advice rests on the calls that ran. Check other code that reads these variables.",
+        ))?;
+    }
+    summary.notes.iter().try_for_each(|note| printer.line(note))
+}
+
+fn load(load: &Load, printer: &Printer) -> io::Result<()> {
+    let size = format!("{} by {}", counted(load.transactions, "call"), counted(load.users, "user"));
+    let too_few = Styled(BAD, "Too few users to judge");
+    printer.line(match load.figures.speedup {
+        Some(speedup) => format!(
+            "{size} run {} as fast on {CORES} cores as on one.",
+            Styled(STRONG, format!("{speedup:.1}x"))
+        ),
+        None if load.transactions == 0 => format!(
+            "{too_few}: no function has two callers. Let {CORES} or more accounts call one."
+        ),
+        None => {
+            format!("{too_few}: {size}. Let {CORES} or more accounts call the same deployment.")
+        }
+    })?;
+    figures(&load.figures, printer)?;
+    calls("Counted", &load.functions, printer)
+}
+
+fn calls(title: &str, calls: &[Calls], printer: &Printer) -> io::Result<()> {
+    faint(title, calls.iter().map(|it| format!("{} ({})", it.name, it.transactions)), printer)
+}
+
+fn figures(figures: &Figures, printer: &Printer) -> io::Result<()> {
+    for (at, set) in figures.bottlenecks.iter().take(MAX_LISTED).enumerate() {
+        let what = match set.variables.len() {
+            1 => "this conflict".to_owned(),
+            2 => "both of these conflicts".to_owned(),
+            count => format!("all of these {count} conflicts"),
+        };
+        match (figures.speedup, set.promise, at) {
+            (None, _, 0) => printer.line("These users share:")?,
+            (None, ..) => {}
+            (_, Some(promise), 0) => {
+                printer.line(format_args!("Remove {what} to reach {promise:.1}x:"))?
+            }
+            (_, Some(promise), _) => {
+                printer.line(format_args!("Then remove {what} to reach {promise:.1}x:"))?
+            }
+            (_, None, 0) => printer.line("No gain without another design:")?,
+            (_, None, _) => printer.line("Further conflicts, without a promise:")?,
+        }
+        variables(set, printer)?;
+    }
+    match figures.speedup.filter(|_| figures.bottlenecks.is_empty()) {
+        Some(speedup) if speedup * 1.1 >= figures.limit => {
+            printer.line(Styled(GOOD, "No conflict limits them."))
+        }
+        Some(_) => printer
+            .line("They wait for each other over many different slots, and none of these is hot."),
+        None => Ok(()),
+    }
+}
+
+/// Each advice follows the variables that it applies to.
+fn variables(set: &Bottleneck, printer: &Printer) -> io::Result<()> {
+    for (remedy, variables) in grouped(&set.variables, |it| it.remedy) {
+        for it in variables.iter().take(MAX_LISTED) {
+            printer.line(format_args!(
+                "  {} delays {}.",
+                Styled(STRONG, &it.name),
+                counted(it.transactions, "call")
+            ))?;
+            it.lines
+                .iter()
+                .try_for_each(|line| printer.line(Styled(FAINT, format_args!("    {line}"))))?;
+        }
+        let ends = more(variables.len()).into_iter().chain(remedy.map(|it| it.advice().to_owned()));
+        ends.into_iter().try_for_each(|it| printer.line(format_args!("  {it}")))?;
+    }
+    Ok(())
+}
+
+fn verdicts(all: &[Verdict], printer: &Printer) -> io::Result<()> {
+    let title = |it: &Verdict, style| {
+        let own =
+            (!it.own.is_empty()).then(|| format!(", each with its own `{}`", it.own.join("`, `")));
+        let sender = if it.one_sender { ", from one account" } else { "" };
+        let speedup = Styled(style, format!("{:.1}x", it.figures.speedup.unwrap_or_default()));
+        printer.line(format_args!(
+            "{speedup} {}{}",
+            Styled(STRONG, &it.name),
+            Styled(FAINT, format_args!("{sender}{}", own.unwrap_or_default()))
+        ))
+    };
+    let causes = |it: &&Verdict| {
+        let variables = it.figures.bottlenecks.iter().flat_map(|set| &set.variables);
+        Vec::from_iter(variables.map(|it| (it.name.clone(), it.remedy)))
+    };
+    for (_, same) in grouped(all.iter().filter(|it| it.verdict < Kind::Parallel), causes) {
+        printer.line("")?;
+        same.iter().try_for_each(|it| title(it, BAD))?;
+        figures(&merged(&same), printer)?;
+    }
+    for (at, verdict) in all.iter().filter(|it| it.verdict == Kind::Parallel).enumerate() {
+        if at == 0 {
+            printer.line("")?;
+        }
+        title(verdict, GOOD)?;
+    }
+    Ok(())
+}
+
+/// The lines of all these functions, which have the same hot variables, with the lowest promises.
+fn merged(same: &[&Verdict]) -> Figures {
+    let mut all = same[0].figures.clone();
+    for other in &same[1..] {
+        for (set, other) in all.bottlenecks.iter_mut().zip(&other.figures.bottlenecks) {
+            set.promise = set.promise.zip(other.promise).map(|(one, other)| one.min(other));
+            for (variable, other) in set.variables.iter_mut().zip(&other.variables) {
+                let new = Vec::from_iter(
+                    other.lines.iter().filter(|it| !variable.lines.contains(it)).cloned(),
+                );
+                variable.lines.extend(new);
+            }
+        }
+    }
+    all
+}
+
+/// Shows only the mixes that slow down a parallel function.
+fn mixes(summary: &Summary, printer: &Printer) -> io::Result<()> {
+    let is_parallel = |name: &String| {
+        summary.verdicts.iter().any(|it| it.name == *name && it.verdict == Kind::Parallel)
+    };
+    let all = Vec::from_iter(summary.mixes.iter().filter(|it| it.readers.iter().any(is_parallel)));
+    if !all.is_empty() {
+        printer.line("\nFunctions that share a variable, if they are called in turns:")?;
+    }
+    for Mix { variables, writers, readers, speedup } in all.iter().take(MAX_LISTED) {
+        let [variables, writers, readers] = [variables, writers, readers].map(listed);
+        printer.line(format_args!(
+            "{speedup:.1}x {}\n  written by {writers}\n  read by {readers}",
+            Styled(STRONG, variables)
+        ))?;
+    }
+    more(all.len()).map_or(Ok(()), |it| printer.line(it))
+}
+
+fn without_figures(all: &[Verdict], printer: &Printer) -> io::Result<()> {
+    let unknown = grouped(all.iter().filter(|it| it.reason.is_some()), |it| it.reason.as_deref());
+    if !unknown.is_empty() {
+        printer.line(
+            "\nNo verdict. A load of your own can judge these (docs/contracts/profile.md):",
+        )?;
+    }
+    for (reason, same) in unknown {
+        printer.line(format_args!(
+            "  {}: {}",
+            listed(same.iter().map(|it| &it.name)),
+            reason.unwrap_or_default()
+        ))?;
+    }
+    let names = |kind| all.iter().filter(move |it| it.verdict == kind).map(|it| &it.name);
+    faint("Never called", names(Kind::Untested), printer)?;
+    faint(&format!("Read-only, and so {CORES}.0x"), names(Kind::ReadOnly), printer)
+}
+
+/// Groups in the order of their first items.
+fn grouped<T, K: PartialEq>(
+    items: impl IntoIterator<Item = T>,
+    key_of: impl Fn(&T) -> K,
+) -> Vec<(K, Vec<T>)> {
+    let mut groups = Vec::<(K, Vec<T>)>::new();
+    for item in items {
+        let key = key_of(&item);
+        match groups.iter_mut().find(|it| it.0 == key) {
+            Some(group) => group.1.push(item),
+            None => groups.push((key, vec![item])),
+        }
+    }
+    groups
+}
+
+fn faint(title: &str, items: impl Iterator<Item: ToString>, printer: &Printer) -> io::Result<()> {
+    let list = listed(items);
+    if list.is_empty() {
+        Ok(())
+    } else {
+        printer.line(Styled(FAINT, format_args!("{title}: {list}")))
+    }
+}
+
+pub(super) fn listed(items: impl IntoIterator<Item: ToString>) -> String {
+    let all = Vec::from_iter(items);
+    Vec::from_iter(all.iter().take(MAX_LISTED).map(ToString::to_string).chain(more(all.len())))
+        .join(", ")
+}
+
+fn more(count: usize) -> Option<String> {
+    (count > MAX_LISTED).then(|| format!("{} more in --json", count - MAX_LISTED))
+}

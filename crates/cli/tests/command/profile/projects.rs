@@ -1,0 +1,180 @@
+//! Profiles of whole Foundry projects.
+
+use std::{
+    collections::BTreeMap,
+    fs,
+    path::{Path, PathBuf},
+};
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::{inputs::folder, stderr, stdout, warpline};
+
+const EXAMPLE: &str = "examples/profile";
+
+/// A copy of a project, and a cache beside it.
+struct Project([TempDir; 2]);
+
+fn root() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("../..")
+}
+
+fn files(folder: &Path) -> BTreeMap<PathBuf, String> {
+    let all = walkdir::WalkDir::new(folder)
+        .into_iter()
+        .map(|it| it.unwrap().into_path())
+        .filter(|it| it.is_file());
+    all.map(|it| (it.strip_prefix(folder).unwrap().to_owned(), fs::read_to_string(it).unwrap()))
+        .collect()
+}
+
+impl Project {
+    fn new(source: &str) -> Self {
+        let project = Self([folder(&[]), folder(&[])]);
+        for (name, text) in files(&root().join(source)) {
+            let path = project.0[0].path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+        project
+    }
+
+    fn edit(&self, file: &str, old: &str, new: &str) {
+        let path = self.0[0].path().join(file);
+        let text = fs::read_to_string(&path).unwrap();
+        assert!(text.contains(old));
+        fs::write(path, text.replace(old, new)).unwrap();
+    }
+
+    fn profile(&self, options: &[&str]) -> assert_cmd::assert::Assert {
+        let forge = crate::tools::foundry("forge");
+        let (before, mut command) = (files(self.0[0].path()), warpline());
+        command.env(
+            "PATH",
+            format!("{}:{}", forge.parent().unwrap().display(), std::env::var("PATH").unwrap()),
+        );
+        command
+            .env("FOUNDRY_SOLC", root().join("dev/tools/solc"))
+            .env("XDG_CACHE_HOME", self.0[1].path());
+        let done = command.current_dir(self.0[0].path()).arg("profile").args(options).assert();
+        assert!(
+            options == ["--save"] || files(self.0[0].path()) == before,
+            "the project has changed"
+        );
+        done
+    }
+
+    fn json(&self, options: &[&str]) -> Value {
+        crate::json(&self.profile(&[&["--json", "-"], options].concat()).success())
+    }
+}
+
+/// Compares the verdicts with the comments in the sources.
+fn check_verdicts(compiler: &str) -> (Project, Value) {
+    let project = Project::new("crates/cli/tests/profiled");
+    project.edit("foundry.toml", "optimizer = true", compiler);
+    let (found, sources) = (project.json(&[]), files(&project.0[0].path().join("src")));
+    let expected = sources.values().flat_map(|it| it.lines()).filter_map(|line| {
+        Some((line.trim().strip_prefix("function ")?.split_once('(')?.0, line.split_once("// ")?.1))
+    });
+    let (expected, verdicts) =
+        (BTreeMap::from_iter(expected), found["verdicts"].as_array().unwrap());
+    let wrong = verdicts.iter().filter_map(|it| {
+        let (name, set) =
+            (it["name"].as_str().unwrap().split_once('.').unwrap().1, &it["bottlenecks"][0]);
+        let variables = set["variables"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .filter(|_| it["verdict"] != "parallel");
+        let uses = Vec::from_iter(variables.map(|it| it["use"].as_str().unwrap()));
+        assert!(uses.is_empty() || set["promise"].is_null() == uses.contains(&"result"), "{it}");
+        let text = format!("{}: {}", it["verdict"].as_str().unwrap(), uses.join(" "));
+        (text.trim_end_matches(": ") != expected[name])
+            .then(|| format!("{name} is {text} {}", it["reason"]))
+    });
+    assert_eq!((Vec::from_iter(wrong), verdicts.len()), (Vec::new(), expected.len()));
+    assert_eq!(
+        found["tests"],
+        json!({"total": 4, "failed": ["All.testThatFails()"], "forked": [], "incomplete": []})
+    );
+    (project, found)
+}
+
+#[test]
+#[ignore = "needs forge"]
+fn a_profile_of_tests_judges_each_function_and_keeps_its_interface() {
+    let (project, found) = check_verdicts("optimizer = true");
+    let mix = found["mixes"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .find(|it| it["variables"] == json!(["Market.rate"]))
+        .unwrap();
+    assert_eq!(
+        json!([mix["writers"], mix["readers"]]),
+        json!([["Market.setRate"], ["Market.trade"]])
+    );
+    project.profile(&["--save"]).success();
+    project.profile(&["--check"]).success();
+    project.edit("src/Users.sol", "x * rate;", "x * rate++;");
+    assert!(
+        stderr(&project.profile(&["--check"]).code(1))
+            .contains("Market.trade: Market.rate is a new hot variable")
+    );
+
+    let saved =
+        serde_json::from_str(&files(project.0[0].path())[Path::new("warpline-profile.json")])
+            .unwrap();
+    let mut interface = warpline_testkit::Interface::default();
+    [found, saved].iter().for_each(|it| interface.add_json(it["schema"].as_str().unwrap(), it));
+    interface.check("reports/profile-of-tests");
+}
+
+#[test]
+#[ignore = "needs forge"]
+fn the_settings_of_the_compiler_change_no_verdict() {
+    check_verdicts("optimizer = false");
+    check_verdicts("optimizer = true\nvia_ir = true");
+}
+
+#[test]
+#[ignore = "needs forge"]
+fn the_calls_of_a_script_get_enough_gas() {
+    let project = Project::new(EXAMPLE);
+    project.edit(
+        "src/Tickets.sol",
+        "totalSeats += seats;",
+        "ownerOf[1e9 + block.number] = ownerOf[2e9 + block.number] = msg.sender;",
+    );
+    for node in ["--node=--hardfork amsterdam", "--node=--hardfork osaka"] {
+        assert_eq!(
+            project.json(&[node])["functions"],
+            json!([{"name": "Tickets.book", "transactions": 32}])
+        );
+    }
+}
+
+#[test]
+#[ignore = "needs forge"]
+fn the_readme_shows_the_profile_of_the_example() {
+    let printed = stdout(&Project::new(EXAMPLE).profile(&[]).success());
+    assert!(
+        fs::read_to_string(root().join("README.md"))
+            .unwrap()
+            .contains(&format!("$ warpline profile\n{printed}```")),
+        "{printed}"
+    );
+}
+
+#[test]
+fn a_missing_forge_gets_advice() {
+    let done = warpline()
+        .current_dir(root().join(EXAMPLE))
+        .env("PATH", "")
+        .arg("profile")
+        .assert()
+        .code(2);
+    assert!(stderr(&done).contains("install Foundry"));
+}

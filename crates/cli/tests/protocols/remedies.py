@@ -1,0 +1,67 @@
+"""Follows each kind of advice in OpenZeppelin's contracts, and compares the new profile with the promise.
+
+The edits cover the profiled calls. A real migration also adapts their counterparts, such as withdrawals.
+"""
+
+import json
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+SHARD = "uint160(msg.sender) % 256"
+# The uses of each function's hot variables.
+USES = {
+    "Coin.mint": ["sum"],
+    "Capped.mint": ["limit"],
+    "Wrapper.depositFor": ["sum", "tokens"],
+    "Items.mint": ["id"],
+    "Edition.mint": ["limited-id"],
+    "Listed.mint": ["list"],
+    "Royalties.choose": ["overwritten"],
+    "Escrow.withdraw": ["balance"],
+    "Factory.create": ["factory"],
+    "Vault.deposit": ["result", "result"],
+}
+EDITS = {
+    "ERC20.sol": [
+        ("uint256 private _totalSupply;", "uint256[256] internal _shards;"),
+        ("return _totalSupply;", "uint256 sum; unchecked { for (uint256 at; at < 256; at++) sum += _shards[at]; } return sum;"),
+        ("_totalSupply", f"_shards[{SHARD}]"),
+    ],
+    "ERC20Capped.sol": [("= cap();", "= cap() / 256;"), ("= totalSupply();", f"= _shards[{SHARD}];")],
+    "ERC20Wrapper.sol": [("sender, address(this), value", f"sender, address(0xabc00 + {SHARD}), value")],
+    "ERC721Enumerable.sol": [("_addTokenToAllTokensEnumeration(tokenId);", "")],
+    "ERC2981.sol": [("_defaultRoyaltyInfo = ", "_tokenRoyaltyInfo[uint160(msg.sender)] = ")],
+    "Address.sol": [("address(this).balance < amount", "false")],
+    "Apps.sol": [
+        ("uint256 nextId;", "mapping(address => uint256) minted;"),
+        ("nextId++", "uint256(keccak256(abi.encode(msg.sender, minted[msg.sender]++)))"),
+        ("uint256 sold;", "uint256[256] sold;"),
+        ("sold < 25600", f"sold[{SHARD}] < 100"),
+        ("sold++", f"100 * ({SHARD}) + sold[{SHARD}]++"),
+        ("cloners[0]", f"cloners[{SHARD}]"),
+    ],
+}
+
+
+def verdicts(program, tools):
+    env = {**os.environ, "PATH": f"{tools}/node_modules/.bin:{os.environ['PATH']}", "FOUNDRY_SOLC": f"{tools}/solc"}
+    output = subprocess.check_output([program, "profile", "--json", "-"], cwd="remedies", env=env)
+    return {it["name"]: it for it in json.loads(output)["verdicts"]}
+
+
+def check(program, tools):
+    shutil.copytree("node_modules/@openzeppelin/contracts", "remedies/lib/openzeppelin", dirs_exist_ok=True)
+    before = verdicts(program, tools)
+    for name, edits in EDITS.items():
+        (file,) = Path("remedies").rglob(name)
+        for old, new in edits:
+            assert old in file.read_text(), old
+            file.write_text(file.read_text().replace(old, new))
+    after = verdicts(program, tools)
+    for name, uses in USES.items():
+        (first,), reached = before[name]["bottlenecks"], after[name]["speedup"]
+        print(f"{name}: {uses}, promised {first['promise']}, reached {reached}", flush=True)
+        assert sorted(it["use"] for it in first["variables"]) == uses, first
+        assert first["promise"] is None if "result" in uses else abs(reached / first["promise"] - 1) <= 0.15

@@ -1,0 +1,47 @@
+//! The functions that the user has chosen.
+
+use std::collections::BTreeSet;
+
+/// Contracts or functions, such as `Vault`, `deposit` or `Vault.deposit`.
+#[derive(Debug, Default)]
+pub struct Filter {
+    /// All count if this is empty.
+    pub only: Vec<String>,
+    pub skip: Vec<String>,
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("no transaction calls `{wanted}`: choose from {}", known.join(", "))]
+pub struct UnknownName {
+    wanted: String,
+    known: Vec<String>,
+}
+
+impl Filter {
+    pub(crate) fn admits(&self, function: &str) -> bool {
+        !matches(function, &self.skip) && (self.only.is_empty() || matches(function, &self.only))
+    }
+
+    /// Fails if a name matches none of the `called` functions.
+    pub(crate) fn check(&self, called: &BTreeSet<&String>) -> Result<(), UnknownName> {
+        match self
+            .only
+            .iter()
+            .chain(&self.skip)
+            .find(|it| !called.iter().any(|name| matches(name, &[it])))
+        {
+            Some(wanted) => Err(UnknownName {
+                wanted: wanted.clone(),
+                known: called.iter().copied().cloned().collect(),
+            }),
+            None => Ok(()),
+        }
+    }
+}
+
+/// Whether one of the `wanted` names is this function, or its contract.
+pub(crate) fn matches(function: &str, wanted: &[impl AsRef<str>]) -> bool {
+    let short = function.split('(').next().unwrap_or(function);
+    let mut wanted = wanted.iter().map(|it| it.as_ref().trim().trim_end_matches("()"));
+    wanted.any(|it| it == function || it == short || short.split('.').any(|part| part == it))
+}

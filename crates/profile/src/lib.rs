@@ -1,0 +1,41 @@
+//! Finds the variables and source lines that keep a contract's users from running in parallel (ADR 0081).
+//!
+//! ```text
+//! a node's blocks ── recording ─┬─ load ──────────────┬─ causes ── summary
+//! forge's traces ─── forge ─────┴─ verdicts ── repeat ┘    │
+//!                                                      uses, abi
+//! ```
+//!
+//! Only [`abi`] is a stable interface. The other items serve `warpline profile`, the explorer and the report.
+
+pub mod abi;
+#[doc(hidden)]
+mod causes;
+#[doc(hidden)]
+mod filter;
+#[doc(hidden)]
+mod forge;
+#[doc(hidden)]
+mod load;
+#[doc(hidden)]
+mod recording;
+mod repeat;
+mod sandbox;
+#[doc(hidden)]
+mod summary;
+#[doc(hidden)]
+mod uses;
+#[doc(hidden)]
+mod verdicts;
+
+#[doc(hidden)]
+pub use self::{
+    causes::{Causes, Figures, Gap, gas_times},
+    filter::{Filter, UnknownName},
+    forge::{ForgeSettings, TestCounts, replay_tests},
+    load::{Calls, Load, Loads, between_users},
+    recording::{Executed, Recording, RecordingError},
+    summary::Summary,
+    uses::{Observed, observe},
+    verdicts::{Kind, Mix, Verdict, Verdicts},
+};

@@ -1,0 +1,95 @@
+//! Observes what a transaction does with the values that it reads, by dynamic taint analysis.
+//!
+//! A value that is only added to can be split into shards. A value that enters a price cannot. Whatever the analysis
+//! does not understand counts as part of a result, so it errs towards promising nothing.
+
+mod branch;
+mod taint;
+mod tracker;
+mod usage;
+
+use std::collections::BTreeMap;
+
+use alloy_primitives::{Address, B256, U256, b256};
+use revm::context::result::ResultAndState;
+use warpline_calls::{InspectOptions, SlotKeys, SlotRecorder, inspect_block_of};
+use warpline_engine::{ChargedVm, Engine, ExecutionError};
+use warpline_primitives::{RecoveredBlock, StateSource};
+use warpline_savings::Place;
+
+use self::tracker::Tracker;
+pub(crate) use self::usage::{Usage, bits_of, remedy};
+
+/// The topic of the event `Transfer` of ERC-20 and ERC-721.
+const TRANSFER: B256 = b256!("ddf252ad1be2c89b69c2b068fc378daa952ba7f163c4a11628f55a4df523b3ef");
+
+/// The inspector that gives an [`Observed`].
+pub(crate) type Observer = (SlotRecorder, Tracker);
+
+/// What one transaction has done with the state.
+#[derive(Debug)]
+pub struct Observed {
+    pub keys: SlotKeys,
+    /// All slots that it has accessed, and the balances that its code has read.
+    pub(crate) uses: BTreeMap<Place, Usage>,
+    pub(crate) created: Vec<Address>,
+    /// The token and the holder, for both sides of each transfer.
+    pub(crate) holders: Vec<(Address, Address)>,
+}
+
+/// Executes `block`, and observes each transaction.
+pub fn observe<V: ChargedVm, S: StateSource>(
+    engine: &Engine<V>,
+    block: &RecoveredBlock<V::Transaction>,
+    state: &S,
+    options: InspectOptions<'_>,
+) -> Result<Vec<Observed>, ExecutionError<S::Error>> {
+    let make = |_| Observer::default();
+    inspect_block_of(engine, block, state, options, make, |it| {
+        Observed::new(it.inspector, it.result)
+    })
+}
+
+impl Observed {
+    pub(crate) fn new((recorder, tracker): Observer, outcome: &ResultAndState) -> Self {
+        let holders = outcome.result.logs().iter().filter_map(|log| match log.topics() {
+            [TRANSFER, from, to, ..] => {
+                Some([from, to].map(|it| (log.address, Address::from_word(*it))))
+            }
+            _ => None,
+        });
+        Self {
+            keys: recorder.finish(&outcome.state),
+            uses: tracker.finish(&outcome.state),
+            created: outcome.state.iter().filter(|it| it.1.is_created()).map(|it| *it.0).collect(),
+            holders: holders.flatten().collect(),
+        }
+    }
+
+    /// The keys of consecutive transactions.
+    pub fn merged_keys(all: &[Self]) -> SlotKeys {
+        SlotKeys::merged(all.iter().map(|it| it.keys.clone()).collect())
+    }
+
+    /// The values of a slot before and after the transaction, if they differ.
+    pub(crate) fn change(&self, place: Place) -> Option<[U256; 2]> {
+        let Place::Slot(address, slot) = place else { return None };
+        self.keys.changes.get(&(address, slot)).copied()
+    }
+
+    /// Whether the key of a token's slot is the sender or the receiver of a transfer.
+    pub(crate) fn is_token_balance(&self, place: Place) -> bool {
+        let Place::Slot(address, slot) = place else { return false };
+        let mut holders = self.holders.iter().filter(|it| it.0 == address && !it.1.is_zero());
+        holders.any(|(_, holder)| self.has_key(slot, holder.as_slice()))
+    }
+
+    /// Whether `slot` belongs to an entry of a mapping whose hashed bytes contain `key`.
+    pub(crate) fn has_key(&self, slot: U256, key: &[u8]) -> bool {
+        const MAX_MEMBERS: u64 = 256;
+        let entry = self.keys.preimages.range(..=slot).next_back();
+        entry.is_some_and(|(hash, bytes)| {
+            slot - *hash < MAX_MEMBERS && bytes.windows(key.len()).any(|it| it == key)
+        })
+    }
+}
