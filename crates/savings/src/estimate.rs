@@ -3,15 +3,18 @@
 //! A trace does not show whether code has read a balance, so all balances commute. Slots and code conflict, and so do
 //! the nonces that the engine does not assume.
 
+mod times;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
 
 use alloy_primitives::{Address, B256, U256, address};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer, de::IgnoredAny};
 use warpline_engine::{Change, Progress};
 
+pub use self::times::{Times, Timing};
 use crate::{
     CONFLICT_CORES, Conflict, Dependencies, Need, Place, Timeline, conflicts::conflicts_by,
     dependencies::LastChanges,
@@ -20,10 +23,14 @@ use crate::{
 /// Arbitrum's tracer lists the fee accounting of ArbOS as slots of this account, which each transaction changes.
 const ARBOS: Address = address!("A4b05FffffFffFFFFfFFfffFfffFFfffFfFfFFFf");
 
-/// What each output of an estimate says about it.
+/// What a survey from traces says about its figures.
 pub const ESTIMATE_NOTE: &str = "This is an estimate from the node's traces. Warpline has executed and verified nothing. \
     Traces do not show reads of balances, the moment of an access, or the state behind a chain's own precompiles and fees. \
-    The estimate is too high where these cause conflicts.";
+    The estimate is too high where these cause conflicts. It counts gas as time, which overstates the saving: `warpline report --rpc` times the transactions.";
+
+/// What a report from traces says about its figures.
+pub const TIMED_NOTE: &str = "This is an estimate from the node's traces, and Warpline has verified nothing. Traces do not show \
+    reads of balances, or the state behind a chain's own precompiles and fees. The estimate is too high where these cause conflicts.";
 
 /// The accounts in an answer of the tracer.
 pub type TracedState = BTreeMap<Address, TracedAccount>;
@@ -32,10 +39,12 @@ pub type TracedState = BTreeMap<Address, TracedAccount>;
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
 pub struct TracedAccount {
-    nonce: Option<U256>,
-    code: Option<String>,
+    #[serde(default, deserialize_with = "if_readable")]
+    pub balance: Option<U256>,
+    pub nonce: Option<U256>,
+    pub code: Option<String>,
     code_hash: Option<B256>,
-    storage: Option<BTreeMap<U256, U256>>,
+    pub storage: Option<BTreeMap<U256, U256>>,
 }
 
 /// An answer of the tracer with `diffMode`.
@@ -64,6 +73,19 @@ pub struct Estimated {
     dependencies: Dependencies,
 }
 
+/// Reads a member that only the timing needs. A chain's own form of it must not prevent an estimate.
+pub fn if_readable<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+    member: D,
+) -> Result<Option<T>, D::Error> {
+    #[derive(Deserialize)]
+    #[serde(untagged)]
+    enum Member<T> {
+        Usual(T),
+        Other(IgnoredAny),
+    }
+    Ok(if let Member::Usual(it) = Member::deserialize(member)? { Some(it) } else { None })
+}
+
 impl TracedAccount {
     fn slots(&self) -> impl Iterator<Item = U256> {
         self.storage.iter().flat_map(BTreeMap::keys).copied()
@@ -71,6 +93,15 @@ impl TracedAccount {
 
     fn value(&self, slot: &U256) -> U256 {
         self.storage.as_ref().and_then(|it| it.get(slot).copied()).unwrap_or_default()
+    }
+}
+
+impl TracedAccesses {
+    pub fn changed_slots(&self) -> impl Iterator<Item = (Address, U256)> {
+        let places = self.diff.writes(None).into_keys();
+        places.filter_map(|it| {
+            if let Place::Slot(address, slot) = it { Some((address, slot)) } else { None }
+        })
     }
 }
 

@@ -1,11 +1,14 @@
 //! The report over several blocks: as a data structure for JSON, as CSV tables and as a web page.
 
 mod aliases;
+#[doc(hidden)]
+mod answer;
 mod blocks;
 mod causes;
 mod csv;
 mod fees;
 mod focus;
+mod forecast;
 mod html;
 mod plots;
 mod survey;
@@ -16,11 +19,15 @@ use serde::Serialize;
 
 use crate::{BlockAnalysis, CorePrice, Market};
 
+#[doc(hidden)]
+pub use answer::{Answer, Answering, FeeAssumptions, Gain, Origin, Pace, Speedups, TimedBlock};
 pub use blocks::BlockRow;
 pub use causes::CauseRow;
 pub use csv::TableError;
 pub use fees::{FeeReport, Scenario};
 pub use focus::{Focus, FocusSpan, Step};
+#[doc(hidden)]
+pub use html::answer::TOO_BUSY;
 pub use plots::PlotError;
 pub use survey::{Ranking, SurveyReport, SurveyedBlock, SurveyedConflict};
 pub use totals::{CoresRow, MeasuredRow, Totals, WastedWork};

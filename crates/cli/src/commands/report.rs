@@ -4,7 +4,9 @@
 mod estimate;
 mod files;
 mod names;
+mod prices;
 mod record;
+mod timing;
 
 use std::path::{Path, PathBuf};
 
@@ -17,9 +19,9 @@ use warpline_profile::{Causes, Observed, abi::Abis, gas_times, observe};
 use warpline_replay::Sample;
 use warpline_replay_command::replay;
 use warpline_savings::{
-    BalanceRule, BlockAnalysis, BlockRecord, Bottlenecks, CorePrice, Dependencies, Market, Names,
-    Timeline, Variant, hot_sets,
-    report::{Report, Settings, WholeTimes},
+    BalanceRule, BlockAnalysis, BlockRecord, Bottlenecks, CONFLICT_CORES, Dependencies, Market,
+    Names, Place, Timeline, Variant, hot_sets,
+    report::{Answering, Report, Settings, TOO_BUSY, TimedBlock, WholeTimes},
 };
 use warpline_terminal::{
     BAD, FAINT, GOOD, Printer, STRONG, Styled, factor, megagas, millis, ms, spinner, status,
@@ -28,12 +30,14 @@ use warpline_workloads::{Size, Workload, generate};
 
 use self::{
     files::{Document, Files},
+    prices::{PriceArgs, Prices},
     record::Subject,
 };
 use crate::shared::{
     abi::read_abis,
     embedded,
     family::{self, AnyBlock, Family, Input, InputOf, of_any_family},
+    measure::{core_share, is_busy},
     options::{MAX_THREADS, workload_parser},
     remote::{self, Fetching, Request, args::RemoteArgs, traces::Tracing},
     whole::Validator,
@@ -64,7 +68,7 @@ pub(crate) struct ReportArgs {
     /// Take only N of the node's blocks, chosen at random.
     #[arg(long, value_name = "N", requires = "rpc", value_parser = clap::value_parser!(u32).range(1..))]
     sample: Option<u32>,
-    /// Estimate from the node's traces, and execute nothing [default: if Warpline lacks the chain's rules].
+    /// Estimate from the node's traces, and verify nothing [default: if Warpline lacks the chain's rules].
     #[arg(long, requires = "rpc")]
     estimate: bool,
     /// File for the page. Figures are written to files beside it.
@@ -77,6 +81,9 @@ pub(crate) struct ReportArgs {
     /// Leave out the blocks with these numbers. One long block can dominate all totals.
     #[arg(long, value_name = "NUMBER,...", value_delimiter = ',')]
     without: Vec<u64>,
+    /// The number of cores for the answer at the top. It is measured if `--threads` has it, and otherwise computed [default: 8].
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(2..=MAX_THREADS))]
+    cores: Option<u16>,
     /// Numbers of threads to measure [default: powers of two up to the number of cores].
     #[arg(long, value_name = "N,...", value_delimiter = ',', value_parser = clap::value_parser!(u16).range(1..=MAX_THREADS))]
     threads: Vec<u16>,
@@ -97,58 +104,35 @@ pub(crate) struct ReportArgs {
 impl ReportArgs {
     fn needs_execution(&self) -> bool {
         !(self.abi.is_empty() && self.threads.is_empty() && self.workloads.is_empty())
-            || (self.txs, self.repeat, &self.price) != (None, REPEAT, &PriceArgs::default())
-    }
-}
-
-/// Prices for the estimates of a report.
-#[derive(Args, Debug, PartialEq)]
-struct PriceArgs {
-    /// Price of one core for one hour.
-    #[arg(long, value_name = "X", default_value_t = Self::default().price_core_hour)]
-    price_core_hour: f64,
-    /// Currency of the price.
-    #[arg(long, value_name = "C", default_value_t = Self::default().currency)]
-    currency: String,
-    /// Share of execution in the time to import a block, from 0 to 1. It is used to estimate fees.
-    #[arg(long, value_name = "SHARE", default_value_t = Self::default().execution_share)]
-    execution_share: f64,
-    /// Price elasticity: the percentage by which demand for gas falls when its price rises by 1 %.
-    #[arg(long, value_name = "E", default_value_t = Self::default().elasticity)]
-    elasticity: f64,
-    /// Current base fee [default: the base fee of the newest block].
-    #[arg(long, value_name = "GWEI")]
-    base_fee_gwei: Option<f64>,
-}
-
-/// The usual price of a virtual core in a public cloud, and common assumptions for the rest.
-impl Default for PriceArgs {
-    fn default() -> Self {
-        Self {
-            price_core_hour: 0.04,
-            currency: "USD".to_owned(),
-            execution_share: 0.6,
-            elasticity: 1.0,
-            base_fee_gwei: None,
-        }
+            || (self.txs, self.repeat) != (None, REPEAT)
+            || self.price.prices_cores()
     }
 }
 
 /// Runs the command and returns the exit status.
 pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
     let RemoteArgs { rpc, blocks, node } = &args.remote;
+    let (cores, prices) =
+        (args.cores.map_or(CONFLICT_CORES, usize::from), Prices::new(&args.price)?);
     let mut fetching = None;
     if let Some((url, range)) = rpc.as_ref().zip(blocks.as_ref()) {
         let sample = args.sample.map(|size| Sample { size: size as usize, seed: 0 });
         let request = Request { sample, ..Request::all(range) };
-        let tracing = Tracing::new(url, request, node)?;
+        let mut tracing = Tracing::new(url, request, node)?;
         if args.estimate || estimate::is_needed(&tracing, &node.chain)? {
             Tracing::check_options(node)?;
             anyhow::ensure!(
                 !args.needs_execution(),
-                "an estimate from traces measures nothing, and has no code: leave out --threads, --repeat, --workload, --txs, --abi and prices"
+                "an estimate from traces runs no whole block: leave out --threads, --repeat, --workload, --txs, --abi and the price of a core"
             );
-            return estimate::run(&tracing, &args.without, Files::create(&args.out, None)?);
+            tracing.is_for_timing = true;
+            return estimate::run(
+                &tracing,
+                &args.without,
+                cores,
+                &prices,
+                Files::create(&args.out, None)?,
+            );
         }
         fetching = Some(remote::fetch(url, request, node)?);
     }
@@ -162,10 +146,9 @@ pub(crate) fn run(args: &ReportArgs) -> anyhow::Result<u8> {
         );
         return survey(folder, args);
     }
-    let mut session = Session::new(&args.threads, args.repeat, true)?;
+    let mut session = Session::new(&args.threads, cores, args.repeat, true)?;
     session.without.clone_from(&args.without);
     session.take_names(read_abis(&args.abi)?)?;
-    let prices = Prices::new(&args.price)?;
     let files = Files::create(&args.out, None)?;
     session.heading()?;
     for workload in &args.workloads {
@@ -204,6 +187,7 @@ fn survey(folder: &Path, args: &ReportArgs) -> anyhow::Result<u8> {
         );
     }
     anyhow::ensure!(args.abi.is_empty(), "--abi needs files with blocks: a survey has no code");
+    anyhow::ensure!(args.cores.is_none(), "--cores needs blocks: a survey has no times");
     let page = warpline_terminal::Planned::new(&args.out)?;
     let report = warpline_survey::report(folder)?;
     if report.blocks() == 0 {
@@ -233,7 +217,8 @@ impl Companion {
     /// Starts a report to `path`, which must not be the file of `--json`.
     pub(crate) fn new(path: &Path, setting: replay::Setting<'_>) -> anyhow::Result<Self> {
         let replay::Setting { json, threads, repeat, prints } = setting;
-        let session = Session::new(&[u16::try_from(threads)?], repeat.max(3), prints)?;
+        let session =
+            Session::new(&[u16::try_from(threads)?], CONFLICT_CORES, repeat.max(3), prints)?;
         Ok(Self {
             session: Session { is_companion: true, ..session },
             files: Files::create(path, json)?,
@@ -269,6 +254,9 @@ struct Session {
     names: Names,
     abis: Abis,
     bottlenecks: Bottlenecks,
+    answering: Answering,
+    /// The [`core_share`] before and after each measurement.
+    core_shares: Vec<f64>,
     /// Numbers of the blocks to leave out.
     without: Vec<u64>,
     /// Numbers of the blocks that were left out.
@@ -282,15 +270,18 @@ struct Session {
 impl Session {
     /// Starts a report that measures with each of these numbers of threads. Without any, it uses
     /// the powers of two up to the number of cores. `prints` enables messages.
-    fn new(threads: &[u16], repeat: u32, prints: bool) -> anyhow::Result<Self> {
+    fn new(threads: &[u16], cores: usize, repeat: u32, prints: bool) -> anyhow::Result<Self> {
         let mut threads: Vec<usize> = threads.iter().map(|threads| usize::from(*threads)).collect();
+        let available = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
         if threads.is_empty() {
-            let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-            threads.extend((1..).map(|power| 1 << power).take_while(|threads| *threads < cores));
-            threads.push(cores);
+            threads
+                .extend((1..).map(|power| 1 << power).take_while(|threads| *threads < available));
+            threads.extend([available, cores.min(available)]);
         }
         threads.sort_unstable();
         threads.dedup();
+        // More threads than cores show nothing about a larger machine.
+        let nearest = threads.iter().copied().rfind(|it| (2..=cores.min(available)).contains(it));
         let engine =
             |threads| Ok(Engine::new(Ethereum::mainnet(), EngineConfig::with_threads(threads))?);
         let progress = spinner("{spinner} {pos} blocks in {elapsed}, {per_sec}  {wide_msg}")?;
@@ -305,6 +296,8 @@ impl Session {
             names: Names::default(),
             abis: Abis::default(),
             bottlenecks: Bottlenecks::default(),
+            answering: Answering::new(cores, nearest),
+            core_shares: Vec::new(),
             without: Vec::new(),
             left_out: Vec::new(),
             failed: 0,
@@ -392,6 +385,7 @@ impl Session {
             block: &input.block,
             state: &input.parent,
         };
+        self.probe();
         let record = record::record(&engines, &subject, &output, self.repeat);
         if let (Ok(_), Some(engine)) = (&record, engines.last()) {
             match self.validator.measure(engine, input, self.repeat) {
@@ -429,6 +423,7 @@ impl Session {
             block: &generated.block,
             state: &generated.state,
         };
+        self.probe();
         self.take(&engines[0], record::record(&engines, &subject, &output, self.repeat), &subject)
     }
 
@@ -441,6 +436,7 @@ impl Session {
     where
         S::Error: std::error::Error + 'static,
     {
+        self.probe();
         let record = match record {
             Ok(record) => record,
             Err(error) => return self.fail(&subject.source, &error),
@@ -469,17 +465,40 @@ impl Session {
         Ok(())
     }
 
-    /// Learns the names in a block, and its first bottleneck.
+    fn probe(&mut self) {
+        let threads = self.answering.threads().unwrap_or(1);
+        self.core_shares.extend([threads; 3].map(core_share));
+    }
+
+    /// Learns the names in a block, its first bottleneck, and its part of the answer.
     fn explain(&mut self, record: &BlockRecord, keys: &[Observed]) {
         let dependencies =
             Dependencies::new(&record.traces, record.beneficiary, BalanceRule::CreditsCommute);
         names::add(&mut self.names, &self.abis, &dependencies, &Observed::merged_keys(keys));
         let (times, causes) = (gas_times(&record.traces), Causes::new(&self.abis, keys));
         let timeline = Timeline::new(&times, &dependencies);
+        let describe = |hot: (Place, usize)| causes.variable(self.names.place(hot.0), hot);
         if let Some(set) = hot_sets(&timeline).first() {
-            self.bottlenecks
-                .add(set, timeline.total(), |hot| causes.variable(self.names.place(hot.0), hot));
+            self.bottlenecks.add(set, timeline.total(), describe);
         }
+        let times = Vec::from_iter(record.traces.iter().map(|it| it.took));
+        let parallel =
+            record.parallel.iter().find(|it| Some(it.threads) == self.answering.threads());
+        let measured = Some(
+            [record.sequential, parallel.map_or(record.sequential, |it| it.sample)]
+                .map(|it| it.took),
+        );
+        let timeline = Timeline::new(&times, &dependencies);
+        self.answering.add(
+            &TimedBlock {
+                timeline,
+                calls: &record.calls,
+                gas: record.gas_used,
+                weighted: 0.0,
+                measured,
+            },
+            describe,
+        );
     }
 
     fn fail(
@@ -500,19 +519,17 @@ impl Session {
         }
         let analyses: Vec<_> = self.records.iter().map(BlockAnalysis::new).collect();
         let newest = self.records.iter().max_by_key(|record| record.number);
-        let today = newest.and_then(|record| record.base_fee).map(|fee| fee as f64);
+        let assumptions = prices.assumptions(newest.and_then(|record| record.base_fee));
         let settings = Settings {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             machine: machine(),
             price: prices.price,
-            execution_share: prices.execution_share,
+            execution_share: assumptions.execution_share,
             market: Market {
-                base_fee: prices
-                    .base_fee
-                    .or(today)
-                    .filter(|fee| *fee >= 1.0)
-                    .unwrap_or(Market::default().base_fee),
-                elasticity: prices.elasticity,
+                base_fee: assumptions
+                    .base_fee_gwei
+                    .map_or(Market::default().base_fee, |it| it * 1e9),
+                elasticity: assumptions.elasticity,
                 ..Market::default()
             },
             names: self.names,
@@ -520,9 +537,22 @@ impl Session {
         };
         let report = Report::new(&analyses, &settings);
         let whole = (!self.whole.is_empty()).then(|| self.validator.sum(self.whole));
-        let written =
-            files.write(&Document { report, whole, bottlenecks: self.bottlenecks.finish() })?;
+        let busy = is_busy(self.core_shares.iter().sum::<f64>() / self.core_shares.len() as f64);
+        let answer = (!busy).then(|| self.answering.finish(assumptions));
+        let verdict = answer
+            .as_ref()
+            .map_or_else(|| Styled(BAD, TOO_BUSY.to_owned()), |it| Styled(STRONG, it.sentence()));
+        let written = files.write(&Document {
+            report,
+            whole,
+            answer,
+            busy,
+            bottlenecks: self.bottlenecks.finish(),
+        })?;
         self.progress.finish_and_clear();
+        if !self.is_companion {
+            self.printer.line(verdict)?;
+        }
         for path in written {
             self.printer.line(format_args!("{} {}", Styled(GOOD, "wrote"), path.display()))?;
         }
@@ -538,41 +568,6 @@ const DEFAULT_SIZE: Size = Size::Gas(60_000_000);
 const CALLS: usize = 1_000;
 /// The seed of generated blocks.
 const SEED: u64 = 42;
-
-/// Checked prices.
-struct Prices {
-    price: CorePrice,
-    execution_share: f64,
-    elasticity: f64,
-    /// In wei.
-    base_fee: Option<f64>,
-}
-
-impl Prices {
-    fn new(args: &PriceArgs) -> anyhow::Result<Self> {
-        let price = CorePrice::new(args.price_core_hour, &args.currency)?;
-        if !(args.execution_share > 0.0 && args.execution_share <= 1.0) {
-            bail!(
-                "--execution-share is {}: expected more than 0, and at most 1",
-                args.execution_share
-            );
-        }
-        if !(args.elasticity > 0.0 && args.elasticity.is_finite()) {
-            bail!("--elasticity is {}: expected more than 0", args.elasticity);
-        }
-        if let Some(gwei) = args.base_fee_gwei
-            && !(gwei >= 1e-9 && gwei.is_finite())
-        {
-            bail!("--base-fee-gwei is {gwei}: expected at least one wei, 1e-9");
-        }
-        Ok(Self {
-            price,
-            execution_share: args.execution_share,
-            elasticity: args.elasticity,
-            base_fee: args.base_fee_gwei.map(|gwei| gwei * 1e9),
-        })
-    }
-}
 
 /// Describes the machine.
 fn machine() -> String {

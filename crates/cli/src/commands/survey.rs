@@ -23,7 +23,12 @@ use warpline_terminal::{
 
 use crate::shared::{
     options::{ConditionArgs, EngineArgs, list},
-    remote::{Request, args::RemoteArgs, range::BlockRange, traces::Tracing},
+    remote::{
+        Request,
+        args::RemoteArgs,
+        range::BlockRange,
+        traces::{TracedBlock, Tracing},
+    },
 };
 
 /// Counts the releases that have surveys. A release continues the surveys of earlier ones. Within a
@@ -166,11 +171,13 @@ fn estimate(
             args.out.display()
         );
     }
-    let missing =
-        node.each(node.numbers().filter(|it| !known.contains_key(it)), |head, block| {
+    let missing = node.each(
+        node.numbers().filter(|it| !known.contains_key(it)),
+        |TracedBlock { head, estimated: block, .. }| {
             bar.inc(1);
             Ok(estimates.add((head.number.to(), head.hash), head.timestamp.to(), &block)?)
-        })?;
+        },
+    )?;
     bar.finish_and_clear();
     let (printer, added) = (Printer::new(true), estimates.known.len() - known.len());
     let mut summary = estimates.finish(node.numbers(), usize::try_from(span)?)?;

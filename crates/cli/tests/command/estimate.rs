@@ -1,14 +1,11 @@
 //! Reports from the traces of a node whose rules Warpline lacks.
 
+mod real;
+
 use std::{fs, process::Command};
 
 use alloy_primitives::{Address, B256, U64};
 use serde_json::{Value, json};
-use warpline_calls::{InspectOptions, trace_block_of};
-use warpline_engine::{Engine, EngineConfig};
-use warpline_profile::gas_times;
-use warpline_replay_command::family::{self, Family, Input, InputOf, of_any_family};
-use warpline_savings::{BalanceRule, Dependencies, Timeline};
 use warpline_testkit::shared_data;
 
 use crate::{
@@ -56,6 +53,7 @@ fn check_blocks(dev: &Dev) -> Value {
         [8.0, 1.0, 8.0],
         "{found}"
     );
+    assert_eq!(json!([found["timed"], found["weighted"]]), json!([24, 0]));
     found
 }
 
@@ -90,19 +88,33 @@ fn the_traces_of_anvil_give_the_same_estimate() {
     assert!(status == 0 && text.contains("1.0x"), "{text}");
 }
 
-/// A node of Polygon with one block, whose transactions have this gas and these senders. It has `traces` without and with `diffMode`.
-fn node(miner: Value, gas: Vec<(u64, Address)>, traces: Option<[Value; 2]>) -> Mock {
-    let hashes: Vec<_> =
-        (0..gas.len()).map(|it| B256::left_padding_from(&it.to_be_bytes())).collect();
+/// A node with one block. Each of `transactions` also has the members of its receipt. It has `traces` without and with `diffMode`.
+fn node(
+    chain_id: u64,
+    mut header: Value,
+    mut transactions: Vec<Value>,
+    traces: Option<[Value; 2]>,
+) -> Mock {
+    header["hash"] = json!(B256::ZERO);
+    for (index, it) in transactions.iter_mut().enumerate() {
+        let hash = json!(B256::left_padding_from(&index.to_be_bytes()));
+        (it["hash"], it["transactionHash"], it["blockHash"]) =
+            (hash.clone(), hash, json!(B256::ZERO));
+    }
     Mock::start(Served::by(move |method, params| {
-        let receipt = |(hash, (gas, from)): (&B256, &(u64, Address))| json!({"transactionHash": hash, "from": from, "blockHash": B256::ZERO, "gasUsed": U64::from(*gas)});
         Some(Ok(match method {
-            "eth_chainId" => json!("0x89"),
-            "eth_blockNumber" => json!("0x1"),
+            "eth_chainId" => json!(U64::from(chain_id)),
+            "eth_blockNumber" => header["number"].clone(),
             "eth_getBlockByNumber" => {
-                json!({"number": "0x1", "hash": B256::ZERO, "timestamp": "0x1", "miner": miner, "transactions": hashes})
+                let mut block = header.clone();
+                block["transactions"] = transactions
+                    .iter()
+                    .map(|it| if params[1] == true { it } else { &it["hash"] })
+                    .cloned()
+                    .collect();
+                block
             }
-            "eth_getBlockReceipts" => hashes.iter().zip(&gas).map(receipt).collect(),
+            "eth_getBlockReceipts" => json!(transactions),
             "debug_traceBlockByNumber" => {
                 traces.as_ref()?[usize::from(params[1]["tracerConfig"]["diffMode"] == true)].clone()
             }
@@ -111,75 +123,36 @@ fn node(miner: Value, gas: Vec<(u64, Address)>, traces: Option<[Value; 2]>) -> M
     }))
 }
 
+fn polygon(transactions: Vec<Value>, traces: Option<[Value; 2]>) -> Mock {
+    node(137, json!({"number": "0x1", "timestamp": "0x1", "mixHash": "0x"}), transactions, traces)
+}
+
 #[test]
 fn a_node_without_the_tracer_gets_advice() {
-    let url = node(json!(BOB), vec![(21_000, Address::ZERO)], None).url;
+    let url = polygon(vec![json!({"gasUsed": "0x5208"})], None).url;
     let (status, text) = outcome(folder(&[]).path(), &format!("report --rpc {url} --blocks 1"));
     assert!(status == 2 && text.contains("--http.api eth,debug"), "{text}");
 }
 
-/// The gas of a block, and its speed-ups by the engine and by the estimate.
-fn compare<V: Family>(vm: &V, input: &InputOf<V>) -> [f64; 3] {
-    let (engine, miner) = (
-        Engine::new(vm.clone(), EngineConfig::with_threads(1)).unwrap(),
-        input.block.header.beneficiary,
-    );
-    let (_, traces) = engine.trace(&input.block, &input.parent).unwrap();
-    let (gas, dependencies) =
-        (gas_times(&traces), Dependencies::new(&traces, miner, BalanceRule::CreditsCommute));
-    let timeline = Timeline::new(&gas, &dependencies);
-    let answers = [false, true].map(|is_diff| {
-        let tracing = serde_json::from_value(json!({"tracer": "prestateTracer", "tracerConfig": {"diffMode": is_diff, "disableCode": true}})).unwrap();
-        let result = |_, trace| json!({"result": json!(trace)["result"]});
-        trace_block_of(&engine, &input.block, &input.parent, &tracing, InspectOptions::default(), result).unwrap().into()
-    });
-    let found = estimate(
-        &node(
-            json!(miner),
-            traces
-                .iter()
-                .map(|it| (it.gas_used, input.block.transactions[it.index].signer()))
-                .collect(),
-            Some(answers),
-        )
-        .url,
-        "1",
-    );
-    [
-        timeline.total().as_secs_f64(),
-        timeline.speedup(timeline.in_order(8).makespan),
-        found["speedups"]["8"].as_f64().unwrap(),
-    ]
-}
-
 #[test]
-#[ignore = "needs shared data"]
-fn the_estimate_is_near_the_engine_on_real_blocks() {
-    for name in ["blocks/mainnet", "findings/chains/data/op"] {
-        let mut all = Vec::new();
-        for input in family::inputs(&[shared_data(name)], None) {
-            let Input::Block(block) = input.unwrap() else { continue };
-            all.extend(of_any_family!(&block, |vm, input| (input.block.transactions.len() > 1)
-                .then(|| compare(vm, input))));
-        }
-        let far: Vec<_> = all
-            .iter()
-            .filter(|[_, engine, estimate]| (estimate / engine - 1.0).abs() > 0.1)
-            .collect();
-        let total = |at: usize| {
-            all.iter().map(|it| it[0]).sum::<f64>()
-                / all.iter().map(|it| it[0] / it[at]).sum::<f64>()
-        };
-        println!(
-            "{name}: {} blocks, engine {:.3}x, estimate {:.3}x, beyond 10 %: {far:.2?}",
-            all.len(),
-            total(1),
-            total(2)
-        );
-        assert!(
-            all.len() >= 20
-                && far.len() * 20 <= all.len()
-                && (total(2) / total(1) - 1.0).abs() <= 0.03
+fn a_transaction_that_does_other_work_in_ethereum_gets_weights() {
+    let slot = json!({BOB: {"storage": {"0x1": "0x1"}}});
+    for (code, gas, status, post, timed) in [
+        ("0x00", 21_000, "0x1", json!({}), 1),
+        ("0x00", 21_000, "0x0", json!({}), 0),
+        ("0x00", 90_000, "0x1", json!({}), 0),
+        ("0x00", 21_000, "0x1", slot, 0),
+        ("0xef", 21_000, "0x1", json!({}), 0),
+    ] {
+        let sent = json!({"from": Address::ZERO, "to": BOB, "input": "0x", "gas": "0x20000", "gasUsed": U64::from(gas), "status": status});
+        let traces =
+            [json!({BOB: {"code": code, "balance": "0x-1"}}), json!({"pre": {}, "post": post})]
+                .map(|it| json!([{"result": it}]));
+        let found = estimate(&polygon(vec![sent], Some(traces)).url, "1");
+        assert_eq!(
+            json!([found["timed"], found["weighted"]]),
+            json!([timed, 1 - timed]),
+            "{code} {gas} {status}"
         );
     }
 }

@@ -1,17 +1,18 @@
 //! Gets the traces and receipts of blocks from a node of any EVM chain.
 //!
-//! It decodes neither headers nor transactions, because chains have their own. So it can check no hash.
+//! It reads only the members that all chains have in their headers and transactions. So it can check no hash.
 
-use std::thread;
+use std::{collections::BTreeMap, thread};
 
-use alloy_primitives::{Address, B256, U64};
+use alloy_eips::{eip2930::AccessList, eip7702::SignedAuthorization};
+use alloy_primitives::{Address, B256, Bytes, U64, U256};
 use anyhow::ensure;
 use serde::{Deserialize, de::DeserializeOwned};
-use serde_json::json;
+use serde_json::{Value, json};
 use warpline_replay::{
     FetchError, RpcRequest, StateClient, StateFrom, TraceRequest, ask, chain_id_of, decode,
 };
-use warpline_savings::estimate::{Estimated, TracedAccesses};
+use warpline_savings::estimate::{Estimated, TracedAccesses, if_readable};
 
 use super::{Connection, Numbers, Request, about_block, args::NodeArgs, connect};
 
@@ -24,13 +25,45 @@ const MAX_GAS: u64 = 1 << 40;
 
 /// The parts of a block that all chains have.
 #[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
 pub struct Head {
     pub number: U64,
     pub hash: B256,
     pub timestamp: U64,
     #[serde(default)]
-    miner: Address,
+    pub miner: Address,
+    #[serde(default, deserialize_with = "if_readable")]
+    pub base_fee_per_gas: Option<U256>,
+    #[serde(default, deserialize_with = "if_readable")]
+    pub mix_hash: Option<B256>,
     transactions: Vec<B256>,
+}
+
+/// The parts of a transaction that an EVM needs.
+#[derive(Debug, Deserialize)]
+#[serde(rename_all = "camelCase")]
+pub struct Sent {
+    hash: B256,
+    pub from: Address,
+    pub to: Option<Address>,
+    pub input: Bytes,
+    pub value: Option<U256>,
+    pub gas: U64,
+    pub access_list: Option<AccessList>,
+    pub authorization_list: Option<Vec<SignedAuthorization>>,
+    /// The status of the receipt, if it has one.
+    #[serde(skip)]
+    pub is_success: Option<bool>,
+}
+
+/// A block with its transactions that use gas.
+#[derive(Debug)]
+pub struct TracedBlock {
+    pub head: Head,
+    pub estimated: Estimated,
+    pub accesses: Vec<TracedAccesses>,
+    /// `None` for a transaction of a chain's own kind, and without [`Tracing::is_for_timing`].
+    pub sent: Vec<Option<Sent>>,
 }
 
 #[derive(Deserialize)]
@@ -39,6 +72,8 @@ struct Receipt {
     transaction_hash: B256,
     block_hash: B256,
     from: Option<Address>,
+    #[serde(default, deserialize_with = "if_readable")]
+    status: Option<U64>,
     gas_used: U64,
     /// On Arbitrum, this part pays for data, and is no execution.
     gas_used_for_l1: Option<U64>,
@@ -59,6 +94,8 @@ pub struct Tracing {
     pub range: [u64; 2],
     /// Whether each nonce counts as a conflict, for a survey that began with that rule.
     pub counts_nonces: bool,
+    /// Whether to get the codes and the transactions too.
+    pub is_for_timing: bool,
     numbers: Numbers,
     at_once: usize,
     client: StateClient,
@@ -75,6 +112,7 @@ impl Tracing {
             chain_id,
             range: range.into_inner().into(),
             counts_nonces: false,
+            is_for_timing: false,
             numbers,
             at_once: args.fetch_ahead.into(),
             client: StateClient::default(),
@@ -107,7 +145,7 @@ impl Tracing {
     pub fn each(
         &self,
         mut numbers: impl Iterator<Item = u64>,
-        mut take: impl FnMut(Head, Estimated) -> anyhow::Result<()>,
+        mut take: impl FnMut(TracedBlock) -> anyhow::Result<()>,
     ) -> anyhow::Result<usize> {
         let (mut failed, mut in_a_row) = (0, 0);
         while in_a_row < MAX_FAILURES {
@@ -126,11 +164,11 @@ impl Tracing {
             }
             for block in blocks {
                 match block {
-                    Ok((head, estimated)) => {
-                        if !head.transactions.is_empty() {
+                    Ok(block) => {
+                        if !block.head.transactions.is_empty() {
                             in_a_row = 0;
                         }
-                        take(head, estimated)?;
+                        take(block)?;
                     }
                     Err(error) => {
                         (failed, in_a_row) = (failed + 1, in_a_row + 1);
@@ -142,13 +180,14 @@ impl Tracing {
         Ok(failed + numbers.count())
     }
 
-    fn block(&self, number: u64) -> anyhow::Result<(Head, Estimated)> {
+    fn block(&self, number: u64) -> anyhow::Result<TracedBlock> {
         let head = self.head(number)?;
-        let (mut all, mut senders) = (Vec::new(), Vec::new());
+        let (mut all, mut senders, mut sent) = (Vec::new(), Vec::new(), Vec::new());
         if !head.transactions.is_empty() {
             let receipts = self.receipts(&head)?;
             let gas: Vec<_> = receipts.iter().map(|it| (it.transaction_hash, it.gas())).collect();
             senders.extend(receipts.iter().map(|it| it.from.filter(|_| !self.counts_nonces)));
+            sent = self.sent(&head, &receipts)?;
             let traces =
                 self.traces(&head, &gas, false)?.into_iter().zip(self.traces(&head, &gas, true)?);
             all.extend(traces.zip(gas).map(|((reads, diff), (_, gas))| TracedAccesses {
@@ -158,7 +197,28 @@ impl Tracing {
             }));
         }
         let estimated = Estimated::with_senders(&all, &senders, head.miner);
-        Ok((head, estimated))
+        Ok(TracedBlock { head, estimated, accesses: all, sent })
+    }
+
+    fn sent(&self, head: &Head, receipts: &[Receipt]) -> Result<Vec<Option<Sent>>, FetchError> {
+        let block = match self
+            .is_for_timing
+            .then(|| ask(&self.rpc, "eth_getBlockByNumber", json!([head.number, true])))
+        {
+            None | Some(Err(FetchError::Refused { .. })) => Value::Null,
+            Some(block) => block?,
+        };
+        let listed = block["transactions"].as_array().into_iter().flatten();
+        let mut all = BTreeMap::from_iter(
+            listed.filter_map(|it| Sent::deserialize(it).ok()).map(|it| (it.hash, it)),
+        );
+        let of = |it: &Receipt| {
+            Some(Sent {
+                is_success: it.status.map(|it| !it.is_zero()),
+                ..all.remove(&it.transaction_hash)?
+            })
+        };
+        Ok(receipts.iter().map(of).collect())
     }
 
     /// The receipts of the transactions that use gas. The others belong to the chain itself, and Polygon's tracer leaves them out.
@@ -196,7 +256,7 @@ impl Tracing {
         is_diff: bool,
     ) -> anyhow::Result<Vec<T>> {
         let hashes: Vec<_> = wanted.iter().map(|(hash, _)| *hash).collect();
-        let config = json!({ "diffMode": is_diff, "disableCode": true });
+        let config = json!({ "diffMode": is_diff, "disableCode": is_diff || !self.is_for_timing });
         let request = TraceRequest {
             number: head.number.to(),
             hash: head.hash,

@@ -1,7 +1,9 @@
 //! The report as a web page: a single file without scripts or external resources, for light and
 //! dark screens and for print.
 
+pub(super) mod answer;
 mod bottlenecks;
+mod estimate;
 mod focus;
 mod sections;
 mod survey;
@@ -10,11 +12,12 @@ mod whole;
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
 use super::{
-    Report, WholeBlocks,
+    Answer, Report, WholeBlocks,
     plots::{self, PlotError, css},
 };
 use crate::Bottleneck;
 
+const TITLE: &str = "What parallel execution saves";
 const STYLE: &str = include_str!("html/style.css");
 
 impl Report {
@@ -31,33 +34,50 @@ impl Report {
     /// # Errors
     /// If a plot cannot be drawn.
     pub fn to_html_with(&self, whole: Option<&WholeBlocks>) -> Result<String, PlotError> {
-        self.to_html_with_bottlenecks(whole, &[])
+        Ok(page(&html! {
+            h1 { (TITLE) }
+            (self.details(whole, &sections::conflicts(&self.conflicts, sections::Unit::Time)?)?)
+        }))
     }
 
-    /// As [`to_html_with`](Self::to_html_with), with a first section on `bottlenecks`.
+    /// The page that starts with `answer`. A busy machine gives none, but the `bottlenecks` in gas still hold.
     #[doc(hidden)]
-    pub fn to_html_with_bottlenecks(
+    pub fn to_html_with_answer(
         &self,
         whole: Option<&WholeBlocks>,
+        answer: Option<&Answer>,
         bottlenecks: &[Bottleneck],
     ) -> Result<String, PlotError> {
+        let details = self.details(whole, &html! {})?;
+        Ok(page(&html! {
+            h1 { (TITLE) }
+            @if let Some(answer) = answer {
+                (answer::section(answer)) (answer::causes(answer))
+                h2 { "Measurements and limits" } (details)
+            } @else {
+                p.warning { (answer::TOO_BUSY) }
+                (bottlenecks::section(bottlenecks))
+                details { summary { "The disturbed measurements. Draw no conclusion from them." } (details) }
+            }
+        }))
+    }
+
+    fn details(&self, whole: Option<&WholeBlocks>, causes: &Markup) -> Result<Markup, PlotError> {
         let totals = &self.totals;
-        let body = html! {
+        Ok(html! {
             (sections::headline(self))
-            (bottlenecks::section(bottlenecks))
             @if let Some(whole) = whole { (whole::section(whole)) }
             (sections::speedups(totals)?)
             (sections::distribution(self)?)
             (sections::forms(self))
-            (sections::conflicts(&self.conflicts, sections::Unit::Time)?)
+            (causes)
             @for focus in &self.focus { (focus::section(focus)?) }
             (sections::wasted(totals)?)
             (sections::costs(totals))
             (sections::fees(&self.fees)?)
             (sections::blocks(self))
             (sections::method(self))
-        };
-        Ok(page(&body))
+        })
     }
 }
 
@@ -70,7 +90,7 @@ fn page(body: &Markup) -> String {
                 meta charset="utf-8";
                 meta name="viewport" content="width=device-width, initial-scale=1";
                 meta name="color-scheme" content="light dark";
-                title { "What parallel execution saves" }
+                title { (TITLE) }
                 style { (PreEscaped(STYLE)) }
             }
             body { main { (body) } }

@@ -10,7 +10,7 @@ use super::{
     causes::{self, Sum},
     gas_time,
 };
-use crate::{Bottleneck, CONFLICT_CORES, CORES, Cause, Conflict, Granularity, Names, Timeline};
+use crate::{CONFLICT_CORES, CORES, Cause, Conflict, Granularity, Names, Timeline};
 
 /// Number of causes that [`SurveyReport`] describes, for each kind.
 const CAUSES: usize = 25;
@@ -140,8 +140,6 @@ pub struct SurveyReport {
     /// Whether the figures come from a node's traces.
     #[doc(hidden)]
     pub is_estimate: bool,
-    #[doc(hidden)]
-    pub bottlenecks: Vec<Bottleneck>,
 }
 
 impl SurveyReport {
@@ -159,7 +157,6 @@ impl SurveyReport {
             causes: causes.into_iter().map(|cause| (cause, Sum::default())).collect(),
             failed: 0,
             is_estimate: false,
-            bottlenecks: Vec::new(),
         }
     }
 

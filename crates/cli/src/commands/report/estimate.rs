@@ -1,25 +1,32 @@
 //! The report for a chain whose rules Warpline lacks, from the traces of its node.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use alloy_consensus::Header;
+use alloy_primitives::{Address, U256};
 use anyhow::ensure;
-use serde_json::json;
+use serde_json::{Value, json};
 use warpline_chain::NotBuiltIn;
 use warpline_savings::{
-    Bottleneck, Bottlenecks, CONFLICT_CORES, HotVariable, Names,
-    estimate::ESTIMATE_NOTE,
+    Bottleneck, Bottlenecks, CONFLICT_CORES, Call, HotVariable, Names, Place,
+    estimate::{TIMED_NOTE, Times},
     hot_sets,
-    report::{Ranking, SurveyReport, SurveyedBlock, SurveyedConflict},
+    report::{Answering, SurveyReport, SurveyedBlock, TimedBlock},
 };
 use warpline_terminal::{BAD, GOOD, Printer, STRONG, Styled, counted, spinner, status};
 
-use super::files::Files;
+use super::{files::Files, prices::Prices, record::call_of, timing};
 use crate::shared::{
     block_chain::ChainArgs,
-    remote::{rules, traces::Tracing},
+    measure::{core_share, is_busy},
+    remote::{
+        rules,
+        traces::{Sent, TracedBlock, Tracing},
+    },
 };
 
+const BUSY: &str =
+    "The machine was busy, so the times may be too long. Close other programs and run this again.";
 /// A report holds its blocks in memory.
 const MAX_BLOCKS: usize = 100_000;
 
@@ -37,27 +44,89 @@ pub(super) fn is_needed(node: &Tracing, chain: &ChainArgs) -> anyhow::Result<boo
     Ok(rules.rules_at_genesis().too_old_for(&header).is_some())
 }
 
+/// The sums over the traced blocks.
+struct Estimate {
+    names: Names,
+    answering: Answering,
+    /// The figures in gas, which only the JSON file has.
+    in_gas: (SurveyReport, Bottlenecks),
+    rows: Vec<Value>,
+    speedups: Vec<f32>,
+    timed: usize,
+    weighted: usize,
+    busy_blocks: usize,
+    /// That of the last block, in wei.
+    base_fee: Option<u64>,
+}
+
+impl Estimate {
+    #[expect(clippy::cast_possible_truncation, reason = "for a histogram")]
+    fn add(&mut self, block: &TracedBlock, chain_id: u64) {
+        let describe = |hot: (Place, usize)| HotVariable::new(self.names.place(hot.0), hot);
+        let in_gas = block.estimated.timeline();
+        let row = SurveyedBlock::of(block.head.number.to(), &in_gas);
+        self.in_gas.0.add(&row);
+        if let Some(set) = hot_sets(&in_gas).first() {
+            self.in_gas.1.add(set, in_gas.total(), describe);
+        }
+        let timings = timing::time(block, chain_id);
+        let times = Times::new(&block.estimated, &block.accesses, &timings);
+        let call = |(index, sent): (usize, &Option<Sent>)| match sent {
+            Some(it) => call_of(it.from, it.to, &it.input),
+            // The simulation must not take unknown transactions for calls of one function.
+            None => call_of(Address::ZERO, Some(Address::from_word(U256::from(index).into())), &[]),
+        };
+        let calls: Vec<Call> = block.sent.iter().enumerate().map(call).collect();
+        let timed = TimedBlock {
+            timeline: times.timeline(),
+            calls: &calls,
+            gas: row.gas,
+            weighted: times.weighted,
+            measured: None,
+        };
+        let in_time = self.answering.add(&timed, describe);
+        let count = timings.iter().flatten().count();
+        (self.timed, self.weighted) = (self.timed + count, self.weighted + timings.len() - count);
+        self.busy_blocks += usize::from(count > 0 && is_busy(core_share(1)));
+        self.base_fee = block.head.base_fee_per_gas.map(|it| it.saturating_to());
+        self.speedups.push(in_time.speedup as f32);
+        self.rows.push(json!({
+            "number": row.number, "transactions": row.transactions, "gas": row.gas,
+            "speedup": Bottleneck::speedup(in_gas.total(), in_gas.in_order(CONFLICT_CORES).makespan),
+            "sequential_ms": warpline_terminal::ms(timed.timeline.total()), "timed": count, "in_time": in_time,
+        }));
+    }
+}
+
 /// Writes the page and the JSON file, and returns the exit status.
-pub(super) fn run(node: &Tracing, without: &[u64], files: Files) -> anyhow::Result<u8> {
+pub(super) fn run(
+    node: &Tracing,
+    without: &[u64],
+    cores: usize,
+    prices: &Prices,
+    files: Files,
+) -> anyhow::Result<u8> {
     ensure!(
         node.numbers().nth(MAX_BLOCKS).is_none(),
         "a report takes at most {MAX_BLOCKS} blocks: use --sample, or `warpline survey`"
     );
     let progress = spinner("{spinner} {pos} blocks in {elapsed}, {per_sec}")?;
-    let (mut ranking, mut bottlenecks, names) =
-        (Ranking::default(), Bottlenecks::default(), Names::default());
-    let (mut blocks, mut rows) = (Vec::new(), Vec::new());
-    let missing = node.each(node.numbers().filter(|it| !without.contains(it)), |head, estimated| {
-        let timeline = estimated.timeline();
-        let block = SurveyedBlock::of(head.number.to(), &timeline);
-        let conflicts: Vec<_> = estimated.conflicts().iter().map(SurveyedConflict::of).collect();
-        conflicts.iter().for_each(|it| ranking.add(&block, it));
-        if let Some(set) = hot_sets(&timeline).first() {
-            bottlenecks.add(set, timeline.total(), |hot| HotVariable::new(names.place(hot.0), hot));
-        }
-        let speedup = Bottleneck::speedup(timeline.total(), timeline.in_order(CONFLICT_CORES).makespan);
-        rows.push(json!({ "number": block.number, "transactions": block.transactions, "gas": block.gas, "speedup": speedup }));
-        blocks.push((block, conflicts));
+    let (names, rows, speedups, timed, weighted, busy_blocks, base_fee) = Default::default();
+    let (answering, in_gas) =
+        (Answering::new(cores, None), (SurveyReport::new(BTreeSet::new()), Bottlenecks::default()));
+    let mut all = Estimate {
+        names,
+        answering,
+        in_gas,
+        rows,
+        speedups,
+        timed,
+        weighted,
+        busy_blocks,
+        base_fee,
+    };
+    let missing = node.each(node.numbers().filter(|it| !without.contains(it)), |block| {
+        all.add(&block, node.chain_id);
         progress.inc(1);
         Ok(())
     })?;
@@ -67,27 +136,34 @@ pub(super) fn run(node: &Tracing, without: &[u64], files: Files) -> anyhow::Resu
     } else {
         "no transactions to report on: name more blocks, as in --blocks A..=latest"
     };
-    ensure!(blocks.iter().any(|(it, _)| it.transactions > 0), reason);
-    let mut report = SurveyReport::new(ranking.finish());
-    (report.is_estimate, report.bottlenecks) = (true, bottlenecks.finish());
-    (0..missing).for_each(|_| report.add_failed());
-    for (block, conflicts) in &blocks {
-        report.add(block);
-        conflicts.iter().for_each(|it| report.add_conflict(block, it));
-    }
-    let speedups = BTreeMap::from_iter(report.on_cores());
+    ensure!(all.timed + all.weighted > 0, reason);
+    let (answer, busy) = (
+        all.answering.finish(prices.assumptions(all.base_fee)),
+        2 * all.busy_blocks > all.rows.len(),
+    );
+    let mut notes = vec![format!(
+        "In {} of chain {}, Ethereum's EVM has timed {} of {}.",
+        counted(all.rows.len(), "block"),
+        node.chain_id,
+        all.timed,
+        counted(all.timed + all.weighted, "transaction")
+    )];
+    notes.extend((all.weighted > 0).then(|| "The others have fitted weights.".to_owned()));
+    notes.extend(busy.then(|| BUSY.to_owned()));
+    let text = notes.join(" ");
+    notes.extend(
+        (missing > 0)
+            .then(|| format!("Left out: {} without usable traces.", counted(missing, "block"))),
+    );
     let figures = json!({
-        "schema": "warpline.estimate.v1", "note": ESTIMATE_NOTE, "chain_id": node.chain_id, "missing": missing,
-        "speedups": speedups, "bottlenecks": report.bottlenecks, "blocks": rows,
+        "schema": "warpline.estimate.v1", "note": TIMED_NOTE, "chain_id": node.chain_id, "missing": missing,
+        "answer": answer, "busy": busy, "timed": all.timed, "weighted": all.weighted,
+        "speedups": BTreeMap::from_iter(all.in_gas.0.on_cores()), "bottlenecks": all.in_gas.1.finish(), "blocks": all.rows,
     });
-    let written = files.write_all(report.to_html()?, &figures, Vec::new())?;
-    let (printer, speedup) =
-        (Printer::new(true), Styled(STRONG, format!("{:.2}x", speedups[&CONFLICT_CORES])));
-    printer.line(format_args!(
-        "{} of chain {} could run {speedup} as fast on {CONFLICT_CORES} cores.\n{ESTIMATE_NOTE}",
-        counted(blocks.len(), "block"),
-        node.chain_id
-    ))?;
+    let written =
+        files.write_all(answer.to_estimate_html(&notes, &all.speedups)?, &figures, Vec::new())?;
+    let printer = Printer::new(true);
+    printer.line(format_args!("{}\n{TIMED_NOTE}\n{text}", Styled(STRONG, answer.sentence())))?;
     if missing > 0 {
         printer.line(Styled(BAD, format_args!("left out: {}", counted(missing, "block"))))?;
     }

@@ -6,7 +6,7 @@ use anyhow::{Context as _, bail};
 use warpline_replay_command::results;
 use warpline_savings::{
     Bottleneck,
-    report::{Report, WholeBlocks},
+    report::{Answer, Report, WholeBlocks},
 };
 use warpline_terminal::Planned;
 
@@ -18,6 +18,9 @@ pub(super) struct Document {
     /// `None` if all blocks are generated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) whole: Option<WholeBlocks>,
+    /// `None` if the machine was `busy`.
+    pub(super) answer: Option<Answer>,
+    pub(super) busy: bool,
     pub(super) bottlenecks: Vec<Bottleneck>,
 }
 
@@ -65,8 +68,8 @@ impl Files {
     }
 
     pub(super) fn write(self, document: &Document) -> anyhow::Result<Vec<PathBuf>> {
-        let Document { report, whole, bottlenecks } = document;
-        let page = report.to_html_with_bottlenecks(whole.as_ref(), bottlenecks)?;
+        let Document { report, whole, answer, bottlenecks, .. } = document;
+        let page = report.to_html_with_answer(whole.as_ref(), answer.as_ref(), bottlenecks)?;
         self.write_all(page, document, vec![report.blocks_csv()?, report.conflicts_csv()?])
     }
 

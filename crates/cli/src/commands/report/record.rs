@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use alloy_consensus::Transaction;
+use alloy_primitives::Address;
 use cpu_time::ProcessTime;
 use warpline_engine::{Activity, ActivityLog, Engine, ExecuteOptions, ExecutionError, Strategy};
 use warpline_primitives::{BlockOutput, RecoveredBlock, StateSource};
@@ -71,7 +72,11 @@ where
         gas_limit: header.gas_limit,
         base_fee: header.base_fee_per_gas,
         beneficiary: header.beneficiary,
-        calls: block.transactions.iter().map(|tx| call_of(tx.inner(), tx.signer())).collect(),
+        calls: block
+            .transactions
+            .iter()
+            .map(|tx| call_of(tx.signer(), tx.to(), tx.input()))
+            .collect(),
         traces: traces(engines, subject, repeat)?,
         sequential,
         parallel,
@@ -175,10 +180,9 @@ fn traces<V: Family, S: StateSource>(
     Ok(median_traces(traces))
 }
 
-fn call_of(tx: &impl Transaction, sender: alloy_primitives::Address) -> Call {
+pub(super) fn call_of(sender: Address, to: Option<Address>, input: &[u8]) -> Call {
     let mut selector = [0; 4];
-    let input = tx.input();
     let given = input.len().min(4);
     selector[..given].copy_from_slice(&input[..given]);
-    Call { sender, to: tx.kind().to().copied(), selector, has_input: !input.is_empty() }
+    Call { sender, to, selector, has_input: !input.is_empty() }
 }

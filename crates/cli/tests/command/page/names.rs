@@ -130,7 +130,7 @@ fn the_report_names_slots_with_the_given_layout() {
         .code(0);
     let html = fs::read_to_string(page).unwrap();
     let name = HOSTILE.replace('<', "&lt;").replace('>', "&gt;");
-    assert!(html.contains("<strong>Mine 0x") && html.contains(&format!("… {name}[0x")), "{html}");
+    assert!(html.contains(">Mine 0x") && html.contains(&format!("… {name}[0x")), "{html}");
     assert!(!html.contains("<img"), "a name from an artefact stays text");
 }
 

@@ -15,8 +15,9 @@ use crate::{
 };
 
 /// Members whose content depends on measured times. Unit tests guard the objects in them.
-const TIMED: [&str; 6] = [
+const TIMED: [&str; 7] = [
     "/summary/over_1_ms",
+    "/answer",
     "/bounds/account_reads/exceeded",
     "/bounds/credits_commute/exceeded",
     "/nodes/0/runs/0/latency",

@@ -26,17 +26,13 @@ pub(super) enum Unit {
     TracedGas,
 }
 
-/// The most important figures.
+/// The measured speed-up, and the limits for it.
 pub(super) fn headline(report: &Report) -> Markup {
     let totals = &report.totals;
     let cores = totals.on(CONFLICT_CORES);
     html! {
-        header {
-            h1 { "What parallel execution saves" }
-            p.lead { (lead(totals)) }
-            @if !report.left_out.is_empty() {
-                p.note { "Left out on request: block " (list(&report.left_out)) "." }
-            }
+        @if !report.left_out.is_empty() {
+            p.note { "Left out on request: block " (list(&report.left_out)) "." }
         }
         section.tiles {
             @if let Some(measured) = totals.most_threads() {
@@ -68,34 +64,6 @@ fn list(numbers: &[u64]) -> String {
 
 pub(super) fn tile(figure: &str, meaning: &str) -> Markup {
     html! { div.tile { strong { (figure) } span { (meaning) } } }
-}
-
-/// The summary at the top of the page.
-fn lead(totals: &Totals) -> String {
-    let blocks = count(totals.blocks, "block", "blocks");
-    let Some(measured) = totals.most_threads() else {
-        return format!("The report covers {blocks}. Nothing was executed in parallel.");
-    };
-    let threads = count(measured.threads, "thread", "threads");
-    let saved = 1.0 - measured.parallel_ms / totals.sequential_ms.max(f64::MIN_POSITIVE);
-    let difference = if saved >= 0.0 {
-        format!("{} less time", percent(saved))
-    } else {
-        format!("{} more time", percent(-saved))
-    };
-    let slower = match measured.slower {
-        0 => "No block becomes".to_owned(),
-        1 => "One block becomes".to_owned(),
-        slower => format!("{slower} blocks become"),
-    };
-    format!(
-        "Parallel execution of {blocks} on {threads} takes {difference} than sequential execution, with \
-         identical results. {slower} more than 2 % slower. On any number of cores, dependencies between \
-         transactions limit the speed-up to {} if transactions run without pauses. This engine pauses \
-         a transaction at a conflict and can exceed that limit: with pauses, the limit is {}.",
-        times(totals.bound),
-        times(totals.bound_of_segments),
-    )
 }
 
 /// The speed-up by number of cores.
@@ -258,7 +226,7 @@ pub(super) fn conflicts(rows: &[CauseRow], unit: Unit) -> Result<Markup, PlotErr
 /// Describes a cause and the gain from removing it.
 fn description(row: &CauseRow) -> Markup {
     let change = match row.kind {
-        "slot" => "If the contract split this slot, so that transactions did not share it,",
+        "slot" => "If transactions did not share this slot,",
         "balance" => "If no transaction read this balance,",
         "account" => "If the transactions did not share this sender or factory,",
         _ => "Without this cause,",

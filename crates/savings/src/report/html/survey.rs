@@ -1,9 +1,10 @@
 //! The page over a survey. It has the sections for which a survey has figures.
 
 use maud::{Markup, html};
+use plotters::style::RGBColor;
 
 use super::{
-    bottlenecks, count, figure, grouped, megagas, page, percent,
+    count, figure, grouped, megagas, page, percent,
     sections::{self, Unit, tile},
     times,
 };
@@ -22,11 +23,11 @@ impl SurveyReport {
     /// # Errors
     /// If a plot cannot be drawn.
     pub fn to_html(&self) -> Result<String, PlotError> {
+        let legend = [(GREEN, "in-order schedule, without pauses"), (PURPLE, "upper limit")];
         Ok(page(&html! {
             (headline(self))
-            (bottlenecks::section(&self.bottlenecks))
-            (speedups(self)?)
-            (distribution(self)?)
+            (speedups(&Vec::from_iter(self.on_cores()), Some(self.bound()), &legend)?)
+            (distribution(&self.speedups, &format!("{CONFLICT_CORES} cores"))?)
             (sections::conflicts(&self.causes(), if self.is_estimate { Unit::TracedGas } else { Unit::Gas })?)
             @if !self.is_estimate { (method(self)) }
         }))
@@ -61,35 +62,34 @@ fn headline(report: &SurveyReport) -> Markup {
     }
 }
 
-fn speedups(report: &SurveyReport) -> Result<Markup, PlotError> {
-    let in_order: Vec<_> = report.on_cores().collect();
+pub(super) fn speedups(
+    curve: &[(usize, f64)],
+    bound: Option<f64>,
+    legend: &[(RGBColor, &str)],
+) -> Result<Markup, PlotError> {
     let svg = plots::speedups(&plots::Speedups {
-        in_order: in_order.iter().map(|(cores, speedup)| (*cores as f64, *speedup)).collect(),
-        bound: report.bound(),
+        in_order: curve.iter().map(|(cores, speedup)| (*cores as f64, *speedup)).collect(),
+        bound,
         ..plots::Speedups::default()
     })?;
-    let legend = [
-        (GREY, "ideal: twice the cores, twice the speed"),
-        (GREEN, "in-order schedule, without pauses"),
-        (PURPLE, "upper limit"),
-    ];
+    let legend = [&[(GREY, "ideal: twice the cores, twice the speed")], legend].concat();
     let see = "Where the line becomes flat, more cores do not help, because transactions wait for each other.";
     Ok(html! {
         section {
             h2 { "Speed-up by number of cores" }
             (figure(&svg, see, &legend))
             div.wide { table {
-                thead { tr { th { "cores" } @for (cores, _) in &in_order { th { (cores) } } } }
+                thead { tr { th { "cores" } @for (cores, _) in curve { th { (cores) } } } }
                 tbody { tr {
-                    th { "in-order schedule" } @for (_, speedup) in &in_order { td { (times(*speedup)) } }
+                    th { "speed-up" } @for (_, speedup) in curve { td { (times(*speedup)) } }
                 } }
             } }
         }
     })
 }
 
-fn distribution(report: &SurveyReport) -> Result<Markup, PlotError> {
-    let mut sorted = report.speedups.clone();
+pub(super) fn distribution(speedups: &[f32], cores: &str) -> Result<Markup, PlotError> {
+    let mut sorted = speedups.to_vec();
     sorted.sort_unstable_by(f32::total_cmp);
     let at = |share: usize| sorted.get(sorted.len() * share / 100).map_or(1.0, |it| f64::from(*it));
     let svg = plots::distribution(sorted.iter().map(|speedup| f64::from(*speedup)), 0.2)?;
@@ -97,7 +97,7 @@ fn distribution(report: &SurveyReport) -> Result<Markup, PlotError> {
     #[expect(clippy::cast_precision_loss, reason = "for display")]
     let slow = slow as f64 / sorted.len().max(1) as f64;
     let see = format!(
-        "Each bar counts the blocks with a given speed-up on {CONFLICT_CORES} cores. Half of the blocks reach {}, \
+        "Each bar counts the blocks with a given speed-up on {cores}. Half of the blocks reach {}, \
          and one in ten reaches {}. {} of the blocks gain less than 10 %.",
         times(at(50)),
         times(at(90)),

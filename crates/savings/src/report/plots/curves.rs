@@ -21,7 +21,7 @@ pub(in crate::report) struct Speedups {
     pub(in crate::report) simulated: Points,
     pub(in crate::report) measured: Points,
     /// The upper limit without pauses.
-    pub(in crate::report) bound: f64,
+    pub(in crate::report) bound: Option<f64>,
     /// The upper limit with pauses.
     pub(in crate::report) bound_of_segments: Option<f64>,
 }
@@ -36,7 +36,7 @@ impl From<&Totals> for Speedups {
             simulated_whole: row(|row| row.simulated_whole),
             simulated: row(|row| row.simulated),
             measured: totals.measured.iter().map(|row| (row.threads as f64, row.speedup)).collect(),
-            bound: totals.bound,
+            bound: Some(totals.bound),
             bound_of_segments: Some(totals.bound_of_segments),
         }
     }
@@ -47,7 +47,7 @@ pub(in crate::report) fn speedups(of: &Speedups) -> Result<String, PlotError> {
     let most = of.in_order.last().map_or(2.0, |(cores, _)| *cores);
     let points = [&of.in_order, &of.simulated, &of.measured].into_iter().flatten();
     let reached = points.map(|(_, speedup)| *speedup);
-    let top = reached.chain(of.bound_of_segments).chain([of.bound]);
+    let top = reached.chain(of.bound_of_segments).chain(of.bound);
     let top = top.fold(2.0_f64, f64::max).min(most) * 1.1;
     draw((WIDTH, 380), |area| {
         let mut chart = frame(area, [12, 44, 56])
@@ -57,10 +57,14 @@ pub(in crate::report) fn speedups(of: &Speedups) -> Result<String, PlotError> {
             ("cores", &|cores| format!("{cores:.0}")),
             ("speed-up", &|speedup| format!("{speedup:.1}")),
         )?;
-        let ideal = [(1.0, 1.0), (top.min(most), top.min(most))];
+        // The axis of the cores is logarithmic, so this line is a curve.
+        let ideal =
+            (0..=32).map(|step| top.min(most).powf(f64::from(step) / 32.0)).map(|it| (it, it));
         chart.draw_series(LineSeries::new(ideal, GREY.stroke_width(1)))?;
         let bounds = of.bound_of_segments.map(|bound| (bound, PURPLE.mix(0.6)));
-        for (bound, colour) in bounds.into_iter().chain([(of.bound, PURPLE.mix(1.0))]) {
+        for (bound, colour) in
+            bounds.into_iter().chain(of.bound.map(|bound| (bound, PURPLE.mix(1.0))))
+        {
             let line = [(1.0, bound), (most, bound)];
             chart.draw_series(DashedLineSeries::new(line, 6, 4, colour.stroke_width(2)))?;
         }

@@ -1,0 +1,245 @@
+//! The answer at the top of a report: time, throughput and fee, before and after, and the largest causes.
+
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
+
+use alloy_primitives::Address;
+use serde::Serialize;
+
+use super::{forecast::Forecast, ms, ratio};
+use crate::{CORES, Call, Dependencies, HotVariable, Market, Place, Timeline, capacity, hot_sets};
+
+/// The number of causes in an answer.
+const CAUSES: usize = 3;
+/// Upper bound on the variables that are kept for one cause.
+const MAX_VARIABLES: usize = 64;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum Origin {
+    Measured,
+    Computed,
+}
+
+/// What the fee depends on.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct FeeAssumptions {
+    /// `None` if the blocks have no base fee.
+    pub base_fee_gwei: Option<f64>,
+    pub execution_share: f64,
+    pub elasticity: f64,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct Answer {
+    pub cores: usize,
+    pub blocks: usize,
+    pub before: Pace,
+    pub after: Pace,
+    #[serde(flatten)]
+    pub speedups: Speedups,
+    /// The speed-up without any conflict.
+    pub limit: f64,
+    /// The threads on which this run has measured the overhead. `None` if the built-in fit applies alone.
+    pub overhead_threads: Option<usize>,
+    /// The later base fee over today's.
+    pub fee_share: f64,
+    pub assumptions: FeeAssumptions,
+    pub causes: Vec<Gain>,
+    /// The computed speed-up for other numbers of cores.
+    pub by_cores: [(usize, f64); CORES.len()],
+}
+
+/// The execution of an average block.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Pace {
+    pub origin: Origin,
+    pub block_ms: f64,
+    pub mgas_per_s: f64,
+    pub tx_per_s: f64,
+    pub base_fee_gwei: Option<f64>,
+}
+
+#[derive(Clone, Copy, Debug, Serialize)]
+pub struct Speedups {
+    pub speedup: f64,
+    /// `None` for a measured speed-up.
+    pub range: Option<[f64; 2]>,
+    /// The in-order schedule in time, without pauses and overhead.
+    pub in_order: f64,
+}
+
+/// What all blocks gain without the hot sets around one contract.
+#[derive(Clone, Debug, Serialize)]
+pub struct Gain {
+    pub variables: Vec<HotVariable>,
+    /// The number of blocks that have the cause.
+    pub blocks: usize,
+    pub block_ms: f64,
+    pub speedup: f64,
+}
+
+/// A block with the time of each transaction.
+#[derive(Clone, Copy, Debug)]
+pub struct TimedBlock<'a> {
+    pub timeline: Timeline<'a>,
+    pub calls: &'a [Call],
+    pub gas: u64,
+    /// The share of the time that comes from fitted weights, from 0 to 1.
+    pub weighted: f64,
+    /// The measured time on one thread, and on the threads of [`Answering::new`].
+    pub measured: Option<[Duration; 2]>,
+}
+
+/// Sums up blocks for an [`Answer`].
+#[derive(Debug, Default)]
+pub struct Answering {
+    cores: usize,
+    threads: Option<usize>,
+    blocks: usize,
+    transactions: usize,
+    gas: u64,
+    forecast: Forecast,
+    /// The forecast for `threads`, to compare with the measurement.
+    on_threads: Duration,
+    by_cores: [Duration; CORES.len()],
+    without_conflicts: Duration,
+    measured: Option<[Duration; 2]>,
+    causes: BTreeMap<Address, Saving>,
+}
+
+#[derive(Debug, Default)]
+struct Saving {
+    time: Duration,
+    /// The same in the in-order schedule, which also ranks the causes of blocks that are too short to gain.
+    in_order: Duration,
+    blocks: usize,
+    last_block: usize,
+    variables: BTreeMap<Place, HotVariable>,
+}
+
+impl Speedups {
+    fn of(forecast: &Forecast) -> Self {
+        let of = |time| ratio(ms(forecast.sequential), ms(time));
+        Self {
+            speedup: of(forecast.expected),
+            range: Some([forecast.longest, forecast.shortest].map(of)),
+            in_order: of(forecast.in_order),
+        }
+    }
+}
+
+impl Answering {
+    /// `threads` are those of the blocks' parallel measurements, if they have any.
+    pub fn new(cores: usize, threads: Option<usize>) -> Self {
+        Self { cores, threads, ..Self::default() }
+    }
+
+    pub const fn threads(&self) -> Option<usize> {
+        self.threads
+    }
+
+    /// Adds a block, and returns its own forecast.
+    pub fn add(
+        &mut self,
+        block: &TimedBlock<'_>,
+        mut describe: impl FnMut((Place, usize)) -> HotVariable,
+    ) -> Speedups {
+        let Timeline { times, dependencies } = block.timeline;
+        let forecast = |left: &Dependencies, cores| {
+            Forecast::new(&Timeline::new(times, left), block.calls, cores, block.weighted)
+        };
+        let own = forecast(dependencies, self.cores);
+        self.blocks += 1;
+        self.transactions += times.len();
+        self.gas += block.gas;
+        self.forecast.add(&own);
+        self.on_threads +=
+            self.threads.map_or(Duration::ZERO, |it| forecast(dependencies, it).expected);
+        self.by_cores
+            .iter_mut()
+            .zip(CORES)
+            .for_each(|(sum, it)| *sum += forecast(dependencies, it).expected);
+        if let Some(times) = block.measured {
+            self.measured
+                .get_or_insert_default()
+                .iter_mut()
+                .zip(times)
+                .for_each(|(sum, it)| *sum += it);
+        }
+        let (mut left, mut time) = (dependencies.clone(), own.expected);
+        for set in hot_sets(&block.timeline) {
+            left = left.without(|_, need| set.places.iter().any(|it| it.0 == need.place));
+            let (after, saving) = (
+                time.min(forecast(&left, self.cores).expected),
+                self.causes.entry(set.places[0].0.account()).or_default(),
+            );
+            saving.time += std::mem::replace(&mut time, after) - after;
+            saving.in_order += set.before.saturating_sub(set.after);
+            saving.blocks +=
+                usize::from(std::mem::replace(&mut saving.last_block, self.blocks) < self.blocks);
+            for hot in set.places {
+                if let Some(known) = saving.variables.get_mut(&hot.0) {
+                    known.transactions += hot.1;
+                } else if saving.variables.len() < MAX_VARIABLES {
+                    saving.variables.insert(hot.0, describe(hot));
+                }
+            }
+        }
+        self.without_conflicts +=
+            time.min(forecast(&dependencies.without(|_, _| true), self.cores).expected);
+        Speedups::of(&own)
+    }
+
+    pub fn finish(self, assumptions: FeeAssumptions) -> Answer {
+        let total = ms(self.measured.map_or(self.forecast.sequential, |it| it[0]));
+        // A measurement corrects the built-in overhead for this machine and these blocks.
+        let correction = self.measured.zip(self.threads).map_or(1.0, |([_, parallel], _)| {
+            ratio(total, ms(parallel)) / ratio(ms(self.forecast.sequential), ms(self.on_threads))
+        });
+        let speedup_of =
+            |time: Duration| correction * ratio(ms(self.forecast.sequential), ms(time));
+        let (computed, speedup) =
+            (Speedups::of(&self.forecast), speedup_of(self.forecast.expected));
+        let is_measured = self.threads == Some(self.cores);
+        let range = computed
+            .range
+            .filter(|_| !is_measured)
+            .map(|[low, high]| [low * correction.min(1.0), high.max(speedup)]);
+        let market = Market { elasticity: assumptions.elasticity, ..Market::default() };
+        // No chain would lower its gas target for a slower engine.
+        let fee_share = market.stable_fee(capacity(speedup.max(1.0), assumptions.execution_share))
+            / market.base_fee;
+        let block_ms = |speedup: f64| total / speedup / self.blocks.max(1) as f64;
+        let per_s = |count: f64, speedup: f64| count * speedup * ratio(1e3, total);
+        let pace = |is_measured, speedup, fee_share: f64| Pace {
+            origin: if is_measured { Origin::Measured } else { Origin::Computed },
+            block_ms: block_ms(speedup),
+            mgas_per_s: per_s(self.gas as f64 / 1e6, speedup),
+            tx_per_s: per_s(self.transactions as f64, speedup),
+            base_fee_gwei: assumptions.base_fee_gwei.map(|it| it * fee_share),
+        };
+        let mut savings = Vec::from_iter(self.causes.values());
+        savings.sort_by_key(|it| Reverse((it.time, it.in_order)));
+        let causes = savings.into_iter().take(CAUSES).map(|saving| {
+            let (mut variables, speedup) = (
+                Vec::from_iter(saving.variables.values().cloned()),
+                speedup_of(self.forecast.expected - saving.time),
+            );
+            variables.sort_by_key(|it| Reverse(it.transactions));
+            Gain { variables, blocks: saving.blocks, block_ms: block_ms(speedup), speedup }
+        });
+        Answer {
+            cores: self.cores,
+            blocks: self.blocks,
+            before: pace(self.measured.is_some(), 1.0, 1.0),
+            after: pace(is_measured, speedup, fee_share),
+            speedups: Speedups { speedup, range, ..computed },
+            limit: speedup_of(self.without_conflicts),
+            overhead_threads: self.threads,
+            fee_share,
+            assumptions,
+            causes: causes.collect(),
+            by_cores: std::array::from_fn(|at| (CORES[at], speedup_of(self.by_cores[at]))),
+        }
+    }
+}
