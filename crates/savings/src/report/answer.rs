@@ -138,7 +138,7 @@ impl Answering {
         self.threads
     }
 
-    /// Adds a block, and returns its own forecast.
+    /// Adds a block, and returns its own forecast. An empty block does not count.
     pub fn add(
         &mut self,
         block: &TimedBlock<'_>,
@@ -149,6 +149,9 @@ impl Answering {
             Forecast::new(&Timeline::new(times, left), block.calls, cores, block.weighted)
         };
         let own = forecast(dependencies, self.cores);
+        if times.is_empty() {
+            return Speedups::of(&own);
+        }
         self.blocks += 1;
         self.transactions += times.len();
         self.gas += block.gas;

@@ -49,7 +49,10 @@ impl Forecast {
             in_order,
             longest: sequential
                 .min((simulated.max(in_order).mul_f64(SLOWDOWN) + overhead).mul_f64(error)),
-            shortest: simulated.min(in_order).div_f64(error).max(sequential.div_f64(cores as f64)),
+            shortest: simulated
+                .min(in_order)
+                .div_f64(error)
+                .max(sequential.div_f64(calls.len().clamp(1, cores) as f64)),
         }
     }
 

@@ -134,7 +134,7 @@ pub(super) fn run(
     let reason = if missing > 0 {
         "the node has traced no transaction"
     } else {
-        "no transactions to report on: name more blocks, as in --blocks A..=latest"
+        "no transactions to report on: name more blocks, as in --blocks A..=latest, or raise --sample"
     };
     ensure!(all.timed + all.weighted > 0, reason);
     let (answer, busy) = (

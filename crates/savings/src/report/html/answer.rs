@@ -11,6 +11,9 @@ pub const TOO_BUSY: &str = "The machine was too busy to judge the speed, so this
 impl Answer {
     /// The answer in one sentence.
     pub fn sentence(&self) -> String {
+        if self.blocks == 0 {
+            return "The blocks have no transactions, so more cores save nothing.".to_owned();
+        }
         let range =
             self.speedups.range.map(|[low, high]| format!(", between {low:.1}× and {high:.1}×"));
         format!(
@@ -55,7 +58,7 @@ pub(super) fn section(answer: &Answer) -> Markup {
         p.lead { (answer.sentence()) }
         table.answer {
             thead { tr {
-                th { "Average of " (count(answer.blocks, "block", "blocks")) } th { "Before: 1 core" }
+                th { "Average of " (count(answer.blocks, "block", "blocks")) " with transactions" } th { "Before: 1 core" }
                 th { "After: " (count(answer.cores, "core", "cores")) }
             } }
             tbody {

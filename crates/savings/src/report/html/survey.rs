@@ -73,7 +73,7 @@ pub(super) fn speedups(
         ..plots::Speedups::default()
     })?;
     let legend = [&[(GREY, "ideal: twice the cores, twice the speed")], legend].concat();
-    let see = "Where the line becomes flat, more cores do not help, because transactions wait for each other.";
+    let see = "Where the line becomes flat, more cores do not help.";
     Ok(html! {
         section {
             h2 { "Speed-up by number of cores" }
