@@ -43,5 +43,10 @@ impl Filter {
 pub(crate) fn matches(function: &str, wanted: &[impl AsRef<str>]) -> bool {
     let short = function.split('(').next().unwrap_or(function);
     let mut wanted = wanted.iter().map(|it| it.as_ref().trim().trim_end_matches("()"));
-    wanted.any(|it| it == function || it == short || short.split('.').any(|part| part == it))
+    wanted.any(|it| {
+        it == function
+            || it == short
+            || function.split_once('.').is_some_and(|(_, overload)| overload == it)
+            || short.split('.').any(|part| part == it)
+    })
 }

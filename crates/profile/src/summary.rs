@@ -33,8 +33,9 @@ impl Summary {
     pub fn new(loads: Loads, verdicts: Verdicts<'_>, filter: &Filter) -> Result<Self, UnknownName> {
         filter.check(&loads.called.union(&verdicts.called).collect())?;
         let foreign = verdicts.foreign.iter().map(|it| (*it).to_owned()).collect();
+        let mut notes = BTreeSet::new();
         let (Loads { deployments, mut functions, left_out, .. }, (verdicts, mixes)) =
-            (loads, verdicts.finish());
+            (loads, verdicts.finish(&mut notes));
         let judged = verdicts.iter().filter_map(|it| Some((it.figures.speedup?, it)));
         let (users, figures) =
             match (deployments.first(), judged.min_by(|one, other| one.0.total_cmp(&other.0))) {
@@ -61,7 +62,7 @@ impl Summary {
             mixes,
             foreign,
             tests: None,
-            notes: BTreeSet::new(),
+            notes,
         })
     }
 

@@ -43,8 +43,8 @@ pub struct Verdicts<'a> {
     pub(crate) foreign: BTreeSet<&'a str>,
     /// The codes of the contracts that have verdicts, by name.
     contracts: BTreeMap<&'a str, BTreeSet<Bytes>>,
-    /// The variables that enter the result of some user's call.
-    in_results: BTreeSet<String>,
+    /// The variables that enter the result of some user's call, each with such a function.
+    in_results: BTreeMap<String, String>,
     /// The calls that need no further execution, by the hash of the code and the selector, with the result of `offer`.
     settled: BTreeMap<(B256, Option<[u8; 4]>), bool>,
 }
@@ -99,9 +99,10 @@ impl<'a> Verdicts<'a> {
         let is_own = self.abis.is_own(&codes)
             && (setting.testers.is_empty() || self.abis.account(&codes).is_some());
         self.called.insert(name.clone());
-        let is_foreign = !is_own && self.filter.only.is_empty();
+        // The functions that the filter hides still decide which remedies fit the others.
+        let is_foreign = !is_own && (self.filter.only.is_empty() || !self.filter.admits(&name));
         self.foreign.extend(self.abis.account(&codes).filter(|_| is_foreign));
-        let mut is_settled = is_foreign || !self.filter.admits(&name);
+        let mut is_settled = is_foreign;
         if !is_settled {
             if let Some(contract) = self.abis.account(&codes) {
                 self.contracts.entry(contract).or_default().extend(codes.iter().cloned());
@@ -113,7 +114,7 @@ impl<'a> Verdicts<'a> {
                 is_settled = true;
             } else {
                 sample.decode(function);
-                self.judge(&sample, &mut candidate, &|| labels_of_twins(setting, state));
+                self.judge(&name, &sample, &mut candidate, &|| labels_of_twins(setting, state));
                 is_settled = candidate.calls >= MAX_CALLS || candidate.loads >= MAX_LOADS;
             }
             self.functions.insert(name, candidate);
@@ -125,6 +126,7 @@ impl<'a> Verdicts<'a> {
 
     fn judge(
         &mut self,
+        name: &str,
         sample: &Sample<'_>,
         candidate: &mut Candidate,
         labels: &dyn Fn() -> BTreeMap<Address, String>,
@@ -145,7 +147,7 @@ impl<'a> Verdicts<'a> {
         let causes =
             Causes::new(self.abis, members.iter().map(|it| &it.observed)).with_labels(labels());
         candidate.keep(match &repeated {
-            Ok(crowd) => self.of_crowd(crowd, &causes, sample.shared_addresses()),
+            Ok(crowd) => self.of_crowd(name, crowd, &causes, sample.shared_addresses()),
             Err(obstacle) => {
                 let rank = match obstacle {
                     Obstacle::Reverts(_) => Rank::Reverts,
@@ -168,6 +170,7 @@ impl<'a> Verdicts<'a> {
 
     fn of_crowd(
         &mut self,
+        name: &str,
         crowd: &Crowd,
         causes: &Causes<'_>,
         shared_addresses: usize,
@@ -186,7 +189,7 @@ impl<'a> Verdicts<'a> {
             true => causes.remedy(**place) == Some(Remedy::Redesign),
             false => usage.shapes_outcome(),
         });
-        self.in_results.extend(in_results.map(|it| causes.name(*it.0)));
+        self.in_results.extend(in_results.map(|it| (causes.name(*it.0), name.to_owned())));
         let rank = Rank::Load {
             has_one_sender: crowd.has_one_sender,
             shared_addresses,
@@ -204,17 +207,27 @@ impl<'a> Verdicts<'a> {
         )
     }
 
-    /// The verdicts by kind and name, and the mixes of their functions.
-    pub(crate) fn finish(self) -> (Vec<Verdict>, Vec<Mix>) {
+    /// The verdicts by kind and name, and the mixes of their functions. Explains withdrawn remedies in `notes`.
+    pub(crate) fn finish(mut self, notes: &mut BTreeSet<String>) -> (Vec<Verdict>, Vec<Mix>) {
+        self.functions.retain(|name, _| self.filter.admits(name));
         let (mut verdicts, mut footprints) = (BTreeMap::new(), BTreeMap::new());
         for (name, (_, mut verdict, footprint)) in
             self.functions.into_iter().filter_map(|it| Some((it.0, it.1.best?)))
         {
             let sets = &mut verdict.figures.bottlenecks;
             let variables = sets.iter_mut().flat_map(|it| &mut it.variables);
-            variables
-                .filter(|it| self.in_results.contains(&it.name))
-                .for_each(|it| it.remedy = Some(Remedy::Redesign));
+            for it in variables.filter(|it| it.remedy != Some(Remedy::Redesign)) {
+                let Some(reader) =
+                    self.in_results.get(it.name.split(" #").next().unwrap_or_default())
+                else {
+                    continue;
+                };
+                notes.insert(format!(
+                    "{} has no remedy, because {reader} uses its exact value.",
+                    it.name
+                ));
+                it.remedy = Some(Remedy::Redesign);
+            }
             Bottleneck::set_promises(sets);
             verdicts.insert(name.clone(), verdict);
             footprints.insert(name, footprint);

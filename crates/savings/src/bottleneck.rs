@@ -89,7 +89,7 @@ impl Remedy {
             ),
             Self::Sum => (
                 "sum",
-                "Calls only add to it: split the sum into 256 shards, or compute it from events.",
+                "Calls only add or subtract: split the sum into 256 shards by the end user, or compute it from events.",
             ),
             Self::Limit => (
                 "limit",
@@ -97,7 +97,7 @@ impl Remedy {
             ),
             Self::Tokens => (
                 "tokens",
-                "Calls only move tokens in or out: hold them in 256 accounts, chosen by the caller.",
+                "Calls only move tokens in or out: hold them in 256 accounts, chosen by the end user.",
             ),
             Self::List => (
                 "list",
@@ -118,7 +118,7 @@ impl Remedy {
             ),
             Self::Redesign => (
                 "result",
-                "Results depend on its exact value, so no remedy keeps the contract's meaning. The choice is batches, one price for each epoch, or separate markets.",
+                "Results depend on its exact value, so no known remedy keeps the contract's meaning. The choice is batches, one price for each epoch, or separate markets.",
             ),
         }
     }

@@ -45,7 +45,7 @@ pub(crate) struct ProfileArgs {
     /// A command that sends transactions to the node at `ETH_RPC_URL`. After FILE or `--tests`: further options for forge or Hardhat.
     #[arg(last = true, value_name = "COMMAND", conflicts_with = "rpc")]
     command: Vec<String>,
-    /// Run only the tests. A failed test then gives a note, and no exit status.
+    /// Run only the tests. A failed test of Hardhat then only gives a note, as those of forge always do.
     #[arg(long, conflicts_with = "rpc")]
     tests: bool,
     /// Count only the calls of these contracts or functions, such as `Vault`, `deposit` or `Vault.deposit`.
@@ -149,7 +149,7 @@ fn profile(args: &ProfileArgs, project: Project) -> anyhow::Result<(Summary, Opt
         (true, None, None) => bail!("the node got no transaction. {}", project.how_to_send()),
         (true, None, Some(failure)) => {
             bail!(
-                "{failure}, so there is no profile: install the project's dependencies, and mend what it reports above"
+                "{failure}, so there is no profile: mend what it reports above, such as a missing dependency"
             )
         }
     };
@@ -173,7 +173,7 @@ fn profile(args: &ProfileArgs, project: Project) -> anyhow::Result<(Summary, Opt
     let mut summary = Summary::new(loads, verdicts, &filter)?;
     ensure!(
         !executed.is_empty() || !summary.verdicts.is_empty(),
-        "forge has run {}, and none calls a contract of the project. Write one that does, or name a mock or a dependency with --only.{}",
+        "forge has run {}, and none calls a contract that counts. Write one that does, or change --only and --skip; a mock or a dependency needs --only.{}",
         counted(counts.map_or(0, |it| it.total), "test"),
         String::from_iter(notes.iter().flat_map(|it| ["\n", it]))
     );
@@ -185,7 +185,8 @@ fn profile(args: &ProfileArgs, project: Project) -> anyhow::Result<(Summary, Opt
         summary.gaps().map(|it| project.how_to_close(it)).chain(abis.warnings().iter().cloned()),
     );
     let failure = failure.filter(|_| !args.tests && (is_test_suite || counts.is_none()));
-    (summary.notes, summary.tests) = (notes.into_iter().collect(), counts);
+    summary.notes.extend(notes);
+    summary.tests = counts;
     Ok((summary, failure))
 }
 

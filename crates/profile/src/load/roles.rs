@@ -17,7 +17,6 @@ pub(super) type Counted<'e> = (Entry<'e>, Option<B256>);
 /// The position of the first counted call of each sender, or of each subject.
 type Starts = BTreeMap<B256, usize>;
 
-/// The starts of the senders in all deployments. One contract's set-up may prepare the users of another.
 pub(super) fn starts_of_senders(entries: &[Entry<'_>]) -> Starts {
     entries
         .iter()
@@ -27,14 +26,21 @@ pub(super) fn starts_of_senders(entries: &[Entry<'_>]) -> Starts {
         .collect()
 }
 
-/// `is_chosen` says that the user has named all these functions as part of the load.
+/// `is_chosen` says that the user has named all these functions as part of the load. `everywhere` has the starts in
+/// all deployments, because the set-up of one contract may prepare the users of another.
 pub(super) fn count<'e>(
     entries: &[Entry<'e>],
-    of_senders: &Starts,
+    everywhere: &Starts,
     is_chosen: bool,
 ) -> Vec<Counted<'e>> {
     let mut functions = BTreeMap::<_, Vec<_>>::new();
     entries.iter().for_each(|it| functions.entry(it.function).or_default().push(*it));
+    let here = starts_of_senders(entries);
+    let of_senders = if here.is_empty() { everywhere } else { &here };
+    if here.len() >= CONFLICT_CORES {
+        functions.values_mut().for_each(|calls| drop_funding(calls, &here, is_chosen));
+        functions.retain(|_, calls| !calls.is_empty());
+    }
     // Set-up comes before the calls that it prepares, so later functions are decided first.
     let mut functions = Vec::from_iter(functions.into_values());
     functions.sort_by_key(|it| std::cmp::Reverse((it[0].is_common, it[0].index)));
@@ -88,6 +94,18 @@ pub(super) fn count<'e>(
     }
     counted.sort_by_key(|it| it.0.index);
     counted
+}
+
+/// Leaves out the calls with which one account funds the users, through a function that users call too.
+fn drop_funding(calls: &mut Vec<Entry<'_>>, of_senders: &Starts, is_chosen: bool) {
+    let mut by_sender = BTreeMap::<_, Vec<_>>::new();
+    calls.iter().for_each(|it| by_sender.entry(it.call.sender).or_default().push(*it));
+    if let [busy] = Vec::from_iter(by_sender.values().filter(|it| it.len() >= CONFLICT_CORES))[..]
+        && (!is_chosen || busy.len() < calls.len())
+        && prepares(busy, &subjects(busy), of_senders, &Starts::new())
+    {
+        calls.retain(|it| it.call.sender != busy[0].call.sender);
+    }
 }
 
 fn has_crowd<'u>(users: impl IntoIterator<Item = &'u Option<B256>>) -> bool {

@@ -15,6 +15,9 @@ use crate::{
     uses::{Observed, Usage},
 };
 
+/// Two speed-ups that differ by this factor are different verdicts.
+pub(super) const OTHER_VERDICT: f64 = 1.5;
+
 /// One successful call.
 #[derive(Debug)]
 pub(crate) struct Member {
@@ -83,6 +86,16 @@ impl Crowd {
         link(self.members.iter().map(|it| [&it.reads, &it.writes]))
     }
 
+    pub(super) fn speedup(&self) -> f64 {
+        speedup(&self.times(), &self.dependencies())
+    }
+
+    /// Whether the first copy writes more than the last.
+    pub(super) fn has_pioneer(&self) -> bool {
+        self.members.first().map(|it| it.writes.len())
+            > self.members.last().map(|it| it.writes.len())
+    }
+
     /// Whether the copies conflict, but only by overwriting each other's values, as two approvals of one NFT do.
     pub(super) fn only_overwrites(&self) -> bool {
         let (Some(first), Some(last)) = (self.members.first(), self.members.last()) else {
@@ -109,7 +122,9 @@ impl Crowd {
             })
         };
         let found = speedup(&times, &dependencies);
-        if speedup(&times, &dependencies.without(|_, need| is_linked(&need.place))) > 1.5 * found {
+        if speedup(&times, &dependencies.without(|_, need| is_linked(&need.place)))
+            > OTHER_VERDICT * found
+        {
             return first.writes.iter().copied().find(is_linked).map(Doubt::Linked);
         }
         let is_record = |it: &Place| {

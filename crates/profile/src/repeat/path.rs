@@ -42,8 +42,8 @@ pub(super) struct Path {
     pub(super) uses_mock: bool,
 }
 
-/// The original's path, and a function that adapts its stored values to the new user.
-pub(super) type Original<'o> = (&'o Path, &'o dyn Fn(U256) -> U256);
+/// The original's path, and a function that gives the new user's value for each of its slots.
+pub(super) type Original<'o> = (&'o Path, &'o dyn Fn(Slot) -> U256);
 
 pub(super) struct Walker<'w> {
     setting: &'w Setting,
@@ -68,7 +68,7 @@ impl<'w> Walker<'w> {
             self.path.has_moved = true;
             // A slot with a value, such as a shard, is no new user's.
             if state.slot(slot).is_zero() && self.path.own.insert(slot) {
-                state.slots.insert(slot, adapt(state.slot(*model)));
+                state.slots.insert(slot, adapt(*model));
             }
         }
         accesses.push(slot);

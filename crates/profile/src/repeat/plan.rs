@@ -24,6 +24,10 @@ pub(super) struct Plan<'a> {
     pub(super) keeps_sender: bool,
     /// The keys of which each copy has its own.
     pub(super) ids: Vec<&'a Argument>,
+    /// Whether the ids are consecutive, as in a bitmap.
+    pub(super) has_dense_ids: bool,
+    /// Whether the copies lack the flags that the call only reads, such as an exemption from fees.
+    pub(super) drops_flags: bool,
     /// The numbers that `scale` changes.
     pub(super) amounts: Vec<&'a Argument>,
     pub(super) scale: Scale,
@@ -54,7 +58,10 @@ impl Plan<'_> {
         let addresses = arguments
             .iter()
             .filter_map(|it| Some((it, replaced(it.address()?).into_word().into())));
-        let ids = self.ids.iter().map(|it| (*it, own_id(it, user)));
+        let ids = self
+            .ids
+            .iter()
+            .map(|it| (*it, own_id(it, user, if self.has_dense_ids { 1 } else { ID_STEP })));
         let amounts = self.amounts.iter().map(|it| (*it, self.scaled(it.word, user)));
         for (argument, word) in addresses.chain(ids).chain(amounts) {
             input[argument.offset..][..32].copy_from_slice(&word.to_be_bytes::<32>());
@@ -102,9 +109,9 @@ impl Plan<'_> {
     }
 }
 
-fn own_id(id: &Argument, user: u8) -> U256 {
+fn own_id(id: &Argument, user: u8, step: u64) -> U256 {
     if id.kind == Kind::Number {
-        return id.word.wrapping_add(U256::from(FIRST_ID + ID_STEP * u64::from(user)));
+        return id.word.wrapping_add(U256::from(FIRST_ID + step * u64::from(user)));
     }
     // Names may have to consist of letters.
     let mut bytes = id.word.to_be_bytes::<32>();

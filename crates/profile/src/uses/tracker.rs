@@ -67,6 +67,11 @@ impl Tracker {
                 _ => &mut usage.result,
             } |= term.bytes;
         }
+        for (place, usage) in self.places.iter().zip(&mut self.taints.usages) {
+            let Place::Balance(address) = place else { continue };
+            usage.is_paid =
+                state.get(address).is_some_and(|it| it.info.balance > it.original_info().balance);
+        }
         self.places.into_iter().zip(self.taints.usages).collect()
     }
 

@@ -27,6 +27,8 @@ pub(crate) struct Usage {
     pub(super) index: ByteMask,
     /// Used in any other way.
     pub(super) result: ByteMask,
+    /// Whether the transaction raises this balance of an account.
+    pub(super) is_paid: bool,
     /// Whether the last written value depends on the caller, an argument or the payment.
     pub(crate) takes_input: bool,
     /// The slots whose values lead to this one, as keys.
@@ -67,6 +69,8 @@ pub(crate) fn remedy(
     if matches!(place, Place::Balance(_)) {
         return if all.iter().any(|it| it.0.shapes_outcome()) {
             Remedy::Redesign
+        } else if all.iter().any(|it| it.0.is_paid && it.0.limited != 0) {
+            Remedy::Limit
         } else {
             Remedy::Balance
         };
@@ -75,6 +79,7 @@ pub(crate) fn remedy(
         Vec::from_iter(all.iter().filter_map(|(usage, change)| Some((usage, (*change)?))));
     let (mut added, mut replaced, mut limited, mut result, mut counts_up) =
         (0, 0, used(|it| it.limited), used(|it| it.result), true);
+    let mut has_cap = false;
     // The first call of a block may also change a timestamp in the same slot.
     for (usage, [before, after]) in changes.iter().skip(usize::from(changes.len() > 1)) {
         let changed = bytes_of(before ^ after);
@@ -86,6 +91,7 @@ pub(crate) fn remedy(
                 limited |= usage.checked & sum;
             } else {
                 result |= usage.offered_for & sum;
+                has_cap |= usage.limited & sum != 0;
             }
             counts_up &= sum & passed_on == 0 || after.wrapping_sub(before) == U256::ONE;
             added |= sum;
@@ -97,7 +103,7 @@ pub(crate) fn remedy(
     } else if added == 0 {
         Remedy::Latest
     } else if !is(passed_on) {
-        match (is_token_balance, is(limited)) {
+        match (is_token_balance && !has_cap, is(limited)) {
             (true, _) => Remedy::Tokens,
             (false, true) => Remedy::Limit,
             (false, false) => Remedy::Sum,

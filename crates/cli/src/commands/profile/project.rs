@@ -110,6 +110,13 @@ impl Project {
         let with_tests =
             || self.has_foundry.then(Config::read).and_then(Result::ok).filter(Config::has_tests);
         Ok(match file {
+            None if !only_tests && command.first().is_some_and(|it| it.starts_with('-')) => bail!(
+                "`{}` is no command: options for forge or Hardhat need --tests or a file before `--`",
+                command[0]
+            ),
+            Some(file) if file.ends_with(".json") => {
+                bail!("{file} is no script: write --check={file} or --save={file}")
+            }
             None if !command.is_empty() && !only_tests => run("", None, node),
             _ if !self.has_foundry && !self.has_hardhat => bail!(
                 "this folder has neither foundry.toml nor hardhat.config.*: change to the project's folder, or name a \

@@ -83,6 +83,24 @@ fn a_keeper_counts_but_a_faucet_does_not() {
 }
 
 #[test]
+fn each_deployment_has_its_own_set_up() {
+    // With an argument, it adds one to slot 0. Each call adds one to the caller's slot.
+    let code = "0x335460010133553660041460165760015f54015f55005b";
+    for uses_one_function in [false, true] {
+        let found = of(|dev, owner, users| {
+            for app in [code; 2].map(|it| deploy(dev, it)) {
+                users.iter().for_each(|user| call(dev, owner, &app, user.as_str()));
+                let data = if uses_one_function { "0xaaaaaaaa" } else { "0x11223344" };
+                users
+                    .iter()
+                    .for_each(|user| _ = dev.send(json!({"from": user, "to": app, "data": data})));
+            }
+        });
+        assert_eq!(figures(&found), json!([32, 16, 8.0]));
+    }
+}
+
+#[test]
 fn users_count_behind_wallets_and_relayers() {
     for is_relayed in [false, true] {
         let found = of(|dev, relayer, users| {

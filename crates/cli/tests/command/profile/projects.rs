@@ -116,6 +116,12 @@ fn a_profile_of_tests_judges_each_function_and_keeps_its_interface() {
         json!([mix["writers"], mix["readers"]]),
         json!([["Market.setRate"], ["Market.trade"]])
     );
+    let only = project.json(&["--only", "donate"]);
+    assert_eq!(
+        json!([only["verdicts"].as_array().unwrap().len(), only["bottlenecks"][0]["promise"]]),
+        json!([1, null])
+    );
+    assert!(only["notes"].to_string().contains("because Uses.quote uses its exact value"));
     project.profile(&["--save"]).success();
     project.profile(&["--check"]).success();
     project.edit("src/Users.sol", "x * rate;", "x * rate++;");

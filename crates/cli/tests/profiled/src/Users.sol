@@ -76,3 +76,20 @@ contract Market {
     function late() external { require(block.timestamp == 1e9); own[msg.sender] += 1; } // parallel
     function refuse() external { own[msg.sender] = 1; require(rate == 0); } // unknown
 }
+
+// Plain copies of these calls would look parallel.
+contract Traps {
+    uint256 fees;
+    uint256 names;
+    mapping(address => bool) listed;
+    mapping(address => uint256) own;
+    mapping(bytes32 => bool) known;
+    mapping(uint256 => uint256) bits;
+
+    constructor(address candidate) { listed[msg.sender] = listed[candidate] = true; }
+
+    function exempt(uint256 x) external { own[msg.sender] += x; if (!listed[msg.sender]) fees += x; } // sequential: sum
+    function vote(address candidate) external { require(listed[candidate]); own[candidate]++; } // sequential: sum
+    function tag(bytes32 x) external { own[msg.sender]++; if (!known[x]) { known[x] = true; names++; } } // sequential: sum
+    function claim(uint256 at) external { require(bits[at >> 8] >> (at & 255) & 1 == 0); bits[at >> 8] |= 1 << (at & 255); } // sequential: result
+}

@@ -41,6 +41,7 @@ contract Uses {
     function quote(uint256 x) external { own[msg.sender] += x * s; } // parallel
     function stamp(uint256 x) external { t = block.timestamp; own[msg.sender] += x; } // parallel
     function create() external { new Empty(); } // sequential: factory
+    function sale() external payable { require(address(this).balance <= 1e30); } // sequential: limit
     function pay() external { require(address(this).balance >= 1); payable(msg.sender).transfer(1); } // sequential: balance
 }
 

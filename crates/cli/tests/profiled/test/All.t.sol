@@ -2,7 +2,7 @@
 pragma solidity ^0.8.24;
 
 import {Uses} from "../src/Uses.sol";
-import {Bank, Market, Token, Vault} from "../src/Users.sol";
+import {Bank, Market, Token, Traps, Vault} from "../src/Users.sol";
 
 interface Vm {
     function addr(uint256 key) external returns (address);
@@ -38,7 +38,9 @@ contract All {
         it.add(5); it.count(); it.capped(5); it.stock(5); it.id(); it.edition(); it.append(5); it.overwrite(5);
         it.price(5); it.tier(5); it.curve{value: 1000}(); it.running(5); it.chain(5); it.doubling(); it.record(5);
         it.bid{value: 5}(); it.lottery(); it.packed(5); it.packedCap(5); it.donate(5); it.quote(5); it.stamp(5);
-        it.flagged(5); it.create(); it.pay();
+        it.flagged(5); it.create(); it.sale{value: 5}(); it.pay();
+        Traps traps = new Traps(address(0xca));
+        traps.exempt(5); traps.vote(address(0xca)); traps.tag("name"); traps.claim(1);
     }
 
     function testTokens(uint8 seed) external {
