@@ -19,7 +19,7 @@ const { NWCWalletService, NWCWalletServiceKeyPair } = await import("@getalby/sdk
 const [controlPort, relayPort] = process.argv.slice(2).map(Number);
 const host = "127.0.0.1";
 const regtest = { bech32: "bcrt", pubKeyHash: 0x6f, scriptHash: 0xc4, validWitnessVersions: [0, 1] };
-const state = { relayIsAbsent: false, refuses: false, isSilent: false, canPay: false, losesAnswers: false, paid: [] };
+const state = { relayIsAbsent: false, refuses: false, isSilent: false, canPay: false, losesAnswers: false, isLikeMinibits: false, paid: [] };
 const now = () => Math.floor(Date.now() / 1000);
 
 class Memory extends EventRepository {
@@ -64,9 +64,10 @@ function makeInvoice(type, { amount, description = "", description_hash, expiry 
 }
 
 const settle = (invoice) => Object.assign(transactions.find((it) => it.invoice === invoice), { state: "settled", settled_at: now() });
+const shown = (it) => (it && state.isLikeMinibits ? { ...it, state: undefined, settled_at: it.created_at } : it);
 const refusal = (code) => ({ error: { code, message: "refused by the test" } });
 const answer = (result) => (state.refuses ? refusal("UNAUTHORIZED") : result ? { result } : refusal("NOT_FOUND"));
-const methods = () => ["get_info", "make_invoice", "lookup_invoice", ...(state.canPay ? ["pay_invoice", "get_balance"] : [])];
+const methods = () => ["get_info", "make_invoice", "lookup_invoice", ...(state.isLikeMinibits ? ["list_transactions"] : []), ...(state.canPay ? ["pay_invoice", "get_balance"] : [])];
 
 const service = new NWCWalletService({ relayUrls: [await listen(0, () => true)] });
 const connection = new NWCWalletServiceKeyPair(wallet.secret, shop.key);
@@ -76,7 +77,8 @@ await service.subscribe(connection, {
   getInfo: async () => answer({ methods: methods() }),
   getBalance: async () => answer({ balance: 1e9 }),
   makeInvoice: async (request) => answer(makeInvoice("incoming", request)),
-  lookupInvoice: async (request) => answer(transactions.find((it) => it.payment_hash === request.payment_hash)),
+  lookupInvoice: async (request) => answer(shown(transactions.find((it) => it.payment_hash === request.payment_hash))),
+  listTransactions: async () => answer({ transactions: transactions.filter((it) => it.state === "settled").map(shown) }),
   payInvoice: async ({ invoice }) => {
     state.paid.push(invoice);
     const { preimage } = settle(invoice);

@@ -76,6 +76,19 @@ def sales(shop):
     assert status == 200 and b"Lightning" not in page, page
 
 
+def stateless(shop):
+    """Each lookup looks paid, so only the list counts."""
+    shop.stop()
+    shop.tell_wallet(isLikeMinibits=True)
+    shop.start()
+    unpaid, _ = shop.invoice(5_000, "BTC-LN")
+    for _ in range(2):
+        path, request = shop.invoice(5_000, "BTC-LN")
+        shop.tell_wallet(settle=request)
+        shop.await_settled(path)
+    assert shop.api(unpaid)["status"] in ("New", "Expired")
+
+
 def payments(shop):
     """The wallet gets each payment once, even if it reports a failure for one that has arrived."""
     shop.tell_wallet(canPay=True)
@@ -116,6 +129,7 @@ def main():
     program = parser.parse_args().warpline.resolve()
     stories = {
         "sales": sales,
+        "stateless": stateless,
         "payments": payments,
         "absent-relay": lambda shop: outage(shop, "relayIsAbsent"),
         "refusing-wallet": lambda shop: outage(shop, "refuses"),

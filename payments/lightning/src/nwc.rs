@@ -1,12 +1,14 @@
 //! The merchant's own Lightning wallet, through Nostr Wallet Connect (NIP-47).
 
+mod awaited;
 mod paying;
+mod reconciling;
 mod relay;
 mod watching;
 
-use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
+use std::{ops::RangeInclusive, sync::Arc, time::Instant};
 
-use bitcoin::{Network, hashes::sha256};
+use bitcoin::Network;
 use ldk_node::lightning_invoice::{Bolt11Invoice, Bolt11InvoiceDescriptionRef};
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -18,8 +20,9 @@ use warpline_till::{
 
 pub use self::relay::WalletAddress;
 use self::{
+    awaited::Awaited,
+    reconciling::Reconciler,
     relay::{CallError, Relays},
-    watching::Awaited,
 };
 
 /// The refusals of a method that the connection lacks.
@@ -33,7 +36,8 @@ struct Inner {
     relays: Relays,
     network: Network,
     store: Store,
-    awaited: Mutex<BTreeMap<sha256::Hash, Awaited>>,
+    reconciler: Mutex<Reconciler>,
+    started: Instant,
     status: Mutex<Status>,
 }
 
@@ -60,12 +64,13 @@ impl ConnectedWallet {
         network: Network,
         store: Store,
     ) -> Result<Self, StoreError> {
-        let awaited = Mutex::new(watching::load(&store).await?);
+        let reconciler = Mutex::new(Reconciler::new(watching::load(&store).await?));
         Ok(Self(Arc::new(Inner {
             relays: Relays::new(address),
             network,
             store,
-            awaited,
+            reconciler,
+            started: Instant::now(),
             status: Mutex::default(),
         })))
     }
@@ -80,7 +85,11 @@ impl ConnectedWallet {
 
     /// Asks what the connection may do, and for the balance.
     pub async fn refresh(&self) {
-        let absence = self.ask_status().await.err();
+        let absence = match self.ask_status().await {
+            // A wallet that limits its requests is there.
+            Err(error) if error.is(&["RATE_LIMITED"]) => return,
+            other => other.err().map(|it| it.to_string()),
+        };
         let mut status = self.0.status.lock();
         if let (None, Some(cause)) = (&status.absence, &absence) {
             tracing::error!("cannot use the Lightning wallet: {cause}");
@@ -88,18 +97,21 @@ impl ConnectedWallet {
         status.absence = absence;
     }
 
-    async fn ask_status(&self) -> Result<(), String> {
+    async fn ask_status(&self) -> Result<(), CallError> {
         let optional = async |method| match self.call(method, json!({})).await {
             Err(error) if error.is(&FORBIDDEN) => Ok(Value::Null),
-            answer => answer.map(|(result, _)| result).map_err(|it| it.to_string()),
+            answer => answer.map(|(result, _)| result),
         };
         let methods =
             serde_json::from_value::<Vec<String>>(optional("get_info").await?["methods"].clone());
         let methods = methods.unwrap_or_else(|_| self.0.relays.announced.lock().clone());
         let has = |method: &str| methods.is_empty() || methods.iter().any(|it| it == method);
         if !has("make_invoice") || !has("lookup_invoice") {
-            return Err("let the connection create invoices and look them up".to_owned());
+            return Err(CallError::Unsent(
+                "let the connection create invoices and look them up".to_owned(),
+            ));
         }
+        self.0.reconciler.lock().lacks_list = !has("list_transactions");
         let balance = if has("get_balance") {
             optional("get_balance").await?["balance"].as_u64()
         } else {
@@ -109,6 +121,16 @@ impl ConnectedWallet {
         (status.can_pay, status.balance) =
             (Some(has("pay_invoice") && balance.is_some()), Msat::new(balance.unwrap_or(0)));
         Ok(())
+    }
+
+    fn doubts(&self) -> Option<String> {
+        let reconciler = self.0.reconciler.lock();
+        let (hash, newest) = reconciler.doubts().max_by_key(|it| it.1.made_at)?;
+        Some(format!(
+            "{} in all, the newest over {} with the payment hash {hash}. Let the connection list transactions. Until then, compare the wallet's history with the shop, and mark paid invoices as settled",
+            reconciler.doubts().count(),
+            newest.amount
+        ))
     }
 
     async fn invoice(&self, wish: LightningWish) -> Result<LightningRequest, String> {
@@ -165,7 +187,9 @@ impl Lightning for ConnectedWallet {
         Box::pin(async move {
             if let Some(problem) = wallet.problem() {
                 return Err(LightningError(problem));
-            } else if wish.is_public && wallet.0.awaited.lock().len() >= watching::MAX_FOR_STRANGERS
+            } else if wish.is_public
+                && wallet.0.reconciler.lock().invoices.values().filter(|it| it.is_open()).count()
+                    >= watching::MAX_FOR_STRANGERS
             {
                 return Err(LightningError("too many invoices are open".to_owned()));
             }
@@ -196,10 +220,13 @@ impl Lightning for ConnectedWallet {
     }
 
     fn warnings(&self) -> Vec<String> {
-        let status = self.0.status.lock();
+        let mistrust = self.0.reconciler.lock().has_failed_test().then(|| "the shop relies on its list of payments alone, which may be short. Compare the wallet's history with the shop each day, or use another wallet".to_owned());
+        let (doubts, status) = (self.doubts(), self.0.status.lock());
         let all = [
             ("has made no invoice for the last sale", &status.refusal),
             ("does not tell whether an invoice is paid", &status.blindness),
+            ("gives no proof whether some invoices are paid", &doubts),
+            ("calls unpaid invoices paid", &mistrust),
         ];
         all.into_iter()
             .filter(|_| status.absence.is_none() && status.other_network.is_none())
@@ -219,6 +246,6 @@ impl Lightning for ConnectedWallet {
 
     fn expires_at(&self, request: &LightningRequest) -> Option<u64> {
         // The wallet's clock may be behind. A payer's page must not ask for one new invoice after the other then.
-        self.0.awaited.lock().get(&request.payment_hash).map(Awaited::own_expiry)
+        self.0.reconciler.lock().invoices.get(&request.payment_hash).map(Awaited::own_expiry)
     }
 }

@@ -9,7 +9,10 @@ use serde_json::{Value, json};
 use warpline_money::Msat;
 use warpline_till::{Attempt, Balance, Later, Order, Outcome, Payee, Problem, Wallet};
 
-use super::{CallError, ConnectedWallet, FORBIDDEN, watching::is_settled};
+use super::{
+    CallError, ConnectedWallet, FORBIDDEN,
+    reconciling::{Says, says},
+};
 use crate::wallet;
 
 impl Wallet for ConnectedWallet {
@@ -40,7 +43,7 @@ impl Wallet for ConnectedWallet {
             }
             let order = wallet::resolve_coded(to, amount, self.0.network, None).await?;
             order.request.parse::<Bolt11Invoice>().map_err(|_| Problem::NoInvoice)?;
-            if self.0.awaited.lock().contains_key(&order.id) {
+            if self.0.reconciler.lock().invoices.contains_key(&order.id) {
                 Err(Problem::OwnInvoice)
             } else {
                 Ok(order)
@@ -94,7 +97,7 @@ impl Wallet for ConnectedWallet {
                 }
             }
             match self.call("lookup_invoice", json!({"payment_hash": order.id})).await {
-                Ok((found, _)) if is_settled(&found) => Ok(proven(order, &found)),
+                Ok((found, _)) if says(&found) != Says::Unpaid => Ok(proven(order, &found)),
                 Ok((found, _)) if found["state"] == "failed" => Err(Problem::NoRoute),
                 _ => Ok(Attempt::Pending),
             }

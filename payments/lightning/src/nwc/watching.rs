@@ -1,4 +1,4 @@
-//! Asks the wallet about each of its invoices, until that is paid or cannot be paid. A notification only hurries a question.
+//! Sends the questions of [`reconciling`](super::reconciling) to the wallet, and stores what follows from the answers.
 
 use std::{
     collections::BTreeMap,
@@ -8,8 +8,7 @@ use std::{
 use bitcoin::hashes::{Hash as _, sha256};
 use ldk_node::lightning_invoice::Bolt11Invoice;
 use redb::{ReadableTable as _, TableDefinition};
-use serde::{Deserialize, Serialize};
-use serde_json::{Value, json};
+use serde::Deserialize as _;
 use tokio::time::sleep;
 use warpline_money::Msat;
 use warpline_till::{
@@ -17,7 +16,12 @@ use warpline_till::{
     store::{self, Store, StoreError},
 };
 
-use super::{ConnectedWallet, detached};
+use super::{
+    CallError, ConnectedWallet,
+    awaited::{Awaited, Watch},
+    detached,
+    reconciling::{Change, Question, Time},
+};
 use crate::{chain::now, invoices};
 
 const NAME: &str = "invoices of the connected wallet";
@@ -28,34 +32,8 @@ const REFRESH: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(3);
 /// A silent connection for notifications may be dead.
 const RECONNECT: Duration = Duration::from_secs(300);
-/// A payment can take this many seconds. The shop's invoices have the same grace.
-const GRACE_S: u64 = 60;
 /// With more open invoices, strangers get none.
 pub(super) const MAX_FOR_STRANGERS: usize = 200;
-
-/// An unpaid invoice of the wallet. Times are Unix seconds.
-#[derive(Clone, Copy, Serialize, Deserialize)]
-pub(super) struct Awaited {
-    amount: Msat,
-    /// These two are by the shop's clock.
-    made_at: u64,
-    wanted_until: u64,
-    /// What the wallet has chosen.
-    valid_for_s: u64,
-    expires_at: u64,
-    /// When the wallet last said that the invoice is unpaid.
-    #[serde(skip)]
-    unpaid_at: u64,
-    #[serde(skip)]
-    next_look: Option<Instant>,
-}
-
-impl Awaited {
-    /// The invoice's end by the shop's clock.
-    pub(super) const fn own_expiry(&self) -> u64 {
-        self.made_at.saturating_add(self.valid_for_s)
-    }
-}
 
 pub(super) async fn load(store: &Store) -> Result<BTreeMap<sha256::Hash, Awaited>, StoreError> {
     store
@@ -75,13 +53,6 @@ pub(super) async fn load(store: &Store) -> Result<BTreeMap<sha256::Hash, Awaited
         .await
 }
 
-/// Older wallets have no `state`. Some show the preimage of an unpaid invoice.
-pub(super) fn is_settled(found: &Value) -> bool {
-    found["state"]
-        .as_str()
-        .map_or(found["settled_at"].as_u64() > Some(0), |it| it.eq_ignore_ascii_case("settled"))
-}
-
 impl ConnectedWallet {
     /// Stores an invoice, before a payer sees it.
     pub(super) async fn watch(
@@ -98,16 +69,11 @@ impl ConnectedWallet {
             wanted_until,
             valid_for_s,
             expires_at,
-            unpaid_at: 0,
-            next_look: Some(Instant::now() + RETRY),
+            is_closed: false,
+            watch: Watch { due: self.time().steady + RETRY.as_secs(), ..Watch::default() },
         };
-        self.0
-            .store
-            .write(move |it| {
-                store::put(&mut it.open_table(AWAITED)?, NAME, hash.to_byte_array(), &awaited)
-            })
-            .await?;
-        self.0.awaited.lock().insert(hash, awaited);
+        self.save(hash, awaited).await?;
+        self.0.reconciler.lock().invoices.insert(hash, awaited);
         Ok(())
     }
 
@@ -115,7 +81,7 @@ impl ConnectedWallet {
     pub async fn report_to(&self, shop: Shop) {
         let look = async {
             loop {
-                if let Err(error) = self.look(&shop).await {
+                if let Err(error) = self.reconcile(&shop).await {
                     tracing::error!(%error, "cannot record a Lightning payment: trying again");
                 }
                 sleep(TICK).await;
@@ -144,7 +110,7 @@ impl ConnectedWallet {
                     if let Ok(hash) =
                         sha256::Hash::deserialize(&news["notification"]["payment_hash"])
                     {
-                        wallet.0.awaited.lock().entry(hash).and_modify(|it| it.next_look = None);
+                        wallet.0.reconciler.lock().hurry(hash);
                     }
                     Some(open)
                 })
@@ -155,81 +121,77 @@ impl ConnectedWallet {
         }
     }
 
-    /// Asks about the invoice that has waited longest, and lets the shop's invoices expire.
-    async fn look(&self, shop: &Shop) -> Result<(), StoreError> {
-        let (time, is_absent) = (now(), self.0.status.lock().absence.is_some());
-        let due = self
-            .0
-            .awaited
-            .lock()
-            .iter_mut()
-            .min_by_key(|(_, it)| it.next_look)
-            .filter(|(_, it)| !is_absent && it.next_look <= Some(Instant::now()))
-            .map(|(hash, it)| {
-                let longest = if it.unpaid_at > it.wanted_until + GRACE_S { 600 } else { 20 };
-                it.next_look = Some(
-                    Instant::now()
-                        + Duration::from_secs((time.abs_diff(it.made_at) / 20).clamp(2, longest)),
-                );
-                (*hash, *it)
-            });
-        if let Some((hash, awaited)) = due
-            && self.ask_about(shop, hash, awaited).await?
-        {
-            self.0
-                .store
-                .write(move |it| {
-                    Ok(it.open_table(AWAITED)?.remove(hash.to_byte_array()).map(drop)?)
-                })
-                .await?;
-            self.0.awaited.lock().remove(&hash);
-        }
-        let unseen =
-            |it: &Awaited| (it.unpaid_at <= it.wanted_until + GRACE_S).then_some(it.wanted_until);
-        let first_unseen = self.0.awaited.lock().values().filter_map(unseen).min();
-        shop.saw_lightning(first_unseen.unwrap_or(u64::MAX).min(time)).await
+    fn time(&self) -> Time {
+        Time { unix: now(), steady: self.0.started.elapsed().as_secs() }
     }
 
-    /// Returns whether the invoice needs no further question.
-    async fn ask_about(
+    /// Asks the question that is due, and lets the shop's invoices expire.
+    async fn reconcile(&self, shop: &Shop) -> Result<(), StoreError> {
+        let (time, is_absent) = (self.time(), self.0.status.lock().absence.is_some());
+        let due = if is_absent { None } else { self.0.reconciler.lock().next(time) };
+        if let Some((question, method, params)) = due {
+            let answer = self.call(method, params).await;
+            let silence = answer.as_ref().err().filter(|it| {
+                !matches!(it, CallError::Refused { .. }) || it.is(&["UNAUTHORIZED", "RATE_LIMITED"])
+            });
+            if matches!(question, Question::LookUp(_)) {
+                self.0.status.lock().blindness = silence.map(ToString::to_string);
+            }
+            let changes = self.0.reconciler.lock().answer(question, &answer, time);
+            for (hash, change) in changes {
+                self.record(shop, hash, &change).await?;
+                self.0.reconciler.lock().apply(hash, &change);
+            }
+            if silence.is_some_and(|it| !it.is(&["RATE_LIMITED"])) {
+                self.refresh().await;
+            }
+        }
+        let seen_until = self.0.reconciler.lock().seen_until();
+        if seen_until == u64::MAX {
+            self.0.status.lock().blindness = None;
+        }
+        shop.saw_lightning(seen_until.min(time.unix)).await
+    }
+
+    /// Books a payment before it forgets the invoice. After a crash between both, the shop ignores the second booking.
+    async fn record(
         &self,
         shop: &Shop,
         payment_hash: sha256::Hash,
-        awaited: Awaited,
-    ) -> Result<bool, StoreError> {
-        let asked_at = now();
-        let answer = self.call("lookup_invoice", json!({"payment_hash": payment_hash})).await;
-        let failure = answer
-            .as_ref()
-            .err()
-            .filter(|it| !it.is(&["NOT_FOUND"]) || asked_at < awaited.own_expiry());
-        self.0.status.lock().blindness = failure.map(ToString::to_string);
-        let wallet_time = match answer {
-            Ok((found, _)) if is_settled(&found) => {
+        change: &Change,
+    ) -> Result<(), StoreError> {
+        let Some(awaited) = self.0.reconciler.lock().invoices.get(&payment_hash).copied() else {
+            return Ok(());
+        };
+        match change {
+            Change::Closed => {
+                return self.save(payment_hash, Awaited { is_closed: true, ..awaited }).await;
+            }
+            Change::Paid(found) => {
                 let amount = awaited.amount.max(Msat::new(found["amount"].as_u64().unwrap_or(0)));
                 let fee = amount.min(Msat::new(found["fees_paid"].as_u64().unwrap_or(0)));
-                // The age by the wallet's clock, because the two clocks may differ.
-                let age_s = found["settled_at"].as_u64().map_or(u64::MAX, |it| {
-                    it.saturating_sub(awaited.expires_at.saturating_sub(awaited.valid_for_s))
-                });
                 shop.receive_at(
                     LightningPayment { payment_hash, amount, fee },
-                    awaited.made_at.saturating_add(age_s.min(awaited.valid_for_s)),
+                    awaited.paid_at(found),
                 )
                 .await?;
-                return Ok(true);
             }
-            Ok((_, time)) => time,
-            // Wallets delete expired invoices.
-            Err(error) if error.is(&["NOT_FOUND"]) => asked_at,
-            Err(_) => {
-                self.refresh().await;
-                sleep(RETRY).await;
-                return Ok(false);
-            }
-        };
-        self.0.awaited.lock().entry(payment_hash).and_modify(|it| it.unpaid_at = asked_at);
-        // Only the wallet's clock decides whether it still takes a payment.
-        Ok(wallet_time > awaited.expires_at.saturating_add(GRACE_S))
+            Change::Forgotten => {}
+        }
+        self.0
+            .store
+            .write(move |it| {
+                Ok(it.open_table(AWAITED)?.remove(payment_hash.to_byte_array()).map(drop)?)
+            })
+            .await
+    }
+
+    async fn save(&self, hash: sha256::Hash, awaited: Awaited) -> Result<(), StoreError> {
+        self.0
+            .store
+            .write(move |it| {
+                store::put(&mut it.open_table(AWAITED)?, NAME, hash.to_byte_array(), &awaited)
+            })
+            .await
     }
 }

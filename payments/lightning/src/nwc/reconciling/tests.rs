@@ -1,0 +1,234 @@
+//! Runs the rules against imitations of wallets, second by second.
+
+use bitcoin::hashes::Hash as _;
+
+use super::*;
+
+const START: u64 = 1_800_000_000;
+const VALID_S: u64 = 900;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Model {
+    /// `transactions_service.go` at d8ef0e70: `from` applies to the last change.
+    AlbyHub,
+    /// `lib/nwc.ts` at dea17487: 60 requests a minute, and the list has the time of the payment.
+    Coinos,
+    /// `tasks.py` of nwcprovider at 14a9627: no `state`, and `settled_at` for all that is not pending.
+    Lnbits,
+    /// `NwcStore.ts` at 7d6be05: no `state`, always `settled_at`, and a list without filters or pages. The real list is also short.
+    Minibits,
+    /// `NostrWalletConnectStore.ts` at f39a8ee52: the list does not ask the node about invoices.
+    Zeus,
+    /// No real wallet: it also lists unpaid invoices with `settled_at`.
+    Liar,
+}
+
+struct Invoice {
+    hash: Hash,
+    created_at: u64,
+    paid_at: Option<u64>,
+    is_refreshed: bool,
+}
+
+struct World {
+    model: Model,
+    wallet: Vec<Invoice>,
+    rules: Reconciler,
+    now: u64,
+    requests: Vec<u64>,
+    booked: BTreeSet<Hash>,
+}
+
+impl World {
+    fn new(model: Model, has_list: bool) -> Self {
+        let rules = Reconciler { lacks_list: !has_list, ..Reconciler::default() };
+        Self {
+            model,
+            wallet: Vec::new(),
+            rules,
+            now: START,
+            requests: Vec::new(),
+            booked: BTreeSet::new(),
+        }
+    }
+
+    fn show(&self, it: &Invoice) -> Value {
+        let mut shown = json!({"type": "incoming", "payment_hash": it.hash, "created_at": it.created_at, "settled_at": it.paid_at});
+        match self.model {
+            Model::Lnbits if it.paid_at.is_none() && self.now < it.created_at + VALID_S => {}
+            Model::Lnbits | Model::Minibits | Model::Liar => {
+                shown["settled_at"] = it.created_at.into()
+            }
+            _ => shown["state"] = if it.paid_at.is_some() { "settled" } else { "pending" }.into(),
+        }
+        shown
+    }
+
+    fn call(&mut self, method: &str, params: &Value) -> Result<Value, CallError> {
+        self.requests.push(self.now);
+        assert!(
+            self.requests.iter().rev().take_while(|it| **it + 60 > self.now).count() <= 52,
+            "the status needs four more"
+        );
+        let number = |name: &str| params[name].as_u64().unwrap();
+        if method == "make_invoice" {
+            let hash = Hash::hash(&self.requests.len().to_be_bytes());
+            self.wallet.push(Invoice {
+                hash,
+                created_at: self.now,
+                paid_at: None,
+                is_refreshed: false,
+            });
+            Ok(json!({"payment_hash": hash}))
+        } else if method == "lookup_invoice" {
+            let at = self.wallet.iter().position(|it| json!(it.hash) == params["payment_hash"]);
+            let at = at.ok_or(CallError::Refused {
+                code: "INTERNAL".to_owned(),
+                message: String::new(),
+            })?;
+            self.wallet[at].is_refreshed = self.wallet[at].paid_at.is_some();
+            Ok(self.show(&self.wallet[at]))
+        } else {
+            let listed = self.wallet.iter().rev().filter(|it| match self.model {
+                Model::AlbyHub | Model::Coinos => it.paid_at >= Some(number("from")),
+                Model::Lnbits => it.paid_at.is_some() && it.created_at > number("from"),
+                Model::Minibits => it.paid_at.is_some(),
+                Model::Zeus => it.is_refreshed && it.created_at >= number("from"),
+                Model::Liar => true,
+            });
+            let page = (0..).zip(listed).filter(|it| {
+                self.model == Model::Minibits
+                    || (number("offset")..number("offset") + number("limit")).contains(&it.0)
+            });
+            Ok(json!({"transactions": Vec::from_iter(page.map(|it| self.show(it.1)))}))
+        }
+    }
+
+    fn sell(&mut self) -> Hash {
+        let (hash, end) = (
+            hash_of(&self.call("make_invoice", &Value::Null).unwrap()).unwrap(),
+            self.now + VALID_S,
+        );
+        // 0.2.0 has stored these members.
+        let stored = json!({"amount": Msat::new(5_000), "made_at": self.now, "wanted_until": end, "valid_for_s": VALID_S, "expires_at": end});
+        self.rules.invoices.insert(hash, Awaited::deserialize(stored).unwrap());
+        hash
+    }
+
+    fn pay(&mut self, hash: Hash) {
+        self.wallet.iter_mut().find(|it| it.hash == hash).unwrap().paid_at = Some(self.now);
+    }
+
+    fn run(&mut self, seconds: u64) {
+        for _ in 0..seconds {
+            self.now += 1;
+            let time = Time { unix: self.now, steady: self.now - START };
+            let Some((question, method, params)) = self.rules.next(time) else { continue };
+            let answer = self.call(method, &params).map(|it| (it, self.now));
+            for (hash, change) in self.rules.answer(question, &answer, time) {
+                if matches!(change, Change::Paid(_)) {
+                    assert!(
+                        self.wallet.iter().any(|it| it.hash == hash && it.paid_at.is_some()),
+                        "{:?}: unpaid, but booked",
+                        self.model
+                    );
+                    self.booked.insert(hash);
+                }
+                self.rules.apply(hash, &change);
+            }
+        }
+    }
+
+    fn restart_after(&mut self, seconds: u64) {
+        let invoices = serde_json::from_value(json!(self.rules.invoices)).unwrap();
+        self.rules =
+            Reconciler { invoices, lacks_list: self.rules.lacks_list, ..Reconciler::default() };
+        self.now += seconds;
+    }
+}
+
+const REAL: [Model; 5] =
+    [Model::AlbyHub, Model::Coinos, Model::Lnbits, Model::Minibits, Model::Zeus];
+
+#[test]
+fn twenty_checkouts_settle_if_paid_and_expire_if_not() {
+    for model in REAL {
+        let mut world = World::new(model, true);
+        let all = [(); 20].map(|()| world.sell());
+        world.run(70);
+        all[..12].iter().for_each(|it| world.pay(*it));
+        world.run(if model == Model::Zeus { 90 } else { 20 });
+        assert_eq!(
+            (world.booked.len(), world.rules.seen_until()),
+            (12, START + VALID_S),
+            "{model:?}"
+        );
+        assert_eq!(world.rules.has_failed_test(), model == Model::Minibits);
+        world.run(VALID_S + 30);
+        assert_eq!(
+            (world.rules.seen_until(), world.rules.doubts().count()),
+            (u64::MAX, 0),
+            "{model:?}"
+        );
+    }
+}
+
+#[test]
+fn late_money_is_booked_and_old_invoices_go() {
+    for model in REAL {
+        let mut world = World::new(model, true);
+        let [late, later, _] = [(); 3].map(|()| world.sell());
+        world.run(VALID_S + 200);
+        world.pay(late);
+        world.run(200);
+        assert_eq!(world.booked.len(), 1, "{model:?}");
+        world.pay(later);
+        world.restart_after(KEPT_S - 2_000);
+        world.run(100_000);
+        assert_eq!((world.booked.len(), world.rules.invoices.len()), (2, 0), "{model:?}");
+    }
+}
+
+#[test]
+fn a_payment_during_a_stop_is_booked_or_in_doubt() {
+    for (model, has_list) in
+        REAL.into_iter().chain([Model::Liar]).flat_map(|it| [(it, true), (it, false)])
+    {
+        let (mut world, mut paid) = (World::new(model, has_list), Vec::new());
+        for index in 0..60 {
+            paid.extend(Some(world.sell()).filter(|_| index % 4 != 0));
+            world.run(4);
+        }
+        paid.iter().for_each(|it| world.pay(*it));
+        world.restart_after(2 * KEPT_S);
+        world.run(600);
+        let has_proof = model != Model::Liar
+            && (has_list || ![Model::Lnbits, Model::Minibits].contains(&model));
+        let is_known = |hash: &Hash| {
+            if has_proof {
+                world.booked.contains(hash)
+            } else {
+                world.rules.doubts().any(|it| it.0 == hash)
+            }
+        };
+        assert!(
+            paid.iter().all(is_known) && world.rules.seen_until() == u64::MAX,
+            "{model:?} {has_list}"
+        );
+    }
+}
+
+#[test]
+fn lnbits_sells_without_a_list_and_a_lost_invoice_holds_up_no_other() {
+    for has_list in [true, false] {
+        let mut world = World::new(Model::Lnbits, has_list);
+        let [paid, _] = [(); 2].map(|()| world.sell());
+        world.wallet.pop();
+        world.pay(paid);
+        world.run(VALID_S + 100);
+        assert_eq!(
+            (world.booked.len(), world.rules.seen_until(), world.rules.doubts().count()),
+            (1, u64::MAX, usize::from(!has_list))
+        );
+    }
+}
