@@ -13,6 +13,8 @@ use crate::{ledger::settings, store::StoreError, waiting::blocking};
 const TOLD: &str = "concerns that the owner knows";
 /// The seconds between two looks at the concerns, and so between two messages.
 const ROUND_S: u64 = 30;
+/// The longest pause after failed messages, in seconds. Servers lock an account after many failed logins.
+const MAX_BACKOFF_S: u64 = 1_800;
 /// The rounds for which a concern must stay away. After a start, the shop needs them to notice an outage again.
 const ROUNDS_TO_END: u8 = 3;
 
@@ -37,24 +39,27 @@ impl Shop {
         // With a damaged list, the owner hears of each concern again.
         let (mut known, mut last): (Known, _) =
             (stored.ok().flatten().unwrap_or_default(), BTreeSet::new());
+        let mut pause_s = ROUND_S;
         loop {
-            let next = self.ledger().steady() + ROUND_S;
-            if let Err(error) = self.round(&mut known, &mut last, &send).await {
-                tracing::error!(%error, "cannot tell the owner about concerns");
+            let start = self.ledger().steady();
+            match self.round(&mut known, &mut last, &send).await {
+                Ok(true) => pause_s = ROUND_S,
+                Ok(false) => pause_s = MAX_BACKOFF_S.min(2 * pause_s),
+                Err(error) => tracing::error!(%error, "cannot tell the owner about concerns"),
             }
-            while self.ledger().steady() < next {
+            while self.ledger().steady() < start + pause_s {
                 tokio::time::sleep(Duration::from_millis(200)).await;
             }
         }
     }
 
-    /// `last` has the concerns of the round before.
+    /// `last` has the concerns of the round before. Returns false if a message has failed.
     async fn round<F: Future<Output = Result<(), String>>>(
         &self,
         known: &mut Known,
         last: &mut BTreeSet<String>,
         send: &impl Fn(String, String) -> F,
-    ) -> Result<(), StoreError> {
+    ) -> Result<bool, StoreError> {
         const FAILURE: &str = "The shop cannot send its e-mails";
         let shop = self.clone();
         let mut present = blocking(move || shop.concerns()).await?;
@@ -66,7 +71,7 @@ impl Shop {
         let (next, started, ended) = compare(known, present);
         if started.is_empty() && ended.is_empty() {
             *known = next;
-            return Ok(());
+            return Ok(true);
         }
         let subject = format!(
             "{}: {}",
@@ -81,12 +86,13 @@ impl Shop {
             .collect();
         let failure =
             send(subject, text + "The overview of the back office has the details.\n").await.err();
-        if failure.is_none() {
+        let is_sent = failure.is_none();
+        if is_sent {
             known.clone_from(&next);
             self.store().write(move |it| settings::set(it, TOLD, &next)).await?;
         }
         self.inner.sight.note(FAILURE.to_owned(), failure);
-        Ok(())
+        Ok(is_sent)
     }
 }
 
