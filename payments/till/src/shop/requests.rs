@@ -23,6 +23,8 @@ use crate::{
 
 /// How long the payer's page waits for the Lightning node. After that, the next page asks again.
 const LONG_PATIENCE: Duration = Duration::from_secs(10);
+/// How long the API waits for the Lightning node, if it could already answer with an address.
+const API_PATIENCE: Duration = Duration::from_secs(5);
 /// How much longer the shop waits for an answer that no page waits for.
 const LAST_PATIENCE: Duration = Duration::from_secs(60);
 
@@ -206,6 +208,20 @@ impl Shop {
             return Ok(Some(record));
         }
         self.add_request(id).await
+    }
+
+    /// As [`get_with_lightning`](Self::get_with_lightning), but also waits if the invoice has an address. A client of the
+    /// API reads the payment methods only once.
+    pub(crate) async fn with_all_methods(
+        &self,
+        id: InvoiceId,
+    ) -> Result<Option<Record>, StoreError> {
+        match self.get(id)? {
+            Some(record) if record.address.is_some() && self.unrequested(&record).is_some() => {
+                timeout(API_PATIENCE, self.add_request(id)).await.unwrap_or_else(|_| self.get(id))
+            }
+            _ => self.get_with_lightning(id).await,
+        }
     }
 
     /// Asks the Lightning node for an invoice over the missing amount, if there is none.

@@ -83,7 +83,7 @@ pub(super) async fn get(
     let has_methods = query.flag("includePaymentMethods")?.unwrap_or(false);
     query.end_with_extras(&[])?;
     let id = super::id(path, "invoice")?;
-    let record = if has_methods { shop.get_with_lightning(id).await? } else { shop.get(id)? };
+    let record = if has_methods { shop.with_all_methods(id).await? } else { shop.get(id)? };
     let record = record.ok_or(ApiError::NotFound("invoice"))?;
     Ok(caller.dialect.answer(Subject::Invoice, format::invoice_with(&shop, &record, has_methods)))
 }
@@ -119,7 +119,7 @@ pub(super) async fn payment_methods(
     let mut query = Members::of_query(caller.dialect.query(query)?);
     let has_invalid = !query.flag("onlyAccountedPayments")?.unwrap_or(true);
     query.end_with_extras(&[])?;
-    let record = shop.get_with_lightning(super::id(path, "invoice")?).await?;
+    let record = shop.with_all_methods(super::id(path, "invoice")?).await?;
     let record = record.ok_or(ApiError::NotFound("invoice"))?;
     let methods = format::methods(&shop, &record, has_invalid);
     Ok(caller.dialect.answer(Subject::PaymentMethods(&record), methods))
