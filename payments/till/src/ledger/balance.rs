@@ -39,6 +39,11 @@ impl Record {
         self.assigned.accepted = self.arrived().minus(self.assigned.refunded);
     }
 
+    /// The money that the owner has accepted, and that the shop still has.
+    pub(crate) fn kept(&self) -> Msat {
+        self.assigned.accepted.min(self.arrived().minus(self.assigned.refunded))
+    }
+
     /// The money that waits for a decision. A sale tolerates as much excess as shortfall, and a remittance refunds by itself.
     pub(crate) fn open_money(&self, now: Now) -> Option<Msat> {
         let (price, tolerance) = match self.summary(now).status {

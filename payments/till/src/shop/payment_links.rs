@@ -1,8 +1,9 @@
 //! Links that ask for one payment, and never expire. A visit makes the invoice, and so fixes the rate.
 
 use redb::{ReadableTable as _, TableDefinition};
+use rust_decimal::Decimal;
 use serde::{Deserialize, Serialize};
-use warpline_money::{Price, Status};
+use warpline_money::{Msat, Price, Status};
 
 use super::{NewInvoice, Shop};
 use crate::{
@@ -12,7 +13,7 @@ use crate::{
 
 const NAME: &str = "payment links";
 pub(super) const LINKS: TableDefinition<'_, u128, &[u8]> = TableDefinition::new(NAME);
-/// A link remembers this many invoices. A late payment to an older one is still a concern.
+/// A link remembers this many invoices, and all with money. A late payment to an older one is still a concern.
 const MAX_INVOICES: usize = 100;
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -51,44 +52,68 @@ impl Shop {
         self.store().write(move |it| Ok(it.open_table(LINKS)?.remove(id.0).map(drop)?)).await
     }
 
+    pub(crate) fn payment_link(&self, id: InvoiceId) -> Result<Option<PaymentLink>, StoreError> {
+        store::get(&self.store().read()?.open_table(LINKS)?, NAME, id.0)
+    }
+
+    fn invoices_of(&self, link: &PaymentLink) -> Result<Vec<Record>, StoreError> {
+        link.invoices.iter().filter_map(|id| self.get(*id).transpose()).collect()
+    }
+
     /// The invoice that is paid, holds money, or is open. The payer must not get another one then.
     pub(crate) fn invoice_of(&self, link: &PaymentLink) -> Result<Option<Record>, StoreError> {
-        let all = link
-            .invoices
-            .iter()
-            .filter_map(|id| self.get(*id).transpose())
-            .collect::<Result<Vec<_>, _>>()?;
+        let all = self.invoices_of(link)?;
+        let is_covered = balance(link.price, &all).is_none();
         let rank = |it: &Record| match self.summary(it).status {
             Status::Settled | Status::Processing => Some(2),
             Status::New => Some(0),
-            Status::Expired | Status::Invalid => it.open_money(self.now()).map(|_| 1),
+            Status::Expired | Status::Invalid => (it.open_money(self.now()).is_some()
+                || is_covered && it.kept() > Msat::ZERO)
+                .then_some(1),
         };
         Ok(all.into_iter().filter(|it| rank(it).is_some()).max_by_key(rank))
     }
 
     /// The invoice for a visitor of a link; `None` if there is no such link.
     pub(crate) async fn open_link(&self, id: InvoiceId) -> Result<Option<InvoiceId>, CreateError> {
-        let find =
-            || store::get::<_, PaymentLink>(&self.store().read()?.open_table(LINKS)?, NAME, id.0);
-        if find()?.is_none() {
+        if self.payment_link(id)?.is_none() {
             return Ok(None);
         }
         let _turn = self.ledger().waiting.turn(id.0).await;
-        let Some(mut link) = find()? else { return Ok(None) };
+        let Some(mut link) = self.payment_link(id)? else { return Ok(None) };
         if let Some(record) = self.invoice_of(&link)? {
             return Ok(Some(record.id));
         }
+        let earlier = self.invoices_of(&link)?;
+        let Some(price) = balance(link.price, &earlier) else {
+            return Ok(earlier.first().map(|it| it.id));
+        };
         let metadata = [("orderId", &link.order), ("itemDesc", &link.description)]
             .map(|(name, text)| (name.to_owned(), text.as_str().into()));
         let record = self
             .create(NewInvoice {
                 metadata: metadata.into_iter().collect(),
-                ..NewInvoice::new(link.price)
+                ..NewInvoice::new(price)
             })
             .await?;
-        link.invoices.insert(0, record.id);
-        link.invoices.truncate(MAX_INVOICES);
+        let remembered =
+            (1..).zip(&earlier).filter(|(at, it)| *at < MAX_INVOICES || it.arrived() > Msat::ZERO);
+        link.invoices = [record.id].into_iter().chain(remembered.map(|it| it.1.id)).collect();
         self.save_link(link).await?;
         Ok(Some(record.id))
     }
+}
+
+/// The part of `price` that the kept money of earlier invoices does not cover. Each counts at its own rate.
+fn balance(price: Price, earlier: &[Record]) -> Option<Price> {
+    let worth = |it: &Record| {
+        let asked = it.invoice.terms.amount;
+        let share = Decimal::from(it.kept().min(asked).get()).checked_div(asked.get().into())?;
+        Some(share * it.price.amount())
+    };
+    let covered: Decimal = earlier.iter().filter_map(worth).sum();
+    if covered.is_zero() {
+        return Some(price);
+    }
+    Price::new((price.amount() - covered).round_dp(price.unit().decimals()), price.unit()).ok()
 }

@@ -86,7 +86,7 @@ pub fn routes(shop: Shop) -> Router {
             get(checkout::request).post(signed::take).options(signed::preflight),
         )
         .route("/i/{invoice}/{method}", get(checkout::with_method))
-        .route("/link/{link}", get(sale::by_link))
+        .route("/link/{link}", get(sale::by_link).post(sale::by_link))
         .route("/invoice", get(checkout::by_query))
         .route("/i/{invoice}/changes", get(changes))
         .route(super::modal::PATH, get(super::modal::script))

@@ -3,7 +3,7 @@
 
 use axum::{
     extract::{Path, RawForm, State},
-    http::{StatusCode, Uri},
+    http::{HeaderMap, Method, StatusCode, Uri, header::USER_AGENT},
     response::{IntoResponse as _, Redirect, Response},
 };
 use maud::{Markup, html};
@@ -113,8 +113,31 @@ pub(super) async fn sell(
     }
 }
 
-/// Shows the invoice of a payment link.
-pub(super) async fn by_link(visit: Visit, Path(link): Path<String>) -> Result<Response, PageError> {
+/// Whether a messenger, a mail scanner or a browser loads a page that no payer sees yet.
+fn is_preview(method: &Method, headers: &HeaderMap) -> bool {
+    const AGENTS: [&str; 6] = ["bot", "externalhit", "mastodon", "preview", "synapse", "whatsapp"];
+    let agent = headers
+        .get(USER_AGENT)
+        .and_then(|it| it.to_str().ok())
+        .unwrap_or_default()
+        .to_ascii_lowercase();
+    method == Method::HEAD
+        || headers.contains_key("sec-purpose")
+        || AGENTS.iter().any(|it| agent.contains(it))
+}
+
+/// Shows the invoice of a payment link. A preview would start its clock, and so gets only a button that posts here.
+pub(super) async fn by_link(
+    visit: Visit,
+    Path(link): Path<String>,
+    method: Method,
+    headers: HeaderMap,
+) -> Result<Response, PageError> {
+    if method != Method::POST && is_preview(&method, &headers) {
+        let link = visit.shop.payment_link(super::id(&link)?)?.ok_or(PageError::NotFound)?;
+        let content = html! { form method="post" { p { bdi { (link.description) } } button.button.primary { (visit.language.text("sale.pay")) } } };
+        return Ok(Page::titled(&link.order).show(&visit, &content).into_response());
+    }
     match visit.shop.open_link(super::id(&link)?).await {
         Ok(id) => Ok(Redirect::to(&visit.link(&format!("/i/{}", id.ok_or(PageError::NotFound)?)))
             .into_response()),
