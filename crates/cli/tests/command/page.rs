@@ -43,7 +43,7 @@ fn the_page_says_why_a_block_was_not_faster() {
     let text = browser.wait_for("2 transactions");
     assert!(text.contains("1 of 2 transactions waited for an earlier one"), "{text}");
     assert!(text.contains(&format!("{HOSTILE} slot 7")), "{text}");
-    assert!(text.contains("Derive ids from the caller") && text.contains("Core 2"), "{text}");
+    assert!(text.contains("Calls only add or subtract") && text.contains("Core 2"), "{text}");
     // The name stayed a text, and nothing is wider than a phone.
     assert_eq!(browser.run("return document.querySelectorAll('img').length"), 1);
     assert_eq!(browser.run("return document.title"), "Warpline");
