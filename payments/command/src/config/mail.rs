@@ -79,8 +79,9 @@ impl MailSettings {
             "smtps" => SmtpTransport::relay(host)?,
             "smtp" if is_local => {
                 // A local server's certificate has its public name, or is self-signed.
-                let tls =
-                    TlsParameters::builder(host.to_owned()).dangerous_accept_invalid_certs(true);
+                let tls = TlsParameters::builder(host.to_owned())
+                    .dangerous_accept_invalid_certs(true)
+                    .dangerous_accept_invalid_hostnames(true);
                 SmtpTransport::builder_dangerous(host).tls(Tls::Opportunistic(tls.build()?))
             }
             "smtp" => SmtpTransport::starttls_relay(host)?,
