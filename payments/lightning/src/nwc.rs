@@ -146,8 +146,9 @@ impl ConnectedWallet {
         let (made, _) = self.call("make_invoice", params).await.map_err(|it| it.to_string())?;
         let invoice: Bolt11Invoice = made["invoice"]
             .as_str()
-            .and_then(|it| it.parse().ok())
-            .ok_or("the wallet's invoice is unreadable")?;
+            .unwrap_or_default()
+            .parse()
+            .map_err(|it| format!("the wallet's invoice is unreadable ({it})"))?;
         let has_hash = |hash| matches!(invoice.description(), Bolt11InvoiceDescriptionRef::Hash(it) if it.0 == hash);
         if invoice.currency() != self.0.network.into() {
             let cause = format!(

@@ -100,11 +100,10 @@ impl Awaited {
         }
     }
 
-    /// Whether the expiry cannot be the cause of an answer's `settled_at`. LNbits gives the time of the creation there.
-    pub(super) fn is_timely(&self, found: &Value, wallet_time: u64) -> bool {
+    /// Whether `settled_at` can be the time of a payment. LNbits repeats the creation there, also for a cancelled invoice.
+    pub(super) fn is_timely(&self, found: &Value) -> bool {
         let [created_at, settled_at] = ["created_at", "settled_at"].map(|it| found[it].as_u64());
-        wallet_time.saturating_add(1) < self.expires_at
-            || created_at.zip(settled_at).is_some_and(|it| it.0 < it.1 && it.1 < self.expires_at)
+        created_at.zip(settled_at).is_some_and(|it| it.0 < it.1 && it.1 < self.expires_at)
     }
 
     /// The time of a payment by the shop's clock, which may differ from the wallet's.

@@ -2,7 +2,7 @@
 //!
 //! Wallets deviate from NIP-47, so neither method suffices alone:
 //!
-//! - `lookup_invoice` without a `state` proves nothing. LNbits gives each expired invoice a `settled_at`, and Minibits
+//! - `lookup_invoice` without a `state` proves nothing. LNbits gives each failed invoice a `settled_at`, and Minibits
 //!   each invoice. Their `list_transactions` has only paid invoices, which an unpaid test invoice confirms.
 //! - A list can lack a payment that a lookup finds. So an invoice also gets a lookup before it expires.
 
@@ -272,8 +272,8 @@ impl Reconciler {
                 (false, *wallet_time)
             }
             Ok((found, wallet_time)) => {
-                let (says, is_timely) = (says(found), invoice.is_timely(found, *wallet_time));
-                if says == Says::Perhaps && is_timely {
+                let (says, is_timely) = (says(found), invoice.is_timely(found));
+                if says == Says::Perhaps && (is_timely || *wallet_time < invoice.expires_at) {
                     self.test.amount = Some(invoice.amount);
                 }
                 if says == Says::Paid

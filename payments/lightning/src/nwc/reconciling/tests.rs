@@ -19,6 +19,8 @@ enum Model {
     Minibits,
     /// `NostrWalletConnectStore.ts` at f39a8ee52: the list does not ask the node about invoices.
     Zeus,
+    /// NIP-47 before it had `state`.
+    Older,
     /// No real wallet: it also lists unpaid invoices with `settled_at`.
     Liar,
 }
@@ -28,6 +30,7 @@ struct Invoice {
     created_at: u64,
     paid_at: Option<u64>,
     is_refreshed: bool,
+    is_cancelled: bool,
 }
 
 struct World {
@@ -55,7 +58,11 @@ impl World {
     fn show(&self, it: &Invoice) -> Value {
         let mut shown = json!({"type": "incoming", "payment_hash": it.hash, "created_at": it.created_at, "settled_at": it.paid_at});
         match self.model {
-            Model::Lnbits if it.paid_at.is_none() && self.now < it.created_at + VALID_S => {}
+            Model::Older => {}
+            Model::Lnbits
+                if it.paid_at.is_none()
+                    && !it.is_cancelled
+                    && self.now < it.created_at + VALID_S => {}
             Model::Lnbits | Model::Minibits | Model::Liar => {
                 shown["settled_at"] = it.created_at.into()
             }
@@ -78,6 +85,7 @@ impl World {
                 created_at: self.now,
                 paid_at: None,
                 is_refreshed: false,
+                is_cancelled: false,
             });
             Ok(json!({"payment_hash": hash}))
         } else if method == "lookup_invoice" {
@@ -91,7 +99,9 @@ impl World {
         } else {
             let listed = self.wallet.iter().rev().filter(|it| match self.model {
                 Model::AlbyHub | Model::Coinos => it.paid_at >= Some(number("from")),
-                Model::Lnbits => it.paid_at.is_some() && it.created_at > number("from"),
+                Model::Lnbits | Model::Older => {
+                    it.paid_at.is_some() && it.created_at > number("from")
+                }
                 Model::Minibits => it.paid_at.is_some(),
                 Model::Zeus => it.is_refreshed && it.created_at >= number("from"),
                 Model::Liar => true,
@@ -192,7 +202,7 @@ fn late_money_is_booked_and_old_invoices_go() {
 #[test]
 fn a_payment_during_a_stop_is_booked_or_in_doubt() {
     for (model, has_list) in
-        REAL.into_iter().chain([Model::Liar]).flat_map(|it| [(it, true), (it, false)])
+        REAL.into_iter().chain([Model::Older, Model::Liar]).flat_map(|it| [(it, true), (it, false)])
     {
         let (mut world, mut paid) = (World::new(model, has_list), Vec::new());
         for index in 0..60 {
@@ -219,16 +229,17 @@ fn a_payment_during_a_stop_is_booked_or_in_doubt() {
 }
 
 #[test]
-fn lnbits_sells_without_a_list_and_a_lost_invoice_holds_up_no_other() {
-    for has_list in [true, false] {
+fn a_cancelled_invoice_is_not_paid_and_a_lost_one_holds_up_no_other() {
+    for (has_list, booked, doubts) in [(true, 1, 0), (false, 0, 3)] {
         let mut world = World::new(Model::Lnbits, has_list);
-        let [paid, _] = [(); 2].map(|()| world.sell());
+        let [paid, ..] = [(); 3].map(|()| world.sell());
         world.wallet.pop();
+        world.wallet[1].is_cancelled = true;
         world.pay(paid);
         world.run(VALID_S + 100);
         assert_eq!(
             (world.booked.len(), world.rules.seen_until(), world.rules.doubts().count()),
-            (1, u64::MAX, usize::from(!has_list))
+            (booked, u64::MAX, doubts)
         );
     }
 }
