@@ -174,7 +174,7 @@ impl Bottleneck {
         all
     }
 
-    /// Promises the figure of each set, up to the first one that has a variable without a remedy.
+    /// Gives a set a promise only if its variables and those of all earlier sets have remedies.
     pub fn set_promises(sets: &mut [Self]) {
         let mut holds = true;
         for set in sets {

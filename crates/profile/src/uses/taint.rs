@@ -14,7 +14,7 @@ const MAX_SCALE: u64 = 64;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Taint(usize);
 
-/// The part that one variable has in a word.
+/// A variable's contribution to a word.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) struct Term {
     /// An index in [`Taints::usages`].

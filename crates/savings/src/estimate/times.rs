@@ -1,4 +1,4 @@
-//! The time of each traced transaction: measured where that is possible, and otherwise from fitted weights.
+//! Gives each traced transaction a time. Fitted weights replace a missing measurement.
 
 use std::{collections::BTreeMap, time::Duration};
 

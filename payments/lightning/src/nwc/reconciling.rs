@@ -183,7 +183,7 @@ impl Reconciler {
         time: Time,
     ) -> Vec<(Hash, Change)> {
         if answer.as_ref().is_err_and(|it| it.is(&["RATE_LIMITED"])) {
-            // Zeus limits only new invoices, so a refused test must not hold up the other questions.
+            // A wallet may limit only new invoices. The test waits longer, so that other questions get their turn.
             (self.quiet_until, self.test.due) =
                 (time.steady + BACKOFF_S, time.steady + 2 * BACKOFF_S);
             return Vec::new();

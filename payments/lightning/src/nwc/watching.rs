@@ -1,4 +1,4 @@
-//! Sends the questions of [`reconciling`](super::reconciling) to the wallet, and stores what follows from the answers.
+//! Sends the questions of [`reconciling`](super::reconciling) to the wallet, and books the proven payments.
 
 use std::{
     collections::BTreeMap,
@@ -26,7 +26,7 @@ use crate::{chain::now, invoices};
 
 const NAME: &str = "invoices of the connected wallet";
 const AWAITED: TableDefinition<'_, [u8; 32], &[u8]> = TableDefinition::new(NAME);
-/// The shortest time between two questions about invoices. Public relays limit their clients.
+/// The time between two checks for a due question.
 const TICK: Duration = Duration::from_millis(250);
 const REFRESH: Duration = Duration::from_secs(30);
 const RETRY: Duration = Duration::from_secs(3);

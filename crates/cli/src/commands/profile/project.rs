@@ -1,4 +1,4 @@
-//! What differs between Foundry and Hardhat: how they run scripts and tests, and where they keep artefacts.
+//! Chooses the scripts and tests of a Foundry or Hardhat project, and finds its artefacts.
 
 use std::{
     fs,
