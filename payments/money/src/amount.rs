@@ -1,5 +1,6 @@
 //! Amounts of bitcoin, and prices in bitcoin or a currency.
 
+pub(crate) mod fine;
 mod typed;
 
 use std::{fmt, iter::Sum, str::FromStr};

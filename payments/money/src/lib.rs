@@ -50,6 +50,7 @@ pub use transfer::{
 #[doc(hidden)]
 pub mod internal {
     pub use crate::{
+        amount::fine::FinePrice,
         change::{Change, Moment, changes},
         invoice::{Invoice, Payment, PaymentSource},
         ledger::{Account, Booking, balance},

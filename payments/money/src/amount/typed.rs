@@ -56,40 +56,45 @@ impl Price {
     /// # Errors
     /// Fails like [`new`](Self::new), if the text is no amount, and if it can mean two amounts.
     pub fn read(text: &str, default: Option<Unit>) -> Result<Self, AmountError> {
-        let text = text.trim();
-        if text.len() > MAX_BYTES {
-            return Err(AmountError::Format(format!("{} characters", text.chars().count())));
-        }
-        let format = || AmountError::Format(text.replace(char::is_control, " "));
-        let plain: String = text.chars().filter_map(plain).collect();
-        let (before, number, after) = split(&plain).ok_or_else(format)?;
-        if before.contains('-') || after.contains('-') || (before, after) == ("(", ")") {
-            return Err(AmountError::NotPositive);
-        }
-        let names = match [before.trim_matches(['+', ' ']), after] {
-            [name, ""] | ["", name] => name.split_once(' ').unwrap_or((name, "")).into(),
-            names => names,
-        };
-        if names.concat().contains(['(', ')', ',', '+']) || plain.contains(char::is_control) {
-            return Err(format());
-        }
-        let unit = match names {
-            ["", ""] => default.ok_or_else(format)?,
-            [name, ""] => unit(name, default)?,
-            // `$12 USD`: the code decides, and the sign must agree with it.
-            [first, second] => {
-                let code = second.parse().or_else(|_| first.parse()).map_err(|_| format())?;
-                let agrees = |name| unit(name, Some(code)) == Ok(code);
-                (agrees(first) && agrees(second)).then_some(code).ok_or_else(format)?
-            }
-        };
-        let amount = amount(number, unit).ok_or_else(format)??;
-        // Some wallets write `₿21,000` for 21,000 satoshis (BIP 177).
-        if names.contains(&"₿") && names.contains(&"") && amount >= Decimal::ONE {
-            return Err(AmountError::UnknownUnit("₿".to_owned()));
-        }
-        Self::new(amount, unit)
+        read(text, default).and_then(|(amount, unit)| Self::new(amount, unit))
     }
+}
+
+/// The amount and the unit in a text, whatever its size and its decimals.
+pub(super) fn read(text: &str, default: Option<Unit>) -> Result<(Decimal, Unit), AmountError> {
+    let text = text.trim();
+    if text.len() > MAX_BYTES {
+        return Err(AmountError::Format(format!("{} characters", text.chars().count())));
+    }
+    let format = || AmountError::Format(text.replace(char::is_control, " "));
+    let plain: String = text.chars().filter_map(plain).collect();
+    let (before, number, after) = split(&plain).ok_or_else(format)?;
+    if before.contains('-') || after.contains('-') || (before, after) == ("(", ")") {
+        return Err(AmountError::NotPositive);
+    }
+    let names = match [before.trim_matches(['+', ' ']), after] {
+        [name, ""] | ["", name] => name.split_once(' ').unwrap_or((name, "")).into(),
+        names => names,
+    };
+    if names.concat().contains(['(', ')', ',', '+']) || plain.contains(char::is_control) {
+        return Err(format());
+    }
+    let unit = match names {
+        ["", ""] => default.ok_or_else(format)?,
+        [name, ""] => unit(name, default)?,
+        // `$12 USD`: the code decides, and the sign must agree with it.
+        [first, second] => {
+            let code = second.parse().or_else(|_| first.parse()).map_err(|_| format())?;
+            let agrees = |name| unit(name, Some(code)) == Ok(code);
+            (agrees(first) && agrees(second)).then_some(code).ok_or_else(format)?
+        }
+    };
+    let amount = amount(number, unit).ok_or_else(format)??;
+    // Some wallets write `₿21,000` for 21,000 satoshis (BIP 177).
+    if names.contains(&"₿") && names.contains(&"") && amount >= Decimal::ONE {
+        return Err(AmountError::UnknownUnit("₿".to_owned()));
+    }
+    Ok((amount, unit))
 }
 
 /// Replaces a character from another keyboard or a word processor with its form in ASCII.
