@@ -14,11 +14,14 @@ pub mod issued;
 mod node;
 #[doc(hidden)]
 pub mod peg;
+mod replacing;
 mod stored;
 
 pub use accounts::{Accounts, Addresses, address};
 pub use caution::{USUAL_CAP, chosen_gas_cap};
 pub use node::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
+#[doc(hidden)]
+pub use replacing::Bid;
 pub use stored::Fate;
 
 use alloy_primitives::U256;

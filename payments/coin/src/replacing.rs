@@ -1,0 +1,92 @@
+//! Replaces a transaction whose fee has become too low. All versions share a nonce, so a block takes at most one.
+
+use alloy_consensus::{TxEip1559, TxEnvelope};
+use alloy_eips::eip2718::{Decodable2718 as _, Encodable2718 as _};
+use alloy_primitives::{Address, U128, U256};
+use serde_json::json;
+use warpline_primitives::Key;
+
+use crate::{Block, ChainNode, ChainNodeError, Fate, SignedTransaction};
+
+/// What a waiting transaction needs.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Bid {
+    /// Its fee suffices, or a block has its nonce.
+    Enough,
+    /// This version, which is not sent yet.
+    Higher(SignedTransaction),
+    /// A fee of up to this many wei, which exceeds the limit or the sender's cap.
+    TooDear(U256),
+}
+
+/// Mempools take a replacement if both of its prices are 10 % higher (Geth's `txpool.pricebump`).
+const fn bumped(price: u128) -> u128 {
+    price.saturating_add(price / 8 + 1)
+}
+
+impl ChainNode {
+    /// Signs `waiting` again at today's price, for a fee of at most `limit` wei.
+    #[doc(hidden)]
+    pub fn outbid(
+        &self,
+        key: &Key,
+        waiting: &SignedTransaction,
+        limit: U256,
+    ) -> Result<Bid, ChainNodeError> {
+        let Ok(TxEnvelope::Eip1559(old)) = TxEnvelope::decode_2718(&mut &waiting.encoded[..])
+        else {
+            return Ok(Bid::Enough);
+        };
+        let old = old.strip_signature();
+        let tip = self.ask::<U128>("eth_maxPriorityFeePerGas", json!([]))?.to::<u128>();
+        let latest: Block = self.ask("eth_getBlockByNumber", json!(["latest", false]))?;
+        let needed = self.gas_price()?.saturating_to::<u128>().max(latest.base_fee_per_gas.to());
+        let suffices = needed <= old.max_fee_per_gas && tip / 2 <= old.max_priority_fee_per_gas;
+        if suffices || self.transactions_of(key.address, "latest")? > old.nonce {
+            return Ok(Bid::Enough);
+        }
+        let (least, gas) =
+            (needed.max(bumped(old.max_fee_per_gas)), U256::from(old.gas_limit.max(1)));
+        let price =
+            self.capped(needed.saturating_mul(2).max(least))?.min((limit / gas).saturating_to());
+        if price < least {
+            return Ok(Bid::TooDear(gas * U256::from(least)));
+        }
+        let tip = tip.max(bumped(old.max_priority_fee_per_gas)).min(price);
+        let signed =
+            key.sign(TxEip1559 { max_fee_per_gas: price, max_priority_fee_per_gas: tip, ..old });
+        Ok(Bid::Higher(SignedTransaction {
+            encoded: signed.inner().encoded_2718().into(),
+            hash: *signed.inner().hash(),
+            nonce: waiting.nonce,
+        }))
+    }
+
+    /// Does [`fate`](Self::fate) for a transaction and its `replacements`, the newest last. The receipt names the included version.
+    #[doc(hidden)]
+    pub fn fate_of_any(
+        &self,
+        sender: Address,
+        first: &SignedTransaction,
+        replacements: &[SignedTransaction],
+        at: &Block,
+    ) -> Result<Fate, ChainNodeError> {
+        let Some((newest, earlier)) = replacements.split_last() else {
+            return self.fate(sender, first, at);
+        };
+        match self.fate(sender, newest, at)? {
+            Fate::Replaced => {
+                let receipt =
+                    earlier.iter().chain([first]).find_map(|it| self.receipt(it.hash).transpose());
+                Ok(receipt.transpose()?.map_or(Fate::Replaced, Fate::Included))
+            }
+            // The mempool may still have an earlier version. It refuses one that it has.
+            Fate::Pending => match self.submit(newest) {
+                Ok(_) | Err(ChainNodeError::Refused { .. }) => Ok(Fate::Pending),
+                Err(error) => Err(error),
+            },
+            fate => Ok(fate),
+        }
+    }
+}
