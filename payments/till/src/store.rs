@@ -5,9 +5,11 @@
 
 mod age;
 mod copy;
+mod verified;
 mod version;
 
 use std::{
+    io::ErrorKind,
     path::{Path, PathBuf},
     sync::{Arc, mpsc},
     thread,
@@ -35,7 +37,7 @@ const CACHE_BYTES: usize = 16 << 20;
 
 fn builder() -> redb::Builder {
     let mut builder = redb::Builder::new();
-    builder.set_cache_size(CACHE_BYTES);
+    builder.set_cache_size(CACHE_BYTES).set_check_integrity_on_open(true);
     builder
 }
 
@@ -78,6 +80,20 @@ pub enum StoreError {
     Stopped,
 }
 
+impl StoreError {
+    /// Whether the file differs from what the shop has written.
+    #[doc(hidden)]
+    pub fn is_damage(&self) -> bool {
+        let (Self::Open { source, .. } | Self::Redb(source)) = self else { return false };
+        match &**source {
+            redb::Error::Io(error) => {
+                matches!(error.kind(), ErrorKind::InvalidData | ErrorKind::UnexpectedEof)
+            }
+            error => matches!(error, redb::Error::Corrupted(_)),
+        }
+    }
+}
+
 fn explain(path: &Path, error: &redb::Error) -> String {
     // A backup is a remedy only for damage, because its Lightning channels are outdated.
     match error {
@@ -90,6 +106,10 @@ fn explain(path: &Path, error: &redb::Error) -> String {
         redb::Error::Io(error) if error.get_ref().is_some_and(|it| it.is::<Newer>()) => {
             error.to_string()
         }
+        redb::Error::Corrupted(_) => format!(
+            "cannot open {}: it is damaged ({error}). Check the disk, and read docs/shop/backup.md",
+            path.display()
+        ),
         _ => format!(
             "cannot open {}: {error}. If the file is damaged, read docs/shop/backup.md",
             path.display()
@@ -124,6 +144,7 @@ pub struct Store {
     jobs: mpsc::Sender<Job>,
     /// Closed when the writer ends.
     ended: watch::Receiver<()>,
+    alarm: verified::Alarm,
 }
 
 impl Store {
@@ -133,7 +154,8 @@ impl Store {
     /// Fails if the file is damaged, cannot be written, is in use by another process, is an old
     /// copy, or has a newer format.
     pub fn open(path: &Path) -> Result<Self, StoreError> {
-        let database = Arc::new(version::open(path, version::STEPS)?);
+        let alarm = verified::Alarm::default();
+        let database = Arc::new(version::open(path, version::STEPS, &alarm)?);
         let (jobs, waiting) = mpsc::channel();
         let (running, ended) = watch::channel(());
         let writer = Arc::clone(&database);
@@ -144,7 +166,7 @@ impl Store {
             drop(writer);
             drop(running);
         });
-        let store = Self { database, path: path.into(), jobs, ended };
+        let store = Self { database, path: path.into(), jobs, ended, alarm };
         let file = Arc::clone(&store.path);
         let age = store.write_blocking(move |transaction| age::grow(transaction, &file))?;
         age::note(path, age.ok_or_else(|| StoreError::OldCopy { path: path.to_owned() })?);
@@ -163,11 +185,15 @@ impl Store {
         Ok(())
     }
 
-    /// Waits until the database takes no more changes, because the disk has failed or is full. It
+    /// Waits until the database takes no more changes, because it is damaged, or the disk has failed or is full. It
     /// must be opened again then.
     pub async fn failed(&self) {
-        // An error means that the writer has ended.
-        while self.ended.clone().changed().await.is_ok() {}
+        let (mut ended, mut alarm) = (self.ended.clone(), self.alarm.subscribe());
+        tokio::select! {
+            // Nothing is sent on this channel, so it can only close.
+            _ = ended.changed() => {}
+            _ = alarm.wait_for(Option::is_some) => {}
+        }
     }
 
     /// Waits until the file can be opened again. All clones must be dropped for that.
@@ -180,8 +206,9 @@ impl Store {
     /// Starts to read. The view does not change.
     ///
     /// # Errors
-    /// Fails if the file cannot be read.
+    /// Fails if the file cannot be read, or has shown damage.
     pub fn read(&self) -> Result<ReadTransaction, StoreError> {
+        verified::check(&self.alarm).map_err(|it| StoreError::Redb(Arc::new(it.into())))?;
         Ok(self.database.begin_read()?)
     }
 
@@ -251,7 +278,7 @@ fn write_group(
     group: impl Iterator<Item = Job>,
     replies: &mut Vec<Reply>,
 ) -> Result<(), StoreError> {
-    let transaction = match database.begin_write() {
+    let mut transaction = match database.begin_write() {
         Ok(transaction) => transaction,
         Err(error) => {
             let error = StoreError::from(error);
@@ -261,6 +288,8 @@ fn write_group(
             return Err(error);
         }
     };
+    // With one phase, a start would take damage in the last commit for a torn write, and drop that commit.
+    transaction.set_two_phase_commit(true);
     for job in group {
         match job(Ok(&transaction)) {
             Ok(reply) => replies.push(reply),

@@ -11,6 +11,8 @@ use super::{Store, StoreError, builder};
 
 /// The table in which the Lightning node keeps all its data.
 const LIGHTNING: &str = "lightning";
+/// The tables with the paywall's answers, which are large and last only a day, start with this.
+const ANSWERS: &str = "answers: ";
 /// A table that only a hub has.
 const OF_HUB: &str = "sends";
 
@@ -62,7 +64,10 @@ pub fn forget_channels(path: &Path) -> Result<(), CopyError> {
         let transaction = database.begin_write()?;
         let tables: Vec<_> = transaction.list_tables()?.collect();
         let is_hub = tables.iter().any(|table| table.name() == OF_HUB);
-        for table in tables.into_iter().filter(|table| table.name() == LIGHTNING) {
+        for table in tables
+            .into_iter()
+            .filter(|table| table.name() == LIGHTNING || table.name().starts_with(ANSWERS))
+        {
             transaction.delete_table(table)?;
         }
         transaction.commit()?;

@@ -20,7 +20,10 @@ use redb::{
 };
 use warpline_format::{Newer, Step, inspect, migrate};
 
-use super::{StoreError, age, builder};
+use super::{
+    StoreError, age, builder,
+    verified::{Alarm, VerifiedFile},
+};
 
 /// The migrations. The first step leads from version 1 to 2. Never change a released step.
 ///
@@ -46,12 +49,16 @@ use super::{StoreError, age, builder};
 /// Version 6 has the balances of orders, more watchers of an invoice's end, and keys of generation 3. An older
 /// program would drop them. The shop computes the balances with its indexes. It also has payment channels in issued money,
 /// which an older program would book as bitcoin.
+///
+/// Version 7 has uncertain payments, the paywall's answers, and transactions that replace others. An older program
+/// would let an authorisation act again, and take a replaced payment for a failed one.
 pub(super) const STEPS: &[Step<StoreError>] = &[
     age::change_type,
     |_| Ok(()),
     |_| Ok(()),
     |it| key_origins::mark(it).and_then(|()| holds::mark(it)),
     forget_indexes,
+    |_| Ok(()),
 ];
 
 const VERSION: TableDefinition<'_, (), u32> = TableDefinition::new("version");
@@ -84,7 +91,11 @@ pub fn check_version(path: &Path) -> Result<(), Newer> {
 
 /// Opens or creates the database, and runs the `steps` that it lacks. A newer file and an old copy
 /// stay unchanged.
-pub(super) fn open(path: &Path, steps: &[Step<StoreError>]) -> Result<Database, StoreError> {
+pub(super) fn open(
+    path: &Path,
+    steps: &[Step<StoreError>],
+    alarm: &Alarm,
+) -> Result<Database, StoreError> {
     if !path.exists() && age::noted(path).is_some() {
         return Err(StoreError::OldCopy { path: path.to_owned() });
     }
@@ -102,7 +113,7 @@ pub(super) fn open(path: &Path, steps: &[Step<StoreError>]) -> Result<Database, 
     }
     drop(view);
 
-    let database = open_after_readers(path).map_err(|error| failure(path, error))?;
+    let database = open_after_readers(path, alarm).map_err(|error| failure(path, error))?;
     // Another program may have migrated the file while it had no lock.
     let found = match supported(&database, path, steps)? {
         Some(found) => found,
@@ -117,10 +128,10 @@ pub(super) fn open(path: &Path, steps: &[Step<StoreError>]) -> Result<Database, 
 
 /// A script may start a shop and poll it with other commands. Their [`check_version`] locks the
 /// file for a moment.
-fn open_after_readers(path: &Path) -> Result<Database, DatabaseError> {
+fn open_after_readers(path: &Path, alarm: &Alarm) -> Result<Database, DatabaseError> {
     let start = Instant::now();
     loop {
-        match builder().create(path) {
+        match builder().create_with_backend(VerifiedFile::open(path, alarm.clone())?) {
             Err(DatabaseError::DatabaseAlreadyOpen) if start.elapsed() < PATIENCE => {
                 thread::sleep(LOOK);
             }

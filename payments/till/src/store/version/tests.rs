@@ -6,6 +6,10 @@ use tempfile::TempDir;
 use super::*;
 use crate::store::Store;
 
+fn open(path: &Path, steps: &[Step<StoreError>]) -> Result<Database, StoreError> {
+    super::open(path, steps, &Alarm::default())
+}
+
 const ROWS: TableDefinition<'_, u8, &[u8]> = TableDefinition::new("rows");
 const COUNT: u8 = 40;
 /// Each step adds this many bytes to each row, so that the file must grow.
