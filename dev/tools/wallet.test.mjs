@@ -32,8 +32,8 @@ class Memory extends EventRepository {
   }
 }
 
-const relay = new NostrRelay(new Memory());
-async function listen(port, isOpen) {
+const walletsRelay = new NostrRelay(new Memory());
+async function listen(port, isOpen, relay = walletsRelay) {
   const server = new WebSocketServer({ host, port, verifyClient: () => isOpen() });
   server.on("connection", (client) => {
     relay.handleConnection(client);
@@ -87,6 +87,7 @@ await service.subscribe(connection, {
 });
 
 const url = encodeURIComponent(await listen(relayPort, () => !state.relayIsAbsent));
+state.unusedRelay = await listen(0, () => true, new NostrRelay(new Memory()));
 state.connection = `nostr+walletconnect://${wallet.key}?relay=${url}&secret=${shop.secret}`;
 createServer(async (request, response) => {
   const { settle: invoice, notify, bill, ...changes } = await json(request);

@@ -13,6 +13,7 @@ use warpline_till::open_store;
 
 use crate::{
     config::{Settings, seed},
+    damage,
     errands::Errands,
     limited::Limited,
     loss,
@@ -41,12 +42,17 @@ pub struct HubArgs {
 }
 
 pub(crate) async fn run(args: HubArgs) -> anyhow::Result<()> {
+    damage::watch(&args.directory.clone(), Box::pin(serve(args))).await
+}
+
+async fn serve(args: HubArgs) -> anyhow::Result<()> {
     let HubArgs { directory, listen: address, fee_ppm, max } = args;
     let settings = Settings::read(&directory)?;
     let has_node = settings.lightning.as_ref().is_some_and(|it| it.hub.is_none());
     ensure!(has_node, "a hub needs a Lightning node: see `till init --lightning-listen`");
     let chain = settings.chain()?;
     let store = open_store(&directory)?;
+    damage::forget(&directory);
     let key = Accounts::new(&seed(&directory)?).key(0);
     let mut options = settings.node_options(&directory)?;
     let has_own_reserve =
@@ -63,8 +69,8 @@ pub(crate) async fn run(args: HubArgs) -> anyhow::Result<()> {
     let running = Arc::new(move || Some(running.clone()));
     Errands { directory, settings, store: store.clone(), node: running }.serve().await?;
     let config = HubConfig { key, fee_ppm, max: Msat::from_sat(max) };
-    let (opened, coins) = (node.clone(), chain.clone());
-    let hub = tokio::task::spawn_blocking(move || Hub::open(config, opened, coins, store));
+    let (opened, coins, records) = (node.clone(), chain.clone(), store.clone());
+    let hub = tokio::task::spawn_blocking(move || Hub::open(config, opened, coins, records));
     let hub = hub.await??;
     let shops = Limited::new(listen(address).await?, MAX_SHOPS);
     let Info { account, chain_id, .. } = hub.info().await?;
@@ -78,6 +84,7 @@ pub(crate) async fn run(args: HubArgs) -> anyhow::Result<()> {
         result = async { axum::serve(shops, routes(hub.clone())).await } => {
             result.context("the hub cannot serve shops")
         }
-        () = hub.run() => anyhow::bail!("the database failed: see the log, and start the hub again"),
+        () = hub.run() => Err(damage::failure(&store, "hub")),
+        () = store.failed() => Err(damage::failure(&store, "hub")),
     }
 }

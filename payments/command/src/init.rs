@@ -112,7 +112,7 @@ pub(crate) fn run(args: &InitArgs) -> anyhow::Result<()> {
     let connection = args
         .lightning_wallet
         .as_deref()
-        .map(wallet::given)
+        .map(|it| wallet::given(it, *network))
         .transpose()
         .context("--lightning-wallet")?;
     ensure!(

@@ -7,6 +7,7 @@ mod blocks;
 mod claim;
 mod client;
 mod config;
+mod damage;
 mod demo;
 mod deprecated;
 mod errands;

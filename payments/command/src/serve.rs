@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, ensure};
 use axum::{Router, http::Uri};
 use clap::Args;
 use tokio::{net::TcpListener, time::timeout};
@@ -17,10 +17,11 @@ use warpline_coin::{Accounts, ChainNode};
 use warpline_contracts::SAT_ADDRESS;
 use warpline_hub::HubClient;
 use warpline_lightning::{ConnectedWallet, LightningNode};
+use warpline_money::{Price, internal::FinePrice};
 use warpline_till::{
     Cashier, Clock, CoinPayout, CoinWallet, KeyInfo, Lightning, Payout, Permission, Policy, Shop,
     ShopConfig, ShopSetup, Wallet, api, follow_issued,
-    gate::{self, GateConfig},
+    gate::{self, GateSetup},
     office, open_store, pages,
     store::Store,
     watch_coins,
@@ -31,6 +32,7 @@ use self::node::Owner;
 use crate::{
     claim::Claimer,
     config::{Access, ChainSettings, RemittanceSettings, Settings, seed},
+    damage,
     errands::Errands,
     init::public_url,
     limited::Limited,
@@ -222,7 +224,7 @@ impl Opened {
         };
         tokio::select! {
             result = async { axum::serve(api, routes).await } => result?,
-            () = self.shop.run() => bail!("the database failed: see the log, and start the shop again"),
+            () = self.shop.run() => return Err(damage::failure(&self.store, "shop")),
             () = self.cashier.run() => {}
             result = report => result?,
         }
@@ -307,12 +309,17 @@ async fn admit(shop: &Shop, directory: &Path, address: SocketAddr) -> anyhow::Re
 }
 
 pub(crate) async fn run(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()> {
+    damage::watch(&directory, Box::pin(serve(directory.clone(), gate))).await
+}
+
+async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()> {
     let settings = Settings::read(&directory)?;
     checked_url(&settings.public_url, "till.toml: `public_url`", &settings)?;
     let gate = gate.map(|args| gate_config(&args, &settings).map(|it| (args, it))).transpose()?;
     let mailer = settings.mail.as_ref().map(|it| it.read()).transpose()?;
     let opened = Opened::open(&directory, true).await?;
     let Opened { settings, shop, .. } = &opened;
+    damage::forget(&directory);
     shop.first_look().await?;
     if let Some(hub) = &opened.hub {
         // Until this look, the balance is zero, and the cashier would refuse each payout.
@@ -450,13 +457,17 @@ fn checked_url(text: &str, name: &'static str, settings: &Settings) -> anyhow::R
     public_url(text).context(name).or_else(|refusal| old_folder::url(text, settings, refusal))
 }
 
-fn gate_config(args: &GateArgs, settings: &Settings) -> anyhow::Result<GateConfig> {
+fn gate_config(args: &GateArgs, settings: &Settings) -> anyhow::Result<GateSetup> {
     let public_url = match &args.public_url {
         Some(url) => checked_url(url, "--public-url", settings)?,
         None => format!("http://{}", args.listen),
     };
-    Ok(GateConfig {
-        price: old_folder::price(&args.price, &args.directory).context("--price")?,
+    Ok(GateSetup {
+        price: FinePrice::read(&args.price)
+            .or_else(|it| {
+                old_folder::amount::<Price>(&args.price, &args.directory, it.into()).map(Into::into)
+            })
+            .context("--price")?,
         open_for_s: args.open_for.saturating_mul(60),
         upstream: args.upstream.clone(),
         public_url: public_url.trim_end_matches('/').to_owned(),
@@ -466,7 +477,7 @@ fn gate_config(args: &GateArgs, settings: &Settings) -> anyhow::Result<GateConfi
 async fn open_gate(
     opened: &Opened,
     args: GateArgs,
-    config: GateConfig,
+    config: GateSetup,
 ) -> anyhow::Result<(Limited, Router, Option<Vouchers>)> {
     let Opened { shop, store, .. } = opened;
     ensure!(
@@ -483,7 +494,7 @@ async fn open_gate(
     let upstream = warpline_http::shown(&args.upstream.to_string());
     anstream::println!("gate   {} sells {upstream} for {}", config.public_url, config.price);
     let attached = vouchers.clone().map(|vouchers| Arc::new(vouchers) as _);
-    Ok((listener, gate::routes(shop.clone(), config, attached), vouchers))
+    Ok((listener, gate::routes_with(shop.clone(), config, attached), vouchers))
 }
 
 pub(crate) async fn listen(address: SocketAddr) -> anyhow::Result<TcpListener> {

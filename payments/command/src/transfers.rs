@@ -296,10 +296,10 @@ pub(crate) fn refund(args: &RefundArgs) -> anyhow::Result<()> {
 /// The arguments of `till transfers`.
 #[derive(Args, Clone, Debug)]
 pub struct TransfersArgs {
-    /// Record that you have paid a refund from your own wallet.
+    /// Record that you have paid a refund from your own wallet, or that an uncertain payment has arrived.
     #[arg(long, value_name = "ID")]
     paid: Option<String>,
-    /// Cancel a refund that your customer has not taken, a payment that AML screening holds, or a peg-out that the
+    /// Cancel a refund that your customer has not taken, a payment that AML screening holds or your wallet calls failed, or a peg-out that the
     /// peg's operators have not accepted.
     #[arg(long, value_name = "ID", conflicts_with = "paid")]
     cancel: Option<String>,
@@ -341,6 +341,8 @@ pub(crate) fn transfers(args: &TransfersArgs, access: &Access) -> anyhow::Result
         Some(changed) => json!([changed]),
         None => call(access, path, None)?,
     };
+    // A shop of an older release lacks this list.
+    let uncertain = call(access, "/stores/till/uncertain-payments", None).unwrap_or_default();
     for transfer in transfers.as_array().into_iter().flatten() {
         let text = |name: &str| transfer[name].as_str().unwrap_or_default().to_owned();
         let (amount, to) = (bitcoin(&transfer["payoutAmount"])?, text("destination"));
@@ -374,6 +376,11 @@ pub(crate) fn transfers(args: &TransfersArgs, access: &Access) -> anyhow::Result
         // A web shop has written the name, so it must not control the terminal.
         let name = transfer["name"].as_str().map(|name| format!("  {name:?}")).unwrap_or_default();
         anstream::println!("{}  {amount}{invoice}{name}  {}", text("id"), state.trim_end());
+        for payment in
+            uncertain.as_array().into_iter().flatten().filter(|it| it["subject"] == transfer["id"])
+        {
+            anstream::println!("  Uncertain: {}", payment["advice"].as_str().unwrap_or_default());
+        }
     }
     Ok(())
 }

@@ -77,9 +77,12 @@ def sales(shop):
 
 
 def stateless(shop):
-    """Each lookup looks paid, so only the list counts."""
+    """Each lookup looks paid, so a new shop refuses the wallet. In an existing shop, only the list counts."""
     shop.stop()
-    shop.tell_wallet(isLikeMinibits=True)
+    connection = shop.tell_wallet(isLikeMinibits=True)["connection"]
+    for network, cause in ("regtest", "unpaid test invoice as paid"), ("signet", "Check --network"):
+        assert shop.begin("init", shop.folder / "new", "--network", network, "--lightning-wallet", connection).wait() != 0
+        assert cause in shop.printed("init") and not (shop.folder / "new").exists()
     shop.start()
     unpaid, _ = shop.invoice(5_000, "BTC-LN")
     for _ in range(2):
@@ -99,6 +102,31 @@ def payments(shop):
         shop.till("send", bills[-1], "--yes", "--directory", shop.folder)
     assert [it["state"] for it in shop.api("/payouts")] == ["Completed"] * 2
     assert shop.tell_wallet()["paid"] == bills
+
+
+def relays(shop):
+    """A payment reaches the wallet once, behind a dead relay and one on which the wallet does not listen."""
+    shop.stop()
+    wallet = shop.tell_wallet(canPay=True, bill=2_000_000)
+    others = f"?relay=ws://127.0.0.1:{shop.machine.port()}&relay={wallet['unusedRelay']}&"
+    (shop.folder / "wallet-connect").write_text(wallet["connection"].replace("?", others))
+    shop.start()
+    shop.machine.until("a balance", lambda: int(shop.api("/lightning/BTC/balance")["offchain"]["local"]))
+    shop.till("send", wallet["bill"], "--yes", "--directory", shop.folder)
+    assert shop.tell_wallet()["paid"] == [wallet["bill"]]
+
+
+def damage(shop):
+    """The owner gets one mail, however often a service manager starts the damaged shop."""
+    shop.invoice(5_000, "BTC-LN")
+    shop.stop()
+    whole = (database := shop.folder / "till.redb").read_bytes()
+    database.write_bytes(whole.replace(b"5000 sat", b"4000 sat"))
+    for _ in range(2):
+        assert shop.begin("serve", shop.folder).wait() != 0
+        assert len(shop.mails("needs attention", "is damaged")) == 1
+    database.write_bytes(whole)
+    shop.start()
 
 
 def outage(shop, fault):
@@ -131,6 +159,8 @@ def main():
         "sales": sales,
         "stateless": stateless,
         "payments": payments,
+        "relays": relays,
+        "damage": damage,
         "absent-relay": lambda shop: outage(shop, "relayIsAbsent"),
         "refusing-wallet": lambda shop: outage(shop, "refuses"),
         "silent-wallet": lambda shop: outage(shop, "isSilent"),

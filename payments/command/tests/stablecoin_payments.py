@@ -1,6 +1,7 @@
 """Pays a paywall from accounts without coins. Run it with the Python of `dev/install-tools`, and with nginx on the PATH."""
 
 import argparse
+import base64
 import contextlib
 import gzip
 import json
@@ -58,9 +59,10 @@ def refusals(world):
     payer = world.payer(3)
     with ThreadPoolExecutor(8) as pool:
         used = world.payment(payer)
-        assert [it.text for it in pool.map(world.get, ["/forecast"] * 8, [used] * 8)].count("Sunny") == 1
+        assert [it.text for it in pool.map(world.get, ["/forecast"] * 8, [used] * 8)].count("Sunny") == 8
+    refused(world.get("/other", used), "was used")
     for payment, words in [
-        (used, "was used"),
+        (used | {"accepted": used["accepted"] | {"extra": {}}}, "was used"),
         (world.payment(payer, validBefore="1000"), "has expired"),
         (world.payment(payer, validAfter=str(2**40)), "not valid yet"),
         (world.payment(payer, value=str(PRICE - 1)), "does not offer"),
@@ -93,6 +95,33 @@ def sent_by_another(world):
         assert world.get("/slow", payment).status_code == status
 
 
+def rising_fees(world):
+    """The base fee overtakes a waiting transfer. The gate replaces it when the budget allows that, also after a kill."""
+    payer = world.payer(1)
+    payment = world.payment(payer)
+
+    def mine(base_fee=20_000_000):
+        world.ask("anvil_setNextBlockBaseFeePerGas", hex(base_fee))
+        world.ask("evm_mine")
+        return True
+
+    world.configure(daily_fee_budget_sat=spent_wei(world) // 10**10 + 40)
+    world.restart()
+    world.ask("evm_setAutomine", False)
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(world.get, "/forecast", payment)
+        world.machine.until("a transaction", lambda: int(world.ask("txpool_status")["pending"], 16))
+        world.machine.until("a concern", lambda: mine() and "holds up all others" in world.store("concerns"))
+        world.configure(daily_fee_budget_sat=100_000)
+        world.restart()
+    world.machine.until("the transfer", lambda: mine() and world.balance(payer.address) == 0)
+    answer = world.get("/forecast", payment)
+    sent = json.loads(base64.b64decode(answer.headers["payment-response"]))["transaction"]
+    assert (answer.text, world.ask("eth_getTransactionReceipt", sent)["status"]) == ("Sunny", "0x1")
+    mine(500_000)
+    world.ask("evm_setAutomine", True)
+
+
 def spent_wei(world):
     return COINS - int(world.ask("eth_getBalance", world.sponsor, "latest"), 16)
 
@@ -118,7 +147,7 @@ def kills(world, count):
     world.transact(to=SAT, value=hex(COINS))
     world.call("transfer(address,uint256)", payer.address, 10**11, token=SAT)
     world.ask("evm_setAutomine", False)
-    unanswered, sold, lost, budget_sat, window_s = [], 0, 0, None, 0.4
+    unanswered, sold, budget_sat, window_s = [], 0, None, 0.4
 
     def buy(payment):
         with contextlib.suppress(requests.RequestException):
@@ -147,16 +176,16 @@ def kills(world, count):
         # On any machine, the kills must fall into all phases of a payment.
         window_s *= 1.2 if set(answers) == {"again"} else 0.85
         unanswered = unanswered[8:] + [it for it, text in zip(payments, answers, strict=True) if "again" in text]
-        sold, lost = sold + answers.count("Sunny"), lost + sum("was used" in it for it in answers)
+        sold += answers.count("Sunny")
     check_books(world)
     has_ended.set()
     miner.join()
     world.ask("evm_setAutomine", True)
     paid = 10_000 - world.balance(payer.address) // PRICE + world.balance(world.sponsor, SAT) // 500_000
-    assert paid == sold + lost and sold > 0, (paid, sold, lost)
+    assert paid == sold > 0, (paid, sold)
     fees_sat = (spent_wei(world) - world.claims_wei) / 10**10
     assert any("network fee" in it for it in answers) and fees_sat <= budget_sat, (fees_sat, budget_sat)
-    print(f"{count} kills: {paid} payments, {lost} of them without an answer; fees of {fees_sat:.0f} of {budget_sat} sat")
+    print(f"{count} kills: {paid} payments, each with its answer; fees of {fees_sat:.0f} of {budget_sat} sat")
 
 
 def idle_chain_without_channels(world):
@@ -193,7 +222,7 @@ def main():
         machine = Machine(Path(folder))
         try:
             world = World(machine, arguments.warpline.resolve())
-            for story in empty_account, official_clients, refusals, sent_by_another, check_books:
+            for story in empty_account, official_clients, refusals, sent_by_another, rising_fees, check_books:
                 story(world)
                 print(f"{story.__name__}: passed", flush=True)
             kills(world, arguments.kills)

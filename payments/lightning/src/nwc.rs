@@ -4,9 +4,16 @@ mod awaited;
 mod paying;
 mod reconciling;
 mod relay;
+mod setup;
+#[cfg(test)]
+mod tests;
 mod watching;
 
-use std::{ops::RangeInclusive, sync::Arc, time::Instant};
+use std::{
+    ops::RangeInclusive,
+    sync::Arc,
+    time::{Duration, Instant},
+};
 
 use bitcoin::Network;
 use ldk_node::lightning_invoice::{Bolt11Invoice, Bolt11InvoiceDescriptionRef};
@@ -28,12 +35,15 @@ use self::{
 /// The refusals of a method that the connection lacks.
 const FORBIDDEN: [&str; 2] = ["NOT_IMPLEMENTED", "RESTRICTED"];
 
+/// Each load of a checkout asks for its missing invoice. The wallet gets a refused amount only this often.
+const REFUSAL_LASTS: Duration = Duration::from_secs(5);
+
 /// A wallet that receives for a shop, and pays for it if the connection allows that. Cheap to clone.
 #[derive(Clone)]
 pub struct ConnectedWallet(Arc<Inner>);
 
 struct Inner {
-    relays: Relays,
+    relays: Arc<Relays>,
     network: Network,
     store: Store,
     reconciler: Mutex<Reconciler>,
@@ -47,6 +57,8 @@ struct Status {
     absence: Option<String>,
     blindness: Option<String>,
     refusal: Option<String>,
+    /// The amounts for which the wallet has just refused an invoice, with the time and the cause.
+    refused: Vec<(Msat, Instant, String)>,
     /// This mistake needs other settings, and so a restart.
     other_network: Option<String>,
     /// `None` until the wallet has answered.
@@ -66,7 +78,7 @@ impl ConnectedWallet {
     ) -> Result<Self, StoreError> {
         let reconciler = Mutex::new(Reconciler::new(watching::load(&store).await?));
         Ok(Self(Arc::new(Inner {
-            relays: Relays::new(address),
+            relays: Arc::new(Relays::new(address)),
             network,
             store,
             reconciler,
@@ -123,16 +135,6 @@ impl ConnectedWallet {
         Ok(())
     }
 
-    fn doubts(&self) -> Option<String> {
-        let reconciler = self.0.reconciler.lock();
-        let (hash, newest) = reconciler.doubts().max_by_key(|it| it.1.made_at)?;
-        Some(format!(
-            "{} in all, the newest over {} with the payment hash {hash}. Let the connection list transactions. Until then, compare the wallet's history with the shop, and mark paid invoices as settled",
-            reconciler.doubts().count(),
-            newest.amount
-        ))
-    }
-
     async fn invoice(&self, wish: LightningWish) -> Result<LightningRequest, String> {
         let mut params = json!({"amount": wish.amount.get(), "expiry": wish.valid_for_s});
         match &wish.description {
@@ -143,7 +145,17 @@ impl ConnectedWallet {
             Description::Hash(hash) => params["description_hash"] = json!(hash),
         }
         let asked_at = crate::chain::now();
-        let (made, _) = self.call("make_invoice", params).await.map_err(|it| it.to_string())?;
+        self.0.status.lock().refused.retain(|(_, at, _)| at.elapsed() < REFUSAL_LASTS);
+        if let Some((.., cause)) =
+            self.0.status.lock().refused.iter().find(|it| it.0 == wish.amount)
+        {
+            return Err(cause.clone());
+        }
+        let made = self.call("make_invoice", params).await;
+        if let Err(error @ CallError::Refused { .. }) = &made {
+            self.0.status.lock().refused.push((wish.amount, Instant::now(), error.to_string()));
+        }
+        let (made, _) = made.map_err(|it| it.to_string())?;
         let invoice: Bolt11Invoice = made["invoice"]
             .as_str()
             .unwrap_or_default()
@@ -221,12 +233,14 @@ impl Lightning for ConnectedWallet {
     }
 
     fn warnings(&self) -> Vec<String> {
-        let mistrust = self.0.reconciler.lock().has_failed_test().then(|| "the shop relies on its list of payments alone, which may be short. Compare the wallet's history with the shop each day, or use another wallet".to_owned());
-        let (doubts, status) = (self.doubts(), self.0.status.lock());
+        let mistrust = self.0.reconciler.lock().has_failed_test().then(|| {
+            "you must check each invoice that its list of payments lacks. Use another wallet"
+                .to_owned()
+        });
+        let status = self.0.status.lock();
         let all = [
             ("has made no invoice for the last sale", &status.refusal),
             ("does not tell whether an invoice is paid", &status.blindness),
-            ("gives no proof whether some invoices are paid", &doubts),
             ("calls unpaid invoices paid", &mistrust),
         ];
         all.into_iter()

@@ -23,7 +23,7 @@ use ldk_node::{
     payment::{PaymentDetails, PaymentDirection, PaymentKind, PaymentStatus},
 };
 use warpline_money::Msat;
-use warpline_till::{Attempt, Balance, Later, Order, Outcome, Problem, Wallet};
+use warpline_till::{Attempt, Balance, Later, NoProof, Order, Outcome, Problem, Wallet};
 
 use crate::{
     LightningNode,
@@ -73,7 +73,7 @@ impl Wallet for LightningNode {
     fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt> {
         Box::pin(async move {
             let attempt = self.pay_coded(order, max_fee, is_new).await;
-            attempt.unwrap_or_else(|it| Attempt::Ended(Outcome::failed(&it)))
+            attempt.unwrap_or_else(NoProof::attempt)
         })
     }
 
@@ -82,12 +82,12 @@ impl Wallet for LightningNode {
         order: &'a Order,
         max_fee: Msat,
         is_new: bool,
-    ) -> Later<'a, Result<Attempt, Problem>> {
+    ) -> Later<'a, Result<Attempt, NoProof>> {
         let (node, order) = (self.clone(), order.clone());
         Box::pin(async move {
             // LDK waits for the disk.
             let limits = SendLimits { max_fee, max_blocks: None };
-            let pay = move || node.attempt(&order, limits, is_new);
+            let pay = move || node.attempt(&order, limits, is_new).map_err(NoProof::Failed);
             let attempt = tokio::task::spawn_blocking(pay).await;
             attempt.unwrap_or_else(|panic| {
                 tracing::error!(%panic, "the state of a payment is unknown");

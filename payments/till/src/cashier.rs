@@ -7,6 +7,7 @@
 mod approval;
 mod coin_wallet;
 mod coins;
+mod following;
 mod pulls;
 mod refunds;
 mod screening;
@@ -18,17 +19,14 @@ use bitcoin::hashes::sha256;
 use parking_lot::Mutex;
 use redb::WriteTransaction;
 use serde_json::{Map, Value};
-use tokio::{
-    task::JoinSet,
-    time::{sleep, timeout},
-};
-use warpline_money::{MAX_FLIGHT_S, Msat, Price, RefundError, TransferState, TransferStep, Unit};
+use tokio::{task::JoinSet, time::sleep};
+use warpline_money::{Msat, Price, RefundError, TransferState, TransferStep, Unit};
 
 pub use self::coin_wallet::{CoinError, CoinWallet};
 pub(crate) use self::refunds::RefundOptions;
 use crate::{
-    Attempt, Background, Balance, CashierError, KeyInfo, MarketRate, Once, Order, Payee, Problem,
-    Shop, Transfer, TransferId, TransferKind, Wallet,
+    Background, Balance, CashierError, KeyInfo, MarketRate, Once, Payee, Problem, Shop, Transfer,
+    TransferId, TransferKind, Wallet,
     destination::Destination,
     ledger::{Cause, Seen, TransferOptions, balance, once, transfers},
     shop::MIN_OUTPUT,
@@ -220,16 +218,19 @@ impl Cashier {
         planned
     }
 
-    /// Records that the merchant has paid a refund from the own wallet.
+    /// Records that the merchant has paid a refund from the own wallet, or that an uncertain payment has arrived.
     ///
     /// # Errors
-    /// Fails unless the refund waits for a payment by the merchant.
+    /// Fails unless the refund waits for a payment by the merchant, or is uncertain.
     pub async fn paid_by_hand(
         &self,
         id: TransferId,
         by: &KeyInfo,
     ) -> Result<Transfer, CashierError> {
         let (at, cause) = (self.shop.now().time, Cause::key(&by.label));
+        if let Some(paid) = self.end_uncertain(id, true, &cause).await? {
+            return Ok(paid);
+        }
         let paid = move |transaction: &WriteTransaction| {
             transfers::cover::admit_paid(transaction, id)?;
             transfers::step_by(transaction, id, at, TransferStep::PaidByHand { at }, cause)
@@ -251,6 +252,10 @@ impl Cashier {
     /// Pays the transfers whose destination is known, until the task is cancelled. After a restart,
     /// it finds out what has become of the payments that were under way.
     pub async fn run(&self) {
+        let ((), ()) = tokio::join!(self.pay_active(), self.follow_cancelled());
+    }
+
+    async fn pay_active(&self) {
         let mut busy = HashSet::new();
         let mut tasks = JoinSet::new();
         loop {
@@ -321,7 +326,7 @@ impl Cashier {
         if self.handle_coins(&transfer).await? {
             return Ok(());
         }
-        let Transfer { id, amount, max_fee, .. } = transfer;
+        let Transfer { id, amount, .. } = transfer;
         let kind = transfer.kind();
         let now = self.shop.now().time;
         match transfer.state {
@@ -356,31 +361,7 @@ impl Cashier {
                 };
                 self.change(id, step).await?;
             }
-            TransferState::Sending { order, request, since, .. } => {
-                // The shop gives up a lost remittance by itself, and returns the money to the customer. A
-                // payment on a chain can arrive at any time.
-                let is_lost = matches!(kind, TransferKind::Remittance { .. })
-                    && request.parse::<Address>().is_err()
-                    && now >= since.saturating_add(MAX_FLIGHT_S);
-                let order = Order { id: order, request, amount };
-                let mut changes = self.shop.ledger().waiting.subscribe(id.0);
-                let attempt = match &self.wallet {
-                    Some(wallet) => {
-                        let is_new = self.new.lock().remove(&order.id);
-                        wallet.pay_coded(&order, max_fee, is_new).await
-                    }
-                    None => Ok(Attempt::Pending),
-                };
-                match attempt {
-                    Err(problem) => self.shop.fail(order.id, problem).await?,
-                    Ok(Attempt::Ended(outcome)) => self.shop.finish(order.id, outcome).await?,
-                    Ok(Attempt::Pending) if is_lost => {
-                        self.change(id, TransferStep::Cancel { at: now }).await?;
-                    }
-                    // The wallet reports the end. It is asked again in case the report gets lost.
-                    Ok(Attempt::Pending) => _ = timeout(LOOK, changes.changed()).await,
-                }
-            }
+            TransferState::Sending { .. } => self.follow(transfer).await?,
             _ => {}
         }
         Ok(())

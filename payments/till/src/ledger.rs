@@ -1,13 +1,15 @@
 //! The records of a shop, and the rules for changing them. It imports only the store and the helpers.
 //!
-//! [`record`], [`transfers`], [`remittances`], [`audit`], [`webhooks`] and [`index`] import each other,
+//! [`record`], [`transfers`], [`uncertain`], [`remittances`], [`audit`], [`webhooks`] and [`index`] import each other,
 //! because one transaction contains a change and all that follows from it. Other layers use a [`Ledger`].
 
+pub(crate) mod answers;
 pub(crate) mod audit;
 pub(crate) mod balance;
 pub(crate) mod bookings;
 pub(crate) mod ends;
 pub(crate) mod index;
+mod invariants;
 pub mod journal;
 pub(crate) mod offers;
 pub(crate) mod once;
@@ -19,6 +21,7 @@ pub(crate) mod settings;
 pub(crate) mod statement;
 pub(crate) mod top_up;
 pub(crate) mod transfers;
+pub(crate) mod uncertain;
 pub(crate) mod webhooks;
 
 use std::sync::atomic::{AtomicU32, Ordering};

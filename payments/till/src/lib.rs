@@ -77,5 +77,6 @@ pub use web::{api, gate, office, pages};
 #[doc(hidden)]
 pub use {
     receive::issued::IssuedCost,
-    web::gate::attached::{Bill, Held, Hold, Unpaid},
+    wallet::{Claim, NoProof},
+    web::gate::attached::{Authorisation, Bill, Held, Hold, Unpaid},
 };

@@ -12,6 +12,7 @@ mod links;
 mod notices;
 pub(crate) mod payment_links;
 pub(crate) mod preferences;
+mod receiving;
 mod requests;
 mod restore;
 pub(crate) mod rights;
@@ -27,20 +28,17 @@ use std::{collections::BTreeMap, fmt, path::Path, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use redb::WriteTransaction;
 use serde_json::{Map, Value};
-use warpline_money::{
-    Account, Currency, Decision, Msat, Payment, PaymentSource, PaymentState, Price, Rate, Summary,
-    Unit, internal,
-};
+use warpline_money::{Account, Currency, Decision, Msat, Price, Rate, Summary, Unit, internal};
 
 use self::preferences::Preferences;
 use crate::{
-    AuditError, Clock, CreateError, InvoiceId, Lightning, LightningPayment, MarketRate, Rates,
-    RatesError, Record, Seal,
+    AuditError, Clock, CreateError, InvoiceId, Lightning, MarketRate, Rates, RatesError, Record,
+    Seal,
     books::Books,
     http, id,
     ledger::{
-        Ledger, Now, audit, ends, index, journal, once, record, remittances, settings::height_in,
-        transfers, webhooks,
+        Ledger, Now, answers, audit, ends, index, journal, once, record, remittances,
+        settings::height_in, transfers, uncertain, webhooks,
     },
     receive::{bitcoin, coins, issued, sight::Sight},
     sponsor::Sponsor,
@@ -140,6 +138,8 @@ impl Shop {
             audit::create_table(transaction)?;
             remittances::create_tables(transaction)?;
             transaction.open_table(once::ONCE)?;
+            transaction.open_table(uncertain::UNCERTAIN)?;
+            answers::create_tables(transaction)?;
             transaction.open_table(payment_links::LINKS)?;
             Ok((height_in(transaction)?, Preferences::stored(transaction)?))
         });
@@ -202,6 +202,11 @@ impl Shop {
                     && let Err(error) = store.outdate_copies().await
                 {
                     tracing::error!(%error, "old copies of the database will not be noticed");
+                }
+                if ticks.is_multiple_of(COPY_TICKS)
+                    && let Err(error) = ledger.write(|it, now| answers::prune(it, now.time)).await
+                {
+                    tracing::error!(%error, "cannot forget old answers of the paywall");
                 }
                 if ticks.is_multiple_of(PRUNE_TICKS) {
                     let old = self.now().time.saturating_sub(KEEP_S);
@@ -348,6 +353,7 @@ impl Shop {
                     Decision::Invalid => record.assigned.accepted = Msat::ZERO,
                 }
             };
+            uncertain::follow_mark(transaction, id, decision, now, &by)?;
             let decided = record::update(transaction, id, now, decide)?;
             if let Some(record) = &decided {
                 audit::decided(transaction, now.time, record, decision, &by)?;
@@ -369,48 +375,6 @@ impl Shop {
         metadata: Map<String, Value>,
     ) -> Result<Option<Record>, StoreError> {
         self.ledger().update(id, move |record| record.metadata = metadata).await
-    }
-
-    /// Records a Lightning payment. When it returns, the payment is on the disk. Reporting it again
-    /// changes nothing. A payment without an invoice, for example to an offer, gets a new one.
-    ///
-    /// # Errors
-    /// Fails if the database fails. Report the payment again then.
-    pub async fn receive(&self, payment: LightningPayment) -> Result<(), StoreError> {
-        self.receive_at(payment, u64::MAX).await
-    }
-
-    /// Lets the invoices expire that have waited for a [remote](Lightning::is_remote) wallet. It has reported all payments
-    /// from before `time`, in Unix seconds.
-    #[doc(hidden)]
-    pub async fn saw_lightning(&self, time: u64) -> Result<(), StoreError> {
-        self.ledger().see_ends(ends::WALLET, time.min(self.now().time)).await
-    }
-
-    /// Does [`receive`](Self::receive) for a payment that has arrived by `time`, in Unix seconds.
-    #[doc(hidden)]
-    pub async fn receive_at(&self, payment: LightningPayment, time: u64) -> Result<(), StoreError> {
-        let LightningPayment { payment_hash, amount, fee } = payment;
-        let payment = Payment {
-            source: PaymentSource::Lightning(payment_hash),
-            amount,
-            fee,
-            received_at: self.now().time.min(time),
-            state: PaymentState::Final,
-        };
-        let record = move |transaction: &WriteTransaction, now| {
-            let id = match record::by_payment_hash(transaction, payment_hash)? {
-                Some(id) => id,
-                None => record::insert_unexpected(transaction, payment_hash, amount, now)?,
-            };
-            record::update(transaction, id, now, |record| {
-                record.invoice.record(payment);
-            })?;
-            Ok(id)
-        };
-        let id = self.ledger().write(record).await?;
-        self.ledger().announce(&[id]);
-        Ok(())
     }
 
     /// Sends notifications of these types to `url`; of all types if the list is empty. Returns the
@@ -451,9 +415,10 @@ impl Shop {
     }
 }
 
-/// Removes notifications and request keys from before a time in Unix seconds.
+/// Removes notifications, request keys and outcomes from before a time in Unix seconds.
 fn forget(transaction: &WriteTransaction, time: u64) -> Result<(), StoreError> {
     once::prune(transaction, time)?;
+    uncertain::prune(transaction, time)?;
     webhooks::prune(transaction, time)
 }
 

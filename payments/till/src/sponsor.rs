@@ -4,7 +4,7 @@
 //! simulated ──▶ stored, with its highest fee taken from the budget ──▶ sent ──▶ final: booked, and the rest returned
 //! ```
 //!
-//! After a crash, [`Sponsor::run`] finishes the stored transactions.
+//! [`Sponsor::run`] raises a fee that has become too low, and finishes the stored transactions after a crash.
 
 mod declined;
 mod entries;
@@ -20,17 +20,23 @@ use alloy_primitives::{Address, B256, Bytes, U64, U256, keccak256};
 use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::Semaphore;
-use warpline_coin::{ChainNode, Fate, SignedTransaction, gas::GasBudget};
+use warpline_coin::{Bid, ChainNode, Fate, SignedTransaction, gas::GasBudget};
 use warpline_money::Msat;
 use warpline_primitives::Key;
 
 use self::entries::Entry;
+pub(crate) use self::entries::remove as forget;
 pub use self::{
     declined::Declined,
     entries::Purpose,
     transfer::{Reserved, SignedTransfer},
 };
-use crate::{Clock, ledger::journal::in_msat, store::Store, waiting::blocking};
+use crate::{
+    Clock,
+    ledger::journal::{in_msat, in_wei},
+    store::Store,
+    waiting::blocking,
+};
 
 /// A mempool takes 64 transactions of one sender. The rest is for claims and payouts.
 const MAX_PENDING: usize = 56;
@@ -57,6 +63,8 @@ struct Inner {
     open: Mutex<BTreeMap<B256, Option<SignedTransfer>>>,
     /// Why the shop has refused the last fee, and its gas.
     shortage: Mutex<Option<(String, u64)>>,
+    /// The fee that a waiting transaction needs, if the shop cannot pay it.
+    unaffordable: Mutex<Option<Msat>>,
 }
 
 /// A call that no other request can make while this value lives.
@@ -82,8 +90,20 @@ impl Sponsor {
         key: Key,
         budget: Option<Msat>,
     ) -> Self {
-        let (queue, (open, shortage)) = (Arc::new(Semaphore::new(MAX_PENDING)), Default::default());
-        Self(Arc::new(Inner { store, clock, node, chain_id, key, budget, queue, open, shortage }))
+        let (queue, (open, shortage, unaffordable)) =
+            (Arc::new(Semaphore::new(MAX_PENDING)), Default::default());
+        Self(Arc::new(Inner {
+            store,
+            clock,
+            node,
+            chain_id,
+            key,
+            budget,
+            queue,
+            open,
+            shortage,
+            unaffordable,
+        }))
     }
 
     /// Whether the owner has agreed to pay for single transfers.
@@ -100,11 +120,9 @@ impl Sponsor {
     }
 
     pub(crate) fn warning(&self) -> Option<String> {
-        self.0
-            .shortage
-            .lock()
-            .as_ref()
-            .map(|(cause, _)| format!("The shop cannot pay the fees of its payers: {cause}"))
+        let stuck = self.0.unaffordable.lock().map(|fee| format!("a waiting transfer needs a fee of up to {fee}, and holds up all others. Raise `daily_fee_budget_sat` or WARPLINE_MAX_GAS_PRICE, or send coins to {}", self.account()));
+        let cause = stuck.or_else(|| self.0.shortage.lock().clone().map(|(cause, _)| cause))?;
+        Some(format!("The shop cannot pay the fees of its payers: {cause}"))
     }
 
     /// Calls a contract, and returns the transaction when it is final. A request that repeats an unanswered one gets its result.
@@ -133,14 +151,23 @@ impl Sponsor {
     }
 
     fn tidy(&self) -> Result<(), Declined> {
-        for (id, entry) in entries::of_chain(&self.0.store, self.0.chain_id)? {
-            if !self.0.open.lock().contains_key(&id) {
-                self.outcome(id, &entry)?;
-                if entry.is_done && entry.is_old(self.0.clock.now()) {
-                    self.0.store.write_blocking(move |it| entries::remove(it, id))?;
-                }
+        let (now, mut unaffordable) = (self.0.clock.now(), None);
+        for (id, mut entry) in entries::of_chain(&self.0.store, self.0.chain_id)? {
+            // A later nonce waits for an earlier one, so the budget goes to the earliest first.
+            if !entry.is_done && entry.is_late(now) && unaffordable.is_none() {
+                unaffordable = self.outbid(id, &mut entry)?;
+                *self.0.unaffordable.lock() = unaffordable;
+            }
+            if self.0.open.lock().contains_key(&id) {
+                continue;
+            }
+            if !entry.is_done {
+                self.conclude(id, &entry)?;
+            } else if entry.is_old(now) {
+                self.0.store.write_blocking(move |it| entries::remove(it, id))?;
             }
         }
+        *self.0.unaffordable.lock() = unaffordable;
         let refused = self.0.shortage.lock().as_ref().map(|(_, gas)| *gas);
         refused.map_or(Ok(()), |gas| self.afford(gas))
     }
@@ -167,7 +194,7 @@ impl Sponsor {
     /// Checks the coins and the budget. [`entries::insert`] decides about the latter.
     fn afford(&self, gas: u64) -> Result<(), Declined> {
         let Inner { store, clock, node, key, budget, shortage, .. } = &*self.0;
-        let (price, spent) = (node.gas_price()?, entries::spent(store, clock.now())?);
+        let (price, spent) = (node.gas_price()?, entries::spent(store, clock.now(), None)?);
         let cost = |gas: u64| in_msat(price.saturating_mul(U256::from(gas)));
         let reserved = cost(node.gas(RESERVED_GAS)?);
         let cause = if in_msat(node.funds(key.address)?) < reserved {
@@ -186,25 +213,49 @@ impl Sponsor {
         if shortage.is_some() { Err(Declined::Fees) } else { Ok(()) }
     }
 
-    /// Whether a stored transaction has succeeded; `None` while it is not final. The books then have it.
-    fn outcome(&self, id: B256, entry: &Entry) -> Result<Option<bool>, Declined> {
+    /// Books a stored transaction if it is final. Returns whether it is.
+    fn conclude(&self, id: B256, entry: &Entry) -> Result<bool, Declined> {
         let Inner { store, clock, node, key, .. } = &*self.0;
-        if entry.is_done {
-            return Ok(Some(true));
-        }
-        let receipt = match node.fate(key.address, &entry.signed, &node.newest()?)? {
+        let receipt = match node.fate_of_any(
+            key.address,
+            &entry.signed,
+            &entry.replacements,
+            &node.newest()?,
+        )? {
             Fate::Included(receipt) => Some(receipt),
             Fate::Replaced => None,
-            Fate::Pending => return Ok(None),
+            Fate::Pending => return Ok(false),
             // Another node may have it, so it keeps its part of the budget until its nonce is used.
             Fate::Refused(message) => {
                 tracing::warn!(message, "the chain's node refuses the transaction of a payer");
                 return Err(Declined::Pending);
             }
         };
-        let (hash, now) = (entry.signed.hash, clock.now());
+        let (hash, now) = (entry.newest().hash, clock.now());
         store.write_blocking(move |it| entries::conclude(it, id, hash, receipt, now))?;
-        Ok(Some(receipt.is_some_and(|it| it.has_succeeded())))
+        Ok(true)
+    }
+
+    /// Stores a version of a waiting transaction at today's price, which [`conclude`](Self::conclude) sends. Returns the
+    /// needed fee if the shop cannot afford it.
+    fn outbid(&self, id: B256, entry: &mut Entry) -> Result<Option<Msat>, Declined> {
+        let Inner { store, clock, node, key, budget, .. } = &*self.0;
+        let (hash, budget, now) = (entry.newest().hash, *budget, clock.now());
+        let spent = entries::spent(store, now, Some(entry))?;
+        let limit =
+            budget.map_or(U256::MAX, |it| in_wei(it.minus(spent))).min(node.funds(key.address)?);
+        match node.outbid(key, entry.newest(), limit)? {
+            Bid::Enough => {}
+            Bid::TooDear(fee) => return Ok(Some(in_msat(fee))),
+            Bid::Higher(new) => {
+                if let Some(stored) = store
+                    .write_blocking(move |it| entries::replace(it, id, hash, new, budget, now))?
+                {
+                    *entry = stored;
+                }
+            }
+        }
+        Ok(None)
     }
 }
 
@@ -230,17 +281,18 @@ impl Call {
 
     /// Sends the transaction unless it is stored, and waits until it is final.
     fn submit(&self, purpose: Purpose) -> Result<B256, Declined> {
-        let entry = self.stored()?.map_or_else(|| self.start(purpose), Ok)?;
+        let mut entry = self.stored()?.map_or_else(|| self.start(purpose), Ok)?;
         let (start, mut pause) = (Instant::now(), Duration::from_millis(5));
-        while start.elapsed() < PATIENCE {
-            match self.sponsor.outcome(self.id, &entry).map_err(|_| Declined::Pending)? {
-                Some(true) => return Ok(entry.signed.hash),
-                Some(false) => return Err(self.simulate().err().unwrap_or(Declined::Unavailable)),
-                None => std::thread::sleep(pause),
+        while !entry.is_done && start.elapsed() < PATIENCE {
+            if !self.sponsor.conclude(self.id, &entry).map_err(|_| Declined::Pending)? {
+                std::thread::sleep(pause);
+                pause = (pause * 3 / 2).min(Duration::from_millis(400));
             }
-            pause = (pause * 3 / 2).min(Duration::from_millis(400));
+            // The entry may have a replacement now. A failed transaction has no entry.
+            let stored = self.stored().map_err(|_| Declined::Pending)?;
+            entry = stored.ok_or_else(|| self.simulate().err().unwrap_or(Declined::Unavailable))?;
         }
-        Err(Declined::Pending)
+        if entry.is_done { Ok(entry.signed.hash) } else { Err(Declined::Pending) }
     }
 
     fn start(&self, purpose: Purpose) -> Result<Entry, Declined> {

@@ -3,6 +3,7 @@
 use std::{future::Future, pin::Pin};
 
 use bitcoin::hashes::sha256;
+use serde::{Deserialize, Serialize};
 use warpline_money::Msat;
 
 use crate::Problem;
@@ -43,15 +44,49 @@ pub trait Wallet: Send + Sync + 'static {
         Box::pin(async move { self.resolve(to, amount).await.map_err(Problem::Uncoded) })
     }
 
-    /// Does [`pay`](Self::pay). An error means [`Outcome::Failed`]: no money has left the wallet, and none will.
+    /// Does [`pay`](Self::pay). A wallet that [claims](NoProof::Claimed) anything must pay only new orders.
     #[doc(hidden)]
     fn pay_coded<'a>(
         &'a self,
         order: &'a Order,
         max_fee: Msat,
         is_new: bool,
-    ) -> Later<'a, Result<Attempt, Problem>> {
+    ) -> Later<'a, Result<Attempt, NoProof>> {
         Box::pin(async move { Ok(self.pay(order, max_fee, is_new).await) })
+    }
+}
+
+/// Why a wallet has no preimage for a payment that is not known to be in flight.
+#[doc(hidden)]
+#[derive(Clone, Debug)]
+pub enum NoProof {
+    /// No money has left the wallet, and none will.
+    Failed(Problem),
+    Claimed(Claim),
+}
+
+/// What a wallet says about a payment, without a proof.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Claim {
+    Paid,
+    Failed,
+    Unknown,
+}
+
+impl Claim {
+    /// For this many seconds, an unanswered order can still reach a wallet.
+    pub const REQUEST_LIFETIME_S: u64 = 600;
+}
+
+impl NoProof {
+    /// The result of [`Wallet::pay`].
+    pub fn attempt(self) -> Attempt {
+        match self {
+            Self::Failed(problem) => Attempt::Ended(Outcome::failed(&problem)),
+            Self::Claimed(_) => Attempt::Pending,
+        }
     }
 }
 

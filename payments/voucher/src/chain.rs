@@ -1,12 +1,13 @@
 //! A node of the chain, and the gate's own account on it.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use alloy_primitives::{Address, B256, Bytes, U256};
 use alloy_sol_types::{SolCall, sol};
 use serde::{Deserialize, Serialize};
 use warpline_coin::{
-    ChainNode, ChainNodeError, Receipt, gas::GasBudget, issued::IssuedMoney::transferCall,
+    Bid, ChainNode, ChainNodeError, Receipt, SignedTransaction, gas::GasBudget,
+    issued::IssuedMoney::transferCall,
 };
 use warpline_contracts::{CHANNELS_ADDRESS, SAT_ADDRESS};
 use warpline_money::Msat;
@@ -24,6 +25,9 @@ sol! {
 
 /// How long a transaction can wait for its block.
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The time between two checks of its fee, and the factor by which that can rise.
+const FEE_CHECK: Duration = Duration::from_secs(3);
+const MAX_FEE_RISE: u8 = 10;
 /// The most channels in one question.
 pub(crate) const MAX_CHANNELS: usize = 100;
 
@@ -183,12 +187,36 @@ impl Chain {
     /// nothing if the call would fail.
     pub(crate) fn send(&self, call: &impl SolCall) -> Result<Receipt, ChainError> {
         let input = Bytes::from(call.abi_encode());
-        let hash = self.node.send(&self.key, CHANNELS_ADDRESS, U256::ZERO, input)?;
-        match self.node.wait(hash, PATIENCE)? {
-            None => Err(ChainError::Waiting(hash)),
-            Some(receipt) if !receipt.has_succeeded() => Err(ChainError::Failed(hash)),
-            Some(receipt) => Ok(receipt),
+        let (mut versions, start) = (Vec::new(), Instant::now());
+        let note = |it: &SignedTransaction| {
+            versions.push(it.clone());
+            Ok::<_, ChainNodeError>(())
+        };
+        let mut newest =
+            self.node.send_after(&self.key, CHANNELS_ADDRESS, U256::ZERO, input, note)?;
+        let limit =
+            versions[0].max_fee().unwrap_or_default().saturating_mul(U256::from(MAX_FEE_RISE));
+        while start.elapsed() < PATIENCE {
+            for version in &versions {
+                match self.node.wait(
+                    version.hash,
+                    if version.hash == newest { FEE_CHECK } else { Duration::ZERO },
+                )? {
+                    Some(receipt) if receipt.has_succeeded() => return Ok(receipt),
+                    Some(_) => return Err(ChainError::Failed(version.hash)),
+                    None => {}
+                }
+            }
+            // A claim that waits would hold up all later transactions of the account.
+            if let Bid::Higher(new) =
+                self.node.outbid(&self.key, &versions[versions.len() - 1], limit)?
+                && let Ok(hash) = self.node.submit(&new)
+            {
+                newest = hash;
+                versions.push(new);
+            }
         }
+        Err(ChainError::Waiting(newest))
     }
 }
 

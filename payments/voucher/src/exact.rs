@@ -15,23 +15,14 @@ use crate::{
     offers::Prices,
 };
 
-/// Checks a transfer, which leaves after the service has answered. A signed amount cannot shrink, so an answer costs all or nothing.
-pub(crate) async fn hold(
-    sponsor: &Sponsor,
-    prices: &Prices,
-    payment: Envelope<Exact>,
-) -> Result<Hold, Problem> {
+/// `None` if the payment names no token.
+pub(crate) fn transfer(payment: Envelope<Exact>) -> Option<SignedTransfer> {
     let Exact {
         authorization: Transfer { from, to, value, valid_after, valid_before, nonce },
         signature,
     } = payment.payload;
-    let cost = payment.accepted.asset.and_then(|it| prices.cost(it, to));
-    let token = cost
-        .filter(|it| prices.has_exact(it) && value >= it.least && value == payment.accepted.amount)
-        .ok_or(Problem::Terms)?
-        .token;
-    let transfer = SignedTransfer {
-        token,
+    Some(SignedTransfer {
+        token: payment.accepted.asset?,
         from,
         to,
         value: U256::from(value),
@@ -39,7 +30,33 @@ pub(crate) async fn hold(
         valid_before,
         nonce,
         signature,
+    })
+}
+
+/// Checks a transfer, which leaves after the service has answered. A signed amount cannot shrink, so an answer costs all or nothing.
+pub(crate) async fn hold(
+    sponsor: &Sponsor,
+    prices: &Prices,
+    payment: Envelope<Exact>,
+) -> Result<Hold, Problem> {
+    let amount = payment.accepted.amount;
+    let is_offered = |it: &SignedTransfer| {
+        it.value == U256::from(amount)
+            && prices
+                .cost(it.token, it.to)
+                .is_some_and(|it| prices.has_exact(it) && amount >= it.least)
     };
+    reserve(sponsor, prices, transfer(payment).filter(is_offered).ok_or(Problem::Terms)?).await
+}
+
+/// Does [`hold`] for a transfer whose terms the gate has accepted.
+pub(crate) async fn reserve(
+    sponsor: &Sponsor,
+    prices: &Prices,
+    transfer: SignedTransfer,
+) -> Result<Hold, Problem> {
+    let (SignedTransfer { token, from, to, .. }, value) =
+        (transfer.clone(), transfer.value.saturating_to::<u128>());
     let (reserved, prices) =
         (sponsor.reserve(transfer).await.map_err(Problem::Transfer)?, prices.clone());
     let income = (token == SAT_ADDRESS)

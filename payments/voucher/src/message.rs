@@ -15,7 +15,7 @@ use warpline_till::sponsor::Declined;
 use crate::abi::{ChannelConfig, Voucher, domain};
 
 /// The header of a request that contains a payment.
-const PAYMENT: HeaderName = HeaderName::from_static("payment-signature");
+pub(crate) const PAYMENT: HeaderName = HeaderName::from_static("payment-signature");
 
 /// Why a payment is refused, in the words of x402.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,16 +70,14 @@ impl Problem {
             Self::NotCovered => "invalid_batch_settlement_evm_cumulative_exceeds_balance",
             Self::Terms => "invalid_payment_requirements",
             Self::Transfer(Declined::Signature) => "invalid_exact_evm_signature",
-            Self::Transfer(Declined::Used | Declined::Busy) => {
-                "invalid_exact_evm_nonce_already_used"
-            }
+            Self::Transfer(Declined::Used) => "invalid_exact_evm_nonce_already_used",
             Self::Transfer(Declined::Time) => {
                 "invalid_exact_evm_payload_authorization_valid_before"
             }
             Self::Transfer(Declined::Funds) => "invalid_exact_evm_insufficient_balance",
-            Self::Transfer(Declined::Fees | Declined::Unavailable | Declined::Pending) => {
-                "unexpected_settle_error"
-            }
+            Self::Transfer(
+                Declined::Busy | Declined::Fees | Declined::Unavailable | Declined::Pending,
+            ) => "unexpected_settle_error",
             Self::Transfer(_) => "invalid_exact_evm_transaction_simulation_failed",
             Self::Blocked(_) => "invalid_transaction_state",
             Self::Deposit(_) => "invalid_batch_settlement_evm_deposit_transaction_failed",
@@ -198,8 +196,11 @@ fn optional_number<'de, D: Deserializer<'de>>(from: D) -> Result<Option<u128>, D
 impl Payment {
     /// Takes the payment out of the headers of a request. `None` if there is none.
     pub(crate) fn take(headers: &mut HeaderMap) -> Option<Result<Self, Problem>> {
-        let header = headers.remove(PAYMENT)?;
-        let json = STANDARD.decode(header.as_bytes()).ok();
+        headers.remove(PAYMENT).map(|it| Self::read(it.as_bytes()))
+    }
+
+    pub(crate) fn read(header: &[u8]) -> Result<Self, Problem> {
+        let json = STANDARD.decode(header).ok();
         let json = json.filter(|json| JsonLimit::PAYMENT.check(json).is_ok());
         let payment = json.and_then(|json| {
             serde_json::from_slice(&json)
@@ -207,7 +208,7 @@ impl Payment {
                 .or_else(|_| serde_json::from_slice(&json).map(Self::Exact))
                 .ok()
         });
-        Some(payment.ok_or(Problem::Payload))
+        payment.ok_or(Problem::Payload)
     }
 }
 

@@ -77,7 +77,9 @@ impl Prices {
         let can_repeat = self.costs.is_empty()
             || matches!(
                 problem,
-                Problem::Transfer(Declined::Fees | Declined::Unavailable | Declined::Pending)
+                Problem::Transfer(
+                    Declined::Busy | Declined::Fees | Declined::Unavailable | Declined::Pending
+                )
             );
         Unpaid { headers: self.ask(Some(problem), channel), text: problem.text(), can_repeat }
     }
@@ -88,6 +90,8 @@ impl Prices {
         problem: Option<Problem>,
         channel: Option<(&Channel, B256)>,
     ) -> HeaderMap {
+        // Clients repeat this in their header. A block shows the rest of a transfer, so without it anybody could fetch the stored answer.
+        let offer_id = warpline_till::InvoiceId::random().to_string();
         let mut accepts = Vec::new();
         // Clients look for the state of their channel only in the first offer of its scheme.
         for cost in self
@@ -103,7 +107,7 @@ impl Prices {
                     "asset": cost.token,
                     "payTo": cost.receiver,
                     "maxTimeoutSeconds": MAX_TIMEOUT_S,
-                    "extra": { "name": cost.name, "version": "1", "assetTransferMethod": "eip3009" },
+                    "extra": { "name": cost.name, "version": "1", "assetTransferMethod": "eip3009", "offerId": offer_id },
                 })
             };
             let mut vouchers = terms("batch-settlement");

@@ -125,7 +125,7 @@ impl Mailer {
     }
 
     /// Succeeds if one recipient gets the mail. Each has its own envelope, so that the log can name a refused one.
-    fn send(self, subject: &str, text: String) -> anyhow::Result<()> {
+    pub(crate) fn send(self, subject: &str, text: String) -> anyhow::Result<()> {
         let message = self
             .to
             .iter()

@@ -15,8 +15,8 @@ use crate::folder::SETTINGS;
 
 pub(crate) const FILE: &str = "wallet-connect";
 
-/// Checks the value of `--lightning-wallet`, and returns the connection. No error shows the value.
-pub(crate) fn given(value: &str) -> anyhow::Result<String> {
+/// Checks the value of `--lightning-wallet`, tests the wallet, and returns the connection. No error shows the value.
+pub(crate) fn given(value: &str, network: bitcoin::Network) -> anyhow::Result<String> {
     let text = match value {
         "-" if io::stdin().is_terminal() => {
             anstream::eprintln!("Paste the connection from your wallet:");
@@ -31,7 +31,10 @@ pub(crate) fn given(value: &str) -> anyhow::Result<String> {
             )
         })?,
     };
-    text.parse::<WalletAddress>().map_err(anyhow::Error::msg)?;
+    let address = text.parse::<WalletAddress>().map_err(anyhow::Error::msg)?;
+    if let Some(warning) = address.test(network).map_err(anyhow::Error::msg)? {
+        anstream::eprintln!("warning: {warning}");
+    }
     Ok(text)
 }
 

@@ -15,8 +15,8 @@ use tokio::{
 use warpline_lightning::{LightningNode, NodeOptions, StopOnDrop};
 use warpline_money::Msat;
 use warpline_till::{
-    Attempt, Balance, Later, Lightning, LightningError, LightningRequest, LightningWish, Order,
-    Outcome, Problem, Requested, Wallet, store::Store,
+    Attempt, Balance, Later, Lightning, LightningError, LightningRequest, LightningWish, NoProof,
+    Order, Problem, Requested, Wallet, store::Store,
 };
 
 /// The pause after the first failed start. It doubles up to [`MAX_PAUSE`].
@@ -214,7 +214,7 @@ impl Wallet for Slot {
     fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt> {
         Box::pin(async move {
             let attempt = self.pay_coded(order, max_fee, is_new).await;
-            attempt.unwrap_or_else(|it| Attempt::Ended(Outcome::failed(&it)))
+            attempt.unwrap_or_else(NoProof::attempt)
         })
     }
 
@@ -223,8 +223,8 @@ impl Wallet for Slot {
         order: &'a Order,
         max_fee: Msat,
         is_new: bool,
-    ) -> Later<'a, Result<Attempt, Problem>> {
-        let failed = Err(Problem::NodeUnavailable);
+    ) -> Later<'a, Result<Attempt, NoProof>> {
+        let failed = Err(NoProof::Failed(Problem::NodeUnavailable));
         match self.node() {
             Some(node) => node.pay_coded(order, max_fee, is_new),
             // Only the node knows what has become of an order from before the last start.

@@ -8,7 +8,7 @@ use warpline_money::Msat;
 pub(super) const GRACE_S: u64 = 60;
 /// For this many seconds after an invoice's end, the shop still books a payment that the wallet reports late.
 pub(super) const KEPT_S: u64 = 7 * DAY_S;
-pub(super) const DAY_S: u64 = 86_400;
+const DAY_S: u64 = 86_400;
 
 /// Times are Unix seconds.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -32,26 +32,14 @@ pub(super) struct Awaited {
 pub(super) struct Watch {
     /// The steady time of the next lookup, in seconds.
     pub(super) due: u64,
-    /// The steady time of the first answered lookup.
-    pub(super) first_asked: Option<u64>,
     /// Whether a notification has come since the last lookup.
     pub(super) is_announced: bool,
     /// The Unix time of the last answered lookup.
     pub(super) asked_at: u64,
-    pub(super) standing: Standing,
+    /// Whether that lookup proves nothing, so that the list decides.
+    pub(super) needs_list: bool,
     /// The Unix time of the last whole list without this invoice.
     pub(super) unlisted_at: u64,
-}
-
-/// The outcome of the last lookup.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Standing {
-    #[default]
-    Unpaid,
-    /// The answer proves nothing, so the list decides.
-    AsListed,
-    /// The answer proves nothing, and there is no list. The owner must decide.
-    Doubtful,
 }
 
 impl Awaited {
@@ -72,9 +60,8 @@ impl Awaited {
 
     /// Whether the shop's invoice must still wait for the wallet.
     pub(super) fn is_open(&self) -> bool {
-        let Watch { asked_at, standing, unlisted_at, .. } = self.watch;
-        let seen_at =
-            if standing == Standing::AsListed { asked_at.min(unlisted_at) } else { asked_at };
+        let Watch { asked_at, needs_list, unlisted_at, .. } = self.watch;
+        let seen_at = if needs_list { asked_at.min(unlisted_at) } else { asked_at };
         !self.is_closed && seen_at <= self.wanted_until + GRACE_S
     }
 

@@ -7,11 +7,13 @@ use bitcoin::{
 use ldk_node::lightning_invoice::Bolt11Invoice;
 use serde_json::{Value, json};
 use warpline_money::Msat;
-use warpline_till::{Attempt, Balance, Later, Order, Outcome, Payee, Problem, Wallet};
+use warpline_till::{
+    Attempt, Balance, Claim, Later, NoProof, Order, Outcome, Payee, Problem, Wallet,
+};
 
 use super::{
     CallError, ConnectedWallet, FORBIDDEN,
-    reconciling::{Says, says},
+    reconciling::{Says, hash_of, says},
 };
 use crate::wallet;
 
@@ -53,9 +55,7 @@ impl Wallet for ConnectedWallet {
 
     fn pay<'a>(&'a self, order: &'a Order, max_fee: Msat, is_new: bool) -> Later<'a, Attempt> {
         Box::pin(async move {
-            self.pay_coded(order, max_fee, is_new)
-                .await
-                .unwrap_or_else(|it| Attempt::Ended(Outcome::failed(&it)))
+            self.pay_coded(order, max_fee, is_new).await.unwrap_or_else(NoProof::attempt)
         })
     }
 
@@ -65,13 +65,14 @@ impl Wallet for ConnectedWallet {
         order: &'a Order,
         max_fee: Msat,
         is_new: bool,
-    ) -> Later<'a, Result<Attempt, Problem>> {
+    ) -> Later<'a, Result<Attempt, NoProof>> {
         Box::pin(async move {
+            let mut first = NoProof::Claimed(Claim::Unknown);
             if is_new {
                 if max_fee.get() < order.amount.get() / 100 {
-                    return Err(Problem::Uncoded(
+                    return Err(NoProof::Failed(Problem::Uncoded(
                         "A connected wallet takes no fee limit below 1 %.".to_owned(),
-                    ));
+                    )));
                 }
                 let mut params = json!({"invoice": order.request});
                 if order
@@ -81,35 +82,128 @@ impl Wallet for ConnectedWallet {
                 {
                     params["amount"] = order.amount.get().into();
                 }
-                match self.call("pay_invoice", params).await.inspect_err(
+                let answer = self.call("pay_invoice", params).await.inspect_err(
                     |error| tracing::warn!(%error, order = %order.id, "a payment has no proof"),
-                ) {
-                    Ok((result, _)) => return Ok(proven(order, &result)),
-                    Err(CallError::Unsent(_)) => return Err(Problem::NodeUnavailable),
-                    Err(it) if it.is(&FORBIDDEN) || it.is(&["UNAUTHORIZED", "RATE_LIMITED"]) => {
-                        return Err(Problem::NodeUnavailable);
+                );
+                first = match answer {
+                    Ok((result, _)) => {
+                        return proven(order, &result).ok_or(NoProof::Claimed(Claim::Paid));
                     }
-                    Err(it) if it.is(&["INSUFFICIENT_BALANCE", "QUOTA_EXCEEDED"]) => {
-                        return Err(Problem::NoFunds);
+                    Err(CallError::Unsent(_)) => {
+                        return Err(NoProof::Failed(Problem::NodeUnavailable));
                     }
-                    // `PAYMENT_FAILED` also stands for a timeout, after which the money can still arrive.
-                    Err(_) => {}
-                }
+                    Err(error) => match of_error(&error) {
+                        failed @ NoProof::Failed(_) if self.0.relays.count() == 1 => {
+                            return Err(failed);
+                        }
+                        // A wallet that gets a request twice may refuse only the copy, so the lookup decides.
+                        other => other,
+                    },
+                };
             }
-            match self.call("lookup_invoice", json!({"payment_hash": order.id})).await {
-                Ok((found, _)) if says(&found) != Says::Unpaid => Ok(proven(order, &found)),
-                Ok((found, _)) if found["state"] == "failed" => Err(Problem::NoRoute),
-                _ => Ok(Attempt::Pending),
-            }
+            of_lookup(
+                order,
+                self.call("lookup_invoice", json!({"payment_hash": order.id})).await.map(|it| it.0),
+                first,
+            )
         })
     }
 }
 
+fn of_error(error: &CallError) -> NoProof {
+    match error {
+        _ if error.is(&FORBIDDEN) || error.is(&["UNAUTHORIZED", "RATE_LIMITED"]) => {
+            NoProof::Failed(Problem::NodeUnavailable)
+        }
+        _ if error.is(&["INSUFFICIENT_BALANCE", "QUOTA_EXCEEDED"]) => {
+            NoProof::Failed(Problem::NoFunds)
+        }
+        CallError::Unanswered(_) => NoProof::Claimed(Claim::Unknown),
+        // `PAYMENT_FAILED` also stands for a timeout, after which the money can still arrive (NIP-47).
+        _ => NoProof::Claimed(Claim::Failed),
+    }
+}
+
+/// `first` is what the order itself has brought.
+fn of_lookup(
+    order: &Order,
+    found: Result<Value, CallError>,
+    first: NoProof,
+) -> Result<Attempt, NoProof> {
+    let unconfirmed = if matches!(first, NoProof::Failed(_)) {
+        NoProof::Claimed(Claim::Failed)
+    } else {
+        first.clone()
+    };
+    let found = match found {
+        Err(error) if error.is(&["NOT_FOUND"]) => return Err(first),
+        Ok(found) if hash_of(&found).is_none_or(|it| it == order.id) => found,
+        _ => return Err(unconfirmed),
+    };
+    match (says(&found), found["state"].as_str().map(str::to_ascii_lowercase).as_deref()) {
+        (Says::Paid, _) => proven(order, &found).ok_or(NoProof::Claimed(Claim::Paid)),
+        // The receiver uses the same service, which knows the preimage of an unpaid invoice too.
+        _ if found["type"] == "incoming" => Err(unconfirmed),
+        (Says::Perhaps, _) => proven(order, &found).ok_or(unconfirmed),
+        (_, Some("failed")) => Err(NoProof::Failed(Problem::NoRoute)),
+        (_, Some("expired")) => Err(NoProof::Claimed(Claim::Failed)),
+        _ => Ok(Attempt::Pending),
+    }
+}
+
 /// A payment has ended only with its preimage.
-fn proven(order: &Order, result: &Value) -> Attempt {
-    let preimage = result["preimage"].as_str().and_then(|it| <[u8; 32]>::from_hex(it).ok());
+fn proven(order: &Order, result: &Value) -> Option<Attempt> {
+    let preimage = <[u8; 32]>::from_hex(result["preimage"].as_str()?).ok()?;
     let fee = Msat::new(result["fees_paid"].as_u64().unwrap_or(0));
-    preimage
-        .filter(|it| sha256::Hash::hash(it) == order.id)
-        .map_or(Attempt::Pending, |preimage| Attempt::Ended(Outcome::Paid { fee, preimage }))
+    (sha256::Hash::hash(&preimage) == order.id)
+        .then_some(Attempt::Ended(Outcome::Paid { fee, preimage }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_preimage_or_a_certain_failure_ends_a_payment() {
+        let order =
+            Order { id: sha256::Hash::hash(&[1; 32]), request: String::new(), amount: Msat::ZERO };
+        let refused =
+            |code: &str| CallError::Refused { code: code.to_owned(), message: String::new() };
+        let [right, zeros] = ["01", "00"].map(|it| it.repeat(32));
+        for (wallet, code, found, expected) in [
+            ("Alby Hub", "INTERNAL", Ok(json!({"state": "failed"})), "Err(Failed("),
+            ("Coinos", "PAYMENT_FAILED", Err(refused("NOT_FOUND")), "Err(Claimed(Failed"),
+            (
+                "Coinos to its user",
+                "INTERNAL",
+                Ok(json!({"state": "settled", "preimage": "an id"})),
+                "Err(Claimed(Paid",
+            ),
+            (
+                "LNbits, failed",
+                "PAYMENT_FAILED",
+                Ok(json!({"settled_at": 1, "preimage": zeros})),
+                "Err(Claimed(Failed",
+            ),
+            ("LNbits, slow", "PAYMENT_FAILED", Ok(json!({"settled_at": null})), "Ok(Pending"),
+            (
+                "LNbits, paid",
+                "PAYMENT_FAILED",
+                Ok(json!({"settled_at": 1, "preimage": right})),
+                "Ok(Ended(Paid",
+            ),
+            (
+                "LNbits to itself",
+                "INTERNAL",
+                Ok(json!({"type": "incoming", "settled_at": 1, "preimage": right})),
+                "Err(Claimed(Failed",
+            ),
+            ("a refused copy", "QUOTA_EXCEEDED", Ok(json!({"state": "pending"})), "Ok(Pending"),
+            ("a limited copy", "RATE_LIMITED", Err(refused("RATE_LIMITED")), "Err(Claimed(Failed"),
+            ("no budget", "QUOTA_EXCEEDED", Err(refused("NOT_FOUND")), "Err(Failed("),
+        ] {
+            let result = format!("{:?}", of_lookup(&order, found, of_error(&refused(code))));
+            assert!(result.starts_with(expected), "{wallet}: {result}");
+        }
+    }
 }

@@ -6,9 +6,6 @@
 //!   each invoice. Their `list_transactions` has only paid invoices, which an unpaid test invoice confirms.
 //! - A list can lack a payment that a lookup finds. So an invoice also gets a lookup before it expires.
 
-#[cfg(test)]
-mod tests;
-
 use std::collections::{BTreeMap, BTreeSet};
 
 use bitcoin::hashes::sha256::Hash;
@@ -18,7 +15,7 @@ use serde_json::{Value, json};
 use warpline_money::Msat;
 
 use super::{
-    awaited::{Awaited, DAY_S, GRACE_S, KEPT_S, Standing},
+    awaited::{Awaited, GRACE_S, KEPT_S},
     relay::CallError,
 };
 
@@ -28,6 +25,8 @@ const PAUSE_S: u64 = 2;
 const BACKOFF_S: u64 = 30;
 /// For each sweep: how long after their end it covers invoices, and the time until it starts again, in seconds.
 const SWEEPS: [(u64, u64); 3] = [(0, 2), (3_600, 60), (u64::MAX, 3_600)];
+/// The lifetime of a test invoice in seconds.
+const TEST_S: u64 = 600;
 /// The entries of a page. NIP-44 limits an answer to 64 KiB.
 const PAGE: usize = 20;
 /// A wallet that ignores `limit` still gives this many entries, if it has them.
@@ -55,6 +54,11 @@ pub(super) enum Question {
 pub(super) enum Change {
     /// With the wallet's description of the payment.
     Paid(Value),
+    /// The invoice may be paid, and only the owner can tell.
+    Doubted,
+    /// The invoice is unpaid so far.
+    Cleared,
+    /// The invoice is unpaid after its end.
     Closed,
     Forgotten,
 }
@@ -90,8 +94,11 @@ struct Test {
     amount: Option<Msat>,
     due: u64,
     hash: Option<Hash>,
+    made_at: u64,
     list_is_true: Option<bool>,
     lookup_is_true: Option<bool>,
+    /// Whether the wallet has refused a step of the test. Invoices no longer wait for it then.
+    has_stalled: bool,
 }
 
 #[derive(PartialEq, Eq)]
@@ -111,10 +118,15 @@ pub(super) fn says(entry: &Value) -> Says {
 }
 
 /// Coinos can list its own id in place of the hash.
-fn hash_of(entry: &Value) -> Option<Hash> {
+pub(super) fn hash_of(entry: &Value) -> Option<Hash> {
     let of_invoice =
         || Some(*entry["invoice"].as_str()?.parse::<Bolt11Invoice>().ok()?.payment_hash());
     Hash::deserialize(&entry["payment_hash"]).ok().or_else(of_invoice)
+}
+
+/// The parameters of `make_invoice` for an invoice that nobody pays.
+pub(super) fn test_invoice(amount: Msat) -> Value {
+    json!({"amount": amount.get(), "expiry": TEST_S, "description": "A test by the shop. Do not pay."})
 }
 
 impl Reconciler {
@@ -130,6 +142,10 @@ impl Reconciler {
         let test = match (self.test.hash, self.test.lookup_is_true) {
             _ if time.steady < self.test.due => None,
             (None, _) => self.test.amount.map(Question::MakeTest),
+            // LNbits would call an expired test invoice paid.
+            (_, None) if time.steady > self.test.made_at + TEST_S / 2 => {
+                self.test.amount.map(Question::MakeTest)
+            }
             (Some(hash), None) => Some(Question::LookUpTest(hash)),
             (Some(_), Some(_)) => None,
         };
@@ -156,10 +172,7 @@ impl Reconciler {
                     json!({"type": "incoming", "unpaid": false, "from": from, "limit": PAGE, "offset": sweep.offset}),
                 )
             }
-            Question::MakeTest(amount) => (
-                "make_invoice",
-                json!({"amount": amount.get(), "expiry": 600, "description": "A test by the shop. Do not pay."}),
-            ),
+            Question::MakeTest(amount) => ("make_invoice", test_invoice(amount)),
             Question::LookUp(hash) | Question::LookUpTest(hash) => {
                 ("lookup_invoice", json!({"payment_hash": hash}))
             }
@@ -182,6 +195,8 @@ impl Reconciler {
         answer: &Result<(Value, u64), CallError>,
         time: Time,
     ) -> Vec<(Hash, Change)> {
+        let is_test = matches!(question, Question::MakeTest(_) | Question::LookUpTest(_));
+        self.test.has_stalled |= is_test && matches!(answer, Err(CallError::Refused { .. }));
         if answer.as_ref().is_err_and(|it| it.is(&["RATE_LIMITED"])) {
             // A wallet may limit only new invoices. The test waits longer, so that other questions get their turn.
             (self.quiet_until, self.test.due) =
@@ -192,10 +207,16 @@ impl Reconciler {
         let has_failed = match question {
             Question::Page(at) => return self.take_page(at, result, time),
             Question::LookUp(hash) => {
-                return Vec::from_iter(self.take_lookup(hash, answer, time).map(|it| (hash, it)));
+                return self
+                    .take_lookup(hash, answer, time)
+                    .into_iter()
+                    .flatten()
+                    .map(|it| (hash, it))
+                    .collect();
             }
             Question::MakeTest(_) => {
-                self.test.hash = result.and_then(hash_of);
+                (self.test.hash, self.test.made_at) = (result.and_then(hash_of), time.steady);
+                self.test.has_stalled |= result.is_some() && self.test.hash.is_none();
                 self.test.hash.is_none()
             }
             Question::LookUpTest(_) => {
@@ -261,67 +282,73 @@ impl Reconciler {
         hash: Hash,
         answer: &Result<(Value, u64), CallError>,
         time: Time,
-    ) -> Option<Change> {
-        let has_list =
-            !self.lacks_list && !self.list_fails && self.test.list_is_true != Some(false);
+    ) -> Option<Vec<Change>> {
+        let never_lists = self.lacks_list || self.test.list_is_true == Some(false);
+        let has_list = !never_lists && !self.list_fails;
         let invoice = self.invoices.get_mut(&hash)?;
         invoice.watch.is_announced = false;
         invoice.watch.due = time.steady + invoice.pause_s(time.unix, has_list);
-        let (is_unpaid, wallet_time) = match answer {
+        let (says, wallet_time) = match answer {
             Ok((found, wallet_time)) if hash_of(found).is_some_and(|it| it != hash) => {
-                (false, *wallet_time)
+                (None, *wallet_time)
             }
             Ok((found, wallet_time)) => {
-                let (says, is_timely) = (says(found), invoice.is_timely(found));
-                if says == Says::Perhaps && (is_timely || *wallet_time < invoice.expires_at) {
-                    self.test.amount = Some(invoice.amount);
+                let is_credible =
+                    !has_list && invoice.is_timely(found) && self.test.lookup_is_true == Some(true);
+                if says(found) == Says::Paid || says(found) == Says::Perhaps && is_credible {
+                    return Some(vec![Change::Paid(found.clone())]);
                 }
-                if says == Says::Paid
-                    || says == Says::Perhaps
-                        && !has_list
-                        && is_timely
-                        && self.test.lookup_is_true == Some(true)
-                {
-                    return Some(Change::Paid(found.clone()));
-                }
-                (says == Says::Unpaid, *wallet_time)
+                (Some(says(found)), *wallet_time)
             }
-            Err(CallError::Unsent(_) | CallError::Unanswered(_)) => return None,
-            Err(error) if error.is(&["UNAUTHORIZED"]) => return None,
             // Wallets delete expired invoices.
-            Err(error) => {
-                (error.is(&["NOT_FOUND"]) && time.unix >= invoice.own_expiry(), time.unix)
-            }
+            Err(error @ CallError::Refused { .. }) if !error.is(&["UNAUTHORIZED"]) => (
+                (error.is(&["NOT_FOUND"]) && time.unix >= invoice.own_expiry())
+                    .then_some(Says::Unpaid),
+                time.unix,
+            ),
+            Err(_) => return None,
         };
-        let first_asked = *invoice.watch.first_asked.get_or_insert(time.steady);
+        let (is_unpaid, looks_paid) = (says == Some(Says::Unpaid), says == Some(Says::Perhaps));
+        if looks_paid && self.test.lookup_is_true.is_none() {
+            self.test.amount = Some(invoice.amount);
+            if !self.test.has_stalled {
+                invoice.watch.due = time.steady + PAUSE_S;
+                return None;
+            }
+        }
+        // Minibits fails the test, and its list drops older payments.
+        let is_trusted = self.test.lookup_is_true.unwrap_or(!looks_paid);
         // Only the wallet's clock decides whether it still takes a payment.
         let is_after = |seconds| wallet_time > invoice.expires_at.saturating_add(seconds);
-        let is_unlisted =
-            |seconds| invoice.watch.unlisted_at > invoice.own_expiry().saturating_add(seconds);
+        let is_unlisted = |seconds| {
+            is_trusted && invoice.watch.unlisted_at > invoice.own_expiry().saturating_add(seconds)
+        };
+        let is_doubtful = match invoice.is_closed {
+            _ if is_unpaid || is_unlisted(GRACE_S) => false,
+            true => looks_paid && (never_lists || self.test.lookup_is_true == Some(false)),
+            false => {
+                !has_list
+                    || !is_trusted
+                        && (time.unix > invoice.wanted_until || self.test.lookup_is_true.is_none())
+            }
+        };
         let is_old = is_after(KEPT_S) && time.unix > invoice.own_expiry().saturating_add(KEPT_S);
-        // The owner gets a day to see a doubt, also after a long stop or a jump of the clock.
-        let has_waited = time.steady > first_asked + DAY_S;
-        let is_given_up = !has_list && (invoice.is_closed || has_waited);
-        let change = match invoice.is_closed {
-            _ if is_old && (is_unpaid || is_unlisted(KEPT_S) || is_given_up) => {
-                Some(Change::Forgotten)
-            }
-            false if is_after(GRACE_S) && (is_unpaid || is_unlisted(GRACE_S)) => {
-                Some(Change::Closed)
-            }
-            _ => None,
-        };
-        invoice.watch.asked_at = time.unix;
-        invoice.watch.standing = match (is_unpaid || invoice.is_closed, has_list) {
-            (true, _) => Standing::Unpaid,
-            (false, true) => Standing::AsListed,
-            (false, false) => Standing::Doubtful,
-        };
-        change
+        let is_over = is_after(GRACE_S) && (is_unpaid || is_unlisted(GRACE_S));
+        let changes = [
+            is_doubtful.then_some(Change::Doubted),
+            (is_over || is_unpaid).then_some(Change::Cleared),
+            (is_over && !invoice.is_closed).then_some(Change::Closed),
+            (is_old && (is_unpaid || is_unlisted(KEPT_S) || never_lists || !is_trusted))
+                .then_some(Change::Forgotten),
+        ];
+        (invoice.watch.asked_at, invoice.watch.needs_list) =
+            (time.unix, !is_unpaid && !is_doubtful);
+        Some(changes.into_iter().flatten().collect())
     }
 
     pub(super) fn apply(&mut self, hash: Hash, change: &Change) {
         match change {
+            Change::Doubted | Change::Cleared => {}
             Change::Closed => _ = self.invoices.entry(hash).and_modify(|it| it.is_closed = true),
             Change::Paid(_) | Change::Forgotten => _ = self.invoices.remove(&hash),
         }
@@ -350,16 +377,5 @@ impl Reconciler {
     /// Whether the wallet calls unpaid invoices paid. A lookup then cannot find a payment that its list has dropped.
     pub(super) fn has_failed_test(&self) -> bool {
         self.test.lookup_is_true == Some(false)
-    }
-
-    /// The invoices that may be paid without proof.
-    pub(super) fn doubts(&self) -> impl Iterator<Item = (&Hash, &Awaited)> {
-        let lacks_test =
-            self.test.amount.is_some() && self.test.hash.is_none() && self.test.due > 0;
-        self.invoices.iter().filter(move |(_, it)| match it.watch.standing {
-            Standing::Doubtful => !it.is_closed,
-            Standing::AsListed => lacks_test && it.is_open(),
-            Standing::Unpaid => false,
-        })
     }
 }

@@ -1,9 +1,15 @@
 //! Asks a wallet service through its Nostr relays (NIP-01, NIP-47). All functions block.
 
+mod session;
+
 use std::{
-    io::ErrorKind,
     str::FromStr,
-    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering::Relaxed},
+        mpsc,
+    },
+    thread,
     time::{Duration, Instant},
 };
 
@@ -14,15 +20,19 @@ use nostr::{
 use parking_lot::Mutex;
 use serde::Deserialize as _;
 use serde_json::{Value, json};
-use tungstenite::{Message, WebSocket, protocol::WebSocketConfig};
-use warpline_http::{Connection, shown};
+use warpline_http::shown;
+use warpline_till::Claim;
 
+use self::session::{Session, short, text};
 use crate::chain::now;
 
 /// The time for a connection, and for an answer.
 const PATIENCE: Duration = Duration::from_secs(10);
 const PAYMENT_PATIENCE: Duration = Duration::from_secs(60);
-const MAX_MESSAGE_BYTES: usize = 1 << 20;
+/// The time after which a waiting thread checks whether it is still needed.
+const SLICE: Duration = Duration::from_secs(1);
+/// A relay that has failed gets only payments for this time, if another one works.
+const REST: Duration = Duration::from_secs(30);
 const MAX_IDLE: usize = 4;
 const INFO: u16 = 13_194;
 const RESPONSE: u16 = 23_195;
@@ -53,6 +63,9 @@ pub(super) enum CallError {
     /// The wallet cannot have the request.
     #[error("{0}")]
     Unsent(String),
+    /// No relay has taken the request, by their own word.
+    #[error("{0}")]
+    Rejected(String),
     #[error("the wallet does not answer ({0}). Check that it runs, and that both clocks are right")]
     Unanswered(String),
     #[error("the wallet answers {code} ({message})")]
@@ -68,103 +81,149 @@ impl CallError {
 pub(super) struct Relays {
     uri: NostrWalletConnectUri,
     keys: Keys,
-    /// Counts the changes of the relay.
-    current: AtomicUsize,
-    idle: Mutex<Vec<Session>>,
-    /// The methods that the wallet has announced.
+    /// In the order of the relays in `uri`.
+    pools: Vec<Mutex<Pool>>,
+    /// The encryption and the methods that the wallet has announced.
+    has_nip44: AtomicBool,
     pub(super) announced: Mutex<Vec<String>>,
 }
 
-pub(super) struct Session {
-    socket: WebSocket<Connection>,
-    has_nip44: bool,
-    /// The wallet's clock in its last answer, in Unix seconds.
-    time: u64,
+#[derive(Default)]
+struct Pool {
+    idle: Vec<Session>,
+    /// When the relay has failed, unless it has worked since.
+    failed_at: Option<Instant>,
+}
+
+/// What the threads of one call share.
+struct Request {
+    text: String,
+    is_payment: bool,
+    /// All relays get the same event, so that the wallet can drop the copies. The first connection tells the encryption.
+    event: OnceLock<Result<Event, String>>,
+    /// After an answer, a slow relay no longer gets the event.
+    is_answered: AtomicBool,
 }
 
 impl Relays {
     pub(super) fn new(WalletAddress(uri): WalletAddress) -> Self {
+        let pools = uri.relays.iter().map(|_| Mutex::default()).collect();
         Self {
             keys: Keys::new(uri.secret.clone()),
             uri,
-            current: 0.into(),
-            idle: Mutex::default(),
+            pools,
+            has_nip44: false.into(),
             announced: Mutex::default(),
         }
     }
 
-    /// Returns the result, and the wallet's Unix time. A payment is sent at most once, and so only on a new connection.
-    pub(super) fn call(&self, method: &str, params: &Value) -> Result<(Value, u64), CallError> {
-        let is_payment = method == "pay_invoice";
-        let mut idle = if is_payment { None } else { self.idle.lock().pop() };
-        loop {
-            let (is_new, mut session) =
-                (idle.is_none(), idle.take().map_or_else(|| self.connect(), Ok)?);
-            let request = json!({"method": method, "params": params});
-            let mut answer = match self.exchange(
-                &mut session,
-                &request,
-                if is_payment { PAYMENT_PATIENCE } else { PATIENCE },
-            ) {
-                Ok(answer) => answer,
-                // Relays close idle connections.
-                Err(_) if !is_new => continue,
-                Err(cause) => {
-                    self.current.fetch_add(1, Relaxed);
-                    return Err(CallError::Unanswered(cause));
-                }
-            };
-            let (time, mut idle) = (session.time, self.idle.lock());
-            idle.push(session);
-            idle.truncate(MAX_IDLE);
-            return match &answer["error"] {
-                error if error["code"].is_string() => Err(CallError::Refused {
-                    code: short(&error["code"]),
-                    message: short(&error["message"]),
-                }),
-                _ if answer["result"].is_object() => Ok((answer["result"].take(), time)),
-                _ => Err(CallError::Unanswered("its answer has no result".to_owned())),
-            };
-        }
+    pub(super) const fn count(&self) -> usize {
+        self.pools.len()
     }
 
-    fn connect(&self) -> Result<Session, CallError> {
-        let (first, mut causes) = (self.current.load(Relaxed), Vec::new());
-        for at in first..first + self.uri.relays.len() {
-            let url = self.uri.relays[at % self.uri.relays.len()].as_str();
-            match self.open(url) {
-                Ok(session) => {
-                    self.current.store(at, Relaxed);
-                    return Ok(session);
+    /// Sends a request through all relays. Returns the first result, and the wallet's Unix time.
+    pub(super) fn call(
+        self: &Arc<Self>,
+        method: &str,
+        params: &Value,
+    ) -> Result<(Value, u64), CallError> {
+        let (text, is_payment) =
+            (json!({"method": method, "params": params}).to_string(), method == "pay_invoice");
+        let request = Arc::new(Request {
+            text,
+            is_payment,
+            event: OnceLock::new(),
+            is_answered: false.into(),
+        });
+        let rests = Vec::from_iter(
+            self.pools.iter().map(|it| it.lock().failed_at.is_some_and(|it| it.elapsed() < REST)),
+        );
+        let (sender, results) = mpsc::channel();
+        for relay in
+            (0..self.count()).filter(|it| is_payment || !rests[*it] || !rests.contains(&false))
+        {
+            let (relays, request, sender) =
+                (Arc::clone(self), Arc::clone(&request), sender.clone());
+            // Sending fails only after another relay has brought the answer.
+            thread::spawn(move || sender.send(relays.ask(relay, &request)).is_ok());
+        }
+        drop(sender);
+        let mut failures = Vec::new();
+        for result in results {
+            match result {
+                Ok(Some(answer)) => {
+                    request.is_answered.store(true, Relaxed);
+                    return self.read(&answer);
                 }
-                Err(cause) => causes.push(format!("the relay {} fails ({cause})", shown(url))),
+                other => failures.extend(other.err()),
             }
         }
-        Err(CallError::Unsent(causes.join("; ")))
+        let causes = Vec::from_iter(failures.iter().map(ToString::to_string)).join("; ");
+        Err(match failures.iter().position(|it| matches!(it, CallError::Unanswered(_))) {
+            Some(at) => failures.swap_remove(at),
+            None if failures.len() == self.count()
+                && failures.iter().all(|it| matches!(it, CallError::Unsent(_))) =>
+            {
+                CallError::Unsent(causes)
+            }
+            None => CallError::Rejected(causes),
+        })
     }
 
-    fn open(&self, relay: &str) -> Result<Session, String> {
-        let url = url::Url::parse(relay).map_err(text)?;
-        let scheme = if url.scheme() == "ws" { "tcp" } else { "ssl" };
-        let server = format!(
-            "{scheme}://{}:{}",
-            url.host_str().unwrap_or_default(),
-            url.port_or_known_default().unwrap_or_default()
-        );
-        let stream =
-            Connection::open(&server, Instant::now() + PATIENCE).map_err(|it| text(it.failure))?;
-        let limits = WebSocketConfig::default()
-            .max_message_size(Some(MAX_MESSAGE_BYTES))
-            .max_frame_size(Some(MAX_MESSAGE_BYTES));
-        let (socket, _) =
-            tungstenite::client::client_with_config(url.as_str(), stream, Some(limits))
-                .map_err(text)?;
-        let mut session = Session { socket, has_nip44: false, time: 0 };
+    fn read(&self, event: &Event) -> Result<(Value, u64), CallError> {
+        let mut answer = self.decrypt(event).map_err(CallError::Unanswered)?;
+        match &answer["error"] {
+            error if error["code"].is_string() => Err(CallError::Refused {
+                code: short(&error["code"]),
+                message: short(&error["message"]),
+            }),
+            _ if answer["result"].is_object() => {
+                Ok((answer["result"].take(), event.created_at.as_secs()))
+            }
+            _ => Err(CallError::Unanswered("its answer has no result".to_owned())),
+        }
+    }
+
+    /// Sends a request through one relay, at most once. `None` if another relay has brought the answer.
+    fn ask(&self, relay: usize, request: &Request) -> Result<Option<Event>, CallError> {
+        let url = shown(self.uri.relays[relay].as_str());
+        let prepare = |mut session: Session| {
+            let event = request.event.get_or_init(|| self.sign(request)).clone()?;
+            self.subscribe(
+                &mut session,
+                &event.id.to_hex(),
+                json!({"kinds": [RESPONSE], "#e": [event.id]}),
+            )?;
+            Ok::<_, String>((session, event))
+        };
+        // Relays close idle connections. The subscription shows that before the request leaves.
+        let idle = self.pools[relay].lock().idle.pop();
+        let ready =
+            idle.and_then(|it| prepare(it).ok()).map_or_else(|| prepare(self.open(relay)?), Ok);
+        let result = ready
+            .map_err(|cause| CallError::Unsent(format!("the relay {url} fails ({cause})")))
+            .and_then(|(mut session, event)| {
+                let answer = self.exchange(&mut session, &event, request)?;
+                session.allow(PATIENCE);
+                // The next use notices a broken connection.
+                let _ = session.send(&json!(["CLOSE", event.id]));
+                let idle = &mut self.pools[relay].lock().idle;
+                idle.push(session);
+                idle.truncate(MAX_IDLE);
+                Ok(answer)
+            });
+        self.pools[relay].lock().failed_at = result.is_err().then(Instant::now);
+        result
+    }
+
+    fn open(&self, relay: usize) -> Result<Session, String> {
+        let mut session = Session::open(self.uri.relays[relay].as_str(), PATIENCE)?;
         if let Some(info) = self
             .subscribe(&mut session, "info", json!({"kinds": [INFO], "limit": 1}))?
             .filter(|it| it.kind.as_u16() == INFO)
         {
-            session.has_nip44 = info.tags.iter().any(|it| matches!(it.as_slice(), [name, all, ..] if name == "encryption" && all.contains("nip44_v2")));
+            let has_nip44 = info.tags.iter().any(|it| matches!(it.as_slice(), [name, all, ..] if name == "encryption" && all.contains("nip44_v2")));
+            self.has_nip44.store(has_nip44, Relaxed);
             *self.announced.lock() = info.content.split([' ', ',']).map(str::to_owned).collect();
         }
         session.send(&json!(["CLOSE", "info"]))?;
@@ -178,6 +237,7 @@ impl Relays {
         name: &str,
         mut filter: Value,
     ) -> Result<Option<Event>, String> {
+        session.allow(PATIENCE);
         filter["authors"] = json!([self.uri.public_key]);
         session.send(&json!(["REQ", name, filter]))?;
         let mut stored = None;
@@ -190,46 +250,63 @@ impl Relays {
         }
     }
 
-    fn exchange(
-        &self,
-        session: &mut Session,
-        request: &Value,
-        patience: Duration,
-    ) -> Result<Value, String> {
-        let NostrWalletConnectUri { secret, public_key, .. } = &self.uri;
-        session.socket.get_ref().set_deadline(Instant::now() + patience);
-        let content = match session.has_nip44 {
-            true => nip44::encrypt(secret, public_key, request.to_string(), nip44::Version::V2),
-            false => nip04::encrypt(secret, public_key, request.to_string()),
+    fn sign(&self, request: &Request) -> Result<Event, String> {
+        let (NostrWalletConnectUri { secret, public_key, .. }, has_nip44) =
+            (&self.uri, self.has_nip44.load(Relaxed));
+        let content = match has_nip44 {
+            true => nip44::encrypt(secret, public_key, &request.text, nip44::Version::V2),
+            false => nip04::encrypt(secret, public_key, &request.text),
         };
         let mut event = EventBuilder::new(Kind::WalletConnectRequest, content.map_err(text)?)
             .tag(Tag::public_key(*public_key));
-        // A relay must not deliver a payment days later.
-        let end = (now() + 10 * PAYMENT_PATIENCE.as_secs()).to_string();
+        // A relay must not deliver a payment days later (NIP-40).
+        let end = (now() + Claim::REQUEST_LIFETIME_S).to_string();
         for tag in [
-            (patience == PAYMENT_PATIENCE).then_some(["expiration", &end]),
-            session.has_nip44.then_some(["encryption", "nip44_v2"]),
+            request.is_payment.then_some(["expiration", &end]),
+            has_nip44.then_some(["encryption", "nip44_v2"]),
         ]
         .into_iter()
         .flatten()
         {
             event = event.tag(Tag::parse(tag).map_err(text)?);
         }
-        let event = event.finalize(&self.keys).map_err(text)?;
-        let name = event.id.to_hex();
-        self.subscribe(session, &name, json!({"kinds": [RESPONSE], "#e": [name]}))?;
-        session.send(&json!(["EVENT", event]))?;
-        loop {
-            let answer = self.event_in(&session.receive(&name)?.ok_or("timed out")?);
-            if let Some(answer) = answer.filter(|it| {
+        event.finalize(&self.keys).map_err(text)
+    }
+
+    fn exchange(
+        &self,
+        session: &mut Session,
+        event: &Event,
+        request: &Request,
+    ) -> Result<Option<Event>, CallError> {
+        let deadline =
+            Instant::now() + if request.is_payment { PAYMENT_PATIENCE } else { PATIENCE };
+        if !request.is_answered.load(Relaxed) {
+            session.send(&json!(["EVENT", event])).map_err(CallError::Unanswered)?;
+        }
+        while !request.is_answered.load(Relaxed) {
+            if Instant::now() > deadline {
+                return Err(CallError::Unanswered("timed out".to_owned()));
+            }
+            session.allow(SLICE);
+            let message = session
+                .receive(&event.id.to_hex())
+                .map_err(CallError::Unanswered)?
+                .unwrap_or_default();
+            if message[0] == "OK" {
+                return Err(CallError::Rejected(format!(
+                    "the relay refuses: {}",
+                    short(&message[3])
+                )));
+            }
+            let is_answer = |it: &Event| {
                 it.kind.as_u16() == RESPONSE && it.tags.event_ids().any(|id| id == event.id)
-            }) {
-                // The next use notices a broken connection.
-                let _ = session.send(&json!(["CLOSE", name]));
-                session.time = answer.created_at.as_secs();
-                return self.decrypt(&answer);
+            };
+            if let Some(answer) = self.event_in(&message).filter(is_answer) {
+                return Ok(Some(answer));
             }
         }
+        Ok(None)
     }
 
     /// The event in a message, if the wallet has signed it.
@@ -249,8 +326,8 @@ impl Relays {
     }
 
     /// A connection for [`notification`](Self::notification).
-    pub(super) fn listen(&self) -> Option<Session> {
-        let mut session = self.connect().ok()?;
+    pub(super) fn listen(&self, relay: usize) -> Option<Session> {
+        let mut session = self.open(relay).ok()?;
         self.subscribe(
             &mut session,
             "news",
@@ -262,46 +339,7 @@ impl Relays {
 
     /// Waits a second for the next notification.
     pub(super) fn notification(&self, session: &mut Session) -> Result<Option<Value>, String> {
-        session.socket.get_ref().set_deadline(Instant::now() + Duration::from_secs(1));
+        session.allow(SLICE);
         Ok(session.receive("news")?.and_then(|it| self.decrypt(&self.event_in(&it)?).ok()))
     }
-}
-
-impl Session {
-    fn send(&mut self, message: &Value) -> Result<(), String> {
-        self.socket.send(Message::text(message.to_string())).map_err(text)
-    }
-
-    /// The next message about a subscription, or the event of that name; `None` at the deadline.
-    fn receive(&mut self, name: &str) -> Result<Option<Value>, String> {
-        loop {
-            let message: Value = match self.socket.read() {
-                Err(tungstenite::Error::Io(it))
-                    if matches!(it.kind(), ErrorKind::TimedOut | ErrorKind::WouldBlock) =>
-                {
-                    return Ok(None);
-                }
-                message => {
-                    serde_json::from_slice(&message.map_err(text)?.into_data()).unwrap_or_default()
-                }
-            };
-            match message[0].as_str().filter(|_| message[1] == name) {
-                Some("CLOSED") => return Err(format!("the relay refuses: {}", short(&message[2]))),
-                Some("OK") if message[2] == false => {
-                    return Err(format!("the relay refuses: {}", short(&message[3])));
-                }
-                Some("EVENT" | "EOSE") => return Ok(Some(message)),
-                _ => {}
-            }
-        }
-    }
-}
-
-fn text(error: impl ToString) -> String {
-    error.to_string()
-}
-
-/// A server's words, for logs and pages.
-fn short(words: &Value) -> String {
-    words.as_str().unwrap_or_default().chars().filter(|it| !it.is_control()).take(200).collect()
 }

@@ -9,7 +9,8 @@ use bitcoin::hashes::{Hash as _, sha256};
 use ldk_node::lightning_invoice::Bolt11Invoice;
 use redb::{ReadableTable as _, TableDefinition};
 use serde::Deserialize as _;
-use tokio::time::sleep;
+use serde_json::Value;
+use tokio::{task::JoinSet, time::sleep};
 use warpline_money::Msat;
 use warpline_till::{
     LightningPayment, Shop,
@@ -72,9 +73,7 @@ impl ConnectedWallet {
             is_closed: false,
             watch: Watch { due: self.time().steady + RETRY.as_secs(), ..Watch::default() },
         };
-        self.save(hash, awaited).await?;
-        self.0.reconciler.lock().invoices.insert(hash, awaited);
-        Ok(())
+        self.save(hash, awaited).await
     }
 
     /// Reports payments to `shop`, until the task is cancelled.
@@ -96,13 +95,16 @@ impl ConnectedWallet {
                 pause = if is_absent { (pause * 2).min(REFRESH) } else { RETRY };
             }
         };
-        let ((), (), ()) = tokio::join!(look, refresh, self.listen());
+        // The set ends its tasks when it is dropped.
+        let _listeners =
+            JoinSet::from_iter((0..self.0.relays.count()).map(|it| self.clone().listen(it)));
+        let ((), ()) = tokio::join!(look, refresh);
     }
 
-    async fn listen(&self) {
+    async fn listen(self, relay: usize) {
         loop {
             let (wallet, since) = (self.clone(), Instant::now());
-            let mut session = detached(move || wallet.0.relays.listen()).await.flatten();
+            let mut session = detached(move || wallet.0.relays.listen(relay)).await.flatten();
             while let Some(mut open) = session.filter(|_| since.elapsed() < RECONNECT) {
                 let wallet = self.clone();
                 session = detached(move || {
@@ -137,11 +139,7 @@ impl ConnectedWallet {
             if matches!(question, Question::LookUp(_)) {
                 self.0.status.lock().blindness = silence.map(ToString::to_string);
             }
-            let changes = self.0.reconciler.lock().answer(question, &answer, time);
-            for (hash, change) in changes {
-                self.record(shop, hash, &change).await?;
-                self.0.reconciler.lock().apply(hash, &change);
-            }
+            self.take_answer(shop, question, &answer, time).await?;
             if silence.is_some_and(|it| !it.is(&["RATE_LIMITED"])) {
                 self.refresh().await;
             }
@@ -151,6 +149,21 @@ impl ConnectedWallet {
             self.0.status.lock().blindness = None;
         }
         shop.saw_lightning(seen_until.min(time.unix)).await
+    }
+
+    pub(super) async fn take_answer(
+        &self,
+        shop: &Shop,
+        question: Question,
+        answer: &Result<(Value, u64), CallError>,
+        time: Time,
+    ) -> Result<(), StoreError> {
+        let changes = self.0.reconciler.lock().answer(question, answer, time);
+        for (hash, change) in changes {
+            self.record(shop, hash, &change).await?;
+            self.0.reconciler.lock().apply(hash, &change);
+        }
+        Ok(())
     }
 
     /// Books a payment before it forgets the invoice. After a crash between both, the shop ignores the second booking.
@@ -164,6 +177,8 @@ impl ConnectedWallet {
             return Ok(());
         };
         match change {
+            Change::Doubted => return shop.doubt_payment(payment_hash, awaited.amount).await,
+            Change::Cleared => return shop.dismiss_doubt(payment_hash).await,
             Change::Closed => {
                 return self.save(payment_hash, Awaited { is_closed: true, ..awaited }).await;
             }
@@ -186,12 +201,18 @@ impl ConnectedWallet {
             .await
     }
 
-    async fn save(&self, hash: sha256::Hash, awaited: Awaited) -> Result<(), StoreError> {
+    pub(super) async fn save(
+        &self,
+        hash: sha256::Hash,
+        awaited: Awaited,
+    ) -> Result<(), StoreError> {
         self.0
             .store
             .write(move |it| {
                 store::put(&mut it.open_table(AWAITED)?, NAME, hash.to_byte_array(), &awaited)
             })
-            .await
+            .await?;
+        self.0.reconciler.lock().invoices.insert(hash, awaited);
+        Ok(())
     }
 }

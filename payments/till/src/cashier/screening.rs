@@ -124,6 +124,9 @@ impl Cashier {
         {
             return self.cancel_coins(&transfer, cause).await;
         }
+        if let Some(cancelled) = self.end_uncertain(id, false, &cause).await? {
+            return Ok(cancelled);
+        }
         let cancel = move |transaction: &WriteTransaction| {
             if let Some(objection) = bank::objection(transaction, id, is_refused)? {
                 return Ok(Err(CashierError::WrongState(objection)));

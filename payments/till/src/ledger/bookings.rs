@@ -15,7 +15,11 @@ use warpline_money::{
     internal::{Account, Booking, Payment, PaymentSource},
 };
 
-use super::{journal, payments::payment_id, transfers::pulls::Pull};
+use super::{
+    journal,
+    payments::payment_id,
+    transfers::{is_on_chain, pulls::Pull},
+};
 use crate::{Record, Remittance, Transfer, TransferKind};
 
 /// A booking with its document.
@@ -139,7 +143,9 @@ pub(crate) fn sent(
     };
     let customer = invoice.map_or(Account::Customers, customer);
     let (from, to) = match transfer.kind() {
-        TransferKind::Refund { .. } | TransferKind::PullPayment { .. } if preimage.is_none() => {
+        TransferKind::Refund { .. } | TransferKind::PullPayment { .. }
+            if preimage.is_none() && is_on_chain(destination) =>
+        {
             match destination.parse::<Address>() {
                 Ok(_) => (Account::Coins, customer),
                 Err(_) => (Account::Wallet, customer),

@@ -19,7 +19,7 @@ use warpline_money::{
 use super::{
     audit,
     balance::{self, Assigned},
-    ends, index,
+    ends, index, invariants,
     offers::{Account, IssuedOffer, LightningRequest},
     remittances, top_up, webhooks,
 };
@@ -298,6 +298,7 @@ pub(crate) fn update(
     change(&mut record);
     balance::follow(transaction, &before, &mut record, now)?;
     top_up::follow(&mut record);
+    invariants::of_invoice(&before, &record);
     if record.unseen_by != before.unseen_by {
         ends::index(transaction, &before.unseen_by, &record)?;
     }

@@ -28,7 +28,7 @@ pub(crate) use self::{
     options::TransferOptions,
     outgoing::Outgoing,
 };
-use super::{Cause, Ledger, audit, balance, record, webhooks};
+use super::{Cause, Ledger, audit, balance, invariants, record, uncertain, webhooks};
 use crate::{
     InvoiceId, Order, Outcome, Problem, RefundKey, Remittance, TransferId,
     store::{self, StoreError},
@@ -156,6 +156,14 @@ pub(crate) fn insert(
 
 pub(crate) fn put(transaction: &WriteTransaction, transfer: &Transfer) -> Result<(), StoreError> {
     let id = transfer.id.0;
+    if let Some(old) = get_in(transaction, transfer.id)? {
+        invariants::of_transfer(&old, transfer);
+        if let TransferState::Sending { order, .. } = old.state
+            && old.state != transfer.state
+        {
+            uncertain::remove(transaction, uncertain::outgoing(order))?;
+        }
+    }
     let mut active = transaction.open_table(ACTIVE)?;
     // Only `till withdraw` starts a withdrawal.
     let is_started = matches!(transfer.state, TransferState::Sending { .. });
@@ -279,9 +287,22 @@ fn change(
     Ok(Some(transfer))
 }
 
-fn is_sent(transaction: &WriteTransaction, id: TransferId) -> Result<bool, StoreError> {
-    let transfer = get_in(transaction, id)?;
-    Ok(transfer.is_some_and(|transfer| matches!(transfer.state, TransferState::Sent { .. })))
+/// Gives a transfer the end that the owner or a late proof names, which no [`step`] reaches. The audit log shows `step`.
+pub(super) fn end(
+    transaction: &WriteTransaction,
+    id: TransferId,
+    state: TransferState,
+    now: u64,
+    step: TransferStep,
+    cause: Cause,
+) -> Result<(), StoreError> {
+    let Some(old) = get_in(transaction, id)?.filter(|it| it.state != state) else { return Ok(()) };
+    change(transaction, &old.state, Transfer { state, ..old.clone() }, now, step, cause).map(drop)
+}
+
+/// Whether a receiver is a bitcoin address or an account.
+pub(crate) fn is_on_chain(to: &str) -> bool {
+    to.parse::<bitcoin::Address<_>>().is_ok() || to.parse::<alloy_primitives::Address>().is_ok()
 }
 
 /// Allows the wallet to pay `order`. Returns the transfer, or `None` if the transfer has changed
@@ -433,16 +454,16 @@ impl Ledger {
                 }
                 Outcome::Failed { problem } => TransferStep::Fail { order, problem },
             };
-            let is_paid = matches!(end, TransferStep::Succeed { .. });
-            let changed = step_by(transaction, id, at, end, Cause { problem, ..Cause::default() })?;
-            // The customer has named another destination after the shop had believed in a failure.
-            if is_paid && changed.is_none() && !is_sent(transaction, id)? {
-                tracing::error!(transfer = %id, %order, "a payment has arrived after it was given up");
+            if step_by(transaction, id, at, end.clone(), Cause { problem, ..Cause::default() })?
+                .is_none()
+                && let Some(transfer) = get_in(transaction, id)?
+            {
+                uncertain::follow_proof(transaction, transfer, order, end)?;
             }
-            Ok(changed)
+            Ok(Some(id))
         };
-        if let Some(transfer) = self.store.write(finish).await? {
-            self.transfer_changed(transfer.id);
+        if let Some(id) = self.store.write(finish).await? {
+            self.transfer_changed(id);
         }
         Ok(())
     }

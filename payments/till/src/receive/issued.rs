@@ -19,7 +19,7 @@ use rust_decimal::{Decimal, RoundingStrategy};
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 use warpline_coin::{confidential::ViewKey, issued::sub_address};
-use warpline_money::{Currency, IssuedAmount, Msat, Price, Unit};
+use warpline_money::{Currency, IssuedAmount, Msat, Price, Unit, internal::FinePrice};
 
 pub(crate) use self::{
     books::IssuedEntry,
@@ -200,10 +200,10 @@ impl Issued<'_> {
             .map_or(Method::Issued(money.currency), |_| Method::Confidential(money.currency))
     }
 
-    /// A paywall's price in each public token. `bitcoin` is the same price, if there is a rate.
+    /// A paywall's price in each public token, rounded up to its unit. `bitcoin` is the same price, if there is a rate.
     pub(crate) async fn costs(
         &self,
-        price: Price,
+        price: FinePrice,
         bitcoin: Option<Msat>,
         tolerance_percent: u64,
     ) -> Result<Vec<IssuedCost>, StoreError> {
@@ -215,7 +215,7 @@ impl Issued<'_> {
             let Some(Account { name, decimals, number, .. }) = account else { continue };
             let Some(amount) = self.price(price, bitcoin, money.currency).await else { continue };
             let tolerance =
-                if price.unit() == Unit::Currency(money.currency) { 0 } else { tolerance_percent };
+                if price.unit == Unit::Currency(money.currency) { 0 } else { tolerance_percent };
             let price: u128 = units(amount, decimals).saturating_to();
             let (least, receiver) =
                 (price - price / 100 * u128::from(tolerance), sub_address(number, SALES));
@@ -231,6 +231,20 @@ impl Issued<'_> {
         Ok(costs)
     }
 
+    /// The name and the decimals of each token in the currency of `price` whose unit is too large for it.
+    pub(crate) fn too_coarse(&self, price: FinePrice) -> Result<Vec<(String, u8)>, StoreError> {
+        let accounts = self.ledger.store.read()?.open_table(ACCOUNTS)?;
+        let mut found = Vec::new();
+        for money in self.taken.iter().filter(|it| price.unit == Unit::Currency(it.currency)) {
+            found.extend(
+                get(&accounts, money)?
+                    .filter(|it| price.amount.normalize().scale() > it.decimals.into())
+                    .map(|it| (it.name, it.decimals)),
+            );
+        }
+        Ok(found)
+    }
+
     /// The ways to pay a new invoice with issued money.
     pub(crate) async fn offers(&self, record: &Record) -> Result<Vec<IssuedOffer>, StoreError> {
         let mut offers = Vec::new();
@@ -243,9 +257,14 @@ impl Issued<'_> {
             // The shop has not reached the chain yet, or the issuer has not allowed the account.
             let Some(Account { name, decimals, number, .. }) = account else { continue };
             let bitcoin = record.has_bitcoin_price().then_some(record.invoice.terms.amount);
-            let Some(amount) = self.price(record.price, bitcoin, money.currency).await else {
+            let Some(amount) = self.price(record.price.into(), bitcoin, money.currency).await
+            else {
                 continue;
             };
+            let amount = amount.round_dp_with_strategy(
+                Unit::Currency(money.currency).decimals(),
+                RoundingStrategy::ToPositiveInfinity,
+            );
             let confidential = self.view_key(money).map(|_| Confidential {
                 tag: B256::left_padding_from(&tag(record.id)),
                 payments: Vec::new(),
@@ -272,24 +291,22 @@ impl Issued<'_> {
         Ok(offers)
     }
 
-    /// A price in issued money; `None` if there is no rate.
+    /// An unrounded price in issued money; `None` if there is no rate.
     async fn price(
         &self,
-        price: Price,
+        price: FinePrice,
         bitcoin: Option<Msat>,
         currency: Currency,
     ) -> Option<Decimal> {
-        if price.unit() == Unit::Currency(currency) {
-            return Some(price.amount());
+        if price.unit == Unit::Currency(currency) {
+            return Some(price.amount);
         }
         let bitcoin = bitcoin?;
         // A separate task, so that the next invoice finds the rate if this one does not wait for it.
         let (rates, now) = (self.rates.clone(), self.ledger.now().time);
         let rate = tokio::spawn(async move { rates.get(currency, now).await });
         let rate = timeout(PATIENCE, rate).await.ok()?.ok()?.ok()?.rate;
-        let decimals = Unit::Currency(currency).decimals();
-        let value = bitcoin.in_bitcoin().checked_mul(rate.per_bitcoin)?;
-        Some(value.round_dp_with_strategy(decimals, RoundingStrategy::ToPositiveInfinity))
+        bitcoin.in_bitcoin().checked_mul(rate.per_bitcoin)
     }
 }
 

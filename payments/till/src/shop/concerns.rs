@@ -13,8 +13,6 @@ use crate::{
 const DAY_S: u64 = 24 * 3_600;
 /// A backup counts as old after this many days.
 const OLD_BACKUP_DAYS: u64 = 7;
-/// A payment counts as stuck after this many seconds.
-const STUCK_S: u64 = 3_600;
 /// The list counts only this many of the newest invoices with open money.
 const MAX_UNDECIDED: usize = 500;
 
@@ -97,6 +95,7 @@ impl Shop {
         let mut all = Vec::from_iter(health.problems.iter().map(|it| Concern::new(OUTAGE, it)));
         all.extend(health.warnings.iter().map(|it| Concern::new(WARNING, it)));
         all.extend(self.of_invoices()?.into_iter().chain(self.of_payouts()?).flatten());
+        all.extend(self.of_uncertain()?);
         all.extend(self.of_webhooks()?);
         all.extend(self.of_upkeep()?.into_iter().flatten());
         Ok(all)
@@ -129,9 +128,9 @@ impl Shop {
         ])
     }
 
-    fn of_payouts(&self) -> Result<[Option<Concern>; 4], StoreError> {
-        let (read, [mut held, mut by_hand, mut seen, mut stuck]) =
-            (self.store().read()?, [const { Vec::new() }; 4]);
+    fn of_payouts(&self) -> Result<[Option<Concern>; 3], StoreError> {
+        let (read, [mut held, mut by_hand, mut seen]) =
+            (self.store().read()?, [const { Vec::new() }; 3]);
         for it in self.ledger().unfinished_transfers()? {
             match it.state {
                 TransferState::Held { .. } => held.push(it.id),
@@ -141,11 +140,6 @@ impl Shop {
                     seen.push(it.id)
                 }
                 TransferState::ByHand { .. } => by_hand.push(it.id),
-                TransferState::Sending { since, .. }
-                    if self.now().time.abs_diff(since) > STUCK_S =>
-                {
-                    stuck.push(it.id)
-                }
                 _ => {}
             }
         }
@@ -153,9 +147,21 @@ impl Shop {
             (held, "for your decision."),
             (by_hand, "for a payment from your own wallet or bank."),
             (seen, "for your confirmation. The receiver has got a matching transaction."),
-            (stuck, "for its network for more than an hour. After eight days, `till transfers --cancel` ends a Lightning payment."),
         ]
-        .map(|(ids, rest)| Concern::about(ids, ["payout waits", "payouts wait", rest], ["payouts", ""])))
+        .map(|(ids, rest)| {
+            Concern::about(ids, ["payout waits", "payouts wait", rest], ["payouts", ""])
+        }))
+    }
+
+    fn of_uncertain(&self) -> Result<Option<Concern>, StoreError> {
+        let all = self.ledger().undecided_payments()?;
+        let newest = all.iter().rev().take(MAX_UNDECIDED).map(|it| it.subject.name().1);
+        let text = [
+            "payment is",
+            "payments are",
+            "uncertain. Pay nothing again until you have checked, and have recorded the outcome in the back office.",
+        ];
+        Ok(Concern::about(newest, text, ["", ""]).map(|it| it.at("/office/uncertain", "Decide")))
     }
 
     /// Paid orders stay unpaid in a web shop that refuses its notifications.

@@ -11,7 +11,8 @@ use warpline_money::{Status, TransferState, TransferStep, Verdict};
 use crate::{
     Shop, Transfer, TransferKind,
     ledger::{
-        Cause, Now, Outgoing, audit, ends, record, remittances, settings, transfers, webhooks,
+        Cause, Now, Outgoing, TransferOptions, audit, ends, record, remittances, settings,
+        transfers, webhooks,
     },
     store::{self, Store, StoreError},
 };
@@ -180,7 +181,12 @@ fn hold(
         TransferState::Held { to, reason } => (to, format!("{reason}; {REASON}")),
         TransferState::Allowed { to }
         | TransferState::ByHand { to }
-        | TransferState::Sending { to, .. } => (to, REASON.to_owned()),
+        | TransferState::Sending { to, .. } => {
+            // The lost shop may have paid it, and the owner must be able to record that.
+            TransferOptions { was_by_hand: true, ..TransferOptions::of(transaction, transfer.id)? }
+                .put(transaction, transfer.id)?;
+            (to, REASON.to_owned())
+        }
         // The policy has not decided yet, so `hold_if_restored` holds the transfer.
         _ => return transfers::put(transaction, &transfer),
     };

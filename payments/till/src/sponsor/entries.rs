@@ -44,6 +44,9 @@ impl Purpose {
 pub(super) struct Entry {
     chain_id: u64,
     pub(super) signed: SignedTransaction,
+    /// Later versions of it with higher fees, the newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) replacements: Vec<SignedTransaction>,
     /// The hash of the call.
     pub(super) input: B256,
     purpose: Purpose,
@@ -62,15 +65,38 @@ impl Entry {
         purpose: Purpose,
         at: u64,
     ) -> Self {
-        Self { chain_id, signed, input, purpose, at, day: 0, is_done: false }
+        Self {
+            chain_id,
+            signed,
+            replacements: Vec::new(),
+            input,
+            purpose,
+            at,
+            day: 0,
+            is_done: false,
+        }
     }
 
     pub(super) const fn is_old(&self, now: u64) -> bool {
         now.abs_diff(self.at) > DAY_S
     }
 
+    /// Whether it has waited long enough for a look at its fee.
+    pub(super) const fn is_late(&self, now: u64) -> bool {
+        now.abs_diff(self.at) >= 2
+    }
+
+    pub(super) fn newest(&self) -> &SignedTransaction {
+        self.replacements.last().unwrap_or(&self.signed)
+    }
+
+    /// What the entry has taken from the budget of `day`, in millisatoshis.
+    fn reserved(&self, day: u64) -> u64 {
+        if self.day == day { self.max_fee() } else { 0 }
+    }
+
     fn max_fee(&self) -> u64 {
-        rounded_up(self.signed.max_fee().unwrap_or(U256::MAX))
+        rounded_up(self.newest().max_fee().unwrap_or(U256::MAX))
     }
 }
 
@@ -91,9 +117,11 @@ fn optional<T>(table: Result<T, TableError>) -> Result<Option<T>, StoreError> {
     }
 }
 
-pub(super) fn spent(store: &Store, now: u64) -> Result<Msat, StoreError> {
+/// The spent part of the budget, without the part of one entry.
+pub(super) fn spent(store: &Store, now: u64, except: Option<&Entry>) -> Result<Msat, StoreError> {
     let Some(table) = optional(store.read()?.open_table(SPENT))? else { return Ok(Msat::ZERO) };
-    Ok(Msat::new(today(table.get(())?.map(|it| it.value()), now).1))
+    let (day, spent) = today(table.get(())?.map(|it| it.value()), now);
+    Ok(Msat::new(spent.saturating_sub(except.map_or(0, |it| it.reserved(day)))))
 }
 
 pub(super) fn get(store: &Store, id: B256) -> Result<Option<Entry>, StoreError> {
@@ -124,6 +152,8 @@ pub(super) fn insert(
 ) -> Result<Option<Entry>, StoreError> {
     let mut table = transaction.open_table(SPENT)?;
     let (day, spent) = today(table.get(())?.map(|it| it.value()), entry.at);
+    let old: Option<Entry> = store::get(&transaction.open_table(ENTRIES)?, NAME, id.0)?;
+    let spent = spent.saturating_sub(old.map_or(0, |it| it.reserved(day)));
     let (spent, entry) = (spent.saturating_add(entry.max_fee()), Entry { day, ..entry });
     if budget.is_some_and(|it| spent > it.get()) {
         return Ok(None);
@@ -133,7 +163,24 @@ pub(super) fn insert(
     Ok(Some(entry))
 }
 
-/// Books the transaction `hash`, unless another caller has. Without a receipt, no block can contain it.
+/// Adds a version to the entry whose newest transaction is `hash`, if the budget allows that.
+pub(super) fn replace(
+    transaction: &WriteTransaction,
+    id: B256,
+    hash: B256,
+    new: SignedTransaction,
+    budget: Option<Msat>,
+    now: u64,
+) -> Result<Option<Entry>, StoreError> {
+    let entry: Option<Entry> = store::get(&transaction.open_table(ENTRIES)?, NAME, id.0)?;
+    let Some(mut entry) = entry.filter(|it| !it.is_done && it.newest().hash == hash) else {
+        return Ok(None);
+    };
+    entry.replacements.push(new);
+    insert(transaction, id, Entry { at: now, ..entry }, budget)
+}
+
+/// Books the entry whose newest transaction is `hash`, unless another caller has. Without a receipt, no block can contain it.
 pub(super) fn conclude(
     transaction: &WriteTransaction,
     id: B256,
@@ -142,7 +189,7 @@ pub(super) fn conclude(
     now: u64,
 ) -> Result<(), StoreError> {
     let entry: Option<Entry> = store::get(&transaction.open_table(ENTRIES)?, NAME, id.0)?;
-    let Some(entry) = entry.filter(|it| !it.is_done && it.signed.hash == hash) else {
+    let Some(entry) = entry.filter(|it| !it.is_done && it.newest().hash == hash) else {
         return Ok(());
     };
     let mut table = transaction.open_table(SPENT)?;
@@ -158,10 +205,20 @@ pub(super) fn conclude(
         return remove(transaction, id);
     }
     entry.purpose.book(transaction, id, now)?;
-    store::put(&mut transaction.open_table(ENTRIES)?, NAME, id.0, &Entry { is_done: true, ..entry })
+    let included = entry
+        .replacements
+        .into_iter()
+        .find(|it| receipt.is_some_and(|receipt| receipt.transaction_hash == it.hash));
+    let done = Entry {
+        signed: included.unwrap_or(entry.signed),
+        replacements: Vec::new(),
+        is_done: true,
+        ..entry
+    };
+    store::put(&mut transaction.open_table(ENTRIES)?, NAME, id.0, &done)
 }
 
-pub(super) fn remove(transaction: &WriteTransaction, id: B256) -> Result<(), StoreError> {
+pub(crate) fn remove(transaction: &WriteTransaction, id: B256) -> Result<(), StoreError> {
     Ok(transaction.open_table(ENTRIES)?.remove(id.0).map(drop)?)
 }
 

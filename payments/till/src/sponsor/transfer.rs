@@ -77,12 +77,14 @@ pub struct Reserved {
 }
 
 impl Sponsor {
+    /// All spellings and signatures of one authorisation have the same identifier.
+    pub fn id_of(&self, transfer: &SignedTransfer) -> B256 {
+        keccak256((self.chain_id(), transfer.token, transfer.from, transfer.nonce).abi_encode())
+    }
+
     /// Checks a transfer. The caller has checked its token, receiver and amount.
     pub async fn reserve(&self, transfer: SignedTransfer) -> Result<Reserved, Declined> {
-        let id = keccak256(
-            (self.chain_id(), transfer.token, transfer.from, transfer.nonce).abi_encode(),
-        );
-        let call = self.claim(id, transfer.token, transfer.input())?;
+        let call = self.claim(self.id_of(&transfer), transfer.token, transfer.input())?;
         blocking(move || {
             let reserved =
                 Reserved { since: call.sponsor.0.node.newest()?.number.to(), call, transfer };
@@ -115,17 +117,15 @@ impl Reserved {
         Ok(())
     }
 
-    /// Sends the transfer, and returns its transaction when that is final. For each transfer, at most one call succeeds.
+    /// Sends the transfer, and returns its transaction when that is final. The same transfer gets this result again for a day, or
+    /// until a sale's record takes over.
     pub async fn settle(self, purpose: Purpose) -> Result<B256, Declined> {
         let sponsor = self.call.sponsor.clone();
         let send = move || match self.call.submit(purpose.clone()) {
-            Err(Declined::Used) => (self.sent_by_another(purpose), self),
-            sent => (sent, self),
+            Err(Declined::Used) => self.sent_by_another(purpose),
+            sent => sent,
         };
-        let (sent, this) = sponsor.queued(send).await;
-        let sent = sent?;
-        // A payer who has hung up does not get here, and can send the same transfer again.
-        blocking(move || this.call.forget()).await.map(|()| sent)
+        sponsor.queued(send).await
     }
 
     /// Anybody can copy the transfer from the mempool, and send it first. A used nonce alone proves no payment.

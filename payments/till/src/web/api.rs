@@ -22,6 +22,7 @@ mod quotes;
 mod refunds;
 mod search;
 mod store;
+mod uncertain;
 mod webhooks;
 
 use axum::{
@@ -57,6 +58,8 @@ pub fn routes(cashier: Cashier) -> Router {
         .route("/payment-methods/{method}", get(store::method))
         .route("/rates", get(store::rates))
         .route("/concerns", get(health::concerns))
+        .route("/uncertain-payments", get(uncertain::list))
+        .route("/uncertain-payments/{payment}", post(uncertain::decide))
         .route("/metrics", get(health::metrics))
         .route("/invoices", get(search::list).post(invoices::create))
         // Some clients end the path with a slash.

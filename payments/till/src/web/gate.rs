@@ -20,9 +20,13 @@ mod l402;
 mod macaroon;
 mod mpp;
 mod pass;
+mod price;
+mod sale;
 mod service;
+mod sold;
+mod spool;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::{Arc, Once};
 
 use axum::{
     Router,
@@ -30,23 +34,24 @@ use axum::{
     http::{
         HeaderMap, HeaderValue, Method, StatusCode, Uri,
         header::{
-            ACCEPT, ACCESS_CONTROL_REQUEST_METHOD, AUTHORIZATION, LOCATION, ORIGIN, SET_COOKIE,
+            ACCESS_CONTROL_REQUEST_METHOD, AUTHORIZATION, LOCATION, ORIGIN, SET_COOKIE,
             WWW_AUTHENTICATE,
         },
     },
     response::{AppendHeaders, IntoResponse, Response},
 };
 use serde_json::Value;
-use warpline_money::{Msat, Price, Status, Unit};
+use warpline_money::{Price, Status, internal::FinePrice};
 
 use self::{
     l402::Proof,
     pass::{PAID, PATH, other_query},
+    sale::Means,
     service::{Served, Service, ServiceError},
 };
 use crate::{
-    AttachedPayments, Bill, Cost, CreateError, Held, Hold, InvoiceId, NewInvoice, Record, Shop,
-    Unpaid, options::InvoiceOptions, sponsor::Sponsor, store::StoreError, web::limit::Limit,
+    AttachedPayments, Authorisation, CreateError, Held, InvoiceId, NewInvoice, Record, Shop,
+    Unpaid, options::InvoiceOptions, store::StoreError, web::limit::Limit,
 };
 
 /// The most invoices in a second. Each request without a payment needs one.
@@ -54,12 +59,6 @@ const MAX_INVOICES_PER_S: u32 = 50;
 /// The most answers in a second that offer an invoice beside an attached payment. Others offer only
 /// the latter, because its clients first send each request without a payment.
 const MAX_CHOICES_PER_S: u32 = 5;
-/// How much a rate can change in a payer's disfavour between the question and the payment, in percent.
-const RATE_TOLERANCE: u64 = 2;
-/// The query parameter with the token whose offers come first. Clients ask for a refund by the first offer.
-const ASSET: &str = "till-asset";
-/// How long a request waits for a rate, if issued money can pay without one.
-const PATIENCE: Duration = Duration::from_secs(1);
 
 /// What a gate sells.
 #[derive(Clone, Debug)]
@@ -74,13 +73,23 @@ pub struct GateConfig {
     pub public_url: String,
 }
 
+/// A [`GateConfig`] whose price can have parts of a cent.
+#[doc(hidden)]
+pub struct GateSetup {
+    pub price: FinePrice,
+    pub open_for_s: u64,
+    pub upstream: Uri,
+    pub public_url: String,
+}
+
 struct Gate {
     shop: Shop,
     attached: Option<Arc<dyn AttachedPayments>>,
-    config: GateConfig,
+    config: GateSetup,
     service: Service,
     invoices: Limit,
     choices: Limit,
+    finisher: Once,
 }
 
 /// The routes of a gate in front of a service.
@@ -89,15 +98,35 @@ pub fn routes(
     config: GateConfig,
     attached: Option<Arc<dyn AttachedPayments>>,
 ) -> Router {
+    let GateConfig { price, open_for_s, upstream, public_url } = config;
+    routes_with(shop, GateSetup { price: price.into(), open_for_s, upstream, public_url }, attached)
+}
+
+/// Does [`routes`] with all settings.
+#[doc(hidden)]
+pub fn routes_with(
+    shop: Shop,
+    config: GateSetup,
+    attached: Option<Arc<dyn AttachedPayments>>,
+) -> Router {
+    for (name, decimals) in shop.issued().too_coarse(config.price).unwrap_or_default() {
+        tracing::warn!(
+            "{name:?} has only {decimals} decimals, so the gate rounds {} up for it",
+            config.price
+        );
+    }
     let service = Service::new(&config.upstream.to_string(), &config.public_url);
-    Router::new().fallback(answer).with_state(Arc::new(Gate {
+    let gate = Arc::new(Gate {
         shop,
         attached,
         config,
         service,
         invoices: Limit::new(MAX_INVOICES_PER_S),
         choices: Limit::new(MAX_CHOICES_PER_S),
-    }))
+        finisher: Once::new(),
+    });
+    gate.start_finisher();
+    Router::new().fallback(answer).with_state(gate)
 }
 
 /// Why a request is not answered.
@@ -144,7 +173,16 @@ async fn answer(State(gate): State<Arc<Gate>>, request: Request) -> Response {
 }
 
 impl Gate {
-    async fn answer(&self, mut request: Request) -> Result<Response, GateError> {
+    /// A program can make the routes outside a runtime. The first request then starts the task.
+    fn start_finisher(self: &Arc<Self>) {
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            self.finisher
+                .call_once(|| drop(runtime.spawn(sold::finish_sales(Arc::downgrade(self)))));
+        }
+    }
+
+    async fn answer(self: &Arc<Self>, mut request: Request) -> Result<Response, GateError> {
+        self.start_finisher();
         let uri = request.uri().clone();
         let path = uri.path();
         if request.method() == Method::OPTIONS
@@ -188,9 +226,16 @@ impl Gate {
         }
         let mut offers = None;
         if let Some(attached) = &self.attached {
-            let bill = self.bill(&uri, attached.takes_bitcoin()).await?;
+            if let Some(authorisation) = attached.identify(request.headers()) {
+                return Ok(self.sell(Means::Attached(authorisation), None, request).await);
+            }
+            let bill = self.bill(&uri).await?;
             match attached.hold(request.headers_mut(), &bill).await {
-                Some(Held::Paid(hold)) => return Ok(self.sell(hold, request).await),
+                Some(Held::Paid(hold)) => {
+                    return Ok(self
+                        .sell(Means::Attached(Authorisation::Voucher), Some(hold), request)
+                        .await);
+                }
                 Some(Held::Done(receipt)) => return Ok((receipt, "Done.\n").into_response()),
                 Some(Held::Refused(unpaid)) => return Ok(refuse(unpaid)),
                 None => offers = attached.offer(&bill),
@@ -244,67 +289,24 @@ impl Gate {
         }
     }
 
-    /// What a single request costs. A missing rate removes only the prices that need it.
-    async fn bill(&self, uri: &Uri, takes_bitcoin: bool) -> Result<Bill, StoreError> {
-        let (shop, price) = (self.shop.clone(), self.config.price);
-        let url = format!("{}{}", self.config.public_url, uri.path());
-        let is_own =
-            self.shop.config().issued.iter().any(|it| price.unit() == Unit::Currency(it.currency));
-        let convert = async move { shop.in_bitcoin(price).await.ok() };
-        let bitcoin = match (is_own, takes_bitcoin) {
-            (false, _) => convert.await,
-            // In a task of its own, a late failure still reaches the health.
-            (true, true) => tokio::time::timeout(PATIENCE, tokio::spawn(convert))
-                .await
-                .ok()
-                .and_then(|it| it.ok()?),
-            (true, false) => None,
-        };
-        let issued = match self.shop.sponsor().is_some_and(Sponsor::has_budget) {
-            true => {
-                self.shop.issued().costs(price, bitcoin.map(|(it, _)| it), RATE_TOLERANCE).await?
-            }
-            false => Vec::new(),
-        };
-        let bitcoin = bitcoin.filter(|_| takes_bitcoin).map(|(price, rate)| {
-            let tolerance = if rate.is_some() { price.get() / 100 * RATE_TOLERANCE } else { 0 };
-            Cost { url: url.clone(), price, least: price.minus(Msat::new(tolerance)) }
-        });
-        let first = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
-            .find(|(name, _)| name == ASSET);
-        Ok(Bill { url, bitcoin, issued, first: first.and_then(|(_, it)| it.parse().ok()) })
-    }
-
-    /// The answer leaves only after the payment is settled. A free one has a receipt too, which tells of a deposit.
-    async fn sell(&self, hold: Hold, request: Request) -> Response {
-        let sold = self.service.sell(request, hold.token, hold.ceiling).await;
-        let (answer, used) =
-            sold.unwrap_or_else(|error| (GateError::from(error).into_response(), 0));
-        (hold.settle)(used).await.map_or_else(refuse, |receipt| (receipt, answer).into_response())
-    }
-
     async fn answer_mpp(
-        &self,
+        self: &Arc<Self>,
         credential: &Value,
         request: Request,
     ) -> Result<Response, GateError> {
         let path = request.uri().path().to_owned();
-        let again = |reason| self.ask_again(&path, true, StatusCode::PAYMENT_REQUIRED, reason);
-        let paid = mpp::check(&self.shop, &self.config.public_url, credential)?;
-        let Some((record, receipt)) = paid.filter(|(it, _)| self.opens(it, &path)) else {
-            return Ok(again("This credential pays no open challenge for this path.").await);
+        let Some((record, receipt)) = mpp::check(&self.shop, &self.config.public_url, credential)?
+        else {
+            return Ok(self.refuse_mpp(&path).await);
         };
-        if !mpp::set_used(&self.shop, record.id, true).await? {
-            return Ok(again("This credential was used before.").await);
-        }
-        let sold = self.service.sell(request, None, u64::MAX.into()).await;
-        if let Ok((answer, 1..)) = sold {
-            return Ok((receipt, answer).into_response());
-        }
-        mpp::set_used(&self.shop, record.id, false).await?;
-        let (answer, _) = sold?;
+        let answer = self.sell(Means::Invoice(record.id, receipt), None, request).await;
         self.follow(record.id, &path, &answer).await?;
         Ok(answer)
+    }
+
+    async fn refuse_mpp(&self, path: &str) -> Response {
+        let reason = "This credential was used before, or pays no open challenge for this path.";
+        self.ask_again(path, true, StatusCode::PAYMENT_REQUIRED, reason).await
     }
 
     /// Asks for a payment: with a page for people, and headers for programs.
@@ -314,13 +316,13 @@ impl Gate {
         headers: &HeaderMap,
         offers: Option<HeaderMap>,
     ) -> Result<Response, GateError> {
-        let names = |header: &str, word| {
-            headers.get(header).and_then(|it| it.to_str().ok()).is_some_and(|it| it.contains(word))
-        };
-        let (path, is_browser, wants_mpp) =
-            (uri.path(), names(ACCEPT.as_str(), "text/html"), names("accept-payment", "lightning"));
+        let (path, is_browser) = (uri.path(), headers::is_visit(headers));
+        let wants_mpp = headers
+            .get("accept-payment")
+            .and_then(|it| it.to_str().ok())
+            .is_some_and(|it| it.contains("lightning"));
         let text = format!("This costs {}. The headers say how to pay.\n", self.config.price);
-        if let Some(offers) = offers.filter(|_| !is_browser) {
+        if let Some(offers) = offers.clone().filter(|_| !is_browser) {
             let limit = if wants_mpp { &self.invoices } else { &self.choices };
             let challenges = match self.shop.has_lightning() && limit.allows() {
                 true => self.challenges(path, wants_mpp).await.ok(),
@@ -346,8 +348,12 @@ impl Gate {
         let query = other_query(uri);
         let start = if query.is_empty() { "?".to_owned() } else { query + "&" };
         let back = format!("{}{path}{start}{PAID}={{InvoiceId}}", self.config.public_url);
-        let (id, _) = self.invoice(path, Some(back)).await?;
-        Ok((StatusCode::SEE_OTHER, [(LOCATION, self.shop.link(id))]).into_response())
+        let invoice = self.invoice(path, Some(back)).await;
+        Ok((
+            offers,
+            invoice.map(|(id, _)| (StatusCode::SEE_OTHER, [(LOCATION, self.shop.link(id))])),
+        )
+            .into_response())
     }
 
     /// Refuses a credential. With a new challenge, the client can start again.
@@ -384,8 +390,11 @@ impl Gate {
         path: &str,
         redirect_url: Option<String>,
     ) -> Result<(InvoiceId, [u8; 32]), GateError> {
-        let mut new =
-            NewInvoice { is_public: true, redirect_url, ..NewInvoice::new(self.config.price) };
+        let mut new = NewInvoice {
+            is_public: true,
+            redirect_url,
+            ..NewInvoice::new(self.invoice_price().await?)
+        };
         new.metadata.insert(PATH.to_owned(), path.into());
         new.metadata.insert("orderId".to_owned(), path.into());
         let root_key: [u8; 32] = rand::random();

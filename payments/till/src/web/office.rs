@@ -24,6 +24,7 @@ mod sessions;
 mod settings;
 mod text;
 mod transfers;
+mod uncertain;
 mod users;
 mod visit;
 mod webhooks;
@@ -106,6 +107,7 @@ fn for_owners() -> Router<Office> {
         .route("/office/links", get(links::list).post(links::change))
         .route("/office/payouts", get(transfers::list))
         .route("/office/payouts/{payout}", get(transfers::show).post(transfers::decide))
+        .route("/office/uncertain", get(uncertain::list).post(uncertain::decide))
         .route("/office/books", get(books::show).post(books::download))
         .route("/office/audit", get(books::audit_log))
         .route("/office/authorize", get(authorize::ask).post(authorize::grant))

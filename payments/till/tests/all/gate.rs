@@ -267,7 +267,8 @@ async fn a_charge_of_mpp_buys_one_answer() {
         ("/forecast", &right.replace("gate.example", "other"), 402),
         ("/forecast", &"{".to_owned(), 402),
         ("/forecast", &right, 200),
-        ("/forecast", &right, 402),
+        ("/forecast", &right, 200),
+        ("/forecast?day=2", &right, 402),
     ] {
         let answer = request(
             format!("{gate}{path}"),

@@ -181,6 +181,15 @@ impl Client {
         let statement = statement(&[(&payout, "-88.50", "1")]);
         self.call("POST ~/payouts/bank-statement", &[], statement.into()).await;
         self.get("~/payouts", &[]).await;
+        let request = self.world.record(self.world.invoice("5000", "sat").await).requests.remove(0);
+        self.world.shop.doubt_payment(request.payment_hash, request.amount).await.unwrap();
+        let payment = id(&self.get("~/uncertain-payments", &[]).await[0]);
+        self.call(
+            "POST ~/uncertain-payments/{}",
+            &[&payment],
+            json!({ "happened": false, "name": "Ana", "reason": "checked" }),
+        )
+        .await;
         self.get("~/concerns", &[]).await;
         self.get("~/metrics", &[]).await;
     }

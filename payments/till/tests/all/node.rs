@@ -6,12 +6,12 @@ use bitcoin::hashes::{Hash as _, sha256};
 use parking_lot::Mutex;
 use warpline_money::Msat;
 use warpline_till::{
-    Attempt, Balance, Description, InvoiceId, Later, Lightning, LightningRequest, LightningWish,
-    Order, Outcome, Requested, Wallet,
+    Attempt, Balance, Claim, Description, InvoiceId, Later, Lightning, LightningRequest,
+    LightningWish, NoProof, Order, Outcome, Requested, Wallet,
 };
 
 /// Its own invoices contain their preimage. It pays all texts that start with `ln`, but `lnfail…`
-/// fails, and `lnhang…` has no end.
+/// fails, `lnhang…` has no end, and `lnsays…` no proof.
 #[derive(Default)]
 pub(crate) struct FakeNode {
     /// Whether the node gives no answers.
@@ -67,6 +67,22 @@ impl Wallet for FakeNode {
                 std::future::pending::<()>().await;
             }
             order
+        })
+    }
+
+    fn pay_coded<'a>(
+        &'a self,
+        order: &'a Order,
+        max_fee: Msat,
+        is_new: bool,
+    ) -> Later<'a, Result<Attempt, NoProof>> {
+        Box::pin(async move {
+            Err(NoProof::Claimed(match (order.request.strip_prefix("lnsays"), is_new) {
+                (None, _) => return Ok(self.pay(order, max_fee, is_new).await),
+                (Some("paid"), true) => Claim::Paid,
+                (Some("failed"), true) => Claim::Failed,
+                _ => Claim::Unknown,
+            }))
         })
     }
 

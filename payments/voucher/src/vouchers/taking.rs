@@ -6,7 +6,7 @@ use axum::http::HeaderMap;
 use tokio::task::spawn_blocking;
 use warpline_contracts::{CHANNELS_ADDRESS, COLLECTOR_ADDRESS, SAT_ADDRESS};
 use warpline_till::{
-    AttachedPayments, Bill, Cost, Held, Hold, Later, Taken, Unpaid,
+    AttachedPayments, Authorisation, Bill, Cost, Held, Hold, Later, Taken, Unpaid,
     sponsor::{Declined, Purpose},
     store::StoreError,
 };
@@ -20,7 +20,7 @@ use crate::{
     },
     channel::{Channel, Refusal},
     claims, exact,
-    message::{Deposit, Envelope, Payload, Payment, Problem, SignedVoucher, Wish},
+    message::{Deposit, Envelope, PAYMENT, Payload, Payment, Problem, SignedVoucher, Wish},
     offers::{Offer, Prices},
 };
 
@@ -88,6 +88,43 @@ impl AttachedPayments for Vouchers {
         Some(Prices::new(self.inner.offer, bill))
             .filter(|it| !it.costs.is_empty())
             .map(|it| it.ask(None, None))
+    }
+
+    fn identify(&self, headers: &HeaderMap) -> Option<Authorisation> {
+        let header = headers.get(PAYMENT)?.to_str().ok()?;
+        Some(match Payment::read(header.as_bytes()).ok()? {
+            Payment::Voucher(_) => Authorisation::Voucher,
+            Payment::Exact(it) => Authorisation::Transfer {
+                id: self.inner.sponsor.id_of(&exact::transfer(*it)?),
+                header: header.to_owned(),
+            },
+        })
+    }
+
+    fn collect<'a>(
+        &'a self,
+        header: &'a str,
+        bill: &'a Bill,
+    ) -> Later<'a, Result<HeaderMap, Unpaid>> {
+        Box::pin(async move {
+            let prices = Prices::new(self.inner.offer, bill);
+            let hold = async {
+                let Payment::Exact(payment) = Payment::read(header.as_bytes())? else {
+                    return Err(Problem::Payload);
+                };
+                exact::reserve(
+                    &self.inner.sponsor,
+                    &prices,
+                    exact::transfer(*payment).ok_or(Problem::Terms)?,
+                )
+                .await
+            };
+            hold.await.map_err(|it| prices.refuse(it, None))?.charge().await
+        })
+    }
+
+    fn refuse_used(&self, bill: &Bill) -> Unpaid {
+        Prices::new(self.inner.offer, bill).refuse(Problem::Transfer(Declined::Used), None)
     }
 
     fn hold<'a>(&'a self, headers: &'a mut HeaderMap, bill: &'a Bill) -> Later<'a, Option<Held>> {

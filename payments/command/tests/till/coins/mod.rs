@@ -109,6 +109,23 @@ async fn the_commands_refund_a_top_up_and_approve_a_claim() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_payment_whose_fee_has_become_too_low_is_replaced() {
+    let world = World::new().await;
+    world.payer.send(world.account(0), 20_000 * WEI_PER_SAT, Vec::new());
+    let (chain, send) = (&world.payer.chain, format!("send 5000 sat {ANA} --yes"));
+    chain.ask("evm_setAutomine", &json!([false]));
+    world.kill(&send, Fault::LoseAnswer);
+    let _shop = world.serve();
+    wait_for("the payment", || {
+        chain.ask("anvil_setNextBlockBaseFeePerGas", &json!(["0x10000"]));
+        chain.ask("evm_mine", &json!([]));
+        world.till("transfers").contains("paid to").then_some(())
+    });
+    world.says(&send, "Sent.");
+    assert_eq!(world.sat(ANA), 5_000.into());
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_killed_command_sends_nothing_twice() {
     for fault in [Fault::LoseRequest, Fault::LoseAnswer] {
         let world = World::new().await;

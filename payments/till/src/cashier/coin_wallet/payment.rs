@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use alloy_primitives::{Address, B256, Bytes, U256};
 use redb::WriteTransaction;
 use tokio::time::sleep;
-use warpline_coin::{Fate, Receipt, SignedTransaction};
+use warpline_coin::{Bid, Fate, Receipt, SignedTransaction};
 use warpline_money::{Msat, TransferStep};
 
 use super::{CoinError, CoinWallet, LOOK, PATIENCE};
@@ -187,7 +187,22 @@ impl CoinWallet {
         let (block, at) = (self.node.newest()?, self.shop.now().time);
         let mut progress =
             Progress { outgoing: old.clone(), gas: Vec::new(), bookings: Vec::new(), end: None };
-        match self.node.fate(self.account, &old.signed, &block)? {
+        let fate = self.node.fate_of_any(self.account, &old.signed, &old.replacements, &block)?;
+        // A withdrawal takes all coins, so none are left for a higher fee.
+        if matches!(fate, Fate::Pending | Fate::Refused(_)) && !transfer.is_peg_out() {
+            let spare =
+                self.node.funds(self.account)?.saturating_sub(journal::in_wei(transfer.amount));
+            let (newest, limit) = (
+                old.replacements.last().unwrap_or(&old.signed),
+                spare.min(journal::in_wei(transfer.max_fee)),
+            );
+            if let Bid::Higher(new) = self.node.outbid(&self.accounts.key(0), newest, limit)? {
+                progress.outgoing.replacements.push(new);
+            }
+        }
+        match fate {
+            // The next call sends the replacement, when it is stored.
+            _ if progress.outgoing != old => {}
             Fate::Pending => return Ok(LOOK),
             Fate::Refused(message) => {
                 tracing::warn!(transfer = %id, reason = message, "the chain's node refuses a transaction");
@@ -206,8 +221,12 @@ impl CoinWallet {
             }
             Fate::Included(receipt) => {
                 let (order, fee) = (old.order(), journal::in_msat(receipt.fee()));
-                progress.end =
-                    Some(TransferStep::Succeed { order, at, fee, preimage: order.to_string() });
+                progress.end = Some(TransferStep::Succeed {
+                    order,
+                    at,
+                    fee,
+                    preimage: format!("{:x}", receipt.transaction_hash),
+                });
             }
         }
         let Progress { outgoing, gas, bookings, end } = progress;

@@ -192,6 +192,9 @@ fn rows(record: &Record) -> impl Iterator<Item = (Payment, Row)> {
 }
 
 pub(super) fn invoice(transaction: &WriteTransaction, record: &Record) -> Result<(), StoreError> {
+    let entries =
+        record.final_payments(u32::MAX).flat_map(|it| bookings::received(record, &it, OWN));
+    crate::ledger::invariants::of_books(record, entries.map(|it| it.booking.amount).sum());
     let rows: Vec<_> = rows(record).map(|(_, row)| row).collect();
     replace(transaction, Source::of(record), &rows)
 }

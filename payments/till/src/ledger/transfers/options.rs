@@ -27,7 +27,7 @@ pub(crate) struct TransferOptions {
     /// The code of the sentence in the transfer's state. Each step replaces it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) problem: Option<Problem>,
-    /// Whether the merchant was told to pay the transfer before the shop held it. Each step ends this.
+    /// Whether the merchant, or a shop before a restore, may have paid the transfer before it was held. Each step ends this.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) was_by_hand: bool,
     /// A transaction that seems to be the merchant's payment by hand.

@@ -27,10 +27,13 @@ pub struct PegRequest {
     pub is_accepted: bool,
 }
 
-/// The transaction of a transfer. The other fields belong to withdrawals.
+/// The transaction of a transfer. The last three fields belong to withdrawals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Outgoing {
     pub(crate) signed: SignedTransaction,
+    /// Later versions of a payment with higher fees, the newest last.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(crate) replacements: Vec<SignedTransaction>,
     pub(crate) request: Option<PegRequest>,
     /// The transaction that takes the request back, until its fate is known.
     pub(crate) cancel: Option<SignedTransaction>,
@@ -40,7 +43,13 @@ pub(crate) struct Outgoing {
 
 impl Outgoing {
     pub(crate) fn new(signed: &SignedTransaction, searched: u32) -> Self {
-        Self { signed: signed.clone(), request: None, cancel: None, searched }
+        Self {
+            signed: signed.clone(),
+            replacements: Vec::new(),
+            request: None,
+            cancel: None,
+            searched,
+        }
     }
 
     /// The transaction of a transfer whose coins are on their way.

@@ -20,7 +20,11 @@ use crate::{
     Cashier, Permission, Preview, Shop, Transfer, TransferKind,
     cashier::PaymentOptions,
     destination::Destination,
-    ledger::{Cause, Outgoing, Pull, payments::in_bitcoin, transfers::state_name},
+    ledger::{
+        Cause, Outgoing, Pull,
+        payments::in_bitcoin,
+        transfers::{is_on_chain, state_name},
+    },
     options::Method,
     shop::rights::Right,
 };
@@ -276,6 +280,11 @@ pub(super) fn format(shop: &Shop, transfer: &Transfer) -> Result<Value, ApiError
     let method = match transfer.state {
         _ if is_bank => BANK.to_owned(),
         _ if transfer.is_peg_out() => Method::Bitcoin.to_string(),
+        TransferState::Sent { ref to, preimage: None, .. }
+            if transfer.kind() != TransferKind::Withdrawal && !is_on_chain(to) =>
+        {
+            Method::Lightning.to_string()
+        }
         TransferState::ByHand { .. } | TransferState::Sent { preimage: None, .. } => {
             Method::Bitcoin.to_string()
         }

@@ -1,6 +1,6 @@
 //! Payments that travel in the headers of a request, such as vouchers.
 
-use alloy_primitives::Address;
+use alloy_primitives::{Address, B256};
 use axum::http::HeaderMap;
 use warpline_money::Msat;
 
@@ -28,6 +28,28 @@ pub trait AttachedPayments: Send + Sync + 'static {
         bill.bitcoin.as_ref().map(|cost| self.ask(cost))
     }
 
+    /// Reads the payment in `headers` without checking it. With `None`, the gate recognises no repeated request.
+    #[doc(hidden)]
+    fn identify(&self, _headers: &HeaderMap) -> Option<Authorisation> {
+        None
+    }
+
+    /// Settles the header of an [`Authorisation::Transfer`] that was held before, whatever the price is now.
+    #[doc(hidden)]
+    fn collect<'a>(&'a self, _header: &'a str, bill: &'a Bill) -> Later<'a, Settled> {
+        Box::pin(async { Err(self.refuse_used(bill)) })
+    }
+
+    /// Refuses a transfer that belongs to another request.
+    #[doc(hidden)]
+    fn refuse_used(&self, bill: &Bill) -> Unpaid {
+        Unpaid {
+            headers: self.offer(bill).unwrap_or_default(),
+            text: "This payment was used before.".to_owned(),
+            can_repeat: false,
+        }
+    }
+
     /// Does [`take`](Self::take) for all tokens, and leaves the final amount open.
     #[doc(hidden)]
     fn hold<'a>(&'a self, headers: &'a mut HeaderMap, bill: &'a Bill) -> Later<'a, Option<Held>> {
@@ -52,6 +74,15 @@ pub trait AttachedPayments: Send + Sync + 'static {
             })
         })
     }
+}
+
+/// The kind of a payment in the headers of a request.
+#[doc(hidden)]
+pub enum Authorisation {
+    /// It is sent after the answer. `id` is that of [`Sponsor::id_of`](crate::sponsor::Sponsor::id_of).
+    Transfer { id: B256, header: String },
+    /// It is charged before the answer, and refused a second time.
+    Voucher,
 }
 
 /// What a request costs in each token.
@@ -83,6 +114,11 @@ pub struct Hold {
 }
 
 impl Hold {
+    /// Charges the whole ceiling.
+    pub fn charge(self) -> Later<'static, Settled> {
+        (self.settle)(self.ceiling)
+    }
+
     /// `settle` gets the used part of `ceiling`, in the token's smallest unit, and returns the receipt.
     pub fn new<F: Future<Output = Settled> + Send + 'static>(
         token: Option<Address>,

@@ -3,7 +3,7 @@
 use axum::http::{
     HeaderMap, HeaderName, HeaderValue,
     header::{
-        ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS,
+        ACCEPT, ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS,
         ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, CACHE_CONTROL, CONNECTION,
         VARY,
     },
@@ -44,6 +44,20 @@ fn items(headers: &HeaderMap, name: &HeaderName) -> Vec<String> {
         .map(|it| it.trim().to_ascii_lowercase())
         .filter(|it| !it.is_empty())
         .collect()
+}
+
+/// Whether a request can be a person's visit. HTML must be its first choice, and no script may have sent it (Fetch Metadata).
+pub(super) fn is_visit(headers: &HeaderMap) -> bool {
+    let weight = |item: &str| {
+        item.split(';').find_map(|it| it.trim().strip_prefix("q=")?.parse().ok()).unwrap_or(1.0_f32)
+    };
+    // Of equal items, `min_by` takes the first.
+    let first = items(headers, &ACCEPT)
+        .into_iter()
+        .filter(|it| weight(it) > 0.0)
+        .min_by(|a, b| weight(b).total_cmp(&weight(a)));
+    first.is_some_and(|it| it.starts_with("text/html"))
+        && headers.get("sec-fetch-mode").is_none_or(|it| it == "navigate")
 }
 
 fn prepend(
@@ -100,6 +114,26 @@ pub(super) fn of_preflight(headers: &mut HeaderMap) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_a_first_choice_of_html_is_a_visit() {
+        for (accept, mode, expected) in [
+            ("text/html,application/xml;q=0.9,*/*;q=0.8", "navigate", true),
+            ("*/*;q=0.1, Text/HTML", "", true),
+            ("text/html", "cors", false),
+            ("text/markdown, text/html;q=0.9", "", false),
+            ("application/json, text/html", "", false),
+            ("text/html; q=0", "", false),
+            ("*/*", "", false),
+        ] {
+            let sent = [("accept", accept), ("sec-fetch-mode", mode)]
+                .into_iter()
+                .filter(|it| !it.1.is_empty());
+            let headers = sent
+                .map(|(name, it)| (HeaderName::from_static(name), HeaderValue::from_static(it)));
+            assert_eq!(is_visit(&headers.collect()), expected, "{accept}");
+        }
+    }
 
     #[test]
     fn no_shared_cache_may_keep_a_paid_answer() {

@@ -8,6 +8,7 @@ use bitcoin::{
     hex::FromHex as _,
 };
 use jiff::Timestamp;
+use redb::WriteTransaction;
 use serde_json::{Value, json};
 use warpline_limits::JsonLimit;
 
@@ -96,8 +97,7 @@ pub(super) fn check(
             it.0.iter().all(|(name, value)| credential["challenge"][name] == *value)
         })
     };
-    let record = record::get_by_payment_hash(&shop.store().read()?, hash)?
-        .filter(|it| is_echo(it) && now <= it.invoice.terms.last_second());
+    let record = record::get_by_payment_hash(&shop.store().read()?, hash)?.filter(is_echo);
     let receipt = json!({ "challengeId": hash, "method": "lightning", "reference": hash, "status": "success", "timestamp": time(now) });
     let receipt = HeaderValue::try_from(URL_SAFE_NO_PAD.encode(receipt.to_string()));
     Ok(record.map(|it| {
@@ -110,19 +110,18 @@ pub(super) fn check(
     }))
 }
 
-/// Marks the credential of an invoice as used or unused. Returns whether this changes it.
-pub(super) async fn set_used(
-    shop: &Shop,
+/// Whether the credential of an invoice can still buy a request at the Unix time `now`.
+pub(super) fn is_unused(record: &Record, now: u64) -> bool {
+    now <= record.invoice.terms.last_second() && record.metadata.get(USED) != Some(&true.into())
+}
+
+pub(super) fn mark_used(
+    transaction: &WriteTransaction,
     id: InvoiceId,
-    is_used: bool,
-) -> Result<bool, StoreError> {
-    shop.ledger()
-        .write(move |transaction, now| {
-            let mut before = None;
-            record::update(transaction, id, now, |it| {
-                before = it.metadata.insert(USED.to_owned(), is_used.into())
-            })?;
-            Ok(before != Some(is_used.into()))
-        })
-        .await
+    now: record::Now,
+) -> Result<(), StoreError> {
+    record::update(transaction, id, now, |it| {
+        drop(it.metadata.insert(USED.to_owned(), true.into()))
+    })
+    .map(drop)
 }

@@ -1,18 +1,20 @@
 //! The service behind the gate: forwards requests, and finds out what an answer costs.
 
+use std::time::Duration;
+
 use alloy_primitives::Address;
 use axum::{
     body::Body,
     extract::Request,
     http::{
-        HeaderMap, HeaderValue, Method,
+        HeaderMap, HeaderValue, Method, Version,
         header::{CONTENT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, LOCATION, SET_COOKIE},
     },
     response::Response,
 };
 use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
-    rt::TokioExecutor,
+    rt::{TokioExecutor, TokioTimer},
 };
 use rust_decimal::{Decimal, prelude::ToPrimitive as _};
 use serde::Deserialize;
@@ -44,10 +46,19 @@ pub(super) enum ServiceError {
         "the service sends `Settlement-Overrides: {0:?}`, but `amount` must be a whole number up to {1}, or a percentage"
     )]
     Overrides(HeaderValue, u128),
+    #[error("the answer of the service has broken off")]
+    Broken,
+}
+
+impl ServiceError {
+    /// Whether the service cannot have the request.
+    pub(super) fn is_unsent(&self) -> bool {
+        matches!(self, Self::Silent(it) if it.is_connect()) || matches!(self, Self::Address(_))
+    }
 }
 
 /// Marks an answer of the service.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) struct Served {
     /// The path and query behind the gate to which it redirects.
     pub(super) redirect: Option<String>,
@@ -56,7 +67,7 @@ pub(super) struct Served {
 
 impl Served {
     fn of(answer: &Response) -> Self {
-        answer.extensions().get().cloned().unwrap_or(Self { redirect: None, overrides: None })
+        answer.extensions().get().cloned().unwrap_or_default()
     }
 }
 
@@ -64,7 +75,12 @@ impl Service {
     pub(super) fn new(upstream: &str, public_url: &str) -> Self {
         let [base, public_url] =
             [upstream, public_url].map(|it| it.trim_end_matches('/').to_owned());
-        Self { client: Client::builder(TokioExecutor::new()).build_http(), base, public_url }
+        // Services close idle connections after as little as two seconds. An action that crosses such a close would be uncertain.
+        let client = Client::builder(TokioExecutor::new())
+            .pool_timer(TokioTimer::new())
+            .pool_idle_timeout(Duration::from_secs(1))
+            .build_http();
+        Self { client, base, public_url }
     }
 
     /// Forwards a request that a payment does not meter.
@@ -136,6 +152,8 @@ impl Service {
             request.uri().path_and_query().map_or("/", |it| it.as_str())
         );
         *request.uri_mut() = url.parse()?;
+        // nginx forwards with HTTP/1.0, in which a broken body of unknown length looks whole.
+        *request.version_mut() = Version::HTTP_11;
         let sent = request.headers_mut();
         headers::remove_hop_by_hop(sent);
         for name in [HOST.as_str(), ASSET, CEILING] {

@@ -13,7 +13,7 @@ use super::{
     text, transfers,
     visit::{Answer, Refusal, Visit, identifier},
 };
-use crate::{Record, Shop, ledger::payments::payment_id};
+use crate::{Record, Shop, ledger::payments::payment_id, ledger::uncertain::incoming};
 
 fn find(visit: &Visit, id: &str) -> Result<Record, Refusal> {
     visit.shop().get(identifier(id)?)?.ok_or(Refusal::NotFound)
@@ -25,6 +25,11 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
     let has_money = summary.paid.plus(summary.paid_late) > Msat::ZERO;
     let has_refunds = record.assigned.refunded > Msat::ZERO;
     let has_ended = !matches!(summary.status, Status::New | Status::Processing);
+    let doubts = record
+        .requests
+        .iter()
+        .filter_map(|it| shop.ledger().uncertain(incoming(it.payment_hash)).transpose());
+    let doubts = doubts.collect::<Result<Vec<_>, _>>()?;
     let content = html! {
         p.lead { span.figure { (invoices::price(&record)) } " " (invoices::status(shop, &record)) }
         div.columns {
@@ -41,6 +46,7 @@ pub(super) async fn show(visit: Visit, Path(id): Path<String>) -> Answer {
                 }
             }
             div {
+                @for doubt in doubts.iter().filter(|it| it.outcome.is_none()) { (super::uncertain::panel(&visit, doubt)) }
                 (decision(&visit, &record, &summary, has_refunds))
                 @if has_money && has_ended { (refund_form(&visit, &record, &summary, has_refunds)) }
             }

@@ -122,7 +122,7 @@ fn menu(visit: &Visit) -> Markup {
             @else { (links(&[POINT_OF_SALE])) }
             form.self method="post" action="/office/logout" {
                 (visit.hidden())
-                a href="/office/account" aria-label="Account" { (visit.session.user.name) }
+                a href="/office/account" title="Account" { (visit.session.user.name) }
                 button.button.small { "Log out" }
             }
         }

@@ -8,7 +8,7 @@ use warpline_money::TransferState;
 use super::{
     invoice, invoices,
     layout::{PER_PAGE, copyable, fact, input, page, pager, skipped},
-    text,
+    text, uncertain,
     visit::{Answer, Refusal, Visit, identifier},
 };
 use crate::{
@@ -170,12 +170,16 @@ fn seen(transfer: &Transfer) -> String {
 }
 
 fn decisions(visit: &Visit, transfer: &Transfer) -> Result<Markup, Refusal> {
+    if let Some(payment) = visit.shop().ledger().uncertain_transfer(transfer)? {
+        return Ok(uncertain::panel(visit, &payment));
+    }
     let button = |value: &str, class: &str, name: &str| {
         html! { button class={ "button " (class) } name="decision" value=(value) { (name) } }
     };
     let cancel = button("cancel", "danger", "Cancel the payout");
     let is_bank = matches!(transfer.kind(), TransferKind::Remittance { is_bank: true, .. });
-    let seen_in = TransferOptions::read(&visit.shop().store().read()?, transfer.id)?.seen_in;
+    let TransferOptions { seen_in, was_by_hand, .. } =
+        TransferOptions::read(&visit.shop().store().read()?, transfer.id)?;
     let content = match &transfer.state {
         TransferState::Held { .. } if visit.cashier().awaits_approval(transfer.id)? => html! {
             p { "Approve only a payout that you expect, to a receiver that you trust." }
@@ -189,7 +193,7 @@ fn decisions(visit: &Visit, transfer: &Transfer) -> Result<Markup, Refusal> {
             // Enter in the field presses the first button, and must not send money.
             button hidden disabled {}
             (input(visit, ("reason", "Your reason"), "", "The audit log keeps it with your name."))
-            p.actions { (button("release", "primary", "Release")) (cancel) }
+            p.actions { (button("release", "primary", "Release")) @if was_by_hand { (button("paid", "", "It is paid already")) } (cancel) }
         },
         TransferState::ByHand { .. } if is_bank => html! {
             p { "A partner's bank pays this. " code { "till bank" } " writes its order and reads its statement." }

@@ -15,7 +15,7 @@ use super::{PageError, id, visit::Visit};
 use crate::{
     IssuedOffer, Record, Shop,
     ledger::offers::units,
-    sponsor::{Declined, Purpose, SignedTransfer},
+    sponsor::{Declined, Purpose, SignedTransfer, forget},
 };
 
 /// The transfer (EIP-3009) that pays the rest of an invoice. It is valid after the time 0.
@@ -106,7 +106,13 @@ async fn send(shop: &Shop, record: &Record, body: &str) -> Result<B256, &'static
         signature,
     };
     let purpose = Purpose { document: record.id.to_string(), income: None };
-    async { sponsor.reserve(transfer).await?.settle(purpose).await }.await.map_err(|it| match it {
+    let id = sponsor.id_of(&transfer);
+    let send = async {
+        let sent = sponsor.reserve(transfer).await?.settle(purpose).await?;
+        shop.store().write(move |it| forget(it, id)).await?;
+        Ok(sent)
+    };
+    send.await.map_err(|it| match it {
         Declined::Signature | Declined::Invalid => "sign.invalid",
         Declined::Used | Declined::Busy | Declined::Pending => "sign.sent",
         Declined::Time => "pay.over",

@@ -232,7 +232,7 @@ impl Merchant {
         self.fill("New password", PASSWORD);
         self.fill("Repeat it", PASSWORD);
         self.go("Set the password", "Pot of tea");
-        self.menu("Account", "Change your password");
+        self.menu("sam", "Change your password");
         self.fill("Current password", PASSWORD);
         self.fill("New password", "my own password");
         self.fill("Repeat it", "my own password");

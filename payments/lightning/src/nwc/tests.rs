@@ -1,8 +1,17 @@
 //! Runs the rules against imitations of wallets, second by second.
 
-use bitcoin::hashes::Hash as _;
+mod orders;
 
-use super::*;
+use std::collections::BTreeSet;
+
+use bitcoin::hashes::{Hash as _, sha256::Hash};
+use serde::Deserialize as _;
+
+use super::{
+    awaited::KEPT_S,
+    reconciling::{Change, Time, hash_of},
+    *,
+};
 
 const START: u64 = 1_800_000_000;
 const VALID_S: u64 = 900;
@@ -15,7 +24,7 @@ enum Model {
     Coinos,
     /// `tasks.py` of nwcprovider at 14a9627: no `state`, and `settled_at` for all that is not pending.
     Lnbits,
-    /// `NwcStore.ts` at 7d6be05: no `state`, always `settled_at`, and a list without filters or pages. The real list is also short.
+    /// `NwcStore.ts` at 7d6be05: no `state`, always `settled_at`, and a list of ten without filters or pages.
     Minibits,
     /// `NostrWalletConnectStore.ts` at f39a8ee52: the list does not ask the node about invoices.
     Zeus,
@@ -40,11 +49,13 @@ struct World {
     now: u64,
     requests: Vec<u64>,
     booked: BTreeSet<Hash>,
+    doubts: BTreeSet<Hash>,
 }
 
 impl World {
     fn new(model: Model, has_list: bool) -> Self {
-        let rules = Reconciler { lacks_list: !has_list, ..Reconciler::default() };
+        let mut rules = Reconciler::default();
+        rules.lacks_list = !has_list;
         Self {
             model,
             wallet: Vec::new(),
@@ -52,6 +63,7 @@ impl World {
             now: START,
             requests: Vec::new(),
             booked: BTreeSet::new(),
+            doubts: BTreeSet::new(),
         }
     }
 
@@ -107,8 +119,11 @@ impl World {
                 Model::Liar => true,
             });
             let page = (0..).zip(listed).filter(|it| {
-                self.model == Model::Minibits
-                    || (number("offset")..number("offset") + number("limit")).contains(&it.0)
+                if self.model == Model::Minibits {
+                    it.0 < 10
+                } else {
+                    (number("offset")..number("offset") + number("limit")).contains(&it.0)
+                }
             });
             Ok(json!({"transactions": Vec::from_iter(page.map(|it| self.show(it.1)))}))
         }
@@ -144,6 +159,11 @@ impl World {
                     );
                     self.booked.insert(hash);
                 }
+                match change {
+                    Change::Doubted => self.doubts.insert(hash),
+                    Change::Paid(_) | Change::Cleared => self.doubts.remove(&hash),
+                    _ => false,
+                };
                 self.rules.apply(hash, &change);
             }
         }
@@ -151,8 +171,8 @@ impl World {
 
     fn restart_after(&mut self, seconds: u64) {
         let invoices = serde_json::from_value(json!(self.rules.invoices)).unwrap();
-        self.rules =
-            Reconciler { invoices, lacks_list: self.rules.lacks_list, ..Reconciler::default() };
+        self.rules.lacks_list =
+            std::mem::replace(&mut self.rules, Reconciler::new(invoices)).lacks_list;
         self.now += seconds;
     }
 }
@@ -170,14 +190,14 @@ fn twenty_checkouts_settle_if_paid_and_expire_if_not() {
         world.run(if model == Model::Zeus { 90 } else { 20 });
         assert_eq!(
             (world.booked.len(), world.rules.seen_until()),
-            (12, START + VALID_S),
+            (if model == Model::Minibits { 10 } else { 12 }, START + VALID_S),
             "{model:?}"
         );
         assert_eq!(world.rules.has_failed_test(), model == Model::Minibits);
         world.run(VALID_S + 30);
         assert_eq!(
-            (world.rules.seen_until(), world.rules.doubts().count()),
-            (u64::MAX, 0),
+            (world.rules.seen_until(), world.doubts.len()),
+            (u64::MAX, if model == Model::Minibits { 10 } else { 0 }),
             "{model:?}"
         );
     }
@@ -212,15 +232,10 @@ fn a_payment_during_a_stop_is_booked_or_in_doubt() {
         paid.iter().for_each(|it| world.pay(*it));
         world.restart_after(2 * KEPT_S);
         world.run(600);
-        let has_proof = model != Model::Liar
-            && (has_list || ![Model::Lnbits, Model::Minibits].contains(&model));
-        let is_known = |hash: &Hash| {
-            if has_proof {
-                world.booked.contains(hash)
-            } else {
-                world.rules.doubts().any(|it| it.0 == hash)
-            }
-        };
+        let has_proof = ![Model::Liar, Model::Minibits].contains(&model)
+            && (has_list || model != Model::Lnbits);
+        let is_known =
+            |hash: &Hash| world.booked.contains(hash) || !has_proof && world.doubts.contains(hash);
         assert!(
             paid.iter().all(is_known) && world.rules.seen_until() == u64::MAX,
             "{model:?} {has_list}"
@@ -238,7 +253,7 @@ fn a_cancelled_invoice_is_not_paid_and_a_lost_one_holds_up_no_other() {
         world.pay(paid);
         world.run(VALID_S + 100);
         assert_eq!(
-            (world.booked.len(), world.rules.seen_until(), world.rules.doubts().count()),
+            (world.booked.len(), world.rules.seen_until(), world.doubts.len()),
             (booked, u64::MAX, doubts)
         );
     }

@@ -1,0 +1,59 @@
+//! Tries a wallet with an unpaid invoice before a shop relies on it.
+
+use std::sync::Arc;
+
+use bitcoin::Network;
+use ldk_node::lightning_invoice::Bolt11Invoice;
+use serde_json::{Value, json};
+use warpline_money::Msat;
+
+use super::{
+    CallError, Relays, WalletAddress,
+    reconciling::{Says, hash_of, says, test_invoice},
+};
+
+impl WalletAddress {
+    /// Returns a warning if the test could not run, or has found a limit. This blocks.
+    ///
+    /// # Errors
+    /// Says why a shop on `network` cannot use the wallet.
+    #[doc(hidden)]
+    pub fn test(self, network: Network) -> Result<Option<String>, String> {
+        let relays = Arc::new(Relays::new(self));
+        judge(network, |method, params| Ok(relays.call(method, &params)?.0)).unwrap_or_else(|error| {
+            Ok(Some(format!("the wallet is untested, because {error}. Look at the shop's concerns after its start")))
+        })
+    }
+}
+
+fn judge(
+    network: Network,
+    call: impl Fn(&str, Value) -> Result<Value, CallError>,
+) -> Result<Result<Option<String>, String>, CallError> {
+    let made = call("make_invoice", test_invoice(Msat::from_sat(1_000)))?;
+    let invoice = match made["invoice"].as_str().unwrap_or_default().parse::<Bolt11Invoice>() {
+        Ok(it) if it.currency() == network.into() => it,
+        Ok(it) => {
+            return Ok(Err(format!(
+                "the wallet is on the network {}, and the shop on {network}. Check --network",
+                it.network()
+            )));
+        }
+        Err(error) => {
+            return Ok(Err(format!(
+                "the wallet's invoice is unreadable ({error}). Use another wallet"
+            )));
+        }
+    };
+    let hash = *invoice.payment_hash();
+    let found = call("lookup_invoice", json!({"payment_hash": hash}))?;
+    let list = call("list_transactions", json!({"type": "incoming", "unpaid": false, "limit": 20}))
+        .unwrap_or_default();
+    let entries = list["transactions"].as_array();
+    let listed = entries.into_iter().flatten().filter(|it| hash_of(it) == Some(hash));
+    if listed.chain([&found]).any(|it| says(it) != Says::Unpaid) {
+        return Ok(Err("the wallet reports an unpaid test invoice as paid, so the shop cannot trust it. Use another wallet: see docs/shop/own-wallet.md".to_owned()));
+    }
+    let warning = "this connection cannot list transactions, so you may have to confirm each payment by hand. Allow `list_transactions`, which LNbits calls \"history\"";
+    Ok(Ok((entries.is_none() && !found["state"].is_string()).then(|| warning.to_owned())))
+}

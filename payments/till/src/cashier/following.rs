@@ -1,0 +1,149 @@
+//! Follows each Lightning payment to its end, and keeps what the wallet says about an [uncertain](crate::ledger::uncertain) one.
+
+use alloy_primitives::Address;
+use redb::WriteTransaction;
+use tokio::time::{sleep, timeout};
+use warpline_money::{MAX_FLIGHT_S, Msat, TransferState, TransferStep};
+
+use super::{Cashier, LOOK};
+use crate::{
+    Attempt, CashierError, Claim, Lightning, NoProof, Order, Outcome, Transfer, TransferId,
+    TransferKind,
+    ledger::{
+        Cause, transfers,
+        uncertain::{self, Evidence, Subject, Uncertain},
+    },
+    store::StoreError,
+};
+
+const HOUR_S: u64 = 3_600;
+
+impl Cashier {
+    /// Gives the order of a transfer to the wallet if it is new, and otherwise asks about it.
+    pub(super) async fn follow(&self, transfer: Transfer) -> Result<(), StoreError> {
+        let TransferState::Sending { order, request, since, .. } = transfer.state.clone() else {
+            return Ok(());
+        };
+        let (id, now, ledger) = (transfer.id, self.shop.now().time, self.shop.ledger());
+        // The shop gives up a lost remittance by itself, and returns the money to the customer. A
+        // payment on a chain can arrive at any time.
+        let is_lost = matches!(transfer.kind(), TransferKind::Remittance { .. })
+            && request.parse::<Address>().is_err()
+            && now >= since.saturating_add(MAX_FLIGHT_S);
+        let order = Order { id: order, request, amount: transfer.amount };
+        let mut changes = ledger.waiting.subscribe(id.0);
+        let attempt = match &self.wallet {
+            Some(wallet) => {
+                let is_new = self.new.lock().remove(&order.id);
+                wallet.pay_coded(&order, transfer.max_fee, is_new).await
+            }
+            None => Err(NoProof::Claimed(Claim::Unknown)),
+        };
+        match (attempt, ledger.uncertain(uncertain::outgoing(order.id))?.map(|it| it.evidence)) {
+            (Ok(Attempt::Ended(outcome)), _) => return self.shop.finish(order.id, outcome).await,
+            // Only a proof or the owner overrules a reported success. Silence overrules nothing.
+            (_, Some(Evidence::Claimed(Claim::Paid)))
+            | (Err(NoProof::Claimed(Claim::Unknown)), Some(Evidence::Claimed(_))) => {}
+            (Err(NoProof::Failed(problem)), _) => return self.shop.fail(order.id, problem).await,
+            (Err(NoProof::Claimed(claim)), _) => {
+                self.note(transfer, Evidence::Claimed(claim)).await?
+            }
+            (Ok(Attempt::Pending), _) if is_lost => {
+                return self.change(id, TransferStep::Cancel { at: now }).await;
+            }
+            (Ok(Attempt::Pending), Some(_)) => self.note(transfer, Evidence::InFlight).await?,
+            (Ok(Attempt::Pending), None) => {}
+        }
+        // The wallet reports the end. It is asked again in case the report gets lost.
+        _ = timeout(LOOK, changes.changed()).await;
+        Ok(())
+    }
+
+    /// Stores evidence, unless the transfer has ended meanwhile.
+    async fn note(&self, transfer: Transfer, evidence: Evidence) -> Result<(), StoreError> {
+        let note = move |transaction: &WriteTransaction| {
+            let same = transfers::get_in(transaction, transfer.id)?
+                .filter(|it| it.state == transfer.state);
+            same.and_then(|it| Uncertain::of(&it, evidence))
+                .map_or(Ok(()), |it| it.put(transaction))
+        };
+        self.shop.store().write(note).await
+    }
+
+    /// Takes "mark as paid" or "cancel" as the outcome of an uncertain payment. `None` if the transfer is not uncertain.
+    pub(super) async fn end_uncertain(
+        &self,
+        id: TransferId,
+        has_arrived: bool,
+        cause: &Cause,
+    ) -> Result<Option<Transfer>, CashierError> {
+        let ledger = self.shop.ledger();
+        let Some(transfer) = ledger.transfer(id)? else { return Ok(None) };
+        let Some(payment) = ledger.uncertain_transfer(&transfer)? else { return Ok(None) };
+        // A program may pay again after a cancellation, so these need a person who has looked in the wallet.
+        let needs_person = match payment.evidence {
+            Evidence::Claimed(Claim::Paid) => true,
+            Evidence::Claimed(Claim::Unknown) => {
+                ledger.now().time < payment.since.saturating_add(MAX_FLIGHT_S)
+            }
+            _ => false,
+        };
+        if needs_person && !has_arrived {
+            return Err(CashierError::WrongState(
+                "the money may have arrived. Look in your wallet, and record the outcome under \"Uncertain payments\" in the back office",
+            ));
+        }
+        ledger.record_outcome(payment, has_arrived, cause.clone()).await?;
+        Ok(ledger.transfer(id)?)
+    }
+
+    /// Asks a connected wallet about cancelled payments, until the task is cancelled. Other wallets report by themselves, and
+    /// could take the question for an order.
+    pub(super) async fn follow_cancelled(&self) {
+        if !self.shop.lightning().is_some_and(Lightning::is_remote) {
+            return;
+        }
+        for round in 0_u64.. {
+            let max_age_s =
+                if round.is_multiple_of(HOUR_S / LOOK.as_secs()) { MAX_FLIGHT_S } else { HOUR_S };
+            if let Err(error) = self.ask_about_cancelled(max_age_s).await {
+                tracing::error!(%error, "cannot follow cancelled payments");
+            }
+            sleep(LOOK).await;
+        }
+    }
+
+    async fn ask_about_cancelled(&self, max_age_s: u64) -> Result<(), StoreError> {
+        for payment in self.shop.ledger().all_uncertain()? {
+            let (Some(wallet), Subject::Transfer { order, amount, request, .. }, Some((false, at))) =
+                (&self.wallet, payment.subject.clone(), payment.outcome)
+            else {
+                continue;
+            };
+            if self.shop.now().time.abs_diff(at) > max_age_s {
+                continue;
+            }
+            let claim = Evidence::Claimed(Claim::Paid);
+            match wallet.pay_coded(&Order { id: order, request, amount }, Msat::ZERO, false).await {
+                Ok(Attempt::Ended(paid @ Outcome::Paid { .. })) => {
+                    self.shop.finish(order, paid).await?
+                }
+                Err(NoProof::Claimed(Claim::Paid))
+                    if matches!(
+                        payment.evidence,
+                        Evidence::InFlight | Evidence::Claimed(Claim::Failed | Claim::Unknown)
+                    ) =>
+                {
+                    self.shop
+                        .store()
+                        .write(move |it| {
+                            Uncertain::new(payment.subject, claim, payment.since).put(it)
+                        })
+                        .await?;
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,92 @@
+//! What no change of the ledger may do. Release builds assert it too.
+//!
+//! A failure ends the writer before its commit, so the shop stops with its last good state.
+
+use std::collections::HashSet;
+
+use warpline_money::{Msat, TransferState};
+
+use crate::{Record, Transfer, TransferKind};
+
+pub(super) fn of_invoice(old: &Record, new: &Record) {
+    let (id, sources) = (old.id, new.payments().map(|it| it.source).collect::<HashSet<_>>());
+    assert_eq!(id, new.id, "an invoice keeps its identifier");
+    assert!(
+        old.payments().all(|it| sources.contains(&it.source)),
+        "invoice {id} has lost a payment"
+    );
+    assert_eq!(sources.len(), new.payments().count(), "invoice {id} counts a payment twice");
+    assert!(
+        old.address.is_none() || old.address == new.address,
+        "invoice {id} has another address"
+    );
+}
+
+pub(super) fn of_transfer(old: &Transfer, new: &Transfer) {
+    use TransferState::{Allowed, Returned, Sending, Sent};
+    let id = old.id;
+    assert_eq!(old.invoice(), new.invoice(), "transfer {id} keeps its invoice");
+    // A withdrawal takes all that there is, and a bank can pay a part.
+    let can_vary = matches!(
+        old.kind(),
+        TransferKind::Withdrawal | TransferKind::Remittance { is_bank: true, .. }
+    );
+    assert!(can_vary || old.amount == new.amount, "transfer {id} has another amount");
+    match (&old.state, &new.state) {
+        (Sent { .. }, state) => assert!(
+            matches!(state, Sent { .. } | Returned { .. }),
+            "transfer {id} could leave twice"
+        ),
+        (Allowed { to: allowed }, Sending { to, .. }) => {
+            assert_eq!(allowed, to, "transfer {id} keeps its receiver")
+        }
+        (before, Sending { .. }) => {
+            assert_eq!(*before, new.state, "transfer {id} leaves without a permission")
+        }
+        _ => {}
+    }
+}
+
+/// `booked` is the sum of the rows that the books have for the invoice.
+pub(super) fn of_books(record: &Record, booked: Msat) {
+    let arrived: Msat = record.final_payments(u32::MAX).map(|it| it.amount.max(it.fee)).sum();
+    assert_eq!(booked, arrived, "the books have each satoshi of invoice {} once", record.id);
+}
+
+#[cfg(test)]
+mod tests {
+    use std::panic::catch_unwind;
+
+    use bitcoin::hashes::{Hash as _, sha256};
+
+    use super::*;
+    use crate::{Background, TransferId};
+
+    #[test]
+    fn money_leaves_once_and_only_for_the_allowed_receiver() {
+        let transfer = |state| Transfer {
+            id: TransferId(1),
+            amount: Msat::new(5),
+            max_fee: Msat::ZERO,
+            created_at: 0,
+            state,
+            purpose: TransferKind::Payment.stored(),
+            ordered_by: String::new(),
+            background: Background::default(),
+        };
+        let sending = transfer(TransferState::Sending {
+            to: "a".into(),
+            order: sha256::Hash::all_zeros(),
+            request: String::new(),
+            since: 0,
+        });
+        for (before, is_right) in [
+            (TransferState::Allowed { to: "a".into() }, true),
+            (TransferState::Allowed { to: "b".into() }, false),
+            (TransferState::Named { to: "a".into() }, false),
+            (TransferState::Sent { to: "a".into(), at: 0, fee: Msat::ZERO, preimage: None }, false),
+        ] {
+            assert_eq!(catch_unwind(|| of_transfer(&transfer(before), &sending)).is_ok(), is_right);
+        }
+    }
+}

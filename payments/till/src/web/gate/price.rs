@@ -1,0 +1,83 @@
+//! What a request costs in each token, and what its invoice costs.
+
+use std::time::Duration;
+
+use axum::http::Uri;
+use rust_decimal::{Decimal, RoundingStrategy::ToPositiveInfinity, prelude::ToPrimitive as _};
+use warpline_money::{Msat, Price, Unit, internal::FinePrice};
+
+use super::Gate;
+use crate::{Bill, Cost, CreateError, Shop, sponsor::Sponsor, store::StoreError};
+
+/// How much a rate can change in a payer's disfavour between the question and the payment, in percent.
+const RATE_TOLERANCE: u64 = 2;
+/// The query parameter with the token whose offers come first. Clients ask for a refund by the first offer.
+const ASSET: &str = "till-asset";
+/// How long a request waits for a rate, if issued money can pay without one.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// A price with parts of a cent keeps parts of a satoshi.
+async fn in_bitcoin(shop: Shop, price: FinePrice) -> Option<Msat> {
+    match (price.whole(), price.unit) {
+        (None, Unit::Currency(currency)) => {
+            let bitcoin = price
+                .amount
+                .checked_div(shop.market_rate(currency).await.ok()?.rate.per_bitcoin)?;
+            bitcoin
+                .checked_mul(Decimal::from(100_000_000_000_u64))?
+                .ceil()
+                .to_u64()
+                .map(|it| Msat::new(it.max(1)))
+        }
+        (whole, _) => shop.in_bitcoin(whole?).await.ok().map(|(amount, _)| amount),
+    }
+}
+
+impl Gate {
+    /// A missing rate removes only the prices that need it.
+    pub(super) async fn bill(&self, uri: &Uri) -> Result<Bill, StoreError> {
+        let (price, url) = (self.config.price, format!("{}{}", self.config.public_url, uri.path()));
+        let takes_bitcoin = self.attached.as_ref().is_some_and(|it| it.takes_bitcoin());
+        let is_own =
+            self.shop.config().issued.iter().any(|it| price.unit == Unit::Currency(it.currency));
+        let convert = in_bitcoin(self.shop.clone(), price);
+        let bitcoin = match (is_own, takes_bitcoin) {
+            (false, _) => convert.await,
+            // In a task of its own, a late failure still reaches the health.
+            (true, true) => tokio::time::timeout(PATIENCE, tokio::spawn(convert))
+                .await
+                .ok()
+                .and_then(|it| it.ok()?),
+            (true, false) => None,
+        };
+        let issued = match self.shop.sponsor().is_some_and(Sponsor::has_budget) {
+            true => self.shop.issued().costs(price, bitcoin, RATE_TOLERANCE).await?,
+            false => Vec::new(),
+        };
+        let percent = if matches!(price.unit, Unit::Currency(_)) { RATE_TOLERANCE } else { 0 };
+        let bitcoin = bitcoin.filter(|_| takes_bitcoin).map(|price| Cost {
+            url: url.clone(),
+            price,
+            least: price.minus(Msat::new(price.get() / 100 * percent)),
+        });
+        let first = form_urlencoded::parse(uri.query().unwrap_or_default().as_bytes())
+            .find(|(name, _)| name == ASSET);
+        Ok(Bill { url, bitcoin, issued, first: first.and_then(|(_, it)| it.parse().ok()) })
+    }
+
+    /// An invoice has whole cents. So parts of a cent become whole satoshis for Lightning, and otherwise a cent.
+    pub(super) async fn invoice_price(&self) -> Result<Price, CreateError> {
+        let FinePrice { amount, unit } = self.config.price;
+        match (self.config.price.whole(), unit) {
+            (Some(price), _) => Some(price),
+            (None, Unit::Currency(currency)) if self.shop.has_lightning() => {
+                self.shop.market_rate(currency).await?.rate.to_bitcoin(amount).map(Price::from)
+            }
+            (None, _) => {
+                Price::new(amount.round_dp_with_strategy(unit.decimals(), ToPositiveInfinity), unit)
+                    .ok()
+            }
+        }
+        .ok_or(CreateError::TooLarge)
+    }
+}

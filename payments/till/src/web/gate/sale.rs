@@ -1,0 +1,359 @@
+//! Sells one request for one authorisation, in a task that outlives the buyer's connection (ADR 0083).
+//!
+//! ```text
+//! payment held ──▶ action noted ──▶ service asked ──▶ answer stored ──▶ payment settled ──▶ answer sent
+//! ```
+//!
+//! An *action* is a request whose method is not safe (RFC 9110, 9.2.1). The gate never repeats one that may have happened.
+
+use std::{sync::Arc, time::Duration};
+
+use alloy_primitives::{B256, Keccak256, keccak256};
+use axum::{
+    body::{Body, Bytes},
+    extract::Request,
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse as _, Response},
+};
+use tokio::{sync::oneshot, time::sleep};
+use tokio_stream::StreamExt as _;
+
+use super::{
+    Gate, GateError, mpp, refuse,
+    service::ServiceError,
+    sold::Sold,
+    spool::{self, Extent, Spool},
+};
+use crate::{
+    Authorisation, Held, Hold, InvoiceId, Unpaid,
+    ledger::{
+        answers,
+        uncertain::{self, Evidence, Subject, Uncertain},
+    },
+    store::StoreError,
+};
+
+/// How long a repeated request waits for the first one.
+const PATIENCE: Duration = Duration::from_secs(75);
+/// How long a sale goes on after its buyer has hung up. A stream that is no action may have no end, so it gets less.
+const WITHOUT_BUYER: Duration = Duration::from_secs(600);
+const STREAM_WITHOUT_BUYER: Duration = Duration::from_secs(60);
+/// This many bytes of a request's body tell it from another one.
+const COMPARED_BYTES: usize = 64 << 10;
+/// Vouchers pay thousands of reads in a second. Up to this many bytes, such an answer is stored only after a hang-up.
+const SMALL_BYTES: usize = 16 << 10;
+/// How often a buyer can fetch a paid body again that has broken off.
+const MAX_RETRIES: u8 = 3;
+
+const UNKNOWN: &str = "The service may have acted on this request, and its answer is lost. Ask the seller before you order it again.\n";
+const ACTED: &str = "The service has acted, and the gate keeps its answer until this payment is final. Send the same request again, and sign no other payment.";
+
+/// What pays for a request.
+pub(super) enum Means {
+    Attached(Authorisation),
+    /// A paid invoice of MPP, with its receipt.
+    Invoice(InvoiceId, HeaderMap),
+}
+
+struct Sale {
+    gate: Arc<Gate>,
+    /// Of the authorisation.
+    id: B256,
+    request: B256,
+    means: Means,
+    is_action: bool,
+    buyer: oneshot::Sender<Response>,
+    /// An answer whose body has not ended.
+    unfinished: Option<(Sold, Spool)>,
+}
+
+/// Hashes what a repetition must share with the first request. `None` if the body breaks off.
+async fn fingerprint(request: &mut Request) -> Option<B256> {
+    let (mut hasher, mut start) = (Keccak256::new(), Vec::new());
+    hasher.update(format!("{} {}\n", request.method(), request.uri()));
+    for name in ["payment-signature", "authorization", "cookie", "content-length"] {
+        request.headers().get_all(name).iter().for_each(|it| hasher.update(it));
+        hasher.update("\n");
+    }
+    let mut body = std::mem::take(request.body_mut()).into_data_stream();
+    while start.len() < COMPARED_BYTES
+        && let Some(data) = body.next().await
+    {
+        start.extend_from_slice(&data.ok()?);
+    }
+    hasher.update(&start[..start.len().min(COMPARED_BYTES)]);
+    *request.body_mut() = match start.len() < COMPARED_BYTES {
+        true => start.into(),
+        false => Body::from_stream(tokio_stream::once(Ok(Bytes::from(start))).chain(body)),
+    };
+    Some(hasher.finalize())
+}
+
+impl Gate {
+    /// With `hold`, the payment is taken already, and the gate cannot recognise a repetition.
+    pub(super) async fn sell(
+        self: &Arc<Self>,
+        means: Means,
+        hold: Option<Hold>,
+        mut request: Request,
+    ) -> Response {
+        let hash = if hold.is_some() {
+            Some(B256::new(rand::random()))
+        } else {
+            fingerprint(&mut request).await
+        };
+        let Some(hash) = hash else {
+            return (StatusCode::BAD_REQUEST, "The request has broken off.\n").into_response();
+        };
+        let id = match &means {
+            Means::Attached(Authorisation::Transfer { id, .. }) => *id,
+            // Its channel refuses a voucher for a second request.
+            Means::Attached(Authorisation::Voucher) => hash,
+            Means::Invoice(id, _) => keccak256(id.to_string()),
+        };
+        let busy = || {
+            (StatusCode::SERVICE_UNAVAILABLE, "This sale has not ended. Send the same request again, and sign no other payment.\n").into_response()
+        };
+        let Some(lock) = self.lock(id, PATIENCE).await else { return busy() };
+        let ((buyer, answer), is_action) = (oneshot::channel(), !request.method().is_safe());
+        let sale = Sale {
+            gate: Arc::clone(self),
+            id,
+            request: hash,
+            means,
+            is_action,
+            buyer,
+            unfinished: None,
+        };
+        tokio::spawn(async move {
+            if let Err(error) = Box::pin(sale.run(hold, request)).await {
+                tracing::error!(%error, "cannot store a sale");
+            }
+            drop(lock);
+        });
+        answer.await.unwrap_or_else(|_| busy())
+    }
+}
+
+impl Sale {
+    async fn run(mut self, hold: Option<Hold>, request: Request) -> Result<(), StoreError> {
+        let answer = self.answer(hold, request).await.into_response();
+        // A buyer who has hung up can fetch the stored answer.
+        _ = std::mem::replace(&mut self.buyer, oneshot::channel().0).send(answer);
+        if let Some((mut sold, mut spool)) = self.unfinished.take() {
+            sold.extent = spool
+                .finish(if self.is_action { WITHOUT_BUYER } else { STREAM_WITHOUT_BUYER })
+                .await?;
+            self.save(&sold, Some(spool.tail)).await?;
+        }
+        if self.is_action { self.gate.report_unfinished(self.id).await } else { Ok(()) }
+    }
+
+    async fn answer(
+        &mut self,
+        hold: Option<Hold>,
+        mut request: Request,
+    ) -> Result<Response, GateError> {
+        let ledger = self.gate.shop.ledger();
+        if let Some(sold) = ledger.answer_head(self.id)? {
+            return self.repeat(sold, request).await;
+        } else if ledger.uncertain(self.id)?.is_some() {
+            return Ok((StatusCode::CONFLICT, UNKNOWN).into_response());
+        }
+        let held = match (hold, &self.means, &self.gate.attached) {
+            (Some(hold), ..) => Some(Held::Paid(hold)),
+            (_, Means::Invoice(id, receipt), _) => {
+                let (path, receipt) = (request.uri().path().to_owned(), receipt.clone());
+                if !self.gate.shop.get(*id)?.is_some_and(|it| {
+                    mpp::is_unused(&it, ledger.now().time) && self.gate.opens(&it, &path)
+                }) {
+                    return Ok(self.gate.refuse_mpp(&path).await);
+                }
+                Some(Held::Paid(Hold::new(None, u64::MAX.into(), async move |used| {
+                    Ok(if used > 0 { receipt } else { HeaderMap::new() })
+                })))
+            }
+            (.., Some(attached)) => {
+                let bill = self.gate.bill(&request.uri().clone()).await?;
+                attached.hold(request.headers_mut(), &bill).await
+            }
+            (.., None) => None,
+        };
+        match held.ok_or(GateError::NoOffer)? {
+            Held::Paid(hold) => self.ask_service(hold, request).await,
+            Held::Done(receipt) => Ok((receipt, "Done.\n").into_response()),
+            Held::Refused(unpaid) => Ok(refuse(unpaid)),
+        }
+    }
+
+    /// The header of a transfer, which leaves only after the answer. Other payments come before it.
+    fn transfer(&self) -> Option<&str> {
+        if let Means::Attached(Authorisation::Transfer { header, .. }) = &self.means {
+            Some(header)
+        } else {
+            None
+        }
+    }
+
+    async fn ask_service(&mut self, hold: Hold, request: Request) -> Result<Response, GateError> {
+        let (gate, id, Hold { token, ceiling, .. }) = (Arc::clone(&self.gate), self.id, &hold);
+        let (token, ceiling) = (*token, *ceiling);
+        let action = self.is_action.then(|| {
+            let (request, transfer) = (
+                format!("{} {:.200}", request.method(), request.uri().path()),
+                self.transfer().map(str::to_owned),
+            );
+            let evidence = Evidence::Running { is_charged: transfer.is_none() };
+            Uncertain::new(Subject::Sale { id, request, transfer }, evidence, gate.shop.now().time)
+        });
+        let ask = async {
+            if let Some(action) = action.clone() {
+                gate.shop.store().write(move |it| action.put(it)).await?;
+            }
+            let (mut answer, used) = gate.service.sell(request, token, ceiling).await?;
+            let spool = if used > 0 {
+                Some(Spool::read(&gate.shop, &mut answer).await?.ok_or(ServiceError::Broken)?)
+            } else {
+                None
+            };
+            Ok::<_, GateError>((answer, used, spool))
+        };
+        let asked = tokio::select! {
+            asked = ask => asked,
+            () = async { self.buyer.closed().await; sleep(WITHOUT_BUYER).await } => Err(ServiceError::Broken.into()),
+        };
+        let (answer, may_have_acted) = match asked {
+            Ok((answer, used, Some(spool))) => return self.charge(hold, used, answer, spool).await,
+            Ok((answer, _, None)) => (answer, false),
+            Err(error)
+                if self.is_action
+                    && !matches!(&error, GateError::Service(it) if it.is_unsent()) =>
+            {
+                tracing::error!(%error, sale = %id, "an action has no answer");
+                ((StatusCode::BAD_GATEWAY, UNKNOWN).into_response(), true)
+            }
+            Err(error) => (error.into_response(), false),
+        };
+        // A free answer has a receipt too, which tells of a deposit.
+        let settled = (hold.settle)(0).await;
+        if let Some(action) = action {
+            let evidence =
+                Evidence::Interrupted { is_charged: matches!(self.means, Means::Invoice(..)) };
+            let note = move |it: &_| {
+                if may_have_acted {
+                    Uncertain { evidence, ..action }.put(it)
+                } else {
+                    uncertain::remove(it, id)
+                }
+            };
+            gate.shop.store().write(note).await?;
+        }
+        Ok(settled.map_or_else(refuse, |receipt| (receipt, answer).into_response()))
+    }
+
+    /// The answer leaves only after its payment is settled.
+    async fn charge(
+        &mut self,
+        hold: Hold,
+        used: u128,
+        answer: Response,
+        mut spool: Spool,
+    ) -> Result<Response, GateError> {
+        let is_small_read =
+            !self.is_action && spool.short_length().is_some_and(|it| it <= SMALL_BYTES);
+        if is_small_read
+            && matches!(self.means, Means::Attached(Authorisation::Voucher))
+            && !self.buyer.is_closed()
+        {
+            let answer = answer.map(|_| Body::from(spool.tail));
+            return Ok((hold.settle)(used)
+                .await
+                .map_or_else(refuse, |receipt| (receipt, answer).into_response()));
+        }
+        let (mut sold, mut tail) = (
+            Sold::new(self.request, spool.place, &answer, spool.extent()),
+            Some(spool.tail.clone()),
+        );
+        if self.transfer().is_some() {
+            self.save(&sold, tail.take()).await?;
+        }
+        let answer = match (hold.settle)(used).await {
+            Ok(receipt) => {
+                sold.pay(&receipt);
+                self.save(&sold, tail).await?;
+                sold.answer(spool.body())
+            }
+            Err(unpaid) => self.withhold(unpaid),
+        };
+        self.unfinished = (sold.extent == Extent::Partial).then_some((sold, spool));
+        Ok(answer)
+    }
+
+    fn withhold(&self, unpaid: Unpaid) -> Response {
+        refuse(if self.is_action && unpaid.can_repeat {
+            Unpaid { text: ACTED.to_owned(), ..unpaid }
+        } else {
+            unpaid
+        })
+    }
+
+    fn save(
+        &self,
+        sold: &Sold,
+        last_row: Option<Vec<u8>>,
+    ) -> impl Future<Output = Result<(), StoreError>> {
+        let (id, sold) = (self.id, sold.clone());
+        let invoice = if let Means::Invoice(id, _) = self.means { Some(id) } else { None };
+        self.gate.shop.ledger().write(move |transaction, now| {
+            if let (Extent::Stored { rows }, Some(row)) = (sold.extent, last_row) {
+                answers::put_row(transaction, sold.place, rows, &row)?;
+            }
+            invoice.map_or(Ok(()), |it| mpp::mark_used(transaction, it, now))?;
+            sold.put(transaction, id)
+        })
+    }
+
+    /// Answers a request whose authorisation has a record.
+    async fn repeat(
+        &mut self,
+        mut sold: Sold,
+        mut request: Request,
+    ) -> Result<Response, GateError> {
+        let (gate, uri) = (Arc::clone(&self.gate), request.uri().clone());
+        match (self.transfer().zip(gate.attached.as_ref()), sold.request == self.request) {
+            (Some((_, attached)), false) => {
+                return Ok(refuse(attached.refuse_used(&gate.bill(&uri).await?)));
+            }
+            (None, false) => return Ok(gate.refuse_mpp(uri.path()).await),
+            (Some((header, attached)), true) if sold.receipt().is_none() => {
+                match attached.collect(header, &gate.bill(&uri).await?).await {
+                    Ok(receipt) => sold.pay(&receipt),
+                    Err(unpaid) => return Ok(self.withhold(unpaid)),
+                }
+                self.save(&sold, None).await?;
+            }
+            _ => {}
+        }
+        let receipt = sold.receipt().ok_or(GateError::NoOffer)?;
+        match sold.extent {
+            Extent::Stored { rows } => Ok(sold.answer(Body::from_stream(spool::stored(
+                gate.shop.clone(),
+                sold.place,
+                rows,
+            )))),
+            Extent::Partial if !self.is_action && sold.retries < MAX_RETRIES => {
+                request.headers_mut().remove("payment-signature");
+                let answer = gate.service.forward(request).await?;
+                sold.retries += u8::from(answer.status().as_u16() < 400);
+                self.save(&sold, None).await?;
+                Ok((receipt, answer).into_response())
+            }
+            _ => Ok((
+                StatusCode::GONE,
+                receipt,
+                "This request is paid, but the gate has no copy of its answer. Ask the seller.\n",
+            )
+                .into_response()),
+        }
+    }
+}

@@ -1,0 +1,166 @@
+//! Payments whose outcome the shop cannot prove.
+
+use bitcoin::hashes::{Hash as _, sha256};
+use serde_json::{Value, json};
+use warpline_money::{Decision, Msat, TransferState};
+use warpline_till::{Outcome, RefundKey};
+
+use crate::world::World;
+
+const PAID: Outcome = Outcome::Paid { fee: Msat::new(7), preimage: [2; 32] };
+
+impl World {
+    /// Waits for this many uncertain payments.
+    pub(crate) async fn uncertain(&self, count: usize) -> Vec<Value> {
+        loop {
+            let all: Vec<_> = serde_json::from_value(self.get("uncertain-payments").await).unwrap();
+            if all.len() == count {
+                return all;
+            }
+            tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+        }
+    }
+
+    /// Records the outcome of the only uncertain payment.
+    pub(crate) async fn outcome(&self, has_happened: bool) -> u16 {
+        let payment = self.uncertain(1).await.remove(0);
+        assert!(
+            self.get("concerns").await.to_string().contains(payment["subject"].as_str().unwrap())
+        );
+        let path = format!("/stores/till/uncertain-payments/{}", payment["id"].as_str().unwrap());
+        self.call("POST", &path, json!({ "happened": has_happened })).await.0
+    }
+
+    async fn get(&self, path: &str) -> Value {
+        self.call("GET", &format!("/stores/till/{path}"), Value::Null).await.1
+    }
+
+    /// A refund on its way to `to`, with its path in the API.
+    async fn sending(&self, to: &str) -> (RefundKey, String) {
+        let key = self.open_refund(5_000).await;
+        self.post(&format!("/refund/{key}"), &format!("to={to}")).await;
+        self.until("the order", || matches!(self.refund_state(key), TransferState::Sending { .. }))
+            .await;
+        (key, format!("/stores/till/payouts/{}", self.shop.refund(key).unwrap().unwrap().id))
+    }
+
+    fn refund_state(&self, key: RefundKey) -> TransferState {
+        self.shop.refund(key).unwrap().unwrap().state
+    }
+
+    async fn count_bookings(&self, from: &str, to: &str) -> usize {
+        self.get("books.csv").await.as_str().unwrap().matches(&format!(",{from},{to},")).count()
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reported_failure_outlives_a_restart_and_a_late_proof_overrules_the_owner() {
+    let mut world = World::with_lightning().await;
+    let (key, path) = world.sending("lnsaysfailed").await;
+    world.uncertain(1).await;
+    world.restart(|_| {}).await;
+    assert_eq!(world.call("DELETE", &path, Value::Null).await.1["state"], "Cancelled");
+    world.uncertain(0).await;
+    for _ in 0..2 {
+        world.shop.finish(sha256::Hash::hash(b"lnsaysfailed"), PAID).await.unwrap();
+    }
+    assert!(matches!(world.refund_state(key), TransferState::Sent { .. }));
+    assert_eq!([world.outcome(false).await, world.outcome(true).await], [409, 200]);
+    assert_eq!(world.count_bookings("lightning", "customers").await, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_program_cancels_a_reported_success_and_no_failure_opens_a_marked_refund() {
+    let world = World::with_lightning().await;
+    let (key, path) = world.sending("lnsayspaid").await;
+    world.uncertain(1).await;
+    world.advance(9 * 86_400);
+    assert_eq!(world.call("DELETE", &path, Value::Null).await.0, 409);
+    let marked = world.call("POST", &format!("{path}/mark-paid"), json!({})).await.1;
+    assert_eq!([&marked["state"], &marked["payoutMethodId"]], ["Completed", "BTC-LN"]);
+    assert_eq!(world.count_bookings("lightning", "customers").await, 1);
+    world
+        .shop
+        .finish(sha256::Hash::hash(b"lnsayspaid"), Outcome::Failed { problem: String::new() })
+        .await
+        .unwrap();
+    assert_eq!(world.outcome(false).await, 200);
+    assert!(matches!(world.refund_state(key), TransferState::Sent { .. }));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_owner_cannot_give_up_a_payment_that_can_still_arrive() {
+    for (to, first_s, then_s) in [("lnsaysnothing", 0, 601), ("lnhang", 3_601, 8 * 86_400)] {
+        let world = World::with_lightning().await;
+        let (key, _) = world.sending(to).await;
+        world.advance(first_s);
+        assert_eq!(world.outcome(false).await, 409);
+        world.advance(then_s);
+        assert_eq!(
+            (world.outcome(false).await, world.refund_state(key)),
+            (200, TransferState::Cancelled)
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_books_have_both_payments_if_a_failed_one_arrives_after_its_successor() {
+    let world = World::with_lightning().await;
+    let key = world.open_refund(5_000).await;
+    for (form, shown) in
+        [("to=lnfail", "no way to this node"), ("to=lnsecond", "The money was sent.")]
+    {
+        world.post(&format!("/refund/{key}"), form).await;
+        world.until_page(key, shown).await;
+    }
+    for _ in 0..2 {
+        world.shop.finish(sha256::Hash::hash(b"lnfail"), PAID).await.unwrap();
+    }
+    assert_eq!(
+        [
+            world.count_bookings("lightning", "customers").await,
+            world.count_bookings("lightning", "others").await
+        ],
+        [1, 1]
+    );
+    assert_eq!(world.outcome(true).await, 200);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn only_a_confirmed_invoice_is_booked() {
+    let world = World::with_lightning().await;
+    for (has_arrived, is_marked, status, booked) in [
+        (false, false, "Expired", 0),
+        (false, true, "Invalid", 0),
+        (true, false, "Settled", 1),
+        (true, true, "Settled", 2),
+    ] {
+        let id = world.invoice("5000", "sat").await;
+        let doubt = || {
+            world
+                .shop
+                .doubt_payment(world.record(id).requests[0].payment_hash, Msat::from_sat(5_000))
+        };
+        world.advance(2_000);
+        doubt().await.unwrap();
+        if is_marked {
+            world
+                .shop
+                .decide(
+                    id,
+                    if has_arrived { Decision::Settled } else { Decision::Invalid },
+                    String::new(),
+                )
+                .await
+                .unwrap();
+        } else {
+            assert_eq!(world.outcome(has_arrived).await, 200);
+        }
+        doubt().await.unwrap();
+        assert_eq!(world.get("uncertain-payments").await, json!([]));
+        assert_eq!(
+            (&*world.status(id), world.count_bookings("customers", "lightning").await),
+            (status, booked)
+        );
+    }
+}
