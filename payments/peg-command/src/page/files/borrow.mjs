@@ -78,13 +78,15 @@ const risk = (loan) =>
 /** @param {Loan} loan */
 function summary(loan) {
   const ratio = market.ratio(loan);
-  const kind = ratio >= MAX_DEBT ? "bad" : ratio > MAX_LOAN ? "warn" : "good";
+  const kind = ratio >= MAX_DEBT ? "bad" : ratio > MAX_LOAN || loan.isOld ? "warn" : "good";
   return card(
     h("h2", "", loan.debt > 0n ? "You owe" : "You have no loan"),
     loan.debt > 0n && h("p", "figure", money(loan, market.roundDebt(loan))),
     loan.debt > 0n &&
       bar(Number((ratio * 100n) / MAX_DEBT), kind, `Loan to value ${ratio} %, liquidation above ${MAX_DEBT} %`),
-    kind !== "good" &&
+    loan.isOld &&
+      notice("warn", "This price of bitcoin is more than ten minutes old. A loan may be closer to liquidation than it looks."),
+    ratio > MAX_LOAN &&
       notice(kind, `Above ${MAX_DEBT} %, anybody can liquidate your loan. Repay a part, or add collateral.`),
     facts(
       loan.collateral > 0n && ["Collateral", sat(loan.collateral)],

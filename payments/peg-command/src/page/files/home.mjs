@@ -2,10 +2,11 @@
 
 import { items, row } from "./activity.mjs";
 import { SAT, btc, decimal, fromSat } from "./amounts.mjs";
-import { card, counted, fill, h, icon, minor } from "./dom.mjs";
+import { card, counted, fill, h, icon, minor, notice } from "./dom.mjs";
 import { overdue } from "./entry.mjs";
 import { ratio, roundDebt } from "./market.mjs";
 import { cover } from "./reserves.mjs";
+import { hasFinality } from "./server.mjs";
 import { live, state } from "./state.mjs";
 import { money } from "./tokens.mjs";
 
@@ -40,6 +41,7 @@ export function home(root, session) {
       "section",
       "card activity",
       h("h2", "", "Activity"),
+      !hasFinality && notice("warn", "On this chain, the sequencer can undo payments until Bitcoin anchors them. That can take a week."),
       live(() => activity(root, session)),
     ),
     h(
@@ -58,7 +60,7 @@ function holdings({ tokens, loan }) {
     row({ link: `#money?token=${it.address}`, icon: "wallet", title: it.name, cash: money(it, it.balance) }),
   );
   if (loan?.debt) {
-    const stage = `Loan to value ${ratio(loan)} %`;
+    const stage = `Loan to value ${ratio(loan)} %${loan.isOld ? ", from old figures" : ""}`;
     rows.push(row({ link: "#borrow", icon: "borrow", title: "Your debt", stage, cash: money(loan, -roundDebt(loan)) }));
   }
   return [rows.length > 0 && card(h("h2", "", "Stablecoins"), ...rows)];

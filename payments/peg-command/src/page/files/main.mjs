@@ -11,7 +11,7 @@ import { pay } from "./pay.mjs";
 import { privateBalance } from "./private.mjs";
 import { request } from "./request.mjs";
 import { reserves } from "./reserves.mjs";
-import { settings } from "./server.mjs";
+import { hasFinality, settings } from "./server.mjs";
 import { follow, live, redraw, state } from "./state.mjs";
 import { discover } from "./wallets.mjs";
 import { withdraw } from "./withdraw.mjs";
@@ -64,6 +64,13 @@ function warnings() {
   const { problem, status } = state;
   return [
     problem && notice("warn", `${problem} The figures may be out of date. The page keeps trying.`),
+    hasFinality &&
+      status?.stalled &&
+      notice(
+        "warn",
+        `The chain is delayed: ${status.stalled}. Balances show the last final block, which may be old.`,
+        settings.market && " A loan can still be liquidated.",
+      ),
     status?.is_stopped && notice("bad", `The peg has stopped, so do not deposit: ${status.not_signing}`),
   ];
 }

@@ -1,7 +1,7 @@
 // The lending market (LendingParallel.sol): an account's loan, and the arithmetic of its rules.
 
 import { WEI_PER_SAT, decimal, divideUp } from "./amounts.mjs";
-import { settings, view } from "./server.mjs";
+import { rpc, settings, view } from "./server.mjs";
 import { address, readToken } from "./tokens.mjs";
 
 /**
@@ -14,12 +14,14 @@ import { address, readToken } from "./tokens.mjs";
  * @property {bigint} cash The account's own cash.
  * @property {bigint} collateral
  * @property {bigint} debt
+ * @property {boolean} isOld Whether the figures are too old to show that the loan is safe.
  */
 
 export const MARKET = settings.market ?? "";
 /** Loan-to-value ratios in percent: the page's suggestion, the most for a new loan, and the start of liquidation. */
 export const [SUGGESTED, MAX_LOAN, MAX_DEBT] = [40n, 60n, 75n];
 const ONE = 10n ** 18n;
+const MAX_PRICE_AGE_S = 600;
 const YEAR_S = 365n * 24n * 3600n;
 
 /**
@@ -33,22 +35,26 @@ export const exitGas = async (account) =>
   MARKET && (await view(MARKET, "collateralOf(address)", account))[0] > 0n ? EXIT_GAS : undefined;
 
 /**
+ * Reads the newest block, because prices and liquidations continue while finality pauses.
  * @param {string} account
  * @returns {Promise<Loan>}
  */
 export async function readLoan(account) {
   const [[cash], [feed]] = await Promise.all([view(MARKET, "cash()"), view(MARKET, "feed()")]);
   const token = address(cash);
-  const [{ unit }, [price], [, , rate], [own], [collateral], [debt]] = await Promise.all([
+  const [{ unit }, [price, time], [, , rate], [own], [collateral], [debt], block] = await Promise.all([
     readToken(token),
     view(address(feed), "latest()"),
     view(MARKET, "index()"),
     view(token, "balanceOf(address)", account),
     view(MARKET, "collateralOf(address)", account),
     view(MARKET, "owedBy(address)", account),
+    rpc("eth_getBlockByNumber", "latest", false),
   ]);
   if (!price) throw new Error("The market has no price of bitcoin yet.");
-  return { token, unit, price, rate, cash: own, collateral, debt };
+  // If the operator's node gets no blocks, only the browser's clock shows the age.
+  const isOld = Math.max(Number(block.timestamp), Date.now() / 1000) > Number(time) + MAX_PRICE_AGE_S;
+  return { token, unit, price, rate, cash: own, collateral, debt, isOld };
 }
 
 /** The debt, rounded up to what a user can type. @param {Loan} loan */

@@ -2,7 +2,7 @@
 
 import { decimal, fromSat, sat } from "./amounts.mjs";
 import { bar, card, copyable, counted, facts, fill, h, heading, notice } from "./dom.mjs";
-import { settings } from "./server.mjs";
+import { hasFinality, settings } from "./server.mjs";
 import { live, state } from "./state.mjs";
 
 /** @typedef {import("./state.mjs").Status} Status */
@@ -72,7 +72,10 @@ function anchor({ last_anchor, last_sweep, bitcoin_block, chain_block }) {
   const meaning = h(
     "p",
     "soft",
-    "Each movement of the treasury names a block of this chain on Bitcoin. Payments up to that block cannot be undone.",
+    "Each movement of the treasury names a block of this chain on Bitcoin. ",
+    hasFinality
+      ? "A payment does not wait for that: it is final when the operators have signed its block."
+      : "The sequencer cannot undo payments up to that block.",
   );
   if (!last_anchor) return [meaning, h("p", "", "No block is anchored yet.")];
   return [
@@ -98,10 +101,12 @@ function anchor({ last_anchor, last_sweep, bitcoin_block, chain_block }) {
 function parties({ operators: { threshold, keys }, handovers }) {
   const { emergency } = settings;
   const changes = handovers > 0 ? ` The operators have changed ${counted(handovers, "time")}.` : "";
+  const quorum = Math.max(threshold, Math.floor(keys.length / 2) + 1);
+  const finality = hasFinality ? ` A payment is final when its block has ${counted(quorum, "signature")} of theirs.` : "";
   const all = [
     [
       `${threshold} of ${counted(keys.length, "operator")}`,
-      `Together they can take all bitcoin. If ${keys.length - threshold + 1} of them stop, withdrawals stop. You cannot withdraw without them.${changes}`,
+      `Together they can take all bitcoin. If ${keys.length - threshold + 1} of them stop, withdrawals stop. You cannot withdraw without them.${finality}${changes}`,
     ],
     [
       `The operator at ${location.host}`,
@@ -109,11 +114,13 @@ function parties({ operators: { threshold, keys }, handovers }) {
     ],
     [
       "The sequencer",
-      "It cannot take your coins. It can delay your transactions, and undo payments after the last anchor.",
+      hasFinality
+        ? `It cannot take the coins in your account. It can delay your transactions. To undo a final payment, it needs the help of ${counted(2 * quorum - keys.length, "operator")}.`
+        : "It cannot take the coins in your account. It can delay your transactions, and undo payments after the last anchor.",
     ],
     [
       `${emergency.threshold} of ${counted(emergency.keys.length, "emergency key")}`,
-      "They can spend the treasury if it has not moved for 90 days, to pay users out.",
+      `They can spend the treasury if it has not moved for 90 days, to pay users out. A payout lists the balances at the last ${hasFinality ? "final block" : "anchor"}.`,
     ],
     settings.has_hub && [
       "The Lightning hub",

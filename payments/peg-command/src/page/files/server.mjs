@@ -135,3 +135,5 @@ export async function view(to, name, ...values) {
  * }}
  */
 export const settings = await ask("wallet/settings", {});
+/** Whether the operators make blocks final, as from version 3 of a peg. */
+export const hasFinality = settings.block_tag === "finalized";

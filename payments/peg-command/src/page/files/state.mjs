@@ -43,6 +43,7 @@ import { readHoldings } from "./tokens.mjs";
  * @property {number} bitcoin_block
  * @property {number | null} chain_block
  * @property {string | null} not_signing
+ * @property {string | null} stalled
  * @property {boolean} is_stopped
  * @property {{ min_peg_in: number, max_peg_in: number, max_treasury: number }} limits
  * @property {Record<"withdrawal_fee_sat" | "deposit_fee_sat" | "min_deposit_sat" | "max_withdrawal_sat"
@@ -149,7 +150,7 @@ export class Session {
   async followTokens() {
     this.tokens = await readHoldings(this.account);
     // The view Borrow tells why a market does not work.
-    if (settings.market) this.loan = await readLoan(this.account).catch(() => this.loan);
+    if (settings.market) this.loan = await readLoan(this.account).catch(() => this.loan && { ...this.loan, isOld: true });
   }
 
   #openRequests() {
