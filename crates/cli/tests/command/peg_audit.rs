@@ -46,14 +46,13 @@ fn edit_genesis(world: &World, account: Address, content: Value) {
 async fn the_audit_finds_each_coin_and_keeps_its_interface() {
     let folder = tempfile::tempdir().unwrap();
     let world = World::new(folder.path()).await;
-    world.start_peg(&format!("--makers {}", world.key("maker")));
+    world.start_peg("");
     assert_eq!(audit(&world, &reader(&world, "plain"), "", 0)["anchor"], Value::Null);
     // This contract gives 5 wei to a new contract that destroys itself, and the rest to `hidden`.
     let (payer, hidden) = (Address::repeat_byte(0xaa), Address::repeat_byte(0xbb));
     let code = format!("0x6130ff5f526002601e6005f073{}ff", hex::encode(hidden));
     edit_genesis(&world, payer, json!({ "balance": "0x0", "code": code }));
-    let line = format!("{} --peg.maker-key maker.key --peg.alone", world.node_line());
-    let node = Server::start(world.command(&world.program, &line), "http:");
+    let node = world.node();
     let (chain, user) = (ChainNode::new(&node.url), world.account());
     let [a, b] = world.operators(&node, &world.program, 1);
     let told = format!("--operator {} --operator {}", a.url, b.url);
@@ -70,7 +69,9 @@ async fn the_audit_finds_each_coin_and_keeps_its_interface() {
     wait_for("the payment", || (node.balance_sat(&hidden.to_string()) > 0).then_some(()));
     let own = format!("--key user.key --rpc {}", node.url);
     world.peg(&format!("withdraw peg.toml {} 50000 --max-fee 1 {own}", wallet(1)));
+    node.await_final();
     let credit_sat = deposit();
+    node.await_final();
     drop((a, b));
 
     let (status, error) = run(&world, &node, "");

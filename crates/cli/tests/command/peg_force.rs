@@ -4,7 +4,6 @@ use std::{env, path::Path};
 
 use bitcoin::Amount;
 use serde_json::{Value, json};
-use warpline_federation::ChainNode;
 use warpline_regtest::Regtest;
 use warpline_testkit::wait_for;
 
@@ -12,14 +11,6 @@ use crate::{
     node::request,
     peg::world::{Server, World, address, wallet},
 };
-
-fn node(world: &World, name: &str, more: &str) -> Server {
-    let line = world
-        .node_line()
-        .replace("--datadir node", &format!("--datadir {name}"))
-        .replace("--mine 300ms", more);
-    Server::start(world.command(&world.program, &line), "http:")
-}
 
 fn force_line(world: &World, node: &Server, to: u8) -> String {
     let nodes = format!("--rpc {} --bitcoin {}", node.url, world.bitcoin_url());
@@ -43,10 +34,6 @@ fn force(world: &World, node: &Server, to: u8) {
     world.bitcoin.mine(1);
 }
 
-fn head(node: &Server) -> u64 {
-    ChainNode::new(&node.url).newest().unwrap().number.to()
-}
-
 #[test]
 #[ignore = "needs Bitcoin Core"]
 fn a_published_request_is_paid_although_the_maker_ignores_it() {
@@ -57,19 +44,13 @@ fn a_published_request_is_paid_although_the_maker_ignores_it() {
         folder: folder.path().into(),
         bitcoin: Regtest::start_core(Path::new(&core)).unwrap(),
     };
-    world.start_peg_of(&["a"], 1, &format!("--makers {}", world.key("maker")));
+    world.start_peg_of(&["a"], 1, "");
     let make = "--mine 300ms --peg.alone --peg.maker-key";
     let port = warpline_testkit::free_port();
-    let censor = || {
-        let line = world.node_line().replace("--http.port 0", &format!("--http.port {port}"));
-        Server::start(
-            world.command(&world.program, &format!("{line} --peg.alone --peg.maker-key maker.key")),
-            "http:",
-        )
-    };
+    let censor = || world.node_of("node", &format!("{make} maker.key --http.port {port}"));
     let maker = censor();
     let mut follower =
-        node(&world, "follower", &format!("--metrics 127.0.0.1:0 --follow {}", maker.url));
+        world.node_of("follower", &format!("--metrics 127.0.0.1:0 --follow {}", maker.url));
     let (operator, account) =
         (world.operator(&world.program, "a", &follower, "--sweep-every 1"), world.account());
     let deposits = world
@@ -98,8 +79,8 @@ fn a_published_request_is_paid_although_the_maker_ignores_it() {
     };
     world.write("node/treasury.jsonl", &history.lines().map(without_requests).collect::<String>());
     let maker = censor();
-    let stuck = head(&follower) + 3;
-    wait_for("blocks of the censor", || (head(&maker) > stuck).then_some(()));
+    let stuck = follower.head() + 3;
+    wait_for("blocks of the censor", || (maker.head() > stuck).then_some(()));
     let error = wait_for("the signer's refusal", || {
         world.status(&operator)["not_signing"].as_str().map(str::to_owned)
     });
@@ -108,14 +89,14 @@ fn a_published_request_is_paid_although_the_maker_ignores_it() {
     let refuses =
         || request(&metrics, "GET /ready HTTP/1.1", "").1.contains("ignores the withdrawal");
     wait_for("the node's refusal", || refuses().then_some(()));
-    assert!(head(&follower) < stuck);
+    assert!(follower.head() < stuck);
 
     // The operators appoint another maker, from the follower's next block on.
     drop((maker, operator));
-    let (block, spare) = (head(&follower) + 1, world.key("spare"));
+    let (block, spare) = (follower.head() + 1, world.key("spare"));
     world.peg(&format!("makers peg.toml --rpc {} --block {block} --makers {spare}", follower.url));
     drop(follower);
-    let maker = node(&world, "follower", &format!("{make} spare.key"));
+    let maker = world.node_of("follower", &format!("{make} spare.key"));
     let _operator = world.operator(&world.program, "a", &maker, "--sweep-every 1");
     world.mine_until("the second withdrawal", || is_paid(2));
     assert!((290_000..300_000).contains(&maker.balance_sat(&account)), "each request has run once");

@@ -2,11 +2,9 @@
 
 use std::fs;
 
-use alloy_primitives::U64;
 use bitcoin::Amount;
 use serde_json::{Value, json};
 use tempfile::tempdir;
-use warpline_federation::ChainNode;
 use warpline_testkit::{free_port, sample, wait_for};
 
 use crate::peg::world::{Server, World, address};
@@ -29,12 +27,8 @@ fn wait_for_log(world: &World, name: &str, text: &str) {
     wait_for(text, || world.read(&format!("{name}.log")).contains(text).then_some(()));
 }
 
-fn head(node: &Server) -> u64 {
-    ChainNode::new(&node.url).ask::<U64>("eth_blockNumber", json!([])).unwrap().to()
-}
-
 fn wait_for_block(node: &Server, number: u64) {
-    wait_for("a block", || (head(node) >= number).then_some(()));
+    wait_for("a block", || (node.head() >= number).then_some(()));
 }
 
 fn run(world: &World, line: &str) -> String {
@@ -99,7 +93,7 @@ async fn a_chain_of_420feae_advances_only_with_the_options() {
 async fn options_that_do_not_fit_are_refused() {
     let folder = tempdir().unwrap();
     let world = &World::new(folder.path()).await;
-    world.start_peg(&format!("--makers {}", world.key("maker")));
+    world.start_peg("");
     let (peg, url) = (options(world), world.bitcoin_url());
     for (more, reason) in [
         (format!("--peg.bitcoin {url}"), "--peg.config"),
@@ -121,7 +115,7 @@ async fn options_that_do_not_fit_are_refused() {
 async fn a_maker_with_an_old_or_empty_disk_catches_up() {
     let folder = tempdir().unwrap();
     let world = &World::new(folder.path()).await;
-    world.start_peg(&format!("--makers {}", world.key("maker")));
+    world.start_peg("");
     edit_genesis(world, |it| it["config"]["equalTimestamps"] = true.into());
     let (port, account) = (free_port(), world.account());
     let make = |name, more: &str| {
@@ -144,15 +138,15 @@ async fn a_maker_with_an_old_or_empty_disk_catches_up() {
     drop((a, b, maker));
 
     let old = make("old", "--peg.alone");
-    let stuck = head(&old);
+    let stuck = old.head();
     wait_for_log(world, "old", "must catch up");
     wait_for_log(world, "follower", "is final");
-    assert_eq!(head(&old), stuck);
+    assert_eq!(old.head(), stuck);
     drop(old);
     for name in ["old", "empty"] {
         let maker = make(name, &format!("--peg.peer {}", follower.url));
         wait_for_log(world, name, "caught up with the peers");
-        wait_for_block(&follower, head(&maker) + 1);
+        wait_for_block(&follower, maker.head() + 1);
         assert_eq!([&maker, &follower].map(|node| node.balance_sat(&account)), [balance; 2]);
     }
 }
@@ -166,7 +160,12 @@ async fn a_cluster_waits_for_a_lagging_member_and_does_not_fork_from_old_disks()
     edit_genesis(world, |it| it["config"]["equalTimestamps"] = true.into());
     let [at, other] = [(); 2].map(|()| format!("127.0.0.1:{}", free_port()));
     let member = |name, at: &str, more: &str| {
-        start(world, name, 0, &format!("--mine 200ms --cluster.listen {at} {more}"))
+        start(
+            world,
+            name,
+            0,
+            &format!("--mine 200ms --peg.maker-key maker.key --cluster.listen {at} {more}"),
+        )
     };
     let order = |order: &str| {
         let mut command = world.command(&world.program, &format!("cluster {order} --at {at}"));
@@ -193,7 +192,7 @@ async fn a_cluster_waits_for_a_lagging_member_and_does_not_fork_from_old_disks()
         world.read("second.log").contains("of the cluster waits").then_some(())
     });
     world.write("cookie", "user:password");
-    wait_for_block(&second, head(&first) + 1);
+    wait_for_block(&second, first.head() + 1);
 
     drop(first);
     // As a leader, the second member would send its log to the restored one.
@@ -202,14 +201,14 @@ async fn a_cluster_waits_for_a_lagging_member_and_does_not_fork_from_old_disks()
     let restored = member("backup", &at, &format!("--peg.peer {}", second.url));
     wait_for_log(world, "backup", "it has blocks that this machine of the cluster lacks");
     assert!(!world.read("backup.log").contains("caught up with the peers"));
-    assert!(head(&restored) < head(&second));
+    assert!(restored.head() < second.head());
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_foreign_genesis_file_leaves_no_database() {
     let folder = tempdir().unwrap();
     let world = &World::new(folder.path()).await;
-    world.start_peg("--chain-id 7001");
+    world.start_peg("");
     let (right, line) = (world.read("genesis.json"), format!("{NODE} node {}", options(world)));
     for (member, value) in [("/config/chainId", json!(5)), ("/alloc", json!({}))] {
         edit_genesis(world, |it| *it.pointer_mut(member).unwrap() = value);
@@ -217,21 +216,21 @@ async fn a_foreign_genesis_file_leaves_no_database() {
         assert!(!world.folder.join("node").exists());
         world.write("genesis.json", &right);
     }
-    assert_eq!(head(&start(world, "node", 0, "")), 0);
+    assert_eq!(start(world, "node", 0, "").head(), 0);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_maker_warns_of_a_second_maker_and_continues() {
     let folder = tempdir().unwrap();
     let world = &World::new(folder.path()).await;
-    world.start_peg(&format!("--makers {},{}", world.key("main"), world.key("spare")));
+    world.start_peg(&format!("--makers {}", world.key("spare")));
     let make = |name, more: &str| {
         start(world, name, 0, &format!("--mine 1s --peg.maker-key {name}.key {more}"))
     };
-    let main = make("main", "--peg.alone");
+    let main = make("maker", "--peg.alone");
     let spare = make("spare", &format!("--peg.peer {}", main.url));
     wait_for_log(world, "spare", "stays on another branch");
-    wait_for_block(&spare, head(&spare) + 1);
+    wait_for_block(&spare, spare.head() + 1);
 }
 
 #[cfg(feature = "cluster")]
@@ -239,7 +238,7 @@ async fn a_maker_warns_of_a_second_maker_and_continues() {
 async fn only_a_signed_block_of_a_peer_holds_a_cluster_up() {
     let folder = tempdir().unwrap();
     let world = &World::new(folder.path()).await;
-    world.start_peg(&format!("--makers {}", world.key("maker")));
+    world.start_peg("");
     let (empty, old) = (start(world, "empty", 0, ""), world.read("peg.toml"));
     let key = world.key("other");
     world.peg(&format!("makers peg.toml --rpc {} --block 2 --makers {key}", empty.url));

@@ -2,9 +2,9 @@
 
 use std::process::Command;
 
-use alloy_primitives::{B256, U64};
+use alloy_primitives::B256;
 use bitcoin::Amount;
-use serde_json::{Value, json};
+use serde_json::Value;
 use warpline_federation::{ChainNode, Description, PegConfig};
 use warpline_testkit::{sample, wait_for};
 
@@ -20,12 +20,7 @@ fn reader(world: &World) -> Server {
 }
 
 fn maker(world: &World, key: &str) -> Server {
-    let line = format!("{} --peg.maker-key {key}.key --peg.alone", world.node_line());
-    Server::start(world.command(&world.program, &line), "http:")
-}
-
-fn head(node: &Server) -> u64 {
-    ChainNode::new(&node.url).ask::<U64>("eth_blockNumber", json!([])).unwrap().to()
+    world.node_of("node", &format!("--mine 300ms --peg.maker-key {key}.key --peg.alone"))
 }
 
 fn reach(node: &Server, number: u64) -> B256 {
@@ -34,10 +29,7 @@ fn reach(node: &Server, number: u64) -> B256 {
 
 /// A new node checks all blocks of `maker`.
 fn follow_from_block_0(world: &World, maker: &Server) {
-    let peg = format!("--peg.config peg.toml --peg.bitcoin {}", world.bitcoin_url());
-    let line = format!("{} {peg} --follow {}", node_line("copy"), maker.url);
-    let (copy, number) =
-        (Server::start(world.command(&world.program, &line), "http:"), head(maker));
+    let (copy, number) = (world.node_of("copy", &format!("--follow {}", maker.url)), maker.head());
     assert_eq!(reach(&copy, number), reach(maker, number));
 }
 
@@ -57,7 +49,7 @@ fn refuses(world: &World, line: &str, cause: &str) {
 async fn a_new_description_explains_the_reserve_and_fixes_the_chain_id() {
     let folder = tempfile::tempdir().unwrap();
     let world = World::new(folder.path()).await;
-    world.start_peg("--chain-id 7001");
+    world.start_peg("");
     assert_eq!(world.peg("genesis peg.toml"), world.read("genesis.json"));
     refuses(&world, "peg genesis peg.toml --chain-id 1", "names the chain id 7001");
 
@@ -80,11 +72,11 @@ async fn a_chain_of_420feae_upgrades_pays_an_open_withdrawal_and_replaces_its_ma
     let folder = sample("420feae/peg");
     let world = World::restore(folder.path()).await;
     let node = world.node();
-    reach(&node, head(&node) + 1);
+    reach(&node, node.head() + 1);
     node.process.stop();
 
     let (node, old) = (reader(&world), world.read("peg.toml"));
-    let (upgrade, fork) = (format!("upgrade peg.toml --rpc {}", node.url), head(&node) + 2);
+    let (upgrade, fork) = (format!("upgrade peg.toml --rpc {}", node.url), node.head() + 2);
     refuses(&world, &format!("peg {upgrade} --block {}", fork - 2), "choose a later one");
     world.peg(&format!("{upgrade} --makers {}", world.key("lost")));
     refuses(&world, &format!("peg {upgrade}"), &format!("planned for block {}", fork + 598));
@@ -105,7 +97,7 @@ async fn a_chain_of_420feae_upgrades_pays_an_open_withdrawal_and_replaces_its_ma
     node.process.stop();
 
     let (node, upgraded) = (reader(&world), world.read("peg.toml"));
-    let (next, key) = (head(&node) + 1, world.key("new"));
+    let (next, key) = (node.head() + 1, world.key("new"));
     world.peg(&format!("makers peg.toml --rpc {} --block {next} --makers {key}", node.url));
     node.process.stop();
     let node = maker(&world, "new");
@@ -186,7 +178,7 @@ async fn a_wrong_first_treasury_or_a_foreign_history_stops_the_start() {
 async fn a_missed_or_planned_change_of_makers_moves_to_a_later_block() {
     let folder = tempfile::tempdir().unwrap();
     let world = World::new(folder.path()).await;
-    world.start_peg(&format!("--makers {}", world.key("old")));
+    world.start_peg("");
     let line = |node: &Server, block: u64, key| {
         format!("makers peg.toml --rpc {} --block {block} --makers {}", node.url, world.key(key))
     };
@@ -195,17 +187,17 @@ async fn a_missed_or_planned_change_of_makers_moves_to_a_later_block() {
     let missed = world.read("peg.toml");
     node.process.stop();
     world.write("peg.toml", &old);
-    let node = maker(&world, "old");
+    let node = maker(&world, "maker");
     reach(&node, 2);
     node.process.stop();
 
     world.write("peg.toml", &missed);
     let node = reader(&world);
-    let next = head(&node) + 1;
+    let next = node.head() + 1;
     for (block, key, said, changes) in [
         (next, "new", "block 2 is removed: the chain has passed", vec![1, next]),
         (next + 5, "new", "this one replaces it", vec![1, next + 5]),
-        (next + 9, "old", "stays planned", vec![1, next + 5, next + 9]),
+        (next + 9, "maker", "stays planned", vec![1, next + 5, next + 9]),
         (next, "new", "this one replaces it", vec![1, next]),
     ] {
         assert!(world.peg(&line(&node, block, key)).contains(said), "{said}");
@@ -214,8 +206,8 @@ async fn a_missed_or_planned_change_of_makers_moves_to_a_later_block() {
     node.process.stop();
     let node = maker(&world, "new");
     reach(&node, next);
-    world.peg(&line(&node, 1_000_000, "old"));
+    world.peg(&line(&node, 1_000_000, "maker"));
     assert_eq!(description(&world).maker_changes(), [1, next, 1_000_000]);
     world.write("peg.toml", &old);
-    refuses(&world, &format!("peg {}", line(&node, 1_000_000, "old")), "the current peg.toml");
+    refuses(&world, &format!("peg {}", line(&node, 1_000_000, "maker")), "the current peg.toml");
 }

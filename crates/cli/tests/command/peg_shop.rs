@@ -22,11 +22,12 @@ async fn a_shop_withdraws_its_coins_to_its_wallet() {
     world.start_peg("");
     world.key("user");
     let node = world.node();
-    let [_signer, proposer] = world.operators(&node, &world.program, 1);
-    let deposit = world
-        .peg(&format!("address peg.toml {ACCOUNT} --key user.key --operator {}", proposer.url));
+    let [_a, b] = world.operators(&node, &world.program, 1);
+    let deposit =
+        world.peg(&format!("address peg.toml {ACCOUNT} --key user.key --operator {}", b.url));
     world.bitcoin.pay(&address(&deposit), Amount::from_sat(300_000));
     world.mine_until("the deposit", || node.balance_sat(ACCOUNT) > 0);
+    node.await_final();
 
     let nodes = format!(
         "--chain {} --node {} --node-login user:password",

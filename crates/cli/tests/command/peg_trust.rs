@@ -1,6 +1,6 @@
 //! The table "Who can take or freeze the money" of `docs/bitcoin.md`, with one test for each row.
 //!
-//! Five operators hold the bitcoin, and three must sign. Bitcoin Core judges the transactions.
+//! The peg has version 3. Five operators hold the bitcoin, and three must sign. Bitcoin Core judges the transactions.
 
 use std::{env, path::Path};
 
@@ -23,7 +23,7 @@ const DEPOSIT: Amount = Amount::from_sat(500_000);
 const USER: u8 = 1;
 const THIEF: u8 = 2;
 
-/// A chain on which a user has coins. No operator runs.
+/// A chain on which a user has final coins. No operator runs.
 struct Sidechain {
     node: Server,
     world: World,
@@ -41,12 +41,13 @@ impl Sidechain {
             World { program: crate::program().into(), folder: folder.path().into(), bitcoin };
         world.start_peg_of(&OPERATORS, 3, "");
         let (node, account) = (world.node(), world.account());
-        let operators = start(&world, &node, &OPERATORS[..3]);
+        let operators = start(&world, &node, ["a", "b", "c"], 2);
         let told = &operators[2].url;
         let line = format!("address peg.toml {account} --key user.key --operator {told}");
         let deposits = address(&world.peg(&line));
         let deposit = world.bitcoin.pay(&deposits, DEPOSIT);
         world.mine_until("the credit", || node.balance_sat(&account) > 0);
+        node.await_final();
         Self { node, world, deposits, deposit, _folder: folder }
     }
 
@@ -99,15 +100,9 @@ impl Sidechain {
     }
 }
 
-/// Starts operators. The last one asks all the others.
-fn start(world: &World, node: &Server, names: &[&str]) -> Vec<Server> {
-    let mut options = "--sweep-every 1".to_owned();
-    let start = |name: &&str| {
-        let operator = world.operator(&world.program, name, node, &options);
-        options = format!("{options} --peer {}", operator.url);
-        operator
-    };
-    names.iter().map(start).collect()
+/// Starts three operators, of which each asks `peers` others for signatures.
+fn start(world: &World, node: &Server, names: [&str; 3], peers: usize) -> [Server; 3] {
+    world.quorum(names.map(|name| (name, &*world.program)), node, peers, 1)
 }
 
 /// Mines in steps, because one request would time out.
@@ -131,8 +126,8 @@ fn two_operators_can_neither_take_nor_freeze() {
     let refusal = world.bitcoin.send(&transaction).unwrap_err();
     assert!(refusal.contains("script-verify-flag"), "{refusal}");
 
+    let _others = start(world, &chain.node, ["c", "d", "e"], 2);
     chain.withdraw(100_000);
-    let _others = start(world, &chain.node, &OPERATORS[2..]);
     world.mine_until("the withdrawal", || world.bitcoin.coins_at(&wallet(USER)).to_sat() > 95_000);
 }
 
@@ -141,8 +136,12 @@ fn two_operators_can_neither_take_nor_freeze() {
 fn three_operators_can_freeze_and_take_all_but_not_unseen() {
     let chain = Sidechain::new();
     let world = &chain.world;
+    // With one peer each, the three make the request final, but cannot accept it.
+    let three = start(world, &chain.node, ["a", "b", "c"], 1);
     chain.withdraw(100_000);
-    let other = start(world, &chain.node, &["e"]).remove(0);
+    chain.node.await_final();
+    drop(three);
+    let other = world.operator(&world.program, "e", &chain.node, "");
     let peers = warpline_federation::Peers::new(vec![other.url.clone()]);
     let error = chain.honest("d").propose_acceptance(&peers).unwrap_err();
     assert!(matches!(error, OperatorError::Signatures { signed: 2, needed: 3, .. }), "{error}");
@@ -191,9 +190,8 @@ fn a_block_maker_can_stop_payments_but_cannot_take_bitcoin() {
     let balance = chain.node.balance_sat(&account);
     // While the maker makes no blocks, swept deposits get no credit.
     chain.node.process.stop();
-    let idle = world.node_line().replace("--mine 300ms", "");
-    chain.node = Server::start(world.command(&world.program, &idle), "http:");
-    let operators = start(world, &chain.node, &OPERATORS[..3]);
+    chain.node = world.node_of("node", "");
+    let operators = start(world, &chain.node, ["a", "b", "c"], 2);
     let [stolen, _] = [2, 3].map(|sweep| {
         let deposit = world.bitcoin.pay(&chain.deposits, DEPOSIT);
         world.mine_until("the sweep", || chain.history().treasury().sweep == sweep);
@@ -210,10 +208,20 @@ fn a_block_maker_can_stop_payments_but_cannot_take_bitcoin() {
     chain.node = world.node();
     wait_for("the forged credit", || (chain.node.balance_sat(&thief) > 0).then_some(()));
 
+    let mut own =
+        world.node_of("own", &format!("--metrics 127.0.0.1:0 --follow {}", chain.node.url));
+    let metrics = own.process.announced("metrics: http://");
+    let problem = || crate::node::request(&metrics, "GET /ready HTTP/1.1", "").1;
+    wait_for("an honest node's refusal", || problem().contains("has wrong credits").then_some(()));
+    assert_eq!(own.balance_sat(&thief), 0);
+
+    // Operators that use the maker's node make its blocks final, but still pay nothing.
+    let _operators = start(world, &chain.node, ["a", "b", "c"], 2);
     let node = ChainNode::new(&chain.node.url);
     let key = warpline_federation::account_key(&chain.key("thief"));
     let sent = node.withdraw(&key, &wallet(THIEF), DEPOSIT / 2, Amount::from_sat(5_000)).unwrap();
     assert!(wait_for("the request", || node.has_succeeded(sent).unwrap()));
+    chain.node.await_final();
     let acceptance = warpline_federation::Acceptance { position: 0, ids: vec![0] };
     for name in OPERATORS {
         let operator = chain.honest(name);

@@ -92,7 +92,6 @@ async fn an_odd_key_reaches_the_coins_of_both_accounts() {
     }
     let balances = || [&former, ODD_ACCOUNT].map(|it| node.balance_sat(it));
     world.mine_until("the credits", || !balances().contains(&0));
-    drop(operators);
 
     let (user, before) = (format!("--key user.key --rpc {}", node.url), balances());
     let printed = world.peg(&format!("balance {user}"));
@@ -100,7 +99,8 @@ async fn an_odd_key_reaches_the_coins_of_both_accounts() {
         printed.contains(&format!("{} satoshis in the former account", before[0])),
         "{printed}"
     );
-    let withdraw = |sat: u64| format!("withdraw peg.toml {} {sat} {user}", wallet(0));
+    // The fee is too low, so the requests stay open.
+    let withdraw = |sat: u64| format!("withdraw peg.toml {} {sat} --max-fee 1 {user}", wallet(0));
     let first = world.peg(&withdraw(50_000));
     assert_eq!(balances()[1], before[1]);
     let error = refused(&world, &withdraw(120_000), "two accounts");
@@ -181,7 +181,7 @@ async fn amounts_outside_the_limits_are_explained() {
     let pay = |sat| world.bitcoin.pay(&to, Amount::from_sat(sat));
     let [small, large, ..] = [19_999, 100_000_001, 90_000_000, 90_000_000].map(pay);
     world.mine_until("the credits", || node.balance_sat(&account) > 170_000_000);
-    drop(a);
+    node.await_final();
     let report = |paid, cause| refused(&world, &format!("{line} --paid {paid}:0"), cause);
     report(large, "between 0.0002");
     let error = report(small, "at least 20000 and at most 100000000 satoshis");
@@ -197,7 +197,7 @@ async fn amounts_outside_the_limits_are_explained() {
     wait_for("the reasons", || (reasons() == ["above_limit", "fee"]).then_some(()));
     assert!(world.peg(suggested(&said)).contains(r#""reason": "fee""#));
 
-    drop((b, node));
+    drop((a, b, node));
     world.bitcoin.mine(warpline_peg::RECLAIM_BLOCKS.into());
     let reclaim = suggested(&error).replace("ADDRESS", &wallet(1).to_string());
     world.peg(&reclaim.replace("URL", &world.bitcoin_url()));
@@ -249,7 +249,9 @@ async fn a_payment_that_one_operator_was_told_about_reaches_the_others() {
     let paid = world.bitcoin.pay(&peg.address(&terms), Amount::from_sat(300_000));
     world.bitcoin.mine(2);
     // Only the second operator can collect signatures.
-    let [a, _b] = world.operators(&node, &world.program, 1);
+    let a = world.operator(&world.program, "a", &node, "");
+    let _b =
+        world.operator(&world.program, "b", &node, &format!("--peer {} --sweep-every 1", a.url));
     world.peg(&format!("{} --paid {paid}:0", address_line(&account, &a)));
     world.mine_until("the credit", || node.balance_sat(&account) > 295_000);
 }
@@ -264,6 +266,7 @@ async fn operators_and_nodes_show_their_state_and_serve_the_metrics_of_the_alert
     let [a, b] = world.operators(&node, &world.program, 1);
     world.bitcoin.pay(&address(&world.peg(&address_line(&account, &b))), Amount::from_sat(50_000));
     world.mine_until("the credit", || node.balance_sat(&account) > 0);
+    node.await_final();
     wait_for("readiness", || (get(&b.url, "/ready").0 == 200).then_some(()));
     let (status, owed) = (world.status(&b), 20_000 + node.balance_sat(&account));
     let reserve = status["treasury"]["value"].as_u64().unwrap() - owed;
@@ -377,6 +380,7 @@ async fn an_operator_says_what_has_become_of_deposits_and_requests() {
     refused(&world, &format!("{} --paid {paid}:0", address_line(ODD_ACCOUNT, &b)), "no unspent");
     world.bitcoin.mine(2);
     wait_for("the credit", || (node.balance_sat(&account) > 0).then_some(()));
+    node.await_final();
     assert!(report().contains("the coins are in the account"));
 
     let told = |id: u8, text: &str| {
@@ -436,6 +440,7 @@ async fn an_interrupted_command_sends_once_and_a_syncing_node_gets_a_warning() {
     let key = |file| warpline_primitives::Key::new(world.read(file).trim().parse().unwrap());
     let (server, sender) = (world.node(), key("former.key").address);
     let node = ChainNode::new(&server.url);
+    let _operators = world.operators(&server, &world.program, 1);
     let funding = node.pay(&key("a.key"), sender, Amount::from_sat(9_000)).unwrap();
     wait_for("the coins", || node.receipt(funding).unwrap());
     let gateway =

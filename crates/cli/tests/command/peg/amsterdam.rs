@@ -22,8 +22,8 @@ async fn users_pay_and_withdraw_all_that_they_can_and_the_audit_agrees() {
     world.write("genesis.json", &genesis.to_string());
     let (node, account) = (world.node(), world.account());
     let user = format!("--key user.key --rpc {}", node.url);
+    let [_a, operator] = world.operators(&node, &world.program, 1);
     let credit = || {
-        let [_a, operator] = world.operators(&node, &world.program, 1);
         let line = format!("address peg.toml {account} --key user.key --operator {}", operator.url);
         world.bitcoin.pay(&address(&world.peg(&line)), Amount::from_sat(100_000));
         world.mine_until("the credit", || node.balance_sat(&account) > 50_000);
@@ -35,9 +35,9 @@ async fn users_pay_and_withdraw_all_that_they_can_and_the_audit_agrees() {
         world.refusal(&format!("peg force peg.toml {} 50000 {user} {bitcoin}", wallet(0)));
     assert!(refused.contains("the fork Amsterdam"), "{refused}");
 
-    // No operator runs, so the request stays open.
+    // The fee is too low, so the request stays open.
     let withdraw = format!("withdraw peg.toml {} all {user}", wallet(0));
-    assert!(world.peg(&withdraw).contains("request 0:"));
+    assert!(world.peg(&format!("{withdraw} --max-fee 1")).contains("request 0:"));
     world.peg(&format!("cancel 0 {user}"));
     let most =
         after(&world.refusal(&format!("peg pay peg.toml {FRIEND} 100000 {user}")), "at most");
@@ -45,7 +45,6 @@ async fn users_pay_and_withdraw_all_that_they_can_and_the_audit_agrees() {
     assert_eq!(node.balance_sat(FRIEND).to_string(), most);
 
     credit();
-    let [_a, operator] = world.operators(&node, &world.program, 1);
     assert!(world.peg(&withdraw).contains("request 1:"));
     let status = || world.peg(&format!("status {} --request 1", operator.url));
     world.mine_until("the payment", || status().contains("\"paid\""));

@@ -22,12 +22,8 @@ fn url(port: u16) -> String {
 }
 
 impl Peg {
-    fn new(world: World, rules: &str) -> Self {
-        world.start_peg_of(
-            &["a", "b", "c"],
-            2,
-            &format!("--makers {} {rules}", world.key("maker")),
-        );
+    fn new(world: World, start: fn(&World, &[&str], usize, &str)) -> Self {
+        start(&world, &["a", "b", "c"], 2, "");
         Self {
             world,
             nodes: [(); 3].map(|()| free_port()),
@@ -40,7 +36,7 @@ impl Peg {
     }
 
     fn sequencer(&self, more: &str) -> Server {
-        let line = self.world.node_line();
+        let line = self.world.node_line_of("node", "");
         self.start(
             &format!(
                 "{line} --mine auto --http.port {} --peg.maker-key maker.key {more}",
@@ -96,7 +92,7 @@ impl Peg {
 #[tokio::test(flavor = "multi_thread")]
 async fn only_a_quorum_makes_a_payment_final_and_no_sequencer_undoes_it() {
     let folder = tempfile::tempdir().unwrap();
-    let peg = Peg::new(World::new(folder.path()).await, "--rules 3");
+    let peg = Peg::new(World::new(folder.path()).await, World::start_peg_of);
     let (world, sequencer, [a, b]) =
         (&peg.world, peg.sequencer("--peg.alone"), [0, 1].map(|at| peg.operator(at)));
     peg.deposit(&a);
@@ -160,7 +156,7 @@ async fn only_a_quorum_makes_a_payment_final_and_no_sequencer_undoes_it() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_moved_peg_outlasts_a_deep_reorganisation_and_sweeps_nothing_into_a_stopped_chain() {
     let folder = tempfile::tempdir().unwrap();
-    let peg = Peg::new(World::new(folder.path()).await, "--rules 2");
+    let peg = Peg::new(World::new(folder.path()).await, World::start_version_2_of);
     let (world, old, sequencer) =
         (&peg.world, peg.world.read("peg.toml"), peg.sequencer("--peg.alone"));
     // Only this operator's own history has the deposit.

@@ -40,11 +40,6 @@ async fn the_peg_of_44ca2118_keeps_its_handover_vote_and_acceptance() {
     resume(&world);
 }
 
-fn maker(world: &World) -> Server {
-    let line = format!("{} --peg.maker-key maker.key --peg.alone", world.node_line());
-    Server::start(world.command(&world.program, &line), "http:")
-}
-
 fn audit(world: &World, node: &Server) {
     world.peg(&format!("audit peg.toml --bitcoin {} --rpc {}", world.bitcoin_url(), node.url));
 }
@@ -63,8 +58,8 @@ fn lasting(status: &Value) -> Value {
 }
 
 fn write(world: &World) {
-    world.start_peg_of(&["a"], 1, &format!("--chain-id 7001 --makers {}", world.key("maker")));
-    let (node, account, next) = (maker(world), world.account(), world.key("b"));
+    world.start_version_2_of(&["a"], 1, "--chain-id 7001");
+    let (node, account, next) = (world.node(), world.account(), world.key("b"));
     let start = |name, more: &str| world.operator(&world.program, name, &node, more);
     let vote = |name: &str, at: &Server, wish: &str| {
         let own = format!("--key {name}.key --operator {}", at.url);
@@ -109,7 +104,7 @@ fn resume(world: &World) {
     assert_acceptance_is_held(world);
 
     let expected: Value = serde_json::from_str(&world.read("expected.json")).unwrap();
-    let (node, account) = (maker(world), world.account());
+    let (node, account) = (world.node(), world.account());
     let balance = node.balance_sat(&account);
     assert_eq!(balance, expected["balance"]);
     let status = lasting(&world.status(&world.operator(&world.program, "b", &node, NO_SWEEP)));

@@ -1,4 +1,4 @@
-//! A node and two operators, with all their files in one folder.
+//! A peg of version 3 with its sequencer and operators, and all their files in one folder.
 
 use std::{
     fs,
@@ -6,11 +6,12 @@ use std::{
     process::Command,
 };
 
+use alloy_primitives::U64;
 use bitcoin::{Address, Amount, Network, ScriptBuf};
-use serde_json::Value;
+use serde_json::{Value, json};
 use warpline_federation::ChainNode;
 use warpline_regtest::Regtest;
-use warpline_testkit::{Service, wait_for};
+use warpline_testkit::{Service, free_port, wait_for};
 
 pub(crate) struct World {
     pub(crate) program: PathBuf,
@@ -33,6 +34,18 @@ impl Server {
     pub(crate) fn balance_sat(&self, account: &str) -> u64 {
         ChainNode::new(&self.url).balance(account.parse().unwrap()).unwrap().to_sat()
     }
+
+    pub(crate) fn head(&self) -> u64 {
+        ChainNode::new(&self.url).ask::<U64>("eth_blockNumber", json!([])).unwrap().to()
+    }
+
+    /// Waits until the node's present head is final. Operators, audits and shops see only final blocks.
+    pub(crate) fn await_final(&self) {
+        let (head, node) = (self.head(), ChainNode::new(&self.url));
+        wait_for("a final block", || {
+            (node.newest().unwrap().number.to::<u64>() >= head).then_some(())
+        });
+    }
 }
 
 impl World {
@@ -53,7 +66,22 @@ impl World {
         self.start_peg_of(&["a", "b"], 2, more);
     }
 
+    /// The peg has version 3, and its sequencer signs with `maker.key`.
     pub(crate) fn start_peg_of(&self, operators: &[&str], threshold: usize, more: &str) {
+        let rules = format!("--rules 3 --makers {} --chain-id 7001 {more}", self.key("maker"));
+        self.create(operators, threshold, &rules);
+    }
+
+    /// Only for tests whose subject is version 2.
+    pub(crate) fn start_version_2_of(&self, operators: &[&str], threshold: usize, more: &str) {
+        self.create(
+            operators,
+            threshold,
+            &format!("--rules 2 --makers {} {more}", self.key("maker")),
+        );
+    }
+
+    fn create(&self, operators: &[&str], threshold: usize, more: &str) {
         let keys: Vec<_> = operators.iter().map(|name| self.key(name)).collect();
         let (keys, emergency) = (keys.join(","), self.key("emergency"));
         let keys =
@@ -109,9 +137,21 @@ impl World {
         format!("http://user:password@{}", self.bitcoin.address())
     }
 
-    pub(crate) fn node_line(&self) -> String {
+    /// A node with the database `name`. It makes or follows blocks only if `more` says so.
+    pub(crate) fn node_line_of(&self, name: &str, more: &str) -> String {
         let peg = format!("--peg.config peg.toml --peg.bitcoin {}", self.bitcoin_url());
-        format!("node --chain genesis.json --datadir node --http --http.port 0 --mine 300ms {peg}")
+        format!("node --chain genesis.json --datadir {name} --http --http.port 0 {peg} {more}")
+    }
+
+    pub(crate) fn node_of(&self, name: &str, more: &str) -> Server {
+        Server::start(self.command(&self.program, &self.node_line_of(name, more)), "http:")
+    }
+
+    /// The only sequencer. The samples with unsigned blocks have no `maker.key`.
+    pub(crate) fn node_line(&self) -> String {
+        let signs = self.folder.join("maker.key").exists();
+        let key = if signs { "--peg.maker-key maker.key --peg.alone" } else { "" };
+        self.node_line_of("node", &format!("--mine 300ms {key}"))
     }
 
     pub(crate) fn node(&self) -> Server {
@@ -129,11 +169,29 @@ impl World {
         Server::start(self.command(program, &line), "operator:")
     }
 
-    /// Starts both operators. The first runs `other`, and signs the proposals of the second.
+    /// Starts the operators `a` and `b`. The first runs `other`.
     pub(crate) fn operators(&self, node: &Server, other: &Path, sweep_every: u32) -> [Server; 2] {
-        let a = self.operator(other, "a", node, "");
-        let more = format!("--peer {} --sweep-every {sweep_every}", a.url);
-        [a, self.operator(&self.program, "b", node, &more)]
+        self.quorum([("a", other), ("b", &self.program)], node, 1, sweep_every)
+    }
+
+    /// Starts operators in a ring, where each names the next `peers`. Waits until the node's head is final.
+    pub(crate) fn quorum<const N: usize>(
+        &self,
+        operators: [(&str, &Path); N],
+        node: &Server,
+        peers: usize,
+        sweep_every: u32,
+    ) -> [Server; N] {
+        let mut ring = operators.map(|_| format!("127.0.0.1:{}", free_port()));
+        let started = operators.map(|(name, program)| {
+            let line = self.operate_line(name, &node.url).replace("127.0.0.1:0", &ring[0]);
+            ring.rotate_left(1);
+            let mut command = self.command(program, &format!("{line} --sweep-every {sweep_every}"));
+            command.args(ring[..peers].iter().map(|it| format!("--peer=http://{it}")));
+            Server::start(command, "operator:")
+        });
+        node.await_final();
+        started
     }
 
     pub(crate) fn status(&self, operator: &Server) -> Value {

@@ -55,26 +55,28 @@ fn deposit(world: &World, node: &Server, more: impl FnOnce()) {
     world.bitcoin.pay(&address(&deposits), Amount::from_sat(500_000));
     world.mine_until("the credit", || node.balance_sat(&account) > before);
     more();
+    node.await_final();
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_node_from_an_anchored_snapshot_makes_blocks_and_serves_operators() {
     let folder = tempdir().unwrap();
     let (folder, world) = (folder.path(), &World::new(folder.path()).await);
-    world.start_peg(&format!("--makers {}", world.key("maker")));
+    world.start_peg("");
     allow_equal_timestamps(folder);
     let mine = |time| format!("--mine {time} --peg.maker-key maker.key --peg.alone");
     let old = server(world, "old", &format!("--chain genesis.json {}", mine("200ms")));
     assert_refused(folder, "db snapshot file --datadir old", "anchors no block");
     // The snapshot lacks the block with this credit, and those that the operators have verified for it.
-    deposit(world, &old, || {});
+    deposit(world, &old, || {
+        world.peg(&format!("pay peg.toml {FRIEND} 7000 --key user.key --rpc {}", old.url));
+    });
     old.process.stop();
     let fast = Node::start(folder, "old", &format!("{} {}", options(world), mine("5ms")));
     fast.hash(fast.head() + BLOCK);
     fast.process.stop();
     let old = server(world, "old", &mine("200ms"));
     std::fs::copy(folder.join("a/signer.json"), folder.join("early.json")).unwrap();
-    world.peg(&format!("pay peg.toml {FRIEND} 7000 --key user.key --rpc {}", old.url));
     deposit(world, &old, || {});
     let printed = output(folder, "db snapshot file --datadir old");
     let number: u64 = printed.split(' ').nth(3).unwrap().parse().unwrap();
