@@ -48,12 +48,6 @@ class Federation(World):
         words = super().line(name, is_alone).split()
         return " ".join(it for it in words if self.program == self.new_program or not it.startswith("--peg.peer"))
 
-    def public_key(self, name):
-        return self.run(f"peg key {name}.key").split()[2]
-
-    def status(self, name):
-        return json.loads(self.run(f"peg status {self.url(name)}"))
-
     def restart_all(self):
         for name in NODES + OPERATORS:
             self.kill(name)
@@ -110,7 +104,7 @@ def disturb(world, choose, old_addresses):
     world.kills += 1
     world.bitcoin.mine(choose.randrange(2))
     world.start(victim)
-    world.agree()
+    world.finalize()
 
 
 def replace_all(world, choose):
@@ -139,7 +133,7 @@ def replace_all(world, choose):
 
 def play(world, choose):
     """Returns a summary."""
-    world.set_up()
+    world.set_up("init" if world.program == world.new_program else "create")
     for user in USERS:
         world.deposit(user, 2_000_000)
     world.mine_until("the first credits", lambda: all(world.balance(node, user) for node in NODES for user in USERS))
@@ -191,9 +185,7 @@ def main():
     try:
         print(play(world, random.Random(arguments.seed)))
     finally:
-        for process in [bitcoin.process, *world.processes.values()]:
-            process.kill()
-            process.wait()
+        world.close()
     shutil.rmtree(folder)
 
 

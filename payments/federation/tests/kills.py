@@ -56,7 +56,7 @@ class Bitcoin:
         (port,) = free_ports(1)
         self.url, self.login = f"http://127.0.0.1:{port}", "user:password"
         folder.mkdir()
-        options = ["-regtest", "-server", "-listen=0", "-printtoconsole=0", "-checkblockindex=0"]
+        options = ["-regtest", "-server", "-listen=0", "-connect=0", "-printtoconsole=0", "-checkblockindex=0"]
         login = ["-rpcuser=user", "-rpcpassword=password", f"-rpcport={port}", f"-datadir={folder}"]
         self.process = subprocess.Popen([program, *options, *login])
         while True:
@@ -77,11 +77,11 @@ class Bitcoin:
 
     def pay(self, address, satoshis):
         """Pays with the reward of a block. Returns the output as `TRANSACTION:INDEX`."""
-        reward = self.call("getblock", self.call("getblockhash", self.next_reward))["tx"][0]
+        reward = self.call("getblock", self.call("getblockhash", self.next_reward), 2)["tx"][0]
         self.next_reward += 1
-        rest = 50 * 10**8 - satoshis - FEE
+        rest = round(reward["vout"][0]["value"] * 1e8) - satoshis - FEE
         outputs = [{address: f"{satoshis / 1e8:.8f}"}, {self.miner: f"{rest / 1e8:.8f}"}]
-        raw = bytes.fromhex(self.call("createrawtransaction", [{"txid": reward, "vout": 0}], outputs))
+        raw = bytes.fromhex(self.call("createrawtransaction", [{"txid": reward["txid"], "vout": 0}], outputs))
         # A witness with the script OP_1, which needs no signature.
         raw = raw[:4] + b"\0\1" + raw[4:-4] + b"\1\1\x51" + raw[-4:]
         return self.call("sendrawtransaction", raw.hex()) + ":0"
@@ -97,21 +97,22 @@ class World:
         (emergency, _) = self.key("emergency")
         self.operators = [account for _, account in operators]
         keys = ",".join(key for key, _ in operators)
-        created = self.run("create", self.peg, "--network", "regtest", "--operators", keys, "--threshold", 2,
-                           "--emergency", emergency, "--confirmations", 3)
+        created = self.run("init", self.peg, "--network", "regtest", "--operators", keys, "--threshold", 2,
+                           "--emergency", emergency, "--confirmations", 3, "--makers", self.key("maker")[0], "--chain-id", 7001)
         treasury = bitcoin.pay(created.split("treasury: ")[1].split()[0], 1_000_000)
         bitcoin.mine(1)
         url = bitcoin.url.replace("//", f"//{bitcoin.login}@")
         self.run("start", self.peg, treasury, "--bitcoin", url)
         genesis = folder / "genesis.json"
-        genesis.write_text(self.run("genesis", self.peg, "--chain-id", 7001))
+        genesis.write_text(self.run("genesis", self.peg))
 
         ports = free_ports(5)
         urls = [f"http://127.0.0.1:{port}" for port in ports]
         self.nodes, self.signers = urls[:2], urls[2:]
         node = ["node", "--chain", genesis, "--http", "--peg.config", self.peg, "--peg.bitcoin", url]
         self.commands = {
-            "maker": [*node, "--datadir", folder / "maker", "--http.port", ports[0], "--mine", "300ms"],
+            "maker": [*node, "--datadir", folder / "maker", "--http.port", ports[0], "--mine", "300ms",
+                      "--peg.maker-key", folder / "maker.key", "--peg.peer", urls[1]],
             "follower": [*node, "--datadir", folder / "follower", "--http.port", ports[1], "--follow", urls[0]],
         }
         for index, name in enumerate("abc"):

@@ -14,7 +14,6 @@ import random
 import re
 import shutil
 import statistics
-import subprocess
 import tempfile
 import threading
 import time
@@ -51,11 +50,9 @@ def relay(port, delay_s):
 
 
 class Distant(World):
-    """The node `follower` has version 2 of the description, so it does nothing for certificates."""
+    """The node `follower` verifies blocks and certificates, and signs nothing."""
 
     def separate(self, delay_s):
-        shutil.copy(self.folder / "peg.toml", self.folder / "old.toml")
-        self.run(f"peg upgrade peg.toml --rules 3 --rpc {self.url(NODES[0])}")
         self.ports |= {"sequencer": free_port(), "follower": free_port()}
         self.far = {name: f"http://127.0.0.1:{relay(port, delay_s)}" for name, port in self.ports.items()}
         for name in NODES:
@@ -63,22 +60,19 @@ class Distant(World):
         for name in OPERATORS:
             self.operate(name)
         self.sequence("auto")
-        self.node("follower", "old.toml", f"--follow {self.far['sequencer']}")
+        self.node("follower", f"--follow {self.far['sequencer']}")
 
     def spawn(self, name, line):
-        if old := self.processes.get(name):
-            old.terminate()
-            old.wait()
-        with open(self.folder / f"{name}.log", "a") as log:
-            self.processes[name] = subprocess.Popen([self.program, *line.split()], cwd=self.folder, stdout=log, stderr=log)
+        self.stop(name)
+        super().spawn(name, line)
 
-    def node(self, name, file, more):
+    def node(self, name, more):
         self.spawn(name, f"node --chain genesis.json --datadir {name} --http --http.port {self.ports[name]}"
-                         f" --peg.config {file} --peg.bitcoin {self.bitcoin_url} {more}")
+                         f" --peg.config peg.toml --peg.bitcoin {self.bitcoin_url} {more}")
 
     def sequence(self, mine):
-        self.node("sequencer", "peg.toml", f"--mine {mine} --peg.maker-key node-a.key --builder.gaslimit 1000000000"
-                                           f" --peg.peer {self.far['node-a']}")
+        self.node("sequencer", f"--mine {mine} --peg.maker-key node-a.key --builder.gaslimit 1000000000"
+                               f" --peg.peer {self.far['node-a']}")
 
     def operate(self, name, peers=OPERATORS):
         others = " ".join(f"--peer {self.far[it]}" for it in peers if it != name)
@@ -90,7 +84,7 @@ class Distant(World):
         printed = super().run(line)
         return json.dumps(json.loads(printed) | {"gasLimit": hex(10**9)}) if line.startswith("peg genesis") else printed
 
-    def pay(self, node):
+    def pay_at(self, node):
         self.run(f"peg pay peg.toml {FUNDED} 1000 --again --key {USERS[0]}.key --rpc {self.url(node)}")
 
     def processor_ticks(self, name):
@@ -98,12 +92,12 @@ class Distant(World):
 
 
 def latency(world, _):
-    until("the first payment", lambda: [world.pay(NODES[0])])
+    until("the first payment", lambda: [world.pay_at(NODES[0])])
     times = []
     for node in NODES * 10:
         time.sleep(1 + random.random())
         start = time.monotonic()
-        world.pay(node)
+        world.pay_at(node)
         times.append(time.monotonic() - start)
         assert world.block(node) == rpc(world.url(node), "eth_getBlockByNumber", "finalized", False)
     print(f"{len(times)} runs of `peg pay` at the operators' nodes: median {statistics.median(times):.2f} s, longest {max(times):.2f} s")
@@ -175,9 +169,7 @@ def main():
             if name in (arguments.only or parts):
                 part(world, arguments)
     finally:
-        for process in [bitcoin.process, *world.processes.values()]:
-            process.kill()
-            process.wait()
+        world.close()
     shutil.rmtree(folder)
 
 

@@ -1,22 +1,27 @@
 #!/usr/bin/env python3
-"""Makes operators' mistakes on a chain with bitcoin, while users deposit and withdraw.
+"""Makes operators' mistakes on a chain with bitcoin, while users deposit, withdraw, and pay a shop through a Lightning hub.
 
-At the end, the script reads all blocks of Bitcoin and of the chain, and accounts for each satoshi. WARPLINE is a
-build with the features `peg` and `cluster`.
+After each mistake, a new block must become final, and the money of hub, shop and payer must add up. At the end, the script
+reads all blocks of Bitcoin and of the chain, and accounts for each satoshi. WARPLINE is a build with the feature `full`.
+The peg has version 3. With `--layout plain` or `--move-from` it starts with an older one, and has no hub.
 """
 
 import argparse
 import collections
+import concurrent.futures
 import contextlib
+import functools
 import os
 import random
 import shutil
+import signal
 import tempfile
 import time
 import urllib.request
 from pathlib import Path
 
 from kills import PEG, WEI_PER_SAT, ZERO, Bitcoin, rpc
+from mistakes_hub import HUB_COINS, Sales
 from mistakes_world import (
     CONFIRMATIONS,
     NODES,
@@ -30,12 +35,19 @@ from mistakes_world import (
 
 GENESIS_COINS = 10_000 * len(OPERATORS)
 MAX_FEE = 5_000
-# Each deposit spends the reward of one of the first 110 blocks.
-MAX_ROUNDS = 80
+# The coins of the hub last for so many rounds.
+MAX_ROUNDS = 400
 
 
 def sat(btc):
     return round(btc * 1e8)
+
+
+def happens(look):
+    """Gives an event 15 seconds. The caller must accept both answers."""
+    end = time.monotonic() + 15
+    until("an answer", lambda: look() or time.monotonic() > end)
+    return look()
 
 
 def lost_options(world, choose):
@@ -107,12 +119,12 @@ def rewritten_history(world, choose):
         return int(rpc(world.url(node), "eth_getStorageAt", PEG, "0x3", "finalized"), 16)
 
     until("the acceptance", lambda: all(accepted(node) > number for node in NODES))
-    longest = world.agree()
+    final, longest = min(map(world.final, NODES)), world.agree()
     world.replace_disk(world.maker, from_backup=True, is_alone=True)
 
     def knows_its_gap():
         certificates = rpc(world.url(world.maker), "eth_getCertificates")
-        return certificates and any(it["decision"]["finalized"]["block"] >= longest - 2 for it in certificates["certificates"])
+        return certificates and any(it["decision"]["finalized"]["block"] >= final for it in certificates["certificates"])
 
     until("a longer branch, or a halt", lambda: world.block(world.maker, longest + 3) or knows_its_gap())
     assert all(accepted(node) > number for node in NODES if node != world.maker), "a follower has left an acceptance"
@@ -144,6 +156,114 @@ def invented_credit(world, choose):
     world.replace_disk(world.maker, from_backup=False)
 
 
+def absent_quorum(world, choose):
+    """Two operators leave between the hub's lock and the shop's claim, and return after Lightning's deadline."""
+    sales, shop, absent = world.sales, world.processes["shop"], choose.sample(OPERATORS, 2)
+    sales.account()
+    locked = world.balance(NODES[1], "swap")
+    payment = sales.sell(30_000, before_paying=lambda: shop.send_signal(signal.SIGSTOP))
+    until("the hub's final lock", lambda: all(world.balance(it, "swap", "finalized") > locked for it in NODES))
+    for name in absent:
+        world.kill(name)
+    shop.send_signal(signal.SIGCONT)
+    has_claimed = happens(lambda: world.balance(NODES[2], "swap") == locked)
+    world.bitcoin.mine(200)
+    # A shop that has noticed the pause claims later. Lightning's blocks must not outrun the three hours of its lock then.
+    for _ in range(20 if has_claimed else 0):
+        # Lightning nodes poll for blocks. If one poll passed the whole deadline, the payer would close the channel.
+        concurrent.futures.wait([payment], timeout=3)
+        sales.mine(10)
+    for name in absent:
+        world.start(name)
+
+
+def start_handover(world, leaver, node):
+    """A newcomer at `node` replaces `leaver`. Returns its command line when the handover has its first confirmations."""
+    count, line = until("a status", lambda: world.status(leaver))["handovers"], world.operator_line("newcomer", node) + " --join"
+    keys = ",".join(world.public_key("newcomer" if it == leaver else it) for it in OPERATORS)
+    world.programs["newcomer"] = world.programs.get(leaver, world.program)
+    world.spawn("newcomer", line)
+    world.accounts[f"newcomer-{count}"] = until("the newcomer", lambda: world.status("newcomer"))["account"]
+    world.pay(f"newcomer-{count}", 10_000)
+    for name in [*OPERATORS, "newcomer"]:
+        vote = f"peg replace peg.toml --key {name}.key --operators {keys} --threshold 2 --operator {world.url(name)}"
+        vote += "" if name == "newcomer" else f" --peer {world.url('newcomer')}"
+        until(f"the vote of {name}", functools.partial(world.run, vote))
+    until("the handover", lambda: sum(map(is_handover, sweeps(world))) > count
+          or (world.bitcoin.call("getrawmempool") and world.bitcoin.mine(1)))
+    return line
+
+
+def finish_handover(world, leaver):
+    """The newcomer takes the name and the port of `leaver`, so that later mistakes hit it too."""
+    confirm(world)
+    world.finalize()
+    for name in (leaver, "newcomer"):
+        world.kill(name)
+    shutil.rmtree(world.folder / leaver)
+    for suffix in ("", ".key"):
+        (world.folder / f"newcomer{suffix}").replace(world.folder / f"{leaver}{suffix}")
+    world.start(leaver)
+    world.back_up(leaver)
+    world.addresses = {user: world.address(user, leaver) for user in USERS}
+
+
+def restored_in_handover(world, choose):
+    """The leaving operator forgets its last votes. It then meets only the peer that has missed them."""
+    witness = world.maker[-1]
+    leaver, late = choose.sample([it for it in OPERATORS if it != witness], 2)
+    newcomer = start_handover(world, leaver, world.maker)
+
+    def each(action, *operators):
+        for name in dict.fromkeys(world.process_of(it) for own in operators for it in (f"node-{own}", own)):
+            action(name)
+
+    def changes():
+        return str(rpc(world.url(f"node-{late}"), "eth_getCertificates")).count("validators")
+
+    known = changes()
+    each(world.kill, late)
+    for name in (f"node-{leaver}", leaver):
+        world.back_up(name)
+    final = world.final(world.maker)
+    until("final blocks after the backup", lambda: world.final(world.maker) > final + 3)
+    world.kill("newcomer")
+    each(world.kill, witness, leaver)
+    for name in (f"node-{leaver}", leaver):
+        world.restore(name)
+    world.bitcoin.mine(CONFIRMATIONS)
+    each(world.start, late, leaver)
+    # The two may decide the handover, or wait for the others. Both are right.
+    happens(lambda: changes() > known)
+    each(world.start, witness)
+    world.spawn("newcomer", newcomer)
+    finish_handover(world, leaver)
+
+
+def key_runs_twice(world, choose):
+    """An operator's machine starts with the key of another operator, and an empty folder."""
+    name, other = choose.sample(OPERATORS, 2)
+    world.kill(name)
+    world.spawn(name, world.line(name).replace(f"--key {name}.key", f"--key {other}.key").replace(f"--datadir {name}", "--datadir twin"))
+    until("the twin", lambda: world.status(name))
+    world.bitcoin.mine(1)
+    for _ in range(6):
+        world.agree()
+    world.stop(name)
+    shutil.rmtree(world.folder / "twin")
+    world.start(name)
+
+
+def mistakes_of(world):
+    mistakes = [lost_options, restored_maker, wiped_maker, lost_computer, leader_change, reorganisation, old_messages]
+    if world.layout != "cluster":
+        mistakes += [rewritten_history, invented_credit] + [restored_in_handover] * world.has_finality
+    # These need the node of an absent operator.
+    if world.has_finality and world.layout != "joint":
+        mistakes += [absent_quorum, key_runs_twice]
+    return mistakes
+
+
 def move(world, program):
     """Gives one process after the other `program`, and then version 3. Yields after each restart."""
     world.program = program
@@ -156,14 +276,15 @@ def move(world, program):
             yield True
 
 
-def play(world, rounds, choose, moves):
+def play(world, rounds, choose, moves, only):
     """Returns how often each mistake was made."""
-    mistakes = [lost_options, restored_maker, wiped_maker, lost_computer, leader_change, reorganisation, old_messages]
-    if world.layout != "cluster":
-        mistakes += [rewritten_history, invented_credit]
+    mistakes = [it for it in mistakes_of(world) if not only or it.__name__ in only]
+    assert len(mistakes) >= len(only), f"--only: this layout has {[it.__name__ for it in mistakes_of(world)]}"
     for user in USERS:
-        world.deposit(user, 2_000_000)
+        world.deposit(user, HUB_COINS + 2_000_000)
     world.mine_until("the first credits", lambda: all(world.balance(node, user) for node in NODES for user in USERS))
+    if world.sales:
+        world.sales.set_up()
     for name in NODES + OPERATORS:
         world.back_up(name)
     made, order = collections.Counter(), []
@@ -176,17 +297,28 @@ def play(world, rounds, choose, moves):
         world.deposit(choose.choice(USERS), choose.randrange(50_000, 400_000))
         world.withdraw(choose.choice(USERS), choose.randrange(20_000, 60_000), choose.choice(NODES))
         world.bitcoin.mine(choose.randrange(1, 3))
+        if world.sales:
+            world.sales.sell(choose.randrange(2_000, 8_000))
         mistake(world, choose)
         made[mistake.__name__] += 1
-        world.agree()
+        world.finalize()
+        if world.sales:
+            world.sales.account()
     return made
+
+
+@functools.cache
+def bitcoin_block(bitcoin, name):
+    return bitcoin.call("getblock", name, 2)
 
 
 def sweeps(world):
     """The confirmed transactions that spend the treasury, in order."""
-    call, treasury = world.bitcoin.call, world.first_treasury
-    for height in range(100, call("getblockcount") + 1):
-        for transaction in call("getblock", call("getblockhash", height), 2)["tx"][1:]:
+    blocks, treasury = [bitcoin_block(world.bitcoin, world.bitcoin.call("getbestblockhash"))], world.first_treasury
+    while blocks[-1]["height"] > 100:
+        blocks.append(bitcoin_block(world.bitcoin, blocks[-1]["previousblockhash"]))
+    for block in reversed(blocks):
+        for transaction in block["tx"][1:]:
             if treasury in inputs(transaction):
                 treasury = f"{transaction['txid']}:0"
                 yield transaction
@@ -205,6 +337,13 @@ def payments(sweep):
     return [] if is_handover(sweep) else sweep["vout"][2:]
 
 
+def confirm(world):
+    """Confirms the newest bitcoin block, and waits until the chain has its credits."""
+    last = bytes.fromhex(world.bitcoin.call("getbestblockhash"))[::-1].hex()
+    world.bitcoin.mine(CONFIRMATIONS - 1)
+    until("the last credits", lambda: world.block(NODES[0])["parentBeaconBlockRoot"][2:] == last)
+
+
 def account_for_all(world, operators=OPERATORS):
     """Compares Bitcoin with the chain, without the operators' own figures. Returns a summary."""
 
@@ -214,9 +353,7 @@ def account_for_all(world, operators=OPERATORS):
                 and sum(len(payments(it)) for it in found) >= len(world.requests))
 
     world.mine_until("all deposits and withdrawals", is_settled)
-    last = bytes.fromhex(world.bitcoin.call("getbestblockhash"))[::-1].hex()
-    world.bitcoin.mine(CONFIRMATIONS - 1)
-    until("the last credits", lambda: world.block(NODES[0])["parentBeaconBlockRoot"][2:] == last)
+    confirm(world)
     head = world.agree()
     blocks = [world.block(NODES[0], number) for number in range(head + 1)]
     credits = [(it["address"], int(it["amount"], 16) // 10) for block in blocks for it in block["withdrawals"]]
@@ -259,6 +396,7 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rounds", type=int, default=36, help="the number of mistakes")
     parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--only", action="append", default=[], metavar="MISTAKE", help="make only the mistakes with these names")
     parser.add_argument("--layout", choices=["plain", "signed", "joint", "cluster"], default="signed",
                         help="one block maker without or with signatures, each operator and its node in one process, or a Raft cluster")
     parser.add_argument("--move-from", type=os.path.abspath, metavar="RELEASE",
@@ -275,14 +413,15 @@ def main():
     bitcoin = Bitcoin(arguments.bitcoind, folder / "bitcoin")
     world = World(arguments.move_from or arguments.warpline, bitcoin, folder, arguments.layout)
     try:
-        world.set_up(has_version_3=arguments.layout != "plain" and not arguments.move_from)
+        world.set_up("create" if arguments.layout == "plain" or arguments.move_from else "init")
+        world.sales = Sales(world, arguments.bitcoind) if world.has_finality else None
         moves = move(world, arguments.warpline) if arguments.move_from else iter([])
-        made = play(world, arguments.rounds, random.Random(arguments.seed), moves)
+        made = play(world, arguments.rounds, random.Random(arguments.seed), moves, set(arguments.only))
         print(dict(made), account_for_all(world), sep="\n")
+        if world.sales:
+            print(world.sales.account())
     finally:
-        for process in [bitcoin.process, *world.processes.values()]:
-            process.kill()
-            process.wait()
+        world.close()
     shutil.rmtree(folder)
 
 

@@ -2,6 +2,8 @@
 
 import contextlib
 import http.server
+import json
+import os
 import shutil
 import socket
 import subprocess
@@ -40,7 +42,7 @@ def until(what, look):
                 return found
         except (OSError, RuntimeError, ValueError) as error:
             failure = error
-        time.sleep(0.25)
+        time.sleep(0.1)
     raise AssertionError(f"{what}: not within {PATIENCE_S} s; last error: {failure}")
 
 
@@ -67,18 +69,24 @@ class World:
         self.program, self.bitcoin, self.folder, self.layout = program, bitcoin, folder, layout
         self.maker, self.processes, self.deposits, self.requests = NODES[0], {}, {}, {}
         self.bitcoin_url = bitcoin.url.replace("//", f"//{bitcoin.login}@")
-        self.ports = {name: free_port() for name in [*NODES, *OPERATORS, "recorder"]}
+        self.ports = {name: free_port() for name in [*NODES, *OPERATORS, "recorder", "newcomer"]}
         self.raft = {name: f"127.0.0.1:{free_port()}" for name in NODES}
+        # The processes that run another program than `program`.
+        self.programs = {}
+        self.has_finality, self.last_final = False, None
 
-    def set_up(self, has_version_3=False):
+    def set_up(self, command="init"):
+        """`command` describes the peg. A plain `create` gives a version without finality."""
+        self.has_finality = command != "create"
+        self.interval = "500ms" if self.has_finality else "1s"
         printed = {name: self.run(f"peg key {name}.key").split() for name in [*NODES, *OPERATORS, *USERS, "emergency"]}
         self.accounts = {name: words[4].lower() for name, words in printed.items()}
         operators, makers = (",".join(printed[name][2] for name in group) for group in (OPERATORS, NODES))
         created = self.run(
-            f"peg create peg.toml --network regtest --operators {operators} --threshold 2"
+            f"peg {command} peg.toml --network regtest --operators {operators} --threshold 2"
             f" --emergency {printed['emergency'][2]} --confirmations {CONFIRMATIONS}"
             + ("" if self.layout == "plain" else f" --makers {makers}")
-            + (" --rules 3" if has_version_3 else ""))
+            + (" --chain-id 7001" if self.has_finality else ""))
         self.first_treasury = self.bitcoin.pay(created.split("treasury: ")[1].split()[0], RESERVE)
         self.bitcoin.mine(1)
         self.run(f"peg start peg.toml {self.first_treasury} --bitcoin {self.bitcoin_url}")
@@ -109,6 +117,12 @@ class World:
             raise RuntimeError(done.stderr)
         return done.stdout
 
+    def public_key(self, name):
+        return self.run(f"peg key {name}.key").split()[2]
+
+    def status(self, name):
+        return json.loads(self.run(f"peg status {self.url(name)}"))
+
     def order(self, line, node):
         return until(f"cluster {line}", lambda: [self.run(f"cluster {line} --at {self.raft[node]}")])[0]
 
@@ -119,17 +133,20 @@ class World:
         line = until("a leader", lambda: [it for it in self.order("status", NODES[0]).splitlines() if "leads" in it])
         return next(name for name in NODES if self.raft[name] in line[0])
 
+    def operator_line(self, name, node):
+        peers = " ".join(f"--peer {self.url(it)}" for it in [*OPERATORS, "recorder"] if it != name)
+        return (f"peg operate peg.toml --key {name}.key --bitcoin {self.bitcoin_url} --datadir {name} {peers}"
+                f" --rpc {self.url(node)} --listen 127.0.0.1:{self.ports[name]} --turn 1s --sweep-every 1")
+
     def line(self, name, is_alone=False):
         """The command line of a node or an operator."""
         if name in OPERATORS:
-            peers = " ".join(f"--peer {self.url(it)}" for it in [*OPERATORS, "recorder"] if it != name)
-            return (f"peg operate peg.toml --key {name}.key --bitcoin {self.bitcoin_url} --datadir {name} {peers}"
-                    f" --rpc {self.url('node-' + name)} --listen 127.0.0.1:{self.ports[name]} --turn 1s --sweep-every 1")
+            return self.operator_line(name, f"node-{name}")
         line = (f"node --chain genesis.json --datadir {name} --http --http.port {self.ports[name]}"
                 f" --peg.config=peg.toml --peg.bitcoin={self.bitcoin_url}")
         if self.layout != "cluster" and name != self.maker:
             return f"{line} --follow {self.url(self.maker)}"
-        line += " --mine 1s" + ("" if self.layout == "plain" else f" --peg.maker-key={name}.key")
+        line += f" --mine {self.interval}" + ("" if self.layout == "plain" else f" --peg.maker-key={name}.key")
         if self.layout == "cluster":
             return f"{line} --cluster.listen {self.raft[name]}"
         return line + (" --peg.alone" if is_alone else "".join(f" --peg.peer={self.url(it)}" for it in NODES if it != name))
@@ -145,10 +162,25 @@ class World:
         if self.layout == "joint":
             operator = self.line(name[-1]).replace(f"--rpc {self.url(name)}", "").split()
             words = [*operator, "--", *(it for it in words[1:] if not it.startswith(("--peg.config", "--peg.bitcoin")))]
-        with open(self.folder / f"{name}.log", "a") as log:
-            command = [self.program, *words]
-            self.processes[name] = subprocess.Popen(command, cwd=self.folder, stdout=log, stderr=log)
+        self.spawn(name, " ".join(words))
         until(f"{name} listens", lambda: not socket.create_connection(("127.0.0.1", self.ports[name])).close())
+
+    def spawn(self, name, line):
+        command, environment = [self.programs.get(name, self.program), *line.split()], os.environ | {"WARPLINE_DNS": ""}
+        with open(self.folder / f"{name}.log", "a") as log:
+            self.processes[name] = subprocess.Popen(command, cwd=self.folder, env=environment, stdout=log, stderr=log)
+
+    def stop(self, name):
+        if process := self.processes.pop(name, None):
+            process.terminate()
+            process.wait(PATIENCE_S)
+
+    def close(self):
+        # After a kill, the demo's parts would still write to the folder for a moment.
+        self.stop("demo")
+        for process in [self.bitcoin.process, *self.processes.values()]:
+            process.kill()
+            process.wait()
 
     def kill(self, name):
         process = self.processes.pop(self.process_of(name))
@@ -164,13 +196,16 @@ class World:
         else:
             until("a copy", lambda: shutil.copytree(self.folder / name, self.folder / f"{name}.backup", dirs_exist_ok=True))
 
-    def replace_disk(self, name, from_backup, is_alone=False):
-        self.kill(name)
+    def restore(self, name, from_backup=True):
         shutil.rmtree(self.folder / name)
         if from_backup and name in NODES:
             self.run(f"db restore {name}.backup --datadir {name}")
         elif from_backup:
             shutil.copytree(self.folder / f"{name}.backup", self.folder / name)
+
+    def replace_disk(self, name, from_backup, is_alone=False):
+        self.kill(name)
+        self.restore(name, from_backup)
         self.start(name, is_alone)
         if name in NODES and self.layout == "cluster":
             other = next(it for it in NODES if it != name)
@@ -180,9 +215,9 @@ class World:
     def block(self, node, number=None):
         return rpc(self.url(node), "eth_getBlockByNumber", "latest" if number is None else hex(number), False)
 
-    def balance(self, node, name):
+    def balance(self, node, name, tag="latest"):
         """In satoshis."""
-        return int(rpc(self.url(node), "eth_getBalance", self.accounts[name], "latest"), 16) // WEI_PER_SAT
+        return int(rpc(self.url(node), "eth_getBalance", self.accounts[name], tag), 16) // WEI_PER_SAT
 
     def agree(self):
         """Waits until all nodes have the same new block, and returns its number."""
@@ -194,6 +229,25 @@ class World:
 
         until(f"block {number} on all nodes", have_it)
         return number
+
+    def final(self, node):
+        block = rpc(self.url(node), "eth_getBlockByNumber", "finalized", False)
+        return int(block["number"], 16) if block else 0
+
+    def finalize(self):
+        """Waits until a new block is final on all nodes, and checks that the previous such block has stayed."""
+        number = self.agree()
+        if self.has_finality:
+            until(f"block {number} is final on all nodes", lambda: all(self.final(it) >= number for it in NODES))
+            if last := self.last_final:
+                assert all(self.block(it, last[0])["hash"] == last[1] for it in NODES), f"the final block {last} is undone"
+            self.last_final = number, self.block(NODES[0], number)["hash"]
+
+    def pay(self, name, sat):
+        """The first user pays. Waits until the payment is final on all nodes."""
+        expected = self.balance(NODES[0], name) + sat
+        self.run(f"peg pay peg.toml {self.accounts[name]} {sat} --again --key {USERS[0]}.key --rpc {self.url(NODES[0])}")
+        until("the final payment", lambda: all(self.balance(it, name, "finalized") == expected for it in NODES))
 
     def mine_until(self, what, look):
         until(what, lambda: look() or self.bitcoin.mine(1) or time.sleep(1))

@@ -1,0 +1,64 @@
+#!/usr/bin/env python3
+"""Upgrades a peg of version 3 from RELEASE to WARPLINE, one process at a time, and accounts for each satoshi.
+
+The sequencer goes first. After each step, each pair of operators must make a payment final, and a deposit and a withdrawal
+must complete. Two handovers happen while old and new operators are mixed.
+"""
+
+import argparse
+import os
+import shutil
+import tempfile
+import time
+from pathlib import Path
+
+from kills import Bitcoin
+from mistakes import account_for_all, finish_handover, start_handover
+from mistakes_world import NODES, OPERATORS, USERS, World
+
+# The process to upgrade, and the operator that then gets a successor with the same program.
+STEPS = [("node-a", None), ("a", "c"), ("node-b", None), ("b", "a"), ("node-c", None), ("c", None)]
+
+
+def play(world, program):
+    world.set_up("create --rules 3")
+    world.deposit(USERS[0], 2_000_000)
+    account_for_all(world)
+    for name, leaver in STEPS:
+        print(f"{time.strftime('%X')} upgrading {name}" + (f", and replacing {leaver}" if leaver else ""), flush=True)
+        world.kill(name)
+        world.programs[name] = program
+        world.start(name)
+        world.finalize()
+        world.deposit(USERS[1], 100_000)
+        world.withdraw(USERS[0], 30_000, NODES[1])
+        if leaver:
+            start_handover(world, leaver, f"node-{leaver}")
+            finish_handover(world, leaver)
+        # Otherwise two operators with the same program could do all the work.
+        for absent in OPERATORS:
+            world.kill(absent)
+            world.pay(USERS[2], 1_000)
+            world.start(absent)
+        account_for_all(world)
+    world.program = program
+    return account_for_all(world)
+
+
+def main():
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    for name in ("release", "warpline", "bitcoind"):
+        parser.add_argument(name, type=os.path.abspath)
+    arguments = parser.parse_args()
+    folder = Path(tempfile.mkdtemp(prefix="warpline-upgrade-"))
+    print(f"after a failure, the logs stay in {folder}", flush=True)
+    world = World(arguments.release, Bitcoin(arguments.bitcoind, folder / "bitcoin"), folder, "signed")
+    try:
+        print(play(world, arguments.warpline))
+    finally:
+        world.close()
+    shutil.rmtree(folder)
+
+
+if __name__ == "__main__":
+    main()
