@@ -81,7 +81,7 @@ def results(bitcoin: BitcoinFigures, chain: ChainFigures, vouchers: VoucherFigur
         [
             "peg chain",
             f"{rounded(chain.median('tx_per_s'))}, on one chain",
-            f"{ms(chain.latency_s)}; {ms(flooded_s)} at that rate",
+            f"{ms(chain.latency_s)}; at that rate, {ms(flooded_s)} to a block and {ms(chain.median('finality_lag_s'))} more",
             f"{rounded(chain.fee_sat)} sat",
         ],
         ["vouchers", f"{rounded(vouchers.per_s)}, at one gate", ms(vouchers.latency_s), "none"],

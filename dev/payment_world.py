@@ -1,4 +1,4 @@
-"""Bitcoin Core, a peg chain with three operators, and a plain chain on loopback. For `dev/measure-payments`."""
+"""Bitcoin Core, a peg of version 3 with four operators, and a plain chain on loopback. For `dev/measure-payments`."""
 
 import base64
 import contextlib
@@ -8,6 +8,7 @@ import os
 import pathlib
 import signal
 import subprocess
+import threading
 import time
 import urllib.parse
 from collections.abc import Callable, Iterator, Sequence
@@ -25,7 +26,7 @@ BITCOIN_KEYS = [
     "cMahea7zqjxrtgAbB7LSGbcQUr1uX1ojuat9jZodMN87JcbXMTcA",
     "cMahea7zqjxrtgAbB7LSGbcQUr1uX1ojuat9jZodMN87K7XCyj5v",
 ]
-OPERATORS = ["operator-a", "operator-b", "operator-c"]
+OPERATORS = ["operator-a", "operator-b", "operator-c", "operator-d"]
 # With the usual gas limit and one block a second, the gas limit or the mempool would decide the rate of both chains.
 BLOCK_MS = 250
 GAS_LIMIT = 10**9
@@ -93,7 +94,7 @@ class Processes:
         self.program, self.folder = program, folder
         self.running: dict[str, subprocess.Popen[bytes]] = {}
         # The user's settings must not change what is measured.
-        self.environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "TMPDIR": str(folder)}
+        self.environment = {"PATH": os.environ["PATH"], "HOME": str(folder), "TMPDIR": str(folder), "WARPLINE_DNS": ""}
 
     def run(self, line: str) -> str:
         """The output of a command of `warpline`."""
@@ -153,7 +154,7 @@ class Bitcoin:
     def __init__(self, processes: Processes, program: str) -> None:
         self.rpc = Rpc("user:password")
         (processes.folder / "bitcoin").mkdir()
-        line = f"-regtest -listen=0 -datadir=bitcoin -rpcuser=user -rpcpassword=password -rpcport={self.rpc.port}"
+        line = f"-regtest -listen=0 -connect=0 -datadir=bitcoin -rpcuser=user -rpcpassword=password -rpcport={self.rpc.port}"
         processes.start("bitcoind", line, program)
         until("Bitcoin Core's start", lambda: processes.log("bitcoind") and self.rpc("getblockchaininfo"))
         self.address = self.address_of(f"wpkh({BITCOIN_KEYS[0]})")
@@ -186,7 +187,7 @@ class Bitcoin:
 
 
 class World:
-    """Two of three operators sign. They all read the block maker's node, because each further node would execute
+    """Three of four operators sign. They all read the block maker's node, because each further node would execute
     all blocks again on the same cores."""
 
     def __init__(self, processes: Processes, bitcoind: str) -> None:
@@ -203,7 +204,7 @@ class World:
         (folder / "payer.key").write_text(PAYER_KEY)
         keys = [run(f"peg key {name}.key").split()[2] for name in ["maker", "emergency", *OPERATORS]]
         created = run(
-            f"peg create peg.toml --network regtest --confirmations 1 --chain-id {CHAIN_ID} --threshold 2"
+            f"peg init peg.toml --network regtest --confirmations 1 --chain-id {CHAIN_ID} --threshold 3"
             f" --makers {keys[0]} --emergency {keys[1]} --operators {','.join(keys[2:])}"
         )
         treasury = self.bitcoin.pay(created.split("treasury: ")[1].split()[0], 1_000_000)
@@ -239,6 +240,28 @@ class World:
     def balance_sat(self, account: str) -> float:
         return int(self.peg("eth_getBalance", account, "latest"), 16) / WEI_PER_SAT
 
+    def await_final(self, number: int) -> None:
+        def is_final() -> bool:
+            block = self.peg("eth_getBlockByNumber", "finalized", False)
+            return bool(block) and int(block["number"], 16) >= number
+
+        until(f"the finality of block {number}", is_final, 0.005)
+
+    def finality_lags(self, stop: threading.Event) -> list[float]:
+        """The seconds from the appearance of each block with transactions to its finality, until `stop` is set."""
+        waiting: dict[int, float] = {}
+        lags, head = [], int(self.peg("eth_blockNumber"), 16)
+        while not stop.wait(0.05):
+            last, head = head, int(self.peg("eth_blockNumber"), 16)
+            waiting |= dict.fromkeys(range(last + 1, head + 1), time.monotonic())
+            # A full block is too large to ask for it so often.
+            final = max(it["decision"]["finalized"]["block"] for it in self.peg("eth_getCertificates")["certificates"])
+            lags += [(it, time.monotonic() - waiting.pop(it)) for it in list(waiting) if it <= final]
+        for number, seen in waiting.items():
+            self.await_final(number)
+            lags.append((number, time.monotonic() - seen))
+        return [lag for it, lag in lags if int(self.peg("eth_getBlockTransactionCountByNumber", hex(it)), 16)]
+
     def sweep(self) -> int:
         """Mines the next sweep, and returns its size in virtual bytes."""
         (sweep,) = until("a sweep", lambda: self.bitcoin.rpc("getrawmempool"))
@@ -247,7 +270,7 @@ class World:
         return vsize
 
     def send(self, to: str, sat: int, gas: int = 21_000) -> tuple[float, Any]:
-        """Pays at the price of gas that the node suggests. Returns the seconds until the receipt, and the receipt."""
+        """Pays at the price of gas that the node suggests. Returns the seconds until `finalized`, and the receipt."""
         fields = {"from": PAYER, "to": to, "value": hex(sat * WEI_PER_SAT), "gas": hex(gas), "chainId": hex(CHAIN_ID)}
         tip, price = self.peg("eth_maxPriorityFeePerGas"), self.peg("eth_gasPrice")
         fields |= {"maxPriorityFeePerGas": tip, "maxFeePerGas": hex(2 * int(price, 16))}
@@ -259,4 +282,5 @@ class World:
         receipt = until("a receipt", lambda: self.peg("eth_getTransactionReceipt", sent), 0.005)
         if receipt["status"] != "0x1":
             raise Refused(f"a transaction has failed: {receipt}")
+        self.await_final(int(receipt["blockNumber"], 16))
         return time.monotonic() - begun, receipt
