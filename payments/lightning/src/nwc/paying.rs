@@ -92,11 +92,8 @@ impl Wallet for ConnectedWallet {
                     Err(CallError::Unsent(_)) => {
                         return Err(NoProof::Failed(Problem::NodeUnavailable));
                     }
-                    Err(error) => match of_error(&error) {
-                        failed @ NoProof::Failed(_) if self.0.relays.count() == 1 => {
-                            return Err(failed);
-                        }
-                        // A wallet that gets a request twice may refuse only the copy, so the lookup decides.
+                    Err(error) => match of_error(&error, self.0.relays.count()) {
+                        failed @ NoProof::Failed(_) => return Err(failed),
                         other => other,
                     },
                 };
@@ -110,11 +107,14 @@ impl Wallet for ConnectedWallet {
     }
 }
 
-fn of_error(error: &CallError) -> NoProof {
+fn of_error(error: &CallError, relays: usize) -> NoProof {
     match error {
-        _ if error.is(&FORBIDDEN) || error.is(&["UNAUTHORIZED", "RATE_LIMITED"]) => {
+        _ if error.is(&FORBIDDEN) || error.is(&["UNAUTHORIZED"]) => {
             NoProof::Failed(Problem::NodeUnavailable)
         }
+        // A wallet that gets a request twice may refuse only the copy, and find the payment only after its end.
+        CallError::Refused { .. } if relays > 1 => NoProof::Claimed(Claim::Failed),
+        _ if error.is(&["RATE_LIMITED"]) => NoProof::Failed(Problem::NodeUnavailable),
         _ if error.is(&["INSUFFICIENT_BALANCE", "QUOTA_EXCEEDED"]) => {
             NoProof::Failed(Problem::NoFunds)
         }
@@ -130,21 +130,15 @@ fn of_lookup(
     found: Result<Value, CallError>,
     first: NoProof,
 ) -> Result<Attempt, NoProof> {
-    let unconfirmed = if matches!(first, NoProof::Failed(_)) {
-        NoProof::Claimed(Claim::Failed)
-    } else {
-        first.clone()
-    };
     let found = match found {
-        Err(error) if error.is(&["NOT_FOUND"]) => return Err(first),
         Ok(found) if hash_of(&found).is_none_or(|it| it == order.id) => found,
-        _ => return Err(unconfirmed),
+        _ => return Err(first),
     };
     match (says(&found), found["state"].as_str().map(str::to_ascii_lowercase).as_deref()) {
         (Says::Paid, _) => proven(order, &found).ok_or(NoProof::Claimed(Claim::Paid)),
         // The receiver uses the same service, which knows the preimage of an unpaid invoice too.
-        _ if found["type"] == "incoming" => Err(unconfirmed),
-        (Says::Perhaps, _) => proven(order, &found).ok_or(unconfirmed),
+        _ if found["type"] == "incoming" => Err(first),
+        (Says::Perhaps, _) => proven(order, &found).ok_or(first),
         (_, Some("failed")) => Err(NoProof::Failed(Problem::NoRoute)),
         (_, Some("expired")) => Err(NoProof::Claimed(Claim::Failed)),
         _ => Ok(Attempt::Pending),
@@ -200,9 +194,21 @@ mod tests {
             ),
             ("a refused copy", "QUOTA_EXCEEDED", Ok(json!({"state": "pending"})), "Ok(Pending"),
             ("a limited copy", "RATE_LIMITED", Err(refused("RATE_LIMITED")), "Err(Claimed(Failed"),
-            ("no budget", "QUOTA_EXCEEDED", Err(refused("NOT_FOUND")), "Err(Failed("),
+            (
+                "an unlisted original",
+                "QUOTA_EXCEEDED",
+                Err(refused("NOT_FOUND")),
+                "Err(Claimed(Failed",
+            ),
+            ("no right", "RESTRICTED", Err(refused("NOT_FOUND")), "Err(Failed("),
+            (
+                "another word",
+                "INTERNAL",
+                Ok(json!({"state": "PAID", "preimage": right})),
+                "Ok(Ended(Paid",
+            ),
         ] {
-            let result = format!("{:?}", of_lookup(&order, found, of_error(&refused(code))));
+            let result = format!("{:?}", of_lookup(&order, found, of_error(&refused(code), 2)));
             assert!(result.starts_with(expected), "{wallet}: {result}");
         }
     }

@@ -105,13 +105,14 @@ struct Test {
 pub(super) enum Says {
     Paid,
     Unpaid,
-    /// The answer has `settled_at`, but no `state`.
+    /// The answer has `settled_at` but no `state`, or a word for success that NIP-47 lacks.
     Perhaps,
 }
 
 pub(super) fn says(entry: &Value) -> Says {
-    match entry["state"].as_str() {
-        Some(state) if state.eq_ignore_ascii_case("settled") => Says::Paid,
+    match entry["state"].as_str().map(str::to_ascii_lowercase).as_deref() {
+        Some("settled") => Says::Paid,
+        Some("paid" | "complete" | "completed" | "success" | "succeeded") => Says::Perhaps,
         None if entry["settled_at"].as_u64() > Some(0) => Says::Perhaps,
         _ => Says::Unpaid,
     }
