@@ -181,8 +181,15 @@ pub(crate) async fn run(
     let store = open_store(directory)?;
     let node = start(&settings, store.clone()).await?;
     let _stop = node.clone().map(StopOnDrop);
+    // The command may open the file again at once. A Lightning node would keep it open.
+    let to_close = node.is_none().then(|| store.clone());
     let node = Arc::new(move || node.clone());
-    Errands { directory: directory.to_owned(), settings, store, node }.run(errand).await
+    let answer =
+        Errands { directory: directory.to_owned(), settings, store, node }.run(errand).await;
+    if let Some(store) = to_close {
+        store.close().await;
+    }
+    answer
 }
 
 /// The same for an errand that needs no Lightning node.

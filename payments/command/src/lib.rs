@@ -22,6 +22,7 @@ mod recover;
 mod report;
 mod reserve;
 mod serve;
+mod shutdown;
 mod transfers;
 mod unreported;
 mod users;
@@ -293,7 +294,7 @@ fn block_on(command: impl Future<Output = anyhow::Result<()>>) -> anyhow::Result
     let result = runtime.block_on(wakeups::keep(async {
         tokio::select! {
             result = command => result,
-            stopped = warpline_terminal::signals::wait() => stopped.map(drop).map_err(Into::into),
+            stopped = shutdown::wait() => stopped,
         }
     }));
     // Connections of payers would keep the program alive.

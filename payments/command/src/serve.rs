@@ -370,7 +370,7 @@ async fn serve(directory: PathBuf, gate: Option<GateArgs>) -> anyhow::Result<()>
                     }
                 };
                 tokio::select! {
-                    result = async { axum::serve(listener, routes).await } => result,
+                    result = async { axum::serve(listener, crate::shutdown::delay_for(routes)).await } => result,
                     () = claim => Ok(()),
                 }
             }

@@ -252,7 +252,7 @@ impl Cashier {
     /// Pays the transfers whose destination is known, until the task is cancelled. After a restart,
     /// it finds out what has become of the payments that were under way.
     pub async fn run(&self) {
-        let ((), ()) = tokio::join!(self.pay_active(), self.follow_cancelled());
+        let ((), ()) = tokio::join!(self.pay_active(), self.follow_decided());
     }
 
     async fn pay_active(&self) {

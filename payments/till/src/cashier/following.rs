@@ -97,30 +97,35 @@ impl Cashier {
         Ok(ledger.transfer(id)?)
     }
 
-    /// Asks a connected wallet about cancelled payments, until the task is cancelled. Other wallets report by themselves, and
-    /// could take the question for an order.
-    pub(super) async fn follow_cancelled(&self) {
+    /// Asks a connected wallet about payments that the owner has decided, until the task is cancelled. Other wallets report by themselves,
+    /// and could take the question for an order.
+    pub(super) async fn follow_decided(&self) {
         if !self.shop.lightning().is_some_and(Lightning::is_remote) {
             return;
         }
         for round in 0_u64.. {
             let max_age_s =
                 if round.is_multiple_of(HOUR_S / LOOK.as_secs()) { MAX_FLIGHT_S } else { HOUR_S };
-            if let Err(error) = self.ask_about_cancelled(max_age_s).await {
-                tracing::error!(%error, "cannot follow cancelled payments");
+            if let Err(error) = self.ask_about_decided(max_age_s).await {
+                tracing::error!(%error, "cannot follow decided payments");
             }
             sleep(LOOK).await;
         }
     }
 
-    async fn ask_about_cancelled(&self, max_age_s: u64) -> Result<(), StoreError> {
+    async fn ask_about_decided(&self, max_age_s: u64) -> Result<(), StoreError> {
         for payment in self.shop.ledger().all_uncertain()? {
-            let (Some(wallet), Subject::Transfer { order, amount, request, .. }, Some((false, at))) =
-                (&self.wallet, payment.subject.clone(), payment.outcome)
+            let (
+                Some(wallet),
+                Subject::Transfer { order, amount, request, .. },
+                Some((has_arrived, at)),
+            ) = (&self.wallet, payment.subject.clone(), payment.outcome)
             else {
                 continue;
             };
-            if self.shop.now().time.abs_diff(at) > max_age_s {
+            if self.shop.now().time.abs_diff(at) > max_age_s
+                || matches!(payment.evidence, Evidence::Contradicted { .. })
+            {
                 continue;
             }
             let claim = Evidence::Claimed(Claim::Paid);
@@ -128,11 +133,15 @@ impl Cashier {
                 Ok(Attempt::Ended(paid @ Outcome::Paid { .. })) => {
                     self.shop.finish(order, paid).await?
                 }
+                Err(NoProof::Failed(problem)) if has_arrived => {
+                    self.shop.fail(order, problem).await?
+                }
                 Err(NoProof::Claimed(Claim::Paid))
-                    if matches!(
-                        payment.evidence,
-                        Evidence::InFlight | Evidence::Claimed(Claim::Failed | Claim::Unknown)
-                    ) =>
+                    if !has_arrived
+                        && matches!(
+                            payment.evidence,
+                            Evidence::InFlight | Evidence::Claimed(Claim::Failed | Claim::Unknown)
+                        ) =>
                 {
                     self.shop
                         .store()

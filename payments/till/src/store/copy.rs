@@ -7,7 +7,7 @@ use std::{fs::File, io, path::Path, sync::Arc};
 
 use redb::TableHandle as _;
 
-use super::{Store, StoreError, builder};
+use super::{Store, StoreError, builder, verified::Damage};
 
 /// The table in which the Lightning node keeps all its data.
 const LIGHTNING: &str = "lightning";
@@ -50,7 +50,13 @@ impl Store {
         self.write_blocking(move |_| {
             Ok(File::open(path).and_then(|mut file| io::copy(&mut file, &mut copy)))
         })??;
-        forget_channels(to)
+        let copied = forget_channels(to);
+        // The cache hides this damage until the next start, and all newer records would have no backup.
+        if let Err(CopyError::Copy(redb::Error::Corrupted(_))) = copied {
+            self.alarm.send_replace(Some(Damage { path: self.path.to_path_buf() }));
+            self.read()?;
+        }
+        copied
     }
 }
 

@@ -20,12 +20,11 @@ const PAGE: usize = 4096;
 /// A page differs from what the shop has written or verified.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error(
-    "{} is damaged at byte {offset}, so the shop has stopped. Check the disk, and read docs/shop/backup.md",
+    "{} is damaged, so the shop has stopped. Check the disk, and read docs/shop/backup.md",
     .path.display()
 )]
 pub(super) struct Damage {
-    path: PathBuf,
-    offset: usize,
+    pub(super) path: PathBuf,
 }
 
 /// Holds the damage that a file has shown.
@@ -47,12 +46,12 @@ impl VerifiedFile {
         Ok(Self { file, path: path.to_owned(), checksums: Mutex::default(), alarm })
     }
 
-    /// Calls `visit` for each page in `data` with its offset, its remembered checksum, and its present one.
+    /// Calls `visit` for each page in `data` with its remembered checksum and its present one.
     fn each_page(
         &self,
         offset: u64,
         data: &[u8],
-        visit: impl Fn(usize, &mut Option<u32>, u32),
+        visit: impl Fn(&mut Option<u32>, u32),
     ) -> io::Result<()> {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         // The first page is redb's header, which has checksums of its own and stays in memory.
@@ -66,7 +65,7 @@ impl VerifiedFile {
             let pages = checksums.len().max(offset / PAGE + found.len());
             checksums.resize(pages, None);
             for (page, checksum) in (offset / PAGE..).zip(found) {
-                visit(page * PAGE, &mut checksums[page], checksum);
+                visit(&mut checksums[page], checksum);
             }
         }
         check(&self.alarm)
@@ -89,15 +88,15 @@ macro_rules! forward_locks {
 impl StorageBackend for VerifiedFile {
     fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
         self.file.read(offset, out)?;
-        self.each_page(offset, out, |offset, known, found| {
+        self.each_page(offset, out, |known, found| {
             if *known.get_or_insert(found) != found {
-                self.alarm.send_replace(Some(Damage { path: self.path.clone(), offset }));
+                self.alarm.send_replace(Some(Damage { path: self.path.clone() }));
             }
         })
     }
 
     fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.each_page(offset, data, |_, known, written| *known = Some(written))?;
+        self.each_page(offset, data, |known, written| *known = Some(written))?;
         self.file.write(offset, data)
     }
 
@@ -168,6 +167,18 @@ mod tests {
             store.failed().await;
             assert!(store.read().unwrap_err().is_damage() && write(&store).is_err());
         }
+    }
+
+    #[test]
+    fn damage_that_a_backup_finds_stops_the_store() {
+        let (folder, copy) =
+            (tempfile::tempdir().unwrap(), tempfile::NamedTempFile::new().unwrap());
+        let store = Store::open(&folder.path().join("till.redb")).unwrap();
+        write(&store).unwrap();
+        flip(&store.path, "the value");
+        let error = store.copy_records(copy.path()).unwrap_err().to_string();
+        assert!(error.contains("is damaged"), "{error}");
+        assert!(store.read().unwrap_err().is_damage());
     }
 
     /// After a kill, redb could take the damage for a torn write, and return to the commit before it.

@@ -25,6 +25,7 @@ mod sale;
 mod service;
 mod sold;
 mod spool;
+mod upload;
 
 use std::sync::{Arc, Once};
 
@@ -164,7 +165,7 @@ fn refuse(Unpaid { headers, text, can_repeat }: Unpaid) -> Response {
 
 async fn answer(State(gate): State<Arc<Gate>>, request: Request) -> Response {
     let origin = request.headers().get(ORIGIN).cloned();
-    let mut answer = gate.answer(request).await.into_response();
+    let mut answer = gate.answer(upload::linger(request)).await.into_response();
     match answer.extensions().get::<Served>() {
         Some(_) => headers::of_service(answer.headers_mut()),
         None => headers::of_gate(answer.headers_mut(), origin),

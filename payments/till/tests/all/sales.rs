@@ -238,3 +238,18 @@ async fn a_stream_starts_before_its_end_and_a_long_answer_is_not_kept() {
     }
     assert_eq!(world.uncertain(1).await[0]["reference"], "POST /events-broken/9/POST");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_upload_gets_an_early_answer() {
+    let (mut world, outside) = (World::simulated().await, Outside::default());
+    let (gate, path, bytes) = (outside.gate(&mut world).await, "/whole/9/upload", 30 << 20);
+    assert_eq!(buy(&gate, "POST", path, "").await, 200);
+    let mut buyer = TcpStream::connect(gate).await.unwrap();
+    let head = format!(
+        "POST {path} HTTP/1.1\r\npayment-signature: {path}\r\ncontent-length: {bytes}\r\n\r\n"
+    );
+    buyer.write_all((head + &"a".repeat(bytes)).as_bytes()).await.unwrap();
+    let mut status = [0; 12];
+    buyer.read_exact(&mut status).await.unwrap();
+    assert_eq!(&status, b"HTTP/1.1 402");
+}

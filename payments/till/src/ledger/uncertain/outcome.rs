@@ -99,9 +99,13 @@ fn apply(
                 cause,
             )?;
         }
-        // Without the record, the buyer can repeat the request.
-        (Subject::Sale { id, .. }, false) => return remove(transaction, id),
-        (Subject::Invoice { .. }, false) | (Subject::Sale { .. }, true) => {}
+        // Without the record, the buyer can pay again. With it, a paid request is repeated for free.
+        (Subject::Sale { id, .. }, false)
+            if payment.evidence != (Evidence::Interrupted { is_charged: true }) =>
+        {
+            return remove(transaction, id);
+        }
+        (Subject::Invoice { .. }, false) | (Subject::Sale { .. }, _) => {}
     }
     Uncertain { outcome: Some((has_happened, at)), ..payment }.put(transaction)
 }

@@ -65,6 +65,8 @@ struct Sale {
     buyer: oneshot::Sender<Response>,
     /// An answer whose body has not ended.
     unfinished: Option<(Sold, Spool)>,
+    /// The record of a charged voucher for which the owner says that the service has not acted.
+    prepaid: Option<Uncertain>,
 }
 
 /// Hashes what a repetition must share with the first request. `None` if the body breaks off.
@@ -72,7 +74,12 @@ async fn fingerprint(request: &mut Request) -> Option<B256> {
     let (mut hasher, mut start) = (Keccak256::new(), Vec::new());
     hasher.update(format!("{} {}\n", request.method(), request.uri()));
     for name in ["payment-signature", "authorization", "cookie", "content-length"] {
-        request.headers().get_all(name).iter().for_each(|it| hasher.update(it));
+        request
+            .headers()
+            .get_all(name)
+            .iter()
+            .filter(|it| *it != "0")
+            .for_each(|it| hasher.update(it));
         hasher.update("\n");
     }
     let mut body = std::mem::take(request.body_mut()).into_data_stream();
@@ -124,6 +131,7 @@ impl Gate {
             is_action,
             buyer,
             unfinished: None,
+            prepaid: None,
         };
         tokio::spawn(async move {
             if let Err(error) = Box::pin(sale.run(hold, request)).await {
@@ -157,8 +165,19 @@ impl Sale {
         let ledger = self.gate.shop.ledger();
         if let Some(sold) = ledger.answer_head(self.id)? {
             return self.repeat(sold, request).await;
-        } else if ledger.uncertain(self.id)?.is_some() {
-            return Ok((StatusCode::CONFLICT, UNKNOWN).into_response());
+        }
+        match (ledger.uncertain(self.id)?, &self.means) {
+            (
+                Some(denied @ Uncertain { outcome: Some((false, _)), .. }),
+                Means::Attached(Authorisation::Voucher),
+            ) => {
+                request.headers_mut().remove("payment-signature");
+                self.prepaid = Some(denied);
+                let paid = Hold::new(None, u64::MAX.into(), async |_| Ok(HeaderMap::new()));
+                return self.ask_service(paid, request).await;
+            }
+            (None | Some(Uncertain { outcome: Some((false, _)), .. }), _) => {}
+            (Some(_), _) => return Ok((StatusCode::CONFLICT, UNKNOWN).into_response()),
         }
         let held = match (hold, &self.means, &self.gate.attached) {
             (Some(hold), ..) => Some(Held::Paid(hold)),
@@ -237,13 +256,15 @@ impl Sale {
         // A free answer has a receipt too, which tells of a deposit.
         let settled = (hold.settle)(0).await;
         if let Some(action) = action {
-            let evidence =
-                Evidence::Interrupted { is_charged: matches!(self.means, Means::Invoice(..)) };
+            let prepaid = self.prepaid.take();
+            let evidence = Evidence::Interrupted {
+                is_charged: prepaid.is_some() || matches!(self.means, Means::Invoice(..)),
+            };
             let note = move |it: &_| {
                 if may_have_acted {
                     Uncertain { evidence, ..action }.put(it)
                 } else {
-                    uncertain::remove(it, id)
+                    prepaid.map_or_else(|| uncertain::remove(it, id), |record| record.put(it))
                 }
             };
             gate.shop.store().write(note).await?;
