@@ -8,6 +8,7 @@ mod accounts;
 mod caution;
 #[doc(hidden)]
 pub mod confidential;
+mod finality;
 #[doc(hidden)]
 pub mod gas;
 pub mod issued;
@@ -20,9 +21,9 @@ mod stored;
 pub use accounts::{Accounts, Addresses, address};
 pub use caution::{USUAL_CAP, chosen_gas_cap};
 pub use node::{Block, ChainNode, ChainNodeError, Receipt, SignedTransaction};
-#[doc(hidden)]
-pub use replacing::Bid;
 pub use stored::Fate;
+#[doc(hidden)]
+pub use {finality::Tips, replacing::Bid};
 
 use alloy_primitives::U256;
 use bitcoin::Amount;

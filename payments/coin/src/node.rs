@@ -465,7 +465,7 @@ impl ChainNode {
         let gas = self.estimate(&call)?;
         let chain_id = self.chain_id()?;
         let tip = self.ask::<U128>("eth_maxPriorityFeePerGas", json!([]))?.to::<u128>();
-        let base_fee = self.newest()?.base_fee_per_gas.to::<u128>();
+        let base_fee = self.latest()?.base_fee_per_gas.to::<u128>();
         let wanted = base_fee.saturating_mul(2).saturating_add(tip);
         let price = self.capped(wanted)?;
         let _turn = self.turn.lock();

@@ -40,8 +40,9 @@ impl ChainNode {
         };
         let old = old.strip_signature();
         let tip = self.ask::<U128>("eth_maxPriorityFeePerGas", json!([]))?.to::<u128>();
-        let latest: Block = self.ask("eth_getBlockByNumber", json!(["latest", false]))?;
-        let needed = self.gas_price()?.saturating_to::<u128>().max(latest.base_fee_per_gas.to());
+
+        let needed =
+            self.gas_price()?.saturating_to::<u128>().max(self.latest()?.base_fee_per_gas.to());
         let suffices = needed <= old.max_fee_per_gas && tip / 2 <= old.max_priority_fee_per_gas;
         if suffices || self.transactions_of(key.address, "latest")? > old.nonce {
             return Ok(Bid::Enough);

@@ -198,7 +198,7 @@ impl Hub {
     pub async fn receive(&self, wish: Wish) -> Result<Bolt11Invoice, HubError> {
         let Wish { hash, account, amount, share, salt, .. } = wish;
         let info = self.info().await?;
-        self.check_lightning()?;
+        self.check_networks().await?;
         let max = self.lightning.max_receivable().map_or(info.max, |it| it.min(info.max));
         if amount > max {
             return Err(HubError::TooLarge { max });
@@ -299,7 +299,7 @@ impl Hub {
         if !deadlines.contains(&send.terms.deadline_s()) {
             return Err(HubError::Refused("the coins must be locked for 2 to 10 days"));
         }
-        self.check_lightning()?;
+        self.check_networks().await?;
         if self.lightning.ldk().payment(&PaymentId(hash.0)).is_some() {
             return Err(HubError::Refused("this invoice was paid before, or is being paid"));
         }
@@ -309,8 +309,14 @@ impl Hub {
         }
     }
 
-    /// Fails while the Lightning node may lack blocks.
-    fn check_lightning(&self) -> Result<(), HubError> {
+    /// Fails while the Lightning node may lack blocks, or the chain's finality pauses.
+    async fn check_networks(&self) -> Result<(), HubError> {
+        let node = self.node.clone();
+        if blocking(move || Ok(node.tips()?)).await?.is_paused {
+            return Err(HubError::Refused(
+                "the chain's operators make no blocks final now: try again later",
+            ));
+        }
         self.lightning.problem().map_or(Ok(()), |problem| Err(LightningError(problem).into()))
     }
 

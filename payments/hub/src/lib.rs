@@ -10,6 +10,7 @@
 
 mod api;
 mod book;
+mod chain_state;
 mod client;
 mod hub;
 mod receive;

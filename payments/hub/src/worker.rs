@@ -18,8 +18,9 @@ use warpline_till::{Lightning as _, Order, store::StoreError};
 use crate::{
     Hub, HubError, Receive, ReceiveState, Send, SendState,
     book::Book,
+    chain_state::ChainState,
     hub::end,
-    receive::{Duty, Facts, Offer},
+    receive::{Duty, Offer},
     send::SendDuty,
     swap::{self, Lock},
 };
@@ -127,24 +128,25 @@ impl Worker {
         if !self.is_busy() {
             return Ok(());
         }
-        let block = self.node.newest()?;
+        let tips = self.node.tips()?;
         let active = self.book.receives.values().filter(|it| it.state != ReceiveState::Asked);
         let receives: Vec<Receive> = active.cloned().collect();
         let sends: Vec<Send> = self.book.sends.values().cloned().collect();
-        let locks = self.locks(&block, &receives, &sends)?;
-        let height = self.lightning.ldk().status().current_best_block.height;
-        let facts = |id: Option<B256>| Facts {
-            time: block.timestamp.to(),
-            lock: id.and_then(|id| locks.get(&id).copied()).unwrap_or(Lock::Unknown),
-            height,
+        let locks = self.locks(&tips.finalized, &receives, &sends)?;
+        let latest = if tips.latest == tips.finalized {
+            locks.clone()
+        } else {
+            self.locks(&tips.latest, &receives, &sends)?
         };
-        self.decide_receives(&receives, &block, facts)?;
-        self.decide_sends(&sends, facts);
+        let height = self.lightning.ldk().status().current_best_block.height;
+        let chain = ChainState { tips, locks, latest, height };
+        self.decide_receives(&receives, &chain)?;
+        self.decide_sends(&sends, &chain);
         self.book.save()?;
 
         for Receive { hash, .. } in receives {
             if let Some(receive) = self.book.receives.get(&hash).cloned()
-                && let Some(duty) = receive.duty(&facts(receive.lock()))
+                && let Some(duty) = chain.duty_to_receive(&receive)
             {
                 let task = Task::Receive(duty.clone());
                 self.act(hash, task, |worker| worker.do_receive(&receive, duty));
@@ -152,12 +154,10 @@ impl Worker {
         }
         for Send { terms, .. } in sends {
             if let Some(send) = self.book.sends.get(&terms.hash).cloned()
-                && let Some(duty) = send.duty(&facts(Some(terms.id())))
+                && let Some(duty) = chain.duty_to_send(&send)
             {
                 let task = Task::Send(duty.clone());
-                self.act(terms.hash, task, |worker| {
-                    worker.do_send(&send, duty, block.timestamp.to())
-                });
+                self.act(terms.hash, task, |worker| worker.do_send(&send, duty, tips.now));
             }
         }
         Ok(self.book.save()?)
@@ -179,21 +179,23 @@ impl Worker {
     fn decide_receives(
         &mut self,
         receives: &[Receive],
-        block: &Block,
-        facts: impl Fn(Option<B256>) -> Facts,
+        chain: &ChainState,
     ) -> Result<(), HubError> {
         let has_new = receives.iter().any(|it| matches!(it.state, ReceiveState::Held(_)));
         let mut free = U256::ZERO;
-        // With an old block, the hub cannot know how long Lightning holds a payment. It locks nothing then.
-        if has_new && self.lightning.problem().is_none() {
-            let reserved = receives.iter().map(|it| it.reserved(facts(it.lock()).lock));
+        // With an old block, the hub cannot know how long Lightning holds a payment. It locks nothing then, nor while finality pauses.
+        if has_new && !chain.tips.is_paused && self.lightning.problem().is_none() {
+            let reserved = receives.iter().map(|it| it.reserved(chain.finalized(it.lock()).lock));
             let reserved = reserved.fold(U256::ZERO, U256::saturating_add);
             // Some coins stay for the gas of locks and refunds.
             let kept = reserved + swap::claim_cost(&self.node)? * U256::from(4);
-            free = self.node.funds_at(self.key.address, block.hash)?.saturating_sub(kept);
+            free = self
+                .node
+                .funds_at(self.key.address, chain.tips.finalized.hash)?
+                .saturating_sub(kept);
         }
         for receive in receives {
-            let facts = facts(receive.lock());
+            let facts = chain.for_receive(receive);
             if receive.is_over(facts.height) {
                 self.book.receives.remove(&receive.hash);
                 continue;
@@ -220,15 +222,15 @@ impl Worker {
         locked.sum()
     }
 
-    fn decide_sends(&mut self, sends: &[Send], facts: impl Fn(Option<B256>) -> Facts) {
+    fn decide_sends(&mut self, sends: &[Send], chain: &ChainState) {
         for send in sends {
-            let (hash, facts) = (send.terms.hash, facts(Some(send.terms.id())));
+            let (hash, facts) = (send.terms.hash, chain.finalized(Some(send.terms.id())));
             if send.is_over(&facts) {
                 if facts.lock == Lock::Refunded && matches!(send.state, SendState::Claiming(_)) {
                     tracing::error!(payment = %hash, "paid too late: the payer has the coins back");
                 }
                 self.book.sends.remove(&hash);
-            } else if let Some(state) = send.next(&facts) {
+            } else if let Some(state) = chain.next_of_send(send) {
                 if state == SendState::Paying {
                     self.new.insert(hash);
                 }

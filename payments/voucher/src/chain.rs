@@ -25,9 +25,8 @@ sol! {
 
 /// How long a transaction can wait for its block.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// The time between two checks of its fee, and the factor by which that can rise.
+/// The time between two checks of its fee.
 const FEE_CHECK: Duration = Duration::from_secs(3);
-const MAX_FEE_RISE: u8 = 10;
 /// The most channels in one question.
 pub(crate) const MAX_CHANNELS: usize = 100;
 
@@ -124,9 +123,23 @@ impl Chain {
         Ok(self.node.cost(GasBudget::new(50_000, 70_000))?.saturating_to())
     }
 
-    /// Reads the state of channels.
+    /// Reads the state of channels. Deposits and claims count when they are final. A withdrawal counts at once, because its
+    /// delay also runs while finality pauses.
     pub(crate) fn look(&self, ids: &[B256]) -> Result<Vec<OnChain>, ChainError> {
-        let at = self.node.newest()?.hash;
+        let (finalized, latest) = (self.node.newest()?.hash, self.node.latest()?.hash);
+        let mut found = self.states(ids, finalized)?;
+        if latest != finalized {
+            for (state, later) in found.iter_mut().zip(self.states(ids, latest)?) {
+                state.balance = state.balance.min(later.balance);
+                if later.leaving > state.leaving {
+                    (state.leaving, state.leaving_since) = (later.leaving, later.leaving_since);
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    fn states(&self, ids: &[B256], at: B256) -> Result<Vec<OnChain>, ChainError> {
         let mut found = Vec::with_capacity(ids.len());
         for ids in ids.chunks(MAX_CHANNELS) {
             let calls = ids.iter().flat_map(|&id| {
@@ -194,8 +207,7 @@ impl Chain {
         };
         let mut newest =
             self.node.send_after(&self.key, CHANNELS_ADDRESS, U256::ZERO, input, note)?;
-        let limit =
-            versions[0].max_fee().unwrap_or_default().saturating_mul(U256::from(MAX_FEE_RISE));
+
         while start.elapsed() < PATIENCE {
             for version in &versions {
                 match self.node.wait(
@@ -207,7 +219,8 @@ impl Chain {
                     None => {}
                 }
             }
-            // A claim that waits would hold up all later transactions of the account.
+            // A claim that waits would hold up all later transactions of the account, so it pays what a new one would.
+            let limit = self.node.funds(self.key.address)?;
             if let Bid::Higher(new) =
                 self.node.outbid(&self.key, &versions[versions.len() - 1], limit)?
                 && let Ok(hash) = self.node.submit(&new)

@@ -157,9 +157,9 @@ impl Claims {
         }
         let node = self.node.clone();
         let ids = open.iter().map(|it| it.claim.terms.id()).collect();
-        let (block, locks) = blocking(move || {
-            let block = node.newest()?;
-            Ok((block, swap::states(&node, ids, block.hash)?))
+        let (tips, locks) = blocking(move || {
+            let tips = node.tips()?;
+            Ok((tips, swap::states(&node, ids, tips.finalized.hash)?))
         })
         .await?;
         let value = |it: &Open| it.claim.terms.value();
@@ -167,9 +167,11 @@ impl Claims {
         let mut due = Vec::new();
         for (Open { claim, is_shown, again }, lock) in open.into_iter().zip(locks) {
             let hash = claim.terms.payment_hash();
-            match claim.next(lock, block.timestamp.to(), is_shown, at_risk) {
+            // A claim that comes too late gives the preimage away for nothing. After it is shown, only a final block ends the claim.
+            let now = if is_shown { tips.finalized.timestamp.to() } else { tips.now };
+            match claim.next(lock, now, is_shown, at_risk) {
                 ClaimStep::Wait => {}
-                ClaimStep::Claim if again > Instant::now() => {}
+                ClaimStep::Claim if again > Instant::now() || tips.is_paused && !is_shown => {}
                 ClaimStep::Claim => {
                     at_risk = if is_shown { at_risk } else { at_risk.plus(claim.terms.value()) };
                     due.push((claim, is_shown));

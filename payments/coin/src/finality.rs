@@ -1,0 +1,42 @@
+//! The final and the newest block. Only the first can pay, but the second can already reveal a preimage or pass a deadline.
+
+use std::time::UNIX_EPOCH;
+
+use serde_json::json;
+
+use crate::{Block, ChainNode, ChainNodeError};
+
+/// Finality pauses if a block has waited this many seconds for its certificate.
+const MAX_LAG_S: u64 = 30;
+
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct Tips {
+    pub finalized: Block,
+    pub latest: Block,
+    /// The earliest time that the next block may have, in Unix seconds: the later of the newest block's and the machine's.
+    pub now: u64,
+    /// Whether the operators of a sidechain have stopped making blocks final.
+    pub is_paused: bool,
+}
+
+impl ChainNode {
+    /// The newest block, which the sequencer may still replace.
+    #[doc(hidden)]
+    pub fn latest(&self) -> Result<Block, ChainNodeError> {
+        self.ask("eth_getBlockByNumber", json!(["latest", false]))
+    }
+
+    #[doc(hidden)]
+    pub fn tips(&self) -> Result<Tips, ChainNodeError> {
+        let (finalized, latest) = (self.newest()?, self.latest()?);
+        let now = UNIX_EPOCH.elapsed().unwrap_or_default().as_secs().max(latest.timestamp.to());
+        let is_old = |it: Block| now.saturating_sub(it.timestamp.to()) > MAX_LAG_S;
+        // On an idle chain, the final block is old too. So the block after it decides.
+        let is_paused = is_old(finalized)
+            && latest.number > finalized.number
+            && self.settled_tag()? == "finalized"
+            && self.block(finalized.number.to::<u64>() + 1)?.is_some_and(is_old);
+        Ok(Tips { finalized, latest, now, is_paused })
+    }
+}

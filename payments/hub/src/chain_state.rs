@@ -1,0 +1,168 @@
+//! Which block and which clock each decision of the hub follows, since finality can pause while deadlines run.
+//!
+//! The hub gives money up only for a final block. It takes a preimage from any block, and measures the time that is left by the latest clock.
+
+use std::collections::HashMap;
+
+use alloy_primitives::B256;
+use warpline_coin::Tips;
+
+use crate::{
+    Receive, ReceiveState, Send, SendState,
+    receive::{Duty, Facts, MIN_BLOCKS},
+    send::SendDuty,
+    swap::Lock,
+};
+
+pub(crate) struct ChainState {
+    pub(crate) tips: Tips,
+    /// The locks after the final block, and after the newest one.
+    pub(crate) locks: HashMap<B256, Lock>,
+    pub(crate) latest: HashMap<B256, Lock>,
+    /// The height of the newest bitcoin block.
+    pub(crate) height: u32,
+}
+
+impl ChainState {
+    pub(crate) fn finalized(&self, id: Option<B256>) -> Facts {
+        let lock = id.and_then(|id| self.locks.get(&id).copied()).unwrap_or(Lock::Unknown);
+        Facts { time: self.tips.finalized.timestamp.to(), lock, height: self.height }
+    }
+
+    /// Whether a block has changed the lock, and only waits for its certificate.
+    fn is_changing(&self, id: B256) -> bool {
+        self.locks.get(&id) != self.latest.get(&id)
+    }
+
+    /// The payer's HTLC can expire before a claim is final.
+    pub(crate) fn for_receive(&self, receive: &Receive) -> Facts {
+        let facts = self.finalized(receive.lock());
+        match receive.lock().and_then(|id| self.latest.get(&id)) {
+            Some(&lock @ Lock::Claimed(_)) => Facts { lock, ..facts },
+            _ => facts,
+        }
+    }
+
+    pub(crate) fn duty_to_receive(&self, receive: &Receive) -> Option<Duty> {
+        match (receive.duty(&self.for_receive(receive))?, &receive.state) {
+            (_, ReceiveState::Locked(_, terms)) if self.is_changing(terms.id()) => None,
+            // A lost lock is sent again, but bitcoin blocks may have used up the HTLC meanwhile.
+            (Duty::Lock(_), ReceiveState::Locked(held, _))
+                if self.tips.is_paused || held.until < self.height + MIN_BLOCKS / 2 =>
+            {
+                None
+            }
+            (duty, _) => Some(duty),
+        }
+    }
+
+    /// The payer can take the coins back at the real deadline, however old the final block is.
+    fn for_send(&self, send: &Send) -> Facts {
+        Facts { time: self.tips.now, ..self.finalized(Some(send.terms.id())) }
+    }
+
+    pub(crate) fn next_of_send(&self, send: &Send) -> Option<SendState> {
+        send.next(&self.for_send(send)).filter(|_| !self.tips.is_paused)
+    }
+
+    pub(crate) fn duty_to_send(&self, send: &Send) -> Option<SendDuty> {
+        send.duty(&self.for_send(send)).filter(|_| !self.is_changing(send.terms.id()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use alloy_primitives::{Address, U64, U128, U256};
+    use warpline_coin::Block;
+    use warpline_money::Msat;
+
+    use super::*;
+    use crate::{
+        receive::{Held, Offer},
+        send::LOCK_S,
+        swap::Terms,
+    };
+
+    const TERMS: Terms = Terms {
+        hash: B256::ZERO,
+        payer: Address::ZERO,
+        claimant: Address::ZERO,
+        amount: U256::ZERO,
+        tip: U256::ZERO,
+        deadline: U256::from_limbs([LOCK_S, 0, 0, 0]),
+    };
+
+    /// The final block has the time 0.
+    fn chain(states: [Lock; 2], now: u64, is_paused: bool) -> ChainState {
+        let block = Block {
+            number: U64::ZERO,
+            hash: B256::ZERO,
+            timestamp: U64::ZERO,
+            base_fee_per_gas: U128::ZERO,
+            parent_beacon_block_root: B256::ZERO,
+        };
+        let [locks, latest] = states.map(|it| [(TERMS.id(), it)].into());
+        ChainState {
+            tips: Tips { finalized: block, latest: block, now, is_paused },
+            locks,
+            latest,
+            height: 0,
+        }
+    }
+
+    #[test]
+    fn any_block_gives_a_preimage_and_only_a_final_one_returns_the_payment() {
+        let (held, zero) = (Held { amount: Msat::ZERO, until: 100 }, Msat::ZERO);
+        let receive = Receive {
+            hash: B256::ZERO,
+            account: Address::ZERO,
+            amount: zero,
+            share: zero,
+            salt: B256::ZERO,
+            expires_at: 0,
+            state: ReceiveState::Locked(held, TERMS),
+        };
+        let next = |states| {
+            receive.next(
+                &chain(states, 2 * LOCK_S, true).for_receive(&receive),
+                &Offer { hub: Address::ZERO, max: zero },
+            )
+        };
+        for finalized in [Lock::Unknown, Lock::Locked] {
+            assert_eq!(
+                next([finalized, Lock::Claimed([7; 32])]),
+                Some(ReceiveState::Taking(held, [7; 32].into()))
+            );
+            assert_eq!(next([finalized, Lock::Refunded]), None);
+        }
+        let locks = |(is_paused, height)| {
+            ChainState { height, ..chain([Lock::Unknown; 2], 0, is_paused) }
+                .duty_to_receive(&receive)
+                .is_some()
+        };
+        assert_eq!([(false, 0), (true, 0), (false, 90)].map(locks), [true, false, false]);
+    }
+
+    #[test]
+    fn the_hub_pays_only_for_a_final_lock_with_real_time_left() {
+        let send = Send {
+            terms: TERMS,
+            bolt11: String::new(),
+            amount: Msat::ZERO,
+            max_fee: Msat::ZERO,
+            asked_at: 0,
+            state: SendState::Asked,
+        };
+        for (finalized, now, is_paused, expected) in [
+            (Lock::Locked, 0, false, Some(SendState::Paying)),
+            (Lock::Unknown, 0, false, None),
+            (Lock::Locked, 60, true, None),
+            (Lock::Locked, LOCK_S - 3_600, false, Some(SendState::Refunding)),
+        ] {
+            assert_eq!(
+                chain([finalized, Lock::Locked], now, is_paused).next_of_send(&send),
+                expected
+            );
+        }
+    }
+}
