@@ -87,8 +87,15 @@ impl BitcoinNode {
     }
 
     fn spender(&self, output: OutPoint) -> Result<Option<(Txid, Value)>, BitcoinNodeError> {
-        let outputs = json!([[{ "txid": output.txid, "vout": output.vout }]]);
-        let found: Value = self.call("gettxspendingprevout", outputs)?;
+        const METHOD: &str = "gettxspendingprevout";
+        let outputs = json!([{ "txid": output.txid, "vout": output.vout }]);
+        let found: Value = match self.call(METHOD, json!([outputs])) {
+            // Core 31 refuses the call while it builds `-txospenderindex`, and older versions refuse this option.
+            Err(first @ BitcoinNodeError::Refused { .. }) => {
+                self.call(METHOD, json!([outputs, { "mempool_only": true }])).map_err(|_| first)?
+            }
+            found => found?,
+        };
         let Some(id) = found[0]["spendingtxid"].as_str().and_then(|id| id.parse().ok()) else {
             return Ok(None);
         };
