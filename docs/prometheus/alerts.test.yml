@@ -24,6 +24,16 @@ tests:
       - {series: 'warpline_operator_sweep_age_blocks{instance="broken"}', values: 19+0x200}
       - {series: 'warpline_operator_failed_turns{instance="sound"}', values: 1+0x200}
       - {series: 'warpline_operator_failed_turns{instance="broken"}', values: 0+1x200}
+      - {series: 'warpline_operator_silent_voters{instance="sound"}', values: 0+0x200}
+      - {series: 'warpline_operator_silent_voters{instance="broken"}', values: 1+0x200}
+      - {series: 'warpline_operator_double_votes{instance="sound"}', values: 0+0x200}
+      - {series: 'warpline_operator_double_votes{instance="broken"}', values: 1+0x200}
+      - {series: 'warpline_operator_peers_with_own_key{instance="sound"}', values: 0+0x200}
+      - {series: 'warpline_operator_peers_with_own_key{instance="broken"}', values: 1+0x200}
+      - {series: 'warpline_operator_refused_voters{instance="sound"}', values: 0+0x200}
+      - {series: 'warpline_operator_refused_voters{instance="broken"}', values: 1+0x200}
+      - {series: 'warpline_operator_peers_on_other_rules{instance="sound"}', values: 0+0x200}
+      - {series: 'warpline_operator_peers_on_other_rules{instance="broken"}', values: 1+0x200}
     promql_expr_test:
       - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
         eval_time: 190m
@@ -35,6 +45,11 @@ tests:
           - {labels: '{alertname="PegPeerUnreachable", instance="broken"}', value: 1}
           - {labels: '{alertname="PegWithdrawalsStuck", instance="broken"}', value: 1}
           - {labels: '{alertname="PegProposalsFail", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegVoterSilent", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegDoubleVote", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegKeyRunsTwice", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegCertificatesRefused", instance="broken"}', value: 1}
+          - {labels: '{alertname="PegPeerOnOtherRules", instance="broken"}', value: 1}
   - name: a stalled cluster raises alerts, and an idle node does not
     interval: 1m
     input_series:

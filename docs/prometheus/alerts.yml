@@ -51,6 +51,34 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: A peer does not answer. `warpline peg status` names it.
+      - alert: PegVoterSilent
+        expr: warpline_operator_silent_voters > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: An operator does not vote. `voters` in the status names its key.
+      - alert: PegDoubleVote
+        expr: warpline_operator_double_votes > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A key has voted twice. It runs in two processes, has a restored disk, or is stolen.
+      - alert: PegKeyRunsTwice
+        expr: warpline_operator_peers_with_own_key > 0
+        labels: {severity: critical}
+        annotations:
+          summary: A peer has this operator's key. Stop one of the two.
+      - alert: PegCertificatesRefused
+        expr: warpline_operator_refused_voters > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: A peer has certificates that this operator cannot verify. Compare peg.toml.
+      - alert: PegPeerOnOtherRules
+        expr: warpline_operator_peers_on_other_rules > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: A peer runs with an older peg.toml, and does not vote.
       - alert: PegReserveLow
         expr: 0 <= warpline_operator_reserve_sat < 100000
         for: 10m

@@ -3,6 +3,8 @@
 //! The description names the first operators, and a decision can name the next ones. So a verifier needs only the
 //! description, each certificate with a change, and the last one.
 
+mod rank;
+
 use std::collections::BTreeMap;
 
 use alloy_primitives::{B256, keccak256};
@@ -15,6 +17,7 @@ use bitcoin::{
 use serde::{Deserialize, Serialize};
 use warpline_peg::{Anchor, Group};
 
+pub(crate) use self::rank::Rank;
 use crate::{
     description::{Description, SECP, words},
     history::credits::Reorg,
@@ -114,6 +117,12 @@ pub(crate) struct Certificate {
     pub(crate) signatures: BTreeMap<XOnlyPublicKey, Signature>,
 }
 
+impl Certificate {
+    const fn rank(&self, epoch: usize) -> Rank {
+        Rank { epoch, has_change: self.decision.has_change(), height: self.height }
+    }
+}
+
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "no quorum of this peg's operators has signed certificate {0}, or an earlier one is missing: compare peg.toml with theirs"
@@ -124,14 +133,15 @@ pub(crate) struct Uncertified(pub(crate) u64);
 #[derive(Clone, Debug)]
 pub(crate) struct Certificates {
     peg: B256,
-    validators: Validators,
+    first: Validators,
+    /// The index of each certificate is its epoch.
     list: Vec<Certificate>,
 }
 
 impl Certificates {
     pub(crate) fn new(description: &Description) -> Self {
-        let validators = Validators { handovers: 0, operators: description.operators.clone() };
-        Self { peg: description.id(), validators, list: Vec::new() }
+        let first = Validators { handovers: 0, operators: description.operators.clone() };
+        Self { peg: description.id(), first, list: Vec::new() }
     }
 
     /// The height of the last decision; 0 before the first.
@@ -144,68 +154,126 @@ impl Certificates {
     }
 
     /// The operators of the next height.
-    pub(crate) const fn validators(&self) -> &Validators {
-        &self.validators
+    pub(crate) fn validators(&self) -> &Validators {
+        self.validators_of(self.list.len())
+    }
+
+    fn validators_of(&self, epoch: usize) -> &Validators {
+        self.list[..epoch]
+            .iter()
+            .rev()
+            .find_map(|it| it.decision.validators.as_ref())
+            .unwrap_or(&self.first)
     }
 
     /// The proposer of a round at the next height.
     pub(crate) fn proposer(&self, round: u32) -> XOnlyPublicKey {
-        let keys = self.validators.keys();
+        let keys = self.validators().keys();
         keys[usize::try_from(self.height().wrapping_add(round.into()) % keys.len() as u64)
             .unwrap_or(0)]
     }
 
+    /// The certificates above `height`. Only the whole list, after 0, ends a [split](rank).
     pub(crate) fn after(&self, height: u64) -> &[Certificate] {
-        &self.list[self.list.partition_point(|it| it.height <= height)..]
+        &self.list[self.list.iter().take_while(|it| it.height <= height).count()..]
     }
 
-    /// Verifies and adds the certificates after the last known one.
+    /// The rank of the last certificate.
+    pub(crate) fn rank(&self) -> Rank {
+        self.list.last().map_or_else(Rank::default, |it| it.rank(self.list.len() - 1))
+    }
+
+    pub(crate) fn reorgs(&self) -> impl Iterator<Item = &Reorg> {
+        self.list.iter().filter_map(|it| it.decision.reorg.as_ref())
+    }
+
+    /// Verifies and adds the certificates that supersede the last known one.
     pub(crate) fn add(&mut self, certificates: &[Certificate]) -> Result<(), Uncertified> {
-        for certificate @ Certificate { height, round, decision, signatures } in certificates {
-            if *height <= self.height() {
+        for new in certificates {
+            let last = self.rank();
+            let is_known =
+                self.list.iter().any(|it| (it.height, &it.decision) == (new.height, &new.decision));
+            if is_known || new.rank(last.next_epoch()) <= last {
                 continue;
             }
-            let value = Some(decision.id());
-            let precommit = |signer| Ballot {
-                round: *round,
-                step: Step::Precommit,
-                value,
-                polka: None,
-                signer,
-            };
-            let is_signed = signatures.len() >= self.validators.quorum()
-                && signatures
-                    .iter()
-                    .all(|(key, it)| self.is_signed_at(*height, &precommit(*key), it));
-            if !is_signed {
-                return Err(Uncertified(*height));
+            let has_same_change = self.list.last().is_some_and(|it| {
+                (&it.decision.validators, &it.decision.reorg)
+                    == (&new.decision.validators, &new.decision.reorg)
+            });
+            match (0..=last.next_epoch()).rfind(|epoch| self.is_certified(new, *epoch)) {
+                Some(epoch) if new.rank(epoch).supersedes(last, has_same_change) => {
+                    self.list.truncate(epoch);
+                    self.list.push(new.clone());
+                }
+                None if new.height > last.height => return Err(Uncertified(new.height)),
+                _ => {}
             }
-            self.list.pop_if(|it| !it.decision.has_change());
-            self.list.push(certificate.clone());
-            decision.validators.iter().for_each(|next| self.validators = next.clone());
         }
         Ok(())
     }
 
-    /// Signs a ballot of the next height.
-    pub(crate) fn sign(&self, ballot: &Ballot, key: &Keypair) -> Signature {
-        SECP.sign_schnorr_no_aux_rand(&self.digest(self.height() + 1, ballot), key)
+    /// The keys that have signed both `other` and the last certificate, if these decide one height differently.
+    pub(crate) fn double_voters(&self, other: &Certificate) -> Vec<XOnlyPublicKey> {
+        let rival = self.list.last().filter(|it| {
+            it.height == other.height
+                && it.decision != other.decision
+                && self.is_certified(other, self.rank().epoch)
+        });
+        rival
+            .iter()
+            .flat_map(|it| it.signatures.keys())
+            .filter(|it| other.signatures.contains_key(it))
+            .copied()
+            .collect()
     }
 
-    pub(crate) fn is_signed_at(&self, height: u64, ballot: &Ballot, signature: &Signature) -> bool {
-        self.validators.keys().contains(&ballot.signer)
-            && SECP.verify_schnorr(signature, &self.digest(height, ballot), &ballot.signer).is_ok()
+    fn is_certified(
+        &self,
+        Certificate { height, round, decision, signatures }: &Certificate,
+        epoch: usize,
+    ) -> bool {
+        let value = Some(decision.id());
+        let precommit =
+            |signer| Ballot { round: *round, step: Step::Precommit, value, polka: None, signer };
+        signatures.len() >= self.validators_of(epoch).quorum()
+            && signatures
+                .iter()
+                .all(|(key, it)| self.is_signed_at((epoch, *height), &precommit(*key), it))
+    }
+
+    /// The epoch and the height of the next decision.
+    fn next(&self) -> (usize, u64) {
+        (self.rank().next_epoch(), self.height() + 1)
+    }
+
+    /// Signs a ballot of the next height.
+    pub(crate) fn sign(&self, ballot: &Ballot, key: &Keypair) -> Signature {
+        SECP.sign_schnorr_no_aux_rand(&self.digest(self.next(), ballot), key)
+    }
+
+    /// Verifies a ballot of the next height.
+    pub(crate) fn is_signed(&self, ballot: &Ballot, signature: &Signature) -> bool {
+        self.is_signed_at(self.next(), ballot, signature)
+    }
+
+    fn is_signed_at(
+        &self,
+        at @ (epoch, _): (usize, u64),
+        ballot: &Ballot,
+        signature: &Signature,
+    ) -> bool {
+        self.validators_of(epoch).keys().contains(&ballot.signer)
+            && SECP.verify_schnorr(signature, &self.digest(at, ballot), &ballot.signer).is_ok()
     }
 
     /// The digest counts the earlier changes, so no relay can leave one out.
-    fn digest(&self, height: u64, ballot: &Ballot) -> Message {
-        let changes = self.list.iter().filter(|it| it.decision.has_change()).count() as u64;
+    fn digest(&self, (epoch, height): (usize, u64), ballot: &Ballot) -> Message {
         let (value, polka) =
             (ballot.value.unwrap_or_default(), ballot.polka.map_or(0, |it| u64::from(it) + 1));
         let words = (
             keccak256("warpline ballot"),
             self.peg,
-            changes,
+            epoch as u64,
             height,
             ballot.round,
             ballot.step as u32,

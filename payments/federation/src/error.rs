@@ -18,8 +18,8 @@ pub(crate) enum OperatorFailure {
     Gone(String),
     #[error(
         "the chain has credits from the bitcoin block {block}, which no longer exists or has not reached \
-         this bitcoin node. If Bitcoin has replaced it, run `warpline peg replaced`, and start all nodes and \
-         operators with the changed description"
+         this bitcoin node. If Bitcoin has replaced it, operators of version 3 settle that by themselves. On an older \
+         peg, run `warpline peg replaced`, and start all nodes and operators with the changed description"
     )]
     Replaced { block: BlockHash },
     #[error("request {0} is not open, or cannot be paid now")]

@@ -148,6 +148,21 @@ pub enum ChainFault {
     /// The certificate with this height is wrong.
     #[error("{}", Uncertified(*.0))]
     Certificate(u64),
+    /// The node's newest block is too old for a vote.
+    #[error(
+        "block {block} is {age_s} s behind this operator's clock: start the sequencer, or correct the wrong clock"
+    )]
+    Past {
+        /// The number of the block.
+        block: u64,
+        /// The difference in seconds.
+        age_s: u64,
+    },
+    /// The sequencer has taken the published request with this hash, but no final block has it.
+    #[error(
+        "a block has the withdrawal {0}, which a user has published on Bitcoin, but that block is not final yet"
+    )]
+    NotFinal(B256),
 }
 
 impl From<Uncertified> for ChainFault {
@@ -167,6 +182,7 @@ impl ChainFault {
                 | Self::Unconfirmed(_)
                 | Self::LeftSignedBlock { .. }
                 | Self::RequestList
+                | Self::NotFinal(_)
         )
     }
 }

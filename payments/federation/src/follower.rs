@@ -401,8 +401,8 @@ impl Follower {
     /// Verifies and adds certificates, and gives the history their reorganisations.
     pub(crate) fn certify(&self, new: &[Certificate]) -> Result<(), Uncertified> {
         let mut known = self.certificates.write();
-        let (height, added) = (known.height(), known.add(new));
-        for reorg in known.after(height).iter().filter_map(|it| it.decision.reorg.clone()) {
+        let (count, added) = (known.reorgs().count(), known.add(new));
+        for reorg in known.reorgs().skip(count).cloned() {
             tracing::info!(
                 height = reorg.height,
                 "the chain continues after a deep reorganisation of Bitcoin"

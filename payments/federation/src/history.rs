@@ -3,7 +3,7 @@
 pub(crate) mod check;
 pub(crate) mod credits;
 pub(crate) mod file;
-mod operators;
+pub(crate) mod operators;
 mod requests;
 
 use std::{

@@ -26,6 +26,8 @@ mod fault;
 mod follower;
 mod forced;
 mod history;
+#[cfg(test)]
+mod model;
 mod operator;
 mod paid;
 mod peer_refusal;

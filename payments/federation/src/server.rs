@@ -65,7 +65,7 @@ const READY_WITHIN: Duration = Duration::from_secs(5);
 enum Refused {
     #[error("only operators may ask this")]
     NotOperator,
-    #[error("this operator runs without version 3 of peg.toml")]
+    #[error("{}", gossip::OLDER_RULES)]
     OlderRules,
     #[error("the body of the request is not the expected JSON: {0}")]
     Format(#[from] serde_json::Error),
@@ -229,14 +229,17 @@ async fn ballots(asked: Asked) -> Result<Json<Gossip>, Refused> {
         return Err(Refused::OlderRules);
     }
     let header = asked.2.get(SIGNED).and_then(|it| it.to_str().ok()?.split(' ').next());
-    let sender = header.unwrap_or_default().to_lowercase();
+    let from: XOnlyPublicKey = header.and_then(|it| it.parse().ok()).ok_or(Refused::NotOperator)?;
     let voters = |it: &Operator| {
         [&it.colleagues(), it.bitcoin.certificates.read().validators().keys()].concat()
     };
-    answer(asked, voters, |operator, gossip: Gossip| {
-        let (mailbox, height) = (&operator.countersigner.mailbox, gossip.height);
-        mailbox.put(sender, gossip);
-        Ok(mailbox.state_after(height))
+    answer(asked, voters, move |operator, mut gossip: Gossip| {
+        let mailbox = &operator.countersigner.mailbox;
+        let answer = mailbox.state_after(gossip.height, gossip.wants_all);
+        // The request's signature names the sender.
+        gossip.from = from;
+        mailbox.put(from.to_string(), gossip);
+        Ok(answer)
     })
     .await
 }

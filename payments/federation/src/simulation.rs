@@ -228,9 +228,16 @@ fn no_final_block_is_lost() {
         "work certified handovers",
         "work certified reorganisations",
         "work moves to version 3",
-        "work sweeps that pass over a withdrawal",
     ];
     run_seeds(3, 0..60, &expected);
+}
+
+/// Few seeds have this event.
+#[test]
+fn a_sweep_passes_over_a_withdrawal() {
+    let (verdict, journal) = simulate((3, 189), None, false);
+    assert_eq!(verdict, Some(Ok(())));
+    assert!(journal.counts["work sweeps that pass over a withdrawal"] > 0);
 }
 
 #[test]

@@ -92,6 +92,8 @@ pub fn verify_blocks(
 #[derive(Debug, Default)]
 pub(crate) struct Verifier {
     pub(crate) write_off: Option<WriteOff>,
+    /// Whether the node runs in this process, and checks each block against the same history.
+    pub(crate) has_own_node: bool,
     /// An audit does not rely on the operators, so no anchor shortens its walk.
     reads_all_blocks: bool,
     /// The last block number that the node got time for. A node that has gone back delays only one question.
@@ -104,8 +106,8 @@ struct State {
     trail: Trail,
     store: RecordStore,
     identity: Option<Identity>,
-    /// The height of the last certificate when the trail was extended.
-    certified: u64,
+    /// The number of certified reorganisations when the trail was extended.
+    reorgs: usize,
 }
 
 /// A block of the verified chain. Its cover is not checked yet.
@@ -300,14 +302,19 @@ impl Verifier {
         let blocks = sweeps.anchors().chain(held.final_block).chain(held.signed.map(|it| it.block));
         let numbers = blocks.map(|it| it.block).chain([number]);
         let wanted: Vec<_> = numbers.filter(|it| *it >= anchored).collect();
-        let certificates = nodes.bitcoin.certificates.read();
+        let reorgs = nodes.bitcoin.certificates.read().reorgs().count();
         // The credits of stale bitcoin blocks look wrong until the certificate of their reorganisation has arrived.
-        if certificates.after(state.certified).iter().any(|it| it.decision.reorg.is_some()) {
+        if std::mem::replace(&mut state.reorgs, reorgs) < reorgs {
             state.trail.forget_wrong();
         }
-        state.certified = certificates.height();
-        drop(certificates);
-        let walked = state.trail.walk(nodes, head, &wanted, self.proven_from(nodes), last_missing);
+        let proven_from = self.proven_from(nodes);
+        if self.has_own_node
+            && proven_from == Some(0)
+            && nodes.bitcoin.description().is_countersigned()
+        {
+            state.trail.adopt(nodes, head, &wanted, last_missing)?;
+        }
+        let walked = state.trail.walk(nodes, head, &wanted, proven_from, last_missing);
         if let Ok(last) = &walked {
             sweeps.require(&held, |it| Ok(it.block < anchored || state.trail.contains(it)))?;
             // Honest nodes refuse a branch with wrong credits, so nothing in it is final.
@@ -427,8 +434,18 @@ fn check_overdue(
     let base_fee = block.header.base_fee_per_gas.unwrap_or_default();
     let senders: Vec<_> = overdue.iter().map(|it| it.transaction.signer()).collect();
     let mut found = overdue.iter().zip(nodes.chain.accounts(&senders, &at.block)?);
-    match found.find(|(it, (nonce, balance))| it.is_executable(*nonce, *balance, base_fee)) {
-        Some((it, _)) => Err(ChainFault::Ignored(*it.transaction.tx_hash()).into()),
-        None => Ok(()),
-    }
+    let Some((request, (nonce, _))) =
+        found.find(|(it, (nonce, balance))| it.is_executable(*nonce, *balance, base_fee))
+    else {
+        return Ok(());
+    };
+    // While finality pauses, the final block would blame an honest sequencer.
+    let is_taken = nodes.bitcoin.description().is_countersigned()
+        && nodes
+            .chain
+            .accounts(&[request.transaction.signer()], &nodes.chain.candidate(None)?.candidate)?
+            .iter()
+            .any(|(later, _)| *later > nonce);
+    let hash = *request.transaction.tx_hash();
+    Err(if is_taken { ChainFault::NotFinal(hash) } else { ChainFault::Ignored(hash) }.into())
 }

@@ -3,6 +3,7 @@
 //! Operators send each other their whole state, so a lost message needs no special repair. The same state is on the disk.
 //! The caller must store it before it shows any part to a peer or a node.
 
+mod attendance;
 mod ballots;
 mod context;
 mod tendermint;
@@ -15,7 +16,8 @@ use alloy_primitives::B256;
 use bitcoin::{XOnlyPublicKey, key::Keypair, secp256k1::schnorr::Signature};
 use serde::{Deserialize, Serialize};
 
-use self::{ballots::Ballots, tendermint::Tendermint};
+pub(crate) use self::attendance::Member;
+use self::{attendance::Attendance, ballots::Ballots, tendermint::Tendermint};
 use crate::certificate::{Ballot, Certificate, Certificates, Decision, Step, Uncertified};
 
 /// An operator that is silent for this time counts as absent.
@@ -34,6 +36,9 @@ pub(crate) struct Gossip {
     pub(crate) certificates: Vec<Certificate>,
     ballots: Vec<(Ballot, Signature)>,
     values: Vec<Decision>,
+    /// Whether the answer should have all certificates, whatever their heights.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) wants_all: bool,
 }
 
 /// What the operator's own nodes say about the next decision.
@@ -58,6 +63,7 @@ pub(crate) struct Voter {
     signs_from: Option<Duration>,
     /// Whether the operator has signed since its state was stored.
     pub(crate) is_unsaved: bool,
+    attendance: Attendance,
 }
 
 impl Voter {
@@ -72,6 +78,7 @@ impl Voter {
             heard,
             signs_from,
             is_unsaved,
+            attendance: Attendance::default(),
         }
     }
 
@@ -90,6 +97,7 @@ impl Voter {
             certificates: self.certificates.after(0).to_vec(),
             ballots: self.ballots.signed.clone(),
             values: self.ballots.values.values().cloned().collect(),
+            wants_all: false,
         }
     }
 
@@ -100,13 +108,31 @@ impl Voter {
         others.filter(|it| self.heard.get(it).is_none_or(|last| *last + SILENCE < now)).collect()
     }
 
+    /// What is known about each key that votes at the next height.
+    pub(crate) fn members(&self) -> Vec<Member> {
+        let keys = self.certificates.validators().keys();
+        let heard_at = |key| {
+            if key == self.own { Some(self.attendance.now) } else { self.heard.get(&key).copied() }
+        };
+        keys.iter().map(|it| self.attendance.member(*it, heard_at(*it), keys.len())).collect()
+    }
+
     pub(crate) fn add_certificates(
         &mut self,
         certificates: &[Certificate],
     ) -> Result<(), Uncertified> {
-        let before = self.certificates.height();
+        for certificate in certificates {
+            for key in self.certificates.double_voters(certificate) {
+                self.attendance.note_double_vote(key, certificate.height);
+            }
+        }
+        let before = self.certificates.rank();
         let added = self.certificates.add(certificates);
-        if self.certificates.height() > before {
+        if let Some(last) =
+            self.certificates.after(0).last().filter(|_| self.certificates.rank() > before)
+        {
+            self.attendance.note_decision(self.certificates.validators().keys());
+            last.signatures.keys().for_each(|it| self.attendance.note_vote(*it, last.height));
             (self.ballots, self.running) = Default::default();
         }
         added
@@ -114,7 +140,12 @@ impl Voter {
 
     /// Takes the state of a peer, or the own one from the disk. `now` is a monotonic time.
     pub(crate) fn receive(&mut self, gossip: &Gossip, now: Duration) -> Result<(), Uncertified> {
-        self.add_certificates(&gossip.certificates)?;
+        self.attendance.now = now;
+        self.add_certificates(&gossip.certificates).inspect_err(|error| {
+            if self.certificates.validators().keys().contains(&gossip.from) {
+                self.attendance.note_refusal(gossip.from, error);
+            }
+        })?;
         if gossip.height <= self.certificates.height()
             && self.certificates.validators().keys().contains(&gossip.from)
         {
@@ -129,10 +160,16 @@ impl Voter {
             if self.ballots.iter().any(|it| it == ballot) {
                 continue;
             }
-            if !self.is_well_formed(ballot)
-                || !self.certificates.is_signed_at(gossip.height + 1, ballot, signature)
-            {
+            if !self.is_well_formed(ballot) || !self.certificates.is_signed(ballot, signature) {
                 break;
+            }
+            if self.ballots.iter().any(|it| {
+                (it.round, it.step, it.signer) == (ballot.round, ballot.step, ballot.signer)
+            }) {
+                self.attendance.note_double_vote(ballot.signer, gossip.height + 1);
+            }
+            if ballot.value.is_some() {
+                self.attendance.note_vote(ballot.signer, gossip.height + 1);
             }
             self.ballots.signed.push((*ballot, *signature));
         }
@@ -159,6 +196,7 @@ impl Voter {
 
     /// Signs what is due at the next height, and decides it if a quorum has precommitted.
     pub(crate) fn step(&mut self, judge: &impl Judge, now: Duration) {
+        self.attendance.now = now;
         let absent = self.absent(now);
         if !self.may_sign(absent.len(), now)
             || (!self.is_voting() && self.ballots.signed.is_empty() && judge.proposal().is_none())
@@ -192,6 +230,9 @@ impl Voter {
                 if ballots.last_of(*own) < Some((ballot.round, ballot.step)) {
                     ballots.signed.push((ballot, certificates.sign(&ballot, key)));
                     self.is_unsaved = true;
+                    if ballot.value.is_some() {
+                        self.attendance.note_vote(*own, certificates.height() + 1);
+                    }
                 }
             }
             if ballots.signed.len() == count && round == before {

@@ -19,8 +19,9 @@ use crate::peg::Countersigned;
 pub(crate) struct Certified {
     /// The block `finalized`.
     pub(crate) block: BlockNumHash,
-    /// `None` if the node runs without the peg's options.
+    /// `None` if the node runs without the peg's options, or with an older description.
     pub(super) source: Option<Arc<dyn CreditSource>>,
+    pub(crate) has_older_rules: bool,
     /// Tells the owner of the chain about new certificates.
     pub(crate) arrival: Arc<Notify>,
 }
@@ -37,7 +38,8 @@ impl Certified {
 
     /// Verifies and adds certificates. The block becomes final a moment later.
     pub(crate) fn add(&self, certificates: &serde_json::Value) -> Result<(), PegError> {
-        let rules = self.rules().ok_or("this node runs without --peg.config")?;
+        let rules =
+            self.rules().ok_or("this node runs without --peg.config, or with an older peg.toml")?;
         let added = rules.add_certificates(certificates);
         if rules.decided().is_some_and(|(_, block)| block.number > self.block.number) {
             self.arrival.notify_one();

@@ -32,6 +32,8 @@ pub(super) struct Peg {
     stored: Option<Record>,
     /// Whether blocks come from the node's own log. It has checked them against Bitcoin before.
     is_restoring: bool,
+    /// Whether another node has shown that the operators countersign, although the description does not say so.
+    has_older_rules: bool,
 }
 
 impl Chain {
@@ -72,7 +74,7 @@ impl Chain {
             );
         }
         let stored = Some(self.write_record(guard.record().clone())?);
-        self.peg = Some(Peg { guard, stored, is_restoring: false });
+        self.peg = Some(Peg { guard, stored, is_restoring: false, has_older_rules: false });
         Ok(self.show_certified()?)
     }
 
@@ -91,7 +93,7 @@ impl Chain {
             note_missed_blocks(&mut guard, &self.view)?;
             guard.note_anchor(&*self.view)?;
         }
-        self.peg = Some(Peg { guard, stored, is_restoring: false });
+        self.peg = Some(Peg { guard, stored, is_restoring: false, has_older_rules: false });
         self.show_certified()
     }
 
@@ -152,7 +154,7 @@ impl Chain {
 
     /// Checks a block before its execution.
     pub(super) fn check_peg(&self, block: &RecoveredBlock, parent: &Header) -> Result<(), Refusal> {
-        let Some(Peg { guard, stored, is_restoring }) = &self.peg else { return Ok(()) };
+        let Some(Peg { guard, stored, is_restoring, .. }) = &self.peg else { return Ok(()) };
         let (header, withdrawals) = (&block.header, withdrawals_of(block));
         match (is_restoring, stored) {
             (false, _) => guard.check_take(self, parent, header, block.hash, withdrawals),
@@ -283,7 +285,7 @@ impl Chain {
     /// Stores new decisions of the operators, and then shows them to readers.
     fn store_certified(&mut self) -> Result<(), StorageError> {
         let database = self.database();
-        let Some(Peg { guard, stored: Some(stored), is_restoring }) = &mut self.peg else {
+        let Some(Peg { guard, stored: Some(stored), is_restoring, .. }) = &mut self.peg else {
             return Ok(());
         };
         let (Some(new), Some(old)) = (&guard.record().countersigned, &mut stored.countersigned)
@@ -302,21 +304,37 @@ impl Chain {
     }
 
     fn show_certified(&self) -> Result<(), StorageError> {
-        let Some(guard) = self.peg().filter(|it| it.record().countersigned.is_some()) else {
+        let Some(guard) =
+            self.peg().filter(|it| it.record().countersigned.is_some() || self.has_older_rules())
+        else {
             return Ok(());
         };
-        let block = match guard.record().final_block() {
-            Some(block) => block,
-            None => BlockNumHash::new(0, self.view.hash(0)?.unwrap_or_default()),
-        };
+        // By the older rules, an acceptance would make a block final.
+        let anchor = || guard.last_swept().filter(|it| self.contains(*it).unwrap_or(false));
+        let block =
+            match if self.has_older_rules() { anchor() } else { guard.record().final_block() } {
+                Some(block) => block,
+                None => BlockNumHash::new(0, self.view.hash(0)?.unwrap_or_default()),
+            };
         let arrival =
             self.reader().view().certified().map(|it| Arc::clone(&it.arrival)).unwrap_or_default();
         self.reader().set_certified(Certified {
             block,
-            source: guard.source().ok().cloned(),
+            source: guard.source().ok().filter(|_| !self.has_older_rules()).cloned(),
+            has_older_rules: self.has_older_rules(),
             arrival,
         });
         Ok(())
+    }
+
+    /// From now on, readers see only anchored blocks as final, because the node cannot verify the certificates of its peg.
+    pub(crate) fn note_newer_rules(&mut self) -> Result<(), StorageError> {
+        self.peg.iter_mut().for_each(|it| it.has_older_rules = true);
+        self.show_certified()
+    }
+
+    pub(crate) fn has_older_rules(&self) -> bool {
+        self.peg.as_ref().is_some_and(|it| it.has_older_rules)
     }
 
     /// Makes the last anchor final, also while no blocks arrive.

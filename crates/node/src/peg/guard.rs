@@ -453,7 +453,8 @@ impl Guard {
         if let Some(rules) = self.source.as_ref().and_then(|it| it.peg_rules())
             && let Some((height, block)) = rules.decided()
         {
-            if height > known.height {
+            // The height falls when the certificates of two sides join again (ADR 0084).
+            if height != known.height {
                 (known.height, known.certificates) = (height, Some(rules.certificates(0)));
             }
             if self.awaited.len() == MAX_AWAITED {
@@ -475,8 +476,9 @@ impl Guard {
     /// Continues with decisions that may be newer than the record. Each block counts once the chain shows it.
     pub(crate) fn resume_decisions(&mut self, newer: Option<Countersigned>) {
         let Some(known) = &mut self.record.countersigned else { return };
+        let newer = newer.filter(|it| it.height >= known.height || it.block > known.block);
         self.awaited.extend(known.block.take());
-        if let Some(newer) = newer.filter(|it| it.height >= known.height) {
+        if let Some(newer) = newer {
             self.awaited.extend(newer.block);
             *known = Countersigned { block: None, ..newer };
         }

@@ -113,6 +113,11 @@ pub enum Refusal {
          `warpline dev --fork-url`"
     )]
     Development,
+    /// Another node has certificates, which this node's description does not know.
+    #[error(
+        "the node of --follow or --peg.peer has version 3 of peg.toml, and this one an older file, so it cannot tell which blocks are final: restart with the operators' current file"
+    )]
+    OlderRules,
     /// The database failed.
     #[error(transparent)]
     Storage(#[from] StorageError),

@@ -292,15 +292,25 @@ impl Builder {
         }
     }
 
-    /// Whether Bitcoin gives a reason for a block: credits, or a published request.
+    /// Whether the peg gives a reason for a block: credits, a published request, or the operators' votes.
     pub(super) fn has_credits(&self) -> bool {
         let Credits { withdrawals, up_to } = self.offered_credits();
         // Operators that countersign tell a stopped chain from an idle one by the bitcoin block that it names.
         let is_heartbeat = self.chain.peg().is_some_and(|it| it.record().countersigned.is_some())
             && self.head().header.parent_beacon_block_root != Some(up_to);
         is_heartbeat
+            || self.is_head_stale()
             || !withdrawals.is_empty()
             || self.chain.duty(up_to).is_ok_and(|it| it.has_deadline || !it.requests.is_empty())
+    }
+
+    /// Operators vote for no block that is five minutes old. After their absence, only a fresh child makes the head final.
+    fn is_head_stale(&self) -> bool {
+        const REFRESH_S: u64 = 120;
+        let (head, record) = (&self.head().header, self.chain.peg().map(crate::peg::Guard::record));
+        record.is_some_and(|it| {
+            it.countersigned.is_some() && it.final_block().map_or(0, |it| it.number) < head.number
+        }) && self.next_time() > head.timestamp + REFRESH_S
     }
 
     /// The time of the next block in seconds.

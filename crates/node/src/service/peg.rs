@@ -8,13 +8,16 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::join_all;
+use futures_util::future::{join_all, select_all};
 use tokio::time::{sleep, timeout};
 
 use crate::{
     Builder, Chain, ChainReader, Concern, Sequencer, Stopped,
     chain::metrics,
-    follow::{Connection, certificates::share},
+    follow::{
+        Connection,
+        certificates::{share, until_countersigned},
+    },
     peg::Refusal,
 };
 
@@ -32,7 +35,14 @@ pub(super) async fn watch(
     mines: bool,
 ) -> Result<Infallible, Stopped> {
     let share = async {
-        join_all(others.into_iter().map(|other| share(reader, other))).await;
+        if reader.view().certified().is_some() {
+            join_all(others.into_iter().map(|other| share(reader, other))).await;
+        } else if !others.is_empty() {
+            select_all(others.into_iter().map(|other| Box::pin(until_countersigned(other)))).await;
+            if let Err(error) = sequencer.run(|it| it.tend_chain(Chain::note_newer_rules)).await? {
+                tracing::error!(%error, "cannot lower the final block");
+            }
+        }
         std::future::pending().await
     };
     tokio::select! {
@@ -111,6 +121,9 @@ fn check_position(chain: &mut Chain) -> Result<(), Refusal> {
 fn check_means(chain: &Chain, mines: bool) -> Result<(), Refusal> {
     let (Some(guard), head) = (chain.peg(), chain.head()) else { return Ok(()) };
     metrics::peg(guard, guard.check_chain(chain).is_ok());
+    if chain.has_older_rules() {
+        return Err(Refusal::OlderRules);
+    }
     if mines {
         guard.check_key(head.header.number + 1)?;
         if let (_, Some(refusal)) = guard.next_credits(chain, &head.header, head.hash)? {

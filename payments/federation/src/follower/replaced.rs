@@ -5,7 +5,13 @@ use alloy_primitives::B256;
 use bitcoin::{BlockHash, hashes::Hash as _};
 use warpline_chain::{Credits, PegError, split_signature};
 
-use crate::{description::Replacement, follower::Follower, history::GWEI_PER_SAT};
+use crate::{
+    chain::{ChainNode, source::ChainSource},
+    description::Replacement,
+    fault::ChainFault,
+    follower::Follower,
+    history::GWEI_PER_SAT,
+};
 
 /// No entries `[[replaced]]` make the chain agree with Bitcoin.
 #[derive(Debug, thiserror::Error)]
@@ -42,6 +48,11 @@ pub enum ReplacedError {
         /// The credit on Bitcoin.
         due: Withdrawal,
     },
+    /// The node has no block from before the reorganisation. This is its oldest one.
+    #[error(
+        "the node's oldest block, {0}, already names a replaced bitcoin block: use a node with older blocks, or from an older snapshot"
+    )]
+    BeforeSnapshot(u64),
 }
 
 fn shown(credit: &Withdrawal) -> String {
@@ -61,14 +72,48 @@ impl Follower {
     pub fn replacements(
         &self,
         head: u64,
+        credits_of: impl FnMut(u64) -> Result<Credits, PegError>,
+    ) -> Result<Vec<Replacement>, ReplacedError> {
+        self.replacements_after(0, head, credits_of)
+    }
+
+    /// Does [`replacements`](Self::replacements) for a node. If it lacks old blocks, their credits count as Bitcoin's.
+    #[doc(hidden)]
+    pub fn replacements_at(
+        &self,
+        node: &ChainNode,
+        head: u64,
+    ) -> Result<Vec<Replacement>, ReplacedError> {
+        let chain: &dyn ChainSource = node;
+        let last_missing = chain.last_missing().map_err(|it| ReplacedError::Chain(it.into()))?;
+        self.replacements_after(last_missing + u64::from(last_missing > 0), head, |number| {
+            let block = chain.block(number)?.ok_or(ChainFault::Broken(number))?;
+            Ok(Credits { up_to: block.up_to(), withdrawals: block.withdrawals })
+        })
+    }
+
+    fn replacements_after(
+        &self,
+        base: u64,
+        head: u64,
         mut credits_of: impl FnMut(u64) -> Result<Credits, PegError>,
     ) -> Result<Vec<Replacement>, ReplacedError> {
-        let named = named_blocks(head, |it| credits_of(it).map(|it| it.up_to), |_| true);
+        let named = named_blocks(head, |it| credits_of(it.max(base)).map(|it| it.up_to), |_| true);
         let confirmed = self.history().credits_after(B256::ZERO).unwrap_or_default();
         let mut due = confirmed.withdrawals.into_iter();
         let (mut entries, mut count) = (Vec::<Replacement>::new(), 0);
         let mut height = self.history().first().height;
         for (block, up_to) in named.map_err(ReplacedError::Chain)? {
+            if block <= base {
+                height = self
+                    .history()
+                    .height_on_bitcoin(up_to)
+                    .filter(|_| !up_to.is_zero())
+                    .ok_or(ReplacedError::BeforeSnapshot(base))?;
+                count = self.history().credits_at(height);
+                due.by_ref().take(count.try_into().unwrap_or(usize::MAX)).for_each(drop);
+                continue;
+            }
             let credits = credits_of(block).map_err(ReplacedError::Chain)?;
             for &given in split_signature(&credits.withdrawals).0 {
                 match due.next() {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use warpline_chain::OperatorChange;
-use warpline_peg::{FORMER_BLOCKS, HandoverProof, Peg};
+use warpline_peg::{FORMER_BLOCKS, Group, HandoverProof, Peg};
 
 use super::History;
 use crate::config::account;
@@ -20,14 +20,14 @@ pub(super) struct Handed {
 impl Handed {
     /// What the chain learns of it.
     pub(super) fn change(&self) -> OperatorChange {
-        let operators = self.peg.operators();
-        let threshold = u8::try_from(operators.threshold()).unwrap_or(u8::MAX);
-        OperatorChange::new(
-            self.peg.generation(),
-            threshold,
-            operators.keys().iter().map(account).collect(),
-        )
+        change_to(self.peg.generation(), self.peg.operators())
     }
+}
+
+/// What the chain learns of the handover with this number.
+pub(crate) fn change_to(generation: u32, operators: &Group) -> OperatorChange {
+    let threshold = u8::try_from(operators.threshold()).unwrap_or(u8::MAX);
+    OperatorChange::new(generation, threshold, operators.keys().iter().map(account).collect())
 }
 
 impl History {

@@ -5,6 +5,7 @@ use std::cell::OnceCell;
 use alloy_primitives::B256;
 use bitcoin::{BlockHash, hashes::Hash as _};
 use warpline_chain::split_signature;
+use warpline_peg::Anchor;
 
 use crate::{
     certificate::{Certificates, Decision, Validators},
@@ -12,13 +13,15 @@ use crate::{
     error::OperatorFailure,
     fault::ChainFault,
     follower::replaced::named_blocks,
-    history::credits::Reorg,
+    history::{credits::Reorg, operators::change_to},
     verifier::{identity::Identity, trail::Nodes},
     voter::Judge,
 };
 
 /// How far a block may be ahead of the operator's clock, in seconds. Followers have the same bound.
 const MAX_AHEAD_S: u64 = 15;
+/// How far it may be behind, in seconds. Deadlines in contracts follow the time of blocks.
+const MAX_AGE_S: u64 = 300;
 
 /// An operator's nodes at one moment.
 pub(super) struct Candidates<'a> {
@@ -31,7 +34,7 @@ pub(super) struct Candidates<'a> {
 }
 
 impl Candidates<'_> {
-    /// Checks that a block of the node descends from all final ones, and is not from the future.
+    /// Checks that a block of the node descends from all final ones, and is neither from the future nor from the past.
     pub(super) fn check(&self, it: &Candidate) -> Result<(), OperatorFailure> {
         let (decided, anchored) =
             (self.earlier.finalized(), self.nodes.bitcoin.history().last_anchor());
@@ -42,7 +45,11 @@ impl Candidates<'_> {
         {
             return Err(ChainFault::Behind(lacking).into());
         }
+        let age_s = self.time.saturating_sub(it.timestamp);
         match it.timestamp.saturating_sub(self.time) {
+            _ if age_s > MAX_AGE_S && it.candidate != it.finalized => {
+                Err(ChainFault::Past { block: it.candidate.block, age_s }.into())
+            }
             ..=MAX_AHEAD_S => Ok(()),
             ahead_s => Err(ChainFault::Future { block: it.candidate.block, ahead_s }.into()),
         }
@@ -58,12 +65,38 @@ impl Candidates<'_> {
             && (decided == Some(it.finalized) || Identity::check(self.nodes, &it.candidate, None).is_ok())
     }
 
-    /// The operators of the last confirmed handover, unless they vote already.
-    fn successors(&self) -> Option<Validators> {
-        let (history, present) = (self.nodes.bitcoin.history(), self.earlier.validators());
-        let peg = history.deposit_peg();
-        let next = Validators { handovers: peg.generation(), operators: peg.operators().clone() };
-        (next.handovers >= present.handovers && next != *present).then_some(next)
+    /// The operators that the contract names after `block`, unless they vote already.
+    ///
+    /// Each decision takes one handover, so that all certificates agree on the number of changes. Only the first one takes
+    /// all, because a peg that has moved to version 3 may have lost the groups in between.
+    fn successors(&self, block: &Anchor) -> Result<Option<Validators>, OperatorFailure> {
+        let (present, peg) = (self.earlier.validators(), self.nodes.bitcoin.present_peg());
+        let groups = peg
+            .generations()
+            .map(|it| Validators { handovers: it.generation(), operators: it.operators().clone() });
+        // The contract has only accounts, and Bitcoin has their keys. The newest group comes first.
+        let later =
+            Vec::from_iter(groups.filter(|it| it.handovers >= present.handovers && it != present));
+        for group in &later {
+            if self.is_named(group, block)? {
+                return Ok(
+                    if self.earlier.height() == 0 { Some(group) } else { later.last() }.cloned()
+                );
+            }
+        }
+        Ok(None)
+    }
+
+    fn is_named(&self, group: &Validators, block: &Anchor) -> Result<bool, OperatorFailure> {
+        // The last slot has the number of handovers, which usually decides.
+        for (slot, value) in
+            Vec::from_iter(change_to(group.handovers, &group.operators).storage()).into_iter().rev()
+        {
+            if self.nodes.chain.slot(slot, block)? != value {
+                return Ok(false);
+            }
+        }
+        Ok(true)
     }
 
     fn reorg(&self) -> &Option<Reorg> {
@@ -88,9 +121,11 @@ impl Candidates<'_> {
         // A block that names the hash zero changes nothing, so it cannot be the base.
         let is_stale =
             |hash: B256| hash.is_zero() || bitcoin.history().height_on_bitcoin(hash).is_none();
+        // The search can overshoot the oldest block of a node from a snapshot.
+        let oldest = chain.last_missing()? + 1;
         let named = named_blocks(
             self.newest.finalized.block,
-            |number| block(number).map(|it| it.up_to()),
+            |number| block(number.max(oldest)).map(|it| it.up_to()),
             is_stale,
         )?;
         let Some((first, _)) = named.first() else { return Ok(None) };
@@ -108,7 +143,7 @@ impl Judge for Candidates<'_> {
     fn proposal(&self) -> Option<Decision> {
         let decision = Decision {
             finalized: self.newest.candidate,
-            validators: self.successors(),
+            validators: self.successors(&self.newest.candidate).ok()?,
             reorg: self.reorg().clone(),
         };
         self.fits(&decision, &self.newest).then_some(decision)
@@ -122,7 +157,7 @@ impl Judge for Candidates<'_> {
             _ => Ok(self.newest),
         };
         candidate.is_ok_and(|it| self.fits(decision, &it))
-            && (decision.validators.is_none() || decision.validators == self.successors())
+            && self.successors(&decision.finalized).is_ok_and(|it| it == decision.validators)
             && (decision.reorg.is_none() || decision.reorg == *self.reorg())
     }
 }

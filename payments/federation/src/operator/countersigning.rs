@@ -13,7 +13,10 @@ use std::{
 use bitcoin::key::Keypair;
 use parking_lot::Mutex;
 
-use super::{candidates::Candidates, gossip::Mailbox};
+use super::{
+    candidates::Candidates,
+    gossip::{COMPARISON, Mailbox},
+};
 use crate::{
     Operator, Peers,
     certificate::Certificates,
@@ -22,7 +25,7 @@ use crate::{
     error::OperatorFailure,
     fault::ChainFault,
     verifier::record::{read_record, write_record},
-    voter::{Gossip, Voter},
+    voter::{Gossip, Member, Voter},
 };
 
 /// The time between two looks at the node: while there is nothing to decide, and during a vote.
@@ -46,6 +49,10 @@ pub(crate) struct Countersigner {
     own_node: Option<Weak<dyn OwnNode>>,
     /// The height of the last certificate that was sent to the node.
     sent: AtomicU64,
+    /// When the voter and the node have last exchanged all certificates.
+    compared_at: Mutex<Duration>,
+    /// A copy for the status, since the voter can wait for a node.
+    pub(super) members: Mutex<Vec<Member>>,
     pub(crate) mailbox: Arc<Mailbox>,
     /// Why no block becomes final.
     stalled: Mutex<Option<String>>,
@@ -60,6 +67,8 @@ impl Countersigner {
             path: None,
             own_node: None,
             sent: AtomicU64::new(0),
+            compared_at: Mutex::default(),
+            members: Mutex::default(),
             stalled: Mutex::default(),
         }
     }
@@ -79,6 +88,7 @@ impl Operator {
     #[must_use]
     pub fn with_own_node(mut self, node: Option<&Arc<dyn OwnNode>>) -> Self {
         self.countersigner.own_node = node.map(Arc::downgrade);
+        self.verifier.has_own_node = node.is_some();
         self
     }
 
@@ -112,7 +122,11 @@ impl Operator {
         let (start, mut links, mut progress) = (Instant::now(), Vec::new(), (0, Instant::now()));
         while !is_stopped() {
             let new = self.with_added(peers).each().split_off(links.len());
-            links.extend(new.iter().map_while(|peer| mailbox.connect(self.key, peer).ok()));
+            links.extend(
+                (links.len()..)
+                    .zip(&new)
+                    .map_while(|(index, peer)| mailbox.connect(self.key, index, peer).ok()),
+            );
             let time = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
             let looked = self.countersign(start.elapsed(), time);
             let (absent, is_voting) = {
@@ -157,13 +171,13 @@ impl Operator {
     ) -> Result<Candidate, OperatorFailure> {
         let voter = &mut *self.countersigner.voter.lock();
         for gossip in self.countersigner.mailbox.take() {
-            // A peer with wrong certificates counts as absent.
+            // A peer with wrong certificates counts as absent, and the voter reports it.
             let _ = voter.receive(&gossip, now);
         }
         self.publish(voter)?;
-        let looked = self.look(voter);
+        let looked = self.compare(voter, now).and_then(|()| self.look(voter));
         let earlier = voter.certificates().clone();
-        let height = earlier.height();
+        let rank = earlier.rank();
         let judge = looked.as_ref().ok().map(|it| Candidates {
             nodes: self.nodes(),
             earlier,
@@ -173,11 +187,22 @@ impl Operator {
         });
         voter.step(&judge, now);
         self.publish(voter)?;
-        if voter.certificates().height() > height {
+        if voter.certificates().rank() > rank {
             self.look(voter)?;
         }
         judge.iter().try_for_each(|it| it.check(&it.newest))?;
         looked
+    }
+
+    /// Exchanges all certificates with the node now and then.
+    fn compare(&self, voter: &mut Voter, now: Duration) -> Result<(), OperatorFailure> {
+        let mut compared_at = self.countersigner.compared_at.lock();
+        if now > *compared_at + COMPARISON {
+            *compared_at = now;
+            voter.add_certificates(&self.chain.certificates(0)?).map_err(ChainFault::from)?;
+            self.chain.send_certificates(voter.certificates().after(0))?;
+        }
+        Ok(())
     }
 
     /// Asks the node for its position, and gives each of the two the certificates of the other.
@@ -202,6 +227,7 @@ impl Operator {
     /// Stores new signatures, and only then shows the voter's state to others.
     fn publish(&self, voter: &mut Voter) -> Result<(), OperatorFailure> {
         let gossip = voter.gossip();
+        *self.countersigner.members.lock() = voter.members();
         if let Some(path) = self.countersigner.path.as_ref().filter(|_| voter.is_unsaved) {
             write_record(path, self.bitcoin.description().custody_id(), &gossip)?;
         }

@@ -6,7 +6,8 @@ use bitcoin::{Amount, Network, XOnlyPublicKey};
 use serde::Serialize;
 use warpline_peg::{Anchor, Group, Treasury};
 
-use crate::{Cover, Explanation, Operator, PeerResult, Quote};
+use super::gossip::PeerFault;
+use crate::{Cover, Explanation, Operator, PeerResult, Quote, voter::Member};
 
 /// The most open requests that the status explains.
 const LISTED_REQUESTS: usize = 20;
@@ -60,6 +61,11 @@ pub(crate) struct Status {
     pub(crate) is_stopped: bool,
     /// Why payments on a chain of version 3 do not become final, or deposits are not swept.
     pub(crate) stalled: Option<String>,
+    /// The version of the description.
+    rules: u32,
+    /// The keys that make blocks final. Both lists are empty before version 3.
+    pub(crate) voters: Vec<Member>,
+    pub(crate) peer_faults: Vec<PeerFault>,
     /// The number of this operator's consecutive turns in which a proposal has failed.
     pub(crate) failed_turns: u64,
     /// Why the last turn has failed.
@@ -216,6 +222,9 @@ impl Operator {
             not_signing: None,
             is_stopped: false,
             stalled: self.countersigner.stalled(),
+            rules: description.version(),
+            voters: self.countersigner.members.lock().clone(),
+            peer_faults: self.countersigner.mailbox.faults.lock().values().cloned().collect(),
             failed_turns,
             turn_failure,
         }

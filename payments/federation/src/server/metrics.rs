@@ -1,6 +1,9 @@
 //! An operator's status in the text format of Prometheus.
 
-use crate::operator::status::Status;
+use crate::{
+    operator::{gossip::FaultKind, status::Status},
+    voter::Member,
+};
 
 /// All metrics are gauges. A figure that the operator cannot read is left out, because zero would be false.
 pub(crate) fn render(status: &Status) -> String {
@@ -37,6 +40,35 @@ pub(crate) fn render(status: &Status) -> String {
         gauge("handovers", "Replacements of the operators so far", Some(status.handovers)),
         gauge("peers", "Configured peers", count(status.peers.len())),
         gauge("reachable_peers", "Peers that answered the last question", count(reachable)),
+        if status.voters.is_empty() { String::new() } else { of_votes(status) },
+    ]
+    .concat()
+}
+
+fn of_votes(status: &Status) -> String {
+    let voters = |count: fn(&Member) -> u64| Some(status.voters.iter().map(count).sum::<u64>());
+    let peers = |kind| Some(status.peer_faults.iter().filter(|it| it.kind == kind).count() as u64);
+    let name = "warpline_operator_last_vote_age_seconds";
+    let ages = status
+        .voters
+        .iter()
+        .filter_map(|it| Some(format!("{name}{{key=\"{}\"}} {}\n", it.key, it.last_vote_age_s?)));
+    [
+        gauge("silent_voters", "Keys that do not answer or vote", voters(|it| it.is_silent.into())),
+        gauge("double_votes", "Double votes since the start", voters(|it| it.double_votes)),
+        gauge(
+            "refused_voters",
+            "Keys whose certificates are refused",
+            voters(|it| it.has_refused_certificates.into()),
+        ),
+        gauge(
+            "peers_with_own_key",
+            "Peers that have this operator's key",
+            peers(FaultKind::OwnKey),
+        ),
+        gauge("peers_on_other_rules", "Peers with an older peg.toml", peers(FaultKind::OtherRules)),
+        format!("# HELP {name} The time since a key's last vote.\n# TYPE {name} gauge\n"),
+        ages.collect(),
     ]
     .concat()
 }

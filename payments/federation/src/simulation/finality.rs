@@ -78,7 +78,7 @@ impl World {
                 operator
                     .countersigner
                     .mailbox
-                    .put(peer.to_string(), other.countersigner.mailbox.state_after(0));
+                    .put(peer.to_string(), other.countersigner.mailbox.state_after(0, false));
             }
         }
         if let Err(error) = operator.countersign(now, self.time_at(at))

@@ -196,7 +196,7 @@ impl Signer {
                     .bitcoin
                     .description()
                     .is_countersigned()
-                    .then(|| it.countersigner.mailbox.state_after(0)),
+                    .then(|| it.countersigner.mailbox.state_after(0, false)),
                 vote: it.wish.vote.lock().clone(),
             };
         }

@@ -98,6 +98,32 @@ impl Trail {
         }
     }
 
+    /// Takes `head` and the `wanted` blocks from a node that has verified their credits and signatures, so that
+    /// [`walk`](Self::walk) reads nothing in between. A block that names a stale bitcoin block is left to the walk.
+    pub(crate) fn adopt(
+        &mut self,
+        nodes: Nodes<'_>,
+        head: &Anchor,
+        wanted: &[u64],
+        last_missing: u64,
+    ) -> Result<(), OperatorFailure> {
+        let last = self.rewind(nodes.chain, head, last_missing)?;
+        for &number in wanted.iter().chain([&head.block]).filter(|_| last.wrong_block.is_none()) {
+            if self.get(number).is_none()
+                && let Some(block) = nodes.chain.block(number)?
+            {
+                let history = nodes.bitcoin.history();
+                if let Some(height) =
+                    history.height_on_bitcoin(block.up_to()).filter(|_| !block.up_to().is_zero())
+                {
+                    self.0.insert(number, last.skip_to(&block, height, &history)?);
+                }
+            }
+        }
+        *self = Self::new(&self.thinned(&nodes.bitcoin.history(), wanted, RECENT));
+        Ok(())
+    }
+
     /// Drops the checkpoints that the node's chain has left, and returns the last of the others.
     fn rewind(
         &mut self,

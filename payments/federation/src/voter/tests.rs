@@ -2,6 +2,8 @@
 //!
 //! A liar runs as two voters with one key, which different peers hear (Bano et al., "Twins", 2021).
 
+mod handovers;
+
 use rand::{Rng as _, SeedableRng as _, rngs::StdRng};
 use warpline_peg::{Anchor, Group};
 
@@ -117,6 +119,20 @@ fn a_long_split_keeps_few_ballots_and_ends_with_its_cause() {
     assert_eq!(voters[0].certificates.height(), 0);
     (1_000..1_030).for_each(|at| exchange(&mut voters, |at| at / 2, Duration::from_secs(2 * at)));
     assert!(voters.iter().all(|it| it.certificates.finalized() == Some(decision(0).finalized)));
+}
+
+#[test]
+fn the_members_show_a_double_vote_and_a_silent_key() {
+    let mut voters = [1, 1, 2].map(|it| Voter::new(key(it), group(2, 3)));
+    (0..40).for_each(|at| exchange(&mut voters, |at| at, Duration::from_secs(at)));
+    let members = voters[2].members();
+    let of = |byte| {
+        members
+            .iter()
+            .find(|it| it.key == keys(&[byte])[0])
+            .map(|it| (it.double_votes, it.is_silent))
+    };
+    assert_eq!([1, 2, 3].map(of), [(1, false), (0, false), (0, true)].map(Some));
 }
 
 #[test]

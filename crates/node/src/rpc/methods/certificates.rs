@@ -23,7 +23,10 @@ pub(super) fn register(methods: &mut Registry) {
 fn certificates(call: &Call, (after,): (Option<Quantity>,)) -> Result<Option<Known>, Fault> {
     let (view, after) = (call.view(), after.map_or(0, |Quantity(height)| height));
     Ok(view.certified().and_then(|it| {
-        Some(Known { height: it.height(), certificates: it.rules()?.certificates(after) })
+        // The empty list passes the news of the newer rules on to followers and wallets.
+        let certificates =
+            if it.has_older_rules { json!([]) } else { it.rules()?.certificates(after) };
+        Some(Known { height: it.height(), certificates })
     }))
 }
 

@@ -1,0 +1,101 @@
+//! A hub has locked coins until a time of the chain, and Lightning holds its payer's money until a later real time.
+//!
+//! The operators can pause at any moment. Times are in ticks.
+
+use stateright::{Model, Property};
+
+use super::violations;
+
+const LOCK_ENDS: u8 = 3;
+const HTLC_ENDS: u8 = 12;
+const MAX_AGE: u8 = 1;
+
+const HUB_IS_PAID: &str = "the hub gets the payment for each final claim";
+const NEEDS_PAUSE: &str = "a late claim needs a long pause of finality";
+
+#[derive(Clone, Copy, Debug)]
+struct Swap {
+    /// Whether the sequencer gives its blocks any earlier time.
+    backdates: bool,
+    /// The old rules have no bound on a block's age, and their hub reads only final blocks.
+    has_old_rules: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Hash)]
+struct State {
+    now: u8,
+    /// The time of the newest block, and whether the chain has the claim.
+    head: (u8, bool),
+    is_claim_final: bool,
+    is_hub_paid: bool,
+    /// The ticks since the last decision, and their maximum.
+    pause: u8,
+    longest_pause: u8,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Action {
+    Tick,
+    Block { time: u8, claims: bool },
+    Decide,
+}
+
+impl Model for Swap {
+    type State = State;
+    type Action = Action;
+
+    fn init_states(&self) -> Vec<State> {
+        vec![State::default()]
+    }
+
+    fn actions(&self, state: &State, actions: &mut Vec<Action>) {
+        actions.extend((state.now <= HTLC_ENDS).then_some(Action::Tick));
+        actions.extend(
+            (self.has_old_rules || state.now - state.head.0 <= MAX_AGE).then_some(Action::Decide),
+        );
+        for time in if self.backdates { state.head.0 } else { state.now }..=state.now {
+            actions.extend([false, time < LOCK_ENDS].map(|claims| Action::Block { time, claims }));
+        }
+    }
+
+    fn next_state(&self, before: &State, action: Action) -> Option<State> {
+        let mut state = match action {
+            Action::Tick => State { now: before.now + 1, pause: before.pause + 1, ..*before },
+            Action::Block { time, claims } => {
+                State { head: (time, claims || before.head.1), ..*before }
+            }
+            Action::Decide => State { is_claim_final: before.head.1, pause: 0, ..*before },
+        };
+        state.is_hub_paid |= state.now < HTLC_ENDS
+            && if self.has_old_rules { state.is_claim_final } else { state.head.1 };
+        Some(State { longest_pause: state.longest_pause.max(state.pause), ..state })
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        vec![
+            Property::<Self>::always(HUB_IS_PAID, |_, it| !it.is_claim_final || it.is_hub_paid),
+            Property::<Self>::always(NEEDS_PAUSE, |_, it| {
+                !it.is_claim_final
+                    || it.is_hub_paid
+                    || it.longest_pause > HTLC_ENDS - LOCK_ENDS - MAX_AGE
+            }),
+            Property::<Self>::sometimes("a swap ends", |_, it| it.is_claim_final && it.is_hub_paid),
+        ]
+    }
+}
+
+#[test]
+fn no_pause_costs_the_hub_a_payment() {
+    assert_eq!(violations(Swap { backdates: false, has_old_rules: true }), [HUB_IS_PAID]);
+    assert_eq!(violations(Swap { backdates: false, has_old_rules: false }), [""; 0]);
+}
+
+/// A fresh block makes its old ancestors final too. So the operators must replace such a sequencer during the pause.
+#[test]
+fn a_sequencer_must_stop_finality_for_hours_to_backdate_a_claim() {
+    assert_eq!(
+        violations(Swap { backdates: true, has_old_rules: true }),
+        [HUB_IS_PAID, NEEDS_PAUSE]
+    );
+    assert_eq!(violations(Swap { backdates: true, has_old_rules: false }), [HUB_IS_PAID]);
+}
