@@ -152,6 +152,6 @@ pub(super) fn payment_limit(node: &ChainNode, to: Address) -> anyhow::Result<u64
 
 /// The wei that an account needs for this much gas. A transaction offers twice the base fee, and a tip.
 pub(super) fn gas_cost(node: &ChainNode, gas: u64) -> anyhow::Result<U256> {
-    let price = node.gas_price()?.saturating_add(node.newest()?.base_fee_per_gas.to());
+    let price = node.gas_price()?.saturating_add(node.latest()?.base_fee_per_gas.to());
     Ok(price.saturating_mul(U256::from(gas)))
 }

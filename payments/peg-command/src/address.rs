@@ -56,6 +56,7 @@ fn account(text: &str) -> Result<Account, &'static str> {
 pub(super) fn address(args: &AddressArgs) -> anyhow::Result<()> {
     let (peg, key) = (Description::read(&args.file)?, read_key(&args.key)?);
     check_started(&peg)?;
+    crate::weakness::of_rules(&peg).into_iter().for_each(warn);
     if let Some(recipient) = args.recipient {
         check_recipient(&peg, recipient)?;
         let Accounts { wallet, former } = Accounts::of(&key);

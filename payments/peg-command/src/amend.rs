@@ -2,14 +2,11 @@
 
 use std::path::{Path, PathBuf};
 
-use alloy_eips::eip4895::Withdrawal;
-use alloy_primitives::{B256, U64};
+use alloy_primitives::U64;
 use anyhow::{Context as _, bail, ensure};
 use bitcoin::XOnlyPublicKey;
 use clap::Args;
-use serde::Deserialize;
 use serde_json::json;
-use warpline_chain::Credits;
 use warpline_federation::{ChainNode, Description, DescriptionError, Follower};
 use warpline_terminal::Printer;
 
@@ -175,13 +172,6 @@ pub struct ReplacedArgs {
     bitcoin: BitcoinArgs,
 }
 
-#[derive(Deserialize)]
-#[serde(rename_all = "camelCase")]
-struct CreditsOfBlock {
-    withdrawals: Vec<Withdrawal>,
-    parent_beacon_block_root: B256,
-}
-
 pub(super) fn replaced(args: &ReplacedArgs) -> anyhow::Result<()> {
     let (file, node) = (&args.chain.file, ChainNode::new(&args.chain.rpc));
     let old = Description::read(file)?;
@@ -196,11 +186,7 @@ pub(super) fn replaced(args: &ReplacedArgs) -> anyhow::Result<()> {
     let bitcoin =
         Follower::open_described(&old, args.bitcoin.node()?, &file.with_extension("history"))?;
     bitcoin.update()?;
-    let entries = bitcoin.replacements(head, |number| {
-        let block: CreditsOfBlock =
-            node.ask("eth_getBlockByNumber", json!([U64::from(number), false]))?;
-        Ok(Credits { withdrawals: block.withdrawals, up_to: block.parent_beacon_block_root })
-    })?;
+    let entries = bitcoin.replacements_at(&node, head)?;
     let (printer, name) = (Printer::new(true), file.display());
     printer.line(format_args!("Bitcoin confirms all credits up to block {head} of the chain."))?;
     if entries.iter().all(|it| old.replacements().contains(it)) {

@@ -1,7 +1,7 @@
-//! `warpline peg audit`: compares the treasury with the liabilities, and lists them at the last anchor.
+//! `warpline peg audit`: compares the treasury with the liabilities, and lists them at the last anchor or the last final block.
 //!
-//! The command trusts the bitcoin node, but not the chain's node. It executes all blocks up to the anchor
-//! itself, which also finds the accounts that only contracts have paid. A snapshot of the anchor can stand for them.
+//! The command trusts the bitcoin node, but not the chain's node. It executes all blocks up to there
+//! itself, which also finds the accounts that only contracts have paid. A snapshot can stand for them.
 
 mod blocks;
 mod books;
@@ -13,11 +13,12 @@ mod text;
 
 use std::path::PathBuf;
 
+use alloy_eips::BlockNumHash;
 use alloy_primitives::B256;
 use anyhow::Context as _;
 use clap::Args;
 use indicatif::ProgressBar;
-use warpline_chain::Genesis;
+use warpline_chain::{Genesis, PegRules as _};
 use warpline_federation::{
     ChainNode, Description, Follower, OperatorError, TreasuryRecord, WriteOff, verify_blocks,
 };
@@ -30,7 +31,7 @@ use self::{
     report::{Liabilities, Report},
     statement::Statement,
 };
-use super::options::BitcoinArgs;
+use super::{advice::note, options::BitcoinArgs};
 
 #[derive(Args, Debug)]
 pub struct AuditArgs {
@@ -45,6 +46,9 @@ pub struct AuditArgs {
     /// The genesis file, if its accounts or forks differ from the output of `warpline peg genesis`.
     #[arg(long, value_name = "FILE")]
     chain: Option<PathBuf>,
+    /// List the balances at the last block that the operators have made final, and not at the last anchor. A payout needs this.
+    #[arg(long)]
+    finalized: bool,
     /// Take the balances from this file of `warpline db snapshot`. The node then needs no older blocks.
     #[arg(long, value_name = "FILE")]
     snapshot: Option<PathBuf>,
@@ -110,14 +114,19 @@ fn audit(args: &AuditArgs, description: &Description) -> anyhow::Result<Report> 
         }
         Err(error) => return Err(error.into()),
     }
+    let listed = listed_block(args, &bitcoin, &record)?;
     let books = match &args.snapshot {
         Some(path) => {
-            let anchor =
-                record.anchor.context("no sweep anchors a block yet: remove --snapshot")?;
-            Books::read(path, (anchor.block, B256::new(anchor.hash)).into(), &ledger, &bitcoin)
-                .with_context(|| path.display().to_string())
+            let anchor = listed.context("no sweep anchors a block yet: remove --snapshot")?;
+            Books::read(path, anchor, &ledger, &bitcoin).with_context(|| path.display().to_string())
         }
-        None => advance_to_anchor(ledger, &node, &record, &bar).and_then(|it| Books::of(&it)),
+        None => {
+            // The final block must descend from the anchor.
+            let mut stops = anchor_of(&record).into_iter().chain(listed);
+            stops
+                .try_fold(ledger, |ledger, it| advance(ledger, &node, it, &bar))
+                .and_then(|it| Books::of(&it))
+        }
     };
     match books {
         Ok(books) => {
@@ -157,24 +166,49 @@ fn ledger_at_genesis(
     )
 }
 
-/// Executes the blocks up to the last anchor. Before the first sweep, the ledger stays at the genesis block.
-fn advance_to_anchor(
+fn anchor_of(record: &TreasuryRecord) -> Option<BlockNumHash> {
+    record.anchor.map(|it| (it.block, B256::new(it.hash)).into())
+}
+
+/// The block whose balances the audit lists; `None` for the genesis block. `bitcoin` has verified the node's certificates.
+fn listed_block(
+    args: &AuditArgs,
+    bitcoin: &Follower,
+    record: &TreasuryRecord,
+) -> anyhow::Result<Option<BlockNumHash>> {
+    let (anchor, decided) = (anchor_of(record), bitcoin.decided().map(|(_, block)| block));
+    let later = decided.filter(|it| Some(it.number) > anchor.map(|it| it.number));
+    if args.finalized {
+        decided.context("--finalized: the node shows no valid certificate. It needs --peg.config, and the peg needs version 3")?;
+        return Ok(later.or(anchor));
+    } else if let Some(later) = later {
+        note(format_args!(
+            "the balances lack the final payments from the last anchor to block {}. For a payout, add --finalized",
+            later.number
+        ));
+    }
+    Ok(anchor)
+}
+
+/// Executes the blocks up to `last`.
+fn advance(
     mut ledger: Ledger,
     node: &ChainNode,
-    record: &TreasuryRecord,
+    last: BlockNumHash,
     bar: &ProgressBar,
 ) -> anyhow::Result<Ledger> {
-    let Some(anchor) = record.anchor else { return Ok(ledger) };
-    let lacks = InvalidChain::LacksAnchor { number: anchor.block, hash: B256::new(anchor.hash) };
-    if node.block(anchor.block)?.is_none_or(|block| block.hash != anchor.hash) {
+    let lacks = InvalidChain::LacksAnchor { number: last.number, hash: last.hash };
+    if ledger.head() == last {
+        return Ok(ledger);
+    } else if node.block(last.number)?.is_none_or(|block| block.hash != last.hash) {
         return Err(lacks.into());
     }
-    bar.set_length(anchor.block);
-    blocks::for_each(node, 1..=anchor.block, |block| {
+    bar.set_length(last.number);
+    blocks::for_each(node, ledger.head().number + 1..=last.number, |block| {
         bar.set_position(block.number());
         Ok(ledger.execute(block)?)
     })?;
-    if ledger.head().hash != anchor.hash {
+    if ledger.head() != last {
         return Err(lacks.into());
     }
     ledger.check_state_root()?;

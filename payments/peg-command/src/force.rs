@@ -210,7 +210,7 @@ fn request(
         key.address
     );
     // The base fee may rise before the request arrives.
-    let base_fee = node.newest()?.base_fee_per_gas.saturating_mul(4.try_into()?);
+    let base_fee = node.latest()?.base_fee_per_gas.saturating_mul(4.try_into()?);
     let least = LEAST_PRICE_BITS.max(base_fee.bit_len().try_into()?);
     let gas = |bits: u8| U256::from(ForcedRequest::GAS) << bits;
     let bits = (least..=MOST_PRICE_BITS.max(least))

@@ -38,7 +38,7 @@ pub enum PegCommand {
     /// Make a key for an operator or a user, and print its public key and account.
     Key(key::KeyArgs),
     /// Describe a new two-way peg, and print the multisig address of its treasury.
-    Create(setup::CreateArgs),
+    Init(setup::InitArgs),
     /// Record the first payment to the multisig treasury in the description.
     Start(setup::StartArgs),
     /// Print the genesis file of a sidechain with this peg.
@@ -69,7 +69,7 @@ pub enum PegCommand {
     Cancel(user::CancelArgs),
     /// Show the status of the bridge as an operator sees it, as JSON.
     Status(user::StatusArgs),
-    /// Proof of reserves: compare the treasury with the coins of the sidechain, and list the balances at the last anchor.
+    /// Proof of reserves: compare the treasury with the coins of the sidechain, and list the balances.
     Audit(audit::AuditArgs),
     /// Take back an unswept deposit after its timelock of two weeks. It needs no operator.
     Reclaim(exit::ReclaimArgs),
@@ -79,6 +79,8 @@ pub enum PegCommand {
     Payout(payout::PayoutArgs),
     /// Print the output descriptor of the treasury, with which Bitcoin Core can watch or spend it.
     Descriptor(payout::DescriptorArgs),
+    /// Describe a peg of version 2, for older scripts. Use `peg init` for a new one.
+    Create(setup::CreateArgs),
 }
 
 /// Runs an action.
@@ -86,6 +88,7 @@ pub fn run(command: &PegCommand) -> anyhow::Result<u8> {
     warpline_coin::chosen_gas_cap().map_err(anyhow::Error::msg)?;
     match command {
         PegCommand::Key(args) => key::key(args)?,
+        PegCommand::Init(args) => setup::init(args)?,
         PegCommand::Create(args) => setup::create(args)?,
         PegCommand::Start(args) => setup::start(args)?,
         PegCommand::Genesis(args) => setup::genesis(args)?,
@@ -96,7 +99,7 @@ pub fn run(command: &PegCommand) -> anyhow::Result<u8> {
         PegCommand::Replace(args) => replace::replace(args)?,
         PegCommand::Address(args) => address::address(args)?,
         PegCommand::Balance(args) => account::balance(args)?,
-        PegCommand::Pay(args) => pay::pay(args)?,
+        PegCommand::Pay(args) => return pay::pay(args),
         PegCommand::Move(args) => account::move_coins(args)?,
         PegCommand::Withdraw(args) => user::withdraw(args)?,
         PegCommand::Force(args) => force::force(args)?,

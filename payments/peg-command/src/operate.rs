@@ -158,6 +158,9 @@ impl<'a> Signer<'a> {
         logs::init(&args.logs)?;
         let (peg, key) = (Description::read(&args.file)?, read_key(&args.key)?);
         args.page.check(peg.network)?;
+        if let Some(weakness) = crate::weakness::of_rules(&peg) {
+            tracing::warn!("{weakness}: docs/upgrading.md has the steps to version 3");
+        }
         fs::create_dir_all(&args.datadir).with_context(|| args.datadir.display().to_string())?;
         let _lock = lock(&args.datadir)?;
         let [history, addresses, record, votes] = args.files();

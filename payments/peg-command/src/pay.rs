@@ -19,7 +19,7 @@ use warpline_contracts::SWAP_ADDRESS;
 use warpline_federation::{ChainNode, Description};
 use warpline_http::{Client, Request, Settings};
 use warpline_primitives::Key;
-use warpline_terminal::Printer;
+use warpline_terminal::{FAILURE, Printer, SUCCESS};
 
 use self::{
     destination::{Destination, Invoice, Payer},
@@ -66,6 +66,9 @@ pub struct PayArgs {
     /// Pay although one of your last 20 payments within a day has the same account and amount.
     #[arg(long)]
     again: bool,
+    /// Wait this many seconds for the operators to make the payment final. Exit with status 1 if it is sent, but not final by then.
+    #[arg(long, value_name = "SECONDS")]
+    final_within: Option<u64>,
     #[command(flatten)]
     account: AccountArgs,
 }
@@ -79,8 +82,15 @@ struct Payment<'a> {
     first_pending: u64,
 }
 
-pub(super) fn pay(args: &PayArgs) -> anyhow::Result<()> {
+pub(super) fn pay(args: &PayArgs) -> anyhow::Result<u8> {
     let peg = Description::read(&args.file)?;
+    if let Some(weakness) = crate::weakness::of_rules(&peg) {
+        ensure!(
+            args.final_within.is_none(),
+            "nothing was sent, because --final-within needs version 3: {weakness}"
+        );
+        warn(weakness);
+    }
     let (accounts, node) = args.account.open()?;
     peg.check_node(&node).with_context(|| format!("nothing was sent: {}", args.file.display()))?;
     let (network, has_hub) = (peg.network, args.hub.is_some());
@@ -94,7 +104,7 @@ pub(super) fn pay(args: &PayArgs) -> anyhow::Result<()> {
     let payment = Payment { args, node, key: accounts.wallet, first_pending };
     match destination {
         Destination::Account { account, value, .. } => payment.to_account(account, value),
-        Destination::Lightning(invoice) => payment.by_lightning(&invoice),
+        Destination::Lightning(invoice) => payment.by_lightning(&invoice).map(|()| SUCCESS),
         Destination::Bitcoin { .. } | Destination::Shop { .. } => {
             bail!("only `warpline peg withdraw` reaches a bitcoin address")
         }
@@ -119,12 +129,24 @@ fn ask_shop(payer: Payer, url: &str) -> anyhow::Result<Destination> {
 }
 
 impl Payment<'_> {
-    fn to_account(&self, to: Address, asked: Option<U256>) -> anyhow::Result<()> {
+    fn to_account(&self, to: Address, asked: Option<U256>) -> anyhow::Result<u8> {
         let value = self.value(asked)?;
         ensure!(to != self.key.address, "{to} is your own account");
         let report = |hash: B256| {
             let sat = in_satoshis(value);
-            Ok(Printer::new(true).line(format_args!("paid {sat} satoshis to {to}: {hash}"))?)
+            // A node that fails now leaves the payment sent, and not known to be final.
+            let receipt = self
+                .args
+                .final_within
+                .map(|it| self.node.wait(hash, Duration::from_secs(it)).ok().flatten());
+            ensure!(
+                receipt.flatten().is_none_or(|it| it.has_succeeded()),
+                "the transaction {hash} has failed"
+            );
+            let is_paid = receipt != Some(None);
+            let (state, status) = if is_paid { ("paid", SUCCESS) } else { ("not final:", FAILURE) };
+            Printer::new(true).line(format_args!("{state} {sat} satoshis to {to}: {hash}"))?;
+            Ok(status)
         };
         let now = self.node.newest()?.timestamp.to::<u64>();
         let sent = self.sent(PAYMENT_BLOCKS, now.saturating_sub(REPEAT_S))?;
@@ -144,7 +166,13 @@ impl Payment<'_> {
             ),
             _ => {
                 self.check_funds(value, payment_limit(&self.node, to)?)?;
-                report(self.send(to, value, Bytes::new())?)
+                report(match self.args.final_within {
+                    Some(_) => self
+                        .node
+                        .send(&self.key, to, value, Bytes::new())
+                        .map_err(|it| explain(it, None))?,
+                    None => self.send(to, value, Bytes::new())?,
+                })
             }
         }
     }

@@ -15,8 +15,9 @@ use warpline_terminal::{Printer, write_new};
 
 use super::{advice::warn, options::BitcoinArgs};
 
-#[derive(Args, Debug)]
-pub struct CreateArgs {
+/// The options that `peg init` and `peg create` share.
+#[derive(Args, Clone, Debug)]
+struct Custody {
     /// The new file with the description.
     #[arg(value_name = "FILE")]
     file: PathBuf,
@@ -26,7 +27,7 @@ pub struct CreateArgs {
     /// The public keys of the operators.
     #[arg(long, value_name = "KEY,...", value_delimiter = ',', required = true)]
     operators: Vec<XOnlyPublicKey>,
-    /// The threshold of the multisig: how many operators must sign.
+    /// The threshold of the multisig: how many operators must sign. Recommended: three of four.
     #[arg(long, value_name = "N")]
     threshold: usize,
     /// The public keys that can pay out the treasury after 90 days without a sweep. They should belong to
@@ -39,6 +40,27 @@ pub struct CreateArgs {
     /// The confirmations that a sweep needs before the chain has the coins.
     #[arg(long, value_name = "N", default_value_t = 6, value_parser = clap::value_parser!(u32).range(1..))]
     confirmations: u32,
+}
+
+#[derive(Args, Debug)]
+pub struct InitArgs {
+    #[command(flatten)]
+    custody: Custody,
+    /// The public keys with which the sequencer signs blocks, from `warpline peg key`. Name a spare one too.
+    #[arg(long, value_name = "KEY,...", value_delimiter = ',', required = true)]
+    makers: Vec<XOnlyPublicKey>,
+    /// The chain id. Choose one that no other chain uses.
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..1 << 63))]
+    chain_id: u64,
+    /// Add the precompile for confidential payments. Other clients cannot execute such a chain.
+    #[arg(long)]
+    confidential: bool,
+}
+
+#[derive(Args, Debug)]
+pub struct CreateArgs {
+    #[command(flatten)]
+    custody: Custody,
     /// The public keys that may sign blocks, from `warpline peg key`. Recommended: nodes then take no other
     /// blocks.
     #[arg(long, value_name = "KEY,...", value_delimiter = ',')]
@@ -54,12 +76,25 @@ pub struct CreateArgs {
     confidential: bool,
 }
 
+pub(super) fn init(args: &InitArgs) -> anyhow::Result<()> {
+    let InitArgs { custody, makers, chain_id, confidential } = args;
+    create(&CreateArgs {
+        custody: custody.clone(),
+        makers: makers.clone(),
+        chain_id: Some(*chain_id),
+        rules: Some(3),
+        confidential: *confidential,
+    })
+}
+
 pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
+    let custody = &args.custody;
     let config = PegConfig {
-        network: args.network,
-        confirmations: args.confirmations,
-        operators: Group::new(args.threshold, args.operators.clone()).context("--operators")?,
-        emergency: Group::new(args.emergency_threshold, args.emergency.clone())
+        network: custody.network,
+        confirmations: custody.confirmations,
+        operators: Group::new(custody.threshold, custody.operators.clone())
+            .context("--operators")?,
+        emergency: Group::new(custody.emergency_threshold, custody.emergency.clone())
             .context("--emergency")?,
         replaced: Vec::new(),
         treasury: None,
@@ -78,17 +113,21 @@ pub(super) fn create(args: &CreateArgs) -> anyhow::Result<()> {
         description =
             description.with_confidential_time(0).context("--confidential needs --rules 3")?;
     }
-    write_new(&args.file, &description.to_toml(), false)?;
+    write_new(&custody.file, &description.to_toml(), false)?;
     super::weakness::of_peg(&description).for_each(warn);
     if args.makers.is_empty() {
         advise_makers();
-    } else if args.rules.is_none() {
-        super::advice::note(
-            "this peg has version 2, where the sequencer can undo payments. For final blocks, create it with --rules 3",
-        );
+    }
+    match super::weakness::of_rules(&description) {
+        Some(it) => warn(format_args!(
+            "{it}. For final blocks, use `warpline peg init`, which has --rules 3"
+        )),
+        None => super::weakness::of_quorum(&description.operators)
+            .into_iter()
+            .for_each(super::advice::note),
     }
     let printer = Printer::new(true);
-    let (file, address) = (args.file.display(), description.peg().treasury_address());
+    let (file, address) = (custody.file.display(), description.peg().treasury_address());
     let min = smallest_reserve(&description).to_sat();
     printer.line(format_args!("Pay the reserve for fees to the treasury: {address}"))?;
     printer.line(format_args!("Pay at least {min} satoshis, and wait for a confirmation."))?;

@@ -1,7 +1,7 @@
 //! Settings of a peg with which few keys can take or freeze the bitcoin.
 
 use bitcoin::Network;
-use warpline_federation::PegConfig;
+use warpline_federation::{Description, PegConfig};
 use warpline_peg::Group;
 
 /// The warnings for a new peg. Test networks get none.
@@ -38,6 +38,27 @@ pub(super) fn of_operators(operators: &Group, emergency: &Group) -> impl Iterato
         }),
     ];
     all.into_iter().flatten()
+}
+
+/// The warning for a peg without final blocks.
+pub(super) fn of_rules(peg: &Description) -> Option<String> {
+    (peg.version() < 3).then(|| {
+        format!("this peg has version {}, where the sequencer can undo payments", peg.version())
+    })
+}
+
+/// The advice for operators of whom none may be away, or none may break the rules.
+pub(super) fn of_quorum(operators: &Group) -> Option<String> {
+    let count = operators.keys().len();
+    let quorum = operators.threshold().max(count / 2 + 1);
+    let weakness = match (count - quorum, 2 * quorum - count) {
+        (0, _) => "no block becomes final while one operator is away",
+        (_, 1) => {
+            "a dishonest sequencer can undo a final payment if one operator helps, is restored from a backup, or runs twice"
+        }
+        _ => return None,
+    };
+    Some(format!("with {quorum} of {count}, {weakness}. Three of four tolerate that"))
 }
 
 #[cfg(test)]

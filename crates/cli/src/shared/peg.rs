@@ -21,7 +21,7 @@ use super::{datadir::TREASURY_HISTORY, genesis::ChainArg};
 #[derive(Args, Debug)]
 #[command(next_help_heading = "Federated Bitcoin sidechain")]
 pub(crate) struct PegArgs {
-    /// The description of the peg, from `warpline peg create`. A chain with a peg takes and makes no block
+    /// The description of the peg, from `warpline peg init`. A chain with a peg takes and makes no block
     /// without it.
     #[arg(long = "peg.config", value_name = "FILE", requires = "peg_bitcoin")]
     peg_config: Option<PathBuf>,

@@ -124,8 +124,23 @@ async fn only_a_quorum_makes_a_payment_final_and_no_sequencer_undoes_it() {
             .to_string()
             .contains("no quorum")
     );
+    let pay_within = |sat: u64, seconds: u64| {
+        let line = peg.as_user(&format!(
+            "peg pay peg.toml 0x{} {sat} --final-within {seconds}",
+            "7".repeat(40)
+        ));
+        let output = world.command(&world.program, &line).output().unwrap();
+        (output.status.code(), output.stdout.starts_with(b"paid"))
+    };
+    assert_eq!(pay_within(10, 1), (Some(1), false));
     let b = peg.operator(1);
     peg.await_coins(shop, 400_000);
+    assert_eq!(pay_within(11, 120), (Some(0), true));
+    let audit =
+        format!("audit peg.toml --rpc {} --bitcoin {}", url(peg.nodes[0]), world.bitcoin_url());
+    let lists_shop =
+        |flag| world.peg(&format!("{audit} {flag}")).to_lowercase().contains(&shop.to_lowercase());
+    assert_eq!(["", "--finalized"].map(lists_shop), [false, true]);
 
     drop((sequencer, a, b));
     fs::remove_dir_all(world.folder.join("node")).unwrap();

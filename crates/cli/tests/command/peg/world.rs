@@ -68,25 +68,26 @@ impl World {
 
     /// The peg has version 3, and its sequencer signs with `maker.key`.
     pub(crate) fn start_peg_of(&self, operators: &[&str], threshold: usize, more: &str) {
-        let rules = format!("--rules 3 --makers {} --chain-id 7001 {more}", self.key("maker"));
-        self.create(operators, threshold, &rules);
+        let rules = format!("--makers {} --chain-id 7001 {more}", self.key("maker"));
+        self.create("init", operators, threshold, &rules);
     }
 
     /// Only for tests whose subject is version 2.
     pub(crate) fn start_version_2_of(&self, operators: &[&str], threshold: usize, more: &str) {
         self.create(
+            "create",
             operators,
             threshold,
             &format!("--rules 2 --makers {} {more}", self.key("maker")),
         );
     }
 
-    fn create(&self, operators: &[&str], threshold: usize, more: &str) {
+    fn create(&self, command: &str, operators: &[&str], threshold: usize, more: &str) {
         let keys: Vec<_> = operators.iter().map(|name| self.key(name)).collect();
         let (keys, emergency) = (keys.join(","), self.key("emergency"));
         let keys =
             format!("--operators {keys} --threshold {threshold} --emergency {emergency} {more}");
-        let line = format!("create peg.toml --network regtest --confirmations 1 {keys}");
+        let line = format!("{command} peg.toml --network regtest --confirmations 1 {keys}");
         let treasury = address(&after(&self.peg(&line), "treasury:"));
         let reserve = self.bitcoin.pay(&treasury, Amount::from_sat(1_000_000));
         self.bitcoin.mine(1);

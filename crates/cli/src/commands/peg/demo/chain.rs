@@ -39,8 +39,8 @@ pub(super) fn create(parts: &Parts, bitcoin: &Bitcoin) -> anyhow::Result<()> {
         write_new(&parts.folder.join(account_file(number)), &secret, true)?;
     }
     parts.run(&format!(
-        "peg create peg.toml --network regtest --confirmations 1 --chain-id {CHAIN_ID} --threshold 2 \
-         --operators {operators} --emergency {emergency} --makers {maker} --rules 3 --confidential"
+        "peg init peg.toml --network regtest --confirmations 1 --chain-id {CHAIN_ID} --threshold 2 \
+         --operators {operators} --emergency {emergency} --makers {maker} --confidential"
     ))?;
     let treasury = Description::read(&parts.folder.join("peg.toml"))?.peg().treasury_address();
     let reserve = bitcoin.pay(&treasury, RESERVE)?;
