@@ -41,7 +41,7 @@ pub enum ChainFault {
     #[error(
         "the node's chain lacks {}, which Bitcoin anchors. Unless the node is only behind, start the block \
          maker with `--peg.peer` of a node that has this block, or from a backup that has it. If no copy is \
-         left, only the emergency keys can pay the users",
+         left, only a payout can return the money",
         named(.0)
     )]
     MissingAnchor(Anchor),

@@ -140,6 +140,11 @@ def invented_credit(world, choose):
     history = world.folder / other / "treasury.jsonl"
     world.mine_until("the sweep", lambda: f'"source":"{stolen}"' in history.read_text())
     world.kill(world.maker)
+    # A follower that lacks the last block could not sign the next sweep.
+    while len({world.block(it)["hash"] for it in NODES if it != world.maker}) > 1:
+        world.start(world.maker)
+        until("equal heads", lambda: len({world.block(it)["hash"] for it in NODES}) == 1)
+        world.kill(world.maker)
     # The maker compares its newest sweep with Bitcoin, so the forged one must be older.
     later = world.deposit(user, 100_000)
     world.bitcoin.mine(1)

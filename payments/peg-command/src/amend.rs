@@ -178,7 +178,7 @@ pub(super) fn replaced(args: &ReplacedArgs) -> anyhow::Result<()> {
     old.check_node(&node)?;
     if old.version() > 2 {
         note(
-            "the operators of this peg settle a reorganisation by themselves. Change the file only if a quorum of them lacks the final blocks",
+            "the operators of this peg settle a reorganisation by themselves. Use a changed file only if they cannot: see docs/sidechain/repair.md",
         );
     }
     // The head comes first: a later block could name a bitcoin block that is merely new.

@@ -148,7 +148,8 @@ impl Payment<'_> {
             Printer::new(true).line(format_args!("{state} {sat} satoshis to {to}: {hash}"))?;
             Ok(status)
         };
-        let now = self.node.newest()?.timestamp.to::<u64>();
+        let tips = self.node.tips()?;
+        let now = tips.finalized.timestamp.to::<u64>();
         let sent = self.sent(PAYMENT_BLOCKS, now.saturating_sub(REPEAT_S))?;
         let equal = sent.iter().find(|(time, it)| {
             it.to == Some(to) && it.value == value && now.saturating_sub(*time) < REPEAT_S
@@ -158,11 +159,25 @@ impl Payment<'_> {
                 note("the pending transaction has made this payment, so nothing more was sent");
                 report(it.hash)
             }
+            Some((_, it))
+                if !self.args.again && self.node.wait(it.hash, Duration::ZERO)?.is_none() =>
+            {
+                let said = format!(
+                    "nothing was sent: the transaction {} has the same amount and account, and is not final yet",
+                    it.hash
+                );
+                ensure!(
+                    self.args.final_within.is_some(),
+                    "{said}. To pay a second time, add --again"
+                );
+                note(said);
+                report(it.hash)
+            }
             Some((time, it)) if !self.args.again => bail!(
                 "nothing was sent: the transaction {} has paid the same amount to this account {} \
                  seconds ago. To pay a second time, add --again",
                 it.hash,
-                now.saturating_sub(*time)
+                tips.now.saturating_sub(*time)
             ),
             _ => {
                 self.check_funds(value, payment_limit(&self.node, to)?)?;

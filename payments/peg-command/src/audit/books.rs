@@ -80,7 +80,7 @@ impl Books {
         let (head, number) = (headers.first().context("the snapshot has no block")?, anchor.number);
         ensure!(
             head.hash_slow() == anchor.hash,
-            "its block {} is not the last anchor, or with --finalized the last final block: run `warpline db snapshot --block {number}` on a node of this chain",
+            "its block {} is not the one that the audit lists: run `warpline db snapshot --block {number}` on a node of this chain",
             head.number
         );
         let is_intact = headers.windows(2).all(|it| it[0].parent_hash == it[1].hash_slow())

@@ -132,7 +132,8 @@ async fn only_a_quorum_makes_a_payment_final_and_no_sequencer_undoes_it() {
         let output = world.command(&world.program, &line).output().unwrap();
         (output.status.code(), output.stdout.starts_with(b"paid"))
     };
-    assert_eq!(pay_within(10, 1), (Some(1), false));
+    assert_eq!([pay_within(10, 1), pay_within(10, 1)], [(Some(1), false); 2]);
+    assert_eq!(sequencer.balance_sat(&format!("0x{}", "7".repeat(40))), 10);
     let b = peg.operator(1);
     peg.await_coins(shop, 400_000);
     assert_eq!(pay_within(11, 120), (Some(0), true));
