@@ -28,11 +28,21 @@ impl Cashier {
             }
             None => (Verdict::Allow, None),
         };
+        let of_policy = verdict.clone();
         let (verdict, by) = self.shop.hold_if_restored(transfer, verdict, by)?;
+        let is_restored = verdict != of_policy;
         let (id, now) = (transfer.id, self.shop.now().time);
         let step = TransferStep::Judge { to: to.clone(), verdict };
         let cause = Cause { by, ..Cause::default() };
-        let decide = move |it: &WriteTransaction| transfers::step_by(it, id, now, step, cause);
+        let decide = move |it: &WriteTransaction| {
+            let decided = transfers::step_by(it, id, now, step, cause)?;
+            if is_restored && decided.is_some() {
+                // The lost shop may have paid it, and the owner must be able to record that.
+                TransferOptions { was_by_hand: true, ..TransferOptions::of(it, id)? }
+                    .put(it, id)?;
+            }
+            Ok(decided)
+        };
         let decided = self.shop.store().write(decide).await?;
         self.shop.ledger().transfer_changed(id);
         Ok(decided)
