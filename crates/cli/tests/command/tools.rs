@@ -139,9 +139,14 @@ fn the_documentation_names_the_tested_versions() {
     let read = |path| fs::read_to_string(repository.join(path)).unwrap();
     let package: Value = serde_json::from_str(&read("dev/tools/package.json")).unwrap();
     let tools = package["dependencies"].as_object().unwrap();
-    assert_eq!(tools.len(), 18);
-    let pages =
-        ["docs/node/load.md", "docs/node/running.md", "docs/shop/api.md", "docs/shop/vouchers.md"];
+    assert_eq!(tools.len(), 20);
+    let pages = [
+        "docs/node/load.md",
+        "docs/node/running.md",
+        "docs/shop/api.md",
+        "docs/shop/vouchers.md",
+        "docs/shop/paywall.md",
+    ];
     let documentation = pages.map(read).concat();
     for (name, version) in tools {
         let tool = name.rsplit('/').next().unwrap();
